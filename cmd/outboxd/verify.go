@@ -152,10 +152,15 @@ func (w *waitFlag) Set(text string) (err error) {
 func (p *process) compare(ctx context.Context, options verify.Options, wait waitFlag, found *examples) (compare.Report, error) {
 	deadline := time.Now().Add(wait.limit)
 	nextWait := firstRoundWait
+	options.OnlyBytes = true // usually every record is equal, and JSON need not be parsed
 	for {
 		report, err := found.collect(func() (compare.Report, error) { return verify.Run(ctx, p.cfg, options, p.log) })
 		if err != nil {
 			return compare.Report{}, err
+		}
+		if report.BytesDiffer {
+			options.OnlyBytes = false
+			continue
 		}
 		left := time.Until(deadline)
 		if !wait.on || left <= 0 || !report.Unsettled() {

@@ -30,6 +30,10 @@ type Options struct {
 	OtherRelay bool
 	// Excerpts means that a partition's older records may not have been added, although an event's may be among them.
 	Excerpts bool
+	// OnlyBytes compares JSON byte for byte too, which is several times as fast. The result holds only if the report's
+	// BytesDiffer is false.
+	OnlyBytes bool
+
 	// Encode is required if an event has NeedsSchema.
 	Encode EncodeFunc
 	// Accepts, if not nil, is evidence.Audit.Accepts. It is asked about each row that has a record with its id and key,
@@ -86,6 +90,7 @@ func New(opts Options) (*Comparison, error) {
 	}
 	return &Comparison{
 		opts:     opts,
+		digester: digester{onlyBytes: opts.OnlyBytes},
 		report:   Report{Counts: map[Kind]int64{}, Order: map[string]int64{}, RejectedByStatus: map[evidence.Status]int64{}},
 		dir:      dir,
 		joins:    spill.NewSet(dir, "id"),
@@ -282,6 +287,7 @@ func (c *Comparison) join(visit func(*group) error) error {
 				return err
 			}
 			c.matchByKey(g)
+			c.report.BytesDiffer = c.report.BytesDiffer || (c.opts.OnlyBytes && (c.report.Earlier > 0 || g.hasOtherValue()))
 			if first {
 				c.noteRows(g)
 			}

@@ -47,6 +47,8 @@ const maxDepth = 1000
 type digester struct {
 	scratch []byte // a stack of unescaped strings and digits
 
+	onlyBytes bool // Options.OnlyBytes
+
 	// These serve lenientDigest.
 	lenient       bool
 	ignored       uint64
@@ -56,11 +58,12 @@ type digester struct {
 const invalid = -1
 
 func (d *digester) digest(key, value []byte) digest {
-	hash, isJSON := d.document(value, 0)
-	if !isJSON {
-		hash = hashBytes(value)
+	if !d.onlyBytes {
+		if hash, isJSON := d.document(value, 0); isJSON {
+			return digest(mix(hashBytes(key), hash))
+		}
 	}
-	return digest(mix(hashBytes(key), hash))
+	return digest(mix(hashBytes(key), hashBytes(value)))
 }
 
 // hashBytes distinguishes nil from empty.

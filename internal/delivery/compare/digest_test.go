@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
 )
 
 // areEqual compares an event with a record of the same id.
@@ -229,7 +230,7 @@ func BenchmarkCompareEqualRecords(b *testing.B) {
 		value := order(items)
 		b.Run(fmt.Sprint(len(value), "B"), func(b *testing.B) {
 			b.ReportAllocs()
-			c, err := New(Options{Dir: b.TempDir()})
+			c, err := New(Options{Dir: b.TempDir(), OnlyBytes: true})
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -243,5 +244,19 @@ func BenchmarkCompareEqualRecords(b *testing.B) {
 				b.Fatalf("%d of %d matched: %v", report.Matched, b.N, err)
 			}
 		})
+	}
+}
+
+func TestComparisonOfBytesSaysWhenItDoesNotSuffice(t *testing.T) {
+	t.Parallel()
+	for value, want := range map[string]bool{`{"n": 1}`: false, `{"n":1}`: true} {
+		c, err := New(Options{Dir: t.TempDir(), OnlyBytes: true})
+		require.NoError(t, "begin", err)
+		t.Cleanup(c.Close)
+		require.NoError(t, "add the event", c.AddEvent(&Event{Topic: "t", ID: []byte("1"), Key: []byte("k"), Value: []byte(`{"n": 1}`)}))
+		require.NoError(t, "add the record", c.AddRecord(&Record{Topic: "t", ID: []byte("1"), Key: []byte("k"), Value: []byte(value)}))
+		report, err := c.Compare(caughtUp)
+		require.NoError(t, "compare", err)
+		expect.Equal(t, "BytesDiffer for "+value, report.BytesDiffer, want)
 	}
 }

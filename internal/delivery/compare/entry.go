@@ -3,6 +3,7 @@ package compare
 import (
 	"bytes"
 	"encoding/binary"
+	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
@@ -228,4 +229,13 @@ func (g *group) add(kind int64, r *entry) {
 	case isReplay:
 		g.replays = append(g.replays, readObserved(r))
 	}
+}
+
+// hasOtherValue reports whether a record has the key of an event, but equals none.
+func (g *group) hasOtherValue() bool {
+	differs := func(record observed) bool {
+		return !slices.ContainsFunc(g.events, func(e expected) bool { return e.equals(record) }) &&
+			slices.ContainsFunc(g.events, func(e expected) bool { return e.sameKey(record) })
+	}
+	return slices.ContainsFunc(g.records, differs) || slices.ContainsFunc(g.replays, differs)
 }

@@ -156,6 +156,9 @@ type Report struct {
 	// Unverified counts the events that are undecided because they are older than the ledger. Assumed counts the events
 	// that have no record, and count as delivered only if evidence.Assumption holds.
 	Unverified, Assumed int64 `json:"-"`
+	// BytesDiffer means that the comparison must be repeated without Options.OnlyBytes.
+	BytesDiffer bool `json:"-"`
+
 	// Earlier counts the events that were delivered with earlier settings. Elsewhere counts those of them that have no
 	// record in today's topics, which are of the kind Expired.
 	Earlier, Elsewhere int64 `json:"-"`

@@ -34,6 +34,7 @@ type Options struct {
 	DeadLetter   string    // dead-letter topic, if any
 	Dir          string    // for temporary files; by default the system's
 
+	OnlyBytes bool // as in compare.Options
 	// Wait is how long the connector may take to deliver the listed rows; it always gets a few seconds.
 	Wait time.Duration
 
@@ -87,6 +88,7 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 		Dir:         v.Dir,
 		OnFinding:   v.Example,
 		ReportExtra: v.comparesAllRows(),
+		OnlyBytes:   v.OnlyBytes,
 		Encode:      v.EncodeFunc(ctx),
 		IsTenant:    v.cfg.IsTenant,
 	}
