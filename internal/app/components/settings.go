@@ -1,6 +1,7 @@
 package components
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
@@ -40,7 +41,7 @@ func settingsOf(c *config.Config, t *source.Table) evidence.Settings {
 		return evidence.Settings{}
 	}
 	e, _ := c.EventOf(t.Schema, t.Name)
-	settings := evidence.Settings{Place: hashOf(placeOf(e, &m)), Format: hashOf(formatOf(e, &m))}
+	settings := evidence.Settings{Place: hashOf(placeOf(e, &m)), IDAt: cmp.Or(e.IDLocation(), config.None), Format: hashOf(formatOf(e, &m))}
 	if i := t.Column(m.Payload); i >= 0 {
 		settings.Payload = evidence.TypeOf(t.Columns[i])
 	}
@@ -50,7 +51,7 @@ func settingsOf(c *config.Config, t *source.Table) evidence.Settings {
 // placeOf lists what decides a record's topic, key and id.
 func placeOf(e *config.Event, m *transform.Mapping) []any {
 	topic := strings.NewReplacer("{aggregate_type}", "{column:"+m.AggregateType+"}", "{event_type}", "{column:"+m.EventType+"}").Replace(m.Topic)
-	return []any{topic, e.Route.By, e.Route.Regex, e.Route.Replacement, m.AggregateID, e.KeyFormat, m.ID, e.IDLocation()}
+	return []any{topic, e.Route.By, e.Route.Regex, e.Route.Replacement, m.AggregateID, e.KeyFormat, m.ID}
 }
 
 // formatOf lists what decides a record's value.

@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/source"
 )
 
 // statuses says why a row has no record. It implements compare.Statuses.
@@ -32,9 +33,10 @@ import (
 //  4. The comparison with Kafka calls Found or Absent for the rows.
 //  5. complete adds to the report what the rows do not show.
 type statuses struct {
-	conn connector
-	cfg  *config.Config
-	wait time.Duration // Options.Wait
+	conn  connector
+	cfg   *config.Config
+	wait  time.Duration // Options.Wait
+	today evidence.Today
 
 	firstLoadErr error           // why the checkpoint could not be loaded before the listing
 	audit        *evidence.Audit // the listed rows, and the checkpoint from before the listing
@@ -62,7 +64,14 @@ const (
 // newStatuses loads the checkpoint before the rows are listed, so that every row that the checkpoint has counted is
 // visible to the listing.
 func (v *verifier) newStatuses(ctx context.Context) (*statuses, error) {
-	s := &statuses{conn: v.connector, cfg: v.cfg, wait: v.Wait}
+	s := &statuses{conn: v.connector, cfg: v.cfg, wait: v.Wait, today: components.Today(v.cfg)}
+	if settings := s.today.Settings; v.ID != "" { // the operator says where the id is, whatever the settings do
+		s.today.Settings = func(t *source.Table) evidence.Settings {
+			without := settings(t)
+			without.IDAt = ""
+			return without
+		}
+	}
 	saved, loadErr := s.loadCheckpoint(ctx)
 	s.firstLoadErr = loadErr // prove deals with it
 
@@ -126,7 +135,7 @@ func (s *statuses) prove(ctx context.Context) error {
 	saved, _ := s.loadCheckpoint(ctx) // s.resumability already says what is wrong
 	s.proof, err = s.checkpointOnlyProof(ctx, saved)
 	if err == nil {
-		s.proof.CompareWith(ctx, components.Today(s.cfg))
+		s.proof.CompareWith(ctx, s.today)
 	}
 	return err
 }
@@ -142,7 +151,7 @@ func (s *statuses) proveWithLog(ctx context.Context) (*evidence.Proof, error) {
 		DeadLetters: s.conn.deadLetters,
 		Columns:     components.IDColumns(s.cfg),
 		Counted:     components.CountedColumns(s.cfg),
-		Today:       components.Today(s.cfg),
+		Today:       s.today,
 		Store:       s.conn.store,
 		Wait:        max(command.OpenTransactionWait, s.wait),
 	})

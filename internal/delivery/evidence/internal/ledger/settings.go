@@ -10,7 +10,8 @@ import (
 // Settings identifies how a table's rows become records. The zero value is unknown. The JSON form is stored.
 type Settings struct {
 	Cluster string `json:"cluster,omitempty"` // Kafka's cluster id, or "" if that is unknown
-	Place   string `json:"place,omitempty"`   // a hash of what it takes to find a record: its topic, key and id
+	Place   string `json:"place,omitempty"`   // a hash of what decides a record's topic, key and id
+	IDAt    string `json:"id_at,omitempty"`   // where a record has that id, or "" if that does not matter
 	Format  string `json:"format,omitempty"`  // a hash of what decides its value
 	Payload string `json:"payload,omitempty"` // the payload column's type, which changes without a restart
 }
@@ -23,7 +24,7 @@ func (s Settings) Known() bool { return s.Place != "" }
 
 // OtherPlace reports whether the records of the two settings are known to be in different places.
 func (s Settings) OtherPlace(o Settings) bool {
-	return differ(s.Cluster, o.Cluster) || differ(s.Place, o.Place)
+	return differ(s.Cluster, o.Cluster) || differ(s.Place, o.Place) || differ(s.IDAt, o.IDAt)
 }
 
 // OtherValue reports whether the two settings are known to make different values of one row.
