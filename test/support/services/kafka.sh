@@ -125,7 +125,9 @@ kafka_format() {
   cached "$template" kafka_template "$1" "$template" || return 1
   find . -mindepth 1 -delete
   as_service cp -r "$template/data/." . || return 1
-  [ "$1" != kafka-second ] || as_service sed -i 's/^cluster.id=.*/cluster.id=b3V0Ym94ZC10ZXN0LTAwMg/' meta.properties
+  local cluster=$BASE # outboxd tells clusters apart by their ids
+  [ "$1" != kafka-second ] || cluster=$(port "$1")
+  as_service sed -i "s/^cluster.id=.*/cluster.id=$(printf 'b3V0Ym94ZC10%09dA' "$cluster")/" meta.properties
 }
 kafka_template() { # NAME DIRECTORY
   as_service "${java[@]}" -Xmx128m kafka.tools.StorageTool format -t b3V0Ym94ZC10ZXN0LTAwMQ -c "$conf" >"$(log "$1")" 2>&1 9>&- || exit 1
