@@ -165,19 +165,26 @@ func (r *recoverer) chooseCommands(g *gapSearch, f *refusal) {
 	missing := rows.FromTable + rows.FromLog
 	switch {
 	case rows.Doubtful() > 0:
-		if rows.LeftOut == 0 {
-			f.next.AllMissing = true
-		} else { // --all-missing would also publish the rows that are known to be left out on purpose
-			f.next.Since = SinceFor(g.selector.Earliest)
-		}
 		f.effects = append(f.effects, fmt.Sprintf(
 			"publishes the missing events (%d) and the unknown ones (%d), which consumers may then see twice",
 			missing, rows.Doubtful()))
 		f.offerGivingUp(r.Choices, "unknown rows are not needed",
 			"Only if you know that the unknown ones are not needed, leave them out")
+		since := SinceFor(g.selector.Earliest)
 		if g.selector.BeforeTakeover == rows.Doubtful() {
+			since = unixEpoch
 			f.insteadFirst = true
 			f.insteadText = "The unknown rows were in the table before this connector took over, so the lost log did not have them. To leave them as they are"
+		}
+		switch {
+		case g.selector.BeforeTakeover > 0 && since.After(unixEpoch):
+			f.next.Since = since
+			f.effects = append(f.effects, "omits the unknown rows before --since, which were in the table before this connector took over")
+		case rows.LeftOut > 0, len(g.selector.TablesWithOtherSettings()) > 0:
+			// --all-missing would also publish the rows that were left out on purpose, or delivered to an earlier topic.
+			f.next.Since = since
+		default:
+			f.next.AllMissing = true
 		}
 	case rows.MissingBeforeSince > 0:
 		f.effects = append(f.effects, "publishes the earlier rows too")

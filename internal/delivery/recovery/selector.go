@@ -143,7 +143,7 @@ type Selector struct {
 	Earlier compare.Examples
 	// BeforeTakeover counts the doubtful rows for which evidence.Recovery.PrecedesTakeover is true.
 	BeforeTakeover int64
-	// Earliest is the earliest creation time of a row that is missing or doubtful, or the epoch if one has none.
+	// Earliest is the earliest creation time of any other row that is missing or doubtful, or the epoch if one has none.
 	Earliest time.Time
 }
 
@@ -173,9 +173,10 @@ func (s *Selector) Absent(row compare.Absence) (compare.Choice, error) {
 	found := s.Examine(row.Row, row.Record)
 	o := s.choose(&row, found.Verdict)
 	s.Counts.add(o)
-	s.noteAbsent(&row, found.Verdict)
 	if o == maybeExpired && s.PrecedesTakeover(row.Row, found) {
 		s.BeforeTakeover++
+	} else {
+		s.noteAbsent(&row, found.Verdict)
 	}
 
 	// Three consumers need the outcome, each in a type of its own. The defaults are for a row that stays as it is.
@@ -215,8 +216,10 @@ func (s *Selector) choose(row *compare.Absence, verdict evidence.Verdict) outcom
 
 	switch verdict.Status {
 	case evidence.Delivered:
-		// The flags fill a new topic. But after a loss they only settle its doubtful rows, if the topic is in use already.
-		if verdict.Earlier && requested && (s.rules.OnRequest || s.ChangesSettings(row.Table)) {
+		// The flags fill a new topic. After a loss they are needed for the doubtful rows, so only --all-missing does, and
+		// only if the topic is not in use yet.
+		fillsTopic := s.rules.OnRequest || (s.rules.AllMissing && s.ChangesSettings(row.Table))
+		if verdict.Earlier && requested && fillsTopic {
 			return fromTable
 		}
 		if row.Record == evidence.Superseded {

@@ -120,9 +120,60 @@ func TestSelectorDecidesAndRecords(t *testing.T) {
 	}
 }
 
+// Row 4 is another program's, the connector has delivered row 5, and row 6 may have been lost with the log.
+func TestSuggestedCommandSendsNoOldRowAgain(t *testing.T) {
+	t.Parallel()
+	imported, now := time.Now().Add(-30*day), time.Now()
+	unverified := storedExclusion{Kind: evidence.ReasonUnverified}
+	unverified.Rows.Add([]byte("4"), imported)
+	topicA := storedExclusion{Kind: "settings", Reason: `{"usual": {"place": "a"}}`}
+	row := func(id string, record evidence.Record, at time.Time) compare.Absence {
+		return compare.Absence{Record: record, At: at, Row: evidence.Row{Table: "outbox", ID: []byte(id), Created: at}}
+	}
+	doubtful := row("6", evidence.Superseded, now)
+	for name, c := range map[string]struct {
+		topic string
+		rows  []compare.Absence
+	}{
+		"after an import":  {"a", []compare.Absence{row("4", evidence.MayBeGone, imported), row("5", evidence.MayBeGone, now), doubtful}},
+		"with a new topic": {"b", []compare.Absence{row("5", evidence.Absent, now), doubtful}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			read := numberedRow("5")
+			read.Tx.CommitAt = now
+			saved := evidencetest.SavedWithLedger(ledgerOf(t, true, []storedExclusion{unverified, topicA}), "fake:1", numberedColumns, []source.Row{read})
+			state, err := evidence.Load(saved)
+			must(t, err)
+			p, err := evidence.WithoutLog(t.Context(), saved, state, numberedColumns, nil, evidence.PositionLost)
+			must(t, err)
+			p.CompareWith(t.Context(), evidence.Today{Settings: func(*source.Table) evidence.Settings { return evidence.Settings{Place: c.topic} }})
+
+			selectWith := func(choices Choices) *Selector {
+				audit := evidence.NewAudit(p, evidence.Cleanup{})
+				audit.AddTable(numbered)
+				for i := range c.rows {
+					audit.AddRow(&c.rows[i].Row, new(numberedRow(string(c.rows[i].ID))))
+				}
+				s := NewSelector(Rules{Choices: choices}, audit, newPlan(t))
+				for _, row := range c.rows {
+					_, err := s.Absent(row)
+					must(t, err)
+				}
+				return s
+			}
+			var f refusal
+			(&recoverer{}).chooseCommands(&gapSearch{selector: selectWith(Choices{})}, &f)
+			expect.Equal(t, "rows of the suggested command", selectWith(f.next).Counts.FromTable, 1)
+			expect.Equal(t, "rows of --all-missing", selectWith(Choices{AllMissing: true}).Counts.FromTable, 2)
+		})
+	}
+}
+
 // storedExclusion is an exclusion in a checkpoint's ledger.
 type storedExclusion struct {
 	Kind     evidence.Reason `json:"kind"`
+	Reason   string          `json:"reason,omitempty"`
 	Accepted bool            `json:"accepted"`
 	Rows     source.RowSet   `json:"rows"`
 }
