@@ -43,6 +43,7 @@ type connector struct {
 	restored     bool
 	purged       bool // outboxd has been told to delete rows
 	recoveries   int
+	otherDoubts  bool // see noteDoubts
 	acceptedGaps []*acceptedGap
 
 	// These matter in an unattended world.

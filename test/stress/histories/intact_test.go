@@ -20,20 +20,32 @@ func (c *connector) intact() bool {
 
 // unprovable returns why neither Kafka nor the checkpoint can show that a delivered row was delivered, or "".
 func (c *connector) unprovable(e *event) excuse {
-	deleted := func(e *event) bool { return e.deletedByApp }
+	deleted := func(e *event) bool { return e.deletedByApp || e.undone }
+	deletedAndLost := e.exposedToLoss && slices.ContainsFunc(c.events, deleted)
 	switch {
+	case deletedAndLost && e.otherForm: // the table may have been emptied, so the record may be another row's
+		return countSpoiled
 	case e.inKafka():
 		return ""
 	case e.beforeImport:
 		return relayRecordGone
 	case c.tampered:
 		return historyReplaced
-	case e.exposedToLoss && slices.ContainsFunc(c.events, deleted):
+	case deletedAndLost:
 		return countSpoiled
 	case c.world.ids == uuidIDs && c.world.created == noTime && (e.movedInLoss || (e.exposedToLoss && len(e.retained) == 0)):
 		return noKeys
 	}
 	return ""
+}
+
+var unknownRows = regexp.MustCompile(`(?m)^doubt +(\d+) rows are unknown`)
+
+// noteDoubts records whether a recovery has had more to doubt than the imported rows without a record. Those alone are no
+// reason to publish anything.
+func (c *connector) noteDoubts(recovery result) {
+	imported := filter(c.events, func(e *event) bool { return e.inTable && e.beforeImport && !e.inKafka() })
+	c.otherDoubts = c.otherDoubts || c.gapOpen || c.tampered || sumOfMatches(unknownRows, recovery.stdout) > len(imported)
 }
 
 // judgeResent judges another copy of an event that the checkpoint covered, which has arrived behind a newer event.
@@ -46,6 +58,8 @@ func (c *connector) judgeResent(e, newer *event) {
 		c.excuse(newPayload, e)
 	case e.forgotten:
 		c.excuse(historyReplaced, e)
+	case why == relayRecordGone && !c.otherDoubts:
+		c.violate(resent, "%s was published again, behind %s, although only imported rows were in doubt", e, newer)
 	case why != "":
 		c.excuse(why, e)
 	default:

@@ -34,6 +34,9 @@ func (c *connector) command(args ...string) result {
 	if r.exit == 0 && !readsOnly {
 		c.succeeded(args, r.stdout, before)
 	}
+	if args[0] == "recover" && r.exit != 0 {
+		c.noteDoubts(r)
+	}
 	c.checkVerdict(args, r)
 	return r
 }

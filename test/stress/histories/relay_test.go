@@ -46,6 +46,13 @@ func (c *connector) takeOver(r *rand.Rand) {
 		c.giveUp(adviceFails, "the import fails: %s%s", converted.found, applied.found)
 	}
 	c.repair(r)
+
+	// An event that commits after the import shows that the connector has left the imported rows behind. MariaDB's
+	// commit times are whole seconds.
+	time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second)))
+	for imported := len(c.events); len(c.events) == imported; {
+		c.transact(r, false, randomKey(r))
+	}
 }
 
 // relay publishes events with outboxd's ids and keys. Like Debezium when it expands JSON, it drops spaces and nulls.

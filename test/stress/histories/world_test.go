@@ -148,6 +148,7 @@ func (w *world) varyOrigin(r *rand.Rand) {
 	w.payloadType = pick(r, "json", "json", "text")
 	if chance(r, 18) && !w.tenants {
 		w.start = startRelay
+		w.pastCommits = false // the import's own time is real
 		w.earlierRows = 3 + r.IntN(10)
 	}
 }
