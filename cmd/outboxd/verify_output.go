@@ -120,6 +120,9 @@ func caveatsText(r compare.Report, o verifyOptions) string {
 	}
 	count(r.Counts[compare.Suspect], "record", "in a suspect order, which concurrent transactions could explain")
 	count(r.NoID, "record", "without an id; specify its location with --id")
+	if len(r.OtherSettings) > 0 && r.OtherSettingsHold {
+		fmt.Fprintf(&b, "every row has its record, but %s\n", evidence.OtherSettings)
+	}
 	for _, t := range r.MissingTopics {
 		fmt.Fprintf(&b, "topic %s does not exist\n", t)
 	}

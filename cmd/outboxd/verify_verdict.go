@@ -45,7 +45,7 @@ func summarizeReport(r compare.Report, o verifyOptions) (headline string, err er
 	var found string
 	var fix advice.Advice
 	switch {
-	case len(r.OtherSettings) > 0:
+	case len(r.OtherSettings) > 0 && !r.OtherSettingsHold:
 		found = strings.Join(append(findings, evidence.OtherSettings+" ("+tenant.Some(r.OtherSettings)+")"), ", ")
 		fix = advice.Join(keepRows, advice.Do("%s", evidence.OtherSettingsFix))
 		if r.NeedsRecovery {
@@ -148,7 +148,11 @@ func recoverFix(r compare.Report) advice.Advice {
 	if len(r.MissingTopics) > 0 {
 		retired = advice.Do("If a topic was deleted on purpose, `outboxd purge --older-than AGE --dry-run` prints the command that deletes its rows.")
 	}
-	return advice.Join(keepRows, moved, advice.Run("To publish the rows that Kafka lacks, stop the connector and run:", command), retired)
+	publish := advice.Run("To publish the rows that Kafka lacks, stop the connector and run:", command)
+	if r.Records == 0 { // publishing cannot put an old event behind a newer one
+		return advice.Join(keepRows, publish, moved, retired)
+	}
+	return advice.Join(keepRows, moved, publish, retired)
 }
 
 func unknownFix(r compare.Report) advice.Advice {

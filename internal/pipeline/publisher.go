@@ -69,7 +69,7 @@ func (p *publisher) bind(ctx context.Context) {
 func (p *publisher) publish(ctx context.Context, b *batch) error {
 	rows := b.Rows
 	messages := b.messages
-	p.recorder.Count(rows, b.Position)
+	p.recorder.Count(ctx, rows, b.Position)
 	if len(rows) == 0 {
 		return p.trackEmpty(ctx, b)
 	}

@@ -163,7 +163,7 @@ func (r *reader) read(ctx, untilOperation context.Context) (batch, error) {
 		return b, err
 	}
 	alreadyDelivered := received.Rows[:len(received.Rows)-len(b.Rows)]
-	r.countDelivered(alreadyDelivered)
+	r.countDelivered(ctx, alreadyDelivered)
 	if r.filter != nil {
 		b.filter(r.filter)
 	}
@@ -228,10 +228,10 @@ func (r *reader) nextOrQuiet(ctx context.Context, limit time.Duration) (b source
 
 // countDelivered adds rows that an earlier session delivered to the tally. The saved tally lacks them, because it ends
 // before their transaction.
-func (r *reader) countDelivered(rows []source.Row) {
+func (r *reader) countDelivered(ctx context.Context, rows []source.Row) {
 	for i := range rows {
 		if r.filter == nil || r.filter(&rows[i]) {
-			r.recorder.Count(rows[i:i+1], "")
+			r.recorder.Count(ctx, rows[i:i+1], "")
 		}
 	}
 }

@@ -158,7 +158,7 @@ func (h *rejectionHandler) handle(ctx context.Context, b *batch, ex *exception) 
 
 	ex.row = &b.Rows[i]
 	ex.pos = b.positionAfter(i + 1)
-	h.recorder.Count(b.Rows[i:i+1], ex.pos)
+	h.recorder.Count(ctx, b.Rows[i:i+1], ex.pos)
 	if i < len(b.messages) { // otherwise the row is unroutable
 		ex.message = &b.messages[i]
 	}

@@ -13,7 +13,7 @@ const (
 	firstRecords = 100
 	// So many keys are taken to be more than an operator has released from parking.
 	manyKeys = 20
-	// So many transactions are taken to be more than were open at one time, or than share a pool of ids.
+	// So many transactions are taken to be more than were open at one time.
 	manyCommits = 60
 
 	// clockMargin exceeds the difference between any two time zones.
@@ -194,7 +194,7 @@ func (a *absentEvent) followsLeadingRecords(partition *extent, count int) bool {
 		// The count includes the rows that were left out, so a clear contradiction by the clock outweighs it.
 		precedesByClock := r.At-r.created < hour && a.stamp < r.At-second
 		moreThanRemoved := partition.absent > partition.Start && !precedesByClock
-		if haveRows && number != NoNumber && (moreThanRemoved || (len(commits) >= manyCommits && !a.columnTime)) {
+		if haveRows && number != NoNumber && (moreThanRemoved || (len(commits) >= manyCommits && !a.columnTime && a.created != 0)) {
 			return true
 		}
 	}

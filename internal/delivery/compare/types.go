@@ -164,6 +164,9 @@ type Report struct {
 	Earlier, Elsewhere int64 `json:"-"`
 	// OtherSettings names the tables that the connector publishes with other settings than this comparison's.
 	OtherSettings []string `json:"-"`
+	// OtherSettingsHold means that those are no outdated ones, and that every row has its record under them all the
+	// same, as in a mirror or in a topic that a recovery has filled.
+	OtherSettingsHold bool `json:"-"`
 	// MovedAt is the result of evidence.Audit.MovedAt.
 	MovedAt time.Time `json:"-"`
 

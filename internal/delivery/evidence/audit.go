@@ -38,7 +38,9 @@ type Audit struct {
 	cleanup      Cleanup
 	tables       map[string]*auditedTable
 
-	oldestUnrecorded time.Time // the creation time of the oldest vanished row whose settings are unknown
+	// These describe the rows that were read, but that Kafka lacks.
+	oldestVanished time.Time // by creation time
+	lostForCertain bool      // one of them has recorded settings, so no move explains it
 }
 
 // auditedTable counts the rows of one table.
@@ -132,8 +134,9 @@ func (a *Audit) decide(row Row, e rowEvidence) Verdict {
 	if v.Earlier && e.Altered {
 		v.Reason = ReasonAltered
 	}
-	if v.Reason == ReasonVanished && e.Unrecorded {
-		a.oldestUnrecorded = earliest(a.oldestUnrecorded, row.Created)
+	if v.Reason == ReasonVanished {
+		a.oldestVanished = earliest(a.oldestVanished, row.Created)
+		a.lostForCertain = a.lostForCertain || !e.Unrecorded
 	}
 	return v
 }

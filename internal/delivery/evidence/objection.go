@@ -16,11 +16,11 @@ type Objection struct {
 	Updated bool
 }
 
-// NeedsRecord reports whether ObjectionTo depends on what Kafka shows about a row. If listedAsAltered is set, only an
-// equal record matters.
-func (p *Proof) NeedsRecord(t *source.Table, row *source.Candidate) (needed, listedAsAltered bool) {
-	listedAsAltered = p.altered(p.today.version(t).name, row.ID, row.Created) == source.Member
-	return listedAsAltered || !p.provenanceOf(t, row.ID, row.Created, time.Time{}).elsewhere, listedAsAltered
+// IgnoresAbsence reports whether ObjectionTo is the same for a row whether or not it lacks a record. A search for that
+// record then need not be thorough.
+func (p *Proof) IgnoresAbsence(t *source.Table, row *source.Candidate) bool {
+	v := p.provenanceOf(t, row.ID, row.Created, time.Time{})
+	return v.elsewhere || v.altered == source.Member
 }
 
 // ObjectionTo returns the objection to purging or marking a row, given what Kafka shows about it.
@@ -30,20 +30,17 @@ func (p *Proof) ObjectionTo(t *source.Table, row *source.Candidate, record Recor
 	}
 	name, traits, _ := p.keyCensus.CandidateTraits(t, row)
 	v := p.provenanceOf(t, row.ID, row.Created, time.Time{})
-	altered := p.altered(name, row.ID, row.Created)
-	// Release 0.5.0 has also listed the rows that it did not find, and those of earlier settings.
-	maybeListedWrongly := altered != source.NotMember && v.unrecorded
 	foreign := v.foreign && p.keyCensus.Find(name, row.ID, traits) != tally.Read
 
 	switch {
 	case (record == Absent || record == NoTopic) && !v.elsewhere:
 		givenUp := p.state.ledger.Lookup(name, row.ID, row.Created).Accepted // in a recovery
-		return Objection{Reason: ReasonMissing, Waivable: record == NoTopic || givenUp || maybeListedWrongly}
-	case altered == source.Member:
-		return Objection{Reason: ReasonAltered, Waivable: maybeListedWrongly}
-	case record == Differs && !v.earlier() && !foreign && !p.today.UpdatesIntended:
-		return Objection{Reason: ReasonAltered, Waivable: maybeListedWrongly, Updated: !p.HasOtherSettings(t)}
-	case altered == source.MaybeMember: // too many rows were altered to list them
+		return Objection{Reason: ReasonMissing, Waivable: record == NoTopic || givenUp || v.maybeListedWrongly}
+	case v.altered == source.Member:
+		return Objection{Reason: ReasonAltered, Waivable: v.maybeListedWrongly}
+	case record == Differs && !v.otherValue && !foreign && !p.today.UpdatesIntended:
+		return Objection{Reason: ReasonAltered, Waivable: v.maybeListedWrongly, Updated: !p.HasOtherSettings(t)}
+	case v.altered == source.MaybeMember: // as when too many rows were altered to list them
 		return Objection{Reason: ReasonUnverified, Waivable: true}
 	}
 	return Objection{}

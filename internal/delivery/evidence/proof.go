@@ -43,7 +43,7 @@ type Proof struct {
 	Interruption error
 
 	today      todaysSettings
-	recovering bool // today's settings are about to become the connector's
+	recovering bool // it publishes with today's settings, whatever the connector's are
 
 	state         *State
 	eventualTally tally.Tally // what the state's tally will be once the connector has read the pending events

@@ -102,6 +102,15 @@ func (p *Proof) HasOtherSettings(t *source.Table) bool {
 	return record != nil && record.Settings.Disagree(today)
 }
 
+// HadSettings reports whether today's settings for a table are those of an earlier period.
+func (p *Proof) HadSettings(t *source.Table) bool {
+	name, today := p.today.of(t)
+	record := p.state.ledger.Tables[name]
+	return record != nil && slices.ContainsFunc(record.Periods, func(period ledger.Period) bool {
+		return period.Settings.Known() && !period.Settings.Disagree(today)
+	})
+}
+
 // provenance says how a row was published, compared with today. It is the rule by which every command decides what
 // Kafka can show: a row is held against Kafka only if it was published with today's settings.
 type provenance struct {
@@ -115,6 +124,9 @@ type provenance struct {
 
 	unrecorded bool // its settings are unknown, so it is held against Kafka
 	listed     bool // a period lists it, so the connector has read it
+
+	altered            source.Membership // whether the connector has noticed an update of a published column
+	maybeListedWrongly bool              // that may be a release's mistake
 }
 
 // earlier reports whether the row was published with other settings than today's.
@@ -135,7 +147,10 @@ func (p *Proof) provenanceOf(t *source.Table, id []byte, created, recordAt time.
 	}
 	name, today := p.today.of(t)
 	record := p.state.ledger.Tables[name]
-	// A command with the wrong settings must not excuse every row. A recovery makes its settings the connector's.
+	if !p.today.UpdatesIntended {
+		v.altered = p.state.ledger.LookupAltered(name, id, created)
+	}
+	// A command with the wrong settings must not excuse every row.
 	if record == nil || (record.Settings.Disagree(today) && !p.recovering) {
 		return v
 	}
@@ -152,8 +167,8 @@ func (p *Proof) provenanceOf(t *source.Table, id []byte, created, recordAt time.
 		}
 	}
 
-	placed := false
 	v.unrecorded = !record.Settings.Known()
+	var own Settings // those of the first period that has the row
 	for i := range record.Periods {
 		period := &record.Periods[i]
 		v.unrecorded = v.unrecorded || (!period.Settings.Known() && period.Contains(id, created) != source.NotMember)
@@ -162,25 +177,35 @@ func (p *Proof) provenanceOf(t *source.Table, id []byte, created, recordAt time.
 			continue
 		}
 		v.listed = v.listed || membership == source.Member
-		v.otherValue = v.otherValue || period.Settings.OtherValue(today)
 		v.otherProgram = v.otherProgram || period.Settings.Format == ledger.Other
-		if !placed && period.Settings.Known() {
-			v.elsewhere = period.Settings.OtherPlace(today)
-			placed = v.elsewhere || membership == source.Member
+		v.otherValue = v.otherValue || period.Settings.OtherPayload(today) // converting the column back restores no text
+		if !own.Known() {
+			own = period.Settings
 		}
 	}
-	v.otherValue = v.otherValue || record.Settings.OtherValue(today)
-	v.elsewhere = v.elsewhere || (!placed && record.Settings.OtherPlace(today))
+	if !own.Known() {
+		own = record.Settings
+	}
+	v.elsewhere = own.OtherPlace(today)
+	v.otherValue = v.otherValue || v.otherProgram || own.OtherValue(today) || record.Settings.OtherPayload(today)
+
+	// Release 0.5.0 has also listed the rows that it did not find, and those of earlier settings.
+	if v.altered != source.NotMember && record.AlteredByRelease {
+		v.maybeListedWrongly = v.unrecorded
+		if v.earlier() {
+			v.altered = source.MaybeMember
+		}
+	}
 	return v
 }
 
 // applyProvenance withdraws what Kafka cannot show about a row, and adds what the periods show.
 func (a *Audit) applyProvenance(p *Proof, row Row, e *rowEvidence) {
 	v := p.provenanceOf(a.ensureTable(row.Table).table, row.ID, row.Created, time.Time{})
-	if v.elsewhere && (e.Record == Absent || e.Record == Overdue || e.Record == Differs) {
+	if v.elsewhere && (e.Record == Absent || e.Record == Overdue) {
 		e.Record = MayBeGone
 		e.Elsewhere = true
-		e.Altered = p.altered(row.Table, row.ID, row.Created) == source.Member
+		e.Altered = v.altered == source.Member
 	}
 	e.Unrecorded = v.unrecorded
 	if v.listed && !e.Ledger.InGap && !e.mayBeAnotherRow() {
@@ -198,7 +223,7 @@ func (e *rowEvidence) mayBeAnotherRow() bool {
 // of the connector's settings.
 func (a *Audit) Accepts(p *Proof, row Row, recordAt time.Time, hasEqual bool) (accepted, earlier bool) {
 	v := p.provenanceOf(a.ensureTable(row.Table).table, row.ID, row.Created, recordAt)
-	if p.altered(row.Table, row.ID, row.Created) == source.Member {
+	if v.altered == source.Member {
 		return false, false
 	}
 
@@ -216,10 +241,10 @@ func (a *Audit) Accepts(p *Proof, row Row, recordAt time.Time, hasEqual bool) (a
 	return accepted, accepted && !v.otherProgram
 }
 
-// HasOtherSettings returns the sorted names of the tables for which Proof.HasOtherSettings is true.
-func (a *Audit) HasOtherSettings(p *Proof) (tables []string) {
+// TablesWhere returns the sorted names of the listed tables that satisfy a condition, such as Proof.HasOtherSettings.
+func (a *Audit) TablesWhere(condition func(*source.Table) bool) (tables []string) {
 	for name, t := range a.tables {
-		if t.table != nil && p.HasOtherSettings(t.table) {
+		if t.table != nil && condition(t.table) {
 			tables = append(tables, name)
 		}
 	}
@@ -235,18 +260,10 @@ func (a *Audit) MovedAt(oldestRecord time.Time) time.Time {
 	if at.IsZero() {
 		at = a.initialProof.state.LastCommit().Truncate(time.Millisecond).Add(time.Millisecond)
 	}
-	if a.oldestUnrecorded.IsZero() || a.oldestUnrecorded.After(at.Add(zoneMargin)) {
+	if a.lostForCertain || a.oldestVanished.IsZero() || a.oldestVanished.After(at.Add(zoneMargin)) {
 		return time.Time{}
 	}
 	return at.UTC()
-}
-
-// altered returns whether the connector has noticed an update that has, or may have, changed a published column of a row.
-func (p *Proof) altered(table string, id []byte, created time.Time) source.Membership {
-	if p.today.UpdatesIntended {
-		return source.NotMember
-	}
-	return p.state.ledger.LookupAltered(table, id, created)
 }
 
 // OtherSettings explains Proof.HasOtherSettings, and OtherSettingsFix says what to do about it.

@@ -75,9 +75,9 @@ func TestProvenanceOfRow5(t *testing.T) {
 			periods: periods{{Settings: topicA, Rows: idsUpTo(4)}, {Settings: topicB, Rows: idsUpTo(9)}},
 			current: topicA, today: topicA, want: provenance{elsewhere: true, listed: true},
 		},
-		"perhaps during a detour": {
+		"before a detour of a large table": {
 			periods: periods{{Settings: topicA, Rows: boundedBy(5)}, {Settings: topicB, Rows: boundedBy(9)}},
-			current: topicA, today: topicA, want: provenance{elsewhere: true},
+			current: topicA, today: topicA,
 		},
 		"many changes ago": {
 			periods: periods{
@@ -150,10 +150,10 @@ func TestObjections(t *testing.T) {
 	t.Parallel()
 	const ofRelease, elsewhere, today, imported = "1", "2", "3", "4"
 	for _, c := range []struct {
-		id     string
-		listed bool // as altered
-		record Record
-		want   Objection
+		id                string
+		listed, byRelease bool // as altered
+		record            Record
+		want              Objection
 	}{
 		{id: today, record: Present},
 		{id: today, record: MayBeGone},
@@ -162,10 +162,13 @@ func TestObjections(t *testing.T) {
 		{id: today, record: NoTopic, want: Objection{Reason: ReasonMissing, Waivable: true}},
 		{id: today, listed: true, record: MayBeGone, want: Objection{Reason: ReasonAltered}},
 		{id: today, listed: true, record: Present},
-		{id: elsewhere, record: NotSearched},
+		{id: elsewhere, record: Absent},
+		{id: elsewhere, record: Differs, want: Objection{Reason: ReasonAltered, Updated: true}},
+		{id: elsewhere, listed: true, byRelease: true, record: Absent, want: Objection{Reason: ReasonUnverified, Waivable: true}},
+		{id: ofRelease, listed: true, record: MayBeGone, want: Objection{Reason: ReasonAltered}},
 		{id: elsewhere, listed: true, record: Absent, want: Objection{Reason: ReasonAltered}},
 		{id: ofRelease, record: Absent, want: Objection{Reason: ReasonMissing}},
-		{id: ofRelease, listed: true, record: Absent, want: Objection{Reason: ReasonMissing, Waivable: true}},
+		{id: ofRelease, listed: true, byRelease: true, record: Absent, want: Objection{Reason: ReasonMissing, Waivable: true}},
 		{id: imported, record: Differs},
 		{id: imported, record: Absent, want: Objection{Reason: ReasonMissing}},
 	} {
@@ -182,7 +185,7 @@ func TestObjections(t *testing.T) {
 				record.Exclusions = []Exclusion{{Kind: ledger.Unverified, Rows: row}}
 			}
 			if c.listed {
-				record.Altered = row
+				record.Altered, record.AlteredByRelease = row, c.byRelease
 			}
 		})
 		if got := p.ObjectionTo(publishedTable, &source.Candidate{ID: []byte(c.id)}, c.record); got != c.want {

@@ -172,7 +172,7 @@ func (r *Recorder) Resume(ctx context.Context, at source.Position, addMissingTab
 		r.addMissingTables(ctx, at)
 	}
 	r.recordMappings(anyParked)
-	r.recordSettings(ctx, at)
+	r.recordSettings(ctx)
 	r.reviewAltered()
 
 	// NarrowGaps seals only gaps, and does so precisely: it limits them to the rows that the tally has not counted.
@@ -330,8 +330,9 @@ func (r *Recorder) Apply(facts ...Fact) {
 }
 
 // Count adds rows that were read to the tally. pos is the position after them, or "" inside a transaction. Call it
-// before pos is handed to the pipeline's tracker, after which pos may be saved at any time.
-func (r *Recorder) Count(rows []source.Row, pos source.Position) {
+// before pos is handed to the pipeline's tracker, after which pos may be saved at any time. If a migration has changed
+// the payload's type, it may read the tables.
+func (r *Recorder) Count(ctx context.Context, rows []source.Row, pos source.Position) {
 	if r.cfg.Counted == nil {
 		return
 	}
@@ -340,7 +341,7 @@ func (r *Recorder) Count(rows []source.Row, pos source.Position) {
 	for n := r.untilNewVersion(rows); n < len(rows); n = r.untilNewVersion(rows) {
 		r.tally.count(rows[:n], "", holdWitness)
 		rows = rows[n:]
-		r.recordVersion(rows[0].Table)
+		r.recordVersion(ctx, rows[0].Table)
 	}
 	r.tally.count(rows, pos, holdWitness)
 	if r.alteredSinceCount.Load() { // only now does the tally have the rows that were inserted with the updated ones

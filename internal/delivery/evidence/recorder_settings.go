@@ -21,13 +21,13 @@ const (
 	maxListedRows = source.MaxRowSetSize
 )
 
-// recordSettings records today's settings for each table. If the rows before the position at were published with other
+// recordSettings records today's settings for each table. If its rows so far were published with other
 // ones, it ends their period first. The ledger must be saved before any row is read.
 //
 // The tally gives the period bounds, such as "ids up to 30". Those are only roughly right if ids are out of order, and
 // there are none for a table without integer ids or creation times. So the rows of small tables are listed too.
-func (r *Recorder) recordSettings(ctx context.Context, at source.Position) {
-	if r.cfg.Validated == nil {
+func (r *Recorder) recordSettings(ctx context.Context) {
+	if r.cfg.Validated == nil || r.cfg.Recovering {
 		return
 	}
 	r.mu.Lock()
@@ -39,14 +39,8 @@ func (r *Recorder) recordSettings(ctx context.Context, at source.Position) {
 
 	tables := r.cfg.Validated()
 	var listed map[string]source.RowSet
-	if r.cfg.Tables != nil && slices.ContainsFunc(tables, r.isWorthListing) && r.baseline.wait(limited) == nil {
-		position := checkpoint.Checkpoint{Position: at}
-		r.SaveTo(&position)
-		var err error
-		listed, err = r.cfg.Tables.Published(limited, position)
-		if err != nil {
-			r.cfg.Log.Debug("cannot list the rows that were published with the earlier settings", zap.Error(err))
-		}
+	if slices.ContainsFunc(tables, func(t *source.Table) bool { return r.isWorthListing(t, fewRows) }) {
+		listed = r.listPublished(ctx)
 	}
 	if ctx.Err() != nil { // no row is read, and the next session tries again
 		return
@@ -61,8 +55,24 @@ func (r *Recorder) recordSettings(ctx context.Context, at source.Position) {
 	r.encodingStale = true
 }
 
-// isWorthListing reports whether a table's settings have changed, unless it is likely to have too many rows.
-func (r *Recorder) isWorthListing(t *source.Table) bool {
+// listPublished returns the rows before the reader's last position, or nil if they cannot be listed.
+func (r *Recorder) listPublished(ctx context.Context) map[string]source.RowSet {
+	ctx, cancel := context.WithTimeout(ctx, tableQueryTimeout)
+	defer cancel()
+	if r.cfg.Tables == nil || r.baseline.wait(ctx) != nil {
+		return nil
+	}
+	at := checkpoint.Checkpoint{Position: r.tally.latest()}
+	r.SaveTo(&at)
+	listed, err := r.cfg.Tables.Published(ctx, at)
+	if err != nil {
+		r.cfg.Log.Debug("cannot list the rows that were published with the earlier settings", zap.Error(err))
+	}
+	return listed
+}
+
+// isWorthListing reports whether a table's settings have changed, and it has no bounds or at most limit rows were read.
+func (r *Recorder) isWorthListing(t *source.Table, limit int64) bool {
 	name, today := r.today.of(t)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -70,7 +80,7 @@ func (r *Recorder) isWorthListing(t *source.Table) bool {
 		return false
 	}
 	read := r.tally.readSoFar(name)
-	return read.Unbounded() || read.Count <= fewRows
+	return read.Unbounded() || (0 < read.Count && read.Count <= limit)
 }
 
 // changeSettingsLocked makes today's settings those of a table. listed may have the rows that were published so far.
@@ -104,12 +114,19 @@ func (r *Recorder) untilNewVersion(rows []source.Row) int {
 }
 
 // recordVersion records the settings of a table's new version, none of whose rows has been counted yet.
-func (r *Recorder) recordVersion(t *source.Table) {
+func (r *Recorder) recordVersion(ctx context.Context, t *source.Table) {
 	r.today.version(t).recorded = true
+	var listed map[string]source.RowSet
+	if r.isWorthListing(t, 0) { // bounds are better, because they include the earlier rows of this batch
+		listed = r.listPublished(ctx)
+	}
+	if ctx.Err() != nil {
+		return
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.takeReportsLocked()
-	r.changeSettingsLocked(t, nil)
+	r.changeSettingsLocked(t, listed)
 }
 
 var errTooManyRows = errors.New("the tables have too many rows")

@@ -27,13 +27,13 @@ func TestRowsOfAGapAreNotTakenForEarlierOnesWithTheirIDs(t *testing.T) {
 	r.Begin("0")
 	r.Resume(t.Context(), "0", false, false)
 	r.Apply(Started{Table: "outbox"})
-	r.Count([]source.Row{row(1, "old"), row(2, "old")}, "1")
+	r.Count(t.Context(), []source.Row{row(1, "old"), row(2, "old")}, "1")
 	current := []source.Row{row(1, "new"), row(2, "new"), row(3, "new")}
 	var passedOver source.RowSet
 	passedOver.Add([]byte("1"), time.Time{})
 	passedOver.Add([]byte("2"), time.Time{})
 	r.Apply(Gap{}, Sealed{"outbox": passedOver})
-	r.Count(current[2:], "2")
+	r.Count(t.Context(), current[2:], "2")
 	saved := checkpoint.Checkpoint{Position: "2"}
 	r.SaveTo(&saved)
 

@@ -58,10 +58,7 @@ type recoveredTable struct {
 	gap        source.RowSet
 	unverified source.RowSet
 
-	// earlier has the delivered rows that need a new period: all if the recovery changes the settings, and otherwise
-	// those of another program, whose exclusion the recovery removes.
-	earlier    source.RowSet
-	anyForeign bool
+	foreign source.RowSet // the delivered rows of another program, whose exclusion the recovery removes
 
 	anyLeftOut  bool // the table still has a LeftOut row
 	anyIDReused bool // a newer row has the id of a row that was LeftOut, or in an accepted exclusion
@@ -96,7 +93,7 @@ func (r *Recovery) ensureTable(name string) *recoveredTable {
 // Found notes that Kafka has a row's record.
 func (r *Recovery) Found(row Row) {
 	r.Audit.Found(row)
-	r.noteDelivered(row)
+	r.noteForeign(row)
 	t := r.ensureTable(row.Table)
 	isLast := !t.anyDelivered || row.Rank > t.lastDelivered
 	if !row.InLog && isLast { // the ranks of rows from the log are not comparable with those from the table
@@ -114,6 +111,7 @@ func (r *Recovery) Found(row Row) {
 }
 
 // ChangesSettings reports whether the recovery publishes a table with other settings than the connector has last used.
+// It does not record them, because they may be a mistake. Its rows then stay missing under the connector's.
 func (r *Recovery) ChangesSettings(table string) bool {
 	t := r.Audit.ensureTable(table).table
 	return t != nil && r.Audit.initialProof.HasOtherSettings(t)
@@ -121,19 +119,16 @@ func (r *Recovery) ChangesSettings(table string) bool {
 
 // TablesWithOtherSettings returns the sorted names of the tables for which ChangesSettings is true.
 func (r *Recovery) TablesWithOtherSettings() []string {
-	return r.Audit.HasOtherSettings(r.Audit.initialProof)
+	return r.Audit.TablesWhere(r.Audit.initialProof.HasOtherSettings)
 }
 
-// noteDelivered adds a row that is not published again to its table's earlier rows, if it is one.
-func (r *Recovery) noteDelivered(row Row) {
-	t := r.ensureTable(row.Table)
+// noteForeign remembers a delivered row if another program has published it.
+func (r *Recovery) noteForeign(row Row) {
 	p := r.Audit.initialProof
 	// Only the provenance shows an unverified row that is also in a gap.
 	unverified := p.lookUp(row).Kind == ledger.Unverified || p.provenanceOf(r.Audit.ensureTable(row.Table).table, row.ID, row.Created, time.Time{}).foreign
-	foreign := unverified && r.Audit.census.Find(row.Table, row.ID, row.Traits) != tally.Read
-	if foreign || r.ChangesSettings(row.Table) {
-		t.earlier.Add(row.ID, row.Created)
-		t.anyForeign = t.anyForeign || foreign
+	if unverified && r.Audit.census.Find(row.Table, row.ID, row.Traits) != tally.Read {
+		r.ensureTable(row.Table).foreign.Add(row.ID, row.Created)
 	}
 }
 
@@ -252,7 +247,7 @@ func (r *Recovery) Settle(row Row, f Finding, fate Fate) {
 func (r *Recovery) noteUnchanged(t *recoveredTable, row Row, f Finding) {
 	switch {
 	case f.Status != Excluded: // it is delivered or parked
-		r.noteDelivered(row)
+		r.noteForeign(row)
 		r.newTally.Add(row.Table, row.ID, row.Traits)
 	case f.Reason == ReasonSkipped:
 		r.skipped.Add(row.Table, row.ID) // it may be known only from its dead letter
@@ -283,31 +278,8 @@ func (f recovered) applyTo(s *State) {
 	for name, found := range f.recovery.tables {
 		f.rewriteExclusions(s.ledger.EnsureTable(name), found, now)
 	}
-	for name, t := range f.recovery.Audit.tables {
-		if record := s.ledger.Tables[name]; record != nil && t.table != nil {
-			f.endPeriod(name, record, now)
-		}
-	}
-	if cluster := f.recovery.Audit.initialProof.today.cluster; cluster.ID != "" {
-		s.ledger.SetCluster(cluster)
-	}
 	s.Apply(&f.recovery.skipped)
 	s.tally = f.recovery.newTally.Tally()
-}
-
-// endPeriod records which of a table's rows were not published with the recovery's settings.
-func (f recovered) endPeriod(name string, record *ledger.Table, now time.Time) {
-	found := f.recovery.ensureTable(name)
-	period := ledger.Period{Settings: record.Settings, Rows: found.earlier, Until: now}
-	if f.recovery.ChangesSettings(name) {
-		_, record.Settings = f.recovery.Audit.initialProof.today.of(f.recovery.Audit.tables[name].table)
-	}
-	if found.anyForeign {
-		period.Settings.Format = ledger.Other
-	}
-	if period.Settings != record.Settings {
-		record.EndPeriod(period)
-	}
 }
 
 // rewriteExclusions replaces a table's exclusions with what the recovery has found.
@@ -345,4 +317,10 @@ func (f recovered) rewriteExclusions(table *ledger.Table, found *recoveredTable,
 	}
 	accept(ledger.Gap, found.gap)
 	accept(ledger.Unverified, found.unverified)
+
+	if !found.foreign.Empty() {
+		foreign := ledger.Period{Settings: table.Settings, Rows: found.foreign, Until: now}
+		foreign.Settings.Format = ledger.Other
+		table.EndPeriod(foreign)
+	}
 }

@@ -35,7 +35,7 @@ type skimProgress struct {
 // is checked against all that follow them.
 func (r *Recovery) Skim(row Row, listed *source.Row) bool {
 	t := r.ensureSkimProgress(row.Table, listed.Table)
-	if t.ended || r.ChangesSettings(row.Table) { // the new period needs every row
+	if t.ended {
 		return false
 	}
 

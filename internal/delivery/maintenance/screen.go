@@ -7,13 +7,13 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// CompareFunc returns what Kafka shows about each of a table's delivered rows, as the rows are now. altered says
-// which of them the ledger lists as altered, so that they are kept unless Kafka has them. It may be nil.
-type CompareFunc func(_ context.Context, _ source.MaintainedTable, rows []source.Candidate, altered []bool) ([]evidence.Record, error)
+// CompareFunc returns what Kafka shows about each of a table's delivered rows, as the rows are now. optional says
+// for which of them it does not matter whether they lack a record, so that a short search will do. It may be nil.
+type CompareFunc func(_ context.Context, _ source.MaintainedTable, rows []source.Candidate, optional []bool) ([]evidence.Record, error)
 
 // Objector is the part of an *evidence.Proof that a Screen uses.
 type Objector interface {
-	NeedsRecord(*source.Table, *source.Candidate) (needed, listedAsAltered bool)
+	IgnoresAbsence(*source.Table, *source.Candidate) bool
 	ObjectionTo(*source.Table, *source.Candidate, evidence.Record) evidence.Objection
 }
 
@@ -29,9 +29,17 @@ type Screen struct {
 // Objections returns the objection to each row.
 func (s Screen) Objections(ctx context.Context, proof Objector, table source.MaintainedTable, rows []source.Candidate) ([]evidence.Objection, error) {
 	t := table.Table()
-	records, err := s.records(ctx, proof, table, rows)
-	if err != nil {
-		return nil, err
+	records := make([]evidence.Record, len(rows))
+	if s.Compare != nil && len(rows) > 0 {
+		optional := make([]bool, len(rows))
+		for i := range rows {
+			optional[i] = proof.IgnoresAbsence(t, &rows[i])
+		}
+		var err error
+		records, err = s.Compare(ctx, table, rows, optional)
+		if err != nil {
+			return nil, err
+		}
 	}
 
 	objections := make([]evidence.Objection, len(rows))
@@ -46,32 +54,4 @@ func (s Screen) Objections(ctx context.Context, proof Objector, table source.Mai
 		s.Remember(t.String(), updated)
 	}
 	return objections, nil
-}
-
-// records returns what Kafka shows about each row. It does not search for the records that could show nothing.
-func (s Screen) records(ctx context.Context, proof Objector, table source.MaintainedTable, rows []source.Candidate) ([]evidence.Record, error) {
-	records := make([]evidence.Record, len(rows))
-	var indexes []int
-	var altered []bool
-	for i := range rows {
-		if needed, listed := proof.NeedsRecord(table.Table(), &rows[i]); needed {
-			indexes, altered = append(indexes, i), append(altered, listed)
-		}
-	}
-	if s.Compare == nil || len(indexes) == 0 {
-		return records, nil
-	}
-	if len(indexes) == len(rows) {
-		return s.Compare(ctx, table, rows, altered)
-	}
-
-	searched := make([]source.Candidate, len(indexes))
-	for i, index := range indexes {
-		searched[i] = rows[index]
-	}
-	found, err := s.Compare(ctx, table, searched, altered)
-	for i, record := range found {
-		records[indexes[i]] = record
-	}
-	return records, err
 }

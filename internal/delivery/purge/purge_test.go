@@ -79,8 +79,8 @@ func (db *fakeDB) row(id []byte) *fakeRow {
 	return db.rows[n]
 }
 
-func (db *fakeDB) NeedsRecord(*source.Table, *source.Candidate) (needed, listedAsAltered bool) {
-	return true, false
+func (db *fakeDB) IgnoresAbsence(*source.Table, *source.Candidate) bool {
+	return false
 }
 
 func (db *fakeDB) ObjectionTo(_ *source.Table, row *source.Candidate, _ evidence.Record) evidence.Objection {

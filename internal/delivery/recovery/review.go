@@ -104,7 +104,7 @@ func (r *recoverer) review(ctx context.Context, g *gapSearch) (err error) {
 func (r *recoverer) assumption(g *gapSearch) string {
 	var all []string
 	if tables := g.selector.TablesWithOtherSettings(); len(tables) > 0 {
-		all = append(all, "the connector has last published "+tenant.Some(tables)+" with another cluster, topic, key or format, and goes on with these settings")
+		all = append(all, "the connector has last published "+tenant.Some(tables)+" with another cluster, topic, key or format. Unless you have changed those on purpose, use its environment")
 	}
 	if n := g.selector.Assumed; n > 0 {
 		all = append(all, fmt.Sprintf("rows without a record (%d) count as delivered, provided that %s", n, evidence.Assumption))
@@ -202,6 +202,8 @@ func remainderEffect(found int64) string {
 	return fmt.Sprintf("publishes every missing event that can still be found (%d), and continues without any that are lost", found)
 }
 
+var orderFix = advice.Do("So that later recoveries need no operator, then apply the fix that `outboxd check` prints for table.recovery.")
+
 // reviewOrder adds the decisions about order to f. rows has the ordering conflicts among the rows that one command
 // would publish, and flags has that command's flags, in which reviewOrder sets --allow-reorder if it is needed.
 func (r *recoverer) reviewOrder(g *gapSearch, rows *compare.Conflicts, f *refusal, flags *Choices) {
@@ -226,6 +228,7 @@ func (r *recoverer) reviewOrder(g *gapSearch, rows *compare.Conflicts, f *refusa
 	if trust, why := r.leastTrusted(g, rows); trust == sortkey.Refuted {
 		f.add(fault.CodeDecisionNeeded, why)
 		f.effects = append(f.effects, "publishes the events by their sort key anyway, which may reorder some")
+		f.afterwards = orderFix
 		flags.AllowReorder = true
 	}
 }
@@ -243,18 +246,13 @@ func (r *recoverer) reviewUnattended(g *gapSearch, f *refusal) {
 	if trust, why := r.leastTrusted(g, &g.Conflicts); trust == sortkey.Untested {
 		f.add(fault.CodeDecisionNeeded, why)
 		f.effects = append(f.effects, "publishes the events by their creation time, which may reorder some")
-		f.afterwards = advice.Do("So that later recoveries need no operator, then apply the fix that `outboxd check` prints for table.recovery.")
+		f.afterwards = orderFix
 	}
 }
 
 // fixOf suggests how to proceed. The command that publishes the most comes first.
 func (r *recoverer) fixOf(g *gapSearch, f *refusal) advice.Advice {
 	fix := []advice.Advice{g.rewound.fix()} // first, because the application may be writing already
-	if !g.movedAt.IsZero() && !r.requestsEarlierRows() {
-		moved := r.Choices
-		moved.Since = g.movedAt
-		fix = append(fix, advice.Run(MovedText(g.movedAt)+", run:", r.commandWith(moved)))
-	}
 	environment := ""
 	if f.orderBy != "" {
 		environment = "OUTBOXD_SNAPSHOT_ORDER_BY=" + cmdline.ShellQuote(f.orderBy) + " "
@@ -273,6 +271,15 @@ func (r *recoverer) fixOf(g *gapSearch, f *refusal) advice.Advice {
 	}
 	if f.insteadFirst {
 		slices.Reverse(commands)
+	}
+	if !g.movedAt.IsZero() && !r.requestsEarlierRows() {
+		flags := r.Choices
+		flags.Since = g.movedAt
+		place := len(commands)
+		if g.Overtaken.Count > 0 { // the other commands would put old events behind newer ones
+			place = 0
+		}
+		commands = slices.Insert(commands, place, advice.Run(MovedText(g.movedAt)+", run:", r.commandWith(flags)))
 	}
 	return advice.Join(append(slices.Concat(fix, commands), f.afterwards)...)
 }

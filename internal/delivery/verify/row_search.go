@@ -40,15 +40,15 @@ const (
 // rowSearch is one call of RowComparer.Compare.
 type rowSearch struct {
 	*RowComparer
-	table   source.MaintainedTable
-	state   *tableState
-	rows    []source.Candidate
-	altered []bool
-	records []evidence.Record // the result for each row
-	events  []*wanted         // each row's event in its last comparison; nil if it has none
+	table    source.MaintainedTable
+	state    *tableState
+	rows     []source.Candidate
+	optional []bool
+	records  []evidence.Record // the result for each row
+	events   []*wanted         // each row's event in its last comparison; nil if it has none
 }
 
-func (s *rowSearch) isAltered(row int) bool { return s.altered != nil && s.altered[row] }
+func (s *rowSearch) isOptional(row int) bool { return s.optional != nil && s.optional[row] }
 
 func (s *rowSearch) run(ctx context.Context) error {
 	all := make([]int, len(s.rows))
@@ -122,7 +122,7 @@ func (s *rowSearch) settle(ctx context.Context, rows []int) error {
 
 func (s *rowSearch) isKept(row int) bool {
 	record := s.records[row]
-	return record == evidence.Absent || record == evidence.Differs || (record != evidence.Present && s.isAltered(row))
+	return record == evidence.Absent || record == evidence.Differs || (record != evidence.Present && s.isOptional(row))
 }
 
 // findRecords looks for each row's own record, from the likeliest place to the whole topic.
@@ -204,7 +204,7 @@ func (s *rowSearch) excuseExpired(search *recordSearch) {
 	}
 }
 
-// excuseKeptRows spares the wide searches for the rows that are known to be altered: by the ledger, or by a record that
+// excuseKeptRows spares the wide searches for the rows that are optional, or that are shown to be altered by a record that
 // has their id and another key.
 func (s *rowSearch) excuseKeptRows(search *recordSearch) {
 	if s.Thorough {
@@ -223,7 +223,7 @@ func (s *rowSearch) excuseKeptRows(search *recordSearch) {
 			case w.topic != t:
 			case ids[w.id] && s.hasOneTable() && t.cleanup == compare.NotCompacting && !w.predatesLog():
 				w.excuseAs(evidence.Absent)
-			case s.isAltered(w.row):
+			case s.isOptional(w.row):
 				w.excuseAs(evidence.NotSearched)
 			}
 		}

@@ -90,7 +90,7 @@ func (c *RowComparer) hasOneTable() bool {
 
 // Compare implements maintenance.CompareFunc. Purging and marking need no right to read the event topics or the
 // payloads. So wherever the set-up rules out a comparison, the result is evidence.NotSearched rather than an error.
-func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable, rows []source.Candidate, altered []bool) ([]evidence.Record, error) {
+func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable, rows []source.Candidate, optional []bool) ([]evidence.Record, error) {
 	if time.Now().After(c.expires) {
 		c.expires = time.Now().Add(settingsLifetime)
 		c.obstacles = map[string]error{}
@@ -113,7 +113,7 @@ func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable,
 		table:       table,
 		state:       c.tables[name],
 		rows:        rows,
-		altered:     altered,
+		optional:    optional,
 		records:     records,
 		events:      make([]*wanted, len(rows)),
 	}

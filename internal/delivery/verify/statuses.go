@@ -232,7 +232,10 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 		r.PositionError = s.resumability.reason
 	}
 	r.NeedsRecovery = s.needsRecovery()
-	r.OtherSettings = s.audit.HasOtherSettings(s.proof)
+	r.OtherSettings = s.audit.TablesWhere(s.proof.HasOtherSettings)
+	hasEveryRow := r.Events > 0 && r.Matched == r.Events && r.Counts[compare.Altered] == 0
+	outdated := func(t *source.Table) bool { return s.proof.HasOtherSettings(t) && s.proof.HadSettings(t) }
+	r.OtherSettingsHold = hasEveryRow && len(s.audit.TablesWhere(outdated)) == 0
 	if s.conn.deadLetters.denied {
 		r.DeniedDeadLetters = s.conn.deadLetters.topic
 	}

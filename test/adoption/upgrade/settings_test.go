@@ -34,7 +34,7 @@ func (o *trackedOutbox) deliverNew(binary string) {
 // firstCommand returns the arguments of the first command with the given name that a process has printed.
 func firstCommand(t *testing.T, p *harness.Process, name string) []string {
 	t.Helper()
-	command := regexp.MustCompile("outboxd ("+name+" --(?:older-than [0-9]|since)[^`\n]*)").FindStringSubmatch(p.Stdout() + p.Log())
+	command := regexp.MustCompile("outboxd (" + name + " --(?:older-than [0-9]|since)[^`\n]*)").FindStringSubmatch(p.Stdout() + p.Log())
 	if command == nil {
 		t.Fatalf("no %s command in:\n%s%s", name, p.Stdout(), p.Log())
 	}
@@ -70,13 +70,7 @@ func TestRowsThatAReleaseListedWronglyHaveAWayOut(t *testing.T) {
 		o.deliver(c.released)
 		o.renameTopic()
 		o.deliverNew(c.released)
-		env := maps.Clone(c.Env)
-		c.set("OUTBOXD_PURGE_AFTER=0s")
-		p := o.start(c.released)
-		p.WaitLog(t, "some rows are not purged", 1)
-		o.waitFor(p, "the later rows are purged", func() bool { return o.rows()["delivered"] == 3 })
-		p.Stop(t)
-		c.Env = env
+		o.failToPurgeWithRelease()
 
 		o.deliverNew(c.current)
 		harness.DeleteRecords(t, o.Topics...)
@@ -130,4 +124,32 @@ func TestReleasePurgesLaterRowsAfterManyUpdates(t *testing.T) {
 		harness.DeleteRecords(t, o.Topics...)
 		o.purge(c.released, map[string]int{"erased": 1100})
 	})
+}
+
+// After a rollback, 0.5.0 lists the rows of an earlier period as altered.
+func TestRowsThatAReleaseListedAfterARollbackHaveAWayOut(t *testing.T) {
+	forEachSetupOf(t, withAlteredRows, []setup{{service: "mysql", mode: fileCheckpoint}}, func(t *testing.T, c *connector) {
+		o := newTrackedOutbox(c)
+		o.firstStart(c.current)
+		o.deliver(c.current)
+		o.renameTopic()
+		o.deliverNew(c.current)
+		o.failToPurgeWithRelease()
+
+		o.offline(c.current, 0, "verify")
+		o.offline(c.current, 0, firstCommand(t, o.offline(c.current, 0, "purge", "--older-than", "0s", "--dry-run"), "purge")...)
+		o.purge(c.current, map[string]int{})
+	})
+}
+
+// failToPurgeWithRelease lets the release purge all rows but three, which it lists as altered.
+func (o *trackedOutbox) failToPurgeWithRelease() {
+	o.t.Helper()
+	env := maps.Clone(o.Env)
+	o.set("OUTBOXD_PURGE_AFTER=0s")
+	p := o.start(o.released)
+	p.WaitLog(o.t, "some rows are not purged", 1)
+	o.waitFor(p, "the later rows are purged", func() bool { return o.rows()["delivered"] == 3 })
+	p.Stop(o.t)
+	o.Env = env
 }

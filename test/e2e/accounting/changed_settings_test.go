@@ -224,7 +224,7 @@ func TestRecoverFillsANewTopicOnRequest(t *testing.T) {
 	f.DeliverOld(3)
 	renameTopic(f)
 	f.RecoverJSON(0, map[string]int{"fromTable": 3}, "--all-missing")
-	e2e.RequireText(t, f.Run(0, "verify"), earlierLine, false)
+	e2e.RequireText(t, f.Run(0, "verify"), "every row has its record", true)
 
 	renameTopic(f)
 	f.StartActive().Stop(t)
@@ -284,4 +284,43 @@ func TestConversionToJSONBWhileRunningIsNoUpdate(t *testing.T) {
 	if n := e2e.CountWarnings(p, alteredWarning) + e2e.CountWarnings(p, "not purged"); n > 0 {
 		t.Errorf("%d warnings of altered rows", n)
 	}
+}
+
+func TestRecoveryToAMistakenTopicLeavesItsRowsMissing(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
+	f.DeliverOld(5)
+	f.CommitOld("gap", 3)
+	f.LosePosition()
+	mistaken := f.CopyWith()
+	renameTopic(mistaken)
+	e2e.RequireText(t, mistaken.Run(0, "recover", "--yes"), "use its environment", true)
+
+	f.StartActive().Stop(t)
+	f.Verify(1).RequireCounts(t, "with the connector's topic", map[string]int{"missing": 3})
+	f.RequirePurge(5, e2e.RowCounts{"missing": 3})
+}
+
+// Only a list can tell the earlier rows of such a table from the later ones.
+func TestConversionWhileRunningInATableWithoutKeys(t *testing.T) {
+	e2e.EachParallel(t, postgresAndMySQL, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
+		dropKeys(f)
+		p := f.StartActive("OUTBOXD_PAYLOAD_FORMAT=envelope")
+		f.Set("OUTBOXD_PAYLOAD_FORMAT=envelope")
+		f.CommitOld("earlier", 5)
+		f.Tail.WaitEvents(t, 5)
+		if f.IsPostgres() {
+			f.Exec("ALTER TABLE outbox ALTER payload TYPE text")
+		} else {
+			f.Exec("ALTER TABLE outbox MODIFY payload text")
+		}
+		f.CommitOld("later", 1)
+		f.Tail.WaitEvents(t, 6)
+		p.Stop(t)
+
+		f.Exec(`UPDATE outbox SET payload = 'other' WHERE aggregate_id = 'later'`)
+		f.Verify(1).RequireCounts(t, "after the conversion", map[string]int{"altered": 1})
+		f.RequirePurge(5, e2e.RowCounts{"altered": 1}, "--older-than", "0s")
+	})
 }

@@ -35,7 +35,7 @@ func SavedWithLedger(
 	recorder.Resume(context.Background(), first, false, false) // adds no tables, and no event is parked
 
 	recorder.Apply(facts...)
-	recorder.Count(read, at)
+	recorder.Count(context.Background(), read, at)
 	saved := checkpoint.Checkpoint{Position: at}
 	recorder.SaveTo(&saved)
 	return saved

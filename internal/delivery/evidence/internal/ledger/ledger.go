@@ -91,6 +91,8 @@ type Table struct {
 	Exclusions []Exclusion `json:"exclusions,omitempty"`
 	// Altered has the rows whose published columns were updated; see Ledger.Alter.
 	Altered source.RowSet `json:"-"`
+	// AlteredByRelease means that release 0.5.0 has saved some of them.
+	AlteredByRelease bool `json:"-"`
 	// Settings are those with which the table is being published, and Periods has the earlier ones, oldest first.
 	Settings Settings `json:"-"`
 	Periods  []Period `json:"-"`

@@ -29,8 +29,11 @@ func (s Settings) OtherPlace(o Settings) bool {
 
 // OtherValue reports whether the two settings are known to make different values of one row.
 func (s Settings) OtherValue(o Settings) bool {
-	return differ(s.Format, o.Format) || differ(s.Payload, o.Payload)
+	return differ(s.Format, o.Format) || s.OtherPayload(o)
 }
+
+// OtherPayload reports whether the payload's types are known to differ.
+func (s Settings) OtherPayload(o Settings) bool { return differ(s.Payload, o.Payload) }
 
 // Differ reports whether a change from s to o ends a Period.
 func (s Settings) Differ(o Settings) bool { return s.OtherPlace(o) || s.OtherValue(o) }

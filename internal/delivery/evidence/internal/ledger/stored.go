@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
+	"time"
 )
 
 // The releases refuse a ledger with an unknown field, so whatever was added later is stored as an exclusion that they
@@ -35,7 +36,11 @@ func (l *Ledger) stored() *Ledger {
 		c := *t
 		c.Exclusions = slices.Clip(c.Exclusions)
 		if !t.Altered.Empty() {
-			c.Exclusions = append(c.Exclusions, Exclusion{Kind: Unverified, Reason: alteredReason, Rows: t.Altered})
+			altered := Exclusion{Kind: Unverified, Reason: alteredReason, Rows: t.Altered}
+			if !t.AlteredByRelease { // 0.5.0 saves it without a time
+				altered.At = time.Unix(0, 0).UTC()
+			}
+			c.Exclusions = append(c.Exclusions, altered)
 		}
 		stored.Tables[name] = &c
 	}
@@ -72,6 +77,7 @@ func (l *Ledger) unpack() {
 				_ = json.Unmarshal([]byte(e.Reason), &note) // a release overwrites it if the row id changes
 			case e.Kind == Unverified && e.Reason == alteredReason:
 				t.Altered = t.Altered.Union(e.Rows)
+				t.AlteredByRelease = e.At.IsZero()
 			default:
 				return false
 			}

@@ -127,6 +127,9 @@ func (t *Tally) Bounds(name string) source.RowSet {
 	// microseconds and in nanoseconds.
 	isTimestamp := 1e16 < read.newestCreated && read.newestCreated < 1e18
 	rows.MaxCreated = (&layout{createdIsNumber: !isTimestamp}).timeOf(read.newestCreated)
+	if time.Until(rows.MaxCreated) > 15*time.Hour { // it is ahead in every zone, so it would include later rows
+		rows.MaxCreated = time.Time{}
+	}
 	return rows
 }
 
