@@ -212,6 +212,7 @@ func (c *connector) reasonsToStop() (reasons []stopReason) {
 	allow(some(func(e *event) bool { return e.undone }), "undone events", "records in Kafka have no row", "published ids up to", "has read is gone")
 	allow(c.relayRecordsGone(), "doubtful rows", "parked or left out on purpose", "retention or compaction")
 	allow(c.hasUpdatedPayload(), "updated payload", "the id of a different event", "or the row was changed")
+	allow(c.world.purgeAfter == "7d" && c.world.backdated && !c.world.pastCommits, "imitated time", "too young for")
 	allow(c.streak > maxStreak, "repeated losses", "times in a row")
 	return reasons
 }
