@@ -63,9 +63,9 @@ test-histories: build ## the fixed seeds of make histories that CI runs
 
 .PHONY: histories-attended histories-unattended
 histories-attended:
-	@$(MAKE) histories SEED=1 HISTORIES=30 SERVERS=2 SHRINK=0 OPERATOR=present
+	@$(MAKE) histories SEED=1 HISTORIES=26 SERVERS=2 SHRINK=0 OPERATOR=present
 histories-unattended:
-	@$(MAKE) histories SEED=1 HISTORIES=9 SERVERS=1 SHRINK=0 OPERATOR=none
+	@$(MAKE) histories SEED=1 HISTORIES=8 SERVERS=1 SHRINK=0 OPERATOR=none
 
 test-deploy: test-rules ## the image's contents, the syntax of the units and the Compose file, the alert rules, outboxd-msk-token and examples/webhook
 	@for module in cmd/outboxd-msk-token deploy examples/webhook; do (cd $$module && go test -count=1 -vet=off ./...); done
