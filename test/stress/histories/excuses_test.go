@@ -22,6 +22,7 @@ const (
 	historyReplaced         excuse = "unprovable: table or checkpoint replaced"
 	countSpoiled            excuse = "unprovable: deletions, lost log, no record"
 	noKeys                  excuse = "unprovable: no key, lost log, no record"
+	idsFellBack             excuse = "unprovable: lower ids after a purge"
 	updateHidden            excuse = "purged or marked: updated, in another form"
 )
 
@@ -29,7 +30,7 @@ var allExcuses = []excuse{
 	givenUp, abandoned, deletedUnread, undoneByRestore,
 	reorderAllowed, snapshotOrder, chosenSortKey, nothingContradictsIDs, nothingContradictsTimes, successorsGone,
 	repeatAllowed, newPayload, reusedID,
-	relayRecordGone, historyReplaced, countSpoiled, noKeys, updateHidden,
+	relayRecordGone, historyReplaced, countSpoiled, noKeys, idsFellBack, updateHidden,
 }
 
 // excuse records that an event needs an excuse.

@@ -35,8 +35,16 @@ func (c *connector) unprovable(e *event) excuse {
 		return countSpoiled
 	case c.world.ids == uuidIDs && c.world.created == noTime && (e.movedInLoss || (e.exposedToLoss && len(e.retained) == 0)):
 		return noKeys
+	case e.exposedToLoss && c.looksTruncated():
+		return idsFellBack
 	}
 	return ""
+}
+
+// looksTruncated reports whether purging may have deleted the highest id before lower ones were written. Without creation
+// times, a TRUNCATE leaves the same table.
+func (c *connector) looksTruncated() bool {
+	return c.purged && c.world.idsMayMislead() && c.world.created == noTime
 }
 
 var unknownRows = regexp.MustCompile(`(?m)^doubt +(\d+) rows are unknown`)

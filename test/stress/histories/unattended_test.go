@@ -213,6 +213,7 @@ func (c *connector) reasonsToStop() (reasons []stopReason) {
 	allow(c.relayRecordsGone(), "doubtful rows", "parked or left out on purpose", "retention or compaction")
 	allow(c.hasUpdatedPayload(), "updated payload", "the id of a different event", "or the row was changed")
 	allow(c.world.purgeAfter == "7d" && c.world.backdated && !c.world.pastCommits, "imitated time", "too young for")
+	allow(absent && c.looksTruncated(), "lower ids", "has read is gone", "retention or compaction")
 	allow(c.streak > maxStreak, "repeated losses", "times in a row")
 	return reasons
 }
