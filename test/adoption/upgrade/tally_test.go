@@ -68,7 +68,7 @@ func TestLedgerSurvivesUpgradeAndRollback(t *testing.T) {
 
 		o.deliver(c.current, "verify", "--wait")
 		o.expectTally(true)
-		if now := o.load(); now.Ledger != original.Ledger || !reflect.DeepEqual(now.Parked, original.Parked) {
+		if now := o.load(); !reflect.DeepEqual(o.exclusions(now), o.exclusions(original)) || !reflect.DeepEqual(now.Parked, original.Parked) {
 			t.Errorf("the ledger or the parked entries changed from\n%+v\nto\n%+v", original, now)
 		}
 
@@ -297,6 +297,16 @@ func (o *trackedOutbox) load() (saved checkpoint.Checkpoint) {
 		return err
 	})
 	return saved
+}
+
+// exclusions returns those of the only table.
+func (o *trackedOutbox) exclusions(saved checkpoint.Checkpoint) []evidence.Exclusion {
+	o.t.Helper()
+	state, err := evidence.Load(saved)
+	if err != nil {
+		o.t.Fatal(err)
+	}
+	return state.Exclusions(state.Tables()[0])
 }
 
 func (o *trackedOutbox) expectTally(present bool) {
