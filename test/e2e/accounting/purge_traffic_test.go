@@ -34,11 +34,17 @@ func commitIncompressible(f *e2e.Fixture, n int) {
 }
 
 // Purging may fetch twice the purged records, and 16 KiB for each partition and pass. The count includes everything
-// else that the brokers send to the process.
+// else that the brokers send to the process, such as the list of all topics, so no other test may use them.
 func TestPurgingFetchesLittleMoreThanItsRecords(t *testing.T) {
+	t.Parallel()
+	harness.Exclusive(t, "kafka")
+	t.Run("on", testPurgingTraffic)
+}
+
+func testPurgingTraffic(t *testing.T) {
 	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).AllowPurge().WithMarking().WithTopics()
-		f.IgnoreOtherTestsCodecs()
+		f.Set("OUTBOXD_TOPIC=" + f.Topics[0]) // a start samples every topic that matches
 		proxy, err := kafkaproxy.New(harness.Brokers(t)[0])
 		if err != nil {
 			t.Fatal(err)
