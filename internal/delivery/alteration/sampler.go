@@ -203,7 +203,8 @@ func (s *Sampler) findChanged(ctx context.Context) (changed map[rowKey]bool, cos
 		for i := range rows {
 			now, _ := describer.describe(&rows[i].Row)
 			// A row with another creation time is a new one, whose insert the stream has yet to deliver.
-			if sent, ok := samples[now.key()]; ok && sent.created == now.created && sent.content.Differs(now.content) {
+			sent, ok := samples[now.key()]
+			if ok && sent.created == now.created && sent.content.Differs(now.content) && !sent.content.Converted(now.content) {
 				changed[now.key()] = true
 			}
 		}

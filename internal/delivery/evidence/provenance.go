@@ -99,7 +99,7 @@ func (p *Proof) CompareWith(ctx context.Context, today Today) {
 func (p *Proof) HasOtherSettings(t *source.Table) bool {
 	name, today := p.today.of(t)
 	record := p.state.ledger.Tables[name]
-	return record != nil && record.Settings.Disagree(today)
+	return record != nil && record.Current(today).Disagree(today)
 }
 
 // HadSettings reports whether today's settings for a table are those of an earlier period.
@@ -150,8 +150,11 @@ func (p *Proof) provenanceOf(t *source.Table, id []byte, created, recordAt time.
 	if !p.today.UpdatesIntended {
 		v.altered = p.state.ledger.LookupAltered(name, id, created)
 	}
-	// A command with the wrong settings must not excuse every row.
-	if record == nil || (record.Settings.Disagree(today) && !p.recovering) {
+	if record == nil {
+		return v
+	}
+	current := record.Current(today)
+	if current.Disagree(today) && !p.recovering { // a command with the wrong settings must not excuse every row
 		return v
 	}
 	contains := func(period *ledger.Period) source.Membership {
@@ -167,7 +170,7 @@ func (p *Proof) provenanceOf(t *source.Table, id []byte, created, recordAt time.
 		}
 	}
 
-	v.unrecorded = !record.Settings.Known()
+	v.unrecorded = !current.Known()
 	var own Settings // those of the first period that has the row
 	for i := range record.Periods {
 		period := &record.Periods[i]
@@ -184,10 +187,10 @@ func (p *Proof) provenanceOf(t *source.Table, id []byte, created, recordAt time.
 		}
 	}
 	if !own.Known() {
-		own = record.Settings
+		own = current
 	}
 	v.elsewhere = own.OtherPlace(today)
-	v.otherValue = v.otherValue || v.otherProgram || own.OtherValue(today) || record.Settings.OtherPayload(today)
+	v.otherValue = v.otherValue || v.otherProgram || own.OtherValue(today) || current.OtherPayload(today)
 
 	// Release 0.5.0 has also listed the rows that it did not find, and those of earlier settings.
 	if v.altered != source.NotMember && record.AlteredByRelease {

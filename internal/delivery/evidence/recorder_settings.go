@@ -27,7 +27,7 @@ const (
 // The tally gives the period bounds, such as "ids up to 30". Those are only roughly right if ids are out of order, and
 // there are none for a table without integer ids or creation times. So the rows of small tables are listed too.
 func (r *Recorder) recordSettings(ctx context.Context) {
-	if r.cfg.Validated == nil || r.cfg.Recovering {
+	if r.cfg.Validated == nil || r.cfg.Recovering { // a recovery has recorded them with its plan
 		return
 	}
 	r.mu.Lock()
@@ -76,7 +76,7 @@ func (r *Recorder) isWorthListing(t *source.Table, limit int64) bool {
 	name, today := r.today.of(t)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if record := r.state.ledger.Tables[name]; record == nil || !record.Settings.Differ(today) {
+	if record := r.state.ledger.Tables[name]; record == nil || !record.Current(today).Differ(today) {
 		return false
 	}
 	read := r.tally.readSoFar(name)
@@ -87,7 +87,14 @@ func (r *Recorder) isWorthListing(t *source.Table, limit int64) bool {
 func (r *Recorder) changeSettingsLocked(t *source.Table, listed map[string]source.RowSet) {
 	name, today := r.today.of(t)
 	record := r.state.ledger.Tables[name]
-	if record == nil || !today.Known() || (record.Settings.Known() && !record.Settings.Differ(today)) {
+	if record == nil || !today.Known() {
+		return
+	}
+	if record.BeforeRecovery.Known() {
+		record.Settings, record.BeforeRecovery = record.Current(today), Settings{}
+		r.encodingStale = true
+	}
+	if record.Settings.Known() && !record.Settings.Differ(today) {
 		return
 	}
 	rows, isListed := listed[name]

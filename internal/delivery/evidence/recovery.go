@@ -58,7 +58,9 @@ type recoveredTable struct {
 	gap        source.RowSet
 	unverified source.RowSet
 
-	foreign source.RowSet // the delivered rows of another program, whose exclusion the recovery removes
+	// These rows are delivered, and get a period.
+	foreign source.RowSet // those of another program, whose exclusion the recovery removes
+	earlier source.RowSet // all, if the recovery ends a period
 
 	anyLeftOut  bool // the table still has a LeftOut row
 	anyIDReused bool // a newer row has the id of a row that was LeftOut, or in an accepted exclusion
@@ -93,7 +95,7 @@ func (r *Recovery) ensureTable(name string) *recoveredTable {
 // Found notes that Kafka has a row's record.
 func (r *Recovery) Found(row Row) {
 	r.Audit.Found(row)
-	r.noteForeign(row)
+	r.noteDelivered(row)
 	t := r.ensureTable(row.Table)
 	isLast := !t.anyDelivered || row.Rank > t.lastDelivered
 	if !row.InLog && isLast { // the ranks of rows from the log are not comparable with those from the table
@@ -111,7 +113,6 @@ func (r *Recovery) Found(row Row) {
 }
 
 // ChangesSettings reports whether the recovery publishes a table with other settings than the connector has last used.
-// It does not record them, because they may be a mistake. Its rows then stay missing under the connector's.
 func (r *Recovery) ChangesSettings(table string) bool {
 	t := r.Audit.ensureTable(table).table
 	return t != nil && r.Audit.initialProof.HasOtherSettings(t)
@@ -122,8 +123,22 @@ func (r *Recovery) TablesWithOtherSettings() []string {
 	return r.Audit.TablesWhere(r.Audit.initialProof.HasOtherSettings)
 }
 
-// noteForeign remembers a delivered row if another program has published it.
-func (r *Recovery) noteForeign(row Row) {
+// endsPeriod is ChangesSettings, but is also true if the payload's type has changed.
+func (r *Recovery) endsPeriod(table string) bool {
+	p, t := r.Audit.initialProof, r.Audit.ensureTable(table).table
+	record := p.state.ledger.Tables[table]
+	if t == nil || record == nil {
+		return false
+	}
+	_, today := p.today.of(t)
+	return record.Current(today).Differ(today)
+}
+
+// noteDelivered remembers a row that is not published again, if another program or other settings have published it.
+func (r *Recovery) noteDelivered(row Row) {
+	if r.endsPeriod(row.Table) {
+		r.ensureTable(row.Table).earlier.Add(row.ID, row.Created)
+	}
 	p := r.Audit.initialProof
 	// Only the provenance shows an unverified row that is also in a gap.
 	unverified := p.lookUp(row).Kind == ledger.Unverified || p.provenanceOf(r.Audit.ensureTable(row.Table).table, row.ID, row.Created, time.Time{}).foreign
@@ -247,7 +262,7 @@ func (r *Recovery) Settle(row Row, f Finding, fate Fate) {
 func (r *Recovery) noteUnchanged(t *recoveredTable, row Row, f Finding) {
 	switch {
 	case f.Status != Excluded: // it is delivered or parked
-		r.noteForeign(row)
+		r.noteDelivered(row)
 		r.newTally.Add(row.Table, row.ID, row.Traits)
 	case f.Reason == ReasonSkipped:
 		r.skipped.Add(row.Table, row.ID) // it may be known only from its dead letter
@@ -278,8 +293,29 @@ func (f recovered) applyTo(s *State) {
 	for name, found := range f.recovery.tables {
 		f.rewriteExclusions(s.ledger.EnsureTable(name), found, now)
 	}
+	for name, t := range f.recovery.Audit.tables {
+		if record := s.ledger.Tables[name]; record != nil && record.Settings.Known() && t.table != nil {
+			f.recordSettings(record, t.table, now)
+		}
+	}
+	if cluster := f.recovery.Audit.initialProof.today.cluster; cluster.ID != "" {
+		s.ledger.SetCluster(cluster)
+	}
 	s.Apply(&f.recovery.skipped)
 	s.tally = f.recovery.newTally.Tally()
+}
+
+// recordSettings records with which settings the recovery publishes a table.
+func (f recovered) recordSettings(record *ledger.Table, t *source.Table, now time.Time) {
+	name, today := f.recovery.Audit.initialProof.today.of(t)
+	if record.Settings = record.Current(today); !record.Settings.Differ(today) {
+		return
+	}
+	record.EndPeriod(ledger.Period{Settings: record.Settings, Rows: f.recovery.ensureTable(name).earlier, Until: now})
+	if record.Settings.Disagree(today) && !record.BeforeRecovery.Known() {
+		record.BeforeRecovery = record.Settings
+	}
+	record.Settings = today
 }
 
 // rewriteExclusions replaces a table's exclusions with what the recovery has found.

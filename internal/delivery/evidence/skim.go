@@ -35,7 +35,7 @@ type skimProgress struct {
 // is checked against all that follow them.
 func (r *Recovery) Skim(row Row, listed *source.Row) bool {
 	t := r.ensureSkimProgress(row.Table, listed.Table)
-	if t.ended {
+	if t.ended || r.endsPeriod(row.Table) { // the period needs every row
 		return false
 	}
 

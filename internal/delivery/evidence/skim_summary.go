@@ -20,7 +20,7 @@ import (
 // does not show what Skim would do.
 func (r *Recovery) SkimSummaries(table *source.Table, summarize summary.Func) (summary.IDs, summary.Rest) {
 	counter := tally.NewIDCounter(r.newTally, table)
-	if counter == nil {
+	if counter == nil || r.endsPeriod(table.String()) {
 		return summary.IDs{}, summary.Rest{}
 	}
 	name := table.String()

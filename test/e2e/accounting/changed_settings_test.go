@@ -296,9 +296,26 @@ func TestRecoveryToAMistakenTopicLeavesItsRowsMissing(t *testing.T) {
 	renameTopic(mistaken)
 	e2e.RequireText(t, mistaken.Run(0, "recover", "--yes"), "use its environment", true)
 
+	f.Verify(1).RequireCounts(t, "before a start", map[string]int{"missing": 3})
 	f.StartActive().Stop(t)
 	f.Verify(1).RequireCounts(t, "with the connector's topic", map[string]int{"missing": 3})
 	f.RequirePurge(5, e2e.RowCounts{"missing": 3})
+}
+
+func TestRowsThatARecoveryPublishedToANewTopicStayDeliveredAfterAMoveBack(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("postgres")).AllowPurge().WithTopics()
+	f.DeliverOld(5)
+	f.CommitOld("gap", 3)
+	f.LosePosition()
+	moved := f.CopyWith()
+	renameTopic(moved)
+	moved.Run(0, "recover", "--yes")
+	moved.StartActive().Stop(t)
+
+	f.StartActive().Stop(t)
+	e2e.RequireText(t, f.Run(0, "verify"), "3 events "+earlierLine, true)
+	f.RequirePurge(8, e2e.RowCounts{})
 }
 
 // Only a list can tell the earlier rows of such a table from the later ones.

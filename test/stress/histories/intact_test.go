@@ -29,6 +29,8 @@ func (c *connector) unprovable(e *event) excuse {
 		return ""
 	case e.beforeImport:
 		return relayRecordGone
+	case e.unverified && e.exposedToLoss && c.world.idsMayMislead():
+		return amongImported
 	case c.tampered:
 		return historyReplaced
 	case deletedAndLost:

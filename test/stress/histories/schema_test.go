@@ -269,6 +269,10 @@ func (c *connector) insertUnlogged() {
 	s.exec("SET sql_log_bin = 1")
 	for _, e := range events {
 		e.traceless = true
+		if c.leftOutUnknown() && slices.ContainsFunc(c.events, func(e *event) bool { return e.leftOut }) {
+			e.exclude("the first start")
+			c.excuse(amongLeftOut, e)
+		}
 	}
 	c.committed(events)
 	c.note("a session without a binlog inserts %s", summarize(events))

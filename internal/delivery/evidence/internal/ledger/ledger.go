@@ -96,6 +96,8 @@ type Table struct {
 	// Settings are those with which the table is being published, and Periods has the earlier ones, oldest first.
 	Settings Settings `json:"-"`
 	Periods  []Period `json:"-"`
+	// BeforeRecovery are the connector's last settings, if a recovery has published with others since; see Current.
+	BeforeRecovery Settings `json:"-"`
 	Mapping
 }
 

@@ -67,6 +67,18 @@ func (p *Period) Contains(id []byte, created time.Time) source.Membership {
 	return p.Rows.Contains(id, created)
 }
 
+// Current returns the settings of the rows that no period has, as a process with today's settings must see them.
+//
+// A recovery may have been given the wrong settings. So if the connector goes on with its earlier ones, the rows that the
+// recovery has published are held against those, and are missing.
+func (t *Table) Current(today Settings) Settings {
+	if before := t.BeforeRecovery; before.Known() && !before.Disagree(today) {
+		before.Payload = t.Settings.Payload
+		return before
+	}
+	return t.Settings
+}
+
 // maxPeriods limits a table's periods.
 const maxPeriods = 4
 

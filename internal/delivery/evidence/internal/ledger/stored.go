@@ -27,6 +27,8 @@ type settingsNote struct {
 type tableNote struct {
 	Settings *Settings `json:"settings,omitempty"` // nil: the usual ones
 	Periods  []Period  `json:"periods,omitempty"`
+
+	BeforeRecovery Settings `json:"before_recovery,omitzero"`
 }
 
 // stored returns a copy of l that has everything in the fields that the releases know.
@@ -57,11 +59,12 @@ func (l *Ledger) stored() *Ledger {
 func (l *Ledger) note(usual Settings) settingsNote {
 	note := settingsNote{Cluster: l.Cluster, Usual: usual, Tables: map[string]tableNote{}}
 	for name, t := range l.Tables {
-		switch {
-		case t.Settings != usual:
-			note.Tables[name] = tableNote{Settings: &t.Settings, Periods: t.Periods}
-		case len(t.Periods) > 0:
-			note.Tables[name] = tableNote{Periods: t.Periods}
+		own := tableNote{Periods: t.Periods, BeforeRecovery: t.BeforeRecovery}
+		if t.Settings != usual {
+			own.Settings = &t.Settings
+		}
+		if own.Settings != nil || len(own.Periods) > 0 || own.BeforeRecovery.Known() {
+			note.Tables[name] = own
 		}
 	}
 	return note
@@ -87,9 +90,10 @@ func (l *Ledger) unpack() {
 
 	l.Cluster = note.Cluster
 	for name, t := range l.Tables {
-		t.Settings, t.Periods = note.Usual, note.Tables[name].Periods
-		if own := note.Tables[name].Settings; own != nil {
-			t.Settings = *own
+		own := note.Tables[name]
+		t.Settings, t.Periods, t.BeforeRecovery = note.Usual, own.Periods, own.BeforeRecovery
+		if own.Settings != nil {
+			t.Settings = *own.Settings
 		}
 	}
 }
