@@ -224,6 +224,10 @@ func TestRecoverFillsANewTopicOnRequest(t *testing.T) {
 	f.DeliverOld(3)
 	renameTopic(f)
 	f.RecoverJSON(0, map[string]int{"fromTable": 3}, "--all-missing")
+	f.Run(0, "verify")
+
+	renameTopic(f)
+	f.Run(0, "replay", "--since", "2020-01-01", "--yes")
 	e2e.RequireText(t, f.Run(0, "verify"), "every row has its record", true)
 
 	renameTopic(f)
