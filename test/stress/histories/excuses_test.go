@@ -29,10 +29,10 @@ const (
 )
 
 var allExcuses = []excuse{
-	givenUp, abandoned, deletedUnread, undoneByRestore,
+	givenUp, abandoned, deletedUnread, amongLeftOut, undoneByRestore,
 	reorderAllowed, snapshotOrder, chosenSortKey, nothingContradictsIDs, nothingContradictsTimes, successorsGone,
 	repeatAllowed, newPayload, reusedID,
-	relayRecordGone, historyReplaced, countSpoiled, noKeys, idsFellBack, updateHidden,
+	relayRecordGone, amongImported, historyReplaced, countSpoiled, noKeys, idsFellBack, updateHidden,
 }
 
 // excuse records that an event needs an excuse.

@@ -21,6 +21,7 @@ func (c *connector) intact() bool {
 // unprovable returns why neither Kafka nor the checkpoint can show that a delivered row was delivered, or "".
 func (c *connector) unprovable(e *event) excuse {
 	deleted := func(e *event) bool { return e.deletedByApp || e.undone }
+	passedOver := func(e *event) bool { return e.passedOver }
 	deletedAndLost := e.exposedToLoss && slices.ContainsFunc(c.events, deleted)
 	switch {
 	case deletedAndLost && e.otherForm: // the table may have been emptied, so the record may be another row's
@@ -29,7 +30,7 @@ func (c *connector) unprovable(e *event) excuse {
 		return ""
 	case e.beforeImport:
 		return relayRecordGone
-	case e.unverified && e.exposedToLoss && c.world.idsMayMislead():
+	case e.unverified && c.world.idsMayMislead() && (e.exposedToLoss || slices.ContainsFunc(c.events, passedOver)):
 		return amongImported
 	case c.tampered:
 		return historyReplaced
