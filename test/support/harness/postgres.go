@@ -99,8 +99,8 @@ func (p *Postgres) CreateOutbox(t testing.TB, s Shape) {
 	if postgresOutbox[s] == "" {
 		t.Fatalf("table shape %s is not supported on Postgres", s)
 	}
-	p.Exec(t, postgresOutbox[s])
-	p.Exec(t, "ALTER TABLE outbox OWNER TO cdc")
+	// In one transaction, so that a running connector never sees a table that it may not read.
+	p.Exec(t, postgresOutbox[s]+"; ALTER TABLE outbox OWNER TO cdc")
 }
 
 // Exec runs a statement as the superuser.
