@@ -321,6 +321,9 @@ func (c *connector) await() bool {
 	}
 	c.paused = s.Paused != nil
 	if !c.paused {
+		if slices.ContainsFunc(delivered, func(e *event) bool { return !e.settled }) {
+			c.kafka.sync() // the repeats after a crash precede the checkpoint, but may not have been read yet
+		}
 		for _, e := range delivered {
 			e.settled = true
 		}
