@@ -63,11 +63,7 @@ func (p *Proxy) copy(l *link, d Direction) {
 			}
 		}
 		if n > 0 {
-			sendErr := p.send(l, to, buf[:n], d)
-			if errors.Is(sendErr, errByteLimit) {
-				p.Cut()
-			}
-			if sendErr != nil {
+			if sendErr := p.send(l, to, buf[:n], d); sendErr != nil {
 				err = sendErr
 			}
 		}
@@ -103,6 +99,8 @@ func (p *Proxy) send(l *link, to *net.TCPConn, data []byte, d Direction) error {
 	case limitReached:
 		data = data[:f.budget]
 		f.budget = -1
+		p.cutDue = true
+		defer p.change(p.cutIfDueLocked)
 	case f.budget > 0:
 		f.budget -= int64(len(data))
 	}

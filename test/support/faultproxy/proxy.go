@@ -39,6 +39,7 @@ type Proxy struct {
 	connects int
 	mostOpen int // the largest len(links) since MostOpen
 	holds    []*Held
+	cutDue   bool // the limit of CutAfter is reached, and its last bytes are being forwarded
 }
 
 // flow holds the faults and the byte count of one direction.
@@ -124,8 +125,19 @@ func (p *Proxy) Refuse() { p.change(func() { p.refusing = true }) }
 func (p *Proxy) Cut() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.cutLocked()
+}
+
+func (p *Proxy) cutLocked() {
+	p.cutDue = false
 	for l := range p.links {
 		l.reset()
+	}
+}
+
+func (p *Proxy) cutIfDueLocked() {
+	if p.cutDue {
+		p.cutLocked()
 	}
 }
 
@@ -163,9 +175,11 @@ func (p *Proxy) Delay(d Direction, by time.Duration) {
 // CutAfter forwards n more bytes in a direction and then resets every open connection, once.
 func (p *Proxy) CutAfter(d Direction, n int64) { p.changeFlows(d, func(f *flow) { f.budget = n }) }
 
-// Heal removes all faults. It does not undo Target, Blackhole or Hold.
+// Heal removes all faults. It does not undo Target, Blackhole or Hold. If the limit of CutAfter has been reached, that
+// cut happens first, so that it cannot hit a later connection.
 func (p *Proxy) Heal() {
 	p.change(func() {
+		p.cutIfDueLocked()
 		p.refusing = false
 		for i := range p.flows {
 			p.flows[i] = flow{budget: -1, forwarded: p.flows[i].forwarded}

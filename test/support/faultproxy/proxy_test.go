@@ -217,6 +217,27 @@ func TestCutAfter(t *testing.T) {
 	dial(t, p).want(t, "d", "one d")
 }
 
+func TestNoCutFollowsHeal(t *testing.T) {
+	t.Parallel()
+	p := start(t)
+	old := dial(t, p)
+	old.want(t, "a", "one a")
+	p.Delay(ToServer, 500*time.Millisecond) // holds the last byte, as a busy machine can
+	p.CutAfter(ToServer, 1)
+	if _, err := fmt.Fprintln(old, "b"); err != nil {
+		t.Fatal(err)
+	}
+	harness.Eventually(t, "the limit is reached", func() bool { return p.Forwarded(ToServer) == 2+1 })
+
+	p.Heal()
+	later := dial(t, p)
+	later.want(t, "c", "one c")
+	if reply, err := old.lines.ReadString('\n'); err == nil {
+		t.Errorf("the connection that reached the limit was not cut, and got %q", reply)
+	}
+	later.want(t, "d", "one d")
+}
+
 func TestTarget(t *testing.T) {
 	t.Parallel()
 	p := start(t)
@@ -261,12 +282,9 @@ func TestConcurrentUse(t *testing.T) {
 		p.Heal()
 	}
 	users.Wait()
-	for range 100 { // a pending CutAfter may still hit the first attempt
-		if !refused(p) {
-			return
-		}
+	if refused(p) {
+		t.Error("the proxy forwards nothing after Heal")
 	}
-	t.Error("the proxy forwards nothing after Heal")
 }
 
 func TestExpireBlackholedEndsOnlyTheServersSide(t *testing.T) {
