@@ -62,6 +62,8 @@ func summarizeReport(r compare.Report, o verifyOptions) (headline string, err er
 		found, fix = strings.Join(append(findings, children), ", "), advice.Join(keepRows, checkFix)
 	case hasDifferences:
 		found, fix = strings.Join(findings, ", "), differenceFix(r, o)
+	case r.AwaitsCensus:
+		found, fix = unsettledText(r), unsettledFix(r)
 	case r.UndecidedTables > 0:
 		found, fix = "a part of the log was passed over, and its events may be lost", recoverFix(r)
 	case unknown > 0:
@@ -113,6 +115,8 @@ func differenceFix(r compare.Report, o verifyOptions) advice.Advice {
 	var fix advice.Advice
 	switch {
 	case o.Against != "":
+	case r.AwaitsCensus && r.Counts[compare.Missing] == 0:
+		fix = advice.Join(advice.Detail("Also, %s.", unsettledText(r)), unsettledFix(r))
 	case r.Counts[compare.Missing] > 0 || r.UndecidedTables > 0: // the recovery examines the unknown events too
 		fix = recoverFix(r)
 	case r.Counts[compare.Undecided] > 0:
@@ -180,6 +184,8 @@ func unsettledText(r compare.Report) string {
 		return "the log may hold events that are not in Kafka, because " + r.WhyLogNotRead
 	case len(r.Uncaptured) > 0:
 		return "the connector does not capture " + strings.Join(r.Uncaptured, ", ") + " yet"
+	case r.AwaitsCensus:
+		return "the connector has yet to check whether rows reached a table without passing through the log"
 	case pending > 0 && r.Events == 0:
 		return fmt.Sprintf("the table has no rows to compare, and the log has %s that the checkpoint has not passed",
 			plural(pending, "event"))

@@ -144,6 +144,8 @@ type Report struct {
 	// UndecidedTables counts the undecided findings that are about a table instead of one event. Each stands for any
 	// number of its deleted rows.
 	UndecidedTables int64 `json:"-"`
+	// AwaitsCensus means that a running instance is about to take a census, which may settle the undecided findings.
+	AwaitsCensus bool `json:"-"`
 	// Children names the child tables and foreign partitions with unpublished rows. Each is an undecided finding.
 	Children []string `json:"-"`
 	// NotRunning means that no instance was reading the log.
@@ -179,7 +181,7 @@ type Report struct {
 
 // Unsettled reports whether a later comparison may find more events delivered.
 func (r Report) Unsettled() bool {
-	return r.PositionError == "" && (r.Counts[Pending] > 0 || !r.CaughtUp)
+	return r.PositionError == "" && (r.Counts[Pending] > 0 || !r.CaughtUp || r.AwaitsCensus)
 }
 
 // ReplayHeader identifies a record that `outboxd replay` published. Its value is the replay's start time in RFC 3339.

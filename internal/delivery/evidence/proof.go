@@ -215,6 +215,13 @@ func (p *Proof) Covered() []string { return p.covered }
 // MayHaveBypassedLog reports whether some table may have received rows after the checkpoint that are not in the log.
 func (p *Proof) MayHaveBypassedLog() bool { return len(p.bypassSuspects) > 0 }
 
+// AwaitsCensus reports whether a table is only suspected of rows that bypassed the log, as just after an online schema
+// change, and a running connector will find out.
+func (p *Proof) AwaitsCensus() bool {
+	suspected := p.MayHaveBypassedLog() || p.state.ledger.AwaitsComparison()
+	return suspected && p.validated && !isHalted(p.Checkpoint)
+}
+
 // UnpublishedChildren returns the child tables and foreign partitions that have unpublished rows, or had them since the
 // last recovery.
 func (p *Proof) UnpublishedChildren() []string {

@@ -163,6 +163,39 @@ func TestRestartsWhenTheConnectorAdvances(t *testing.T) {
 	requireStatus(t, prove(t, New(w.config())), "outbox", delivered, delivered, ReasonPending)
 }
 
+func TestCommandWaitsForTheCensusAfterATableSwap(t *testing.T) {
+	t.Parallel()
+	swapped := savedAt(1)
+	state, err := Load(swapped)
+	if err != nil {
+		t.Fatal(err)
+	}
+	state.Apply(Started{Table: "outbox", Unknown: true, Supplement: true})
+	state.SaveTo(&swapped, nil)
+	paused := swapped
+	paused.Paused = new(checkpoint.Paused)
+
+	for name, c := range map[string]struct {
+		first  checkpoint.Checkpoint
+		wait   time.Duration
+		want   Reason
+		awaits bool
+	}{
+		"in time":  {swapped, time.Hour, delivered, false},
+		"too late": {swapped, 0, ReasonGap, true},
+		"paused":   {paused, time.Hour, ReasonGap, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cfg := (&world{end: 1, loads: []checkpoint.Checkpoint{c.first, savedAt(1)}}).config()
+			cfg.Wait = c.wait
+			proof := prove(t, New(cfg))
+			requireStatus(t, proof, "outbox", c.want)
+			expect.Equal(t, "a census is awaited", proof.AwaitsCensus(), c.awaits)
+		})
+	}
+}
+
 func TestUnusableCheckpointProvesNothing(t *testing.T) {
 	t.Parallel()
 	lost := fault.Position(fault.CodePublicationLost, "", nil, "lost")

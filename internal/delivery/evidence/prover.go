@@ -177,8 +177,9 @@ func (p *Prover) awaitEngine(ctx context.Context, logEnd string) (saved checkpoi
 	}
 }
 
-// awaitStore returns the stored checkpoint, after giving a running instance a moment to pass logEnd. Waiting only saves
-// work, because proveAt scans whatever the checkpoint has not passed.
+// awaitStore returns the stored checkpoint, after giving a running instance a moment to pass logEnd and to finish its
+// census. It is safe to stop waiting: proveAt scans whatever the checkpoint has not passed, and a suspected gap only
+// puts more rows in doubt.
 func (p *Prover) awaitStore(ctx context.Context, logEnd string) (checkpoint.Checkpoint, error) {
 	first, err := p.load(ctx)
 	if err != nil {
@@ -204,15 +205,21 @@ func (p *Prover) awaitStore(ctx context.Context, logEnd string) (checkpoint.Chec
 	return saved, nil
 }
 
-// isWorthWaiting reports whether a checkpoint precedes logEnd, and a later one can be expected.
+// isWorthWaiting reports whether a checkpoint precedes logEnd or a census, and a later one can be expected.
 func (p *Prover) isWorthWaiting(saved checkpoint.Checkpoint, logEnd string) bool {
 	passed, err := p.cfg.Log.Passed(saved.Position, logEnd)
-	if err != nil || passed { // proveAt reports an unreadable position
+	if err != nil || isHalted(saved) || saved.Equal(p.stalled) { // proveAt reports an unreadable position
 		return false
 	}
-	halted := saved.Paused != nil || saved.Refused != nil // paused, or stopped at a rejected event
-	return !halted && !saved.Equal(p.stalled)
+	if !passed {
+		return true
+	}
+	state, err := Load(saved)
+	return err == nil && state.ledger.AwaitsComparison()
 }
+
+// isHalted reports whether the connector is paused, or has stopped at a rejected event.
+func isHalted(saved checkpoint.Checkpoint) bool { return saved.Paused != nil || saved.Refused != nil }
 
 // load returns the stored checkpoint if a stream could be opened from it. It retries temporary errors for loadTimeout.
 func (p *Prover) load(ctx context.Context) (checkpoint.Checkpoint, error) {

@@ -136,6 +136,9 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 		return report, err
 	}
 	report.MovedAt = rowStatuses.audit.MovedAt(comparison.OldestRecord())
+	if report.Counts[compare.Undecided] > 0 && rowStatuses.proof.AwaitsCensus() {
+		report.AwaitsCensus = v.mayBeRunning(ctx)
+	}
 	if report.Unsettled() {
 		report.NotRunning = !v.mayBeRunning(ctx)
 	}

@@ -96,6 +96,16 @@ func (e Exclusion) awaitsComparison() bool {
 	return e.isUnsealedGap() && e.Reason == suspectedReason
 }
 
+// AwaitsComparison reports whether some table has such a gap.
+func (l *Ledger) AwaitsComparison() bool {
+	for _, t := range l.Tables {
+		if slices.ContainsFunc(t.Exclusions, Exclusion.awaitsComparison) {
+			return true
+		}
+	}
+	return false
+}
+
 // GiveUpComparison gives unexaminedReason to the gaps that still await SealGaps, so that Ledger.Seal may limit them.
 func (l *Ledger) GiveUpComparison() {
 	for _, t := range l.Tables {
