@@ -57,6 +57,8 @@ type connector struct {
 	tampered bool // the table or the checkpoint was replaced, or rows bypassed the log
 	inDoubt  bool // outboxd has reason to doubt rows that it did deliver
 	gapOpen  bool // the same, until recover has examined what checkpoint set passed over
+
+	swapUnexamined bool // no recovery has followed the last table swap
 }
 
 func (c *connector) doubts() bool { return c.inDoubt || c.gapOpen }

@@ -87,6 +87,7 @@ func (c *connector) excludeRejected(id, decision string) {
 func (c *connector) recovered(gap *acceptedGap, before []*event) {
 	c.kafka.sync()
 	c.logUnusable, c.logLost, c.gapOpen = false, false, false
+	c.swapUnexamined = false
 	c.recoveries++
 	c.acceptedGaps = append(c.acceptedGaps, gap)
 	for _, e := range before {

@@ -25,6 +25,7 @@ const (
 	countSpoiled            excuse = "unprovable: deletions, lost log, no record"
 	noKeys                  excuse = "unprovable: no key, lost log, no record"
 	idsFellBack             excuse = "unprovable: lower ids after a purge"
+	copyLooksTruncated      excuse = "undecided: lower ids in a swapped table"
 	updateHidden            excuse = "purged or marked: updated, in another form"
 )
 
@@ -32,7 +33,7 @@ var allExcuses = []excuse{
 	givenUp, abandoned, deletedUnread, amongLeftOut, undoneByRestore,
 	reorderAllowed, snapshotOrder, chosenSortKey, nothingContradictsIDs, nothingContradictsTimes, successorsGone,
 	repeatAllowed, newPayload, reusedID,
-	relayRecordGone, amongImported, historyReplaced, countSpoiled, noKeys, idsFellBack, updateHidden,
+	relayRecordGone, amongImported, historyReplaced, countSpoiled, noKeys, idsFellBack, copyLooksTruncated, updateHidden,
 }
 
 // excuse records that an event needs an excuse.

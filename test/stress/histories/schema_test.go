@@ -210,7 +210,7 @@ func (c *connector) swap(r *rand.Rand) {
 	for _, e := range c.events {
 		e.rewritten = true
 	}
-	c.swapped = true
+	c.swapped, c.swapUnexamined = true, true
 }
 
 // continueIDs makes a MySQL table assign ids that the outbox has not used.

@@ -3,6 +3,7 @@ package histories
 import (
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -93,7 +94,7 @@ func (c *connector) verify(s scope) result {
 	result := c.command(append([]string{"verify", wait, "--allow-repeats"}, s.flags()...)...)
 	if result.exit != 0 {
 		if healthy {
-			c.violate(verifyRefuses, "everything is delivered or excluded, but: %s", result.found)
+			c.judgeRefusal(result)
 		}
 		return result
 	}
@@ -101,6 +102,32 @@ func (c *connector) verify(s scope) result {
 		c.violate(verifyPassesLoss, "verify %sexits with 0, but Kafka lacks %s", strings.Join(append(s.flags(), ""), " "), describe(owed))
 	}
 	return result
+}
+
+// judgeRefusal judges a verify that fails for a healthy connector. It may be undecided about a copy that looks truncated,
+// but only until a recovery has compared that with Kafka.
+func (c *connector) judgeRefusal(refusal result) {
+	c.audit()
+	if e := c.outlivedByLowerID(); e != nil && c.swapUnexamined && refusal.code == "verify_undecided" {
+		c.excuse(copyLooksTruncated, e)
+		return
+	}
+	c.violate(verifyRefuses, "everything is delivered or excluded, but: %s", refusal.found)
+}
+
+// outlivedByLowerID returns a deleted row that was followed by a row with a lower id, or nil.
+func (c *connector) outlivedByLowerID() *event {
+	for i, e := range c.events {
+		id, err := strconv.ParseInt(e.id, 10, 64)
+		isLower := func(later *event) bool {
+			laterID, _ := strconv.ParseInt(later.id, 10, 64)
+			return laterID < id
+		}
+		if err == nil && !e.inTable && slices.ContainsFunc(c.events[i+1:], isLower) {
+			return e
+		}
+	}
+	return nil
 }
 
 // unaccounted returns the events that are neither delivered, excluded nor parked.
