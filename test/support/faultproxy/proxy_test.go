@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -232,8 +233,8 @@ func TestNoCutFollowsHeal(t *testing.T) {
 	p.Heal()
 	later := dial(t, p)
 	later.want(t, "c", "one c")
-	if reply, err := old.lines.ReadString('\n'); err == nil {
-		t.Errorf("the connection that reached the limit was not cut, and got %q", reply)
+	if _, err := old.lines.ReadString('\n'); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("the connection that reached the limit was not reset: %v", err)
 	}
 	later.want(t, "d", "one d")
 }
