@@ -95,6 +95,10 @@ func (n namespace) secret(t *testing.T, name string) map[string]string {
 type node struct {
 	namespace
 	instances map[string]*instance // by pod name
+
+	// The roles that waitRollout last saw. Asking again may find no active instance, because the holder of the lease is
+	// "starting" while it reopens its stream, as it does after a change of the tables.
+	active, standby *instance
 }
 
 type instance struct {
@@ -190,15 +194,18 @@ func (n *node) startPod(t *testing.T, pod object) *instance {
 	return i
 }
 
-// inState returns the names of the pods whose instance is in a state.
-func (n *node) inState(state string) (pods []string) {
-	for name, i := range n.instances {
+// inState returns the instances that are in a state.
+func (n *node) inState(state string) (found []*instance) {
+	for _, i := range n.instances {
 		if i.state() == state {
-			pods = append(pods, name)
+			found = append(found, i)
 		}
 	}
-	return pods
+	return found
 }
+
+// runs reports whether an instance's pod still existed at the last sync.
+func (n *node) runs(i *instance) bool { return n.instances[i.pod.name()] == i }
 
 // until runs the node until done returns true.
 func (n *node) until(t *testing.T, what string, done func() bool) {
@@ -212,7 +219,14 @@ func (n *node) waitRollout(t *testing.T) {
 	n.until(t, "the rollout is complete", func() bool {
 		d := n.list(t, "deployments", nil)[0]
 		counts := strings.Join([]string{d.text("status.replicas"), d.text("status.updatedReplicas"), d.text("status.availableReplicas")}, " ")
-		return d.text("status.observedGeneration") == d.text("metadata.generation") && counts == "2 2 2" &&
-			len(n.instances) == 2 && len(n.inState("active")) == 1 && len(n.inState("standby")) == 1
+		if d.text("status.observedGeneration") != d.text("metadata.generation") || counts != "2 2 2" || len(n.instances) != 2 {
+			return false
+		}
+		active, standby := n.inState("active"), n.inState("standby")
+		if len(active) != 1 || len(standby) != 1 {
+			return false
+		}
+		n.active, n.standby = active[0], standby[0]
+		return true
 	})
 }

@@ -49,8 +49,6 @@ func (n *node) has(match func(*instance) bool) bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(n.instances)), match)
 }
 
-func (n *node) active() *instance { return n.instances[n.inState("active")[0]] }
-
 func testRolloutsLoseNothing(t *testing.T, ns namespace) {
 	o := harness.NewOutbox(t, "postgres", 3)
 	n := installOutbox(t, ns, o)
@@ -59,18 +57,18 @@ func testRolloutsLoseNothing(t *testing.T, ns namespace) {
 
 	// A command in the pod uses a rotated token, and the running instance accepts it.
 	n.put(t, "secrets", "admin", "token", "the-second-admin-token")
-	active := n.active()
+	active := n.active
 	n.environment(t, active.pod, active.Dir)
 	if token := readFile(t, active.env["OUTBOXD_HTTP_TOKEN_FILE"]); token != "the-second-admin-token" {
 		t.Fatalf("the mounted token is %q", token)
 	}
 	active.exec(t, "parked", "list")
-	if out := n.instances[n.inState("standby")[0]].exec(t, "list"); !strings.Contains(out, active.env["OUTBOXD_NAME"]) {
+	if out := n.standby.exec(t, "list"); !strings.Contains(out, active.env["OUTBOXD_NAME"]) {
 		t.Errorf("list printed:\n%s", out)
 	}
 
 	// A drain can evict the active instance, but not its standby as well.
-	first, second := n.inState("active")[0], n.inState("standby")[0]
+	first, second := active.pod.name(), n.standby.pod.name()
 	harness.Eventually(t, "the active instance is evicted", func() bool { return n.evict(t, first) })
 	if n.evict(t, second) {
 		t.Fatal("both instances were evicted")
@@ -78,28 +76,28 @@ func testRolloutsLoseNothing(t *testing.T, ns namespace) {
 	o.Commit(t, 100)
 	n.waitRollout(t)
 
-	old := n.inState("active")[0]
+	old := n.active
 	n.upgrade(t, "image.tag=v2,defaults.env.OUTBOXD_START=resume")
 	n.until(t, "the old active instance is replaced", func() bool {
 		o.Commit(t, 5)
-		return n.instances[old] == nil
+		return !n.runs(old)
 	})
 	n.waitRollout(t)
 
 	// Pods that cannot reach Kafka never become ready, so the rollout leaves the working ones alone.
-	working := slices.Concat(n.inState("active"), n.inState("standby"))
+	working := []*instance{n.active, n.standby}
 	n.upgrade(t, "defaults.env.OUTBOXD_KAFKA_BROKERS="+harness.FreeAddr(t))
 	n.until(t, "a startup probe fails", func() bool {
-		if n.instances[working[0]] == nil || n.instances[working[1]] == nil {
+		if !n.runs(working[0]) || !n.runs(working[1]) {
 			t.Fatal("a working pod was replaced")
 		}
-		return n.has(func(i *instance) bool { return i.startupFailures > 0 && !slices.Contains(working, i.pod.name()) })
+		return n.has(func(i *instance) bool { return i.startupFailures > 0 && !slices.Contains(working, i) })
 	})
 	n.run(t, "helm", "rollback", "shop", "-n", n.name)
 	n.waitRollout(t)
 
 	o.Commit(t, 100)
-	o.Finish(t, n.active().Process, "an eviction, an upgrade and a rollback", 0)
+	o.Finish(t, n.active.Process, "an eviction, an upgrade and a rollback", 0)
 }
 
 func testHeldInstances(t *testing.T, ns namespace) {
@@ -140,7 +138,7 @@ func testWaitingTenantBlocksNoRollout(t *testing.T, ns namespace) {
 	n := installOutbox(t, ns, o)
 	n.upgrade(t, "defaults.env.OUTBOXD_TABLES=public.outbox*")
 	n.waitRollout(t)
-	n.active().WaitActive(t)
+	n.active.WaitActive(t)
 	if _, err := o.DB.SQL().Exec("CREATE TABLE outbox_unfinished (id INT PRIMARY KEY)"); err != nil {
 		t.Fatal(err)
 	}
@@ -158,5 +156,5 @@ func testWaitingTenantBlocksNoRollout(t *testing.T, ns namespace) {
 	n.until(t, "a new pod reports the tenant", alerts)
 	n.until(t, "both new pods are ready", func() bool { return !n.has(func(i *instance) bool { return i.ready != "True" }) })
 	o.Commit(t, 10)
-	o.Finish(t, n.active().Process, "an upgrade beside a waiting tenant", 0)
+	o.Finish(t, n.active.Process, "an upgrade beside a waiting tenant", 0)
 }
