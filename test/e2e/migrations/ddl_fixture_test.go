@@ -96,14 +96,17 @@ func (m *migration) requireFinishes() {
 }
 
 // beforeStatements puts a proxy between outboxd and its database, which calls visit before it forwards a statement.
-// The calls do not overlap.
-func beforeStatements(f *e2e.Fixture, visit func(statement string)) {
+// The calls do not overlap. stop waits for a call in progress, and lets later statements pass without one.
+func beforeStatements(f *e2e.Fixture, visit func(statement string)) (stop func()) {
 	f.T.Helper()
 	var mu sync.Mutex
+	var stopped bool
 	serially := func(statement string) {
 		mu.Lock()
 		defer mu.Unlock()
-		visit(statement)
+		if !stopped {
+			visit(statement)
+		}
 	}
 	var addr string
 	if f.IsPostgres() {
@@ -118,6 +121,11 @@ func beforeStatements(f *e2e.Fixture, visit func(statement string)) {
 		}})
 	}
 	f.Env["OUTBOXD_SOURCE_URL"] = strings.Replace(f.Env["OUTBOXD_SOURCE_URL"], f.DB.Addr(), addr, 1)
+	return func() {
+		mu.Lock()
+		defer mu.Unlock()
+		stopped = true
+	}
 }
 
 // startWriter inserts events into a table until stop is called, which returns the error that ended it earlier, if any.

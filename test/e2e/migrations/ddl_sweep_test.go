@@ -277,12 +277,12 @@ func (s ddlScenario) sendDDL(f *e2e.Fixture, statement ddl, steps stepFinder, st
 	m := newMigration(f, statement, s.table)
 	use := regexp.MustCompile(`(?i)\b(FROM|UPDATE|TABLE) (ONLY )?\S*\b` + s.table + `\b`)
 	isStep := steps(use)
-	var used, sent, tooLate atomic.Bool
-	beforeStatements(f, func(next string) {
+	var used, sent atomic.Bool
+	stopVisiting := beforeStatements(f, func(next string) {
 		if use.MatchString(next) {
 			used.Store(true)
 		}
-		if !isStep(next) || tooLate.Load() {
+		if !isStep(next) {
 			return
 		}
 		if step--; step == -1 {
@@ -295,7 +295,8 @@ func (s ddlScenario) sendDDL(f *e2e.Fixture, statement ddl, steps stepFinder, st
 	p := harness.Start(t, f.CommandWithArgs(s.args...))
 	isOver := func() bool { return !p.Running() || s.finished != nil && s.finished(f, p) }
 	harness.Eventually(t, "outboxd has reached the step or finished", func() bool { return sent.Load() || isOver() })
-	tooLate.Store(true) // publishing and marking never run out of steps
+	// Publishing and marking never run out of steps. One may have begun just now, and can set sent until this returns.
+	stopVisiting()
 	if !sent.Load() {
 		if !used.Load() {
 			t.Error("no statement of outboxd has used the table")
