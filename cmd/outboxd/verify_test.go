@@ -167,6 +167,25 @@ func TestDuplicatesAloneAreNoLoss(t *testing.T) {
 	}
 }
 
+func TestOnlyAMissingEventNeedsARecoveryBeforeTheCensus(t *testing.T) {
+	t.Parallel()
+	for kind, command := range map[compare.Kind]string{
+		compare.Altered:   "outboxd verify --wait",
+		compare.Duplicate: "outboxd verify --wait",
+		compare.Missing:   "outboxd recover",
+	} {
+		counts := map[compare.Kind]int64{kind: 1, compare.Undecided: 1}
+		report := compare.Report{Events: 9, CaughtUp: true, Counts: counts, UndecidedTables: 1, AwaitsCensus: true}
+		err := differenceError(report, false, false)
+		if !fault.Is(err, fault.CodeVerifyDiffers) {
+			t.Fatalf("%s: got %v, want the code %s", kind, err, fault.CodeVerifyDiffers)
+		}
+		fix := fault.As(err).Fix
+		expect.Contains(t, fmt.Sprint(kind, ": fix"), fix, command)
+		expect.Equal(t, fmt.Sprint(kind, ": advises a recovery"), strings.Contains(fix, "outboxd recover"), kind == compare.Missing)
+	}
+}
+
 func TestVerifyText(t *testing.T) {
 	t.Parallel()
 	type counts = map[compare.Kind]int64
