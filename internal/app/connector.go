@@ -63,11 +63,14 @@ type Connector struct {
 	warnings *kafkaWarnings
 	sampler  *alteration.Sampler // nil if the log shows which rows are altered
 	workers  *workers            // nil unless rows are marked or purged
+
+	judged bool // the position has passed the last inspection; only for inspect
 }
 
 // New builds a connector. It opens no connection.
 func New(c *config.Config, o Options) (*Connector, error) {
 	components.ShareKafkaIdentity(c) // before the parts copy the settings
+	components.ShareDatabaseSession(c)
 
 	router, err := components.NewRouter(c)
 	if err != nil {
@@ -234,8 +237,14 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 	if err := (carryover.Search{Config: c, Source: db}).CheckOwner(ctx, saved.Position); err != nil {
 		return capability.TableChanges{}, err
 	}
+	judge := db.Judge
+	if again := db.Capabilities().JudgeAgain; again != nil && conn.judged {
+		judge = again
+	}
 	// The position stays valid if the log only lacks rows of some tenants.
-	if err := tenant.ExceptInterruption(db.Judge(ctx, saved.Position)); err != nil {
+	err = tenant.ExceptInterruption(judge(ctx, saved.Position))
+	conn.judged = err == nil
+	if err != nil {
 		return capability.TableChanges{}, err
 	}
 

@@ -97,6 +97,8 @@ type Login struct {
 	Account *login.Account
 	// IAM replaces the password with a token from Config.AWS.
 	IAM bool
+	// Kept has the session that the sources of a running instance share. It is nil in a command.
+	Kept *login.Kept
 }
 
 // Maintenance configures the features that write to the outbox tables.

@@ -265,6 +265,7 @@ func (s *Source) Maintain(ctx context.Context, reader source.Source) (source.Mai
 func (s *Source) Capabilities() capability.Source {
 	return capability.Source{
 		ReuseConnections: s.client.ReuseSessions,
+		ShareSession:     s.client.ShareSession,
 
 		Capture:         s.streamer.Capture(),
 		Ownership:       s.ownership,
@@ -272,6 +273,7 @@ func (s *Source) Capabilities() capability.Source {
 		Tenants:         s.tenants,
 		SortKeys:        s.rows.SortKeys(),
 		UseAccount:      s.client.UseAccount,
+		JudgeAgain:      s.streamer.Validator().ValidateBesideStream,
 		CheckResume:     s.checker.CheckResume,
 		GrantUnreadable: s.checker.GrantUnreadable,
 		WatchUpdates:    s.streamer.WatchUpdates,

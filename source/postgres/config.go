@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/silent"
@@ -84,7 +85,7 @@ func (c Config) dialer(tenants *tenant.Selector, log *zap.Logger) *session.Diale
 			MessagePrefix: c.MessagePrefix,
 		},
 		IdleInterval: c.IdleInterval,
-		Idle:         &session.Idle{},
+		Kept:         new(login.Kept),
 	}
 }
 

@@ -166,7 +166,7 @@ func (s *Source) Snapshot() *source.Snapshot {
 }
 
 // Kept implements source.RetentionQuerier: it measures the WAL that the slot retains. That grows even while no stream
-// is open, so the engine calls Kept then. It uses a short-lived connection.
+// is open, so the engine calls Kept then.
 func (s *Source) Kept(ctx context.Context, _ source.Position) (source.Retention, error) {
 	return s.streamer.Retention(ctx)
 }
@@ -322,7 +322,8 @@ func Coordinates(pos source.Position) (lsn uint64, err error) { return resume.Co
 // change in any release.
 func (s *Source) Capabilities() capability.Source {
 	return capability.Source{
-		ReuseConnections: s.dialer.Idle.Keep,
+		ReuseConnections: s.dialer.Kept.Keep,
+		ShareSession:     func(kept *login.Kept) { s.dialer.Kept = kept },
 
 		Capture:     s.streamer.Capture(),
 		Tenants:     s.streamer.Tenants(),

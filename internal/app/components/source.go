@@ -17,6 +17,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
@@ -125,10 +126,21 @@ func NewTemporarySource(c *config.Config, validate func(*source.Table) error, lo
 	return db, nil
 }
 
-// useAccount makes db reread its user and password for each connection.
+// useAccount makes db reread its user and password for each connection, and share a session with their other users.
 func useAccount(db Database, credentials config.Login) {
 	if credentials.Account != nil {
 		db.Capabilities().UseAccount(credentials.Account)
+	}
+	if credentials.Kept != nil {
+		db.Capabilities().ShareSession(credentials.Kept)
+	}
+}
+
+// ShareDatabaseSession makes the sources that are built from c and its copies from now on share a session. On MySQL that
+// is one more to keep open, so they do it only if a periodic job reads there: purging, or the sampler of a filter.
+func ShareDatabaseSession(c *config.Config) {
+	if !c.Source.MySQL() || c.Maintenance.PurgeAfter != nil || c.Filters() {
+		c.Source.Login.Kept = new(login.Kept)
 	}
 }
 

@@ -50,6 +50,13 @@ type Source struct {
 	// ReuseConnections lets consecutive calls of the source share a connection, until stop closes it. It may be nil.
 	ReuseConnections func() (stop func())
 
+	// ShareSession makes the source's brief reads borrow the same session as the other sources that were given kept. It
+	// must be called before the first connection.
+	ShareSession func(kept *login.Kept)
+
+	// JudgeAgain is a lighter Judge, for a checkpoint whose previous position has passed. It is nil on Postgres.
+	JudgeAgain func(ctx context.Context, at source.Position) error
+
 	// WatchUpdates gives the streams a watcher, and must be called before the first is opened. It is nil on Postgres,
 	// whose log does not show what an update has changed.
 	WatchUpdates func(UpdateWatcher)

@@ -7,8 +7,8 @@
 // than IdleTimeout, so the old holder stops publishing before another instance can take over. In MySQL
 // nothing else prevents two readers, because any number of clients may read the binlog.
 //
-// A standby tries the lock about once a second, and learns who holds it. In between, a [Watcher] looks out for the lock
-// in a cheaper way, so that a takeover does not wait for the next attempt.
+// A standby tries the lock, and learns who holds it. A [Watcher] then looks out for the lock in a cheaper way, twice a
+// second, and the next attempt follows when it is free or after 30 s. Any other session tries about once a second.
 //
 // A lock exists on one server. After a switchover the old primary may stay up, along with the connections to it, and
 // only a new login shows that the address leads elsewhere. So the holder logs in every LoginInterval, and a standby
@@ -40,6 +40,9 @@ var (
 	IdleTimeout = Validity + HeartbeatInterval
 )
 
+// watchTime is the longest that Poll takes, and so for how long a standby may name a former holder.
+var watchTime = timers.Choose(30*time.Second, time.Second)
+
 const (
 	// QueryTimeout bounds each query on the session, because a dead host never responds. A standby
 	// whose query times out reconnects.
@@ -47,10 +50,10 @@ const (
 	// LoginInterval is how often the holder logs in, to see where the address leads.
 	LoginInterval = 30 * time.Second
 
-	attemptInterval = time.Second // the longest pause between two attempts of a standby
-	// pollInterval adds half of itself to the average takeover. But each poll wakes the process twice, and that is most
-	// of an idle standby's CPU time.
-	pollInterval = 200 * time.Millisecond
+	attemptInterval = time.Second // the longest pause between two attempts of a standby that does not poll
+	// pollInterval adds half of itself to the average takeover. But the polls are most of what an idle pair sends to the
+	// database.
+	pollInterval = 500 * time.Millisecond
 )
 
 // Session is a database connection that can hold the lock. Its methods are never called concurrently.
@@ -70,27 +73,25 @@ type Session interface {
 
 // Watcher is a Session that can notice between two attempts that the lock has become free.
 type Watcher interface {
-	// AwaitFree follows a TryLock that found another holder. It waits for d, or until the lock is likely to be granted.
-	// It may take the lock, because TryLock or Close is called next, and only TryLock's answer counts. If it returns
-	// early although TryLock keeps failing, the standby spins.
+	// AwaitFree follows a TryLock that found another holder. It calls Poll, or waits for d if it cannot watch this holder.
+	// It may take the lock, because TryLock or Close is called next, and only TryLock's answer counts.
 	AwaitFree(ctx context.Context, d time.Duration) error
 }
 
-// Poll implements AwaitFree for a session that cannot wait on the server. It calls free five times a second, so that
-// should be one cheap statement.
-func Poll(ctx context.Context, d time.Duration, free func(context.Context) (bool, error)) error {
-	end := time.Now().Add(d)
-	ctx, cancel := context.WithTimeout(ctx, d+QueryTimeout)
-	defer cancel()
-	for time.Until(end) > pollInterval {
+// Poll calls free twice a second, until that reports true or watchTime has passed. free should be one cheap statement.
+func Poll(ctx context.Context, free func(context.Context) (bool, error)) error {
+	for range watchTime / pollInterval {
 		if err := retry.Sleep(ctx, pollInterval); err != nil {
 			return err
 		}
-		if isFree, err := free(ctx); isFree || err != nil {
+		query, cancel := context.WithTimeout(ctx, QueryTimeout)
+		isFree, err := free(query)
+		cancel()
+		if isFree || err != nil {
 			return err
 		}
 	}
-	return retry.Sleep(ctx, time.Until(end))
+	return nil
 }
 
 // Lease is a held lock. It is safe for concurrent use.

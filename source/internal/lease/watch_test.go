@@ -16,6 +16,7 @@ type pollingSession struct {
 	freeAt   time.Time
 	pollErr  error
 	attempts int
+	polls    int
 }
 
 func (s *pollingSession) TryLock(context.Context) (holder string, sent time.Time, err error) {
@@ -26,24 +27,27 @@ func (s *pollingSession) TryLock(context.Context) (holder string, sent time.Time
 	return holder, time.Now(), nil
 }
 
-func (s *pollingSession) AwaitFree(ctx context.Context, d time.Duration) error {
-	return lease.Poll(ctx, d, func(context.Context) (bool, error) { return !time.Now().Before(s.freeAt), s.pollErr })
+func (s *pollingSession) AwaitFree(ctx context.Context, _ time.Duration) error {
+	return lease.Poll(ctx, func(context.Context) (bool, error) {
+		s.polls++
+		return !time.Now().Before(s.freeAt), s.pollErr
+	})
 }
 
 func TestStandbyNoticesAFreeLockBetweenAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for held := 10 * time.Second; held < 11*time.Second; held += 37 * time.Millisecond {
+		for held := 59 * time.Second; held < time.Minute; held += 37 * time.Millisecond {
 			s := &pollingSession{freeAt: time.Now().Add(held)}
 			l, err := lease.Acquire(t.Context(), s, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
 			l.Cancel()
-			if late := time.Since(s.freeAt); late > 200*time.Millisecond {
+			if late := time.Since(s.freeAt); late > 500*time.Millisecond {
 				t.Errorf("the lock was free for %v", late)
 			}
-			if s.attempts > 24 {
-				t.Errorf("%d attempts in %v, want at most two a second", s.attempts, held)
+			if s.attempts > 3 || s.polls > 120 {
+				t.Errorf("%d attempts and %d polls in %v, want one every 30 s and two a second", s.attempts, s.polls, held)
 			}
 		}
 	})

@@ -8,7 +8,8 @@
 // up. A [Scanner] reads one of those, and stops at the end of the binlog.
 //
 // Each step of a start or a check connects and disconnects, as if it were alone. Within [Client.ReuseSessions], the steps
-// then hand one session on, instead of each logging in.
+// then hand one session on, instead of each logging in. The periodic jobs of a running instance do so through
+// [Client.ShareSession].
 //
 // Errors that a retry cannot fix are returned as faults; see [Explain].
 package client
@@ -68,6 +69,7 @@ type Client struct {
 	serverID uint32 // of the stream's dump; see dumpServerID
 	dumpLock string // see dumpLockName
 	spares   *spares
+	kept     *login.Kept // see ShareSession; may be nil
 	silent   *silent.Hosts
 	log      *zap.Logger
 }
@@ -123,23 +125,27 @@ func (c *Client) Refresh(ctx context.Context) (*Session, error) {
 	return q, nil
 }
 
-// Connect is ConnectAnew, but may return a recent session instead; see ReuseSessions.
+// Connect is ConnectAnew, but may return a recent session instead; see ReuseSessions and ShareSession.
 func (c *Client) Connect(ctx context.Context) (*Session, error) {
 	if q := c.spares.take(ctx, c.Pinned); q != nil {
 		q.client = c
+		return q, nil
+	}
+	if q := c.borrow(ctx); q != nil {
 		return q, nil
 	}
 	q, err := c.ConnectAnew(ctx)
 	if err != nil {
 		return nil, err
 	}
-	q.reusable = true
+	q.Share()
 	return q, nil
 }
 
 // ConnectAnew opens a session on the pinned address, or otherwise on the first address that is usable. It reaches the
 // server that the address leads to now.
 func (c *Client) ConnectAnew(ctx context.Context) (*Session, error) {
+	c.kept.DropIf(func(login.Session) bool { return true })
 	if c.Pinned != "" {
 		return c.ConnectTo(ctx, c.Pinned)
 	}

@@ -29,8 +29,9 @@ type Session struct {
 	socket *lockguard.Conn
 
 	loggedInAt   time.Time
-	reusable     bool // another caller could not tell it from a new session; see Client.ReuseSessions
-	disconnected bool // the connection is closed, or has passed to another Session
+	shared       *sharedSession // stands for it in the client's login.Kept; may be nil
+	reusable     bool           // another caller could not tell it from a new session; see Client.ReuseSessions
+	disconnected bool           // the connection is closed, or has passed to another Session
 }
 
 // sessionSettings override the global variables and init_connect in every session. Only MariaDB executes
@@ -264,7 +265,7 @@ func (q *Session) Disconnect() {
 	if q.disconnected {
 		return
 	}
-	kept := q.reusable && q.client.spares.put(*q)
+	kept := q.client.kept.Return(q.shared, q.reusable) || (q.reusable && q.client.spares.put(*q))
 	q.disconnected = true
 	if !kept {
 		q.quit()

@@ -209,17 +209,17 @@ func (l *lockSession) prepareSessions() {
 }
 
 // AwaitFree implements lease.Watcher. It polls, because a GET_LOCK that waits would show up as load in the server's
-// monitoring, and in its slow query log.
+// monitoring, and in its slow query log. It also returns when the holder has changed.
 func (l *lockSession) AwaitFree(ctx context.Context, d time.Duration) error {
 	if l.blocker == "" {
 		return retry.Sleep(ctx, d)
 	}
-	return lease.Poll(ctx, d, func(ctx context.Context) (bool, error) {
-		free, err := l.session.QueryValue(ctx, "SELECT IS_FREE_LOCK(?)", l.blocker)
+	return lease.Poll(ctx, func(ctx context.Context) (bool, error) {
+		connection, err := l.session.QueryValue(ctx, "SELECT IS_USED_LOCK(?)", l.blocker)
 		if err != nil {
 			return false, fmt.Errorf("try the lease: %w", err)
 		}
-		return free == "1", nil
+		return connection == "" || connection != l.holder.connection, nil
 	})
 }
 
@@ -334,16 +334,6 @@ func (l *lockSession) contend(ctx context.Context, name string) (holder string, 
 	return l.describeHolder(ctx, id), nil
 }
 
-// yieldToRival releases legacyTables if another connector needs that lock.
-func (l *lockSession) yieldToRival(ctx context.Context) error {
-	if l.locks.legacyTables == "" {
-		return nil
-	}
-	const statement = "SELECT IF(IS_USED_LOCK(?) IS NULL, 0, RELEASE_LOCK(?))"
-	_, err := l.session.Query(ctx, statement, l.locks.rival, l.locks.legacyTables)
-	return err
-}
-
 // describeHolder names the instance that has a connection. The server shows its address only to the same user.
 func (l *lockSession) describeHolder(ctx context.Context, connection string) string {
 	// No connection means that the holder has just let go, so the next attempt will do better.
@@ -367,7 +357,7 @@ func (l *lockSession) query(ctx context.Context, statement, argument string) (st
 }
 
 // demotionInterval is how often the holder of the lease asks whether its server has become read_only.
-const demotionInterval = 500 * time.Millisecond
+const demotionInterval = time.Second
 
 // Idle implements lease.Session. It returns after demotionInterval, so that the next heartbeat comes early and notices a
 // switchover. That question has to be a heartbeat: as a query of its own, a slow answer would delay the next one.
@@ -384,24 +374,28 @@ func (l *lockSession) Heartbeat(ctx context.Context) error {
 	if errors.Is(err, client.ErrNotReady) || errors.Is(err, errDemoted) {
 		l.log.Warn("giving up the lease", zap.Error(err))
 	}
-	if err != nil {
-		return err
-	}
-	return l.yieldToRival(ctx)
+	return err
 }
 
-// requirePrimary fails if the server does not answer, is a Galera node that is not ready, or was demoted.
+// requirePrimary fails if the server does not answer, is a Galera node that is not ready, or was demoted. Its statement
+// also releases legacyTables if another connector needs that lock.
 func (l *lockSession) requirePrimary(ctx context.Context) error {
-	readOnly, err := l.session.IsReadOnly(ctx)
+	query := "SELECT " + client.ReadOnlyColumns
+	var locks []any
+	if l.locks.legacyTables != "" {
+		query += ", IF(IS_USED_LOCK(?) IS NULL, 0, RELEASE_LOCK(?))"
+		locks = []any{l.locks.rival, l.locks.legacyTables}
+	}
+	r, err := l.session.Query(ctx, query, locks...)
 	if err != nil {
-		return err
+		return fmt.Errorf("query read_only: %w", err)
 	}
 	if l.galera {
 		if _, err := l.session.Cluster(ctx); err != nil {
 			return err
 		}
 	}
-	if l.observeReadOnly(readOnly) {
+	if l.observeReadOnly(r.ReadOnly(0)) {
 		return errDemoted
 	}
 	return nil

@@ -27,7 +27,8 @@ const (
 )
 
 // monitor runs beside a stream. It periodically measures binlog retention and the server's clock, and verifies the
-// lease. It uses a new connection each time, so it notices when the address leads to another server.
+// lease. It uses a new connection each time, so it notices when the address leads to another server. The instance's
+// other jobs may borrow that until the next; see client.Client.ShareSession.
 type monitor struct {
 	client    *client.Client // a clone for the monitor alone
 	lease     *heldLease     // may be nil
@@ -49,6 +50,7 @@ func (m *monitor) confirm(pos source.Position) {
 }
 
 func (m *monitor) run(ctx context.Context) {
+	defer m.client.KeepSession()()
 	started := time.Now()
 	firstConfirm := m.firstConfirm
 	for {
@@ -77,6 +79,7 @@ func (m *monitor) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	q.Share()
 	defer q.Disconnect()
 	if err := m.client.Server.Identify(ctx, q); err != nil {
 		return err

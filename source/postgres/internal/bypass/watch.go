@@ -73,29 +73,34 @@ func (w *Watch) LeaseAcquired() {
 	clear(w.reported)
 }
 
-// Poll is a round of the monitor. It queues the bypasses that have appeared between two checks of the catalog: the one
-// recorded in pos, and next. The result attached encodes the attached partitions that have been examined. It belongs in
-// next.Attached.
+// Round is the result of Poll.
+type Round struct {
+	Attached string // the attached partitions that have been examined; it belongs in the new validation
+	Queued   bool   // there is a new report
+	Complete bool   // no further bypass can be found until the catalog changes
+}
+
+// Poll queues the bypasses that have appeared between two checks of the catalog: the one recorded in pos, and next.
 func (w *Watch) Poll(
 	ctx context.Context,
 	db *catalog.Conn,
 	pos position.Position,
 	tables []pgsql.Table,
 	next position.Validation,
-) (attached string, anyQueued bool, _ error) {
+) (Round, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f := finder{db: db, tables: tables, configured: w.configured, reported: w.reported}
 	found, emptyChildren, err := f.inChildren(ctx)
 	if err != nil {
-		return "", false, err
+		return Round{}, err
 	}
 	w.warnOfChildren(emptyChildren)
 
 	if next.DDL != pos.DDL { // DDL has changed the catalog between the two checks
 		rewritten, err := f.byRewrite(ctx, pos)
 		if err != nil {
-			return "", false, err
+			return Round{}, err
 		}
 		w.warnOfRewrittenTables(rewritten)
 		found = append(found, rewritten...)
@@ -103,28 +108,31 @@ func (w *Watch) Poll(
 
 	// Swaps and attachments wait until no snapshot is running. During one, the engine cannot tell which rows it has not
 	// read.
-	attached = pos.Attached
+	round := Round{Attached: pos.Attached}
 	if w.snapshot.Load() == nil {
 		swapped, err := f.bySwap(ctx, pos)
 		if err != nil {
-			return "", false, err
+			return Round{}, err
 		}
 		var attachedWithRows []bypass
 		f.emptyAttachments = w.emptyAttachments
 		f.deadline = time.Now().Add(attachProbeTime)
-		attachedWithRows, attached, err = f.byAttach(ctx, pos)
+		attachedWithRows, round.Attached, err = f.byAttach(ctx, pos)
 		found = slices.Concat(found, swapped, attachedWithRows)
 		// If there are findings, report them and drop the error. A later round will meet it again.
 		if err != nil && len(found) == 0 {
-			return "", false, err
+			return Round{}, err
 		}
+		// An insert into an empty child leaves no trace in the catalog.
+		round.Complete = err == nil && time.Now().Before(f.deadline) && len(emptyChildren) == 0
 	}
 
 	for _, b := range found {
 		w.reported[b.id] = true
 		w.queue.Add(b.report)
 	}
-	return attached, len(found) > 0, nil
+	round.Queued = len(found) > 0
+	return round, nil
 }
 
 // QueueForScan queues the bypasses that a stream would report if it were opened at pos. It omits attached partitions:

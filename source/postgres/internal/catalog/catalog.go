@@ -55,6 +55,12 @@ func (c *Conn) Close() {
 	client.Close(c.Conn)
 }
 
+// Discard is Close for a session that nobody may borrow afterwards.
+func (c *Conn) Discard() {
+	client.Close(c.Conn)
+	c.Close()
+}
+
 // Role returns the role that the session is connected as.
 func (c *Conn) Role() string { return c.Config().User }
 

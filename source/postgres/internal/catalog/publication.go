@@ -25,8 +25,8 @@ type Publication struct {
 	Name    string
 	OID     uint32
 	Inserts bool // it publishes inserts
-	// Tables lists the tables that it publishes. If OUTBOXD_TABLES has patterns, the list is limited to the tables
-	// passed to ReadPublication.
+	// Tables lists the tables that it publishes. If OUTBOXD_TABLES has patterns, and from ReadEntries, the list may be
+	// limited to the tables that were asked for.
 	Tables []pgsql.Table
 
 	// These cover only the tables passed to ReadPublication.
@@ -44,7 +44,22 @@ type Publication struct {
 
 // ReadPublication returns the connector's publication, or nil if it does not exist.
 func (c *Conn) ReadPublication(ctx context.Context, tables []pgsql.Table) (*Publication, error) {
-	p, err := c.readPublication(ctx, tables)
+	// With patterns there may be very many tables, and pg_publication_tables would wait for a lock on any one of them.
+	return c.findPublication(ctx, tables, c.Tenants == nil)
+}
+
+// ReadEntries is ReadPublication for a caller that also looks for DDL traces, and has no use for the publication's
+// other tables. Its cost does not grow with their number, unless one of tables seems to be missing.
+func (c *Conn) ReadEntries(ctx context.Context, tables []pgsql.Table) (*Publication, error) {
+	p, err := c.findPublication(ctx, tables, false)
+	if p != nil && c.Tenants == nil && len(p.Tables) < len(tables) { // a partition may be published by its parent's schema
+		return c.ReadPublication(ctx, tables)
+	}
+	return p, err
+}
+
+func (c *Conn) findPublication(ctx context.Context, tables []pgsql.Table, listsAll bool) (*Publication, error) {
+	p, err := c.readPublication(ctx, tables, listsAll)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil, nil
 	}
@@ -56,7 +71,7 @@ func (c *Conn) ReadPublication(ctx context.Context, tables []pgsql.Table) (*Publ
 
 // readPublication reads the fingerprint first. A change that commits between its queries then either shows in the other
 // fields, or makes the fingerprint outdated, which the next validation notices.
-func (c *Conn) readPublication(ctx context.Context, tables []pgsql.Table) (*Publication, error) {
+func (c *Conn) readPublication(ctx context.Context, tables []pgsql.Table, listsAll bool) (*Publication, error) {
 	p := &Publication{Name: c.Publication}
 	const versionQuery = `SELECT oid, xmin::text FROM pg_publication WHERE pubname = $1`
 	if err := c.QueryRow(ctx, versionQuery, p.Name).Scan(&p.OID, &p.Fingerprint.Version); err != nil {
@@ -73,7 +88,7 @@ func (c *Conn) readPublication(ctx context.Context, tables []pgsql.Table) (*Publ
 	var viaRoot bool
 	readOptions := intoRow(&p.Inserts, &viaRoot, &p.AllTables, &p.allSequences, &p.otherOperations)
 	requests := []request{c.entriesRequest(p, tables), {sql: optionsQuery, args: []any{p.OID}, read: readOptions}}
-	if c.Tenants == nil {
+	if listsAll {
 		const tablesQuery = `SELECT schemaname::text, tablename::text FROM pg_publication_tables WHERE pubname = $1`
 		requests = append(requests, request{sql: tablesQuery, args: []any{p.Name}, read: intoSlice(&p.Tables)})
 	}
@@ -96,9 +111,7 @@ func (c *Conn) readPublication(ctx context.Context, tables []pgsql.Table) (*Publ
 		p.ByPartition = nil
 	}
 
-	// With patterns there may be very many tables, and pg_publication_tables would wait for a lock on any one of them.
-	// So the list is derived from the entries instead.
-	if c.Tenants != nil {
+	if !listsAll { // the list is derived from the entries
 		p.Tables = slices.DeleteFunc(slices.Clone(tables), func(t pgsql.Table) bool {
 			return !p.Includes(t) || slices.Contains(p.ByPartition, t)
 		})

@@ -40,6 +40,26 @@ func (s Settings) CountsAsStandby(application string) bool {
 	return strings.Contains(names, "*") || strings.Contains(names, strings.ToLower(pgsql.Quote(application)))
 }
 
+// ConnectionLimit is the lower of the role's and the database's CONNECTION LIMIT.
+type ConnectionLimit struct {
+	Sessions int    // -1 if there is no limit
+	Of       string // what ALTER must change, such as ROLE outboxd
+}
+
+// ReadConnectionLimit returns the limit that applies to the session's role.
+func (c *Conn) ReadConnectionLimit(ctx context.Context) (l ConnectionLimit, err error) {
+	const query = `
+		SELECT sessions, what
+		FROM pg_roles, pg_database,
+		     LATERAL (VALUES (rolconnlimit, format('ROLE %I', rolname)),
+		                     (datconnlimit, format('DATABASE %I', datname))) limits(sessions, what)
+		WHERE rolname = session_user AND datname = current_database()
+		ORDER BY sessions < 0, sessions
+		LIMIT 1`
+	err = c.QueryRow(ctx, query).Scan(&l.Sessions, &l.Of)
+	return l, client.Wrap(err, "read the connection limit")
+}
+
 // CurrentDatabase returns the database's name as slots and positions have it. The URL may omit it, or name a proxy's
 // alias.
 func (c *Conn) CurrentDatabase(ctx context.Context) (name string, err error) {

@@ -18,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
@@ -31,6 +32,10 @@ type Positions struct {
 	tables *session.Tables
 	walEnd *replconn.WALEnd
 	log    *zap.Logger
+
+	// The server on which Validate has last succeeded. A primary keeps its identity until it is restarted.
+	server   string // as in client.Session
+	identity replconn.Identity
 }
 
 // NewPositions returns the Positions of a source.
@@ -48,13 +53,38 @@ func (p *Positions) Validator(c session.Conns) validate.Validator {
 
 // Validate checks that a stream could resume at from.
 func (p *Positions) Validate(ctx context.Context, from source.Position) error {
+	if p.passesOnKnownServer(ctx, from) {
+		return nil
+	}
 	c, err := p.dialer.BorrowBoth(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	_, err = p.ValidateOn(ctx, c, from)
-	return err
+	p.server = ""
+	if _, err := p.ValidateOn(ctx, c, from); err != nil {
+		return err
+	}
+	p.server, p.identity = c.Repl.Session().Server, c.Repl.Identity
+	return nil
+}
+
+// passesOnKnownServer spares a repeated validation the replication connection, which is needed only to identify the
+// server and to explain a failure.
+func (p *Positions) passesOnKnownServer(ctx context.Context, from source.Position) bool {
+	if p.server == "" {
+		return false
+	}
+	db, err := p.dialer.Borrow(ctx)
+	if err != nil {
+		return false
+	}
+	defer db.Close()
+	if client.SessionOf(db.PgConn()).Server != p.server {
+		return false
+	}
+	_, err = p.ValidateOn(ctx, session.Conns{DB: db, Repl: replconn.Unconnected(p.identity)}, from)
+	return err == nil
 }
 
 // ValidateOn is Validate on the given connections. Another instance may be reading the slot meanwhile. It returns the

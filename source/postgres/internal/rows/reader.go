@@ -94,7 +94,7 @@ func (r *Reader) SortKeys() *sortkey.Keys { return &r.sortKeys }
 
 // LogEnd returns an LSN that follows every commit that is visible now.
 func (r *Reader) LogEnd(ctx context.Context) (string, error) {
-	db, err := r.dialer.Connect(ctx, nil)
+	db, err := r.dialer.Borrow(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -160,7 +160,7 @@ func (r *Reader) Horizon(ctx context.Context) (xid uint32, relations []uint32, e
 
 // Definition implements capability.Source.Definition.
 func (r *Reader) Definition(ctx context.Context, name tenant.Name) (*source.Table, error) {
-	db, err := r.dialer.Connect(ctx, nil)
+	db, err := r.dialer.Borrow(ctx)
 	if err != nil {
 		return nil, err
 	}

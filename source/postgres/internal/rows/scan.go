@@ -25,7 +25,7 @@ import (
 
 // CoveredTables returns the tables that a position covers, except for those whose snapshot is unfinished.
 func (r *Reader) CoveredTables(ctx context.Context, at source.Position) ([]string, error) {
-	db, err := r.dialer.Connect(ctx, nil)
+	db, err := r.dialer.Borrow(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/lockguard"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -26,7 +27,7 @@ type Dialer struct {
 	Client       client.Client
 	Objects      catalog.Objects // the names of the slot and the publication
 	IdleInterval time.Duration
-	Idle         *Idle // for Borrow; may be nil
+	Kept         *login.Kept // for Borrow; may be nil
 }
 
 // Connect opens an SQL session. params are further settings for it, and may be nil.
@@ -35,6 +36,9 @@ func (d Dialer) Connect(ctx context.Context, params map[string]string) (*catalog
 	if err != nil {
 		return nil, err
 	}
+	// If the address has moved, what this session reads must not be compared with what a borrower finds on the old server.
+	server := client.SessionOf(conn.PgConn()).Server
+	d.Kept.DropIf(func(s login.Session) bool { return s.(*keptSession).server != server })
 	return catalog.NewConn(conn, d.Objects), nil
 }
 
@@ -144,7 +148,7 @@ func (d *Dialer) PinHost(db *catalog.Conn) {
 // so that the instance does not mistake them for stale ones of its own.
 func (d Dialer) ForScan() Dialer {
 	d.Client.Application = "scan by " + d.Client.Application
-	d.Idle = nil
+	d.Kept = nil
 	return d
 }
 

@@ -41,7 +41,7 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*l
 		return nil, err
 	}
 
-	s.stopKeeping = s.dialer.Idle.Keep()
+	s.stopKeeping = s.dialer.Kept.Keep()
 	locker := &leaseSession{
 		db:          db,
 		key:         lockKey(s.cfg.Name),
@@ -187,12 +187,12 @@ func (l *leaseSession) TryLock(ctx context.Context) (holder string, sent time.Ti
 
 // AwaitFree implements lease.Watcher. It avoids the blocking pg_advisory_lock, which would hold a snapshot and so delay
 // vacuum, and whose timeout the server would log as an error.
-func (l *leaseSession) AwaitFree(ctx context.Context, d time.Duration) error {
+func (l *leaseSession) AwaitFree(ctx context.Context, _ time.Duration) error {
 	if l.prepare != nil {
 		l.prepare(ctx)
 		l.prepare = nil
 	}
-	return lease.Poll(ctx, d, l.lock)
+	return lease.Poll(ctx, l.lock)
 }
 
 // lock takes the lock together with the labels, unless the session has it already.

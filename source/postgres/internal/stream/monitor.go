@@ -29,16 +29,22 @@ const TemporaryInterval = 200 * time.Millisecond
 const (
 	monitorTimeout   = 5 * time.Second // for one check
 	monitorWarnAfter = 12              // consecutive failed checks
+	// validateEvery is the most checks from one validation of the tables to the next, which makes one a minute.
+	validateEvery = 12
 )
 
 // monitor polls the server while a stream is open, because the stream gives no sign of rows that the server leaves out,
 // as after a table was dropped from the publication. It also measures how much WAL the slot retains, and warns if the
-// stream can be chosen as a synchronous standby. It replaces its session every lease.LoginInterval, and so notices when
-// the address leads to another server.
+// stream can be chosen as a synchronous standby.
+//
+// A validation takes a dozen statements, so most checks only compare catalog.Version. If that misses a change, the
+// position keeps its old validation, and the next one still finds the change. So does the proof before a purge.
+//
+// Between two checks, the rest of the instance borrows the monitor's session. The monitor replaces it every
+// lease.LoginInterval, and so notices when the address leads to another server.
 type monitor struct {
 	dialer   session.Dialer
 	lease    *heldLease        // may be nil
-	db       *catalog.Conn     // opened on demand
 	loggedIn time.Time         // of the last attempt
 	pos      position.Position // the stream's start, with the latest validation
 	tables   []pgsql.Table
@@ -46,6 +52,9 @@ type monitor struct {
 	tenants  *tenantWatch // nil without patterns
 	warnings *prereq.Warnings
 	log      *zap.Logger
+
+	validated string // the catalog.Version before the latest validation
+	skippable int    // how many more checks may rely on that validation
 
 	// Results.
 	retention   *retentionTracker        // grows stale while checks fail
@@ -77,7 +86,7 @@ func newMonitor(
 
 // run repeats check until ctx ends or a check fails in a way that ends the stream.
 func (m *monitor) run(ctx context.Context) {
-	defer m.disconnect()
+	defer m.dialer.Kept.Keep()()
 	if m.tenants != nil { // reopen the stream when a tenant that could not start has been repaired
 		stop := session.InBackground(func(ctx context.Context) { m.tenants.awaitUnblocked(ctx, m.endStream) })
 		defer stop()
@@ -91,7 +100,7 @@ func (m *monitor) run(ctx context.Context) {
 	defer ticker.Stop()
 	failures := 0 // consecutive ones
 	for {
-		if m.db != nil && time.Since(m.loggedIn) > lease.LoginInterval-interval/2 { // the round closest to the interval's end
+		if time.Since(m.loggedIn) > lease.LoginInterval-interval/2 { // the round closest to the interval's end
 			m.replaceSession(ctx)
 		}
 		err := m.check(ctx)
@@ -103,7 +112,6 @@ func (m *monitor) run(ctx context.Context) {
 			failures = 0
 		} else {
 			failures++
-			m.disconnect() // the next check reconnects, in case the credentials now name another role
 		}
 		if failures == monitorWarnAfter && ctx.Err() == nil {
 			m.log.Warn("cannot check the slot's WAL retention or whether the publication has changed; will retry", zap.Error(err))
@@ -121,21 +129,35 @@ func (m *monitor) run(ctx context.Context) {
 func (m *monitor) replaceSession(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, monitorTimeout)
 	defer cancel()
-	m.loggedIn = time.Now()
-	db, err := m.lease.login(ctx, m.dialer)
+	db, err := m.login(ctx)
 	if err != nil {
 		m.log.Debug("cannot see where the database's address leads", zap.Error(err))
 		return
 	}
-	m.disconnect()
-	m.db = db
+	db.Close()
 }
 
-func (m *monitor) disconnect() {
-	if m.db != nil {
-		m.db.Close()
-		m.db = nil
+// login opens the session that the instance shares from now on.
+func (m *monitor) login(ctx context.Context) (*catalog.Conn, error) {
+	m.loggedIn = time.Now()
+	db, err := m.lease.login(ctx, m.dialer)
+	if err == nil {
+		m.dialer.Share(db)
 	}
+	return db, err
+}
+
+// borrow returns the shared session, or a new one.
+func (m *monitor) borrow(ctx context.Context) (*catalog.Conn, error) {
+	db := m.dialer.BorrowUntested(ctx)
+	if db == nil {
+		return m.login(ctx)
+	}
+	if err := m.lease.cancelIfMoved(db); err != nil { // another borrower may have opened it
+		db.Discard()
+		return nil, err
+	}
+	return db, nil
 }
 
 // isFatal reports whether the stream must end because of the result of a check.
@@ -157,21 +179,38 @@ func (m *monitor) endStream(err error) {
 
 // check is one round of the monitor. It returns the problems that it finds. For a change that only requires a new
 // stream, it calls endStream with source.ErrReopen instead.
-func (m *monitor) check(ctx context.Context) (err error) {
+func (m *monitor) check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, monitorTimeout)
 	defer cancel()
-	if m.db == nil || m.db.IsClosed() {
-		m.loggedIn = time.Now()
-		m.db, err = m.lease.login(ctx, m.dialer)
-		if err != nil {
-			return err
-		}
+	db, err := m.borrow(ctx)
+	if err != nil {
+		return err
 	}
-	if _, err := m.retention.refresh(ctx, m.db); err != nil {
+	defer db.Close()
+	if err := m.checkServer(ctx, db); err != nil {
+		db.Discard() // the next check reconnects, in case the credentials now name another role
+		return err
+	}
+	return nil
+}
+
+func (m *monitor) checkServer(ctx context.Context, db *catalog.Conn) error {
+	if _, err := m.retention.refresh(ctx, db); err != nil {
 		return err
 	}
 
-	validation, needsReopen, err := m.checkTables(ctx)
+	// The version is read first, so that DDL during the validation causes another.
+	version, err := db.Version(ctx, m.tables, m.pos.FollowedOIDs())
+	if err != nil {
+		return err
+	}
+	if version == m.validated && m.skippable > 0 {
+		m.skippable--
+		return m.checkTenants(ctx, db)
+	}
+	m.skippable = 0
+
+	validation, needsReopen, err := m.checkTables(ctx, db)
 	if err != nil {
 		return err
 	}
@@ -179,25 +218,40 @@ func (m *monitor) check(ctx context.Context) (err error) {
 		m.endStream(source.ErrReopen)
 		return nil
 	}
-	if err := m.recordValidation(ctx, validation); err != nil {
+	settled, err := m.recordValidation(ctx, db, validation)
+	if err != nil {
 		return err
 	}
+	if err := m.checkStandbyNames(ctx, db); err != nil {
+		return err
+	}
+	if settled {
+		m.validated, m.skippable = version, validateEvery-1
+	}
+	return m.bypasses.WarnOfDefaultPartitions(ctx, db, m.tables)
+}
 
-	if err := m.checkStandbyNames(ctx); err != nil {
-		return err
+// checkTenants ends the stream if a tenant has come or gone.
+func (m *monitor) checkTenants(ctx context.Context, db *catalog.Conn) error {
+	if m.tenants == nil {
+		return nil
 	}
-	return m.bypasses.WarnOfDefaultPartitions(ctx, m.db, m.tables)
+	changed, err := m.tenants.changed(ctx, db)
+	if changed {
+		m.endStream(source.ErrReopen)
+	}
+	return err
 }
 
 // checkTables validates the tables against the catalog. needsReopen means that the tenants have changed in a way that
 // only a new stream can record in the position.
-func (m *monitor) checkTables(ctx context.Context) (_ position.Validation, needsReopen bool, _ error) {
-	validation, _, validationErr := validate.Tables(ctx, m.db, m.pos, m.tables)
+func (m *monitor) checkTables(ctx context.Context, db *catalog.Conn) (_ position.Validation, needsReopen bool, _ error) {
+	validation, _, validationErr := validate.Tables(ctx, db, m.pos, m.tables)
 
 	// A tenant that was just recreated fails the validation, although it only needs a new stream. So look for changed
 	// tenants after validating, and before acting on validationErr.
 	if m.tenants != nil {
-		changed, err := m.tenants.changed(ctx, m.db)
+		changed, err := m.tenants.changed(ctx, db)
 		if err != nil {
 			return validation, false, err
 		}
@@ -216,26 +270,29 @@ func (m *monitor) checkTables(ctx context.Context) (_ position.Validation, needs
 
 // recordValidation reports the bypasses since the previous validation, and then passes the new one to the decoder. The
 // order matters: a position with the new validation accounts for those bypasses, so they would not be found again.
-func (m *monitor) recordValidation(ctx context.Context, validation position.Validation) error {
-	attached, bypassed, err := m.bypasses.Poll(ctx, m.db, m.pos, m.tables, validation)
+//
+// settled means that only DDL can make another validation necessary.
+func (m *monitor) recordValidation(ctx context.Context, db *catalog.Conn, validation position.Validation) (settled bool, _ error) {
+	round, err := m.bypasses.Poll(ctx, db, m.pos, m.tables, validation)
 	if err != nil {
-		return err
+		return false, err
 	}
-	if bypassed { // the engine examines and saves the reports when it opens a stream, even if no event follows
+	if round.Queued { // the engine examines and saves the reports when it opens a stream, even if no event follows
 		m.endStream(source.ErrReopen)
 	}
-	validation.Attached = attached
+	validation.Attached = round.Attached
 	m.pos.Validation = validation
 	select {
 	case m.validations <- validation:
+		return round.Complete, nil
 	default:
+		return false, nil
 	}
-	return nil
 }
 
 // checkStandbyNames warns each time that synchronous_standby_names begins to match the stream.
-func (m *monitor) checkStandbyNames(ctx context.Context) error {
-	settings, err := m.db.ReadSettings(ctx)
+func (m *monitor) checkStandbyNames(ctx context.Context, db *catalog.Conn) error {
+	settings, err := db.ReadSettings(ctx)
 	if err != nil {
 		return err
 	}
@@ -246,7 +303,7 @@ func (m *monitor) checkStandbyNames(ctx context.Context) error {
 	if m.warnings.Stands(prereq.StandbyMatchCheck) {
 		return nil
 	}
-	w, err := prereq.StandbyMatchWarning(ctx, m.db)
+	w, err := prereq.StandbyMatchWarning(ctx, db)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ import (
 // The stream that only yields a position is follow.MoveTo. The engine saves that position, and calls Open again.
 func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Stream, error) {
 	c, err := s.dialer.BorrowBoth(ctx)
-	s.stopKeeping() // the stream's monitor has a session of its own
+	s.stopKeeping() // the stream's monitor opens the next one
 	if err != nil {
 		return nil, err
 	}

@@ -89,9 +89,9 @@ func (s *Streamer) Validate(ctx context.Context, from source.Position) error {
 	return s.positions.Validate(ctx, from)
 }
 
-// Retention measures the WAL that the slot retains, on a connection of its own.
+// Retention measures the WAL that the slot retains.
 func (s *Streamer) Retention(ctx context.Context) (source.Retention, error) {
-	db, err := s.dialer.Connect(ctx, nil)
+	db, err := s.dialer.Borrow(ctx)
 	if err != nil {
 		return source.Retention{}, err
 	}

@@ -89,7 +89,7 @@ func findGap(
 		return validation, nil, err
 	}
 
-	publication, err := db.ReadPublication(ctx, names)
+	publication, err := db.ReadEntries(ctx, names)
 	if err != nil {
 		return validation, nil, err
 	}

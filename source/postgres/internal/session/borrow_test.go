@@ -6,6 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
+	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/wiretest"
@@ -18,11 +19,11 @@ func newKeepingDialer(t *testing.T) (_ *wiretest.Server, _ Dialer, stop func()) 
 	s := wiretest.NewServer(t)
 	s.Answer(identifyQuery, wiretest.Row{wiretest.PID, "", "1000"})
 	s.Answer("'transaction_timeout'", wiretest.Row{""})
-	s.Answer("rolconnlimit", wiretest.Row{true})
+	s.Answer("rolconnlimit", wiretest.Row{-1, "ROLE outboxd"})
 	s.Answer("SELECT current_user", wiretest.Row{"outboxd"})
 	s.Answer("IDENTIFY_SYSTEM", wiretest.Row{"7001", 1, "0/1", "shop"})
-	d := Dialer{Client: client.Client{URL: s.URL()}, Idle: &Idle{}}
-	stop = d.Idle.Keep()
+	d := Dialer{Client: client.Client{URL: s.URL()}, Kept: new(login.Kept)}
+	stop = d.Kept.Keep()
 	t.Cleanup(stop)
 	return s, d, stop
 }
@@ -49,22 +50,22 @@ func TestBorrowReusesASession(t *testing.T) {
 
 	second.Close()
 	third.Close()
-	expect.Equal(t, "the surplus session is closed", third.IsClosed(), true)
+	expect.Equal(t, "the older session is closed", second.IsClosed(), true)
 	stop()
-	expect.Equal(t, "the kept session is closed", second.IsClosed(), true)
+	expect.Equal(t, "the kept session is closed", third.IsClosed(), true)
 }
 
 func TestBorrowDoesNotReuse(t *testing.T) {
 	for name, change := range map[string]func(s *wiretest.Server, stop func()){
 		"after stop":           func(_ *wiretest.Server, stop func()) { stop() },
-		"under a limit":        func(s *wiretest.Server, _ func()) { s.Answer("rolconnlimit", wiretest.Row{false}) },
+		"under a limit":        func(s *wiretest.Server, _ func()) { s.Answer("rolconnlimit", wiretest.Row{3, "ROLE outboxd"}) },
 		"if limits are hidden": func(s *wiretest.Server, _ func()) { s.Fail("rolconnlimit", "42501", "permission denied") },
 		"a dropped role's":     func(s *wiretest.Server, _ func()) { s.Fail("SELECT current_user", "42704", "invalid role OID") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, d, stop := newKeepingDialer(t)
-			first := borrow(t, d)
 			change(s, stop)
+			first := borrow(t, d)
 			first.Close()
 			borrow(t, d)
 			expect.Equal(t, "the first session is closed", first.IsClosed(), true)
@@ -82,5 +83,19 @@ func TestBorrowBothReachesOneServer(t *testing.T) {
 	require.NoError(t, "borrow both", err)
 	defer c.Close()
 	expect.Equal(t, "the SQL session's server", client.SessionOf(c.DB.PgConn()).Server, "2000")
+	expect.Equal(t, "the old session is closed", old.IsClosed(), true)
+}
+
+// A purge lists rows on a session of its own, and then borrows one to find the end of the log that follows them.
+func TestLoginOnAnotherServerEndsTheKeptSession(t *testing.T) {
+	s, d, _ := newKeepingDialer(t)
+	old := borrow(t, d)
+	old.Close()
+	s.Answer(identifyQuery, wiretest.Row{wiretest.PID, "", "2000"})
+
+	other, err := d.Connect(t.Context(), nil)
+	require.NoError(t, "connect", err)
+	defer other.Close()
+	expect.Equal(t, "the borrowed session's server", client.SessionOf(borrow(t, d).PgConn()).Server, "2000")
 	expect.Equal(t, "the old session is closed", old.IsClosed(), true)
 }

@@ -1,0 +1,57 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/contract/login"
+)
+
+// ShareSession makes c share a session with the other clients that were given kept, while one of them calls KeepSession.
+// Earlier clones do not take part.
+//
+// The shared session is always that of the latest login, because each login begins by ending it. So it does not take
+// the place of another, and what a caller has read on a session of its own is never compared with a former primary.
+func (c *Client) ShareSession(kept *login.Kept) { c.kept = kept }
+
+// KeepSession keeps the shared session open until stop is called, unless the user may open only a few. The caller must
+// log in regularly, because a session shows some things as they were at its login.
+func (c *Client) KeepSession() (stop func()) {
+	if c.spares.limited.Load() {
+		return func() {}
+	}
+	return c.kept.Keep()
+}
+
+// sharedSession is the login.Session of a Client.
+type sharedSession struct{ asNew Session }
+
+func (s *sharedSession) Close() { s.asNew.quit() }
+
+// Share offers a result of ConnectAnew to later calls of Connect, if it is as good as new when it is disconnected.
+func (q *Session) Share() {
+	q.reusable = true
+	q.shared = new(sharedSession)
+	q.shared.asNew = *q
+	q.client.kept.Adopt(q.shared)
+}
+
+// borrow returns the shared session, or nil. It does not wait for it, because a caller may hold it for long. A pinned
+// client is the stream's, and relies on a recent login to see where the address leads.
+func (c *Client) borrow(ctx context.Context) *Session {
+	if c.Pinned != "" {
+		return nil
+	}
+	s, ok := c.kept.Borrow(ctx, 0).(*sharedSession)
+	if !ok {
+		return nil
+	}
+	q := s.asNew
+	q.client = c
+	if !q.Watch(ctx, time.Millisecond) { // the server has closed it
+		q.reusable = false
+		q.Disconnect()
+		return nil
+	}
+	return &q
+}
