@@ -24,6 +24,8 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/login"
+	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/alteration"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
@@ -69,8 +71,9 @@ type Connector struct {
 
 // New builds a connector. It opens no connection.
 func New(c *config.Config, o Options) (*Connector, error) {
-	components.ShareKafkaIdentity(c) // before the parts copy the settings
-	components.ShareDatabaseSession(c)
+	// Before the parts copy the settings.
+	components.ShareKafkaIdentity(c)
+	c.Source.Login.Kept = new(login.Kept)
 
 	router, err := components.NewRouter(c)
 	if err != nil {
@@ -237,14 +240,7 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 	if err := (carryover.Search{Config: c, Source: db}).CheckOwner(ctx, saved.Position); err != nil {
 		return capability.TableChanges{}, err
 	}
-	judge := db.Judge
-	if again := db.Capabilities().JudgeAgain; again != nil && conn.judged {
-		judge = again
-	}
-	// The position stays valid if the log only lacks rows of some tenants.
-	err = tenant.ExceptInterruption(judge(ctx, saved.Position))
-	conn.judged = err == nil
-	if err != nil {
+	if err := conn.judgeUnlessStreamed(ctx, db, saved.Position); err != nil {
 		return capability.TableChanges{}, err
 	}
 
@@ -257,6 +253,21 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 	covered, err := db.Covered(ctx, saved.Position)
 	changes.Added = slices.DeleteFunc(changes.Added, func(table string) bool { return slices.Contains(covered, table) })
 	return changes, err
+}
+
+// judgeUnlessStreamed validates a position for inspect. After one has passed, it leaves that to the active instance for
+// as long as it reads the log. A validation takes a replication connection, which MariaDB notes in its error log.
+func (conn *Connector) judgeUnlessStreamed(ctx context.Context, db components.Database, at source.Position) error {
+	if conn.judged {
+		if activity, _ := db.Capabilities().Ownership.Activity(ctx); activity == ownership.Reading { // or else Judge fails
+			_, err := db.Covered(ctx, at) // resolves the tables' names, as Judge would
+			return err
+		}
+	}
+	// The position stays valid if the log only lacks rows of some tenants.
+	err := tenant.ExceptInterruption(db.Judge(ctx, at))
+	conn.judged = err == nil
+	return err
 }
 
 const (

@@ -273,7 +273,6 @@ func (s *Source) Capabilities() capability.Source {
 		Tenants:         s.tenants,
 		SortKeys:        s.rows.SortKeys(),
 		UseAccount:      s.client.UseAccount,
-		JudgeAgain:      s.streamer.Validator().ValidateBesideStream,
 		CheckResume:     s.checker.CheckResume,
 		GrantUnreadable: s.checker.GrantUnreadable,
 		WatchUpdates:    s.streamer.WatchUpdates,

@@ -17,7 +17,6 @@ import (
 
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
@@ -133,14 +132,6 @@ func useAccount(db Database, credentials config.Login) {
 	}
 	if credentials.Kept != nil {
 		db.Capabilities().ShareSession(credentials.Kept)
-	}
-}
-
-// ShareDatabaseSession makes the sources that are built from c and its copies from now on share a session. On MySQL that
-// is one more to keep open, so they do it only if a periodic job reads there: purging, or the sampler of a filter.
-func ShareDatabaseSession(c *config.Config) {
-	if !c.Source.MySQL() || c.Maintenance.PurgeAfter != nil || c.Filters() {
-		c.Source.Login.Kept = new(login.Kept)
 	}
 }
 

@@ -54,9 +54,6 @@ type Source struct {
 	// must be called before the first connection.
 	ShareSession func(kept *login.Kept)
 
-	// JudgeAgain is a lighter Judge, for a checkpoint whose previous position has passed. It is nil on Postgres.
-	JudgeAgain func(ctx context.Context, at source.Position) error
-
 	// WatchUpdates gives the streams a watcher, and must be called before the first is opened. It is nil on Postgres,
 	// whose log does not show what an update has changed.
 	WatchUpdates func(UpdateWatcher)
@@ -96,7 +93,7 @@ type TableChanges struct {
 // Tables are named as by source.Table.String, and patterns as they are written.
 type Capture interface {
 	// Compare returns how the configured tables differ from those that at captures. It may be called after the source's
-	// Acquire or Judge has succeeded, while no stream is open.
+	// Acquire, Judge or Covered has succeeded, while no stream is open.
 	Compare(at source.Position) TableChanges
 	// Awaited returns the tables and patterns that the latest stream found not to be captured, and that the saved
 	// position still lacks. It may be called from any goroutine. The result must not be modified.

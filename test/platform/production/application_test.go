@@ -39,13 +39,7 @@ func newApplication(s *site) *application {
 	a.commit(historyRows)
 	age := fmt.Sprintf("CASE WHEN id <= %[1]d THEN %[2]d - id * %[3]d / %[1]d.0 ELSE (%[4]d - id) * %[5]d END",
 		oldestRows, week, oldestRowsSeconds, historyRows, (week-oldestRowsSeconds)/(historyRows-oldestRows))
-	if s.isPostgres() {
-		s.exec("UPDATE outbox SET created_at = now() - (" + age + ") * interval '1 second'")
-		s.exec("VACUUM ANALYZE outbox")
-	} else {
-		s.exec("UPDATE outbox SET created_at = now(6) - INTERVAL 1000000 * (" + age + ") MICROSECOND")
-		s.exec("ANALYZE TABLE outbox")
-	}
+	setAges(s.t, s.db, age)
 	a.history = a.rows()
 	return a
 }

@@ -2,135 +2,206 @@ package production
 
 import (
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"strings"
+	"testing"
 	"text/tabwriter"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/base/release"
+	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// measuredEvents is the length of a measurement. It covers one round of the jobs that run every 30 s.
-const measuredEvents = 30 * eventsPerSecond
+// window is the length of a measurement. A budget applies to each minute that has begun, and a slow machine only delays
+// periodic jobs, so it cannot exceed one. The window ends shortly before a whole minute, to keep that bound tight.
+func window() time.Duration { return time.Duration(harness.Repetitions(55, 595)) * time.Second }
 
-// counters are totals from the servers and the proxies. None comes from outboxd.
-type counters struct {
-	at                           time.Time
-	events, purged               int64
-	statements, logins, rowsRead int64
-	log                          []string // of the database, without the statements
-	kafkaLogins, kafkaRenewals   int64
-	toKafka, fromKafka           int64
+// budget is the most that a connector may cost its database in a minute.
+type budget struct {
+	instances    int
+	statements   int
+	rows         int // of the outbox
+	rowsPerEvent int // further ones, for each event or each purged row, whichever are more
+	blocks       int // that Postgres reads, also from its cache; 0 means any number
 }
 
-// costs is what a pair has caused while it published measuredEvents events.
-type costs struct {
-	before, after counters
-	sessions      int // the most that the database had at once
-}
-
-// measure counts while the application writes, and nothing but outboxd reads the table.
-func (a *application) measure() (c costs) {
-	a.t.Helper()
-	gone := func() int64 { return a.number("SELECT min(id) - 1 FROM outbox") }
-	purged := gone()
-	a.dbProxy.MostOpen()
-	c.before = a.readCounters()
-	a.awaitConsumed(measuredEvents)
-	c.after = a.readCounters()
-	c.sessions = a.dbProxy.MostOpen()
-	c.before.purged, c.after.purged = purged, gone()
-	for _, line := range c.after.log[len(c.before.log):] {
-		a.t.Log("the database has logged:", line)
-	}
-
-	// A counter that stands still is broken, and would meet every budget.
-	expect.AtLeast(a.t, "statements", c.after.statements-c.before.statements, 1)
-	expect.AtLeast(a.t, "rows read", c.after.rowsRead-c.before.rowsRead, 1)
-	expect.AtLeast(a.t, "sessions", c.sessions, 2)
-	expect.AtLeast(a.t, "bytes sent to Kafka", c.after.toKafka-c.before.toKafka, 1)
-	expect.AtLeast(a.t, "renewed Kafka sessions", c.after.kafkaRenewals-c.before.kafkaRenewals, 2)
-	return c
-}
-
-var (
-	postgresEntry     = regexp.MustCompile(`^\d{4}-.*? \[\d+\] (LOG|WARNING|ERROR|FATAL|PANIC):`)
-	postgresStatement = regexp.MustCompile(`^\d{4}-.*? \[\d+\] LOG:  (statement|execute [^:]*):`)
+// These are the figures of docs/operate/performance.md.
+const (
+	loginsPerInstance   = 2
+	sessionsPerInstance = 4 // and a WAL sender for the active one
 )
 
-func (a *application) readCounters() counters {
-	a.t.Helper()
-	c := counters{
-		at:            time.Now(),
-		events:        int64(a.writer.Committed()),
-		logins:        int64(a.dbProxy.Connects()),
-		kafkaLogins:   int64(a.kafkaProxy.Connects()),
-		kafkaRenewals: int64(a.renewedSessions()),
-		toKafka:       a.kafkaProxy.Forwarded(faultproxy.ToServer),
-		fromKafka:     a.kafkaProxy.Forwarded(faultproxy.ToClient),
+var (
+	idleInstance   = budget{instances: 1, statements: 80}
+	idlePair       = budget{instances: 2, statements: 250}
+	busyInstance   = budget{instances: 1, statements: 100, rows: 200} // on Postgres; MySQL's reads no row
+	productionPair = budget{instances: 2, statements: 600, rowsPerEvent: 8}
+
+	idleWithPartitions  = budget{instances: 1, statements: 80, blocks: 13_800}
+	idleAmongManyTables = budget{instances: 1, statements: 80, blocks: 13_800}
+)
+
+// meter counts what one connector does to its database. No count comes from outboxd.
+type meter struct {
+	t     *testing.T
+	db    harness.Database
+	user  string            // whom the connector logs in as
+	proxy *faultproxy.Proxy // through which it does so
+}
+
+// counters are totals at one time, or their growth in a window.
+type counters struct {
+	statements, logins, rowsRead int
+	blocks                       int
+	events, purged               int
+	log                          []string // of the database, without the statements
+}
+
+// costs is what a connector has caused in a window.
+type costs struct {
+	counters
+	took     time.Duration
+	sessions int // the most that were open at once
+}
+
+// countStatements makes Postgres log the connector's statements, which it counts in no other way.
+func (m meter) countStatements() {
+	m.t.Helper()
+	if isPostgres(m.db) {
+		set := fmt.Sprintf("ALTER ROLE %s IN DATABASE %s SET ", m.user, nameOf(m.db))
+		execute(m.t, m.db, set+"log_statement = 'all'")
+		execute(m.t, m.db, set+"log_parameter_max_length = 0")
 	}
-	log := harness.ServerLog(a.t, a.db.Service())
-	if !a.isPostgres() {
-		c.log = log[:len(log)-1] // it ends with a newline
-		c.statements = a.number("SELECT sum(count_star) FROM performance_schema.events_statements_summary_by_user_by_event_name WHERE user = 'outboxd'")
-		c.rowsRead = a.number("SELECT count_fetch FROM performance_schema.table_io_waits_summary_by_table WHERE object_name = 'outbox'")
+}
+
+// start begins a window, and end waits for its end. Meanwhile nothing but outboxd may read the table.
+func (m meter) start() (end func() costs) {
+	m.t.Helper()
+	lowest, highest := m.ids()
+	m.proxy.MostOpen()
+	began := time.Now()
+	before := m.read()
+	return func() costs {
+		m.t.Helper()
+		time.Sleep(time.Until(began.Add(window())))
+		after := m.read()
+		c := costs{took: time.Since(began), sessions: m.proxy.MostOpen()}
+		c.statements = after.statements - before.statements
+		c.logins = after.logins - before.logins
+		c.rowsRead = after.rowsRead - before.rowsRead
+		c.blocks = after.blocks - before.blocks
+		c.log = after.log[len(before.log):]
+		lowestNow, highestNow := m.ids()
+		c.purged, c.events = lowestNow-lowest, highestNow-highest
 		return c
 	}
+}
+
+// ids returns the range of the table's ids. The application rolls some inserts back, and those count as events.
+func (m meter) ids() (lowest, highest int) {
+	m.t.Helper()
+	require.NoError(m.t, "read the ids", m.db.SQL().QueryRowContext(m.t.Context(),
+		"SELECT coalesce(min(id), 0), coalesce(max(id), 0) FROM outbox").Scan(&lowest, &highest))
+	return lowest, highest
+}
+
+// postgresLogPrefix is a log_line_prefix that names the session, as the test servers' does.
+const postgresLogPrefix = "%m [%p] %q%u@%d "
+
+func (m meter) read() counters {
+	m.t.Helper()
+	c := counters{logins: m.proxy.Connects()}
+	count := func(query string, args ...any) int { return int(number(m.t, m.db, fmt.Sprintf(query, args...))) }
+	log := harness.ServerLog(m.t, m.db.Service())
+	if !isPostgres(m.db) {
+		c.log = log[:len(log)-1] // it ends with a newline
+		c.statements = count("SELECT sum(count_star) FROM performance_schema.events_statements_summary_by_user_by_event_name WHERE user = '%s'", m.user)
+		c.rowsRead = count("SELECT count_fetch FROM performance_schema.table_io_waits_summary_by_table WHERE object_schema = DATABASE() AND object_name = 'outbox'")
+		return c
+	}
+	session := "] " + m.user + "@" + nameOf(m.db) + " "
 	for _, line := range log {
-		if postgresStatement.MatchString(line) {
+		_, entry, _ := strings.Cut(line, session)
+		switch level, text, _ := strings.Cut(entry, ":  "); {
+		case !slices.Contains([]string{"LOG", "WARNING", "ERROR", "FATAL"}, level): // another session's, or a detail
+		case strings.HasPrefix(text, "statement: "), strings.HasPrefix(text, "execute "):
 			c.statements++
-		} else if postgresEntry.MatchString(line) {
+		default:
 			c.log = append(c.log, line)
 		}
 	}
-	// A session reports these counts some seconds late, at both ends of a measurement.
-	c.rowsRead = a.number(`SELECT (seq_tup_read + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes WHERE relid = t.relid))::bigint
+	// A session reports these counts some seconds late, at both ends of a window.
+	c.rowsRead = count(`SELECT (seq_tup_read + (SELECT coalesce(sum(idx_tup_read), 0) FROM pg_stat_user_indexes WHERE relid = t.relid))::bigint
 		FROM pg_stat_user_tables t WHERE relname = 'outbox'`)
+	c.blocks = count("SELECT blks_hit + blks_read FROM pg_stat_database WHERE datname = current_database()")
 	return c
 }
 
-// perMinute returns the growth of one counter.
-func (c costs) perMinute(counter func(counters) int64) float64 {
-	return float64(counter(c.after)-counter(c.before)) / c.after.at.Sub(c.before.at).Minutes()
+// minutes returns how many minutes have begun in the window.
+func (c costs) minutes() int { return int(math.Ceil(c.took.Minutes())) }
+
+// expectWithin fails the test for each count that exceeds b.
+func (m meter) expectWithin(name string, c costs, b budget) {
+	m.t.Helper()
+	sessions := b.instances * sessionsPerInstance
+	if isPostgres(m.db) {
+		sessions++
+	} else {
+		b.rows = 0
+	}
+	const ownReads = 4 // of meter.ids, whose session may report them late
+	rows := ownReads + b.rows*c.minutes() + b.rowsPerEvent*max(c.events, c.purged)
+	expect.AtMost(m.t, name+": statements", c.statements, b.statements*c.minutes())
+	expect.AtMost(m.t, name+": logins", c.logins, b.instances*loginsPerInstance*c.minutes())
+	expect.AtMost(m.t, name+": sessions at once", c.sessions, sessions)
+	expect.AtMost(m.t, name+": outbox rows read", c.rowsRead, rows)
+	if b.blocks > 0 {
+		expect.AtMost(m.t, name+": blocks read", c.blocks, b.blocks*c.minutes())
+	}
+	expect.Equal(m.t, name+": the database's log", strings.Join(c.log, "\n"), "")
+
+	// A counter that stands still is broken, and would meet every budget.
+	expect.AtLeast(m.t, name+": statements", c.statements, 1)
+	expect.AtLeast(m.t, name+": sessions at once", c.sessions, 2)
+	expect.AtLeast(m.t, name+": outbox rows read", c.rowsRead, min(b.rowsPerEvent, 1))
 }
 
-// printCosts logs a table. test/run prints the copy in its directory of results, also if the test passes.
-func (s *site) printCosts(released, current costs) {
-	s.t.Helper()
+// report is a table of costs, with a row for each connector.
+type report struct {
+	rows  []string
+	notes []string
+}
+
+func (r *report) add(name string, c costs) {
+	row := name
+	for _, count := range []int{c.events, c.purged, c.statements, c.logins, c.rowsRead, c.blocks, len(c.log)} {
+		row += fmt.Sprintf("\t%.0f", float64(count)/c.took.Minutes())
+	}
+	r.rows = append(r.rows, fmt.Sprintf("%s\t%d", row, c.sessions))
+}
+
+// print logs the table. test/run prints the copy in its directory of results, also if the test passes.
+func (r *report) print(t *testing.T, service string) {
+	t.Helper()
 	var text strings.Builder
 	table := tabwriter.NewWriter(&text, 0, 0, 3, ' ', 0)
-	fmt.Fprintf(table, "A pair on %s, in a minute\t%s\tthis build\n", s.db.Service(), release.Latest().Version)
-	for _, row := range []struct {
-		name    string
-		counter func(counters) int64
-	}{
-		{"events", func(c counters) int64 { return c.events }},
-		{"rows purged", func(c counters) int64 { return c.purged }},
-		{"statements", func(c counters) int64 { return c.statements }},
-		{"logins", func(c counters) int64 { return c.logins }},
-		{"outbox rows read", func(c counters) int64 { return c.rowsRead }},
-		{"lines in the database's log", func(c counters) int64 { return int64(len(c.log)) }},
-		{"connections to Kafka", func(c counters) int64 { return c.kafkaLogins }},
-		{"Kafka sessions renewed", func(c counters) int64 { return c.kafkaRenewals }},
-		{"KiB to Kafka", func(c counters) int64 { return c.toKafka >> 10 }},
-		{"KiB from Kafka", func(c counters) int64 { return c.fromKafka >> 10 }},
-	} {
-		fmt.Fprintf(table, "  %s\t%.0f\t%.0f\n", row.name, released.perMinute(row.counter), current.perMinute(row.counter))
+	fmt.Fprintf(table, "In a minute, on %s\tids\tpurged\tstatements\tlogins\trows read\tblocks\tlog lines\tmost sessions\n", service)
+	for _, row := range r.rows {
+		fmt.Fprintf(table, "  %s\n", row)
 	}
-	fmt.Fprintf(table, "  most database sessions at once\t%d\t%d\n", released.sessions, current.sessions)
-	expect.NoError(s.t, "format the costs", table.Flush())
-	if noNamespace != nil {
-		fmt.Fprintf(&text, "The servers were on loopback, which outboxd exempts from some rules, because no network namespace was allowed: %v\n", noNamespace)
+	expect.NoError(t, "format the costs", table.Flush())
+	for _, note := range r.notes {
+		fmt.Fprintln(&text, note)
 	}
 
-	s.t.Log("\n" + text.String())
+	t.Log("\n" + text.String())
 	if dir := os.Getenv("OUTBOXD_TEST_RESULTS"); dir != "" {
-		file := filepath.Join(dir, "costs-"+s.db.Service()+".txt")
-		expect.NoError(s.t, "save the costs", os.WriteFile(file, []byte(text.String()), 0o644))
+		file := filepath.Join(dir, "costs-"+strings.ReplaceAll(t.Name(), "/", "-")+".txt")
+		expect.NoError(t, "save the costs", os.WriteFile(file, []byte(text.String()), 0o644))
 	}
 }

@@ -1,6 +1,6 @@
 // Package production runs outboxd as docs/operate/production.md sets it up, for long enough to see what a user would:
-// sessions expire, rows come of age, the release is replaced, and things fail. It also counts what that costs the
-// servers. See docs/development/platforms.md.
+// sessions expire, rows come of age, the release is replaced, and things fail. It also holds what outboxd costs
+// the servers to a budget. See docs/development/platforms.md.
 package production
 
 import (

@@ -73,7 +73,7 @@ func download() error {
 		return errors.New("run the test under `test/support/services/ctl with --`, as `make test-extended` does")
 	}
 	for _, command := range [][]string{
-		{ctl, "fetch", broker, "postgres", "mysql"},
+		{ctl, "fetch", broker, "kafka", "postgres", "mysql", "mariadb"},
 		{"go", "-C", "../../..", "list", "-deps", "./cmd/outboxd"},
 	} {
 		if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {

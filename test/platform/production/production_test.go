@@ -1,12 +1,14 @@
 package production
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/release"
 	"github.com/outboxd/outboxd/internal/base/require"
+	"github.com/outboxd/outboxd/test/support/faultproxy"
 	"github.com/outboxd/outboxd/test/support/harness"
 	"github.com/outboxd/outboxd/test/support/load"
 )
@@ -28,14 +30,16 @@ func TestLifeInProduction(t *testing.T) {
 			l.publishHistory(released)
 			l.app.startWriting()
 			l.pair.startBoth(released)
-			releasedCosts := l.measure()
+			l.pair.awaitRoles()
+			l.app.awaitConsumed(eventsPerSecond)
+			l.app.awaitMarked()
 
 			t.Log("An upgrade, one instance at a time")
 			l.pair.replaceStandby()
 			l.app.awaitConsumed(eventsPerSecond)
 			s.stop(l.pair.active)
 			l.pair.takeOver()
-			s.printCosts(releasedCosts, l.measure())
+			l.expectCostsWithinBudget()
 			l.pair.expectHealthy()
 
 			t.Log("A migration")
@@ -90,17 +94,34 @@ func (l life) publishHistory(binary string) {
 	l.set(l.page.Blocks(l.t, "First start", "ini")[1])
 }
 
-// measure waits until the work that follows a start is done, and then counts.
-func (l life) measure() costs {
+// expectCostsWithinBudget waits until the work that follows a start is done, and then counts.
+func (l life) expectCostsWithinBudget() {
 	l.t.Helper()
-	l.pair.awaitRoles()
-	l.app.awaitConsumed(eventsPerSecond)
-	l.app.awaitMarked()
-	harness.Eventually(l.t, "the active instance has purged rows", func() bool {
-		purged, _ := l.pair.active.Metric("outboxd_rows_purged_total")
-		return purged > 0
-	})
-	return l.app.measure()
+	awaitMaintenance(l.t, l.pair.active.Process)
+	l.app.awaitConsumed(warmUpEvents)
+	sent, received := l.kafkaProxy.Forwarded(faultproxy.ToServer), l.kafkaProxy.Forwarded(faultproxy.ToClient)
+	connections, renewals := l.kafkaProxy.Connects(), l.renewedSessions()
+	c := l.meter.start()()
+	sent, received = l.kafkaProxy.Forwarded(faultproxy.ToServer)-sent, l.kafkaProxy.Forwarded(faultproxy.ToClient)-received
+
+	const name = "production pair"
+	l.meter.expectWithin(name, c, productionPair)
+	expect.AtLeast(l.t, "bytes sent to Kafka", sent, 1)
+	expect.AtLeast(l.t, "renewed Kafka sessions", l.renewedSessions()-renewals, 2)
+	// A pass may fetch twice its records, and 16 KiB of each partition. Most other bytes acknowledge the events.
+	const recordBytes, answerBytes, partitions = padding + 300, 200, 12
+	fetched := 2*c.purged*recordBytes + c.minutes()*partitions*16<<10
+	expect.AtMost(l.t, "bytes from Kafka", int(received), fetched+c.events*answerBytes)
+
+	var r report
+	r.add(name, c)
+	perMinute := func(n int64) float64 { return float64(n) / c.took.Minutes() }
+	r.notes = append(r.notes, fmt.Sprintf("  Kafka: %.0f KiB sent, %.0f KiB received, %.0f new connections",
+		perMinute(sent>>10), perMinute(received>>10), perMinute(int64(l.kafkaProxy.Connects()-connections))))
+	if noNamespace != nil {
+		r.notes = append(r.notes, fmt.Sprint("The servers were on loopback, which outboxd exempts from some rules, because no network namespace was allowed: ", noNamespace))
+	}
+	r.print(l.t, l.db.Service())
 }
 
 // migrate changes the outbox table as an application does that must stay online.

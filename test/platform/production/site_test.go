@@ -30,7 +30,8 @@ type site struct {
 	dir  string       // stands for /etc/outboxd
 	page harness.Page // with this site's addresses
 
-	dbProxy, kafkaProxy *faultproxy.Proxy
+	meter      meter
+	kafkaProxy *faultproxy.Proxy
 }
 
 func newSite(t *testing.T, service string) *site {
@@ -40,13 +41,13 @@ func newSite(t *testing.T, service string) *site {
 	s := &site{t: t, db: harness.NewDatabase(t, service), dir: t.TempDir()}
 	advertised, listener, _ := strings.Cut(harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_PRODUCTION_PROXIED"), "=")
 	s.kafkaProxy = startProxy(t, advertised, listener)
-	s.dbProxy = startProxy(t, net.JoinHostPort(serverHost, "0"), s.db.Addr())
+	s.meter = meter{t: t, db: s.db, user: "outboxd", proxy: startProxy(t, net.JoinHostPort(serverHost, "0"), s.db.Addr())}
 
-	database := filepath.Base(s.db.URL("cdc"))
+	database := nameOf(s.db)
 	s.page = harness.ReadPage(t, "operate/production.md",
 		"/etc/outboxd", s.dir,
-		"db.example:5432/shop", s.dbProxy.Addr()+"/"+database,
-		"db.example:3306/shop", s.dbProxy.Addr()+"/"+database,
+		"db.example:5432/shop", s.meter.proxy.Addr()+"/"+database,
+		"db.example:3306/shop", s.meter.proxy.Addr()+"/"+database,
 		"DATABASE shop", "DATABASE "+database,
 		"shop.outbox", database+".outbox",
 		"kafka.example:9093", advertised,
@@ -63,6 +64,7 @@ func newSite(t *testing.T, service string) *site {
 		s.prepareMySQL(db)
 	}
 	s.prepareKafka()
+	s.meter.countStatements()
 
 	// The page has no marking. These two come from the page on polling relays.
 	s.exec("GRANT UPDATE ON outbox TO outboxd")
@@ -85,16 +87,13 @@ func (s *site) preparePostgres(db *harness.Postgres) {
 	blocks := s.page.Blocks(s.t, "Postgres", "sql")
 	s.execLines(blocks[0])
 	s.exec("ALTER ROLE postgres PASSWORD '" + superuserPassword + "'")
+	s.exec("ALTER SYSTEM SET log_line_prefix = '" + postgresLogPrefix + "'")
 	s.restartWithDefaults()
 	db.EnableTLS(s.t, s.newDatabaseAuthority(), serverHost, time.Hour)
 	s.createTable(0, "TIMESTAMPTZ")
 	s.exec("REVOKE ALL ON DATABASE " + db.Name + " FROM PUBLIC")
 	s.exec("REVOKE ALL ON SCHEMA public FROM PUBLIC")
 	s.execLines(blocks[1])
-
-	// Postgres counts statements only in its log.
-	s.exec("ALTER ROLE outboxd SET log_statement = 'all'")
-	s.exec("ALTER ROLE outboxd SET log_parameter_max_length = 0")
 }
 
 func (s *site) prepareMySQL(db *harness.MySQL) {
@@ -181,13 +180,11 @@ func (s *site) paste(blocks ...string) {
 	harness.RunKafkaCommand(s.t, prelude+strings.Join(blocks, ""))
 }
 
-func (s *site) isPostgres() bool { return s.db.Service() == "postgres" }
+func (s *site) isPostgres() bool { return isPostgres(s.db) }
 
 func (s *site) exec(statement string) {
 	s.t.Helper()
-	if _, err := s.db.SQL().ExecContext(s.t.Context(), statement); err != nil {
-		s.t.Fatalf("%s: %v", statement, err)
-	}
+	execute(s.t, s.db, statement)
 }
 
 // execLines runs a block of the page that has a statement on each line.
@@ -199,13 +196,9 @@ func (s *site) execLines(block string) {
 	}
 }
 
-// number runs a query that returns one integer.
-func (s *site) number(query string) (n int64) {
+func (s *site) number(query string) int64 {
 	s.t.Helper()
-	if err := s.db.SQL().QueryRowContext(s.t.Context(), query).Scan(&n); err != nil {
-		s.t.Fatalf("%s: %v", query, err)
-	}
-	return n
+	return number(s.t, s.db, query)
 }
 
 // renewedSessions returns how often the broker has renewed a SASL session.

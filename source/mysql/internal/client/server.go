@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 	"go.uber.org/zap"
@@ -172,22 +173,29 @@ func (v *Server) LogsFullRows() bool { return v.RowImage == "FULL" || v.RowImage
 // BinlogName returns a table's name as the binlog spells it.
 func (v *Server) BinlogName(t sqltext.TableName) sqltext.TableName { return t.Fold(v.FoldsNames) }
 
-// Identify updates the server's identity and replication role from q.
-func (v *Server) Identify(ctx context.Context, q *Session) error {
-	r, err := q.Query(ctx, "SELECT "+roleColumns+", "+v.identitySQL())
+// Identify updates the server's identity and replication role from q, as far as RequireLogging needs it. It also returns
+// the server's time.
+func (v *Server) Identify(ctx context.Context, q *Session) (now time.Time, _ error) {
+	r, err := q.Query(ctx, "SELECT "+clockColumn+", "+roleColumns+", "+v.identitySQL())
 	if err != nil {
-		return fmt.Errorf("query the server's identity: %w", err)
+		return now, fmt.Errorf("query the server's identity: %w", err)
 	}
-	return v.setRole(ctx, q, r, 0)
+	now = time.UnixMicro(r.Int(0, 0))
+	if v.ReadOnly = r.ReadOnly(1); !v.ReadOnly { // whether it is a replica takes another statement, and does not matter
+		v.Identity = r.Text(0, 4)
+		return now, nil
+	}
+	return now, v.setRole(ctx, q, r, 1)
 }
 
 const (
+	clockColumn     = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))"
 	roleColumns     = ReadOnlyColumns + ", @@global.log_slave_updates"
 	mysqlIdentity   = "@@server_uuid"
 	mariaDBIdentity = "CONCAT_WS(' ', @@server_id, @@hostname, @@port, @@datadir)"
 )
 
-// setRole is Identify for a result that has roleColumns and then the identity, beginning at a column.
+// setRole sets the identity and the role from a result that has roleColumns and then the identity, beginning at a column.
 func (v *Server) setRole(ctx context.Context, q *Session, r Result, column int) (err error) {
 	v.ReadOnly = r.ReadOnly(column)
 	logsUpdates := r.Text(0, column+2) == "1"

@@ -36,19 +36,15 @@ func (q *Session) Share() {
 	q.client.kept.Adopt(q.shared)
 }
 
-// borrow returns the shared session, or nil. It does not wait for it, because a caller may hold it for long. A pinned
-// client is the stream's, and relies on a recent login to see where the address leads.
+// borrow returns the shared session, or nil. It does not wait for it, because a caller may hold it for long.
 func (c *Client) borrow(ctx context.Context) *Session {
-	if c.Pinned != "" {
-		return nil
-	}
 	s, ok := c.kept.Borrow(ctx, 0).(*sharedSession)
 	if !ok {
 		return nil
 	}
 	q := s.asNew
 	q.client = c
-	if !q.Watch(ctx, time.Millisecond) { // the server has closed it
+	if (c.Pinned != "" && c.Pinned != q.Addr) || !q.Watch(ctx, time.Millisecond) { // the server may have closed it
 		q.reusable = false
 		q.Disconnect()
 		return nil

@@ -50,27 +50,6 @@ func (v *Validator) ValidateCheckpoint(ctx context.Context, from source.Position
 	return err
 }
 
-// ValidateBesideStream is ValidateCheckpoint without the probe, if some instance of the connector is streaming. That one
-// has made the probe's checks, and notices a reset. A probe is a dump, which MariaDB notes in its error log.
-func (v *Validator) ValidateBesideStream(ctx context.Context, from source.Position) error {
-	defer v.Client.ReuseSessions()()
-	q, err := v.Client.Connect(ctx)
-	if err != nil {
-		return err
-	}
-	streaming, err := q.IsDumping(ctx)
-	q.Disconnect()
-	if _, adding := snapshot.ParsePair(from); err != nil || adding || !streaming {
-		return v.ValidateCheckpoint(ctx, from)
-	}
-	start, err := v.Validate(ctx, from)
-	if err != nil {
-		return err
-	}
-	_, err = v.FollowRenames(ctx, start)
-	return err
-}
-
 // ValidateAndProbe is Validate followed by the checks that a stream makes on its first events.
 func (v *Validator) ValidateAndProbe(ctx context.Context, from source.Position) (position.Start, error) {
 	start, err := v.Validate(ctx, from)

@@ -190,7 +190,7 @@ func (l *lockSession) requireAddress(ctx context.Context) error {
 		return err
 	}
 	defer q.Disconnect()
-	if err := c.Server.Identify(ctx, q); err != nil {
+	if _, err := c.Server.Identify(ctx, q); err != nil {
 		return err
 	}
 	return l.requireUnchanged(c)

@@ -81,9 +81,11 @@ func (m *monitor) check(ctx context.Context) error {
 	}
 	q.Share()
 	defer q.Disconnect()
-	if err := m.client.Server.Identify(ctx, q); err != nil {
+	now, err := m.client.Server.Identify(ctx, q)
+	if err != nil {
 		return err
 	}
+	m.clock.observe(now)
 
 	if err := m.lease.cancelIfUnfit(m.client); err != nil { // m.lease may be nil
 		m.log.Warn("giving up the lease", zap.Error(err))
@@ -102,9 +104,6 @@ func (m *monitor) check(ctx context.Context) error {
 		return err
 	}
 
-	if err := m.clock.measure(ctx, q); err != nil {
-		return err
-	}
 	if pos := m.confirmed.Load(); pos != nil {
 		_, err = m.retention.update(ctx, q, *pos)
 	}
@@ -203,19 +202,6 @@ const currentAge = 2 * time.Second
 // It is safe for concurrent use.
 type serverClock struct {
 	ahead atomic.Int64 // a time.Duration
-}
-
-func (c *serverClock) measure(ctx context.Context, q *client.Session) error {
-	text, err := q.QueryValue(ctx, "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))")
-	if err != nil {
-		return fmt.Errorf("read the server's clock: %w", err)
-	}
-	micros, err := strconv.ParseInt(text, 10, 64)
-	if err != nil {
-		return fmt.Errorf("parse the server's time: %w", err)
-	}
-	c.observe(time.UnixMicro(micros))
-	return nil
 }
 
 // observe records the server's current time.
