@@ -120,8 +120,9 @@ const defaultWait = 2 * time.Minute
 // firstRoundWait is how long the first repetition of a comparison waits for the connector.
 const firstRoundWait = 5 * time.Second
 
-// capturePollInterval separates the comparisons while the connector has yet to start on a new table.
-const capturePollInterval = 3 * time.Second
+// minRoundTime keeps the comparisons apart while they do not wait for the connector: it is paused, has stopped at an
+// event, or has yet to start on a new table.
+const minRoundTime = 3 * time.Second
 
 // waitFlag is the value of --wait: true, false or a duration.
 type waitFlag struct {
@@ -154,6 +155,7 @@ func (p *process) compare(ctx context.Context, options verify.Options, wait wait
 	nextWait := firstRoundWait
 	options.OnlyBytes = true // usually every record is equal, and JSON need not be parsed
 	for {
+		began := time.Now()
 		report, err := found.collect(func() (compare.Report, error) { return verify.Run(ctx, p.cfg, options, p.log) })
 		if err != nil {
 			return compare.Report{}, err
@@ -176,9 +178,10 @@ func (p *process) compare(ctx context.Context, options verify.Options, wait wait
 			p.log.Info("waiting for pending events", limit)
 		} else {
 			p.log.Info("waiting for new tables to be captured", zap.Strings("tables", report.Uncaptured), limit)
-			// The checkpoint does not cover these tables yet. None of their events is pending, so the next round would
-			// not wait by itself. If ctx ends during the sleep, the next round returns that error.
-			_ = retry.Sleep(ctx, min(capturePollInterval, left))
+		}
+		// The first round does not wait, so the second usually follows at once. If ctx ends, that one returns the error.
+		if options.Wait > 0 || len(report.Uncaptured) > 0 {
+			_ = retry.Sleep(ctx, min(minRoundTime-time.Since(began), left))
 		}
 		options.Wait = min(nextWait, left)
 		nextWait = 2 * options.Wait

@@ -400,3 +400,16 @@ func TestVerifyAndCheckReportRejectedEvent(t *testing.T) {
 	f.Tail.WaitEvents(t, 2)
 	p.Stop(t)
 }
+
+func TestVerifyRestsBetweenComparisonsWhilePaused(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("mysql")).WithTopics()
+	f.EnableCommands()
+	p := f.StartActive()
+	f.Run(0, "pause", "--yes")
+	f.Commit(1)
+	if rounds := strings.Count(f.RunProcess(1, "verify", "--wait=4s").Log(), "waiting for pending events"); rounds > 3 {
+		t.Errorf("verify repeated its comparison %d times in 4 s, want at most 3", rounds)
+	}
+	p.Stop(t)
+}
