@@ -50,7 +50,7 @@ func startServerChecks(ctx context.Context, steps *ahead.Group, c *config.Config
 		if s.outage() != nil || (c.Sink != "kafka" && s.store().unreachable()) {
 			return nil
 		}
-		return kafkaWarnings(ctx, c, s.loaded)
+		return append(autoCreateWarning(ctx, c), kafkaWarnings(ctx, c, s.loaded)...)
 	})
 	s.eventACLs = ahead.Start(steps, func() []preflight.Result {
 		if !s.kafkaWorks() {

@@ -62,9 +62,6 @@ func logKafkaWarning(log *zap.Logger, r preflight.Result) {
 // kafkaWarnings returns risks that do not prevent a start. Other checks report unreachable brokers and missing ACLs.
 func kafkaWarnings(ctx context.Context, c *config.Config, load checkpointLoader) (warnings []preflight.Result) {
 	cfg := components.Kafka(c)
-	if c.Sink == "kafka" {
-		warnings = autoCreateWarning(ctx, c, cfg)
-	}
 	var ownTopics []string
 	if c.Checkpoint.Topic != "" {
 		ownTopics = append(ownTopics, c.Checkpoint.Topic)
@@ -80,9 +77,10 @@ func kafkaWarnings(ctx context.Context, c *config.Config, load checkpointLoader)
 	return append(warnings, weakReplication(ctx, components.KafkaConn(c), ownTopics)...)
 }
 
-// autoCreateWarning warns an operator who may expect the brokers to create the topic of a new kind of event.
-func autoCreateWarning(ctx context.Context, c *config.Config, cfg kafka.Config) []preflight.Result {
-	if c.Kafka.CreateTopics || !topicsVary(c) || !kafka.BrokersAutoCreate(ctx, cfg) {
+// autoCreateWarning warns an operator who may expect the brokers to create the topic of a new kind of event. It is only
+// for `outboxd check`, because Kafka's default causes it, and nothing is wrong as long as the topics exist.
+func autoCreateWarning(ctx context.Context, c *config.Config) []preflight.Result {
+	if c.Sink != "kafka" || c.Kafka.CreateTopics || !topicsVary(c) || !kafka.BrokersAutoCreate(ctx, components.Kafka(c)) {
 		return nil
 	}
 	return []preflight.Result{finding.Warn("kafka.create_topics",

@@ -102,20 +102,24 @@ func TestCreatedTopicsOverrideBrokerDefaults(t *testing.T) {
 }
 
 // This broker has auto.create.topics.enable=true.
-func TestBrokerAutoCreationIsFlagged(t *testing.T) {
+func TestOnlyCheckMentionsBrokerAutoCreation(t *testing.T) {
+	const setting = "auto.create.topics.enable"
 	o := harness.NewOutbox(t, "postgres", 1)
 	for create, want := range map[string]bool{"false": true, "true": false} {
 		o.Env["OUTBOXD_KAFKA_CREATE_TOPICS"] = create
-		p := harness.Start(t, harness.Command{Env: o.Env})
-		p.WaitActive(t)
-		if want {
-			p.WaitLog(t, "auto.create.topics.enable", 0)
+		out := o.Run(t, 0, "check")
+		if got := strings.Contains(out, setting) && strings.Contains(out, "OUTBOXD_KAFKA_CREATE_TOPICS=true"); got != want {
+			t.Errorf("OUTBOXD_KAFKA_CREATE_TOPICS=%s: warning %t, want %t\n%s", create, got, want, out)
 		}
-		p.Stop(t)
-		for _, out := range []string{p.Log(), o.Run(t, 0, "check")} {
-			if got := strings.Contains(out, "auto.create.topics.enable") && strings.Contains(out, "OUTBOXD_KAFKA_CREATE_TOPICS=true"); got != want {
-				t.Errorf("OUTBOXD_KAFKA_CREATE_TOPICS=%s: warning %t, want %t\n%s", create, got, want, out)
-			}
-		}
+	}
+
+	// A recovery waits for the warnings that an instance logs in the background.
+	o.Env["OUTBOXD_KAFKA_CREATE_TOPICS"] = "false"
+	p := harness.Start(t, harness.Command{Env: o.Env})
+	p.WaitActive(t)
+	p.Stop(t)
+	o.DB.LosePosition(t)
+	if out := p.Log() + o.Run(t, 0, "recover", "--yes", "--accept-gap", "test"); strings.Contains(out, setting) {
+		t.Errorf("the instance or the recovery mentions %s:\n%s", setting, out)
 	}
 }
