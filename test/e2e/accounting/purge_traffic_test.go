@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -99,4 +100,60 @@ func testPurgingTraffic(t *testing.T) {
 		p.Stop(t)
 		requireBudget("continuous purging, with an altered row", 14, len(steps))
 	})
+}
+
+// Each event has a batch of its own, as at a low rate. The brokers have many other topics, and the history is far longer
+// than what is purged.
+func TestPassesFetchLittleInBothDeliveryModes(t *testing.T) {
+	t.Parallel()
+	harness.Exclusive(t, "kafka")
+	var others []string
+	for range 100 {
+		others = append(others, harness.Unique(strings.Repeat("other-", 30)))
+	}
+	harness.CreateTopics(t, 1, others...)
+	for _, exactlyOnce := range []bool{false, true} {
+		t.Run(fmt.Sprint("exactly-once=", exactlyOnce), func(t *testing.T) {
+			f := e2e.NewFixture(t, e2e.On("mysql")).AllowPurge()
+			if exactlyOnce {
+				f.ExactlyOnce()
+			}
+			f.WithTopics()
+			const passes, rowsPerPass, history = 3, 20, 2000
+			p := f.StartActive()
+			for i := range (passes + 2) * rowsPerPass {
+				commitIncompressible(f, 1)
+				f.Tail.WaitEvents(t, i+1)
+			}
+			commitIncompressible(f, history)
+			f.Tail.WaitEvents(t, (passes+2)*rowsPerPass+history)
+			commitIncompressible(f, 70) // an altered row's replay is looked for among the last records
+			f.Tail.WaitEvents(t, (passes+2)*rowsPerPass+history+70)
+			p.Stop(t)
+
+			proxy, err := kafkaproxy.New(harness.Brokers(t)[0])
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(proxy.Close)
+			f.Set("OUTBOXD_KAFKA_BROKERS=" + proxy.Addr())
+			f.Exec(fmt.Sprintf("UPDATE outbox SET created_at = '%s'", time.Now().AddDate(1, 0, 0).Format(time.DateTime)))
+			f.Exec(fmt.Sprintf(`UPDATE outbox SET payload = '{}' WHERE id = %d`, 2*rowsPerPass))
+			p = f.StartActive("OUTBOXD_PURGE_AFTER=10s")
+			purgeUpTo := func(id int) {
+				f.Exec(fmt.Sprintf("UPDATE outbox SET created_at = '%s' WHERE id <= %d", e2e.PurgeOld, id))
+				harness.Eventually(t, "the old rows are purged", func() bool { return f.MarkingCount(fmt.Sprint("id <= ", id)) <= 1 })
+			}
+			purgeUpTo(rowsPerPass) // it coincides with what a start reads
+			before := proxy.Forwarded(faultproxy.ToClient)
+			for pass := range passes {
+				purgeUpTo((pass + 2) * rowsPerPass)
+			}
+			fetched := proxy.Forwarded(faultproxy.ToClient) - before
+			p.Stop(t)
+			budget := int64(passes * (2*rowsPerPass*trafficRecord + e2e.Partitions*16<<10))
+			t.Logf("%d bytes from Kafka, with a budget of %d", fetched, budget)
+			expect.AtMost(t, "bytes from Kafka", fetched, budget)
+		})
+	}
 }
