@@ -1,14 +1,13 @@
 package app
 
 import (
-	"slices"
+	"context"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/alteration"
-	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -28,15 +27,19 @@ func watchAlterations(c *config.Config, engine *pipeline.Config, record func(tab
 	}
 	// A table with a filter has rows that are not events, and the column that tells them apart may well be updated.
 	// So only its events are sampled, and only their keys and payloads are compared.
-	if c.Filters() {
-		watcher.Published = keyAndPayload(engine.Counted)
-	} else if watch := engine.Source.(components.Database).Capabilities().WatchUpdates; watch != nil {
+	if watch := engine.Source.(components.Database).Capabilities().WatchUpdates; watch != nil && !c.Filters() {
 		watch(watcher)
 		return nil
 	}
 
-	open := func(tables []string) (source.Lister, error) { return components.NewLister(c, tables, log) }
-	sampler := alteration.NewSampler(watcher, open, engine.Counted, log)
+	reread := func(ctx context.Context, t *source.Table, ids [][]byte) ([]source.Row, error) {
+		db, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop()) // the engine's is in use
+		if err != nil {
+			return nil, err
+		}
+		return db.Capabilities().Reread(ctx, t, ids)
+	}
+	sampler := alteration.NewSampler(watcher, reread, func(t *source.Table) alteration.Columns { return sampledColumns(c, t) })
 	route := engine.Route
 	engine.Route = func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
 		messages, err := route(rows, dst)
@@ -46,8 +49,16 @@ func watchAlterations(c *config.Config, engine *pipeline.Config, record func(tab
 	return sampler
 }
 
-func keyAndPayload(counted evidence.ColumnsFunc) evidence.PublishedFunc {
-	return func(t *source.Table) ([]string, error) {
-		return slices.DeleteFunc(counted(t).Content, func(name string) bool { return t.Column(name) < 0 }), nil
+// sampledColumns ignores errors, because validation reports an unusable table.
+func sampledColumns(c *config.Config, t *source.Table) alteration.Columns {
+	counted := components.CountedColumns(c)(t)
+	columns := alteration.Columns{ID: counted.ID, Created: counted.Created, Compared: counted.Content}
+	if !c.Filters() {
+		columns.Compared, _ = components.MappedColumns(c, t)
 	}
+	if router, err := components.NewRouter(c); err == nil {
+		mapping, _ := router.Describe(t)
+		columns.Kind = []string{mapping.AggregateType, mapping.EventType}
+	}
+	return columns
 }

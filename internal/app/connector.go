@@ -251,47 +251,44 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 }
 
 const (
-	// A forecast says whether an automatic recovery would work if the position were lost now. It is made after the
-	// first events, and then at intervals that grow to maxForecastInterval.
-	minForecastInterval    = 2 * time.Second
-	maxForecastInterval    = time.Hour
-	forecastIntervalGrowth = 8
-	// forecastScanTime suffices for the small table of an application that deletes its rows early.
-	forecastScanTime = 200 * time.Millisecond
-	forecastTimeout  = time.Minute
+	// A forecast says whether an automatic recovery would work if the position were lost now. One is made after a
+	// start, another if the first events are checkpointed only later, and then one every forecastInterval.
+	firstForecastDelay = 10 * time.Second
+	forecastInterval   = time.Hour
+	forecastRetryDelay = 5 * time.Minute
+	// forecastScanBytes suffices for the small table of an application that deletes its rows early.
+	forecastScanBytes = 16 << 20
+	forecastTimeout   = time.Minute
 )
 
 // watchRecoverability warns, until ctx ends, if an automatic recovery would not work. Publishing continues, because
 // nothing is missed while the log is intact.
 func (conn *Connector) watchRecoverability(ctx context.Context) {
-	var previous pipeline.Status // at the last forecast; zero before the first
-	interval := minForecastInterval
+	examined := int64(-1) // the checkpointed events at the last forecast
+	interval := firstForecastDelay
 	for retry.Sleep(ctx, interval) == nil {
 		status := conn.Status()
-
-		// A forecast reads the checkpoint. It need not be repeated if the checkpoint covered every event last time,
-		// and none has been delivered since.
-		unchanged := previous.State != "" && previous.UnsavedEvents == 0 && status.EventsDelivered == previous.EventsDelivered
-		if status.State != pipeline.Active || unchanged {
+		saved := max(0, int64(status.EventsDelivered)-int64(status.UnsavedEvents))
+		if status.State != pipeline.Active || saved == examined {
 			continue
 		}
-
-		previous = status
-		if status.EventsDelivered > 0 {
-			interval = min(forecastIntervalGrowth*interval, maxForecastInterval)
+		if err := conn.logForecast(ctx); err != nil {
+			conn.log.Debug("examine whether an automatic recovery would work", zap.Error(err))
+			interval = max(interval, forecastRetryDelay)
+			continue
 		}
-		conn.logForecast(ctx)
+		examined = saved
+		if saved > 0 {
+			interval = forecastInterval
+		}
 	}
 }
 
-func (conn *Connector) logForecast(ctx context.Context) {
+// logForecast also logs the obstacles that were found before an error.
+func (conn *Connector) logForecast(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, forecastTimeout)
 	defer cancel()
-	forecast, err := recovery.Predict(ctx, conn.config, recovery.ForecastOptions{ScanTime: forecastScanTime})
-	if err != nil { // the obstacles that were found before the error are still logged
-		conn.log.Debug("examine whether an automatic recovery would work", zap.Error(err))
-	}
-
+	forecast, err := recovery.Predict(ctx, conn.config, recovery.ForecastOptions{ScanBytes: forecastScanBytes})
 	for _, obstacle := range forecast.Obstacles {
 		log := conn.log.Warn
 		outlook := "may not work"
@@ -303,4 +300,5 @@ func (conn *Connector) logForecast(ctx context.Context) {
 		}
 		log("OUTBOXD_ON_LOST_POSITION=recover "+outlook+": "+obstacle.Found, zap.Stringer("fix", obstacle.Advice))
 	}
+	return err
 }

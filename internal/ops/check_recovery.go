@@ -25,9 +25,9 @@ var recoverableFix = advice.Run("With "+recoverySetting+", `outboxd run` attempt
 // checkRecovery says whether outboxd could recover by itself if its position were lost. Unless automatic recovery is
 // enabled, the answer is only advice and gets less time. earlier are the results of the other checks.
 func checkRecovery(ctx context.Context, c *config.Config, earlier []preflight.Result) []preflight.Result {
-	limits := recovery.ForecastOptions{ScanTime: time.Second, DryRunTime: 5 * time.Second}
+	limits := recovery.ForecastOptions{ScanBytes: 64 << 20, DryRunTime: 5 * time.Second}
 	if c.RecoversAutomatically() {
-		limits = recovery.ForecastOptions{ScanTime: 15 * time.Second, DryRunTime: 30 * time.Second}
+		limits = recovery.ForecastOptions{ScanBytes: 512 << 20, DryRunTime: 30 * time.Second}
 	}
 	ctx, cancel := context.WithTimeout(ctx, limits.DryRunTime+command.Timeout)
 	defer cancel()

@@ -277,6 +277,8 @@ func (s *Source) Capabilities() capability.Source {
 		WatchUpdates:    s.streamer.WatchUpdates,
 
 		ListSkimming: s.rows.ListSkimming,
+		ListFirst:    s.rows.ListFirst,
+		Reread:       s.rows.Reread,
 		IDCounters:   s.rows.IDCounters,
 		SnapshotLoss: s.rows.SnapshotLoss,
 		Definition:   s.rows.Definition,

@@ -334,6 +334,8 @@ func (s *Source) Capabilities() capability.Source {
 		Horizon:     s.Horizon,
 
 		ListSkimming: s.reader.ListSkimming,
+		ListFirst:    s.reader.ListFirst,
+		Reread:       s.reader.Reread,
 		IDCounters:   s.reader.IDCounters,
 		SnapshotLoss: s.reader.SnapshotLoss,
 		Definition:   s.reader.Definition,

@@ -34,6 +34,10 @@ type Source struct {
 	SortKeys *sortkey.Keys
 	// ListSkimming lets a recovery count old rows instead of listing them.
 	ListSkimming ListSkimming
+	// ListFirst lets a forecast find out whether the tables are small.
+	ListFirst ListFirst
+	// Reread lets a running instance notice updates that its log does not show.
+	Reread Reread
 	// IDCounters lets a recovery find out whether new rows would get the ids of published ones.
 	IDCounters ReadIDCounters
 	// SnapshotLoss describes the rows that an unfinished snapshot at a position had yet to publish, and that the tables
@@ -117,6 +121,13 @@ type UpdateWatcher interface {
 	// Altered receives the ids of the changed rows. An id is nil if the log does not show it.
 	Altered(table string, ids [][]byte)
 }
+
+// Reread returns the present values of the rows with the given ids, formatted as in the log. t has some columns of a
+// table as a stream has described it, beginning with the id.
+//
+// It never scans the table, and returns no rows if no index begins with the id. Neither does it if a migration has
+// removed one of the columns or converted it, so that equal values may have another text.
+type Reread func(ctx context.Context, t *source.Table, ids [][]byte) ([]source.Row, error)
 
 // LogGapError wraps a fault of Source.Open about a valid position after which the log lacks rows. The server will show
 // no trace of that once the cause is repaired, so the engine saves it in the checkpoint before it reports the fault.

@@ -1,9 +1,9 @@
 package alteration
 
 import (
-	"cmp"
 	"context"
-	"maps"
+	"hash/maphash"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -11,72 +11,96 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 )
 
 const (
-	// A check reads at most this many rows, bytes and tables.
-	maxRows   = 1000
-	maxBytes  = 4 << 20
-	maxTables = 25
-	// fewAltered is how many altered rows of a sample are taken for single cases, rather than the application's habit.
+	// At most this many rows and bytes are watched.
+	maxRows  = 1000
+	maxBytes = 4 << 20
+	// A spot check reads at most spotRows of them, from spotTables tables. A full check is limited to fullTables.
+	spotRows   = 12
+	spotTables = 3
+	fullTables = 25
+	// fewAltered is how many altered rows of a table are taken for single cases, rather than the application's habit.
 	fewAltered = 10
 
 	// settleTime lets a commit become visible, and lets the stream deliver a new row that has an old id.
-	settleTime = 500 * time.Millisecond
-	// Checks are checkInterval apart, or restFactor times the duration of their queries. They go on for watchTime after
-	// the last row.
-	checkInterval = 5 * time.Second
-	restFactor    = 100
-	watchTime     = time.Minute
-	checkTimeout  = 5 * time.Second
-	// faultPause follows an error that needs an operator, such as a role without SELECT, which streaming does not need.
+	settleTime   = 500 * time.Millisecond
+	spotInterval = 15 * time.Second
+	fullInterval = 5 * time.Second
+	// Checks go on for watchTime after the last row. They are full ones for as long after the last altered row.
+	watchTime    = time.Minute
+	checkTimeout = 5 * time.Second
+	// faultPause follows an error that needs an operator.
 	faultPause = 10 * time.Minute
 )
 
+// Columns names the columns of a table that a Sampler uses. It ignores names that the table lacks.
+type Columns struct {
+	ID, Created string
+	Kind        []string // they tell one kind of event from another
+	Compared    []string
+}
+
 // Sampler compares the rows that were sent last with what the tables hold now. Run must have a goroutine of its own.
+//
+// It watches a hash of the last 1,000 rows. An application that updates its events does so by habit, so a spot check of
+// a few rows of each kind reveals it. Only then do full checks read all watched rows, so that the ledger gets the id of
+// each altered one. Those that it has never read are covered by a doubt about the table; see report.
 type Sampler struct {
 	watcher *Watcher
-	open    func(tables []string) (source.Lister, error)
-	counted evidence.ColumnsFunc
-	log     *zap.Logger
+	reread  capability.Reread
+	columns func(*source.Table) Columns
 	wake    chan struct{}
 
 	mu         sync.Mutex
-	describer  describer
-	fresh      []sample // since the last check began
+	layouts    map[[2]string]*layout // by schema and table name
+	fresh      []sample              // since the last check began
 	freshBytes int
 	overflowed bool // some rows did not fit into fresh
 
-	watched []sample // oldest first; only for Run
+	// Only Run uses these.
+	watched   []sample       // oldest first
+	anyMissed bool           // a row may have been altered after it was last read, or was never read
+	found     map[string]int // by table, the altered rows since the last doubt
 }
 
 // sample is a row as it was sent.
 type sample struct {
-	table       string
-	id, created string // created is the text of the creation time, if there is one
-	content     evidence.Content
-	size        int
+	layout *layout
+	id     string
+	hashes
+	kind uint64
+	size int
 }
+
+// hashes stand for a row's creation time and its compared columns.
+type hashes struct{ created, content uint64 }
 
 type rowKey struct{ table, id string }
 
-func (s sample) key() rowKey { return rowKey{s.table, s.id} }
+func (s sample) key() rowKey { return rowKey{s.layout.name, s.id} }
 
-// NewSampler returns a Sampler that reports to watcher. open returns a source that has only the given tables.
-func NewSampler(watcher *Watcher, open func(tables []string) (source.Lister, error), counted evidence.ColumnsFunc, log *zap.Logger) *Sampler {
-	s := &Sampler{watcher: watcher, open: open, counted: counted, log: log, wake: make(chan struct{}, 1)}
-	s.describer = s.newDescriber()
-	return s
+// NewSampler returns a Sampler that reports to watcher.
+func NewSampler(watcher *Watcher, reread capability.Reread, columns func(*source.Table) Columns) *Sampler {
+	return &Sampler{
+		watcher: watcher,
+		reread:  reread,
+		columns: columns,
+		wake:    make(chan struct{}, 1),
+		layouts: map[[2]string]*layout{},
+		found:   map[string]int{},
+	}
 }
 
 // Sent samples rows that are being published. Once a check's share is full, it does no work for a row.
 func (s *Sampler) Sent(rows []source.Row) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	var l *layout
 	for i := range rows {
 		if len(s.fresh) == maxRows || s.freshBytes > maxBytes {
 			s.overflowed = true
@@ -86,7 +110,10 @@ func (s *Sampler) Sent(rows []source.Row) {
 		if row.Tx.Loose || row.Table.Schema == "" { // it was just read from the table, or is a logical message
 			continue
 		}
-		sent, ok := s.describer.describe(row)
+		if l == nil || l.table != row.Table {
+			l = s.layoutOf(row.Table)
+		}
+		sent, ok := l.describe(row)
 		if !ok {
 			continue
 		}
@@ -101,9 +128,9 @@ func (s *Sampler) Sent(rows []source.Row) {
 	}
 }
 
-// Run checks the samples until ctx ends. It does not connect while the connector is idle.
+// Run checks the samples until ctx ends. It does not use the database while the connector is idle.
 func (s *Sampler) Run(ctx context.Context) {
-	var lastRow time.Time
+	var lastRow, lastAltered time.Time
 	for {
 		if len(s.watched) == 0 || time.Since(lastRow) > watchTime {
 			select {
@@ -111,26 +138,32 @@ func (s *Sampler) Run(ctx context.Context) {
 			case <-ctx.Done():
 				return
 			}
-			_ = retry.Sleep(ctx, settleTime) // the check reports a cancellation
+			if retry.Sleep(ctx, settleTime) != nil {
+				return
+			}
 		}
 		added, complete := s.takeFresh()
 		if added {
 			lastRow = time.Now()
 		}
 
-		changed, cost, err := s.findChanged(ctx)
-		pause := max(checkInterval, restFactor*cost)
-		if fault.As(err) != nil {
-			pause = faultPause
-		}
-		if err != nil {
-			s.log.Debug("cannot look for updated rows", zap.Error(err))
-		}
-		if len(changed) > 0 && retry.Sleep(ctx, settleTime) == nil {
-			s.report(changed, complete)
+		changed, err := s.check(ctx, time.Since(lastAltered) < watchTime)
+		if len(changed) > 0 && retry.Sleep(ctx, settleTime) == nil && s.report(changed) {
+			lastAltered = time.Now()
 		}
 		if !complete || err != nil { // a row that was not sampled may take the id of one that was
-			s.watched = nil
+			s.watched, s.anyMissed = nil, true
+		}
+
+		pause := spotInterval
+		switch {
+		case fault.As(err) != nil:
+			pause = faultPause
+		case time.Since(lastAltered) < watchTime:
+			pause = fullInterval
+		}
+		if err != nil {
+			s.watcher.Log.Debug("cannot look for updated rows", zap.Error(err))
 		}
 		if retry.Sleep(ctx, pause) != nil {
 			return
@@ -150,75 +183,88 @@ func (s *Sampler) takeFresh() (added, complete bool) {
 	}
 	s.mu.Unlock()
 
+	s.anyMissed = s.anyMissed || !complete
 	var kept []sample
 	seen := map[rowKey]bool{}
-	tables := map[string]bool{}
 	size := 0
 	for _, sent := range slices.Backward(append(s.watched, fresh...)) {
 		if len(kept) == maxRows || size > maxBytes {
+			s.anyMissed = true
 			break
 		}
-		if seen[sent.key()] || (len(tables) == maxTables && !tables[sent.table]) {
-			continue
+		if !seen[sent.key()] {
+			seen[sent.key()] = true
+			size += sent.size
+			kept = append(kept, sent)
 		}
-		seen[sent.key()] = true
-		tables[sent.table] = true
-		size += sent.size
-		kept = append(kept, sent)
 	}
 	slices.Reverse(kept)
 	s.watched = kept
 	return len(fresh) > 0, complete
 }
 
-// findChanged returns the watched rows that have other values now. cost is the time that it took from when the first
-// table was described. Connecting takes many round trips, but is no load on the tables.
-func (s *Sampler) findChanged(ctx context.Context) (changed map[rowKey]bool, cost time.Duration, _ error) {
-	if len(s.watched) == 0 {
-		return nil, 0, nil
-	}
-	var describedAt time.Time
-	columns := func(t *source.Table) (id, created string, err error) {
-		describedAt = cmp.Or(describedAt, time.Now())
-		return s.watcher.RowID(t)
-	}
-	listing := source.Listing{Columns: columns, Transient: true}
-	samples := make(map[rowKey]sample, len(s.watched))
-	tables := map[string]bool{}
-	for _, sent := range s.watched {
-		samples[sent.key()] = sent
-		tables[sent.table] = true
-		listing.IDs = append(listing.IDs, cmdline.EventID([]byte(sent.id)))
-	}
-	db, err := s.open(slices.Sorted(maps.Keys(tables)))
-	if err != nil {
-		return nil, 0, err
-	}
-
+// check returns the watched rows that have other values now. Unless full is set, a spot check must find one first.
+func (s *Sampler) check(ctx context.Context, full bool) (map[rowKey]bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	describer := s.newDescriber()
-	changed = map[rowKey]bool{}
-	err = db.List(ctx, listing, func(rows []source.Listed) error {
-		for i := range rows {
-			now, _ := describer.describe(&rows[i].Row)
-			// A row with another creation time is a new one, whose insert the stream has yet to deliver.
-			sent, ok := samples[now.key()]
-			if ok && sent.created == now.created && sent.content.Differs(now.content) && !sent.content.Converted(now.content) {
-				changed[now.key()] = true
-			}
+	changed := map[rowKey]bool{}
+	mixed := mixKinds(s.watched)
+	if !full {
+		err := s.findChanged(ctx, mixed[:min(len(mixed), spotRows)], spotTables, changed)
+		if err != nil || len(changed) == 0 {
+			return changed, err
 		}
-		return nil
-	})
-	if !describedAt.IsZero() {
-		cost = time.Since(describedAt)
 	}
-	return changed, cost, err
+	return changed, s.findChanged(ctx, mixed, fullTables, changed)
 }
 
-// report passes changed rows to the watcher and stops watching them. If the sample was not complete, more than a few
-// stand for an unknown number of others.
-func (s *Sampler) report(changed map[rowKey]bool, complete bool) {
+// mixKinds returns the samples in a random order in which their kinds take turns, so that a rare kind is among the first.
+func mixKinds(samples []sample) []sample {
+	var turns [][]sample
+	taken := map[uint64]int{}
+	for _, i := range rand.Perm(len(samples)) {
+		turn := taken[samples[i].kind]
+		taken[samples[i].kind]++
+		if turn == len(turns) {
+			turns = append(turns, nil)
+		}
+		turns[turn] = append(turns[turn], samples[i])
+	}
+	return slices.Concat(turns...)
+}
+
+// findChanged reads those samples again that belong to the first few tables, and adds the changed ones to changed.
+func (s *Sampler) findChanged(ctx context.Context, samples []sample, tables int, changed map[rowKey]bool) error {
+	ids := map[*layout][][]byte{}
+	before := map[rowKey]hashes{}
+	for _, sent := range samples {
+		if len(ids) < tables || ids[sent.layout] != nil {
+			ids[sent.layout] = append(ids[sent.layout], []byte(sent.id))
+			before[sent.key()] = sent.hashes
+		}
+	}
+	for l := range ids {
+		rows, err := s.reread(ctx, l.reread.table, ids[l])
+		if err != nil {
+			return err
+		}
+		for i := range rows {
+			// A row with another creation time is a new one, whose insert the stream has yet to deliver.
+			now, _ := l.reread.describe(&rows[i])
+			key := rowKey{l.name, now.id}
+			if sent, ok := before[key]; ok && sent.created == now.created && sent.content != now.content {
+				changed[key] = true
+			}
+		}
+	}
+	return nil
+}
+
+// report passes changed rows to the watcher, stops watching them, and reports whether there were any.
+//
+// If any row has escaped the checks, more than a few altered ones stand for an unknown number of others. The ledger then
+// doubts all rows of their table that were read so far.
+func (s *Sampler) report(changed map[rowKey]bool) bool {
 	s.mu.Lock()
 	for _, sent := range s.fresh { // the id was inserted again
 		delete(changed, sent.key())
@@ -227,57 +273,85 @@ func (s *Sampler) report(changed map[rowKey]bool, complete bool) {
 
 	ids := map[string][][]byte{}
 	for _, sent := range s.watched {
-		if changed[sent.key()] {
-			ids[sent.table] = append(ids[sent.table], []byte(sent.id))
+		if key := sent.key(); changed[key] {
+			ids[key.table] = append(ids[key.table], []byte(key.id))
 		}
 	}
 	s.watched = slices.DeleteFunc(s.watched, func(sent sample) bool { return changed[sent.key()] })
 	for table, altered := range ids {
-		if !complete && len(altered) > fewAltered {
+		s.found[table] += len(altered)
+		if s.anyMissed && s.found[table] > fewAltered {
 			altered = append(altered, nil)
+			delete(s.found, table)
 		}
 		s.watcher.Altered(table, altered)
 	}
+	return len(ids) > 0
 }
 
-// describer turns rows into samples.
-type describer struct {
-	counted evidence.ColumnsFunc
-	hasher  *evidence.Hasher
-	layouts map[[2]string]layout // by schema and table name
-}
-
-// layout describes one version of a table.
+// layout locates the Columns in one version of a table.
 type layout struct {
-	table       *source.Table
-	name        string
-	id, created int // -1 if there is no such column
+	table                       *source.Table
+	name                        string
+	id, created, kind, compared []int
+	reread                      *layout // of the table with only the columns to read again
 }
 
-func (s *Sampler) newDescriber() describer {
-	return describer{
-		counted: s.counted,
-		hasher:  evidence.NewHasher(s.watcher.Published),
-		layouts: map[[2]string]layout{},
-	}
-}
-
-// describe reports false if the row has no id.
-func (d describer) describe(row *source.Row) (_ sample, ok bool) {
-	t := row.Table
+func (s *Sampler) layoutOf(t *source.Table) *layout {
 	name := [2]string{t.Schema, t.Name}
-	l := d.layouts[name]
-	if l.table != t {
-		columns := d.counted(t)
-		l = layout{table: t, name: t.String(), id: t.Column(columns.ID), created: t.Column(columns.Created)}
-		d.layouts[name] = l
+	l := s.layouts[name]
+	if l != nil && l.table == t {
+		return l
 	}
-	if l.id < 0 || len(row.Values[l.id].Data) == 0 {
+	if l != nil && slices.Equal(l.table.Columns, t.Columns) { // Postgres describes a table again after each vacuum
+		l.table = t
+		return l
+	}
+	columns := s.columns(t)
+	l = newLayout(t, columns)
+	narrow := &source.Table{Schema: t.Schema, Name: t.Name}
+	for _, i := range slices.Concat(l.id, l.created, l.compared) {
+		if narrow.Column(t.Columns[i].Name) < 0 {
+			narrow.Columns = append(narrow.Columns, t.Columns[i])
+		}
+	}
+	l.reread = newLayout(narrow, columns)
+	s.layouts[name] = l
+	return l
+}
+
+func newLayout(t *source.Table, c Columns) *layout {
+	locate := func(names ...string) (indexes []int) {
+		for _, name := range names {
+			if i := t.Column(name); i >= 0 {
+				indexes = append(indexes, i)
+			}
+		}
+		return indexes
+	}
+	return &layout{table: t, name: t.String(), id: locate(c.ID), created: locate(c.Created), kind: locate(c.Kind...), compared: locate(c.Compared...)}
+}
+
+// describe reports false if the row has no id, or the log lacks a compared value.
+func (l *layout) describe(row *source.Row) (_ sample, ok bool) {
+	isAbsent := func(i int) bool { return row.Values[i].State == source.Absent }
+	if l.id == nil || len(row.Values[l.id[0]].Data) == 0 || slices.ContainsFunc(l.compared, isAbsent) {
 		return sample{}, false
 	}
-	s := sample{table: l.name, id: string(row.Values[l.id].Data), content: d.hasher.Content(row), size: int(row.Size)}
-	if l.created >= 0 {
-		s.created = string(row.Values[l.created].Data)
+	return sample{
+		layout: l,
+		id:     string(row.Values[l.id[0]].Data),
+		hashes: hashes{created: hash(row, l.created), content: hash(row, l.compared)},
+		kind:   hash(row, l.kind) + maphash.String(seed, l.name),
+		size:   int(row.Size),
+	}, true
+}
+
+var seed = maphash.MakeSeed()
+
+func hash(row *source.Row, columns []int) (sum uint64) {
+	for _, i := range columns {
+		sum = (sum+uint64(row.Values[i].State))*0x100000001b3 + maphash.Bytes(seed, row.Values[i].Data)
 	}
-	return s, true
+	return sum
 }

@@ -28,13 +28,11 @@ type connector struct {
 		Database
 		source.StartReporter
 	}
-	listSkimming capability.ListSkimming        // lists rows like db
-	unsorted     source.Lister                  // lists rows like db, without the cost of choosing their order
+	listSkimming capability.ListSkimming // lists rows like db
+	listFirst    capability.ListFirst
 	sortKey      func(table string) sortkey.Key // what db sorts a table's rows by
 	idCounters   capability.ReadIDCounters
 	tenants      tenant.Source // nil without patterns
-	// unsortedTenants is to unsorted what tenants is to db.
-	unsortedTenants tenant.Source
 	// horizon returns a Postgres transaction id before which all transactions have ended, and the OIDs of the tables
 	// and their partitions. With those, a later listing can skip the old rows; see shortcut. It is nil on MySQL.
 	horizon func(context.Context) (xid uint32, relations []uint32, err error)
@@ -89,27 +87,22 @@ func connect(c *config.Config, log *zap.Logger) (connector, error) {
 	if err != nil {
 		return connector{}, err
 	}
-	unsorted, err := components.NewSource(withConstantOrder(c), c.Source.Login, nil, log)
-	if err != nil {
-		return connector{}, err
-	}
 
 	capabilities := db.Capabilities()
 	return connector{
-		db:              db,
-		listSkimming:    capabilities.ListSkimming,
-		unsorted:        unsorted,
-		sortKey:         capabilities.SortKeys.Get,
-		idCounters:      capabilities.IDCounters,
-		tenants:         capabilities.Tenants,
-		unsortedTenants: unsorted.Capabilities().Tenants,
-		horizon:         capabilities.Horizon,
-		snapshotLoss:    capabilities.SnapshotLoss,
-		mappings:        mappings,
-		store:           components.NewStore(c, log),
-		topics:          collect.ConnectTopics(c),
-		letters:         components.NewDeadLetters(c),
-		surroundings:    servers{cfg: c, log: log},
+		db:           db,
+		listSkimming: capabilities.ListSkimming,
+		listFirst:    capabilities.ListFirst,
+		sortKey:      capabilities.SortKeys.Get,
+		idCounters:   capabilities.IDCounters,
+		tenants:      capabilities.Tenants,
+		horizon:      capabilities.Horizon,
+		snapshotLoss: capabilities.SnapshotLoss,
+		mappings:     mappings,
+		store:        components.NewStore(c, log),
+		topics:       collect.ConnectTopics(c),
+		letters:      components.NewDeadLetters(c),
+		surroundings: servers{cfg: c, log: log},
 	}, nil
 }
 
@@ -125,14 +118,6 @@ func newTableCheck(c *config.Config, mappings *components.Mappings) func(*source
 		}
 		return collectMapping(t)
 	}
-}
-
-// withConstantOrder returns a copy of c for a source that need not list rows in order. Without a configured order, a
-// source chooses one by examining a table's ids, which sorts the table. Any configured order prevents that.
-func withConstantOrder(c *config.Config) *config.Config {
-	copied := *c
-	copied.Snapshot.OrderBy = "1"
-	return &copied
 }
 
 // servers implements surroundings with the configured database and brokers.

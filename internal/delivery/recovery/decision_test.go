@@ -51,10 +51,13 @@ func (quietSurroundings) Superseded(context.Context, []checkpoint.Parked, func(s
 func connectorOf(w *deliverytest.World) connector {
 	quiet := quietSurroundings{w: w}
 	return connector{
-		db: w, unsorted: w, sortKey: func(string) sortkey.Key { return w.Key }, mappings: &components.Mappings{},
+		db: w, sortKey: func(string) sortkey.Key { return w.Key }, mappings: &components.Mappings{},
 		store: w.Store, topics: w, letters: quiet, surroundings: quiet,
 		idCounters: func(_ context.Context, _ source.Position, columns []capability.IDColumn) ([]capability.IDCounter, bool, error) {
 			return slices.Repeat([]capability.IDCounter{{Reached: math.MaxInt64}}, len(columns)), false, nil // it never goes back
+		},
+		listFirst: func(ctx context.Context, what source.Listing, limit int, take func([]source.Listed) error) error {
+			return w.List(ctx, what, func(rows []source.Listed) error { return take(rows[:min(len(rows), limit)]) })
 		},
 		listSkimming: func(ctx context.Context, what source.Listing, _ summary.Skimmer, take func([]source.Listed) error) error {
 			return w.List(ctx, what, take)
@@ -114,7 +117,7 @@ func TestForecastAndAutomaticRecoveryAgree(t *testing.T) {
 			w := deliverytest.NewWorld(t)
 			deliverMonth(w)
 			c.before(w)
-			forecast, err := predict(t.Context(), w.Config, connectorOf(w), ForecastOptions{ScanTime: time.Hour, DryRunTime: time.Hour})
+			forecast, err := predict(t.Context(), w.Config, connectorOf(w), ForecastOptions{ScanBytes: 1 << 30, DryRunTime: time.Hour})
 			must(t, err)
 			predicted := strings.Join(obstacles(forecast.Obstacles).texts(), "; ")
 			if c.stops == "" {
@@ -174,4 +177,27 @@ func TestValidPositionIsRecoveredOnlyIfRowsBypassedTheLog(t *testing.T) {
 		expect.Equal(t, "published rows", rows, want)
 		w.InsertUnlogged(7)
 	}
+}
+
+// A listing that its caller ends with an error leaves a line in the server's log.
+func TestForecastReadsALimitedPartOfALargeTable(t *testing.T) {
+	t.Parallel()
+	const limit = 2 * probeRows
+	w := deliverytest.NewWorld(t)
+	for id := range 10 * limit {
+		w.Insert(id + 1)
+	}
+	w.Deliver()
+	conn := connectorOf(w)
+	listFirst, listed := conn.listFirst, 0
+	conn.listSkimming = nil // it would sort the table
+	conn.listFirst = func(ctx context.Context, what source.Listing, limit int, take func([]source.Listed) error) error {
+		listed += limit
+		must(t, listFirst(ctx, what, limit, take))
+		return nil
+	}
+	forecast, err := predict(t.Context(), w.Config, conn, ForecastOptions{ScanBytes: limit * rowOverhead})
+	must(t, err)
+	expect.Equal(t, "unfinished", forecast.Unfinished, true)
+	expect.AtMost(t, "listed rows", listed, probeRows+limit)
 }

@@ -35,7 +35,7 @@ type Forecast struct {
 
 // ForecastOptions limits what Predict costs the servers.
 type ForecastOptions struct {
-	ScanTime time.Duration // for reading the tables unsorted
+	ScanBytes int // about how much of the tables is read unsorted
 	// DryRunTime limits the dry run. If it is 0, there is none, and a sample is compared only if the scan has finished.
 	DryRunTime time.Duration
 }
@@ -44,6 +44,15 @@ type ForecastOptions struct {
 const (
 	sampleRows = 500
 	maxSample  = 5000
+)
+
+const (
+	// probeRows is how many rows show the size of the others.
+	probeRows = 200
+	// rowOverhead is the cost of a row besides its values, in bytes.
+	rowOverhead = 200
+	// scanTimeout ends a scan over a slow connection.
+	scanTimeout = 15 * time.Second
 )
 
 // Predict looks for the obstacles that an automatic recovery would meet if the log were lost now, at the saved
@@ -111,7 +120,7 @@ type forecaster struct {
 	*recoverer
 	limits     ForecastOptions
 	found      obstacles
-	unfinished bool // the scan or the dry run has reached its time limit
+	unfinished bool // the scan or the dry run has reached its limit
 }
 
 func (f *forecaster) addCertain(fix advice.Advice, found string) {
@@ -129,15 +138,17 @@ func (f *forecaster) run(ctx context.Context) error {
 	if err := f.omitWaitingTenants(ctx); err != nil {
 		return err
 	}
-	g, err := f.newGapSearch(ctx)
+	scanned, err := f.scan(ctx, probeRows)
 	if err != nil {
 		return err
 	}
-	sample, scannedAll, err := f.scan(ctx, g)
-	if err != nil {
-		return err
+	if limit := f.limits.ScanBytes / (scanned.bytes/probeRows + rowOverhead); !scanned.all && limit > probeRows {
+		scanned, err = f.scan(ctx, limit)
+		if err != nil {
+			return err
+		}
 	}
-	f.unfinished = !scannedAll
+	f.unfinished = !scanned.all
 
 	if err := requireTempDir(); err != nil {
 		f.addCertain(advice.Do("Mount a writable directory at /tmp, or name one in TMPDIR."), err.Error())
@@ -145,7 +156,7 @@ func (f *forecaster) run(ctx context.Context) error {
 	}
 
 	// A connector that has yet to finish its first start has no position to lose.
-	examinable := !f.stored.Checkpoint.Intent() && scannedAll
+	examinable := !f.stored.Checkpoint.Intent() && scanned.all
 	if examinable && f.limits.DryRunTime > 0 {
 		if err := f.dryRun(ctx); err != nil {
 			return err
@@ -157,12 +168,12 @@ func (f *forecaster) run(ctx context.Context) error {
 
 	// Without a whole dry run, the scan has to reveal deleted rows, and the sample has to test the order.
 	if examinable {
-		f.addDeletionObstacles(g)
+		f.addDeletionObstacles(scanned.gapSearch)
 	}
-	if !scannedAll && f.limits.DryRunTime == 0 { // the caller has no time for a sample; see ForecastOptions
+	if !scanned.all && f.limits.DryRunTime == 0 { // the caller has no time for a sample; see ForecastOptions
 		return nil
 	}
-	return f.compareSample(ctx, sample)
+	return f.compareSample(ctx, f.sampleOf(scanned))
 }
 
 // requireTempDir tests whether a recovery could create the files of its Plan in the system's temporary directory.
@@ -253,24 +264,36 @@ func (f *forecaster) compareSample(ctx context.Context, sample source.Listing) e
 
 var errScanTime = errors.New("the time for the scan is up")
 
-// scan reads the tables unsorted, and adds their rows to g.audit, which looks for signs of deleted rows. It returns a
-// listing that selects some recent rows. scannedAll is false if it had to stop after ScanTime.
-func (f *forecaster) scan(ctx context.Context, g *gapSearch) (sample source.Listing, scannedAll bool, _ error) {
+// scanResult describes the rows that a scan has read. Its audit looks for signs of deleted rows.
+type scanResult struct {
+	*gapSearch
+	all    bool                // the tables have no other rows
+	bytes  int                 // of their values
+	latest map[string][]string // by table: the ids of the last sampleRows rows
+}
+
+// scan reads at most limit rows, unsorted.
+func (f *forecaster) scan(ctx context.Context, limit int) (s scanResult, _ error) {
 	router, err := components.NewRouter(f.cfg)
 	if err != nil {
-		return sample, false, err
+		return s, err
 	}
+	g, err := f.newGapSearch(ctx)
+	if err != nil {
+		return s, err
+	}
+	s = scanResult{gapSearch: g, latest: map[string][]string{}}
 	ids := idReader{source: &Source{Columns: components.IDColumns(f.cfg), Route: router.Route}}
-	latest := map[string][]string{} // by table: the ids of the last sampleRows rows
-	var deadline time.Time
-	err = f.unsorted.List(ctx, source.Listing{Columns: g.columns}, func(rows []source.Listed) error {
-		if deadline.IsZero() { // the time counts from the first rows
-			deadline = time.Now().Add(f.limits.ScanTime)
-		}
-		if time.Now().After(deadline) {
+	began, listed := time.Now(), 0
+	err = f.listFirst(ctx, source.Listing{Columns: g.columns}, limit, func(rows []source.Listed) error {
+		if time.Since(began) > scanTimeout {
 			return errScanTime
 		}
+		listed += len(rows)
 		for i := range rows {
+			for _, value := range rows[i].Values {
+				s.bytes += len(value.Data)
+			}
 			if !router.Selects(&rows[i].Row) {
 				continue
 			}
@@ -280,38 +303,37 @@ func (f *forecaster) scan(ctx context.Context, g *gapSearch) (sample source.List
 			}
 			g.audit.AddRow(&evidence.Row{Table: table, ID: id, Created: rows[i].Made}, &rows[i].Row)
 			if i >= len(rows)-sampleRows { // an earlier row would be displaced within this batch
-				kept := latest[table]
+				kept := s.latest[table]
 				if len(kept) == sampleRows {
 					kept = kept[1:]
 				}
-				latest[table] = append(kept, cmdline.EventID(string(id)))
+				s.latest[table] = append(kept, cmdline.EventID(string(id)))
 			}
 		}
 		return nil
 	})
-	timedOut := errors.Is(err, errScanTime)
-	if err != nil && !timedOut {
-		return sample, false, err
+	if errors.Is(err, errScanTime) {
+		return s, nil
 	}
-	return f.sampleOf(g, latest, timedOut), !timedOut, nil
+	s.all = listed < limit
+	return s, err
 }
 
-// sampleOf returns a listing of recent rows that the server can answer from an index. latest holds the last ids that
-// the scan has seen in each table.
-func (f *forecaster) sampleOf(g *gapSearch, latest map[string][]string, scanTimedOut bool) (sample source.Listing) {
+// sampleOf returns a listing of recent rows that the server can answer from an index.
+func (f *forecaster) sampleOf(s scanResult) (sample source.Listing) {
 	// An unfinished scan has not reached the newest rows. In a single table with integer ids, a range selects them.
-	if t := f.soleNumberedTable(g); t != nil && scanTimedOut {
-		if id, ok := g.audit.RecentIDsFrom(t, maxSample); ok {
+	if t := f.soleNumberedTable(s.gapSearch); t != nil && !s.all {
+		if id, ok := s.audit.RecentIDsFrom(t, maxSample); ok {
 			return source.Listing{FromID: strconv.FormatInt(id, 10)}
 		}
 	}
 	nothing := source.Listing{Where: "1 = 0"}
-	for name, t := range g.tables {
+	for name, t := range s.tables {
 		if components.CountedColumns(f.cfg)(t).ID == "" { // without an id column, all its rows would be listed
 			return nothing
 		}
 		if len(sample.IDs) < maxSample {
-			sample.IDs = append(sample.IDs, latest[name]...)
+			sample.IDs = append(sample.IDs, s.latest[name]...)
 		}
 	}
 	if len(sample.IDs) == 0 {

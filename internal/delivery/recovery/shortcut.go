@@ -20,6 +20,8 @@ const (
 	// room for duplicates, transaction markers and some records of other producers.
 	tailFactor = 3
 	tailMargin = 1000
+	// sampleMargin replaces tailMargin for the sample of a forecast, which loses little by overlooking a record.
+	sampleMargin = 100
 	// maxTailHashes limits the memory for each topic. Further events are taken to be in every partition.
 	maxTailHashes = 100_000
 )
@@ -33,7 +35,8 @@ const (
 //   - If the 10 rows have records, those are among the last of their partitions. trim limits the read to these tails.
 //   - bounds gives the second listing a condition that the 10 rows meet, and most of the others do not.
 type shortcut struct {
-	tails map[string]*tail // for trim; by topic
+	tails  map[string]*tail // for trim; by topic
+	margin int64            // for trim
 
 	// These are for bounds.
 	horizon  *horizon // a transaction id from no later than the compared rows; nil except on Postgres
@@ -51,8 +54,11 @@ type tail struct {
 // newShortcut returns an empty shortcut. Call it before the first listing, so that the horizon also precedes the rows
 // that are committed during that listing.
 func (r *recoverer) newShortcut(ctx context.Context) (*shortcut, error) {
-	s := &shortcut{tails: map[string]*tail{}}
-	if r.horizon == nil {
+	s := &shortcut{tails: map[string]*tail{}, margin: tailMargin}
+	if r.sample != nil {
+		s.margin = sampleMargin
+	}
+	if r.horizon == nil || r.forecasting { // a forecast has no second listing
 		return s, nil
 	}
 	xid, relations, err := r.horizon(ctx)
@@ -112,7 +118,7 @@ func (s *shortcut) trim(extents []kafkaconn.Extent) {
 		}
 	}
 	for i, e := range extents {
-		tailLength := tailFactor*events[e.Topic][e.Partition] + tailMargin
+		tailLength := tailFactor*events[e.Topic][e.Partition] + s.margin
 		extents[i] = e.From(e.Stable - tailLength)
 	}
 }

@@ -13,7 +13,7 @@ import (
 // The hashes of crc32 use all 32 bits.
 func TestTailIsReadInThePartitionOfALargeHash(t *testing.T) {
 	t.Parallel()
-	s := shortcut{tails: map[string]*tail{}}
+	s := shortcut{tails: map[string]*tail{}, margin: tailMargin}
 	s.noteCompared(&compare.Event{Topic: "t", PartitionHash: math.MaxUint32})
 	extents := []kafkaconn.Extent{{Topic: "t", Stable: 5000}, {Topic: "t", Partition: 1, Stable: 5000}}
 	s.trim(extents)

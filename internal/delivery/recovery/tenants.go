@@ -41,9 +41,6 @@ func (r *recoverer) omitWaitingTenants(ctx context.Context) error {
 		return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 	}
 
-	if unsorted, ok := r.unsortedTenants.(tenant.Omitter); ok {
-		unsorted.Omit(names)
-	}
 	for _, w := range waiting {
 		r.log.Warn("a new tenant cannot be published yet, so the recovery leaves it waiting; keep its rows",
 			zap.String("table", w.Table), zap.String("cause", w.Found), zap.Stringer("fix", w.Fix))

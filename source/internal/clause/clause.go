@@ -32,6 +32,14 @@ func Where(condition string) string {
 	return " WHERE " + Enclose(condition)
 }
 
+// Limit returns a LIMIT clause with a leading space, or "" if rows is nil.
+func Limit(rows *int) string {
+	if rows == nil {
+		return ""
+	}
+	return fmt.Sprint(" LIMIT ", *rows)
+}
+
 // LastKeyQuery returns a query for the greatest sort key in a table, at which its snapshot ends (snapshot.Table.Through).
 func LastKeyQuery(from, where string, orderBy []string) string {
 	by := Parenthesize(orderBy)

@@ -46,6 +46,23 @@ type Buffer struct {
 	sortKey [][]byte // of the previous row
 }
 
+// Rows converts a whole result, in which nil means NULL.
+func Rows(t *source.Table, decode snapshot.Decoder, result [][][]byte) (rows []source.Row, _ error) {
+	buf := Buffer{Table: t, Decode: decode, Emit: func(listed []source.Listed) error {
+		for i := range listed {
+			rows = append(rows, listed[i].Row)
+		}
+		return nil
+	}}
+	for _, columns := range result {
+		if err := buf.Add(columns, source.Tx{}, source.Listed{}); err != nil {
+			return nil, err
+		}
+	}
+	err := buf.Flush()
+	return rows, err
+}
+
 // Rank returns source.Listed.Rank for the next row, given its values of Order.RankBy, where nil means NULL. The rank
 // rises whenever the values differ from those of the previous call: two rows with the key a share rank 1, and a
 // following row with the key b has rank 2.

@@ -397,3 +397,17 @@ func TestAutoRecoveryDoesNotGuessTheOrder(t *testing.T) {
 		requireRecoveryStops(f, "in different tables")
 	})
 }
+
+func TestInstanceWarnsThatItCouldNotRecover(t *testing.T) {
+	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).WithTopics()
+		p := f.StartActive("OUTBOXD_ON_LOST_POSITION=recover")
+		tx := f.InsertUncommitted()
+		if _, err := tx.Exec("DELETE FROM outbox"); err != nil {
+			t.Fatal(err)
+		}
+		f.PurgeCommit(tx)
+		p.WaitLog(t, "the application deletes its rows", 1)
+		p.Stop(t)
+	})
+}

@@ -25,6 +25,18 @@ func (r *Reader) List(ctx context.Context, what source.Listing, emit func([]sour
 
 // ListSkimming implements capability.ListSkimming.
 func (r *Reader) ListSkimming(ctx context.Context, what source.Listing, skim summary.Skimmer, emit func([]source.Listed) error) error {
+	return r.list(ctx, what, skim, nil, emit)
+}
+
+// ListFirst implements capability.Source.ListFirst.
+func (r *Reader) ListFirst(ctx context.Context, what source.Listing, limit int, emit func([]source.Listed) error) error {
+	return r.list(ctx, what, nil, &limit, func(rows []source.Listed) error {
+		limit -= len(rows)
+		return emit(rows)
+	})
+}
+
+func (r *Reader) list(ctx context.Context, what source.Listing, skim summary.Skimmer, limit *int, emit func([]source.Listed) error) error {
 	if !sqltext.Balanced(what.Where) {
 		return fault.Config(fault.CodeConfig, fixWhere, nil, "the condition has unbalanced parentheses")
 	}
@@ -51,7 +63,7 @@ func (r *Reader) ListSkimming(ctx context.Context, what source.Listing, skim sum
 	}
 
 	for _, t := range tables {
-		l := tableLister{reader: r, view: v, name: t, what: what, skim: skim}
+		l := tableLister{reader: r, view: v, name: t, what: what, skim: skim, limit: limit}
 		if err := l.list(ctx, emit); err != nil {
 			return err
 		}
@@ -68,6 +80,7 @@ type tableLister struct {
 	name   sqltext.TableName
 	what   source.Listing
 	skim   summary.Skimmer // may be nil
+	limit  *int            // how many more rows ListFirst wants; nil for List
 }
 
 // list runs a single query, which the server pauses while emit blocks.
@@ -89,6 +102,10 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 	where, err := l.condition(t, ids, clock)
 	if err != nil {
 		return err
+	}
+
+	if l.limit != nil {
+		return l.read(ctx, emit, listQuery{outbox: t, where: where, ids: ids, clock: clock})
 	}
 
 	explain := func(err error) error { return l.explain(err, ordering.Order{}) }
@@ -146,7 +163,7 @@ func (l tableLister) read(ctx context.Context, emit func([]source.Listed) error,
 	t := query.outbox
 	selected := append([]string{table.SelectList(t.Definitions...), t.CreatedMicros()}, query.order.RankBy()...)
 	statement := fmt.Sprintf("SELECT %s FROM %s%s%s",
-		strings.Join(selected, ", "), l.name, clause.Where(query.where), query.order.Clause())
+		strings.Join(selected, ", "), l.name, clause.Where(query.where), query.order.Clause()+clause.Limit(l.limit))
 	width := len(t.Columns)
 
 	buffer := listing.Buffer{Table: t.Table, Emit: emit, Transient: l.what.Transient}

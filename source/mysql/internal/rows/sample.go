@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/listing"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -38,14 +39,6 @@ func newestRow(ctx context.Context, q *client.Session, t sqltext.TableName) (sou
 	if err != nil {
 		return source.Row{}, err
 	}
-	selectList := make([]string, len(columns))
-	for i, c := range columns {
-		selectList[i] = sqltext.QuoteName(c.Name)
-		if c.Kind() != source.Bytes {
-			selectList[i] = "CAST(" + selectList[i] + " AS CHAR)"
-		}
-	}
-
 	key, err := q.Query(ctx, `SELECT COLUMN_NAME FROM information_schema.STATISTICS
 		WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND INDEX_NAME = 'PRIMARY' ORDER BY SEQ_IN_INDEX`, t.Schema, t.Name)
 	if err != nil {
@@ -55,7 +48,7 @@ func newestRow(ctx context.Context, q *client.Session, t sqltext.TableName) (sou
 	for i := range key.RowNumber() {
 		quotedKey = append(quotedKey, sqltext.QuoteName(key.Text(i, 0)))
 	}
-	query := listing.LastRowQuery(selectList, t.String(), quotedKey)
+	query := listing.LastRowQuery(asText(columns), t.String(), quotedKey)
 
 	// A table does not say which transaction wrote a row, so the ID is a placeholder.
 	row := source.Row{Table: session.DeclaredTable(t, columns), Tx: &source.Tx{ID: "0-0-0"}}
@@ -70,4 +63,16 @@ func newestRow(ctx context.Context, q *client.Session, t sqltext.TableName) (sou
 		return nil
 	})
 	return row, client.Explain(err)
+}
+
+// asText returns expressions that yield the columns as text, unless they are binary.
+func asText(columns []binlog.ColumnDefinition) []string {
+	list := make([]string, len(columns))
+	for i, c := range columns {
+		list[i] = sqltext.QuoteName(c.Name)
+		if c.Kind() != source.Bytes {
+			list[i] = "CAST(" + list[i] + " AS CHAR)"
+		}
+	}
+	return list
 }

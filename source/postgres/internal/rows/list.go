@@ -34,6 +34,18 @@ func (r *Reader) List(ctx context.Context, listing source.Listing, emit func([]s
 
 // ListSkimming implements capability.ListSkimming.
 func (r *Reader) ListSkimming(ctx context.Context, listing source.Listing, skim summary.Skimmer, emit func([]source.Listed) error) error {
+	return r.list(ctx, listing, skim, nil, emit)
+}
+
+// ListFirst implements capability.Source.ListFirst.
+func (r *Reader) ListFirst(ctx context.Context, listing source.Listing, limit int, emit func([]source.Listed) error) error {
+	return r.list(ctx, listing, nil, &limit, func(rows []source.Listed) error {
+		limit -= len(rows)
+		return emit(rows)
+	})
+}
+
+func (r *Reader) list(ctx context.Context, listing source.Listing, skim summary.Skimmer, limit *int, emit func([]source.Listed) error) error {
 	db, err := r.dialer.ConnectForReading(ctx)
 	if err != nil {
 		return err
@@ -50,7 +62,7 @@ func (r *Reader) ListSkimming(ctx context.Context, listing source.Listing, skim 
 	// Every query is prepared before the first row is emitted, so that an invalid selection emits nothing.
 	lists := make([]*tableList, len(tables))
 	for i, t := range tables {
-		lists[i] = &tableList{db: db, name: t, listing: listing, keys: &r.sortKeys}
+		lists[i] = &tableList{db: db, name: t, listing: listing, limit: limit, keys: &r.sortKeys}
 		if err := lists[i].prepare(ctx, r); err != nil {
 			return err
 		}
@@ -82,6 +94,7 @@ type tableList struct {
 	db      *catalog.Conn
 	name    pgsql.Table
 	listing source.Listing
+	limit   *int          // how many more rows ListFirst wants; nil for List
 	keys    *sortkey.Keys // receives the table's sort key, so that the caller knows how reliable the order is
 
 	// Set by prepare.
@@ -105,7 +118,7 @@ type tableList struct {
 
 func (l *tableList) query() string {
 	columns := slices.Concat(table.QuotedColumns(l.outbox.Table), []string{"xmin", l.committed, l.outbox.CreatedSQL()}, l.order.RankBy())
-	return "SELECT " + strings.Join(columns, ", ") + " FROM " + l.from + l.where + l.order.Clause()
+	return "SELECT " + strings.Join(columns, ", ") + " FROM " + l.from + l.where + l.order.Clause() + clause.Limit(l.limit)
 }
 
 func (l *tableList) summarizer(ctx context.Context) listing.Summarizer {
@@ -157,9 +170,12 @@ func (l *tableList) prepare(ctx context.Context, r *Reader) (err error) {
 	if strings.ContainsRune(l.where+r.order.OrderBy, 0) {
 		return l.invalidSelectionError(errors.New("a value contains a NUL byte"))
 	}
-	l.from, err = l.chooseOrder(ctx, r.order, from, l.where) // sets l.order, and may add a join
-	if err != nil {
-		return err
+	l.from = from
+	if l.limit == nil {
+		l.from, err = l.chooseOrder(ctx, r.order, from, l.where) // sets l.order, and may add a join
+		if err != nil {
+			return err
+		}
 	}
 	_, err = l.db.PgConn().Prepare(ctx, "", l.query(), nil)
 	return l.explain(err)

@@ -1,0 +1,79 @@
+package rows
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/listing"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
+)
+
+// rereadableSQL returns the FROM item of a table if an index begins with the first of some columns, and the role may
+// read them all. Otherwise it returns NULL. Streaming needs no such privilege, and each refusal would be a line in the
+// server's log.
+const rereadableSQL = `
+	SELECT max(CASE WHEN c.relkind = 'p' THEN '' ELSE 'ONLY ' END || format('%I.%I', n.nspname, c.relname))
+	FROM pg_class c
+	JOIN pg_namespace n ON n.oid = c.relnamespace
+	JOIN pg_attribute id ON id.attrelid = c.oid AND id.attname = ($3::text[])[1]
+	JOIN pg_index i ON i.indrelid = c.oid AND i.indkey[0] = id.attnum AND i.indcollation[0] = id.attcollation
+	JOIN pg_opclass o ON o.oid = i.indclass[0]
+	JOIN pg_am m ON m.oid = o.opcmethod
+	WHERE n.nspname = $1 AND c.relname = $2 AND i.indisvalid AND i.indpred IS NULL AND m.amname IN ('btree', 'hash')
+	  AND has_schema_privilege(n.oid, 'USAGE') AND NOT row_security_active(c.oid)
+	  AND cardinality($3::text[]) = (
+	    SELECT count(*) FROM pg_attribute a
+	    WHERE a.attrelid = c.oid AND a.attname = ANY ($3::text[]) AND has_column_privilege(c.oid, a.attnum, 'SELECT'))`
+
+// rereadSettings end with the implicit transaction of the query that follows them. The planner would scan a table that
+// its statistics show as small. The lock timeout is below the default deadlock_timeout, so a migration wins a deadlock.
+const rereadSettings = "SET LOCAL enable_seqscan = off; SET LOCAL lock_timeout = 500; "
+
+// Reread implements capability.Reread.
+func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) (rows []source.Row, _ error) {
+	db, err := r.dialer.Borrow(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	var names, idTexts []string
+	for _, c := range t.Columns {
+		names = append(names, c.Name)
+	}
+	for _, id := range ids {
+		idTexts = append(idTexts, idText(t.Columns[0], id))
+	}
+	var from *string
+	if err := db.QueryRow(ctx, rereadableSQL, t.Schema, t.Name, names).Scan(&from); err != nil || from == nil {
+		return nil, client.Wrap(err, "look up table %s", t)
+	}
+
+	results, err := db.PgConn().Exec(ctx, fmt.Sprintf("%sSELECT %s FROM %s WHERE %s = ANY (%s) LIMIT %d", rereadSettings,
+		strings.Join(table.QuoteNames(names), ", "), *from, pgsql.Quote(names[0]), table.ArrayLiteral(idTexts), len(ids))).ReadAll()
+	if err != nil {
+		return nil, client.Wrap(err, "read rows of %s", t)
+	}
+	result := results[len(results)-1]
+	for i, field := range result.FieldDescriptions { // it has the base type of a domain, as the stream does
+		c := t.Columns[i]
+		if c.Kind != pgoutput.KindOf(field.DataTypeOID) || (c.Type == "jsonb") != (field.DataTypeOID == pgtype.JSONBOID) {
+			return nil, nil
+		}
+	}
+	return listing.Rows(t, pgoutput.DecodeText, result.Rows)
+}
+
+// idText returns an id as the server parses it.
+func idText(column source.Column, id []byte) string {
+	if column.Kind == source.Bytes {
+		return fmt.Sprintf(`\x%x`, id)
+	}
+	return string(id)
+}

@@ -1,0 +1,64 @@
+package accounting
+
+import (
+	"strconv"
+	"testing"
+
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/test/e2e"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// outboxRowsRead returns Postgres's count, once outboxd's sessions have ended and so have reported theirs.
+func outboxRowsRead(f *e2e.Fixture) int {
+	f.T.Helper()
+	harness.Eventually(f.T, "outboxd's sessions have ended", func() bool { return len(f.SessionsOf("cdc")) == 0 })
+	n, err := strconv.Atoi(f.QueryString(`SELECT (SELECT sum(seq_tup_read) FROM pg_stat_user_tables) + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes)`))
+	expect.NoError(f.T, "parse the count", err)
+	return n
+}
+
+func TestNoticesUpdatesWithoutScanningTheTable(t *testing.T) {
+	t.Parallel()
+	for name, prepare := range map[string]func(*e2e.Fixture){
+		"increment 50": func(f *e2e.Fixture) { f.Exec("ALTER SEQUENCE outbox_id_seq INCREMENT BY 50") },
+		"partitions":   (*e2e.Fixture).PartitionOutbox,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := e2e.NewFixture(t, e2e.On("postgres")).AllowPurge().WithTopics()
+			prepare(f)
+			p := f.StartActive()
+			f.CommitOld("earlier", 3000)
+			f.Tail.WaitEvents(t, 3000)
+			p.Stop(t)
+			before := outboxRowsRead(f)
+
+			p = f.StartActive()
+			// An update of the inserted row, by its place, adds nothing to the counts.
+			tx := purgeBegin(f, "SELECT")
+			var place string
+			expect.NoError(t, "insert", tx.QueryRow(f.PurgeInsert("outbox", "filled", 1, "2020-02-15", 0)+" RETURNING ctid::text").Scan(&place))
+			_, err := tx.Exec(`UPDATE outbox SET payload = '{}' WHERE aggregate_id = 'filled' AND ctid = '` + place + `'`)
+			expect.NoError(t, "update", err)
+			f.PurgeCommit(tx)
+			p.WaitLog(t, alteredWarning, 1)
+			p.Stop(t)
+			expect.AtMost(t, "rows read", outboxRowsRead(f)-before, 200)
+		})
+	}
+}
+
+// With a filter, MySQL and MariaDB read rows again as Postgres does.
+func TestNoticesUpdatesInATableWithAFilter(t *testing.T) {
+	e2e.EachParallel(t, threeDatabases, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
+		f.Set("OUTBOXD_FILTER_BY=event_type", "OUTBOXD_FILTER_REGEX=made")
+		p := f.StartActive()
+		f.CommitOld("untouched", 5)
+		commitAndFillIn(f, "filled")
+		line, _ := p.WaitLog(t, alteredWarning, 1)
+		e2e.RequireText(t, line.Text, `"6"`, true)
+		p.Stop(t)
+	})
+}
