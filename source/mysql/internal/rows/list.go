@@ -54,7 +54,7 @@ func (r *Reader) list(ctx context.Context, what source.Listing, skim summary.Ski
 	if err != nil {
 		return err
 	}
-	defer func() { _ = v.Close() }()
+	defer v.Disconnect()
 	r.listedServer = r.client.Server.Identity // LogEnd checks later that it has reached the same server
 	if what.Where != "" {
 		// Subqueries in the condition may name tables without a database. A failure is ignored, because the user may

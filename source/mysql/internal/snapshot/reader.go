@@ -109,7 +109,7 @@ func (r viewReader) Interrupt(ctx context.Context, wait func(time.Duration) bool
 	}
 }
 
-func (r viewReader) Finish() { _ = r.view.Close() }
+func (r viewReader) Finish() { r.view.Disconnect() }
 
 // sortKey converts the values of a row's sort expressions to SQL literals.
 func sortKey(t sqltext.TableName, orderBy []string, columns []client.ResultColumn, row [][]byte) ([]string, error) {

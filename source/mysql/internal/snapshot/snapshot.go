@@ -126,7 +126,7 @@ func startSnapshot(ctx context.Context, c *client.Client, q *client.Session) err
 // versions.
 func (s *Snapshotter) CloseView() {
 	if s.view != nil {
-		_ = s.view.Close()
+		s.view.Disconnect()
 		s.view = nil
 	}
 }
