@@ -3,7 +3,7 @@
 // afterwards, or upserts onto an existing id.
 //
 // MySQL's binlog has each updated row before and after, and the stream passes the changed ones to the [Watcher]. A
-// Postgres publication usually has no updates, so a [Sampler] reads some recent rows again. The Watcher warns, and has
+// Postgres publication usually has no updates, so a [Sampler] reads a few recent rows again. The Watcher warns, and has
 // the rows recorded in the ledger, which keeps them from being purged or marked.
 package alteration
 

@@ -60,7 +60,7 @@ const (
 //
 // It uses the recovery's own code, in up to three steps:
 //
-//  1. The scan reads the tables unsorted, to see whether they are small enough for the server to sort them.
+//  1. The scan reads the tables unsorted, up to a limit, to see whether they are small enough for the server to sort them.
 //  2. If they are, the dry run plans a whole recovery, which compares the sorted tables with Kafka.
 //  3. If there was no dry run, or it took too long, a sample of recent rows is compared instead.
 //
