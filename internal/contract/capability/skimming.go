@@ -11,6 +11,11 @@ import (
 // all its rows are to be listed in the order of its integer ids. It may be nil.
 type ListSkimming func(ctx context.Context, what source.Listing, skim summary.Skimmer, take func([]source.Listed) error) error
 
-// ListFirst is source.Lister.List for at most limit rows of all tables together. It is cheap whatever their size,
-// because it neither sorts nor ranks the rows.
-type ListFirst func(ctx context.Context, what source.Listing, limit int, take func([]source.Listed) error) error
+// ListFirst lists at most limit rows of all tables together, whose id and creation time columns are named as by
+// source.Listing.Columns. It is cheap whatever the tables' size, because it neither sorts nor ranks the rows.
+type ListFirst func(
+	ctx context.Context,
+	columns func(*source.Table) (id, created string, err error),
+	limit int,
+	take func([]source.Listed) error,
+) error

@@ -56,8 +56,8 @@ func connectorOf(w *deliverytest.World) connector {
 		idCounters: func(_ context.Context, _ source.Position, columns []capability.IDColumn) ([]capability.IDCounter, bool, error) {
 			return slices.Repeat([]capability.IDCounter{{Reached: math.MaxInt64}}, len(columns)), false, nil // it never goes back
 		},
-		listFirst: func(ctx context.Context, what source.Listing, limit int, take func([]source.Listed) error) error {
-			return w.List(ctx, what, func(rows []source.Listed) error { return take(rows[:min(len(rows), limit)]) })
+		listFirst: func(ctx context.Context, columns func(*source.Table) (string, string, error), limit int, take func([]source.Listed) error) error {
+			return w.List(ctx, source.Listing{Columns: columns}, func(rows []source.Listed) error { return take(rows[:min(len(rows), limit)]) })
 		},
 		listSkimming: func(ctx context.Context, what source.Listing, _ summary.Skimmer, take func([]source.Listed) error) error {
 			return w.List(ctx, what, take)
@@ -191,9 +191,9 @@ func TestForecastReadsALimitedPartOfALargeTable(t *testing.T) {
 	conn := connectorOf(w)
 	listFirst, listed := conn.listFirst, 0
 	conn.listSkimming = nil // it would sort the table
-	conn.listFirst = func(ctx context.Context, what source.Listing, limit int, take func([]source.Listed) error) error {
+	conn.listFirst = func(ctx context.Context, columns func(*source.Table) (string, string, error), limit int, take func([]source.Listed) error) error {
 		listed += limit
-		must(t, listFirst(ctx, what, limit, take))
+		must(t, listFirst(ctx, columns, limit, take))
 		return nil
 	}
 	forecast, err := predict(t.Context(), w.Config, conn, ForecastOptions{ScanBytes: limit * rowOverhead})

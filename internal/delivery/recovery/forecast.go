@@ -285,7 +285,7 @@ func (f *forecaster) scan(ctx context.Context, limit int) (s scanResult, _ error
 	s = scanResult{gapSearch: g, latest: map[string][]string{}}
 	ids := idReader{source: &Source{Columns: components.IDColumns(f.cfg), Route: router.Route}}
 	began, listed := time.Now(), 0
-	err = f.listFirst(ctx, source.Listing{Columns: g.columns}, limit, func(rows []source.Listed) error {
+	err = f.listFirst(ctx, g.columns, limit, func(rows []source.Listed) error {
 		if time.Since(began) > scanTimeout {
 			return errScanTime
 		}

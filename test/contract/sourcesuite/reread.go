@@ -16,7 +16,7 @@ func filled(t *testing.T, backend Backend, columns string) (Subject, capability.
 	Fill(t, d.SQL, "INSERT INTO outbox VALUES ", 50, func(i int) string { return fmt.Sprintf(`(%d, '{"n":%[1]d}', NULL)`, i) })
 	capabilities := d.New(t, Options{}).(interface{ Capabilities() capability.Source }).Capabilities()
 	var table *source.Table
-	err := capabilities.ListFirst(t.Context(), source.Listing{Columns: EventColumns}, 1, func(rows []source.Listed) error {
+	err := capabilities.ListFirst(t.Context(), EventColumns, 1, func(rows []source.Listed) error {
 		table = rows[0].Table
 		return nil
 	})
@@ -29,7 +29,7 @@ func ListFirstStopsAtItsLimit(t *testing.T, backend Backend) {
 	_, capabilities, _ := filled(t, backend, "id INT PRIMARY KEY, payload TEXT, note TEXT")
 	for limit, want := range map[int]int{20: 20, 100: 50} {
 		listed := 0
-		err := capabilities.ListFirst(t.Context(), source.Listing{Columns: EventColumns}, limit, func(rows []source.Listed) error {
+		err := capabilities.ListFirst(t.Context(), EventColumns, limit, func(rows []source.Listed) error {
 			listed += len(rows)
 			return nil
 		})

@@ -28,9 +28,9 @@ func (r *Reader) ListSkimming(ctx context.Context, what source.Listing, skim sum
 	return r.list(ctx, what, skim, nil, emit)
 }
 
-// ListFirst implements capability.Source.ListFirst.
-func (r *Reader) ListFirst(ctx context.Context, what source.Listing, limit int, emit func([]source.Listed) error) error {
-	return r.list(ctx, what, nil, &limit, func(rows []source.Listed) error {
+// ListFirst implements capability.ListFirst.
+func (r *Reader) ListFirst(ctx context.Context, columns table.Chooser, limit int, emit func([]source.Listed) error) error {
+	return r.list(ctx, source.Listing{Columns: columns}, nil, &limit, func(rows []source.Listed) error {
 		limit -= len(rows)
 		return emit(rows)
 	})
@@ -99,13 +99,12 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 	if err != nil {
 		return l.explain(err, ordering.Order{})
 	}
+	if l.limit != nil {
+		return l.read(ctx, emit, listQuery{outbox: t, clock: clock})
+	}
 	where, err := l.condition(t, ids, clock)
 	if err != nil {
 		return err
-	}
-
-	if l.limit != nil {
-		return l.read(ctx, emit, listQuery{outbox: t, where: where, ids: ids, clock: clock})
 	}
 
 	explain := func(err error) error { return l.explain(err, ordering.Order{}) }

@@ -37,9 +37,9 @@ func (r *Reader) ListSkimming(ctx context.Context, listing source.Listing, skim 
 	return r.list(ctx, listing, skim, nil, emit)
 }
 
-// ListFirst implements capability.Source.ListFirst.
-func (r *Reader) ListFirst(ctx context.Context, listing source.Listing, limit int, emit func([]source.Listed) error) error {
-	return r.list(ctx, listing, nil, &limit, func(rows []source.Listed) error {
+// ListFirst implements capability.ListFirst.
+func (r *Reader) ListFirst(ctx context.Context, columns table.Chooser, limit int, emit func([]source.Listed) error) error {
+	return r.list(ctx, source.Listing{Columns: columns}, nil, &limit, func(rows []source.Listed) error {
 		limit -= len(rows)
 		return emit(rows)
 	})
