@@ -119,7 +119,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 
 	recordAltered := func(table string, ids [][]byte) { conn.engine.Alter(table, ids) }
 	conn.sampler = watchAlterations(c, &cfg, recordAltered, log.Named("updates"))
-	conn.workers, err = newWorkers(c, &cfg, conn.Status, recordAltered, conn.metrics, log)
+	conn.workers, err = newWorkers(c, &cfg, recordAltered, conn.metrics, log)
 	if err != nil {
 		return nil, err
 	}

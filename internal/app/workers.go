@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/maintenance"
 	"github.com/outboxd/outboxd/internal/delivery/marking"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
@@ -26,7 +27,7 @@ import (
 // A stop must take less than the drain timeout plus 10 s.
 const markingGrace = 5 * time.Second
 
-// workers runs marking and purging in the background, each with a prover of its own.
+// workers runs marking and purging in the background, on one database session and each with a prover of its own.
 //
 // Both start whenever the engine acquires the lease. Purging ends with the lease. Marking goes on briefly, because rows
 // that were delivered remain so whoever holds the lease next.
@@ -36,10 +37,12 @@ type workers struct {
 	feed   *pipeline.Feed               // reports the engine's leases and saved checkpoints
 	lease  atomic.Pointer[source.Lease] // under which the workers are running and save their notes, or nil
 
-	purger    *purge.Worker   // nil unless rows are purged
-	marker    *marking.Worker // nil unless rows are marked
-	prover    *sweepProver    // the marker's
-	validated bool            // the SQL assignment in OUTBOXD_MARK_DELIVERED needs no further validation
+	session   *maintenance.Session // closed after each lease, so that it does not outlast a change of the primary
+	purger    *purge.Worker        // nil unless rows are purged
+	marker    *marking.Worker      // nil unless rows are marked
+	prover    *evidence.Prover     // the marker's
+	scanning  *evidence.Prover     // replaces prover once the engine has stopped
+	validated bool                 // the SQL assignment in OUTBOXD_MARK_DELIVERED needs no further validation
 }
 
 // newWorkers returns nil if no worker is configured. Otherwise it also connects the workers to the engine's
@@ -47,7 +50,6 @@ type workers struct {
 func newWorkers(
 	c *config.Config,
 	engine *pipeline.Config,
-	status func() pipeline.Status,
 	recordAltered func(table string, ids [][]byte),
 	meters *metrics.Metrics,
 	log *zap.Logger,
@@ -56,6 +58,7 @@ func newWorkers(
 		return nil, nil //nolint:nilnil // documented
 	}
 	w := &workers{config: c, log: log}
+	w.session = maintenance.NewSession(w.maintenance(log.Named("maintenance")).Open)
 	newScreen := func() maintenance.Screen {
 		return maintenance.Screen{Compare: verify.NewRowComparer(c).Compare, Remember: recordAltered}
 	}
@@ -67,7 +70,7 @@ func newWorkers(
 			Assignment: c.Maintenance.MarkDelivered,
 			IsTenant:   c.IsTenant,
 			Log:        log,
-			Open:       w.maintenance(log).Open,
+			Session:    w.session,
 			Mapped:     engine.Published,
 			Screen:     newScreen(),
 		})
@@ -82,8 +85,14 @@ func newWorkers(
 
 	// The feed needs the marker, and the provers need the feed.
 	w.feed = pipeline.NewFeed(engine, receiver)
+	// A proof waits for a checkpoint at the log's end, which would otherwise take a minute while no outbox rows arrive.
+	engine.Source.(components.Database).Capabilities().HurryWhile(w.feed.Awaited)
 	if w.marker != nil {
-		w.prover, err = newSweepProver(c, w.feed, status, log)
+		w.prover, err = components.NewWorkerProver(c, w.feed.NextSaved, log)
+		if err != nil {
+			return nil, err
+		}
+		w.scanning, err = components.NewCommandProver(c, log)
 		if err != nil {
 			return nil, err
 		}
@@ -97,7 +106,7 @@ func newWorkers(
 		}
 		connector := w.maintenance(log).PurgeConnector(prover)
 		connector.Screen = newScreen()
-		w.purger = purge.NewWorker(connector, *c.Maintenance.PurgeAfter, meters.PurgeHooks(c.Name), log)
+		w.purger = purge.NewWorker(connector, w.session, *c.Maintenance.PurgeAfter, meters.PurgeHooks(c.Name), log)
 		w.purger.IsTenant = c.IsTenant
 	}
 	return w, nil
@@ -121,13 +130,18 @@ func (w *workers) validateBefore(open sinkOpener) sinkOpener {
 	return func(ctx context.Context) (sink.Sink, error) {
 		if !w.validated {
 			// If this attempt is inconclusive too, publishing proceeds, and the marker reports the obstacle.
-			if _, err := w.marker.Validate(ctx); err != nil {
+			if _, err := w.validate(ctx); err != nil {
 				return nil, err
 			}
 			w.validated = true
 		}
 		return open(ctx)
 	}
+}
+
+func (w *workers) validate(ctx context.Context) (conclusive bool, _ error) {
+	defer w.session.Close()
+	return w.marker.Validate(ctx)
 }
 
 // runWith runs the engine, and the workers beside it. A shutdown has two steps, each of which ends a context:
@@ -154,7 +168,7 @@ func (w *workers) runWith(ctx context.Context, stop <-chan struct{}, engine *pip
 		w.log.Warn("OUTBOXD_SINK is stdout, so rows are marked or purged as delivered once their events are printed")
 	}
 	if w.marker != nil {
-		defer w.prover.scanning.Close() //nolint:errcheck // it only reads
+		defer w.scanning.Close() //nolint:errcheck // it only reads
 	}
 	done := engine.WaitFor("the database to check the settings for marking or purging")
 	err = w.checkSettings(untilStop)
@@ -178,7 +192,7 @@ func (w *workers) checkSettings(ctx context.Context) (err error) {
 		return err
 	}
 	if w.marker != nil {
-		w.validated, err = w.marker.Validate(ctx)
+		w.validated, err = w.validate(ctx)
 	}
 	return err
 }
@@ -209,6 +223,7 @@ func (w *workers) runDuringEachLease(untilStop, untilDeadline context.Context, e
 //     be any. A program that polls the table can then take over without publishing them again.
 func (w *workers) runDuring(untilStop, untilDeadline context.Context, lease source.Lease, engineExited <-chan struct{}) {
 	w.lease.Store(&lease)
+	defer w.session.Close()
 	purgingCtx, stopPurging := context.WithCancel(untilStop)
 	defer stopPurging()
 	markingCtx, stopMarking := context.WithCancel(untilDeadline)
@@ -240,6 +255,6 @@ func (w *workers) runDuring(untilStop, untilDeadline context.Context, lease sour
 
 	// Step 2. The engine saves no more checkpoints to wait for, so the prover must read the log itself.
 	if shuttingDown && w.marker != nil {
-		w.marker.Finish(untilDeadline, w.prover.scanning)
+		w.marker.Finish(untilDeadline, w.scanning)
 	}
 }

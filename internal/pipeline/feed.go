@@ -3,6 +3,7 @@ package pipeline
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
@@ -14,6 +15,7 @@ import (
 type Feed struct {
 	leases    chan source.Lease
 	delivered *deliveryLog // nil without a DeliveryReceiver
+	waiting   atomic.Int32 // the number of calls of NextSaved that have not returned
 
 	// Only the supervisor's goroutine uses these.
 	sessionLease  source.Lease // of the latest session
@@ -53,6 +55,8 @@ func (f *Feed) Leases() <-chan source.Lease { return f.leases }
 // NextSaved returns the checkpoint that the engine last saved or resumed from. It blocks while that is equal to
 // previous, which is zero at first.
 func (f *Feed) NextSaved(ctx context.Context, previous checkpoint.Checkpoint) (checkpoint.Checkpoint, error) {
+	f.waiting.Add(1)
+	defer f.waiting.Add(-1)
 	for {
 		f.mu.Lock()
 		latest := f.latest
@@ -68,6 +72,9 @@ func (f *Feed) NextSaved(ctx context.Context, previous checkpoint.Checkpoint) (c
 		}
 	}
 }
+
+// Awaited reports whether a worker is waiting in NextSaved.
+func (f *Feed) Awaited() bool { return f.waiting.Load() > 0 }
 
 // saved makes c the latest checkpoint, and wakes the callers of NextSaved.
 func (f *Feed) saved(c checkpoint.Checkpoint) {

@@ -275,6 +275,7 @@ func (s *Source) Capabilities() capability.Source {
 		CheckResume:     s.checker.CheckResume,
 		GrantUnreadable: s.checker.GrantUnreadable,
 		WatchUpdates:    s.streamer.WatchUpdates,
+		HurryWhile:      s.streamer.HurryWhile,
 
 		ListSkimming: s.rows.ListSkimming,
 		IDCounters:   s.rows.IDCounters,

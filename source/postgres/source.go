@@ -330,6 +330,7 @@ func (s *Source) Capabilities() capability.Source {
 		Labels:      s.streamer.Labels(),
 		SortKeys:    s.reader.SortKeys(),
 		UseAccount:  func(account *login.Account) { s.dialer.Client.Account = account },
+		HurryWhile:  func(awaited func() bool) { s.dialer.Awaited = awaited },
 		CheckResume: s.checker.CheckResume,
 		Horizon:     s.Horizon,
 

@@ -17,7 +17,7 @@ func WithSharedCheckpoint(services ...string) (all []Variant) {
 
 // WithWorkers makes the connector mark every row, and purge those of CommitOld.
 func (f *Fixture) WithWorkers() *Fixture {
-	f.Env["OUTBOXD_PURGE_AFTER"] = "1d"
+	f.Env["OUTBOXD_PURGE_AFTER"] = "10m" // with a longer age, passes are rarer
 	return f.AllowPurge().WithMarking()
 }
 

@@ -16,6 +16,9 @@ import (
 // saves at the default checkpoint interval.
 const commandWait = 2500 * time.Millisecond
 
+// idleWait outlasts the time after which an instance saves a checkpoint even without outbox rows.
+const idleWait = 90 * time.Second
+
 // NewCommandProver returns a Prover with its own source and checkpoint store. The caller must close it.
 //
 // The store is never given the lease, even inside the active instance. A store that loads under the lease takes over as
@@ -27,6 +30,10 @@ func NewCommandProver(c *config.Config, log *zap.Logger) (*evidence.Prover, erro
 	}
 	cfg.Store = NewStore(c, log)
 	cfg.Wait = commandWait
+	// A scan needs a free replication slot, which a connector that purges or marks its rows is not required to have.
+	if !c.Source.MySQL() && (c.Maintenance.PurgeAfter != nil || c.Maintenance.MarkDelivered != "") {
+		cfg.LongWait = idleWait
+	}
 	return evidence.New(cfg), nil
 }
 

@@ -162,7 +162,6 @@ func mysqlConfig(c *config.Config, credentials config.Login, validate func(*sour
 		Hold:              c.BufferBytes,
 		OnUpdate:          source.OnUpdate(c.OnUpdate),
 		New:               source.Start(c.Start),
-		IdleInterval:      idleInterval(c),
 		WaitForVisibility: c.WaitForVisibility,
 		Snapshot: mysql.Snapshot{
 			Where:     c.Snapshot.Where,
@@ -194,7 +193,6 @@ func postgresConfig(c *config.Config, credentials config.Login, validate func(*s
 		WaitForStandby:    c.Postgres.WaitForStandby,
 		OnUpdate:          source.OnUpdate(c.OnUpdate),
 		New:               source.Start(c.Start),
-		IdleInterval:      idleInterval(c),
 		WaitForVisibility: c.WaitForVisibility,
 		Snapshot: postgres.Snapshot{
 			Where:     c.Snapshot.Where,
@@ -215,14 +213,4 @@ func iamToken(c *config.Config, credentials config.Login) func(ctx context.Conte
 		return nil
 	}
 	return c.AWS.RDSToken
-}
-
-// idleInterval returns how often a source reports its position while no outbox rows arrive. The workers that purge or
-// mark delivered rows wait for the checkpoint to reach the end of the log, so with either one the interval is short.
-// Otherwise it is 0, which selects the default.
-func idleInterval(c *config.Config) time.Duration {
-	if c.Maintenance.PurgeAfter != nil || c.Maintenance.MarkDelivered != "" {
-		return time.Second
-	}
-	return 0
 }

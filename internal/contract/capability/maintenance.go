@@ -13,10 +13,22 @@ type AttachNoteUser interface {
 	UseAttachNote(load func(context.Context) (string, error), save func(context.Context, string) error)
 }
 
+// LastingSession is implemented by the source.Maintenance of both sources. It lets a running instance keep its
+// connection.
+type LastingSession interface {
+	// Reopen returns a session on the same connection, with the tables as they are now. It fails if the server has become
+	// read-only. The receiver's tables stay usable, and closing either session closes both.
+	Reopen(ctx context.Context) (source.Maintenance, error)
+	// Survives reports whether the connection can still be used after the last call has returned err.
+	Survives(err error) bool
+}
+
 // IndexAdvisor is implemented by the source.MaintainedTable of both sources.
 type IndexAdvisor interface {
 	// MissingAgeIndex returns the CREATE INDEX statement that continuous purging needs, or "".
 	MissingAgeIndex() string
+	// KeyFollowsAge reports whether every scan lists the rows roughly from oldest to newest, even without StopAtYoung.
+	KeyFollowsAge() bool
 }
 
 // RowReader is implemented by the source.MaintainedTable of both sources.

@@ -54,6 +54,10 @@ type Source struct {
 	// whose log does not show what an update has changed.
 	WatchUpdates func(UpdateWatcher)
 
+	// HurryWhile makes the streams report their position every second while awaited returns true, even without outbox
+	// rows. It must be called before the first is opened. awaited is called often, and must not block.
+	HurryWhile func(awaited func() bool)
+
 	// CheckResume returns the problems of a start from a position that the source has just validated. A failure means
 	// that the instance would exit or not become ready. A table that may have rows which are not in the log is reported
 	// through source.StartReporter, as by a stream.

@@ -2,6 +2,9 @@ package evidence
 
 import (
 	"context"
+	"hash/maphash"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
@@ -14,6 +17,8 @@ const (
 	// took a second serves for about 17 minutes.
 	quickCount    = 50 * time.Millisecond
 	countLifetime = 1000
+	// maxRemembered limits the rows, in all tables, that a Prover remembers to have counted. Each takes 8 bytes.
+	maxRemembered = 250_000
 )
 
 // Candidates are rows of one table that a caller wants to purge or mark, and will pass to [Proof.VerdictFor].
@@ -31,9 +36,22 @@ type Candidates struct {
 
 // rowCount is the result of counting one table's rows.
 type rowCount struct {
-	audit      *Audit    // its census has the counts
+	census     *tally.Census
 	laterProof *Proof    // made after the count; nil if the count has found no surplus
-	expires    time.Time // zero if it was so quick that each proof gets a new one
+	expires    time.Time // until then it serves for any row; zero if it was quick
+	// included has the sorted hashes of the first rows of a count without a surplus. It serves for those rows at any
+	// time: a surplus that a later count found would consist of other rows.
+	included []uint64
+}
+
+func hashCandidate(row *source.Candidate) uint64 {
+	return extendHash(uint64(row.Created.UnixMicro()), maphash.Bytes(contentSeed, row.ID))
+}
+
+// servesFor reports whether the count can replace a new one for a row.
+func (c *rowCount) servesFor(table string, row *source.Candidate, traits tally.Traits) bool {
+	_, included := slices.BinarySearch(c.included, hashCandidate(row))
+	return (included || time.Now().Before(c.expires)) && c.census.IsUpToLastSpan(table, row.ID, traits)
 }
 
 // VerdictFor returns the status of a row without a look at Kafka.
@@ -53,7 +71,7 @@ func (p *Proof) VerdictFor(t *source.Table, candidate *source.Candidate) Verdict
 // same ids.
 func (p *Proof) evidenceOfNeverRead(t *source.Table, candidate *source.Candidate, row Row) tally.Finding {
 	if count := p.counts[row.Table]; count != nil {
-		_, row.Traits, _ = count.audit.census.CandidateTraits(t, candidate)
+		_, row.Traits, _ = count.census.CandidateTraits(t, candidate)
 		if found, final := count.findingFor(row); final {
 			return found
 		}
@@ -69,7 +87,7 @@ func (p *Proof) evidenceOfNeverRead(t *source.Table, candidate *source.Candidate
 
 // findingFor is evidenceOfNeverRead as far as the count shows it. If final is false, the row's key must decide.
 func (c *rowCount) findingFor(row Row) (_ tally.Finding, final bool) {
-	census := c.audit.census
+	census := c.census
 	switch found := census.FindCandidate(row.Table, row.ID, row.Traits); found {
 	case tally.Read:
 		// The keys are creation times, and the table has exactly the rows that were read. A key between two spans then
@@ -94,19 +112,22 @@ func (p *Prover) countRows(ctx context.Context, proof *Proof, listed []Candidate
 	var withSurplus []*rowCount
 	for _, candidates := range listed {
 		name := candidates.Table.Table().String()
-		p.dropExpiredCount(name)
 		count, needed := p.reusableCount(proof, candidates)
 		if !needed {
 			continue
 		}
 		if count == nil {
 			var err error
-			count, err = proof.countTable(ctx, candidates.Table)
+			delete(p.counts, name)
+			count, err = proof.countTable(ctx, candidates.Table, p.roomToRemember())
 			if err != nil {
 				return err
 			}
-			if count.audit.census.HasSurplus(name) {
+			if count.census.HasSurplus(name) {
+				count.included = nil
 				withSurplus = append(withSurplus, count)
+			} else {
+				p.counts[name] = count
 			}
 		}
 		proof.counts[name] = count
@@ -123,32 +144,16 @@ func (p *Prover) countRows(ctx context.Context, proof *Proof, listed []Candidate
 		}
 	}
 
-	for name, count := range proof.counts {
-		if !count.expires.IsZero() {
-			p.counts[name] = count
-		}
-	}
+	maps.Copy(p.counts, proof.counts) // a count with a surplus is complete only now
 	return nil
 }
 
-func (p *Proof) countTable(ctx context.Context, table source.MaintainedTable) (*rowCount, error) {
-	began := time.Now()
-	audit, err := p.takeCensus(ctx, table)
-	if err != nil {
-		return nil, err
+func (p *Prover) roomToRemember() int {
+	room := maxRemembered
+	for _, count := range p.counts {
+		room -= len(count.included)
 	}
-	count := &rowCount{audit: audit}
-	if took := time.Since(began); took > quickCount {
-		count.expires = time.Now().Add(countLifetime * took)
-		p.countTime += took
-	}
-	return count, nil
-}
-
-func (p *Prover) dropExpiredCount(table string) {
-	if count := p.counts[table]; count != nil && time.Now().After(count.expires) {
-		delete(p.counts, table)
-	}
+	return room
 }
 
 // reusableCount reports whether the verdict on some candidate depends on a count of its table. If so, earlier is a
@@ -167,7 +172,7 @@ func (p *Prover) reusableCount(proof *Proof, candidates Candidates) (earlier *ro
 		if verdict.Status != Delivered { // the row is kept, whatever a count would find
 			continue
 		}
-		if earlier == nil || !earlier.audit.census.IsUpToLastSpan(name, row.ID, traits) {
+		if earlier == nil || !earlier.servesFor(name, row, traits) {
 			return nil, true
 		}
 		needed = true
@@ -175,12 +180,15 @@ func (p *Prover) reusableCount(proof *Proof, candidates Candidates) (earlier *ro
 	return earlier, needed
 }
 
-// takeCensus lists the id and the creation time of every row of a table, and counts them in the census of a new Audit.
-func (p *Proof) takeCensus(ctx context.Context, table source.MaintainedTable) (*Audit, error) {
+// countTable lists the id and the creation time of every row of a table, and counts them. It remembers up to room
+// of them.
+func (p *Proof) countTable(ctx context.Context, table source.MaintainedTable, room int) (*rowCount, error) {
+	began := time.Now()
 	audit := NewAudit(p, Cleanup{})
 	t := table.Table()
 	name := t.String()
 	audit.AddTable(t)
+	count := &rowCount{census: audit.census}
 
 	var page source.CandidatePage
 	for !page.Done {
@@ -191,10 +199,22 @@ func (p *Proof) takeCensus(ctx context.Context, table source.MaintainedTable) (*
 		}
 		for i := range page.Rows {
 			row := &page.Rows[i]
-			audit.census.AddCandidate(t, row, p.standingOf(name, row))
+			standing := p.standingOf(name, row)
+			count.census.AddCandidate(t, row, standing)
+			if standing == tally.Doubtful { // it may hide a surplus, which a later count could reveal
+				count.included, room = nil, 0
+			}
+			if len(count.included) < room {
+				count.included = append(count.included, hashCandidate(row))
+			}
 		}
 	}
-	return audit, nil
+	if took := time.Since(began); took > quickCount {
+		count.expires = time.Now().Add(countLifetime * took)
+		p.countTime += took
+	}
+	slices.Sort(count.included)
+	return count, nil
 }
 
 // standingOf is standing for a candidate, about which the source may have a doubt of its own.

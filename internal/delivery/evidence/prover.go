@@ -52,6 +52,8 @@ type Config struct {
 	// Store is for a command. If its checkpoint does not pass the log end within Wait, the Prover scans the log.
 	Store checkpoint.Store
 	Wait  time.Duration
+	// LongWait, if not 0, is how long it waits after all if the server has no room for the scan.
+	LongWait time.Duration
 	// Next is for a worker in the running instance, which waits as long as it takes and never scans the log.
 	Next NextSaved
 }
@@ -72,7 +74,7 @@ type Prover struct {
 
 	stalled checkpoint.Checkpoint // did not change during a whole wait, so it is not waited for again
 	parked  parkedCache
-	counts  map[string]*rowCount // caches, by table, the row counts that are too slow to repeat for each proof
+	counts  map[string]*rowCount // the latest count of each table that has needed one
 }
 
 // New returns a Prover. It does not connect.
@@ -118,12 +120,19 @@ func (p *Prover) prove(ctx context.Context) (*Proof, error) {
 // proveFromStore builds a proof on the stored checkpoint. A running instance may move on meanwhile, and the server then
 // releases the log at that checkpoint's position. In that case it starts again with the later checkpoint.
 func (p *Prover) proveFromStore(ctx context.Context, logEnd string) (*Proof, error) {
-	saved, err := p.awaitStore(ctx, logEnd)
+	saved, err := p.awaitStore(ctx, logEnd, p.cfg.Wait)
 	if err != nil {
 		return nil, err
 	}
 	for attempt := 1; ; attempt++ {
 		proof, err := p.proveAt(ctx, saved, logEnd)
+		if attempt == 1 && p.cfg.LongWait > 0 && fault.Is(err, fault.CodeServerSetting) {
+			p.stalled = checkpoint.Checkpoint{}
+			if saved, err = p.awaitStore(ctx, logEnd, p.cfg.LongWait); err != nil {
+				return nil, err
+			}
+			continue
+		}
 		serverIsAhead := errors.Is(err, source.ErrAdvanced) // it has released the log at saved.Position
 		mayBeStale := serverIsAhead || fault.ExitCode(err) == fault.ExitPosition
 		if !mayBeStale || attempt == maxAttempts {
@@ -180,12 +189,12 @@ func (p *Prover) awaitEngine(ctx context.Context, logEnd string) (saved checkpoi
 // awaitStore returns the stored checkpoint, after giving a running instance a moment to pass logEnd and to finish its
 // census. It is safe to stop waiting: proveAt scans whatever the checkpoint has not passed, and a suspected gap only
 // puts more rows in doubt.
-func (p *Prover) awaitStore(ctx context.Context, logEnd string) (checkpoint.Checkpoint, error) {
+func (p *Prover) awaitStore(ctx context.Context, logEnd string, wait time.Duration) (checkpoint.Checkpoint, error) {
 	first, err := p.load(ctx)
 	if err != nil {
 		return checkpoint.Checkpoint{}, err
 	}
-	deadline := time.Now().Add(p.cfg.Wait)
+	deadline := time.Now().Add(wait)
 	saved := first
 	for p.isWorthWaiting(saved, logEnd) {
 		if !time.Now().Before(deadline) {

@@ -13,84 +13,48 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// database is the session on which delivered rows are marked. It is opened on demand, and belongs to one goroutine.
+// database prepares the tables of the session for marking. It belongs to one goroutine.
 type database struct {
-	cfg     *Config
-	session maintenance.Session
-	tables  map[string]table // by name: the tables that have been prepared in this session
+	cfg    *Config
+	tables map[string]table // by name: the tables that have been prepared
 }
 
 func newDatabase(cfg *Config) *database { return &database{cfg: cfg, tables: map[string]table{}} }
 
-func (d *database) close() {
-	d.session.Close()
-	clear(d.tables)
-}
-
-// discardAfter closes the session after any error but a lock timeout, which leaves it usable. It returns err.
-func (d *database) discardAfter(err error) error {
-	if err != nil && !errors.Is(err, source.ErrLockTimeout) {
-		d.close()
-	}
-	return err
-}
-
-func (d *database) tableNames(ctx context.Context) (names []string, _ error) {
-	if err := d.session.Open(ctx, d.cfg.Open); err != nil {
-		return nil, err
-	}
-	for _, t := range d.session.Tables() {
-		names = append(names, t.Table().String())
-	}
-	return names, nil
-}
-
-// openTable opens the session if necessary. The result is valid until the session is closed.
-func (d *database) openTable(ctx context.Context, name string) (table, error) {
-	wasOpen := d.session.IsOpen()
-	if err := d.session.Open(ctx, d.cfg.Open); err != nil {
-		return table{}, err
-	}
-	if t, ok := d.tables[name]; ok {
-		return t, nil
-	}
-
-	t, err := d.prepare(ctx, name)
-	switch {
-	case err == nil:
-		d.tables[name] = t
-	case errors.Is(err, errNoTable) && wasOpen: // the table may be newer than the session, so try once with a new one
-		d.close()
-		return d.openTable(ctx, name)
-	case fault.As(err) != nil && d.cfg.isTenant(name):
-		// The fault concerns only this tenant. Keep the session, because a new one would load all the tenants again.
+// openTable validates the assignment for a table, unless it has done so for the same definition. If the table was
+// found, the result has a SharedTable even after an error.
+func (d *database) openTable(ctx context.Context, name string) (t table, _ error) {
+	all, err := d.cfg.Session.Tables(ctx)
+	if err != nil {
 		return t, err
 	}
-	return t, d.discardAfter(err)
-}
-
-// prepare finds a table in the open session and validates the assignment for it.
-func (d *database) prepare(ctx context.Context, name string) (table, error) {
-	for _, t := range d.session.Tables() {
-		if t.Table().String() != name {
-			continue
-		}
-		mapped, err := d.cfg.Mapped(t.Table())
-		if err != nil {
-			return table{}, err
-		}
-		marker, err := t.Marker(ctx, d.cfg.Assignment, mapped)
-		if err != nil {
-			return table{}, assignmentError{err}
-		}
-		return table{MaintainedTable: t, marker: marker, mapped: mapped, hasher: evidence.NewHasher(d.cfg.Mapped)}, nil
+	i := slices.IndexFunc(all, func(t *maintenance.SharedTable) bool { return t.Name == name })
+	if i < 0 {
+		return t, fmt.Errorf("table %s %w", name, errNoTable)
 	}
-	return table{}, fmt.Errorf("table %s %w", name, errNoTable)
+	if prepared, ok := d.tables[name]; ok {
+		if prepared.SharedTable == all[i] {
+			return prepared, nil
+		}
+		clear(d.tables) // the others are as old
+	}
+
+	t = table{SharedTable: all[i], hasher: evidence.NewHasher(d.cfg.Mapped)}
+	t.mapped, err = d.cfg.Mapped(t.Table())
+	if err != nil {
+		return t, err
+	}
+	t.marker, err = t.Marker(ctx, d.cfg.Assignment, t.mapped)
+	if err != nil {
+		return t, assignmentError{err}
+	}
+	d.tables[name] = t
+	return t, nil
 }
 
 // table is an outbox table with the marker that applies the assignment to its rows.
 type table struct {
-	source.MaintainedTable
+	*maintenance.SharedTable
 	marker source.Marker
 	mapped []string // the published columns
 	hasher *evidence.Hasher
@@ -98,10 +62,12 @@ type table struct {
 
 // mark marks those of the rows that still have the content that was delivered. A row with other content was either
 // updated, and stays unmarked, or is a new one with an old id, and is queued when its own event has been delivered.
-func (t table) mark(ctx context.Context, rows []row) (source.MarkResult, error) {
+//
+// converted means that such a row was delivered with other column types than t has, so t may be out of date.
+func (t table) mark(ctx context.Context, rows []row) (result source.MarkResult, converted bool, err error) {
 	marker, ok := t.marker.(capability.CheckedMarker)
 	if !ok {
-		return source.MarkResult{}, fmt.Errorf("the rows of %s cannot be examined", t.Table())
+		return result, false, fmt.Errorf("the rows of %s cannot be examined", t.Table())
 	}
 	ids := make([][]byte, len(rows))
 	delivered := make(map[string][]evidence.Content, len(rows))
@@ -109,22 +75,27 @@ func (t table) mark(ctx context.Context, rows []row) (source.MarkResult, error) 
 		ids[i] = r.id
 		delivered[string(r.id)] = append(delivered[string(r.id)], r.content)
 	}
-	return marker.MarkIf(ctx, ids, func(id []byte, found *source.Row) bool {
+	accept := func(id []byte, found *source.Row) bool {
 		now := t.hasher.Content(found)
-		return slices.ContainsFunc(delivered[string(id)], func(c evidence.Content) bool { return !c.Differs(now) })
+		if slices.ContainsFunc(delivered[string(id)], func(c evidence.Content) bool { return !c.Differs(now) }) {
+			return true
+		}
+		converted = converted || slices.ContainsFunc(delivered[string(id)], now.Converted)
+		return false
+	}
+	err = t.Do(ctx, func(ctx context.Context) (err error) {
+		result, err = marker.MarkIf(ctx, ids, accept)
+		return err
 	})
+	return result, converted, err
 }
 
 // contents returns the content of each candidate by its Key, unless the row has changed since it was listed.
 func (t table) contents(ctx context.Context, candidates []source.Candidate) (map[string]evidence.Content, error) {
-	reader, ok := t.MaintainedTable.(capability.RowReader)
-	if !ok {
-		return nil, fmt.Errorf("the rows of %s cannot be examined", t.Table())
-	}
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	contents := make(map[string]evidence.Content, len(candidates))
-	err := reader.ReadRows(ctx, candidates, t.mapped, func(i int, found *source.Row) error {
+	err := t.ReadRows(ctx, candidates, t.mapped, func(i int, found *source.Row) error {
 		contents[candidates[i].Key] = t.hasher.Content(found)
 		return nil
 	})

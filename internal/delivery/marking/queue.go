@@ -15,12 +15,12 @@ const (
 	batchSize = 200
 	// A checkpoint releases many rows at once. Marking them in a burst would take a core from the application, and on
 	// MySQL the connector reads each UPDATE back from the binlog, ahead of newer events. So while at most pacedRows are
-	// waiting, batchPause follows each UPDATE, and an UPDATE is only as large as is needed to keep up; see pacedSize.
-	batchPause   = 20 * time.Millisecond
-	pacedRows    = 8000
-	minPacedSize = 25
-	// linger is how long an incomplete batch waits for more rows.
-	linger = 250 * time.Millisecond
+	// waiting, batchPause follows each UPDATE.
+	batchPause = 20 * time.Millisecond
+	pacedRows  = 8000
+	// linger is how long an incomplete batch waits for more rows. At low rates there is thus one UPDATE a second, even
+	// with exactly-once delivery, whose checkpoints are more frequent.
+	linger = time.Second
 	// maxFresh and maxRetried bound the ids that await their first attempt and a later one.
 	maxFresh   = 100_000
 	maxRetried = 50_000
@@ -143,9 +143,9 @@ func (q *queue) addLocked(table string, r row) {
 	}
 }
 
-// take removes a batch that is due at now. limit bounds the rows of a fresh batch. The caller must call done after its
-// attempt. If no batch is due, b is nil, and next is the time at which one will be, or zero if the queue is empty.
-func (q *queue) take(now time.Time, limit int) (b *batch, next time.Time) {
+// take removes a batch that is due at now. The caller must call done after its attempt. If no batch is due, b is nil,
+// and next is the time at which one will be, or zero if the queue is empty.
+func (q *queue) take(now time.Time) (b *batch, next time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	freshDue := len(q.fresh) > 0 && !q.fresh[0].due.After(now)
@@ -157,7 +157,7 @@ func (q *queue) take(now time.Time, limit int) (b *batch, next time.Time) {
 		q.retried = slices.Delete(q.retried, 0, 1)
 		q.retriedRows -= len(b.rows)
 	case freshDue:
-		b = q.takeFreshLocked(limit)
+		b = q.takeFreshLocked()
 		q.retryNext = true
 	default:
 		next = q.nextDueLocked()
@@ -179,27 +179,16 @@ func (q *queue) nextDueLocked() (next time.Time) {
 	return next
 }
 
-// takeFreshLocked removes up to limit rows of the first fresh batch.
-func (q *queue) takeFreshLocked(limit int) *batch {
+// takeFreshLocked removes the first fresh batch.
+func (q *queue) takeFreshLocked() *batch {
 	b := q.fresh[0]
 	if q.filling[b.table] == b {
 		delete(q.filling, b.table)
 	}
-	if len(b.rows) > limit {
-		q.fresh[0] = &batch{table: b.table, rows: b.rows[limit:], due: b.due}
-		b.rows = b.rows[:limit:limit]
-	} else {
-		q.fresh = slices.Delete(q.fresh, 0, 1)
-	}
+	q.fresh = slices.Delete(q.fresh, 0, 1)
 	q.freshRows -= len(b.rows)
 	signal(q.taken)
 	return b
-}
-
-// pacedSize returns the size of the next UPDATE. It grows with the backlog, which therefore stays at about a second's
-// rows: a backlog of 4000 gets UPDATEs of 100 rows, and with a batchPause after each that is up to 5000 a second.
-func pacedSize(backlog int) int {
-	return min(max(backlog*batchSize/pacedRows, minPacedSize), batchSize)
 }
 
 // done ends the attempt at the batch that was taken, and schedules the parts of it that need another.

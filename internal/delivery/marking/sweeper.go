@@ -24,7 +24,7 @@ const (
 	reasonOfDelivered evidence.Reason = ""
 )
 
-// sweeper finds the delivered rows that are not marked. It has its own connection, because it waits for checkpoints.
+// sweeper finds the delivered rows that are not marked.
 type sweeper struct {
 	worker *Worker
 	prover Prover
@@ -39,6 +39,7 @@ type sweeper struct {
 func (s *sweeper) run(ctx context.Context) {
 	failures := failureLog{worker: s.worker}
 	maintenance.Repeat(ctx, maintenance.Job{
+		Session:   s.worker.cfg.Session,
 		Pass:      s.sweepWhenDue,
 		Succeeded: failures.reset,
 		Failed: func(err error) {
@@ -67,12 +68,12 @@ func (s *sweeper) sweepWhenDue(ctx context.Context) (next time.Time, _ error) {
 // sweep emits the delivered, unmarked rows of every table. One table's failure does not keep it from the others.
 func (s *sweeper) sweep(ctx context.Context) error {
 	db := newDatabase(&s.worker.cfg)
-	defer db.close()
+	s.worker.cfg.Session.Expire() // an earlier definition could make rows look updated
 	opening, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	names, err := db.tableNames(opening)
-	for _, name := range names {
-		err = errors.Join(err, s.sweepTable(ctx, db, name))
+	tables, err := s.worker.cfg.Session.Tables(opening)
+	for _, t := range tables {
+		err = errors.Join(err, s.sweepTable(ctx, db, t.Name))
 	}
 	return err
 }
@@ -137,21 +138,18 @@ func listUnmarked(ctx context.Context, db *database, name, after string) (source
 	if err != nil {
 		return source.CandidatePage{}, err
 	}
-	page, err := t.Candidates(ctx, source.CandidateQuery{Unmarked: t.marker, After: after, Limit: pageSize})
-	return page, db.discardAfter(err)
+	return t.Candidates(ctx, source.CandidateQuery{Unmarked: t.marker, After: after, Limit: pageSize})
 }
 
 // emitDelivered emits those of the listed rows that are proven delivered. It adds every row to counts, under the reason
 // of its verdict.
 func (s *sweeper) emitDelivered(ctx context.Context, db *database, table string, rows []source.Candidate, counts map[evidence.Reason]int) error {
-	began := time.Now()
-	t, err := db.openTable(ctx, table) // open since the rows were listed
+	t, err := db.openTable(ctx, table)
 	if err != nil {
 		return err
 	}
 	proof, err := s.prove(ctx, evidence.Candidates{Table: t, Rows: rows})
 	if err != nil {
-		db.close() // the proof may have queried the table on this connection, so it may be broken
 		return err
 	}
 	if err := proof.CheckMapping(t.Table()); err != nil {
@@ -168,14 +166,9 @@ func (s *sweeper) emitDelivered(ctx context.Context, db *database, table string,
 	}
 	toMark, err := s.screen(ctx, t, proof, delivered, counts)
 	if err != nil {
-		return db.discardAfter(err)
+		return err
 	}
-
-	err = s.emit(ctx, table, toMark)
-	if time.Since(began) > idleTimeout { // a server or a proxy may have closed the connection during the waits
-		db.close()
-	}
-	return err
+	return s.emit(ctx, table, toMark)
 }
 
 // screen returns those of the delivered rows that Kafka has as they are now, and adds all to counts.
@@ -191,7 +184,7 @@ func (s *sweeper) screen(
 	if err != nil {
 		return nil, err
 	}
-	objections, err := s.worker.cfg.Screen.Objections(ctx, proof, t.MaintainedTable, delivered)
+	objections, err := s.worker.cfg.Screen.Objections(ctx, proof, t.SharedTable, delivered)
 	for i, objection := range objections {
 		candidate := &delivered[i]
 		if objection.Reason != "" {

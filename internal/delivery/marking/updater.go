@@ -20,8 +20,6 @@ const (
 	maxPause = 10 * time.Second
 	// attemptTimeout ends an attempt on a server that has stopped responding.
 	attemptTimeout = time.Minute
-	// idleTimeout closes an unused connection before a server or a proxy does.
-	idleTimeout = 30 * time.Second
 
 	// A drain tries locked rows drainRounds times, and gives up after maxDrainFailures consecutive errors.
 	drainRounds      = 3
@@ -67,18 +65,14 @@ func newUpdater(w *Worker) *updater {
 // keep its locks for a while, and block the drain that follows.
 func (u *updater) run(ctx context.Context, stop <-chan struct{}) {
 	backoff := retry.NewBackoff(minPause, maxPause)
-	lastUsed := time.Now()
 	for {
 		backlog, _ := u.queue.state()
-		b, next := u.queue.take(time.Now(), pacedSize(backlog))
+		b, next := u.queue.take(time.Now())
 
 		var wakeUp <-chan time.Time
 		added := u.queue.added // set to nil if new rows must not cut the wait short
-		if b == nil {
-			wakeUp = u.closeIfIdle(lastUsed, next)
-		} else {
+		if b != nil {
 			succeeded := u.attempt(ctx, b)
-			lastUsed = time.Now()
 			switch {
 			case !succeeded:
 				wakeUp = time.After(backoff.Next())
@@ -91,6 +85,8 @@ func (u *updater) run(ctx context.Context, stop <-chan struct{}) {
 				backoff.Reset()
 				wakeUp = time.After(0)
 			}
+		} else if !next.IsZero() {
+			wakeUp = time.After(time.Until(next))
 		}
 
 		select {
@@ -102,23 +98,6 @@ func (u *updater) run(ctx context.Context, stop <-chan struct{}) {
 			return
 		}
 	}
-}
-
-// closeIfIdle closes the connection if it has been unused for idleTimeout. It returns a timer for when a batch is due
-// (next, unless that is zero) or the connection must be closed, whichever is earlier. If there is neither, it returns
-// nil.
-func (u *updater) closeIfIdle(lastUsed, next time.Time) <-chan time.Time {
-	closeAt := lastUsed.Add(idleTimeout)
-	switch {
-	case !time.Now().Before(closeAt):
-		u.db.close()
-	case next.IsZero() || closeAt.Before(next):
-		next = closeAt
-	}
-	if next.IsZero() {
-		return nil
-	}
-	return time.After(time.Until(next))
 }
 
 // markNow queues rows and drains the queue. A sweep uses it once run has returned and nothing else serves the queue.
@@ -151,7 +130,7 @@ func (u *updater) drain(ctx context.Context) (complete bool) {
 		// attempt postpones waits for the next round.
 		u.queue.expedite()
 		for ctx.Err() == nil && !u.keepsFailing() {
-			b, _ := u.queue.take(time.Time{}, batchSize)
+			b, _ := u.queue.take(time.Time{})
 			if b == nil {
 				break
 			}
@@ -170,35 +149,55 @@ func (u *updater) drain(ctx context.Context) (complete bool) {
 
 // attempt marks b, which was taken from the queue. It reports false after a failure that calls for a pause.
 func (u *updater) attempt(ctx context.Context, b *batch) bool {
-	limited, cancel := context.WithTimeout(ctx, attemptTimeout)
-	defer cancel()
-	t, err := u.db.openTable(limited, b.table)
-	prepared := err == nil
-	var result source.MarkResult
-	if prepared {
-		result, err = t.mark(limited, b.rows)
-		err = u.db.discardAfter(err)
-	}
-	if err == nil {
-		u.handleSuccess(b, result)
-		return true
+	o := u.try(ctx, b)
+	// The session may only be out of date: a proxy has closed it while it was idle, or a table is new or has changed.
+	unexpected := o.err != nil && !o.unfitTenant && !errors.Is(o.err, source.ErrLockTimeout)
+	if o.converted || (unexpected && !b.failed) {
+		u.worker.marked.Add(uint64(o.Marked))
+		u.worker.cfg.Session.Expire()
+		o = u.try(ctx, b)
 	}
 
 	// A problem with one tenant must not make the other tables wait, so its batch is given up: done without arguments
 	// queues no retry.
-	if u.worker.cfg.isTenant(b.table) {
-		if errors.Is(err, errNoTable) { // the table was dropped
-			u.queue.done()
-			return true
+	switch {
+	case o.err == nil:
+		u.handleSuccess(b, o.MarkResult)
+	case errors.Is(o.err, errNoTable) && u.worker.cfg.isTenant(b.table): // the table was dropped
+		u.queue.done()
+	case o.unfitTenant:
+		u.queue.done()
+		u.queue.requestSweep() // the sweep will meet the same error, and report it
+	default:
+		if !errors.Is(o.err, source.ErrLockTimeout) {
+			u.worker.cfg.Session.Expire()
 		}
-		if !prepared && fault.As(err) != nil && u.db.session.IsOpen() { // the table is unfit for marking
-			u.queue.done()
-			u.queue.requestSweep() // the sweep will meet the same error, and report it
-			return true
-		}
+		u.handleFailure(ctx, b, o.err, o.prepared)
+		return false
 	}
-	u.handleFailure(ctx, b, err, prepared)
-	return false
+	return true
+}
+
+// outcome is the result of one try at a batch.
+type outcome struct {
+	source.MarkResult
+	err         error
+	prepared    bool // the UPDATE was tried
+	converted   bool // see table.mark
+	unfitTenant bool // the table is a tenant that cannot be prepared without an operator
+}
+
+func (u *updater) try(ctx context.Context, b *batch) (o outcome) {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	t, err := u.db.openTable(ctx, b.table)
+	if err != nil {
+		unfit := t.SharedTable != nil && fault.As(err) != nil
+		return outcome{err: err, unfitTenant: unfit && u.worker.cfg.isTenant(b.table)}
+	}
+	o.prepared = true
+	o.MarkResult, o.converted, o.err = t.mark(ctx, b.rows)
+	return o
 }
 
 // handleFailure reports the error of an attempt at b, and queues its rows again. prepared means that the UPDATE was

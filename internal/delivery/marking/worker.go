@@ -36,8 +36,8 @@ const validateTimeout = 10 * time.Second
 type Config struct {
 	// Assignment is OUTBOXD_MARK_DELIVERED, the SET clause of the UPDATE.
 	Assignment string
-	// Open opens a maintenance session.
-	Open func(ctx context.Context) (source.Maintenance, error)
+	// Session is shared with purging. The caller closes it.
+	Session *maintenance.Session
 	// Mapped returns the columns of a table that records depend on.
 	Mapped func(*source.Table) ([]string, error)
 	// Screen compares the rows of a sweep with their records.
@@ -91,14 +91,14 @@ func (w *Worker) Validate(ctx context.Context) (conclusive bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, validateTimeout)
 	defer cancel()
 	db := newDatabase(&w.cfg)
-	defer db.close()
-	names, err := db.tableNames(ctx)
+	tables, err := w.cfg.Session.Tables(ctx)
 	conclusive = err == nil
 
 	// The assignment must be valid for every table that is listed by name. Of the tenants, one is enough, because an
-	// unsuitable tenant must not stop the others. names has the tenants last, so the first valid one ends the loop.
+	// unsuitable tenant must not stop the others. They come last, so the first valid one ends the loop.
 	var invalidForTenant error
-	for _, name := range names {
+	for _, t := range tables {
+		name := t.Name
 		_, err := db.openTable(ctx, name)
 		switch {
 		case err == nil && w.cfg.isTenant(name):
@@ -126,7 +126,6 @@ func (w *Worker) Run(ctx context.Context, released <-chan struct{}, prover Prove
 		s.run(sweeping)
 	})
 	u := newUpdater(w)
-	defer u.db.close()
 	u.run(ctx, released)
 	cancel()
 	sweeps.Wait()
@@ -138,7 +137,6 @@ func (w *Worker) Run(ctx context.Context, released <-chan struct{}, prover Prove
 func (w *Worker) Finish(ctx context.Context, prover Prover) {
 	if w.queue.startSweep() {
 		u := newUpdater(w)
-		defer u.db.close()
 		s := &sweeper{worker: w, prover: prover, emit: u.markNow}
 		err := s.sweep(ctx)
 		w.queue.endSweep(err == nil)

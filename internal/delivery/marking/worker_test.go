@@ -19,6 +19,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/evidence/evidencetest"
+	"github.com/outboxd/outboxd/internal/delivery/maintenance"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 )
@@ -41,13 +42,14 @@ type rig struct {
 	released chan struct{}
 	done     sync.WaitGroup
 
-	mu                          sync.Mutex
-	rows                        []fakeRow
-	facts                       []evidence.Fact
-	inSnapshot                  bool
-	openErr, markerErr, markErr error
-	statements, sessions        int
-	changes                     func(row int) bool // called under mu; reports that a row has changed since a sweep listed it
+	mu                           sync.Mutex
+	rows                         []fakeRow
+	facts                        []evidence.Fact
+	inSnapshot                   bool
+	openErr, markerErr, markErr  error
+	statements, sessions, logins int
+	disconnected                 bool               // the server has closed the open session
+	changes                      func(row int) bool // called under mu; reports that a row has changed since a sweep listed it
 }
 
 func withRig(t *testing.T, test func(t *testing.T, r *rig)) {
@@ -56,11 +58,12 @@ func withRig(t *testing.T, test func(t *testing.T, r *rig)) {
 		core, logs := observer.New(zap.InfoLevel)
 		r := &rig{t: t, logs: logs}
 		r.facts = []evidence.Fact{evidence.Started{Table: outbox.String()}}
-		r.worker = New(Config{Open: r.open, Mapped: func(*source.Table) ([]string, error) { return nil, nil }, Log: zap.New(core)})
+		r.worker = New(Config{Session: maintenance.NewSession(r.open), Mapped: func(*source.Table) ([]string, error) { return nil, nil }, Log: zap.New(core)})
 		test(t, r)
 		if r.released != nil {
 			r.release()
 		}
+		r.worker.cfg.Session.Close()
 		if r.sessions != 0 {
 			t.Errorf("%d sessions are still open", r.sessions)
 		}
@@ -77,6 +80,8 @@ func (r *rig) open(context.Context) (_ source.Maintenance, err error) {
 	r.set(func() {
 		if r.statements, err = r.statements+1, r.openErr; err == nil {
 			r.sessions++
+			r.logins++
+			r.disconnected = false
 		}
 	})
 	return r, err
@@ -85,6 +90,15 @@ func (r *rig) open(context.Context) (_ source.Maintenance, err error) {
 func (r *rig) Close()                           { r.set(func() { r.sessions-- }) }
 func (r *rig) Tables() []source.MaintainedTable { return []source.MaintainedTable{r} }
 func (r *rig) Table() *source.Table             { return outbox }
+
+var errDisconnected = errors.New("connection reset")
+
+func (r *rig) Survives(err error) bool { return !errors.Is(err, errDisconnected) }
+
+func (r *rig) Reopen(context.Context) (_ source.Maintenance, err error) {
+	r.set(func() { err = r.openErr })
+	return r, err
+}
 
 func (r *rig) Marker(context.Context, string, []string) (_ source.Marker, err error) {
 	r.set(func() { err = r.markerErr })
@@ -129,6 +143,9 @@ func (m fakeMarker) MarkIf(_ context.Context, ids [][]byte, _ func([]byte, *sour
 	defer r.mu.Unlock()
 	r.statements++
 	row := func(id []byte) *fakeRow { n, _ := strconv.Atoi(string(id)); return &r.rows[n] }
+	if r.disconnected {
+		return result, errDisconnected
+	}
 	if r.markErr != nil {
 		return result, r.markErr
 	}
@@ -230,7 +247,7 @@ func TestMarksInPacedStatementsAndDoesNotPoll(t *testing.T) {
 		if n := r.statementsDuring(10 * batchPause); n > 11 {
 			t.Errorf("%d statements within 10 pauses", n)
 		}
-		if n := r.statementsDuring(3 * time.Second); n > 5500/minPacedSize {
+		if n := r.statementsDuring(3 * time.Second); n > 5500/batchSize {
 			t.Errorf("%d statements for 5,500 rows", n)
 		}
 		r.expectUnmarked("delivered", 0)
@@ -239,8 +256,38 @@ func TestMarksInPacedStatementsAndDoesNotPoll(t *testing.T) {
 		}
 		r.set(func() {
 			expect.Equal(t, "stats", r.worker.Stats(), Stats{Marked: 5500})
-			expect.Equal(t, "open sessions", r.sessions, 0)
+			expect.Equal(t, "logins", r.logins, 1)
 		})
+	})
+}
+
+// With exactly-once delivery there are several checkpoints a second.
+func TestMarksOnceASecondAtALowRate(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.start()
+		r.statementsDuring(0)
+		for range 6000 {
+			r.deliver(5, fakeRow{})
+			time.Sleep(100 * time.Millisecond)
+		}
+		r.expectUnmarked("delivered", 2*linger)
+		r.set(func() {
+			if r.statements > 600 {
+				t.Errorf("%d batches in 10 minutes, want at most 600", r.statements)
+			}
+			expect.Equal(t, "logins", r.logins, 1)
+		})
+	})
+}
+
+func TestSessionThatWasClosedWhileIdleIsNoFailure(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.start()
+		r.set(func() { r.disconnected = true })
+		r.deliver(3, fakeRow{})
+		r.expectUnmarked("delivered", 2*linger)
+		expect.Equal(t, "stats", r.worker.Stats(), Stats{Marked: 3})
+		expect.Equal(t, "warnings", r.warnings(), 0)
 	})
 }
 
@@ -286,8 +333,8 @@ func TestInvalidRowsDoNotBlockOthers(t *testing.T) {
 func TestCatchesUpAfterAnOutageThatOverflowsTheQueue(t *testing.T) {
 	denied := fault.Config(fault.CodeGrantMissing, "GRANT UPDATE", nil, "denied")
 	for name, breakIt := range map[string]func(*rig){
-		"server down": func(r *rig) { r.openErr = errors.New("connection refused") },
-		"privilege":   func(r *rig) { r.markerErr = denied },
+		"server down": func(r *rig) { r.openErr, r.disconnected = errors.New("connection refused"), true },
+		"privilege":   func(r *rig) { r.markerErr, r.markErr = denied, denied },
 		"trigger":     func(r *rig) { r.markErr = errors.New("updates are forbidden") },
 		"table lock":  func(r *rig) { r.markErr = source.ErrLockTimeout },
 	} {
@@ -419,6 +466,7 @@ func TestValidateRefusesOnlyAnInvalidAssignment(t *testing.T) {
 		} {
 			r.openErr, r.markerErr = c.openErr, c.markerErr
 			conclusive, err := r.worker.Validate(t.Context())
+			r.worker.cfg.Session.Close()
 			if !errors.Is(err, c.want) {
 				t.Errorf("%+v: got the error %v, want %v", c, err, c.want)
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/delivery/maintenance"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -68,7 +69,7 @@ func TestWorkerPurgesNothingWhileAStepFails(t *testing.T) {
 				hooks := Hooks{Purged: func(string, int) {}, Kept: func(string, Counts) {}, Failed: func() { failures++ }, Succeeded: func() {}}
 				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 				defer cancel()
-				NewWorker(c, 0, hooks, zap.NewNop()).Run(ctx)
+				NewWorker(c, maintenance.NewSession(c.Open), 0, hooks, zap.NewNop()).Run(ctx)
 				expectRows(t, db, 1)
 				expect.AtLeast(t, "reported failures", failures, 1)
 			})

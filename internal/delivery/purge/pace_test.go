@@ -2,30 +2,64 @@ package purge
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/outboxd/outboxd/internal/base/expect"
 )
 
-func TestDeletionsAreSmallButKeepUp(t *testing.T) {
-	for _, c := range []struct {
-		name     string
-		rows     int
-		tables   int
-		caughtUp bool
-		maxBatch int
-		within   time.Duration // the sum of the pauses
-	}{
-		{"a few rows", 15, 1, true, minWorkerBatch, statementPause},
-		{"1,000 rows a second", 10_000, 1, true, 30, lightSpread},
-		{"5,000 rows a second", 25_000, 1, true, 130, heavySpread},
-		{"many tenants", 10_000, 1000, true, 30, lightSpread},
-		{"a backlog", workerWindow, 1, false, maxWorkerBatch, catchUpSpread},
-	} {
-		pace := paceDeletions(c.rows, c.tables, c.caughtUp)
-		if pace.batchSize > c.maxBatch {
-			t.Errorf("%s: batches of %d rows, want at most %d", c.name, pace.batchSize, c.maxBatch)
-		}
-		if pauses := pace.pause * time.Duration((c.rows-1)/pace.batchSize+c.tables-1); pauses > c.within {
-			t.Errorf("%s: the pauses take %s, want at most %s", c.name, pauses, c.within)
-		}
+const week = 7 * 24 * time.Hour
+
+// addRows adds n delivered rows, of which the first becomes a week old now, and each other one a step later.
+func (db *fakeDB) addRows(n int, step time.Duration) {
+	for i := range n {
+		db.maxID++
+		db.rows[db.maxID] = &fakeRow{created: time.Now().Add(-week + time.Duration(i)*step)}
 	}
+}
+
+func TestWorkerPassesOnceAMinuteOnOneLogin(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db := newFakeDB(t)
+		db.addRows(40_000, time.Second/50)
+		w := startWorker(t, db, week)
+		proofs, deletes := db.proofs, db.deletes
+		w.runFor(10 * time.Minute)
+		expect.AtLeast(t, "purged rows", w.purged, 10*60*50)
+		expect.Equal(t, "proofs", db.proofs-proofs, 10)
+		if n := db.deletes - deletes; n > 70 {
+			t.Errorf("%d deletions in 10 minutes, want at most 70", n)
+		}
+		expect.Equal(t, "logins", db.logins, 1)
+	})
+}
+
+func TestSweepReadsNoMoreOfALargerTable(t *testing.T) {
+	t.Parallel()
+	var examined []int
+	for _, rows := range []int{25_000, 250_000} {
+		synctest.Test(t, func(t *testing.T) {
+			db := newFakeDB(t)
+			db.addRows(rows, time.Second/10)
+			startWorker(t, db, week)
+			examined = append(examined, db.examined)
+		})
+	}
+	expect.Equal(t, "rows examined in the larger table", examined[1], examined[0])
+}
+
+func TestWorkerReplacesAClosedSessionWithoutAFailure(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db := newFakeDB(t)
+		db.addRows(2, time.Minute)
+		w := startWorker(t, db, week)
+		db.disconnected = true
+		w.runFor(2 * time.Minute)
+		expectRows(t, db)
+		expect.Equal(t, "logins", db.logins, 2)
+		expect.Equal(t, "failures", w.failures, 0)
+		expect.Equal(t, "log entries", w.logs.Len(), 0)
+	})
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/delivery/maintenance"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -31,12 +32,14 @@ type fakeDB struct {
 	unrecorded    bool
 	unordered     bool
 	otherSettings bool
+	disconnected  bool // the next listing fails
 	deleteErr     error
 	mappingErr    error
 	dropErrs      []error // of the next calls
 
 	announced               bool
 	listed, proofs, deletes int
+	examined, logins        int
 	drops                   []source.Digest
 	turns                   atomic.Int64 // orders a test's reads before a worker's next pass, for the race detector
 }
@@ -60,7 +63,7 @@ func newFakeDB(t *testing.T, statuses ...evidence.Reason) *fakeDB {
 
 func (db *fakeDB) connector() Connector {
 	return Connector{
-		Open:     func(context.Context) (source.Maintenance, error) { return db, nil },
+		Open:     func(context.Context) (source.Maintenance, error) { db.logins++; return db, nil },
 		Announce: func(context.Context, time.Time) error { db.announced = true; return nil },
 		Prove: func(context.Context, ...evidence.Candidates) (Proof, error) {
 			db.proofs++
@@ -97,20 +100,35 @@ func (db *fakeDB) Close()                                                  {}
 func (db *fakeDB) Table() *source.Table                                    { return &source.Table{Name: "outbox"} }
 func (db *fakeDB) Deleter(context.Context, string) (source.Deleter, error) { return db, nil }
 
+func (db *fakeDB) Reopen(context.Context) (source.Maintenance, error) { return db, nil }
+func (db *fakeDB) Survives(error) bool                                { return false }
+func (db *fakeDB) MissingAgeIndex() string                            { return "" }
+func (db *fakeDB) KeyFollowsAge() bool                                { return !db.unordered }
+
 func (db *fakeDB) Candidates(_ context.Context, q source.CandidateQuery) (source.CandidatePage, error) {
 	db.turns.Add(1)
+	if db.disconnected {
+		db.disconnected = false
+		return source.CandidatePage{}, errReset
+	}
 	after, _ := strconv.Atoi(q.After)
 	page := source.CandidatePage{Next: q.After}
+	limit := db.examined + 20*pacedPage
 	for id := after + 1; id <= db.maxID; id++ {
 		row := db.rows[id]
 		if row == nil {
 			continue
 		}
+		if db.examined == limit {
+			return page, nil
+		}
+		db.examined++
 		young := q.OlderThan > 0 && time.Since(row.created) < q.OlderThan
 		if young && q.StopAtYoung && !db.unordered {
 			break
 		}
 		if young {
+			page.Next = strconv.Itoa(id)
 			continue
 		}
 		if len(page.Rows) == q.Limit {
@@ -366,12 +384,12 @@ type workerTest struct {
 func startWorker(t *testing.T, db *fakeDB, age time.Duration) *workerTest {
 	core, logs := observer.New(zap.InfoLevel)
 	w := &workerTest{db: db, logs: logs}
-	worker := NewWorker(db.connector(), age, Hooks{
+	worker := NewWorker(db.connector(), maintenance.NewSession(db.connector().Open), age, Hooks{
 		Purged: func(_ string, n int) { w.purged += n }, Kept: func(_ string, kept Counts) { w.kept = kept },
 		Failed: func() { w.failures++ }, Succeeded: func() {},
 	}, zap.New(core))
 	go worker.Run(t.Context())
-	w.runFor(0)
+	w.runFor(time.Second)
 	return w
 }
 

@@ -31,7 +31,7 @@ func prepareTable(ctx context.Context, m source.MaintainedTable, age time.Durati
 		if err != nil {
 			return err
 		}
-		_, err = m.Candidates(ctx, source.CandidateQuery{OlderThan: age, Limit: 1})
+		_, err = m.Candidates(ctx, source.CandidateQuery{OlderThan: age, StopAtYoung: true, Limit: 1})
 		return err
 	})
 	if err != nil {
@@ -48,26 +48,21 @@ func (t *table) Candidates(ctx context.Context, query source.CandidateQuery) (pa
 	return page, err
 }
 
-// readWindow lists candidates page by page, and returns them as one page. The first page has up to query.Limit rows.
-// Before each later one, nextPage receives the number of rows so far, and returns the page's size, or 0 to stop.
-func (t *table) readWindow(ctx context.Context, query source.CandidateQuery, nextPage func(rows int) int) (window source.CandidatePage, _ error) {
+// readWindow lists candidates page by page, and returns them as one page. Before each page but the first, goOn receives
+// the number of rows so far. It may change the query.
+func (t *table) readWindow(ctx context.Context, query *source.CandidateQuery, goOn func(rows int) bool) (window source.CandidatePage, _ error) {
 	for {
-		page, err := t.Candidates(ctx, query)
+		page, err := t.Candidates(ctx, *query)
 		if err != nil {
 			return window, err
 		}
 		// The window takes Done and Next from the last page, and has the rows of all pages.
 		page.Rows = append(window.Rows, page.Rows...)
 		window = page
-		if window.Done {
+		if window.Done || !goOn(len(window.Rows)) {
 			return window, nil
 		}
-
 		query.After = page.Next
-		query.Limit = nextPage(len(window.Rows))
-		if query.Limit == 0 {
-			return window, nil
-		}
 	}
 }
 

@@ -289,7 +289,7 @@ func TestAutoRecoveryWithMarkingAndPurging(t *testing.T) {
 		f := e2e.NewRecoveringFixture(t, v).WithTopics().WithMarking()
 		f.Exec("GRANT DELETE ON outbox TO " + f.MarkingUser())
 		f.EnableCommands()
-		p := f.StartActive("OUTBOXD_PURGE_AFTER=48h")
+		p := f.StartActive("OUTBOXD_PURGE_AFTER=10m")
 		var all []checker.Event
 		markAndPurge := func() {
 			all = append(all, f.CommittedEvents()...)

@@ -44,8 +44,13 @@ func (m *Maintainer) Open(ctx context.Context, reader any) (_ source.Maintenance
 			q.Disconnect()
 		}
 	}()
+	return m.openOn(ctx, q, reader)
+}
 
+// openOn is Open on a given connection, which it does not close if it fails.
+func (m *Maintainer) openOn(ctx context.Context, q *client.Session, reader any) (_ source.Maintenance, err error) {
 	cfg := maintenance.Config{Tables: m.Tables.Named, Columns: m.Columns, ColumnZone: m.TimeZone, Catalog: q}
+	cfg.Reopen = func(ctx context.Context) (source.Maintenance, error) { return m.openOn(ctx, q, reader) }
 	if reader != nil {
 		other, ok := reader.(*Maintainer)
 		if !ok || !slices.Equal(other.Tables.Named, m.Tables.Named) {

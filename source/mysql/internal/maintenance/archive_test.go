@@ -32,13 +32,11 @@ func TestArchiveReceivesExactlyTheRowsThatAreDeleted(t *testing.T) {
 	wantDeleted(t, deleted, 1)
 	const columns = "`id`, `created_at`, `payload`, `published_at`, `stored_in_archive`"
 	s.wantSent(
-		"SET wait_timeout = 5",
-		"BEGIN",
+		begin,
 		"SELECT "+checksumSQL+", `id` FROM "+outboxByKey+" WHERE `id` IN (1, 2) FOR UPDATE SKIP LOCKED",
 		"INSERT INTO `history`.`archive` ("+columns+") SELECT "+columns+" FROM "+outboxByKey+" WHERE `id` IN (1)",
 		mysqlDelete("`id` IN (1)"),
-		"COMMIT",
-		"SET wait_timeout = 28800",
+		commit,
 	)
 }
 

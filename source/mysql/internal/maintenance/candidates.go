@@ -70,7 +70,7 @@ func (t *maintained) Candidates(ctx context.Context, q source.CandidateQuery) (p
 // for q.OlderThan.
 func (t *maintained) scanOrder(q source.CandidateQuery) (index client.Index, order []string, byAge bool) {
 	key := t.key.Columns
-	if t.keyFollowsAge() {
+	if t.KeyFollowsAge() {
 		return t.key, key, true
 	}
 	stopsAtYoung := q.StopAtYoung && q.OlderThan != 0
@@ -92,8 +92,8 @@ func (t *maintained) scanOrder(q source.CandidateQuery) (index client.Index, ord
 	return t.key, key, false
 }
 
-// keyFollowsAge reports whether newer rows can be expected to have higher keys.
-func (t *maintained) keyFollowsAge() bool {
+// KeyFollowsAge reports whether newer rows can be expected to have higher keys. The table must have a key.
+func (t *maintained) KeyFollowsAge() bool {
 	first := t.column(t.key.Columns[0])
 	if first.Name == t.outbox.Created.Name || first.autoIncrement {
 		return true
@@ -140,6 +140,9 @@ const (
 	colKey
 )
 
+// errCursor reports a cursor from a scan in another order.
+var errCursor = errors.New("the table's indexes have changed during the scan")
+
 // read returns up to limit rows that sort after a cursor, and whether they are the last. A cursor holds a row's values
 // of s.order as SQL literals, joined by literalSeparator. It is "" for the first page.
 func (s *scan) read(ctx context.Context, after string, limit int) (entries []maintain.Entry, last bool, err error) {
@@ -147,7 +150,7 @@ func (s *scan) read(ctx context.Context, after string, limit int) (entries []mai
 	if after != "" {
 		values := strings.Split(after, literalSeparator)
 		if len(values) != len(s.order) {
-			return nil, false, errors.New("the table's indexes have changed during the scan")
+			return nil, false, errCursor
 		}
 		where = table.After(table.QuoteNames(s.order), values)
 	}

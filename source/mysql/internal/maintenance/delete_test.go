@@ -45,12 +45,10 @@ func TestDeleteLocksRowsAndThenDeletesThemByKey(t *testing.T) {
 			must(t, err)
 			wantDeleted(t, deleted, 2)
 			s.wantSent(
-				"SET wait_timeout = 5",
-				"BEGIN",
+				begin,
 				"SELECT "+checksumSQL+", `id` FROM "+outboxByKey+" WHERE `id` IN (1, 2) "+test.lock,
 				test.delete,
-				"COMMIT",
-				"SET wait_timeout = 28800",
+				commit,
 			)
 		})
 	}
@@ -77,7 +75,7 @@ func TestDeleteKeepsRowsThatItCannotVouchFor(t *testing.T) {
 			must(t, err)
 			wantDeleted(t, deleted, len(test.want))
 			s.wantSentWith("DELETE", test.want...)
-			s.wantReleased("COMMIT")
+			s.wantSentWith(commit, commit)
 		})
 	}
 }
@@ -123,7 +121,7 @@ func TestDeleteSplitsManyKeysWithinOneTransaction(t *testing.T) {
 	must(t, err)
 	wantDeleted(t, deleted, 2)
 	s.wantSentWith("DELETE", mysqlDelete("`id` IN (1)"), mysqlDelete("`id` IN (1001)"))
-	s.wantSentWith("COMMIT", "COMMIT")
+	s.wantSentWith(commit, commit)
 }
 
 func TestDeleteRollsBackAndCountsNothingAfterAnError(t *testing.T) {
@@ -132,16 +130,16 @@ func TestDeleteRollsBackAndCountsNothingAfterAnError(t *testing.T) {
 		reply           reply
 		want            error
 	}{
-		{"the transaction does not begin", "BEGIN", broken, errBroken},
+		{"the transaction does not begin", begin, broken, errBroken},
 		{"locking times out", "FOR UPDATE", refusal(mysql.ER_LOCK_WAIT_TIMEOUT), source.ErrLockTimeout},
 		{"deleting deadlocks", "DELETE", refusal(mysql.ER_LOCK_DEADLOCK), source.ErrLockTimeout},
-		{"the commit fails", "COMMIT", broken, errBroken},
+		{"the commit fails", commit, broken, errBroken},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			s := newServer(t)
 			d := s.deleter("")
 			s.on("FOR UPDATE", rows(row{1, 1}))
-			s.on(test.statement, test.reply)
+			s.on(test.statement, test.reply, reply{})
 
 			deleted, err := d.Delete(t.Context(), numbered(1))
 			wantError(t, err, test.want)

@@ -121,7 +121,7 @@ func (t *maintained) lockStatement() string { return "LOCK TABLES " + t.name.Str
 // whether work succeeds or fails.
 func (t *maintained) tryLock(ctx context.Context, statement string, work func() error) (locked bool, err error) {
 	const unlock = "UNLOCK TABLES"
-	err = t.bracket(ctx, statement, unlock, unlock, func() error {
+	err = t.bracket(ctx, []string{whileLocking, statement}, []string{unlock, whileIdle}, unlock, func() error {
 		locked = true
 		return work()
 	})

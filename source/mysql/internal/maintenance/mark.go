@@ -118,12 +118,20 @@ func (m *marker) MarkIf(ctx context.Context, ids [][]byte, accept acceptFunc) (s
 	}
 	var selection maintain.Selection
 	err := m.inTransaction(ctx, func() error {
+		var updates []string
 		for chunk := range slices.Chunk(ids, maxKeys) {
-			if err := m.markChunk(ctx, chunk, accept, &selection); err != nil {
+			where, err := m.lockChunk(ctx, chunk, accept, &selection)
+			if err != nil {
 				return err
 			}
+			if where != "" {
+				updates = append(updates, m.updateSQL(where))
+			}
 		}
-		return nil
+		if len(updates) > 0 && !m.usesUTC {
+			updates = slices.Insert(updates, 0, inDefaultZone)
+		}
+		return m.exec(ctx, updates...)
 	})
 	if err != nil {
 		return source.MarkResult{}, m.explain(err)
@@ -141,9 +149,9 @@ func (m *marker) MarkIf(ctx context.Context, ids [][]byte, accept acceptFunc) (s
 	})
 }
 
-// markChunk locks the unmarked rows with these ids, adds them to selection, and updates the accepted ones. Where the
-// server has SKIP LOCKED, it passes over the rows that another transaction has locked.
-func (m *marker) markChunk(ctx context.Context, ids [][]byte, accept acceptFunc, selection *maintain.Selection) error {
+// lockChunk locks the unmarked rows with these ids, and adds them to selection. It returns the condition for the
+// accepted ones, or "". Where the server has SKIP LOCKED, it passes over the rows that another transaction has locked.
+func (m *marker) lockChunk(ctx context.Context, ids [][]byte, accept acceptFunc, selection *maintain.Selection) (where string, _ error) {
 	earlier := len(selection.IDs)
 	from := fmt.Sprintf("%s WHERE %s AND %s%s", m.byID, m.outbox.IDIn(ids), m.assignment.Unmarked, m.forUpdate)
 	err := m.readValues(ctx, m.mapped, from, func(found source.Candidate, row *source.Row) error {
@@ -151,13 +159,13 @@ func (m *marker) markChunk(ctx context.Context, ids [][]byte, accept acceptFunc,
 		return nil
 	})
 	if err != nil || len(selection.IDs) == earlier {
-		return err
+		return "", err
 	}
-	where := m.outbox.IDIn(selection.IDs[earlier:])
+	where = m.outbox.IDIn(selection.IDs[earlier:])
 	if !slices.Equal(m.key.Columns, []string{m.outbox.ID.Name}) { // a refused row may have the id of an accepted one
 		where += " AND (" + m.keyIn(selection.Keys[earlier:]) + ")"
 	}
-	return m.inDefaultZone(ctx, m.updateSQL(where))
+	return where, nil
 }
 
 // explain blames the user's assignment if the server rejected the SQL or a value.

@@ -53,16 +53,26 @@ func TestMarkUpdatesTheRowsThatItLockedAndAccountsForTheOthers(t *testing.T) {
 	must(t, err)
 	wantMarked(t, result, source.MarkResult{Marked: 1, Locked: ids(3), Missing: ids(4)})
 	s.wantSent(
-		"SET wait_timeout = 5",
-		"BEGIN",
+		begin,
 		"SELECT `id`, "+checksumSQL+", `id`, `payload` FROM "+outboxByKey+" WHERE `id` IN (1, 2, 3, 4) AND (`published_at` IS NULL) FOR UPDATE SKIP LOCKED",
 		"SET time_zone = @@global.time_zone",
 		update("`id` IN (1)"),
-		"SET time_zone = '+00:00'",
-		"COMMIT",
-		"SET wait_timeout = 28800",
+		commit,
 		"SELECT `id`, (`published_at` IS NULL) FROM "+outboxByKey+" WHERE `id` IN (2, 3, 4)",
 	)
+}
+
+func TestMarkTakesFourStatementsOnAServerInUTC(t *testing.T) {
+	s := newServer(t)
+	s.zone = "UTC"
+	m := s.marker()
+	s.on("FOR UPDATE", rows(row{1, 11, 1, "original"}))
+
+	_, err := m.Mark(t.Context(), ids(1))
+	must(t, err)
+	if len(s.sent) != 4 {
+		t.Errorf("the statements are %q, want 4", s.sent)
+	}
 }
 
 func TestMarkIfLeavesRefusedRows(t *testing.T) {
@@ -116,24 +126,21 @@ func TestMarkSplitsManyIDsWithinOneTransaction(t *testing.T) {
 	_, err := m.Mark(t.Context(), many)
 	must(t, err)
 	s.wantSentWith(" SET ", update("`id` IN (1) AND (`id` = 1 AND `shard` = 7)"), update("`id` IN (2000) AND (`id` = 2000 AND `shard` = 7)"))
-	s.wantSentWith("COMMIT", "COMMIT")
+	s.wantSentWith(commit, commit)
 }
 
 func TestMarkRollsBackAndCountsNothingAfterAnError(t *testing.T) {
-	for _, statement := range []string{"FOR UPDATE", "@@global.time_zone", " SET `published_at`", "COMMIT"} {
+	for _, statement := range []string{"FOR UPDATE", "@@global.time_zone", " SET `published_at`", commit} {
 		t.Run(statement, func(t *testing.T) {
 			s := newServer(t)
 			m := s.marker()
 			s.on("FOR UPDATE", rows(row{1, 11, 1, ""}))
-			s.on(statement, refusal(mysql.ER_LOCK_WAIT_TIMEOUT))
+			s.on(statement, refusal(mysql.ER_LOCK_WAIT_TIMEOUT), reply{})
 
 			result, err := m.Mark(t.Context(), ids(1))
 			wantError(t, err, source.ErrLockTimeout)
 			wantMarked(t, result, source.MarkResult{})
 			s.wantReleased("ROLLBACK")
-			if left, back := s.sentWith("@@global.time_zone"), s.sentWith("'+00:00'"); len(left) != len(back) {
-				t.Errorf("the session left UTC %d times, and returned %d times", len(left), len(back))
-			}
 		})
 	}
 }
@@ -142,10 +149,9 @@ func TestMarkClosesAConnectionThatCannotReturnToUTC(t *testing.T) {
 	s := newServer(t)
 	m := s.marker()
 	s.on("FOR UPDATE", rows(row{1, 11, 1, ""}))
-	s.on("SET time_zone = '+00:00'", broken)
+	s.on(commit, broken)
 	_, err := m.Mark(t.Context(), ids(1))
 	wantError(t, err, errBroken)
-	s.wantSentWith("COMMIT")
 	if !s.closed {
 		t.Error("the connection is open")
 	}

@@ -134,7 +134,7 @@ func TestDropPartitionComparesItsRowsUnderTheLock(t *testing.T) {
 				"ALTER TABLE `shop`.`outbox` AUTO_INCREMENT = 150, ALGORITHM = INPLACE",
 				dropP1,
 				"UNLOCK TABLES",
-				"SET wait_timeout = 28800",
+				commit,
 			)
 		})
 	}

@@ -24,6 +24,8 @@ const (
 	mariaDB105  = "10.5.27-MariaDB"
 	outboxByKey = "`shop`.`outbox` FORCE INDEX (`PRIMARY`)"
 	createdSQL  = "TIMESTAMPDIFF(MICROSECOND, TIMESTAMP '1970-01-01 00:00:00', `created_at`)"
+	begin       = "SET wait_timeout = 5, autocommit = 0"
+	commit      = "SET autocommit = 1, wait_timeout = 28800, time_zone = '+00:00'"
 	checksumSQL = "CRC32(CONCAT_WS(' ', CAST(`id` AS BINARY), " + createdSQL + "))"
 )
 
@@ -38,6 +40,7 @@ type server struct {
 	version  string
 	folds    bool // lower_case_table_names
 	readOnly bool
+	zone     string // the default time zone
 	tables   map[string]*definition
 	outbox   *definition
 	config   Config
@@ -57,7 +60,7 @@ type definition struct {
 
 // newServer returns a MySQL server that has the table shop.outbox.
 func newServer(t *testing.T) *server {
-	s := &server{t: t, version: mysql84, outbox: newDefinition()}
+	s := &server{t: t, version: mysql84, zone: "CET", outbox: newDefinition()}
 	s.tables = map[string]*definition{"outbox": s.outbox}
 	s.config = Config{
 		Tables:     inShop("outbox"),
@@ -188,7 +191,7 @@ func (s *server) answer(ctx context.Context, statement string, args ...any) repl
 func (s *server) describe(statement string, args []any) (r reply, ok bool) {
 	switch {
 	case strings.Contains(statement, "@@version"):
-		return rows(row{s.version, bit(s.folds), "janitor@%"}), true
+		return rows(row{s.version, bit(s.folds), "janitor@%", s.zone}), true
 	case strings.Contains(statement, "SUBPARTITION_EXPRESSION"):
 		return rows(row{s.tables[args[1].(string)].partitioning}), true
 	case strings.Contains(statement, "information_schema.COLUMNS"):
@@ -325,7 +328,7 @@ func (s *server) wantSentWith(text string, want ...string) {
 func (s *server) wantReleased(release string) {
 	s.t.Helper()
 	last := s.sent[max(0, len(s.sent)-2):]
-	if want := []string{release, "SET wait_timeout = 28800"}; !slices.Equal(last, want) {
+	if want := []string{release, commit}; !slices.Equal(last, want) {
 		s.t.Errorf("the last statements are %q, want %q", last, want)
 	}
 	if s.closed {

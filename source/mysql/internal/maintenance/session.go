@@ -17,14 +17,15 @@ package maintenance
 
 import (
 	"bytes"
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
@@ -47,10 +48,17 @@ const noLimit = " LIMIT 4294967295"
 
 // These set how long the server lets the session be silent: briefly while it holds locks, so that a frozen process
 // loses them, and otherwise for the default of 8 hours.
+//
+// Marking has a transaction every second, so these also begin and end one: turning autocommit on commits. That comes
+// first, so that the timeout stays short if the commit fails. whileIdle also undoes inDefaultZone.
 const (
-	whileLocking = "SET wait_timeout = 5"
-	whileIdle    = "SET wait_timeout = 28800"
+	whileLocking  = "SET wait_timeout = 5"
+	inTransaction = whileLocking + ", autocommit = 0"
+	whileIdle     = "SET autocommit = 1, wait_timeout = 28800, time_zone = '+00:00'"
 )
+
+// inDefaultZone gives the rest of a transaction the time zone of the application's sessions, instead of UTC.
+const inDefaultZone = "SET time_zone = @@global.time_zone"
 
 // Config describes the tables of a session.
 type Config struct {
@@ -63,6 +71,8 @@ type Config struct {
 	// Catalog is the connection on which Open reads the tables' definitions. It may belong to the user that reads the
 	// binlog. The missing privileges can then be named even for a table that the maintenance user cannot see.
 	Catalog *client.Session
+	// Reopen calls Open again for the same connection.
+	Reopen func(context.Context) (source.Maintenance, error)
 }
 
 // conn is the part of a *client.Session that maintenance uses. The tests script one.
@@ -86,7 +96,9 @@ type session struct {
 	server    client.Server // only MariaDB and FoldsNames are set
 	account   string        // in GRANT syntax
 	forUpdate string        // the clause with which a SELECT locks its rows
+	usesUTC   bool          // the application's sessions do, so inDefaultZone would change nothing
 	tables    []*maintained
+	reopen    func(context.Context) (source.Maintenance, error)
 }
 
 // Open returns a session that owns q. It does not close q if it fails.
@@ -95,7 +107,7 @@ func Open(ctx context.Context, q *client.Session, cfg Config) (source.Maintenanc
 }
 
 func open(ctx context.Context, q, catalog conn, cfg Config) (source.Maintenance, error) {
-	s := &session{q: q, forUpdate: " FOR UPDATE SKIP LOCKED"}
+	s := &session{q: q, forUpdate: " FOR UPDATE SKIP LOCKED", reopen: cfg.Reopen}
 	if err := s.configure(ctx); err != nil {
 		return nil, fmt.Errorf("set up the maintenance session: %w", err)
 	}
@@ -124,12 +136,15 @@ func (s *session) configure(ctx context.Context) error {
 	if err := s.exec(ctx, settings...); err != nil {
 		return err
 	}
-	r, err := s.q.Query(ctx, "SELECT @@version, @@lower_case_table_names, CURRENT_USER()")
+	r, err := s.q.Query(ctx, `SELECT @@version, @@lower_case_table_names, CURRENT_USER(),
+		IF(@@global.time_zone = 'SYSTEM', @@system_time_zone, @@global.time_zone)`)
 	if err != nil {
 		return err
 	}
 	version := r.Text(0, 0)
 	account := []byte(r.Text(0, 2))
+	zone := r.Text(0, 3)
+	s.usesUTC = zone == "UTC" || zone == "+00:00"
 
 	s.server = client.Server{MariaDB: strings.Contains(version, "MariaDB"), FoldsNames: r.Text(0, 1) != "0"}
 	if at := bytes.LastIndexByte(account, '@'); at >= 0 {
@@ -150,6 +165,16 @@ func (s *session) Tables() []source.MaintainedTable {
 }
 
 func (s *session) Close() { s.q.Disconnect() }
+
+var _ capability.LastingSession = (*session)(nil)
+
+// Reopen implements capability.LastingSession.
+func (s *session) Reopen(ctx context.Context) (source.Maintenance, error) { return s.reopen(ctx) }
+
+// Survives implements capability.LastingSession. Any other error may have left a part of a result unread.
+func (*session) Survives(err error) bool {
+	return client.ErrorCode(err) != 0 || fault.As(err) != nil || errors.Is(err, errCursor)
+}
 
 func (s *session) grant(privileges string, on sqltext.TableName) string {
 	return fmt.Sprintf("GRANT %s ON %s TO %s;", privileges, on, s.account)
@@ -177,21 +202,21 @@ func (s *session) query(ctx context.Context, query string) (rows [][][]byte, err
 	return rows, err
 }
 
-// bracket runs work between the statement begin, which may take locks, and the statement end, which releases them.
+// bracket runs work after the statements begin, which may take locks, and then the statements end, which release them.
 // If anything fails, it releases them with undo.
-func (s *session) bracket(ctx context.Context, begin, end, undo string, work func() error) (err error) {
+func (s *session) bracket(ctx context.Context, begin, end []string, undo string, work func() error) (err error) {
 	defer func() {
 		if err != nil {
 			s.undoOrClose(ctx, undo)
 		}
 	}()
-	if err := s.exec(ctx, whileLocking, begin); err != nil {
+	if err := s.exec(ctx, begin...); err != nil {
 		return err
 	}
 	if err := work(); err != nil {
 		return err
 	}
-	return s.exec(ctx, end, whileIdle)
+	return s.exec(ctx, end...)
 }
 
 // undoOrClose runs undo. If that is impossible, it closes the connection, which releases the locks too.
@@ -206,15 +231,5 @@ func (s *session) undoOrClose(ctx context.Context, undo string) {
 }
 
 func (s *session) inTransaction(ctx context.Context, work func() error) error {
-	return s.bracket(ctx, "BEGIN", "COMMIT", "ROLLBACK", work)
-}
-
-// inDefaultZone runs a statement in the time zone of the application's sessions, instead of UTC.
-func (s *session) inDefaultZone(ctx context.Context, statement string) error {
-	err := s.exec(ctx, "SET time_zone = @@global.time_zone", statement)
-	if resetErr := s.exec(ctx, "SET time_zone = '+00:00'"); resetErr != nil {
-		_ = s.q.Close() // every other statement assumes UTC
-		return cmp.Or(err, resetErr)
-	}
-	return err
+	return s.bracket(ctx, []string{inTransaction}, []string{whileIdle}, "ROLLBACK", work)
 }

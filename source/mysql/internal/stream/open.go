@@ -2,7 +2,6 @@ package stream
 
 import (
 	"context"
-	"time"
 
 	"go.uber.org/zap"
 
@@ -137,12 +136,9 @@ func (s *Streamer) openLog(ctx context.Context, from position.Start, opts logOpt
 	}
 
 	// The producer reads the dump into batches. The monitor queries the server over a connection of its own.
-	p := &producer{client: c, dump: d, tenants: watch, adding: opts.adding, idleInterval: s.idleInterval}
+	p := &producer{client: c, dump: d, tenants: watch, adding: opts.adding, idleInterval: s.idleInterval, awaited: s.awaited}
 	if s.waitForVisibility {
 		p.gate = newVisibilityGate(c, d.Decoder, s.log)
-	}
-	if opts.adding {
-		p.idleInterval = time.Second
 	}
 	m := &monitor{
 		client:       c.Clone(),

@@ -21,6 +21,8 @@ import (
 const (
 	idleInterval = 60 * time.Second
 	idleBytes    = 16 << 20
+	// hurriedInterval replaces idleInterval while something waits for the position.
+	hurriedInterval = time.Second
 )
 
 // producer runs on the stream's goroutine. It reads a dump, and passes its rows and positions to the stream as batches.
@@ -31,6 +33,7 @@ type producer struct {
 	tenants      *tenantWatch // nil without patterns
 	adding       bool         // tables are being added, after which the stream is reopened anyway
 	idleInterval time.Duration
+	awaited      func() bool // reports whether a worker waits for a checkpoint; may be nil
 	batches      chan<- source.Batch
 	closing      <-chan struct{}
 
@@ -165,7 +168,11 @@ func (p *producer) sendProgress() error {
 		p.reached.Store(new(progress.Read))
 	}
 
-	overdue := progress.Bytes-p.sentBytes >= idleBytes || now.Sub(p.sentAt) >= p.idleInterval
+	interval := p.idleInterval
+	if p.adding || (p.awaited != nil && p.awaited()) {
+		interval = min(interval, hurriedInterval)
+	}
+	overdue := progress.Bytes-p.sentBytes >= idleBytes || now.Sub(p.sentAt) >= interval
 	if progress.Urgent || overdue {
 		if pos, moved := dec.TakePosition(); moved {
 			return p.sendPosition(source.Batch{Position: pos, CaughtUp: caughtUp, Urgent: progress.Urgent})

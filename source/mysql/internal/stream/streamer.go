@@ -23,6 +23,7 @@ type Streamer struct {
 	name              string
 	addedStart        source.Start // what happens to the existing rows of an added table
 	idleInterval      time.Duration
+	awaited           func() bool // see HurryWhile; may be nil
 	waitForVisibility bool
 	log               *zap.Logger
 
@@ -98,6 +99,9 @@ func (s *Streamer) Labels() capability.LeaseLabels { return leaseLabels{streamer
 func (s *Streamer) WatchUpdates(watcher capability.UpdateWatcher) {
 	s.reader.Decoding.Updates = watcher
 }
+
+// HurryWhile implements capability.Source.HurryWhile.
+func (s *Streamer) HurryWhile(awaited func() bool) { s.awaited = awaited }
 
 // ExpectResets sets txn.Config.ExpectsResets for the streams that are opened from now on.
 func (s *Streamer) ExpectResets() { s.reader.Decoding.ExpectsResets = true }

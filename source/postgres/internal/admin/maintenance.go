@@ -57,13 +57,10 @@ func (m *Maintainer) openSession(ctx context.Context, verify func(*catalog.Conn)
 	}
 
 	cfg := maintenance.Config{
+		Tables:     m.Tables.Resolve,
 		Columns:    m.Config.Columns,
 		ColumnZone: m.Config.ConfiguredZone,
 		Aggregate:  m.Aggregate,
-	}
-	cfg.Tables, err = m.Tables.Resolve(ctx, db)
-	if err != nil {
-		return nil, err
 	}
 	cfg.TimeZone, err = m.Dialer.Client.DefaultTimeZone(ctx)
 	if err != nil {

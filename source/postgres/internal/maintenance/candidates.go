@@ -101,7 +101,7 @@ func (s *scan) ageOrder(q source.CandidateQuery) []string {
 	if s.partition != nil {
 		return nil
 	}
-	if s.keyFollowsAge() {
+	if s.KeyFollowsAge() {
 		return table.QuoteNames(s.keyColumns)
 	}
 	// Creation times are not unique, so each read must sort all rows that have the same time as its last row. An index
@@ -112,17 +112,17 @@ func (s *scan) ageOrder(q source.CandidateQuery) []string {
 	return nil
 }
 
-// keyFollowsAge reports whether the key starts with the creation time, or is an integer followed only by times, as in
+// KeyFollowsAge reports whether the key starts with the creation time, or is an integer followed only by times, as in
 // a partitioned table.
-func (s *scan) keyFollowsAge() bool {
-	if len(s.keyColumns) == 0 {
+func (t *maintained) KeyFollowsAge() bool {
+	if len(t.keyColumns) == 0 {
 		return false
 	}
-	if s.keyColumns[0] == s.outbox.Created.Name {
+	if t.keyColumns[0] == t.outbox.Created.Name {
 		return true
 	}
-	restAreTimes := !slices.ContainsFunc(s.keyColumns[1:], func(name string) bool { return !s.column(name).isTime() })
-	return s.column(s.keyColumns[0]).isInteger() && restAreTimes
+	restAreTimes := !slices.ContainsFunc(t.keyColumns[1:], func(name string) bool { return !t.column(name).isTime() })
+	return t.column(t.keyColumns[0]).isInteger() && restAreTimes
 }
 
 var _ capability.IndexAdvisor = (*maintained)(nil)

@@ -87,7 +87,7 @@ func newScene(t *testing.T) *scene {
 		statistics:   statistics{NextXID: 500},
 	}
 	s.cfg = Config{
-		Tables:     []pgsql.Table{outbox},
+		Tables:     func(context.Context, *catalog.Conn) ([]pgsql.Table, error) { return []pgsql.Table{outbox}, nil },
 		Columns:    func(*source.Table) (string, string, error) { return s.id, s.created, nil },
 		ColumnZone: func(*source.Table) *time.Location { return nil },
 		TimeZone:   "Europe/Paris",

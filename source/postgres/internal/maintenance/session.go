@@ -50,7 +50,8 @@ func Settings() map[string]string {
 
 // Config describes the tables of a session.
 type Config struct {
-	Tables []pgsql.Table // with schemas
+	// Tables returns their current names, with schemas.
+	Tables func(context.Context, *catalog.Conn) ([]pgsql.Table, error)
 	// Columns names a table's id and creation time columns. Aggregate names the columns that identify a row's
 	// aggregate, and may be nil. Both are as in the source's Config.
 	Columns   func(*source.Table) (id, created string, err error)
@@ -71,7 +72,15 @@ type session struct {
 
 // Open returns a session that owns db, which was opened with Settings. It does not close db if it fails.
 func Open(ctx context.Context, db *catalog.Conn, cfg Config) (source.Maintenance, error) {
-	s := &session{db: db, cfg: cfg}
+	return (&session{db: db, cfg: cfg}).Reopen(ctx)
+}
+
+var _ capability.LastingSession = (*session)(nil)
+
+// Reopen implements capability.LastingSession.
+func (s *session) Reopen(ctx context.Context) (source.Maintenance, error) {
+	db := s.db
+	opened := &session{db: db, cfg: s.cfg, note: attachNote{load: s.note.load, save: s.note.save}}
 	var standby bool
 	if err := db.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(&standby); err != nil {
 		return nil, client.Wrap(err, "read the server's role")
@@ -79,8 +88,12 @@ func Open(ctx context.Context, db *catalog.Conn, cfg Config) (source.Maintenance
 	if standby {
 		return nil, maintain.ReadOnlyError()
 	}
-	for _, name := range cfg.Tables {
-		t, err := s.loadTable(ctx, name)
+	names, err := s.cfg.Tables(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		t, err := opened.loadTable(ctx, name)
 		// A tenant that needs an operator, for example because it lacks a column, must not hold up the others.
 		if fault.As(err) != nil && db.Tenants.Has(name) {
 			continue
@@ -88,10 +101,13 @@ func Open(ctx context.Context, db *catalog.Conn, cfg Config) (source.Maintenance
 		if err != nil {
 			return nil, err
 		}
-		s.tables = append(s.tables, t)
+		opened.tables = append(opened.tables, t)
 	}
-	return s, nil
+	return opened, nil
 }
+
+// Survives implements capability.LastingSession. pgconn closes a connection that it cannot use any more.
+func (s *session) Survives(error) bool { return !s.db.PgConn().IsClosed() }
 
 func (s *session) Tables() []source.MaintainedTable {
 	tables := make([]source.MaintainedTable, len(s.tables))

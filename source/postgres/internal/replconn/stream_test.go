@@ -50,10 +50,14 @@ func startWalsender(t *testing.T, from uint64) (*walsender, *Stream) {
 
 // startWalsenderWith is for a server whose WAL may extend past what it has decoded.
 func startWalsenderWith(t *testing.T, from uint64, walEnd *WALEnd) (*walsender, *Stream) {
+	return startWalsenderFor(t, testConfig(from, walEnd))
+}
+
+func startWalsenderFor(t *testing.T, cfg StreamConfig) (*walsender, *Stream) {
 	ours, theirs := net.Pipe()
 	w := &walsender{t: t, conn: theirs}
 	go w.listen()
-	s, err := startStream(&pgconn.HijackedConn{Conn: ours, Frontend: pgproto3.NewFrontend(ours, ours)}, testConfig(from, walEnd))
+	s, err := startStream(&pgconn.HijackedConn{Conn: ours, Frontend: pgproto3.NewFrontend(ours, ours)}, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -579,6 +583,27 @@ func TestStreamAllocations(t *testing.T) {
 		}
 		mustClose(t, s)
 	}
+}
+
+func TestStreamReportsIdleProgressSoonerWhileItIsAwaited(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var awaited atomic.Bool
+		cfg := testConfig(0x50, &WALEnd{})
+		cfg.awaited = awaited.Load
+		w, s := startWalsenderFor(t, cfg)
+		w.send(wiretest.Keepalive(0x500, false))
+		for b := next(t, s, 2*hurriedInterval); b != nil; b = next(t, s, 2*hurriedInterval) {
+			if b.Position != "" {
+				t.Fatalf("progress that nobody awaits: %+v", b)
+			}
+		}
+		awaited.Store(true)
+		if b := next(t, s, hurriedInterval); b == nil || lsn(t, b.Position) != 0x500 {
+			t.Errorf("no idle progress: %+v", b)
+		}
+		mustClose(t, s)
+	})
 }
 
 // PostgreSQL 14 sends BEGIN and COMMIT for every transaction on other tables. They count as idle progress,

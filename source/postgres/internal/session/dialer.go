@@ -26,7 +26,8 @@ type Dialer struct {
 	Client       client.Client
 	Objects      catalog.Objects // the names of the slot and the publication
 	IdleInterval time.Duration
-	Idle         *Idle // for Borrow; may be nil
+	Awaited      func() bool // see replconn.Options
+	Idle         *Idle       // for Borrow; may be nil
 }
 
 // Connect opens an SQL session. params are further settings for it, and may be nil.
@@ -99,6 +100,7 @@ func (d Dialer) ConnectReplication(ctx context.Context) (*replconn.Conn, error) 
 		Messages:     d.Objects.MessagePrefix != "",
 		ReadsCopy:    d.Objects.Temporary,
 		IdleInterval: d.IdleInterval,
+		Awaited:      d.Awaited,
 	})
 	if f := fault.As(err); f != nil {
 		if f.Code == fault.CodeGrantMissing || client.NoFreeWalsender(err) {

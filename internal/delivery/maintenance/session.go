@@ -1,0 +1,220 @@
+package maintenance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	// definitionLifetime bounds how long a new tenant or a change to a table's definition goes unnoticed.
+	definitionLifetime = 5 * time.Minute
+	// callTimeout ends a call when the server has stopped responding.
+	callTimeout = 5 * time.Minute
+	// finishGrace is how long a call may go on after its context has ended. Interrupting it would cost the other worker
+	// its connection, and leave a line in the server's log.
+	finishGrace = 2 * time.Second
+)
+
+var errReplaced = errors.New("the database connection was closed")
+
+// Session is the one database session of an instance's workers. It logs in on demand, and then only after a failure.
+//
+// The workers take turns, one call at a time, so neither holds up the other while it waits for a proof or for Kafka.
+// It is safe for concurrent use.
+type Session struct {
+	open    func(context.Context) (source.Maintenance, error)
+	expired atomic.Bool
+
+	turn     chan struct{} // has an element during a call; it guards the fields below
+	conn     *connection   // nil at first
+	tables   []*SharedTable
+	loadedAt time.Time
+}
+
+// connection lasts from one login to the next.
+type connection struct {
+	source.Maintenance
+	closed atomic.Bool
+	denied bool // it has lacked a privilege, and on MySQL some grants apply only to later logins
+}
+
+// NewSession returns a Session that logs in with open. It does not connect.
+func NewSession(open func(context.Context) (source.Maintenance, error)) *Session {
+	return &Session{open: open, turn: make(chan struct{}, 1)}
+}
+
+// Tables returns the outbox tables. The elements are the same as before, unless it has read their definitions again.
+func (s *Session) Tables(ctx context.Context) (tables []*SharedTable, _ error) {
+	err := s.inTurn(ctx, func(ctx context.Context) error {
+		if s.expired.Swap(false) || !s.isOpen() || time.Since(s.loadedAt) >= definitionLifetime {
+			if err := s.load(ctx); err != nil {
+				return err
+			}
+		}
+		tables = s.tables
+		return nil
+	})
+	return tables, err
+}
+
+// Expire makes the next call of Tables read the definitions again, which also tests the connection.
+func (s *Session) Expire() { s.expired.Store(true) }
+
+// Close waits for the running call, and logs out. The Session can be used again.
+func (s *Session) Close() {
+	s.turn <- struct{}{}
+	defer func() { <-s.turn }()
+	s.close()
+}
+
+func (s *Session) isOpen() bool { return s.conn != nil && !s.conn.closed.Load() }
+
+func (s *Session) close() {
+	if s.isOpen() {
+		s.conn.closed.Store(true)
+		s.conn.Close()
+	}
+}
+
+// load reads the tables' definitions. It logs in if the connection is unfit for that, as when it is lost or its server
+// has become a replica.
+func (s *Session) load(ctx context.Context) error {
+	if !s.reopen(ctx) {
+		s.close()
+		opened, err := s.open(ctx)
+		if err != nil {
+			return err
+		}
+		s.conn = &connection{Maintenance: opened}
+	}
+	s.loadedAt = time.Now()
+	s.tables = nil
+	for _, t := range s.conn.Tables() {
+		s.tables = append(s.tables, &SharedTable{MaintainedTable: t, Name: t.Table().String(), session: s, conn: s.conn})
+	}
+	return nil
+}
+
+func (s *Session) reopen(ctx context.Context) (ok bool) {
+	if !s.isOpen() || s.conn.denied {
+		return false
+	}
+	lasting, ok := s.conn.Maintenance.(capability.LastingSession)
+	if !ok {
+		return false
+	}
+	reopened, err := lasting.Reopen(ctx)
+	if err == nil {
+		s.conn.Maintenance = reopened
+	}
+	return err == nil
+}
+
+// inTurn runs call while no other uses the connection.
+func (s *Session) inTurn(ctx context.Context, call func(context.Context) error) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	select {
+	case s.turn <- struct{}{}:
+		defer func() { <-s.turn }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+
+	callCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(finishGrace, cancel) })
+	defer stop()
+	return call(callCtx)
+}
+
+// SharedTable is a table of a Session. It works only on the connection that has described it, so that a row is deleted
+// on the server on which it was listed. Partitions and DropPartition must not be called.
+type SharedTable struct {
+	source.MaintainedTable
+	Name string // as by source.Table.String
+
+	session *Session
+	conn    *connection
+}
+
+// IsOpen reports whether the table's connection is.
+func (t *SharedTable) IsOpen() bool { return !t.conn.closed.Load() }
+
+// Do runs call in a turn of its own. A source.Marker of the table must be used in this way.
+func (t *SharedTable) Do(ctx context.Context, call func(context.Context) error) error {
+	return t.session.inTurn(ctx, func(ctx context.Context) error {
+		if !t.IsOpen() {
+			return errReplaced
+		}
+		err := call(ctx)
+		if err == nil || errors.Is(err, source.ErrLockTimeout) {
+			return err
+		}
+		if fault.Is(err, fault.CodeGrantMissing) {
+			t.conn.denied = true
+		}
+		if lasting, ok := t.conn.Maintenance.(capability.LastingSession); !ok || !lasting.Survives(err) {
+			t.session.close()
+		}
+		return err
+	})
+}
+
+// Candidates implements source.MaintainedTable.
+func (t *SharedTable) Candidates(ctx context.Context, q source.CandidateQuery) (page source.CandidatePage, err error) {
+	err = t.Do(ctx, func(ctx context.Context) (err error) {
+		page, err = t.MaintainedTable.Candidates(ctx, q)
+		return err
+	})
+	return page, err
+}
+
+// ReadRows implements capability.RowReader.
+func (t *SharedTable) ReadRows(ctx context.Context, rows []source.Candidate, columns []string, visit func(int, *source.Row) error) error {
+	reader, ok := t.MaintainedTable.(capability.RowReader)
+	if !ok {
+		return fmt.Errorf("the rows of %s cannot be examined", t.Name)
+	}
+	return t.Do(ctx, func(ctx context.Context) error { return reader.ReadRows(ctx, rows, columns, visit) })
+}
+
+// Marker implements source.MaintainedTable.
+func (t *SharedTable) Marker(ctx context.Context, assignment string, mapped []string) (marker source.Marker, err error) {
+	err = t.Do(ctx, func(ctx context.Context) (err error) {
+		marker, err = t.MaintainedTable.Marker(ctx, assignment, mapped)
+		return err
+	})
+	return marker, err
+}
+
+// Deleter implements source.MaintainedTable.
+func (t *SharedTable) Deleter(ctx context.Context, archive string) (source.Deleter, error) {
+	d := sharedDeleter{table: t}
+	err := t.Do(ctx, func(ctx context.Context) (err error) {
+		d.deleter, err = t.MaintainedTable.Deleter(ctx, archive)
+		return err
+	})
+	return d, err
+}
+
+type sharedDeleter struct {
+	table   *SharedTable
+	deleter source.Deleter
+}
+
+func (d sharedDeleter) Delete(ctx context.Context, rows []source.Candidate) (deleted int, err error) {
+	err = d.table.Do(ctx, func(ctx context.Context) (err error) {
+		deleted, err = d.deleter.Delete(ctx, rows)
+		return err
+	})
+	return deleted, err
+}
