@@ -90,3 +90,23 @@ func TestMaintenanceUsesTheServersTimeZone(t *testing.T) {
 		m.ExpectRows(table, source.CandidateQuery{OlderThan: 2 * time.Hour}, "1")
 	})
 }
+
+// The key is read in UTC, and the UPDATE runs in the server's zone.
+func TestMaintenanceMarksRowsWithATimestampInTheirKey(t *testing.T) {
+	t.Parallel()
+	eachExclusive(t, flavors, func(t *testing.T, server string) {
+		m := maintained(t, server)
+		m.Run("SET GLOBAL time_zone = '-08:00'")
+		t.Cleanup(func() { _, _ = m.SQL().Exec("SET GLOBAL time_zone = DEFAULT") })
+		m.Run("CREATE TABLE outbox (id bigint, created_at timestamp(6), done_at datetime, PRIMARY KEY (id, created_at))",
+			"INSERT INTO outbox VALUES (1, now(6), NULL), (2, now(6), NULL)")
+		table := m.OpenGranted()
+		_, err := table.Marker(t.Context(), "done_at = now()", nil)
+		m.Apply(m.Refused(err, fault.CodeGrantMissing, "mark"))
+		marker, err := table.Marker(t.Context(), "done_at = now()", nil)
+		m.Must(err)
+		_, err = marker.Mark(t.Context(), [][]byte{[]byte("1")})
+		m.Must(err)
+		m.Expect("SELECT id FROM outbox WHERE done_at IS NOT NULL", "1")
+	})
+}

@@ -163,7 +163,7 @@ func (m *marker) lockChunk(ctx context.Context, ids [][]byte, accept acceptFunc,
 	}
 	where = m.outbox.IDIn(selection.IDs[earlier:])
 	if !slices.Equal(m.key.Columns, []string{m.outbox.ID.Name}) { // a refused row may have the id of an accepted one
-		where += " AND (" + m.keyIn(selection.Keys[earlier:]) + ")"
+		where += " AND (" + m.keyMatches(selection.Keys[earlier:], equalsInAnyZone) + ")"
 	}
 	return where, nil
 }

@@ -227,11 +227,27 @@ func (t *maintained) keyIn(keys []string) string {
 	if len(t.key.Columns) == 1 {
 		return sqltext.QuoteName(t.key.Columns[0]) + " IN (" + strings.Join(keys, ", ") + ")"
 	}
+	return t.keyMatches(keys, equals)
+}
+
+func equals(c column, literal string) string { return c.quoted() + " = " + literal }
+
+// equalsInAnyZone is equals for a session that may not be in UTC, as the literal of a TIMESTAMP is.
+func equalsInAnyZone(c column, literal string) string {
+	if c.DataType != "timestamp" {
+		return equals(c, literal)
+	}
+	return "UNIX_TIMESTAMP(" + c.quoted() + ") * 1000000 = " + table.Micros(literal)
+}
+
+// keyMatches is keyIn with a given comparison of each column.
+func (t *maintained) keyMatches(keys []string, compare func(c column, literal string) string) string {
+	columns := t.columnsNamed(t.key.Columns)
 	conditions := make([]string, len(keys))
 	for i, key := range keys {
 		values := strings.SplitN(key, literalSeparator, len(t.key.Columns))
 		for j := range values {
-			values[j] = sqltext.QuoteName(t.key.Columns[j]) + " = " + values[j]
+			values[j] = compare(columns[j], values[j])
 		}
 		conditions[i] = strings.Join(values, " AND ")
 	}
