@@ -20,7 +20,7 @@ type Maintainer interface {
 }
 
 // Maintenance is one connection for purging or marking. Its methods, and those of the values that it returns, are
-// called from one goroutine. No transaction stays open between calls. It never reconnects: after any error except
+// called one at a time. No transaction stays open between calls. It never reconnects: after any error except
 // ErrLockTimeout and ErrPartitionChanged, close it and open another. A missing privilege is a *fault.Error with
 // fault.CodeGrantMissing, whose Fix has the GRANT statements.
 //

@@ -85,7 +85,7 @@ func TestPrintedGrantsKeepColumnsHidden(t *testing.T) {
 		f.Exec("ALTER TABLE outbox ADD card_number varchar(19)")
 		user := withMaintenanceUser(f)
 		f.Exec("GRANT SELECT (id) ON outbox TO " + user)
-		f.Env["OUTBOXD_PURGE_AFTER"] = "1d"
+		f.Env["OUTBOXD_PURGE_AFTER"] = "10m"
 		for _, id := range []string{"table.purge", "table.mark"} {
 			f.ExecScript(f.CheckFix(id))
 		}
