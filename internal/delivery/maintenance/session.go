@@ -169,13 +169,18 @@ func (t *SharedTable) Do(ctx context.Context, call func(context.Context) error) 
 	})
 }
 
-// Candidates implements source.MaintainedTable.
-func (t *SharedTable) Candidates(ctx context.Context, q source.CandidateQuery) (page source.CandidatePage, err error) {
+// get is Do for a call with a result.
+func get[T any](ctx context.Context, t *SharedTable, call func(context.Context) (T, error)) (result T, err error) {
 	err = t.Do(ctx, func(ctx context.Context) (err error) {
-		page, err = t.MaintainedTable.Candidates(ctx, q)
+		result, err = call(ctx)
 		return err
 	})
-	return page, err
+	return result, err
+}
+
+// Candidates implements source.MaintainedTable.
+func (t *SharedTable) Candidates(ctx context.Context, q source.CandidateQuery) (source.CandidatePage, error) {
+	return get(ctx, t, func(ctx context.Context) (source.CandidatePage, error) { return t.MaintainedTable.Candidates(ctx, q) })
 }
 
 // ReadRows implements capability.RowReader.
@@ -188,22 +193,16 @@ func (t *SharedTable) ReadRows(ctx context.Context, rows []source.Candidate, col
 }
 
 // Marker implements source.MaintainedTable.
-func (t *SharedTable) Marker(ctx context.Context, assignment string, mapped []string) (marker source.Marker, err error) {
-	err = t.Do(ctx, func(ctx context.Context) (err error) {
-		marker, err = t.MaintainedTable.Marker(ctx, assignment, mapped)
-		return err
+func (t *SharedTable) Marker(ctx context.Context, assignment string, mapped []string) (source.Marker, error) {
+	return get(ctx, t, func(ctx context.Context) (source.Marker, error) {
+		return t.MaintainedTable.Marker(ctx, assignment, mapped)
 	})
-	return marker, err
 }
 
 // Deleter implements source.MaintainedTable.
 func (t *SharedTable) Deleter(ctx context.Context, archive string) (source.Deleter, error) {
-	d := sharedDeleter{table: t}
-	err := t.Do(ctx, func(ctx context.Context) (err error) {
-		d.deleter, err = t.MaintainedTable.Deleter(ctx, archive)
-		return err
-	})
-	return d, err
+	d, err := get(ctx, t, func(ctx context.Context) (source.Deleter, error) { return t.MaintainedTable.Deleter(ctx, archive) })
+	return sharedDeleter{table: t, deleter: d}, err
 }
 
 type sharedDeleter struct {
@@ -211,10 +210,6 @@ type sharedDeleter struct {
 	deleter source.Deleter
 }
 
-func (d sharedDeleter) Delete(ctx context.Context, rows []source.Candidate) (deleted int, err error) {
-	err = d.table.Do(ctx, func(ctx context.Context) (err error) {
-		deleted, err = d.deleter.Delete(ctx, rows)
-		return err
-	})
-	return deleted, err
+func (d sharedDeleter) Delete(ctx context.Context, rows []source.Candidate) (int, error) {
+	return get(ctx, d.table, func(ctx context.Context) (int, error) { return d.deleter.Delete(ctx, rows) })
 }
