@@ -125,10 +125,13 @@ func NewTemporarySource(c *config.Config, validate func(*source.Table) error, lo
 	return db, nil
 }
 
-// useAccount makes db reread its user and password for each connection.
+// useAccount makes db reread its user and password for each connection, and share a session with their other users.
 func useAccount(db Database, credentials config.Login) {
 	if credentials.Account != nil {
 		db.Capabilities().UseAccount(credentials.Account)
+	}
+	if credentials.Kept != nil {
+		db.Capabilities().ShareSession(credentials.Kept)
 	}
 }
 

@@ -50,6 +50,10 @@ type Source struct {
 	// ReuseConnections lets consecutive calls of the source share a connection, until stop closes it. It may be nil.
 	ReuseConnections func() (stop func())
 
+	// ShareSession makes the source's brief reads borrow the same session as the other sources that were given kept. It
+	// must be called before the first connection.
+	ShareSession func(kept *login.Kept)
+
 	// WatchUpdates gives the streams a watcher, and must be called before the first is opened. It is nil on Postgres,
 	// whose log does not show what an update has changed.
 	WatchUpdates func(UpdateWatcher)
@@ -93,7 +97,7 @@ type TableChanges struct {
 // Tables are named as by source.Table.String, and patterns as they are written.
 type Capture interface {
 	// Compare returns how the configured tables differ from those that at captures. It may be called after the source's
-	// Acquire or Judge has succeeded, while no stream is open.
+	// Acquire, Judge or Covered has succeeded, while no stream is open.
 	Compare(at source.Position) TableChanges
 	// Awaited returns the tables and patterns that the latest stream found not to be captured, and that the saved
 	// position still lacks. It may be called from any goroutine. The result must not be modified.

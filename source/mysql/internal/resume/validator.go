@@ -125,8 +125,7 @@ func (v *Validator) probe(ctx context.Context, from position.Start) error {
 
 // hasLastAtItsOffset is a shortcut for verifying a position with MySQL's GTIDs. It looks for the position's last
 // transaction at the file and offset where the stream read it. A false result proves nothing, and the caller then
-// dumps by GTID. That makes the server read the file from its start, up to a gigabyte, which is too slow as a rule:
-// continuous purging validates a position every few seconds.
+// dumps by GTID. That makes the server read the file from its start, up to a gigabyte, which is too slow as a rule.
 func (v *Validator) hasLastAtItsOffset(ctx context.Context, at position.Position) bool {
 	uuid := v.Client.Server.UUID
 	writtenHere := at.UsesMySQLGTIDs() && strings.HasPrefix(at.LastGTID, uuid+":")

@@ -27,7 +27,8 @@ const (
 )
 
 // monitor runs beside a stream. It periodically measures binlog retention and the server's clock, and verifies the
-// lease. It uses a new connection each time, so it notices when the address leads to another server.
+// lease. It uses a new connection each time, so it notices when the address leads to another server. The instance's
+// other jobs may borrow that until the next; see client.Client.ShareSession.
 type monitor struct {
 	client    *client.Client // a clone for the monitor alone
 	lease     *heldLease     // may be nil
@@ -49,6 +50,7 @@ func (m *monitor) confirm(pos source.Position) {
 }
 
 func (m *monitor) run(ctx context.Context) {
+	defer m.client.KeepSession()()
 	started := time.Now()
 	firstConfirm := m.firstConfirm
 	for {
@@ -77,10 +79,13 @@ func (m *monitor) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	q.Share()
 	defer q.Disconnect()
-	if err := m.client.Server.Identify(ctx, q); err != nil {
+	now, err := m.client.Server.Identify(ctx, q)
+	if err != nil {
 		return err
 	}
+	m.clock.observe(now)
 
 	if err := m.lease.cancelIfUnfit(m.client); err != nil { // m.lease may be nil
 		m.log.Warn("giving up the lease", zap.Error(err))
@@ -99,9 +104,6 @@ func (m *monitor) check(ctx context.Context) error {
 		return err
 	}
 
-	if err := m.clock.measure(ctx, q); err != nil {
-		return err
-	}
 	if pos := m.confirmed.Load(); pos != nil {
 		_, err = m.retention.update(ctx, q, *pos)
 	}
@@ -200,19 +202,6 @@ const currentAge = 2 * time.Second
 // It is safe for concurrent use.
 type serverClock struct {
 	ahead atomic.Int64 // a time.Duration
-}
-
-func (c *serverClock) measure(ctx context.Context, q *client.Session) error {
-	text, err := q.QueryValue(ctx, "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))")
-	if err != nil {
-		return fmt.Errorf("read the server's clock: %w", err)
-	}
-	micros, err := strconv.ParseInt(text, 10, 64)
-	if err != nil {
-		return fmt.Errorf("parse the server's time: %w", err)
-	}
-	c.observe(time.UnixMicro(micros))
-	return nil
 }
 
 // observe records the server's current time.
