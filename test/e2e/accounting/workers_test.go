@@ -42,7 +42,27 @@ func TestWorkersKeepOneSession(t *testing.T) {
 		}
 		expect.AtMost(t, "connections after the session was closed", proxy.Connects()-logins, want)
 		p.Stop(t)
-		expect.Equal(t, "warnings", e2e.CountWarnings(p, "cannot"), 0)
+		expect.Equal(t, "failures", strings.Count(p.Log(), `"msg":"cannot `), 0)
+	})
+}
+
+func TestWorkersFollowARenamedColumn(t *testing.T) {
+	e2e.EachParallel(t, postgresAndMySQL, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).AllowPurge().WithMarking().WithTopics()
+		p := f.StartActive("OUTBOXD_PURGE_AFTER=1s")
+		f.CommitOld("before", 3)
+		f.WaitRows(e2e.RowCounts{})
+
+		f.Exec("ALTER TABLE outbox RENAME COLUMN event_type TO type")
+		commit := func(aggregate, created string) {
+			f.Exec(strings.Replace(f.PurgeInsert("outbox", aggregate, 3, created, 0), "event_type", "type", 1))
+		}
+		commit("later", "2037-01-01 00:00:00")
+		commit("old", e2e.PurgeOld)
+		f.WaitRows(e2e.RowCounts{"later": 3})
+		f.WaitUnmarked(p, "every row is marked", "1 = 0")
+		p.Stop(t)
+		expect.Equal(t, "failures", strings.Count(p.Log(), `"msg":"cannot `), 0)
 	})
 }
 
