@@ -276,6 +276,7 @@ func (s *Source) Capabilities() capability.Source {
 		CheckResume:     s.checker.CheckResume,
 		GrantUnreadable: s.checker.GrantUnreadable,
 		WatchUpdates:    s.streamer.WatchUpdates,
+		HurryWhile:      s.streamer.HurryWhile,
 
 		ListSkimming: s.rows.ListSkimming,
 		ListFirst:    s.rows.ListFirst,

@@ -27,6 +27,7 @@ type Dialer struct {
 	Client       client.Client
 	Objects      catalog.Objects // the names of the slot and the publication
 	IdleInterval time.Duration
+	Awaited      func() bool // see replconn.Options
 	Kept         *login.Kept // for Borrow; may be nil
 }
 
@@ -103,6 +104,7 @@ func (d Dialer) ConnectReplication(ctx context.Context) (*replconn.Conn, error) 
 		Messages:     d.Objects.MessagePrefix != "",
 		ReadsCopy:    d.Objects.Temporary,
 		IdleInterval: d.IdleInterval,
+		Awaited:      d.Awaited,
 	})
 	if f := fault.As(err); f != nil {
 		if f.Code == fault.CodeGrantMissing || client.NoFreeWalsender(err) {
