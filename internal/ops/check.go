@@ -65,6 +65,7 @@ func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Log
 	if !slices.ContainsFunc(results, preventsLaterChecks) {
 		workingDB = db
 		results = append(results, checkMaintenance(ctx, c, db, log)...)
+		results = append(results, checkConnections(ctx, c, db, servers.loaded)...)
 	}
 
 	// What the remaining checks need from the database.

@@ -264,6 +264,9 @@ func (s *Source) Maintain(ctx context.Context, reader source.Source) (source.Mai
 // may change in any release.
 func (s *Source) Capabilities() capability.Source {
 	return capability.Source{
+		ConnectionLimit: func(context.Context) (capability.ConnectionLimit, error) {
+			return s.client.Server.ConnectionLimit(), nil
+		},
 		ReuseConnections: s.client.ReuseSessions,
 		ShareSession:     s.client.ShareSession,
 

@@ -322,6 +322,7 @@ func Coordinates(pos source.Position) (lsn uint64, err error) { return resume.Co
 // change in any release.
 func (s *Source) Capabilities() capability.Source {
 	return capability.Source{
+		ConnectionLimit:  s.dialer.ConnectionLimit,
 		ReuseConnections: s.dialer.Kept.Keep,
 		ShareSession:     func(kept *login.Kept) { s.dialer.Kept = kept },
 

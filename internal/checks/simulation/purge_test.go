@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/checks/simulation/history"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	workers "github.com/outboxd/outboxd/internal/delivery/maintenance"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
@@ -37,7 +38,9 @@ func (p *process) purgeConnector(c evidence.Config) purge.Connector {
 // purgeDuringLeases runs the purge worker as package app does, until the process ends.
 func (p *process) purgeDuringLeases(feed *pipeline.Feed) {
 	hooks := purge.Hooks{Purged: func(string, int) {}, Kept: func(string, purge.Counts) {}, Failed: func() {}, Succeeded: func() {}}
-	worker := purge.NewWorker(p.purgeConnector(evidence.Config{Next: feed.NextSaved}), 0, hooks, zap.NewNop())
+	connector := p.purgeConnector(evidence.Config{Next: feed.NextSaved})
+	session := workers.NewSession(connector.Open)
+	worker := purge.NewWorker(connector, session, 0, hooks, zap.NewNop())
 	for {
 		select {
 		case <-p.ctx.Done():
@@ -49,6 +52,7 @@ func (p *process) purgeDuringLeases(feed *pipeline.Feed) {
 				cancel()
 			}()
 			worker.Run(ctx)
+			session.Close()
 		}
 	}
 }

@@ -58,6 +58,9 @@ type Source struct {
 	// must be called before the first connection.
 	ShareSession func(kept *login.Kept)
 
+	// ConnectionLimit returns the limit of the source's user. Check must have passed.
+	ConnectionLimit func(context.Context) (ConnectionLimit, error)
+
 	// WatchUpdates gives the streams a watcher, and must be called before the first is opened. It is nil on Postgres,
 	// whose log does not show what an update has changed.
 	WatchUpdates func(UpdateWatcher)
@@ -82,6 +85,17 @@ type Source struct {
 	// Horizon is postgres.Source.Horizon, whose transaction id lets a recovery skip the rows of older transactions.
 	// It is nil on MySQL, whose rows do not name their transaction.
 	Horizon func(ctx context.Context) (xid uint32, relations []uint32, err error)
+}
+
+// InstanceConnections is how many database connections are enough for an instance, including the one that reads the log.
+// It opens more for a moment only if the user may have more.
+const InstanceConnections = 4
+
+// ConnectionLimit compares what a database user may open with what an instance cannot do without.
+type ConnectionLimit struct {
+	Allowed                 int    // 0 means any number
+	ForSnapshot, ForMarking int    // in all, with the lease and the log
+	Raise                   string // an SQL statement that leaves room for a pair and for commands
 }
 
 // TableChanges are the differences between the tables in OUTBOXD_TABLES and those that a position captures; see

@@ -8,7 +8,7 @@ import (
 
 // Content is a hash of a row's published columns. It is valid only in this process. The zero value is unknown.
 type Content struct {
-	names, values uint64
+	names, types, values uint64
 }
 
 // Differs reports whether two rows are known to have different values. That is unknown if a migration between them has
@@ -16,6 +16,9 @@ type Content struct {
 func (c Content) Differs(other Content) bool {
 	return c.names == other.names && c.values != other.values
 }
+
+// Converted reports whether a migration between two rows may have changed how their JSON is printed.
+func (c Content) Converted(other Content) bool { return c.types != other.types }
 
 // PublishedFunc returns the columns that a table's records depend on.
 type PublishedFunc func(*source.Table) ([]string, error)
@@ -34,6 +37,7 @@ type hashedColumns struct {
 	table   *source.Table
 	indexes []int
 	names   uint64
+	types   uint64
 }
 
 // NewHasher returns a Hasher. If published is nil, every Content is unknown.
@@ -47,7 +51,7 @@ func (h *Hasher) Content(row *source.Row) Content {
 		return Content{}
 	}
 	columns := h.columnsOf(row.Table)
-	c := Content{names: columns.names}
+	c := Content{names: columns.names, types: columns.types}
 	for _, i := range columns.indexes {
 		value := row.Values[i]
 		if value.State == source.Absent {
@@ -71,8 +75,10 @@ func (h *Hasher) columnsOf(t *source.Table) *hashedColumns {
 	h.byName[name] = h.last
 	names, _ := h.published(t) // validation reports an unusable table
 	for _, column := range names {
-		h.last.indexes = append(h.last.indexes, t.Column(column))
+		i := t.Column(column)
+		h.last.indexes = append(h.last.indexes, i)
 		h.last.names = extendHash(h.last.names, maphash.String(contentSeed, column))
+		h.last.types = extendHash(h.last.types, maphash.String(contentSeed, TypeOf(t.Columns[i])))
 	}
 	return h.last
 }

@@ -28,7 +28,7 @@ var fixTests = map[string]string{
 	"kafka.topic": "TestPrintedFixesResolveChecks", "kafka.dead_letter_topic": "TestPrintedFixesResolveChecks",
 	"kafka.acl.write": "TestPrintedCommandsGrantTheACLs", "kafka.acl.checkpoint": "TestPrintedCommandsGrantTheACLs", "kafka.acl.dead_letter": "TestPrintedCommandsGrantTheACLs",
 	"kafka.acl.idempotent_write": "TestPrintedCommandsGrantTheACLs", "kafka.transactional_id": "TestPrintedCommandsGrantTheACLs",
-	"kafka.create_topics": "TestBrokerAutoCreationIsFlagged", "kafka.replication": "TestCreatedTopicsUseConfiguredReplicationFactor", "record.timestamp": "TestTimestampZoneCorrectsLocalTimes",
+	"kafka.create_topics": "TestOnlyCheckMentionsBrokerAutoCreation", "kafka.replication": "TestCreatedTopicsUseConfiguredReplicationFactor", "record.timestamp": "TestTimestampZoneCorrectsLocalTimes",
 	"kafka.checkpoint_segments": "TestPrintedFixShrinksCheckpointSegments", "kafka.parked_events": "TestMistypedDeadLetterTopicIsReported", "kafka.dead_letter_settings": "TestUnreadableDeadLetterSettingsAreFlagged",
 	"kafka.compression": "TestCodecOfExistingTopicIsNamed",
 	"kafka.partitioner": "TestPartitionerOfExistingTopicIsNamed",
@@ -38,6 +38,7 @@ var fixTests = map[string]string{
 	"kafka.config":      "TestCheckPredictsTheStart",
 
 	"pg.wal_limit":   "TestWALLimitIsOneLineWithAWorkingFix",
+	"pg.connections": "TestConnectionLimitIsChecked", "mysql.connections": "TestConnectionLimitIsChecked",
 	"table.recovery": "TestAutoRecoveryIsPredictedByCheck",
 
 	"table.tenants": "TestTenantWaitsForItsFix", "table.unconfigured": "TestTenantsReplaceAList",

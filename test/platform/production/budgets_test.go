@@ -25,16 +25,18 @@ func TestCostsStayWithinBudget(t *testing.T) {
 				harness.Ctl(t, "start", service)
 			}
 
-			var guests []*guest
+			var guests []*guest // the last one's warm-up covers the idle ones
+			if service == "postgres" {
+				guests = append(guests, newPartitionedGuest(t), newGuestAmongManyTables(t))
+				execute(t, guests[0].DB, "ALTER SYSTEM SET autovacuum = off") // its visits would count as blocks
+				execute(t, guests[0].DB, "SELECT pg_reload_conf()")
+			}
 			for _, delivery := range []string{"at-least-once", "exactly-once"} {
 				guests = append(guests,
 					newGuest(t, service, delivery, "idle instance", idleInstance),
 					newGuest(t, service, delivery, "idle pair", idlePair),
 					newGuest(t, service, delivery, "busy instance", busyInstance),
 					newGuest(t, service, delivery, "production pair", productionPair))
-			}
-			if service == "postgres" {
-				guests = append(guests, newPartitionedGuest(t), newGuestAmongManyTables(t))
 			}
 			for _, g := range guests {
 				g.start()
@@ -105,7 +107,7 @@ func newPartitionedGuest(t *testing.T) *guest {
 		DO $$ BEGIN FOR i IN 1..300 LOOP
 			EXECUTE format('CREATE TABLE outbox_%s PARTITION OF outbox FOR VALUES FROM (%s) TO (%s)', i, i, i + 1);
 		END LOOP; END $$`)
-	execute(t, g.DB, "VACUUM ANALYZE") // or autovacuum would read the catalog during the test
+	execute(t, g.DB, "VACUUM ANALYZE")
 	return g
 }
 

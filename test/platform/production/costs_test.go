@@ -30,7 +30,7 @@ type budget struct {
 	blocks       int // that Postgres reads, also from its cache; 0 means any number
 }
 
-// These are the figures of docs/operate/performance.md.
+// docs/development/platforms.md lists these.
 const (
 	loginsPerInstance   = 2
 	sessionsPerInstance = 4 // and a WAL sender for the active one

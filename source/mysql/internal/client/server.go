@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -316,9 +317,23 @@ func (v *Server) requireConnections() error {
 	if limit := v.maxConnections; limit > 0 && limit < need {
 		return message.Config(fault.CodeServerSetting, nil, fmt.Sprintf("max_user_connections is %d for this user", limit),
 			advice.Detail("outboxd needs at least %d, and more for snapshots and standbys.", need),
-			advice.SQL("", fmt.Sprintf("ALTER USER %s WITH MAX_USER_CONNECTIONS 20", v.QuotedAccount())))
+			advice.SQL("", v.ConnectionLimit().Raise))
 	}
 	return nil
+}
+
+// ConnectionLimit returns the user's max_user_connections.
+func (v *Server) ConnectionLimit() capability.ConnectionLimit {
+	l := capability.ConnectionLimit{
+		Allowed:     int(v.maxConnections),
+		ForSnapshot: 4,
+		ForMarking:  3,
+		Raise:       fmt.Sprintf("ALTER USER %s WITH MAX_USER_CONNECTIONS 20", v.QuotedAccount()),
+	}
+	if v.MariaDB {
+		l.ForSnapshot = 3
+	}
+	return l
 }
 
 // RequireLogging fails for a read-only replica that does not log replicated changes, and so has no events.

@@ -108,8 +108,6 @@ func ddlTracesQuery(d dialect) string {
 	const tree = `
 		SELECT c.oid, c.relkind, c.relpersistence, c.reltoastrelid, c.relnamespace, c.relispartition,
 		       c.oid = ANY($2::oid[]) AS root,
-		       CASE WHEN c.oid = ANY($2::oid[]) THEN c.oid ELSE coalesce(pg_partition_root(c.oid)::oid, 0) END
-		         AS outbox,
 		       format('%I.%I', n.nspname, c.relname) AS name,
 		       a.xmin AS created,
 		       EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = $1 AND prrelid = c.oid) AS listed
@@ -117,6 +115,9 @@ func ddlTracesQuery(d dialect) string {
 		JOIN pg_namespace n ON n.oid = c.relnamespace
 		JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = -1
 		WHERE c.oid = ANY($2::oid[] || ARRAY(SELECT inhrelid FROM unnest($2::oid[]) t(oid), ` + partitionsOf + `))`
+
+	// outbox is the outbox table of t, a row of tree. It is looked up only for the few partitions that have a trace.
+	const outbox = `CASE WHEN t.root THEN t.oid ELSE coalesce(pg_partition_root(t.oid)::oid, 0) END`
 
 	// rewritten has the tables whose TOAST table is newer than they are, and which may thus have been unlogged for a
 	// while. VACUUM FULL, CLUSTER, TRUNCATE and SET TABLESPACE keep the TOAST table. Listed tables are left out,
@@ -129,7 +130,7 @@ func ddlTracesQuery(d dialect) string {
 	// and after ALTER trace_id DROP DEFAULT the column's catalog row no longer shows that it was added then.
 	// altered_since is true in that case.
 	const rewritten = `
-		SELECT t.name, t.outbox, t.reltoastrelid,
+		SELECT t.name, ` + outbox + ` AS outbox, t.reltoastrelid,
 		       a.xmin = d.xmin
 		         AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = t.oid AND xmin = a.xmin)
 		         AND NOT EXISTS (SELECT FROM pg_inherits
@@ -145,8 +146,8 @@ func ddlTracesQuery(d dialect) string {
 
 	// u: tables that are unlogged now.
 	const unloggedTraces = `
-		SELECT 'u' || oid, outbox, format('table %s is unlogged', name), format('ALTER TABLE %s SET LOGGED', name), ''
-		FROM tree
+		SELECT 'u' || oid, ` + outbox + `, format('table %s is unlogged', name), format('ALTER TABLE %s SET LOGGED', name), ''
+		FROM tree t
 		WHERE relkind = 'r' AND relpersistence = 'u'`
 
 	// t: tables with a new TOAST table.
@@ -163,13 +164,12 @@ func ddlTracesQuery(d dialect) string {
 	// validation can a migration explain a rewrite.
 	const columnTraces = `
 		SELECT ` + columnsTraceID + `, outbox, '', '', ''
-		FROM tree t
-		WHERE root AND (relkind = 'p' OR NOT listed)`
+		FROM (SELECT oid AS outbox FROM tree WHERE root AND (relkind = 'p' OR NOT listed)) t`
 
 	// s: tables that are published through their schema and were moved. SET SCHEMA updates the row in pg_depend.
 	schemaTraces := `
 		SELECT concat('s', d.xmin),
-		       t.outbox,
+		       t.oid,
 		       format('table %s was outside the published schema for a while', name),
 		       '',
 		       ''
@@ -182,7 +182,7 @@ func ddlTracesQuery(d dialect) string {
 	// p: outbox tables that became partitions, and whose rows are now sent as their parent's.
 	const partitionTraces = `
 		SELECT 'p' || t.oid,
-		       t.outbox,
+		       t.oid,
 		       format('table %s is a partition, and is published under the name of its parent', name),
 		       format('ALTER TABLE %s DETACH PARTITION %s',
 		              (pg_identify_object('pg_class'::regclass, i.inhparent, 0)).identity, name),

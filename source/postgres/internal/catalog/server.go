@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -40,23 +41,17 @@ func (s Settings) CountsAsStandby(application string) bool {
 	return strings.Contains(names, "*") || strings.Contains(names, strings.ToLower(pgsql.Quote(application)))
 }
 
-// ConnectionLimit is the lower of the role's and the database's CONNECTION LIMIT.
-type ConnectionLimit struct {
-	Sessions int    // -1 if there is no limit
-	Of       string // what ALTER must change, such as ROLE outboxd
-}
-
-// ReadConnectionLimit returns the limit that applies to the session's role.
-func (c *Conn) ReadConnectionLimit(ctx context.Context) (l ConnectionLimit, err error) {
+// ReadConnectionLimit returns the lower of the role's and the database's CONNECTION LIMIT.
+func (c *Conn) ReadConnectionLimit(ctx context.Context) (capability.ConnectionLimit, error) {
 	const query = `
-		SELECT sessions, what
+		SELECT CASE WHEN rolsuper THEN 0 ELSE greatest(allowed, 0) END, format('ALTER %s %I CONNECTION LIMIT 20', kind, name)
 		FROM pg_roles, pg_database,
-		     LATERAL (VALUES (rolconnlimit, format('ROLE %I', rolname)),
-		                     (datconnlimit, format('DATABASE %I', datname))) limits(sessions, what)
+		     LATERAL (VALUES (rolconnlimit, 'ROLE', rolname), (datconnlimit, 'DATABASE', datname)) limits(allowed, kind, name)
 		WHERE rolname = session_user AND datname = current_database()
-		ORDER BY sessions < 0, sessions
+		ORDER BY allowed < 0, allowed
 		LIMIT 1`
-	err = c.QueryRow(ctx, query).Scan(&l.Sessions, &l.Of)
+	l := capability.ConnectionLimit{ForSnapshot: 3, ForMarking: 4}
+	err := c.QueryRow(ctx, query).Scan(&l.Allowed, &l.Raise)
 	return l, client.Wrap(err, "read the connection limit")
 }
 

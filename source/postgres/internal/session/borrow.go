@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 )
@@ -100,9 +101,19 @@ func (d Dialer) BorrowBoth(ctx context.Context) (Conns, error) {
 	return Conns{db, repl}, nil
 }
 
+// ConnectionLimit implements capability.Source.ConnectionLimit.
+func (d *Dialer) ConnectionLimit(ctx context.Context) (capability.ConnectionLimit, error) {
+	db, err := d.Borrow(ctx)
+	if err != nil {
+		return capability.ConnectionLimit{}, err
+	}
+	defer db.Close()
+	return db.ReadConnectionLimit(ctx)
+}
+
 // hasNoConnectionLimit reports whether both the role and the database allow any number of sessions. Under a limit, a
 // kept session could take the place of one that this or another instance needs.
 func hasNoConnectionLimit(ctx context.Context, db *catalog.Conn) bool {
 	limit, err := db.ReadConnectionLimit(ctx)
-	return err == nil && limit.Sessions < 0
+	return err == nil && limit.Allowed == 0
 }

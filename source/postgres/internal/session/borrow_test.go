@@ -19,7 +19,7 @@ func newKeepingDialer(t *testing.T) (_ *wiretest.Server, _ Dialer, stop func()) 
 	s := wiretest.NewServer(t)
 	s.Answer(identifyQuery, wiretest.Row{wiretest.PID, "", "1000"})
 	s.Answer("'transaction_timeout'", wiretest.Row{""})
-	s.Answer("rolconnlimit", wiretest.Row{-1, "ROLE outboxd"})
+	s.Answer("rolconnlimit", wiretest.Row{0, ""})
 	s.Answer("SELECT current_user", wiretest.Row{"outboxd"})
 	s.Answer("IDENTIFY_SYSTEM", wiretest.Row{"7001", 1, "0/1", "shop"})
 	d := Dialer{Client: client.Client{URL: s.URL()}, Kept: new(login.Kept)}
@@ -58,7 +58,7 @@ func TestBorrowReusesASession(t *testing.T) {
 func TestBorrowDoesNotReuse(t *testing.T) {
 	for name, change := range map[string]func(s *wiretest.Server, stop func()){
 		"after stop":           func(_ *wiretest.Server, stop func()) { stop() },
-		"under a limit":        func(s *wiretest.Server, _ func()) { s.Answer("rolconnlimit", wiretest.Row{3, "ROLE outboxd"}) },
+		"under a limit":        func(s *wiretest.Server, _ func()) { s.Answer("rolconnlimit", wiretest.Row{3, ""}) },
 		"if limits are hidden": func(s *wiretest.Server, _ func()) { s.Fail("rolconnlimit", "42501", "permission denied") },
 		"a dropped role's":     func(s *wiretest.Server, _ func()) { s.Fail("SELECT current_user", "42704", "invalid role OID") },
 	} {

@@ -1,0 +1,51 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/preflight"
+)
+
+// checkConnections fails if the database user may open too few connections for what is configured. It warns of a limit
+// that only keeps an instance from its periodic checks, and has no result for a higher one.
+func checkConnections(ctx context.Context, c *config.Config, db components.Database, load checkpointLoader) []preflight.Result {
+	id := "pg.connections"
+	if c.Source.MySQL() {
+		id = "mysql.connections"
+	}
+	limit, err := db.Capabilities().ConnectionLimit(ctx)
+	if err != nil || limit.Allowed == 0 || limit.Allowed >= capability.InstanceConnections { // other checks report an outage
+		return nil
+	}
+
+	ownLogin := 0 // the workers' connection, if it is another user's
+	if c.Maintenance.Login.URL != "" {
+		ownLogin = 1
+	}
+	_, err = load()
+	for _, use := range []struct {
+		name   string
+		wanted bool
+		needs  int
+	}{
+		{"publishing", true, 2},
+		{"the snapshot", c.Start == "snapshot" && errors.Is(err, checkpoint.ErrNone), limit.ForSnapshot},
+		{"purging", c.Maintenance.PurgeAfter != nil, capability.InstanceConnections - ownLogin},
+		{"marking", c.Maintenance.MarkDelivered != "", limit.ForMarking - ownLogin},
+	} {
+		if use.wanted && limit.Allowed < use.needs {
+			found := fmt.Sprintf("the user's connection limit is %d, and %s needs %d", limit.Allowed, use.name, use.needs)
+			return []preflight.Result{finding.Fail(id, found, advice.SQL("", limit.Raise))}
+		}
+	}
+	found := fmt.Sprintf("the user's connection limit is %d, and an instance needs %d for its periodic checks and for a recovery", limit.Allowed, capability.InstanceConnections)
+	return []preflight.Result{finding.Warn(id, found, advice.SQL("", limit.Raise))}
+}
