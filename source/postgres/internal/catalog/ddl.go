@@ -182,7 +182,7 @@ func ddlTracesQuery(d dialect) string {
 	// p: outbox tables that became partitions, and whose rows are now sent as their parent's.
 	const partitionTraces = `
 		SELECT 'p' || t.oid,
-		       t.oid,
+		       t.oid AS outbox,
 		       format('table %s is a partition, and is published under the name of its parent', name),
 		       format('ALTER TABLE %s DETACH PARTITION %s',
 		              (pg_identify_object('pg_class'::regclass, i.inhparent, 0)).identity, name),
