@@ -22,13 +22,16 @@ func checkConnections(ctx context.Context, c *config.Config, db components.Datab
 		id = "mysql.connections"
 	}
 	limit, err := db.Capabilities().ConnectionLimit(ctx)
-	if err != nil || limit.Allowed == 0 || limit.Allowed >= capability.InstanceConnections { // other checks report an outage
+	gates := countTrue(c.WaitForVisibility, c.Postgres.WaitForStandby) // each has a connection of its own
+	enough := capability.InstanceConnections + gates
+	if err != nil || limit.Allowed == 0 || limit.Allowed >= enough { // other checks report an outage
 		return nil
 	}
 
-	ownLogin := 0 // the workers' connection, if it is another user's
-	if c.Maintenance.Login.URL != "" {
-		ownLogin = 1
+	ownLogin := countTrue(c.Maintenance.Login.URL != "") // the workers' connection may be another user's
+	purging := capability.InstanceConnections - ownLogin
+	if c.Source.MySQL() { // a proof needs the fourth for as long as the instance runs
+		purging += gates
 	}
 	_, err = load()
 	for _, use := range []struct {
@@ -38,7 +41,7 @@ func checkConnections(ctx context.Context, c *config.Config, db components.Datab
 	}{
 		{"publishing", true, 2},
 		{"the snapshot", c.Start == "snapshot" && errors.Is(err, checkpoint.ErrNone), limit.ForSnapshot},
-		{"purging", c.Maintenance.PurgeAfter != nil, capability.InstanceConnections - ownLogin},
+		{"purging", c.Maintenance.PurgeAfter != nil, purging},
 		{"marking", c.Maintenance.MarkDelivered != "", limit.ForMarking - ownLogin},
 	} {
 		if use.wanted && limit.Allowed < use.needs {
@@ -46,6 +49,15 @@ func checkConnections(ctx context.Context, c *config.Config, db components.Datab
 			return []preflight.Result{finding.Fail(id, found, advice.SQL("", limit.Raise))}
 		}
 	}
-	found := fmt.Sprintf("the user's connection limit is %d, and an instance needs %d for its periodic checks and for a recovery", limit.Allowed, capability.InstanceConnections)
+	found := fmt.Sprintf("the user's connection limit is %d, and an instance needs up to %d", limit.Allowed, enough)
 	return []preflight.Result{finding.Warn(id, found, advice.SQL("", limit.Raise))}
+}
+
+func countTrue(conditions ...bool) (n int) {
+	for _, holds := range conditions {
+		if holds {
+			n++
+		}
+	}
+	return n
 }

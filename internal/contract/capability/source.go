@@ -87,14 +87,14 @@ type Source struct {
 	Horizon func(ctx context.Context) (xid uint32, relations []uint32, err error)
 }
 
-// InstanceConnections is how many database connections are enough for an instance, including the one that reads the log.
-// It opens more for a moment only if the user may have more.
+// InstanceConnections is how many database connections are enough for an instance, besides a WAL sender and those of
+// the settings that make the stream wait. It opens more for a moment only if the user may have more.
 const InstanceConnections = 4
 
 // ConnectionLimit compares what a database user may open with what an instance cannot do without.
 type ConnectionLimit struct {
 	Allowed                 int    // 0 means any number
-	ForSnapshot, ForMarking int    // in all, with the lease and the log
+	ForSnapshot, ForMarking int    // in all
 	Raise                   string // an SQL statement that leaves room for a pair and for commands
 }
 

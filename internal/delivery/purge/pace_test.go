@@ -63,3 +63,17 @@ func TestWorkerReplacesAClosedSessionWithoutAFailure(t *testing.T) {
 		expect.Equal(t, "log entries", w.logs.Len(), 0)
 	})
 }
+
+// The tail stops at the first young row, so only the sweep meets the unreadable one.
+func TestFailingSweepIsReportedAndRests(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db := newFakeDB(t)
+		db.addRows(10, time.Hour)
+		db.unreadable = db.ids()[9]
+		w := startWorker(t, db, week)
+		w.runFor(time.Minute)
+		expect.AtLeast(t, "reported failures", w.failures, 1)
+		expect.AtMost(t, "failed statements", db.refusals, 15)
+	})
+}

@@ -33,6 +33,7 @@ type fakeDB struct {
 	unordered     bool
 	otherSettings bool
 	disconnected  bool // the next listing fails
+	unreadable    int  // the id of a row at which each listing fails
 	deleteErr     error
 	mappingErr    error
 	dropErrs      []error // of the next calls
@@ -40,9 +41,12 @@ type fakeDB struct {
 	announced               bool
 	listed, proofs, deletes int
 	examined, logins        int
+	refusals                int
 	drops                   []source.Digest
 	turns                   atomic.Int64 // orders a test's reads before a worker's next pass, for the race detector
 }
+
+var errRefused = errors.New("timestamp out of range")
 
 type fakeRow struct {
 	status         evidence.Reason
@@ -101,7 +105,7 @@ func (db *fakeDB) Table() *source.Table                                    { ret
 func (db *fakeDB) Deleter(context.Context, string) (source.Deleter, error) { return db, nil }
 
 func (db *fakeDB) Reopen(context.Context) (source.Maintenance, error) { return db, nil }
-func (db *fakeDB) Survives(error) bool                                { return false }
+func (db *fakeDB) Survives(err error) bool                            { return errors.Is(err, errRefused) }
 func (db *fakeDB) MissingAgeIndex() string                            { return "" }
 func (db *fakeDB) KeyFollowsAge() bool                                { return !db.unordered }
 
@@ -121,6 +125,12 @@ func (db *fakeDB) Candidates(_ context.Context, q source.CandidateQuery) (source
 		}
 		if db.examined == limit {
 			return page, nil
+		}
+		if id == db.unreadable {
+			if db.refusals++; db.refusals > 1000 { // a loop without a pause would never let the test's clock advance
+				db.unreadable = 0
+			}
+			return page, errRefused
 		}
 		db.examined++
 		young := q.OlderThan > 0 && time.Since(row.created) < q.OlderThan

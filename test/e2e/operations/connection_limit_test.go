@@ -66,6 +66,16 @@ func TestConnectionLimitIsChecked(t *testing.T) {
 	})
 }
 
+func TestWaitingForVisibilityNeedsAnotherConnection(t *testing.T) {
+	t.Parallel()
+	f := newLimitedFixture(t, e2e.On("mariadb"), 4)
+	f.Env["OUTBOXD_WAIT_FOR_VISIBILITY"] = "true"
+	problem := f.Problem(connectionsCheck(f))
+	expect.Equal(t, "the status", problem.Status, preflight.Fail)
+	f.Paste(problem.Commands...)
+	requirePurgingAndMarking(t, f)
+}
+
 func TestFourConnectionsAreEnough(t *testing.T) {
 	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
 		f := newLimitedFixture(t, v, 4)

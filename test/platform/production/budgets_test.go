@@ -105,7 +105,7 @@ func newPartitionedGuest(t *testing.T) *guest {
 		CREATE TABLE outbox (LIKE model INCLUDING ALL) PARTITION BY RANGE (id);
 		ALTER TABLE outbox OWNER TO cdc;
 		DO $$ BEGIN FOR i IN 1..300 LOOP
-			EXECUTE format('CREATE TABLE outbox_%s PARTITION OF outbox FOR VALUES FROM (%s) TO (%s)', i, i, i + 1);
+			EXECUTE format('CREATE TABLE outbox_%s PARTITION OF outbox FOR VALUES FROM (%1$s) TO (%s)', i, i + 1);
 		END LOOP; END $$`)
 	execute(t, g.DB, "VACUUM ANALYZE")
 	return g

@@ -8,7 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/timers"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/lease"
@@ -126,17 +125,10 @@ func (m *monitor) run(ctx context.Context) {
 }
 
 // replaceSession logs in again. If the server refuses that, as it does when it is full or the password has expired, the
-// stream goes on, and so must the checks on the old session. Only a role that has no room for both gives that up first.
+// stream goes on, and so must the checks on the old session.
 func (m *monitor) replaceSession(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, monitorTimeout)
 	defer cancel()
-	if old := m.dialer.BorrowUntested(ctx); old != nil {
-		limit, _ := old.ReadConnectionLimit(ctx) // after an error, Allowed is 0
-		if limit.Allowed > 0 && limit.Allowed <= capability.InstanceConnections {
-			old.Discard()
-		}
-		old.Close()
-	}
 	db, err := m.login(ctx)
 	if err != nil {
 		m.log.Debug("cannot see where the database's address leads", zap.Error(err))
