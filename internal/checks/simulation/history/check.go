@@ -244,7 +244,7 @@ func (c *checker) checkDuplicates() {
 		for i, next := range r.writes[1:] {
 			previous := r.writes[i]
 			cause := c.causeOfRepeat(r, previous, next)
-			if cause != nil || previous.Late {
+			if cause != nil || previous.Late || c.isSentOnWaking(next) {
 				explained++
 			}
 			// MaxDuplicates does not apply to a release, whose own limit exceeds any simulated history.
@@ -277,6 +277,14 @@ func (c *checker) causeOfRepeat(r *row, previous, next *Event) *Event {
 		return c.interruption(previous, next, anyProcess)
 	}
 	return cause
+}
+
+// isSentOnWaking reports whether a write is that of a process whose lease was ended while it was frozen. It may send
+// before it notices that, and so after its successor. checkPublisher limits for how long.
+func (c *checker) isSentOnWaking(write *Event) bool {
+	return write.Late && slices.ContainsFunc(c.Events, func(e Event) bool {
+		return e.Kind == SplitBrain && e.Process == write.Process && e.At <= write.Sent && write.Sent-e.At < leaseValidity
+	})
 }
 
 // anyProcess makes interruption consider all processes.

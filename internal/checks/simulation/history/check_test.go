@@ -11,7 +11,7 @@ import (
 // Process a writes until the word "b". A record is late after the suffix "!", and altered after "?".
 // A transaction continues after a commit with "+".
 func parse(script string) *History {
-	kinds := map[byte]Kind{'c': Commit, 'r': Record, 'l': Letter, 'p': Purge, 'x': Excuse, 'a': Repeat, 'I': Interrupt, 'L': LogLoss, 'R': Recovery, 'N': Renew, 'S': LostStop, 'F': FaultsEnded, 'C': CaughtUp, 'U': Unexpected}
+	kinds := map[byte]Kind{'c': Commit, 'r': Record, 'l': Letter, 'p': Purge, 'x': Excuse, 'a': Repeat, 'I': Interrupt, 'L': LogLoss, 'R': Recovery, 'N': Renew, 'B': SplitBrain, 'S': LostStop, 'F': FaultsEnded, 'C': CaughtUp, 'U': Unexpected}
 	h, process := &History{MaxDuplicates: 2}, "a"
 	h.Events = []Event{{Kind: Renew, Process: "a"}, {Kind: Renew, Process: "b"}}
 	var start time.Duration
@@ -61,6 +61,8 @@ func TestCheck(t *testing.T) {
 		{"first copies swapped by a recovery", "c1 c2 r2 R r1 F C", Order},
 		{"replay of letters cut short by a recovery", "c1 c2 l1 l2 I l1 R r1 r2 r1 F C", ""},
 		{"late duplicate", "c1 c2 I r1 r2 I r1! F C", ""},
+		{"duplicate of a process that wakes without its lease", "c1 r1 b B r1! F C", ""},
+		{"late duplicate of a process that knows of its loss", "c1 r1 b r1! F C", DuplicateBound},
 		{"duplicate without a cause", "c1 r1 r1 F C", DuplicateBound},
 		{"cause before the first copy", "c1 I r1 r1 F C", DuplicateBound},
 		{"cause in another process", "c1 r1 b I r1 F C", DuplicateBound},
