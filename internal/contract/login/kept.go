@@ -17,6 +17,7 @@ type Kept struct {
 	mu       sync.Mutex
 	keepers  int
 	session  Session       // also while it is borrowed; nil if there is none
+	loggedIn time.Time     // of the latest adopted session
 	returned chan struct{} // closed at the end of the loan; nil if the session is idle
 }
 
@@ -49,12 +50,14 @@ func (k *Kept) IsWanted() bool {
 	return k.keepers > 0
 }
 
-// Adopt puts a new session in place of the kept one, as if the caller had borrowed it.
-func (k *Kept) Adopt(s Session) {
+// Adopt puts a new session in place of the kept one, as if the caller had borrowed it. It does nothing if it has already
+// adopted one that logged in later, and may thus be on a new primary.
+func (k *Kept) Adopt(s Session, loggedIn time.Time) {
 	k.update(func() Session {
-		if k.keepers == 0 {
-			return nil
+		if k.keepers == 0 || loggedIn.Before(k.loggedIn) {
+			return k.session
 		}
+		k.loggedIn = loggedIn
 		return s
 	})
 }

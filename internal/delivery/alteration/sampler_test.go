@@ -95,6 +95,12 @@ func (a *application) reread(_ context.Context, t *source.Table, ids [][]byte) (
 	return rows, nil
 }
 
+func (a *application) counts() (reads, rows int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.reads, a.rowsRead
+}
+
 func (a *application) record(_ string, ids [][]byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -131,13 +137,15 @@ func TestHealthyApplicationCostsAFewRows(t *testing.T) {
 		const minutes = 10
 		a.writeFor(minutes*time.Minute, func() {})
 		synctest.Wait()
-		expect.AtMost(t, "reads", a.reads, 4*minutes)
-		expect.AtMost(t, "rows read", a.rowsRead, 50*minutes)
+		reads, rows := a.counts()
+		expect.AtMost(t, "reads", reads, 4*minutes)
+		expect.AtMost(t, "rows read", rows, 50*minutes)
 
 		rest()
-		before := a.reads
+		before, _ := a.counts()
 		rest()
-		expect.Equal(t, "reads while idle", a.reads-before, 0)
+		after, _ := a.counts()
+		expect.Equal(t, "reads while idle", after-before, 0)
 	})
 }
 
@@ -163,10 +171,11 @@ func TestRareEventIsChecked(t *testing.T) {
 		expect.Equal(t, "recorded rows", len(a.recorded), 1)
 		expect.Equal(t, "rows in doubt", a.doubtedUntil, 0)
 
-		before := a.rowsRead
+		_, before := a.counts()
 		a.writeFor(time.Minute, func() {})
 		synctest.Wait()
-		expect.AtMost(t, "rows read in a later minute", a.rowsRead-before, 60)
+		_, after := a.counts()
+		expect.AtMost(t, "rows read in a later minute", after-before, 60)
 	})
 }
 

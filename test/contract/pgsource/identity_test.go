@@ -124,7 +124,11 @@ func (m *migration) read(t *testing.T, meanwhile func(), done func(ids []string)
 		b, err := stream.Next(ctx)
 		if errors.Is(err, source.ErrReopen) { // it has reported a swap or an attached partition
 			_ = stream.Close(ctx)
-			stream = sourcesuite.Open(t, m.source, m.at)
+			reopened, err := m.source.Open(ctx, m.at) // it also sees DDL that ended after the monitor's validation
+			if err != nil {
+				return ids, err
+			}
+			stream = reopened
 			continue
 		}
 		if err != nil {

@@ -145,7 +145,15 @@ func (c *Client) Connect(ctx context.Context) (*Session, error) {
 // ConnectAnew opens a session on the pinned address, or otherwise on the first address that is usable. It reaches the
 // server that the address leads to now.
 func (c *Client) ConnectAnew(ctx context.Context) (*Session, error) {
-	c.kept.DropIf(func(login.Session) bool { return true })
+	q, err := c.connectToAny(ctx)
+	if err != nil {
+		return nil, err
+	}
+	q.reusable = true
+	return q, nil
+}
+
+func (c *Client) connectToAny(ctx context.Context) (*Session, error) {
 	if c.Pinned != "" {
 		return c.ConnectTo(ctx, c.Pinned)
 	}

@@ -10,8 +10,8 @@ import (
 // ShareSession makes c share a session with the other clients that were given kept, while one of them calls KeepSession.
 // Earlier clones do not take part.
 //
-// The shared session is always that of the latest login, because each login begins by ending it. So it does not take
-// the place of another, and what a caller has read on a session of its own is never compared with a former primary.
+// Each login of Connect replaces the shared session. So what a caller has read on a session of its own is never compared
+// with an older session, which might be on a former primary.
 func (c *Client) ShareSession(kept *login.Kept) { c.kept = kept }
 
 // KeepSession keeps the shared session open until stop is called, unless the user may open only a few. The caller must
@@ -30,15 +30,17 @@ func (s *sharedSession) Close() { s.asNew.quit() }
 
 // Share offers a result of ConnectAnew to later calls of Connect, if it is as good as new when it is disconnected.
 func (q *Session) Share() {
-	q.reusable = true
 	q.shared = new(sharedSession)
 	q.shared.asNew = *q
-	q.client.kept.Adopt(q.shared)
+	q.client.kept.Adopt(q.shared, q.loggedInAt)
 }
 
-// borrow returns the shared session, or nil. It does not wait for it, because a caller may hold it for long.
+// borrowPatience is short, because another caller may use the shared session up, or be the one that waits.
+const borrowPatience = 100 * time.Millisecond
+
+// borrow returns the shared session, or nil.
 func (c *Client) borrow(ctx context.Context) *Session {
-	s, ok := c.kept.Borrow(ctx, 0).(*sharedSession)
+	s, ok := c.kept.Borrow(ctx, borrowPatience).(*sharedSession)
 	if !ok {
 		return nil
 	}

@@ -79,8 +79,8 @@ func (m *monitor) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	q.Share()
 	defer q.Disconnect()
+	defer q.Share() // only at the end, so that the previous session can be borrowed meanwhile
 	now, err := m.client.Server.Identify(ctx, q)
 	if err != nil {
 		return err

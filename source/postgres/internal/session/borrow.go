@@ -60,7 +60,7 @@ func (d Dialer) BorrowUntested(ctx context.Context) *catalog.Conn {
 // Share makes a result of Connect the session that later callers borrow, once it is closed.
 func (d Dialer) Share(db *catalog.Conn) {
 	s := &keptSession{conn: db.Conn, server: client.SessionOf(db.PgConn()).Server}
-	d.Kept.Adopt(s)
+	d.Kept.Adopt(s, time.Now())
 	d.returnAtClose(db, s)
 }
 
