@@ -108,9 +108,10 @@ func (l life) expectCostsWithinBudget() {
 	l.meter.expectWithin(name, c, productionPair)
 	expect.AtLeast(l.t, "bytes sent to Kafka", sent, 1)
 	expect.AtLeast(l.t, "renewed Kafka sessions", l.renewedSessions()-renewals, 2)
-	// A pass may fetch twice its records, and 16 KiB of each partition. Most other bytes acknowledge the events.
-	const recordBytes, answerBytes, partitions = padding + 300, 200, 12
-	fetched := 2*c.purged*recordBytes + c.minutes()*partitions*16<<10
+	// A pass may fetch twice its records, and 16 KiB of each partition. A broker sends whole batches, and those of the
+	// history are large, so a window may also have one that serves several passes. Most other bytes acknowledge the events.
+	const recordBytes, batchBytes, answerBytes, partitions = padding + 300, 256 << 10, 200, 12
+	fetched := 2*c.purged*recordBytes + partitions*(c.minutes()*16<<10+batchBytes)
 	expect.AtMost(l.t, "bytes from Kafka", int(received), fetched+c.events*answerBytes)
 
 	var r report
