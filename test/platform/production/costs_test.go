@@ -165,7 +165,7 @@ func (m meter) expectWithin(name string, c costs, b budget) {
 	}
 	expect.Equal(m.t, name+": the database's log", strings.Join(c.log, "\n"), "")
 
-	// A counter that stands still is broken, and would meet every budget.
+	// A counter that never grows is broken, and would meet every budget.
 	expect.AtLeast(m.t, name+": statements", c.statements, 1)
 	expect.AtLeast(m.t, name+": sessions at once", c.sessions, 2)
 	expect.AtLeast(m.t, name+": outbox rows read", c.rowsRead, min(b.rowsPerEvent, 1))
