@@ -40,7 +40,7 @@ type monitor struct {
 	awaitsMove bool // the server is a former primary; see moveInterval
 
 	confirmed    atomic.Pointer[source.Position] // the last saved position, for which retention is measured
-	firstConfirm chan struct{}                   // closed by the first confirm, to trigger a check
+	firstConfirm chan struct{}                   // closed by the first confirm
 	once         sync.Once
 }
 
@@ -60,11 +60,11 @@ func (m *monitor) run(ctx context.Context) {
 		}
 		select {
 		case <-firstConfirm:
-			firstConfirm = nil // it stays closed, so stop selecting it
 		case <-time.After(interval):
 		case <-ctx.Done():
 			return
 		}
+		firstConfirm = nil // it may only bring the first check forward, and never adds one
 		if err := m.check(ctx); err != nil {
 			m.log.Debug("periodic server check failed", zap.Error(err))
 		}

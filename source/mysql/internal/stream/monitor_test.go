@@ -1,11 +1,19 @@
 package stream
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
@@ -40,6 +48,32 @@ func TestEstimatesTimeUntilPurge(t *testing.T) {
 		if got := l.Seconds(); l.Left != c.left || got != c.seconds && !(c.seconds < 0 && got > 1e300) {
 			t.Errorf("%s: %+v, %v s", c.name, l, got)
 		}
+	}
+}
+
+// An idle connector saves its first checkpoint after a minute. That must not add a login to the periodic ones.
+func TestMonitorLogsInOncePerInterval(t *testing.T) {
+	t.Parallel()
+	for confirmedAfter, want := range map[time.Duration][]time.Duration{
+		time.Second:      {time.Second, 31 * time.Second, 61 * time.Second},
+		45 * time.Second: {30 * time.Second, 60 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			var logins []time.Duration
+			c, err := client.New(client.Config{URL: "mysql://cdc@127.0.0.1/shop", Password: func() (string, error) {
+				logins = append(logins, time.Since(began))
+				return "", errors.New("no password, so that nothing is dialed")
+			}}, zap.NewNop())
+			require.NoError(t, "create the client", err)
+			m := &monitor{client: c, log: zap.NewNop(), firstConfirm: make(chan struct{})}
+			time.AfterFunc(confirmedAfter, func() { m.confirm("") })
+
+			ctx, cancel := context.WithTimeout(t.Context(), 80*time.Second)
+			defer cancel()
+			m.run(ctx)
+			expect.Equal(t, "logins", fmt.Sprint(logins), fmt.Sprint(want))
+		})
 	}
 }
 
