@@ -97,7 +97,13 @@ func NewEngineTables(c *config.Config, log *zap.Logger) (*evidence.Tables, error
 	if err != nil {
 		return nil, err
 	}
-	tables := &evidence.Tables{DB: db, Columns: IDColumns(c), Counted: CountedColumns(c), Selects: router.Selects}
+	tables := &evidence.Tables{
+		DB:      db,
+		Columns: IDColumns(c),
+		Counted: CountedColumns(c),
+		Selects: router.Selects,
+		First:   db.Capabilities().ListFirst,
+	}
 	if c.HasPatterns() {
 		tables.Only = func(names []string) (source.Lister, error) { return NewLister(c, names, log) }
 	}

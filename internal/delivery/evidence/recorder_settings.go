@@ -145,6 +145,9 @@ func (ts Tables) Published(ctx context.Context, at checkpoint.Checkpoint) (map[s
 	if err != nil {
 		return nil, err
 	}
+	if err := ts.refuseTooManyRows(ctx); err != nil {
+		return nil, err
+	}
 	proof := ts.proofOf(at, state)
 	audit := NewAudit(proof, Cleanup{})
 	var all []Row
@@ -193,4 +196,25 @@ func (ts Tables) Published(ctx context.Context, at checkpoint.Checkpoint) (map[s
 	}
 	maps.DeleteFunc(published, func(name string, _ source.RowSet) bool { return proof.pending.isIncomplete(name) })
 	return published, nil
+}
+
+// refuseTooManyRows fails if the tables begin with more than maxListedRows events. It is cheap, whereas a listing first
+// reads the whole backlog from the log.
+func (ts Tables) refuseTooManyRows(ctx context.Context) error {
+	if ts.First == nil {
+		return nil
+	}
+	events := 0
+	err := ts.First(ctx, ts.Columns, maxListedRows+1, func(rows []source.Listed) error {
+		for i := range rows {
+			if ts.Selects(&rows[i].Row) {
+				events++
+			}
+		}
+		return nil
+	})
+	if events > maxListedRows {
+		return errTooManyRows
+	}
+	return err
 }

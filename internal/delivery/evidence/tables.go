@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
@@ -26,6 +27,7 @@ type Tables struct {
 	Columns func(*source.Table) (id, created string, err error) // as in source.Listing
 	Counted ColumnsFunc                                         // the columns by which the tally counts rows
 	Selects func(*source.Row) bool                              // reports whether a row is an event
+	First   capability.ListFirst                                // may be nil
 	// Only returns a source that has just some of the tables. If it is nil, DB is used.
 	Only func(tables []string) (source.Lister, error)
 }

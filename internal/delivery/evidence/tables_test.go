@@ -2,11 +2,14 @@ package evidence
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
@@ -19,7 +22,48 @@ type listedWorld struct {
 }
 
 func (w listedWorld) List(_ context.Context, _ source.Listing, take func([]source.Listed) error) error {
-	return take(w.rows)
+	for batch := range slices.Chunk(w.rows, 1000) {
+		if err := take(batch); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w listedWorld) listFirst(ctx context.Context, _ func(*source.Table) (string, string, error), limit int, take func([]source.Listed) error) error {
+	w.rows = w.rows[:min(limit, len(w.rows))]
+	return w.List(ctx, source.Listing{}, take)
+}
+
+// A start with new settings must not read a large backlog twice, only to find that its rows are too many to list.
+func TestPublishedReadsTheLogOnlyIfTheRowsFit(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		rows, events int
+		fits         bool
+	}{
+		{rows: maxListedRows, events: maxListedRows, fits: true},
+		{rows: maxListedRows + 1, events: 1, fits: true},
+		{rows: maxListedRows + 1, events: maxListedRows + 1},
+	} {
+		db := listedWorld{world: &world{}}
+		for id := range c.rows {
+			db.rows = append(db.rows, source.Listed{Row: source.Row{Table: outbox, Tx: &source.Tx{}, Values: []source.Value{{Data: []byte(strconv.Itoa(id))}}}})
+		}
+		tables := Tables{
+			DB: db, First: db.listFirst,
+			Counted: func(*source.Table) tally.Columns { return tally.Columns{ID: "id"} },
+			Columns: func(*source.Table) (id, created string, err error) { return "id", "", nil },
+			Selects: func(r *source.Row) bool {
+				id, _ := strconv.Atoi(string(r.Values[0].Data))
+				return id < c.events
+			},
+		}
+		_, err := tables.Published(t.Context(), savedAt(0))
+		name := fmt.Sprintf("%d events in %d rows", c.events, c.rows)
+		expect.Equal(t, name+": listed", err == nil, c.fits)
+		expect.Equal(t, name+": the log was read", slices.Contains(db.calls, "unread"), c.fits)
+	}
 }
 
 // Only a row that nothing else explains makes a loss certain, because that makes the connector unready.
