@@ -85,16 +85,16 @@ func (m meter) start() (end func() costs) {
 	lowest, highest := m.ids()
 	m.proxy.MostOpen()
 	began := time.Now()
-	before := m.read()
+	before, blocksBefore := m.read(), m.blocks()
 	return func() costs {
 		m.t.Helper()
 		time.Sleep(time.Until(began.Add(window())))
-		after := m.read()
+		blocksAfter, after := m.blocks(), m.read() // in this order, so that the blocks which read needs do not count
 		c := costs{took: time.Since(began), sessions: m.proxy.MostOpen()}
 		c.statements = after.statements - before.statements
 		c.logins = after.logins - before.logins
 		c.rowsRead = after.rowsRead - before.rowsRead
-		c.blocks = after.blocks - before.blocks
+		c.blocks = blocksAfter - blocksBefore
 		c.log = after.log[len(before.log):]
 		lowestNow, highestNow := m.ids()
 		c.purged, c.events = lowestNow-lowest, highestNow-highest
@@ -105,10 +105,17 @@ func (m meter) start() (end func() costs) {
 // ids returns the range of the table's ids. The application rolls some inserts back, and those count as events.
 func (m meter) ids() (lowest, highest int) {
 	m.t.Helper()
-	require.NoError(m.t, "read the ids", m.db.SQL().QueryRowContext(m.t.Context(),
-		"SELECT coalesce(min(id), 0), coalesce(max(id), 0) FROM outbox").Scan(&lowest, &highest))
+	query := "SELECT lowest, highest FROM (SELECT coalesce(min(id), 0) AS lowest, coalesce(max(id), 0) AS highest FROM outbox) ids"
+	if isPostgres(m.db) {
+		query += ", " + reportAtOnce
+	}
+	require.NoError(m.t, "read the ids", m.db.SQL().QueryRowContext(m.t.Context(), query).Scan(&lowest, &highest))
 	return lowest, highest
 }
+
+// reportAtOnce is a FROM item that makes Postgres count what the query has read before it answers. Otherwise it may do so
+// ten seconds later, within the window. One query of 300 partitions reads more blocks than outboxd does in a minute.
+const reportAtOnce = "pg_stat_force_next_flush()"
 
 // postgresLogPrefix is a log_line_prefix that names the session, as the test servers' does.
 const postgresLogPrefix = "%m [%p] %q%u@%d "
@@ -137,9 +144,17 @@ func (m meter) read() counters {
 	}
 	// A session reports these counts some seconds late, at both ends of a window.
 	c.rowsRead = count(`SELECT (seq_tup_read + (SELECT coalesce(sum(idx_tup_read), 0) FROM pg_stat_user_indexes WHERE relid = t.relid))::bigint
-		FROM pg_stat_user_tables t WHERE relname = 'outbox'`)
-	c.blocks = count("SELECT blks_hit + blks_read FROM pg_stat_database WHERE datname = current_database()")
+		FROM pg_stat_user_tables t, %s WHERE relname = 'outbox'`, reportAtOnce)
 	return c
+}
+
+// blocks returns how many blocks Postgres has read in the database, for any session.
+func (m meter) blocks() int {
+	m.t.Helper()
+	if !isPostgres(m.db) {
+		return 0
+	}
+	return int(number(m.t, m.db, "SELECT blks_hit + blks_read FROM pg_stat_database WHERE datname = current_database()"))
 }
 
 // minutes returns how many minutes have begun in the window.
@@ -154,8 +169,7 @@ func (m meter) expectWithin(name string, c costs, b budget) {
 	} else {
 		b.rows = 0
 	}
-	const ownReads = 4 // of meter.ids, whose session may report them late
-	rows := ownReads + b.rows*c.minutes() + b.rowsPerEvent*max(c.events, c.purged)
+	rows := b.rows*c.minutes() + b.rowsPerEvent*max(c.events, c.purged)
 	expect.AtMost(m.t, name+": statements", c.statements, b.statements*c.minutes())
 	expect.AtMost(m.t, name+": logins", c.logins, b.instances*loginsPerInstance*c.minutes())
 	expect.AtMost(m.t, name+": sessions at once", c.sessions, sessions)
