@@ -85,7 +85,7 @@ func (c *Client) OpenDump(ctx context.Context, from DumpRequest) (conn net.Conn,
 
 // startDump sets the session up as a replica would, and requests the binlog.
 func (q *Session) startDump(ctx context.Context, from DumpRequest) (checksummed bool, err error) {
-	q.reusable = false
+	q.useUp()
 	checksummed, locked, err := q.configureDump(ctx, from)
 	if err != nil {
 		return false, fmt.Errorf("set up the dump: %w", err)

@@ -19,7 +19,7 @@ type RowHandler = func(columns []ResultColumn, row [][]byte) error
 // numbers and loses digits. If handle fails, the remaining rows are discarded so that the session stays usable, and
 // its error is returned.
 func (q *Session) QueryRows(ctx context.Context, query string, handle RowHandler) error {
-	q.reusable = false // the query may have an operator's SQL, which can do anything to a session
+	q.useUp() // the query may have an operator's SQL, which can do anything to a session
 	return q.interruptible(ctx, func() error { return q.readRows(query, handle) })
 }
 

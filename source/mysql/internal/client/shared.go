@@ -35,8 +35,14 @@ func (q *Session) Share() {
 	q.client.kept.Adopt(q.shared, q.loggedInAt)
 }
 
-// borrowPatience is short, because another caller may use the shared session up, or be the one that waits.
-const borrowPatience = 100 * time.Millisecond
+// useUp makes the session unfit for other callers, and tells those that wait for it.
+func (q *Session) useUp() {
+	q.reusable = false
+	q.client.kept.Return(q.shared, false)
+}
+
+// borrowPatience outlasts a slow statement. It is limited, because the borrower may never return the session.
+const borrowPatience = time.Second
 
 // borrow returns the shared session, or nil.
 func (c *Client) borrow(ctx context.Context) *Session {
