@@ -132,11 +132,9 @@ func (c Catalog) Describe(ctx context.Context, tables []sqltext.TableName) (*sch
 
 // describeAll adds the definitions of the tables to set. It omits a table for which the server returns an error.
 func (q *Session) describeAll(ctx context.Context, tables []sqltext.TableName, set *schema.Set) error {
-	wasReusable := q.reusable
-	if _, err := q.Query(ctx, "SET @lock_wait_timeout = @@lock_wait_timeout, SESSION lock_wait_timeout = 1"); err != nil {
+	if _, err := q.run(ctx, "SET @lock_wait_timeout = @@lock_wait_timeout, SESSION lock_wait_timeout = 1"); err != nil {
 		return fmt.Errorf("read the definitions of the tables: %w", err)
 	}
-	q.reusable = wasReusable // the setting is restored below
 	for _, t := range tables {
 		if err := q.describe(ctx, t, set); err != nil && !fromServer(err) {
 			q.reusable = false
@@ -144,8 +142,7 @@ func (q *Session) describeAll(ctx context.Context, tables []sqltext.TableName, s
 		}
 	}
 	if q.reusable { // one round trip saves the next caller a login
-		_, err := q.Query(ctx, "SET SESSION lock_wait_timeout = @lock_wait_timeout")
-		q.reusable = err == nil
+		_, _ = q.run(ctx, "SET SESSION lock_wait_timeout = @lock_wait_timeout") // a failure makes the session unfit for reuse
 	}
 	return nil
 }

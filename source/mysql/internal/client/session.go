@@ -141,12 +141,17 @@ func (r Result) Int(row, column int) int64 {
 }
 
 // Query runs one statement. Canceling ctx interrupts it and leaves the session unusable.
-func (q *Session) Query(ctx context.Context, statement string, args ...any) (r Result, err error) {
+func (q *Session) Query(ctx context.Context, statement string, args ...any) (Result, error) {
+	if !onlyReads(statement) {
+		q.useUp()
+	}
+	return q.run(ctx, statement, args...)
+}
+
+// run is Query for a caller that undoes whatever the statement leaves behind in the session.
+func (q *Session) run(ctx context.Context, statement string, args ...any) (r Result, err error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = q.SetDeadline(deadline)
-	}
-	if !onlyReads(statement) {
-		q.reusable = false
 	}
 	if text, ok := interpolate(statement, args); ok {
 		statement, args = text, nil
@@ -232,12 +237,12 @@ func (q *Session) Show(ctx context.Context, statement string) (map[string]string
 // TestLock takes a user lock and releases it, and reports whether the session had it. It uses two statements, because a
 // proxy may send each to another server session.
 func (q *Session) TestLock(ctx context.Context, name string) (works bool, err error) {
-	wasReusable := q.reusable
-	granted, err := q.QueryValue(ctx, "SELECT GET_LOCK(?, 0)", name)
+	r, err := q.run(ctx, "SELECT GET_LOCK(?, 0)", name)
 	if err != nil {
 		return false, err
 	}
-	q.reusable = wasReusable && granted == "1" // the next statement releases the lock, or else fails
+	granted := r.Text(0, 0)
+	q.reusable = q.reusable && granted == "1" // the next statement releases the lock, or else fails
 	released, err := q.QueryValue(ctx, "SELECT IF(IS_USED_LOCK(?) = CONNECTION_ID(), RELEASE_LOCK(?), 0)", name, name)
 	return granted == "1" && released == "1", err
 }

@@ -35,10 +35,13 @@ func (q *Session) Share() {
 	q.client.kept.Adopt(q.shared, q.loggedInAt)
 }
 
-// useUp makes the session unfit for other callers, and tells those that wait for it.
+// Unshare keeps other callers from waiting for the session. Call it before a step that connects too.
+func (q *Session) Unshare() { q.client.kept.Return(q.shared, false) }
+
+// useUp makes the session unfit for other callers.
 func (q *Session) useUp() {
 	q.reusable = false
-	q.client.kept.Return(q.shared, false)
+	q.Unshare()
 }
 
 // borrowPatience outlasts a slow statement. It is limited, because the borrower may never return the session.

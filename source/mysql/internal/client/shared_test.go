@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,14 +33,20 @@ func TestSharedSessionIsAwaitedDuringASlowStatement(t *testing.T) {
 	})
 }
 
-func TestSharedSessionIsNotAwaitedOnceItListsRows(t *testing.T) {
+func TestSharedSessionIsNotAwaitedIfItWillNotReturn(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c, p := lendSharedSession(t)
-		defer p.Disconnect()
-		_ = p.QueryRows(t.Context(), "SELECT refused", nil)
-		began := time.Now()
-		expect.Equal(t, "the borrowed session", c.borrow(t.Context()), nil)
-		expect.Equal(t, "the wait", time.Since(began), 0)
-	})
+	for name, use := range map[string]func(*pipedSession){
+		"a long step":   func(p *pipedSession) { p.Unshare() },
+		"a listing":     func(p *pipedSession) { _ = p.QueryRows(context.Background(), "SELECT refused", nil) },
+		"a transaction": func(p *pipedSession) { _, _ = p.Query(context.Background(), "START TRANSACTION") },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c, p := lendSharedSession(t)
+			defer p.Disconnect()
+			use(p)
+			began := time.Now()
+			expect.Equal(t, name+": the borrowed session", c.borrow(t.Context()), nil)
+			expect.Equal(t, name+": the wait", time.Since(began), 0)
+		})
+	}
 }

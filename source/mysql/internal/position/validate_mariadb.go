@@ -43,6 +43,7 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 	// A replica may have the same GTIDs at the same offset, and differ only in its timestamps. The stream would notice
 	// that and stop. If the position can resume by GTIDs instead, it is worth finding out now.
 	if offsetFits && canFailOver {
+		q.Unshare()
 		offsetFits, err = v.timestampsMatch(ctx, at.withoutXAPrepare())
 		if err != nil {
 			return Start{}, err

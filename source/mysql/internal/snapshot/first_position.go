@@ -61,6 +61,7 @@ func (s *Snapshotter) FirstPosition(ctx context.Context, mode source.Start) (at 
 		return at, err
 	}
 	defer q.Disconnect()
+	q.Unshare()
 
 	var leftOut map[string]source.RowSet
 	at, err = s.locateWithColumns(ctx, func() (at position.Position, err error) {

@@ -38,6 +38,7 @@ func findLateRows(
 		return nil, err
 	}
 	defer q.Disconnect()
+	q.Unshare()
 	tables, err := loadLateTables(ctx, q, cursor)
 	if err != nil {
 		return nil, err
