@@ -69,6 +69,12 @@ type remotePipe struct{ net.Conn }
 
 func (remotePipe) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1)} }
 
+// staysOpen ignores Close, as a broker keeps a connection after a login. A closed pipe would refuse the client's next
+// deadline.
+type staysOpen struct{ net.Conn }
+
+func (staysOpen) Close() error { return nil }
+
 // The pool wraps a connection, so its type does not show whether it is encrypted.
 func TestPooledConnectionToRemoteBrokerIsRenewedOnlyOverTLS(t *testing.T) {
 	t.Parallel()
@@ -77,7 +83,7 @@ func TestPooledConnectionToRemoteBrokerIsRenewedOnlyOverTLS(t *testing.T) {
 			sasl := &connection.SASL{Mechanism: mechanism, Tokens: &recordingTokens{}, Password: func() (string, error) { return "secret", nil }}
 			d := newDialer(t.Context(), Cluster{Security: connection.Security{TLS: encryption, SASL: sasl}})
 			near, peer := net.Pipe()
-			go respondToAuthentication(peer, make([]byte, 2+2+4+8)) // no error, reason, challenge or lifetime
+			go respondToAuthentication(staysOpen{peer}, make([]byte, 2+2+4+8)) // no error, reason, challenge or lifetime
 			pooled, _, err := new(pool).connect(t.Context(), "broker:9093", func(string) (net.Conn, time.Time, error) {
 				return remotePipe{near}, time.Now(), nil
 			})
