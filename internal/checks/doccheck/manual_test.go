@@ -161,7 +161,9 @@ func TestIndexesListEveryPage(t *testing.T) {
 	t.Parallel()
 	listed := []string{
 		"docs/README.md",
-		"docs/operate/runbooks.md", // it only forwards the citations of releases
+		// These only forward the citations of releases.
+		"docs/migrate/debezium-cutover.md",
+		"docs/operate/runbooks.md",
 	}
 	for _, index := range []string{"docs/README.md", "docs/development/README.md", "docs/development/adr/README.md"} {
 		listed = append(listed, linkedPages(index, readFile(t, index))...)
@@ -198,15 +200,14 @@ func TestCodeForConsumersIsFromTheExamples(t *testing.T) {
 	t.Parallel()
 	const page = "docs/events/consuming.md"
 	words := func(code string) string { return strings.Join(strings.Fields(code), " ") }
-	for language, example := range map[string]string{"python": "examples/python/consumer.py", "sql": "examples/schema.sql"} {
-		blocks := regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(readFile(t, page), -1)
-		if len(blocks) == 0 {
-			t.Errorf("%s has no %s block", page, language)
-		}
-		for _, block := range blocks {
-			if !strings.Contains(words(readFile(t, example)), words(block[1])) {
-				t.Errorf("%s has code that is not in %s:\n%s", page, example, block[1])
-			}
+	examples := words(readFile(t, "examples/schema.sql") + readFile(t, "examples/java/Consumer.java"))
+	blocks := regexp.MustCompile("(?s)```sql\n(.*?)```").FindAllStringSubmatch(readFile(t, page), -1)
+	if len(blocks) == 0 {
+		t.Errorf("%s has no SQL block", page)
+	}
+	for _, block := range blocks {
+		if !strings.Contains(examples, words(block[1])) {
+			t.Errorf("%s has code that is not in the examples:\n%s", page, block[1])
 		}
 	}
 }

@@ -64,7 +64,7 @@ func nodePrograms(t *testing.T) (stock, withCodecs []string) {
 	dir := t.TempDir() // Node finds node_modules only beside the source
 	harness.Output(t, "cp", "node/consume.ts", "node/package.json", dir)
 	harness.Output(t, "ln", "-s", node+"/node_modules", dir)
-	_, code, _ := strings.Cut(manualSection(t, "events/consuming.md", "Compression"), "```js\n")
+	_, code, _ := strings.Cut(manualSection(t, "reference/consumers.md", "Compression"), "```js\n")
 	code, _, _ = strings.Cut(code, "```")
 	if err := os.WriteFile(dir+"/codecs.cjs", []byte(code), 0o600); err != nil {
 		t.Fatal(err)

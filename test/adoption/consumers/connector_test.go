@@ -40,13 +40,13 @@ func newConnector(t *testing.T) *connector {
 	}}
 }
 
-// followQuickstart uses the variables that the quickstart exports.
+// followQuickstart uses the variables that the quickstart and the trial of run export.
 func (c *connector) followQuickstart(t *testing.T) {
 	t.Helper()
-	text := manualSection(t, "start/quickstart.md", "Add Kafka") + manualSection(t, "start/quickstart.md", "Run a connector")
+	text := manualSection(t, "start/quickstart.md", "Add Kafka") + manualSection(t, "operate/deployment.md", "Trying it")
 	exports := regexp.MustCompile(`(?m)^export .*\n`).FindAllString(text, -1)
 	if len(exports) == 0 {
-		t.Fatal("those sections of the quickstart export nothing")
+		t.Fatal("those sections export nothing")
 	}
 	c.envFile = tempFile(t, strings.Join(exports, ""))
 }

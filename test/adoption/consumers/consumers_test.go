@@ -82,7 +82,7 @@ func manualSection(t *testing.T, page, heading string) string {
 func codecColumn(t *testing.T, codec string) map[string]string {
 	t.Helper()
 	var rows [][]string
-	for line := range strings.Lines(manualSection(t, "events/consuming.md", "Compression")) {
+	for line := range strings.Lines(manualSection(t, "reference/consumers.md", "Compression")) {
 		if strings.HasPrefix(line, "| ") {
 			rows = append(rows, strings.Split(strings.Trim(line, "| \n"), " | "))
 		}

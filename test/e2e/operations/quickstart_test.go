@@ -15,9 +15,9 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// TestQuickstart follows docs/start/quickstart.md from top to bottom, on servers with their default settings. bash runs
-// the shell blocks, and each SQL block is one query, as a graphical client sends it. Only addresses are substituted.
-// It fails on any warning that the page does not explain.
+// TestQuickstart follows docs/start/quickstart.md from top to bottom, and the trials of other pages that build on it, on
+// servers with their default settings. bash runs the shell blocks, and each SQL block is one query, as a graphical client
+// sends it. Only addresses are substituted. It fails on any warning that the pages do not explain.
 //
 //test:tier databases
 func TestQuickstart(t *testing.T) {
@@ -32,9 +32,8 @@ func TestQuickstart(t *testing.T) {
 			q.seeEvent()
 			q.addKafka()
 			q.runConnector()
-			q.removeConnector(q.block(quickstartCleanUp, "sh", 0))
 			q.publishWithoutKafka()
-			q.dropTableAndUser()
+			q.cleanUp()
 		})
 	}
 }
@@ -60,9 +59,10 @@ const (
 	quickstartMySQL    = "Or prepare MySQL or MariaDB"
 	quickstartDev      = "See an event"
 	quickstartKafka    = "Add Kafka"
-	quickstartRun      = "Run a connector"
-	quickstartInspect  = "See what it has done"
 	quickstartCleanUp  = "Clean up"
+
+	trialPage    = "operate/deployment.md"
+	trialSection = "Trying it"
 )
 
 func newQuickstart(t *testing.T, service string) *quickstart {
@@ -229,7 +229,7 @@ var warnedCheck = regexp.MustCompile(`(?m)^WARN +(\S+)`)
 // requireExplained fails unless the page's table of advice has a row for a check.
 func (q *quickstart) requireExplained(id any, warning string) {
 	q.t.Helper()
-	page, err := os.ReadFile(filepath.Join(e2e.Root, "docs", quickstartPage))
+	page, err := os.ReadFile(filepath.Join(e2e.Root, "docs", trialPage))
 	if err != nil {
 		q.t.Fatal(err)
 	}
@@ -246,35 +246,25 @@ func (q *quickstart) requireExplainedLog(p *harness.Process) {
 }
 
 func (q *quickstart) runConnector() {
+	blocks := e2e.CodeBlocks(q.t, trialPage, trialSection, "sh")
+	check, run, verify, teardown := blocks[0], blocks[1], blocks[2], blocks[3]
 	q.waitForSessionsToEnd()
-	printed := q.output(q.block(quickstartRun, "sh", 0))
+	printed := q.output(check)
 	for _, match := range warnedCheck.FindAllStringSubmatch(printed, -1) {
 		q.requireExplained(match[1], printed)
 	}
-	if q.service == "postgres" { // the page shows only that server's results
-		q.requireShown(q.block(quickstartRun, "text", 0), printed)
-	}
 
-	p := q.paste(q.block(quickstartRun, "sh", 1))
+	p := q.paste(run)
 	p.WaitActive(q.t)
-	q.send("shop", q.block(quickstartRun, "sql", 0))
+	q.send("shop", q.block(quickstartDev, "sql", 0))
 	q.waitDelivered(p, 2)
-	address := "OUTBOXD_HTTP_ADDR=" + strings.TrimPrefix(p.HTTP, "http://")
-	status := q.output(address + " " + q.block(quickstartInspect, "sh", 0))
-	state, _, _ := strings.Cut(q.block(quickstartInspect, "text", 0), " since ") // the rest has times and positions
-	if !strings.HasPrefix(status, state) {
-		q.t.Errorf("the page shows %q, but status printed:\n%s", state, status)
-	}
-	q.requireShown(q.block(quickstartInspect, "text", 1), q.output(q.block(quickstartInspect, "sh", 1)))
-	p.Stop(q.t)
-	q.requireExplainedLog(p)
-}
-
-func (q *quickstart) requireShown(shown, printed string) {
-	q.t.Helper()
-	if shown != printed {
+	shown := e2e.CodeBlocks(q.t, trialPage, trialSection, "text")[0]
+	if printed := q.output(verify); printed != shown {
 		q.t.Errorf("the page shows:\n%s\nbut outboxd printed:\n%s", shown, printed)
 	}
+	p.Stop(q.t)
+	q.requireExplainedLog(p)
+	q.removeConnector(teardown)
 }
 
 // waitForSessionsToEnd waits until the server has noticed that outboxd has stopped.
@@ -304,7 +294,7 @@ func (q *quickstart) publishWithoutKafka() {
 	blocks := e2e.CodeBlocks(q.t, "connect/kafka.md", "Running without Kafka", "sh")
 	p := q.paste(strings.Replace(blocks[0], "OUTBOXD_HTTP_ADDR=off", "", 1)) // the harness watches the process over HTTP
 	p.WaitActive(q.t)
-	q.send("shop", q.block(quickstartRun, "sql", 0))
+	q.send("shop", q.block(quickstartDev, "sql", 0))
 	q.waitDelivered(p, 1)
 	p.Stop(q.t)
 	if printed := p.Stdout(); strings.Count(printed, `"eventType":`) != 1 {
@@ -313,9 +303,7 @@ func (q *quickstart) publishWithoutKafka() {
 	q.removeConnector(blocks[1])
 }
 
-func (q *quickstart) dropTableAndUser() {
+func (q *quickstart) cleanUp() {
 	q.send("shop", q.block(quickstartCleanUp, "sql", 0))
-	if q.service != "postgres" {
-		q.send("shop", q.block(quickstartCleanUp, "sql", 1))
-	}
+	harness.RunKafkaCommand(q.t, q.block(quickstartCleanUp, "sh", 0))
 }
