@@ -49,11 +49,11 @@ var matrices = []matrix{
 
 var pauseLines = []line{
 	{"pause, s", func(runs []Sample) string { return pauseText(runs, func(s Sample) float64 { return s.Pause }) }},
-	{"above the floor, s", func(runs []Sample) string {
-		if runs[0].Floor == 0 {
+	{"above the reference, s", func(runs []Sample) string {
+		if runs[0].Reference == 0 {
 			return ""
 		}
-		return pauseText(runs, func(s Sample) float64 { return max(s.Pause-s.Floor, 0) })
+		return pauseText(runs, func(s Sample) float64 { return max(s.Pause-s.Reference, 0) })
 	}},
 	{"missing, duplicated, reordered", func(runs []Sample) string {
 		if runs[0].Events == 0 {
@@ -95,7 +95,7 @@ var (
 	byReleaseExactlyOnce = byRelease + ", exactly once"
 )
 
-var programOrder = []string{byFloor, byOutboxd, byExactlyOnce, byRelease, byReleaseExactlyOnce, byDebezium}
+var programOrder = []string{byReference, byOutboxd, byExactlyOnce, byRelease, byReleaseExactlyOnce, byDebezium}
 
 func (m matrix) table(samples []Sample) string {
 	ran := programs(samples, m.name)
@@ -184,7 +184,7 @@ func readPauses(page string) (rows []pauseRow) {
 }
 
 func pauseTable(rows []pauseRow) string {
-	columns := []string{byFloor, byOutboxd, byExactlyOnce, byDebezium}
+	columns := []string{byReference, byOutboxd, byExactlyOnce, byDebezium}
 	table := [][]string{append([]string{"Longest delay, s"}, columns...)}
 	for _, row := range rows {
 		cells := []string{row.name}
@@ -196,13 +196,15 @@ func pauseTable(rows []pauseRow) string {
 	return markdown(table)
 }
 
+const referenceNote = "The reference is a Kafka producer that sends each event directly after its commit, without a relay. It has to notice a failure and retry too, so a relay can be faster.\n"
+
 // pauseSummary returns the pauses for the user's page, which describes no earlier release.
 func pauseSummary(page string) string {
 	rows := readPauses(page)
 	if len(rows) == 0 {
 		return "Not measured yet.\n"
 	}
-	return pauseTable(rows) + measuredOn(page, pauseWorkloads...)
+	return pauseTable(rows) + measuredOn(page, pauseWorkloads...) + referenceNote
 }
 
 // readmePauses returns the few pauses that the README repeats.
@@ -213,6 +215,5 @@ func readmePauses(page string) string {
 	if len(rows) == 0 {
 		return ""
 	}
-	return "\n" + pauseTable(rows) +
-		measuredOn(page, pauseWorkloads...) + "The floor is the time for which the servers themselves were away.\n"
+	return "\n" + pauseTable(rows) + measuredOn(page, pauseWorkloads...) + referenceNote
 }

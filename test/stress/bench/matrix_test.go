@@ -9,13 +9,13 @@ import (
 func TestPausesReachEveryPage(t *testing.T) {
 	t.Parallel()
 	var samples []Sample
-	for round, floor := range []float64{9.04, 11, 10} {
+	for round, reference := range []float64{9.04, 11, 10} {
 		for _, s := range []Sample{
 			{Case: kafkaReturns, Program: byOutboxd, Pause: 71.2},
-			{Case: frozenBroker, Program: byDebezium, Pause: []float64{30, 60, 20}[round], Over: round == 1, Floor: floor, Events: 9, Duplicates: 2},
-			{Case: frozenBroker, Program: byExactlyOnce, Pause: 60, Over: true, Floor: floor, Events: 9},
-			{Case: frozenBroker, Program: byOutboxd, Pause: floor - 0.1, Floor: floor, Events: 9},
-			{Case: frozenBroker, Program: byFloor, Pause: floor, Events: 9},
+			{Case: frozenBroker, Program: byDebezium, Pause: []float64{30, 60, 20}[round], Over: round == 1, Reference: reference, Events: 9, Duplicates: 2},
+			{Case: frozenBroker, Program: byExactlyOnce, Pause: 60, Over: true, Reference: reference, Events: 9},
+			{Case: frozenBroker, Program: byOutboxd, Pause: reference - 0.1, Reference: reference, Events: 9},
+			{Case: frozenBroker, Program: byReference, Pause: reference, Events: 9},
 		} {
 			s.Workload, s.Round, s.Machine = brokerPauses, round+1, "2 cores, Z80, 1 GiB, 2026-01-01"
 			samples = append(samples, s)
@@ -27,16 +27,16 @@ func TestPausesReachEveryPage(t *testing.T) {
 	}
 	got := page + pauseSummary(page) + readmePauses(page)
 	for _, want := range []string{
-		`|  |  | floor | outboxd | outboxd, exactly once | Debezium |
+		`|  |  | reference | outboxd | outboxd, exactly once | Debezium |
 |---|---|---|---|---|---|
 | A broker freezes | pause, s | **10** (9–11) | **9.9** (8.9–11) | over 60 | **30** (20–over 60) |
-|  | above the floor, s |  | 0 | **over 50** (over 49–over 51) | **21** (10–over 49) |
+|  | above the reference, s |  | 0 | **over 50** (over 49–over 51) | **21** (10–over 49) |
 |  | missing, duplicated, reordered | 0, 0, 0 | 0, 0, 0 | 0, 0, 0 | 0, 6, 0 |
 | Kafka is down for a minute | pause, s |  | 71 |  |  |
 
 `,
-		"| A broker freezes | 10 | 9.9 | over 60 | 30 |\n| Kafka is down for a minute |  | 71 |  |  |\n\nMeasured on 2 cores, Z80, 1 GiB.\n",
-		"| A broker freezes | 10 | 9.9 | over 60 | 30 |\n\nMeasured on",
+		"| A broker freezes | 10 | 9.9 | over 60 | 30 |\n| Kafka is down for a minute |  | 71 |  |  |\n\nMeasured on 2 cores, Z80, 1 GiB.\n" + referenceNote,
+		"| A broker freezes | 10 | 9.9 | over 60 | 30 |\n\nMeasured on 2 cores, Z80, 1 GiB.\n" + referenceNote,
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("missing %q in\n%s", want, got)

@@ -124,12 +124,12 @@ func (s *brokerScene) kill(b *testing.B, round int, probed lanes) []Sample {
 		},
 		repair: func() { harness.Ctl(b, "start", clusterMembers[0]) },
 	})
-	var floor float64
+	var reference float64
 	for _, probe := range probes {
 		first := probe.since(mark{next: n}, other.due(n+1))
-		first.Workload, first.Case, first.Floor = brokerPauses, firstEvent, floor
-		if probe.program == byFloor {
-			floor = first.Pause
+		first.Workload, first.Case, first.Reference = brokerPauses, firstEvent, reference
+		if probe.program == byReference {
+			reference = first.Pause
 		}
 		samples = append(samples, first)
 	}

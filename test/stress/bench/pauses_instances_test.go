@@ -50,7 +50,7 @@ func benchmarkInstancePauses(b *testing.B) {
 // replaceWorkers ends the worker that runs Debezium's task. The replacement starts after the measurement.
 func replaceWorkers(b *testing.B, c *connectCluster) {
 	b.Helper()
-	both := lanes{c.stream.floor, c.lane}
+	both := lanes{c.stream.reference, c.lane}
 	var ended *worker
 	for round := range *slowRounds {
 		for _, e := range instanceEvents {

@@ -93,8 +93,8 @@ func recoverGaps(b *testing.B, s *stream, rows int) {
 				},
 			})
 			c.active.WaitLog(b, "recovered from a lost position", 0)
-			// No server was away, so the floor is the gap itself.
-			samples[0].Pause, samples[1].Floor = down.Seconds(), down.Seconds()
+			// The producer has not paused, so the time for which the connector was stopped serves as the reference.
+			samples[0].Pause, samples[1].Reference = down.Seconds(), down.Seconds()
 			recordPauses(b, round, samples)
 		}
 	}

@@ -136,11 +136,11 @@ func (c *connector) startInstance() *harness.Process { return harness.Start(c.st
 // slot returns the name of the connector's slot and publication on Postgres.
 func (c *connector) slot() string { return strings.ReplaceAll(c.command.Env["OUTBOXD_NAME"], "-", "_") }
 
-// lanes are the programs that go through an event together, with the floor of each one's stream.
+// lanes are the programs that go through an event together, with the reference of each one's stream.
 type lanes []*lane
 
 func (s *stream) lanes(connectors ...*connector) lanes {
-	all := lanes{s.floor}
+	all := lanes{s.reference}
 	for _, c := range connectors {
 		all = append(all, c.lane)
 	}
@@ -204,8 +204,8 @@ func (ls lanes) measure(b *testing.B, e event) []Sample {
 	for _, l := range ls {
 		s := l.since(marks[l], end)
 		s.Workload, s.Case = e.workload, e.name(l.stream)
-		if floor := l.stream.floor; l != floor {
-			s.Floor = floor.since(marks[floor], end).Pause
+		if reference := l.stream.reference; l != reference {
+			s.Reference = reference.since(marks[reference], end).Pause
 		}
 		if s.Pause > limit.Seconds() {
 			s.Pause, s.Over = limit.Seconds(), true

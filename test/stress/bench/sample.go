@@ -22,7 +22,7 @@ const (
 	byLongLinger     = "outboxd, linger 20ms"
 	byAvro           = "outboxd, Avro"
 	byRecover        = "recover"
-	byFloor          = "floor" // the reference client of Pauses
+	byReference      = "reference" // in Pauses, a producer without a relay; see stream
 	byUsualBacklog   = "the backlog"
 	byLargeBacklog   = "ten times the backlog"
 	byRecoverBudget  = "1.5 × verify + snapshot"
@@ -75,9 +75,9 @@ type Sample struct {
 	MarkLag  float64 `json:"mark_lag_s,omitempty"`
 	PurgeLag float64 `json:"purge_lag_s,omitempty"`
 
-	Pause float64 `json:"pause_s,omitempty"` // the longest time from when an event was due until a consumer had it
-	Floor float64 `json:"floor_s,omitempty"` // the reference client's pause at the same time
-	Over  bool    `json:"over,omitempty"`    // the pause was longer than Pause, at which the benchmark stopped waiting
+	Pause     float64 `json:"pause_s,omitempty"`     // the longest time from when an event was due until a consumer had it
+	Reference float64 `json:"reference_s,omitempty"` // the reference's pause at the same time
+	Over      bool    `json:"over,omitempty"`        // the pause was longer than Pause, at which the benchmark stopped waiting
 
 	Trips int `json:"trips,omitempty"` // sequential round trips
 

@@ -26,16 +26,16 @@ const (
 // stream is a steady writer, and a reader of the topics to which several programs publish its events.
 //
 // The events are numbered, and each is due at a fixed time. A delay counts from then, not from the commit, so it includes
-// the time in which the writer could not commit. The floor shares that time: it is a producer that gets each event from
-// the writer, directly after the commit.
+// the time in which the writer could not commit. The reference shares that time: it is a producer that gets each event
+// from the writer, directly after the commit. Its delay is no lower bound, because it has timeouts and retries too.
 type stream struct {
-	owner    *testing.B // the stream and its processes end with this benchmark
-	db       harness.Database
-	server   string // database name and version
-	began    time.Time
-	floor    *lane
-	producer *kgo.Client
-	reader   *kgo.Client
+	owner     *testing.B // the stream and its processes end with this benchmark
+	db        harness.Database
+	server    string // database name and version
+	began     time.Time
+	reference *lane
+	producer  *kgo.Client
+	reader    *kgo.Client
 
 	mu      sync.Mutex
 	byTopic map[string]*lane
@@ -69,8 +69,8 @@ func newStream(b *testing.B, db harness.Database, standbys ...harness.Database) 
 	s := &stream{owner: b, db: db, server: serverVersion(b, db), byTopic: make(map[string]*lane)}
 	s.producer = newClient(b, impatient...)
 	s.reader = newClient(b, append([]kgo.Opt{kgo.FetchIsolationLevel(kgo.ReadCommitted())}, impatient...)...)
-	s.floor = s.newLane(b, byFloor)
-	s.floor.watch(b, backlogType)
+	s.reference = s.newLane(b, byReference)
+	s.reference.watch(b, backlogType)
 	hosts := []*sql.DB{db.SQL()}
 	for _, standby := range standbys {
 		hosts = append(hosts, standby.SQL())
@@ -132,9 +132,9 @@ func insertTicks(aggregateType string, from, to int) string {
 	return "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES " + strings.Join(rows, ", ")
 }
 
-// produce is the floor's way to Kafka. An event that it fails to deliver counts as missing.
+// produce is the reference's way to Kafka. An event that it fails to deliver counts as missing.
 func (s *stream) produce(ctx context.Context, aggregateType string, n int) {
-	s.producer.Produce(ctx, &kgo.Record{Topic: s.floor.prefix + aggregateType, Key: []byte(tickKey(n)), Value: []byte(tickPayload(n))}, nil)
+	s.producer.Produce(ctx, &kgo.Record{Topic: s.reference.prefix + aggregateType, Key: []byte(tickKey(n)), Value: []byte(tickPayload(n))}, nil)
 }
 
 func tickKey(n int) string { return fmt.Sprint("agg-", n%tickAggregates) }
