@@ -11,7 +11,7 @@
 //
 // Any number of clients may read the binlog, so only the lease, a user lock, excludes a second instance. A planned
 // switchover may leave the old primary running with that lock held. The lease therefore also ends when the server
-// becomes read_only (checked twice a second) or a new connection to its address reaches another server (every 30 s).
+// becomes read_only (checked every second) or a new connection to its address reaches another server (every 30 s).
 //
 // go-mysql provides connections, authentication and GTID sets. Binlog events are decoded here, because go-mysql's
 // decoder loses detail (JSON key order and number text, trailing zero bytes of BINARY) and is several times slower.
