@@ -29,7 +29,12 @@ func TestCommittedEventsArriveInOrder(t *testing.T) {
 			connector["OUTBOXD_POSTGRES_PUBLICATION"] = "outbox"
 			connector["OUTBOXD_PURGE_AFTER"] = "7d"
 		}
-		p.run(p.generateMigrations())
+		migrate := p.generateMigrations()
+		p.run(migrate)
+		if p.isPostgres() { // a reset of the schema leaves the publication, without its table
+			p.exec("DROP SCHEMA public CASCADE; CREATE SCHEMA public AUTHORIZATION cdc; GRANT USAGE ON SCHEMA public TO PUBLIC")
+			p.run(migrate)
+		}
 		requireSuccess(t, connector, "check")
 		outboxd := harness.Start(t, harness.Command{Env: connector})
 		outboxd.WaitActive(t)
