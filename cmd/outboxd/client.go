@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -27,7 +26,8 @@ const (
 	actionTimeout    = 75 * time.Second // longer than the server's limit for an action
 	maxResponseBytes = 64 << 20         // a response may contain parked events
 
-	tokenFix = "Set OUTBOXD_HTTP_TOKEN or OUTBOXD_HTTP_TOKEN_FILE to the same token for the running instance and for this command."
+	tokenFix   = "Set OUTBOXD_HTTP_TOKEN or OUTBOXD_HTTP_TOKEN_FILE to the same token for the running instance and for this command."
+	addressFix = "Set OUTBOXD_HTTP_ADDR to this connector's address. If another program has its port, choose a free one, for the instance and for this command."
 )
 
 // errNoInstance means that nothing accepts connections at OUTBOXD_HTTP_ADDR.
@@ -67,27 +67,49 @@ func (c client) call(ctx context.Context, method, action string, body io.Reader,
 		return resp.failure()
 	}
 	if err := json.Unmarshal(resp.body, result); err != nil {
-		return fmt.Errorf("the service at %s is not outboxd: %w", resp.url, err)
+		return resp.notOutboxd(err)
 	}
 	return nil
 }
 
+// notOutboxd returns the fault for another program's response. cause may be nil.
+func (r response) notOutboxd(cause error) error {
+	return message.Failure(fault.CodeUnexpected, cause,
+		fmt.Sprintf("the service at %s is not outboxd (HTTP %d)", r.url, r.code), advice.Do(addressFix))
+}
+
+// ownError decodes an error of outboxd, and reports false if the body is something else.
+func (r response) ownError() (admin.ActionError, bool) {
+	var body struct {
+		admin.ActionError
+		Status any // Spring Boot's errors have the key "error" too, but also this one
+	}
+	err := json.Unmarshal(r.body, &body)
+	isPlainError := body.Error != "" && body.Code == "" && body.Status == nil
+	return body.ActionError, err == nil && (body.Exit != 0 || isPlainError)
+}
+
 // failure returns the error in a response that is not a success.
 func (r response) failure() error {
-	var failure admin.ActionError
-	_ = json.Unmarshal(r.body, &failure) // stays empty if the body is not from outboxd
-	reason := errors.New(cmp.Or(failure.Error, "the response is not from outboxd"))
+	failure, own := r.ownError()
+	reason := errors.New(failure.Error)
 	denied := fmt.Sprintf("%s denied the request (HTTP %d)", r.url, r.code)
 	switch {
+	case !own && (r.code == http.StatusUnauthorized || r.code == http.StatusForbidden):
+		return message.Config(fault.CodeConfig, nil, denied,
+			advice.Detail("The response is from another program or a proxy, not from outboxd."), advice.Do(addressFix))
+	case !own:
+		return r.notOutboxd(nil)
 	case r.code == http.StatusUnauthorized:
 		return message.Config(fault.CodeConfig, reason, denied, advice.Do(tokenFix))
-	case r.code == http.StatusForbidden && failure.Error != "": // commands are disabled, or the host name is not listed
+	case r.code == http.StatusForbidden: // commands are disabled, or the host name is not listed
 		return message.Config(fault.CodeConfig, reason, denied,
 			advice.Do("Set the variable that the cause names, and restart the instance."))
-	case r.code == http.StatusForbidden:
-		return message.Config(fault.CodeConfig, reason, denied, advice.Do("Check OUTBOXD_HTTP_ADDR, and any proxy in between."))
 	case failure.Code != "":
 		return failure.Fault()
+	case r.code == http.StatusNotFound: // from another version, or from a program whose errors look alike
+		return message.Failure(fault.CodeUnexpected, reason, r.url+" returned HTTP 404",
+			advice.Do("Check that OUTBOXD_HTTP_ADDR is the address of an instance of this version."))
 	}
 	return fmt.Errorf("%s returned HTTP %d: %w", r.url, r.code, reason)
 }
@@ -97,10 +119,11 @@ func (c client) status(ctx context.Context) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	resp, err := c.do(ctx, http.MethodGet, "/status", c.cfg.HTTPViewToken, nil)
+	_, own := resp.ownError()
 	switch {
 	case err != nil:
 		return nil, err
-	case resp.code == http.StatusUnauthorized:
+	case resp.code == http.StatusUnauthorized && own:
 		return nil, fault.Config(fault.CodeConfig,
 			"Set OUTBOXD_HTTP_VIEW_TOKEN to the token of the running instance.", nil,
 			"%s requires the view token", resp.url)
@@ -115,7 +138,7 @@ func (c client) status(ctx context.Context) ([]byte, error) {
 	const fix = "Set OUTBOXD_HTTP_ADDR to this connector's address, or run the command with the environment of the connector you mean."
 	var s struct{ Name, Sentence string } // Sentence summarizes the status, and outboxd never leaves it empty
 	if err := json.Unmarshal(resp.body, &s); err != nil || s.Sentence == "" {
-		return nil, message.Failure(fault.CodeUnexpected, nil, "the service at "+resp.url+" is not outboxd", advice.Do(fix))
+		return nil, resp.notOutboxd(nil)
 	}
 	if c.cfg.Name != "" && s.Name != c.cfg.Name {
 		return nil, fault.Config(fault.CodeConfig, fix, nil,

@@ -111,3 +111,44 @@ func TestDialAddress(t *testing.T) {
 		}
 	}
 }
+
+func TestCommandsNameTheAddressThatAnotherProgramHas(t *testing.T) {
+	t.Parallel()
+	for name, answer := range map[string]struct {
+		code int
+		body string
+	}{
+		"Spring Boot":               {404, `{"timestamp":"2026-11-30T12:00:00Z","status":404,"error":"Not Found","path":"/status"}`},
+		"Spring Security":           {401, ""},
+		"Spring Security with CSRF": {403, `{"status":403,"error":"Forbidden"}`},
+		"a login page":              {200, "<html>"},
+		"an error like outboxd's":   {404, `{"error":"no such route"}`},
+		"an error with a code":      {500, `{"error":"no such route","code":"E17"}`},
+	} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(answer.code)
+			_, _ = fmt.Fprint(w, answer.body)
+		}))
+		t.Cleanup(server.Close)
+		environ := env(t, "OUTBOXD_HTTP_ADDR="+server.Listener.Addr().String(), "OUTBOXD_HTTP_TOKEN="+token)
+		for _, command := range []string{
+			"status", "pause --yes", "resume --yes", "skip --id 7 --yes",
+			"parked list", "parked show orders", "parked release --all --yes", "parked drop orders --reason obsolete --yes",
+		} {
+			code, _, stderr := run(t, environ, strings.Fields(command)...)
+			what := name + ": " + command
+			expect.Equal(t, what+" fails", code != 0, true)
+			expect.Contains(t, what, stderr, "OUTBOXD_HTTP_ADDR")
+			expect.Lacks(t, what, stderr, "report this error")
+		}
+	}
+}
+
+func TestRunNamesTheAddressThatAnotherProgramHas(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(http.NotFoundHandler())
+	defer server.Close()
+	code, _, stderr := run(t, env(t, "OUTBOXD_HTTP_ADDR="+server.Listener.Addr().String()), "run")
+	expect.Equal(t, "exit code", code, 2)
+	expect.Contains(t, "the log", stderr, "Set OUTBOXD_HTTP_ADDR")
+}

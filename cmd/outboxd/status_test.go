@@ -18,6 +18,7 @@ func TestStatusPrintsTheInstanceState(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "Bearer view-secret" {
 			w.WriteHeader(http.StatusUnauthorized)
+			_, _ = fmt.Fprint(w, `{"error":"the view token is required"}`)
 			return
 		}
 		_, _ = fmt.Fprintln(w, body)
