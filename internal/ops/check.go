@@ -37,6 +37,10 @@ import (
 // This goroutine makes all calls to the database, one at a time, so that a user with a low connection limit suffices.
 // The other servers are checked meanwhile. No check changes anything, so they need no order among themselves.
 func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Logger) ([]preflight.Result, error) {
+	if failures := checkFiles(c); len(failures) > 0 { // the other checks would repeat them
+		return failures, nil
+	}
+
 	var mappings []preflight.Result // how each table's columns map to a record
 	db, err := newCheckedSource(c, func(r preflight.Result) { mappings = append(mappings, r) }, log)
 	if err != nil {
@@ -105,6 +109,21 @@ func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Log
 		results = condense(results, len(c.Tables))
 	}
 	return append(withFixes(results), records()...), nil
+}
+
+// checkFiles reports the files without which no connection to Kafka or the Schema Registry can be made.
+func checkFiles(c *config.Config) (failures []preflight.Result) {
+	if c.Sink == "kafka" || c.Checkpoint.Topic != "" {
+		if err := components.KafkaConn(c).CheckTLSFiles(); err != nil {
+			failures = append(failures, preflight.Failed("kafka.config", err))
+		}
+	}
+	if c.UsesRegistry() {
+		if err := components.Registry(c).CheckFiles(); err != nil {
+			failures = append(failures, preflight.Failed("registry.reachable", err))
+		}
+	}
+	return failures
 }
 
 const publicationCheck = "pg.publication"

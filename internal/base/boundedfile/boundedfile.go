@@ -78,6 +78,9 @@ func withPath(err error, path string) error {
 // package pem silently skips the block that follows one.
 func ReadPEM(path string) ([]byte, error) {
 	data, err := Read(path, PEM)
+	if err == nil {
+		err = rejectKeyStore(path, data)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
@@ -224,9 +225,17 @@ func tlsConfig(settings *connection.TLS, address string) (*tls.Config, error) {
 }
 
 func pemFault(variables string, err error) error {
-	return fault.Config(fault.CodeConfig,
-		"Point "+variables+" at readable PEM files. A key must not have a passphrase.",
-		err, "cannot load %s", variables)
+	return message.Config(fault.CodeConfig, err, "cannot load "+variables,
+		boundedfile.PEMFix(err, "Point "+variables+" at readable PEM files. A key must not have a passphrase."))
+}
+
+// CheckTLSFiles returns the fault with which every connection would fail if a certificate or key cannot be loaded.
+func (c Cluster) CheckTLSFiles() error {
+	if c.TLS == nil || len(c.Brokers) == 0 {
+		return nil
+	}
+	_, err := tlsConfig(c.TLS, c.Brokers[0])
+	return err
 }
 
 // blocks reports whether GateWrites forbids sending the request. This is the last check before the socket: a process

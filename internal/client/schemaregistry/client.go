@@ -16,7 +16,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/sr"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry/codec"
 )
 
@@ -230,7 +232,8 @@ func (c *Client) open() (*sr.Client, error) {
 	if err != nil {
 		const fix = "Point OUTBOXD_SCHEMA_REGISTRY_TLS_CA_FILE, _CERT_FILE and _KEY_FILE at readable PEM files. " +
 			"A key must not have a passphrase."
-		return nil, unavailable(fix, err, "cannot load the TLS files for the Schema Registry")
+		return nil, message.Failure(fault.CodeSchemaUnavailable, err, "cannot load the TLS files for the Schema Registry",
+			boundedfile.PEMFix(err, fix))
 	}
 
 	transport := limitedTransport{&http.Transport{
@@ -249,6 +252,12 @@ func (c *Client) open() (*sr.Client, error) {
 		options = append(options, sr.BasicAuth(user, password))
 	}
 	return sr.NewClient(options...)
+}
+
+// CheckFiles returns the fault with which every request would fail if a certificate, key or password cannot be loaded.
+func (c *Client) CheckFiles() error {
+	_, err := c.open()
+	return err
 }
 
 // checkRedirect refuses to leave TLS, because net/http would send the password along to the same host.

@@ -29,7 +29,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/base/lockguard"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/source/internal/readahead"
 	"github.com/outboxd/outboxd/source/internal/silent"
@@ -78,7 +80,8 @@ type Client struct {
 func New(cfg Config, log *zap.Logger) (*Client, error) {
 	e, err := parseURL(cfg.URL)
 	if err != nil {
-		return nil, fault.Config(fault.CodeConfig, "Set OUTBOXD_SOURCE_URL to "+urlSyntax+".", nil, "the source URL %s", err)
+		return nil, message.Config(fault.CodeConfig, nil, "the source URL "+err.Error(),
+			boundedfile.PEMFix(err, "Set OUTBOXD_SOURCE_URL to "+urlSyntax+"."))
 	}
 	if cfg.IAMToken != nil {
 		if err := e.requireTLS(); err != nil {

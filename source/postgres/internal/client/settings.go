@@ -15,6 +15,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // sessionSettings are the startup parameters of every session. They override the defaults of server, database and role.
@@ -103,6 +104,10 @@ func parseError(sourceURL string, err error) error {
 		if boundedfile.HasByteOrderMark(content) {
 			return fault.Config(fault.CodeConfig, "Save the file as ASCII.", err,
 				"the file given as %s starts with a byte order mark", name)
+		}
+		if _, err := boundedfile.ReadPEM(path); err != nil && len(content) > 0 {
+			return message.Config(fault.CodeConfig, err, "the file given as "+name+" cannot be used",
+				boundedfile.PEMFix(err, "Point "+name+" at a PEM file."))
 		}
 	}
 	const fix = "Set OUTBOXD_SOURCE_URL to postgres://user@host:5432/database, optionally with libpq parameters."
