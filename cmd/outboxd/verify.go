@@ -9,13 +9,17 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/recovery"
 	"github.com/outboxd/outboxd/internal/delivery/spill"
 	"github.com/outboxd/outboxd/internal/delivery/verify"
 )
@@ -49,6 +53,11 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 		PreRunE: func(*cobra.Command, []string) error {
 			if o.wait.on && o.Against != "" {
 				return usageError("verify: --wait waits for rows and cannot be combined with --against")
+			}
+			if _, err := compare.ParseID(o.ID); o.ID != "" && err != nil && !strings.HasPrefix(o.ID, "json:") {
+				id := cmdline.ShellWord(o.ID)
+				fix := advice.Run("To ask about one event, run:", "outboxd verify --from-id "+id+" --to-id "+id)
+				return usageErrorWith(p.addEnvFile(fix), "verify: --id says where records have their id, and %q %v", o.ID, err)
 			}
 			return nil
 		},
@@ -124,6 +133,10 @@ const firstRoundWait = 5 * time.Second
 // event, or has yet to start on a new table.
 const minRoundTime = 3 * time.Second
 
+// maxRecoveryRounds is how often a comparison is repeated for a lost position. An instance needs a moment to notice the
+// loss, and a recovery can change hands. If the position is still lost after that, no recovery is expected.
+const maxRecoveryRounds = 3
+
 // waitFlag is the value of --wait: true, false or a duration.
 type waitFlag struct {
 	on    bool
@@ -153,6 +166,7 @@ func (w *waitFlag) Set(text string) (err error) {
 func (p *process) compare(ctx context.Context, options verify.Options, wait waitFlag, found *examples) (compare.Report, error) {
 	deadline := time.Now().Add(wait.limit)
 	nextWait := firstRoundWait
+	recoveryRounds := 0
 	options.OnlyBytes = true // usually every record is equal, and JSON need not be parsed
 	for {
 		began := time.Now()
@@ -165,11 +179,19 @@ func (p *process) compare(ctx context.Context, options verify.Options, wait wait
 			continue
 		}
 		left := time.Until(deadline)
-		if !wait.on || left <= 0 || !report.Unsettled() {
+		mayRecover := report.MayRecover && recoveryRounds < maxRecoveryRounds
+		if !wait.on || left <= 0 || (!report.Unsettled() && !mayRecover) {
 			return report, nil
 		}
 
 		limit := zap.Duration("at_most", left.Round(time.Second))
+		if mayRecover {
+			p.log.Info("waiting for an automatic recovery, if an instance makes one", limit)
+			recoveryRounds++
+			_ = retry.Sleep(ctx, min(minRoundTime, left))
+			recovery.AwaitAutomatic(ctx, p.cfg, deadline)
+			continue
+		}
 		if report.NotRunning {
 			p.log.Warn("no instance is reading the log, so nothing delivers the pending events",
 				zap.Stringer("fix", notRunningFix), limit)

@@ -219,3 +219,10 @@ func TestVerifyText(t *testing.T) {
 		expect.Equal(t, name, got, strings.Join(c.want, "\n")+"\n")
 	}
 }
+
+func TestVerifyNamesTheFlagsForOneEvent(t *testing.T) {
+	t.Parallel()
+	code, _, stderr := run(t, env(t), "verify", "--id", "order 42")
+	expect.Equal(t, "exit code", code, 2)
+	expect.Contains(t, "the error", stderr, "outboxd verify --from-id 'order 42' --to-id 'order 42'", "header:NAME")
+}

@@ -141,6 +141,8 @@ type Report struct {
 	// NeedsRecovery means that `outboxd recover` needs no --since, because the position is lost or the checkpoint
 	// records that a part of the log was passed over.
 	NeedsRecovery bool `json:"-"`
+	// MayRecover means that an automatic recovery may repair PositionError.
+	MayRecover bool `json:"-"`
 	// UndecidedTables counts the undecided findings that are about a table instead of one event. Each stands for any
 	// number of its deleted rows.
 	UndecidedTables int64 `json:"-"`

@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
@@ -61,6 +62,28 @@ func RunAutomatic(ctx context.Context, c *config.Config, saved source.Position, 
 	begunNow := result != nil && result.begun
 	begunEarlier := lost.Code == fault.CodeUnfinished
 	return nil, automaticError(c, lost, err, begunNow || begunEarlier)
+}
+
+// automaticLabel marks the lease of an automatic recovery. The checkpoint cannot show that one is running: it is unchanged
+// while the recovery makes its plan, and stays unfinished if the instance dies.
+const automaticLabel = "automatic recovery"
+
+// AwaitAutomatic waits, at most until deadline, while an instance is known to be making an automatic recovery. Its
+// return says nothing about the outcome.
+func AwaitAutomatic(ctx context.Context, c *config.Config, deadline time.Time) {
+	db, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop())
+	if err != nil {
+		return
+	}
+	defer components.ReuseConnections(db)()
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	for ctx.Err() == nil {
+		if held, _ := db.Capabilities().Labels.Held(ctx, []string{automaticLabel}); len(held) == 0 {
+			return
+		}
+		_ = retry.Sleep(ctx, time.Second)
+	}
 }
 
 // automaticError turns recoveryErr, at which an automatic recovery has failed, into the error for the engine. lost is

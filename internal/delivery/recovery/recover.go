@@ -96,6 +96,9 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (_ *
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, conn.store.Close()) }()
+	if o.automatic {
+		conn.db.(components.Database).Capabilities().Labels.Set([]string{automaticLabel})
+	}
 
 	r := newRecoverer(c, conn, o, log)
 	r.Confirm = func(plan *Report) error {

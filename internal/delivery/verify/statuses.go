@@ -43,6 +43,7 @@ type statuses struct {
 	proof        *evidence.Proof // the checkpoint from after the listing, and the log that follows it
 
 	resumability resumability
+	mayRecover   bool  // as in compare.Report
 	listedInLog  int64 // listed rows that are among the proof's pending events
 }
 
@@ -133,6 +134,9 @@ func (s *statuses) prove(ctx context.Context) error {
 		_ = retry.Sleep(ctx, s.wait-time.Since(began))
 	}
 	saved, _ := s.loadCheckpoint(ctx) // s.resumability already says what is wrong
+	// A recovery may have finished since the proof failed, so saved cannot tell which operation was unfinished.
+	recoverable := fault.Is(err, fault.CodePositionLost) || fault.Is(err, fault.CodeUnfinished)
+	s.mayRecover = recoverable && s.cfg.RecoversAutomatically() && saved.Paused == nil
 	s.proof, err = s.checkpointOnlyProof(ctx, saved)
 	if err == nil {
 		s.proof.CompareWith(ctx, s.today)
@@ -232,6 +236,7 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 		r.PositionError = s.resumability.reason
 	}
 	r.NeedsRecovery = s.needsRecovery()
+	r.MayRecover = s.mayRecover
 	r.OtherSettings = s.audit.TablesWhere(s.proof.HasOtherSettings)
 	hasEveryRow := r.Events > 0 && r.Matched == r.Events && r.Counts[compare.Altered] == 0
 	outdated := func(t *source.Table) bool { return s.proof.HasOtherSettings(t) && s.proof.HadSettings(t) }

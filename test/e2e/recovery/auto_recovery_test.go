@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -41,15 +42,27 @@ func TestAutoRecoveryFillsTheGap(t *testing.T) {
 		f.LosePosition()
 
 		writers := f.StartLoad(200)
+		verify := startWaitingVerify(f)
+		verify.Signal(syscall.SIGSTOP) // it allows only seconds for a recovery to begin
 		p = f.Start()
 		p.WaitLog(t, `"action":"recover"`, 0)
+		verify.Signal(syscall.SIGCONT)
 		f.WaitState(p, "active")
 		f.WaitRecords(50)
 		f.StopLoad(writers)
+		expect.Equal(t, "exit code of the verify that began before the recovery", verify.Wait(t), 0)
 		f.Verify(0, "--wait")
 		p.Stop(t)
 		f.RequireDelivered("recovered", e2e.Without(f.CommittedEvents(), leftOut), 0)
 	})
+}
+
+// startWaitingVerify returns a verify that has found the position lost, and whose time limit outlasts the test.
+func startWaitingVerify(f *e2e.Fixture) *harness.Process {
+	f.T.Helper()
+	p := harness.Start(f.T, f.CommandWithArgs("verify", "--wait=1h"))
+	p.WaitLog(f.T, "waiting for an automatic recovery", 0)
+	return p
 }
 
 // recoverAndStop starts the connector, waits until it has recovered, and stops it.
@@ -129,6 +142,8 @@ func TestAutoRecoveryIsVisibleAndCanBePaused(t *testing.T) {
 		f.Run(0, "pause", "--yes")
 		requireNoSlot()
 		resume()
+		verify := startWaitingVerify(f)
+		e2e.RequireExit(t, f.RunProcess(1, "verify", "--wait=15s"), 1, "verify_undecided", "has not finished") // longer than the wait for one to begin
 
 		f.Exec("UPDATE outbox SET event_type = event_type") // the second read of the table now includes the delivered rows
 		if err := blocker.Commit(); err != nil {
@@ -138,6 +153,7 @@ func TestAutoRecoveryIsVisibleAndCanBePaused(t *testing.T) {
 		if n, _ := p.Metric("outboxd_recoveries_total"); n != 1 {
 			t.Errorf("outboxd_recoveries_total = %v, want 1", n)
 		}
+		expect.Equal(t, "exit code of the verify that began during the recovery", verify.Wait(t), 0)
 		f.Finish(p, "paused twice", 0)
 	})
 }
@@ -212,6 +228,10 @@ func TestAutoRecoveryStopsIfLossesRecur(t *testing.T) {
 		}
 		lose()
 		requireRecoveryStops(f, "6 times in a row")
+		held := f.Start("OUTBOXD_ON_STOP=hold")
+		f.WaitState(held, "held")
+		e2e.RequireExit(t, startWaitingVerify(f), 1, "verify_differs", "5 missing", "outboxd recover")
+		held.Kill()
 		f.RecoverJSON(0, map[string]int{"fromTable": 5})
 		lose()
 		recoverAndStop(f)
