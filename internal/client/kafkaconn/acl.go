@@ -41,8 +41,12 @@ func (c Cluster) GrantAll(operations string, topics ...string) []string {
 	return c.grants(operations, Topic, topics)
 }
 
-// GrantFix is Grant for one or more resources, as the fix of a fault.
+// GrantFix is Grant for one or more resources, as the fix of a fault. With Write on a topic it grants DescribeConfigs, as
+// `outboxd setup` does, so that an administrator is asked only once.
 func (c Cluster) GrantFix(operations, resource string, names ...string) advice.Advice {
+	if resource == Topic {
+		operations = strings.Replace(operations, "Write", "Write DescribeConfigs", 1)
+	}
 	grants := c.grants(operations, resource, names)
 	switch {
 	case c.UsesIAM(), c.EventHubs():

@@ -173,7 +173,7 @@ func checkTarget(ctx context.Context, cfg kafka.Config, name string, needs topic
 	permissions, _ := cluster.Permissions(ctx, name)
 	if inspectionDenied || len(permissions[name].Missing("Write")) > 0 {
 		return message.Config(fault.CodeGrantMissing, nil, fmt.Sprintf("the ACL to write to topic %q is missing", name),
-			nothingSent, cluster.GrantFix("Write DescribeConfigs", kafkaconn.Topic, name))
+			nothingSent, cluster.GrantFix("Write", kafkaconn.Topic, name))
 	}
 
 	switch {

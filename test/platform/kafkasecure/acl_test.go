@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -199,6 +200,7 @@ func TestPrintedCommandsGrantTheACLs(t *testing.T) {
 			commitEvent(t, o)
 			o.Tail.WaitEvents(t, 1)
 			p.Stop(t)
+			expect.Lacks(t, "the log of the first start", p.Log(), "kafka-acls.sh")
 		})
 	}
 }
@@ -263,7 +265,7 @@ func TestDeniedTopicIsNamed(t *testing.T) {
 	o.Tail.WaitEvents(t, allowed) // sent before the process exited
 	lines := p.Lines()
 	last := lines[len(lines)-1]
-	for _, text := range []string{"event_refused", "--operation Write --topic " + o.Topics[1], "User:" + name} {
+	for _, text := range []string{"event_refused", "--operation Write --operation DescribeConfigs --topic " + o.Topics[1], "User:" + name} {
 		if !strings.Contains(last.Text, text) {
 			t.Errorf("the last line does not contain %q: %s", text, last.Text)
 		}
