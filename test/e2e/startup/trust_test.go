@@ -1,6 +1,7 @@
 package startup
 
 import (
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -33,5 +34,38 @@ func TestVerifyCAWithTheSystemsAuthorities(t *testing.T) {
 		if code := p.Wait(t); code != 2 || !strings.Contains(p.Log(), "certificate is not accepted") {
 			t.Errorf("%s: want the certificate to be refused, got %s", setting, p.Ending())
 		}
+	}
+}
+
+func TestPrintedHBALineAdmitsTheConnector(t *testing.T) {
+	t.Parallel()
+	harness.Exclusive(t, "postgres")
+	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
+	db := f.DB.(*harness.Postgres)
+	db.EnableTLS(t, harness.NewAuthority(t), "localhost", time.Hour)
+	db.PrependHBARule(t, "# The file is restored after the test.")
+	file := f.QueryString("SHOW hba_file")
+	setRules := func(line, reload string) {
+		if err := os.WriteFile(file, []byte("host all postgres all trust\n"+line+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		f.Exec(reload)
+	}
+	for mode, kind := range map[string]string{"disable": "host", "prefer": "hostssl"} {
+		f.Set("OUTBOXD_SOURCE_URL=" + db.URL("cdc") + "?sslmode=" + mode)
+		setRules("", "SELECT pg_reload_conf()")
+		var problem e2e.CheckLine
+		harness.Eventually(t, "the login is refused", func() bool {
+			problem = f.Problem("pg.reachable")
+			return problem.Fix != ""
+		})
+		if len(problem.Commands) != 2 || !strings.HasPrefix(problem.Commands[0], kind+" ") {
+			t.Fatalf("sslmode=%s: want a %s line and a reload, got %s", mode, kind, problem.Fix)
+		}
+		setRules(problem.Commands[0], problem.Commands[1])
+		harness.Eventually(t, "the login is accepted", func() bool { return f.CheckFix("pg.reachable") == "" })
+		p := f.StartActive()
+		f.Commit(1)
+		f.Finish(p, "sslmode="+mode, 0)
 	}
 }

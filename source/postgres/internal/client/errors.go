@@ -1,11 +1,13 @@
 package client
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
+	"regexp"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -87,6 +89,10 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 	pg, fromServer := errors.AsType[*pgconn.PgError](err)
 	badParameter := RejectedParameter(err)
 	denied := PermissionDenied(err) && !badParameter
+	var addRule advice.Advice
+	if fromServer && !p.Managed() {
+		addRule = hbaFix(c, pg)
+	}
 
 	switch {
 	case errors.Is(err, errMySQLServer) && !hasOtherServers(c): // with several hosts, another may be right
@@ -112,7 +118,10 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 		if !p.Managed() {
 			fix += " If the server has no TLS or still rejects the connection, check " + p.AccessRules() + "."
 		}
-		return fault.Config(fault.CodeAccessDenied, fix, err, "the server rejected the unencrypted connection")
+		return message.Config(fault.CodeAccessDenied, err, "the server rejected the unencrypted connection", advice.Do("%s", fix), addRule)
+
+	case len(addRule.Steps) > 0:
+		return message.Config(fault.CodeAccessDenied, err, "no line of pg_hba.conf admits this connection", addRule)
 
 	case NoFreeWalsender(err):
 		return message.Config(fault.CodeServerSetting, err, "no replication connection is free: max_wal_senders is exhausted",
@@ -130,6 +139,32 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 		err = fmt.Errorf("%w (%s: %s)", err, p.Name, p.Network)
 	}
 	return explain(err, p)
+}
+
+// noHBAEntry captures the client's address as the server sees it, without an IPv6 zone.
+var noHBAEntry = regexp.MustCompile(`^no pg_hba\.conf entry for host "([\da-f.:]+|\[local\])["%]`)
+
+// hbaFix returns the steps that add a line to pg_hba.conf, or none if pg is another error. The line also admits logical
+// replication, which connects to a database.
+func hbaFix(c *pgconn.Config, pg *pgconn.PgError) advice.Advice {
+	match := noHBAEntry.FindStringSubmatch(pg.Message)
+	if match == nil {
+		return advice.Advice{}
+	}
+	kind, address := "host", " "+match[1]+"/32"
+	switch {
+	case match[1] == "[local]":
+		kind, address = "local", ""
+	case strings.Contains(match[1], ":"):
+		address = " " + match[1] + "/128"
+	}
+	if strings.HasSuffix(pg.Message, "SSL encryption") {
+		kind = "hostssl"
+	}
+	line := fmt.Sprintf("%s %s %s%s scram-sha-256", kind, pgsql.Quote(cmp.Or(c.Database, c.User)), pgsql.Quote(c.User), address)
+	return advice.Join(
+		advice.Run("To admit the connection as it is, add this line to pg_hba.conf, also on the standbys:", line),
+		advice.SQL("Then, as a superuser:", "SELECT pg_reload_conf()"))
 }
 
 // FreeWalsenderFix returns the fix for NoFreeWalsender, given how to raise the limit.

@@ -14,7 +14,10 @@ import (
 func TestConnectionErrorsNameTheProvidersFix(t *testing.T) {
 	t.Parallel()
 	const rds, neon = "shop.c1x.eu-west-1.rds.amazonaws.com", "ep-a-1.eu-central-1.aws.neon.tech"
-	noRule := &pgconn.PgError{Code: "28000", Message: `no pg_hba.conf entry for host "10.0.0.1", user "relay", database "shop", no encryption`}
+	noRuleFor := func(host string) error {
+		return &pgconn.PgError{Code: "28000", Message: `no pg_hba.conf entry for host "` + host + `", user "relay", database "shop", no encryption`}
+	}
+	noRule := noRuleFor("10.0.0.1")
 	noRoute := &net.OpError{Op: "dial", Err: net.UnknownNetworkError("unreachable")}
 	for _, c := range []struct {
 		address    string
@@ -25,6 +28,9 @@ func TestConnectionErrorsNameTheProvidersFix(t *testing.T) {
 		{rds + "?sslmode=prefer", &pgconn.PgError{Code: "28P01"}, fault.CodeAccessDenied, "rds_iam"},
 		{rds, noRoute, "", "security group"},
 		{"db?sslmode=disable", noRule, fault.CodeAccessDenied, "pg_hba.conf"},
+		{"db/all", noRuleFor("fe80::1%eth0"), fault.CodeAccessDenied, `host "all" "relay" fe80::1/128 scram-sha-256`},
+		{"db/shop", noRuleFor("[local]"), fault.CodeAccessDenied, `local "shop" "relay" scram-sha-256`},
+		{rds, noRule, fault.CodeAccessDenied, "rds_iam"},
 		{neon + "?sslmode=disable", &pgconn.PgError{Code: "XX000", Message: "connection is insecure (try using `sslmode=require`)"}, fault.CodeAccessDenied, "Set sslmode=require"},
 		{neon, &pgconn.PgError{Code: "XX000", Message: "password authentication failed for user 'relay'"}, fault.CodeAccessDenied, "OUTBOXD_SOURCE_PASSWORD"},
 		{"shop.postgres.database.azure.com:6432", &pgconn.PgError{Code: "08P01"}, fault.CodeConfig, "port 5432"},
