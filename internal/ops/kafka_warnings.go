@@ -184,7 +184,9 @@ func settingWarning(cluster kafkaconn.Cluster, topics []string, risk, safeSettin
 	}
 	return finding.Warn(replicationCheck, subject+" "+risk,
 		advice.Run("", commands...),
-		advice.Do("For new topics, make %s the brokers' default.", safeSetting))
+		// From Kafka 4.1, a cluster stores a min.insync.replicas that overrides the one in the brokers' files.
+		advice.Run("For new topics, change the cluster's default. That also affects every existing topic without its own value:",
+			cluster.Command("kafka-configs.sh", "--alter", "--entity-type", "brokers", "--entity-default", "--add-config", safeSetting)))
 }
 
 // A checkpoint topic's segments are small enough if they close at this size or age. Hosted services may not allow

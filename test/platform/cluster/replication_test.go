@@ -1,9 +1,12 @@
 package cluster
 
 import (
+	"context"
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -35,4 +38,31 @@ func TestCreatedTopicsUseConfiguredReplicationFactor(t *testing.T) {
 			}
 		})
 	}
+}
+
+// From Kafka 4.1, a cluster stores a default of its own, which overrides the brokers' files.
+func TestPrintedDefaultProtectsNewTopics(t *testing.T) {
+	setDefault := "kafka-configs.sh --bootstrap-server " + harness.Brokers(t)[0] + " --alter --entity-type brokers --entity-default --add-config min.insync.replicas="
+	harness.RunKafkaCommand(t, setDefault+"1")
+	defer harness.RunKafkaCommand(t, setDefault+"2")
+	o := harness.NewOutbox(t, "postgres", 1)
+	checkNewTopic := func(wantWarning bool) (out string) {
+		topic := harness.Unique("new-")
+		harness.DeleteTopicsLater(t, topic)
+		o.Env["OUTBOXD_TOPIC"] = topic
+		admin(t, func(ctx context.Context, c *kadm.Client) error {
+			_, err := c.CreateTopic(ctx, 1, 3, nil, topic)
+			return err
+		})
+		waitInSync(t, topic)
+		harness.Eventually(t, "check warns only before the fix", func() bool {
+			out = o.Run(t, 0, "check")
+			return strings.Contains(out, "min.insync.replicas=1") == wantWarning
+		})
+		return out
+	}
+	for _, command := range harness.KafkaCommands(checkNewTopic(true)) {
+		harness.RunKafkaCommand(t, command)
+	}
+	checkNewTopic(false)
 }
