@@ -11,6 +11,7 @@ import (
 	"html"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -125,6 +126,16 @@ func markEarlier(lines []LogLine, s *Status, now time.Time) []LogLine {
 		marked[i].Earlier = healthy && (solved || now.Sub(line.At) > lineLifetime)
 	}
 	return marked
+}
+
+// withoutHeadline removes the lines of the error that the headline reports. The newest line with its code is one of them.
+func withoutHeadline(lines []LogLine, headline string) []LogLine {
+	for _, shown := range lines {
+		if strings.HasSuffix(headline, " ("+shown.Code+").") {
+			return slices.DeleteFunc(lines, func(line LogLine) bool { return line.Text == shown.Text })
+		}
+	}
+	return lines
 }
 
 // sample is one point of the charts.
@@ -251,7 +262,7 @@ func (s *Server) feedMessage() feedMessage {
 		Activity: Activity{
 			Topics: append([]Topic{}, a.Topics...),
 			Events: append([]Event{}, a.Events...),
-			Lines:  markEarlier(a.Lines, &status, s.cfg.Now()),
+			Lines:  withoutHeadline(markEarlier(a.Lines, &status, s.cfg.Now()), status.Headline),
 		},
 	}
 }

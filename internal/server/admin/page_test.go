@@ -10,12 +10,14 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
@@ -150,6 +152,17 @@ func TestLinesAreEarlierOnlyWhileTheInstanceIsHealthy(t *testing.T) {
 				t.Errorf("%s, %s: earlier is %t, want %t", name, state, got, want)
 			}
 		}
+	}
+}
+
+func TestLinesDoNotRepeatTheHeadlinesError(t *testing.T) {
+	t.Parallel()
+	current := LogLine{Code: fault.CodeEventRefused, Text: "held: event 8 has no key"}
+	others := []LogLine{{Text: "a warning"}, {Code: fault.CodeEventRefused, Text: "held: event 7 has no key"}}
+	s := newServer(Instance{Status: pipeline.Status{State: pipeline.Held, Err: fault.Refused("Skip it.", nil, "event 8 has no key")}})
+	s.cfg.Activity = func() Activity { return Activity{Lines: append([]LogLine{current, current}, others...)} }
+	if got := s.feedMessage().Lines; !slices.Equal(got, others) {
+		t.Errorf("lines = %v, want %v", got, others)
 	}
 }
 

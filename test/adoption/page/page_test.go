@@ -226,6 +226,9 @@ func TestPageShowsTheFixOfAnError(t *testing.T) {
 	if severity := b.eval(t, "document.getElementById('hero').dataset.severity"); severity != "bad" {
 		t.Errorf("severity %q", severity)
 	}
+	if pending := b.eval(t, "document.getElementById('flight').textContent"); pending != "–" {
+		t.Errorf("the page counts %s pending events, although the log is not being read", pending)
+	}
 	b.screenshot(t, "position-lost")
 }
 

@@ -123,8 +123,9 @@ function renderCounters(s, samples, now) {
   setText('rate', rate(samples.at(-1)?.rate ?? 0));
   renderChart('lag', 'Lag', samples, duration, 1);
   renderChart('rate', 'Throughput', samples, rate, 1);
-  setText('flight', number(s.in_flight.events));
-  setText('flight-size', byteSize(s.in_flight.bytes));
+  const counted = s.caught_up || s.in_flight.events > 0;
+  setText('flight', counted ? number(s.in_flight.events) : '–');
+  setText('flight-size', counted ? byteSize(s.in_flight.bytes) : 'unread events are not counted');
   setText('unsaved', number(s.unsaved_events));
   setText('unsaved-note', s.save_error ? 'saves are failing' : 'a crash would resend these');
   setText('delivered', number(s.counts.delivered));
@@ -183,6 +184,7 @@ function render(message) {
     $(placeholder).hidden = items.length > 0;
     renderList(id, items, renderItem);
   }
+  setText('no-lines', s.error ? 'None besides the error above.' : 'None.');
   const earlier = message.lines.filter(l => l.earlier);
   $('earlier').hidden = earlier.length === 0;
   setText('earlier-count', `${number(earlier.length)} earlier`);
