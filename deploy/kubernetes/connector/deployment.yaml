@@ -40,8 +40,8 @@ spec:
             - {name: GOMEMLIMIT, value: 200MiB} # 80% of the memory limit
           ports:
             - {name: http, containerPort: 8080}
-          # A standby passes the readiness probe without Kafka. This probe keeps a pod with wrong brokers or
-          # credentials from replacing a working one. The threshold is high because a restart would not help.
+          # Only an image older than 0.5.0 needs this probe: its standby is ready without Kafka, and could
+          # replace a working pod. outboxd runs meanwhile. The threshold is high because a restart would not help.
           startupProbe:
             exec: {command: [/outboxd, checkpoint, show]}
             periodSeconds: 5
