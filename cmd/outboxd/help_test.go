@@ -57,3 +57,8 @@ func TestLoggedErrorPointsToItsHelp(t *testing.T) {
 	fix, _ := lastLine(t, invoke(t, nil, "check").stderr)["fix"].(string)
 	expect.Contains(t, "fix", fix, "\nLearn more: outboxd help config_invalid")
 }
+
+func TestFirstExampleIncludesDev(t *testing.T) {
+	t.Parallel()
+	invoke(t, nil, "--help").expectInStdout("\n  outboxd dev ")
+}

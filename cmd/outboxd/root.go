@@ -29,8 +29,9 @@ Exit codes: 0 success, 1 failure, 2 invalid configuration or access denied,
 "outboxd help CODE" explains an error code, a check id or a rejection reason.`,
 		Example: `  export OUTBOXD_SOURCE_URL=postgres://user:password@host:5432/database
   export OUTBOXD_KAFKA_BROKERS=host:9092
-  outboxd check
-  outboxd run`,
+  outboxd dev     # on a development database; keeps no checkpoint
+  outboxd check   # before the first run
+  outboxd run     # in production`,
 		RunE:          p.runConnector,
 		SilenceErrors: true, // execute logs them
 		SilenceUsage:  true,

@@ -23,7 +23,7 @@ func announce(log *zap.Logger, c *config.Config, ignored []string) {
 		zap.Stringers("tables", c.Tables), zap.String("to", to))
 	log.Debug("source", zap.String("url", c.Source.MaskedURL))
 	if !c.Source.MySQL() {
-		log.Info("Postgres refuses to drop this database while dev runs, so let tests keep it, as with Django's --keepdb")
+		log.Info("Postgres refuses to drop this database while dev runs, so let tests keep it")
 	}
 	if len(ignored) > 0 {
 		log.Info("ignoring settings that apply only to outboxd run", zap.Strings("variables", ignored))

@@ -54,7 +54,12 @@ func compareExistingRecords(ctx context.Context, c *config.Config, topics eventT
 	return append(results, weakReplication(ctx, conn, names)...)
 }
 
-const partitionerCheckID = "kafka.partitioner"
+const (
+	partitionerCheckID = "kafka.partitioner"
+	notCompared        = "not compared with existing records: "
+)
+
+var tooFewKeys = fmt.Sprintf("no sample has the %d distinct keys that a conclusion needs", partitioner.MinKeys)
 
 // comparePartitioner reports whether the configured partitioner explains the samples, or why that is unknown. If
 // outboxd replaces a producer that partitioned keys differently, a key's new events go to another partition and can
@@ -74,7 +79,6 @@ func comparePartitioner(
 	}
 
 	// Nothing could be compared, so say why.
-	const notCompared = "not compared with existing records: "
 	var reason string
 	switch {
 	case ctx.Err() != nil:
@@ -88,8 +92,7 @@ func comparePartitioner(
 	case len(samples) == len(names) && !slices.ContainsFunc(samples, mayHaveKeys):
 		return []preflight.Result{finding.OK(partitionerCheckID, notCompared+"the topics have no records with keys")}
 	default:
-		reason = cmp.Or(samplingFailure(samples),
-			fmt.Sprintf("no sample has the %d distinct keys that a conclusion needs", partitioner.MinKeys))
+		reason = cmp.Or(samplingFailure(samples), tooFewKeys)
 	}
 	return []preflight.Result{finding.Caveat(partitionerCheckID, notCompared+reason)}
 }

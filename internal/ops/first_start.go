@@ -116,9 +116,11 @@ func logExistingRecords(ctx context.Context, c *config.Config, db source.Sampler
 		topics.addRows(c, rows)
 	}
 	for _, r := range compareExistingRecords(ctx, c, topics) {
-		if r.Status == preflight.OK {
+		switch {
+		case r.Found == notCompared+tooFewKeys: // usual after a trial, and nothing that an operator could change
+		case r.Status == preflight.OK:
 			log.Info("partitioner", zap.String("check", r.ID), zap.String("found", r.Found))
-		} else {
+		default:
 			logKafkaWarning(log, r)
 		}
 	}

@@ -65,7 +65,7 @@ func TestDjangosRunnersBesideDev(t *testing.T) {
 					t.Fatalf("without --keepdb: events published: %t, want %t and a refusal to drop the database; error: %v\n%s", ran, wantRun, err, output)
 				}
 			}
-			dev.WaitLog(t, "--keepdb", 0)
+			dev.WaitLog(t, "refuses to drop this database", 0)
 		} else {
 			p.requireTestsPass(withoutKeepDB)
 			p.requireTestsPass(withoutKeepDB)

@@ -112,6 +112,7 @@ func TestDevPrintsEventsWithOnlyTheURL(t *testing.T) {
 		if told := strings.Contains(p.Log(), "refuses to drop"); told != v.IsPostgres() {
 			t.Errorf("the log mentions a refusal to drop the database: %t, want that only on Postgres", told)
 		}
+		e2e.RequireText(t, p.Log(), "Django", false)
 		requireNoWarnings(t, p)
 		if files, err := os.ReadDir(f.Dir); err != nil || len(files) > 0 {
 			t.Errorf("the working directory has %v (%v), want nothing", files, err)

@@ -52,9 +52,11 @@ func TestPartitionerOfExistingTopicIsNamed(t *testing.T) {
 			}
 			poll(f, c.partitioner, 5)
 			e2e.RequireText(t, f.Reported("kafka.partitioner"), "no sample has the 20 distinct keys", true)
+			p := f.StartActive()
+			p.Stop(t)
+			e2e.RequireText(t, p.Log(), "distinct keys", false)
 
 			poll(f, c.partitioner, 59)
-			var p *harness.Process
 			harness.Eventually(t, "a first start samples the topic within its time limit", func() bool {
 				_ = os.Remove(filepath.Join(f.Dir, e2e.CheckpointFile))
 				p = f.StartActive()
