@@ -15,6 +15,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
 var (
@@ -128,10 +130,14 @@ func markEarlier(lines []LogLine, s *Status, now time.Time) []LogLine {
 	return marked
 }
 
-// withoutHeadline removes the lines of the error that the headline reports. The newest line with its code is one of them.
-func withoutHeadline(lines []LogLine, headline string) []LogLine {
+// withoutHeldError removes the lines of the error at which the instance is held, because the page opens with it. The
+// newest line with its code is one of them.
+func withoutHeldError(lines []LogLine, s *Status) []LogLine {
+	if s.State != string(pipeline.Held) || s.Error == nil {
+		return lines
+	}
 	for _, shown := range lines {
-		if strings.HasSuffix(headline, " ("+shown.Code+").") {
+		if shown.Code == s.Error.Code {
 			return slices.DeleteFunc(lines, func(line LogLine) bool { return line.Text == shown.Text })
 		}
 	}
@@ -262,7 +268,7 @@ func (s *Server) feedMessage() feedMessage {
 		Activity: Activity{
 			Topics: append([]Topic{}, a.Topics...),
 			Events: append([]Event{}, a.Events...),
-			Lines:  withoutHeadline(markEarlier(a.Lines, &status, s.cfg.Now()), status.Headline),
+			Lines:  withoutHeldError(markEarlier(a.Lines, &status, s.cfg.Now()), &status),
 		},
 	}
 }
