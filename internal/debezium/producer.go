@@ -166,11 +166,14 @@ func (tr *translator) checkProducerPlugins() {
 	for _, class := range tr.takeList(option) {
 		if simpleClassName(class) == "MonitoringProducerInterceptor" {
 			tr.warn(option, "outboxd does not report to Confluent Control Center; see /metrics")
-		} else {
+		} else if !tracingInterceptor.MatchString(class) { // importHeaders handles those
 			tr.rejectf(option, "runs %s, which may change records: if consumers do not depend on it, pass %s", class, setFlag(option, ""))
 		}
 	}
 }
+
+// tracingInterceptor matches the classes that only add OpenTelemetry's trace context to a record's headers.
+var tracingInterceptor = regexp.MustCompile(`\bio\.(debezium|opentelemetry)\.[\w.]*TracingProducerInterceptor\b`)
 
 const defaultPartitioner = "org.apache.kafka.clients.producer.internals.DefaultPartitioner"
 

@@ -1,6 +1,9 @@
 package debezium
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 const plainWorker = "bootstrap.servers=kafka:9092\nkey.converter=StringConverter\nvalue.converter=StringConverter\n"
 
@@ -39,5 +42,53 @@ func TestImportDoesNotWarnOfProducerOptionsThatAgree(t *testing.T) {
 		if hasAnyPrefix(n.Option, "worker transactional.id") {
 			t.Errorf("unexpected warning %q", n)
 		}
+	}
+}
+
+func TestTracingInterceptorKeepsTheTrace(t *testing.T) {
+	t.Parallel()
+	const (
+		option   = "worker producer.interceptor.classes"
+		worker   = plainWorker + "producer.interceptor.classes="
+		debezium = "io.debezium.tracing.DebeziumTracingProducerInterceptor"
+	)
+	traced := []string{"OUTBOXD_HEADERS=debezium-context,traceparent,id"}
+	runAll(t, map[string]conversion{
+		"Debezium's":      {worker: worker + debezium, want: traced, warns: reasons{option: "--set 'producer.interceptor.classes='"}},
+		"OpenTelemetry's": {worker: worker + "io.opentelemetry.instrumentation.kafkaclients.v2_6.TracingProducerInterceptor", want: traced},
+		"the connector's": {options: options{"producer.override.interceptor.classes": debezium}, want: traced},
+		"removed":         {worker: worker + debezium, set: []string{"producer.interceptor.classes="}, want: []string{"OUTBOXD_HEADERS=debezium-context,id"}},
+		"beside another":  {worker: worker + debezium + ", a.TracingProducerInterceptor", refuses: reasons{option: "runs a.Tracing"}},
+	})
+}
+
+func TestWorkerInStrimziImage(t *testing.T) {
+	t.Parallel()
+	const (
+		brokers    = "KAFKA_CONNECT_BOOTSTRAP_SERVERS=k:9092"
+		properties = "producer.compression.type=gzip\n        key.converter=StringConverter\n"
+		service    = "services:\n  connect:\n    environment:\n"
+		list       = service + "      - " + brokers + "\n      - |\n        KAFKA_CONNECT_CONFIGURATION=\n        " + properties
+	)
+	read := []string{"OUTBOXD_KAFKA_BROKERS=k:9092", "OUTBOXD_KAFKA_COMPRESSION=gzip"}
+	for name, c := range map[string]conversion{
+		"list":       {worker: list, want: read},
+		"mapping":    {worker: service + "      KAFKA_CONNECT_BOOTSTRAP_SERVERS: k:9092\n      KAFKA_CONNECT_CONFIGURATION: |\n        " + properties, want: read},
+		"docker run": {worker: "docker run -e " + brokers + " -e 'KAFKA_CONNECT_CONFIGURATION=" + properties + "' strimzi/kafka", want: read},
+		"env file":   {worker: brokers + "\nKAFKA_CONNECT_CONFIGURATION=" + properties, want: read},
+		"TLS":        {worker: list + "      - KAFKA_CONNECT_TLS=true", want: []string{"OUTBOXD_KAFKA_TLS=on"}},
+		"SASL": {
+			worker: list + "      - KAFKA_CONNECT_SASL_MECHANISM=scram-sha-512",
+			want:   []string{"OUTBOXD_KAFKA_SASL_MECHANISM=SCRAM-SHA-512", "-OUTBOXD_KAFKA_TLS"},
+		},
+		"no brokers": {worker: properties, warns: reasons{"producer.override.security.protocol": "without TLS or SASL"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, n := range c.run(t).Warnings {
+				if strings.Contains(n.Reason, "--worker-config") {
+					t.Errorf("%s asks for the file that was passed: %s", n.Option, n.Reason)
+				}
+			}
+		})
 	}
 }

@@ -331,13 +331,19 @@ func (m *mapping) importHeaders() {
 	}
 
 	// Debezium traces whenever OpenTelemetry is on the class path. The class path is unknown here, so any tracing
-	// option is taken as the sign of that.
-	if tracing := m.withPrefix(m.routerPrefix + "tracing."); len(tracing) > 0 {
+	// option or interceptor is taken as the sign of that.
+	tracing := m.withPrefix(m.routerPrefix + "tracing.")
+	note := "outboxd copies the row's trace context to the headers and creates no span"
+	if option := m.clientOption(producer, "interceptor.classes"); len(tracing) == 0 && tracingInterceptor.MatchString(m.peek(option)) {
+		tracing = []string{option}
+		note += ": if the table has no column tracingspancontext, pass " + setFlag(option, "")
+	}
+	if len(tracing) > 0 {
 		column := m.routerPrefix + "tracing.span.context.field"
 		m.used[column] = true
 		if !slices.Contains(m.dropHeaders, "traceparent") {
 			m.copyOption(m.scope+"COLUMN_TRACE", column, "")
-			m.warn(tracing[0], "outboxd copies the row's trace context to the headers and creates no span")
+			m.warn(tracing[0], note)
 			headers = append(headers, "traceparent")
 		}
 	}

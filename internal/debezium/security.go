@@ -38,6 +38,9 @@ func (tr *translator) importSecurity(c client) {
 // reportUnknownProtocol keeps the import from dropping TLS and SASL silently when only the worker knows about them.
 func (tr *translator) reportUnknownProtocol(option string) {
 	advice := "pass the worker's configuration with --worker-config FILE, or its protocol, such as " + setFlag("security.protocol", "SASL_SSL")
+	if tr.hasWorker {
+		advice = "pass the protocol, which its file does not show, such as " + setFlag("security.protocol", "SASL_SSL")
+	}
 	given := slices.Concat(tr.withPrefix(producerOverride+"sasl."), tr.withPrefix(producerOverride+"ssl."))
 	if len(given) > 0 {
 		tr.rejectf(option, "is inherited from the worker, and decides whether %s applies: %s", given[0], advice)

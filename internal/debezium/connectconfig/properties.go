@@ -45,7 +45,9 @@ func (r *reader) readProperties(text string) error {
 	case properties["connector.class"] != "":
 		r.addConnector("", properties)
 	case isWorker(properties):
-		r.workers = append(r.workers, &Config{Options: properties})
+		worker := &Config{Options: properties}
+		r.applyStrimziImage(worker, env)
+		r.workers = append(r.workers, worker)
 	default:
 		r.addSettings(properties, env)
 	}

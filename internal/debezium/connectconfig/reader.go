@@ -24,6 +24,7 @@ type reader struct {
 	connectors, workers []*Config
 	hint                string // why no connector was found
 	wrongKind           string // describes a Strimzi resource that has the wanted spec under another kind
+	strimziText         string // the last value of strimziProperties, which was read with its container
 	expanded            int    // the bytes that YAML aliases and shell constants have expanded to; see checkLimits
 }
 
@@ -224,7 +225,7 @@ func (r *reader) embeds(text string) bool {
 	if r.wantWorker {
 		sign = workerOption
 	}
-	if !sign.MatchString(text) {
+	if !sign.MatchString(text) || strings.TrimPrefix(text, strimziProperties+"=") == r.strimziText {
 		return false
 	}
 	// A single line KEY=VALUE is not a whole configuration. It is one setting of many, or part of a message.

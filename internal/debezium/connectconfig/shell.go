@@ -114,7 +114,7 @@ func (s *script) visitSimpleCommand(command *syntax.Stmt) {
 // settings of a Kafka Connect worker have no common prefix, so with wantWorker every variable counts as a setting.
 func (s *script) readSetting(text string) bool {
 	m := shellSetting.FindStringSubmatch(text)
-	if m == nil || strings.Contains(m[2], "\n") {
+	if m == nil || (strings.Contains(m[2], "\n") && m[1] != strimziProperties) {
 		return false
 	}
 	name, value := m[1], m[2]

@@ -57,6 +57,10 @@ func (r *reader) addContainer(c container) {
 		}
 	}
 
+	if properties, ok := c.env[strimziProperties]; ok {
+		r.strimziText = properties
+		r.applyStrimziImage(worker, c.env)
+	}
 	if c.runsDebeziumImage() {
 		applyDebeziumImage(worker, c)
 	} else if !isWorker(worker.Options) {
@@ -111,6 +115,31 @@ func applyDebeziumImage(worker *Config, c container) {
 		if strings.HasPrefix(name, "KEY_CONVERTER_") || strings.HasPrefix(name, "VALUE_CONVERTER_") {
 			worker.Notes = append(worker.Notes, fmt.Sprintf("%s has no effect: the Debezium image reads only CONNECT_%[1]s", name))
 		}
+	}
+}
+
+// strimziProperties is the variable in which Strimzi's image takes the worker's properties, one on each line.
+const strimziProperties = "KAFKA_CONNECT_CONFIGURATION"
+
+// applyStrimziImage adds the options that the image's start script derives from env. The password and the certificates
+// are in mounted files.
+func (r *reader) applyStrimziImage(worker *Config, env map[string]string) {
+	options := worker.Options
+	if err := r.parseProperties(env[strimziProperties], options, nil); err != nil {
+		worker.Notes = append(worker.Notes, fmt.Sprintf("%s was read only up to %v", strimziProperties, err))
+	}
+	if brokers := env["KAFKA_CONNECT_BOOTSTRAP_SERVERS"]; brokers != "" {
+		options["bootstrap.servers"] = cmp.Or(options["bootstrap.servers"], brokers)
+	}
+	protocol := "PLAINTEXT"
+	if tls := env["KAFKA_CONNECT_TLS"]; tls != "" && tls != "false" {
+		protocol = "SSL"
+		options["security.protocol"] = protocol
+		worker.Notes = append(worker.Notes, "KAFKA_CONNECT_TLS is imported without the worker's certificates: see OUTBOXD_KAFKA_TLS_CA_FILE and OUTBOXD_KAFKA_TLS_CERT_FILE")
+	}
+	if mechanism := env["KAFKA_CONNECT_SASL_MECHANISM"]; mechanism != "" {
+		options["security.protocol"] = "SASL_" + protocol
+		options["sasl.mechanism"] = strings.Replace(mechanism, "oauth", "OAUTHBEARER", 1)
 	}
 }
 
