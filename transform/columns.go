@@ -39,7 +39,7 @@ type Columns struct {
 	EventType     string // event_type or type; optional
 	Payload       string // payload; required
 	Timestamp     string // record timestamp; "": the commit time
-	Headers       string // a JSON object whose members become headers; "": none
+	Headers       string // a JSON object, or a list of objects with a key and a value; "": none
 	Trace         string // traceparent or tracingspancontext; used only for the traceparent header
 	SchemaVersion string // integer version of the value schema; "": none
 	// RowID is the column that identifies a row. It defaults to ID's column or, if ID is a JSON member, to id or
@@ -258,7 +258,7 @@ func (p *plan) checkColumnTypes(errs *problems) {
 	}
 	check(p.timestamp, "timestamp", "COLUMN_TIMESTAMP", "dates, times or numbers",
 		source.Time, source.Number, source.Text)
-	check(p.headersColumn, "headers", "COLUMN_HEADERS", "JSON or text", source.JSON, source.Text, source.Bytes)
+	check(p.headersColumn, "headers", "COLUMN_HEADERS", "JSON or text, or to none", source.JSON, source.Text, source.Bytes)
 	check(p.version, "schema version", "COLUMN_SCHEMA_VERSION", "integers", source.Number)
 
 	if p.payload >= 0 && p.table.Columns[p.payload].Type == "oid" {
@@ -290,16 +290,32 @@ func (p *plan) warnOfUnusedEventType() {
 // warnOfBinaryUUIDs names the settings that publish BINARY(16) ids as text. The Connect formats need no warning,
 // because they have their own encoding.
 func (p *plan) warnOfBinaryUUIDs() {
-	hint := func(column int, role columnRole, format Format, effect string) {
+	cfg := &p.rules.cfg
+	var columns, settings []string
+	add := func(column int, role columnRole, format Format) {
 		rawByDefault := role.configured == "" && format.isRaw()
 		if rawByDefault && column >= 0 && p.table.Columns[column].Type == "binary(16)" {
-			p.warn("The %s of table %s is published as 16 raw bytes. If it is a UUID, set %s='%s|uuid' for its text form%s, or %[3]s=%[4]s to keep the bytes.",
-				role.label, p.name, role.variable, p.columnName(column), effect)
+			columns = append(columns, p.columnName(column))
+			settings = append(settings, fmt.Sprintf("%s='%s|uuid'", role.variable, p.columnName(column)))
 		}
 	}
-	cfg := &p.rules.cfg
-	hint(p.id, p.rules.idRole(), cfg.HeaderFormat, "")
-	hint(p.aggregateID, p.rules.aggregateIDRole(), cfg.KeyFormat, " (which changes the keys and their partitions)")
+	add(p.id, p.rules.idRole(), cfg.HeaderFormat)
+	add(p.aggregateID, p.rules.aggregateIDRole(), cfg.KeyFormat)
+	if len(columns) == 0 {
+		return
+	}
+
+	fix := strings.Join(settings, " and ")
+	hasPresetColumns := similarNames(p.columnName(p.id), "id") && similarNames(p.columnName(p.aggregateID), "aggregate_id")
+	if hasPresetColumns && cfg.HeaderFormat.isRaw() && cfg.KeyFormat.isRaw() {
+		fix = p.variable("PRESET") + "=hibernate if you use Hibernate, or " + fix
+	}
+	effect := ""
+	if slices.Contains(columns, p.columnName(p.key)) {
+		effect = ", which changes keys and partitions"
+	}
+	p.warn("Table %s publishes %s as raw bytes. For UUID text%s, set %s. To keep the bytes, omit |uuid.",
+		p.name, strings.Join(columns, " and "), effect, fix)
 }
 
 // columnsNamed returns the indexes of the columns whose name is equal to one of names.

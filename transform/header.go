@@ -241,15 +241,19 @@ func (r *Router) positionOf(row *source.Row) []byte {
 // addJSONHeaders appends the members of the headers column: {"tenant":"acme","try":2} gives tenant=acme and try=2.
 // Strings are unquoted, null becomes a null header, and other values are copied verbatim. A member cannot override a
 // configured header, and the last of several duplicate members wins.
+//
+// The column may also hold a list, such as [{"key":"tenant","value":"acme"}]. As in Kafka, a key may then be repeated.
 func (r *Router) addJSONHeaders(row *source.Row) error {
 	p := r.plan
 	v := &row.Values[p.headersColumn]
-	if v.State != source.Present || meansNoHeaders(v.Data) {
+	text := bytes.TrimSpace(v.Data)
+	if v.State != source.Present || len(text) == 0 || string(text) == "null" {
 		return nil
 	}
+	isList := text[0] == '['
 
 	configured := len(r.headers) // the headers before this index are not from the column
-	reason := eachMember(v.Data, func(name, value []byte) {
+	add := func(name, value []byte) {
 		// Comparing with string(name) does not allocate.
 		at := slices.IndexFunc(r.headers, func(h sink.Header) bool { return h.Name == string(name) })
 		if at >= 0 && at < configured { // a configured header has this name
@@ -261,26 +265,52 @@ func (r *Router) addJSONHeaders(row *source.Row) error {
 		case 'n': // null
 			value = nil
 		}
-		if at >= 0 { // an earlier member has this name
+		if at >= 0 && !isList { // an earlier member has this name
 			r.headers[at].Value = value
 			return
 		}
 		r.headers = append(r.headers, sink.Header{Name: r.intern(name), Value: value})
-	})
+	}
+	var reason string
+	if isList {
+		reason = eachPair(text, add)
+	} else {
+		reason = eachMember(v.Data, add)
+	}
 	if reason != "" {
 		detail := fmt.Sprintf("headers column %q holds %s", p.columnName(p.headersColumn), reason)
-		return p.reject(row, ReasonBadHeaders, detail, advice.Do("Unset %s.", p.variable("COLUMN_HEADERS")))
+		return p.reject(row, ReasonBadHeaders, detail, advice.Do("To publish events without these headers, set %s=none.", p.variable("COLUMN_HEADERS")))
 	}
 	return nil
 }
 
-// meansNoHeaders reports whether text is blank, JSON's null, or [], which is how PHP writes an empty map.
-func meansNoHeaders(text []byte) bool {
-	text = bytes.TrimSpace(text)
-	if inner, ok := bytes.CutPrefix(text, []byte("[")); ok {
-		return string(bytes.TrimSpace(inner)) == "]"
+// eachPair is eachMember for a list of objects that have a key and a value. An element with another member is refused,
+// because that member may say how the value is encoded. list begins with its bracket.
+func eachPair(list []byte, visit func(name, value []byte)) (reason string) {
+	if !validJSON(list) {
+		return "invalid JSON"
 	}
-	return len(text) == 0 || string(text) == "null"
+	s := jsonScanner{text: list, pos: 1}
+	for s.skipSpace(); !s.accept(']'); s.skipSpace() {
+		s.accept(',')
+		element, _ := s.value(0) // the empty path matches the value itself
+		var key, value []byte
+		members := 0
+		eachMember(list[element.from:element.to], func(name, member []byte) {
+			members++
+			switch string(name) {
+			case "key":
+				key = member
+			case "value":
+				value = member
+			}
+		})
+		if members != 2 || value == nil || !bytes.HasPrefix(key, []byte(`"`)) {
+			return `a list with an element that is not {"key": "NAME", "value": VALUE}`
+		}
+		visit(unquote(key), value)
+	}
+	return ""
 }
 
 // addTraceHeaders appends the trace context headers. The column holds either a traceparent value or, like Debezium's

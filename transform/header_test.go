@@ -40,7 +40,17 @@ func TestHeadersFromJSONColumn(t *testing.T) {
 		{` { "tenant" : "a\"b\u00e4" , "n":1.50,"t":true,"z":null,"o":{"a": [1]},"l":[ ] } `, `id=7 tenant=a"bä n=1.50 t=true z=<null> o={"a": [1]} l=[ ]`},
 		{`{"id":"other","a":1,"a":"2"}`, "id=7 a=2"},
 		{`{"":""}`, "id=7 ="},
-		{`["a"]`, "JSON that is not an object"},
+		{` [ ] `, "id=7"},
+		{`[{"key": "tenant", "value": "acme"}]`, "id=7 tenant=acme"},
+		{` [ {"value":null,"key":"\u00e4"} , {"key":"id","value":8},{"key":"o","value":{"key":[1]}} ] `, `id=7 ä=<null> o={"key":[1]}`},
+		{`[{"key":"via","value":"a"},{"key":"via","value":"b"}]`, "id=7 via=a via=b"},
+		{`["a"]`, "a list with an element"},
+		{`[{"key":"a"}]`, "a list with an element"},
+		{`[{"key":1,"value":2}]`, "a list with an element"},
+		{`[{"Key":"a","Value":"Yg=="}]`, "a list with an element"},
+		{`[{"key":"a","value":"Yg==","encoding":"base64"}]`, "a list with an element"},
+		{`[{"key":"a","value":1},]`, "invalid JSON"},
+		{`[{"key":"a","value":1}] x`, "invalid JSON"},
 		{`"x"`, "JSON that is not an object"},
 		{`{"a":1`, "invalid JSON"},
 		{`{"a":1} x`, "invalid JSON"},
@@ -50,7 +60,7 @@ func TestHeadersFromJSONColumn(t *testing.T) {
 		got, err := r.Route([]source.Row{newRow(table, "7", "{}", c.value)}, nil)
 		switch {
 		case err != nil:
-			if !strings.Contains(describe(err), c.want) || !strings.Contains(describe(err), "OUTBOXD_COLUMN_HEADERS") || !strings.Contains(err.Error(), ReasonBadHeaders) {
+			if !strings.Contains(describe(err), c.want) || !strings.Contains(describe(err), "OUTBOXD_COLUMN_HEADERS=none") || !strings.Contains(err.Error(), ReasonBadHeaders) {
 				t.Errorf("%v: %s, want %q", c.value, describe(err), c.want)
 			}
 		case headersOf(got[0]) != c.want:

@@ -26,7 +26,7 @@ const (
 	ReasonShapeMismatch = "shape_mismatch" // the row and its table have different column counts
 	ReasonBadTimestamp  = "bad_timestamp"  // the timestamp column is not a valid time
 	ReasonBadPartition  = "bad_partition"  // the partition column is not a valid partition number
-	ReasonBadHeaders    = "bad_headers"    // the headers column is not a JSON object
+	ReasonBadHeaders    = "bad_headers"    // the headers column is neither a JSON object nor a list of keys and values
 	ReasonBadValue      = "bad_value"      // a field cannot be decoded, or the format cannot represent a value
 )
 

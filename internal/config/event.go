@@ -71,9 +71,9 @@ func eventVariables() []Variable {
 		{
 			Name:  "OUTBOXD_COLUMN_HEADERS",
 			Unset: "none",
-			Description: "Column that holds a JSON object whose members become headers. " +
+			Description: "Column that holds headers as JSON: an object such as `{\"tenant\": \"acme\"}`, or a list such as `[{\"key\": \"tenant\", \"value\": \"acme\"}]`, in which a key may be repeated. " +
 				"Strings are unquoted, null becomes a null header, and other values are copied as written. " +
-				"A member cannot override a header that outboxd sets.",
+				"The column cannot override a header that outboxd sets. `none` also turns off the suggestion of a column.",
 			kind: optionalColumn(func(c *Config) *string { return &c.Columns.Headers }),
 		},
 		{

@@ -139,6 +139,15 @@ func TestSuggestsSettingsForUnusedColumns(t *testing.T) {
 	for _, c := range []struct{ table, env, want string }{
 		{"outbox id topic payload", "", "OUTBOXD_TOPIC='{column:topic}'"},
 		{"outbox id event_name payload", "", "OUTBOXD_COLUMN_EVENT_TYPE=event_name"},
+		{"outbox id event_kind payload", "", "OUTBOXD_COLUMN_EVENT_TYPE=event_kind"},
+		{"outbox id headers payload", "OUTBOXD_COLUMN_HEADERS=none", ""},
+		{"outbox id headers payload", "OUTBOXD_TABLES=a=outbox OUTBOXD_COLUMN_HEADERS=none", ""},
+		{"outbox id headers payload", "OUTBOXD_TABLES=a=outbox OUTBOXD_TABLE_A_COLUMN_HEADERS=none", ""},
+		{"outbox id headers payload", "OUTBOXD_TABLES=a=outbox", "OUTBOXD_TABLE_A_COLUMN_HEADERS=headers"},
+		{"outbox id type tracingspancontext payload", "", "OUTBOXD_HEADERS=id,eventType,traceparent"},
+		{"outbox id tracingspancontext payload", "OUTBOXD_HEADERS=debezium-context,id:eventId", "OUTBOXD_HEADERS=debezium-context,id:eventId,traceparent"},
+		{"outbox id tracingspancontext payload", "OUTBOXD_HEADERS=none", ""},
+		{"outbox id tracingspancontext traceparent payload", "", "OUTBOXD_COLUMN_PLACEMENT=traceparent:header"},
 		{"outbox id command_type payload", "", "OUTBOXD_COLUMN_EVENT_TYPE=command_type"},
 		{"outbox id name data", "OUTBOXD_COLUMN_PAYLOAD=data", "OUTBOXD_COLUMN_EVENT_TYPE=name"},
 		{"outbox id name payload", "", ""},
@@ -171,6 +180,47 @@ func TestSuggestsSettingsForUnusedColumns(t *testing.T) {
 		}
 		if left := suggestions(c.env + " " + strings.ReplaceAll(got, "'", "")); left != "" {
 			t.Errorf("%s with %q still suggests %q", c.table, got, left)
+		}
+	}
+}
+
+func TestBinaryUUIDsGetOneFix(t *testing.T) {
+	t.Parallel()
+	const bytes, text = "0123456789abcdef", "30313233-3435-3637-3839-616263646566"
+	const preset = "OUTBOXD_PRESET=hibernate"
+	for columns, presetFits := range map[string]bool{"id aggregate_id": true, "id aggregateid": true, "event_id aggregate_id": false} {
+		table := textTable("outbox " + columns + " payload")
+		row := source.Row{Table: table, Tx: &source.Tx{}}
+		for i := range table.Columns {
+			table.Columns[i].Type, table.Columns[i].Kind = "binary(16)", source.Bytes
+			row.Values = append(row.Values, source.Value{State: source.Present, Data: []byte(bytes)})
+		}
+		publish := func(settings, want string) (warning string) {
+			router, err := NewRouter(configtest.Load(t, strings.Fields(strings.ReplaceAll(settings, "'", ""))...))
+			if err != nil {
+				t.Fatal(err)
+			}
+			messages, err := router.Route([]source.Row{row}, nil)
+			if err != nil || string(messages[0].Key) != want || string(messages[0].Headers[0].Value) != want {
+				t.Errorf("%s with %q: %+v, %v; want the key and id %s", columns, settings, messages, err, want)
+			}
+			mapping, _ := router.Describe(table)
+			return mapping.Warning
+		}
+
+		warning := publish("", bytes)
+		if strings.Count(warning, "raw bytes") != 1 || strings.Contains(warning, preset) != presetFits {
+			t.Errorf("%s: warning %q, want one finding, and the preset: %v", columns, warning, presetFits)
+		}
+		settings := strings.Join(regexp.MustCompile(`OUTBOXD_\w+='[^']+'`).FindAllString(warning, -1), " ")
+		fixes := map[string]string{settings: text, strings.ReplaceAll(settings, "|uuid", ""): bytes}
+		if presetFits {
+			fixes[preset] = text
+		}
+		for fix, want := range fixes {
+			if left := publish(fix, want); left != "" {
+				t.Errorf("%s with %q still warns: %s", columns, fix, left)
+			}
 		}
 	}
 }

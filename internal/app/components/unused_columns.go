@@ -24,7 +24,8 @@ type likelyRole struct {
 	isOpen func(e *config.Event, m *transform.Mapping) bool
 }
 
-func likelyRoles() []likelyRole {
+// likelyRoles returns the roles for a table whose variables begin with prefix.
+func likelyRoles(c *config.Config, prefix string) []likelyRole {
 	return []likelyRole{
 		{
 			purpose: "as the topic",
@@ -48,17 +49,23 @@ func likelyRoles() []likelyRole {
 		{
 			purpose:    "as the event type",
 			setting:    "COLUMN_EVENT_TYPE=%s",
-			names:      []string{"eventname", "messagetype", "messagename", "typename", "commandtype", "commandname"},
+			names:      []string{"eventname", "eventkind", "messagetype", "messagekind", "messagename", "typename", "commandtype", "commandname"},
 			besideData: []string{"name"},
 			isOpen: func(e *config.Event, m *transform.Mapping) bool {
 				return e.Columns.EventType == "" && m.EventType == ""
 			},
 		},
 		{
-			purpose: "for headers, if it holds a JSON object",
+			purpose: "for headers, if it holds them as JSON",
 			setting: "COLUMN_HEADERS=%s",
 			names:   []string{"headers", "kafkaheaders", "messageheaders", "eventheaders", "metadata"},
-			isOpen:  func(e *config.Event, _ *transform.Mapping) bool { return e.Columns.Headers == "" },
+			isOpen: func(e *config.Event, _ *transform.Mapping) bool {
+				// A config.Event does not tell "none" from an unset variable.
+				declined := slices.ContainsFunc(c.Values(), func(v config.Value) bool {
+					return v.Value == config.None && (v.Name == prefix+"COLUMN_HEADERS" || v.Name == "OUTBOXD_COLUMN_HEADERS")
+				})
+				return e.Columns.Headers == "" && !declined
+			},
 		},
 	}
 }
@@ -86,7 +93,7 @@ func suggestColumns(c *config.Config, router *transform.Router, t *source.Table,
 	}
 
 	var sentences []string
-	for _, role := range likelyRoles() {
+	for _, role := range likelyRoles(c, prefix) {
 		names := role.names
 		if strings.EqualFold(mapping.Payload, "data") {
 			names = slices.Concat(names, role.besideData)
@@ -111,6 +118,11 @@ func suggestColumns(c *config.Config, router *transform.Router, t *source.Table,
 	if len(headers) > 0 {
 		sentences = append(sentences, fmt.Sprintf("To send %s in the record's headers, set %sCOLUMN_PLACEMENT=%s.",
 			strings.Join(headers, " and "), prefix, placementWith(event, headers)))
+	}
+	if column := unused("tracingspancontext"); strings.EqualFold(column, "tracingspancontext") && columnNamed(t, []string{"traceparent"}) == "" {
+		if list, ok := headersWithTrace(event, mapping); ok {
+			sentences = append(sentences, fmt.Sprintf("Column %q of table %s is not published; to use it as the trace context, set %sHEADERS=%s.", column, t, prefix, list))
+		}
 	}
 	if len(sentences) == 0 {
 		return
@@ -140,6 +152,21 @@ func placementWith(e *config.Event, headers []string) string {
 		entries = append(entries, column+":header")
 	}
 	return cmdline.ShellWord(strings.Join(entries, ","))
+}
+
+// headersWithTrace returns e's value of OUTBOXD_HEADERS with traceparent, or false if the operator has decided otherwise.
+func headersWithTrace(e *config.Event, m *transform.Mapping) (list string, ok bool) {
+	for _, h := range e.Headers {
+		switch {
+		case h.Name == config.None || e.Columns.Trace != "":
+			return "", false
+		case h.Name == "eventType" && m.EventType == "", h.Name == "aggregateType" && m.AggregateType == "":
+			// Only the default list may name a header that has no column.
+		default:
+			list += strings.TrimSuffix(h.Name+":"+h.Alias, ":"+h.Name) + ","
+		}
+	}
+	return cmdline.ShellWord(list + "traceparent"), !slices.Contains(m.Headers, "traceparent")
 }
 
 // columnNamed returns the table's column that has the earliest of names, apart from case and underscores, or "".
