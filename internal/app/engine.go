@@ -1,6 +1,7 @@
 package app
 
 import (
+	"context"
 	"fmt"
 
 	"go.uber.org/zap"
@@ -10,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
@@ -53,7 +55,7 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 		Tenants: db.Capabilities().Tenants,
 		Start:   source.Start(c.Start),
 
-		AddColumns: components.FindNewColumns(c, c.Source.Login).AddTo,
+		AddColumns: newRowPreparer(c, o.Log),
 		Filter:     newFilter(c, router.Router, o.Log),
 		Route:      components.WithTenantAdvice(c, router.Route),
 		Schemas:    schemas,
@@ -82,6 +84,17 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 		DrainTimeout: c.DrainTimeout,
 		StartTimeout: c.StartTimeout,
 	}, nil
+}
+
+// newRowPreparer returns the engine's AddColumns. That is where a batch may wait for the catalog, so it also looks for
+// large objects.
+func newRowPreparer(c *config.Config, log *zap.Logger) func(context.Context, []source.Row) error {
+	columns := components.FindNewColumns(c, c.Source.Login)
+	largeObjects := components.FindLargeObjects(c, finding.LogTo(log))
+	return func(ctx context.Context, rows []source.Row) error {
+		largeObjects.Watch(ctx, rows)
+		return columns.AddTo(ctx, rows)
+	}
 }
 
 // newEngineRouter returns the engine's router, and its access to the Schema Registry, which is nil if none is used.

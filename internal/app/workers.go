@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/maintenance"
 	"github.com/outboxd/outboxd/internal/delivery/marking"
@@ -59,9 +60,6 @@ func newWorkers(
 	}
 	w := &workers{config: c, log: log}
 	w.session = maintenance.NewSession(w.maintenance(log.Named("maintenance")).Open)
-	newScreen := func() maintenance.Screen {
-		return maintenance.Screen{Compare: verify.NewRowComparer(c).Compare, Remember: recordAltered}
-	}
 
 	var receiver pipeline.DeliveryReceiver
 	if c.Maintenance.MarkDelivered != "" {
@@ -72,7 +70,7 @@ func newWorkers(
 			Log:        log,
 			Session:    w.session,
 			Mapped:     engine.Published,
-			Screen:     newScreen(),
+			Screen:     maintenance.Screen{Compare: verify.NewRowComparer(c).Compare, Remember: recordAltered},
 		})
 		receiver = w.marker
 		engine.OpenSink = w.validateBefore(engine.OpenSink)
@@ -105,7 +103,9 @@ func newWorkers(
 			return nil, err
 		}
 		connector := w.maintenance(log).PurgeConnector(prover)
-		connector.Screen = newScreen()
+		comparer := verify.NewRowComparer(c)
+		comparer.LargeObjects = components.FindLargeObjects(c, finding.LogTo(log))
+		connector.Screen = maintenance.Screen{Compare: comparer.Compare, Remember: recordAltered}
 		w.purger = purge.NewWorker(connector, w.session, *c.Maintenance.PurgeAfter, meters.PurgeHooks(c.Name), log)
 		w.purger.IsTenant = c.IsTenant
 	}

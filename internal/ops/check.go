@@ -83,7 +83,8 @@ func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Log
 		}
 	}
 
-	disconnect() // checkRecovery has sources of its own
+	disconnect() // the remaining checks have sources of their own
+	components.FindLargeObjects(c, func(r preflight.Result) { results = append(results, r) }).Watch(ctx, newest.rows)
 
 	// The other servers, and the stored state.
 	results = slices.Concat(results, servers.brokers(), servers.registry())

@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
@@ -65,6 +66,7 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 	}
 	comparer := verify.NewRowComparer(c)
 	comparer.Thorough = true
+	comparer.LargeObjects = components.FindLargeObjects(c, finding.LogTo(log))
 	connector := components.Maintenance{Config: c, Log: log}.PurgeConnector(prover)
 	connector.Screen.Compare = comparer.Compare
 	results, err := purge.Run(ctx, connector, o.Options)

@@ -342,5 +342,7 @@ func (s *Source) Capabilities() capability.Source {
 		IDCounters:   s.reader.IDCounters,
 		SnapshotLoss: s.reader.SnapshotLoss,
 		Definition:   s.reader.Definition,
+
+		CountLargeObjects: s.reader.CountLargeObjects,
 	}
 }

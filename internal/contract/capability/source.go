@@ -44,6 +44,10 @@ type Source struct {
 	// no longer have. It returns "" if there are none. The tables must have been listed.
 	SnapshotLoss func(ctx context.Context, at source.Position) (string, error)
 
+	// CountLargeObjects returns how many of the numbers identify a large object. It needs no privilege, and is nil on
+	// MySQL.
+	CountLargeObjects func(ctx context.Context, numbers []uint32) (int, error)
+
 	// Definition returns a table's current columns, as a stream would describe them.
 	Definition func(context.Context, tenant.Name) (*source.Table, error)
 

@@ -87,6 +87,9 @@ func Log(log *zap.Logger, r preflight.Result) {
 	log.Warn(r.Found, zap.String("check", r.ID), zap.Stringer("fix", Fix(r)))
 }
 
+// LogTo returns Log for one logger.
+func LogTo(log *zap.Logger) func(preflight.Result) { return func(r preflight.Result) { Log(log, r) } }
+
 // Fields returns a fault as the fields of a log entry.
 func Fields(f *fault.Error) []zap.Field {
 	found := strings.TrimPrefix(f.Error(), f.Code+": ")

@@ -33,6 +33,8 @@ func (p *Proof) ObjectionTo(t *source.Table, row *source.Candidate, record Recor
 	foreign := v.foreign && p.keyCensus.Find(name, row.ID, traits) != tally.Read
 
 	switch {
+	case record == OnlyReference:
+		return Objection{Reason: ReasonMissing, Waivable: true}
 	case (record == Absent || record == NoTopic) && !v.elsewhere:
 		givenUp := p.state.ledger.Lookup(name, row.ID, row.Created).Accepted // in a recovery
 		return Objection{Reason: ReasonMissing, Waivable: record == NoTopic || givenUp || v.maybeListedWrongly}

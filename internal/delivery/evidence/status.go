@@ -31,6 +31,9 @@ const (
 	Hidden
 	// NoTopic is Absent for a row whose topic does not exist. It is used only for an Objection.
 	NoTopic
+	// OnlyReference means that the row, and so its record, has the number of a large object instead of the payload. It
+	// is used only for an Objection.
+	OnlyReference
 )
 
 // CommitSide says on which side of the connector's position a row was committed, or why that is unknown.

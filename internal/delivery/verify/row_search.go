@@ -46,6 +46,7 @@ type rowSearch struct {
 	optional []bool
 	records  []evidence.Record // the result for each row
 	events   []*wanted         // each row's event in its last comparison; nil if it has none
+	numbers  map[int]uint32    // by row, the payloads that may refer to large objects
 }
 
 func (s *rowSearch) isOptional(row int) bool { return s.optional != nil && s.optional[row] }
@@ -379,6 +380,11 @@ func (s *rowSearch) addRow(index int, row *source.Row, published []int, search *
 	for _, column := range published {
 		if row.Values[column].State == source.Absent {
 			return fmt.Errorf("%w: %s", errColumnHidden, row.Table.Columns[column].Name)
+		}
+	}
+	if s.LargeObjects != nil {
+		if number, ok := s.LargeObjects.Number(row); ok {
+			s.numbers[index] = number
 		}
 	}
 	created := s.rows[index].Created

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"hash/maphash"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
@@ -36,6 +39,8 @@ var errRowsUnreadable = errors.New("compare rows with their records")
 type RowComparer struct {
 	// Thorough makes it search an altered row's whole partition for a replay. That is too much for a periodic job.
 	Thorough bool
+	// LargeObjects, if set, gives the result evidence.OnlyReference to the rows that it recognizes.
+	LargeObjects *components.LargeObjects
 
 	cfg    *config.Config
 	topics collect.Topics
@@ -116,14 +121,25 @@ func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable,
 		optional:    optional,
 		records:     records,
 		events:      make([]*wanted, len(rows)),
+		numbers:     map[int]uint32{},
 	}
 	err := s.run(ctx)
 	if errors.Is(err, errRowsUnreadable) {
 		return nil, err
 	}
 	if errors.Is(err, errNoTemporaryFiles) || errors.Is(err, errColumnHidden) || fault.ExitCode(err) == fault.ExitConfig {
-		c.obstacles[name] = err
-		return records, nil
+		c.obstacles[name], err = err, nil
+	}
+	if err != nil || len(s.numbers) == 0 {
+		return records, err
+	}
+
+	confirmed, err := c.LargeObjects.Confirm(ctx, table.Table(), slices.Collect(maps.Values(s.numbers)))
+	if confirmed || err != nil {
+		delete(c.obstacles, name) // the next rows must be read too, even if their records cannot be
+		for row := range s.numbers {
+			records[row] = evidence.OnlyReference
+		}
 	}
 	return records, err
 }

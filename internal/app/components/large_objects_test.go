@@ -1,0 +1,26 @@
+package components
+
+import (
+	"testing"
+
+	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
+)
+
+// A lookup allocates, so this also shows that the lookups end.
+func TestWatchingOrdinaryPayloadsDoesNotAllocate(t *testing.T) {
+	c := configtest.Load(t, "OUTBOXD_SOURCE_URL=postgres://cdc@127.0.0.1:1/shop")
+	for _, payload := range []string{`{"total": 1}`, "", "7", "20000", "2026-01-02", "9999999999"} {
+		l := FindLargeObjects(c, func(r preflight.Result) { t.Errorf("%q: %s", payload, r.Found) })
+		rows := []source.Row{{Table: textTable("outbox id payload"), Values: []source.Value{{}, {State: source.Present, Data: []byte(payload)}}}}
+		allocations := testing.AllocsPerRun(10, func() { // after a first run, which is not counted
+			for range 1000 {
+				l.Watch(t.Context(), rows)
+			}
+		})
+		if allocations > 0 {
+			t.Errorf("%q: %v allocations in 1,000 batches", payload, allocations)
+		}
+	}
+}
