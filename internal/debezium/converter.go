@@ -59,7 +59,7 @@ func (m *mapping) setFormat(name, format, option string) {
 
 	s := Setting{
 		Name:  config.Prefix + m.scope + name,
-		Value: "<the format that matches " + option + "; see " + cmdline.Manual("migrate/debezium.md") + ">",
+		Value: "<the format that matches " + option + "; see " + cmdline.Manual("reference/debezium.md") + ">",
 	}
 	// The env file that the import prints has a line for each refused option. Recording the option as this variable's
 	// origin omits that line. An option with an unresolved placeholder, such as ${env:X}, keeps its line, which shows

@@ -13,7 +13,7 @@ import (
 )
 
 // Cutover describes a Postgres connector whose slot outboxd cannot read, because its plugin is not pgoutput.
-// outboxd replaces it through a new slot; docs/migrate/debezium-cutover.md has the procedure.
+// outboxd replaces it through a new slot; docs/migrate/debezium.md has the procedure.
 type Cutover struct {
 	Plugin string // the connector's plugin.name
 	Slot   string // the connector's slot.name

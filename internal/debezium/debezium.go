@@ -1,6 +1,6 @@
 // Package debezium translates the configuration and stored offsets of a Debezium connector that uses the Outbox Event
 // Router. It does no I/O: package connectconfig parses the file formats, and package migrate takes over the connector's
-// position. docs/migrate/debezium.md describes how each option affects records.
+// position. docs/reference/debezium.md describes how each option affects records.
 //
 // Here "the connector" is Debezium's, and "the router" is its Outbox Event Router. The worker is the Kafka Connect
 // process that runs the connector and supplies defaults for it; Debezium Server has none. An option is Debezium's or

@@ -197,7 +197,7 @@ func (r *optionReader) addNote(list *[]Note, option, reason string) {
 }
 
 // The limits of a translation, whose work grows with the product of the lists' lengths.
-// docs/migrate/debezium.md lists them.
+// docs/reference/debezium.md lists them.
 const (
 	maxListedTables = 2000
 	maxListEntries  = 200 // of any other list

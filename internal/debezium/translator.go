@@ -125,7 +125,7 @@ func (tr *translator) classError(class string) error {
 		flags += " " + setFlag("plugin.name", "pgoutput")
 	}
 	return fmt.Errorf("%s %.200q is a connector of Confluent Cloud, whose own options and defaults are not translated. To import its Debezium options, pass %s, and --set for the converters that match its output formats. Then compare the records in a shadow run (%s)",
-		option, class, flags, cmdline.Manual("migrate/debezium.md"))
+		option, class, flags, cmdline.Manual("reference/debezium.md"))
 }
 
 // importNames imports the connector's name and topic prefix. They are also the key of Debezium's offset, its saved

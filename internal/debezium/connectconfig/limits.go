@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 )
 
-// The limits that keep a small file from taking minutes or gigabytes. docs/migrate/debezium.md lists them.
+// The limits that keep a small file from taking minutes or gigabytes. docs/reference/debezium.md lists them.
 const (
 	maxDepth         = 5   // of files inside one another, such as JSON inside a shell script
 	maxNesting       = 200 // within one file, such as that of JSON objects
@@ -20,7 +20,7 @@ const (
 	maxVariables     = 200 // in one option
 )
 
-var seeLimits = " (see " + cmdline.Manual("migrate/debezium.md#limits") + ")"
+var seeLimits = " (see " + cmdline.Manual("reference/debezium.md#limits") + ")"
 
 var (
 	errNesting   = LimitError("levels of nesting", maxNesting)

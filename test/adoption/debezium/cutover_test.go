@@ -134,7 +134,7 @@ func TestCutoverAndRollbackUnderLoad(t *testing.T) {
 				t.Fatal(err)
 			}
 			a.requireDelivered(t, "cutover and rollback on "+service, rounds*load.MaxTransaction)
-			a.run(t, 0, "verify", "--env-file", env, "--id", "header:id", "--allow-repeats") // as in docs/migrate/debezium.md
+			a.run(t, 0, "verify", "--env-file", env, "--id", "header:id", "--allow-repeats")
 		})
 	}
 }

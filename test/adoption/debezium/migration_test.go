@@ -196,7 +196,7 @@ func (m *migration) start(t *testing.T) *harness.Process {
 
 func (m *migration) verify(t *testing.T, want int) string {
 	t.Helper()
-	return m.outboxd(t, want, "verify", "--id", "header:id", "--allow-repeats", "--wait")
+	return m.outboxd(t, want, "verify", "--wait", "--allow-repeats")
 }
 
 // shadow publishes some events with both relays, compares them, and removes the shadow connector.

@@ -17,7 +17,7 @@ import (
 )
 
 // deviations lists every way in which outboxd's record may differ from Debezium's.
-// docs/migrate/debezium.md describes them for users.
+// docs/reference/debezium.md describes them for users.
 var deviations = map[string]string{
 	"null payload":       "without the tombstone option, NULL becomes an accidental tombstone (StringConverter) or the text null (JsonConverter); outboxd rejects the event",
 	"null key":           "a NULL aggregate id becomes no key, or the text null and thus one partition (JsonConverter); outboxd follows OUTBOXD_ON_NULL_KEY",

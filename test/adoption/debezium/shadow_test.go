@@ -134,7 +134,7 @@ func startShadowRun(t *testing.T, db harness.Database, kinds []string, route str
 	return r
 }
 
-// A normalizer removes a difference that docs/migrate/debezium.md documents from a pair of records.
+// A normalizer removes a difference that docs/reference/debezium.md documents from a pair of records.
 type normalizer func(t *testing.T, theirs, ours *checker.Record)
 
 // compare checks that both sets of topics match in order, partition, timestamp, key, value
