@@ -83,7 +83,7 @@ PARTS := test-deploy test-dist test test-extended test-histories $(NIGHTLY_PARTS
 test-scenarios: ## rare scenarios that start servers of their own
 test-races: ## crashes and the producer on real servers, with the race detector
 test-clusters: ## three Kafka brokers, Patroni, Galera and Group Replication
-test-integrations: ## Kafka security, Debezium, a Schema Registry, Prometheus, frameworks, ORMs, consumers, the examples and the browser
+test-integrations: ## Kafka security, Debezium, a Schema Registry, Prometheus, frameworks, ORMs, Spring, consumers, the examples and the browser
 test-containers: dist image ## the image, the Dockerfile and Compose on a container engine, and the package under systemd; needs root or sudo
 test-postgres-versions: ## the Postgres source on the other versions
 test-mysql-versions: ## the MySQL source on the other versions of MySQL and MariaDB

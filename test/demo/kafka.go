@@ -15,14 +15,15 @@ import (
 )
 
 const (
-	topic      = "outbox.event." + orders.AggregateType
-	partitions = 6
+	topic       = "outbox.event." + orders.AggregateType
+	springTopic = "outbox.event.account" // of examples/spring
+	partitions  = 6
 )
 
-// startKafka starts an in-process fake Kafka. It creates the order topic,
+// startKafka starts an in-process fake Kafka. It creates the topics,
 // because outboxd does not create event topics by default.
 func startKafka() (*kfake.Cluster, error) {
-	kafka, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(partitions, topic))
+	kafka, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(partitions, topic, springTopic))
 	if err != nil {
 		return nil, fmt.Errorf("start Kafka: %w", err)
 	}

@@ -54,7 +54,8 @@ func openMySQL(ctx context.Context, addr string) (*mysql, error) {
 	return m, nil
 }
 
-func (m *mysql) url() string { return "mysql://outboxd:outboxd@" + m.addr + "/shop" }
+func (m *mysql) url() string     { return "mysql://outboxd:outboxd@" + m.addr + "/shop" }
+func (m *mysql) jdbcURL() string { return "jdbc:mysql://" + m.addr + "/shop?user=root" }
 func (m *mysql) clientCommand() string {
 	return "mysql -uroot " + strings.Replace("-h"+m.addr, ":", " -P", 1) + " shop"
 }

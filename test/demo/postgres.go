@@ -22,6 +22,7 @@ import (
 // postgres is a Postgres server in the demo's working directory.
 type postgres struct {
 	address string
+	port    uint32
 	server  *embeddedpostgres.EmbeddedPostgres
 	pool    *pgxpool.Pool
 	db      *sql.DB
@@ -58,6 +59,7 @@ func startPostgres(ctx context.Context, work, cache, repository string) (_ *post
 	}
 	p := &postgres{
 		address: fmt.Sprintf("postgres://postgres:postgres@localhost:%d/shop?sslmode=disable", port),
+		port:    port,
 		server:  embeddedpostgres.NewDatabase(config),
 	}
 	started := make(chan error, 1)
@@ -99,6 +101,10 @@ func (p *postgres) open(ctx context.Context) (err error) {
 func (p *postgres) url() string           { return p.address }
 func (p *postgres) clientCommand() string { return "psql '" + p.address + "'" }
 func (p *postgres) shop() *orders.Service { return orders.New(p.db, orders.Postgres) }
+
+func (p *postgres) jdbcURL() string {
+	return fmt.Sprintf("jdbc:postgresql://localhost:%d/shop?user=postgres&password=postgres", p.port)
+}
 
 func (p *postgres) stop() error {
 	if p.db != nil {

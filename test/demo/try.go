@@ -15,6 +15,13 @@ import (
 const exampleInsert = `INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) ` +
 	`VALUES ('order', '1', 'OrderPlaced', '{"total": 42}');`
 
+// springCommand returns the command that runs examples/spring. The outbox table exists already, so Flyway is told to
+// take the database as its baseline, which skips the first migration.
+func springCommand(db database, broker string) string {
+	return fmt.Sprintf("SPRING_DATASOURCE_URL='%s' SPRING_KAFKA_BOOTSTRAP_SERVERS=%s "+
+		"SPRING_FLYWAY_BASELINE_ON_MIGRATE=true mvn -f examples/spring spring-boot:run", db.jdbcURL(), broker)
+}
+
 // try runs a database, Kafka and outboxd until ctx is done. It executes each line
 // of in as SQL and writes the consumed records to out.
 func try(ctx context.Context, o options, con *console, in io.Reader, out io.Writer) (err error) {
@@ -57,7 +64,15 @@ You can also connect your own clients:
 kafka-console-consumer.sh --bootstrap-server 127.0.0.1:%s --topic %s --from-beginning `+
 		`--property print.key=true --property print.headers=true
 
-`, p.addr, exampleInsert, db.clientCommand(), port, topic)
+Or start the Spring Boot example in another terminal, with Java 17 and Maven:
+
+%s
+
+Then make a deposit, and watch the example's log:
+
+curl -d amount=42 127.0.0.1:8080/accounts/alice/deposits
+
+`, p.addr, exampleInsert, db.clientCommand(), port, topic, springCommand(db, "127.0.0.1:"+port))
 
 	alive, stopWatching := p.whileRunning(ctx)
 	defer stopWatching()

@@ -13,7 +13,7 @@ example_tool() {
   case $1 in
   python) pins=$(cat - "$example/requirements.txt" <<<"$PYTHON_VERSION $MYPY_VERSION") ;;
   node) pins=$(cat - "$example"/package{,-lock}.json <<<"$NODE_VERSION") ;;
-  java) pins=$(cat - "$example/pom.xml" <<<"${JAVA_ROOT##*/}") ;;
+  java | spring) pins=$(cat - "$example/pom.xml" <<<"${JAVA_ROOT##*/}") ;;
   php) pins=$PHP_SERIES ;;
   esac
   root=$CACHE/example-$1-$(cksum <<<"$pins" | cut -d' ' -f1)
@@ -68,6 +68,30 @@ example_java() { # ROOT EXAMPLE
   java_fetch
   ln -s "$JAVA_ROOT/usr/lib/jvm/bin" "$1/bin"
   locked "$CACHE/maven.lock" run_maven "$1" "$2/pom.xml"
+}
+
+# example_spring also fetches the plugins of spring-boot:run, and creates ROOT/run/mvn, which works offline.
+example_spring() { # ROOT EXAMPLE
+  java_fetch
+  ln -s "$JAVA_ROOT/usr/lib/jvm/bin" "$1/bin"
+  cp "$2/pom.xml" "$1/" # Maven writes beside it
+  locked "$CACHE/maven.lock" run_maven "$1" "$1/pom.xml" -Dspring-boot.run.skip spring-boot:run
+  mkdir "$1/run"
+  printf '#!/usr/bin/env bash\nJAVA_HOME=%q exec %q --offline -Dmaven.repo.local=%q "$@"\n' \
+    "$JAVA_ROOT/usr/lib/jvm" "$JAVA_ROOT/usr/bin/mvn" "$CACHE/maven" >"$1/run/mvn"
+  chmod 755 "$1/run/mvn"
+}
+
+# spring_recipes_tool: prints a directory whose RECIPE/libs has the libraries that a recipe adds to the Spring example.
+spring_recipes_tool() {
+  local pom=$checkout/test/adoption/spring/recipes/pom.xml root recipe
+  root=$CACHE/spring-recipes-$(cksum <"$pom" | cut -d' ' -f1)
+  java_fetch >&2
+  mkdir -p "$root"
+  for recipe in stream tracing testcontainers; do
+    cached "$root/$recipe" locked "$CACHE/maven.lock" run_maven "$root/$recipe" "$pom" -P "$recipe" >&2
+  done
+  echo "$root"
 }
 
 # PHP comes from Debian, because conda-forge's build has no MySQL driver. Trixie has no PHP_CodeSniffer.

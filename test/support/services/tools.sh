@@ -3,7 +3,7 @@
 . "$here/kubernetes.sh"
 . "$here/deployment.sh"
 
-TOOLS=(cc avro promtool prometheus pgbouncer kubernetes goreleaser compose podman stand-ins machine-252 machine-257 systemd-252 systemd-257 qemu linters actionlint govulncheck deserializers python node java php django eventuate modulith symfony consumers-{node,python,python-codecs} orms-{node,python})
+TOOLS=(cc avro promtool prometheus pgbouncer kubernetes goreleaser compose podman stand-ins machine-252 machine-257 systemd-252 systemd-257 qemu linters actionlint govulncheck deserializers python node java php spring spring-recipes django eventuate modulith symfony consumers-{node,python,python-codecs} orms-{node,python})
 JAVA_ROOT=$CACHE/java-17.0.18
 
 # A JDK, because some tests run Java source files. kafka-secure needs openssl for its certificates.
@@ -63,7 +63,8 @@ do_tool() {
     cached "$root" qemu_fetch "$root"
     echo "$root/run" ;;
   deserializers) deserializers_tool ;;
-  python | node | java | php) example_tool "$1" ;;
+  python | node | java | php | spring) example_tool "$1" ;;
+  spring-recipes) spring_recipes_tool ;;
   django | eventuate | modulith | symfony) framework_tool "$1" ;;
   consumers-node | consumers-python | consumers-python-codecs) adoption_tool consumers "${1#consumers-}" ;;
   orms-node | orms-python) adoption_tool orms "${1#orms-}" ;;
