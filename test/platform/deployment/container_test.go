@@ -23,6 +23,7 @@ func TestContainers(t *testing.T) {
 		}
 		t.Run("compose", func(t *testing.T) { testComposeFile(t, e, image) })
 		t.Run("dev", func(t *testing.T) { testDevelopmentFragment(t, e, image) })
+		t.Run("Testcontainers", func(t *testing.T) { testTestcontainers(t, e, image) })
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 // An engine runs containers: the machine's Docker, or podman in a sandbox.
 type engine struct {
 	host       runner // runs a program where the published ports are
+	client     runner // env on the host, with the variables for a client of the Docker API
 	cli        runner
 	compose    runner
 	overrides  []string // Compose's options that follow docker-compose.yml
@@ -60,7 +61,7 @@ func probeDocker(t *testing.T) error {
 
 func newDocker(t *testing.T) *engine {
 	t.Helper()
-	e := &engine{host: runner{"env"}, cli: runner{"docker"}, compose: runner{ctl(t, "tool", "compose")}}
+	e := &engine{host: runner{"env"}, client: runner{"env"}, cli: runner{"docker"}, compose: runner{ctl(t, "tool", "compose")}}
 	e.compose.runSlow(t, "--file", inRepository(t, "docker-compose.yml"), "pull", "--quiet", "postgres", "kafka")
 	return e
 }
@@ -83,10 +84,12 @@ func newPodman(t *testing.T) *engine {
 	// The build reads the machine's Go caches, and writes to overlays.
 	host.write(t, "/go-env/env", "GOPROXY=off\nGOCACHE=/go/cache\nGOMODCACHE=/go/modules\n")
 	host.run(t, "ln", "-s", "/go/root/bin/go", "/usr/bin/go")
+	client := host.with("env", "DOCKER_HOST=unix://"+socket, "STAND_IN_CACHE="+cache).with(variables...)
 	return &engine{
 		host:      host,
+		client:    client,
 		cli:       host.with("podman"),
-		compose:   host.with("env", "DOCKER_HOST=unix://"+socket, "STAND_IN_CACHE="+cache).with(variables...).with(compose),
+		compose:   client.with(compose),
 		overrides: []string{"--file", standIn + "/compose.yml"},
 		buildFlags: []string{
 			"--from", "stand-in", "--pull-never", "--isolation", "chroot", "--layers=false",
