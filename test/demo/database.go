@@ -11,8 +11,8 @@ import (
 type database interface {
 	// url returns the value for OUTBOXD_SOURCE_URL.
 	url() string
-	// jdbcURL returns the URL with which a Java application connects as an administrator.
-	jdbcURL() string
+	// jdbc returns the database's JDBC URL and an administrator's account.
+	jdbc() (address, user, password string)
 	// clientCommand returns a shell command that opens an SQL session.
 	clientCommand() string
 	// exec runs a statement that the user typed.

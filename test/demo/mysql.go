@@ -54,13 +54,16 @@ func openMySQL(ctx context.Context, addr string) (*mysql, error) {
 	return m, nil
 }
 
-func (m *mysql) url() string     { return "mysql://outboxd:outboxd@" + m.addr + "/shop" }
-func (m *mysql) jdbcURL() string { return "jdbc:mysql://" + m.addr + "/shop?user=root" }
+func (m *mysql) url() string { return "mysql://outboxd:outboxd@" + m.addr + "/shop" }
 func (m *mysql) clientCommand() string {
 	return "mysql -uroot " + strings.Replace("-h"+m.addr, ":", " -P", 1) + " shop"
 }
 func (m *mysql) shop() *orders.Service { return orders.New(m.db, orders.MySQL) }
 func (m *mysql) stop() error           { return m.db.Close() }
+
+func (m *mysql) jdbc() (address, user, password string) {
+	return "jdbc:mysql://" + m.addr + "/shop", "root", ""
+}
 
 func (m *mysql) exec(ctx context.Context, statement string) error {
 	_, err := m.db.ExecContext(ctx, statement)

@@ -102,8 +102,8 @@ func (p *postgres) url() string           { return p.address }
 func (p *postgres) clientCommand() string { return "psql '" + p.address + "'" }
 func (p *postgres) shop() *orders.Service { return orders.New(p.db, orders.Postgres) }
 
-func (p *postgres) jdbcURL() string {
-	return fmt.Sprintf("jdbc:postgresql://localhost:%d/shop?user=postgres&password=postgres", p.port)
+func (p *postgres) jdbc() (address, user, password string) {
+	return fmt.Sprintf("jdbc:postgresql://localhost:%d/shop", p.port), "postgres", "postgres"
 }
 
 func (p *postgres) stop() error {

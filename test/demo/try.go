@@ -18,8 +18,15 @@ const exampleInsert = `INSERT INTO outbox (aggregate_type, aggregate_id, event_t
 // springCommand returns the command that runs examples/spring. The outbox table exists already, so Flyway is told to
 // take the database as its baseline, which skips the first migration.
 func springCommand(db database, broker string) string {
-	return fmt.Sprintf("SPRING_DATASOURCE_URL='%s' SPRING_KAFKA_BOOTSTRAP_SERVERS=%s "+
-		"SPRING_FLYWAY_BASELINE_ON_MIGRATE=true mvn -f examples/spring spring-boot:run", db.jdbcURL(), broker)
+	address, user, password := db.jdbc()
+	return strings.Join([]string{
+		"SPRING_DATASOURCE_URL=" + address,
+		"SPRING_DATASOURCE_USERNAME=" + user,
+		"SPRING_DATASOURCE_PASSWORD=" + password,
+		"SPRING_KAFKA_BOOTSTRAP_SERVERS=" + broker,
+		"SPRING_FLYWAY_BASELINE_ON_MIGRATE=true",
+		"mvn -f examples/spring spring-boot:run",
+	}, " ")
 }
 
 // try runs a database, Kafka and outboxd until ctx is done. It executes each line

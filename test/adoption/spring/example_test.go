@@ -74,11 +74,11 @@ func TestMigrationsCanBeRepeatedAfterClean(t *testing.T) {
 	onEachDatabase(t, func(t *testing.T, s *site) {
 		program, err := filepath.Abs("testdata/MigrateAndClean.java")
 		expect.NoError(t, "find the program", err)
-		expect.Equal(t, "the exit code of migrate and clean", s.java(t, program, s.jdbcURL).Wait(t), 0)
+		expect.Equal(t, "the exit code of migrate and clean", s.java(t, program, s.jdbcURL, s.user, s.password).Wait(t), 0)
 
 		harness.CreateTopics(t, 3, topic)
 		app := s.startService(t)
-		expect.Contains(t, "the service's log", app.Log(), "Successfully applied 2 migrations")
+		expect.Equal(t, "whether the service has migrated again", app.hasLogged("Successfully applied 2 migrations"), true)
 		s.run(t, "check")
 		s.startConnector(t)
 		expect.NoError(t, "deposit", app.deposit())

@@ -71,7 +71,7 @@ func (s *site) requireRetry(t *testing.T, consumer service, line string) {
 		if consumed(t) {
 			t.Fatal("the consumer has skipped the event that failed")
 		}
-		return strings.Contains(consumer.Log(), line)
+		return consumer.hasLogged(line)
 	})
 }
 

@@ -3,6 +3,7 @@ package spring
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -45,6 +46,8 @@ func (s *site) startService(t *testing.T, options ...string) service {
 		"com.example.accounts.Application",
 		"--server.port=" + port,
 		"--spring.datasource.url=" + s.jdbcURL,
+		"--spring.datasource.username=" + s.user,
+		"--spring.datasource.password=" + s.password,
 		"--spring.kafka.bootstrap-servers=" + harness.Brokers(t)[0],
 		"--management.otlp.metrics.export.enabled=false", // there is no collector
 	}, options...)...)
@@ -57,6 +60,10 @@ func (s *site) startProducer(t *testing.T) service {
 	t.Helper()
 	return s.startService(t, "--spring.kafka.listener.auto-startup=false",
 		"--spring.cloud.stream.bindings.accountEvents-in-0.consumer.auto-startup=false")
+}
+
+func (s service) hasLogged(text string) bool {
+	return slices.ContainsFunc(s.Lines(), func(l harness.Line) bool { return strings.Contains(l.Text, text) })
 }
 
 // deposit adds 1 to the account alice.

@@ -27,10 +27,11 @@ func TestMain(m *testing.M) { harness.Main(m) }
 // A site is a build of the example with its servers. They are exclusive, because the example has fixed names for its
 // topic, its consumer group and outboxd's role.
 type site struct {
-	db        harness.Database
-	jdbcURL   string
-	classPath string
-	connector map[string]string // outboxd's environment
+	db             harness.Database
+	jdbcURL        string
+	user, password string // of the service
+	classPath      string
+	connector      map[string]string // outboxd's environment
 }
 
 func newSite(t *testing.T, server, recipe string) *site {
@@ -45,13 +46,15 @@ func newSite(t *testing.T, server, recipe string) *site {
 	switch db := s.db.(type) {
 	case *harness.Postgres:
 		// The service owns the database, and is no superuser. outboxd has only what the migration grants.
-		s.jdbcURL = fmt.Sprintf("jdbc:postgresql://%s/%s?user=cdc&password=cdc-pw", db.Addr(), db.Name)
+		s.jdbcURL = fmt.Sprintf("jdbc:postgresql://%s/%s", db.Addr(), db.Name)
+		s.user, s.password = "cdc", "cdc-pw"
 		db.Exec(t, "CREATE ROLE outboxd LOGIN REPLICATION PASSWORD 'outboxd-pw'")
 		s.connector["OUTBOXD_SOURCE_URL"] = strings.Replace(db.URL("cdc"), "cdc:cdc-pw", "outboxd:outboxd-pw", 1)
 		s.connector["OUTBOXD_POSTGRES_PUBLICATION"] = "outbox"
 		s.connector["OUTBOXD_PURGE_AFTER"] = "7d"
 	case *harness.MySQL:
-		s.jdbcURL = fmt.Sprintf("jdbc:mysql://%s/%s?user=root", db.Addr(), db.Name)
+		s.jdbcURL = fmt.Sprintf("jdbc:mysql://%s/%s", db.Addr(), db.Name)
+		s.user = "root"
 		s.connector["OUTBOXD_SOURCE_URL"] = db.URL("cdc")
 	}
 	return s

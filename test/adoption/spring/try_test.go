@@ -25,7 +25,7 @@ func TestCommandThatTryPrintsRunsTheExample(t *testing.T) {
 			answer := harness.Output(t, "sh", "-c", strings.Replace(curl.Text, "127.0.0.1:8080", app.addr, 1))
 			expect.Equal(t, "the answer", answer, `{"account":"alice","amount":42,"balance":42}`)
 			app.WaitLog(t, "applied event 1", 0)
-			expect.Lacks(t, "the service's log", app.Log(), "ERROR")
+			expect.Equal(t, "whether the service has logged an error", app.hasLogged("ERROR"), false)
 		})
 	}
 }
