@@ -12,8 +12,7 @@ import (
 
 // testTestcontainers runs the JUnit test of docs/events/spring-recipes.md, with the given image of outboxd.
 func testTestcontainers(t *testing.T, e *engine, image string) {
-	dir, err := os.MkdirTemp(inRepository(t, "bin"), "testcontainers-") // where the sandbox can read it
-	must(t, err)
+	dir := inRepository(t, harness.Unique("bin/testcontainers-")) // where the sandbox can read it
 	t.Cleanup(func() { must(t, os.RemoveAll(dir)) })
 	classPath := harness.Output(t, inRepository(t, "test/adoption/spring/build"), dir, "testcontainers")
 	local, jdk := runner{"env"}, ctl(t, "tool", "spring")+"/bin"
