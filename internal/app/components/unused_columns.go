@@ -119,11 +119,6 @@ func suggestColumns(c *config.Config, router *transform.Router, t *source.Table,
 		sentences = append(sentences, fmt.Sprintf("To send %s in the record's headers, set %sCOLUMN_PLACEMENT=%s.",
 			strings.Join(headers, " and "), prefix, placementWith(event, headers)))
 	}
-	if column := unused("tracingspancontext"); strings.EqualFold(column, "tracingspancontext") && columnNamed(t, []string{"traceparent"}) == "" {
-		if list, ok := headersWithTrace(event, mapping); ok {
-			sentences = append(sentences, fmt.Sprintf("Column %q of table %s is not published; to use it as the trace context, set %sHEADERS=%s.", column, t, prefix, list))
-		}
-	}
 	if len(sentences) == 0 {
 		return
 	}
@@ -152,21 +147,6 @@ func placementWith(e *config.Event, headers []string) string {
 		entries = append(entries, column+":header")
 	}
 	return cmdline.ShellWord(strings.Join(entries, ","))
-}
-
-// headersWithTrace returns e's value of OUTBOXD_HEADERS with traceparent, or false if the operator has decided otherwise.
-func headersWithTrace(e *config.Event, m *transform.Mapping) (list string, ok bool) {
-	for _, h := range e.Headers {
-		switch {
-		case h.Name == config.None || e.Columns.Trace != "":
-			return "", false
-		case h.Name == "eventType" && m.EventType == "", h.Name == "aggregateType" && m.AggregateType == "":
-			// Only the default list may name a header that has no column.
-		default:
-			list += strings.TrimSuffix(h.Name+":"+h.Alias, ":"+h.Name) + ","
-		}
-	}
-	return cmdline.ShellWord(list + "traceparent"), !slices.Contains(m.Headers, "traceparent")
 }
 
 // columnNamed returns the table's column that has the earliest of names, apart from case and underscores, or "".
