@@ -133,8 +133,8 @@ const firstRoundWait = 5 * time.Second
 // event, or has yet to start on a new table.
 const minRoundTime = 3 * time.Second
 
-// maxRecoveryRounds is how often a comparison is repeated for a lost position. An instance needs a moment to notice the
-// loss, and a recovery can change hands. If the position is still lost after that, no recovery is expected.
+// maxRecoveryRounds is how many attempts at an automatic recovery are awaited. A recovery can change hands, but a held
+// instance would go on trying.
 const maxRecoveryRounds = 3
 
 // waitFlag is the value of --wait: true, false or a duration.
@@ -188,8 +188,9 @@ func (p *process) compare(ctx context.Context, options verify.Options, wait wait
 		if mayRecover {
 			p.log.Info("waiting for an automatic recovery, if an instance makes one", limit)
 			recoveryRounds++
-			_ = retry.Sleep(ctx, min(minRoundTime, left))
-			recovery.AwaitAutomatic(ctx, p.cfg, deadline)
+			if seen := recovery.AwaitAutomatic(ctx, p.cfg, deadline); !seen {
+				recoveryRounds = maxRecoveryRounds
+			}
 			continue
 		}
 		if report.NotRunning {

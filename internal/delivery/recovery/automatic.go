@@ -68,22 +68,29 @@ func RunAutomatic(ctx context.Context, c *config.Config, saved source.Position, 
 // while the recovery makes its plan, and stays unfinished if the instance dies.
 const automaticLabel = "automatic recovery"
 
-// AwaitAutomatic waits, at most until deadline, while an instance is known to be making an automatic recovery. Its
-// return says nothing about the outcome.
-func AwaitAutomatic(ctx context.Context, c *config.Config, deadline time.Time) {
+// noticeTime is how long an instance may take to notice a lost position, or to take over a recovery.
+const noticeTime = 10 * time.Second
+
+// AwaitAutomatic waits until an automatic recovery has begun and ended, and reports whether it has seen one. That says
+// nothing about the outcome, and a short recovery can pass unseen.
+func AwaitAutomatic(ctx context.Context, c *config.Config, deadline time.Time) (seen bool) {
 	db, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop())
 	if err != nil {
-		return
+		return false
 	}
 	defer components.ReuseConnections(db)()
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	for ctx.Err() == nil {
-		if held, _ := db.Capabilities().Labels.Held(ctx, []string{automaticLabel}); len(held) == 0 {
-			return
+	for began := time.Now(); ctx.Err() == nil; {
+		held, _ := db.Capabilities().Labels.Held(ctx, []string{automaticLabel})
+		if len(held) > 0 {
+			seen = true
+		} else if seen || time.Since(began) > noticeTime {
+			break
 		}
-		_ = retry.Sleep(ctx, time.Second)
+		_ = retry.Sleep(ctx, time.Second/2)
 	}
+	return seen
 }
 
 // automaticError turns recoveryErr, at which an automatic recovery has failed, into the error for the engine. lost is
