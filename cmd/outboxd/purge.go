@@ -191,7 +191,7 @@ var keptReasons = map[purge.Reason]string{
 	purge.Reason(evidence.ReasonGap):     "in the table when a part of the log was passed over; stop the connector and run `outboxd recover` to examine them",
 	purge.Unverified:                     "older than the ledger, or left in doubt by a recovery or by many updates, and so possibly unpublished",
 	purge.Reason(evidence.ReasonAltered): "changed after their insert, which is all that was published",
-	purge.Reason(evidence.ReasonMissing): "Kafka has no record of them",
+	purge.Reason(evidence.ReasonMissing): "Kafka has no record with their payloads",
 
 	source.DoubtFiltered: "may have been omitted by the publication's row filter",
 	source.DoubtUnlogged: "the connector has not read them from the log",

@@ -35,7 +35,7 @@ type LargeObjects struct {
 	report func(preflight.Result) // called once for a table
 
 	mu       sync.Mutex
-	payloads map[*source.Table]int // the index of the payload's column if it has text, or -1
+	payloads map[*source.Table]int // the results of Column
 	tables   map[tenant.Name]*numericTable
 }
 
@@ -52,18 +52,20 @@ func FindLargeObjects(c *config.Config, report func(preflight.Result)) *LargeObj
 	return &LargeObjects{cfg: c, report: report, payloads: map[*source.Table]int{}, tables: map[tenant.Name]*numericTable{}}
 }
 
-// Watch examines the first of each table's consecutive rows.
+// Watch examines the first number among each table's consecutive rows.
 func (l *LargeObjects) Watch(ctx context.Context, rows []source.Row) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	column := -1
 	for i := range rows {
-		if i > 0 && rows[i].Table == rows[i-1].Table {
-			continue
+		if i == 0 || rows[i].Table != rows[i-1].Table {
+			column = l.Column(rows[i].Table)
 		}
-		number, ok := l.Number(&rows[i])
+		number, ok := numberIn(&rows[i], column)
 		if !ok {
 			continue
 		}
+		column = -1 // until the next table
 		t := l.table(rows[i].Table)
 		t.seen++
 		if t.seen == 1 {
@@ -78,7 +80,10 @@ func (l *LargeObjects) Watch(ctx context.Context, rows []source.Row) {
 
 // Number returns a row's payload if that could be the number of a large object.
 func (l *LargeObjects) Number(row *source.Row) (uint32, bool) {
-	column := l.payloadOf(row.Table)
+	return numberIn(row, l.Column(row.Table))
+}
+
+func numberIn(row *source.Row, column int) (uint32, bool) {
 	if column < 0 {
 		return 0, false
 	}
@@ -126,7 +131,8 @@ func (l *LargeObjects) table(t *source.Table) *numericTable {
 	return l.tables[name]
 }
 
-func (l *LargeObjects) payloadOf(t *source.Table) int {
+// Column returns the index of a table's payload, or -1 if that cannot hold such numbers.
+func (l *LargeObjects) Column(t *source.Table) int {
 	column, known := l.payloads[t]
 	if known {
 		return column
@@ -148,7 +154,7 @@ func (l *LargeObjects) payloadOf(t *source.Table) int {
 
 func (l *LargeObjects) describe(t *source.Table) preflight.Result {
 	quote := func(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
-	column := t.Columns[l.payloadOf(t)].Name
+	column := t.Columns[l.Column(t)].Name
 	convert := fmt.Sprintf("UPDATE %s.%s o SET %s = convert_from(lo_get(m.oid), 'UTF8') FROM pg_largeobject_metadata m WHERE o.%[3]s = m.oid::text",
 		quote(t.Schema), quote(t.Name), quote(column))
 	if id, _, _ := IDColumns(l.cfg)(t); id != "" {
@@ -160,5 +166,6 @@ func (l *LargeObjects) describe(t *source.Table) preflight.Result {
 		advice.Risk("Only these rows refer to the payloads, so do not delete them or run vacuumlo."),
 		advice.Do("Remove @Lob. Use a plain String or @JdbcTypeCode(SqlTypes.LONGVARCHAR) for a text column, and @JdbcTypeCode(SqlTypes.JSON) for json or jsonb."),
 		advice.SQL("Once that is deployed, suspend any purging, and copy the payloads into their rows as the application's user:", convert),
-		advice.Do("Publish those rows again with `outboxd replay --id ID` or `outboxd replay --since TIME`."))
+		advice.Do("Publish those rows again with `outboxd replay --id ID` or `outboxd replay --since TIME`. They arrive after newer events. With `outboxd dev`, delete the topic and restart it instead."),
+		advice.Do("The numbers stay in the topic, so have consumers skip those records without storing their ids."))
 }

@@ -34,7 +34,7 @@ func (p *Proof) ObjectionTo(t *source.Table, row *source.Candidate, record Recor
 
 	switch {
 	case record == OnlyReference:
-		return Objection{Reason: ReasonMissing, Waivable: true}
+		return Objection{Reason: ReasonMissing}
 	case (record == Absent || record == NoTopic) && !v.elsewhere:
 		givenUp := p.state.ledger.Lookup(name, row.ID, row.Created).Accepted // in a recovery
 		return Objection{Reason: ReasonMissing, Waivable: record == NoTopic || givenUp || v.maybeListedWrongly}

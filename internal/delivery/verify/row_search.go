@@ -382,11 +382,7 @@ func (s *rowSearch) addRow(index int, row *source.Row, published []int, search *
 			return fmt.Errorf("%w: %s", errColumnHidden, row.Table.Columns[column].Name)
 		}
 	}
-	if s.LargeObjects != nil {
-		if number, ok := s.LargeObjects.Number(row); ok {
-			s.numbers[index] = number
-		}
-	}
+	s.noteNumber(index, row)
 	created := s.rows[index].Created
 	row.Tx.CommitAt = created
 	event, err := search.collector.CollectRow(&source.Listed{Row: *row, Made: created, Rank: int64(index)})

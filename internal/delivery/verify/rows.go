@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"hash/maphash"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
@@ -103,10 +101,6 @@ func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable,
 	}
 	records := make([]evidence.Record, len(rows))
 	name := table.Table().String()
-	if c.cfg.Sink != "kafka" || c.obstacles[name] != nil {
-		return records, nil //nolint:nilerr // the obstacle is that of an earlier call
-	}
-
 	if time.Now().After(c.memory.expires) {
 		c.memory.forget()
 	}
@@ -123,23 +117,18 @@ func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable,
 		events:      make([]*wanted, len(rows)),
 		numbers:     map[int]uint32{},
 	}
+	if c.cfg.Sink != "kafka" || c.obstacles[name] != nil {
+		return records, s.findReferences(ctx)
+	}
 	err := s.run(ctx)
-	if errors.Is(err, errRowsUnreadable) {
+	switch {
+	case errors.Is(err, errRowsUnreadable):
 		return nil, err
-	}
-	if errors.Is(err, errNoTemporaryFiles) || errors.Is(err, errColumnHidden) || fault.ExitCode(err) == fault.ExitConfig {
-		c.obstacles[name], err = err, nil
-	}
-	if err != nil || len(s.numbers) == 0 {
+	case errors.Is(err, errNoTemporaryFiles) || errors.Is(err, errColumnHidden) || fault.ExitCode(err) == fault.ExitConfig:
+		c.obstacles[name] = err
+		return records, s.findReferences(ctx)
+	case err != nil:
 		return records, err
 	}
-
-	confirmed, err := c.LargeObjects.Confirm(ctx, table.Table(), slices.Collect(maps.Values(s.numbers)))
-	if confirmed || err != nil {
-		delete(c.obstacles, name) // the next rows must be read too, even if their records cannot be
-		for row := range s.numbers {
-			records[row] = evidence.OnlyReference
-		}
-	}
-	return records, err
+	return records, s.confirmReferences(ctx)
 }

@@ -146,7 +146,7 @@ func TestRecreatedTopicHasLostItsRecords(t *testing.T) {
 		p := f.StartActive("OUTBOXD_PURGE_AFTER=1s")
 		f.CommitOld("later", 1)
 		f.Tail.WaitEvents(t, 1)
-		p.WaitLog(t, "Kafka has no record of them", 1)
+		p.WaitLog(t, "Kafka has no record with their payloads", 1)
 		f.WaitRows(e2e.RowCounts{"a": 3})
 		p.Stop(t)
 		f.Verify(1).RequireCounts(t, "after the topic was recreated", map[string]int{"missing": 3})
@@ -167,7 +167,7 @@ func TestRowsOfADeletedTopicGoOnlyByThePrintedCommand(t *testing.T) {
 		harness.DeleteTopic(t, f.Topics[0])
 
 		p := f.StartActive("OUTBOXD_PURGE_AFTER=1s")
-		p.WaitLog(t, "Kafka has no record of them", 1)
+		p.WaitLog(t, "Kafka has no record with their payloads", 1)
 		p.Stop(t)
 		e2e.RequireText(t, p.Log(), "--from-id '1'", true)
 		f.RequirePurge(0, e2e.RowCounts{"missing": 3}, "--table", "outbox")

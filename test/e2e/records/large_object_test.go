@@ -18,11 +18,10 @@ func newTextPayloadFixture(t *testing.T) *e2e.Fixture {
 	return f
 }
 
-// commitPayload commits an old event whose payload is an SQL expression.
-func commitPayload(f *e2e.Fixture, aggregate, payload string) {
-	f.T.Helper()
-	f.Exec(fmt.Sprintf("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at) VALUES ('%s', '%s', 'made', %s, '%s')",
-		f.Types[0], aggregate, payload, e2e.PurgeOld))
+// insertPayload returns the statement for an old event whose payload is an SQL expression.
+func insertPayload(f *e2e.Fixture, aggregate, payload string) string {
+	return fmt.Sprintf("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at) VALUES ('%s', '%s', 'made', %s, '%s')",
+		f.Types[0], aggregate, payload, e2e.PurgeOld)
 }
 
 // For a String with @Lob, Hibernate creates a large object and stores its number. The connector's role may not read it.
@@ -31,7 +30,7 @@ func TestLargeObjectNumbersAreReportedAndKept(t *testing.T) {
 	const content = `{"city": "Köln"}`
 	const lob = "lo_from_bytea(0, convert_to('" + content + "', 'UTF8'))"
 	f := newTextPayloadFixture(t)
-	commitPayload(f, "dev", lob)
+	f.Exec(insertPayload(f, "dev", lob))
 	command := f.Command("OUTBOXD_SINK=stdout")
 	command.Args = []string{"dev"}
 	dev := harness.Start(t, command)
@@ -39,10 +38,9 @@ func TestLargeObjectNumbersAreReportedAndKept(t *testing.T) {
 	dev.Stop(t)
 	f.Exec("TRUNCATE outbox RESTART IDENTITY")
 
-	p := f.StartActive("OUTBOXD_PURGE_AFTER=1d")
-	commitPayload(f, "plain", "'{}'")
-	f.Tail.WaitRecords(t, 1)
-	commitPayload(f, "lob", lob)
+	p := f.StartActive()
+	f.Exec(insertPayload(f, "plain", "'{}'") + "; " + insertPayload(f, "lob", lob)) // in one batch
+	f.Tail.WaitRecords(t, 2)
 	line, _ := p.WaitLog(t, largeObjectWarning, 0)
 	e2e.RequireText(t, line.Text, "@JdbcTypeCode(SqlTypes.LONGVARCHAR)", true)
 	e2e.RequireText(t, line.Msg+fmt.Sprint(line.Fields["fix"]), f.QueryString("SELECT payload FROM outbox WHERE id = 2"), false)
@@ -51,7 +49,7 @@ func TestLargeObjectNumbersAreReportedAndKept(t *testing.T) {
 	p.WaitLog(t, "some rows are not purged", 0)
 	f.WaitRows(e2e.RowCounts{"lob": 1})
 	p.Stop(t)
-	e2e.RequireText(t, f.RunProcess(0, "purge", "--older-than", "1d", "--yes").Log(), largeObjectWarning, true)
+	e2e.RequireText(t, f.RunProcess(0, "purge", "--older-than", "1d", "--from-id", "1", "--yes").Log(), largeObjectWarning, true)
 	f.RequireRows("outbox", e2e.RowCounts{"lob": 1})
 
 	problem := f.Problem("record.preview")
@@ -71,13 +69,28 @@ func TestLargeObjectNumbersAreReportedAndKept(t *testing.T) {
 	f.RequirePurge(1, nil)
 }
 
+func TestLargeObjectNumbersAreKeptWithoutAComparison(t *testing.T) {
+	t.Parallel()
+	f := newTextPayloadFixture(t)
+	f.Set("OUTBOXD_SINK=stdout")
+	p := f.StartActive()
+	f.Exec(insertPayload(f, "plain", "'{}'"))
+	f.Exec(insertPayload(f, "lob", "lo_from_bytea(0, '{}')"))
+	harness.Eventually(t, "both events are printed", func() bool {
+		delivered, _ := p.Metric("outboxd_events_delivered_total")
+		return delivered == 2
+	})
+	p.Stop(t)
+	f.RequirePurge(1, e2e.RowCounts{"missing": 1})
+}
+
 func TestNumericPayloadsAreNotTakenForLargeObjects(t *testing.T) {
 	t.Parallel()
 	f := newTextPayloadFixture(t)
 	f.Exec("SELECT lo_create(20001)")
 	p := f.StartActive()
 	for _, number := range []string{"20000", "20001", "20002"} {
-		commitPayload(f, "number", number)
+		f.Exec(insertPayload(f, "number", number))
 	}
 	f.Tail.WaitRecords(t, 3)
 	p.Stop(t)
