@@ -35,7 +35,7 @@ new connector afterwards.`,
 	return cmd
 }
 
-const restartWarning = "An instance that is held, on standby or restarted will start over as a new connector, so remove the deployment too.\n"
+const restartWarning = "An instance that is held, on standby or restarted may start over as a new connector, so remove the deployment too.\n"
 
 func (p *process) teardown(ctx context.Context, o teardown.Options) error {
 	o.Progress = func(step string) {

@@ -225,7 +225,7 @@ func (m *migration) shadow(t *testing.T) {
 	isRewritten := strings.HasPrefix(m.format, "expanded") || m.service == "mysql" && m.payloadType == "json"
 	expect.Equal(t, "the comparison announces a change", strings.Contains(output, "consumers will see that difference"), isRewritten)
 	p.Stop(t)
-	m.outboxd(t, 0, "teardown", "--yes", "--reason", "shadow run is over")
+	m.outboxd(t, 0, "teardown", "--abandon", "--yes")
 }
 
 // cutOver replaces Debezium with outboxd, and commits some events in between.

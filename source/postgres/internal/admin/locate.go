@@ -223,8 +223,9 @@ func confirmedLSN(ctx context.Context, d session.Dialer, limit string) (pglogrep
 	case pastLimit:
 		return 0, message.Position(fault.CodePositionLost, nil,
 			fmt.Sprintf("slot %q is at %s, past the last position that its reader processed (%s)", db.Slot, confirmed, limit),
-			advice.Detail("It was moved or recreated, and rows committed in between may never have been published."),
-			advice.Do("Compare the rows committed since then with the topics, for example with `outboxd verify --since 24h`, and insert the missing ones again."),
+			advice.Detail("If it was moved or recreated, rows committed in between may never have been published."),
+			advice.Do("If Debezium has only just been stopped, wait until it has saved its offset, and run this command again."),
+			advice.Do("Otherwise compare the rows committed since then with the topics, for example with `outboxd verify --since 24h`, and insert the missing ones again."),
 			advice.Run("Then this command resumes from the slot anyway:", "outboxd checkpoint set --to slot"))
 	}
 	return confirmed, nil
