@@ -116,7 +116,7 @@ func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Log
 func checkFiles(c *config.Config) (failures []preflight.Result) {
 	if c.Sink == "kafka" || c.Checkpoint.Topic != "" {
 		if err := components.KafkaConn(c).CheckTLSFiles(); err != nil {
-			failures = append(failures, preflight.Failed("kafka.config", err))
+			failures = append(failures, preflight.Failed("kafka.reachable", err))
 		}
 	}
 	if c.UsesRegistry() {
