@@ -3,6 +3,7 @@ package production
 import (
 	"fmt"
 	"net/url"
+	"slices"
 	"testing"
 	"time"
 
@@ -31,12 +32,15 @@ func TestCostsStayWithinBudget(t *testing.T) {
 				execute(t, guests[0].DB, "ALTER SYSTEM SET autovacuum = off") // its visits would count as blocks
 				execute(t, guests[0].DB, "SELECT pg_reload_conf()")
 			}
-			for _, delivery := range []string{"at-least-once", "exactly-once"} {
+			deliveries := []string{"at-least-once", "exactly-once"}
+			for _, delivery := range deliveries {
 				guests = append(guests,
 					newGuest(t, service, delivery, "idle instance", idleInstance),
 					newGuest(t, service, delivery, "idle pair", idlePair),
-					newGuest(t, service, delivery, "busy instance", busyInstance),
-					newGuest(t, service, delivery, "production pair", productionPair))
+					newGuest(t, service, delivery, "busy instance", busyInstance))
+			}
+			for _, delivery := range deliveries { // they start first, because most work follows their start
+				guests = slices.Insert(guests, 0, newGuest(t, service, delivery, "production pair", productionPair))
 			}
 			for _, g := range guests {
 				g.start()
@@ -125,25 +129,37 @@ func newGuestAmongManyTables(t *testing.T) *guest {
 }
 
 // prepareProduction gives the table rows that become a week old as fast as new ones arrive, for twice the length of the
-// test.
+// test. They are published and marked before purging begins. Otherwise purging would overtake marking, which looks for a
+// missing row again for minutes.
 func (g *guest) prepareProduction() {
 	g.t.Helper()
+	history := g.Load()
+	history.Events, history.SingleTransaction = 2*eventsPerSecond*int((window()+time.Minute).Seconds()), true
+	_, err := load.Run(g.t.Context(), g.DB.SQL(), history)
+	require.NoError(g.t, "commit the history", err)
+	execute(g.t, g.DB, "UPDATE outbox SET published_at = now()")
+	setAges(g.t, g.DB, fmt.Sprintf("%d - CASE id WHEN %d THEN 0 ELSE id / %d.0 END", week, straggler, eventsPerSecond))
+
 	g.Env["OUTBOXD_START"] = "snapshot"
 	g.Env["OUTBOXD_COLUMN_TIMESTAMP"] = "created_at"
 	g.Env["OUTBOXD_COLUMN_TIMESTAMP_ZONE"] = "UTC"
+	first := harness.Start(g.t, harness.Command{Env: g.Env})
+	first.WaitLog(g.t, "snapshot complete", 0)
+	g.Tail.WaitEvents(g.t, history.Events)
+	first.Stop(g.t)
+
+	g.Env["OUTBOXD_START"] = "resume"
 	g.Env["OUTBOXD_ON_LOST_POSITION"] = "recover"
 	g.Env["OUTBOXD_PURGE_AFTER"] = "7d"
 	g.Env["OUTBOXD_MARK_DELIVERED"] = "published_at = now()"
 	if !isPostgres(g.DB) {
 		execute(g.t, g.DB, fmt.Sprintf("GRANT UPDATE, DELETE ON outbox TO %s", g.meter.user))
 	}
-
-	history := g.Load()
-	history.Events, history.SingleTransaction = 2*eventsPerSecond*int((window()+time.Minute).Seconds()), true
-	_, err := load.Run(g.t.Context(), g.DB.SQL(), history)
-	require.NoError(g.t, "commit the history", err)
-	setAges(g.t, g.DB, fmt.Sprintf("%d - id / %d.0", week, eventsPerSecond))
 }
+
+// straggler is the id of an old row far behind young ones. It is gone when purging has made its first sweep, which no
+// metric shows.
+const straggler = 10_000
 
 func (g *guest) start() {
 	g.t.Helper()
@@ -168,6 +184,8 @@ func (g *guest) awaitSteadyState() {
 	g.t.Helper()
 	if g.budget.rowsPerEvent > 0 {
 		awaitMaintenance(g.t, g.instances[0])
+		remaining := fmt.Sprintf("SELECT count(*) FROM outbox WHERE id = %d", straggler)
+		harness.Eventually(g.t, "purging has swept the table", func() bool { return number(g.t, g.DB, remaining) == 0 })
 	}
 	if g.writer != nil {
 		harness.Eventually(g.t, "the application has written for a while", func() bool { return g.writer.Committed() >= warmUpEvents })

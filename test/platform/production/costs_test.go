@@ -26,7 +26,7 @@ type budget struct {
 	instances    int
 	statements   int
 	rows         int // of the outbox
-	rowsPerEvent int // further ones, for each event or each purged row, whichever are more
+	rowsPerEvent int // further ones, for each event or each row to purge, whichever are more
 	blocks       int // that Postgres reads, also from its cache; 0 means any number
 }
 
@@ -169,7 +169,10 @@ func (m meter) expectWithin(name string, c costs, b budget) {
 	} else {
 		b.rows = 0
 	}
-	rows := b.rows*c.minutes() + b.rowsPerEvent*max(c.events, c.purged)
+	// Rows come of age by the clock, even if a slow machine holds the application back. A pass may read them within the
+	// window, and delete them after it.
+	due := int(c.took.Seconds()) * eventsPerSecond
+	rows := b.rows*c.minutes() + b.rowsPerEvent*max(c.events, c.purged, due)
 	expect.AtMost(m.t, name+": statements", c.statements, b.statements*c.minutes())
 	expect.AtMost(m.t, name+": logins", c.logins, b.instances*loginsPerInstance*c.minutes())
 	expect.AtMost(m.t, name+": sessions at once", c.sessions, sessions)
