@@ -273,7 +273,7 @@ linters:
           list-mode: lax
           files:
             - "${config-path}/internal/config/**"
-            - "${config-path}/internal/app/*/**"
+            - "${config-path}/internal/wiring/**"
           deny:
             - { pkg: github.com/outboxd/outboxd/internal/app$, desc: "this is a higher layer" }
             - { pkg: github.com/outboxd/outboxd/internal/server/, desc: "this is a higher layer" }

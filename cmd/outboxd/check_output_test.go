@@ -4,11 +4,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/preflight"
 )
 

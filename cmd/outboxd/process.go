@@ -13,10 +13,10 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
-	"github.com/outboxd/outboxd/internal/app/command"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 )
 
 // process holds the inputs and outputs of one invocation.

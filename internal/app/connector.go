@@ -18,9 +18,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/carryover"
-	"github.com/outboxd/outboxd/internal/app/command"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
@@ -34,6 +31,9 @@ import (
 	"github.com/outboxd/outboxd/internal/server/activity"
 	"github.com/outboxd/outboxd/internal/server/control"
 	"github.com/outboxd/outboxd/internal/server/metrics"
+	"github.com/outboxd/outboxd/internal/wiring/carryover"
+	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )

@@ -7,13 +7,13 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
 )

@@ -9,11 +9,11 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
 

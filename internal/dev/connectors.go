@@ -10,9 +10,9 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 )
 
 // rejectCheckpoints keeps `outboxd dev` away from an outbox that a real connector publishes. It returns a fault if a

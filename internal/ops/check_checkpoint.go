@@ -12,9 +12,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/carryover"
-	"github.com/outboxd/outboxd/internal/app/command"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
@@ -23,6 +20,9 @@ import (
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
+	"github.com/outboxd/outboxd/internal/wiring/carryover"
+	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )

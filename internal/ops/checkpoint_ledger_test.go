@@ -11,12 +11,12 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/evidence/evidencetest"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )

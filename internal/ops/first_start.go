@@ -9,8 +9,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )

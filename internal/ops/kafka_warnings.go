@@ -13,7 +13,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
@@ -21,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/deadletter"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
 )

@@ -9,8 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/command"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
@@ -21,6 +19,8 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/internal/delivery/spill"
 	"github.com/outboxd/outboxd/internal/delivery/verify"
+	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
 

@@ -9,12 +9,12 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/command"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
 )

@@ -13,13 +13,13 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/command"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/source/postgres"
 )

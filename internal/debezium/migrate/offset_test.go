@@ -8,8 +8,8 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 )
 
 func TestUnfinishedCommandHasNoOffset(t *testing.T) {

@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/debezium"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 )
 
 // The env file that import-debezium writes loads unchanged, whatever characters its values contain.

@@ -15,9 +15,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"

@@ -3,10 +3,10 @@ package collect
 import (
 	"context"
 
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink"
 )
 

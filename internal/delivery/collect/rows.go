@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"

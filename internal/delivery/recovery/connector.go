@@ -7,9 +7,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/app/carryover"
-	"github.com/outboxd/outboxd/internal/app/command"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
@@ -17,6 +14,9 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/wiring/carryover"
+	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 )

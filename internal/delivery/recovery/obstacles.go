@@ -7,8 +7,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/carryover"
-	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
@@ -16,6 +14,8 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/wiring/carryover"
+	"github.com/outboxd/outboxd/internal/wiring/command"
 )
 
 // An Obstacle is a reason why a recovery needs an operator. Publishing the rows that Kafka lacks may not be enough: if

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 )
 
 // deliveredOrder returns how well Kafka's order agrees with a Sorting. It computes all answers on its first call, and

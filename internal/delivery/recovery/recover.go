@@ -11,8 +11,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/command"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
@@ -21,6 +19,8 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
 

@@ -16,12 +16,12 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
+	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
 )

@@ -12,13 +12,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
 

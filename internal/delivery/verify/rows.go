@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
 

@@ -16,12 +16,12 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/source"
 )
 

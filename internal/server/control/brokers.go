@@ -4,12 +4,12 @@ import (
 	"context"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/admin"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 )
 
 // The brokers are checked only while they acknowledge no events. Each check counts against a request_percentage quota.

@@ -6,10 +6,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/admin"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 )
 
 // commands executes operator commands on the engine. To add one, write a method that logs an audit line, list it in

@@ -6,9 +6,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"

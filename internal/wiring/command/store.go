@@ -8,9 +8,9 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 )
 
 // LoadCheckpoint loads from s, the store that c configures. If that is a Kafka topic, it retries temporary errors for

@@ -29,11 +29,11 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 )
 
 // What a command reports after a temporary error of Check.

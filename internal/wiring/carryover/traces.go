@@ -7,10 +7,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 )
 
 // Traces are the signs of a connector's earlier state in Kafka and in files.
