@@ -241,7 +241,7 @@ linters:
           files:
             - "${config-path}/internal/pipeline/**"
             - "${config-path}/internal/deadletter/parking/**"
-            - "${config-path}/internal/delivery/evidence/**"
+            - "${config-path}/internal/evidence/**"
           allow:
             - $gostd
             - github.com/outboxd/outboxd/fault$
@@ -253,7 +253,7 @@ linters:
             - github.com/outboxd/outboxd/source/sourcetest$
             - github.com/outboxd/outboxd/sink/sinktest$
             - github.com/outboxd/outboxd/checkpoint/checkpointtest$
-            - github.com/outboxd/outboxd/internal/delivery/evidence
+            - github.com/outboxd/outboxd/internal/evidence
             - github.com/outboxd/outboxd/internal/deadletter/parking$
             - github.com/outboxd/outboxd/internal/pipeline
             - go.uber.org/zap
@@ -366,7 +366,7 @@ linters:
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink$
             - github.com/outboxd/outboxd/checkpoint$
-            - github.com/outboxd/outboxd/internal/delivery/evidence$
+            - github.com/outboxd/outboxd/internal/evidence$
             - github.com/outboxd/outboxd/internal/pipeline$
             - github.com/outboxd/outboxd/internal/server/admin
             - go.uber.org/zap

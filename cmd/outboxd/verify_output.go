@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/delivery/compare"
-	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/verify"
+	"github.com/outboxd/outboxd/internal/evidence"
 )
 
 // verifyText returns verify's output for a person, and its error unless the report is a success.

@@ -10,8 +10,8 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
-	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/verify"
+	"github.com/outboxd/outboxd/internal/evidence"
 )
 
 func TestWhichKindsAreDifferences(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/evidence"
 )
 
 // isLogRecord reports whether publishing stopped at an unreadable log record, whose rows are unknown, as opposed to a

@@ -33,7 +33,7 @@ var bugs = []bug{
 		"err := h.publisher.waitIdle(ctx)\n", "err := ctx.Err()\n"},
 	{"a failed release consumes its letters", "internal/pipeline/publisher.go",
 		"if err == nil {\n\t\tr.Acknowledged()", "if r.Acknowledged(); err == nil {"},
-	{"the proof misses events that join a parked entry", "internal/delivery/evidence/parked.go",
+	{"the proof misses events that join a parked entry", "internal/evidence/parked.go",
 		"case e.Last == old.Last && e.Events == old.Events:", "case e.Last >= old.Last:"},
 	{"a snapshot's cursor is one row ahead", "source/internal/snapshot/batcher.go",
 		"b.cursor.advance(b.lastKey.values(), b.read, b.skipped)", "b.cursor.advance(key.values(), b.read, b.skipped)"},

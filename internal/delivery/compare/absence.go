@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/spill"
+	"github.com/outboxd/outboxd/internal/evidence"
 )
 
 // Statuses supplies what the connector knows about the rows. An absent event need not be lost, so its finding combines

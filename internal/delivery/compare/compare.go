@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/spill"
+	"github.com/outboxd/outboxd/internal/evidence"
 )
 
 // Compare reports every discrepancy between the events and the records. It matches each group, explains the events and

@@ -12,8 +12,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/spill"
+	"github.com/outboxd/outboxd/internal/evidence"
 )
 
 // Options configures a Comparison.

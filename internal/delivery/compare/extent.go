@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/evidence"
 )
 
 const (

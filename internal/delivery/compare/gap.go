@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
-	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/spill"
+	"github.com/outboxd/outboxd/internal/evidence"
 )
 
 // Absence is a row that has no record, or that an unfinished resend has yet to repeat.

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
-	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/spill"
+	"github.com/outboxd/outboxd/internal/evidence"
 )
 
 // A series is the events of one key whose ranks can be compared: those of one table, or those of the log.

@@ -3,7 +3,7 @@ package compare
 import (
 	"time"
 
-	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/evidence"
 )
 
 // orphanFinder finds out where the orphans lie among the kept records. A kept record is one whose row the table still

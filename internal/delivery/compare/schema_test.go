@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/evidence"
 )
 
 var errRegistryDown = errors.New("the registry is down")

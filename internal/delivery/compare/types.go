@@ -3,7 +3,7 @@ package compare
 import (
 	"time"
 
-	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/evidence"
 )
 
 // Event is an event that should be in a topic.

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 

@@ -3,7 +3,7 @@ package evidence
 import (
 	"time"
 
-	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
+	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
 )
 

@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
-	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
+	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
 )
 

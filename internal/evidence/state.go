@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
-	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
+	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 )
 
 // These are plain values that callers supply or display.

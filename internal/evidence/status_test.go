@@ -3,8 +3,8 @@ package evidence
 import (
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
-	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
+	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
 )
 

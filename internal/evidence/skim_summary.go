@@ -5,8 +5,8 @@ import (
 	"strconv"
 
 	"github.com/outboxd/outboxd/internal/contract/summary"
-	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
-	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
+	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
 )
 

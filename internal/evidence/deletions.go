@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
+	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 )
 
 const (
