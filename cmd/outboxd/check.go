@@ -10,7 +10,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -34,7 +34,7 @@ A check that passes without a caveat is only named; --json has what it found.
 }
 
 func (p *process) check(ctx context.Context, showPayload bool) error {
-	results, err := ops.Check(ctx, p.cfg, showPayload, p.log)
+	results, err := check.Run(ctx, p.cfg, showPayload, p.log)
 	if err != nil {
 		return err
 	}

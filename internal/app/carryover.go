@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
@@ -24,7 +24,7 @@ import (
 type carryoverCheck struct {
 	config     *config.Config
 	source     components.Database // the engine's, which is idle while verifyCheckpoint runs
-	firstStart *ops.FirstStartLog
+	firstStart *check.FirstStartLog
 	log        *zap.Logger
 
 	searched bool            // the search for state under other settings has passed

@@ -26,7 +26,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/alteration"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
-	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/activity"
 	"github.com/outboxd/outboxd/internal/server/control"
@@ -47,10 +47,10 @@ type Options struct {
 	TemporarySource bool // EngineConfig uses components.NewTemporarySource
 
 	// This package sets the remaining fields before it calls EngineConfig.
-	metrics    *metrics.Metrics   // counts the sink's retries and schema fallbacks; may be nil
-	warnings   *kafkaWarnings     // logs risky Kafka settings in the background; if nil, opening the sink waits for that
-	firstStart *ops.FirstStartLog // collects the tables that the source validates; may be nil
-	oldRows    bool               // a recovery publishes rows that may predate the current version of their schema
+	metrics    *metrics.Metrics     // counts the sink's retries and schema fallbacks; may be nil
+	warnings   *kafkaWarnings       // logs risky Kafka settings in the background; if nil, opening the sink waits for that
+	firstStart *check.FirstStartLog // collects the tables that the source validates; may be nil
+	oldRows    bool                 // a recovery publishes rows that may predate the current version of their schema
 }
 
 // Connector is an engine together with its checkpoint store, metrics, HTTP server and background workers.
@@ -89,31 +89,31 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	conn := &Connector{config: c, version: o.Version, log: log, store: components.NewStore(c, log), activity: recent}
 	conn.metrics = metrics.New(c.Name, o.Version, o.Commit, conn.Status, time.Now)
 	conn.metrics.Certificate(components.CertificateExpiry(c))
-	conn.warnings = newKafkaWarnings(func(ctx context.Context) { ops.LogKafkaWarnings(ctx, c, log.Named("kafka")) })
+	conn.warnings = newKafkaWarnings(func(ctx context.Context) { check.LogKafkaWarnings(ctx, c, log.Named("kafka")) })
 
 	o.Log = log
 	o.metrics = conn.metrics
 	o.warnings = conn.warnings
-	o.firstStart = &ops.FirstStartLog{Config: c}
+	o.firstStart = &check.FirstStartLog{Config: c}
 	cfg, err := EngineConfig(c, conn.store, o)
 	if err != nil {
 		return nil, err
 	}
 
 	db := cfg.Source.(components.Database)
-	check := &carryoverCheck{config: c, source: db, firstStart: o.firstStart, log: log}
-	cfg.VerifyCheckpoint = check.verifyCheckpoint
-	cfg.VerifyInstance = check.verifyInstance
+	verifier := &carryoverCheck{config: c, source: db, firstStart: o.firstStart, log: log}
+	cfg.VerifyCheckpoint = verifier.verifyCheckpoint
+	cfg.VerifyInstance = verifier.verifyInstance
 	cfg.AwaitChecks = conn.warnings.await
 	cfg.Hooks = conn.hooks()
 	cfg.Route = recent.Watch(cfg.Route)
 	cfg.Published = func(t *source.Table) ([]string, error) { return components.MappedColumns(c, t) }
 	cfg.Inspect = conn.inspect
-	cfg.CheckStandby = func(ctx context.Context) error { return ops.CheckStandby(ctx, c) }
+	cfg.CheckStandby = func(ctx context.Context) error { return check.Standby(ctx, c) }
 	if c.Sink == "kafka" || c.Checkpoint.Topic != "" {
 		cfg.KeepWarm = components.KafkaConn(c).KeepWarm
 	}
-	db.Capabilities().Labels.Set(ops.LeaseLabels(c))
+	db.Capabilities().Labels.Set(check.LeaseLabels(c))
 	cfg.RecycleBatches = c.Sink == "kafka" // another sink may keep its messages, so their memory cannot be reused
 	if c.RecoversAutomatically() {
 		if c.Sink != "kafka" {

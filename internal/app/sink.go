@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
-	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink"
@@ -56,7 +56,7 @@ func kafkaOpener(c *config.Config, store components.Store, o Options) sinkOpener
 		if o.warnings != nil {
 			o.warnings.request()
 		} else {
-			warn.Do(func() { ops.LogKafkaWarnings(ctx, c, log) })
+			warn.Do(func() { check.LogKafkaWarnings(ctx, c, log) })
 		}
 		return opened, nil
 	}

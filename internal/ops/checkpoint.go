@@ -220,7 +220,7 @@ func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Re
 		skipped.Why = e.Reason
 		saved.Refused = &skipped
 		saved.SavedAt = time.Now().UTC()
-		if isUnreadableLogEntry(&skipped) {
+		if skipped.Behind != "" { // a log entry that cannot be read, rather than a rejected event
 			saved.Position = skipped.Behind // the position after the entry
 			saved.Done = checkpoint.Done{}
 			saved.Refused = nil

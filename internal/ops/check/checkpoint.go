@@ -1,4 +1,4 @@
-package ops
+package check
 
 import (
 	"context"
@@ -30,7 +30,7 @@ import (
 // checkpointCheck is the id of the results about the stored checkpoint.
 const checkpointCheck = "checkpoint.place"
 
-// storeState is what Check has found in the checkpoint store.
+// storeState is what Run has found in the checkpoint store.
 type storeState struct {
 	store    checkpoint.Store
 	checkErr error // why no checkpoint could be saved

@@ -1,4 +1,4 @@
-package ops
+package check
 
 import (
 	"context"
@@ -41,7 +41,7 @@ type topicChecker func(context.Context, *sink.Message) []preflight.Result
 func previews(ctx context.Context, c *config.Config, newest newestRows, checkTopic topicChecker, showPayload bool) []preflight.Result {
 	router, err := components.NewEncodingRouter(c, schemaregistry.Options{Log: zap.NewNop()})
 	if err != nil {
-		return nil // Check has already reported it
+		return nil // Run has already reported it
 	}
 
 	now := time.Now()

@@ -1,4 +1,4 @@
-package ops
+package check
 
 import (
 	"context"
@@ -30,17 +30,17 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// CheckStandby returns a fault if this instance could not publish where the active one can. Any other error means that
+// Standby returns a fault if this instance could not publish where the active one can. Any other error means that
 // it cannot tell yet. It changes nothing, and needs no lease.
 //
-// It runs those of Check's tests that a standby has not passed already by asking for the lease. Of their results it
+// It runs those of Run's tests that a standby has not passed already by asking for the lease. Of their results it
 // drops the ones that the active instance shares, because those must not block a rollout:
 //
 //   - The checkpoint shows which tables and objects the active instance uses. A lost position, a waiting tenant and
 //     unpublished rows concern both instances, but a table that has yet to be added concerns only this one.
 //   - The lease's labels show which other settings are the same. A topic that is missing under the same template, or
 //     an ACL that the same user lacks, concerns both.
-func CheckStandby(ctx context.Context, c *config.Config) error {
+func Standby(ctx context.Context, c *config.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(c))
 	defer cancel()
 	db, err := newCheckedSource(c, func(preflight.Result) {}, zap.NewNop())
@@ -53,7 +53,7 @@ func CheckStandby(ctx context.Context, c *config.Config) error {
 	steps, ctx := ahead.NewGroup(ctx)
 	defer steps.Close()
 
-	// As in Check, only this goroutine uses the database.
+	// As in Run, only this goroutine uses the database.
 	load := ahead.Start2(steps, func() (checkpoint.Checkpoint, error) { return command.LoadCommitted(ctx, store) })
 	holder, labelsErr := readHolderLabels(ctx, c, db)
 	saved, err := load()
@@ -324,7 +324,7 @@ func standbyError(problems []preflight.Result) error {
 		advice.Do("If you change a setting, restart this instance. Otherwise it becomes ready by itself."))
 }
 
-// checkChangedTopics returns, for Check, what would keep a standby with these settings from becoming ready beside the
+// checkChangedTopics returns, for Run, what would keep a standby with these settings from becoming ready beside the
 // active instance. Each result is a warning, because a start would succeed.
 func checkChangedTopics(ctx context.Context, c *config.Config, holder holderLabels, load checkpointLoader) (warnings []preflight.Result) {
 	for _, e := range components.EventSettings(c) {

@@ -1,4 +1,4 @@
-package ops
+package check
 
 import (
 	"net"
@@ -45,7 +45,7 @@ func TestCheckWaitsForAllServersAtOnce(t *testing.T) {
 	c := configtest.Load(t, "OUTBOXD_SOURCE_URL=postgres://relay@"+frozen(1)+"/shop",
 		"OUTBOXD_KAFKA_BROKERS="+frozen(3), "OUTBOXD_CHECKPOINT=kafka:checkpoints")
 
-	results, err := Check(t.Context(), c, false, zap.NewNop())
+	results, err := Run(t.Context(), c, false, zap.NewNop())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,7 @@
-package ops
+package check
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"os"
@@ -8,6 +9,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -18,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
 )
 
@@ -27,6 +30,28 @@ func TestMappingResult(t *testing.T) {
 	expect.Equal(t, "status", r.Status, preflight.Warn)
 	expect.Equal(t, "finding", r.Found, `public.o: id "id", key "id", value "p", topic t, headers none; not published: a, b`)
 	expect.Equal(t, "number of fixes", len(r.Fix), 1)
+}
+
+func save(t *testing.T, c *config.Config, pos source.Position) {
+	t.Helper()
+	saved := checkpoint.Checkpoint{Name: c.Name, Position: pos, SavedAt: time.Now()}
+	if err := components.NewStore(c, zap.NewNop()).Save(t.Context(), saved); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// busyStore has its checkpoint in an open transaction for some loads.
+type busyStore struct {
+	checkpoint.Store
+	loads int
+}
+
+func (s *busyStore) Load(context.Context) (checkpoint.Checkpoint, error) {
+	if s.loads == 0 {
+		return checkpoint.Checkpoint{Position: "here"}, nil
+	}
+	s.loads--
+	return checkpoint.Checkpoint{}, fmt.Errorf("read: %w", checkpoint.ErrOpen)
 }
 
 func checkOnlyStore(t *testing.T, c *config.Config) []preflight.Result {
@@ -81,7 +106,7 @@ func TestCheckWaitsForATransaction(t *testing.T) {
 	c := configtest.Load(t)
 	for fails, want := range map[int]preflight.Status{0: preflight.OK, 3: preflight.OK, 1000: preflight.Warn} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &flakyStore{fails: fails, err: fmt.Errorf("read: %w", checkpoint.ErrOpen)}
+			s := &busyStore{loads: fails}
 			state := storeState{store: s}
 			state.saved, state.loadErr = command.LoadCommitted(t.Context(), s)
 			results := checkCheckpoint(t.Context(), c, state, nil, nil)
@@ -116,7 +141,7 @@ func TestCheckAlwaysNamesAFix(t *testing.T) {
 	for _, address := range []string{"127.0.0.1:1", stranger.Addr().String()} {
 		for _, scheme := range []string{"postgres", "mysql"} {
 			c := configtest.Load(t, "OUTBOXD_SOURCE_URL="+scheme+"://relay@"+address+"/shop", "OUTBOXD_KAFKA_BROKERS="+address, "OUTBOXD_CHECKPOINT=kafka:checkpoints")
-			results, err := Check(t.Context(), c, false, zap.NewNop())
+			results, err := Run(t.Context(), c, false, zap.NewNop())
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,13 +1,5 @@
-// Package ops implements the operator commands that work without a running instance:
-//
-//   - [Check] predicts what the next start would do, so that a problem is found before a deployment finds it.
-//   - [Setup] creates what a start needs.
-//   - [Editor] changes the checkpoint under the lease, and [ShowCheckpoint] and [List] read checkpoints without it.
-//   - [Purge] connects package purge to a configuration.
-//
-// A running instance repeats some of Check's tests. A standby calls [CheckStandby], and a start logs its findings with
-// [LogKafkaWarnings] and a [FirstStartLog].
-package ops
+// Package check predicts what the next start would do, so that a problem is found before a deployment finds it.
+package check
 
 import (
 	"cmp"
@@ -30,13 +22,13 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-// Check verifies everything that a run needs, without changing anything. It returns an error only if the checks could
+// Run verifies everything that a run needs, without changing anything. It returns an error only if the checks could
 // not start. The last results preview the records that rows would become. If showPayload is set, they include the
 // value.
 //
 // This goroutine makes all calls to the database, one at a time, so that a user with a low connection limit suffices.
 // The other servers are checked meanwhile. No check changes anything, so they need no order among themselves.
-func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Logger) ([]preflight.Result, error) {
+func Run(ctx context.Context, c *config.Config, showPayload bool, log *zap.Logger) ([]preflight.Result, error) {
 	if failures := checkFiles(c); len(failures) > 0 { // the other checks would repeat them
 		return failures, nil
 	}

@@ -1,4 +1,4 @@
-package ops
+package check
 
 import (
 	"context"
@@ -24,7 +24,7 @@ func startIf(steps *ahead.Group, applies bool, check func() []preflight.Result) 
 	return ahead.Start(steps, check)
 }
 
-// serverChecks are the parts of Check that need no database.
+// serverChecks are the parts of Run that need no database.
 type serverChecks struct {
 	config *config.Config
 	store  func() storeState

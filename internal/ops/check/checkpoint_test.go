@@ -1,4 +1,4 @@
-package ops
+package check
 
 import (
 	"context"
