@@ -28,6 +28,8 @@ type Result struct {
 
 	// Advice has Fix as steps. Its type is internal; other programs leave it nil.
 	Advice *advice.Advice `json:"-"`
+	// Err is the error from which the result was made, if any. fault.As finds its code.
+	Err error `json:"-"`
 }
 
 // adviser is a temporary error that knows what to do if it persists.
@@ -38,7 +40,7 @@ type adviser interface {
 
 // Failed returns the result of a check that ended with err, including the fix if err is a *fault.Error.
 func Failed(id string, err error) Result {
-	r := Result{Status: Fail, ID: id, Found: err.Error()}
+	r := Result{Status: Fail, ID: id, Found: err.Error(), Err: err}
 	if temporary, ok := errors.AsType[adviser](err); ok {
 		r.Fix = []string{temporary.Advice()}
 	}

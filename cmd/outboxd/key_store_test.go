@@ -38,7 +38,7 @@ func TestEveryTLSFileSettingExplainsAKeyStoreOnce(t *testing.T) {
 			}
 			code, stdout, stderr := run(t, environ, "check")
 			expect.Equal(t, "exit code", code, 2)
-			expect.Equal(t, "more than one result failed", strings.Count(stdout, "FAIL ") > 1, false)
+			expect.Equal(t, "several checks of Kafka failed", strings.Count(stdout, "FAIL kafka.") > 1, false)
 			if n := strings.Count(stdout+stderr, "openssl pkcs12 -nokeys -in "+store); n != 1 {
 				t.Errorf("the conversion is printed %d times:\n%s%s", n, stdout, stderr)
 			}

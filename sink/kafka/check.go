@@ -71,8 +71,8 @@ func checkReachable(conf *sarama.Config, addresses []string) (first *sarama.Brok
 	}
 	r.Found = fmt.Sprintf("%d of %d brokers respond", len(addresses)-len(failures), len(addresses))
 	if len(failures) > 0 {
-		r.Status = preflight.Warn
-		r.Found += ": " + strings.Join(failures, "; ")
+		r.Status, r.Err = preflight.Warn, errors.Join(errs...)
+		r.Found += ": " + strings.Join(slices.Compact(failures), "; ")
 	}
 	if first == nil {
 		r.Status = preflight.Fail
@@ -112,7 +112,7 @@ func checkAdvertised(seed *sarama.Broker, conf *sarama.Config, r preflight.Resul
 	if len(failures) == 0 {
 		return r
 	}
-	r.Status = preflight.Warn
+	r.Status, r.Err = preflight.Warn, errors.Join(r.Err, failures[0])
 	if len(failures) == len(addresses) {
 		r.Status = preflight.Fail
 	}
@@ -150,7 +150,9 @@ func checkTransactionalID(ctx context.Context, b *sarama.Broker, conf *sarama.Co
 	if kafkaconn.Denied(err) {
 		fix = cfg.transactionalIDFix()
 	}
-	return finding.Fail(check, fmt.Sprintf("cannot find the coordinator of transactional ID %q: %v", id, err), fix)
+	r := finding.Fail(check, fmt.Sprintf("cannot find the coordinator of transactional ID %q: %v", id, err), fix)
+	r.Err = err
+	return r
 }
 
 const coordinatorWait = 5 * time.Second

@@ -28,6 +28,7 @@ func CheckDeadLetterTopic(ctx context.Context, cfg Config) []preflight.Result {
 				operations += " Create"
 			}
 			r = finding.Fail(r.ID, r.Found, cfg.cluster().GrantFix(operations, kafkaconn.Topic, name))
+			r.Err = err
 		}
 		return []preflight.Result{r}
 	}

@@ -229,15 +229,6 @@ func pemFault(variables string, err error) error {
 		boundedfile.PEMFix(err, "Point "+variables+" at readable PEM files. A key must not have a passphrase."))
 }
 
-// CheckTLSFiles returns the fault with which every connection would fail if a certificate or key cannot be loaded.
-func (c Cluster) CheckTLSFiles() error {
-	if c.TLS == nil || len(c.Brokers) == 0 {
-		return nil
-	}
-	_, err := tlsConfig(c.TLS, c.Brokers[0])
-	return err
-}
-
 // blocks reports whether GateWrites forbids sending the request. This is the last check before the socket: a process
 // frozen after it decided to produce may resume long after another took over.
 func (d *dialer) blocks(request []byte) bool {

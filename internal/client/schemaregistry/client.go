@@ -254,12 +254,6 @@ func (c *Client) open() (*sr.Client, error) {
 	return sr.NewClient(options...)
 }
 
-// CheckFiles returns the fault with which every request would fail if a certificate, key or password cannot be loaded.
-func (c *Client) CheckFiles() error {
-	_, err := c.open()
-	return err
-}
-
 // checkRedirect refuses to leave TLS, because net/http would send the password along to the same host.
 func checkRedirect(next *http.Request, via []*http.Request) error {
 	downgrade := via[len(via)-1].URL.Scheme == "https" && next.URL.Scheme != "https"

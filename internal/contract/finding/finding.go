@@ -2,6 +2,8 @@
 package finding
 
 import (
+	"cmp"
+	"errors"
 	"strings"
 
 	"go.uber.org/zap"
@@ -34,6 +36,39 @@ func Warn(id, found string, parts ...advice.Advice) preflight.Result {
 // Fail returns a failed check.
 func Fail(id, found string, parts ...advice.Advice) preflight.Result {
 	return New(preflight.Fail, id, found, parts...)
+}
+
+// Of is preflight.Failed with any status, and without the code and the cause of a fault in its text.
+func Of(status preflight.Status, id string, err error) preflight.Result {
+	r := preflight.Failed(id, err)
+	if f := fault.As(err); f != nil {
+		r = New(status, id, f.Found, message.Fix(f))
+	}
+	r.Status, r.Err = status, err
+	return r
+}
+
+type subjectError struct {
+	error
+	subject string
+}
+
+func (e subjectError) Unwrap() error { return e.error }
+
+// About marks an error as the problem of one table or topic. `outboxd check` reports one result for an id and a
+// subject, however many of its steps have found the problem.
+func About(subject string, err error) error { return subjectError{err, subject} }
+
+// WithSubject is About for a result.
+func WithSubject(subject string, r preflight.Result) preflight.Result {
+	r.Err = About(subject, cmp.Or(r.Err, errors.New(r.Found)))
+	return r
+}
+
+// Subject returns the table or topic that a result is about, or "".
+func Subject(r preflight.Result) string {
+	e, _ := errors.AsType[subjectError](r.Err)
+	return e.subject
 }
 
 // New returns a result. The details and the risk of parts follow found.

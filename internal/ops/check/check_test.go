@@ -145,8 +145,8 @@ func TestCheckAlwaysNamesAFix(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if len(results) < 3 {
-				t.Fatalf("results = %+v, want at least three", results)
+			if len(results) != 2 {
+				t.Fatalf("results = %+v, want one for each server", results)
 			}
 			for _, r := range results {
 				check := fmt.Sprintf("%s at %s, %s: ", scheme, address, r.ID)

@@ -27,9 +27,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// checkpointCheck is the id of the results about the stored checkpoint.
-const checkpointCheck = "checkpoint.place"
-
 // storeState is what Run has found in the checkpoint store.
 type storeState struct {
 	store    checkpoint.Store
@@ -63,7 +60,7 @@ type checkpointLoader func() (checkpoint.Checkpoint, error)
 func checkStore(ctx context.Context, c *config.Config, state storeState, traces func() carryover.Traces, db components.Database) []preflight.Result {
 	usable := finding.OK("checkpoint.writable", c.Checkpoint.String()+" is writable")
 	if c.Checkpoint.Topic != "" {
-		usable = finding.OK("kafka.checkpoint_topic", c.Checkpoint.String()+" has one partition and is compacted, or can be created")
+		usable = finding.OK(checkpointTopicCheck, c.Checkpoint.String()+" has one partition and is compacted, or can be created")
 	}
 	if state.checkErr != nil {
 		return []preflight.Result{preflight.Failed(usable.ID, state.checkErr)}
@@ -142,10 +139,6 @@ func checkSavedPosition(ctx context.Context, store checkpoint.Store, c *config.C
 	)
 }
 
-// isUnreadableLogEntry reports whether publishing stopped at a log entry that cannot be read, rather than at a rejected
-// event. Only then is r.Behind set, to the position after the entry.
-func isUnreadableLogEntry(r *checkpoint.Refused) bool { return r.Behind != "" }
-
 // checkpointResult describes a valid checkpoint and flags whatever keeps events from being published.
 // A rejected event is only a warning: if a start depends on a passing check, a failure would prevent the retry.
 func checkpointResult(saved checkpoint.Checkpoint) preflight.Result {
@@ -168,7 +161,7 @@ func checkpointResult(saved checkpoint.Checkpoint) preflight.Result {
 	if at := saved.Refused; at != nil && !at.Skip { // publishing has stopped there, and no skip was requested
 		skip := cmdline.SkipCommand(at.ID)
 		switch {
-		case !isUnreadableLogEntry(at): // an event was rejected
+		case at.Behind == "": // an event was rejected; otherwise a log entry cannot be read
 			flag(preflight.Warn,
 				fmt.Sprintf("publishing stopped at event %q in %s (%s)", cmdline.EventID(at.ID), at.Table, at.Reason),
 				advice.Do("Nothing is lost. Fix the cause in the connector's last log line and restart it."),
@@ -251,9 +244,10 @@ func checkKnownLosses(saved checkpoint.Checkpoint, db components.Database) (resu
 // bypassResult reports rows that bypassed the log. They are never published, and an instance that knows of one does
 // not become ready.
 func bypassResult(tables []string) preflight.Result {
-	return finding.Fail(checkpointCheck,
-		fmt.Sprintf("rows reached %s without passing through the log, so no instance becomes ready", strings.Join(tables, ", ")),
-		advice.Run("To publish them, stop outboxd and run:", "outboxd recover"))
+	names := strings.Join(tables, ", ")
+	return finding.WithSubject(names, finding.Fail(checkpointCheck,
+		fmt.Sprintf("rows reached %s without passing through the log, so no instance becomes ready", names),
+		advice.Run("To publish them, stop outboxd and run:", "outboxd recover")))
 }
 
 // checkParkedSink fails if entries are parked and the sink cannot release them, which a start refuses.
@@ -277,12 +271,7 @@ func checkHiddenTenants(ctx context.Context, db components.Database, at source.P
 	if err == nil {
 		return nil
 	}
-	r := warningFor("table.tenants", err)
-	// The source's own check may have reported this too. With the same text, supersede merges the two.
-	if f := fault.As(err); f != nil {
-		r.Found = f.Found
-	}
-	return []preflight.Result{r}
+	return []preflight.Result{finding.Of(preflight.Warn, "table.tenants", err)}
 }
 
 // withinHalfTheTime runs check with half of the time that ctx has left, so that the later checks still get their turn.
@@ -302,7 +291,7 @@ func withinHalfTheTime(ctx context.Context, check func(context.Context) []prefli
 	}
 
 	// Take the first failure to be the timeout, and replace it and what follows with a warning.
-	i := slices.IndexFunc(results, func(r preflight.Result) bool { return r.Status == preflight.Fail })
+	i := slices.IndexFunc(results, failed)
 	if i < 0 {
 		return results
 	}

@@ -2,7 +2,6 @@ package check
 
 import (
 	"context"
-	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -30,24 +29,6 @@ func TestTableThatIsTooLargeToExamineIsOnlyAWarning(t *testing.T) {
 			t.Error("no time is left for the other checks")
 		}
 	})
-}
-
-func TestResultsAboutAStartReplaceEarlierOnes(t *testing.T) {
-	t.Parallel()
-	earlier := []preflight.Result{
-		{Status: preflight.OK, ID: "only", Found: "on"},
-		{Status: preflight.OK, ID: "several", Found: "count"},
-		{Status: preflight.Warn, ID: "several", Found: "denied"},
-	}
-	later := []preflight.Result{
-		{Status: preflight.Warn, ID: "only", Found: "unused"},
-		{Status: preflight.Fail, ID: "several", Found: "denied"},
-		{Status: preflight.Fail, ID: "several", Found: "unordered"},
-	}
-	const want = "[{WARN only unused [] <nil>} {OK several count [] <nil>} {FAIL several denied [] <nil>} {FAIL several unordered [] <nil>}]"
-	if got := fmt.Sprint(supersede(earlier, later)); got != want {
-		t.Errorf("got  %s\nwant %s", got, want)
-	}
 }
 
 func TestParkedEventsNeedTheKafkaSink(t *testing.T) {

@@ -3,6 +3,7 @@ package check
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -59,7 +60,7 @@ const (
 	notCompared        = "not compared with existing records: "
 )
 
-var tooFewKeys = fmt.Sprintf("no sample has the %d distinct keys that a conclusion needs", partitioner.MinKeys)
+var errTooFewKeys = fmt.Errorf("no sample has the %d distinct keys that a conclusion needs", partitioner.MinKeys)
 
 // comparePartitioner reports whether the configured partitioner explains the samples, or why that is unknown. If
 // outboxd replaces a producer that partitioned keys differently, a key's new events go to another partition and can
@@ -79,38 +80,38 @@ func comparePartitioner(
 	}
 
 	// Nothing could be compared, so say why.
-	var reason string
 	switch {
 	case ctx.Err() != nil:
-		reason = "the brokers did not respond in time"
-	case err != nil:
-		reason = err.Error()
+		err = errors.New("the brokers did not respond in time")
+	case err != nil: // it is the reason
 	case len(names) == 0 && topics.namedByRows && len(topics.own) == 0:
-		reason = "the topic names come from the rows, and no row was read"
+		err = errors.New("the topic names come from the rows, and no row was read")
 	case len(names) == 0:
 		return []preflight.Result{finding.OK(partitionerCheckID, notCompared+"no event topic with several partitions was found")}
 	case len(samples) == len(names) && !slices.ContainsFunc(samples, mayHaveKeys):
 		return []preflight.Result{finding.OK(partitionerCheckID, notCompared+"the topics have no records with keys")}
 	default:
-		reason = cmp.Or(samplingFailure(samples), tooFewKeys)
+		err = cmp.Or(samplingFailure(samples), errTooFewKeys)
 	}
-	return []preflight.Result{finding.Caveat(partitionerCheckID, notCompared+reason)}
+	r := finding.Caveat(partitionerCheckID, notCompared+err.Error())
+	r.Err = err
+	return []preflight.Result{r}
 }
 
 func mayHaveKeys(s kafkaconn.KeySample) bool { return s.Err != nil || s.Keys() > 0 }
 
-// samplingFailure describes the first sample that is too small because of an error, or returns "".
-func samplingFailure(samples []kafkaconn.KeySample) string {
+// samplingFailure describes the first sample that is too small because of an error, or returns nil.
+func samplingFailure(samples []kafkaconn.KeySample) error {
 	for _, s := range samples {
 		if s.Err == nil || s.Keys() >= partitioner.MinKeys {
 			continue
 		}
 		if kafkaconn.Denied(s.Err) {
-			return fmt.Sprintf("sampling topic %q needs the Read ACL", s.Topic)
+			return fmt.Errorf("sampling topic %q needs the Read ACL", s.Topic)
 		}
-		return fmt.Sprintf("cannot sample topic %q: %v", s.Topic, s.Err)
+		return fmt.Errorf("cannot sample topic %q: %w", s.Topic, s.Err)
 	}
-	return ""
+	return nil
 }
 
 // sampleResults returns a result for each topic whose keys would move, and one for all whose keys stay.
@@ -145,8 +146,8 @@ func sampleResults(c *config.Config, own []string, samples []kafkaconn.KeySample
 		return append(results, finding.OK(partitionerCheckID, found))
 	}
 	found += fmt.Sprintf("; topics not compared: %d", existing-compared)
-	if failure := samplingFailure(samples); failure != "" {
-		found += "; " + failure
+	if failure := samplingFailure(samples); failure != nil {
+		found += "; " + failure.Error()
 	}
 	return append(results, finding.Caveat(partitionerCheckID, found))
 }

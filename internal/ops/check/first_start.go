@@ -2,6 +2,7 @@ package check
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"sync"
@@ -117,7 +118,7 @@ func logExistingRecords(ctx context.Context, c *config.Config, db source.Sampler
 	}
 	for _, r := range compareExistingRecords(ctx, c, topics) {
 		switch {
-		case r.Found == notCompared+tooFewKeys: // usual after a trial, and nothing that an operator could change
+		case errors.Is(r.Err, errTooFewKeys): // usual after a trial, and nothing that an operator could change
 		case r.Status == preflight.OK:
 			log.Info("partitioner", zap.String("check", r.ID), zap.String("found", r.Found))
 		default:

@@ -15,7 +15,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
@@ -115,8 +114,8 @@ func deadLetterWarnings(ctx context.Context, c *config.Config, load checkpointLo
 		return warnings
 	}
 	err = deadletter.ValidateEntries(ctx, components.KafkaConn(c), c.DeadLetterTopic, saved.Parked)
-	if f := fault.As(err); f != nil {
-		warnings = append(warnings, finding.Warn("kafka.parked_events", f.Found, message.Fix(f)))
+	if fault.As(err) != nil {
+		warnings = append(warnings, finding.Of(preflight.Warn, "kafka.parked_events", err))
 	}
 	return warnings
 }
@@ -231,4 +230,17 @@ func largeSegments(ctx context.Context, cluster kafkaconn.Cluster, topic string)
 	return []preflight.Result{finding.Warn("kafka.checkpoint_segments",
 		fmt.Sprintf("topic %q keeps up to %s of old checkpoints before Kafka compacts them, which can slow down a start or a takeover", topic, cmdline.Size(size)),
 		advice.Run("Use this size, or the smallest that the brokers allow:", cluster.AlterCommand(topic, sizeSetting+"="+preferred)))}
+}
+
+// checkTenantIsolation warns if an event of one tenant can stop them all.
+func checkTenantIsolation(c *config.Config) []preflight.Result {
+	if !c.HasPatterns() || c.Sink != "kafka" || c.OnReject != "stop" {
+		return nil
+	}
+	if components.KafkaConn(c).EventHubs() { // it cannot keep dead letters
+		return nil
+	}
+	return []preflight.Result{finding.Warn("table.tenants",
+		"with OUTBOXD_ON_REJECT=stop, one tenant that lacks its topic or a column stops all tenants",
+		advice.Do("To park such events while the other tenants continue, set OUTBOXD_ON_REJECT=dead-letter."))}
 }

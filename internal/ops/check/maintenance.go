@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"slices"
-	"strings"
 
 	"go.uber.org/zap"
 
@@ -52,38 +50,6 @@ func checkMaintenance(ctx context.Context, c *config.Config, db components.Datab
 		}
 	}
 	return results
-}
-
-// withAllGrants completes the fix for tables that a MySQL user may not read. No later check can examine those, so each
-// missing privilege would otherwise take a run of its own.
-func withAllGrants(ctx context.Context, c *config.Config, db components.Database, results []preflight.Result) []preflight.Result {
-	i := indexOfFailure(results, "mysql.tables")
-	if i < 0 {
-		return results
-	}
-	settings := c.Maintenance
-	purge, mark := settings.PurgeAfter != nil, settings.MarkDelivered
-	var grants []string
-	if settings.Login.URL == "" {
-		grants = db.Capabilities().GrantUnreadable(ctx, "", purge, mark)
-	} else {
-		grants = db.Capabilities().GrantUnreadable(ctx, "", false, "")
-		writer, err := components.NewSource(c, settings.Login, nil, zap.NewNop())
-		if err == nil && (purge || mark != "") {
-			grants = append(grants, writer.Capabilities().GrantUnreadable(ctx, "", purge, mark)...)
-		}
-	}
-	if len(grants) == 0 {
-		return results
-	}
-	// The failure is about the first unusable table, which may have another problem.
-	otherSteps := slices.DeleteFunc(slices.Clone(finding.Fix(results[i]).Steps), isGrant)
-	results[i] = withFix(results[i], advice.Advice{Steps: otherSteps}, advice.SQL("", grants...))
-	return results
-}
-
-func isGrant(step advice.Step) bool {
-	return step.SQL && len(step.Commands) == 1 && strings.HasPrefix(step.Commands[0], "GRANT ")
 }
 
 // checkPurge reports whether t can be purged. How serious an obstacle is depends on the settings.

@@ -12,7 +12,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
@@ -25,8 +24,6 @@ import (
 
 // maxPreviewBytes limits each value in a preview.
 const maxPreviewBytes = 2000
-
-const previewCheck = "record.preview"
 
 // newestRows is the result of source.Sampler.Newest. Rows that come with an error are still usable.
 type newestRows struct {
@@ -142,9 +139,10 @@ func rejectedPreview(t *source.Table, err error) preflight.Result {
 		found := fmt.Sprintf("the newest row of %s would be rejected: %s", t, refusal.Detail)
 		return finding.New(status, previewCheck, found, advice.Of(refusal.Advice, refusal.Fix).Fix())
 	}
-	if f := fault.As(err); f != nil {
-		found := fmt.Sprintf("the newest row of %s would wait for its schema: %s", t, f.Found)
-		return finding.Fail(previewCheck, found, message.Fix(f))
+	if fault.As(err) != nil {
+		r := finding.Of(preflight.Fail, previewCheck, err)
+		r.Found = fmt.Sprintf("the newest row of %s would wait for its schema: %s", t, r.Found)
+		return r
 	}
 	return finding.Warn(previewCheck, fmt.Sprintf("the newest row of %s would be rejected: %v", t, err))
 }

@@ -3,7 +3,6 @@ package check
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
@@ -83,14 +82,7 @@ func asRecoverable(r preflight.Result) preflight.Result {
 	return withFix(r, recoverableFix)
 }
 
-func isRecoverable(r preflight.Result) bool { return slices.Contains(r.Fix, recoverableFix.String()) }
-
-// excuseLostSlot applies asRecoverable to the failure of an invalidated slot.
-func excuseLostSlot(results []preflight.Result) {
-	i := slices.IndexFunc(results, func(r preflight.Result) bool {
-		return r.ID == "pg.slot" && strings.HasPrefix(r.Found, fault.CodePositionLost)
-	})
-	if i >= 0 {
-		results[i] = asRecoverable(results[i])
-	}
+// isRecoverable reports whether r is a result of asRecoverable, which is the only way for these faults not to fail.
+func isRecoverable(r preflight.Result) bool {
+	return (r.ID == slotCheck || r.ID == checkpointCheck) && r.Status == preflight.Warn && fault.As(r.Err) != nil
 }

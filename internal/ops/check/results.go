@@ -10,6 +10,69 @@ import (
 	"github.com/outboxd/outboxd/preflight"
 )
 
+// report has the results of the checks, in the order in which they are shown.
+type report []preflight.Result
+
+// add appends results. If several steps have found a problem with the same table or topic, the last one's result
+// stands, except that a warning does not replace a failure.
+func (all *report) add(results ...preflight.Result) {
+	for _, r := range results {
+		i := -1
+		if subject := finding.Subject(r); subject != "" {
+			i = all.index(r.ID, func(other preflight.Result) bool { return finding.Subject(other) == subject })
+		}
+		switch {
+		case i < 0:
+			*all = append(*all, r)
+		case failed(r) || !failed((*all)[i]):
+			(*all)[i] = r
+		}
+	}
+}
+
+// revise adds the results of the checks that know the checkpoint. The source has answered some of the same questions
+// without it, so a check's only result is replaced if it passed. The publication's is replaced even if it failed,
+// because only the checkpoint shows whether a table that it lacks is new.
+func (all *report) revise(results ...preflight.Result) {
+	earlier := map[string][]int{} // indexes, by id
+	for i, r := range *all {
+		earlier[r.ID] = append(earlier[r.ID], i)
+	}
+	for _, r := range results {
+		if at := earlier[r.ID]; len(at) == 1 && (passed((*all)[at[0]]) || r.ID == publicationCheck) {
+			(*all)[at[0]] = r
+		} else {
+			all.add(r)
+		}
+	}
+}
+
+// index returns the position of the first result of a check that meets a condition, or -1.
+func (all report) index(id string, meets condition) int {
+	return slices.IndexFunc(all, func(r preflight.Result) bool { return r.ID == id && meets(r) })
+}
+
+func (all report) has(id string, meets condition) bool { return all.index(id, meets) >= 0 }
+
+func (all report) anyFailed() bool { return slices.ContainsFunc(all, failed) }
+
+// shown returns the results that no other one explains. Each is on one line, and each problem has a fix.
+func (all report) shown() (results []preflight.Result) {
+	for _, r := range all {
+		if all.explains(r) {
+			continue
+		}
+		if r.ID != previewCheck { // a record's spaces are data
+			r.Found = strings.Join(strings.Fields(r.Found), " ")
+		}
+		if !passed(r) && len(r.Fix) == 0 {
+			finding.Advise(&r, defaultFix(r.ID))
+		}
+		results = append(results, r)
+	}
+	return results
+}
+
 // warningFor is preflight.Failed for an error that does not prevent a start.
 func warningFor(id string, err error) preflight.Result {
 	r := preflight.Failed(id, err)
@@ -19,67 +82,9 @@ func warningFor(id string, err error) preflight.Result {
 
 // withFix returns r with other steps.
 func withFix(r preflight.Result, fix ...advice.Advice) preflight.Result {
-	return finding.New(r.Status, r.ID, r.Found, fix...)
-}
-
-func anyFailed(results []preflight.Result) bool {
-	return slices.ContainsFunc(results, func(r preflight.Result) bool { return r.Status == preflight.Fail })
-}
-
-// indexOfFailure returns the index of the first failure with an ID, or -1.
-func indexOfFailure(results []preflight.Result, id string) int {
-	return slices.IndexFunc(results, func(r preflight.Result) bool { return r.ID == id && r.Status == preflight.Fail })
-}
-
-// withoutRepeats removes the results whose text is among the earlier ones.
-func withoutRepeats(results, earlier []preflight.Result) []preflight.Result {
-	return slices.DeleteFunc(results, func(r preflight.Result) bool {
-		return slices.ContainsFunc(earlier, func(other preflight.Result) bool { return other.Found == r.Found })
-	})
-}
-
-// supersede merges two lists of results. The earlier ones were found without the checkpoint and the later ones with it,
-// so both may be about the same thing, under the same ID. A later result:
-//
-//   - replaces one with the same ID and text, so that the report does not repeat itself
-//   - or else replaces the only earlier one with its ID, if that passed, so that "OK" does not stand beside a failure
-//   - or else is appended, so that no problem is hidden
-func supersede(earlier, later []preflight.Result) []preflight.Result {
-	results := slices.Clone(earlier) // so an index into earlier is one into results too
-	for _, r := range later {
-		duplicate := slices.IndexFunc(results, func(other preflight.Result) bool {
-			return other.ID == r.ID && other.Found == r.Found
-		})
-		only, hasOnlyOne := onlyResultWithID(earlier, r.ID)
-		switch {
-		case duplicate >= 0:
-			results[duplicate] = r
-		case hasOnlyOne && results[only].Status == preflight.OK:
-			results[only] = r
-		default:
-			results = append(results, r)
-		}
-	}
-	return results
-}
-
-// onlyResultWithID returns the index of the result with an ID. It reports false if there is none, or more than one.
-func onlyResultWithID(results []preflight.Result, id string) (index int, ok bool) {
-	hasID := func(r preflight.Result) bool { return r.ID == id }
-	first := slices.IndexFunc(results, hasID)
-	return first, first >= 0 && !slices.ContainsFunc(results[first+1:], hasID)
-}
-
-// settlePublication replaces a failure of the publication in earlier with the result that knows the checkpoint, and so
-// knows which tables are new. It returns the rest of stored, the results of checkStore.
-func settlePublication(earlier, stored []preflight.Result) []preflight.Result {
-	failure := indexOfFailure(earlier, publicationCheck)
-	settled := slices.IndexFunc(stored, func(r preflight.Result) bool { return r.ID == publicationCheck })
-	if failure < 0 || settled < 0 {
-		return stored
-	}
-	earlier[failure] = stored[settled]
-	return slices.Delete(stored, settled, settled+1)
+	r.Fix, r.Advice = nil, nil
+	finding.Advise(&r, fix...)
+	return r
 }
 
 // How many results of one kind condense keeps, beyond one for each entry of OUTBOXD_TABLES.
@@ -110,7 +115,7 @@ func condense(results []preflight.Result, entries int) (kept []preflight.Result)
 			limit = entries + extraProblemsShown
 		}
 		seen[k]++
-		tooMany := strings.HasPrefix(r.ID, "table.") && total[k] > limit
+		tooMany := group(r.ID) == "table" && total[k] > limit
 		if tooMany && seen[k] > limit {
 			continue
 		}
@@ -122,31 +127,30 @@ func condense(results []preflight.Result, entries int) (kept []preflight.Result)
 	return kept
 }
 
-// withFixes puts each finding on one line and adds a default fix to each problem that has none.
-func withFixes(results []preflight.Result) []preflight.Result {
-	for i := range results {
-		r := &results[i]
-		r.Found = strings.Join(strings.Fields(r.Found), " ")
-		if r.Status != preflight.OK && len(r.Fix) == 0 {
-			finding.Advise(r, advice.Do("%s", defaultFix(r.ID)))
-		}
-	}
-	return results
+// group returns what a check examines, such as "pg" for pg.slot.
+func group(id string) string {
+	name, _, _ := strings.Cut(id, ".")
+	return name
 }
 
-// defaultFix returns general advice for a check whose id is "part.check", such as "pg.reachable".
-func defaultFix(id string) string {
-	part, check, _ := strings.Cut(id, ".")
-	server := map[string]string{"pg": "a PostgreSQL primary", "mysql": "a MySQL or MariaDB server"}[part]
-	switch {
-	case server != "" && check != "reachable":
-		return "The database in OUTBOXD_SOURCE_URL was reached, but this check failed with the error above. See the server's log, then run `outboxd check` again."
-	case server != "":
-		return fmt.Sprintf("Check host and port in OUTBOXD_SOURCE_URL: %s must listen there and be reachable from this host.", server)
-	case part == "table":
-		return "Check that OUTBOXD_MAINTENANCE_URL, or OUTBOXD_SOURCE_URL if that is not set, reaches the primary, then run `outboxd check` again."
-	case part == "kafka":
-		return "Check OUTBOXD_KAFKA_BROKERS: Kafka must listen there and be reachable from this host."
+// defaultFix returns general advice for a check that ended with an error which has none.
+func defaultFix(id string) advice.Advice {
+	const checkAddress = "Check host and port in OUTBOXD_SOURCE_URL: %s must listen there and be reachable from this host."
+	switch id {
+	case pgReachableCheck:
+		return advice.Do(checkAddress, "a PostgreSQL primary")
+	case mysqlReachableCheck:
+		return advice.Do(checkAddress, "a MySQL or MariaDB server")
 	}
-	return "Check that the store in OUTBOXD_CHECKPOINT can be read and written."
+	switch group(id) {
+	case "pg", "mysql":
+		return advice.Do("The database in OUTBOXD_SOURCE_URL was reached, but this check failed with the error above. See the server's log, then run `outboxd check` again.")
+	case "table":
+		return advice.Do("Check that OUTBOXD_MAINTENANCE_URL, or OUTBOXD_SOURCE_URL if that is not set, reaches the primary, then run `outboxd check` again.")
+	case "kafka":
+		return advice.Do("Check OUTBOXD_KAFKA_BROKERS: Kafka must listen there and be reachable from this host.")
+	case "checkpoint":
+		return advice.Do("Check that the store in OUTBOXD_CHECKPOINT can be read and written.")
+	}
+	return advice.Do("Run `outboxd check` again.")
 }

@@ -2,10 +2,14 @@ package check
 
 import (
 	"context"
+	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
@@ -47,7 +51,7 @@ func startServerChecks(ctx context.Context, steps *ahead.Group, c *config.Config
 
 	s.traces = ahead.Start(steps, func() carryover.Traces { return s.readTraces(ctx, steps) })
 	s.warnings = ahead.Start(steps, func() []preflight.Result {
-		if s.outage() != nil || (c.Sink != "kafka" && s.store().unreachable()) {
+		if s.brokersAreDown() || (c.Sink != "kafka" && s.store().unreachable()) {
 			return nil
 		}
 		return append(autoCreateWarning(ctx, c), kafkaWarnings(ctx, c, s.loaded)...)
@@ -73,7 +77,7 @@ func (s *serverChecks) readTraces(ctx context.Context, steps *ahead.Group) carry
 		ctx, cancel = context.WithCancel(ctx)
 		defer cancel()
 		steps.Go(func() {
-			if s.outage() != nil {
+			if s.brokersAreDown() {
 				cancel()
 			}
 		})
@@ -86,23 +90,55 @@ func (s *serverChecks) loaded() (checkpoint.Checkpoint, error) {
 	return state.saved, state.loadErr
 }
 
-func (s *serverChecks) kafkaWorks() bool { return s.config.Sink == "kafka" && !anyFailed(s.brokers()) }
-
-// outage returns the failure of kafka.Check if it could not connect to any broker, and otherwise nil.
-func (s *serverChecks) outage() *preflight.Result {
-	results := s.brokers()
-	if len(results) != 1 || indexOfFailure(results, "kafka.reachable") < 0 {
-		return nil
-	}
-	return &results[0]
+func (s *serverChecks) kafkaWorks() bool {
+	return s.config.Sink == "kafka" && !report(s.brokers()).anyFailed()
 }
 
-// checkTopic is topicResults, but does not wait again for brokers that have not responded.
+// brokersAreDown reports whether no broker can be used, for whatever reason.
+func (s *serverChecks) brokersAreDown() bool { return report(s.brokers()).has(brokersCheck, failed) }
+
+// checkTopic is topicResults. It needs the brokers, and does not repeat that the user may not write events.
 func (s *serverChecks) checkTopic(ctx context.Context, m *sink.Message) []preflight.Result {
-	if outage := s.outage(); outage != nil {
-		r := *outage
-		r.ID = writeCheck
-		return []preflight.Result{r}
+	if s.brokersAreDown() {
+		return nil
 	}
-	return topicResults(ctx, s.config, m, s.loaded)
+	results := topicResults(ctx, s.config, m, s.loaded)
+	denied := report(s.brokers()).has(idempotentWriteCheck, failed) || report(s.eventACLs()).anyFailed()
+	return slices.DeleteFunc(results, func(r preflight.Result) bool { return denied && r.ID == writeCheck })
+}
+
+// checkRegistry checks the connection to the Schema Registry, if a table needs one.
+func checkRegistry(ctx context.Context, c *config.Config) []preflight.Result {
+	if !c.UsesRegistry() {
+		return nil
+	}
+	if err := components.Registry(c).Ping(ctx); err != nil {
+		return []preflight.Result{preflight.Failed(registryCheck, err)}
+	}
+	found := fmt.Sprintf("the Schema Registry at %s responds", strings.Join(c.Registry.URLs, ", "))
+	return []preflight.Result{finding.OK(registryCheck, found)}
+}
+
+// checkDeadLetters checks that events can be parked.
+func checkDeadLetters(ctx context.Context, c *config.Config) []preflight.Result {
+	if !components.MayPark(c) {
+		return nil
+	}
+	if kafka.CheckFeatures(components.Kafka(c)) != nil { // kafka.Check reports that
+		return nil
+	}
+	results := kafka.CheckDeadLetterTopic(ctx, components.Kafka(c))
+	if components.Parks(c) {
+		return results
+	}
+
+	// Rejected events are not parked, so the dead-letter topic has only one use: with exactly-once delivery, events
+	// wait there while their own topic is missing. A start does not need that, so a failure is only a warning.
+	for i := range results {
+		if r := &results[i]; r.Status != preflight.OK {
+			r.Status = preflight.Warn
+			r.Found += "; until this is fixed, a missing topic blocks all topics"
+		}
+	}
+	return results
 }

@@ -49,7 +49,7 @@ func TestCheckWaitsForAllServersAtOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []string{"pg.reachable", "kafka.reachable", "kafka.checkpoint_topic", "kafka.acl.checkpoint"}
+	want := []string{"pg.reachable", "kafka.reachable"}
 	if len(results) != len(want) {
 		t.Fatalf("results = %+v, want %v", results, want)
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -113,7 +112,7 @@ func (s *standby) checkStart(ctx context.Context, store checkpoint.Store) ([]pre
 		return s.db.Capabilities().CheckResume(ctx, s.saved.Position)
 	})
 	results = slices.DeleteFunc(results, func(r preflight.Result) bool {
-		stopsStart := strings.HasSuffix(r.ID, ".first_start") || r.ID == publicationCheck || r.ID == "pg.slot"
+		stopsStart := slices.Contains([]string{pgFirstStartCheck, mysqlFirstStartCheck, publicationCheck, slotCheck}, r.ID)
 		return r.Status != preflight.Fail || !stopsStart
 	})
 	return slices.Concat(results, s.checkFollowedTenants(ctx), checkParkedSink(s.saved, s.c)), nil
@@ -147,9 +146,9 @@ func (s *standby) checkServers(ctx context.Context) (problems []preflight.Result
 	for _, r := range results {
 		switch {
 		case r.Status != preflight.Fail:
-		case strings.HasSuffix(r.ID, ".reachable"):
-			return nil, errors.New(r.Found)
-		case r.ID == "kafka.transactional_id", r.ID == "kafka.acl.idempotent_write":
+		case r.ID == brokersCheck, r.ID == registryCheck:
+			return nil, errors.New(r.Found) // not r.Err, which may be a fault
+		case r.ID == transactionalIDCheck, r.ID == idempotentWriteCheck:
 			problems = append(problems, access.own(r)...)
 		default:
 			problems = append(problems, r)
@@ -295,16 +294,16 @@ func (s *standby) hasRejected(table string) bool {
 		slices.ContainsFunc(s.saved.Skipped, func(e checkpoint.Skipped) bool { return e.Table == table })
 }
 
-// leadingCode matches the code with which the text of a fault begins, such as "grant_missing: ".
-var leadingCode = regexp.MustCompile(`^[a-z]+(_[a-z]+)+: `)
-
 // standbyError returns one fault with all problems and their fixes, or nil if there are none. A result without a fix is
 // a test that could not be made. If there are only those, the error is no fault.
 func standbyError(problems []preflight.Result) error {
 	var found []string
 	var fix advice.Advice
 	for _, r := range problems {
-		text := leadingCode.ReplaceAllString(r.Found, "")
+		text := r.Found
+		if f := fault.As(r.Err); f != nil { // the message shows only one code
+			text = strings.TrimPrefix(text, f.Code+": ")
+		}
 		if slices.Contains(found, text) {
 			continue
 		}

@@ -26,8 +26,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-const writeCheck = "kafka.acl.write"
-
 // checkEventACLs tests the ACLs for publishing to the configured topics, which needs no row in the tables.
 // checkRecovery tests those for reading.
 func checkEventACLs(ctx context.Context, c *config.Config) (results []preflight.Result) {
@@ -57,7 +55,7 @@ func shortfallResult(c *config.Config, shortfall *kafkaconn.Shortfall) preflight
 }
 
 func checkCheckpointACLs(ctx context.Context, c *config.Config) preflight.Result {
-	return kafka.CheckACLs(ctx, components.Kafka(c), "kafka.acl.checkpoint", c.Checkpoint.Topic, "Read Write")
+	return kafka.CheckACLs(ctx, components.Kafka(c), checkpointACLCheck, c.Checkpoint.Topic, "Read Write")
 }
 
 // checkCreation returns a result if the connector may write to a missing topic but not create it.
@@ -76,10 +74,8 @@ func checkCreation(ctx context.Context, c *config.Config, name string) []preflig
 	if strings.HasSuffix(name, "*") {
 		r.Status = preflight.Warn
 	}
-	return []preflight.Result{r}
+	return []preflight.Result{finding.WithSubject(name, r)}
 }
-
-const topicCheck = "kafka.topic"
 
 // isMissing reports whether kafka.Inspect found that the topic does not exist.
 func isMissing(t kafka.Topic) bool { return t.Partitions == 0 }
@@ -88,7 +84,7 @@ func isMissing(t kafka.Topic) bool { return t.Partitions == 0 }
 func topicResults(ctx context.Context, c *config.Config, m *sink.Message, load checkpointLoader) []preflight.Result {
 	cfg := components.Kafka(c)
 	if acl := kafka.CheckACLs(ctx, cfg, writeCheck, m.Topic, "Write"); acl.Status != preflight.OK {
-		return []preflight.Result{acl}
+		return []preflight.Result{finding.WithSubject(m.Topic, acl)}
 	}
 	topic, err := kafka.Inspect(ctx, cfg, m.Topic)
 	if err != nil {
@@ -149,7 +145,7 @@ func missingTopicResults(ctx context.Context, c *config.Config, name string, loa
 	if stopsAtMissingTopic(c, load) {
 		r.Status = preflight.Fail
 	}
-	return []preflight.Result{r}
+	return []preflight.Result{finding.WithSubject(name, r)}
 }
 
 // stopsAtMissingTopic reports whether the next start is certain to stop at a missing topic. That the topic of a table's

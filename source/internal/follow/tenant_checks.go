@@ -79,31 +79,24 @@ func CheckTenants[T ~tenant.Name](s *tenant.Selector, tenants []T, examine func(
 		found := "no table that the user can see matches " + strings.Join(unmatched, " or ")
 		results = append(results, finding.Warn(CheckID, found, advice.Do(unmatchedFix)))
 	}
-	if f := fault.As(RequireWithinLimit(len(tenants))); f != nil {
-		return append(results, obstacleResult(preflight.Warn, f))
+	if err := RequireWithinLimit(len(tenants)); err != nil {
+		return append(results, finding.Of(preflight.Warn, CheckID, err))
 	}
-	for _, t := range tenants {
-		err := examine(t)
-		if f := fault.As(err); f != nil {
-			results = append(results, obstacleResult(preflight.Warn, f))
-		} else if err != nil {
-			return append(results, preflight.Failed(CheckID, err))
-		}
-	}
-	return results
-}
-
-func obstacleResult(status preflight.Status, f *fault.Error) preflight.Result {
-	return finding.New(status, CheckID, f.Found, message.Fix(f))
+	return append(results, obstacles(preflight.Warn, tenants, examine)...)
 }
 
 // CheckWaiting returns a failure for each tenant that a start would have to add and cannot. The other tables would be
 // published, but the instance would not be ready.
-func CheckWaiting[T any](tenants []T, examine func(T) error) (results []preflight.Result) {
+func CheckWaiting[T any](tenants []T, examine func(T) error) []preflight.Result {
+	return obstacles(preflight.Fail, tenants, examine)
+}
+
+// obstacles returns a result with the status for each tenant that has a fault. Any other error ends the list.
+func obstacles[T any](status preflight.Status, tenants []T, examine func(T) error) (results []preflight.Result) {
 	for _, t := range tenants {
 		err := examine(t)
-		if f := fault.As(err); f != nil {
-			results = append(results, obstacleResult(preflight.Fail, f))
+		if fault.As(err) != nil {
+			results = append(results, finding.Of(status, CheckID, finding.About(fmt.Sprint(t), err)))
 		} else if err != nil {
 			return append(results, preflight.Failed(CheckID, err))
 		}

@@ -90,10 +90,8 @@ func TestCheckReportsSwappedAddresses(t *testing.T) {
 	broker := f.Env["OUTBOXD_KAFKA_BROKERS"]
 	f.Env["OUTBOXD_KAFKA_BROKERS"] = f.DB.Addr()
 	out := f.Run(2, "check")
-	for _, id := range []string{"kafka.reachable", "kafka.checkpoint_topic"} {
-		if fix := f.RequireFix(out, id); !strings.Contains(fix, "OUTBOXD_KAFKA_BROKERS") {
-			t.Errorf("%s, fix: %s", id, fix)
-		}
+	if fix := f.RequireFix(out, "kafka.reachable"); !strings.Contains(fix, "OUTBOXD_KAFKA_BROKERS") {
+		t.Errorf("fix: %s", fix)
 	}
 	for scheme, id := range map[string]string{"postgres": "pg.reachable", "mysql": "mysql.reachable"} {
 		f.Env["OUTBOXD_SOURCE_URL"] = scheme + "://cdc:cdc-pw@" + broker + "/shop"

@@ -211,7 +211,11 @@ func TestCheckTestsTheRegistry(t *testing.T) {
 	registry := withAvro(f)
 	f.Env["OUTBOXD_START"], f.Env["OUTBOXD_SCHEMA_REGISTRY_PASSWORD"] = "now", "canary-wrong-secret"
 	commitPayloads(f, "a", `{"n":1}`)
-	if fix := f.RequireFix(f.Run(2, "check"), "registry.reachable"); !strings.Contains(fix, "OUTBOXD_SCHEMA_REGISTRY_PASSWORD") {
+	denied := f.Run(2, "check")
+	if n := strings.Count(denied, "FAIL "); n != 1 {
+		t.Errorf("a wrong password gives %d failures:\n%s", n, denied)
+	}
+	if fix := f.RequireFix(denied, "registry.reachable"); !strings.Contains(fix, "OUTBOXD_SCHEMA_REGISTRY_PASSWORD") {
 		t.Errorf("fix: %s", fix)
 	}
 	delete(f.Env, "OUTBOXD_SCHEMA_REGISTRY_PASSWORD")

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -24,7 +25,9 @@ func TestUnreachableAdvertisedListenerIsNamed(t *testing.T) { // not parallel, b
 			t.Errorf("%s blames OUTBOXD_KAFKA_BROKERS:\n%s", what, text)
 		}
 	}
-	requireNamed("check", o.Run(t, 2, "check"))
+	out := o.Run(t, 2, "check")
+	requireNamed("check", out)
+	expect.Equal(t, "failures of check", strings.Count(out, "FAIL "), 1)
 	requireNamed("setup", o.Run(t, 1, "setup", "--yes"))
 	p := harness.Start(t, harness.Command{Env: o.Env})
 	line, _ := p.WaitLog(t, "will try again", 0)

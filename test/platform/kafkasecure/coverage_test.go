@@ -157,12 +157,12 @@ func TestCheckNamesEachMissingACL(t *testing.T) {
 			if slices.Contains(onlyWarnings, missing) {
 				exit = 0
 			}
-			harness.Eventually(t, "check asks for only that ACL", func() bool {
+			harness.Eventually(t, "check asks for only that ACL, in at most one failure", func() bool {
 				check := harness.Start(t, harness.Command{Args: []string{"check"}, Env: o.Env})
 				code := check.Wait(t)
 				commands := harness.KafkaCommands(check.Stdout())
 				asksForOthers := slices.ContainsFunc(commands, func(c string) bool { return !grantsIt(c) })
-				return code == exit && len(commands) > 0 && !asksForOthers
+				return code == exit && len(commands) > 0 && !asksForOthers && strings.Count(check.Stdout(), "FAIL ") <= 1
 			})
 			allow(t, name, resources.Replace(missing))
 			waitCleanCheck(t, o)

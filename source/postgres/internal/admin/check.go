@@ -202,7 +202,7 @@ func (c *Checker) checkChildren(ctx context.Context, db *catalog.Conn, withRows 
 		if err != nil {
 			return append(results, preflight.Failed(id, err))
 		}
-		result := finding.Warn(id, problem, fix)
+		result := finding.WithSubject(child.Table().String(), finding.Warn(id, problem, fix))
 		if hasRows {
 			result.Status = withRows
 		}

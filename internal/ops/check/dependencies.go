@@ -1,0 +1,109 @@
+package check
+
+import (
+	"slices"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/preflight"
+)
+
+// The ids of the checks whose results decide something.
+const (
+	pgReachableCheck     = "pg.reachable"
+	pgFirstStartCheck    = "pg.first_start"
+	publicationCheck     = "pg.publication"
+	slotCheck            = "pg.slot"
+	mysqlReachableCheck  = "mysql.reachable"
+	mysqlFirstStartCheck = "mysql.first_start"
+	mysqlTablesCheck     = "mysql.tables"
+	checkpointCheck      = "checkpoint.place"
+	brokersCheck         = "kafka.reachable"
+	transactionalIDCheck = "kafka.transactional_id"
+	idempotentWriteCheck = "kafka.acl.idempotent_write"
+	checkpointTopicCheck = "kafka.checkpoint_topic"
+	checkpointACLCheck   = "kafka.acl.checkpoint"
+	deadLetterTopicCheck = "kafka.dead_letter_topic"
+	deadLetterACLCheck   = "kafka.acl.dead_letter"
+	writeCheck           = "kafka.acl.write"
+	topicCheck           = "kafka.topic"
+	registryCheck        = "registry.reachable"
+	previewCheck         = "record.preview"
+)
+
+// A dependency says that some results of a check mean nothing while another check has found a problem. They would
+// repeat that problem, or contradict it.
+type dependency struct {
+	on   string    // the id of the other check
+	when condition // its problem
+	omit condition // the results that are then left out
+}
+
+// dependencies has what each check depends on, by its id. A failure gives way only to another failure, and never in a
+// circle, so the exit code does not depend on this table.
+var dependencies = map[string][]dependency{
+	transactionalIDCheck: {needsBrokers},
+	checkpointTopicCheck: {needsBrokers},
+	deadLetterTopicCheck: {needsBrokers},
+	deadLetterACLCheck:   {needsBrokers},
+	checkpointACLCheck: {
+		needsBrokers,
+		{on: checkpointTopicCheck, when: failed, omit: couldNotConnect},                  // with another sink, nothing else tests the brokers
+		{on: checkpointTopicCheck, when: hasFault(fault.CodeGrantMissing), omit: failed}, // its fix has all of the topic's ACLs
+	},
+	checkpointCheck: {
+		needsBrokers, // even beside a file, a first start looks for an earlier checkpoint in Kafka
+		{on: checkpointACLCheck, when: failed, omit: hasFault(fault.CodeGrantMissing)},
+		{on: slotCheck, when: hasFault(fault.CodePositionLost), omit: passed}, // the position was then not tested
+	},
+	// Postgres checks these two without the checkpoint, so it takes a lost slot for one that has yet to be created.
+	slotCheck: {needsPosition, needsSlotToResume},
+	publicationCheck: {
+		needsPosition, needsSlotToResume,
+		{on: checkpointCheck, when: hasFault(fault.CodePublicationLost), omit: failed},
+	},
+	previewCheck: {{on: registryCheck, when: failed, omit: hasFault(fault.CodeSchemaUnavailable)}},
+}
+
+var (
+	needsBrokers      = dependency{on: brokersCheck, when: failed, omit: couldNotConnect}
+	needsSlotToResume = dependency{on: pgFirstStartCheck, when: hasFault(fault.CodePositionLost), omit: passed}
+	needsPosition     = dependency{
+		on: checkpointCheck,
+		when: hasFault(fault.CodePositionLost, fault.CodePublicationLost, fault.CodeForeign, fault.CodeDiverged,
+			fault.CodeUnfinished, fault.CodeNameTaken, fault.CodeStartChoice),
+		omit: passed,
+	}
+)
+
+// explains reports whether the report has a problem in a check on which r depends.
+func (all report) explains(r preflight.Result) bool {
+	return slices.ContainsFunc(dependencies[r.ID], func(d dependency) bool {
+		isCause := func(other preflight.Result) bool { return d.when(other) && (failed(other) || !failed(r)) }
+		return d.omit(r) && all.has(d.on, isCause)
+	})
+}
+
+// A condition selects results.
+type condition func(preflight.Result) bool
+
+func passed(r preflight.Result) bool { return r.Status == preflight.OK }
+
+func failed(r preflight.Result) bool { return r.Status == preflight.Fail }
+
+// hasFault selects the results that were made from a fault with one of the codes.
+func hasFault(codes ...string) condition {
+	return func(r preflight.Result) bool {
+		f := fault.As(r.Err)
+		return f != nil && slices.Contains(codes, f.Code)
+	}
+}
+
+// couldNotConnect selects the errors that a connection to Kafka can end with: no response, or a fault of the TLS or
+// SASL settings.
+func couldNotConnect(r preflight.Result) bool {
+	if f := fault.As(r.Err); f != nil {
+		return f.Code == fault.CodeAccessDenied || f.Code == fault.CodeConfig
+	}
+	return r.Err != nil && finding.Subject(r) == ""
+}

@@ -1,0 +1,106 @@
+package check
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+// checkSource runs the source's own checks, with the advice that depends on settings which the source does not have.
+func checkSource(ctx context.Context, c *config.Config, db components.Database, load checkpointLoader) (results report) {
+	for _, r := range db.Check(ctx) {
+		switch {
+		case r.ID == mysqlTablesCheck && failed(r):
+			r = withAllGrants(ctx, c, db, r)
+		case r.ID == slotCheck && fault.Is(r.Err, fault.CodePositionLost) && c.RecoversAutomatically():
+			r = asRecoverable(r)
+		case r.ID == slotCheck && fault.Is(r.Err, fault.CodeSetupNeeded) && hasUnusablePosition(ctx, db, load):
+			continue // a new slot would not have the unread events; the check of the checkpoint says what helps
+		}
+		results = append(results, r)
+	}
+	return results
+}
+
+func hasUnusablePosition(ctx context.Context, db source.PositionValidator, load checkpointLoader) bool {
+	saved, _ := load() // checkStore reports an error
+	return saved.Position != "" && fault.ExitCode(db.Judge(ctx, saved.Position)) == fault.ExitPosition
+}
+
+// withAllGrants completes the fix for tables that a MySQL user may not read. No later check can examine those, so each
+// missing privilege would otherwise take a run of its own.
+func withAllGrants(ctx context.Context, c *config.Config, db components.Database, failure preflight.Result) preflight.Result {
+	settings := c.Maintenance
+	purge, mark := settings.PurgeAfter != nil, settings.MarkDelivered
+	var grants []string
+	if settings.Login.URL == "" {
+		grants = db.Capabilities().GrantUnreadable(ctx, "", purge, mark)
+	} else {
+		grants = db.Capabilities().GrantUnreadable(ctx, "", false, "")
+		writer, err := components.NewSource(c, settings.Login, nil, zap.NewNop())
+		if err == nil && (purge || mark != "") {
+			grants = append(grants, writer.Capabilities().GrantUnreadable(ctx, "", purge, mark)...)
+		}
+	}
+	if len(grants) == 0 {
+		return failure
+	}
+	// The failure is about the first unusable table, which may have another problem.
+	steps := slices.Clone(finding.Fix(failure).Steps)
+	if fault.Is(failure.Err, fault.CodeGrantMissing) { // its statement is among the grants
+		steps = slices.DeleteFunc(steps, func(step advice.Step) bool { return step.SQL })
+	}
+	return withFix(failure, advice.Advice{Steps: steps}, advice.SQL("", grants...))
+}
+
+// preventsLaterChecks reports whether r is a failure after which the database cannot be examined any further. A
+// publication that lacks a table is not one, so that the table's privileges are reported along with it.
+func preventsLaterChecks(r preflight.Result) bool {
+	return r.Status == preflight.Fail && r.ID != publicationCheck
+}
+
+// newCheckedSource returns a source that reports the mapping of each usable table that it validates.
+func newCheckedSource(c *config.Config, report func(preflight.Result), log *zap.Logger) (components.Database, error) {
+	var mapping transform.Mapping // of the table that was validated last
+	validateMapping, err := components.TableValidator(c, func(m transform.Mapping) { mapping = m })
+	if err != nil {
+		return nil, err
+	}
+	validate := func(t *source.Table) error {
+		if err := validateMapping(t); err != nil {
+			return err
+		}
+		report(mappingResult(mapping, components.UnusedColumns(c, t)))
+		return nil
+	}
+	return components.NewSource(c, c.Source.Login, validate, log)
+}
+
+func mappingResult(m transform.Mapping, unused []string) preflight.Result {
+	r := finding.OK("table.mapping", fmt.Sprintf("%s: id %q, key %q, value %q, topic %s, headers %s",
+		m.Table, m.ID, cmp.Or(m.AggregateID, m.ID), m.Payload, m.Topic, cmp.Or(strings.Join(m.Headers, ","), "none")))
+	if m.Filter != "" {
+		r.Found += ", only rows whose " + m.Filter
+	}
+	if len(unused) > 0 {
+		r.Found += "; not published: " + strings.Join(unused, ", ")
+	}
+	if m.Warning != "" {
+		r.Status = preflight.Warn
+		finding.Advise(&r, advice.Do("%s", m.Warning))
+	}
+	return r
+}
