@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
@@ -42,7 +43,7 @@ func TestWorkersPurgeNoteIsFenced(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
 	w := &workers{config: c}
-	purging := w.maintenance(zap.NewNop()).PurgeConnector(nil) // as in newWorkers, before there is a lease
+	purging := purge.NewConnector(w.maintenance(zap.NewNop()), nil) // as in newWorkers, before there is a lease
 	var lease source.Lease = lostLease{}
 	w.lease.Store(&lease)
 

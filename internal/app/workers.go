@@ -102,7 +102,7 @@ func newWorkers(
 		if err != nil {
 			return nil, err
 		}
-		connector := w.maintenance(log).PurgeConnector(prover)
+		connector := purge.NewConnector(w.maintenance(log), prover)
 		comparer := verify.NewRowComparer(c)
 		comparer.LargeObjects = components.FindLargeObjects(c, finding.LogTo(log))
 		connector.Screen = maintenance.Screen{Compare: comparer.Compare, Remember: recordAltered}

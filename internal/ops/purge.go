@@ -67,7 +67,7 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 	comparer := verify.NewRowComparer(c)
 	comparer.Thorough = true
 	comparer.LargeObjects = components.FindLargeObjects(c, finding.LogTo(log))
-	connector := components.Maintenance{Config: c, Log: log}.PurgeConnector(prover)
+	connector := purge.NewConnector(components.Maintenance{Config: c, Log: log}, prover)
 	connector.Screen.Compare = comparer.Compare
 	results, err := purge.Run(ctx, connector, o.Options)
 	for _, r := range results {

@@ -12,8 +12,6 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
-	"github.com/outboxd/outboxd/internal/delivery/purge"
-	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -82,8 +80,8 @@ func (m Maintenance) saveAttachNote(ctx context.Context, text string) error {
 
 const purgeNoteTimeout = 30 * time.Second
 
-// savePurgeNote records that rows created up to cutoff are about to be deleted.
-func (m Maintenance) savePurgeNote(ctx context.Context, cutoff time.Time) error {
+// SavePurgeNote records that rows created up to cutoff are about to be deleted.
+func (m Maintenance) SavePurgeNote(ctx context.Context, cutoff time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, purgeNoteTimeout)
 	defer cancel()
 	store := m.newStore()
@@ -92,26 +90,6 @@ func (m Maintenance) savePurgeNote(ctx context.Context, cutoff time.Time) error 
 		return fmt.Errorf("record the purge in %s: %w", m.Config.Checkpoint, err)
 	}
 	return nil
-}
-
-// PurgeConnector returns what a purge needs of the configured connector. It does not connect.
-func (m Maintenance) PurgeConnector(prover *evidence.Prover) purge.Connector {
-	connector := purge.Connector{
-		Open: m.Open,
-		Prove: func(ctx context.Context, listed ...evidence.Candidates) (purge.Proof, error) {
-			return prover.Prove(ctx, listed...)
-		},
-		Announce: m.savePurgeNote,
-	}
-	if c := m.Config; len(c.Tables) > 1 || c.HasPatterns() {
-		connector.TableFlag = func(t *source.Table) string {
-			if _, err := c.WithTable(t.String()); err != nil { // OUTBOXD_TABLES names it without its schema
-				return t.Name
-			}
-			return t.String()
-		}
-	}
-	return connector
 }
 
 // MaintenanceLogin returns the credentials for writing to the database.
