@@ -101,10 +101,56 @@ linters:
     unparam:
       check-exported: false
 
-    # The layers of docs/development/architecture.md, from the lowest. A file must pass every rule that matches it,
-    # and so must a test. A path that ends in / is a layer, and one that ends in $ is a single package.
+    # The layers of docs/development/architecture.md. A file must pass every rule that matches it, and so must a test.
+    # An import path that ends in $ is a single package, and any other is a prefix.
     depguard:
       rules:
+        # The folders of internal/, from the highest. Only those above a folder may import it. A folder that is not
+        # named here is at the bottom, with base.
+        below-checks:
+          files: [&internal "${config-path}/internal/**", "!${config-path}/internal/checks/**"]
+          deny: [{ pkg: github.com/outboxd/outboxd/internal/checks, desc: "it is a higher layer" }]
+        below-dev:
+          files: [*internal, "!${config-path}/internal/{checks,dev}/**"]
+          deny: [{ pkg: github.com/outboxd/outboxd/internal/dev, desc: "it is a higher layer" }]
+        below-app:
+          files: [*internal, "!${config-path}/internal/{checks,dev,app}/**"]
+          deny: [{ pkg: github.com/outboxd/outboxd/internal/app, desc: "it is a higher layer" }]
+        below-server:
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server}/**"]
+          deny: [{ pkg: github.com/outboxd/outboxd/internal/server, desc: "it is a higher layer" }]
+        below-debezium:
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium}/**"]
+          deny: [{ pkg: github.com/outboxd/outboxd/internal/debezium, desc: "it is a higher layer" }]
+        below-ops:
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops}/**"]
+          deny: [{ pkg: github.com/outboxd/outboxd/internal/ops, desc: "it is a higher layer" }]
+        below-delivery:
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,delivery}/**"]
+          deny: [{ pkg: github.com/outboxd/outboxd/internal/delivery, desc: "it is a higher layer" }]
+        below-wiring:
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,delivery,wiring}/**"]
+          deny: [{ pkg: github.com/outboxd/outboxd/internal/wiring, desc: "it is a higher layer" }]
+        below-config:
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,delivery,wiring,config}/**"]
+          deny: [{ pkg: github.com/outboxd/outboxd/internal/config, desc: "it is a higher layer" }]
+        below-pipeline:
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,delivery,wiring,config,pipeline}/**"]
+          deny: [{ pkg: github.com/outboxd/outboxd/internal/pipeline, desc: "it is a higher layer" }]
+        below-deadletter:
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,delivery,wiring,config,pipeline,deadletter}/**"]
+          deny: [{ pkg: github.com/outboxd/outboxd/internal/deadletter, desc: "it is a higher layer" }]
+        below-evidence:
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,delivery,wiring,config,pipeline,deadletter,evidence}/**"]
+          deny: [{ pkg: github.com/outboxd/outboxd/internal/evidence, desc: "it is a higher layer" }]
+        below-client:
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,delivery,wiring,config,pipeline,deadletter,evidence,client}/**"]
+          deny: [{ pkg: github.com/outboxd/outboxd/internal/client, desc: "it is a higher layer" }]
+        below-contract:
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,delivery,wiring,config,pipeline,deadletter,evidence,client,contract}/**"]
+          deny: [{ pkg: github.com/outboxd/outboxd/internal/contract, desc: "it is a higher layer" }]
+
+        # What the lower layers and the public packages may import, including libraries.
         base:
           list-mode: strict
           files:
@@ -258,44 +304,14 @@ linters:
             - github.com/outboxd/outboxd/internal/pipeline
             - go.uber.org/zap
             - go.uber.org/goleak
-        below-wiring:
-          list-mode: lax
-          files:
-            - "${config-path}/internal/deadletter/**"
-            - "${config-path}/internal/delivery/{evidence,compare,spill,maintenance,marking,purge}/**"
-          deny:
-            - { pkg: github.com/outboxd/outboxd/internal/app, desc: "this layer is given its parts" }
-            - { pkg: github.com/outboxd/outboxd/internal/ops, desc: "this layer is given its parts" }
-            - { pkg: github.com/outboxd/outboxd/internal/debezium, desc: "this layer is given its parts" }
-            - { pkg: github.com/outboxd/outboxd/internal/server/, desc: "this layer is given its parts" }
-            - { pkg: github.com/outboxd/outboxd/internal/config, desc: "this layer is given its parts" }
-        wiring:
-          list-mode: lax
-          files:
-            - "${config-path}/internal/config/**"
-            - "${config-path}/internal/wiring/**"
-          deny:
-            - { pkg: github.com/outboxd/outboxd/internal/app$, desc: "this is a higher layer" }
-            - { pkg: github.com/outboxd/outboxd/internal/server/, desc: "this is a higher layer" }
-            - { pkg: github.com/outboxd/outboxd/internal/ops, desc: "this is a higher layer" }
-            - { pkg: github.com/outboxd/outboxd/internal/debezium, desc: "this is a higher layer" }
-        commands:
-          list-mode: lax
-          files:
-            - "${config-path}/internal/delivery/**"
-            - "${config-path}/internal/ops/**"
-            - "${config-path}/internal/debezium/**"
-          deny:
-            - { pkg: github.com/outboxd/outboxd/internal/app$, desc: "these need no running connector" }
-            - { pkg: github.com/outboxd/outboxd/internal/server/, desc: "these need no running connector" }
+
+        # Limits within a layer.
         cmd:
           list-mode: lax
           files:
             - "${config-path}/cmd/outboxd/**"
           deny:
             - { pkg: github.com/outboxd/outboxd/internal/pipeline, desc: "the engine is reached through internal/app and internal/server" }
-
-        # Limits within a layer.
         without-mysql:
           list-mode: lax
           files:
@@ -337,12 +353,14 @@ linters:
             - { pkg: net$, desc: "decoders do no I/O" }
             - { pkg: github.com/outboxd/outboxd/source/mysql/internal/client, desc: "decoders do no I/O" }
             - { pkg: github.com/outboxd/outboxd/source/postgres/internal/client, desc: "decoders do no I/O" }
-        deadletter:
+        workers:
           list-mode: lax
           files:
-            - "${config-path}/internal/deadletter/**"
+            - "${config-path}/internal/delivery/{spill,maintenance,marking,purge}/**"
+            - "!${config-path}/internal/delivery/purge/connector.go"
           deny:
-            - { pkg: github.com/outboxd/outboxd/internal/pipeline, desc: "the pipeline imports parking, not the reverse" }
+            - { pkg: github.com/outboxd/outboxd/internal/config, desc: "a worker is given its parts" }
+            - { pkg: github.com/outboxd/outboxd/internal/wiring, desc: "a worker is given its parts" }
         compare: # opens no connection
           list-mode: strict
           files:
@@ -353,6 +371,7 @@ linters:
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/internal/base/
             - github.com/outboxd/outboxd/internal/contract/sortkey$
+            - github.com/outboxd/outboxd/internal/evidence
             - github.com/outboxd/outboxd/internal/delivery/
         admin: # presents the engine's status over HTTP, and knows no implementation
           list-mode: strict
