@@ -130,7 +130,7 @@ const firstRecordTime = 0
 // offset returns the high watermark for sarama.OffsetNewest and the log start offset for sarama.OffsetOldest.
 // For firstRecordTime it returns the offset of the first record, or -1 if there is none.
 func (ses *session) offset(timestamp int64) (int64, error) {
-	offset, err := kafkaconn.ListOffset(ses.leader.Broker, ses.cfg.Topic, 0, timestamp, sarama.ReadUncommitted)
+	offset, err := kafkaconn.ListOffset(ses.leader.Broker, ses.cfg.Topic, 0, timestamp)
 	if err != nil {
 		return 0, fmt.Errorf("list offsets: %w", err)
 	}

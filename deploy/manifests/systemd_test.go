@@ -96,7 +96,7 @@ func TestExampleEnvFileIsValidWhenUncommented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	env, err := config.ParseEnvFile(strings.NewReader(strings.ReplaceAll(string(text), "\n#OUTBOXD_", "\nOUTBOXD_")))
+	env, _, err := config.ParseEnvFile(strings.NewReader(strings.ReplaceAll(string(text), "\n#OUTBOXD_", "\nOUTBOXD_")))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,24 +25,19 @@ func ReadEnvFile(path string) ([]string, []Warning, error) {
 	if !bytes.ContainsRune(data, '\n') { // lines may end in a carriage return alone
 		data = bytes.ReplaceAll(data, []byte("\r"), []byte("\n"))
 	}
-	vars, warnings, err := parseEnvFile(bytes.NewReader(data))
+	vars, warnings, err := ParseEnvFile(bytes.NewReader(data))
 	if err != nil {
 		return nil, nil, fault.Config(fault.CodeConfig, "Write one KEY=VALUE per line.", err, "env file %q is invalid", path)
 	}
 	return vars, warnings, nil
 }
 
-// ParseEnvFile parses KEY=VALUE lines. It skips blank lines and # comments, and strips a leading "export " and one pair
-// of single or double quotes around the value. Nothing is expanded. Errors never include a value.
-func ParseEnvFile(r io.Reader) ([]string, error) {
-	vars, _, err := parseEnvFile(r)
-	return vars, err
-}
-
 // quotedWithComment matches a quoted value that a comment follows.
 var quotedWithComment = regexp.MustCompile(`^("[^"]*"|'[^']*')\s+#`)
 
-func parseEnvFile(r io.Reader) ([]string, []Warning, error) {
+// ParseEnvFile parses KEY=VALUE lines. It skips blank lines and # comments, and strips a leading "export " and one pair
+// of single or double quotes around the value. Nothing is expanded. Errors never include a value.
+func ParseEnvFile(r io.Reader) ([]string, []Warning, error) {
 	var vars []string
 	var warnings []Warning
 	lines := bufio.NewScanner(r)

@@ -47,7 +47,7 @@ func TestParseSize(t *testing.T) {
 
 func TestParseEnvFile(t *testing.T) {
 	t.Parallel()
-	got, err := ParseEnvFile(strings.NewReader("\ufeff# head\n\nA=1\n export B = two words \nC='\"x\"'\r\nD=\"a # b=c\"\nE=\nF=a#b\n"))
+	got, _, err := ParseEnvFile(strings.NewReader("\ufeff# head\n\nA=1\n export B = two words \nC='\"x\"'\r\nD=\"a # b=c\"\nE=\nF=a#b\n"))
 	want := []string{"A=1", "B=two words", `C="x"`, "D=a # b=c", "E=", "F=a#b"}
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("%q, %v", got, err)
@@ -60,7 +60,7 @@ func TestParseEnvFile(t *testing.T) {
 		"A='":             "A has an unterminated quote",
 		"A=hunter2\x00ab": "NUL",
 	} {
-		_, err := ParseEnvFile(strings.NewReader(in))
+		_, _, err := ParseEnvFile(strings.NewReader(in))
 		if err == nil || !strings.Contains(err.Error(), reason) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%q: %v", in, err)
 		}
@@ -118,7 +118,7 @@ func FuzzParseEnvFile(f *testing.F) {
 	f.Add("A=1\nexport B='x'\n# c\n")
 	f.Add("A=\"")
 	f.Fuzz(func(t *testing.T, s string) {
-		vars, err := ParseEnvFile(strings.NewReader(s))
+		vars, _, err := ParseEnvFile(strings.NewReader(s))
 		if err != nil {
 			return
 		}

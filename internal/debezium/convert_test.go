@@ -345,7 +345,7 @@ func TestPlaceholdersAreCarriedOver(t *testing.T) {
 	} {
 		for _, placeholder := range []string{"${NAME}", "${env:NAME}", "${file:/f:name}", "${NAME:-" + secret + "}", "$NAME", "{{ .Values.name }}", "<name>"} {
 			i := conversion{options: options{option: placeholder, "producer.override.bootstrap.servers": "k"}, want: []string{"-OUTBOXD_" + carried}, refuses: reasons{option: "--resolve"}}.run(t)
-			entries, err := config.ParseEnvFile(strings.NewReader(i.EnvFile()))
+			entries, _, err := config.ParseEnvFile(strings.NewReader(i.EnvFile()))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -418,7 +418,7 @@ func TestResolvesVariablesAsTheirFormDoes(t *testing.T) {
 func TestPasswordsSurviveTheEnvFile(t *testing.T) {
 	t.Parallel()
 	for _, password := range []string{`a"b'c #d`, `'a' #"`, "#a", "$a$$b", `a\`, "a\u00a0", "\va"} {
-		entries, err := config.ParseEnvFile(strings.NewReader(conversion{options: options{"database.password": password}}.run(t).EnvFile()))
+		entries, _, err := config.ParseEnvFile(strings.NewReader(conversion{options: options{"database.password": password}}.run(t).EnvFile()))
 		if err != nil || !slices.Contains(entries, "OUTBOXD_SOURCE_PASSWORD="+password) {
 			t.Errorf("%q is not in %q: %v", password, entries, err)
 		}

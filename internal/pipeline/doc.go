@@ -63,9 +63,9 @@
 //     reopens at the settled position, so a reconnect causes no duplicates. If the batches cannot settle, the sink is
 //     closed first.
 //   - I5: Nothing is skipped silently. An unroutable or rejected row stops the stream, is parked, or is skipped on
-//     request and logged. An undecodable log record is an error, and every default branch over event kinds counts the
-//     event and decides explicitly. Whatever can be validated in advance (size, topic name, key, mapping) is validated
-//     before any later row reaches the sink.
+//     request and logged. An undecodable log record is an error, and every default branch over event kinds decides
+//     explicitly. Whatever can be validated in advance (size, topic name, key, mapping) is validated before any later
+//     row reaches the sink.
 //   - I6: Save is atomic. An unreadable or foreign checkpoint is an error, never a first start, and no fallback means
 //     "start from now". A first start saves its intent, a checkpoint without a position, before it creates anything on
 //     the server. A crash in between can then be distinguished from a lost checkpoint.

@@ -29,7 +29,6 @@ func NewRecoveringFixture(t *testing.T, v Variant) *Fixture {
 type RecoverResult struct {
 	Needed    bool
 	Rows      map[string]any
-	Doubts    []string
 	Published int
 }
 

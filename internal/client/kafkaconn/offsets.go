@@ -81,10 +81,10 @@ func (q offsetQuery) list(leader *sarama.Broker, timestamp int64, isolation sara
 }
 
 // ListOffset returns a partition's first offset at or after a timestamp in milliseconds, or -1 if there is none. The
-// timestamp can also be sarama.OffsetOldest or sarama.OffsetNewest.
-func ListOffset(leader *sarama.Broker, topic string, partition int32, timestamp int64, isolation sarama.IsolationLevel) (int64, error) {
+// timestamp can also be sarama.OffsetOldest or sarama.OffsetNewest. Uncommitted records count.
+func ListOffset(leader *sarama.Broker, topic string, partition int32, timestamp int64) (int64, error) {
 	request := sarama.NewOffsetRequest(sarama.MaxVersion)
-	request.IsolationLevel = isolation
+	request.IsolationLevel = sarama.ReadUncommitted
 	request.AddBlock(topic, partition, timestamp, 1)
 	response, err := leader.GetAvailableOffsets(request)
 	if err != nil {

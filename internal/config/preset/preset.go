@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -215,11 +216,11 @@ func Match(t *source.Table) (best Preset, found bool) {
 // fits reports whether t has all of the preset's columns, and a name that contains TableHas.
 func (p *Preset) fits(t *source.Table) bool {
 	for _, name := range p.Columns {
-		if !slices.ContainsFunc(t.Columns, func(c source.Column) bool { return fold(c.Name) == fold(name) }) {
+		if !slices.ContainsFunc(t.Columns, func(c source.Column) bool { return creation.Fold(c.Name) == creation.Fold(name) }) {
 			return false
 		}
 	}
-	return strings.Contains(fold(t.Name), p.TableHas)
+	return strings.Contains(creation.Fold(t.Name), p.TableHas)
 }
 
 // specificity counts the conditions of fits. A preset without any fits every table, so Match never returns it.
@@ -230,9 +231,6 @@ func (p *Preset) specificity() int {
 	}
 	return conditions
 }
-
-// fold makes names such as MessageId and message_id equal.
-func fold(name string) string { return strings.ReplaceAll(strings.ToLower(name), "_", "") }
 
 // Variants describes the other presets for a table with p's columns.
 func Variants(p Preset) (variants []string) {

@@ -55,7 +55,8 @@ type Source struct {
 	// It must be called before the first connection.
 	UseAccount func(*login.Account)
 
-	// ReuseConnections lets consecutive calls of the source share a connection, until stop closes it. It may be nil.
+	// ReuseConnections lets consecutive calls of the source share a connection, until stop closes it. stop may be called
+	// again.
 	ReuseConnections func() (stop func())
 
 	// ShareSession makes the source's brief reads borrow the same session as the other sources that were given kept. It

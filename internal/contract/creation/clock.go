@@ -37,9 +37,6 @@ func (c Clock) Candidates() []*time.Location {
 // FromCandidates is the inverse of Clock.Candidates.
 func FromCandidates(zones []*time.Location) Clock { return Clock{zone: zones[0], possible: zones[1:]} }
 
-// Assumed reports whether the column's zone is a guess.
-func (c Clock) Assumed() bool { return len(c.possible) > 0 }
-
 // Instant returns when a row with that value was created, in the known or the most likely zone. Zero stays zero.
 func (c Clock) Instant(value time.Time) time.Time {
 	if c.zone == nil || c.zone == time.UTC || value.IsZero() {

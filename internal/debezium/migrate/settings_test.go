@@ -31,7 +31,7 @@ func TestImportedSettingsLoad(t *testing.T) {
 		if len(i.Unsupported) > 0 {
 			t.Fatalf("%s: refused options: got %v, want none", i.Name, i.Unsupported)
 		}
-		lines, err := config.ParseEnvFile(strings.NewReader(i.EnvFile()))
+		lines, _, err := config.ParseEnvFile(strings.NewReader(i.EnvFile()))
 		if err != nil {
 			t.Fatal(err)
 		}

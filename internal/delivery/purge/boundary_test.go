@@ -13,13 +13,13 @@ func TestBoundaryUsesTheColumnsZone(t *testing.T) {
 	t.Parallel()
 	since, tokyo := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC), time.FixedZone("", 9*3600)
 	assumed := creation.Assume(creation.Evidence{Default: "now()", Zones: []*time.Location{tokyo}, Now: since})
-	for _, clock := range []creation.Clock{creation.Known(tokyo), assumed} {
+	for name, clock := range map[string]creation.Clock{"known": creation.Known(tokyo), "assumed": assumed} {
 		b := Boundary{Since: since}.inZoneOf(clock)
 		if b.includes(&source.Candidate{Created: since.Add(8 * time.Hour)}) {
-			t.Errorf("assumed %t: the boundary %s includes a row of 08:00 local time", clock.Assumed(), b.Since)
+			t.Errorf("%s zone: the boundary %s includes a row of 08:00 local time", name, b.Since)
 		}
 		if !b.includes(&source.Candidate{Created: since.Add(9 * time.Hour)}) {
-			t.Errorf("assumed %t: the boundary %s omits a row of 09:00 local time", clock.Assumed(), b.Since)
+			t.Errorf("%s zone: the boundary %s omits a row of 09:00 local time", name, b.Since)
 		}
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -137,11 +136,7 @@ func useAccount(db Database, credentials config.Login) {
 
 // ReuseConnections lets consecutive calls of db share a connection, until stop is called. stop may be called again.
 func ReuseConnections(db Database) (stop func()) {
-	reuse := db.Capabilities().ReuseConnections
-	if reuse == nil {
-		return func() {}
-	}
-	return sync.OnceFunc(reuse())
+	return db.Capabilities().ReuseConnections()
 }
 
 // DescribePosition returns a position as the database's own tools show it: an LSN, a GTID set, or a file and offset.

@@ -357,14 +357,13 @@ func (l *Ledger) RecordedTables() []string {
 	return slices.DeleteFunc(names, func(name string) bool { return !l.Tables[name].Recorded })
 }
 
-// Skip records that an event will not be published, and reports whether that changed the ledger.
+// Skip records that an event will not be published.
 // If id is empty, the event may be that of any row, so it is recorded as a Gap.
-func (l *Ledger) Skip(table string, id []byte) (changed bool) {
+func (l *Ledger) Skip(table string, id []byte) {
 	t := l.EnsureTable(table)
 	if len(id) == 0 {
-		n := len(t.Exclusions)
 		l.Exclude(table, Gap, "skipped an event whose id is unknown", unknownRows())
-		return len(t.Exclusions) > n
+		return
 	}
 
 	var withRoom *source.RowSet // the last list of skipped ids that can take another
@@ -374,12 +373,12 @@ func (l *Ledger) Skip(table string, id []byte) (changed bool) {
 		}
 		skipped := &t.Exclusions[i].Rows
 		if skipped.IDs.Contains(id) {
-			return false
+			return
 		}
 		// A set that has no bounds applies to every row but its exceptions, without listing them.
 		alreadyCovered := skipped.Unbounded() && !skipped.Except.Contains(id)
 		if alreadyCovered {
-			return false
+			return
 		}
 		listsAllItsRows := !skipped.Partial
 		if listsAllItsRows && skipped.IDs.Size() < source.MaxRowSetSize {
@@ -389,7 +388,7 @@ func (l *Ledger) Skip(table string, id []byte) (changed bool) {
 	var unknownCreationTime time.Time
 	if withRoom != nil {
 		withRoom.Add(id, unknownCreationTime)
-		return true
+		return
 	}
 
 	var rows source.RowSet
@@ -397,7 +396,6 @@ func (l *Ledger) Skip(table string, id []byte) (changed bool) {
 	l.Exclude(table, Skipped, "", rows)
 	// Encoding shrinks a ledger that is too large. The next save may be far off, so do that now to bound the memory.
 	l.shrinkAndEncode(MaxBytes)
-	return true
 }
 
 // Merge adds the exclusions of other, which must not be used afterwards.

@@ -179,8 +179,11 @@ func TestManySkipsStayBoundedAndExcluded(t *testing.T) {
 					t.Fatalf("row %d is not excluded", i)
 				}
 			}
-			expect.Equal(t, "a further skip changed the ledger", l.Skip(table, c.id(c.n)), !c.laterCovered)
-			expect.Equal(t, "repeating it changed the ledger", l.Skip(table, c.id(c.n)), false)
+			l.Skip(table, c.id(c.n))
+			further := l.Encode()
+			expect.Equal(t, "a further skip changed the ledger", further != text, !c.laterCovered)
+			l.Skip(table, c.id(c.n))
+			expect.Equal(t, "repeating it changed the ledger", l.Encode() != further, false)
 			l.Seal(map[string]source.RowSet{table: {Partial: true, MaxCreated: noon}})
 			if m := l.Lookup(table, c.id(c.n+1), noon.Add(time.Second)); m.Kind != "" {
 				t.Errorf("a later row is excluded: %+v", m)

@@ -109,7 +109,6 @@ type Decoder struct {
 	txIDs     rowmem.Slab // memory for the text of transaction IDs
 
 	emptyTxEnd     pglogrepl.LSN
-	ignored        uint64 // messages that were not events
 	updates        uint64 // updates of outbox rows
 	updateWarnedAt time.Time
 }
@@ -161,10 +160,8 @@ func (d *Decoder) Decode(m []byte, owned bool) error {
 		if originLSN == 0 && d.tx != nil {
 			d.tx.CommitAt = time.Now().UTC()
 		}
-		d.ignored++
 		return nil
 	case msgDelete: // a publication that outboxd did not create may include deletes
-		d.ignored++
 		return nil
 	}
 	return fmt.Errorf("unknown message type %q", m[0]) // I5
@@ -312,7 +309,6 @@ func (d *Decoder) insert(r *reader, owned bool) error {
 		return ErrUnknownRelation
 	}
 	if !rel.outbox {
-		d.ignored++
 		return nil
 	}
 	if d.tx == nil {
@@ -384,7 +380,6 @@ func decodeTuple(r reader, table *source.Table, values []source.Value) error {
 
 // update applies OUTBOXD_ON_UPDATE. A publication that outboxd created includes no updates.
 func (d *Decoder) update(r *reader) error {
-	d.ignored++
 	rel := d.tables.relations[r.uint32()]
 	if !rel.outbox || rel.onUpdate == source.UpdateIgnore {
 		return r.err()
@@ -405,7 +400,6 @@ func (d *Decoder) update(r *reader) error {
 
 // truncate warns if an outbox table was truncated. A publication that outboxd created includes no truncations.
 func (d *Decoder) truncate(r *reader) error {
-	d.ignored++
 	n := int(r.uint32())
 	options := r.byte()
 	for range n {
@@ -432,7 +426,6 @@ func (d *Decoder) truncate(r *reader) error {
 // logicalMessage handles the output of pg_logical_emit_message.
 func (d *Decoder) logicalMessage(r *reader, owned bool) error {
 	if d.messages == nil {
-		d.ignored++
 		return nil
 	}
 	transactional := r.byte()&flagTransactional != 0
@@ -443,10 +436,8 @@ func (d *Decoder) logicalMessage(r *reader, owned bool) error {
 	case r.truncated:
 		return ErrTruncated
 	case prefix != d.messages.prefix:
-		d.ignored++
 		return nil
 	case !transactional:
-		d.ignored++
 		d.messages.warnNonTransactional(lsn)
 		return nil
 	case d.tx == nil:

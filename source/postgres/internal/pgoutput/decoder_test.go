@@ -198,8 +198,11 @@ func TestDecodeRejectsInvalidMessages(t *testing.T) {
 func TestDecodeIgnoresOtherOperations(t *testing.T) {
 	t.Parallel()
 	d, err := testDecoder(wiretest.Message{'U'}.U32(7), wiretest.Message{'D', 1}, wiretest.Truncate(0, 3), wiretest.Message{'O', 1}, wiretest.Message{'M', 1})
-	if err != nil || d.ignored != 5 {
-		t.Errorf("ignored %d, %v", d.ignored, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if b, _, ok := d.NextBatch(); ok {
+		t.Errorf("got the batch %+v, want none", b)
 	}
 }
 
