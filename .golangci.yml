@@ -172,7 +172,6 @@ linters:
             - $gostd
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/base/
-            - github.com/outboxd/outboxd/internal/contract/
             - github.com/outboxd/outboxd/source$
         internal-contracts:
           list-mode: strict
