@@ -35,9 +35,9 @@ func TestReleaseNotesNeedAListedAndTaggedRelease(t *testing.T) {
 	shell := newRepository(t)
 	for _, step := range []struct{ change, notes, refusal string }{
 		{change: "release 1.0.0; git tag v1.0.0", refusal: "says nothing about 1.0.0"},
-		{change: `printf '## Unreleased\nnext\n## 1.1.0\n### Added\nnew\n## 1.0.0\nold\n' >CHANGELOG.md; release 1.1.0`, refusal: "the tag v1.1.0"},
+		{change: `printf '# Changelog\nsteps\n## Unreleased\nnext\n## 1.1.0\n### Added\nnew\n## 1.0.0\nold\n' >CHANGELOG.md; release 1.1.0`, refusal: "the tag v1.1.0"},
 		{change: "git tag v1.1.1", refusal: "the tag v1.1.0"},
-		{change: "git tag v1.1.0", notes: "### Added\nnew\n"},
+		{change: "git tag v1.1.0", notes: "steps\n### Added\nnew\n"},
 		{change: "echo >>file", refusal: "not a release"},
 		{change: "commit; git tag v1.2.0", refusal: "not a release"},
 	} {
