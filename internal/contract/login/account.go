@@ -7,6 +7,8 @@
 //
 // While new credentials are unreadable or refused, the last accepted ones are used. Once the server refuses those too,
 // the change must have reached it, and the new ones get another try.
+//
+// [Kept] saves logins altogether, by lending one session to the brief reads of an instance.
 package login
 
 import (

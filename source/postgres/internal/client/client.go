@@ -5,7 +5,7 @@
 // They then verify the session's settings, which fix the text of every value that outboxd reads, and which a proxy may
 // have dropped.
 //
-// A fault's fix is worded for the server's advice.Provider, as far as that is known.
+// A fault's fix is worded for the server's fixes.Provider, as far as that is known.
 package client
 
 import (
