@@ -1,6 +1,7 @@
 package main
 
 import (
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,14 +16,20 @@ func TestEveryTLSFileSettingExplainsAKeyStoreOnce(t *testing.T) {
 	if err := os.WriteFile(store, []byte("\x30\x82\x03\x12\x02\x01\x03\x30\x82"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	broker, err := net.Listen("tcp", "127.0.0.1:0") // Kafka's files are loaded for each connection
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = broker.Close() })
+	kafka := "CHECKPOINT=kafka:checkpoints KAFKA_TLS=on KAFKA_BROKERS=" + broker.Addr().String() + " "
 	const (
 		postgres = "SOURCE_URL=postgres://relay@127.0.0.1:1/shop?sslmode=require&"
 		mysql    = "SOURCE_URL=mysql://relay@127.0.0.1:1/shop?"
 		registry = "PAYLOAD_FORMAT=avro SCHEMA_REGISTRY_URL=https://127.0.0.1:1 "
 	)
 	for _, settings := range []string{
-		"KAFKA_TLS=on KAFKA_TLS_CA_FILE=STORE",
-		"KAFKA_TLS=on KAFKA_TLS_CERT_FILE=STORE KAFKA_TLS_KEY_FILE=STORE",
+		kafka + "KAFKA_TLS_CA_FILE=STORE",
+		kafka + "KAFKA_TLS_CERT_FILE=STORE KAFKA_TLS_KEY_FILE=STORE",
 		registry + "SCHEMA_REGISTRY_TLS_CA_FILE=STORE",
 		registry + "SCHEMA_REGISTRY_TLS_CERT_FILE=STORE SCHEMA_REGISTRY_TLS_KEY_FILE=STORE",
 		postgres + "sslrootcert=STORE",
