@@ -28,7 +28,7 @@ type Result struct {
 
 	// Advice has Fix as steps. Its type is internal; other programs leave it nil.
 	Advice *advice.Advice `json:"-"`
-	// Err is the error from which the result was made, if any. fault.As finds its code.
+	// Err is what was found as an error, in which fault.As looks for a code. It may be nil; only Status is the outcome.
 	Err error `json:"-"`
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
@@ -39,11 +40,20 @@ func Check(ctx context.Context, cfg Config) []preflight.Result {
 	}
 	defer broker.Close() //nolint:errcheck // no request is pending
 
-	results := []preflight.Result{checkAdvertised(broker, conf, reachable), checkVersion(broker, codec)}
+	advertised, err := kafkaconn.AdvertisedAddresses(broker)
+	if fault.As(err) != nil { // a listener that requires SASL hangs up only now; checkVersion reports any other error
+		return []preflight.Result{preflight.Failed(reachable.ID, err)}
+	}
+
+	results := []preflight.Result{checkAdvertised(advertised, conf, reachable), checkVersion(broker, codec)}
 	if cfg.TransactionalID != "" {
 		results = append(results, checkTransactionalID(ctx, broker, conf, cfg))
 	} else if err := probeIdempotentWrite(broker); kafkaconn.Denied(err) {
-		results = append(results, preflight.Failed("kafka.acl.idempotent_write", cfg.fatal(err)))
+		err = cfg.fatal(err)
+		if cfg.TopicPrefix != "" && !cfg.cluster().UsesIAM() { // the fix is the Write ACL on just these topics
+			err = finding.About(cfg.TopicPrefix+"*", err)
+		}
+		results = append(results, preflight.Failed("kafka.acl.idempotent_write", err))
 	}
 	return results
 }
@@ -96,11 +106,7 @@ func connectAll(conf *sarama.Config, addresses []string) ([]*sarama.Broker, []er
 // checkAdvertised connects to the addresses that the brokers advertise, to which all later requests go. It adds the
 // failures to r, the result for the bootstrap addresses. If only some fail, that is a warning, because Kafka still
 // advertises a broker for a few seconds after it has died.
-func checkAdvertised(seed *sarama.Broker, conf *sarama.Config, r preflight.Result) preflight.Result {
-	addresses, err := kafkaconn.AdvertisedAddresses(seed)
-	if err != nil { // the later checks fail with it too
-		return r
-	}
+func checkAdvertised(addresses []string, conf *sarama.Config, r preflight.Result) preflight.Result {
 	brokers, failures := connectAll(conf, addresses)
 	for _, b := range brokers {
 		if b != nil {

@@ -212,6 +212,8 @@ func checkResume(ctx context.Context, c *config.Config, db components.Database, 
 	return results
 }
 
+var errRowsInChildren = errors.New("were not published, so no instance becomes ready")
+
 // checkKnownLosses returns a failure for each kind of row that the checkpoint records as not published, because an
 // instance is not ready while there is one. db may be nil.
 func checkKnownLosses(saved checkpoint.Checkpoint, db components.Database) (results []preflight.Result) {
@@ -230,8 +232,8 @@ func checkKnownLosses(saved checkpoint.Checkpoint, db components.Database) (resu
 	}
 
 	if len(lost.Children) > 0 {
-		results = append(results, finding.Fail(checkpointCheck,
-			fmt.Sprintf("rows in %s were not published, so no instance becomes ready", strings.Join(lost.Children, ", ")),
+		err := fmt.Errorf("rows in %s %w", strings.Join(lost.Children, ", "), errRowsInChildren)
+		results = append(results, withFix(preflight.Failed(checkpointCheck, err),
 			advice.Do("Follow the fix of pg.inheritance. If there is none, the rows were moved, detached or deleted."),
 			advice.Run("To accept that, and to publish any that are now in an outbox table, stop outboxd and run:", "outboxd recover")))
 	}

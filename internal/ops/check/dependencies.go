@@ -1,10 +1,12 @@
 package check
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/wiring/carryover"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -12,6 +14,7 @@ import (
 const (
 	pgReachableCheck     = "pg.reachable"
 	pgFirstStartCheck    = "pg.first_start"
+	inheritanceCheck     = "pg.inheritance"
 	publicationCheck     = "pg.publication"
 	slotCheck            = "pg.slot"
 	mysqlReachableCheck  = "mysql.reachable"
@@ -52,8 +55,9 @@ var dependencies = map[string][]dependency{
 		{on: checkpointTopicCheck, when: hasFault(fault.CodeGrantMissing), omit: failed}, // its fix has all of the topic's ACLs
 	},
 	checkpointCheck: {
-		needsBrokers, // even beside a file, a first start looks for an earlier checkpoint in Kafka
-		{on: checkpointACLCheck, when: failed, omit: hasFault(fault.CodeGrantMissing)},
+		{on: brokersCheck, when: failed, omit: couldNotReadKafka},
+		{on: checkpointACLCheck, when: failed, omit: lacksACL},
+		{on: inheritanceCheck, when: failed, omit: hasRowsInChildren},
 		{on: slotCheck, when: hasFault(fault.CodePositionLost), omit: passed}, // the position was then not tested
 	},
 	// Postgres checks these two without the checkpoint, so it takes a lost slot for one that has yet to be created.
@@ -61,6 +65,7 @@ var dependencies = map[string][]dependency{
 	publicationCheck: {
 		needsPosition, needsSlotToResume,
 		{on: checkpointCheck, when: hasFault(fault.CodePublicationLost), omit: failed},
+		{on: checkpointCheck, when: hasOtherSettings, omit: hasFault(fault.CodePublicationLost)}, // a mistyped name
 	},
 	previewCheck: {{on: registryCheck, when: failed, omit: hasFault(fault.CodeSchemaUnavailable)}},
 }
@@ -105,5 +110,20 @@ func couldNotConnect(r preflight.Result) bool {
 	if f := fault.As(r.Err); f != nil {
 		return f.Code == fault.CodeAccessDenied || f.Code == fault.CodeConfig
 	}
-	return r.Err != nil && finding.Subject(r) == ""
+	return r.Err != nil
+}
+
+// couldNotReadKafka is couldNotConnect for the check of the checkpoint, whose errors can also be the database's. Even
+// with a checkpoint file, a first start looks for an earlier checkpoint in Kafka.
+func couldNotReadKafka(r preflight.Result) bool {
+	return errors.Is(r.Err, carryover.ErrTopicsUnknown) || errors.As(r.Err, new(*kafkaconn.AdvertisedError))
+}
+
+func hasRowsInChildren(r preflight.Result) bool { return errors.Is(r.Err, errRowsInChildren) }
+
+func lacksACL(r preflight.Result) bool { return kafkaconn.Denied(r.Err) }
+
+// hasOtherSettings selects the failure of a checkpoint that was saved with other settings.
+func hasOtherSettings(r preflight.Result) bool {
+	return fault.Is(r.Err, fault.CodeConfig) && !couldNotReadKafka(r)
 }

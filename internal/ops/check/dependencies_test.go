@@ -65,6 +65,14 @@ func TestOneCauseGivesOneFailure(t *testing.T) {
 			report{noResponse(checkpointTopicCheck), noResponse(checkpointACLCheck)}, "kafka.checkpoint_topic"},
 		"an outage and a lost position": {
 			report{noResponse(brokersCheck), failedWith(checkpointCheck, fault.CodePositionLost)}, "kafka.reachable checkpoint.place"},
+		"an outage and another publication": {
+			report{noResponse(brokersCheck), failedWith(checkpointCheck, fault.CodeConfig)}, "kafka.reachable checkpoint.place"},
+		"a missing ACL and a missing privilege": {
+			report{failedWith(checkpointCheck, fault.CodeGrantMissing), finding.Fail(checkpointACLCheck, "denied")},
+			"checkpoint.place kafka.acl.checkpoint"},
+		"a mistyped publication": {
+			report{failedWith(publicationCheck, fault.CodePublicationLost), failedWith(checkpointCheck, fault.CodeConfig)},
+			"checkpoint.place"},
 		"an outage and bypassed rows": {
 			report{noResponse(brokersCheck), bypassResult([]string{"outbox"})}, "kafka.reachable checkpoint.place"},
 		"one broker of several is down": {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/ahead"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
@@ -97,14 +98,17 @@ func (s *serverChecks) kafkaWorks() bool {
 // brokersAreDown reports whether no broker can be used, for whatever reason.
 func (s *serverChecks) brokersAreDown() bool { return report(s.brokers()).has(brokersCheck, failed) }
 
-// checkTopic is topicResults. It needs the brokers, and does not repeat that the user may not write events.
+// checkTopic is topicResults. It needs the brokers, and does not ask again for an ACL.
 func (s *serverChecks) checkTopic(ctx context.Context, m *sink.Message) []preflight.Result {
 	if s.brokersAreDown() {
 		return nil
 	}
-	results := topicResults(ctx, s.config, m, s.loaded)
-	denied := report(s.brokers()).has(idempotentWriteCheck, failed) || report(s.eventACLs()).anyFailed()
-	return slices.DeleteFunc(results, func(r preflight.Result) bool { return denied && r.ID == writeCheck })
+	results := report(topicResults(ctx, s.config, m, s.loaded))
+	grantsTopic := func(r preflight.Result) bool { return failed(r) && kafkaconn.Covers(finding.Subject(r), m.Topic) }
+	if results.has(writeCheck, grantsTopic) && slices.ContainsFunc(slices.Concat(s.brokers(), s.eventACLs()), grantsTopic) {
+		return nil
+	}
+	return results
 }
 
 // checkRegistry checks the connection to the Schema Registry, if a table needs one.

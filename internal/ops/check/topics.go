@@ -51,7 +51,7 @@ func shortfallResult(c *config.Config, shortfall *kafkaconn.Shortfall) preflight
 		r.Status = preflight.Warn
 		r.Found += "; events would be rejected, unless each new topic has its own"
 	}
-	return r
+	return finding.WithSubject(shortfall.Names[0], r)
 }
 
 func checkCheckpointACLs(ctx context.Context, c *config.Config) preflight.Result {
@@ -74,7 +74,7 @@ func checkCreation(ctx context.Context, c *config.Config, name string) []preflig
 	if strings.HasSuffix(name, "*") {
 		r.Status = preflight.Warn
 	}
-	return []preflight.Result{finding.WithSubject(name, r)}
+	return []preflight.Result{finding.WithSubject("creating "+name, r)} // the Write ACL has the same id
 }
 
 // isMissing reports whether kafka.Inspect found that the topic does not exist.

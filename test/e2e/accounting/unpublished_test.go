@@ -53,6 +53,9 @@ func TestRowsInAChildTableMakeItUnready(t *testing.T) {
 	if !strings.Contains(out, `"public"."child" to OUTBOXD_TABLES and restart with OUTBOXD_START=snapshot`) {
 		t.Errorf("check:\n%s", out)
 	}
+	if n := strings.Count(out, "FAIL "); n != 1 {
+		t.Errorf("one child gives %d failures:\n%s", n, out)
+	}
 
 	runPrintedTransaction(f, out)
 	f.Env["OUTBOXD_TABLES"], f.Env["OUTBOXD_START"] = "outbox,child", "snapshot"
