@@ -76,7 +76,7 @@ test-dist: dist ## unpacks each file of make dist and publishes a row with it
 test-rules: ## deploy/prometheus: the alert rules and their tests
 	@promtool=$$($(CTL) tool promtool); cd deploy/prometheus && "$$promtool" check rules rules.yml && "$$promtool" test rules rules_test.yml
 
-NIGHTLY_PARTS := test-scenarios test-races test-clusters test-integrations test-containers test-postgres-versions test-mysql-versions test-kafka-versions
+NIGHTLY_PARTS := test-scenarios test-races test-clusters test-integrations test-containers test-postgres-versions test-mysql-versions test-kafka-versions test-extra-cases test-extra-ddl test-extra-adoption
 PARTS := test-deploy test-dist test test-extended test-histories $(NIGHTLY_PARTS)
 .PHONY: $(NIGHTLY_PARTS)
 
@@ -88,6 +88,9 @@ test-containers: dist image ## the image, the Dockerfile and Compose on a contai
 test-postgres-versions: ## the Postgres source on the other versions
 test-mysql-versions: ## the MySQL source on the other versions of MySQL and MariaDB
 test-kafka-versions: ## the sink and the checkpoint topic on older brokers
+test-extra-cases: ## the servers, providers and recovery set-ups that the other parts leave out
+test-extra-ddl: ## the same for DDL at each step of outboxd
+test-extra-adoption: ## the same for upgrades and for migrations from Debezium
 $(NIGHTLY_PARTS): requirements build
 	@test/run $(@:test-%=%)
 

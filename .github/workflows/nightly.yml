@@ -25,6 +25,9 @@ jobs:
           - test-postgres-versions
           - test-mysql-versions
           - test-kafka-versions
+          - test-extra-cases
+          - test-extra-ddl
+          - test-extra-adoption
           - simulate
           - simulate-bugs
           - histories

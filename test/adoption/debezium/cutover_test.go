@@ -142,8 +142,8 @@ func TestCutoverAndRollbackUnderLoad(t *testing.T) {
 // Kafka Connect is killed and stays down. Events that Debezium published after its last offset
 // flush are duplicated, and none is lost.
 func TestCutoverAfterConnectCrash(t *testing.T) {
-	if !harness.Long() {
-		t.Skip("restarting Kafka Connect is slow, so only make test-long runs this")
+	if !harness.ExtraCases() {
+		t.Skip("restarting Kafka Connect is slow, so only make test-extra-adoption runs this")
 	}
 	for _, service := range []string{"postgres", "mysql"} {
 		t.Run(service, func(t *testing.T) {

@@ -48,17 +48,16 @@ func (c migrationCase) String() string {
 	return c.service + "/" + strings.Join([]string{c.payloadType, c.format, c.ids}, ",")
 }
 
-func migrationCases() (all []migrationCase) {
-	if !harness.Long() {
-		return []migrationCase{
-			{"postgres", "jsonb", "expanded", "uuid"},
-			{"postgres", "json", "expanded-schemas", "serial"},
-			{"postgres", "text", "string", "serial"},
-			{"mysql", "json", "json", "uuid"},
-			{"mysql", "json", "expanded", "serial"},
-			{"mariadb", "text", "expanded", "uuid"},
-		}
+func migrationCases() []migrationCase {
+	usual := []migrationCase{
+		{"postgres", "jsonb", "expanded", "uuid"},
+		{"postgres", "json", "expanded-schemas", "serial"},
+		{"postgres", "text", "string", "serial"},
+		{"mysql", "json", "json", "uuid"},
+		{"mysql", "json", "expanded", "serial"},
+		{"mariadb", "text", "expanded", "uuid"},
 	}
+	var all []migrationCase
 	for service, types := range map[string][]string{"postgres": {"json", "jsonb", "text"}, "mysql": {"json", "text"}, "mariadb": {"json", "text"}} {
 		for _, payloadType := range types {
 			for format := range valueFormats {
@@ -66,7 +65,7 @@ func migrationCases() (all []migrationCase) {
 			}
 		}
 	}
-	return all
+	return harness.SelectCases(all, usual...)
 }
 
 // migration is an application that keeps its rows, and its Debezium connector. The events are numbered from 1, and

@@ -30,6 +30,8 @@ type setup struct {
 	settings []string // NAME=value
 	// exclusive gives the subtest its own database server, whose binlog it may purge.
 	exclusive bool
+	// extra makes it an extra case of every release in a rotation.
+	extra bool
 }
 
 // connector is an outbox with a connector that either binary can run.
@@ -41,16 +43,17 @@ type connector struct {
 }
 
 // rotation has groups of setups. Each release gets one setup of each group, and the next release gets the next one.
-// A long run gives every setup to every release.
+// The other setups of a group are its extra cases.
 type rotation [][]setup
 
 // turn returns the setups of the nth release.
 func (r rotation) turn(n int) (setups []setup) {
-	if harness.Long() {
-		return slices.Concat(r...)
-	}
 	for _, group := range r {
-		setups = append(setups, group[n%len(group)])
+		for i, s := range group {
+			if harness.SelectsCase(i == n%len(group) && !s.extra) {
+				setups = append(setups, s)
+			}
+		}
 	}
 	return setups
 }
@@ -65,14 +68,18 @@ func (r rotation) shifted() (next rotation) {
 
 // forEachSetupOf runs test in parallel for every setup and each of the given releases.
 func forEachSetupOf(t *testing.T, versions []string, setups []setup, test func(*testing.T, *connector)) {
-	forEachTurnOf(t, versions, slices.Collect(slices.Chunk(setups, 1)), test)
+	forEachRelease(t, versions, func(int) []setup { return setups }, test)
 }
 
 // forEachTurnOf runs test in parallel for each of the given releases, with the setups of its turn.
 func forEachTurnOf(t *testing.T, versions []string, r rotation, test func(*testing.T, *connector)) {
+	forEachRelease(t, versions, r.turn, test)
+}
+
+func forEachRelease(t *testing.T, versions []string, setupsOf func(n int) []setup, test func(*testing.T, *connector)) {
 	t.Parallel()
 	for n, version := range versions {
-		for _, s := range r.turn(n) {
+		for _, s := range setupsOf(n) {
 			t.Run(strings.Join(append([]string{s.service, string(s.mode), version}, s.settings...), ","), func(t *testing.T) {
 				t.Parallel()
 				test(t, newConnector(t, version, s))

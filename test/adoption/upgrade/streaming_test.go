@@ -9,15 +9,12 @@ import (
 // streamingSetups is shared by two tests that take opposite turns. Each test has every mode with every release, and
 // together they have every kind of position with every release.
 func streamingSetups() rotation {
-	r := rotation{
+	return rotation{
 		{{service: "postgres", mode: exactlyOnce}, {service: "postgres", mode: topicCheckpoint}},
 		{{service: "mysql", mode: topicCheckpoint}, {service: "mysql-nogtid", mode: fileCheckpoint}},
 		{{service: "mariadb", mode: fileCheckpoint, settings: []string{"OUTBOXD_MYSQL_POSITION=file"}}, {service: "mariadb", mode: exactlyOnce}},
+		{{service: "postgres", mode: fileCheckpoint, extra: true}, {service: "mysql", mode: exactlyOnce, extra: true}},
 	}
-	if harness.Long() {
-		r = append(r, []setup{{service: "postgres", mode: fileCheckpoint}, {service: "mysql", mode: exactlyOnce}})
-	}
-	return r
 }
 
 // A standby of the other version takes over after a clean stop, without duplicates.

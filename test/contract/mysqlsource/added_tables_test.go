@@ -24,10 +24,7 @@ func TestAddedTableCatchesUp(t *testing.T) {
 		{"mysql-nogtid", mysql.PositionAuto, []int64{0}},
 		{"mariadb", mysql.PositionFile, []int64{1}},
 	} {
-		if harness.Long() {
-			c.holds = []int64{0, 1}
-		}
-		for _, hold := range c.holds {
+		for _, hold := range harness.SelectCases([]int64{0, 1}, c.holds...) {
 			t.Run(fmt.Sprintf("%s/%s/%d", c.server, c.mode, hold), func(t *testing.T) {
 				t.Parallel()
 				d := newDatabase(t, c.server, smallTable)

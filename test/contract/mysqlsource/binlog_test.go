@@ -246,17 +246,17 @@ func TestRollbackOfMixedEngines(t *testing.T) {
 
 func TestLargeRows(t *testing.T) {
 	t.Parallel()
-	eachExclusive(t, narrowed(flavors, "mariadb"), func(t *testing.T, server string) {
-		d, st := openDatabase(t, server, "CREATE TABLE outbox (id INT, payload LONGBLOB)")
-		const edge = 1<<24 - 1
-		var sizes []int
+	const edge = 1<<24 - 1
+	servers, sizes := []string{"mariadb"}, []int{edge - 2, 20 << 20}
+	if harness.ExtraCases() {
+		servers, sizes = flavors, nil
 		for n := edge - 100; n < edge; n += 7 {
 			sizes = append(sizes, n)
 		}
 		sizes = append(sizes, 2*edge-60, 40<<20)
-		if !harness.Long() {
-			sizes = []int{edge - 2, 20 << 20}
-		}
+	}
+	eachExclusive(t, servers, func(t *testing.T, server string) {
+		d, st := openDatabase(t, server, "CREATE TABLE outbox (id INT, payload LONGBLOB)")
 		w := d.session(t, "SET SESSION sql_log_bin = 1")
 		for i, n := range sizes {
 			w.exec(t, fmt.Sprintf("INSERT INTO outbox VALUES (%d, CONCAT('start', REPEAT('x', %d), 'end'))", i, n-8))

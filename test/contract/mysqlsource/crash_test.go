@@ -16,12 +16,9 @@ import (
 // continues in the next file.
 func TestTornTransaction(t *testing.T) {
 	t.Parallel()
-	for _, server := range []string{"mysql-nogtid", "mariadb"} {
+	for _, server := range harness.SelectCases([]string{"mysql-nogtid", "mariadb"}, "mariadb") { // each case needs a restart
 		for name, more := range map[string]int64{"between events": 0, "inside an event": 7} {
 			t.Run(server+"/"+name, func(t *testing.T) {
-				if !harness.Long() && server != "mariadb" {
-					t.Skip("each case needs a restart, so only make test-long runs this on MySQL")
-				}
 				t.Parallel()
 				exclusive(t, server)
 				d := newDatabase(t, server, smallTable)

@@ -32,7 +32,7 @@ func TestVanishedTableIsNotCalledUnusable(t *testing.T) {
 					t.Errorf("got %v, want an error after which a standby reconnects", err)
 				}
 			})
-			if server == "mariadb" && name != "columns" && !harness.Long() { // a missing table looks the same on both
+			if server == "mariadb" && name != "columns" && !harness.ExtraCases() { // a missing table looks the same on both
 				continue
 			}
 			t.Run(name+"/table", func(t *testing.T) {

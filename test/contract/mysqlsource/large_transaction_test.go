@@ -13,10 +13,11 @@ import (
 // delivered.
 func TestTransactionsLargerThanMemory(t *testing.T) {
 	t.Parallel()
+	usual := map[string][]int{"mysql": {1}, "mysql-nogtid": {0}, "mariadb": {0, 1}}
 	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
-		compressions := map[string][]int{"mysql": {1}, "mysql-nogtid": {0}}[server]
-		if server == "mariadb" || harness.Long() {
-			compressions = []int{0, 1}
+		compressions := harness.SelectCases([]int{0, 1}, usual[server]...)
+		if len(compressions) == 0 {
+			t.Skip("no extra case")
 		}
 		for _, packed := range compressions {
 			d := newDatabase(t, server, smallTable)

@@ -209,7 +209,7 @@ func TestSchemaChangedWhileStopped(t *testing.T) {
 		all := map[string]stopped{}
 		for name := range changes {
 			// Logged names depend on no catalog, so these three suffice.
-			if logsColumnNames(server) && !harness.Long() && !slices.Contains([]string{"renamed", "swapped", "gone"}, name) {
+			if logsColumnNames(server) && !harness.ExtraCases() && !slices.Contains([]string{"renamed", "swapped", "gone"}, name) {
 				continue
 			}
 			d := newDatabase(t, server, "CREATE TABLE outbox (id INT, a VARCHAR(20), b VARCHAR(20))")

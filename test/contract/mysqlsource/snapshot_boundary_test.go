@@ -127,7 +127,7 @@ func TestSnapshotBoundaryUnderLoad(t *testing.T) {
 		setting string
 		value   int
 		usual   int
-		long    bool // only in a long run
+		extra   bool
 	}{
 		{"mysql", mysql.PositionAuto, "binlog_group_commit_sync_delay", 0, 0, true},
 		{"mysql", mysql.PositionAuto, "binlog_group_commit_sync_delay", 20_000, 0, false},
@@ -137,7 +137,7 @@ func TestSnapshotBoundaryUnderLoad(t *testing.T) {
 		{"mariadb", mysql.PositionAuto, "binlog_commit_wait_count", 0, 0, false},
 		{"mariadb", mysql.PositionFile, "binlog_commit_wait_count", 0, 0, true},
 	} {
-		if c.long && !harness.Long() {
+		if c.extra != harness.ExtraCases() {
 			continue
 		}
 		t.Run(fmt.Sprintf("%s/%s/%s=%d", c.server, c.mode, c.setting, c.value), func(t *testing.T) {

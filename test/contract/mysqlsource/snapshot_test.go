@@ -95,7 +95,7 @@ func TestTemporarySnapshotIgnoresLostRows(t *testing.T) {
 func TestSnapshotResumesInOriginalView(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
-		if server == "mysql" || harness.Long() {
+		if harness.SelectsCase(server == "mysql") {
 			t.Run("chunks", func(t *testing.T) { sourcesuite.SnapshotKeepsItsView(t, backend(server, nil), 200) })
 		}
 		t.Run("one statement", func(t *testing.T) {

@@ -36,13 +36,10 @@ var (
 	allServers    = []string{"mysql", "mysql-nogtid", "mariadb", "mariadb-defaults"}
 )
 
-// narrowed returns some of the servers, and all of them in a long run. It is for a test of code that is the same for all,
-// or whose differences another test covers.
+// narrowed returns some of the servers, and leaves the others to the extra cases. It is for a test of code that is the
+// same for all, or whose differences another test covers.
 func narrowed(all []string, some ...string) []string {
-	if harness.Long() {
-		return all
-	}
-	return some
+	return harness.SelectCases(all, some...)
 }
 
 // each runs test in parallel on the shared servers.

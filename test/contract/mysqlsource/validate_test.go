@@ -130,7 +130,7 @@ func TestRejectsInvalidPositions(t *testing.T) {
 	t.Parallel()
 	file := []damage{otherKind, fileGone, pastTheEnd, beyond4GiB, inAnEvent, inATransaction, otherUUID}
 	withGTIDs := []damage{pastTheEnd, inATransaction, otherUUID}
-	if harness.Long() {
+	if harness.ExtraCases() {
 		withGTIDs = file
 	}
 	for _, c := range []struct {

@@ -20,10 +20,7 @@ func TestSenderTimeouts(t *testing.T) {
 		d := databases[timeout]
 		return d.Int(t, `SELECT active_pid FROM pg_replication_slots WHERE slot_name = $1`, d.slot)
 	}
-	timeouts := []string{"0", "1s"}
-	if harness.Long() {
-		timeouts = append(timeouts, "10s")
-	}
+	timeouts := harness.SelectCases([]string{"0", "1s", "10s"}, "0", "1s")
 	for _, timeout := range timeouts {
 		d := newDatabase(t)
 		d.Exec(t, "ALTER DATABASE "+d.Name+" SET wal_sender_timeout = '"+timeout+"'")

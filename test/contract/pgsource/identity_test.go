@@ -216,16 +216,16 @@ func identityCases(space string, running bool, empty func(*testing.T) database) 
 }
 
 // scopesFor divides the scopes that have the same outcome between the two modes, which validate the catalog the same way.
-// A running stream gets the first, and a stopped one gets one of the others in turn. Both get all in a long run.
+// A running stream gets the first, and a stopped one gets one of the others in turn. The rest are extra cases.
 func scopesFor(running bool, turn int, scopes string) []string {
 	all := strings.Fields(scopes)
 	switch {
-	case harness.Long() || len(all) < 2:
-		return all
+	case len(all) < 2:
+		return harness.SelectCases(all, all...)
 	case running:
-		return all[:1]
+		return harness.SelectCases(all, all[0])
 	}
-	return []string{all[1+turn%(len(all)-1)]}
+	return harness.SelectCases(all, all[1+turn%(len(all)-1)])
 }
 
 func (c ddlCase) test(t *testing.T, d database, scope string, running bool) {

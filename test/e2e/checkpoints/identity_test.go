@@ -158,7 +158,7 @@ type copyRun struct {
 	running           bool
 }
 
-// rotatedRuns returns the runs of copyCases[i] outside a long run. On each source, the original is running in one and
+// rotatedRuns returns the usual runs of copyCases[i]. On each source, the original is running in one and
 // stopped in the other, and they differ in the delivery mode. MySQL and MariaDB take one each.
 func rotatedRuns(i int) []copyRun {
 	modes, flavors := [...]string{"at-least-once", "exactly-once"}, [...]string{"mysql-nogtid", "mariadb"}
@@ -185,7 +185,7 @@ func TestCopiedEnvironmentLeavesOriginalIntact(t *testing.T) {
 			}
 			for _, delivery := range []string{"at-least-once", "exactly-once"} {
 				for _, running := range []bool{true, false} {
-					if !harness.Long() && !slices.Contains(rotatedRuns(i), copyRun{v.Service, delivery, running}) {
+					if !harness.SelectsCase(slices.Contains(rotatedRuns(i), copyRun{v.Service, delivery, running})) {
 						continue
 					}
 					t.Run(fmt.Sprintf("%s,%s,%s,running=%t", c.variable, c.change, delivery, running), func(t *testing.T) {

@@ -91,7 +91,7 @@ func requireStalledOnSave(f *e2e.Fixture, p *harness.Process, before int) {
 		_, seen := f.Tail.Counts()
 		return seen > before+e2e.MaxDuplicates || !p.Running()
 	})
-	if harness.Long() {
+	if harness.ExtraCases() { // readiness fails only after a long wait
 		p.WaitCode(f.T, "/readyz", 503)
 	}
 }

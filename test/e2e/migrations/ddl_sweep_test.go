@@ -125,7 +125,7 @@ type ddlScenario struct {
 	isFirstSnapshot bool
 	// inBatches means that it repeats its statements for each batch of rows.
 	inBatches bool
-	// skips is the one of MySQL and MariaDB that only a long run uses. Whatever takes a first position runs on MariaDB,
+	// skips is the one of MySQL and MariaDB that only extra cases use. Whatever takes a first position runs on MariaDB,
 	// whose binlog names no columns.
 	skips string
 }
@@ -204,15 +204,13 @@ func isStreaming(_ *e2e.Fixture, p *harness.Process) bool {
 
 var everyDDL = []ddl{alterTable, truncateTable, dropTable}
 
-// A ddlChooser returns the statements to send at a step, each in a run of its own. turn advances with each step.
+// A ddlChooser returns the usual statements to send at a step, each in a run of its own. The others are extra cases.
+// turn advances with each step.
 type ddlChooser func(s ddlScenario, v e2e.Variant, turn int) []ddl
 
-// atStep lets the statements take turns, except in a long run.
+// atStep lets the statements take turns.
 func (s ddlScenario) atStep(v e2e.Variant, turn int) []ddl {
-	switch {
-	case harness.Long():
-		return everyDDL
-	case s.name == "dev" && v.IsPostgres(): // a DROP has hung here, behind a snapshot that did not give way
+	if s.name == "dev" && v.IsPostgres() { // a DROP has hung here, behind a snapshot that did not give way
 		return []ddl{dropTable}
 	}
 	return []ddl{everyDDL[turn%len(everyDDL)]}
@@ -232,7 +230,7 @@ func sweepDDL(t *testing.T, steps stepFinder, choose ddlChooser) {
 	variants := []e2e.Variant{e2e.On("postgres"), e2e.On("mysql"), e2e.On("mariadb-defaults")}
 	e2e.EachParallel(t, variants, func(t *testing.T, v e2e.Variant) {
 		for i, s := range ddlScenarios {
-			if v.Service == s.skips && !harness.Long() {
+			if v.Service == s.skips && !harness.ExtraCases() {
 				continue
 			}
 			t.Run(s.name, func(t *testing.T) {
@@ -253,7 +251,14 @@ func (s ddlScenario) sweep(t *testing.T, v e2e.Variant, steps stepFinder, choose
 		steps = withoutRepeats(steps)
 	}
 	for step := 0; ; step++ {
-		for _, statement := range choose(s, v, rotation+step) {
+		statements := everyDDL
+		if v.Service != s.skips {
+			statements = harness.SelectCases(everyDDL, choose(s, v, rotation+step)...)
+		}
+		if len(statements) == 0 {
+			t.Skip("no extra case")
+		}
+		for _, statement := range statements {
 			reached := false
 			t.Run(fmt.Sprintf("%d/%s", step, statement), func(t *testing.T) {
 				f := e2e.NewFixture(t, v)

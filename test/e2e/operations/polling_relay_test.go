@@ -115,17 +115,14 @@ func pasteRelayShell(f *e2e.Fixture, block string) *harness.Process {
 //
 //test:tier nightly
 func TestPollingRelayGuide(t *testing.T) {
-	// A short run has each database, each shape and each mode at least once.
+	// The usual cases have each database, each shape and each mode at least once.
 	shapes := map[string]relayTable{"postgres": relayStatus, "mysql": relayStatus, "mariadb": relayTimestamp}
 	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
-		for _, table := range []relayTable{relayTimestamp, relayStatus} {
-			if table != shapes[v.Service] && !harness.Long() {
-				continue
-			}
+		for _, table := range harness.SelectCases([]relayTable{relayTimestamp, relayStatus}, shapes[v.Service]) {
 			t.Run(table.section, func(t *testing.T) {
 				t.Parallel()
 				f := e2e.NewFixture(t, v)
-				if (table == relayStatus) == (v.Service == "mysql") { // in a long run, each database and each shape has both modes
+				if (table == relayStatus) == (v.Service == "mysql") { // with the extra cases, each database and each shape has both modes
 					f.ExactlyOnce()
 				}
 				followRelayGuide(t, f.WithTopics(), table)

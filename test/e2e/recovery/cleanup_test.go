@@ -170,10 +170,7 @@ func TestPurgedTenantsRecordDoesNotVouchForAnother(t *testing.T) {
 //
 //test:tier nightly
 func TestManyPurgedTenantsRecover(t *testing.T) {
-	variants := defaultServers[:1] // the spans do not depend on the source
-	if harness.Long() {
-		variants = defaultServers
-	}
+	variants := harness.SelectCases(defaultServers, defaultServers[0]) // the spans do not depend on the source
 	eachRecoveringTenantFixture(t, variants, func(t *testing.T, f *e2e.TenantFixture) {
 		const tenants = 180
 		ages := []int{30, 20, 9, 8, 1, 0}

@@ -100,20 +100,23 @@ func TestOrdinarySetUpsRecover(t *testing.T) {
 	}
 }
 
-// The remaining pairs of a table and a clean-up, on each source. A long run has every pair on every server.
+// The remaining pairs of a table and a clean-up, on each source. With the extra cases, every server has every pair.
 //
 //test:tier nightly
 func TestEveryOrdinarySetUpRecovers(t *testing.T) {
 	t.Parallel()
 	for _, c := range allCells() {
-		if slices.Contains(sampledCells(), c) || c.isOtherServersTurn() && !harness.Long() {
+		if slices.Contains(sampledCells(), c) {
 			continue
 		}
+		usual := !c.isOtherServersTurn()
 		// A table without an order stops a recovery whatever the clean-up.
-		if !c.recoversAfterFix() || c.cleanUp == noCleanUp || harness.Long() {
+		if harness.SelectsCase(usual && (!c.recoversAfterFix() || c.cleanUp == noCleanUp)) {
 			c.runAsItIs(t)
 		}
-		c.runAfterFix(t)
+		if harness.SelectsCase(usual) {
+			c.runAfterFix(t)
+		}
 	}
 }
 

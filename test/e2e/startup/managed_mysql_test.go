@@ -197,13 +197,16 @@ func (h *hostedFixture) heartbeat() {
 }
 
 // From a provider's defaults and a user without privileges, the printed fixes lead to a clean check, and then every
-// command works. Nobody has SUPER. The commands' privileges differ only between MySQL and MariaDB, so a short run
-// tries them on RDS, which offers both.
+// command works. Nobody has SUPER. The commands' privileges differ only between MySQL and MariaDB, so the usual cases
+// try them on RDS, which offers both.
 //
 //test:tier nightly
 func TestHostedMySQLNeedsOnlyPrintedFixes(t *testing.T) {
 	t.Parallel()
 	for name, provider := range hostedMySQLs {
+		if provider.setting == rdsSetting && harness.ExtraCases() {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			h := newHostedFixture(t, provider)
@@ -238,7 +241,7 @@ func TestHostedMySQLNeedsOnlyPrintedFixes(t *testing.T) {
 				t.Errorf("%d warnings about the heartbeat:\n%s", n, p.Log())
 			}
 
-			if provider.setting != rdsSetting && !harness.Long() {
+			if provider.setting != rdsSetting && !harness.ExtraCases() {
 				h.RequireDelivered(name, h.CommittedEvents(), 0)
 				return
 			}

@@ -14,13 +14,17 @@ import (
 var printedSQL = regexp.MustCompile(`(GRANT [A-Za-z_, ]+ (ON \S+ )?TO|ALTER ROLE) "relay"( [A-Z]+)?`)
 
 // On an imitation of each service, an administrator who is no superuser runs the SQL that check prints. That suffices
-// for the whole life of a connector. The role ends up with the same privileges everywhere, so a short run continues
+// for the whole life of a connector. The role ends up with the same privileges everywhere, so the usual cases continue
 // after the lost slot only on RDS and on Neon, which has a proxy.
 //
 //test:tier nightly
 func TestManagedPostgresNeedsNoSuperuser(t *testing.T) {
 	t.Parallel()
 	for _, m := range harness.ManagedPostgresServices {
+		continues := harness.SelectsCase(m.Name == "Amazon RDS" || m.Name == "Neon")
+		if !continues && harness.ExtraCases() {
+			continue
+		}
 		t.Run(m.Name, func(t *testing.T) {
 			t.Parallel()
 			harness.RequireVersion(t, "postgres", "16") // before, only a patched server lets such an administrator grant REPLICATION
@@ -62,7 +66,7 @@ func TestManagedPostgresNeedsNoSuperuser(t *testing.T) {
 			if strings.Contains(p.Log(), "Patroni") {
 				t.Error("the fix for a lost slot mentions Patroni")
 			}
-			if m.Name != "Amazon RDS" && m.Name != "Neon" && !harness.Long() {
+			if !continues {
 				return
 			}
 

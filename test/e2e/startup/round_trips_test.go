@@ -61,17 +61,17 @@ func requireStarts(t *testing.T, b budget) *roundtrips.Connector {
 func TestRoundTripsStayWithinBudget(t *testing.T) {
 	t.Parallel()
 	harness.Exclusive(t, "kafka", "postgres", "mysql")
-	names := []string{"postgres/at-least-once", "mysql/exactly-once"} // each source and each mode
-	if harness.Long() {
-		names = slices.Sorted(maps.Keys(budgets))
-	}
-	for _, name := range names {
+	usual := []string{"postgres/at-least-once", "mysql/exactly-once"} // each source and each mode
+	for _, name := range harness.SelectCases(slices.Sorted(maps.Keys(budgets)), usual...) {
 		b := budgets[name]
 		t.Run(name, func(t *testing.T) {
 			c := requireStarts(t, b)
 			requireTrips(t, "a rolling update", b.takeover, func() roundtrips.Count { return c.Takeover(t, syscall.SIGTERM) })
 			requireTrips(t, "a takeover after a kill", b.takeover, func() roundtrips.Count { return c.Takeover(t, syscall.SIGKILL) })
 		})
+	}
+	if harness.ExtraCases() {
+		return
 	}
 	t.Run("beside 50 connectors", func(t *testing.T) {
 		roundtrips.AddNeighbors(t, "mysql", 50)

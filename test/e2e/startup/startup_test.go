@@ -66,7 +66,7 @@ func TestFirstStartResumesWhenKilled(t *testing.T) {
 	}
 	e2e.EachExclusive(t, slices.Collect(maps.Keys(points)), func(t *testing.T, v e2e.Variant) {
 		for i := range harness.Repetitions(3, 30) {
-			if harness.Long() || slices.Contains(points[v], i) {
+			if harness.SelectsCase(slices.Contains(points[v], i%3)) {
 				t.Run(strconv.Itoa(i), func(t *testing.T) { testKillDuringFirstStart(t, v, i) })
 			}
 		}

@@ -434,10 +434,7 @@ func TestTenantsWithEqualEventsAreRecovered(t *testing.T) {
 //test:tier nightly
 func TestTenantLimit(t *testing.T) {
 	const limit = 1200
-	variants := e2e.TenantVariants[2:] // MariaDB creates tables fastest
-	if harness.Long() {
-		variants = e2e.TenantVariants
-	}
+	variants := harness.SelectCases(e2e.TenantVariants, e2e.TenantVariants[2:]...) // MariaDB creates tables fastest
 	e2e.EachExclusive(t, variants, func(t *testing.T, v e2e.Variant) {
 		v.Store = e2e.InTopic
 		f := e2e.NewTenantFixture(e2e.NewFixture(t, v)).WithPublication()

@@ -98,7 +98,8 @@ func versionNumbers(t testing.TB, version string) (numbers []int) {
 	return numbers
 }
 
-// Long reports whether tests should use full repetition counts and real durations.
+// Long reports whether tests should use full repetition counts and real durations. Nothing sets it on a schedule,
+// so it must not add cases; see ExtraCases.
 func Long() bool { return os.Getenv("OUTBOXD_TEST_LONG") != "" }
 
 // Repetitions returns long if Long reports true, and short otherwise.

@@ -104,24 +104,37 @@ func readPackage(dir string) (map[string][]string, error) {
 		return nil, err
 	}
 	tests := map[string][]string{}
+	uses := users{}
 	for _, entry := range entries {
-		if !strings.HasSuffix(entry.Name(), "_test.go") {
-			continue
+		switch path := filepath.Join(dir, entry.Name()); {
+		case strings.HasSuffix(path, "_test.go"):
+			err = readFile(path, tests, uses)
+		case strings.HasSuffix(path, ".go"):
+			err = checkSharedFile(path)
 		}
-		if err := readFile(filepath.Join(dir, entry.Name()), tests); err != nil {
+		if err != nil {
 			return nil, err
+		}
+	}
+	for _, name := range uses.withExtraCases() {
+		if name == "init" || name == "TestMain" {
+			return nil, fmt.Errorf("%s: select cases in a test instead of %s, or nothing runs the extra cases", dir, name)
+		}
+		if labels, isTest := tests[name]; isTest {
+			tests[name] = append(labels, extraLabel)
 		}
 	}
 	return tests, nil
 }
 
-// readFile adds a file's tests to tests. A mistyped or misplaced directive is an error.
-func readFile(path string, tests map[string][]string) error {
+// readFile adds a file's tests to tests, and its declarations to uses. A mistyped or misplaced directive is an error.
+func readFile(path string, tests map[string][]string, uses users) error {
 	positions := token.NewFileSet()
 	file, err := parser.ParseFile(positions, path, nil, parser.ParseComments|parser.SkipObjectResolution)
 	if err != nil {
 		return err
 	}
+	uses.addFile(file)
 	testBelow := map[*ast.CommentGroup]string{}
 	for _, declaration := range file.Decls {
 		if f, ok := declaration.(*ast.FuncDecl); ok && strings.HasPrefix(f.Name.Name, "Test") {

@@ -150,7 +150,7 @@ func (s suite) rerun(packages []string, test string) string {
 	// With these two settings, nothing is compiled again.
 	words := []string{s.cgo(), "GOFLAGS=-trimpath"}
 	words = append(words, strings.Fields(os.Getenv("OUTBOXD_TEST_SETTINGS"))...)
-	for _, name := range []string{"OUTBOXD_TEST_LONG", "OUTBOXD_TEST_SEED", "OUTBOXD_TEST_PORT_OFFSET"} {
+	for _, name := range []string{"OUTBOXD_TEST_EXTRA", "OUTBOXD_TEST_LONG", "OUTBOXD_TEST_SEED", "OUTBOXD_TEST_PORT_OFFSET"} {
 		if value := os.Getenv(name); value != "" && value != "0" {
 			words = append(words, name+"="+cmdline.ShellWord(value))
 		}
