@@ -75,12 +75,39 @@ func TestC(t *testing.T) {
 	}
 }
 
+func TestExtraCasesNeedNoLabel(t *testing.T) {
+	enterModule(t, map[string]string{"a": `
+var harness struct{ ExtraCases, SelectCases func() }
+type rotation struct{}
+func (rotation) turn() { _ = harness.SelectCases }
+var table = []func(){rotation{}.turn}
+func helper() { _ = table }
+func TestDirect(t *testing.T) { _ = harness.ExtraCases; t.Fail() }
+func TestIndirect(t *testing.T) { helper(); t.Fail() }
+func TestUsual(t *testing.T) { t.Fail() }`})
+	output, _ := runSuite(t, "-with", "extra", "./a")
+	if got, want := failedTests(output), "example/a TestDirect, example/a TestIndirect"; got != want {
+		t.Errorf("ran %s, want %s", got, want)
+	}
+}
+
+func TestExtraCasesOutsideTestFilesAreRefused(t *testing.T) {
+	enterModule(t, map[string]string{"a": ""})
+	if err := os.WriteFile("a/shared.go", []byte("package a\nvar All = harness.ExtraCases()"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if output, ok := runSuite(t, "-with", "extra", "./a"); ok || !strings.Contains(output, "call ExtraCases in a _test.go file") {
+		t.Errorf("got\n%s", output)
+	}
+}
+
 func TestMistakesAreFailures(t *testing.T) {
 	for text, want := range map[string]string{
 		"//test:tier slow\nfunc TestA()":                       `unknown label "slow"`,
 		"// test:tier core\nfunc TestA()":                      "directly above a test",
 		"//test:tier core\n\nfunc TestA()":                     "directly above a test",
 		"//test:tier core\nfunc helper()":                      "directly above a test",
+		"func init() { all = harness.ExtraCases() }":           "select cases in a test instead of init",
 		"//test:tier race\nfunc TestA()":                       "no test in ./a has the label core",
 		"//test:tier core=mysql\nfunc TestA(*testing.T) {}":    "TestA/mysql is named in a //test:tier directive, but did not run",
 		"//test:tier core\nfunc TestA(*testing.T) { missing }": "undefined: missing",
