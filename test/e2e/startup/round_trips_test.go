@@ -23,8 +23,8 @@ var budgets = map[string]budget{
 	"mysql/exactly-once":     {roundtrips.Setup{Service: "mysql", ExactlyOnce: true}, 193, 113, 225, 55},
 }
 
-// requireTrips fails unless measure stays within the budget. A busy machine can only raise a count, so one of several
-// attempts suffices.
+// requireTrips fails unless one of several attempts stays within the budget. A busy machine raises a count: concurrent
+// requests fall out of step, more heartbeats come between them, and idle connections expire and are opened again.
 func requireTrips(t *testing.T, what string, budget int, measure func() roundtrips.Count) {
 	t.Helper()
 	const attempts = 8
@@ -42,17 +42,48 @@ func requireTrips(t *testing.T, what string, budget int, measure func() roundtri
 	t.Errorf("%s takes %d round trips, want at most %d:\n%s", what, lowest.Trips, budget, lowest.Trace())
 }
 
+// requireSteadyTrips is requireTrips that also fails if attempts are often slow, which is more than a tenth above the
+// budget. It wants four attempts that are not slow, and three more for each that is. If half of all attempts are slow,
+// it fails 91 times in 100. If one in fifty is, it fails once in 7,000.
+//
+// It does not suit a takeover, which is so short that a single login makes it slow.
+func requireSteadyTrips(t *testing.T, what string, budget int, measure func() roundtrips.Count) {
+	t.Helper()
+	const wanted, penalty, mostSlow = 4, 3, 3
+	limit := budget + budget/10
+	var trips []int
+	for slow := 0; len(trips)-slow < wanted+penalty*slow; {
+		count := measure()
+		trips = append(trips, count.Trips)
+		if count.Trips > limit {
+			slow++
+		}
+		if slow > mostSlow {
+			t.Errorf("%s often takes more than %d round trips: %v. The last one:\n%s", what, limit, trips, count.Trace())
+			return
+		}
+	}
+	t.Logf("%s: %v round trips", what, trips)
+	if slices.Min(trips) > budget {
+		requireTrips(t, what, budget, measure)
+	}
+}
+
 // requireStarts checks the budgets of a first start, a start and `check`, and returns a connector that has run.
 func requireStarts(t *testing.T, b budget) *roundtrips.Connector {
 	t.Helper()
-	requireTrips(t, "a first start", b.firstStart, func() (count roundtrips.Count) {
+	requireFirstStart := requireTrips
+	if harness.ExtraCases() { // each attempt needs a new database and new topics
+		requireFirstStart = requireSteadyTrips
+	}
+	requireFirstStart(t, "a first start", b.firstStart, func() (count roundtrips.Count) {
 		t.Run("new connector", func(t *testing.T) { count = roundtrips.New(t, b.Setup).FirstStart(t) })
 		return count
 	})
 	c := roundtrips.New(t, b.Setup)
 	requireTrips(t, "check before the first start", b.check, func() roundtrips.Count { return c.Check(t) })
 	c.FirstStart(t)
-	requireTrips(t, "a start", b.start, func() roundtrips.Count { return c.Start(t) })
+	requireSteadyTrips(t, "a start", b.start, func() roundtrips.Count { return c.Start(t) })
 	requireTrips(t, "check", b.check, func() roundtrips.Count { return c.Check(t) })
 	return c
 }
