@@ -334,7 +334,7 @@ func (s ddlScenario) sendDDL(f *e2e.Fixture, statement ddl, steps stepFinder, st
 	}
 }
 
-var tableIsGone = regexp.MustCompile(`table_missing|publication_lost|does not exist|doesn't exist|was dropped`)
+var tableIsGone = regexp.MustCompile(`table_missing|publication_lost|does not exist|doesn't exist|no longer exists|was dropped`)
 
 func saysTableIsGone(p *harness.Process) bool { return tableIsGone.MatchString(p.Log()) }
 
