@@ -26,7 +26,7 @@ type ddlCase struct {
 	follows      string // scopes in which every event is delivered
 	stops        string // scopes in which the stream stops
 	partitioned  bool
-	stopsOn14    bool   // see attachTraces in source/postgres/internal/catalog
+	stopsOn14    bool   // see attachedPartition.trace in source/postgres/internal/catalog
 	since        string // the first server version that has its syntax
 }
 

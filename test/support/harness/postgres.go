@@ -163,13 +163,6 @@ func (p *Postgres) CallOnSlots(t testing.TB, call string) {
 	})
 }
 
-// RetainedWAL returns how many bytes of WAL this database's slots have not confirmed.
-func (p *Postgres) RetainedWAL(t testing.TB) int64 {
-	t.Helper()
-	return p.Int(t, `SELECT max(pg_wal_lsn_diff(pg_current_wal_lsn(), confirmed_flush_lsn))::bigint
-		FROM pg_replication_slots WHERE database = current_database()`)
-}
-
 // connect retries, because the server may still be starting.
 func (p *Postgres) connect(t testing.TB, u *url.URL) *pgx.Conn {
 	t.Helper()

@@ -46,10 +46,9 @@ type Config struct {
 
 // Result counts what the writers did.
 type Result struct {
-	Committed  int // events
-	Commits    int // transactions
-	Rollbacks  int // whole transactions and savepoints
-	Interrupts int // transactions that failed with an error
+	Committed int // events
+	Commits   int // transactions
+	Rollbacks int // whole transactions and savepoints
 }
 
 // MaxTransaction is the largest number of events in one transaction, unless SingleTransaction is set.
@@ -69,7 +68,6 @@ type Load struct {
 	awaitedAt atomic.Pointer[time.Time] // the start, or when Awaited last reported true
 	commits   atomic.Int64
 	rollbacks atomic.Int64
-	failures  atomic.Int64
 }
 
 // Run commits cfg.Events events and returns.
@@ -116,10 +114,9 @@ func (l *Load) Committed() int { return int(l.committed.Load()) }
 func (l *Load) Wait() (Result, error) {
 	<-l.done
 	return Result{
-		Committed:  int(l.committed.Load()),
-		Commits:    int(l.commits.Load()),
-		Rollbacks:  int(l.rollbacks.Load()),
-		Interrupts: int(l.failures.Load()),
+		Committed: int(l.committed.Load()),
+		Commits:   int(l.commits.Load()),
+		Rollbacks: int(l.rollbacks.Load()),
 	}, l.err
 }
 
@@ -166,7 +163,6 @@ func (l *Load) write(ctx context.Context, random *rand.Rand) error {
 		case err != nil && !l.cfg.RetryOnError:
 			return err
 		case err != nil:
-			l.failures.Add(1)
 			l.remaining.Add(int64(n))
 			pause(ctx, 50*time.Millisecond)
 		case !committed:
