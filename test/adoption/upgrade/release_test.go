@@ -16,12 +16,13 @@ func TestMain(m *testing.M) { harness.Main(m) }
 
 // The versions that a test of one stored format applies to. The other tests run against allReleases.
 var (
-	withoutLedger      = []string{"0.1.0"}
-	withLedgerOnly     = []string{"0.2.0"}                   // no tally
-	withTally          = []string{"0.3.0", "0.4.0", "0.5.0"} // and all else that stored_state_test.go lists
-	withPurgeCutoff    = []string{"0.4.0", "0.5.0"}          // and a Postgres position's message prefix and column hashes
-	withAlteredRows    = []string{"0.5.0"}                   // and the note of a deleted checkpoint
-	withoutColumnLists = []string{"0.1.0", "0.2.0"}
+	withoutLedger       = []string{"0.1.0"}
+	withLedgerOnly      = []string{"0.2.0"}                            // no tally
+	withTally           = []string{"0.3.0", "0.4.0", "0.5.0", "0.6.0"} // and all else that stored_state_test.go lists
+	withPurgeCutoff     = []string{"0.4.0", "0.5.0", "0.6.0"}          // and a Postgres position's message prefix and column hashes
+	withAlteredRows     = []string{"0.5.0", "0.6.0"}                   // and the note of a deleted checkpoint
+	withAlteredRowsOnly = []string{"0.5.0"}                            // no periods
+	withoutColumnLists  = []string{"0.1.0", "0.2.0"}
 )
 
 // releaseBuilds has a function for each version that returns the path of its binary.

@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// These tests are about the ledger's record of the settings, which no release keeps.
+// These tests are about the ledger's record of the settings, which the releases up to 0.5.0 do not keep.
 
 // renameTopic makes the next processes publish to a new topic, and forgets the earlier events.
 func (o *trackedOutbox) renameTopic() {
@@ -64,7 +64,7 @@ func TestPeriodsOutlastARollback(t *testing.T) {
 
 // 0.5.0 lists the rows of an earlier topic as altered when it fails to purge them.
 func TestRowsThatAReleaseListedWronglyHaveAWayOut(t *testing.T) {
-	forEachSetupOf(t, withAlteredRows, []setup{{service: "postgres", mode: fileCheckpoint}}, func(t *testing.T, c *connector) {
+	forEachSetupOf(t, withAlteredRowsOnly, []setup{{service: "postgres", mode: fileCheckpoint}}, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.firstStart(c.released)
 		o.deliver(c.released)
@@ -83,7 +83,7 @@ func TestRowsThatAReleaseListedWronglyHaveAWayOut(t *testing.T) {
 // Nothing records a change that a release has made, so the advice offers it as the first explanation.
 func TestAdviceAfterAReleaseHasMovedTheConnector(t *testing.T) {
 	setups := []setup{{service: "postgres", mode: topicCheckpoint}, {service: "mysql", mode: fileCheckpoint}}
-	forEachSetupOf(t, withAlteredRows, setups, func(t *testing.T, c *connector) {
+	forEachSetupOf(t, withAlteredRowsOnly, setups, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		c.set("OUTBOXD_COLUMN_TIMESTAMP_ZONE=UTC")
 		o.firstStart(c.released)
@@ -128,7 +128,7 @@ func TestReleasePurgesLaterRowsAfterManyUpdates(t *testing.T) {
 
 // After a rollback, 0.5.0 lists the rows of an earlier period as altered.
 func TestRowsThatAReleaseListedAfterARollbackHaveAWayOut(t *testing.T) {
-	forEachSetupOf(t, withAlteredRows, []setup{{service: "mysql", mode: fileCheckpoint}}, func(t *testing.T, c *connector) {
+	forEachSetupOf(t, withAlteredRowsOnly, []setup{{service: "mysql", mode: fileCheckpoint}}, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.firstStart(c.current)
 		o.deliver(c.current)
