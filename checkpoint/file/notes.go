@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"time"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
@@ -110,6 +111,51 @@ func (s leasedStore) LoadAttachNote(ctx context.Context) (string, error) {
 		return "", nil
 	}
 	return stored.Partitions, nil
+}
+
+// storedLossNote is the format of the file PATH.losses. The store does not interpret the text.
+type storedLossNote struct {
+	Name     string `json:"name"`
+	Losses   string `json:"losses"`
+	Checksum string `json:"checksum"`
+}
+
+func (s *Store) lossNotePath() string { return s.path + ".losses" }
+
+// SaveLossNote implements capability.Store.
+func (s leasedStore) SaveLossNote(ctx context.Context, text string) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	data, _ := json.Marshal(storedLossNote{Name: s.name, Losses: text, Checksum: checkpoint.LedgerChecksum(text)}) // cannot fail for strings
+	return s.writeNote(s.lossNotePath(), data)
+}
+
+// LoadLossNote implements capability.Store.
+func (s leasedStore) LoadLossNote(ctx context.Context) (string, error) {
+	if err := ctx.Err(); err != nil {
+		return "", err
+	}
+	data, err := s.disk.read(s.lossNotePath())
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	var stored storedLossNote
+	if err == nil {
+		err = json.Unmarshal(data, &stored)
+	}
+	if err == nil {
+		err = checkpoint.VerifyLedger(stored.Losses, stored.Checksum)
+	}
+	if err != nil {
+		return "", message.Config(fault.CodeConfig, err, fmt.Sprintf("cannot read the note of missing rows from %q", s.lossNotePath()),
+			advice.Risk("The checkpoint is not affected."),
+			advice.Do("Make the file readable by this user. If it is corrupt, delete it; purging then forgets which rows it has found missing."))
+	}
+	if stored.Name != s.name { // left by a connector that used this path earlier
+		return "", nil
+	}
+	return stored.Losses, nil
 }
 
 // writeNote replaces a note with one line. Several processes may do so at once, so the temporary name is random.

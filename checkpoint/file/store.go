@@ -242,7 +242,9 @@ func (s *Store) removeIfExists(path string) error {
 func (s *Store) dir() string { return filepath.Dir(s.path) }
 
 // files returns the paths of the checkpoint and its notes.
-func (s *Store) files() []string { return []string{s.path, s.purgeNotePath(), s.attachNotePath()} }
+func (s *Store) files() []string {
+	return []string{s.path, s.purgeNotePath(), s.attachNotePath(), s.lossNotePath()}
+}
 
 // dirError converts errors that need operator action to a *fault.Error.
 func (s *Store) dirError(err error) error {

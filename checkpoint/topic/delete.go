@@ -71,7 +71,7 @@ func (s leasedStore) tombstones(found *scan) []*sarama.Record {
 	keys := slices.Collect(maps.Keys(found.values()))
 	keys = append(keys, key(s.cfg.Name, kindMarker), key(s.cfg.Name, kindCheckpoint))
 	if s.lease != nil { // a note may have arrived between the scan and the fence
-		keys = append(keys, key(s.cfg.Name, kindPurged), key(s.cfg.Name, kindAttached))
+		keys = append(keys, key(s.cfg.Name, kindPurged), key(s.cfg.Name, kindAttached), key(s.cfg.Name, kindLosses))
 	}
 	if s.ledger.inDoubt { // its record may still arrive
 		keys = append(keys, key(s.cfg.Name, kindLedger))

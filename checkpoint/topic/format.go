@@ -26,6 +26,7 @@ const (
 	kindLedger     = "ledger"   // a ledger that is too long for the checkpoint record
 	kindPurged     = "purged"   // when rows were last purged
 	kindAttached   = "attached" // see capability.Store.LoadAttachNote
+	kindLosses     = "losses"   // see capability.Store.LoadLossNote
 	kindWriter     = "writer"   // a claim; followed by the kind that it is for and a producer ID
 )
 
@@ -37,7 +38,7 @@ func isCheckpointKey(k string) bool {
 	if family, _, hasID := strings.Cut(kind, "/"); hasID {
 		return family == kindParked || family == kindWriter
 	}
-	return slices.Contains([]string{kindCheckpoint, kindMarker, kindFiller, kindLedger, kindPurged, kindAttached}, kind)
+	return slices.Contains([]string{kindCheckpoint, kindMarker, kindFiller, kindLedger, kindPurged, kindAttached, kindLosses}, kind)
 }
 
 // recordValue is a record's value. It is JSON so that an operator can read it.

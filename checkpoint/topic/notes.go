@@ -111,15 +111,19 @@ func (s leasedStore) LoadPurgeNote(ctx context.Context) (capability.PurgeNote, e
 	return capability.PurgeNote{At: note.SavedAt, Cutoff: cutoff}, nil
 }
 
-// SaveAttachNote records the partitions of Postgres outbox tables that were found to hold no rows from before their
-// ATTACH PARTITION. Such rows would not be in the WAL, so purging needs to know. The note's key is NAME/attached. It
-// reuses the record's Ledger field for the text, because that field has a checksum.
-func (s leasedStore) SaveAttachNote(ctx context.Context, text string) error {
-	note := newRecordValue(kindAttached, s.cfg.Name, time.Now())
+// saveTextNote writes a note whose text is in the record's Ledger field, because that field has a checksum.
+func (s leasedStore) saveTextNote(ctx context.Context, kind, text string) error {
+	note := newRecordValue(kind, s.cfg.Name, time.Now())
 	note.Ledger = text
 	note.LedgerChecksum = checkpoint.LedgerChecksum(text)
 	k, v := note.record()
-	return s.saveNote(ctx, kindAttached, &sarama.Record{Key: k, Value: v})
+	return s.saveNote(ctx, kind, &sarama.Record{Key: k, Value: v})
+}
+
+// SaveAttachNote records the partitions of Postgres outbox tables that were found to hold no rows from before their
+// ATTACH PARTITION. Such rows would not be in the WAL, so purging needs to know. The note's key is NAME/attached.
+func (s leasedStore) SaveAttachNote(ctx context.Context, text string) error {
+	return s.saveTextNote(ctx, kindAttached, text)
 }
 
 // LoadAttachNote returns "" if the note is missing, damaged or another connector's.
@@ -132,4 +136,63 @@ func (s leasedStore) LoadAttachNote(ctx context.Context) (string, error) {
 		return note.Ledger, nil
 	}
 	return "", nil
+}
+
+// SaveLossNote implements capability.Store. The note's key is NAME/losses.
+func (s leasedStore) SaveLossNote(ctx context.Context, text string) error {
+	return s.saveTextNote(ctx, kindLosses, text)
+}
+
+// searchedNote is the result of a search for a note.
+type searchedNote struct {
+	topic topicID
+	epoch int32 // a new leader may truncate the log
+	end   int64 // the offsets before it were searched
+	value []byte
+}
+
+// LoadLossNote implements capability.Store.
+func (s leasedStore) LoadLossNote(ctx context.Context) (string, error) {
+	if err := s.withSession(ctx, s.searchLossNote); err != nil || s.lossNote.value == nil {
+		return "", err
+	}
+	note, err := decode(kindLosses, s.lossNote.value)
+	if err != nil {
+		return "", message.Config(fault.CodeConfig, err,
+			fmt.Sprintf("cannot read the note of missing rows from record %q of topic %q", key(s.cfg.Name, kindLosses), s.cfg.Topic),
+			advice.Risk("The checkpoint is not affected."),
+			advice.Do("If a newer version of outboxd saved it, run that version. Otherwise write a tombstone with its key; purging then forgets which rows it has found missing."))
+	}
+	return note.Ledger, nil
+}
+
+// searchLossNote brings s.lossNote up to date. Most connectors have no such note, and only the whole log shows that. So
+// a later search reads just the offsets that have been added.
+func (s *Store) searchLossNote(ses *session) error {
+	if !ses.topic.exists {
+		s.lossNote = searchedNote{}
+		return nil
+	}
+	end, err := ses.offset(sarama.OffsetNewest)
+	if err != nil {
+		return err
+	}
+	k, last := key(s.cfg.Name, kindLosses), s.lossNote
+	var found *scan
+	if last.topic == ses.topic && last.epoch == ses.epoch && last.end <= end {
+		found = ses.newScan(end, k)
+		found.end = end
+		err = found.readWindow(last.end, end)
+	} else {
+		last.value = nil
+		found, err = s.findNote(ses, kindLosses)
+	}
+	if err != nil {
+		return err
+	}
+	if found.newest[k] != nil { // a note, or its tombstone
+		last.value = found.value(k)
+	}
+	s.lossNote = searchedNote{topic: ses.topic, epoch: ses.epoch, end: end, value: last.value}
+	return nil
 }

@@ -10,10 +10,11 @@
 //	NAME/ledger     the ledger, if it is too long for the checkpoint record
 //	NAME/purged     a note of when rows were last purged
 //	NAME/attached   a note of the Postgres partitions that hold no rows from before their ATTACH
+//	NAME/losses     a note of the rows that purging has found missing, and of those that were given up
 //	NAME/writer/…   a claim; see Fencing
 //
 // The first save writes the checkpoint and the marker in one batch. Later saves write the checkpoint and, in the same
-// batch, the parked entries and the ledger if they changed. The two notes are written independently. The marker stays
+// batch, the parked entries and the ledger if they changed. The notes are written independently. The marker stays
 // until Delete, which distinguishes a lost checkpoint from a first start (the engine's invariant I6). A write that got
 // no response is in doubt; the type producer explains why it cannot overwrite a later one.
 //
@@ -81,6 +82,7 @@ type Store struct {
 	parked        map[string]checkpoint.Parked // the parked entries in the topic, by ID
 	parkedInDoubt map[string]bool              // the IDs of those that a failed save may have written or deleted
 	ledger        ledgerRecord
+	lossNote      searchedNote
 }
 
 // Open returns a store without connecting. The brokers may have to be waited for, so the topic is validated at first

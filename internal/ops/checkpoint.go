@@ -273,7 +273,10 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace b
 		}
 
 		// Copy the notes even if the target had the checkpoint already, because an earlier run may have ended here.
-		if err := copyAttachNote(ctx, origin, target); err != nil {
+		if err := copyNote(ctx, origin.LoadLossNote, target.SaveLossNote); err != nil {
+			return err
+		}
+		if err := copyNote(ctx, origin.LoadAttachNote, target.SaveAttachNote); err != nil {
 			return err
 		}
 		if purgeNote.At.IsZero() { // there is no such note
@@ -284,12 +287,12 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace b
 	return saved, copied, err
 }
 
-func copyAttachNote(ctx context.Context, from, to components.Store) error {
-	text, err := from.LoadAttachNote(ctx)
+func copyNote(ctx context.Context, load func(context.Context) (string, error), save func(context.Context, string) error) error {
+	text, err := load(ctx)
 	if err != nil || text == "" {
 		return err
 	}
-	return to.SaveAttachNote(ctx, text)
+	return save(ctx, text)
 }
 
 // copyTo saves original in target, which is the store in to.Checkpoint.

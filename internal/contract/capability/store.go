@@ -24,7 +24,7 @@ type Store interface {
 	// replace it.
 	Salvage(ctx context.Context) ([]checkpoint.Parked, error)
 
-	// Both kinds of notes can be saved without a lease, and Delete removes them.
+	// Each kind of note can be saved without a lease, and Delete removes them all.
 
 	// LoadPurgeNote returns the zero note if none was saved.
 	LoadPurgeNote(ctx context.Context) (PurgeNote, error)
@@ -34,6 +34,12 @@ type Store interface {
 	// ATTACH. It returns "" if there is none or it is damaged, which only keeps rows from being purged.
 	LoadAttachNote(ctx context.Context) (string, error)
 	SaveAttachNote(ctx context.Context, text string) error
+
+	// LoadLossNote returns the stored form of an evidence.Losses, or "" if none was saved. A damaged note is an error,
+	// because it may have kept rows from being purged. Loading it again costs only what the store has received since,
+	// even after Close.
+	LoadLossNote(ctx context.Context) (string, error)
+	SaveLossNote(ctx context.Context, text string) error
 }
 
 // PurgeNote says which rows outboxd itself may have deleted. The zero value means none.

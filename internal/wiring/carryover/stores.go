@@ -28,7 +28,7 @@ var (
 	// checkpointName matches the names of the topics and files that are worth searching for a checkpoint.
 	checkpointName = regexp.MustCompile(`(?i)checkpoint|outboxd`)
 	// otherFile matches the files beside a checkpoint that are not checkpoints.
-	otherFile = regexp.MustCompile(`\.(purged|attached|tmp|probe)(-\w+)?$`)
+	otherFile = regexp.MustCompile(`\.(purged|attached|losses|tmp|probe)(-\w+)?$`)
 )
 
 // ErrTopicsUnknown means that the brokers did not list their topics, so that only files were searched.
