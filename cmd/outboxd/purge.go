@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
@@ -40,7 +42,11 @@ from OUTBOXD_COLUMN_TIMESTAMP if it holds a Unix time.
 
 Rows that predate the checkpoint's ledger are unknown (unverified).
 --since or --from-id states that from there on they were left to this connector.
-It also deletes the rows of a topic that no longer exists.
+
+Rows that were found missing, or that went to an earlier cluster, topic or key,
+stay until they have a record or are given up. The output has the NAME for
+--give-up, which also holds for later purges. Without --older-than, it deletes
+nothing itself.
 
 --include-left-out also deletes the rows that the first start left out. outboxd
 never published them, so use it only if something else did, such as a poller.`,
@@ -60,6 +66,7 @@ never published them, so use it only if something else did, such as a poller.`,
 	f.BoolVar(&o.IncludeLeftOut, "include-left-out", false, "also delete excluded (left-out) rows, which outboxd never published")
 	f.StringVar(&o.since, "since", "", "also delete unknown (unverified) rows created at or after `TIME`")
 	f.StringVar(&o.Boundary.FromID, "from-id", "", "also delete unknown (unverified) rows with this `ID` or a higher one")
+	f.StringArrayVar(&o.GiveUp, "give-up", nil, "let purging delete the rows of the earlier settings or the loss with this `NAME`")
 	f.BoolVar(&o.DryRun, "dry-run", false, "report what would be deleted, and change nothing")
 	p.addChangeFlags(cmd)
 	return cmd
@@ -67,10 +74,11 @@ never published them, so use it only if something else did, such as a poller.`,
 
 // parse validates the flags that do not depend on the configuration.
 func (o *purgeOptions) parse(cmd *cobra.Command) (err error) {
-	if o.olderThan == "" {
+	o.OnlyGiveUp = len(o.GiveUp) > 0 && !cmd.Flag("older-than").Changed
+	if o.olderThan == "" && !o.OnlyGiveUp {
 		return usageError("purge: --older-than AGE is required, such as 7d")
 	}
-	o.OlderThan, err = cmdline.ParseDuration(o.olderThan)
+	o.OlderThan, err = cmdline.ParseDuration(cmp.Or(o.olderThan, "0s"))
 	if err != nil || o.OlderThan < 0 {
 		return usageError("purge: --older-than %q is not an age such as 7d, 12h or 0s", o.olderThan)
 	}
@@ -108,13 +116,7 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 	}
 
 	if !o.DryRun {
-		which := "has delivered"
-		if o.IncludeLeftOut {
-			which = "has delivered, or has left out and never published,"
-		}
-		question := fmt.Sprintf("Delete the rows of %s that %q %s and that are older than %s?",
-			cmp.Or(o.table, "the outbox tables"), p.cfg.Name, which, o.olderThan)
-		if err := p.requireConfirmation("purge", question); err != nil {
+		if err := p.requireConfirmation("purge", o.question(p.cfg.Name)); err != nil {
 			return err
 		}
 		p.enableAuditLog()
@@ -137,10 +139,66 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 		"deleted":  total.deleted,
 		"kept":     total.kept,
 		"archive":  o.ArchiveTo,
-		"tables":   results,
+		"tables":   append([]*purge.TableResult{}, results...),
 	}
-	printErr := p.printResult(summary, total.headline(o.DryRun, complete)+"\n"+purgeText(results, o.Options))
-	return cmp.Or(err, printErr)
+	fix := p.addEnvFile(evidence.Advise(offersOf(results), o.repeatedFlags()))
+	if p.json && len(fix.Steps) > 0 {
+		p.log.Warn("some rows are kept until they have a record here, or are given up", zap.Stringer("fix", fix))
+	}
+	text := total.headline(o.DryRun, complete) + "\n" + purgeText(results, o.Options) + message.Format(fix.Steps)
+	if o.OnlyGiveUp {
+		text = givenUpText(o)
+	}
+	return cmp.Or(err, p.printResult(summary, text))
+}
+
+// question asks for the operator's confirmation.
+func (o purgeOptions) question(connector string) string {
+	givenUp := strings.Join(o.GiveUp, " and ")
+	if o.OnlyGiveUp {
+		return fmt.Sprintf("Let purging delete the rows of %s, although %q has no records of them?", givenUp, connector)
+	}
+	which := "has delivered"
+	if o.IncludeLeftOut {
+		which = "has delivered, or has left out and never published,"
+	}
+	question := fmt.Sprintf("Delete the rows of %s that %q %s and that are older than %s", cmp.Or(o.table, "the outbox tables"), connector, which, o.olderThan)
+	if givenUp != "" {
+		question += ", and from now on those of " + givenUp + " although they have no records"
+	}
+	return question + "?"
+}
+
+// repeatedFlags returns the flags that a suggested purge must have too, so that it deletes nothing that this one keeps.
+func (o purgeOptions) repeatedFlags() string {
+	flags := " --older-than " + cmdline.ShellWord(o.olderThan)
+	if o.table != "" {
+		flags += " --table " + cmdline.ShellWord(o.table)
+	}
+	if o.ArchiveTo != "" {
+		flags += " --archive-to " + cmdline.ShellWord(o.ArchiveTo)
+	}
+	return flags
+}
+
+func givenUpText(o purgeOptions) string {
+	names := strings.Join(o.GiveUp, " and ")
+	if o.DryRun {
+		return "Dry run: would give up " + names + ".\n"
+	}
+	return "Gave up " + names + ". Purging deletes those rows once they are old enough.\n"
+}
+
+// offersOf returns each offer once, although it may have rows of several tables.
+func offersOf(results []*purge.TableResult) (offers []evidence.Offer) {
+	for _, r := range results {
+		for _, offer := range r.Offers {
+			if !slices.ContainsFunc(offers, func(o evidence.Offer) bool { return o.Name == offer.Name }) {
+				offers = append(offers, offer)
+			}
+		}
+	}
+	return offers
 }
 
 // purgeTotal adds up the results of all tables.
@@ -191,7 +249,8 @@ var keptReasons = map[purge.Reason]string{
 	purge.Reason(evidence.ReasonGap):     "in the table when a part of the log was passed over; stop the connector and run `outboxd recover` to examine them",
 	purge.Unverified:                     "older than the ledger, or left in doubt by a recovery or by many updates, and so possibly unpublished",
 	purge.Reason(evidence.ReasonAltered): "changed after their insert, which is all that was published",
-	purge.Reason(evidence.ReasonMissing): "Kafka has no record with their payloads",
+	purge.Missing:                        "Kafka has no record with their payloads",
+	purge.Earlier:                        "they went, or may have gone, to an earlier cluster, topic or key, and have no record here",
 
 	source.DoubtFiltered: "may have been omitted by the publication's row filter",
 	source.DoubtUnlogged: "the connector has not read them from the log",
@@ -215,7 +274,7 @@ func purgeText(results []*purge.TableResult, o purge.Options) string {
 		fmt.Fprintf(&b, ", %s %s\n", kept, plural(r.Kept.Total(), "old row"))
 		for _, reason := range slices.Sorted(maps.Keys(r.Kept)) {
 			fmt.Fprintf(&b, "  %d %s: %s\n", r.Kept[reason], statusOfReason(reason), keptReasons[reason])
-			if fix := purge.KeptFixes[reason]; fix != "" {
+			if fix := purge.KeptFixes[reason]; fix != "" && (reason != purge.Missing || len(r.Offers) == 0) {
 				fmt.Fprintf(&b, "    %s\n", fix)
 			}
 		}

@@ -21,6 +21,7 @@ var reasonStatuses = map[evidence.Reason]string{
 	evidence.ReasonSkipped:        "excluded (skipped)",
 	evidence.ReasonLeftOut:        "excluded (left out)",
 	evidence.ReasonMissing:        "missing",
+	evidence.ReasonEarlier:        "delivered (earlier settings)",
 	evidence.ReasonAltered:        "delivered (altered)",
 	evidence.ReasonNeverRead:      "unknown (not read from the log)",
 	source.DoubtFiltered:          "unknown (row filter)",

@@ -22,6 +22,7 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
 	"github.com/outboxd/outboxd/internal/delivery/spill"
 	"github.com/outboxd/outboxd/internal/delivery/verify"
+	"github.com/outboxd/outboxd/internal/evidence"
 )
 
 // verifyOptions holds the flags of `outboxd verify`. Most are stored directly in verify.Options.
@@ -30,6 +31,7 @@ type verifyOptions struct {
 	since, until, table, out string
 	allowDuplicates          bool
 	wait                     waitFlag
+	giveUp                   advice.Advice // for the report's offers
 }
 
 func newVerifyCommand(p *process) *cobra.Command {
@@ -116,6 +118,7 @@ func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 	}
 
 	// The report is printed even if the verification has failed. failure then determines the exit code.
+	o.giveUp = p.addEnvFile(evidence.AdviseGivingUp(report.Offers, ""))
 	text, failure := verifyText(report, answers, found.shown(), o)
 	if err := p.printResult(map[string]any{"report": report, "examples": found.shown()}, text); err != nil {
 		return err

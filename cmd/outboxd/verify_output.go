@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/verify"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -106,7 +107,9 @@ func caveatsText(r compare.Report, o verifyOptions) string {
 	}
 	if o.Against == "" {
 		count(r.Counts[compare.Expired]-r.Elsewhere, "event", "delivered (expired from Kafka)")
-		count(r.Earlier, "event", "delivered with earlier settings; to send all events again with today's, run: outboxd replay --where true")
+		const resend = "; to send all events again with today's, run: outboxd replay --where true"
+		count(r.Earlier-r.Elsewhere, "event", "delivered with earlier settings"+resend)
+		count(r.Elsewhere, "event", "delivered with earlier settings to another cluster, topic or key, with no record here"+resend)
 		count(r.Counts[compare.Compacted], "event", "delivered (compacted)")
 		count(r.Counts[compare.Extra], "record", "without a row (purged, deleted or another producer's)")
 	} else {
@@ -131,6 +134,9 @@ func caveatsText(r compare.Report, o verifyOptions) string {
 	}
 	for _, t := range r.OpenTransactions {
 		fmt.Fprintf(&b, "%s ends in an open transaction: records after its start were not read\n", t)
+	}
+	if r.Counts[compare.Missing] == 0 { // otherwise they are in the fix, after the way that loses nothing
+		b.WriteString(message.Format(o.giveUp.Steps))
 	}
 	return b.String()
 }

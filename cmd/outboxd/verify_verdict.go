@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -149,7 +150,8 @@ func recoverFix(r compare.Report) advice.Advice {
 	if !r.MovedAt.IsZero() {
 		moved = advice.Run(recovery.MovedText(r.MovedAt)+", stop the connector and run:", "outboxd recover --since "+r.MovedAt.Format(time.RFC3339Nano))
 	}
-	if len(r.MissingTopics) > 0 {
+	missing := slices.DeleteFunc(slices.Clone(r.Offers), func(o evidence.Offer) bool { return !o.Missing })
+	if retired = evidence.AdviseGivingUp(missing, ""); len(missing) == 0 && len(r.MissingTopics) > 0 {
 		retired = advice.Do("If a topic was deleted on purpose, `outboxd purge --older-than AGE --dry-run` prints the command that deletes its rows.")
 	}
 	publish := advice.Run("To publish the rows that Kafka lacks, stop the connector and run:", command)

@@ -21,6 +21,8 @@ type Row struct {
 	// Rank orders the rows of a table, as source.Listed.Rank does. If InLog is set, it orders the rows of the log.
 	Rank  int64
 	InLog bool
+
+	Location Location // set by a comparison with Kafka
 }
 
 // Audit finds rows that the connector never read, although its position has passed them. That happens if rows reach a
@@ -37,6 +39,10 @@ type Audit struct {
 	census       *tally.Census
 	cleanup      Cleanup
 	tables       map[string]*auditedTable
+
+	copies copyEnds
+	// These have the keys of the periods and incidents that have a row without a record, or a missing one.
+	keptFor, missingFor map[string]bool
 
 	// These describe the rows that were read, but that Kafka lacks.
 	oldestVanished time.Time // by creation time
@@ -66,6 +72,9 @@ func NewAudit(p *Proof, cleanup Cleanup) *Audit {
 		census:       tally.NewCensus(p.state.tally, p.counted),
 		cleanup:      cleanup,
 		tables:       map[string]*auditedTable{},
+		copies:       copyEnds{},
+		keptFor:      map[string]bool{},
+		missingFor:   map[string]bool{},
 	}
 	if age := cleanup.PurgeAfter; age != nil && *age > 0 {
 		a.census.SetPurgeCutoff(time.Now().Add(-*age))
@@ -124,7 +133,12 @@ func (a *Audit) Found(row Row) {
 
 // VerdictFor returns the status of a row without a record. The checkpoint of p is the audit's or a later one.
 func (a *Audit) VerdictFor(p *Proof, row Row, record Record) Verdict {
-	return a.decide(row, a.evidence(p, row, record))
+	e := a.evidence(p, row, record)
+	v := a.decide(row, e)
+	if v.GivenUp && e.Loss.isKnown {
+		return Verdict{Status: Excluded, Reason: ReasonMissing}
+	}
+	return v
 }
 
 // decide returns the verdict on a row, with what its provenance adds.
@@ -133,6 +147,12 @@ func (a *Audit) decide(row Row, e rowEvidence) Verdict {
 	v.Earlier = v.Status == Delivered && e.Elsewhere
 	if v.Earlier && e.Altered {
 		v.Reason = ReasonAltered
+	}
+	v.GivenUp = v.Status == Delivered && e.Loss.isGivenUp
+	v.Elsewhere = e.Loss.elsewhere
+	if key := e.Loss.keptFor; key != "" && (v.Status == Delivered || v.Status == Missing) {
+		a.keptFor[key] = true
+		a.missingFor[key] = a.missingFor[key] || v.Status == Missing
 	}
 	if v.Reason == ReasonVanished {
 		a.oldestVanished = earliest(a.oldestVanished, row.Created)

@@ -14,17 +14,28 @@ type Objection struct {
 	Waivable bool
 	// Updated means that the row's record shows an update which the ledger should remember, to outlast that record.
 	Updated bool
+	// Lost means that the row is missing, and that the loss note should remember that.
+	Lost bool
+	// KeptFor is the key of the period or incident that an operator can give up, or "". See OffersFor.
+	KeptFor string
+}
+
+// A Sighting is what Kafka shows about a row that is about to be purged or marked.
+type Sighting struct {
+	Record   Record
+	Location Location
 }
 
 // IgnoresAbsence reports whether ObjectionTo is the same for a row whether or not it lacks a record. A search for that
 // record then need not be thorough.
-func (p *Proof) IgnoresAbsence(t *source.Table, row *source.Candidate) bool {
+func (p *Proof) IgnoresAbsence(t *source.Table, row *source.Candidate, _ string) bool {
 	v := p.provenanceOf(t, row.ID, row.Created, time.Time{})
 	return v.elsewhere || v.altered == source.Member
 }
 
 // ObjectionTo returns the objection to purging or marking a row, given what Kafka shows about it.
-func (p *Proof) ObjectionTo(t *source.Table, row *source.Candidate, record Record) Objection {
+func (p *Proof) ObjectionTo(t *source.Table, row *source.Candidate, seen Sighting) Objection {
+	record := seen.Record
 	if record == Present { // if it was updated, that was undone, or the row was replayed
 		return Objection{}
 	}
@@ -37,7 +48,7 @@ func (p *Proof) ObjectionTo(t *source.Table, row *source.Candidate, record Recor
 		return Objection{Reason: ReasonMissing}
 	case (record == Absent || record == NoTopic) && !v.elsewhere:
 		givenUp := p.state.ledger.Lookup(name, row.ID, row.Created).Accepted // in a recovery
-		return Objection{Reason: ReasonMissing, Waivable: record == NoTopic || givenUp || v.maybeListedWrongly}
+		return Objection{Reason: ReasonMissing, Waivable: givenUp, Lost: !givenUp}
 	case v.altered == source.Member:
 		return Objection{Reason: ReasonAltered, Waivable: v.maybeListedWrongly}
 	case record == Differs && !v.otherValue && !foreign && !p.today.UpdatesIntended:
@@ -46,4 +57,93 @@ func (p *Proof) ObjectionTo(t *source.Table, row *source.Candidate, record Recor
 		return Objection{Reason: ReasonUnverified, Waivable: true}
 	}
 	return Objection{}
+}
+
+// keeping is what the periods and the loss note say about a candidate, in case it has no record.
+type keeping struct {
+	Objection      // zero if they do not keep it
+	excused   bool // they account for the absence of its record
+	givenUp   bool
+}
+
+func (p *Proof) keepingOf(l *Losses, t *source.Table, candidate *source.Candidate, topic string) (k keeping) {
+	places := p.placesOf(t)
+	row := Row{Table: places.name, ID: candidate.ID, Created: candidate.Created, Location: Location{Topic: topic}}
+	if i := l.incidentOf(row); i != nil {
+		if !i.GivenUp {
+			k.Objection = Objection{Reason: ReasonMissing, KeptFor: i.key()}
+		}
+		k.excused, k.givenUp = true, i.GivenUp
+		return k
+	}
+
+	own, later := places.find(row.ID, row.Created)
+	if own != nil && !l.isGivenUp(own) {
+		k.Objection, k.excused = Objection{Reason: ReasonEarlier, KeptFor: own.key}, true
+		if own.lost && !own.Rows.Unbounded() {
+			k.Reason = ReasonMissing
+		}
+		return k
+	}
+	if own != nil && l.excuses(own) {
+		k.excused, k.givenUp = true, true
+	}
+	for _, place := range later {
+		if place != nil && place.hasRows && !l.isGivenUp(place) {
+			k.Objection = Objection{Reason: ReasonEarlier, KeptFor: place.key}
+			break
+		}
+	}
+	return k
+}
+
+// PurgingIgnoresAbsence is IgnoresAbsence for ObjectionToPurging. topic is where the row's record belongs.
+func (p *Proof) PurgingIgnoresAbsence(l *Losses, t *source.Table, row *source.Candidate, topic string) bool {
+	return p.keepingOf(l, t, row, topic).excused || p.IgnoresAbsence(t, row, topic)
+}
+
+// ObjectionToPurging is ObjectionTo, but asks for more proof, because deleting is final. A row without a record may go
+// only if it was published to today's place and was never seen to be missing, or if an operator has given it up.
+func (p *Proof) ObjectionToPurging(l *Losses, t *source.Table, row *source.Candidate, seen Sighting) Objection {
+	if seen.Record == Present || seen.Record == Differs || seen.Record == OnlyReference {
+		return p.ObjectionTo(t, row, seen)
+	}
+	k := p.keepingOf(l, t, row, seen.Location.Topic)
+	if k.excused {
+		seen.Record = MayBeGone
+	}
+	o := p.ObjectionTo(t, row, seen)
+	switch {
+	case o.Reason != "" && !o.Waivable:
+		return o
+	case k.Reason != "":
+		return k.Objection
+	case k.givenUp && p.isListedByRelease(t): // release 0.5.0 has listed the row for lack of its record
+		return Objection{}
+	}
+	return o
+}
+
+// NoteCopy remembers that a row which is about to be purged shows its topic to be a copy, and reports whether that has
+// changed the note. Without it, nothing would show later that the copy lacks its end.
+func (p *Proof) NoteCopy(l *Losses, t *source.Table, row *source.Candidate, seen Sighting) bool {
+	places := p.placesOf(t)
+	if own, _ := places.find(row.ID, row.Created); own == nil || l.isGivenUp(own) {
+		return false
+	}
+	if l.stored.Copies == nil {
+		l.stored.Copies = copyEnds{}
+	}
+	return l.stored.Copies.add(places, Row{Table: places.name, ID: row.ID, Created: row.Created, Location: seen.Location})
+}
+
+// WentElsewhere reports whether a row was published to an earlier place.
+func (p *Proof) WentElsewhere(t *source.Table, row *source.Candidate) bool {
+	own, _ := p.placesOf(t).find(row.ID, row.Created)
+	return own != nil
+}
+
+func (p *Proof) isListedByRelease(t *source.Table) bool {
+	record := p.placesOf(t).record
+	return record != nil && record.AlteredByRelease
 }

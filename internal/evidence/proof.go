@@ -114,6 +114,19 @@ func WithoutLog(
 	return p, err
 }
 
+// Consult is State.Consult.
+func (p *Proof) Consult(losses func() *Losses, report bool) { p.state.Consult(losses, report) }
+
+func (p *Proof) losses() *Losses {
+	if p.state.losses == nil {
+		return &Losses{}
+	}
+	return p.state.losses()
+}
+
+// Offers is State.Offers.
+func (p *Proof) Offers(l *Losses) []Offer { return p.state.Offers(l) }
+
 // lookUp returns what the ledger says about a row.
 func (p *Proof) lookUp(row Row) ledger.Match {
 	return p.state.ledger.Lookup(row.Table, row.ID, row.Created)

@@ -20,6 +20,8 @@ type Today struct {
 	// Brokers are the configured addresses, and ClusterID asks them for their cluster's id. They may be empty.
 	Brokers   []string
 	ClusterID func(context.Context) (string, error)
+	// Printed means that the sink is standard output.
+	Printed bool
 	// UpdatesIntended is an explicit OUTBOXD_ON_UPDATE=ignore.
 	UpdatesIntended bool
 }
@@ -29,6 +31,12 @@ type Today struct {
 // It is another only if both its addresses and its id are. One that was recreated at a known address has lost its
 // records, and so counts as the same. So does one that cannot be asked.
 func (t Today) cluster(ctx context.Context, last ledger.Cluster) ledger.Cluster {
+	switch {
+	case t.Printed:
+		return ledger.Cluster{ID: ledger.Stdout}
+	case last.ID == ledger.Stdout: // whatever the cluster is, it must not pass for that
+		last.ID = ledger.Other
+	}
 	if t.ClusterID == nil {
 		return last
 	}
@@ -53,8 +61,9 @@ type todaysSettings struct {
 type tableVersion struct {
 	table    *source.Table
 	name     string
-	settings Settings // without the cluster
-	recorded bool     // for a Recorder: the ledger has been compared with it
+	settings Settings     // without the cluster
+	recorded bool         // for a Recorder: the ledger has been compared with it
+	places   *tablePlaces // for a Proof: caches placesOf
 }
 
 // version returns the settings of one version of a table. It allocates only the first time.
@@ -100,6 +109,13 @@ func (p *Proof) HasOtherSettings(t *source.Table) bool {
 	name, today := p.today.of(t)
 	record := p.state.ledger.Tables[name]
 	return record != nil && record.Current(today).Disagree(today)
+}
+
+// HasOtherPlace is HasOtherSettings for all but the format.
+func (p *Proof) HasOtherPlace(t *source.Table) bool {
+	name, today := p.today.of(t)
+	record := p.state.ledger.Tables[name]
+	return record != nil && record.Current(today).OtherPlace(today)
 }
 
 // HadSettings reports whether today's settings for a table are those of an earlier period.
@@ -187,7 +203,7 @@ func (p *Proof) provenanceOf(t *source.Table, id []byte, created, recordAt time.
 		}
 	}
 	if !own.Known() {
-		own = current
+		own = record.Settings // those of a recovery, if it was the last to publish
 	}
 	v.elsewhere = own.OtherPlace(today)
 	v.otherValue = v.otherValue || v.otherProgram || own.OtherValue(today) || current.OtherPayload(today)
@@ -202,18 +218,76 @@ func (p *Proof) provenanceOf(t *source.Table, id []byte, created, recordAt time.
 	return v
 }
 
-// applyProvenance withdraws what Kafka cannot show about a row, and adds what the periods show.
+// applyProvenance withdraws what Kafka cannot show about a row, and adds what the periods and the loss note show.
 func (a *Audit) applyProvenance(p *Proof, row Row, e *rowEvidence) {
-	v := p.provenanceOf(a.ensureTable(row.Table).table, row.ID, row.Created, time.Time{})
-	if v.elsewhere && (e.Record == Absent || e.Record == Overdue) {
+	t := a.ensureTable(row.Table).table
+	v := p.provenanceOf(t, row.ID, row.Created, time.Time{})
+	unexplained := e.Record == Absent || e.Record == Overdue
+	wasPublished := !row.InLog && e.Side != AfterPosition && !e.wasNeverRead()
+	if wasPublished && (unexplained || e.Record == MayBeGone || e.Record == Superseded) {
+		e.Loss = a.lossOf(p, t, row, v.elsewhere, unexplained)
+	}
+	switch {
+	case e.Loss.isOpen && p.state.reportsLosses:
+		e.Record = Absent
+	case unexplained && (v.elsewhere || e.Loss.isKnown):
 		e.Record = MayBeGone
 		e.Elsewhere = true
 		e.Altered = v.altered == source.Member
 	}
-	e.Unrecorded = v.unrecorded
+	e.Unrecorded = v.unrecorded && !e.Loss.isKnown
 	if v.listed && !e.Ledger.InGap && !e.mayBeAnotherRow() {
 		e.Tally = tally.Read
 	}
+}
+
+// loss is what the periods and the loss note show about a row that has no record.
+type loss struct {
+	keptFor   string // the key of its period or incident, unless that was given up
+	isKnown   bool   // consumers of today's topic never had its event, or may have lost it
+	isOpen    bool   // and nobody has given it up
+	isGivenUp bool   // its period or incident was, whether or not that is a loss
+	elsewhere bool   // it is about a period
+}
+
+// lossOf returns the loss of a row without a record. unexplained means that neither retention nor compaction explains
+// the absence.
+func (a *Audit) lossOf(p *Proof, t *source.Table, row Row, elsewhere, unexplained bool) loss {
+	note := p.losses()
+	if i := note.incidentOf(row); i != nil {
+		if i.GivenUp {
+			return loss{isKnown: true, isGivenUp: true}
+		}
+		return loss{keptFor: i.key(), isKnown: true, isOpen: true}
+	}
+	if !elsewhere {
+		return loss{}
+	}
+	place, _ := p.placesOf(t).find(row.ID, row.Created)
+	if place == nil {
+		return loss{}
+	}
+	isKnown := place.lost || (unexplained && followsCopy(place, row, a.copies, note.stored.Copies))
+	if note.isGivenUp(place) {
+		return loss{isKnown: isKnown, isGivenUp: true, elsewhere: true}
+	}
+	return loss{keptFor: place.key, isKnown: isKnown, isOpen: isKnown, elsewhere: true}
+}
+
+// NoteCopy must be called for each row that has a record, before the first verdict.
+func (a *Audit) NoteCopy(p *Proof, row Row) {
+	if t := a.ensureTable(row.Table).table; t != nil {
+		a.copies.add(p.placesOf(t), row)
+	}
+}
+
+// Offers returns what an operator can give up of the rows that have got a verdict.
+func (a *Audit) Offers(p *Proof) []Offer {
+	offers := OffersFor(p.Offers(p.losses()), a.keptFor)
+	for i := range offers {
+		offers[i].Missing = offers[i].Missing || len(OffersFor(offers[i:i+1], a.missingFor)) > 0
+	}
+	return offers
 }
 
 // mayBeAnotherRow reports whether the tally denies, or doubts, that this is the row that was read with its id.

@@ -158,8 +158,8 @@ func TestObjections(t *testing.T) {
 		{id: today, record: Present},
 		{id: today, record: MayBeGone},
 		{id: today, record: Differs, want: Objection{Reason: ReasonAltered, Updated: true}},
-		{id: today, record: Absent, want: Objection{Reason: ReasonMissing}},
-		{id: today, record: NoTopic, want: Objection{Reason: ReasonMissing, Waivable: true}},
+		{id: today, record: Absent, want: Objection{Reason: ReasonMissing, Lost: true}},
+		{id: today, record: NoTopic, want: Objection{Reason: ReasonMissing, Lost: true}},
 		{id: today, listed: true, record: MayBeGone, want: Objection{Reason: ReasonAltered}},
 		{id: today, listed: true, record: Present},
 		{id: elsewhere, record: Absent},
@@ -167,10 +167,10 @@ func TestObjections(t *testing.T) {
 		{id: elsewhere, listed: true, byRelease: true, record: Absent, want: Objection{Reason: ReasonUnverified, Waivable: true}},
 		{id: ofRelease, listed: true, record: MayBeGone, want: Objection{Reason: ReasonAltered}},
 		{id: elsewhere, listed: true, record: Absent, want: Objection{Reason: ReasonAltered}},
-		{id: ofRelease, record: Absent, want: Objection{Reason: ReasonMissing}},
-		{id: ofRelease, listed: true, byRelease: true, record: Absent, want: Objection{Reason: ReasonMissing, Waivable: true}},
+		{id: ofRelease, record: Absent, want: Objection{Reason: ReasonMissing, Lost: true}},
+		{id: ofRelease, listed: true, byRelease: true, record: Absent, want: Objection{Reason: ReasonMissing, Lost: true}},
 		{id: imported, record: Differs},
-		{id: imported, record: Absent, want: Objection{Reason: ReasonMissing}},
+		{id: imported, record: Absent, want: Objection{Reason: ReasonMissing, Lost: true}},
 	} {
 		var row source.RowSet
 		row.Add([]byte(c.id), time.Time{})
@@ -188,7 +188,7 @@ func TestObjections(t *testing.T) {
 				record.Altered, record.AlteredByRelease = row, c.byRelease
 			}
 		})
-		if got := p.ObjectionTo(publishedTable, &source.Candidate{ID: []byte(c.id)}, c.record); got != c.want {
+		if got := p.ObjectionTo(publishedTable, &source.Candidate{ID: []byte(c.id)}, Sighting{Record: c.record}); got != c.want {
 			t.Errorf("%+v: got %+v", c, got)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -48,11 +48,33 @@ func (r *Recorder) recordSettings(ctx context.Context) {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	left := map[string]bool{}
 	for _, t := range tables {
-		r.changeSettingsLocked(t, listed)
+		if r.changeSettingsLocked(t, listed) {
+			name, _ := r.today.of(t)
+			if record := r.state.ledger.Tables[name]; len(record.Periods) > 0 {
+				left[record.Periods[len(record.Periods)-1].Key(name)] = true
+			}
+		}
 	}
 	r.state.ledger.SetCluster(r.today.cluster)
 	r.encodingStale = true
+	if len(left) > 0 {
+		r.logMove(OffersFor(r.state.Offers(&Losses{}), left))
+	}
+}
+
+// logMove says what becomes of the rows of the place that the connector has just left.
+func (r *Recorder) logMove(offers []Offer) {
+	switch {
+	case len(offers) == 0: // nothing was published there
+	case slices.ContainsFunc(offers, func(o Offer) bool { return o.Missing }):
+		r.cfg.Log.Warn("the events since the last change of the sink, cluster, topic or key are missing here; their rows are not purged",
+			zap.Stringer("fix", Advise(offers, "")))
+	default:
+		r.cfg.Log.Warn("the sink, cluster, topic or key has changed; earlier rows are purged only if they have a record here",
+			zap.Stringer("fix", advice.Join(advice.Do("If the change is a mistake, restore the setting and restart."), Advise(offers, ""))))
+	}
 }
 
 // listPublished returns the rows before the reader's last position, or nil if they cannot be listed.
@@ -76,37 +98,39 @@ func (r *Recorder) isWorthListing(t *source.Table, limit int64) bool {
 	name, today := r.today.of(t)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if record := r.state.ledger.Tables[name]; record == nil || !record.Current(today).Differ(today) {
+	if record := r.state.ledger.Tables[name]; record == nil || !record.Settings.Differ(today) {
 		return false
 	}
 	read := r.tally.readSoFar(name)
 	return read.Unbounded() || (0 < read.Count && read.Count <= limit)
 }
 
-// changeSettingsLocked makes today's settings those of a table. listed may have the rows that were published so far.
-func (r *Recorder) changeSettingsLocked(t *source.Table, listed map[string]source.RowSet) {
+// changeSettingsLocked makes today's settings those of a table. listed may have the rows that were published so far. It
+// reports whether this is the first start at another place.
+func (r *Recorder) changeSettingsLocked(t *source.Table, listed map[string]source.RowSet) (moved bool) {
 	name, today := r.today.of(t)
 	record := r.state.ledger.Tables[name]
 	if record == nil || !today.Known() {
-		return
+		return false
 	}
+	moved = record.Settings.OtherPlace(today) || record.BeforeRecovery.OtherPlace(today)
 	if record.BeforeRecovery.Known() {
-		record.Settings, record.BeforeRecovery = record.Current(today), Settings{}
+		record.BeforeRecovery = Settings{}
 		r.encodingStale = true
 	}
 	if record.Settings.Known() && !record.Settings.Differ(today) {
-		return
+		return moved
 	}
 	rows, isListed := listed[name]
 	if !isListed {
 		rows = r.tally.readSoFar(name)
 	}
-	if record.Settings.Known() {
+	if record.Settings.Known() && !moved {
 		r.cfg.Log.Info("the table is published with other settings from now on; its earlier events stay as they were delivered", zap.String("table", name))
 	}
-	record.EndPeriod(ledger.Period{Settings: record.Settings, Rows: rows, Until: r.tally.lastCommit()})
-	record.Settings = today
+	record.Change(today, rows, r.tally.lastCommit())
 	r.encodingStale = true
+	return moved
 }
 
 // untilNewVersion returns how many of rows precede the first of a table version that the ledger has not seen. A

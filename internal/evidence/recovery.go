@@ -62,6 +62,9 @@ type recoveredTable struct {
 	foreign source.RowSet // those of another program, whose exclusion the recovery removes
 	earlier source.RowSet // all, if the recovery ends a period
 
+	// filled says of each earlier place with a row, by its key, whether all its rows will have a record here.
+	filled map[string]bool
+
 	anyLeftOut  bool // the table still has a LeftOut row
 	anyIDReused bool // a newer row has the id of a row that was LeftOut, or in an accepted exclusion
 }
@@ -87,7 +90,7 @@ func (t *recoveredTable) followsDelivered(row Row) bool {
 
 func (r *Recovery) ensureTable(name string) *recoveredTable {
 	if r.tables[name] == nil {
-		r.tables[name] = &recoveredTable{}
+		r.tables[name] = &recoveredTable{filled: map[string]bool{}}
 	}
 	return r.tables[name]
 }
@@ -95,6 +98,8 @@ func (r *Recovery) ensureTable(name string) *recoveredTable {
 // Found notes that Kafka has a row's record.
 func (r *Recovery) Found(row Row) {
 	r.Audit.Found(row)
+	r.Audit.NoteCopy(r.Audit.initialProof, row)
+	r.notePlace(row, true)
 	r.noteDelivered(row)
 	t := r.ensureTable(row.Table)
 	isLast := !t.anyDelivered || row.Rank > t.lastDelivered
@@ -131,7 +136,7 @@ func (r *Recovery) endsPeriod(table string) bool {
 		return false
 	}
 	_, today := p.today.of(t)
-	return record.Current(today).Differ(today)
+	return record.Settings.Differ(today)
 }
 
 // noteDelivered remembers a row that is not published again, if another program or other settings have published it.
@@ -248,7 +253,8 @@ func (r *Recovery) Settle(row Row, f Finding, fate Fate) {
 	}
 
 	switch fate {
-	case Published: // nothing to note, because the engine adds it to the tally
+	case Published: // the engine adds it to the tally
+		r.notePlace(row, true)
 	case ExcludedAsGap:
 		t.gap.Add(row.ID, row.Created)
 	case ExcludedAsUnverified:
@@ -262,6 +268,7 @@ func (r *Recovery) Settle(row Row, f Finding, fate Fate) {
 func (r *Recovery) noteUnchanged(t *recoveredTable, row Row, f Finding) {
 	switch {
 	case f.Status != Excluded: // it is delivered or parked
+		r.notePlace(row, false)
 		r.noteDelivered(row)
 		r.newTally.Add(row.Table, row.ID, row.Traits)
 	case f.Reason == ReasonSkipped:
@@ -308,14 +315,59 @@ func (f recovered) applyTo(s *State) {
 // recordSettings records with which settings the recovery publishes a table.
 func (f recovered) recordSettings(record *ledger.Table, t *source.Table, now time.Time) {
 	name, today := f.recovery.Audit.initialProof.today.of(t)
-	if record.Settings = record.Current(today); !record.Settings.Differ(today) {
+	if !record.Settings.Differ(today) {
 		return
 	}
-	record.EndPeriod(ledger.Period{Settings: record.Settings, Rows: f.recovery.ensureTable(name).earlier, Until: now})
-	if record.Settings.Disagree(today) && !record.BeforeRecovery.Known() {
+	switch before := record.BeforeRecovery; {
+	case !before.Known() && record.Settings.Disagree(today):
 		record.BeforeRecovery = record.Settings
+	case before.Known() && !before.Disagree(today):
+		record.BeforeRecovery = Settings{}
 	}
-	record.Settings = today
+	rows, until := f.recovery.ensureTable(name).earlier, f.recovery.Audit.initialProof.state.LastCommit().UTC()
+	if rows.Unbounded() { // it must include the records that were sent after the last save
+		until = now
+	}
+	record.Change(today, rows, until)
+}
+
+// notePlace notes whether a row that went to an earlier place has a record here once the recovery has finished.
+func (r *Recovery) notePlace(row Row, hasRecord bool) {
+	table := r.Audit.ensureTable(row.Table).table
+	if table == nil {
+		return
+	}
+	if place, _ := r.Audit.initialProof.placesOf(table).find(row.ID, row.Created); place != nil {
+		filled := r.ensureTable(row.Table).filled
+		soFar, anyBefore := filled[place.key]
+		filled[place.key] = hasRecord && (soFar || !anyBefore)
+	}
+}
+
+// settles reports whether the recovery has examined every missing row of a table, with the connector's settings.
+func (r *Recovery) settles(table string) bool {
+	t := r.Audit.tables[table]
+	return r.Audit.initialProof.state.reportsLosses && t != nil && t.table != nil && !r.ChangesSettings(table)
+}
+
+// Finished returns the change to apply to the State once the missing rows are published. An earlier place whose rows all
+// have a record here then counts as today's, so that retention may remove those records like any others.
+func (r *Recovery) Finished() Fact { return finished{r} }
+
+type finished struct{ recovery *Recovery }
+
+func (f finished) applyTo(s *State) {
+	for name, t := range f.recovery.tables {
+		record := s.ledger.Tables[name]
+		if record == nil || !f.recovery.settles(name) {
+			continue
+		}
+		for i := range record.Periods {
+			if period, now := &record.Periods[i], record.Settings; t.filled[period.Key(name)] {
+				period.Settings.Cluster, period.Settings.Place, period.Settings.IDAt = now.Cluster, now.Place, now.IDAt
+			}
+		}
+	}
 }
 
 // rewriteExclusions replaces a table's exclusions with what the recovery has found.

@@ -34,6 +34,10 @@ type (
 type State struct {
 	ledger ledger.Ledger // the rows that were not published, such as "1 to 100 were left out, and 150 was skipped"
 	tally  tally.Tally   // the rows that were read, such as "every id from 101 to 200"
+
+	// See Consult.
+	losses        func() *Losses
+	reportsLosses bool
 }
 
 // Load returns the state of a checkpoint. An error means that a later version of outboxd has saved it, so that the
@@ -45,6 +49,14 @@ func Load(c checkpoint.Checkpoint) (*State, error) {
 		return &State{tally: tally.Tally{Partial: true}}, err
 	}
 	return &State{ledger: *l, tally: tally.Of(c)}, nil
+}
+
+// Consult makes an Audit's verdicts follow the loss note, which losses returns when a row lacks its record.
+//
+// With report, a row is Missing if the note has it, if the connector has come back from where it went, or if it follows
+// the end of a copy. Otherwise it is Delivered, so that it does not concern an automatic recovery.
+func (s *State) Consult(losses func() *Losses, report bool) {
+	s.losses, s.reportsLosses = losses, report
 }
 
 // Apply changes the state.

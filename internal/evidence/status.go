@@ -66,6 +66,7 @@ type rowEvidence struct {
 	// Elsewhere means that the row was published to another place than today's, so that Record is MayBeGone. Altered is
 	// set for such a row if the ledger lists it as updated.
 	Elsewhere, Altered bool
+	Loss               loss
 	Unrecorded         bool // it is unknown with which settings the row was published
 }
 

@@ -13,6 +13,10 @@ type Verdict struct {
 	Assumed bool
 	// Earlier is set for a Delivered row that went to another cluster or topic than today's, or with another key.
 	Earlier bool
+	// Elsewhere is the same for a row of any status, and even if retention would have removed its record here too.
+	Elsewhere bool
+	// GivenUp is set for a Delivered row that has no record, and that an operator has let purging delete.
+	GivenUp bool
 }
 
 // Assumption is what a Verdict takes for granted if Assumed is set.
@@ -59,9 +63,10 @@ const (
 	ReasonVanished   Reason = "vanished"    // the connector read it, but its topic has no trace of it
 	ReasonNoPosition Reason = "no_position" // nothing shows whether it is before or after the position
 
-	// These are the reasons of an Objection, and have the names of verify's findings.
-	ReasonAltered Reason = "altered" // the row was changed after its insert was published
-	ReasonMissing Reason = "missing" // Kafka should have a record of the row, and has none
+	// These are the reasons of an Objection.
+	ReasonAltered Reason = "altered"          // the row was changed after its insert was published
+	ReasonMissing Reason = "missing"          // Kafka should have a record of the row, and has none
+	ReasonEarlier Reason = "earlier_settings" // it went to an earlier place, and has no record in today's
 )
 
 // Explain says why a row is Excluded, Missing or Unknown, unless the status says it all.
@@ -76,6 +81,7 @@ var explanations = map[cause]string{
 	{Excluded, ReasonLeftOut}:    "left out at the first start, or older than a change of the row filter or row id",
 	{Excluded, ReasonGap}:        "given up in a recovery",
 	{Excluded, ReasonUnverified}: "left out by a recovery",
+	{Excluded, ReasonMissing}:    "it was missing, and was given up",
 	{Missing, ReasonGap}:         "it is in a part of the log that was passed over, or never entered the log",
 	{Missing, ReasonVanished}:    "it was published, but not to this topic, or the topic has lost it",
 	{Missing, ReasonUnverified}:  "it is older than the ledger, so it may have been left out on purpose",

@@ -195,6 +195,12 @@ func eventsOnceParked(ctx context.Context, c *config.Config) (evidence.RowIDs, e
 
 func describePurgeOptions(o PurgeOptions) string {
 	text := fmt.Sprintf("rows older than %s", o.OlderThan)
+	if o.OnlyGiveUp {
+		text = "no rows"
+	}
+	if len(o.GiveUp) > 0 {
+		text += ", giving up " + strings.Join(o.GiveUp, " and ")
+	}
 	if since := o.Boundary.Since; !since.IsZero() {
 		text += ", unverified rows since " + since.UTC().Format("2006-01-02T15:04:05Z")
 	}

@@ -182,7 +182,7 @@ func (c *Comparison) explainAndCount(event *absentEvent, keyReplaced bool) Findi
 	case verdict.Reason == evidence.ReasonAltered:
 		c.report.Matched++
 		finding.Kind, finding.Detail = Altered, "it was published with earlier settings, and its row was updated"
-	case verdict.Earlier:
+	case verdict.Earlier, verdict.Elsewhere && verdict.Status == evidence.Delivered:
 		c.report.Earlier++
 		c.report.Elsewhere++
 		finding.Kind, finding.Detail = Expired, "it was published with earlier settings"
@@ -216,7 +216,7 @@ var kindOfStatus = map[evidence.Status]Kind{
 // sameIDRecordIsOwn reports whether the same-id record is taken for the event's own record, with other contents. That
 // requires that the row was, or may have been, published.
 func (a *absentEvent) sameIDRecordIsOwn(record evidence.Record, verdict evidence.Verdict) bool {
-	if !a.sameIDRecord.exists {
+	if !a.sameIDRecord.exists || verdict.Elsewhere {
 		return false
 	}
 	// A record with another key is accepted only if the event certainly has no other record. If Kafka may have removed

@@ -119,7 +119,6 @@ func (c *Comparison) AddEvent(e *Event) error {
 	out := c.newEntry(isEvent, e.Topic, e.ID)
 	event := expected{
 		key:           keyHash(e.Key),
-		partitionHash: e.PartitionHash,
 		at:            micros(e.At),
 		stamp:         micros(e.Timestamp),
 		hasCommitTime: e.HasCommitTime,
@@ -136,6 +135,9 @@ func (c *Comparison) AddEvent(e *Event) error {
 			traits:  e.Origin.Traits,
 			rank:    e.Origin.Rank,
 			inLog:   e.Origin.InLog,
+
+			topicIndex:    c.intern(e.Topic),
+			partitionHash: e.PartitionHash,
 		},
 	}
 	event.digest, event.ignored = c.digestOf(e.Key, e.Value)
@@ -287,6 +289,7 @@ func (c *Comparison) join(visit func(*group) error) error {
 				return err
 			}
 			c.matchByKey(g)
+			g.noteCommits()
 			c.report.BytesDiffer = c.report.BytesDiffer || (c.opts.OnlyBytes && (c.report.Earlier > 0 || g.hasOtherValue()))
 			if first {
 				c.noteRows(g)

@@ -63,9 +63,8 @@ type expected struct {
 	digest        digest
 	ignored       int64  // see lenientDigest
 	key           []byte // see keyHash; empty for a null key
-	partitionHash int64
-	at            int64 // Event.At
-	stamp         int64 // Event.Timestamp
+	at            int64  // Event.At
+	stamp         int64  // Event.Timestamp
 	hasCommitTime bool
 	tombstone     bool // Event.Value is nil
 	columnTime    bool
@@ -111,7 +110,6 @@ func (e *expected) write(out *entry) {
 	out.int(int64(e.digest))
 	out.int(e.ignored)
 	out.bytes(e.key)
-	out.int(e.partitionHash)
 	out.int(e.at)
 	out.int(e.stamp)
 	out.bool(e.hasCommitTime)
@@ -123,6 +121,8 @@ func (e *expected) write(out *entry) {
 	out.bool(e.columnTime)
 	out.bool(e.hasInstant)
 	out.string(e.rejection)
+	out.int(e.topicIndex)
+	out.int(e.partitionHash)
 	out.int(e.table)
 	out.int(e.created)
 	out.int(e.rank)
@@ -140,7 +140,6 @@ func readExpected(r *entry) expected {
 		digest:        digest(r.readInt()),
 		ignored:       r.readInt(),
 		key:           r.readBytes(),
-		partitionHash: r.readInt(),
 		at:            r.readInt(),
 		stamp:         r.readInt(),
 		hasCommitTime: r.readBool(),
@@ -152,11 +151,13 @@ func readExpected(r *entry) expected {
 		hasInstant:    r.readBool(),
 		rejection:     string(r.readBytes()),
 		origin: origin{
-			table:   r.readInt(),
-			created: r.readInt(),
-			rank:    r.readInt(),
-			id:      r.readBytes(),
-			inLog:   r.readBool(),
+			topicIndex:    r.readInt(),
+			partitionHash: r.readInt(),
+			table:         r.readInt(),
+			created:       r.readInt(),
+			rank:          r.readInt(),
+			id:            r.readBytes(),
+			inLog:         r.readBool(),
 			traits: evidence.Traits{
 				Created:   r.readInt(),
 				Sequence:  r.readInt(),
@@ -174,10 +175,21 @@ type origin struct {
 	id            []byte
 	traits        evidence.Traits
 	inLog         bool
+
+	// These give its evidence.Location.
+	topicIndex, partitionHash int64
+	committed                 int64 // not in the files; noteCommits sets it
 }
 
 func (c *Comparison) originOf(o *origin) evidence.Row {
 	out := evidence.Row{Table: c.names[o.table], ID: o.id, Traits: o.traits, Rank: o.rank, InLog: o.inLog}
+	out.Location = evidence.Location{Topic: c.names[o.topicIndex], Partition: -1}
+	if count := len(c.extents[out.Location.Topic]); count > 0 && o.partitionHash >= 0 {
+		out.Location.Partition = int32(o.partitionHash % int64(count))
+	}
+	if o.committed != 0 {
+		out.Location.Committed = time.UnixMicro(o.committed).UTC()
+	}
 	if o.created != 0 {
 		out.Created = time.UnixMicro(o.created).UTC()
 	}
@@ -228,6 +240,22 @@ func (g *group) add(kind int64, r *entry) {
 		g.records = append(g.records, readObserved(r))
 	case isReplay:
 		g.replays = append(g.replays, readObserved(r))
+	}
+}
+
+// noteCommits gives each event the latest commit time that its first record allows.
+func (g *group) noteCommits() {
+	for i := range g.events {
+		event := &g.events[i]
+		for _, record := range g.records {
+			at := record.at
+			if event.columnTime { // the transaction may have stayed open
+				at += hour
+			}
+			if event.equals(record) && (event.committed == 0 || at < event.committed) {
+				event.committed = at
+			}
+		}
 	}
 }
 

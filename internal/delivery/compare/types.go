@@ -138,8 +138,8 @@ type Report struct {
 
 	// WhyLogNotRead says why the log after the checkpoint could not be read, if it could not.
 	WhyLogNotRead string `json:"-"`
-	// NeedsRecovery means that `outboxd recover` needs no --since, because the position is lost or the checkpoint
-	// records that a part of the log was passed over.
+	// NeedsRecovery means that `outboxd recover` needs no --since, because the position is lost, the checkpoint
+	// records that a part of the log was passed over, or it looks for the missing rows anyway.
 	NeedsRecovery bool `json:"-"`
 	// MayRecover means that an automatic recovery may repair PositionError.
 	MayRecover bool `json:"-"`
@@ -166,6 +166,8 @@ type Report struct {
 	// Earlier counts the events that were delivered with earlier settings. Elsewhere counts those of them that have no
 	// record in today's topics, which are of the kind Expired.
 	Earlier, Elsewhere int64 `json:"-"`
+	// Offers can give up those events, and the missing ones that purging keeps.
+	Offers []evidence.Offer `json:"-"`
 	// OtherSettings names the tables that the connector publishes with other settings than this comparison's.
 	OtherSettings []string `json:"-"`
 	// OtherSettingsHold means that those are no outdated ones, and that every row has its record under them all the

@@ -18,6 +18,7 @@ type Connector struct {
 	Prove func(ctx context.Context, listed ...evidence.Candidates) (Proof, error)
 	// Screen compares delivered rows with their records.
 	Screen maintenance.Screen
+	Losses LossStore
 	// TableFlag returns the value of --table for a table. It is nil if the connector has only one.
 	TableFlag func(*source.Table) string
 	// Announce durably records that rows are being purged, so that recover does not blame the application for their
@@ -33,6 +34,7 @@ func NewConnector(m components.Maintenance, prover *evidence.Prover) Connector {
 			return prover.Prove(ctx, listed...)
 		},
 		Announce: m.SavePurgeNote,
+		Losses:   m.LossStore(),
 	}
 	if c := m.Config; len(c.Tables) > 1 || c.HasPatterns() {
 		connector.TableFlag = func(t *source.Table) string {

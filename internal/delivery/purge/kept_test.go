@@ -24,8 +24,8 @@ var failingSteps = map[string]func(*Connector){
 		c.Prove = func(context.Context, ...evidence.Candidates) (Proof, error) { return nil, errReset }
 	},
 	"comparison": func(c *Connector) {
-		c.Screen.Compare = func(_ context.Context, _ source.MaintainedTable, rows []source.Candidate, _ []bool) ([]evidence.Record, error) {
-			return make([]evidence.Record, len(rows)), errReset
+		c.Screen.Compare = func(_ context.Context, _ source.MaintainedTable, rows []source.Candidate, _ func(int, string) bool) ([]evidence.Sighting, error) {
+			return make([]evidence.Sighting, len(rows)), errReset
 		}
 	},
 	"announcement": func(c *Connector) {
@@ -105,8 +105,9 @@ func TestRowWithoutAnIDIsKept(t *testing.T) {
 	t.Parallel()
 	db := nullIDs{newFakeDB(t, delivered)}
 	results, err := Run(t.Context(), Connector{
-		Open:  func(context.Context) (source.Maintenance, error) { return db, nil },
-		Prove: func(context.Context, ...evidence.Candidates) (Proof, error) { return db, nil },
+		Open:   func(context.Context) (source.Maintenance, error) { return db, nil },
+		Prove:  func(context.Context, ...evidence.Candidates) (Proof, error) { return db, nil },
+		Losses: db,
 	}, Options{
 		DryRun:   true,
 		Select:   func(*source.Table) (bool, error) { return true, nil },

@@ -1,6 +1,7 @@
 package purge
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -15,6 +16,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/delivery/maintenance"
@@ -26,22 +28,27 @@ import (
 // that was made after the row was listed.
 type fakeDB struct {
 	source.MaintainedTable
-	t             *testing.T
-	rows          map[int]*fakeRow // by id
-	maxID         int
-	unrecorded    bool
-	unordered     bool
-	otherSettings bool
-	disconnected  bool // the next listing fails
-	unreadable    int  // the id of a row at which each listing fails
-	deleteErr     error
-	mappingErr    error
-	dropErrs      []error // of the next calls
+	*evidence.Proof         // of an empty checkpoint; it applies the loss note
+	t                       *testing.T
+	rows                    map[int]*fakeRow // by id
+	maxID                   int
+	unrecorded              bool
+	unordered               bool
+	otherSettings           bool
+	otherPlace, hadSettings bool
+	lossNote                string
+	noteErr                 error // of saving it
+	disconnected            bool  // the next listing fails
+	unreadable              int   // the id of a row at which each listing fails
+	deleteErr               error
+	mappingErr              error
+	dropErrs                []error // of the next calls
 
 	announced               bool
 	listed, proofs, deletes int
 	examined, logins        int
 	refusals                int
+	compared, noteLoads     int
 	drops                   []source.Digest
 	turns                   atomic.Int64 // orders a test's reads before a worker's next pass, for the race detector
 }
@@ -52,6 +59,8 @@ type fakeRow struct {
 	status         evidence.Reason
 	doubt          string
 	objection      evidence.Objection
+	record         evidence.Record
+	topic          string
 	created        time.Time
 	locks          int // number of deletions that leave the row
 	listed, proven bool
@@ -59,6 +68,7 @@ type fakeRow struct {
 
 func newFakeDB(t *testing.T, statuses ...evidence.Reason) *fakeDB {
 	db := &fakeDB{t: t, rows: map[int]*fakeRow{}, maxID: len(statuses) + 20}
+	db.Proof, _ = evidence.WithoutLog(t.Context(), checkpoint.Checkpoint{}, &evidence.State{}, nil, nil, evidence.BeforePosition)
 	for i, status := range statuses {
 		db.rows[i+1] = &fakeRow{status: status}
 	}
@@ -69,6 +79,8 @@ func (db *fakeDB) connector() Connector {
 	return Connector{
 		Open:     func(context.Context) (source.Maintenance, error) { db.logins++; return db, nil },
 		Announce: func(context.Context, time.Time) error { db.announced = true; return nil },
+		Screen:   maintenance.Screen{Compare: db.compare},
+		Losses:   db,
 		Prove: func(context.Context, ...evidence.Candidates) (Proof, error) {
 			db.proofs++
 			for _, row := range db.rows {
@@ -86,14 +98,33 @@ func (db *fakeDB) row(id []byte) *fakeRow {
 	return db.rows[n]
 }
 
-func (db *fakeDB) IgnoresAbsence(*source.Table, *source.Candidate) bool {
-	return false
+func (db *fakeDB) compare(_ context.Context, _ source.MaintainedTable, rows []source.Candidate, _ func(int, string) bool) (seen []evidence.Sighting, _ error) {
+	db.compared += len(rows)
+	for _, c := range rows {
+		row := db.row(c.ID)
+		seen = append(seen, evidence.Sighting{Record: row.record, Location: evidence.Location{Topic: row.topic}})
+	}
+	return seen, nil
 }
 
-func (db *fakeDB) ObjectionTo(_ *source.Table, row *source.Candidate, _ evidence.Record) evidence.Objection {
-	return db.row(row.ID).objection
+func (db *fakeDB) ObjectionToPurging(l *evidence.Losses, t *source.Table, row *source.Candidate, seen evidence.Sighting) evidence.Objection {
+	return cmp.Or(db.row(row.ID).objection, db.Proof.ObjectionToPurging(l, t, row, seen))
 }
 
+func (db *fakeDB) LoadLossNote(context.Context) (string, error) {
+	db.noteLoads++
+	return db.lossNote, nil
+}
+
+func (db *fakeDB) SaveLossNote(_ context.Context, text string) error {
+	if db.noteErr == nil {
+		db.lossNote = text
+	}
+	return db.noteErr
+}
+
+func (db *fakeDB) HasOtherPlace(*source.Table) bool                        { return db.otherPlace }
+func (db *fakeDB) HadSettings(*source.Table) bool                          { return db.hadSettings }
 func (db *fakeDB) HasOtherSettings(*source.Table) bool                     { return db.otherSettings }
 func (db *fakeDB) Covers(string) bool                                      { return true }
 func (db *fakeDB) Recorded(string) bool                                    { return !db.unrecorded }
@@ -186,6 +217,9 @@ func (db *fakeDB) DropPartition(_ context.Context, _ source.Partition, proven so
 func (db *fakeDB) run(o Options) (TableResult, error) {
 	o.BatchSize, o.Select, o.Progress = DefaultBatchSize, func(*source.Table) (bool, error) { return true, nil }, func(string, int64) {}
 	results, err := Run(db.t.Context(), db.connector(), o)
+	if len(results) == 0 {
+		return TableResult{}, err
+	}
 	return *results[0], err
 }
 
@@ -229,17 +263,32 @@ func TestBoundaryOverridesOnlyWaivableObjections(t *testing.T) {
 	expect.Equal(t, "the command that would delete more", got.Waiver, "outboxd purge --older-than 0s --from-id '1'")
 }
 
-func TestOtherSettingsAreRefusedOnlyIfARowDisagrees(t *testing.T) {
+func TestOtherSettingsAreRefusedUnlessTheyChangeNothing(t *testing.T) {
 	t.Parallel()
-	db := newFakeDB(t, delivered)
-	db.otherSettings = true
-	_, err := db.run(Options{DryRun: true})
-	expect.NoError(t, "purge without an objection", err)
-
-	db.rows[1].objection = evidence.Objection{Reason: evidence.ReasonMissing, Waivable: true}
-	_, err = db.run(Options{Boundary: Boundary{FromID: "1"}})
-	expect.Equal(t, "refused", fault.Is(err, fault.CodeConfig), true)
-	expectRows(t, db, 1)
+	for name, c := range map[string]struct {
+		otherPlace, outdated, unread bool
+		record                       evidence.Record
+		refused                      bool
+	}{
+		"another format, and an expired record": {record: evidence.MayBeGone},
+		"another format, and another value":     {record: evidence.Differs, refused: true},
+		"another format, and no record":         {record: evidence.Absent, refused: true},
+		"another topic that has the record":     {otherPlace: true, record: evidence.Present},
+		"another topic that retention has cut":  {otherPlace: true, record: evidence.MayBeGone, refused: true},
+		"another topic that does not exist":     {otherPlace: true, record: evidence.NoTopic, refused: true},
+		"the earlier topic":                     {otherPlace: true, outdated: true, record: evidence.Present, refused: true},
+		"no right to read Kafka":                {otherPlace: true, outdated: true, unread: true},
+	} {
+		db := newFakeDB(t, delivered)
+		db.otherSettings, db.otherPlace, db.hadSettings = true, c.otherPlace, c.outdated
+		if !c.unread {
+			db.rows[1].record, db.rows[1].topic = c.record, "orders"
+		}
+		_, err := db.run(Options{Boundary: Boundary{FromID: "1"}})
+		expect.Equal(t, name+": refused", fault.Is(err, fault.CodeConfig), c.refused)
+		expect.Equal(t, name+": the row is kept", db.rows[1] != nil, c.refused)
+		expect.Equal(t, name+": the loss note", db.lossNote, "")
+	}
 }
 
 func TestBoundaryIncludes(t *testing.T) {

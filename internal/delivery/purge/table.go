@@ -20,12 +20,13 @@ type table struct {
 	source.MaintainedTable
 	name    string
 	deleter source.Deleter
-	waiver  Boundary // would include the rows that were kept for a waivable objection
+	waiver  Boundary        // would include the rows that were kept for a waivable objection
+	keptFor map[string]bool // as in evidence.Objection
 }
 
 // prepareTable checks that the rows of m can be deleted, and listed by age. archive may be "".
 func prepareTable(ctx context.Context, m source.MaintainedTable, age time.Duration, archive string) (*table, error) {
-	t := &table{MaintainedTable: m, name: m.Table().String()}
+	t := &table{MaintainedTable: m, name: m.Table().String(), keptFor: map[string]bool{}}
 	err := t.retryLocks(ctx, func() (err error) {
 		t.deleter, err = m.Deleter(ctx, archive)
 		if err != nil {
@@ -66,22 +67,19 @@ func (t *table) readWindow(ctx context.Context, query *source.CandidateQuery, go
 	}
 }
 
-// screen returns the delivered rows to which there is no objection, or one that the boundary waives. It counts the others
-// in kept, and widens t.waiver to those that another boundary would waive. It overwrites rows.
-func (t *table) screen(
-	ctx context.Context,
-	screen maintenance.Screen,
-	proof Proof,
-	boundary Boundary,
-	rows []source.Candidate,
-	kept Counts,
-) (passed []source.Candidate, err error) {
-	var objections []evidence.Objection
+// look returns what Kafka shows about some rows.
+func (t *table) look(ctx context.Context, screen maintenance.Screen, optional maintenance.IgnoresAbsence, rows []source.Candidate) (seen []evidence.Sighting, err error) {
 	err = t.retryLocks(ctx, func() (err error) {
-		objections, err = screen.Objections(ctx, proof, t.MaintainedTable, rows)
+		seen, err = screen.Look(ctx, optional, t.MaintainedTable, rows)
 		return err
 	})
-	passed = rows[:0]
+	return seen, err
+}
+
+// sift returns the rows to which there is no objection, or one that the boundary waives. It counts the others in kept,
+// and notes in t what would let them go. It overwrites rows.
+func (t *table) sift(rows []source.Candidate, objections []evidence.Objection, boundary Boundary, kept Counts) []source.Candidate {
+	passed := rows[:0]
 	for i, objection := range objections {
 		if objection.Reason == "" || (objection.Waivable && boundary.includes(&rows[i])) {
 			passed = append(passed, rows[i])
@@ -91,8 +89,32 @@ func (t *table) screen(
 		if objection.Waivable {
 			t.waiver.widen(&rows[i])
 		}
+		if objection.KeptFor != "" {
+			t.keptFor[objection.KeptFor] = true
+		}
 	}
-	return passed, err
+	return passed
+}
+
+// requireSameResult refuses a purge with other settings than the connector's, unless they make no difference to these
+// rows. A record in the connector's earlier topic, or an expired one in a mistaken topic, shows nothing.
+func requireSameResult(proof Proof, t *table, seen []evidence.Sighting) error {
+	otherPlace := proof.HasOtherPlace(t.Table())
+	isOutdated := otherPlace && proof.HadSettings(t.Table())
+	for _, s := range seen {
+		switch {
+		case s.Location.Topic == "": // Kafka was not read
+		case s.Record == evidence.Present && !isOutdated:
+		case otherPlace || s.Record == evidence.Differs || s.Record == evidence.Absent || s.Record == evidence.NoTopic:
+			return otherSettings(t)
+		}
+	}
+	return nil
+}
+
+func otherSettings(t *table) error {
+	return message.Config(fault.CodeConfig, nil, "the rows of "+t.name+" cannot be compared with their records, because "+evidence.OtherSettings,
+		noRisk, advice.Do("%s", evidence.OtherSettingsFix))
 }
 
 // deleteRows deletes rows in one transaction, and counts those that stay in kept.

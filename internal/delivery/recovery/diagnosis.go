@@ -223,12 +223,12 @@ func (r *recoverer) causeDespiteValidPosition(ctx context.Context) (string, erro
 		return "", nil
 	}
 
-	bypassed, err := r.bypassed(ctx, r.stored.Checkpoint) // last, because it reads the tables
+	bypassed, err := r.bypassed(ctx, r.stored.Checkpoint) // late, because it reads the tables
 	if err != nil {
 		return "", err
 	}
 	if len(bypassed) == 0 {
-		return "", nil
+		return r.causeInKafka(ctx)
 	}
 	return "the position is valid, but rows reached " + tenant.Some(bypassed) + " without passing through the log", nil
 }

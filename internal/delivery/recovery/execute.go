@@ -69,7 +69,7 @@ func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gapSearc
 	}
 	r.result.finished = true
 	r.result.Vanished = max(0, g.selector.Counts.FromTable-src.Planned()) // deleted since the comparison
-	return r.finish(ctx, lease)
+	return r.finish(ctx, lease, g)
 }
 
 // publishMissing runs an engine on src until it ends, and reports its progress towards total events.
@@ -114,17 +114,20 @@ func (r *recoverer) save(ctx context.Context, lease source.Lease, c checkpoint.C
 
 // finish records that the gaps are closed, once the engine has saved a usable position. A crash before that is
 // harmless: the next recovery examines the gaps, and finds nothing missing.
-func (r *recoverer) finish(ctx context.Context, lease source.Lease) error {
+func (r *recoverer) finish(ctx context.Context, lease source.Lease, g *gapSearch) error {
 	c, err := command.LoadCheckpoint(ctx, r.store, r.cfg)
 	if err != nil {
 		return err
 	}
 	r.result.Position = c.Position
 	r.result.Parked = len(c.Parked)
-	if err := r.closeGaps(ctx, &c); err != nil {
+	if err := r.closeGaps(ctx, &c, g); err != nil {
 		return err
 	}
 	if err := r.save(ctx, lease, c); err != nil {
+		return err
+	}
+	if err := r.settleLosses(ctx, g); err != nil {
 		return err
 	}
 
@@ -179,7 +182,7 @@ func (r *recoverer) restart(ctx context.Context, needsOwner bool) (source.Positi
 }
 
 // closeGaps updates the evidence in c after the recovery.
-func (r *recoverer) closeGaps(ctx context.Context, c *checkpoint.Checkpoint) error {
+func (r *recoverer) closeGaps(ctx context.Context, c *checkpoint.Checkpoint, g *gapSearch) error {
 	state, err := evidence.Load(*c)
 	if err != nil {
 		return err
@@ -188,7 +191,7 @@ func (r *recoverer) closeGaps(ctx context.Context, c *checkpoint.Checkpoint) err
 	if err != nil {
 		return err
 	}
-	state.Apply(evidence.GapsClosed{Tables: tables}, r.streakNow())
+	state.Apply(evidence.GapsClosed{Tables: tables}, g.selector.Finished(), r.streakNow())
 	state.SaveTo(c, r.store)
 	return nil
 }

@@ -63,6 +63,7 @@ func (r *recoverer) tallyCoversEarlierRows() bool {
 // planGap finds the gap in the narrowest scope that suffices, and reviews whether publishing it needs an operator's
 // decision. If the review fails, it returns the gap together with the error. The caller closes the gap's plan.
 func (r *recoverer) planGap(ctx context.Context) (*gapSearch, error) {
+	r.consultLosses(ctx)
 	within := r.narrowestScope()
 	widen := func(reason error) {
 		r.log.Info("comparing more rows and records", zap.Error(reason))

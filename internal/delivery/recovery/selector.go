@@ -217,9 +217,9 @@ func (s *Selector) choose(row *compare.Absence, verdict evidence.Verdict) outcom
 	switch verdict.Status {
 	case evidence.Delivered:
 		// The flags fill a new topic. After a loss they are needed for the doubtful rows, so only --all-missing does, and
-		// only if the topic is not in use yet.
+		// only if the topic is not in use yet. Rows that were given up need that flag too.
 		fillsTopic := s.rules.OnRequest || (s.rules.AllMissing && s.ChangesSettings(row.Table))
-		if verdict.Earlier && requested && fillsTopic {
+		if verdict.Earlier && requested && fillsTopic && (!verdict.GivenUp || s.rules.AllMissing) {
 			return fromTable
 		}
 		if row.Record == evidence.Superseded {

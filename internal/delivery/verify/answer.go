@@ -135,7 +135,7 @@ func explainDelivered(row askedRow) (reason, detail string) {
 	default:
 		detail = location(&o.Finding)
 	}
-	if o.Verdict.Earlier {
+	if o.Verdict.Earlier || o.Verdict.Elsewhere {
 		reason, detail = "earlier settings", "the connector has published it to another cluster or topic, or with another key"
 	}
 	if o.Replayed {

@@ -24,7 +24,7 @@ type connector struct {
 		evidence.Log
 	}
 	tenants     tenant.Source // nil without table patterns
-	store       checkpoint.Store
+	store       components.Store
 	topics      collect.Topics
 	deadLetters *optionalDeadLetters
 	// tablesAddedSince returns the entries of OUTBOXD_TABLES that were added after a position was saved.

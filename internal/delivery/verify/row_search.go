@@ -33,6 +33,8 @@ const (
 	readTimeout = 5 * time.Minute
 	// rowsPerSearch limits the memory for a backlog.
 	rowsPerSearch = 50_000
+	// manyRows is how many optional rows a Thorough search must fail to find before it becomes a short one.
+	manyRows = 10_000
 	// maxKeptRows limits the memory for rows whose search is not repeated.
 	maxKeptRows = 100_000
 )
@@ -40,16 +42,19 @@ const (
 // rowSearch is one call of RowComparer.Compare.
 type rowSearch struct {
 	*RowComparer
-	table    source.MaintainedTable
-	state    *tableState
-	rows     []source.Candidate
-	optional []bool
-	records  []evidence.Record // the result for each row
-	events   []*wanted         // each row's event in its last comparison; nil if it has none
-	numbers  map[int]uint32    // by row, the payloads that may refer to large objects
+	table     source.MaintainedTable
+	state     *tableState
+	rows      []source.Candidate
+	ignores   func(row int, topic string) bool // may be nil
+	optional  []bool                           // its results
+	records   []evidence.Record                // the result for each row
+	locations []evidence.Location
+	events    []*wanted      // each row's event in its last comparison; nil if it has none
+	numbers   map[int]uint32 // by row, the payloads that may refer to large objects
 }
 
-func (s *rowSearch) isOptional(row int) bool { return s.optional != nil && s.optional[row] }
+// isThorough is Thorough, unless that would read whole topics again and again for a week of rows that are kept anyway.
+func (s *rowSearch) isThorough() bool { return s.Thorough && !s.state.searchedInVain }
 
 func (s *rowSearch) run(ctx context.Context) error {
 	all := make([]int, len(s.rows))
@@ -118,12 +123,29 @@ func (s *rowSearch) settle(ctx context.Context, rows []int) error {
 			s.state.kept[w.contents()] = keptRow{record: s.records[i], offset: w.offset}
 		}
 	}
+	s.noteSearchInVain(rows)
 	return nil
+}
+
+// noteSearchInVain sets searchedInVain if none of many optional rows has a record, and clears it if one has.
+func (s *rowSearch) noteSearchInVain(rows []int) {
+	absent := 0
+	for _, i := range rows {
+		switch {
+		case !s.optional[i]:
+		case s.records[i] == evidence.Present:
+			s.state.searchedInVain = false
+			return
+		default:
+			absent++
+		}
+	}
+	s.state.searchedInVain = s.state.searchedInVain || absent >= manyRows
 }
 
 func (s *rowSearch) isKept(row int) bool {
 	record := s.records[row]
-	return record == evidence.Absent || record == evidence.Differs || (record != evidence.Present && s.isOptional(row))
+	return record == evidence.Absent || record == evidence.Differs || (record != evidence.Present && s.optional[row])
 }
 
 // findRecords looks for each row's own record, from the likeliest place to the whole topic.
@@ -208,7 +230,7 @@ func (s *rowSearch) excuseExpired(search *recordSearch) {
 // excuseKeptRows spares the wide searches for the rows that are optional, or that are shown to be altered by a record that
 // has their id and another key.
 func (s *rowSearch) excuseKeptRows(search *recordSearch) {
-	if s.Thorough {
+	if s.isThorough() {
 		return
 	}
 	for _, name := range search.pendingTopics() {
@@ -224,7 +246,7 @@ func (s *rowSearch) excuseKeptRows(search *recordSearch) {
 			case w.topic != t:
 			case ids[w.id] && s.hasOneTable() && t.cleanup == compare.NotCompacting && !w.predatesLog():
 				w.excuseAs(evidence.Absent)
-			case s.isOptional(w.row):
+			case s.optional[w.row]:
 				w.excuseAs(evidence.NotSearched)
 			}
 		}
@@ -269,7 +291,7 @@ func (s *rowSearch) findOthers(ctx context.Context, search *recordSearch, kept m
 		}
 	}
 	newest := func(p *partitionSearch) span {
-		if s.Thorough {
+		if s.isThorough() {
 			return p.whole()
 		}
 		end := cmp.Or(s.state.ends[p.name()], p.Stable)
@@ -389,6 +411,7 @@ func (s *rowSearch) addRow(index int, row *source.Row, published []int, search *
 	if err != nil || event.Rejection != "" {
 		return err
 	}
+	s.optional[index] = s.ignores != nil && s.ignores(index, event.Topic)
 	w := search.want(index, &event)
 	w.value = maphash.Bytes(s.memory.seed, event.Value)
 	s.events[index] = w
@@ -396,13 +419,15 @@ func (s *rowSearch) addRow(index int, row *source.Row, published []int, search *
 }
 
 // Found implements compare.Statuses.
-func (s *rowSearch) Found(row evidence.Row) { s.records[row.Rank] = evidence.Present }
+func (s *rowSearch) Found(row evidence.Row) {
+	s.records[row.Rank], s.locations[row.Rank] = evidence.Present, row.Location
+}
 
 // WasPassedOver implements compare.Statuses.
 func (s *rowSearch) WasPassedOver(evidence.Row) bool { return false }
 
 // Absent implements compare.Statuses.
 func (s *rowSearch) Absent(row evidence.Row, record evidence.Record) evidence.Verdict {
-	s.records[row.Rank] = record
+	s.records[row.Rank], s.locations[row.Rank] = record, row.Location
 	return evidence.Verdict{Status: evidence.Delivered}
 }

@@ -59,6 +59,8 @@ type tableState struct {
 	delayKnown bool
 	// idsRise means that a partition's later records are taken to have higher ids, if those are integers.
 	idsRise bool
+	// searchedInVain means that a Thorough search has found none of many optional rows.
+	searchedInVain bool
 	// kept has the altered and missing rows. Every sweep asks about them again.
 	kept map[contents]keptRow
 	// ends has the end of each partition at the last search for their replays.
@@ -93,13 +95,24 @@ func (c *RowComparer) hasOneTable() bool {
 
 // Compare implements maintenance.CompareFunc. Purging and marking need no right to read the event topics or the
 // payloads. So wherever the set-up rules out a comparison, the result is evidence.NotSearched rather than an error.
-func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable, rows []source.Candidate, optional []bool) ([]evidence.Record, error) {
+func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable, rows []source.Candidate, optional func(row int, topic string) bool) ([]evidence.Sighting, error) {
+	s := c.newSearch(table, rows, optional)
+	if err := s.runUnlessRuledOut(ctx); err != nil {
+		return nil, err
+	}
+	seen := make([]evidence.Sighting, len(rows))
+	for i := range seen {
+		seen[i] = evidence.Sighting{Record: s.records[i], Location: s.locations[i]}
+	}
+	return seen, nil
+}
+
+func (c *RowComparer) newSearch(table source.MaintainedTable, rows []source.Candidate, optional func(int, string) bool) *rowSearch {
 	if time.Now().After(c.expires) {
 		c.expires = time.Now().Add(settingsLifetime)
 		c.obstacles = map[string]error{}
 		c.cleanups = map[string]compare.Cleanup{}
 	}
-	records := make([]evidence.Record, len(rows))
 	name := table.Table().String()
 	if time.Now().After(c.memory.expires) {
 		c.memory.forget()
@@ -107,28 +120,34 @@ func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable,
 	if c.tables[name] == nil {
 		c.tables[name] = &tableState{idsRise: c.hasOneTable(), kept: map[contents]keptRow{}, ends: map[partition]int64{}}
 	}
-	s := &rowSearch{
+	return &rowSearch{
 		RowComparer: c,
 		table:       table,
 		state:       c.tables[name],
 		rows:        rows,
-		optional:    optional,
-		records:     records,
+		ignores:     optional,
+		optional:    make([]bool, len(rows)),
+		records:     make([]evidence.Record, len(rows)),
+		locations:   make([]evidence.Location, len(rows)),
 		events:      make([]*wanted, len(rows)),
 		numbers:     map[int]uint32{},
 	}
-	if c.cfg.Sink != "kafka" || c.obstacles[name] != nil {
-		return records, s.findReferences(ctx)
+}
+
+func (s *rowSearch) runUnlessRuledOut(ctx context.Context) error {
+	name := s.table.Table().String()
+	if s.cfg.Sink != "kafka" || s.obstacles[name] != nil {
+		return s.findReferences(ctx)
 	}
 	err := s.run(ctx)
 	switch {
 	case errors.Is(err, errRowsUnreadable):
-		return nil, err
+		return err
 	case errors.Is(err, errNoTemporaryFiles) || errors.Is(err, errColumnHidden) || fault.ExitCode(err) == fault.ExitConfig:
-		c.obstacles[name] = err
-		return records, s.findReferences(ctx)
+		s.obstacles[name] = err
+		return s.findReferences(ctx)
 	case err != nil:
-		return records, err
+		return err
 	}
-	return records, s.confirmReferences(ctx)
+	return s.confirmReferences(ctx)
 }

@@ -147,9 +147,13 @@ func (o *outbox) compare(first, end int, inLedger ...int) []evidence.Record {
 		rows = append(rows, source.Candidate{ID: fmt.Appendf(nil, o.idFormat, row), Created: createdAt(row), Fingerprint: uint64(row)})
 		altered = append(altered, slices.Contains(inLedger, row))
 	}
-	records, err := o.comparer.Compare(o.t.Context(), o, rows, altered)
+	seen, err := o.comparer.Compare(o.t.Context(), o, rows, func(row int, _ string) bool { return altered[row] })
 	if err != nil {
 		o.t.Fatal(err)
+	}
+	var records []evidence.Record
+	for _, s := range seen {
+		records = append(records, s.Record)
 	}
 	return records
 }

@@ -42,6 +42,9 @@ type statuses struct {
 	audit        *evidence.Audit // the listed rows, and the checkpoint from before the listing
 	proof        *evidence.Proof // the checkpoint from after the listing, and the log that follows it
 
+	losses    *evidence.Losses // nil until a row lacks its record
+	lossesErr error
+
 	resumability resumability
 	mayRecover   bool  // as in compare.Report
 	listedInLog  int64 // listed rows that are among the proof's pending events
@@ -144,6 +147,18 @@ func (s *statuses) prove(ctx context.Context) error {
 	return err
 }
 
+// consultLosses makes the verdicts follow the loss note. That may take a search of the whole checkpoint topic, so it is
+// loaded only if a verdict asks for it. complete reports an error.
+func (s *statuses) consultLosses(ctx context.Context) {
+	const report = true
+	s.proof.Consult(func() *evidence.Losses {
+		if s.losses == nil {
+			s.losses, s.lossesErr = command.LoadLosses(ctx, s.conn.store)
+		}
+		return s.losses
+	}, report)
+}
+
 func (s *statuses) proveWithLog(ctx context.Context) (*evidence.Proof, error) {
 	// If the checkpoint could not be loaded before, try again only if an open Kafka transaction was in the way.
 	if s.firstLoadErr != nil && !errors.Is(s.firstLoadErr, checkpoint.ErrOpen) {
@@ -199,6 +214,7 @@ func isLostLog(err error) bool {
 // Found implements compare.Statuses.
 func (s *statuses) Found(row evidence.Row) {
 	s.audit.Found(row)
+	s.audit.NoteCopy(s.proof, row)
 	s.countInLog(row)
 }
 
@@ -225,6 +241,9 @@ func (s *statuses) countInLog(row evidence.Row) {
 // complete adds to the comparison's report what the listed rows do not show: the state of the connector, and the events
 // whose rows were not listed. since and example are those of Options.
 func (s *statuses) complete(r *compare.Report, since time.Time, example func(compare.Finding) error) error {
+	if s.lossesErr != nil && s.resumability.state == canResume { // otherwise the report fails anyway
+		return command.Unreachable(s.lossesErr, command.BrokersUnreachable, command.BrokersFix)
+	}
 	switch s.resumability.state {
 	case canResume:
 		r.Uncaptured = s.uncapturedTables()
@@ -236,6 +255,11 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 		r.PositionError = s.resumability.reason
 	}
 	r.NeedsRecovery = s.needsRecovery()
+	if s.losses != nil {
+		r.Offers = s.audit.Offers(s.proof)
+		// `outboxd recover` then looks for the missing rows itself, whereas --since would send the earlier places' too.
+		r.NeedsRecovery = r.NeedsRecovery || (r.Counts[compare.Missing] > 0 && len(s.proof.Offers(s.losses)) > 0)
+	}
 	r.MayRecover = s.mayRecover
 	r.OtherSettings = s.audit.TablesWhere(s.proof.HasOtherSettings)
 	hasEveryRow := r.Events > 0 && r.Matched == r.Events && r.Counts[compare.Altered] == 0

@@ -120,6 +120,7 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 	if err := rowStatuses.prove(ctx); err != nil {
 		return report, err
 	}
+	rowStatuses.consultLosses(ctx)
 	extents, missing, err := v.topics.Extents(ctx, v.Topics(), v.recordsSince())
 	if err != nil {
 		return report, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)

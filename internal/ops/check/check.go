@@ -63,6 +63,7 @@ func Run(ctx context.Context, c *config.Config, showPayload bool, log *zap.Logge
 	var newest newestRows
 	var holder holderLabels
 	if workingDB != nil {
+		results.add(checkKeptRows(ctx, components.Maintenance{Config: c, Log: log, Source: db}, store, servers.store().saved)...)
 		newest.rows, newest.err = db.Newest(ctx)
 		if servers.kafkaWorks() {
 			holder, _ = readHolderLabels(ctx, c, db) // other checks report an unreachable database

@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 )
 
@@ -106,4 +107,13 @@ func InspectStore(ctx context.Context, s components.Store, c *config.Config) (St
 	// The parked entries may have survived the damage.
 	current.Checkpoint.Parked, err = s.Salvage(ctx)
 	return current, err
+}
+
+// LoadLosses returns the loss note. It is empty after an error.
+func LoadLosses(ctx context.Context, store components.Store) (*evidence.Losses, error) {
+	text, err := store.LoadLossNote(ctx)
+	if err != nil {
+		return &evidence.Losses{}, err
+	}
+	return evidence.ParseLosses(text)
 }

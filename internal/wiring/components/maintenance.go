@@ -78,6 +78,28 @@ func (m Maintenance) saveAttachNote(ctx context.Context, text string) error {
 	return errors.Join(err, store.Close())
 }
 
+// LossStore gives purging its loss note. It has a connection only during a call, and is not safe for concurrent use.
+type LossStore struct {
+	maintenance Maintenance
+	reader      Store // it remembers how far it has searched
+}
+
+// LossStore does not connect.
+func (m Maintenance) LossStore() LossStore { return LossStore{m, NewStore(m.Config, m.Log)} }
+
+// LoadLossNote is that of a Store.
+func (s LossStore) LoadLossNote(ctx context.Context) (string, error) {
+	text, err := s.reader.LoadLossNote(ctx)
+	return text, errors.Join(err, s.reader.Close())
+}
+
+// SaveLossNote is that of a Store, under the current lease.
+func (s LossStore) SaveLossNote(ctx context.Context, text string) error {
+	store := s.maintenance.newStore()
+	err := store.SaveLossNote(ctx, text)
+	return errors.Join(err, store.Close())
+}
+
 const purgeNoteTimeout = 30 * time.Second
 
 // SavePurgeNote records that rows created up to cutoff are about to be deleted.

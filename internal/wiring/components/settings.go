@@ -18,6 +18,7 @@ import (
 func Today(c *config.Config) evidence.Today {
 	today := evidence.Today{
 		Settings:        func(t *source.Table) evidence.Settings { return settingsOf(c, t) },
+		Printed:         c.Sink == "stdout",
 		UpdatesIntended: c.IgnoresUpdates(),
 	}
 	if c.Sink == "kafka" {

@@ -66,7 +66,8 @@ func (l *Ledger) LookupAltered(table string, id []byte, created time.Time) sourc
 	return source.NotMember
 }
 
-func boundsOf(rows *source.RowSet) source.RowSet {
+// BoundsOf returns a set that has only the bounds of another.
+func BoundsOf(rows *source.RowSet) source.RowSet {
 	return source.RowSet{Partial: true, MaxID: rows.MaxID, MaxCreated: rows.MaxCreated}
 }
 

@@ -131,7 +131,7 @@ func (l *Ledger) widen(excess int) bool {
 			c := candidate{rows: rows, bytes: size, weight: size}
 			// Prefer a set that has a highest id or creation time. Without either, the widened set would be the whole
 			// table, future rows included, until it is sealed.
-			if hasBound(rows) {
+			if HasBound(rows) {
 				c.weight *= 4
 			}
 			candidates = append(candidates, c)
@@ -140,7 +140,7 @@ func (l *Ledger) widen(excess int) bool {
 
 	slices.SortStableFunc(candidates, func(a, b candidate) int { return b.weight - a.weight })
 	for _, c := range candidates {
-		*c.rows = boundsOf(c.rows)
+		*c.rows = BoundsOf(c.rows)
 		excess -= c.bytes
 		if excess <= 0 {
 			break

@@ -77,13 +77,13 @@ func (e *Exclusion) seal(current source.RowSet) (coversItsRows bool) {
 	// A row that is listed as LeftOut or Skipped is meant to stay unpublished, which is not true of every current row.
 	mayListCurrent := e.Kind != LeftOut && e.Kind != Skipped
 	// Except lists the rows that are known not to be in e. Setting only the bounds preserves it.
-	prefersBounds := !e.Rows.Except.IsZero() && hasBound(&current)
+	prefersBounds := !e.Rows.Except.IsZero() && HasBound(&current)
 	switch {
 	case current.Empty(): // the unknown rows have all been deleted
 		e.keepListedIDs()
 	case mayListCurrent && !prefersBounds:
 		e.Rows = current
-	case hasBound(&current):
+	case HasBound(&current):
 		e.Rows.MaxID = current.MaxID
 		e.Rows.MaxCreated = current.MaxCreated
 	default:
@@ -96,5 +96,5 @@ func (e *Exclusion) seal(current source.RowSet) (coversItsRows bool) {
 // keepListedIDs reduces e to the rows that it lists by id.
 func (e *Exclusion) keepListedIDs() { e.Rows = source.RowSet{IDs: e.Rows.IDs} }
 
-// hasBound reports whether a set has a highest id or creation time.
-func hasBound(s *source.RowSet) bool { return s.MaxID != nil || !s.MaxCreated.IsZero() }
+// HasBound reports whether a set has a highest id or creation time.
+func HasBound(s *source.RowSet) bool { return s.MaxID != nil || !s.MaxCreated.IsZero() }

@@ -1,6 +1,10 @@
 package ledger
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"reflect"
 	"slices"
 	"time"
 
@@ -9,7 +13,7 @@ import (
 
 // Settings identifies how a table's rows become records. The zero value is unknown. The JSON form is stored.
 type Settings struct {
-	Cluster string `json:"cluster,omitempty"` // Kafka's cluster id, or "" if that is unknown
+	Cluster string `json:"cluster,omitempty"` // Kafka's cluster id, Stdout, or "" if it is unknown
 	Place   string `json:"place,omitempty"`   // a hash of what decides a record's topic, key and id
 	IDAt    string `json:"id_at,omitempty"`   // where a record has that id, or "" if that does not matter
 	Format  string `json:"format,omitempty"`  // a hash of what decides its value
@@ -19,12 +23,20 @@ type Settings struct {
 // Other is the value of a field of Settings that differs from every real one.
 const Other = "other"
 
+// Stdout is the cluster of the events that are only printed. No id of Kafka's has a colon.
+const Stdout = "sink:stdout"
+
 // Known reports whether the settings were recorded. Releases up to 0.5.0 record none.
 func (s Settings) Known() bool { return s.Place != "" }
 
 // OtherPlace reports whether the records of the two settings are known to be in different places.
 func (s Settings) OtherPlace(o Settings) bool {
 	return differ(s.Cluster, o.Cluster) || differ(s.Place, o.Place) || differ(s.IDAt, o.IDAt)
+}
+
+// SamePlace reports whether both settings are known, and have the same place.
+func (s Settings) SamePlace(o Settings) bool {
+	return s.Known() && o.Known() && s.Place != Other && !s.OtherPlace(o)
 }
 
 // OtherValue reports whether the two settings are known to make different values of one row.
@@ -55,8 +67,63 @@ type Period struct {
 	// Rows has every row that was published until the period ended, so it includes those of earlier periods. A row that
 	// it lists was certainly read, and one that is only within its bounds may have been published later.
 	Rows source.RowSet `json:"rows"`
-	// Until is the latest timestamp of the period's records. It is used only if Rows is unbounded.
+	// Until is the latest timestamp of the period's records. Release 0.6.0 has recorded it only if Rows is unbounded.
 	Until time.Time `json:"until,omitzero"`
+
+	shared bool // every table has it as its first period; see sharePeriods
+}
+
+// Key identifies a period of a table. It is stored when the period is given up, so it must not change. It omits what
+// may change later: a cluster that was unknown, and a list of rows that has bounds.
+func (p *Period) Key(table string) string {
+	if p.shared {
+		table = ""
+	}
+	var maxID, listed int64
+	if p.Rows.MaxID != nil {
+		maxID = *p.Rows.MaxID
+	}
+	if !HasBound(&p.Rows) {
+		listed = p.Rows.IDs.Len()
+	}
+	return Hash(table, p.Settings.Place, p.Settings.IDAt, p.Until.UnixMicro(), maxID, p.Rows.MaxCreated.UnixMicro(), listed)
+}
+
+// Hash returns a short name for some values.
+func Hash(values ...any) string {
+	sum := sha256.Sum256(fmt.Appendln(nil, values...))
+	return hex.EncodeToString(sum[:6])
+}
+
+// mayAddRowsTo reports whether any row may have been published in p, given the period before it.
+func (p *Period) mayAddRowsTo(previous *Period) bool {
+	rows, earlier := &p.Rows, &previous.Rows
+	switch {
+	case rows.Empty():
+		return false
+	case rows.MaxCreated.After(earlier.MaxCreated):
+		return true
+	case !rows.Partial && !earlier.Partial:
+		all := rows.Union(*earlier)
+		return all.IDs.Len() > earlier.IDs.Len()
+	}
+	// A row that is committed late moves no bound, but it does move the time.
+	return !p.Until.Equal(previous.Until) || !reflect.DeepEqual(rows.MaxID, earlier.MaxID)
+}
+
+// HasRowsIn reports whether any row may have been published with the settings of the period with the given index. The
+// rows of unknown settings count towards the first known ones.
+func (t *Table) HasRowsIn(index int) bool {
+	for _, previous := range slices.Backward(t.Periods[:index]) {
+		if previous.Settings.Known() {
+			return t.Periods[index].mayAddRowsTo(&previous)
+		}
+	}
+	return !t.Periods[index].Rows.Empty() || t.anyUnverified()
+}
+
+func (t *Table) anyUnverified() bool {
+	return slices.ContainsFunc(t.Exclusions, func(e Exclusion) bool { return e.Kind == Unverified })
 }
 
 // Contains reports whether a row belongs to the period or to an earlier one. created is as for Ledger.Lookup.
@@ -67,10 +134,8 @@ func (p *Period) Contains(id []byte, created time.Time) source.Membership {
 	return p.Rows.Contains(id, created)
 }
 
-// Current returns the settings of the rows that no period has, as a process with today's settings must see them.
-//
-// A recovery may have been given the wrong settings. So if the connector goes on with its earlier ones, the rows that the
-// recovery has published are held against those, and are missing.
+// Current returns the connector's settings, as a process with today's settings must see them. A recovery may have been
+// given the wrong ones, and the connector may go on with its earlier ones.
 func (t *Table) Current(today Settings) Settings {
 	if before := t.BeforeRecovery; before.Known() && !before.Disagree(today) {
 		before.Payload = t.Settings.Payload
@@ -82,10 +147,21 @@ func (t *Table) Current(today Settings) Settings {
 // maxPeriods limits a table's periods.
 const maxPeriods = 4
 
+// Change ends the period of the table's settings, and goes on with next. rows and until are as in Period.
+func (t *Table) Change(next Settings, rows source.RowSet, until time.Time) {
+	p := Period{Settings: t.Settings, Rows: rows, Until: until}
+	hasItsPlace := func(earlier Period) bool { return earlier.Settings.SamePlace(p.Settings) }
+	if p.Settings.OtherPlace(next) && !slices.ContainsFunc(t.Periods, hasItsPlace) {
+		t.addPeriod(p) // even without rows, it shows if the connector comes back
+	} else {
+		t.EndPeriod(p)
+	}
+	t.Settings = next
+}
+
 // EndPeriod adds a period, unless nothing was published in it. The Unverified rows precede every period.
 func (t *Table) EndPeriod(p Period) {
-	anyUnverified := slices.ContainsFunc(t.Exclusions, func(e Exclusion) bool { return e.Kind == Unverified })
-	if p.Rows.Empty() && (!anyUnverified || !p.Settings.Known()) {
+	if p.Rows.Empty() && (!t.anyUnverified() || !p.Settings.Known()) {
 		return
 	}
 	// Unknown settings only let an operator waive what a release has listed as altered. Without bounds, that would apply
@@ -93,9 +169,10 @@ func (t *Table) EndPeriod(p Period) {
 	if p.Settings == (Settings{}) && p.Rows.Unbounded() && t.Altered.Empty() {
 		return
 	}
-	if !p.Rows.Unbounded() {
-		p.Until = time.Time{}
-	}
+	t.addPeriod(p)
+}
+
+func (t *Table) addPeriod(p Period) {
 	t.Periods = append(t.Periods, p)
 	if len(t.Periods) > maxPeriods {
 		t.mergeOldestPeriods()
@@ -104,13 +181,14 @@ func (t *Table) EndPeriod(p Period) {
 
 // mergeOldestPeriods replaces the first two periods by one with the rows of both, and with the settings that they share.
 func (t *Table) mergeOldestPeriods() {
-	first, second := t.Periods[0], &t.Periods[1]
-	second.Rows = second.Rows.Union(first.Rows)
-	if first.Settings.OtherPlace(second.Settings) {
-		second.Settings.Place = Other
-	}
-	if first.Settings.OtherValue(second.Settings) {
-		second.Settings.Payload = Other
+	if first, second := t.Periods[0], &t.Periods[1]; t.HasRowsIn(0) {
+		second.Rows = second.Rows.Union(first.Rows)
+		if first.Settings.OtherPlace(second.Settings) {
+			second.Settings.Place = Other
+		}
+		if first.Settings.OtherValue(second.Settings) {
+			second.Settings.Payload = Other
+		}
 	}
 	t.Periods = slices.Delete(t.Periods, 0, 1)
 }
@@ -131,8 +209,7 @@ func (l *Ledger) SetCluster(c Cluster) {
 	}
 }
 
-// shrinkPeriods takes one step to save room in each table, and reports whether there was any. Without its period, a row
-// is held against today's settings, which may raise a false alarm but loses nothing.
+// shrinkPeriods takes one step to save room in each table, and reports whether there was any.
 func (l *Ledger) shrinkPeriods() (shrunk bool) {
 	for _, t := range l.Tables {
 		switch {
@@ -141,11 +218,36 @@ func (l *Ledger) shrinkPeriods() (shrunk bool) {
 		case len(t.Periods) > 1:
 			t.mergeOldestPeriods()
 		case !t.Periods[0].Rows.IDs.IsZero():
-			t.Periods[0].Rows = boundsOf(&t.Periods[0].Rows)
-		default:
+			t.Periods[0].Rows = BoundsOf(&t.Periods[0].Rows)
+		case !t.Periods[0].Settings.OtherPlace(t.Settings): // its rows may then look altered, which loses nothing
 			t.Periods = nil
+		default:
+			continue
 		}
 		shrunk = true
 	}
-	return shrunk
+	return shrunk || l.sharePeriods()
+}
+
+// sharePeriods replaces the periods of all tables by one, which is stored only once. They cannot simply be dropped, or
+// purging would take their rows for expired. It reports whether that has changed anything.
+func (l *Ledger) sharePeriods() (changed bool) {
+	shared := Period{Settings: Settings{Place: Other}, shared: true}
+	for _, t := range l.Tables {
+		for _, p := range t.Periods {
+			changed = changed || !p.shared
+			if !p.Rows.Empty() { // the tables' ids have nothing in common
+				shared.Rows = shared.Rows.Union(source.RowSet{Partial: true, MaxCreated: p.Rows.MaxCreated})
+			}
+			if p.Until.After(shared.Until) {
+				shared.Until = p.Until
+			}
+		}
+	}
+	if changed {
+		for _, t := range l.Tables {
+			t.Periods = []Period{shared}
+		}
+	}
+	return changed
 }

@@ -22,6 +22,7 @@ type settingsNote struct {
 	Cluster Cluster              `json:"cluster,omitzero"`
 	Usual   Settings             `json:"usual,omitzero"` // of each table that Tables does not have
 	Tables  map[string]tableNote `json:"tables,omitempty"`
+	Shared  *Period              `json:"shared,omitempty"` // precedes each table's own periods
 }
 
 type tableNote struct {
@@ -60,6 +61,9 @@ func (l *Ledger) note(usual Settings) settingsNote {
 	note := settingsNote{Cluster: l.Cluster, Usual: usual, Tables: map[string]tableNote{}}
 	for name, t := range l.Tables {
 		own := tableNote{Periods: t.Periods, BeforeRecovery: t.BeforeRecovery}
+		if len(t.Periods) > 0 && t.Periods[0].shared {
+			note.Shared, own.Periods = &t.Periods[0], t.Periods[1:]
+		}
 		if t.Settings != usual {
 			own.Settings = &t.Settings
 		}
@@ -94,6 +98,10 @@ func (l *Ledger) unpack() {
 		t.Settings, t.Periods, t.BeforeRecovery = note.Usual, own.Periods, own.BeforeRecovery
 		if own.Settings != nil {
 			t.Settings = *own.Settings
+		}
+		if note.Shared != nil {
+			note.Shared.shared = true
+			t.Periods = slices.Insert(t.Periods, 0, *note.Shared)
 		}
 	}
 }

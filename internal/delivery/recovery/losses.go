@@ -1,0 +1,52 @@
+package recovery
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/verify"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/wiring/command"
+)
+
+// consultLosses lets `outboxd recover` publish the events that went to a mistaken place, or that purging has found
+// missing. An automatic recovery leaves them to an operator, and their rows stay.
+func (r *recoverer) consultLosses(ctx context.Context) {
+	r.state.Consult(sync.OnceValue(func() *evidence.Losses {
+		losses, err := command.LoadLosses(ctx, r.store)
+		if err != nil { // that must not keep the connector from publishing
+			r.log.Warn("the rows that purging has found missing are unknown, and may stay unpublished", zap.Error(err))
+		}
+		return losses
+	}), !r.automatic && !r.forecasting)
+}
+
+// causeInKafka is findCause for the rows that were read, but whose events Kafka lacks. Finding those takes a whole
+// comparison, so it makes one only after a move, or if purging has found some.
+func (r *recoverer) causeInKafka(ctx context.Context) (string, error) {
+	losses, err := command.LoadLosses(ctx, r.store)
+	if err != nil || len(r.state.Offers(losses)) == 0 {
+		return "", err
+	}
+	report, err := verify.Run(ctx, r.cfg, verify.Options{Dir: r.Dir, Progress: r.Progress}, r.log)
+	if err != nil || report.Counts[compare.Missing] == 0 || len(report.OtherSettings) > 0 {
+		return "", err
+	}
+	return fmt.Sprintf("the position is valid, but events are missing from their topics (%d)", report.Counts[compare.Missing]), nil
+}
+
+// settleLosses removes the rows that the recovery has examined from the loss note. Each is now in Kafka or excluded.
+func (r *recoverer) settleLosses(ctx context.Context, g *gapSearch) error {
+	if r.automatic {
+		return nil
+	}
+	losses, _ := command.LoadLosses(ctx, r.store) // after an error, the rows only stay
+	if !losses.Settle(g.selector.Recovery) {
+		return nil
+	}
+	return command.Unreachable(r.store.SaveLossNote(ctx, losses.Encode()), "the note of missing rows could not be saved", command.BrokersFix)
+}

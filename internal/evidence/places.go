@@ -1,0 +1,182 @@
+package evidence
+
+import (
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/source"
+)
+
+// An earlierPlace is a period in which a table went to another cluster or topic than now, or with another key or id.
+//
+// outboxd cannot tell a deliberate move from a wrong deploy. So purging keeps the rows of such a period unless they have
+// a record here, until an operator gives the period up.
+type earlierPlace struct {
+	*ledger.Period
+	key     string // see ledger.Period.Key; "" if the period has not ended in the ledger yet
+	hasRows bool
+	// lost means that the events are missing: the connector has come back from there, or they were only printed.
+	lost bool
+}
+
+// earlierPlaces returns an element for each of a table's periods, and one for its current settings. It is nil for those
+// that have the place of now, and the result is nil if all do.
+func earlierPlaces(table string, record *ledger.Table, now Settings) []*earlierPlace {
+	periods := append(slices.Clip(record.Periods), ledger.Period{Settings: record.Settings, Rows: source.RowSet{Partial: true}})
+	var places []*earlierPlace
+	for i := range periods {
+		period := &periods[i]
+		if !period.Settings.Known() || !period.Settings.OtherPlace(now) {
+			continue
+		}
+		place := &earlierPlace{Period: period, hasRows: true}
+		place.lost = period.Settings.Cluster == ledger.Stdout || isDetour(periods, i, now)
+		if i < len(record.Periods) {
+			place.key, place.hasRows = period.Key(table), record.HasRowsIn(i)
+		}
+		if places == nil {
+			places = make([]*earlierPlace, len(periods))
+		}
+		places[i] = place
+	}
+	return places
+}
+
+// isDetour reports whether the connector has left the place of a period for good, and has returned to one that it had
+// before. That is true of B after A, B, A, and still after A, B, A, C.
+func isDetour(periods []ledger.Period, index int, now Settings) bool {
+	own, following := periods[index].Settings, periods[index+1:]
+	for len(following) > 0 && following[0].Settings.SamePlace(own) { // only the format has changed
+		following = following[1:]
+	}
+	isUsedLater := func(p ledger.Period) bool {
+		return now.SamePlace(p.Settings) || slices.ContainsFunc(following, func(f ledger.Period) bool { return f.Settings.SamePlace(p.Settings) })
+	}
+	return !isUsedLater(periods[index]) && slices.ContainsFunc(periods[:index], isUsedLater)
+}
+
+// tablePlaces is the result of earlierPlaces for a table.
+type tablePlaces struct {
+	name   string
+	record *ledger.Table
+	places []*earlierPlace
+}
+
+// placesOf returns a table's earlier places. A command with the wrong settings gets those of the connector.
+func (p *Proof) placesOf(t *source.Table) *tablePlaces {
+	v := p.today.version(t)
+	if v.places == nil {
+		name, now := p.today.of(t)
+		record := p.state.ledger.Tables[name]
+		v.places = &tablePlaces{name: name, record: record}
+		if record != nil {
+			if current := record.Current(now); !now.Known() || (current.Disagree(now) && !p.recovering) {
+				now = current
+			}
+			v.places.places = earlierPlaces(name, record, now)
+		}
+	}
+	return v.places
+}
+
+// find returns the earlier place to which a row was published, or nil. It may have gone to any of the later ones
+// instead, because a period may know only the bounds of its rows: after "ids up to 100", row 99 can still commit.
+func (t *tablePlaces) find(id []byte, created time.Time) (own *earlierPlace, later []*earlierPlace) {
+	if t.places == nil {
+		return nil, nil
+	}
+	precedesLedger := func(e Exclusion) bool {
+		rows := ledger.Period{Rows: e.Rows}
+		return e.Kind == ledger.Unverified && !e.Rows.Unbounded() && rows.Contains(id, created) != source.NotMember
+	}
+	precedesPeriods := slices.ContainsFunc(t.record.Exclusions, precedesLedger)
+	for i := range t.record.Periods {
+		period := &t.record.Periods[i]
+		switch membership := period.Contains(id, created); {
+		case !period.Settings.Known():
+		case membership == source.MaybeMember:
+			return t.places[i], t.places[i+1:]
+		case membership == source.Member, precedesPeriods:
+			return t.places[i], nil
+		}
+	}
+	return t.places[len(t.record.Periods)], nil
+}
+
+// Location is where a row's record belongs under today's settings.
+type Location struct {
+	Topic     string // "" if it is unknown
+	Partition int32  // -1 if the row has no key, or its topic does not exist
+	// Committed is the latest time at which the row can have been committed, according to its record. It is zero if the
+	// row has no record, or only a replay.
+	Committed time.Time
+}
+
+// isCopied reports whether a row's record must have been copied from this place.
+//
+// A row that is only within the period's bounds may have committed after it, and so have been published here. The
+// record's time rules that out. If the period's end is unknown, only Assumption can.
+func (e *earlierPlace) isCopied(row Row) bool {
+	switch {
+	case row.Location.Committed.IsZero():
+		return false
+	case e.Contains(row.ID, row.Created) == source.Member:
+		return true
+	case !e.Until.IsZero():
+		return row.Location.Committed.Before(e.Until.Truncate(time.Millisecond)) // as Kafka's timestamps are
+	}
+	return !row.Created.IsZero() && row.Created.Add(time.Hour).Before(e.Rows.MaxCreated)
+}
+
+// copyEnds says how far the partitions reach that were copied from an earlier place, as by a mirror. Each value has the
+// bounds of the rows whose records were copied. The JSON form is stored.
+//
+// Say that the rows 1 to 100 went to another cluster, and that this one has 41 to 80. The copy may have begun late, so
+// the rows up to 40 prove nothing. But it lacks its end, and 81 to 100 are missing.
+type copyEnds map[string]copyEnd
+
+type copyEnd struct {
+	ID      *int64    `json:"id,omitempty"`
+	Created time.Time `json:"created,omitzero"`
+}
+
+func copyKey(place *earlierPlace, row Row) string {
+	s := place.Settings
+	return ledger.Hash(row.Table, s.Cluster, s.Place, s.IDAt, row.Location.Topic, row.Location.Partition)
+}
+
+// add notes a row that has a record, and reports whether that has moved an end.
+func (c copyEnds) add(places *tablePlaces, row Row) bool {
+	place, _ := places.find(row.ID, row.Created)
+	if place == nil || !place.isCopied(row) {
+		return false
+	}
+	key := copyKey(place, row)
+	end, changed := c[key], false
+	if n, ok := integerID(row.ID); ok && (end.ID == nil || n > *end.ID) {
+		end.ID, changed = &n, true
+	}
+	if row.Created.After(end.Created) && isStorable(row.Created) {
+		end.Created, changed = row.Created.UTC(), true
+	}
+	if changed {
+		c[key] = end
+	}
+	return changed
+}
+
+// followsCopy reports whether a row's partition is a copy that ends before the row.
+func followsCopy(place *earlierPlace, row Row, known ...copyEnds) bool {
+	key := copyKey(place, row)
+	n, isInteger := integerID(row.ID)
+	isCopy, hasHigherID, isNewer := false, isInteger, true
+	for _, ends := range known {
+		if end, ok := ends[key]; ok {
+			isCopy = true
+			hasHigherID = hasHigherID && end.ID != nil && n > *end.ID
+			isNewer = isNewer && row.Created.After(end.Created)
+		}
+	}
+	return isCopy && (hasHigherID || isNewer) // ids may come from pools, and times may be equal
+}
