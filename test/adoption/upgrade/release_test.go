@@ -22,6 +22,7 @@ var (
 	withPurgeCutoff     = []string{"0.4.0", "0.5.0", "0.6.0"}          // and a Postgres position's message prefix and column hashes
 	withAlteredRows     = []string{"0.5.0", "0.6.0"}                   // and the note of a deleted checkpoint
 	withAlteredRowsOnly = []string{"0.5.0"}                            // no periods
+	withPeriods         = []string{"0.6.0"}
 	withoutColumnLists  = []string{"0.1.0", "0.2.0"}
 )
 

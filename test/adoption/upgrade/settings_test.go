@@ -41,7 +41,17 @@ func firstCommand(t *testing.T, p *harness.Process, name string) []string {
 	return append(strings.Fields(strings.ReplaceAll(command[1], "'", "")), "--yes")
 }
 
-// A release ignores the earlier periods, goes on purging its own rows, and hands the periods back.
+// giveUp runs the command with which purge offers to delete the rows that it keeps.
+func (o *trackedOutbox) giveUp() {
+	o.t.Helper()
+	command := firstCommand(o.t, o.offline(o.current, 0, "purge", "--older-than", "0s", "--dry-run"), "purge")
+	if !slices.Contains(command, "--give-up") {
+		o.t.Fatalf("purge suggests %q", command)
+	}
+	o.offline(o.current, 0, command...)
+}
+
+// A release goes on purging its own rows, and hands the earlier periods back.
 func TestPeriodsOutlastARollback(t *testing.T) {
 	setups := rotation{{{service: "postgres", mode: topicCheckpoint}, {service: "mysql", mode: fileCheckpoint}}}
 	forEachTurnOf(t, slices.Concat(withLedgerOnly, withTally), setups, func(t *testing.T, c *connector) {
@@ -58,6 +68,8 @@ func TestPeriodsOutlastARollback(t *testing.T) {
 			t.Errorf("the release would not purge the rows of the new topic: %v\n%s", err, out)
 		}
 		o.expectOutput(c.current, "3 events delivered with earlier settings", "verify")
+		o.purge(c.current, map[string]int{"delivered": 3})
+		o.giveUp()
 		o.purge(c.current, map[string]int{})
 	})
 }
@@ -137,7 +149,7 @@ func TestRowsThatAReleaseListedAfterARollbackHaveAWayOut(t *testing.T) {
 		o.failToPurgeWithRelease()
 
 		o.offline(c.current, 0, "verify")
-		o.offline(c.current, 0, firstCommand(t, o.offline(c.current, 0, "purge", "--older-than", "0s", "--dry-run"), "purge")...)
+		o.giveUp()
 		o.purge(c.current, map[string]int{})
 	})
 }

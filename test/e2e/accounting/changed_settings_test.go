@@ -2,7 +2,6 @@ package accounting
 
 import (
 	"regexp"
-	"strings"
 	"testing"
 
 	"github.com/outboxd/outboxd/test/e2e"
@@ -57,11 +56,12 @@ func TestRowsOfAnEarlierTopicStayDelivered(t *testing.T) {
 		e2e.RequireText(t, oldSettings.RunProcess(1, "verify").Log(), "with the connector's environment", true)
 		oldSettings.RunProcess(2, "purge", "--older-than", "1d", "--from-id", "1", "--yes")
 		p.Stop(t)
-		f.RequirePurge(32, e2e.RowCounts{}, "--dry-run")
+		f.RequirePurge(2, e2e.RowCounts{"earlier_settings": 30}, "--dry-run")
 
 		f.Paste(printedCommand(t, out, "replay"))
 		f.Tail.WaitEvents(t, 32)
 		e2e.RequireText(t, f.Run(0, "verify"), earlierLine, false)
+		f.RequirePurge(32, e2e.RowCounts{})
 	})
 }
 
@@ -100,8 +100,14 @@ func TestWorkersPurgeAndMarkRowsOfEarlierSettings(t *testing.T) {
 				p := f.StartActive("OUTBOXD_MARK_DELIVERED=" + marking)
 				f.CommitOld("later", 1)
 				f.WaitAllMarked()
-				e2e.RequireText(t, f.Run(0, "verify", "--wait"), "30 events "+earlierLine, true)
+				out := f.Run(0, "verify", "--wait")
+				e2e.RequireText(t, out, "30 events "+earlierLine, true)
 				p.Stop(t)
+				if isMove := name == "topic" || name == "key"; isMove {
+					f.Paste(giveUpIn(t, out, 1)...)
+				} else {
+					giveUpIn(t, out+p.Log(), 0)
+				}
 
 				// Today's rows are still held against Kafka.
 				f.Exec(`UPDATE outbox SET payload = '{"other": 1}' WHERE aggregate_id = 'later'`)
@@ -129,53 +135,8 @@ func TestUpdateFromBeforeAChangeOfTopicIsNotForgotten(t *testing.T) {
 	renameTopic(f)
 	f.DeliverOld(1)
 	f.Verify(1).RequireCounts(t, "after the change", map[string]int{"altered": 1, "expired": 2})
-	f.RequirePurge(3, e2e.RowCounts{"altered": 1})
-}
-
-func TestRecreatedTopicHasLostItsRecords(t *testing.T) {
-	e2e.EachParallel(t, threeDatabases, func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
-		f.DeliverOld(3)
-		harness.DeleteTopic(t, f.Topics[0])
-		f.Topics = f.Topics[:1]
-		f.WithTopics()
-		// Neither another address of the cluster, nor a default that is spelled out, nor a detour is a change.
-		f.Set("OUTBOXD_KAFKA_BROKERS="+strings.ReplaceAll(f.Env["OUTBOXD_KAFKA_BROKERS"], "127.0.0.1", "localhost"), "OUTBOXD_COLUMN_PAYLOAD=payload")
-		f.StartActive("OUTBOXD_TOPIC=" + f.Topics[0] + ".mistake").Stop(t)
-
-		p := f.StartActive("OUTBOXD_PURGE_AFTER=1s")
-		f.CommitOld("later", 1)
-		f.Tail.WaitEvents(t, 1)
-		p.WaitLog(t, "Kafka has no record with their payloads", 1)
-		f.WaitRows(e2e.RowCounts{"a": 3})
-		p.Stop(t)
-		f.Verify(1).RequireCounts(t, "after the topic was recreated", map[string]int{"missing": 3})
-		f.RequirePurge(0, e2e.RowCounts{"missing": 3}, "--from-id", "1")
-
-		f.Paste(f.CommandsOf(f.RunProcess(1, "verify"))[0])
-		f.Verify(0)
-		f.RequirePurge(3, e2e.RowCounts{})
-	})
-}
-
-func TestRowsOfADeletedTopicGoOnlyByThePrintedCommand(t *testing.T) {
-	e2e.EachParallel(t, threeDatabases, func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
-		f.CreateLikeOutbox("second") // so that the command has to name its table
-		f.Set("OUTBOXD_TABLES=outbox,second")
-		f.DeliverOld(3)
-		harness.DeleteTopic(t, f.Topics[0])
-
-		p := f.StartActive("OUTBOXD_PURGE_AFTER=1s")
-		p.WaitLog(t, "Kafka has no record with their payloads", 1)
-		p.Stop(t)
-		e2e.RequireText(t, p.Log(), "--from-id '1'", true)
-		f.RequirePurge(0, e2e.RowCounts{"missing": 3}, "--table", "outbox")
-
-		f.Paste(printedCommand(t, f.Run(0, "purge", "--older-than", "1d", "--dry-run"), "purge"))
-		f.RequireRows("outbox", e2e.RowCounts{})
-		f.Verify(0)
-	})
+	f.Paste(giveUpIn(t, f.Run(0, "purge", "--older-than", "1d", "--dry-run"), 1)...)
+	f.RequirePurge(0, e2e.RowCounts{"altered": 1})
 }
 
 // A lost log must not hide behind a change of the topic, and its recovery must not send the earlier events.
@@ -212,7 +173,10 @@ func TestLostLogBesideAChangeOfTopic(t *testing.T) {
 				e2e.RequireText(t, f.Run(0, "verify", "--wait"), "2 events "+earlierLine, true)
 				p.Stop(t)
 				f.RequireRecords(published)
-				f.RequirePurge(2+published, e2e.RowCounts{}, "--older-than", "0s", "--dry-run")
+				f.RequirePurge(published, e2e.RowCounts{"earlier_settings": 2}, "--older-than", "0s", "--dry-run")
+				if !c.startBetween { // the recovery was the first to use the new topic
+					giveUpIn(t, p.Log(), 1)
+				}
 			})
 		})
 	}
@@ -266,6 +230,7 @@ func testMovedConnector(t *testing.T, oldCluster, newCluster string) {
 			f.Verify(0, "--wait")
 			p.Stop(t)
 			f.RequireRecords(3)
+			f.Paste(giveUpIn(t, f.Run(0, "verify"), 1)...)
 			f.RequirePurge(5, e2e.RowCounts{})
 		})
 	})
@@ -302,24 +267,11 @@ func TestRecoveryToAMistakenTopicLeavesItsRowsMissing(t *testing.T) {
 
 	f.Verify(1).RequireCounts(t, "before a start", map[string]int{"missing": 3})
 	f.StartActive().Stop(t)
-	f.Verify(1).RequireCounts(t, "with the connector's topic", map[string]int{"missing": 3})
+	purging{Fixture: f}.retain()
+	f.Verify(1).RequireCounts(t, "with the connector's topic", map[string]int{"missing": 3, "expired": 5})
 	f.RequirePurge(5, e2e.RowCounts{"missing": 3})
-}
-
-func TestRowsThatARecoveryPublishedToANewTopicStayDeliveredAfterAMoveBack(t *testing.T) {
-	t.Parallel()
-	f := e2e.NewFixture(t, e2e.On("postgres")).AllowPurge().WithTopics()
-	f.DeliverOld(5)
-	f.CommitOld("gap", 3)
-	f.LosePosition()
-	moved := f.CopyWith()
-	renameTopic(moved)
-	moved.Run(0, "recover", "--yes")
-	moved.StartActive().Stop(t)
-
-	f.StartActive().Stop(t)
-	e2e.RequireText(t, f.Run(0, "verify"), "3 events "+earlierLine, true)
-	f.RequirePurge(8, e2e.RowCounts{})
+	f.RecoverJSON(0, map[string]int{"fromTable": 3})
+	f.RequirePurge(3, e2e.RowCounts{})
 }
 
 // Only a list can tell the earlier rows of such a table from the later ones.

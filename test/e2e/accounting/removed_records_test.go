@@ -2,6 +2,7 @@ package accounting
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -23,30 +24,36 @@ func onePartition(t *testing.T, v e2e.Variant, settings map[string]string) *e2e.
 	return f
 }
 
-// rebuildTopic replaces a topic of one partition with one that has some of its records, and then deletes the first ones.
-func rebuildTopic(t *testing.T, topic string, keep func(checker.Record) bool, expired int64) {
+// copyRecords writes records to a topic as a mirror does, with their partitions and timestamps.
+func copyRecords(t *testing.T, topic string, records []checker.Record) *kgo.Client {
 	t.Helper()
 	var copies []*kgo.Record
-	for _, r := range harness.Records(t, topic) {
-		if keep(r) {
-			record := &kgo.Record{Topic: topic, Key: r.Key, Value: r.Value, Timestamp: r.Timestamp}
-			for _, h := range r.Headers {
-				record.Headers = append(record.Headers, kgo.RecordHeader{Key: h.Name, Value: h.Value})
-			}
-			copies = append(copies, record)
+	for _, r := range records {
+		record := &kgo.Record{Topic: topic, Partition: r.Partition, Key: r.Key, Value: r.Value, Timestamp: r.Timestamp}
+		for _, h := range r.Headers {
+			record.Headers = append(record.Headers, kgo.RecordHeader{Key: h.Name, Value: h.Value})
 		}
+		copies = append(copies, record)
 	}
-	harness.DeleteTopic(t, topic)
-	harness.CreateTopic(t, topic, 1, nil)
-
-	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...))
+	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer client.Close()
+	t.Cleanup(client.Close)
 	if err := client.ProduceSync(t.Context(), copies...).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
+	return client
+}
+
+// rebuildTopic replaces a topic of one partition with one that has some of its records, and then deletes the first ones.
+func rebuildTopic(t *testing.T, topic string, keep func(checker.Record) bool, expired int64) {
+	t.Helper()
+	kept := slices.DeleteFunc(harness.Records(t, topic), func(r checker.Record) bool { return !keep(r) })
+	harness.DeleteTopic(t, topic)
+	harness.CreateTopic(t, topic, 1, nil)
+	client := copyRecords(t, topic, kept)
+
 	offsets := kadm.Offsets{}
 	offsets.Add(kadm.Offset{Topic: topic, At: expired})
 	if _, err := kadm.NewClient(client).DeleteRecords(t.Context(), offsets); err != nil {

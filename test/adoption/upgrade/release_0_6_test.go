@@ -1,0 +1,65 @@
+package upgrade
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// These tests are about the periods that 0.6.0 was the first to store, and whose rows it purges.
+
+func TestWrongDeployOfAReleaseLeavesItsRowsMissing(t *testing.T) {
+	setups := rotation{{{service: "postgres", mode: topicCheckpoint}, {service: "mariadb", mode: fileCheckpoint}}}
+	forEachTurnOf(t, withPeriods, setups, func(t *testing.T, c *connector) {
+		o := newTrackedOutbox(c)
+		o.firstStart(c.released)
+		o.deliver(c.released)
+		env, topics := maps.Clone(o.Env), o.Topics
+		o.renameTopic()
+		o.deliverNew(c.released)
+		o.Env, o.Topics = env, topics
+		o.firstStart(c.released)
+
+		p := o.start(c.current)
+		p.WaitActive(t)
+		p.Stop(t)
+		if strings.Contains(p.Log(), "--give-up") {
+			t.Errorf("the upgrade looks like a move:\n%s", p.Log())
+		}
+		o.purge(c.current, map[string]int{"delivered": 3})
+		o.offline(c.current, 1, "verify")
+		o.offline(c.current, 0, "recover", "--yes")
+		if records := harness.Records(t, topics...); len(records) != 6 {
+			t.Errorf("the topic has %d records, want 6", len(records))
+		}
+		o.offline(c.released, 0, "verify")
+		o.purge(c.current, map[string]int{})
+	})
+}
+
+// A release neither stumbles over the loss note nor removes it, and goes on purging.
+func TestLossNoteOutlastsARollback(t *testing.T) {
+	setups := rotation{{{service: "mysql", mode: topicCheckpoint}, {service: "postgres", mode: fileCheckpoint}}}
+	forEachTurnOf(t, slices.Concat(withAlteredRowsOnly, withPeriods), setups, func(t *testing.T, c *connector) {
+		o := newTrackedOutbox(c)
+		o.firstStart(c.released)
+		o.deliver(c.released)
+		for _, topic := range o.Topics {
+			harness.DeleteTopic(t, topic)
+		}
+		harness.CreateTopics(t, 3, o.Topics...)
+		o.Tail = harness.NewTail(t, o.Topics...)
+		o.purge(c.current, map[string]int{"delivered": 3})
+
+		o.deliverNew(c.released)
+		o.purge(c.released, map[string]int{"delivered": 3})
+		o.deliverNew(c.current)
+		harness.DeleteRecords(t, o.Topics...)
+		o.purge(c.current, map[string]int{"delivered": 3})
+		o.giveUp()
+		o.purge(c.current, map[string]int{})
+	})
+}
