@@ -72,8 +72,13 @@ func (l *Losses) Replace(later *Losses) { l.stored = later.stored }
 // IsEmpty reports whether the note changes nothing for any row.
 func (l *Losses) IsEmpty() bool { return len(l.stored.Incidents) == 0 && len(l.stored.Periods) == 0 }
 
-// Encode returns the stored form.
+// Encode returns the stored form. It may first give up precision; see shrink.
 func (l *Losses) Encode() string {
+	l.shrink()
+	return l.marshal()
+}
+
+func (l *Losses) marshal() string {
 	text, _ := json.Marshal(l.stored) // cannot fail for times within range
 	return string(text)
 }
@@ -162,10 +167,10 @@ func (i *incident) forgetList() { i.Rows, i.hash = ledger.BoundsOf(&i.Rows), "" 
 
 // shrink keeps the note within maxLossBytes, if it can. No step lets a row go.
 func (l *Losses) shrink() {
-	if len(l.Encode()) > maxLossBytes {
+	if len(l.marshal()) > maxLossBytes {
 		l.stored.Copies = nil
 	}
-	if len(l.Encode()) > maxLossBytes {
+	if len(l.marshal()) > maxLossBytes {
 		l.stored.Incidents = slices.DeleteFunc(l.stored.Incidents, func(i *incident) bool { return i.GivenUp && !i.Rows.IDs.IsZero() })
 		for _, i := range l.stored.Incidents {
 			i.forgetList()

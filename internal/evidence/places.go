@@ -2,6 +2,7 @@ package evidence
 
 import (
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
@@ -137,13 +138,13 @@ func (e *earlierPlace) isCopied(row Row) bool {
 type copyEnds map[string]copyEnd
 
 type copyEnd struct {
-	ID      *int64    `json:"id,omitempty"`
-	Created time.Time `json:"created,omitzero"`
+	IDs     map[string]int64 `json:"ids,omitempty"` // by table, because each has its own
+	Created time.Time        `json:"created,omitzero"`
 }
 
-func copyKey(place *earlierPlace, row Row) string {
-	s := place.Settings
-	return ledger.Hash(row.Table, s.Cluster, s.Place, s.IDAt, row.Location.Topic, row.Location.Partition)
+func (e *earlierPlace) copyKey(at Location) string {
+	s := e.Settings
+	return s.Cluster + " " + s.Place + " " + s.IDAt + " " + at.Topic + " " + strconv.Itoa(int(at.Partition))
 }
 
 // add notes a row that has a record, and reports whether that has moved an end.
@@ -152,10 +153,14 @@ func (c copyEnds) add(places *tablePlaces, row Row) bool {
 	if place == nil || !place.isCopied(row) {
 		return false
 	}
-	key := copyKey(place, row)
+	key := place.copyKey(row.Location)
 	end, changed := c[key], false
-	if n, ok := integerID(row.ID); ok && (end.ID == nil || n > *end.ID) {
-		end.ID, changed = &n, true
+	last, hasID := end.IDs[row.Table]
+	if n, ok := integerID(row.ID); ok && (!hasID || n > last) {
+		if end.IDs == nil {
+			end.IDs = map[string]int64{}
+		}
+		end.IDs[row.Table], changed = n, true
 	}
 	if row.Created.After(end.Created) && isStorable(row.Created) {
 		end.Created, changed = row.Created.UTC(), true
@@ -168,15 +173,16 @@ func (c copyEnds) add(places *tablePlaces, row Row) bool {
 
 // followsCopy reports whether a row's partition is a copy that ends before the row.
 func followsCopy(place *earlierPlace, row Row, known ...copyEnds) bool {
-	key := copyKey(place, row)
 	n, isInteger := integerID(row.ID)
-	isCopy, hasHigherID, isNewer := false, isInteger, true
+	var hasTime, hasID, isOlder, hasLowerID bool
 	for _, ends := range known {
-		if end, ok := ends[key]; ok {
-			isCopy = true
-			hasHigherID = hasHigherID && end.ID != nil && n > *end.ID
-			isNewer = isNewer && row.Created.After(end.Created)
+		end := ends[place.copyKey(row.Location)]
+		if !end.Created.IsZero() {
+			hasTime, isOlder = true, isOlder || !row.Created.After(end.Created)
+		}
+		if last, ok := end.IDs[row.Table]; ok && isInteger {
+			hasID, hasLowerID = true, hasLowerID || n <= last
 		}
 	}
-	return isCopy && (hasHigherID || isNewer) // ids may come from pools, and times may be equal
+	return (hasTime && !isOlder) || (hasID && !hasLowerID) // ids may come from pools, and times may be equal
 }

@@ -236,58 +236,12 @@ func (a *Audit) applyProvenance(p *Proof, row Row, e *rowEvidence) {
 		e.Altered = v.altered == source.Member
 	}
 	e.Unrecorded = v.unrecorded && !e.Loss.isKnown
+	if e.Tally == tally.MaybeReused && e.Loss.ifNotReused != tally.Inconclusive && !e.Ledger.InGap {
+		e.Tally = e.Loss.ifNotReused
+	}
 	if v.listed && !e.Ledger.InGap && !e.mayBeAnotherRow() {
 		e.Tally = tally.Read
 	}
-}
-
-// loss is what the periods and the loss note show about a row that has no record.
-type loss struct {
-	keptFor   string // the key of its period or incident, unless that was given up
-	isKnown   bool   // consumers of today's topic never had its event, or may have lost it
-	isOpen    bool   // and nobody has given it up
-	isGivenUp bool   // its period or incident was, whether or not that is a loss
-	elsewhere bool   // it is about a period
-}
-
-// lossOf returns the loss of a row without a record. unexplained means that neither retention nor compaction explains
-// the absence.
-func (a *Audit) lossOf(p *Proof, t *source.Table, row Row, elsewhere, unexplained bool) loss {
-	note := p.losses()
-	if i := note.incidentOf(row); i != nil {
-		if i.GivenUp {
-			return loss{isKnown: true, isGivenUp: true}
-		}
-		return loss{keptFor: i.key(), isKnown: true, isOpen: true}
-	}
-	if !elsewhere {
-		return loss{}
-	}
-	place, _ := p.placesOf(t).find(row.ID, row.Created)
-	if place == nil {
-		return loss{}
-	}
-	isKnown := place.lost || (unexplained && followsCopy(place, row, a.copies, note.stored.Copies))
-	if note.isGivenUp(place) {
-		return loss{isKnown: isKnown, isGivenUp: true, elsewhere: true}
-	}
-	return loss{keptFor: place.key, isKnown: isKnown, isOpen: isKnown, elsewhere: true}
-}
-
-// NoteCopy must be called for each row that has a record, before the first verdict.
-func (a *Audit) NoteCopy(p *Proof, row Row) {
-	if t := a.ensureTable(row.Table).table; t != nil {
-		a.copies.add(p.placesOf(t), row)
-	}
-}
-
-// Offers returns what an operator can give up of the rows that have got a verdict.
-func (a *Audit) Offers(p *Proof) []Offer {
-	offers := OffersFor(p.Offers(p.losses()), a.keptFor)
-	for i := range offers {
-		offers[i].Missing = offers[i].Missing || len(OffersFor(offers[i:i+1], a.missingFor)) > 0
-	}
-	return offers
 }
 
 // mayBeAnotherRow reports whether the tally denies, or doubts, that this is the row that was read with its id.

@@ -184,7 +184,7 @@ func (k *keeper) surveyRows(ctx context.Context, t *table, rows []source.Candida
 	}
 	rows = slices.DeleteFunc(rows, func(row source.Candidate) bool {
 		reason := reasonToKeep(proof.VerdictFor(t.Table(), &row), &row)
-		return reason != "" // it is kept in any case
+		return reason != "" && reason != Unverified // not even a Boundary lets it go
 	})
 
 	// To be sure of an absence takes the whole topic. Once a topic lacks many rows, a short search has to do.

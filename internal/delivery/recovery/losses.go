@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/verify"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -33,6 +34,10 @@ func (r *recoverer) causeInKafka(ctx context.Context) (string, error) {
 		return "", err
 	}
 	report, err := verify.Run(ctx, r.cfg, verify.Options{Dir: r.Dir, Progress: r.Progress}, r.log)
+	if fault.ExitCode(err) == fault.ExitConfig { // a valid position alone needs no right to read the topics
+		r.log.Warn("cannot look for events that are missing from their topics", zap.Error(err))
+		return "", nil
+	}
 	if err != nil || report.Counts[compare.Missing] == 0 || len(report.OtherSettings) > 0 {
 		return "", err
 	}

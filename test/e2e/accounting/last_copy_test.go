@@ -304,13 +304,15 @@ func TestKeptRowsDoNotConcernAnAutomaticRecovery(t *testing.T) {
 		giveUp := giveUpIn(t, f.purge(e2e.RowCounts{"lost": 2, "misplaced": 3}, e2e.RowCounts{"missing": 5}), 2)
 
 		for round := range 2 {
-			f.deliver("recent", 1)
+			if round == 1 { // the newest row that was read is gone in the first, so that the table looks truncated
+				f.deliver("recent", 1)
+			}
 			f.CommitOld("gap", 1)
 			f.LosePosition()
 			p := f.StartActive()
 			p.WaitLog(t, e2e.RecoveredLine, 1)
 			p.Stop(t)
-			f.RequireRecords(2 + 2*(round+1))
+			f.RequireRecords(3 + 2*round)
 			if round == 0 {
 				f.Verify(1).RequireCounts(t, "after the recovery", map[string]int{"missing": 5, "extra": 2})
 				f.Paste(giveUp...)

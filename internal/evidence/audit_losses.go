@@ -1,0 +1,85 @@
+package evidence
+
+import (
+	"time"
+
+	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
+	"github.com/outboxd/outboxd/source"
+)
+
+// loss is what the periods and the loss note show about a row that has no record.
+type loss struct {
+	keptFor   string // the key of its period or incident, unless that was given up
+	isKnown   bool   // consumers of today's topic never had its event, or may have lost it
+	isOpen    bool   // and nobody has given it up
+	isGivenUp bool   // its period or incident was, whether or not that is a loss
+	elsewhere bool   // it is about a period
+
+	// A kept row outlasts later ones, so its table can look truncated. ifNotReused is what the tally should then have
+	// found, provided that the row is too old to be a new one with its id.
+	ifNotReused tally.Finding
+}
+
+// lossOf returns the loss of a row without a record. unexplained means that neither retention nor compaction explains
+// the absence.
+func (a *Audit) lossOf(p *Proof, t *source.Table, row Row, elsewhere, unexplained bool) (l loss) {
+	note := p.losses()
+	if i := note.incidentOf(row); i != nil {
+		l = loss{isKnown: true, isOpen: !i.GivenUp, isGivenUp: i.GivenUp, ifNotReused: p.findByAge(&i.Rows, row, i.Rows.MaxCreated.Add(zoneMargin))}
+		if l.isOpen {
+			l.keptFor = i.key()
+		}
+		return l
+	}
+	if !elsewhere {
+		return l
+	}
+	place, _ := p.placesOf(t).find(row.ID, row.Created)
+	if place == nil {
+		return l
+	}
+	l = loss{elsewhere: true, isGivenUp: note.isGivenUp(place), ifNotReused: p.findByAge(&place.Rows, row, place.Until)}
+	l.isKnown = place.lost || (unexplained && followsCopy(place, row, a.copies, note.stored.Copies))
+	if !l.isGivenUp {
+		l.keptFor, l.isOpen = place.key, l.isKnown
+	}
+	return l
+}
+
+// findByAge returns what a set of rows shows about one of them. All were read by some time, which may be zero.
+func (p *Proof) findByAge(rows *source.RowSet, row Row, readBy time.Time) tally.Finding {
+	switch {
+	case row.Created.IsZero() || rows.MaxCreated.IsZero():
+	case rows.IDs.Contains(row.ID):
+		return tally.Read
+	case !readBy.IsZero() && p.state.LastCommit().Sub(readBy) >= tally.SettlingTime:
+		return tally.Settled
+	}
+	return tally.Inconclusive
+}
+
+// NoteCopy must be called for each row that has a record, before the first verdict.
+func (a *Audit) NoteCopy(p *Proof, row Row) {
+	if t := a.ensureTable(row.Table).table; t != nil {
+		a.copies.add(p.placesOf(t), row)
+	}
+}
+
+// Offers returns what an operator can give up of the rows that have got a verdict.
+func (a *Audit) Offers(p *Proof) []Offer {
+	offers := OffersFor(p.Offers(p.losses()), a.keptFor)
+	for i := range offers {
+		offers[i].Missing = offers[i].Missing || len(OffersFor(offers[i:i+1], a.missingFor)) > 0
+	}
+	return offers
+}
+
+// PublishedBy returns a time after which no row of a row's earlier place was committed, or zero.
+func (r *Recovery) PublishedBy(row Row) time.Time {
+	if t := r.Audit.ensureTable(row.Table).table; t != nil {
+		if place, _ := r.Audit.initialProof.placesOf(t).find(row.ID, row.Created); place != nil {
+			return place.Until
+		}
+	}
+	return time.Time{}
+}
