@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint/checkpointtest"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 )
 
 // A ledger only appends fields to the released form, and a file whose ledger was altered is rejected.
@@ -67,4 +68,33 @@ func TestAttachNoteLastsUntilDelete(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect("orders", "")
+}
+
+func TestLossNoteLastsUntilDelete(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "checkpoint")
+	store := New(path, "orders").Capabilities()
+	expect := func(s capability.Store, want string) {
+		t.Helper()
+		if got, err := s.LoadLossNote(t.Context()); err != nil || got != want {
+			t.Fatalf("got %q, %v; want %q", got, err, want)
+		}
+	}
+	if err := store.SaveLossNote(t.Context(), "rows"); err != nil {
+		t.Fatal(err)
+	}
+	expect(store, "rows")
+	expect(New(path, "other").Capabilities(), "")
+
+	// A note that is damaged must not pass for one that keeps no rows.
+	if err := os.WriteFile(path+".losses", []byte(`{"name":"orders","losses":"cows"}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := store.LoadLossNote(t.Context()); !fault.Is(err, fault.CodeConfig) {
+		t.Errorf("a damaged note: %v", err)
+	}
+	if err := store.Delete(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	expect(store, "")
 }

@@ -1,6 +1,7 @@
 package topicstore
 
 import (
+	"errors"
 	"reflect"
 	"strings"
 	"sync"
@@ -122,6 +123,39 @@ func TestStoresOfAProcessScanTheLogOnce(t *testing.T) {
 	save(t, s, want)
 	expectWithParked(t, l.open(t, name), want)
 	l.expectScans(t, 1.5)
+}
+
+// Purging may ask at each pass, and the index that the stores share does not last.
+func TestLossNoteIsSearchedForOnce(t *testing.T) {
+	t.Parallel()
+	l := newLongLog(t)
+	writer, reader := l.open(t, name), l.open(t, name).Capabilities()
+	save(t, writer, at("1"))
+	expectNote := func(want string) {
+		t.Helper()
+		got, err := reader.LoadLossNote(testContext(t))
+		if err := errors.Join(err, reader.Close()); err != nil || got != want {
+			t.Fatalf("the note is %q, %v; want %q", got, err, want)
+		}
+	}
+	expectNote("")
+	if err := writer.Capabilities().SaveLossNote(testContext(t), "first"); err != nil {
+		t.Fatal(err)
+	}
+	save(t, writer, at("2"))
+	expectNote("first")
+
+	l.repeat(t, writer, at("2"))
+	expectNote("first")
+	l.sent.Store(0)
+	save(t, writer, at("3"))
+	expectNote("first")
+	l.expectScans(t, 0.001)
+
+	if err := writer.Delete(testContext(t)); err != nil {
+		t.Fatal(err)
+	}
+	expectNote("")
 }
 
 func TestNewConnectorScansASharedLogOnce(t *testing.T) {
