@@ -6,8 +6,13 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 )
+
+// MaxErased is how many deleted rows are taken for single cases, such as an erasure on a customer's request, rather
+// than for the application's habit.
+const MaxErased = 10
 
 const (
 	// minKept is how long rows must have stayed for their deletion to count as a clean-up by age.
@@ -48,9 +53,9 @@ func (c Cleanup) accountsForNewestRow(s tally.Summary) bool {
 // Orphans describes the records in Kafka that have no row. A record whose row still exists is called kept.
 type Orphans struct {
 	Newest time.Time // zero if there is no such record
-	// AmongKept means that an orphan lies in the later half of the kept records. A job that deletes the oldest rows
-	// first would not cause that.
-	AmongKept bool
+	// AmongKept counts the orphans in the later half of the kept records. A job that deletes the oldest rows first would
+	// not cause any. It is exact only up to MaxErased.
+	AmongKept int64
 	// OldestKept is the timestamp of the first record that has a row, or zero.
 	OldestKept time.Time
 }
@@ -92,10 +97,80 @@ type Deletion struct {
 	Recent bool
 }
 
+// addSkipped tells the census which events were skipped or dropped. It is no sign of anything that their rows are gone,
+// because only an operator's own statement can remove them.
+func (a *Audit) addSkipped() {
+	for name, t := range a.initialProof.state.ledger.Tables {
+		for _, e := range t.Exclusions {
+			if e.Kind == ledger.Skipped {
+				a.census.AddSkipped(name, e.Rows.IDs)
+			}
+		}
+	}
+	for _, skipped := range a.initialProof.Checkpoint.Skipped {
+		a.NameSkipped(skipped.Table, []byte(skipped.ID))
+	}
+}
+
+// NameSkipped lets the audit recognize the deleted row of a skipped or dropped event whose id is not an integer. The
+// ledger has only a hash of such an id. Any other event is ignored.
+func (a *Audit) NameSkipped(table string, id []byte) {
+	if match := a.initialProof.lookUp(Row{Table: table, ID: id}); match.Kind == ledger.Skipped && match.Listed {
+		a.census.NameSkipped(table, id)
+	}
+}
+
+// AnySkipped reports whether an event of a listed table was skipped or dropped.
+func (a *Audit) AnySkipped() bool {
+	for name := range a.tables {
+		if slices.ContainsFunc(a.initialProof.state.Exclusions(name), func(e Exclusion) bool { return e.Kind == ledger.Skipped }) {
+			return true
+		}
+	}
+	return false
+}
+
+// erased returns how many rows of all tables are gone that no clean-up by age accounts for.
+func (a *Audit) erased() (rows int64) {
+	for name := range a.tables {
+		switch s := a.census.Summary(name); {
+		case s.Intact:
+		case s.Gone.All <= MaxErased && a.cleanup.Purged.At.IsZero():
+			rows += s.Gone.All
+		default:
+			rows += s.Gone.Young
+		}
+	}
+	return rows
+}
+
+// lacksFewRows reports whether a table's deleted rows are single cases, and so say nothing about a gap. erased is the
+// result of that method. all means that this holds for every row that it lacks, and young that it holds apart from a
+// clean-up by age.
+//
+// An application's habit of deleting soon exceeds the limit, even if it concerns only one type of event. A habit that has
+// just begun shows among the newest rows.
+func lacksFewRows(gone tally.Gone, erased int64) (all, young bool) {
+	few := gone.NewestKept && erased <= MaxErased
+	all = few && gone.AllExact && gone.All <= MaxErased
+	return all, all || (few && gone.YoungExact)
+}
+
+// Erased returns how many deleted rows Deletions has taken for single cases.
+func (a *Audit) Erased(orphans Orphans) int64 {
+	if rows := max(a.erased(), orphans.AmongKept); rows <= MaxErased && a.AnyDeleted(a.keepsNewestRows) {
+		return rows
+	}
+	return 0
+}
+
+func (a *Audit) keepsNewestRows(table string) bool { return a.census.Summary(table).Gone.NewestKept }
+
 // entryRows sums up the tables of one entry in OUTBOXD_TABLES.
 type entryRows struct {
 	inUse            bool // the application has left rows in them
-	mayHaveDeletions bool // something other than outboxd may have deleted rows that were read
+	mayHaveDeletions bool // something other than outboxd may have deleted more than a few rows that were read
+	mayLackYoungRows bool // and not only the oldest
 	anyKept          bool // some row that was read is still there
 	oldestKept       time.Time
 }
@@ -103,6 +178,7 @@ type entryRows struct {
 // entries sums up the audit's tables by the entry of OUTBOXD_TABLES that selects them.
 func (a *Audit) entries(app Application) map[string]*entryRows {
 	entries := map[string]*entryRows{}
+	erased := a.erased()
 	for name, t := range a.tables {
 		e := entries[app.EntryOf(name)]
 		if e == nil {
@@ -113,7 +189,10 @@ func (a *Audit) entries(app Application) map[string]*entryRows {
 		emptiedByPurge := s.LacksNewestRow() && a.cleanup.accountsForNewestRow(s)
 		hasRowsSinceStart := t.notLeftOut > 0
 		e.inUse = e.inUse || hasRowsSinceStart || emptiedByPurge
-		e.mayHaveDeletions = e.mayHaveDeletions || a.mayLackReadRow(name)
+		if few, fewYoung := lacksFewRows(s.Gone, erased); a.mayLackReadRow(name) && !few {
+			e.mayHaveDeletions = true
+			e.mayLackYoungRows = e.mayLackYoungRows || !fewYoung
+		}
 		e.anyKept = e.anyKept || s.Kept
 		e.oldestKept = earliest(e.oldestKept, s.OldestKept)
 	}
@@ -139,7 +218,7 @@ func (a *Audit) AnyDeleted(selects func(table string) bool) bool {
 }
 
 // OrphansMatterSince returns the time from which Kafka must be searched for records without a row. It reports false if
-// such records would show nothing: outboxd is purging rows itself, or no table lacks a row that was read.
+// such records would show nothing: outboxd is purging rows itself, or no table lacks more than a few rows.
 func (a *Audit) OrphansMatterSince(app Application) (since time.Time, matter bool) {
 	if a.cleanup.isPurging() {
 		return since, false
@@ -182,15 +261,17 @@ func (a *Audit) Deletions(app Application, orphans Orphans) (signs []Deletion, b
 	// Kafka shows that rows were deleted, and outboxd's own purges do not account for them.
 	_, orphansMatter := a.OrphansMatterSince(app)
 	if orphansMatter && orphans.Newest.After(a.cleanup.purgedUntil()) {
-		byAge = orphansAreOld(entries, orphans, app)
+		byAge = a.orphansAreOld(entries, orphans, app)
 		if !byAge {
 			signs = append(signs, Deletion{Sign: RecordsLackRows})
 		}
 	}
 
 	// A table lacks the newest row that was read from it, or other rows that were too young to be purged.
+	erased := a.erased()
 	for _, name := range slices.Sorted(maps.Keys(a.tables)) {
 		summary := a.census.Summary(name)
+		_, fewYoung := lacksFewRows(summary.Gone, erased)
 		newest := deletedRowTime(summary)
 		unexplained := !a.cleanup.accountsForNewestRow(summary)
 		switch {
@@ -203,7 +284,7 @@ func (a *Audit) Deletions(app Application, orphans Orphans) (signs []Deletion, b
 		case unexplained:
 			recent := app.SavedAt.Sub(newest) < 24*time.Hour
 			signs = append(signs, Deletion{Sign: NewestRowGone, Table: name, Recent: recent})
-		case a.census.DeletedEarly(name, app.IDsInOrder(name)):
+		case a.census.DeletedEarly(name, app.IDsInOrder(name)) && !fewYoung:
 			signs = append(signs, Deletion{Sign: YoungRowsGone, Table: name})
 		}
 	}
@@ -233,14 +314,17 @@ func countEntriesInUse(entries map[string]*entryRows) (n int) {
 	return n
 }
 
-// orphansAreOld reports whether a clean-up by age explains the records without rows.
-func orphansAreOld(entries map[string]*entryRows, orphans Orphans, app Application) bool {
-	if orphans.AmongKept {
-		return false
-	}
+// orphansAreOld reports whether a clean-up by age explains the records without rows, apart from a few.
+func (a *Audit) orphansAreOld(entries map[string]*entryRows, orphans Orphans, app Application) bool {
+	// The tally knows nothing of a row that was published after the last save, and its deletion may be a new habit.
+	followsTally := orphans.Newest.After(a.initialProof.state.LastCommit())
 	for _, e := range entries {
 		if !e.mayHaveDeletions {
 			continue
+		}
+		// Compaction may have removed most orphans, so the tally must confirm that they are few.
+		if orphans.AmongKept > MaxErased || (orphans.AmongKept > 0 && (e.mayLackYoungRows || followsTally)) {
+			return false
 		}
 		// If a table has neither integer ids nor creation times, the tally cannot recognize a row that was read. A
 		// record that has a row shows the same, provided that there is only one entry to which it can belong.

@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -23,9 +24,9 @@ type topicPartition struct{ topic, partition int64 }
 type partitionOrphans struct {
 	anyKept             bool
 	firstKept, lastKept int64 // offsets
-	anyOrphan           bool
-	lastOrphan          int64 // offset
-	newestOrphan        int64 // timestamp
+	// lastOrphans has the highest offsets, in ascending order. One more than evidence.MaxErased suffice for counting.
+	lastOrphans  []int64
+	newestOrphan int64 // timestamp
 }
 
 func (o *orphanFinder) ensurePartition(topic, partition int64) *partitionOrphans {
@@ -53,8 +54,11 @@ func (o *orphanFinder) addKept(topic int64, record recordLocation) {
 
 func (o *orphanFinder) addOrphan(topic int64, record *observed) {
 	p := o.ensurePartition(topic, record.partition)
-	p.anyOrphan = true
-	p.lastOrphan = max(p.lastOrphan, record.offset)
+	i, _ := slices.BinarySearch(p.lastOrphans, record.offset)
+	p.lastOrphans = slices.Insert(p.lastOrphans, i, record.offset)
+	if len(p.lastOrphans) > evidence.MaxErased+1 {
+		p.lastOrphans = slices.Delete(p.lastOrphans, 0, 1)
+	}
 	p.newestOrphan = max(p.newestOrphan, record.at)
 }
 
@@ -63,27 +67,28 @@ func (o *orphanFinder) result() (found evidence.Orphans) {
 		found.OldestKept = time.UnixMicro(o.oldestKept)
 	}
 	for _, p := range o.partitions {
-		if !p.anyOrphan {
+		if len(p.lastOrphans) == 0 {
 			continue
 		}
 		if at := time.UnixMicro(p.newestOrphan); at.After(found.Newest) {
 			found.Newest = at
 		}
-		if !o.orphansAreEarly(p) {
-			found.AmongKept = true
-		}
+		found.AmongKept += o.countLate(p)
 	}
 	return found
 }
 
-// orphansAreEarly reports whether all of a partition's orphans precede the middle of the kept records, by offset or by
-// time. Offsets are the better guide, because a record that was sent late has the timestamp of its sending. But a quiet
+// countLate counts a partition's last orphans that follow the middle of the kept records, unless their times all precede
+// it. Offsets are the better guide, because a record that was sent late has the timestamp of its sending. But a quiet
 // partition may have no kept record, and then only timestamps relate it to the other partitions.
-func (o *orphanFinder) orphansAreEarly(p *partitionOrphans) bool {
+func (o *orphanFinder) countLate(p *partitionOrphans) int64 {
 	middleTime := o.oldestKept + (o.newestKept-o.oldestKept)/2
-	if !p.anyKept {
-		return p.newestOrphan <= middleTime
+	switch {
+	case !p.anyKept && p.newestOrphan > middleTime:
+		return int64(len(p.lastOrphans))
+	case !p.anyKept, p.newestOrphan < middleTime:
+		return 0
 	}
-	middleOffset := (p.firstKept + p.lastKept + 1) / 2
-	return p.lastOrphan < middleOffset || p.newestOrphan < middleTime
+	early, _ := slices.BinarySearch(p.lastOrphans, (p.firstKept+p.lastKept+1)/2)
+	return int64(len(p.lastOrphans) - early)
 }

@@ -19,7 +19,6 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
-	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
@@ -168,7 +167,9 @@ func (f *forecaster) run(ctx context.Context) error {
 
 	// Without a whole dry run, the scan has to reveal deleted rows, and the sample has to test the order.
 	if examinable {
-		f.addDeletionObstacles(scanned.gapSearch)
+		if err := f.addDeletionObstacles(ctx, scanned.gapSearch); err != nil {
+			return err
+		}
 	}
 	if !scanned.all && f.limits.DryRunTime == 0 { // the caller has no time for a sample; see ForecastOptions
 		return nil
@@ -187,10 +188,12 @@ func requireTempDir() error {
 }
 
 // addDeletionObstacles adds the signs of deleted rows that the scan alone reveals, without a comparison with Kafka.
-func (f *forecaster) addDeletionObstacles(g *gapSearch) {
+func (f *forecaster) addDeletionObstacles(ctx context.Context, g *gapSearch) error {
 	app := f.describeApplication()
 	app.IDsInOrder = func(string) bool { return false } // only a sorted listing shows that
-	f.found = append(f.found, deletionObstacles(g.audit, app, &compare.Gap{}).obstacles...)
+	deletions, err := f.findDeletions(ctx, g, app)
+	f.found = append(f.found, deletions.obstacles...)
+	return err
 }
 
 // load reads the checkpoint into f.diagnosis, and adds the obstacles that it alone shows. A real recovery would also

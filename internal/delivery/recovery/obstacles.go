@@ -67,13 +67,17 @@ type losses struct {
 	rowsKnownGone bool
 	// cleanedByAge means that rows were deleted, but only older ones.
 	cleanedByAge bool
+	// erased counts the deleted rows that are too few to be the application's habit.
+	erased int64
 }
 
 // findLosses lists the losses of a gap, once its rows have been compared with Kafka.
-func (r *recoverer) findLosses(ctx context.Context, g *gapSearch) (losses, error) {
-	var found losses
+func (r *recoverer) findLosses(ctx context.Context, g *gapSearch) (found losses, err error) {
 	if g.needsTables() { // deleted rows matter only if the log may lack their events
-		found = deletionObstacles(g.audit, r.describeApplication(), &g.Gap)
+		found, err = r.findDeletions(ctx, g, r.describeApplication())
+		if err != nil {
+			return found, err
+		}
 	}
 	found.obstacles = slices.Concat(r.checkpointLosses(g), idReuseLosses(g), r.tableOnlyLosses(g), found.obstacles)
 	if len(g.forgotten) > 0 { // events in the dead-letter topic that have neither a row nor a checkpoint any more
@@ -192,12 +196,28 @@ func (r *recoverer) entryOf(table string) string {
 	return r.cfg.Tables[i].String()
 }
 
+// findDeletions returns the deletionObstacles that the rows of dropped events do not explain. Only the letters name such
+// an event if its id is not an integer, and they are read only if that may remove an obstacle.
+func (r *recoverer) findDeletions(ctx context.Context, g *gapSearch, app evidence.Application) (losses, error) {
+	found := deletionObstacles(g.audit, app, &g.Gap)
+	if len(found.obstacles) == 0 || !g.audit.AnySkipped() {
+		return found, nil
+	}
+	if err := r.letters.EventsUntil(ctx, r.intent.SavedAt, g.audit.NameSkipped); err != nil {
+		return found, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+	}
+	return deletionObstacles(g.audit, app, &g.Gap), nil
+}
+
 // deletionObstacles reports the signs that the application deletes outbox rows, each kind of sign once. Only such signs
 // are available, because a row that was deleted before anything read it leaves no trace.
 func deletionObstacles(audit *evidence.Audit, app evidence.Application, compared *compare.Gap) losses {
 	const consequence = "so events of a gap may be gone too"
 	deletions, byAge := audit.Deletions(app, compared.Orphans)
 	found := losses{cleanedByAge: byAge}
+	if len(deletions) == 0 {
+		found.erased = audit.Erased(compared.Orphans)
+	}
 	reported := map[evidence.Sign]bool{}
 	for _, deletion := range deletions {
 		if reported[deletion.Sign] {

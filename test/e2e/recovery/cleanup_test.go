@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -210,4 +211,51 @@ func TestPurgeOfOldRowsDoesNotExplainOtherDeletions(t *testing.T) {
 	s.overtake()
 	s.LosePosition()
 	requireRecoveryStops(s.Fixture, "has read is gone")
+}
+
+// An operator deletes the row of a dropped event, which is the newest, and erases a delivered one. On Postgres the ids
+// are random, and Kafka shows the erasure. On MySQL only the checkpoint does, because outboxd purges.
+func TestSingleDeletionsDoNotStopARecovery(t *testing.T) {
+	e2e.EachExclusive(t, defaultServers, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewRecoveringFixture(t, v).AllowPurge()
+		f.WithDeadLetter()
+		f.WithLimitedTopics()
+		if f.IsPostgres() {
+			f.Exec("ALTER TABLE outbox ALTER id DROP DEFAULT, ALTER id TYPE uuid USING gen_random_uuid(), ALTER id SET DEFAULT gen_random_uuid()")
+		}
+		written := time.Now().UTC().Add(-time.Hour)
+		commit := func(aggregate string, n, payloadBytes int) {
+			for range n {
+				written = written.Add(time.Second)
+				f.Exec(f.PurgeInsert("outbox", aggregate, 1, written.Format(time.DateTime), payloadBytes))
+			}
+		}
+		p := f.StartActive()
+		f.CommitOld("old", 1)
+		commit("first", 150, 0)
+		commit("erased", 1, 0)
+		commit("last", 110, 0)
+		commit("dropped", 1, 21000)
+		f.Tail.WaitEvents(t, 262)
+		harness.Eventually(t, "the event is parked", func() bool { return len(f.ParkedList()) == 1 })
+		f.Run(0, "parked", "drop", f.Topics[0]+"/dropped", "--yes", "--reason", "test")
+		p.Stop(t)
+		if !f.IsPostgres() {
+			f.Env["OUTBOXD_PURGE_AFTER"] = "7d"
+			f.Run(0, "purge", "--older-than", "7d", "--yes")
+			harness.DeleteRecords(t, f.Topics...)
+		}
+
+		for _, aggregate := range []string{"dropped", "erased"} {
+			f.Exec("DELETE FROM outbox WHERE aggregate_id = '" + aggregate + "'")
+			if text, works := forecast(f); !works {
+				t.Errorf("without the %s row, check expects no recovery:\n%s", aggregate, text)
+			}
+		}
+		commit("missed", 1, 0)
+		f.LosePosition()
+		line, _ := recoverAndStop(f).WaitLog(t, e2e.RecoveredLine, 0)
+		e2e.RequireText(t, line.Text, "some delivered rows (1) have been deleted", true)
+		f.Tail.WaitEvents(t, 263)
+	})
 }

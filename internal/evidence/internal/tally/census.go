@@ -39,6 +39,7 @@ type Census struct {
 	layouts layouts
 	tables  map[string]*tableCensus
 	cutoff  time.Time // see SetPurgeCutoff
+	skipped map[string]skips
 
 	// These describe the rows that were read.
 	lastCommit int64            // the latest commit time in any table
@@ -58,6 +59,12 @@ type tableCensus struct {
 	whole  group   // all counted rows, to compare with the total of the spans
 	groups []group // parallel to spans
 	survivors
+
+	// These serve Gone.
+	skips      skips
+	withheld   map[uint64]bool // the hashes of the rows with that standing
+	newestFrom int64           // the lowest key of the newest rows that were read
+	counted    *Gone           // nil until gone is called
 
 	// highest is the row with the highest integer id or sequence number, which is highestID. A Rebuilder makes it the
 	// witness of the new tally.
@@ -79,6 +86,7 @@ func NewCensus(t Tally, columns ColumnsFunc) *Census {
 		tally:   t,
 		layouts: layouts{columns: columns},
 		tables:  map[string]*tableCensus{},
+		skipped: map[string]skips{},
 		newest:  map[string]int64{},
 	}
 	for _, counted := range t.tables {
@@ -92,7 +100,7 @@ func (c *Census) ensureTable(l *layout) *tableCensus {
 	if t := c.tables[l.name]; t != nil {
 		return t
 	}
-	t := &tableCensus{layout: l, table: c.tally.comparableTable(l)}
+	t := &tableCensus{layout: l, table: c.tally.comparableTable(l), skips: c.skipped[l.name], withheld: map[uint64]bool{}}
 	c.tables[l.name] = t
 	if t.table == nil {
 		return t
@@ -108,6 +116,7 @@ func (c *Census) ensureTable(l *layout) *tableCensus {
 		t.groups = append(t.groups, group{read: s})
 	}
 	t.whole.read = total(t.spans)
+	t.newestFrom = newestFrom(t.spans)
 	return t
 }
 
@@ -188,6 +197,10 @@ func (c *Census) count(t *tableCensus, r row, traits Traits, standing Standing) 
 	if standing == Uncounted {
 		return traits, false
 	}
+	t.counted = nil
+	if standing == Withheld {
+		t.withheld[r.hash] = true
+	}
 	traits.Ordinal = t.whole.count + 1
 	t.whole.add(r, traits.Ordinal, standing)
 	i, inside := t.search(r.key)
@@ -206,9 +219,10 @@ func (c *Census) addToGroup(t *tableCensus, g *group, r row, traits Traits, stan
 	if c.committedLater(t, traits) {
 		g.committedLater++
 	}
-	if !c.cutoff.IsZero() {
-		t.noteAge(g, r, standing, c.cutoff)
+	if r.key >= t.newestFrom {
+		g.newest++
 	}
+	t.noteAge(g, r, standing, c.cutoff)
 }
 
 // noteRowInSpan records two signs of which rows have been deleted: whether the row that was read last still exists,

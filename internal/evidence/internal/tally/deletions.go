@@ -1,9 +1,6 @@
 package tally
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // survivors describes the rows of a table that were read and are still there.
 type survivors struct {
@@ -42,8 +39,9 @@ func (t *tableCensus) noteSurvivor(at time.Time, traits Traits, lastCommit int64
 // Suppose that rows 1 to 100 were read. If 41 to 100 are left, a clean-up by age explains it, and has not reached row
 // 101. If row 100 is gone, row 101 may be gone as well.
 type Summary struct {
-	// Intact means that the table still has every row that the connector is known to have read.
+	// Intact means that the table still has every row that the connector is known to have read and not skipped.
 	Intact bool
+	Gone   Gone
 	// Kept means that it has at least one of them. OldestKept is the time of the oldest, or zero if that is unknown.
 	Kept       bool
 	OldestKept time.Time
@@ -75,6 +73,7 @@ func (c *Census) Summary(name string) Summary {
 	}
 
 	s.Intact = t.isIntact()
+	s.Gone = t.gone()
 	s.Kept = (t.anyKept || t.totalsMatch()) && t.witnessPresence != replaced
 	s.OldestKept = t.oldestKept
 
@@ -90,7 +89,7 @@ func (c *Census) Summary(name string) Summary {
 // together. They are then exactly the rows that were read.
 func (t *tableCensus) totalsMatch() bool { return t.whole.matchedAt > 0 }
 
-// isIntact reports whether the table still has every row that is known to have been read.
+// isIntact returns Summary.Intact.
 func (t *tableCensus) isIntact() bool {
 	provesNothing := t.partial && len(t.spans) == 0              // rows were read only before the tally began
 	replacedRows := t.restarted || t.witnessPresence == replaced // ids were used again
@@ -107,12 +106,14 @@ func (t *tableCensus) isIntact() bool {
 		return false
 	}
 	notListed := len(t.groups) < len(t.spans)
-	lacksRows := func(g group) bool { return g.count < g.read.count }
-	return !notListed && !slices.ContainsFunc(t.groups, lacksRows)
+	return !notListed && t.gone().All == 0
 }
 
-// newestIsGone reports whether the table lacks the newest row that was read.
+// newestIsGone reports whether the table lacks the newest row that was read and not skipped.
 func (t *tableCensus) newestIsGone() bool {
+	if t.gone().skippedAtEnd {
+		return false
+	}
 	if !t.newestPresent || t.witnessPresence == replaced {
 		return true
 	}
@@ -128,6 +129,8 @@ const minYouth = time.Minute
 // ages divides the rows of a group into young and old ones, to tell outboxd's purging from other deletions. Purging has
 // deleted only rows that were created before the cutoff. A row is young if it was created well after that. A missing
 // row's creation time is unknown, but if ids grow with time, a row with a higher id than a young one was young too.
+//
+// Without a cutoff every row is young, because a job that deletes by age has not passed the oldest row that is left.
 type ages struct {
 	young                   int64 // the number of young rows
 	lowestYoung, highestOld int64 // keys
@@ -148,9 +151,12 @@ func (t *tableCensus) youngAfter(cutoff time.Time) (created int64, ok bool) {
 
 // noteAge counts a row of a group as young or old.
 func (t *tableCensus) noteAge(g *group, r row, standing Standing, cutoff time.Time) {
-	limit, anyYoung := t.youngAfter(cutoff)
-	isYoung := anyYoung && standing == Ordinary && r.created != 0 && r.created > limit
-	if !isYoung {
+	isYoung := true
+	if !cutoff.IsZero() {
+		limit, anyYoung := t.youngAfter(cutoff)
+		isYoung = anyYoung && r.created != 0 && r.created > limit
+	}
+	if !isYoung || standing == Doubtful {
 		g.highestOld = max(g.highestOld, r.key)
 		return
 	}
@@ -172,11 +178,7 @@ func (c *Census) DeletedEarly(name string, idsInOrder bool) bool {
 	if c.newestDeletedEarly(name, summary) {
 		return true
 	}
-	t := c.tables[name]
-	if t == nil || !idsInOrder {
-		return false
-	}
-	return t.lacksRowAfterYoungOne()
+	return idsInOrder && summary.Gone.Young > 0
 }
 
 // newestDeletedEarly reports whether the newest row that was read is gone, although it was both committed and created
@@ -191,33 +193,4 @@ func (c *Census) newestDeletedEarly(name string, summary Summary) bool {
 		created = read.witness.Created
 	}
 	return created > createdOfTime(c.cutoff)
-}
-
-// lacksYoungRow reports whether an id above the group's first young row, and above all its old ones, was read and is
-// gone. It can tell only if every id of the span was read (read.exact).
-//
-// Suppose that the span ends at 100, and that the rows from 91 on are young. If the table has fewer than 10 young rows
-// there, one was deleted.
-func (g *group) lacksYoungRow() bool {
-	if !g.read.exact || g.young == 0 {
-		return false
-	}
-	youngIDs := g.read.high - max(g.highestOld, g.lowestYoung-1)
-	return g.young < youngIDs
-}
-
-// lacksRowAfterYoungOne reports whether a row that was read is gone although a row with a lower key is young.
-func (t *tableCensus) lacksRowAfterYoungOne() bool {
-	followsYoung := false // an earlier group has a young row
-	for i := range t.groups {
-		g := &t.groups[i]
-		if g.lacksYoungRow() {
-			return true
-		}
-		if followsYoung && g.count < g.read.count {
-			return true
-		}
-		followsYoung = followsYoung || g.young > 0
-	}
-	return false
 }

@@ -176,9 +176,13 @@ func (c *Census) committedLater(t *tableCensus, traits Traits) bool {
 // mayBeEmptied reports whether the rows with ids that were read may be new ones, as after TRUNCATE.
 //
 // Rows 1 to 100 were read, and 100 is the witness. If the table now has only 1 to 20, those are probably new: a purge
-// deletes the oldest rows first, so one that had reached row 100 would not have left them behind.
+// deletes the oldest rows first, so one that had reached row 100 would not have left them behind. But if row 100 was
+// skipped and the table ends at 99, an operator has deleted just that row.
 func (t *tableCensus) mayBeEmptied() bool {
 	goneBeforeOlderRows := t.witnessPresence == absent && t.rowsUpToWitness > 0
+	if goneBeforeOlderRows && t.gone().skippedAtEnd {
+		return t.witness.ID != t.spans[len(t.spans)-1].high
+	}
 	return t.witnessPresence == replaced || goneBeforeOlderRows
 }
 

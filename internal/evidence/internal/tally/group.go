@@ -28,6 +28,8 @@ type group struct {
 	sum            uint64 // of their hashes
 	anyDoubtful    bool   // one of them has the standing Doubtful, so the tally may lack it for a known reason
 	committedLater int64  // how many were committed after every row that was read
+	newest         int64  // how many have keys from tableCensus.newestFrom on
+	highestKept    int64  // their highest key
 
 	// matchedAt is the result of search 1: the ordinal of the row after which count and sum equaled the span's, or 0
 	// if they never did. An ordinal is a row's number in the listing of its table, from 1.
@@ -41,6 +43,9 @@ type group struct {
 
 // add adds the next row of the listing that lies in the span, and performs search 1.
 func (g *group) add(r row, ordinal int64, standing Standing) {
+	if g.count == 0 || r.key > g.highestKept {
+		g.highestKept = r.key
+	}
 	g.count++
 	g.sum += r.hash
 	if standing == Doubtful {

@@ -93,7 +93,8 @@ func TestOldRowsWereDeleted(t *testing.T) {
 	if got, _ := findings(tally, timed, read[len(read)-500:]); got[0] != Inconclusive {
 		t.Errorf("a span that received rows within the hour is %v", got[0])
 	}
-	if _, c := findings(tally, timed, read[10:]); c.Summary("outbox") != (Summary{Kept: true, OldestKept: read[10].Tx.CommitAt}) {
+	gone := Gone{All: 10, AllExact: true, YoungExact: true, NewestKept: true}
+	if _, c := findings(tally, timed, read[10:]); c.Summary("outbox") != (Summary{Gone: gone, Kept: true, OldestKept: read[10].Tx.CommitAt}) {
 		t.Errorf("summary: %+v", c.Summary("outbox"))
 	}
 	if _, c := findings(tally, timed, read[:10]); !c.Summary("outbox").NewestDeleted.Equal(read[len(read)-1].Tx.CommitAt) {
