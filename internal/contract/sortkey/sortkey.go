@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 )
 
 // Basis is what a key's values come from.
@@ -47,6 +48,9 @@ type Key struct {
 	Coarse bool
 	// Dated means that the Basis is AssignedID, and the rows also have a creation time that is taken at the insert.
 	Dated bool
+	// Clock is that of the rows' creation times, and ByCreation means that the key begins with those.
+	Clock      creation.Clock
+	ByCreation bool
 
 	// The fields from here to MayHideUpdates are for Postgres. It records the transaction that last wrote each row, and
 	// can record its commit time. An update replaces both. A row that outboxd updated after delivery is called marked.
@@ -58,6 +62,9 @@ type Key struct {
 	// HasCommitTimes means that the Basis is Counter, and that a row comes with a commit time only if that is the time
 	// of its insert. Such rows of one aggregate are listed in the order of those times.
 	HasCommitTimes bool
+	// CommitsInDoubt means that the Basis is Counter, and that a row's commit time may be that of an update. The rows are
+	// listed in the counter's order. Unless MayHideUpdates is set, the table is known to have such updates.
+	CommitsInDoubt bool
 
 	// ByCommit means that the listing has two parts. First come the rows whose commit time the server does not know, in
 	// the order of the Basis. The others follow, in the order of their commit times. CommitsFrom is the rank at which
@@ -102,6 +109,7 @@ func TransactionOf(id string) uint32 {
 type Row struct {
 	Rank       int64
 	Created    int64  // the creation time
+	Wall       int64  // the same as its column has it; see creation.Clock
 	Tx         uint32 // the id of the transaction or subtransaction that last wrote it, on Postgres
 	Committed  int64  // the commit time of that transaction
 	Published  int64  // the timestamp of its record, which is the commit time of the insert unless ColumnTime is set
@@ -141,6 +149,25 @@ func (k Key) IsTestedBy(r Row) bool {
 	return !r.isLate() || !k.wasRewritten(r)
 }
 
+// repeats returns whether the creation times of two rows lie in the hour that is repeated when summer time ends.
+func (k Key) repeats(a, b Row) creation.Repetition {
+	if a.Wall == 0 || b.Wall == 0 {
+		return creation.NotRepeated
+	}
+	return k.Clock.Repeats(time.UnixMicro(a.Wall).UTC(), time.UnixMicro(b.Wall).UTC())
+}
+
+// isOlder reports whether the creation times show that a is older than b.
+func (k Key) isOlder(a, b Row) bool {
+	return a.Created < b.Created && k.repeats(a, b) == creation.NotRepeated
+}
+
+// ShowsLocalTime reports whether a delivered row's creation time is so far from its commit that it may not be in UTC.
+func (r Row) ShowsLocalTime() bool {
+	const leastOffset = 30 * time.Minute
+	return r.Wall != 0 && !r.ColumnTime && (time.Duration(r.Wall-r.Published)*time.Microsecond).Abs() > leastOffset
+}
+
 // Contradicts reports whether two delivered rows of one aggregate show that the key is wrong. Kafka has first before
 // second, so that is the order in which they were committed.
 func (k Key) Contradicts(first, second Row) bool {
@@ -151,7 +178,7 @@ func (k Key) Contradicts(first, second Row) bool {
 		return false
 	}
 
-	// The key has the two rows the other way around. That can be excused for two kinds of keys.
+	// The key has the two rows the other way around. That can be excused for three kinds of keys.
 	switch {
 	case k.OrdersByCommit(first, second):
 		// Two transactions that commit at almost the same moment can read the clock in the opposite order.
@@ -164,21 +191,32 @@ func (k Key) Contradicts(first, second Row) bool {
 		writtenAfterFirstCommitted := second.Created > first.Created && second.Created > first.Published
 		waited := max(0, first.Created-second.Created) + max(0, second.Published-first.Published)
 		return writtenAfterFirstCommitted || waited <= maxLockWait
+	case k.ByCreation:
+		// The clocks may have gone back. That says nothing about other rows, and Disputes covers those of that hour.
+		return k.repeats(first, second) == creation.NotRepeated
 	}
 	return true
 }
 
-// Dispute is how strongly rows speak against their key.
+// Dispute is a set of ways in which rows speak against their key.
 type Dispute int
 
-// The disputes, from the weakest.
+// Undisputed is the empty Dispute.
+const Undisputed Dispute = 0
+
+// The disputes.
 const (
-	Undisputed Dispute = iota
 	// MaybeCopied means that a row was committed after a younger one, and long after its own creation time. The commit
 	// order is right if the row was backdated, and may be wrong if it was copied from another table.
-	MaybeCopied
+	MaybeCopied Dispute = 1 << iota
+	// Disputed means that the rows' times or transaction ids give another order than the key.
 	Disputed
+	// InRepeatedHour and MaybeInRepeatedHour are for a key that is a local time; see creation.Repetition.
+	InRepeatedHour
+	MaybeInRepeatedHour
 )
+
+func (d Dispute) has(other Dispute) bool { return d&other != 0 }
 
 func disputedIf(condition bool) Dispute {
 	if condition {
@@ -190,13 +228,33 @@ func disputedIf(condition bool) Dispute {
 // Disputes reports whether the times or transaction ids of two rows of one aggregate suggest that the key is wrong. The
 // key puts first before second. Unlike Contradicts, it needs no delivered records.
 func (k Key) Disputes(first, second Row) Dispute {
+	dispute := k.disputesOrder(first, second)
+	if !k.ByCreation || k.OrdersByCommit(first, second) {
+		return dispute
+	}
+	switch k.repeats(first, second) {
+	case creation.Repeated:
+		return dispute | InRepeatedHour
+	case creation.MaybeRepeated:
+		return dispute | MaybeInRepeatedHour
+	default:
+		return dispute
+	}
+}
+
+func (k Key) disputesOrder(first, second Row) Dispute {
 	switch {
+	case k.CommitsInDoubt:
+		// first was either updated, or has waited for second. Among rows that are known to be updated, only a short
+		// delay suggests a wait.
+		delay := first.Committed - second.Committed
+		return disputedIf(second.Committed != 0 && delay > 0 && (k.MayHideUpdates || delay <= maxLockWait))
 	case k.Basis == Counter: // the source has corrected it by the commit times, if it has any
 		return Undisputed
 	case k.OrdersByCommit(first, second):
 		return k.disputesCommitOrder(first, second)
 	case k.Basis == AssignedID && second.Created != 0:
-		return disputedIf(second.Created < first.Created)
+		return disputedIf(k.isOlder(second, first))
 	case k.Basis == Custom: // only delivered records can speak against it
 		return Undisputed
 	}
@@ -206,12 +264,11 @@ func (k Key) Disputes(first, second Row) Dispute {
 }
 
 func (k Key) disputesCommitOrder(first, second Row) Dispute {
-	secondIsOlder := second.Created < first.Created
 	switch {
 	case !k.IsByCommit(first.Rank):
 		// first comes first only because its commit time is unknown, so the creation times must confirm that order.
-		return disputedIf(first.Created == 0 || secondIsOlder)
-	case !secondIsOlder:
+		return disputedIf(first.Created == 0 || second.Created < first.Created)
+	case !k.isOlder(second, first):
 		return Undisputed
 	case k.MayHideUpdates:
 		// An update may have swapped the rows. A creation time that is taken at the insert shows that, and any other
@@ -238,7 +295,8 @@ func (k Key) Objection(first, second Row) string {
 type Observed struct {
 	Agreeing     int64   // delivered pairs, of different transactions, that Kafka has in the key's order
 	Contradicted bool    // see Key.Contradicts
-	Dispute      Dispute // the strongest result of Key.Disputes
+	LocalTime    bool    // see Row.ShowsLocalTime
+	Dispute      Dispute // the results of Key.Disputes
 }
 
 // Trust is how far a key can be trusted.
@@ -269,19 +327,25 @@ func (k Key) Trust(byCommit bool, seen Observed) (_ Trust, why string) {
 		return Refuted, fmt.Sprintf("delivered events show that %s does not follow the commit order", name)
 	}
 
+	if seen.Dispute.has(InRepeatedHour) || (seen.Dispute.has(MaybeInRepeatedHour) && seen.LocalTime) {
+		return Refuted, fmt.Sprintf("events of one aggregate have local times in the hour that is repeated when summer time ends, so %s does not order them", name)
+	}
+
 	// A copy would have included the delivered rows. So if those have the commit times of their inserts, the table was
 	// already in use, and the log would have had the later rows in the order of their commits too.
-	if seen.Dispute == MaybeCopied && seen.Agreeing == 0 {
+	if seen.Dispute.has(MaybeCopied) && seen.Agreeing == 0 {
 		return Refuted, "the creation times contradict the commit times, and the rows may be backdated or copied"
 	}
 
-	if seen.Dispute == Disputed {
+	if seen.Dispute.has(Disputed) {
 		// Transaction ids are weak evidence. A may get its id first, by writing to another table, and still insert its
 		// event after B. A key that is drawn at the insert is then right, so enough agreeing pairs outweigh the ids.
 		outweighed := k.Basis != TransactionStart && seen.Agreeing >= minAgreeing
 		switch {
 		case byCommit:
 			return Refuted, "some rows may have been updated, so the server does not know when they were inserted"
+		case k.CommitsInDoubt:
+			return Refuted, fmt.Sprintf("the commit times contradict %s, but may be those of updates", name)
 		case k.Dated:
 			return Refuted, fmt.Sprintf("the creation times contradict %s", name)
 		case !outweighed && k.Basis == AssignedID:

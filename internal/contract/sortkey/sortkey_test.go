@@ -97,3 +97,35 @@ func TestCommitTimesAndCreationTimesDisagree(t *testing.T) {
 		}
 	}
 }
+
+// The row with the lower number has the later commit time.
+func TestCommitTimesInDoubtDisputeACounter(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		hidden bool
+		delay  int64
+		want   Trust
+	}{
+		"in order":                       {hidden: true, delay: -1, want: Consistent},
+		"one transaction":                {hidden: true, want: Consistent},
+		"no update is known":             {hidden: true, delay: maxLockWait + 1, want: Refuted},
+		"known updates, soon after":      {delay: maxLockWait, want: Refuted},
+		"known updates, long afterwards": {delay: maxLockWait + 1, want: Consistent},
+	} {
+		key := Key{Basis: Counter, CommitsInDoubt: true, MayHideUpdates: c.hidden}
+		dispute := key.Disputes(Row{Rank: 1, Committed: 100 + c.delay}, Row{Rank: 2, Committed: 100})
+		if got, _ := key.Trust(false, Observed{Agreeing: minAgreeing, Dispute: dispute}); got != c.want {
+			t.Errorf("%s: trust %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestUnknownZoneNeedsRecordsThatShowLocalTimes(t *testing.T) {
+	t.Parallel()
+	for local, want := range map[bool]Trust{false: Consistent, true: Refuted} {
+		seen := Observed{Agreeing: minAgreeing, LocalTime: local, Dispute: MaybeInRepeatedHour | Disputed}
+		if got, _ := (Key{Basis: Time}).Trust(false, seen); got != want {
+			t.Errorf("local times %t: trust %d, want %d", local, got, want)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package compare
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 )
@@ -85,14 +86,24 @@ func (f *gapFinder) testSortKeys(delivered *recordLocations) {
 				continue
 			}
 			sorting := Sorting{Table: table, ByCommit: sortKey.OrdersByCommit(previous.Row, next.Row)}
-			f.gap.Delivered[sorting] = f.gap.Delivered[sorting].withPair(sortKey, previous.Row, next.Row)
+			f.gap.Delivered[sorting] = f.gap.Delivered[sorting].withPair(sortKey, withWall(sortKey, previous.Row), withWall(sortKey, next.Row))
 		}
 	}
+}
+
+// withWall sets a row's Wall. A row without a commit time has its creation time as an instant; see expected.createdAt.
+func withWall(sortKey sortkey.Key, row sortkey.Row) sortkey.Row {
+	row.Wall = row.Created
+	if row.Committed == 0 && row.Created != 0 {
+		row.Wall = sortKey.Clock.Value(time.UnixMicro(row.Created)).UnixMicro()
+	}
+	return row
 }
 
 // withPair returns seen, extended by two rows of one aggregate that Kafka has in the order previous, next.
 func (seen DeliveredOrder) withPair(sortKey sortkey.Key, previous, next sortkey.Row) DeliveredOrder {
 	seen.Tied = seen.Tied || previous.Rank == next.Rank
+	seen.LocalTime = seen.LocalTime || previous.ShowsLocalTime() || next.ShowsLocalTime()
 	seen.Contradicted = seen.Contradicted || sortKey.Contradicts(previous, next)
 
 	// Two rows with the same creation time do not test the sort key. Nor do two records with one timestamp: they may
@@ -152,12 +163,12 @@ func (c *conflictFinder) add(row *absentEvent, key topicKey, overtaken bool) {
 	}
 
 	// finish looks for rows that dispute their sort key. None can if the database numbers the inserts, as in a serial
-	// column. Such rows are kept only if commit times may order some of them.
+	// column. Such rows are kept only if commit times may order or dispute some of them.
 	inTable := series{key, row.table}
 	table := c.names[row.table]
 	switch sortKey := c.SortKey(table); {
-	case sortKey.Basis != sortkey.Counter || sortKey.HasCommitTimes:
-		c.rows[inTable] = append(c.rows[inTable], row.sortRow())
+	case sortKey.Basis != sortkey.Counter || sortKey.HasCommitTimes || sortKey.CommitsInDoubt:
+		c.rows[inTable] = append(c.rows[inTable], withWall(sortKey, row.sortRow()))
 	case hasPreviousRow:
 		c.found.Needed[Sorting{Table: table}] = sortkey.Undisputed
 	}
@@ -187,7 +198,7 @@ func (c *conflictFinder) finish() {
 				continue // the time is equal, so their ranks come from what breaks its ties
 			}
 			sorting := Sorting{Table: table, ByCommit: sortKey.OrdersByCommit(previous, next)}
-			c.found.Needed[sorting] = max(c.found.Needed[sorting], sortKey.Disputes(previous, next))
+			c.found.Needed[sorting] |= sortKey.Disputes(previous, next)
 		}
 	}
 }

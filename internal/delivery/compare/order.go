@@ -165,6 +165,8 @@ func (s *sequence) next(record orderedRecord) error {
 	switch {
 	case s.latest == nil || compareBy(s.by, &record, s.latest) >= 0:
 		s.latest = &record
+	case s.by == byTime && record.first && clocksWentBack(s.latest, &record):
+		s.latest = &record
 	case record.first:
 		return s.reportOutOfOrder(&record, "it follows an event that was committed later, at offset %d")
 	default:
@@ -286,6 +288,13 @@ func compareBy(by string, a, b *orderedRecord) int {
 		}
 	}
 	return cmp.Compare(a.at, b.at)
+}
+
+// clocksWentBack reports whether b was committed after a, and has an earlier creation time only because summer time has
+// ended between them: compared with its commit, that time is an hour behind.
+func clocksWentBack(a, b *orderedRecord) bool {
+	shift := time.Duration((a.at-a.stamp)-(b.at-b.stamp)) * time.Microsecond
+	return !b.columnTime && b.stamp >= a.stamp && (shift-time.Hour).Abs() <= maxOverlap
 }
 
 // definitelyOlder reports whether a, which compareBy puts before b, was certainly committed first. Without log

@@ -32,6 +32,7 @@ func (r *recoverer) sumOrdersByEntry(g *gapSearch) map[compare.Sorting]compare.D
 		sum := sums[sorting]
 		sum.Agreeing += seen.Agreeing
 		sum.Contradicted = sum.Contradicted || seen.Contradicted
+		sum.LocalTime = sum.LocalTime || seen.LocalTime
 		sum.Tied = sum.Tied || seen.Tied
 		sums[sorting] = sum
 	}

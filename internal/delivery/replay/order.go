@@ -60,12 +60,14 @@ func (t *tieFinder) add(row *routedRow) error {
 	return orderError(row, reason)
 }
 
-// disputeFinder detects two rows of one aggregate that speak against the sort key. They can do so in two ways:
+// disputeFinder detects two rows of one aggregate that speak against the sort key. They can do so in these ways:
 //
 //   - By creation time. The sort key is an id that the application assigns, but row 8 is older than row 7.
 //   - By transaction id. The sort key is Postgres's now(), the time at which the transaction began. Row A has 12:00:00
 //     and the transaction id 501, and row B has 12:00:01 and the id 500. A transaction gets its id at its first write,
 //     so B's began later but wrote first, and may well have committed first.
+//   - By commit time. The sort key is a counter, but row 7 was committed or updated after row 8.
+//   - By the hour. The sort key is a local time, and both rows are from the hour that is repeated when summer time ends.
 type disputeFinder struct {
 	previous map[uint64]sortkey.Row // the last row of each aggregate, by keyHash
 }
@@ -86,7 +88,7 @@ func (d *disputeFinder) add(row *routedRow, sortKey sortkey.Key) error {
 	if d.previous == nil || len(d.previous) >= maxDisputedKeys {
 		d.previous = map[uint64]sortkey.Row{}
 	}
-	current := sortkey.Row{Rank: row.Rank, Created: row.createdMicros()}
+	current := sortkey.Row{Rank: row.Rank, Created: row.createdMicros(), Wall: row.createdMicros()}
 	if row.Exact {
 		current.Committed = row.Tx.CommitAt.UnixMicro()
 	}
@@ -105,8 +107,13 @@ func (d *disputeFinder) add(row *routedRow, sortKey sortkey.Key) error {
 }
 
 // timesMayDispute reports whether the rows' creation times or commit times count as evidence against a sort key.
+//
+// Commit times that are known to include updates do not, because the rows of a replay are the ones that get updated. Nor
+// does a time that the operator has chosen as the key, because that is how a refusal is answered.
 func timesMayDispute(sortKey sortkey.Key) bool {
-	return sortKey.ByCommit || sortKey.Basis == sortkey.AssignedID
+	byDefaultTime := sortKey.ByCreation && sortKey.Basis != sortkey.Custom
+	mayBeOvertaken := sortKey.CommitsInDoubt && sortKey.MayHideUpdates
+	return sortKey.ByCommit || sortKey.Basis == sortkey.AssignedID || byDefaultTime || mayBeOvertaken
 }
 
 // txIDsMayDispute reports whether the rows' Postgres transaction ids count as evidence against a sort key.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/message"
@@ -44,10 +45,10 @@ func (t TableInfo) ExamineIDs(from, where string, query func(sql string) ([][2]s
 	if len(times) == 0 || rowsAreIndependent {
 		return IDsInOrder, nil
 	}
-	descents := descentSearch{from: from, id: key.Expr, created: times[0].Expr}
+	descents := descentSearch{from: from, id: key.Expr, created: times[0].Expr, query: query}
 
 	// Without a descent inside an aggregate, ids and times give the same order.
-	conflicts, err := query(descents.sql(aggregate, where, 1))
+	conflicts, err := descents.find(aggregate, where, 1)
 	if err != nil {
 		return IDsInOrder, err
 	}
@@ -57,7 +58,7 @@ func (t TableInfo) ExamineIDs(from, where string, query func(sql string) ([][2]s
 
 	// The descents of the whole table, across aggregates and without the filter, may show that the ids come from pools.
 	const sampleSize = 1000
-	all, err := query(descents.sql(nil, "", sampleSize))
+	all, err := descents.find(nil, "", sampleSize)
 	switch {
 	case err != nil:
 		return IDsInOrder, err
@@ -70,25 +71,57 @@ func (t TableInfo) ExamineIDs(from, where string, query func(sql string) ([][2]s
 }
 
 // descentSearch has the SQL for a table, its integer key and its creation time.
-type descentSearch struct{ from, id, created string }
+type descentSearch struct {
+	from, id, created string
+	query             func(sql string) ([][2]string, error)
+	excused           string // SQL conditions that omit the repeated hours which were met so far
+}
 
-// sql returns a query for the id of each descent, and its distance from the next lower id. If partition is not empty,
-// only rows that are equal in those columns are compared, and a row is ignored if its last such column is NULL.
-func (s descentSearch) sql(partition []string, where string, limit int) string {
+// find returns the id of each descent, and its distance from the next lower id. If partition is not empty, only rows that
+// are equal in those columns are compared, and a row is ignored if its last such column is NULL.
+//
+// Local times also descend when summer time ends. The query is then repeated without that hour.
+func (s *descentSearch) find(partition []string, where string, limit int) ([][2]string, error) {
+	descents, err := s.query(s.sql(partition, where, limit))
+	for i := range descents {
+		distance, times, _ := strings.Cut(descents[i][1], "/")
+		descents[i][1] = distance
+		if condition := outsideRepeatedHour(times); condition != "" && !strings.Contains(s.excused, condition) {
+			s.excused += condition
+			return s.find(partition, where, limit)
+		}
+	}
+	return descents, err
+}
+
+// outsideRepeatedHour returns a condition for descentSearch.excused, or "" unless both of a descent's times lie in an
+// hour that some zone repeats. times is their text with a slash between them.
+func outsideRepeatedHour(times string) string {
+	first, second, _ := strings.Cut(times, "/")
+	a, _ := time.Parse(time.DateTime, first) // zero for a number, and for a time with a zone
+	b, _ := time.Parse(time.DateTime, second)
+	from, until, ok := creation.RepeatedHour(a, b)
+	if !ok {
+		return ""
+	}
+	return fmt.Sprintf(" AND NOT (created >= '%s' AND prior_created < '%s')", from.Format(time.DateTime), until.Format(time.DateTime))
+}
+
+func (s *descentSearch) sql(partition []string, where string, limit int) string {
 	window := "ORDER BY " + s.id
 	keyed := "TRUE"
 	if len(partition) > 0 {
 		window = "PARTITION BY " + strings.Join(partition, ", ") + " " + window
 		keyed = partition[len(partition)-1] + " IS NOT NULL"
 	}
-	return fmt.Sprintf(`SELECT id, id - prior_id FROM (
+	return fmt.Sprintf(`SELECT id, CONCAT(id - prior_id, '/', created, '/', prior_created) FROM (
 			SELECT %[1]s AS id, %[2]s AS created,
 				lag(%[1]s) OVER (%[3]s) AS prior_id, lag(%[2]s) OVER (%[3]s) AS prior_created,
 				%[4]s AS keyed
 			FROM %[5]s%[6]s
 		) pairs
-		WHERE keyed AND created < prior_created AND id < %[7]d LIMIT %[8]d`,
-		s.id, s.created, window, keyed, s.from, where, int64(minTimeBasedID), limit)
+		WHERE keyed AND created < prior_created AND id < %[7]d%[8]s LIMIT %[9]d`,
+		s.id, s.created, window, keyed, s.from, where, int64(minTimeBasedID), s.excused, limit)
 }
 
 // allBeginBlocks reports whether every descent looks like the first id of a reserved block. Concurrent transactions and

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source/internal/clause"
 )
@@ -42,6 +43,14 @@ type Order struct {
 	// Key says what the order rests on, so that commands can tell how reliable it is. It is not the table's key. The
 	// source fills in its remaining fields when it lists the rows.
 	Key sortkey.Key
+
+	customTime string // the name of the timestamp column that a Custom order starts with, or ""
+}
+
+// UseClock gives o.Key the clock of the table's creation time, which is the named column.
+func (o *Order) UseClock(column string, clock creation.Clock) {
+	o.Key.Clock = clock
+	o.Key.ByCreation = column != "" && (column == o.CreationColumn || column == o.customTime)
 }
 
 // Choose returns an order that matches the commit order within each aggregate. It takes the first that applies:
@@ -126,11 +135,16 @@ func (t TableInfo) customOrder(orderBy, quotes string) (Order, error) {
 	}
 
 	key := sortkey.Key{Basis: sortkey.Custom, Name: "OUTBOXD_SNAPSHOT_ORDER_BY", Unique: len(t.Key) > 0}
-	if first, ok := t.column(by[0]); ok && len(by) == 1 && first.Basis == sortkey.Counter {
+	first, _ := t.column(by[0])
+	if len(by) == 1 && first.Basis == sortkey.Counter {
 		key = sortkey.Key{Basis: sortkey.Counter, Name: strconv.Quote(first.Name), Unique: true}
 	}
 	by = appendKey(by, t.Key)
-	return Order{By: by, Decisive: len(by), Custom: true, Partial: len(t.Key) == 0, Key: key}, nil
+	o := Order{By: by, Decisive: len(by), Custom: true, Partial: len(t.Key) == 0, Key: key}
+	if first.Type == Timestamp {
+		o.customTime = first.Name
+	}
+	return o, nil
 }
 
 // idKey returns Order.Key for rows that are sorted by the integer column id.

@@ -123,9 +123,69 @@ func TestSerialIDsAreReplayedInCommitOrder(t *testing.T) {
 	s.requireVersionsInOrder()
 }
 
-func TestHiddenUpdateDoesNotReorderSerialIDs(t *testing.T) {
+// insertBehindALock is like insertBeforeLocking, but the first event's transaction has locked the aggregate before either
+// insert, and so has the lower transaction id.
+func (s *shop) insertBehindALock() {
+	s.T.Helper()
+	version, err := strconv.Atoi(s.QueryString("SELECT version FROM aggregates WHERE id = 0"))
+	s.must(err)
+	holder := s.begin(0)
+	holder.do("UPDATE aggregates SET version = version WHERE id = 0")
+	waiting := s.begin(1)
+	waiting.do(fmt.Sprintf(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('%s', '0', 'waited', '{"version": %d}')`, s.Types[0], version+2))
+	s.must(holder.insert(0).commit())
+	waiting.do("UPDATE aggregates SET version = version + 1 WHERE id = 0")
+	s.must(waiting.commit())
+}
+
+// A row that has waited cannot be told from one that was updated, unless the statistics rule out updates. The test then
+// applies the order that the manual gives for each.
+func TestCommitTimesInDoubtNeedADecision(t *testing.T) {
+	const byCommit = "coalesce(pg_xact_commit_timestamp(xmin), '-infinity')"
+	for name, c := range map[string]struct {
+		writeGap func(*shop)
+		orderBy  string
+		replays  bool // it is known that rows were updated, which a replay expects
+	}{
+		"a wait, and a reset of the statistics": {orderBy: byCommit, writeGap: func(s *shop) {
+			s.insertBehindALock()
+			s.Exec("SELECT pg_stat_reset()")
+		}},
+		"a wait, and an update of another row": {orderBy: byCommit, replays: true, writeGap: func(s *shop) {
+			s.update("UPDATE outbox SET attempts = 1 WHERE id = (SELECT max(id) FROM outbox)")
+			s.insertBehindALock()
+		}},
+		"a hidden update": {writeGap: func(s *shop) {
+			s.overtake()
+			s.update("UPDATE outbox SET attempts = 1 WHERE id = (SELECT max(id) - 1 FROM outbox)")
+			s.Exec("SELECT pg_stat_reset()")
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newCommitTimeShop(t, serialTable, "attempts int")
+			c.writeGap(s)
+			s.LosePosition()
+			requireRecoveryStops(s.Fixture, "the commit times contradict", "--allow-reorder")
+			if c.orderBy == "" {
+				s.Run(0, "recover", "--yes", "--allow-reorder")
+			} else {
+				s.Env["OUTBOXD_SNAPSHOT_ORDER_BY"] = c.orderBy
+				s.Run(0, "recover", "--yes")
+			}
+			s.requireVersionsInOrder()
+
+			delete(s.Env, "OUTBOXD_SNAPSHOT_ORDER_BY")
+			if c.replays {
+				s.Run(0, "replay", "--aggregate", "0", "--dry-run")
+			} else {
+				e2e.RequireExit(t, s.RunProcess(2, "replay", "--aggregate", "0", "--dry-run"), 2, "snapshot_order_needed", "the commit times contradict")
+			}
+		})
+	}
+}
+
+func TestHiddenUpdateOfADeliveredRowDoesNotStopARecovery(t *testing.T) {
 	s := newCommitTimeShop(t, serialTable, "attempts int")
-	s.overtake()
 	s.update("UPDATE outbox SET attempts = 1 WHERE id = (SELECT max(id) - 1 FROM outbox)")
 	s.Exec("SELECT pg_stat_reset()")
 	s.requireForecastHolds(true)

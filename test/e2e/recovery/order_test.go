@@ -5,7 +5,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -221,4 +223,91 @@ func TestCommitTimeOfAHiddenUpdateIsNoOrder(t *testing.T) {
 			requireRecoveryStops(s.Fixture, "is unknown")
 		})
 	}
+}
+
+// lastRepeatedHour returns the start of the hour that the clocks of Berlin have last shown twice, as they show it.
+func lastRepeatedHour(t *testing.T) time.Time {
+	zone, err := time.LoadLocation("Europe/Berlin")
+	expect.NoError(t, "load the zone", err)
+	at := time.Now().Add(-day).In(zone)
+	for !at.IsDST() {
+		at = at.AddDate(0, -1, 0)
+	}
+	_, end := at.ZoneBounds()
+	if end.After(time.Now().Add(-day)) {
+		_, end = at.AddDate(-1, 0, 0).ZoneBounds()
+	}
+	_, offset := end.Zone()
+	return end.UTC().Add(time.Duration(offset) * time.Second)
+}
+
+// The application writes local times. On MySQL the ids are random, and only the records show that the times are not in
+// UTC. On Postgres the zone is configured.
+func TestEndOfSummerTimeDoubtsOnlyItsOwnHour(t *testing.T) {
+	e2e.EachParallel(t, defaultServers, func(t *testing.T, v e2e.Variant) {
+		s := newShop(t, v.Service, uuid7Table, false)
+		if s.IsPostgres() {
+			s.Exec("ALTER TABLE outbox ALTER created_at TYPE timestamp")
+			s.Env["OUTBOXD_COLUMN_TIMESTAMP_ZONE"] = "Europe/Berlin"
+		}
+		hour := lastRepeatedHour(t)
+		commitAt := func(aggregate int, times ...time.Duration) {
+			for _, at := range times {
+				s.wallTime = hour.Add(at)
+				s.must(s.begin(0).insert(aggregate).commit())
+			}
+		}
+		acrossTheChange := []time.Duration{time.Hour - 5*time.Second, 5 * time.Second}
+		s.deliver(func() {
+			for aggregate := range shopAggregates {
+				commitAt(aggregate, -time.Minute)
+			}
+			commitAt(0, acrossTheChange...)
+		})
+		s.Verify(0).RequireCounts(t, "the repeated hour", map[string]int{"suspect": 0})
+		if text, works := forecast(s.Fixture); !works {
+			t.Errorf("check blames the key:\n%s", text)
+		}
+		if s.IsPostgres() { // a replay reads no records, so it needs to know the zone
+			e2e.RequireExit(t, s.RunProcess(2, "replay", "--aggregate", "0", "--dry-run"), 2, "snapshot_order_needed", "when summer time ends")
+		}
+		commitAt(0, 2*time.Hour, 3*time.Hour)
+		s.LosePosition()
+		recoverAndStop(s.Fixture)
+
+		commitAt(1, acrossTheChange...)
+		s.LosePosition()
+		requireRecoveryStops(s.Fixture, "when summer time ends", "--allow-reorder")
+		if s.IsPostgres() {
+			s.Env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "(payload->>'version')::int"
+		} else {
+			s.Env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "CAST(JSON_EXTRACT(payload, '$.version') AS SIGNED)"
+		}
+		recoverAndStop(s.Fixture)
+		s.requireVersionsInOrder()
+		s.Run(0, "replay", "--aggregate", "0", "--dry-run")
+	})
+}
+
+// The application numbers its events, so outboxd compares the ids with the creation times.
+func TestEndOfSummerTimeDoesNotDisputeAssignedIDs(t *testing.T) {
+	e2e.EachParallel(t, defaultServers, func(t *testing.T, v e2e.Variant) {
+		s := newShop(t, v.Service, pooledTable, false)
+		if s.IsPostgres() {
+			s.Exec("ALTER TABLE outbox ALTER created_at TYPE timestamp, ALTER created_at DROP DEFAULT")
+		}
+		s.deliver(func() {
+			s.wallTime = lastRepeatedHour(t).Add(-time.Minute)
+			for aggregate := range shopAggregates {
+				s.must(s.begin(0).insert(aggregate).commit())
+			}
+		})
+		for _, at := range []time.Duration{50 * time.Minute, 10 * time.Minute} {
+			s.wallTime = lastRepeatedHour(t).Add(at)
+			s.must(s.begin(0).insert(0).commit())
+		}
+		s.LosePosition()
+		recoverAndStop(s.Fixture)
+		s.requireVersionsInOrder()
+	})
 }

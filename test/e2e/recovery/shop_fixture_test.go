@@ -47,6 +47,7 @@ type shop struct {
 	blocks atomic.Int64
 	pooled [shopHosts]int64 // each host's last id
 
+	wallTime      time.Time // if not zero, the creation time of the events that are written now
 	deletesAtOnce bool
 	committing    sync.Mutex // one session at a time can use a replication origin
 }
@@ -137,6 +138,8 @@ func (s *shop) nextID(host int) string {
 // createdAt returns the expression that the table's default, or for UUIDv7 the application, stands for.
 func (s *shop) createdAt() string {
 	switch {
+	case !s.wallTime.IsZero():
+		return s.wallTime.Format("'2006-01-02 15:04:05'")
 	case !s.IsPostgres():
 		return fmt.Sprintf("now(6) - INTERVAL %.0f HOUR", s.age.Hours())
 	case s.kind == uuid7Table:

@@ -118,6 +118,7 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 		if err != nil {
 			return err
 		}
+		order.UseClock(t.Created.Name, clock)
 		l.reader.sortKeys.Set(t.String(), order.Key)
 	}
 	if l.skim != nil && where == "" && t.HasIntegerID() && info.SortsByID(order, t.ID.Name) {

@@ -46,6 +46,7 @@ func (l *tableList) chooseOrder(ctx context.Context, cfg pgsnapshot.Config, from
 		return "", err
 	}
 
+	l.order.UseClock(l.outbox.Created.Name, l.clock)
 	l.order.Key.Fix = info.OrderFix(l.order.Key, l.addCounterSQL()) // refineByHeaders may know a simpler one
 	aggregate, known := info.Aggregate()
 	rowsAreIndependent := known && len(aggregate) == 0 // each is its own aggregate, so any order will do
@@ -66,18 +67,22 @@ func (l *tableList) chooseOrder(ctx context.Context, cfg pgsnapshot.Config, from
 // number 3, and then waits for the aggregate's lock, which the one with number 4 holds.
 //
 // It examines only the rows in l.where, so it is called once the old ones are skimmed. If those of each aggregate were
-// committed in the counter's order, that order stays, because an index provides it.
+// committed in the counter's order, that order stays, because an index provides it. It also stays if a commit time may be
+// that of an update. The key then has CommitsInDoubt, so that a command asks before it publishes against those times.
 func (l *tableList) correctCounter(ctx context.Context) error {
 	if !l.byCounter || !l.tracksCommits {
 		return nil
 	}
 	h, err := l.examineHeaders(ctx, l.info, l.from)
-	if err != nil || !h.reliable {
-		return err
-	}
-	wereReset, err := l.statisticsWereReset(ctx, h, l.from)
 	if err != nil {
 		return err
+	}
+	wereReset := false
+	if h.reliable {
+		wereReset, err = l.statisticsWereReset(ctx, h, l.from)
+		if err != nil {
+			return err
+		}
 	}
 
 	// A row that was committed long after its creation may have been copied, and a marked one was updated.
@@ -87,9 +92,15 @@ func (l *tableList) correctCounter(ctx context.Context) error {
 		ofInsert = append(ofInsert, h.unmarked...)
 	}
 	committed := fmt.Sprintf("CASE WHEN %s THEN %s END", strings.Join(ofInsert, " AND "), xminTime)
+	l.committed = committed
+	if !h.reliable {
+		l.order.Key.CommitsInDoubt = true
+		return nil
+	}
 
-	// The statistics lack the updates from before a reset, and those of the last seconds. A transaction that has waited
-	// got its id before the one that overtook it. So one that got it later may be such an update.
+	// The statistics lack the updates from before a reset, and those of the last seconds. An overtaken row may be such an
+	// update if its transaction got its id after the one that overtook it. But it may also have waited for the aggregate,
+	// which the other one had locked before either of them inserted its event.
 	notUpdated := strings.Join(append([]string{fmt.Sprint(!wereReset)}, h.unmarked...), " AND ")
 	aggregate, _ := l.info.Aggregate()
 	peers := []string{committed + " IS NULL"}
@@ -105,11 +116,15 @@ func (l *tableList) correctCounter(ctx context.Context) error {
 		WHERE overtaken`,
 		table.Micros(xminTime), l.from, l.where, l.order.Clause(), committed, notUpdated, strings.Join(peers, ", "),
 	)).Scan(&anyOvertaken, &mayBeUpdated, &firstCommit)
-	if err != nil || mayBeUpdated {
+	if err != nil {
 		return err
 	}
+	if mayBeUpdated {
+		l.order.Key.CommitsInDoubt = true
+		l.order.Key.MayHideUpdates = true
+		return nil
+	}
 
-	l.committed = committed
 	l.order.Key.HasCommitTimes = true
 	l.order.Key.OldestCommit = firstCommit // a rewrite or a restore has included the first row
 	if anyOvertaken {
