@@ -2,6 +2,7 @@ package alteration
 
 import (
 	"context"
+	"errors"
 	"hash/maphash"
 	"math/rand/v2"
 	"slices"
@@ -245,6 +246,9 @@ func (s *Sampler) findChanged(ctx context.Context, samples []sample, tables int,
 	}
 	for l := range ids {
 		rows, err := s.reread(ctx, l.reread.table, ids[l])
+		if errors.As(err, new(*capability.UnindexedError)) { // `outboxd check` reports that
+			continue
+		}
 		if err != nil {
 			return err
 		}

@@ -2,6 +2,7 @@ package check
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 
@@ -38,15 +39,44 @@ func checkMaintenance(ctx context.Context, c *config.Config, db components.Datab
 		}
 		return results
 	}
-	defer session.Close()
 	if hasOwnURL {
 		results.Add("table.maintenance", sameDatabase, nil)
 	}
 
+	var tables []*source.Table
 	for _, t := range session.Tables() {
+		tables = append(tables, t.Table())
 		results = append(results, checkPurge(ctx, settings, t))
 		if settings.MarkDelivered != "" {
 			results = append(results, checkMarking(ctx, c, t))
+		}
+	}
+	session.Close() // the user may have few connections
+	return append(results, checkSpotChecks(ctx, c, db, tables, hasWorker)...)
+}
+
+// checkSpotChecks reports the tables in which a running instance cannot look for updated rows, for lack of an index.
+// That is only a caveat unless a worker purges or marks such rows.
+func checkSpotChecks(ctx context.Context, c *config.Config, db components.Database, tables []*source.Table, hasWorker bool) (results preflight.Results) {
+	logShowsUpdates := db.Capabilities().WatchUpdates != nil && !c.Filters()
+	if logShowsUpdates || c.IgnoresUpdates() {
+		return nil
+	}
+	report := finding.Caveat
+	if hasWorker {
+		report = finding.Warn
+	}
+	for _, t := range tables {
+		id := t.Column(components.CountedColumns(c)(t).ID)
+		if id < 0 { // checkPurge reports that
+			continue
+		}
+		_, err := db.Capabilities().Reread(ctx, &source.Table{Schema: t.Schema, Name: t.Name, Columns: t.Columns[id : id+1]}, nil)
+		if unindexed, ok := errors.AsType[*capability.UnindexedError](err); ok {
+			results = append(results, report("table.purge",
+				fmt.Sprintf("no index of %s begins with %q, so spot checks for updated rows are off, and an update that consumers never receive can go unnoticed", t, t.Columns[id].Name),
+				advice.SQL("", unindexed.CreateIndex),
+				advice.Do("Or, if updates need not be noticed, set OUTBOXD_ON_UPDATE=ignore.")))
 		}
 	}
 	return results

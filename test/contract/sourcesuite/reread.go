@@ -1,6 +1,7 @@
 package sourcesuite
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 
@@ -42,20 +43,23 @@ func ListFirstStopsAtItsLimit(t *testing.T, backend Backend) {
 func RereadsByIndexOrNotAtAll(t *testing.T, backend Backend, conversion string) {
 	d, capabilities, table := filled(t, backend, "id INT NOT NULL, payload TEXT, note TEXT")
 	for _, step := range []struct {
-		migration string
-		readable  bool
+		migration         string
+		indexed, readable bool
 	}{
-		{"ALTER TABLE outbox ADD added INT", false},
-		{"CREATE INDEX later ON outbox (added, id)", false},
-		{"CREATE INDEX leading_id ON outbox (id, added)", true},
-		{"ALTER TABLE outbox RENAME COLUMN note TO remark", false},
-		{"ALTER TABLE outbox RENAME COLUMN remark TO note", true},
-		{conversion, false},
+		{"ALTER TABLE outbox ADD added INT", false, false},
+		{"CREATE INDEX later ON outbox (added, id)", false, false},
+		{"CREATE INDEX leading_id ON outbox (id, added)", true, true},
+		{"ALTER TABLE outbox RENAME COLUMN note TO remark", true, false},
+		{"ALTER TABLE outbox RENAME COLUMN remark TO note", true, true},
+		{conversion, true, false},
 	} {
 		_, err := d.SQL.ExecContext(t.Context(), step.migration)
 		expect.NoError(t, step.migration, err)
 		rows, err := capabilities.Reread(t.Context(), table, [][]byte{[]byte("7"), []byte("700")})
-		expect.NoError(t, "read after "+step.migration, err)
+		expect.Equal(t, "lack of an index after "+step.migration, errors.As(err, new(*capability.UnindexedError)), !step.indexed)
+		if step.indexed {
+			expect.NoError(t, "read after "+step.migration, err)
+		}
 		expect.Equal(t, "found a row after "+step.migration, len(rows) == 1, step.readable)
 		for _, row := range rows {
 			expect.Equal(t, "payload", string(row.Values[1].Data), `{"n":7}`)

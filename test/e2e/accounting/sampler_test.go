@@ -1,6 +1,7 @@
 package accounting
 
 import (
+	"regexp"
 	"strconv"
 	"testing"
 
@@ -59,6 +60,38 @@ func TestNoticesUpdatesInATableWithAFilter(t *testing.T) {
 		commitAndFillIn(f, "filled")
 		line, _ := p.WaitLog(t, alteredWarning, 1)
 		e2e.RequireText(t, line.Text, `"6"`, true)
+		p.Stop(t)
+	})
+}
+
+// The test applies the printed statement, and the next update is noticed.
+func TestCheckNamesTheIndexThatSpotChecksNeed(t *testing.T) {
+	e2e.EachParallel(t, postgresAndMySQL, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
+		status := "OK"
+		if f.IsPostgres() {
+			f.Exec("ALTER TABLE outbox DROP CONSTRAINT outbox_pkey, ADD PRIMARY KEY (created_at, id)")
+			f.Set("OUTBOXD_PURGE_AFTER=7d")
+			status = "WARN"
+		} else { // only a filter makes it use spot checks, and that rules out purging
+			f.Exec("ALTER TABLE outbox MODIFY id bigint NOT NULL DEFAULT 1, DROP PRIMARY KEY, ADD PRIMARY KEY (created_at, id)")
+			f.Set("OUTBOXD_FILTER_BY=event_type", "OUTBOXD_FILTER_REGEX=made")
+		}
+		f.Set("OUTBOXD_COLUMN_ID=id", "OUTBOXD_ON_UPDATE=ignore")
+		const off = "spot checks for updated rows are off"
+		e2e.RequireText(t, f.Reported("table.purge"), off, false)
+		delete(f.Env, "OUTBOXD_ON_UPDATE")
+		text := f.Reported("table.purge")
+		fix := regexp.MustCompile(status + ` .*` + off + `.*(CREATE INDEX [^)]*\))`).FindStringSubmatch(text)
+		if fix == nil {
+			t.Fatalf("check prints no index:\n%s", text)
+		}
+
+		f.Exec(fix[1])
+		e2e.RequireText(t, f.Reported("table.purge"), off, false)
+		p := f.StartActive()
+		commitAndFillIn(f, "filled")
+		p.WaitLog(t, alteredWarning, 1)
 		p.Stop(t)
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
@@ -28,6 +29,9 @@ func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) ([]s
 	}
 	index := slices.IndexFunc(indexes, func(i client.Index) bool { return i.WholeColumns && i.Columns[0] == t.Columns[0].Name })
 	if index < 0 {
+		return nil, &capability.UnindexedError{CreateIndex: fmt.Sprintf("CREATE INDEX by_event_id ON %s (%s);", name, sqltext.QuoteName(t.Columns[0].Name))}
+	}
+	if len(ids) == 0 {
 		return nil, nil
 	}
 	current, err := q.Columns(ctx, name)

@@ -105,12 +105,9 @@ func (t *maintained) fromItem() string {
 	return "ONLY " + t.name.String()
 }
 
-// createIndex returns the statement that indexes a column. A partitioned table does not allow CONCURRENTLY.
+// createIndex returns the statement that indexes a column.
 func (t *maintained) createIndex(column string) string {
-	if t.partitioned {
-		return fmt.Sprintf("CREATE INDEX ON %s (%s); -- inserts wait for this, unless each partition was first indexed CONCURRENTLY", t.name, pgsql.Quote(column))
-	}
-	return fmt.Sprintf("CREATE INDEX CONCURRENTLY ON %s (%s);", t.name, pgsql.Quote(column))
+	return pgsql.CreateIndex(t.name, t.partitioned, column)
 }
 
 // fingerprint is the expression for source.Candidate.Fingerprint: a hash of the id, as a signed number.

@@ -2,11 +2,14 @@ package rows
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -15,18 +18,20 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// rereadableSQL returns the FROM item of a table if an index begins with the first of some columns, and the role may
-// read them all. Otherwise it returns NULL. Streaming needs no such privilege, and each refusal would be a line in the
-// server's log.
+// rereadableSQL returns whether a table is partitioned, and whether an index begins with the first of some columns. It
+// returns no row unless the role may read them all. Streaming needs no such privilege, and each refusal would be a line
+// in the server's log.
 const rereadableSQL = `
-	SELECT max(CASE WHEN c.relkind = 'p' THEN '' ELSE 'ONLY ' END || format('%I.%I', n.nspname, c.relname))
+	SELECT c.relkind = 'p', EXISTS (
+	  SELECT FROM pg_index i
+	  JOIN pg_opclass o ON o.oid = i.indclass[0]
+	  JOIN pg_am m ON m.oid = o.opcmethod
+	  WHERE i.indrelid = c.oid AND i.indkey[0] = id.attnum AND i.indcollation[0] = id.attcollation
+	    AND i.indisvalid AND i.indpred IS NULL AND m.amname IN ('btree', 'hash'))
 	FROM pg_class c
 	JOIN pg_namespace n ON n.oid = c.relnamespace
 	JOIN pg_attribute id ON id.attrelid = c.oid AND id.attname = ($3::text[])[1]
-	JOIN pg_index i ON i.indrelid = c.oid AND i.indkey[0] = id.attnum AND i.indcollation[0] = id.attcollation
-	JOIN pg_opclass o ON o.oid = i.indclass[0]
-	JOIN pg_am m ON m.oid = o.opcmethod
-	WHERE n.nspname = $1 AND c.relname = $2 AND i.indisvalid AND i.indpred IS NULL AND m.amname IN ('btree', 'hash')
+	WHERE n.nspname = $1 AND c.relname = $2
 	  AND has_schema_privilege(n.oid, 'USAGE') AND NOT row_security_active(c.oid)
 	  AND cardinality($3::text[]) = (
 	    SELECT count(*) FROM pg_attribute a
@@ -50,13 +55,26 @@ func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) (row
 	for _, id := range ids {
 		idTexts = append(idTexts, idText(t.Columns[0], id))
 	}
-	var from *string
-	if err := db.QueryRow(ctx, rereadableSQL, t.Schema, t.Name, names).Scan(&from); err != nil || from == nil {
+	name := pgsql.Table{Schema: t.Schema, Name: t.Name}
+	var partitioned, indexed bool
+	err = db.QueryRow(ctx, rereadableSQL, t.Schema, t.Name, names).Scan(&partitioned, &indexed)
+	switch {
+	case errors.Is(err, pgx.ErrNoRows):
+		return nil, nil
+	case err != nil:
 		return nil, client.Wrap(err, "look up table %s", t)
+	case !indexed:
+		return nil, &capability.UnindexedError{CreateIndex: pgsql.CreateIndex(name, partitioned, names[0])}
+	case len(ids) == 0:
+		return nil, nil
+	}
+	from := name.String()
+	if !partitioned {
+		from = "ONLY " + from
 	}
 
 	results, err := db.PgConn().Exec(ctx, fmt.Sprintf("%sSELECT %s FROM %s WHERE %s = ANY (%s) LIMIT %d", rereadSettings,
-		strings.Join(table.QuoteNames(names), ", "), *from, pgsql.Quote(names[0]), table.ArrayLiteral(idTexts), len(ids))).ReadAll()
+		strings.Join(table.QuoteNames(names), ", "), from, pgsql.Quote(names[0]), table.ArrayLiteral(idTexts), len(ids))).ReadAll()
 	if err != nil {
 		return nil, client.Wrap(err, "read rows of %s", t)
 	}
