@@ -87,7 +87,7 @@ func (h *Hasher) columnsOf(t *source.Table) *hashedColumns {
 func extendHash(sum, next uint64) uint64 { return sum*0x100000001b3 + next }
 
 // TypeOf tells apart the types between which a migration may change the text of a payload. It avoids their names, which
-// the log and the catalog need not spell alike. The result is stored.
+// the log and the catalog need not spell alike, except that both call jsonb and its domains so. The result is stored.
 func TypeOf(c source.Column) string {
 	switch {
 	case c.Type == "jsonb":

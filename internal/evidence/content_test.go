@@ -2,8 +2,10 @@ package evidence
 
 import (
 	"testing"
+	"time"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -27,5 +29,27 @@ func TestContentDiffersIfAPublishedValueDoes(t *testing.T) {
 		before := hasher.Content(&source.Row{Table: table, Values: c.before})
 		after := hasher.Content(&source.Row{Table: table, Values: c.after})
 		expect.Equal(t, name+": the contents differ", before.Differs(after), c.differs)
+	}
+}
+
+// For a domain over jsonb, release 0.6.0 has recorded the type json from each start until the next row.
+func TestOnlyARealConversionExcusesAnotherPayload(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		periods []Settings // each has row 5
+		current Settings
+		excused bool
+	}{
+		"a start without a row":    {periods: []Settings{withJSONB}, current: topicA},
+		"a start, and a later row": {periods: []Settings{withJSONB, topicA}, current: withJSONB},
+		"it was published as json": {periods: []Settings{topicA}, current: withJSONB, excused: true},
+	} {
+		p := proofUnder(t, withJSONB, func(record *ledger.Table) {
+			record.Settings = c.current
+			for _, settings := range c.periods {
+				record.EndPeriod(ledger.Period{Settings: settings, Rows: boundedBy(9)})
+			}
+		})
+		expect.Equal(t, name, p.provenanceOf(publishedTable, []byte("5"), time.Time{}, time.Time{}).otherValue, c.excused)
 	}
 }

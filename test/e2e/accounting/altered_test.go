@@ -227,3 +227,19 @@ func TestIntendedUpdatesKeepNoRow(t *testing.T) {
 		}
 	})
 }
+
+// The log names such a column's type jsonb, and the catalog has the name of the domain.
+func TestUpdateOfADomainOverJSONBIsNoticed(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("postgres")).AllowPurge().WithTopics()
+	f.Exec("CREATE DOMAIN document AS jsonb; ALTER TABLE outbox ALTER payload TYPE document")
+	for i, aggregate := range []string{"updated", "delivered"} {
+		p := f.StartActive()
+		f.CommitOld(aggregate, 1)
+		f.Tail.WaitEvents(t, i+1)
+		p.Stop(t)
+	}
+	f.Exec(`UPDATE outbox SET payload = '{}' WHERE aggregate_id = 'updated'`)
+	f.Verify(1).RequireCounts(t, "an updated row", map[string]int{"altered": 1})
+	f.RequirePurge(1, e2e.RowCounts{"altered": 1})
+}

@@ -98,8 +98,11 @@ func (c *Conn) Describe(ctx context.Context, t pgsql.Table) (*source.Table, []Un
 			continue
 		}
 		base := bases[col.TypeOID]
-		if base == pgtype.OIDOID { // includes domains such as lo, which the stream names by their base type
+		switch base { // the stream names a domain, such as lo, by its base type
+		case pgtype.OIDOID:
 			col.Type = "oid"
+		case pgtype.JSONBOID:
+			col.Type = "jsonb"
 		}
 		table.Columns = append(table.Columns, source.Column{
 			Name:    col.Name,
