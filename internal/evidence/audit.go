@@ -79,6 +79,7 @@ func NewAudit(p *Proof, cleanup Cleanup) *Audit {
 	if age := cleanup.PurgeAfter; age != nil && *age > 0 {
 		a.census.SetPurgeCutoff(time.Now().Add(-*age))
 	}
+	a.addSkipped()
 	return a
 }
 

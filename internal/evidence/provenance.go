@@ -206,7 +206,11 @@ func (p *Proof) provenanceOf(t *source.Table, id []byte, created, recordAt time.
 		own = record.Settings // those of a recovery, if it was the last to publish
 	}
 	v.elsewhere = own.OtherPlace(today)
-	v.otherValue = v.otherValue || v.otherProgram || own.OtherValue(today) || current.OtherPayload(today)
+	// Converting to jsonb does restore the text that jsonb had. For a domain over jsonb, release 0.6.0 has also recorded
+	// the type json from each start until the next row.
+	restored := own.Payload == "jsonb" && today.Payload == "jsonb"
+	converted := (v.otherValue || current.OtherPayload(today)) && !restored
+	v.otherValue = converted || v.otherProgram || own.OtherValue(today)
 
 	// Release 0.5.0 has also listed the rows that it did not find, and those of earlier settings.
 	if v.altered != source.NotMember && record.AlteredByRelease {
