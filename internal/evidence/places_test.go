@@ -69,6 +69,7 @@ func TestRowsOfAnEarlierPlaceOutlastRetention(t *testing.T) {
 		"abab":    "earlier gone missing gone",
 		"-b":      "missing gone",
 		"a-a":     "gone missing gone",
+		"abBbBbB": "earlier gone gone gone gone gone gone",
 		"abcdefa": "earlier earlier earlier earlier earlier earlier gone",
 	} {
 		p := proofAfter(t, history, idsUpTo)

@@ -175,13 +175,21 @@ func (t *Table) EndPeriod(p Period) {
 func (t *Table) addPeriod(p Period) {
 	t.Periods = append(t.Periods, p)
 	if len(t.Periods) > maxPeriods {
-		t.mergeOldestPeriods()
+		t.mergeTwoPeriods()
 	}
 }
 
-// mergeOldestPeriods replaces the first two periods by one with the rows of both, and with the settings that they share.
-func (t *Table) mergeOldestPeriods() {
-	if first, second := t.Periods[0], &t.Periods[1]; t.HasRowsIn(0) {
+// mergeTwoPeriods replaces two periods by one with the rows of both, and with the settings that they share. It takes the
+// oldest that have the same place, because the rows of the others then count as published elsewhere.
+func (t *Table) mergeTwoPeriods() {
+	i := 0
+	for i < len(t.Periods)-1 && t.Periods[i].Settings.OtherPlace(t.Periods[i+1].Settings) {
+		i++
+	}
+	if i == len(t.Periods)-1 {
+		i = 0
+	}
+	if first, second := t.Periods[i], &t.Periods[i+1]; i > 0 || t.HasRowsIn(0) {
 		second.Rows = second.Rows.Union(first.Rows)
 		if first.Settings.OtherPlace(second.Settings) {
 			second.Settings.Place = Other
@@ -190,7 +198,7 @@ func (t *Table) mergeOldestPeriods() {
 			second.Settings.Payload = Other
 		}
 	}
-	t.Periods = slices.Delete(t.Periods, 0, 1)
+	t.Periods = slices.Delete(t.Periods, i, i+1)
 }
 
 // SetCluster records the cluster, and gives its id to the settings that were recorded without one.
@@ -216,7 +224,7 @@ func (l *Ledger) shrinkPeriods() (shrunk bool) {
 		case len(t.Periods) == 0:
 			continue
 		case len(t.Periods) > 1:
-			t.mergeOldestPeriods()
+			t.mergeTwoPeriods()
 		case !t.Periods[0].Rows.IDs.IsZero():
 			t.Periods[0].Rows = BoundsOf(&t.Periods[0].Rows)
 		case !t.Periods[0].Settings.OtherPlace(t.Settings): // its rows may then look altered, which loses nothing
