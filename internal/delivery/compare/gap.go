@@ -49,6 +49,9 @@ type GapOptions struct {
 	// RankExtra orders the extra records by their numeric ids. An extra record with id 7 then counts as later than an
 	// absent row with id 5 and the same key.
 	RankExtra bool
+	// OtherHistory means that the server may have lost rows whose records Kafka has, as in a restore. Its log then lacks
+	// them too, and new rows may have their ids.
+	OtherHistory bool
 	// PreferTable applies to a row that was added from both the table and the log. If it is set, the Selector gets the
 	// table's version of that row, and otherwise the log's.
 	PreferTable bool

@@ -210,8 +210,8 @@ func (f *gapFinder) absenceOf(event *absentEvent, keyReplaced bool) Absence {
 func (f *gapFinder) isOvertaken(event *absentEvent, key topicKey, last ranks) bool {
 	// The rows of the log follow all the rows that only a table has.
 	lastInLog, anyInLog := last[series{key, logSeries}]
-	if event.inLog {
-		return anyInLog && lastInLog > event.rank
+	if event.inLog { // the log has the later events too, unless the server has lost them
+		return (anyInLog && lastInLog > event.rank) || (f.OtherHistory && f.overtakenByRowless(event, key, last))
 	}
 	if anyInLog {
 		return true
@@ -229,13 +229,23 @@ func (f *gapFinder) isOvertaken(event *absentEvent, key topicKey, last ranks) bo
 // overtakenByRowless reports whether a record without a row counts as later than an absent event. Such a record has no
 // rank. If both ids are numbers they decide, but only with the option RankExtra. Otherwise the times decide, but only
 // with Overrun.
+//
+// Say that a restore has undone the published event 60. An absent row 2 may be older, or may have been written since
+// with an id that has gone back. It counts as overtaken unless its time shows that it is the newer one.
 func (f *gapFinder) overtakenByRowless(event *absentEvent, key topicKey, last ranks) bool {
+	newest, anyRowless := last[series{key, recordSeries}]
+	if !anyRowless || (f.OtherHistory && event.isNewerThan(newest)) {
+		return false
+	}
 	id, numeric := numericID(event.id)
 	if highestID, ok := last[series{key, noTable}]; ok && numeric {
 		return f.RankExtra && highestID > id
 	}
-	if newest, ok := last[series{key, recordSeries}]; ok {
-		return f.Overrun && newest >= event.createdAt()
-	}
-	return false
+	return f.Overrun && newest >= event.createdAt()
+}
+
+// isNewerThan reports whether an event was certainly written after that of a record with the given timestamp. A time
+// without a zone cannot show that, nor can a timestamp that the application has chosen. MariaDB's are whole seconds.
+func (e *absentEvent) isNewerThan(timestamp int64) bool {
+	return (e.inLog || e.hasInstant) && !e.columnTime && e.createdAt() > timestamp+second
 }

@@ -85,6 +85,9 @@ func (f *gapFinder) matchGroup(g *group) error {
 	extra := slices.DeleteFunc(slices.Clone(g.records), func(record observed) bool {
 		return slices.ContainsFunc(rows, func(row candidate) bool { return row.produced(record) })
 	})
+	if err := f.addUndoneRecords(g, rows, extra); err != nil {
+		return err
+	}
 
 	for i := range rows {
 		row := &rows[i]
@@ -116,6 +119,26 @@ func (f *gapFinder) matchGroup(g *group) error {
 		}
 	}
 	return f.addExtraRecords(g, extra)
+}
+
+// addUndoneRecords ranks the records whose id may have been given to a new row of the same key. They are not counted as
+// extra, but may have overtaken an absent row all the same.
+func (f *gapFinder) addUndoneRecords(g *group, rows []candidate, unmatched []observed) error {
+	if !f.OtherHistory || len(unmatched) == 0 {
+		return nil
+	}
+	if _, numeric := numericID(g.id); !numeric { // no other id is used again
+		return nil
+	}
+	for _, record := range unmatched {
+		if !slices.ContainsFunc(rows, func(row candidate) bool { return row.sameKey(record) }) {
+			continue
+		}
+		if err := f.addRanked(g, record.key, record.at, origin{table: noTable}, noLocation); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // addExtraRecords counts the group's records without a row. Such a record may have overtaken an absent row too, so it

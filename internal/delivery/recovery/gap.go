@@ -339,14 +339,18 @@ func (r *recoverer) mayHavePublishedPastGap(g *gapSearch) bool {
 	return logSkipsRows || missingRowsMayBeEarlier
 }
 
+// hasOtherHistory reports whether the server may lack events that were published before the checkpoint.
+func (r *recoverer) hasOtherHistory(g *gapSearch) bool {
+	return g.intent.ReusedIDs || r.NewServer || r.stored.Empty()
+}
+
 // gapOptions returns the options for selecting rows with the current selector of g.
 func (r *recoverer) gapOptions(g *gapSearch) compare.GapOptions {
 	overrun := r.mayHavePublishedPastGap(g)
 
 	// Kafka may have a record with id 7 whose row is gone (an extra record), and lack row 5 of the same key. Publishing
 	// 5 would then be out of order, unless the record is known to precede the gap or to be another connector's. That is
-	// known if there is no overrun and the checkpoint has a tally. Otherwise the ids decide which came first, provided
-	// that none was reused.
+	// known if there is no overrun and the checkpoint has a tally. Otherwise the ids decide which came first.
 	extraMayBeLater := overrun || r.stored.Checkpoint.Tally == ""
 
 	readUntil := r.state.LastCommit()
@@ -356,7 +360,8 @@ func (r *recoverer) gapOptions(g *gapSearch) compare.GapOptions {
 	return compare.GapOptions{
 		Selector:          g.selector,
 		Overrun:           overrun,
-		RankExtra:         extraMayBeLater && !g.intent.ReusedIDs,
+		RankExtra:         extraMayBeLater,
+		OtherHistory:      r.hasOtherHistory(g),
 		RanksCanRepeat:    g.hasTies,
 		ObserveOrder:      r.forecasting,
 		SortKey:           r.sortKey,

@@ -49,7 +49,7 @@ func (r *recoverer) findRewoundCounters(ctx context.Context, g *gapSearch) (rewo
 	if r.forecasting {
 		return rewound, nil
 	}
-	otherHistory := g.intent.ReusedIDs || r.NewServer || r.stored.Empty()
+	otherHistory := r.hasOtherHistory(g)
 	mayHaveLostRows := otherHistory || len(g.losses.obstacles) > 0
 	unsaved := r.highestUnsavedIDs(g)
 
