@@ -61,6 +61,9 @@ func (t transfer) loadRunConfig() error {
 
 // applyOffset runs --apply. It saves the connector's offset as outboxd's checkpoint.
 func (t transfer) applyOffset(ctx context.Context) error {
+	if err := migrate.AwaitStopped(ctx, t.cfg, t.log); err != nil { // it saves its last offset as it stops
+		return err
+	}
 	position, duplicates, err := t.debeziumPosition(ctx)
 	if err != nil {
 		return err

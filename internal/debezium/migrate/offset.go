@@ -75,17 +75,31 @@ func FileOffset(path, name, prefix string) ([]byte, error) {
 	return offset, nil
 }
 
+// AwaitStopped waits until a Postgres connector has let go of its slot, and fails if it is still running.
+func AwaitStopped(ctx context.Context, c *config.Config, log *zap.Logger) error {
+	if c.Source.MySQL() {
+		return nil
+	}
+	_, err := slotBehind(ctx, c, 0, log)
+	return err
+}
+
 // SlotLag returns the bytes of WAL between the slot's confirmed position and the offset's last transaction.
 // Events in that range are published again. The gap exists because Debezium does not always confirm its offset.
 func SlotLag(ctx context.Context, c *config.Config, o debezium.Offset, log *zap.Logger) (int64, error) {
 	if c.Source.MySQL() || o.LSNCommit == 0 {
 		return 0, nil
 	}
+	return slotBehind(ctx, c, o.LSNCommit, log)
+}
+
+// slotBehind waits until the slot is free, and returns by how many bytes it precedes lsn.
+func slotBehind(ctx context.Context, c *config.Config, lsn uint64, log *zap.Logger) (int64, error) {
 	db, err := components.NewPostgres(c, c.Source.Login, log)
 	if err != nil {
 		return 0, err
 	}
-	n, err := db.Behind(ctx, o.LSNCommit)
+	n, err := db.Behind(ctx, lsn)
 	return n, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 }
 

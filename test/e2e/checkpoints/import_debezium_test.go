@@ -7,12 +7,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // With lsn.flush.mode=manual, Debezium's slot can lag its offset. The import reports that lag, and outboxd publishes
-// everything after the slot's position.
+// everything after the slot's position. The import takes that position only once Debezium has let go of the slot.
 func TestImportReportsLaggingSlot(t *testing.T) {
 	t.Parallel()
 	f := e2e.NewFixture(t, e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Debezium}).WithTopics()
@@ -37,6 +40,40 @@ func TestImportReportsLaggingSlot(t *testing.T) {
 	if out := apply("pg_current_wal_lsn()"); !strings.Contains(out, lagNotice) {
 		t.Errorf("the slot's lag is not reported: %s", out)
 	}
+
+	// A connector that has just been told to stop still holds its slot, and confirms it once more.
+	reader, err := pgconn.Connect(t.Context(), f.DB.URL("cdc")+"?replication=database&application_name=Debezium+Streaming")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer reader.Close(t.Context())
+	if err := pglogrepl.StartReplication(t.Context(), reader, slot, 0, pglogrepl.StartReplicationOptions{
+		PluginArgs: []string{"proto_version '1'", "publication_names '" + slot + "'"},
+	}); err != nil {
+		t.Fatal(err)
+	}
+	f.Commit(1)
+	last, err := pglogrepl.ParseLSN(f.QueryString("SELECT (confirmed_flush_lsn + 1)::text FROM pg_replication_slots WHERE slot_name = '" + slot + "'"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	importing := harness.Start(t, f.CommandWithArgs("import-debezium", file, "--apply", "--yes", "--offset",
+		fmt.Sprintf(`{"lsn":%d,"lsn_commit":%[1]d,"ts_usec":1700000000000000}`, uint64(last))))
+	// Only a command that waits for the slot reads it again and again in one session.
+	harness.Eventually(t, "the import waits for the slot", func() bool {
+		return f.QueryString(`SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND usename = 'cdc'
+			AND query LIKE '%active_pid%' AND query_start > backend_start + interval '1 s'`) != "0"
+	})
+	if err := pglogrepl.SendStandbyStatusUpdate(t.Context(), reader, pglogrepl.StandbyStatusUpdate{WALWritePosition: last}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := pglogrepl.SendStandbyCopyDone(t.Context(), reader); err != nil {
+		t.Fatal(err)
+	}
+	if code := importing.Wait(t); code != 0 {
+		t.Fatalf("the import exited with %d:\n%s", code, importing.Log())
+	}
+
 	f.Env["OUTBOXD_POSTGRES_SLOT"], f.Env["OUTBOXD_POSTGRES_PUBLICATION"], f.Env["OUTBOXD_NAME"] = slot, slot, "orders"
 	f.Finish(f.StartActive(), "imported from a lagging slot", 0)
 }

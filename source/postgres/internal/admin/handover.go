@@ -82,9 +82,12 @@ func (h Handover) Start(ctx context.Context, progress ReaderProgress) (lsn strin
 	if err != nil {
 		return "", false, err
 	}
-	oldSlot, err := h.awaitInactive(ctx, db)
+	oldSlot, err := awaitInactive(ctx, h.Dialer, db, h.Slot)
 	if err != nil {
 		return "", false, err
+	}
+	if oldSlot == nil {
+		return "", false, fmt.Errorf("slot %q was dropped just now", h.Slot)
 	}
 
 	published := pglogrepl.LSN(progress.Published)
@@ -116,23 +119,25 @@ func (h Handover) Start(ctx context.Context, progress ReaderProgress) (lsn strin
 	return newStart.String(), false, nil
 }
 
-// awaitInactive returns the other reader's slot. It allows for a walsender that is still exiting.
-func (h Handover) awaitInactive(ctx context.Context, db *catalog.Conn) (*catalog.Slot, error) {
-	deadline := time.Now().Add(client.WalsenderExitTime)
+// readerExitTime is how long another program may keep its slot after it was told to stop.
+const readerExitTime = 10 * time.Second
+
+// awaitInactive returns a slot once no other program is reading it, or nil if it does not exist. A reader confirms its
+// slot once more as it stops, so a position that is taken before then may be behind the slot.
+func awaitInactive(ctx context.Context, d *session.Dialer, db *catalog.Conn, name string) (*catalog.Slot, error) {
+	deadline := time.Now().Add(readerExitTime)
 	for {
-		slot, err := db.ReadNamedSlot(ctx, h.Slot)
+		slot, err := db.ReadNamedSlot(ctx, name)
 		switch {
 		case err != nil:
 			return nil, err
-		case slot == nil:
-			return nil, fmt.Errorf("slot %q was dropped just now", h.Slot)
-		case slot.ActivePID == 0:
+		case slot == nil, slot.ActivePID == 0, d.IsOwn(slot.ActiveApp):
 			return slot, nil
 		case time.Now().After(deadline):
 			return nil, message.Config(fault.CodeNameTaken, nil,
-				fmt.Sprintf("the connector is still running: slot %q is in use by pid %d (application %q)", h.Slot, slot.ActivePID, slot.ActiveApp),
+				fmt.Sprintf("the slot's previous reader is still running: slot %q is in use by pid %d (application %q)", name, slot.ActivePID, slot.ActiveApp),
 				advice.Detail("Nothing was changed."),
-				advice.Do("Stop the connector and run this command again."))
+				advice.Do("Stop that connector or program, and run this command again."))
 		}
 		if err := retry.Sleep(ctx, 50*time.Millisecond); err != nil {
 			return nil, err

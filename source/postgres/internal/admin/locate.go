@@ -36,6 +36,9 @@ type Locator struct {
 //   - "slot:LSN" is the same, but fails if the slot is past LSN, the last one that its reader processed.
 //   - Any other text is an LSN such as 16/B374D848, or an encoded position.
 func (l *Locator) Locate(ctx context.Context, text string, stored source.Position) (source.Position, error) {
+	if err := l.awaitSlot(ctx); err != nil {
+		return "", err
+	}
 	if text == "current" {
 		return l.revalidate(ctx, stored)
 	}
@@ -64,8 +67,22 @@ func (l *Locator) Locate(ctx context.Context, text string, stored source.Positio
 	return l.locateSingle(ctx, target, stored)
 }
 
-// Behind returns by how many bytes the slot's confirmed position precedes lsn.
+// awaitSlot waits until no other program is reading the slot, and so moving it.
+func (l *Locator) awaitSlot(ctx context.Context) error {
+	db, err := l.Dialer.Connect(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	_, err = awaitInactive(ctx, l.Dialer, db, db.Slot)
+	return err
+}
+
+// Behind returns by how many bytes the slot's confirmed position precedes lsn, once its reader has stopped.
 func (l *Locator) Behind(ctx context.Context, lsn uint64) (int64, error) {
+	if err := l.awaitSlot(ctx); err != nil {
+		return 0, err
+	}
 	confirmed, err := confirmedLSN(ctx, *l.Dialer, "")
 	if err != nil {
 		return 0, err
