@@ -104,6 +104,12 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	verifier := &carryoverCheck{config: c, source: db, firstStart: o.firstStart, log: log}
 	cfg.VerifyCheckpoint = verifier.verifyCheckpoint
 	cfg.VerifyInstance = verifier.verifyInstance
+	cfg.VerifyServer = func(ctx context.Context, saved checkpoint.Checkpoint) error {
+		if !db.Capabilities().ServerChanged(saved.Position) {
+			return nil
+		}
+		return checkIDs(ctx, c, saved, log.Named("recovery"))
+	}
 	cfg.AwaitChecks = conn.warnings.await
 	cfg.Hooks = conn.hooks()
 	cfg.Route = recent.Watch(cfg.Route)

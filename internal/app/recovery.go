@@ -8,7 +8,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
@@ -104,6 +106,45 @@ func reasonToAbandon(ctx context.Context, status pipeline.Status) error {
 // recoveryFinished reports whether the engine has saved a position that is not a recovery's.
 func recoveryFinished(status pipeline.Status) bool {
 	return status.Saved != "" && status.Saved.Kind() != source.RecoveryKind
+}
+
+const (
+	idCheckTimeout = time.Minute
+	// idCheckPatience is how long checkIDs repeats a failed attempt. A MySQL server may still be applying the events
+	// that it seems to have lost.
+	idCheckPatience = 15 * time.Second
+)
+
+// checkIDs keeps an instance from continuing on a promoted server whose ids have gone back. If that cannot be found
+// out, it only warns: publishing needs neither to read the topics nor a second reader of the log.
+func checkIDs(ctx context.Context, c *config.Config, saved checkpoint.Checkpoint, log *zap.Logger) error {
+	log.Info("the server has changed; comparing its ids with the published ones")
+	began := time.Now()
+	delay := retry.NewBackoff(time.Second, idCheckPatience/3)
+	for {
+		limited, cancel := context.WithTimeout(ctx, idCheckTimeout)
+		err := recovery.CheckIDs(limited, c, saved, log)
+		cancel()
+		diverged := fault.Is(err, fault.CodeDiverged)
+		mayPass := !fault.Is(err, fault.CodeGrantMissing) && (!diverged || c.Source.MySQL())
+		switch {
+		case err == nil:
+			return nil
+		case mayPass && time.Since(began) < idCheckPatience:
+			if err := delay.Wait(ctx); err != nil {
+				return err
+			}
+			continue
+		case diverged:
+			return err
+		}
+		// While Kafka is down nothing can be published either, so the engine may as well try again.
+		if err := recovery.ReachKafka(ctx, c); err != nil {
+			return err
+		}
+		recovery.WarnOfUncheckedIDs(log, err)
+		return nil
+	}
 }
 
 // autoRecoverer implements pipeline.Recoverer for OUTBOXD_ON_LOST_POSITION=recover.

@@ -36,6 +36,9 @@ type Config struct {
 	// VerifyCheckpoint returns an error if the engine must not start from what it has loaded. If the store has no
 	// checkpoint, found is false and loaded is zero. It may be nil.
 	VerifyCheckpoint func(ctx context.Context, loaded checkpoint.Checkpoint, found bool) error
+	// VerifyServer returns an error if the engine must not continue from a saved checkpoint on the server at which a
+	// stream has just been opened. It is called before any row is read, and may be nil.
+	VerifyServer func(ctx context.Context, saved checkpoint.Checkpoint) error
 	// AwaitChecks waits briefly for the checks that run beside the startup. It is called when the sink and the stream are
 	// open, before any row is read. It may be nil.
 	AwaitChecks func(context.Context)

@@ -53,6 +53,10 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 	}
 
 	s.sink.Guard(s.lease.Valid)
+	if err := s.verifyServer(attempt); err != nil {
+		closeAndLog(ctx, stream, s.cfg.Log, "close stream")
+		return nil, inSource.wrap(err)
+	}
 	if err := s.saveBeforeReading(attempt); err != nil {
 		closeAndLog(ctx, stream, s.cfg.Log, "close stream")
 		return nil, inCheckpoint.wrap(err)
@@ -162,6 +166,14 @@ func (s *supervisor) saveLogGap(ctx context.Context, gap *capability.LogGapError
 	}
 	s.checkpoints.settled.pos = marked
 	return nil
+}
+
+// verifyServer calls Config.VerifyServer.
+func (s *supervisor) verifyServer(ctx context.Context) error {
+	if s.cfg.VerifyServer == nil {
+		return nil
+	}
+	return s.cfg.VerifyServer(ctx, s.checkpoints.last)
 }
 
 // saveBeforeReading makes the saves that must follow the opening of the stream, and precede its first row.

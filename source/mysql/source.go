@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/mysql/internal/admin"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
 	"github.com/outboxd/outboxd/source/mysql/internal/replconn"
 	"github.com/outboxd/outboxd/source/mysql/internal/rows"
@@ -280,6 +281,7 @@ func (s *Source) Capabilities() capability.Source {
 		GrantUnreadable: s.checker.GrantUnreadable,
 		WatchUpdates:    s.streamer.WatchUpdates,
 		HurryWhile:      s.streamer.HurryWhile,
+		ServerChanged:   func(at source.Position) bool { return position.ServerChanged(at, &s.client.Server) },
 
 		ListSkimming: s.rows.ListSkimming,
 		ListFirst:    s.rows.ListFirst,

@@ -31,6 +31,7 @@ type Source struct {
 	tables    *session.Tables
 	snapshots *pgsnapshot.Snapshotter
 	inspector *prereq.Inspector
+	positions *resume.Positions
 	provision provision.Factory
 
 	// The parts that the methods delegate to.
@@ -80,7 +81,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		provisioners = provision.Factory{Dialer: d, Tables: tables, AutoSetup: cfg.AutoSetup, Log: log}
 		bypasses     = bypass.NewWatch(named, snapshots.Progress(), log)
 	)
-	s := &Source{dialer: d, tables: tables, snapshots: snapshots, inspector: inspector, provision: provisioners}
+	s := &Source{dialer: d, tables: tables, snapshots: snapshots, inspector: inspector, positions: positions, provision: provisioners}
 	s.streamer = stream.New(stream.Parts{
 		Config:    settings,
 		Dialer:    d,
@@ -263,7 +264,8 @@ func (s *Source) Locate(ctx context.Context, text string, stored source.Position
 	return s.locator.Locate(ctx, text, stored)
 }
 
-// Behind returns how many bytes of WAL the slot's confirmed position lags behind lsn, or 0 if it is past lsn.
+// Behind returns how many bytes of WAL the slot's confirmed position lags behind lsn, or 0 if it is past lsn. Like
+// Locate, it first waits up to 10 seconds for another program to stop reading the slot.
 func (s *Source) Behind(ctx context.Context, lsn uint64) (int64, error) {
 	return s.locator.Behind(ctx, lsn)
 }
@@ -335,6 +337,8 @@ func (s *Source) Capabilities() capability.Source {
 		HurryWhile:  func(awaited func() bool) { s.dialer.Awaited = awaited },
 		CheckResume: s.checker.CheckResume,
 		Horizon:     s.Horizon,
+
+		ServerChanged: s.positions.ServerChanged,
 
 		ListSkimming: s.reader.ListSkimming,
 		ListFirst:    s.reader.ListFirst,

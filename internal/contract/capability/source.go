@@ -40,6 +40,9 @@ type Source struct {
 	Reread Reread
 	// IDCounters lets a recovery find out whether new rows would get the ids of published ones.
 	IDCounters ReadIDCounters
+	// ServerChanged reports whether the source's last validation has reached another server than the one on which a
+	// position was saved, as after a failover. It does no I/O, and is false if the position does not tell.
+	ServerChanged func(at source.Position) bool
 	// SnapshotLoss describes the rows that an unfinished snapshot at a position had yet to publish, and that the tables
 	// no longer have. It returns "" if there are none. The tables must have been listed.
 	SnapshotLoss func(ctx context.Context, at source.Position) (string, error)

@@ -100,8 +100,6 @@ type Gap struct {
 	Delivered map[Sorting]DeliveredOrder
 	// Extra counts the records without a row.
 	Extra Examples
-	// HighestExtra has, by topic, the highest positive integer that is the id of such a record.
-	HighestExtra map[string]int64
 	// Orphans says where the extra records lie among the others. If all are old, a cleanup job can explain them.
 	Orphans evidence.Orphans
 }
@@ -131,7 +129,6 @@ func (c *Comparison) FindGap(o GapOptions) (Gap, error) {
 	defer f.byKey.Close()
 	f.gap.Needed = map[Sorting]sortkey.Dispute{}
 	f.gap.WithDoubtful.Needed = map[Sorting]sortkey.Dispute{}
-	f.gap.HighestExtra = map[string]int64{}
 	f.gap.Delivered = map[Sorting]DeliveredOrder{}
 	f.orphans.partitions = map[topicPartition]*partitionOrphans{}
 

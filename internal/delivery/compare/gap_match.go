@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
@@ -148,9 +147,6 @@ func (f *gapFinder) addExtraRecords(g *group, extra []observed) error {
 		return nil
 	}
 	topic := f.names[g.topic]
-	if id, err := strconv.ParseInt(string(g.id), 10, 64); err == nil && id > f.gap.HighestExtra[topic] {
-		f.gap.HighestExtra[topic] = id
-	}
 	for i := range extra {
 		record := &extra[i]
 		f.gap.Extra.Add(topic, g.id)

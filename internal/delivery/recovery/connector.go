@@ -32,7 +32,9 @@ type connector struct {
 	listFirst    capability.ListFirst
 	sortKey      func(table string) sortkey.Key // what db sorts a table's rows by
 	idCounters   capability.ReadIDCounters
-	tenants      tenant.Source // nil without patterns
+	// serverChanged is capability.Source.ServerChanged.
+	serverChanged func(source.Position) bool
+	tenants       tenant.Source // nil without patterns
 	// horizon returns a Postgres transaction id before which all transactions have ended, and the OIDs of the tables
 	// and their partitions. With those, a later listing can skip the old rows; see shortcut. It is nil on MySQL.
 	horizon func(context.Context) (xid uint32, relations []uint32, err error)
@@ -71,6 +73,8 @@ type surroundings interface {
 	creationClocks(ctx context.Context) (map[string]creation.Clock, error)
 	// bypassed returns the tables with rows that never passed through the log, and so were never published.
 	bypassed(ctx context.Context, at checkpoint.Checkpoint) ([]string, error)
+	// lister returns a database that has only one of the tables.
+	lister(table string) (source.Lister, error)
 	// fence ends the transaction of a previous producer, so that the topics and the checkpoint are final.
 	fence(ctx context.Context) error
 	// reachOwner verifies that the maintenance user, which is expected to own the publication, reaches the same
@@ -90,19 +94,20 @@ func connect(c *config.Config, log *zap.Logger) (connector, error) {
 
 	capabilities := db.Capabilities()
 	return connector{
-		db:           db,
-		listSkimming: capabilities.ListSkimming,
-		listFirst:    capabilities.ListFirst,
-		sortKey:      capabilities.SortKeys.Get,
-		idCounters:   capabilities.IDCounters,
-		tenants:      capabilities.Tenants,
-		horizon:      capabilities.Horizon,
-		snapshotLoss: capabilities.SnapshotLoss,
-		mappings:     mappings,
-		store:        components.NewStore(c, log),
-		topics:       collect.ConnectTopics(c),
-		letters:      components.NewDeadLetters(c),
-		surroundings: servers{cfg: c, log: log},
+		db:            db,
+		listSkimming:  capabilities.ListSkimming,
+		listFirst:     capabilities.ListFirst,
+		sortKey:       capabilities.SortKeys.Get,
+		idCounters:    capabilities.IDCounters,
+		serverChanged: capabilities.ServerChanged,
+		tenants:       capabilities.Tenants,
+		horizon:       capabilities.Horizon,
+		snapshotLoss:  capabilities.SnapshotLoss,
+		mappings:      mappings,
+		store:         components.NewStore(c, log),
+		topics:        collect.ConnectTopics(c),
+		letters:       components.NewDeadLetters(c),
+		surroundings:  servers{cfg: c, log: log},
 	}, nil
 }
 
@@ -146,6 +151,10 @@ func (s servers) bypassed(ctx context.Context, at checkpoint.Checkpoint) ([]stri
 		return nil, err
 	}
 	return tables.Bypassed(ctx, at)
+}
+
+func (s servers) lister(table string) (source.Lister, error) {
+	return components.NewLister(s.cfg, []string{table}, s.log)
 }
 
 func (s servers) fence(ctx context.Context) error {

@@ -40,6 +40,8 @@ func (s quietSurroundings) bypassed(ctx context.Context, at checkpoint.Checkpoin
 	return s.w.Tables().Bypassed(ctx, at)
 }
 
+func (s quietSurroundings) lister(string) (source.Lister, error) { return s.w, nil }
+
 func (quietSurroundings) Extend(context.Context, []checkpoint.Parked) ([]checkpoint.Parked, error) {
 	return nil, nil
 }
@@ -53,9 +55,10 @@ func connectorOf(w *deliverytest.World) connector {
 	return connector{
 		db: w, sortKey: func(string) sortkey.Key { return w.Key }, mappings: &components.Mappings{},
 		store: w.Store, topics: w, letters: quiet, surroundings: quiet,
-		idCounters: func(_ context.Context, _ source.Position, columns []capability.IDColumn) ([]capability.IDCounter, bool, error) {
-			return slices.Repeat([]capability.IDCounter{{Reached: math.MaxInt64}}, len(columns)), false, nil // it never goes back
+		idCounters: func(_ context.Context, columns []capability.IDColumn) ([]capability.IDCounter, error) {
+			return slices.Repeat([]capability.IDCounter{{Reached: math.MaxInt64}}, len(columns)), nil // it never goes back
 		},
+		serverChanged: func(source.Position) bool { return false },
 		listFirst: func(ctx context.Context, columns func(*source.Table) (string, string, error), limit int, take func([]source.Listed) error) error {
 			return w.List(ctx, source.Listing{Columns: columns}, func(rows []source.Listed) error { return take(rows[:min(len(rows), limit)]) })
 		},

@@ -137,7 +137,7 @@ func newRecoverer(c *config.Config, conn connector, o Options, log *zap.Logger) 
 // run takes the lease, if a recovery is needed and this is not a dry run, and then recovers.
 func (r *recoverer) run(ctx context.Context) (*Report, error) {
 	if r.diagnosesWithoutLease(ctx) {
-		if err := r.diagnose(ctx); err != nil {
+		if err := r.diagnoseWithIDs(ctx); err != nil {
 			return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 		}
 		if !r.result.Needed {
@@ -208,7 +208,7 @@ func (r *recoverer) runLeased(ctx context.Context, lease source.Lease) (*Report,
 	if err := r.fence(ctx); err != nil { // ends an earlier producer's transaction, so that what Kafka shows is final
 		return nil, err
 	}
-	if err := r.diagnose(ctx); err != nil {
+	if err := r.diagnoseWithIDs(ctx); err != nil {
 		return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 	}
 	if r.automatic {

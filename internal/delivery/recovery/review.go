@@ -239,7 +239,7 @@ func (r *recoverer) reviewUnattended(g *gapSearch, f *refusal) {
 	for _, o := range r.unattendedObstacles(g) {
 		f.add(fault.CodeDecisionNeeded, o.Found)
 	}
-	if len(g.rewound.statements) > 0 {
+	if len(g.rewound.found) > 0 {
 		f.add(fault.CodeDecisionNeeded, g.rewound.found...)
 	}
 	// An untested sort key has not been shown to be the commit order, although nothing refutes it.

@@ -192,6 +192,13 @@ func checkResume(ctx context.Context, c *config.Config, db components.Database, 
 		return nil
 	}
 	results := db.Capabilities().CheckResume(ctx, saved.Position)
+	failed := slices.ContainsFunc(results, func(r preflight.Result) bool { return r.Status == preflight.Fail })
+	if !failed && db.Capabilities().ServerChanged(saved.Position) {
+		// Any other error would not stop a start.
+		if err := recovery.CheckIDs(ctx, c, saved, zap.NewNop()); fault.Is(err, fault.CodeDiverged) {
+			results = append(results, preflight.Failed(checkpointCheck, err))
+		}
+	}
 	// CheckResume queues a report for each suspect table, and Starts takes those reports.
 	suspicions := db.Starts()
 	if len(suspicions) == 0 {

@@ -135,6 +135,7 @@ func (r *Restarter) planFromValid(
 	// Make the position list all configured tables, in addition to the tenants that it has.
 	at = r.Tables.Including(at, at)
 	at.Renamed = afterRenames.Renamed
+	at.Server = start.At.Server
 	if hasNewTables {
 		// UnrelatedXA names the prepared XA transactions that have no outbox rows. That was established only for the
 		// old tables.

@@ -16,7 +16,7 @@ import (
 // Encode returns the position's text, which is a stored format: "my1?" (MySQL) or "maria1?" (MariaDB), followed by
 // query-escaped fields in a fixed order.
 //
-//	my1?by=gtid&file=…&pos=…&at=…&from=…&last=…&gtids=…&tables=…
+//	my1?by=gtid&file=…&pos=…&server=…&at=…&from=…&last=…&gtids=…&tables=…
 //	my1?by=file&file=…&pos=…&uuid=…&born=…&held=…&heldpos=…&tables=…&renamed=…
 //	maria2?by=gtid&file=…&pos=…&gtids=…&tables=…&snapshot=…
 //
@@ -46,6 +46,7 @@ func (p Position) Encode() source.Position {
 	}
 
 	optional("uuid", p.ServerUUID)
+	optional("server", p.Server)
 	if !p.LastCommit.IsZero() {
 		b.WriteString("&at=" + strconv.FormatInt(p.LastCommit.UnixMicro(), 10))
 	}
@@ -120,6 +121,7 @@ func parse(text string) (p Position, err error) {
 
 	p.File = fields.Get("file")
 	p.ServerUUID = fields.Get("uuid")
+	p.Server = fields.Get("server")
 	p.GTIDs = fields.Get("gtids")
 	p.LastGTID = fields.Get("last")
 	p.XAFile = fields.Get("held")

@@ -47,7 +47,7 @@ func (l Locator) Template(q *client.Session) (Position, error) {
 	if !p.HasGTIDs() {
 		p.ServerUUID = server.UUID
 	}
-	return p, nil
+	return p.On(server), nil
 }
 
 // Current returns the position at the end of the binlog. MySQL logs a transaction before it counts as executed, so the

@@ -27,6 +27,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
 
 // Position is the decoded form of a source.Position. [Position.Encode] describes its text.
@@ -52,6 +53,9 @@ type Position struct {
 	FileCreated uint32    // Unix time at which File was created, if LastOffset is 0; 0 if unknown
 
 	Galera Galera
+	// Server is a hash of the identity of the server that was being read. It is empty in file mode on MySQL, and in
+	// positions from older versions.
+	Server string
 
 	// The start of the oldest undecided XA transaction with outbox rows, which must be read again from there. Empty if
 	// there is none, or with MySQL's GTIDs.
@@ -75,6 +79,20 @@ type Position struct {
 func (p Position) WithSnapshot(c *snapshot.Cursor) Position {
 	p.Snapshot = c
 	return p
+}
+
+// On returns p as a position that is read on a server. Only one with GTIDs can move to another.
+func (p Position) On(server *client.Server) Position {
+	if p.HasGTIDs() {
+		p.Server = serverHash(server)
+	}
+	return p
+}
+
+// ServerChanged reports whether a position was saved on another server than the given one.
+func ServerChanged(at source.Position, server *client.Server) bool {
+	saved, err := Parse(snapshot.KnownPosition(at))
+	return err == nil && saved.Server != "" && saved.Server != serverHash(server)
 }
 
 // GTIDSet parses p.GTIDs.

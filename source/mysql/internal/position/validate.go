@@ -26,6 +26,7 @@ func (v Validator) Validate(ctx context.Context, q *client.Session, at Position)
 	}
 
 	server := &v.Client.Server
+	at = at.On(server)
 	switch {
 	case at.MariaDB != server.MariaDB:
 		return Start{}, message.Position(fault.CodeForeign, nil,

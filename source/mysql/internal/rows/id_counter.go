@@ -7,37 +7,31 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// IDCounters implements capability.ReadIDCounters. It never reports a promotion: a promoted server either continues
-// from a position, or rejects it as foreign or diverged. Another server's GTID is usual on a replica and in a group.
-func (r *Reader) IDCounters(
-	ctx context.Context,
-	_ source.Position,
-	columns []capability.IDColumn,
-) (counters []capability.IDCounter, promoted bool, _ error) {
+// IDCounters implements capability.ReadIDCounters.
+func (r *Reader) IDCounters(ctx context.Context, columns []capability.IDColumn) (counters []capability.IDCounter, _ error) {
 	q, err := r.client.Refresh(ctx)
 	if err != nil {
-		return nil, false, err
+		return nil, err
 	}
 	defer q.Disconnect()
 	if !r.client.Server.MariaDB { // MySQL would show a counter that is up to a day old
 		if _, err := q.Query(ctx, "SET information_schema_stats_expiry = 0"); err != nil {
-			return nil, false, fmt.Errorf("read the id counters: %w", err)
+			return nil, fmt.Errorf("read the id counters: %w", err)
 		}
 	}
 	for _, column := range columns {
 		t := sqltext.TableName{Schema: column.Table.Schema, Name: column.Table.Name}
 		counter, err := idCounter(ctx, q, t, column.Name)
 		if err != nil {
-			return nil, false, fmt.Errorf("read the id counter of %s: %w", t, err)
+			return nil, fmt.Errorf("read the id counter of %s: %w", t, err)
 		}
 		counters = append(counters, counter)
 	}
-	return counters, false, nil
+	return counters, nil
 }
 
 func idCounter(ctx context.Context, q *client.Session, t sqltext.TableName, column string) (counter capability.IDCounter, _ error) {
@@ -48,7 +42,8 @@ func idCounter(ctx context.Context, q *client.Session, t sqltext.TableName, colu
 	}
 
 	reached := fmt.Sprintf("SELECT COALESCE(MAX(%s), 0) FROM %s", sqltext.QuoteName(column), t)
-	if strings.Contains(definition.Text(0, 0), "auto_increment") {
+	counter.Hidden = !strings.Contains(definition.Text(0, 0), "auto_increment")
+	if !counter.Hidden {
 		counter.Raise = func(last int64) string { return fmt.Sprintf("ALTER TABLE %s AUTO_INCREMENT = %d", t, last+1) }
 		reached = fmt.Sprintf("SELECT COALESCE(MAX(AUTO_INCREMENT) - 1, 0) FROM information_schema.TABLES WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s",
 			sqltext.QuoteString([]byte(t.Schema)), sqltext.QuoteString([]byte(t.Name)))

@@ -10,6 +10,7 @@ package resume
 import (
 	"cmp"
 	"context"
+	"sync/atomic"
 
 	"go.uber.org/zap"
 
@@ -36,6 +37,8 @@ type Positions struct {
 	// The server on which Validate has last succeeded. A primary keeps its identity until it is restarted.
 	server   string // as in client.Session
 	identity replconn.Identity
+
+	timeline atomic.Int32 // of the server of the last Validator
 }
 
 // NewPositions returns the Positions of a source.
@@ -48,7 +51,14 @@ func (p *Positions) WALEnd() *replconn.WALEnd { return p.walEnd }
 
 // Validator returns a validator that uses c.
 func (p *Positions) Validator(c session.Conns) validate.Validator {
+	p.timeline.Store(c.Repl.Identity.Timeline)
 	return validate.Validator{DB: c.DB, Repl: c.Repl, WALEnd: p.walEnd, Logger: p.log}
+}
+
+// ServerChanged implements capability.Source.ServerChanged. A promotion begins a new timeline.
+func (p *Positions) ServerChanged(at source.Position) bool {
+	saved, err := position.Parse(snapshot.KnownPosition(at))
+	return err == nil && saved.Timeline < p.timeline.Load()
 }
 
 // Validate checks that a stream could resume at from.
