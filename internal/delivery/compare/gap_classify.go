@@ -228,7 +228,7 @@ func (f *gapFinder) isOvertaken(event *absentEvent, key topicKey, last ranks) bo
 
 // overtakenByRowless reports whether a record without a row counts as later than an absent event. Such a record has no
 // rank. If both ids are numbers they decide, but only with the option RankExtra. Otherwise the times decide, but only
-// with Overrun.
+// with Overrun. Ids from pools need both.
 //
 // Say that a restore has undone the published event 60. An absent row 2 may be older, or may have been written since
 // with an id that has gone back. It counts as overtaken unless its time shows that it is the newer one.
@@ -237,15 +237,23 @@ func (f *gapFinder) overtakenByRowless(event *absentEvent, key topicKey, last ra
 	if !anyRowless || (f.OtherHistory && event.isNewerThan(newest)) {
 		return false
 	}
+	laterByTime := f.Overrun && newest >= event.createdAt()
 	id, numeric := numericID(event.id)
 	if highestID, ok := last[series{key, noTable}]; ok && numeric {
-		return f.RankExtra && highestID > id
+		return (f.RankExtra && highestID > id) || (laterByTime && f.idsMayBePooled(event))
 	}
-	return f.Overrun && newest >= event.createdAt()
+	return laterByTime
+}
+
+// idsMayBePooled reports whether a later event of a row's table can have a lower id. The delivered rows reveal that by
+// their times, unless the server has lost them.
+func (f *gapFinder) idsMayBePooled(event *absentEvent) bool {
+	basis := f.SortKey(f.names[event.table]).Basis
+	return basis == sortkey.Time || basis == sortkey.TransactionStart || (f.OtherHistory && basis != sortkey.Counter)
 }
 
 // isNewerThan reports whether an event was certainly written after that of a record with the given timestamp. A time
 // without a zone cannot show that, nor can a timestamp that the application has chosen. MariaDB's are whole seconds.
-func (e *absentEvent) isNewerThan(timestamp int64) bool {
-	return (e.inLog || e.hasInstant) && !e.columnTime && e.createdAt() > timestamp+second
+func (a *absentEvent) isNewerThan(timestamp int64) bool {
+	return (a.inLog || a.hasInstant) && !a.columnTime && a.createdAt() > timestamp+second
 }

@@ -174,7 +174,7 @@ func (r *recoverer) diagnoseWithIDs(ctx context.Context) error {
 		return err
 	}
 	if r.automatic || r.resumed || r.positionFault != nil || !r.serverChanged(r.intent.Lost) {
-		return nil
+		return nil //nolint:nilerr // positionFault is what the recovery repairs
 	}
 	err := r.checkIDs(ctx)
 	if fault.Is(err, fault.CodeDiverged) {

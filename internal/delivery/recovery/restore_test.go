@@ -12,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/internal/delivery/deliverytest"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -58,6 +59,47 @@ func (s restoredServer) Unread(ctx context.Context, _ source.Position, _ string,
 	})
 }
 
+// plan runs a recovery that accepts the loss, up to its confirmation.
+func (s restoredServer) plan(t *testing.T) (*Report, error) {
+	t.Helper()
+	conn := connectorOf(s.World)
+	conn.db = s
+	conn.listSkimming = func(ctx context.Context, what source.Listing, _ summary.Skimmer, take func([]source.Listed) error) error {
+		return s.List(ctx, what, take)
+	}
+	return newRecoverer(s.Config, conn, Options{
+		Choices:  Choices{AcceptGapReason: "restored", NewServer: s.code == fault.CodeForeign},
+		Dir:      t.TempDir(),
+		Progress: func(string, int64, int64) {},
+		Confirm:  func(*Report) error { return errPlanned },
+	}, zap.NewNop()).run(t.Context())
+}
+
+// Each process of the application has a pool of ids, so event 67 precedes event 20, whose row is gone.
+func TestRecoveryAsksBeforeReorderingPooledIDs(t *testing.T) {
+	t.Parallel()
+	for _, code := range []string{fault.CodePositionLost, fault.CodeDiverged} {
+		t.Run(code, func(t *testing.T) {
+			t.Parallel()
+			w := deliverytest.NewWorld(t)
+			w.Key.Basis = sortkey.Time
+			w.Age = time.Hour
+			w.Insert(1)
+			w.InsertUnlogged(67)
+			w.Insert(20)
+			w.Apply(evidence.Gap{Reason: "checkpoint set", Tables: []string{deliverytest.Outbox.String()}})
+			w.Deliver()
+			w.Delete(20)
+
+			report, err := restoredServer{World: w, code: code}.plan(t)
+			if !fault.Is(err, fault.CodeDecisionNeeded) {
+				t.Fatalf("error = %v, want a refusal", err)
+			}
+			expect.Equal(t, "overtaken rows", report.Overtaken.Count, 1)
+		})
+	}
+}
+
 // Kafka has the events 1 and 4 of a key, and a restore undoes 4.
 func TestRecoveryAfterRestoreAsksBeforeReordering(t *testing.T) {
 	t.Parallel()
@@ -90,17 +132,7 @@ func TestRecoveryAfterRestoreAsksBeforeReordering(t *testing.T) {
 					w.InsertUnlogged(c.written)
 				}
 
-				conn := connectorOf(w)
-				conn.db = restoredServer{World: w, code: code, logged: c.logged}
-				conn.listSkimming = func(ctx context.Context, what source.Listing, _ summary.Skimmer, take func([]source.Listed) error) error {
-					return conn.db.List(ctx, what, take)
-				}
-				report, err := newRecoverer(w.Config, conn, Options{
-					Choices:  Choices{AcceptGapReason: "restored", NewServer: code == fault.CodeForeign},
-					Dir:      t.TempDir(),
-					Progress: func(string, int64, int64) {},
-					Confirm:  func(*Report) error { return errPlanned },
-				}, zap.NewNop()).run(t.Context())
+				report, err := restoredServer{World: w, code: code, logged: c.logged}.plan(t)
 				if c.overtaken == 0 {
 					if !errors.Is(err, errPlanned) {
 						t.Fatalf("error = %v, want a plan", err)
