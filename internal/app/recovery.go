@@ -217,12 +217,12 @@ func (a autoRecoverer) Recover(
 		return false, err
 	}
 
+	if result.Assumption != "" {
+		log = log.With(zap.String("assumption", result.Assumption))
+	}
 	log.Warn("recovered from a lost position",
 		zap.String("cause", result.Cause),
 		zap.Int64("published", result.Published),
 		zap.String("position", components.DescribePosition(result.Position)))
-	if result.Assumption != "" {
-		log.Info(result.Assumption)
-	}
 	return true, nil
 }

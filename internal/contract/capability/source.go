@@ -155,8 +155,8 @@ type UpdateWatcher interface {
 // Reread returns the present values of the rows with the given ids, formatted as in the log. t has some columns of a
 // table as a stream has described it, beginning with the id.
 //
-// It never scans the table, and returns no rows if no index begins with the id. Neither does it if a migration has
-// removed one of the columns or converted it, so that equal values may have another text.
+// It never scans the table, and returns an *UnindexedError instead, even if there are no ids. It returns no rows if a
+// migration has removed one of the columns or converted it, so that equal values may have another text.
 type Reread func(ctx context.Context, t *source.Table, ids [][]byte) ([]source.Row, error)
 
 // LogGapError wraps a fault of Source.Open about a valid position after which the log lacks rows. The server will show

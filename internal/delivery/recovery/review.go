@@ -112,6 +112,9 @@ func (r *recoverer) assumption(g *gapSearch) string {
 	if g.losses.cleanedByAge {
 		all = append(all, "rows have been deleted, oldest first; none of the gap is gone, provided that only their age decides that")
 	}
+	if n := g.losses.erased; n > 0 {
+		all = append(all, fmt.Sprintf("some delivered rows (%d) have been deleted; none of the gap is gone, provided that those were single cases", n))
+	}
 	if trust, why := r.leastTrusted(g, &g.Conflicts); trust == sortkey.Untested {
 		all = append(all, why+"; they are published by that time")
 	}
