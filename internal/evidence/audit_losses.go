@@ -74,12 +74,19 @@ func (a *Audit) Offers(p *Proof) []Offer {
 	return offers
 }
 
-// PublishedBy returns a time after which no row of a row's earlier place was committed, or zero.
-func (r *Recovery) PublishedBy(row Row) time.Time {
+// WasPublished reports whether the connector has published a row before, here or elsewhere. Unless by is zero, a record
+// with a later timestamp follows that row.
+func (r *Recovery) WasPublished(row Row) (published bool, by time.Time) {
+	p := r.Audit.initialProof
+	found := r.Audit.census.Find(row.Table, row.ID, row.Traits)
+	if found == tally.NeverRead || found == tally.Reused {
+		return false, by
+	}
 	if t := r.Audit.ensureTable(row.Table).table; t != nil {
-		if place, _ := r.Audit.initialProof.placesOf(t).find(row.ID, row.Created); place != nil {
-			return place.Until
+		// The current settings have an earlier place if the recovery changes them, and that has no bounds.
+		if place, _ := p.placesOf(t).find(row.ID, row.Created); place != nil && !place.Rows.Unbounded() {
+			return true, place.Until
 		}
 	}
-	return time.Time{}
+	return found == tally.Read || (p.state.reportsLosses && p.losses().incidentOf(row) != nil), by
 }

@@ -237,12 +237,39 @@ func (f *gapFinder) overtakenByRowless(event *absentEvent, key topicKey, last ra
 	if !anyRowless || (f.OtherHistory && event.isNewerThan(newest)) {
 		return false
 	}
-	laterByTime := f.Overrun && newest >= event.createdAt()
+	byID, laterByTime := f.RankExtra, f.Overrun && newest >= event.createdAt()
+
+	// A row that was published before precedes the gap, so any record may follow it.
+	switch published, by := f.wasPublished(event); {
+	case !published:
+	case by.IsZero():
+		byID, laterByTime = true, newest >= event.earliestCreation()
+	case newest > by.UnixMicro():
+		return true
+	default:
+		byID = true
+	}
+
 	id, numeric := numericID(event.id)
 	if highestID, ok := last[series{key, noTable}]; ok && numeric {
-		return (f.RankExtra && highestID > id) || (laterByTime && f.idsMayBePooled(event))
+		return (byID && highestID > id) || (laterByTime && f.idsMayBePooled(event))
 	}
 	return laterByTime
+}
+
+func (f *gapFinder) wasPublished(event *absentEvent) (published bool, by time.Time) {
+	if f.WasPublished == nil || event.inLog {
+		return false, by
+	}
+	return f.WasPublished(f.originOf(&event.origin))
+}
+
+// earliestCreation allows for a creation time whose zone is unknown.
+func (a *absentEvent) earliestCreation() int64 {
+	if a.hasInstant {
+		return a.createdAt() - second // MariaDB's commit times are whole seconds
+	}
+	return a.createdAt() - clockMargin
 }
 
 // idsMayBePooled reports whether a later event of a row's table can have a lower id. The delivered rows reveal that by

@@ -13,6 +13,8 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/verify"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
 	"github.com/outboxd/outboxd/internal/wiring/command"
@@ -75,6 +77,8 @@ type surroundings interface {
 	bypassed(ctx context.Context, at checkpoint.Checkpoint) ([]string, error)
 	// lister returns a database that has only one of the tables.
 	lister(table string) (source.Lister, error)
+	// verify compares the tables with Kafka, as `outboxd verify` does. It needs no lease.
+	verify(context.Context, verify.Options) (compare.Report, error)
 	// fence ends the transaction of a previous producer, so that the topics and the checkpoint are final.
 	fence(ctx context.Context) error
 	// reachOwner verifies that the maintenance user, which is expected to own the publication, reaches the same
@@ -151,6 +155,10 @@ func (s servers) bypassed(ctx context.Context, at checkpoint.Checkpoint) ([]stri
 		return nil, err
 	}
 	return tables.Bypassed(ctx, at)
+}
+
+func (s servers) verify(ctx context.Context, o verify.Options) (compare.Report, error) {
+	return verify.Run(ctx, s.cfg, o, s.log)
 }
 
 func (s servers) lister(table string) (source.Lister, error) {

@@ -18,7 +18,9 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/contract/summary"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/deliverytest"
+	"github.com/outboxd/outboxd/internal/delivery/verify"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
@@ -38,6 +40,10 @@ func (quietSurroundings) fence(context.Context) error                           
 
 func (s quietSurroundings) bypassed(ctx context.Context, at checkpoint.Checkpoint) ([]string, error) {
 	return s.w.Tables().Bypassed(ctx, at)
+}
+
+func (quietSurroundings) verify(context.Context, verify.Options) (compare.Report, error) {
+	return compare.Report{}, errors.ErrUnsupported // no test has an earlier place
 }
 
 func (s quietSurroundings) lister(string) (source.Lister, error) { return s.w, nil }

@@ -362,6 +362,7 @@ func (r *recoverer) gapOptions(g *gapSearch) compare.GapOptions {
 		Overrun:           overrun,
 		RankExtra:         extraMayBeLater,
 		OtherHistory:      r.hasOtherHistory(g),
+		WasPublished:      g.selector.WasPublished,
 		RanksCanRepeat:    g.hasTies,
 		ObserveOrder:      r.forecasting,
 		SortKey:           r.sortKey,

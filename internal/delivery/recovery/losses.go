@@ -33,7 +33,7 @@ func (r *recoverer) causeInKafka(ctx context.Context) (string, error) {
 	if err != nil || len(r.state.Offers(losses)) == 0 {
 		return "", err
 	}
-	report, err := verify.Run(ctx, r.cfg, verify.Options{Dir: r.Dir, Progress: r.Progress}, r.log)
+	report, err := r.verify(ctx, verify.Options{Dir: r.Dir, Progress: r.Progress})
 	if fault.ExitCode(err) == fault.ExitConfig { // a valid position alone needs no right to read the topics
 		r.log.Warn("cannot look for events that are missing from their topics", zap.Error(err))
 		return "", nil

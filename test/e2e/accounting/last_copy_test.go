@@ -321,3 +321,32 @@ func TestKeptRowsDoNotConcernAnAutomaticRecovery(t *testing.T) {
 		}
 	})
 }
+
+// The rows of the later events are purged, and neither the ids nor a local time that is ahead show their order.
+func TestRecoveryOfKeptRowsAsksBeforeReordering(t *testing.T) {
+	for _, accident := range []string{"wrong deploy", "recreated topic"} {
+		t.Run(accident, func(t *testing.T) {
+			t.Parallel()
+			f := purging{Fixture: e2e.NewFixture(t, e2e.On("mysql")).AllowPurge()}
+			f.Topics = f.Topics[:1]
+			f.WithTopics()
+			f.Exec("ALTER TABLE outbox MODIFY id char(36) NOT NULL DEFAULT (uuid()), MODIFY created_at datetime(6) NOT NULL")
+			deliver := func(to purging) {
+				p := to.StartActive()
+				f.Exec(f.PurgeInsert("outbox", "a", 1, time.Now().UTC().Add(9*time.Hour).Format("2006-01-02 15:04:05.000000"), 0))
+				harness.Eventually(t, "the event is published", func() bool { return len(harness.Records(t, to.Topics...)) == 1 })
+				p.Stop(t)
+			}
+			if accident == "wrong deploy" {
+				f.StartActive().Stop(t)
+				deliver(f.withOtherTopic())
+			} else {
+				deliver(f)
+				f.recreateTopic()
+			}
+			deliver(f)
+			f.RequirePurge(1, e2e.RowCounts{"missing": 1}, "--older-than", "0s")
+			f.RequireRecoverRefuses(2, "decision_needed", "--allow-reorder")
+		})
+	}
+}
