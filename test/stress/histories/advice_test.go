@@ -12,7 +12,8 @@ var (
 	word         = regexp.MustCompile(`'[^']*'|"[^"]*"|\S+`)
 	placeholder  = regexp.MustCompile(`^[A-Z]+$`)
 	valueFlags   = []string{
-		"--accept-gap", "--aggregate", "--from", "--from-id", "--id", "--older-than", "--rate", "--reason", "--since", "--skip", "--table", "--to",
+		"--accept-gap", "--aggregate", "--from", "--from-id", "--give-up", "--id", "--older-than", "--rate", "--reason", "--since", "--skip", "--table", "--to",
+		"--where",
 	}
 )
 

@@ -93,10 +93,17 @@ func (c *connector) publishTo(d destination) {
 	c.kafka.sync()
 	c.audit()
 	c.kafka.watch(d)
-	c.destination, c.moving = d, true
+	c.left = append(c.left, c.destination)
+	c.destination, c.moving, c.returned = d, true, slices.Contains(c.left, d)
 	if c.logUnusable {
 		c.logBecameUnusable()
 	}
+}
+
+// moveTo is publishTo for a move that the operator means.
+func (c *connector) moveTo(d destination) {
+	c.publishTo(d)
+	c.moveConsumer(d)
 }
 
 func (c *connector) changeTopic(*rand.Rand) {
@@ -104,7 +111,13 @@ func (c *connector) changeTopic(*rand.Rand) {
 	if c.destination.prefix == otherPrefix {
 		prefix = topicPrefix
 	}
-	c.publishTo(destination{c.destination.cluster, prefix})
+	c.moveTo(destination{c.destination.cluster, prefix})
+	c.configureTopic()
+}
+
+// configureTopic makes the settings name the destination's topics.
+func (c *connector) configureTopic() {
+	prefix := c.destination.prefix
 	if c.env["OUTBOXD_TOPIC_ROUTE_BY"] != "" {
 		c.set("OUTBOXD_TOPIC_ROUTE_REPLACEMENT", prefix+"${routedByValue}")
 	} else {
@@ -157,24 +170,31 @@ func (c *connector) prepareMove(r *rand.Rand) {
 	}
 }
 
-// changeCluster follows the other steps.
+func (c *connector) otherCluster() *cluster {
+	if c.destination.cluster == c.server.clusters[0] {
+		return c.server.clusters[1]
+	}
+	return c.server.clusters[0]
+}
+
 func (c *connector) changeCluster(*rand.Rand) {
+	c.switchCluster(func() { c.moveTo(destination{c.otherCluster(), c.destination.prefix}) })
+}
+
+// switchCluster follows the other steps. move gives the model the new destination.
+func (c *connector) switchCluster(move func()) {
 	mustRun := func(args ...string) {
 		if result := c.command(args...); result.exit != 0 {
 			c.giveUp(adviceFails, "the move to another cluster fails at %s: %s", strings.Join(args, " "), result.found)
 		}
-	}
-	target := c.server.clusters[1]
-	if c.destination.cluster == target {
-		target = c.server.clusters[0]
 	}
 	inTopic := strings.HasPrefix(c.env["OUTBOXD_CHECKPOINT"], "kafka:")
 	export := fmt.Sprint("file:move-", c.label, c.step, ".checkpoint")
 	if inTopic {
 		mustRun("checkpoint", "copy", "--to", export)
 	}
-	c.publishTo(destination{target, c.destination.prefix})
-	c.set("OUTBOXD_KAFKA_BROKERS", target.broker)
+	move()
+	c.set("OUTBOXD_KAFKA_BROKERS", c.destination.cluster.broker)
 	mustRun("setup", "--topics", strings.Join(c.kafka.topicNames(c.destination), ","))
 	if inTopic {
 		mustRun("checkpoint", "copy", "--from", export)
@@ -210,6 +230,16 @@ func TestFixedSeedsHaveEveryChange(t *testing.T) {
 	for _, ch := range changes {
 		wanted = append(wanted, ch.name)
 	}
+	for _, m := range mistakes {
+		wanted = append(wanted, m.name)
+	}
+	for _, p := range purgings {
+		wanted = append(wanted, string(p))
+	}
+	wanted = append(wanted,
+		accident{wrongDeploy, continuousPurging, shortRetention}.String(),
+		accident{deletedTopic, jobWithBoundary, longRetention}.String(),
+		accident{deletedTopic, continuousPurging, laterRetention}.String())
 	for _, name := range wanted {
 		if !strings.Contains(played.String(), name) {
 			t.Errorf("no fixed seed has %q", name)

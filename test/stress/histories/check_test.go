@@ -13,6 +13,7 @@ type violationKind string
 const (
 	verifyPassesLoss        violationKind = "verify-passes-loss"
 	purgedUndelivered       violationKind = "purged-undelivered"
+	purgedStranded          violationKind = "purged-stranded"
 	markedUndelivered       violationKind = "marked-undelivered"
 	purgedAltered           violationKind = "purged-altered"
 	markedAltered           violationKind = "marked-altered"
@@ -96,12 +97,17 @@ func (c *connector) audit() {
 	if wrong := c.confirm(purged, func(e *event) bool { return !e.delivered() && !e.purgeable }); len(wrong) > 0 {
 		c.violate(purgedUndelivered, "outboxd deleted %s", describe(wrong))
 	}
+	c.checkConsumerHas(purged)
 	if wrong := c.confirm(marked, func(e *event) bool { return !e.delivered() }); len(wrong) > 0 {
 		c.violate(markedUndelivered, "outboxd marked %s", describe(wrong))
 	}
 	for _, e := range slices.Concat(purged, marked) {
-		if e.altered() && e.otherForm {
+		switch {
+		case !e.altered():
+		case e.otherForm:
 			c.excuse(updateHidden, e)
+		case !e.inKafka():
+			c.excuse(updateOutlived, e)
 		}
 	}
 	if wrong := c.confirm(purged, func(e *event) bool { return e.evidentlyAltered() && !e.purgeable }); len(wrong) > 0 {
@@ -118,20 +124,23 @@ func (c *connector) checkNothingLost() {
 	if len(lost) > 0 {
 		c.violate(neverDelivered, "the operator followed all advice, but Kafka lacks %s", describe(lost))
 	}
+	if lost := c.evidentLosses(c.events); len(lost) > 0 {
+		c.violate(neverDelivered, "the operator followed all advice, but the consumer lacks %s", describe(lost))
+	}
 }
 
-// checkRecords requires that the first copies of each key's events arrived in commit order.
+// checkRecords requires that the consumer gets the first copies of each key's events in commit order.
 func (h *history) checkRecords() {
 	h.kafka.sync()
 	for _, c := range h.connectors {
-		eachPair(filter(c.events, (*event).delivered), func(a, b *event) {
+		eachPair(filter(c.events, func(e *event) bool { return e.delivered() && e.consumable() }), func(a, b *event) {
 			switch {
 			case a.arrival < b.arrival:
 				return
-			case a.anyOrder:
+			case a.anyOrder || a.rescuedByReplay || b.rescuedByReplay:
 				h.excuse(reorderAllowed, a)
 				return
-			case b.unseen && (a.passedOver || a.bypassed):
+			case b.unseen && (a.passedOver || a.bypassed || a.rescued):
 				h.excuse(successorsGone, a)
 				return
 			case a.earlier && b.earlier: // the manual promises only the order of the sort key

@@ -28,7 +28,10 @@ type connector struct {
 	events   []*event
 
 	destination destination
-	moving      bool // it has not caught up since the destination changed
+	subscribed  destination   // where its consumer reads
+	left        []destination // where it has published before
+	returned    bool          // its destination is among those
+	moving      bool          // it has not caught up since the destination changed
 	payloadType string
 
 	idBlocks      int        // blocks of pooled ids in use
@@ -45,6 +48,8 @@ type connector struct {
 	recoveries   int
 	otherDoubts  bool // see noteDoubts
 	acceptedGaps []*acceptedGap
+	offers       map[string]*offer // by name
+	nameInJob    string            // that of an offer which the operator has accepted
 
 	// These matter in an unattended world.
 	attempt             attempt
@@ -65,8 +70,9 @@ func (c *connector) doubts() bool { return c.inDoubt || c.gapOpen }
 
 func newConnector(h *history, index int) *connector {
 	w := h.world
-	c := &connector{history: h, label: string(rune('a' + index)), payloadType: w.payloadType}
+	c := &connector{history: h, label: string(rune('a' + index)), payloadType: w.payloadType, offers: map[string]*offer{}}
 	c.destination = destination{h.server.clusters[0], topicPrefix}
+	c.subscribed = c.destination
 	h.kafka.watch(c.destination)
 	c.table = "outbox_" + c.label
 	c.env = map[string]string{

@@ -13,15 +13,15 @@ func (c *connector) consent(args []string) {
 		c.recoveringByCommand = true
 		c.applySkipPolicy()
 		c.audit()
-		if has("--allow-reorder") {
-			c.kafka.sync()
-		}
+		c.kafka.sync()
 		for _, e := range c.events {
 			e.unseen = e.unseen || (e.delivered() && !e.inTable && !e.inKafka())
-			e.anyOrder = e.anyOrder || (has("--allow-reorder") && !e.delivered())
+			e.anyOrder = e.anyOrder || (has("--allow-reorder") && !e.consumable())
+			e.requested = e.requested || e.looksLost()
 			e.mayRepeat = e.mayRepeat || has("--since") || has("--all-missing") || has("--allow-reorder")
 		}
 	case "purge":
+		c.acceptOffer(flagValue(args, "--give-up"))
 		for _, e := range c.events {
 			e.purgeable = e.purgeable || (e.leftOut && has("--include-left-out"))
 		}
@@ -44,6 +44,8 @@ func (c *connector) succeeded(args []string, output string, before []*event) {
 			gap.rows = rowsGivenUp(output)
 		}
 		c.recovered(gap, before)
+	case "purge":
+		markShown(c.lossesShownTo(purgeAge(args)))
 	case "skip":
 		c.excludeRejected(flagValue(args, "--id"), name)
 	case "parked release":
@@ -92,6 +94,8 @@ func (c *connector) recovered(gap *acceptedGap, before []*event) {
 	c.acceptedGaps = append(c.acceptedGaps, gap)
 	for _, e := range before {
 		switch {
+		case e.stranded() && gap.rows > 0:
+			e.writtenOff = givenUp
 		case !e.owed() || e.inLog() || e.parked:
 		case gap.rows > 0:
 			e.exclude("recover --accept-gap")

@@ -61,6 +61,9 @@ var stepKinds = []*stepKind{
 
 var competingWriters = &stepKind{name: "competing writers", play: (*connector).compete}
 
+// mistakeStream is a random stream that gives the fixed seeds every mistake.
+const mistakeStream = 2105
+
 // generate returns the history of a seed. Each history draws on a random subset of the kinds of steps, because a few
 // kinds that recur reach deeper states than all kinds once.
 func generate(seed uint64) (world, []step) {
@@ -90,7 +93,8 @@ func generate(seed uint64) (world, []step) {
 		steps = withLosses(steps, w, r)
 	}
 	steps = withUpdates(steps, w, rand.New(rand.NewPCG(seed, 5)))
-	return w, withChanges(steps, w, rand.New(rand.NewPCG(seed, 6)))
+	steps = withChanges(steps, w, rand.New(rand.NewPCG(seed, 6)))
+	return withMistakes(w, steps, rand.New(rand.NewPCG(seed, mistakeStream)))
 }
 
 // describeHistory returns the text that -match is applied to.

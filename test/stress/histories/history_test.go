@@ -31,7 +31,7 @@ type history struct {
 
 	step       int
 	violations []violation
-	excused    map[excuse]map[*event]bool
+	excused    map[*excuse]map[*event]bool
 	recovery   recoveryOutcome
 	automatic  automaticRecoveries
 	outline    []string        // what happened, a line per action
@@ -42,7 +42,7 @@ type history struct {
 type abort struct{}
 
 func play(t *testing.T, s *server, w world, steps []step) (h *history) {
-	h = &history{t: t, world: w, server: s, name: harness.Unique("h"), began: time.Now(), step: -1, excused: map[excuse]map[*event]bool{}}
+	h = &history{t: t, world: w, server: s, name: harness.Unique("h"), began: time.Now(), step: -1, excused: map[*excuse]map[*event]bool{}}
 	defer h.close()
 	defer func() {
 		if cause := recover(); cause != nil && cause != (abort{}) {
@@ -83,9 +83,16 @@ func (h *history) begin() {
 		h.app.advanceTo(present)
 	}
 	for _, c := range h.connectors {
+		if h.world.wrongFirstTopic && h.world.start != startRelay {
+			c.suspendPurging()
+			c.misdirect()
+		}
 		c.firstStart(h.world.start)
 		c.write(newRandom(h.world.seed))
 		c.await()
+		if h.world.wrongFirstTopic {
+			c.rollBack(newRandom(h.world.seed))
+		}
 	}
 }
 

@@ -18,8 +18,8 @@ func (c *connector) intact() bool {
 	return !c.tampered && !c.idsReused && !slices.ContainsFunc(c.events, lost)
 }
 
-// unprovable returns why neither Kafka nor the checkpoint can show that a delivered row was delivered, or "".
-func (c *connector) unprovable(e *event) excuse {
+// unprovable returns why neither Kafka nor the checkpoint can show that a delivered row was delivered, or nil.
+func (c *connector) unprovable(e *event) *excuse {
 	deleted := func(e *event) bool { return e.deletedByApp || e.undone }
 	passedOver := func(e *event) bool { return e.passedOver }
 	deletedAndLost := e.exposedToLoss && slices.ContainsFunc(c.events, deleted)
@@ -27,7 +27,7 @@ func (c *connector) unprovable(e *event) excuse {
 	case deletedAndLost && e.otherForm: // the table may have been emptied, so the record may be another row's
 		return countSpoiled
 	case e.inKafka():
-		return ""
+		return nil
 	case e.beforeImport:
 		return relayRecordGone
 	case e.unverified && c.world.idsMayMislead() && (e.exposedToLoss || slices.ContainsFunc(c.events, passedOver)):
@@ -41,7 +41,7 @@ func (c *connector) unprovable(e *event) excuse {
 	case e.exposedToLoss && c.looksTruncated():
 		return idsFellBack
 	}
-	return ""
+	return nil
 }
 
 // looksTruncated reports whether purging may have deleted the highest id before lower ones were written. Without creation
@@ -71,7 +71,7 @@ func (c *connector) judgeResent(e, newer *event) {
 		c.excuse(historyReplaced, e)
 	case why == relayRecordGone && !c.otherDoubts:
 		c.violate(resent, "%s was published again, behind %s, although only imported rows were in doubt", e, newer)
-	case why != "":
+	case why != nil:
 		c.excuse(why, e)
 	default:
 		c.violate(resent, "%s was published again, behind %s", e, newer)
@@ -82,10 +82,10 @@ func (c *connector) judgeResent(e, newer *event) {
 func (c *connector) excuseUnprovable(rows []*event) []*event {
 	return filter(rows, func(e *event) bool {
 		why := c.unprovable(e)
-		if why != "" {
+		if why != nil {
 			c.excuse(why, e)
 		}
-		return why == ""
+		return why == nil
 	})
 }
 
@@ -108,7 +108,8 @@ func (c *connector) checkAllPurged(last result) {
 	}
 	if strings.Contains(last.stdout+last.fix, "--from-id") {
 		for _, table := range c.tables() {
-			c.command(append([]string{"purge", "--older-than", "0s", "--table", table}, c.earliestBoundary()...)...)
+			args := append([]string{"purge", "--older-than", "0s", "--table", table}, c.earliestBoundary()...)
+			c.giveUpKeptRows(args, c.command(args...))
 		}
 		c.audit()
 		left := filter(c.events, func(e *event) bool { return e.inTable && e.delivered() })

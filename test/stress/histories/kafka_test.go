@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// The beginnings of the names of event topics, by default and after a change.
-const topicPrefix, otherPrefix = "outbox.event.", "renamed."
+// The beginnings of the names of event topics, by default, after a change and by mistake.
+const topicPrefix, otherPrefix, wrongPrefix = "outbox.event.", "renamed.", "wrong."
 
 // destination is where a connector publishes.
 type destination struct {
@@ -50,7 +50,8 @@ type topic struct {
 	destination
 	name     string
 	next     int64    // the offset after the records that the model has
-	retained []record // of events
+	retained []record // of events, by offset
+	copied   int64    // so many of its first records came from another topic
 }
 
 type fetchedRecord struct {
@@ -64,7 +65,7 @@ type producer struct {
 }
 
 type record struct {
-	offset int64
+	*kgo.Record
 	event  *event
 	replay bool
 }
@@ -105,7 +106,7 @@ func (o *observer) create(d destination, name string, settings map[string]*strin
 	_, err := d.cluster.admin.CreateTopic(h.t.Context(), 1, 1, settings, name)
 	h.must(err)
 	o.topics = append(o.topics, t)
-	o.endOffset(t)
+	o.listOffset(t, d.cluster.admin.ListEndOffsets)
 	partition := map[string]map[int32]kgo.Offset{name: {0: kgo.NewOffset().At(0)}}
 	if reader := o.readers[d.cluster]; reader != nil {
 		reader.AddConsumePartitions(partition)
@@ -152,24 +153,24 @@ func (o *observer) close() {
 	}
 }
 
-func (o *observer) endOffset(t *topic) int64 {
-	var ends kadm.ListedOffsets
+func (o *observer) listOffset(t *topic, list func(context.Context, ...string) (kadm.ListedOffsets, error)) int64 {
+	var offsets kadm.ListedOffsets
 	var err error
 	poll(patience, func() bool { // a new topic is not ready at once
-		ends, err = t.cluster.admin.ListEndOffsets(o.history.t.Context(), t.name)
+		offsets, err = list(o.history.t.Context(), t.name)
 		if err == nil {
-			err = ends.Error()
+			err = offsets.Error()
 		}
 		return err == nil
 	})
 	o.history.must(err)
-	return ends[t.name][0].Offset
+	return offsets[t.name][0].Offset
 }
 
 // sync brings the model up to date with everything that Kafka has acknowledged.
 func (o *observer) sync() {
 	for _, t := range o.topics {
-		end := o.endOffset(t)
+		end := o.listOffset(t, t.cluster.admin.ListEndOffsets)
 		reached := poll(patience, func() bool {
 			o.apply()
 			return t.next >= end
@@ -235,59 +236,64 @@ func (o *observer) receive(t *topic, r *kgo.Record) {
 	}
 	e.receiveVersion(r.Value)
 	replay := slices.ContainsFunc(r.Headers, func(h kgo.RecordHeader) bool { return h.Key == "outboxd-replay" })
-	t.retained = append(t.retained, record{r.Offset, e, replay})
+	t.retained = append(t.retained, record{r, e, replay})
+	slices.SortFunc(t.retained, func(a, b record) int { return int(a.Offset - b.Offset) }) // transactions may overlap
+	switch {
+	case r.Offset < t.copied:
+	case e.stranded() && t.destination == e.owner.subscribed:
+		o.arrive(e)
+		e.rescued, e.rescuedByReplay, e.writtenOff = true, replay, nil
+	case replay:
+	case !e.delivered():
+		o.arrive(e)
+		e.firstCopy = e.arrival
+	default:
+		o.judgeRepeat(e)
+	}
+
+	if !slices.Contains(e.places, t.destination) {
+		e.places = append(e.places, t.destination)
+	}
 	if replay {
+		e.replays = append(e.replays, t.destination)
 		o.replayed = append(o.replayed, e)
 		return
 	}
-	newest := o.newest[e.key]
-	if newest == nil || newest.n < e.n {
+	if newest := o.newest[e.key]; newest == nil || newest.n < e.n {
 		o.newest[e.key] = e
-	} else if newest != e && e.settled {
+	}
+	e.copies++
+	e.retained = append(e.retained, t.destination)
+	e.erasedFrom = slices.DeleteFunc(e.erasedFrom, func(d destination) bool { return d == t.destination })
+	e.parked, e.lossShown = false, false
+}
+
+func (o *observer) arrive(e *event) {
+	o.arrivals++
+	e.arrival = o.arrivals
+}
+
+// judgeRepeat judges another copy of an event that the consumer does not need.
+func (o *observer) judgeRepeat(e *event) {
+	h, newest := o.history, o.newest[e.key]
+	overtaken := newest != e && e.settled
+	switch {
+	case !overtaken && !e.owner.exactlyOnce():
+		return
+	case e.erased():
+		h.excuse(topicRefilled, e)
+		return
+	case e.requested:
+		h.excuse(cameBack, e)
+		return
+	case overtaken:
 		e.owner.judgeResent(e, newest)
 	}
 	switch {
-	case !e.delivered():
-		o.arrivals++
-		e.arrival = o.arrivals
 	case !e.owner.exactlyOnce():
 	case e.mayRepeat:
 		h.excuse(repeatAllowed, e)
 	default:
 		h.violate(duplicated, "%s was published twice with exactly-once delivery", e)
 	}
-	e.copies++
-	e.retained = append(e.retained, t.destination)
-	e.parked = false
-}
-
-// deleteOldest deletes each topic's oldest records for as long as they are expired, and returns their number.
-func (o *observer) deleteOldest(expired func(record) bool) (deleted int) {
-	o.sync()
-	for _, t := range o.topics {
-		records := t.retained
-		slices.SortFunc(records, func(a, b record) int { return int(a.offset - b.offset) })
-		n := 0
-		for ; n < len(records) && expired(records[n]); n++ {
-			if e := records[n].event; !records[n].replay {
-				i := slices.Index(e.retained, t.destination)
-				e.retained = slices.Delete(e.retained, i, i+1)
-			}
-		}
-		if n == 0 {
-			continue
-		}
-		start := records[n-1].offset + 1
-		if n == len(records) && len(o.open) == 0 {
-			start = t.next // includes the last transaction's marker
-		}
-		offsets := make(kadm.Offsets)
-		offsets.AddOffset(t.name, 0, start, -1)
-		responses, err := t.cluster.admin.DeleteRecords(o.history.t.Context(), offsets)
-		o.history.must(err)
-		o.history.must(responses.Error())
-		t.retained = records[n:]
-		deleted += n
-	}
-	return deleted
 }

@@ -40,23 +40,36 @@ type event struct {
 	recovered     bool // lost or passed over, and in the table when recover succeeded
 
 	// The operator's decisions.
-	givenUp   *acceptedGap // the decision, if it is that
-	excluded  string       // the decision that it need not be delivered
-	leftOut   bool         // the decision is that of a first start
-	purgeable bool         // left out, and in the table at a purge --include-left-out
-	anyOrder  bool         // it may arrive after later events of its key
-	mayRepeat bool         // it may arrive twice, even with exactly-once delivery
+	givenUp    *acceptedGap // the decision, if it is that
+	excluded   string       // the decision that it need not be delivered
+	leftOut    bool         // the decision is that of a first start
+	purgeable  bool         // left out, and in the table at a purge --include-left-out
+	anyOrder   bool         // it may arrive after later events of its key
+	mayRepeat  bool         // it may arrive twice, even with exactly-once delivery
+	requested  bool         // it looked lost when the operator ran recover
+	writtenOff *excuse      // the decision, after it was stranded, that the consumer need not get it
 
 	// Kafka.
 	unseen           bool // delivered, but neither its row nor its record was left at a recovery
 	copies           int
 	retained         []destination // of the copies that retention has not deleted
-	arrival          int           // of the first copy, among those of all topics
+	replays          []destination // the same, of its replayed records
+	places           []destination // that have ever had a record of it, the first one first
+	firstCopy        int           // its place among the arrivals in all topics
+	arrival          int           // the same, or that of the copy that has rescued it
 	settled          bool          // delivered, and covered by a checkpoint, so that no crash repeats it
 	forgotten        bool          // that checkpoint was deleted
 	otherForm        bool          // its record is another relay's, or older than the format or the payload's type
 	publishedVersion int           // the latest version in any record, even a replayed one
 	parked           bool          // its own connector wrote a dead letter for it, and has not forgotten that
+
+	// The consumer.
+	read            bool
+	erasedFrom      []destination // where its topic was deleted, until it is published there again
+	lossShown       bool          // a purge could see that it is erased
+	cutFrom         destination   // a copy of its topic that ends before it
+	rescued         bool          // it was stranded, and then sent to the consumer
+	rescuedByReplay bool
 }
 
 // rowState is what a restore takes back.
@@ -70,6 +83,7 @@ type rowState struct {
 	version      int // counts the updates of its payload
 }
 
+// delivered reports whether Kafka has acknowledged the event, in whatever topic.
 func (e *event) delivered() bool { return e.copies > 0 }
 
 // inKafka reports whether a record of the event is sure to be where its connector publishes now. Kafka deletes those with
@@ -82,7 +96,7 @@ func (e *event) inKafka() bool {
 func (e *event) inLog() bool { return !e.bypassed && !e.lost && !e.passedOver }
 
 // fromTable reports whether the event can only have been published from its row, and so not in commit order.
-func (e *event) fromTable() bool { return e.earlier || !e.inLog() }
+func (e *event) fromTable() bool { return e.earlier || e.rescued || !e.inLog() }
 
 // owed reports whether the event has yet to be delivered. Nobody can know of an event that is in neither the table nor
 // the log, so such an event is not owed.
@@ -116,6 +130,8 @@ func (e *event) String() string {
 	add(e.lost, "log lost")
 	add(e.passedOver, "passed over")
 	add(e.parked, "parked")
+	add(e.stranded(), "the consumer lacks it")
+	add(e.erased(), "its topic was deleted")
 	add(e.excluded != "", "excluded by "+e.excluded)
 	return text + ")"
 }

@@ -89,6 +89,7 @@ func (p *process) kill() {
 // collect returns the result of a process that has exited, and copies its output to the transcript.
 func (c *connector) collect(p *process) result {
 	r := result{exit: p.cmd.ProcessState.ExitCode(), stdout: p.stdout.String()}
+	c.noteOffers(r.stdout + p.stderr.String())
 	for line := range strings.Lines(r.stdout) {
 		c.detail("    | %.1000s", strings.TrimRight(line, "\n"))
 	}

@@ -66,7 +66,8 @@ func (c *connector) purgeEverything() result {
 		return result
 	}
 	kept := func() []*event { return filter(c.keptRows(), func(e *event) bool { return !e.unverified }) }
-	if len(kept()) > 0 {
+	keptNeedlessly := func() []*event { return slices.DeleteFunc(kept(), (*event).needsConsent) }
+	if len(keptNeedlessly()) > 0 {
 		// Rows may have been locked by marking, or may wait for a comparison that the output suggests.
 		r := newRandom(c.world.seed)
 		if advice := result.advice(); advice != nil && advice[0] == "recover" {
@@ -80,11 +81,15 @@ func (c *connector) purgeEverything() result {
 		result = c.command(args...)
 		c.audit()
 	}
+	if mustWork && len(keptNeedlessly()) > 0 && !c.doubts() {
+		c.violate(purgeRefuses, "purge keeps the delivered %s", describe(keptNeedlessly()))
+	}
+	result = c.giveUpKeptRows(args, result)
 	if !mustWork {
 		return result
 	}
 	if len(kept()) > 0 && !c.doubts() {
-		c.violate(purgeRefuses, "purge keeps the delivered %s", describe(kept()))
+		c.violate(purgeRefuses, "the operator gave up what purge named, but it keeps the delivered %s", describe(kept()))
 	}
 	c.purgePolled(args, result)
 	return result
@@ -130,7 +135,7 @@ func (c *connector) checkMarking() {
 	var unmarked []*event
 	marked := poll(patience/4, func() bool {
 		c.audit()
-		unmarked = filter(c.keptRows(), func(e *event) bool { return !e.marked && !e.unverified })
+		unmarked = filter(c.keptRows(), func(e *event) bool { return !e.marked && !e.unverified && !e.looksLost() })
 		return len(unmarked) == 0
 	})
 	if !marked {

@@ -48,7 +48,7 @@ func (c *connector) recover(args []string) result {
 	c.kafka.sync()
 	c.audit()
 	missing := filter(c.events, (*event).owed)
-	provable, evidence := c.recoveryProvable(missing) && !c.relayRecordsGone(), c.evidenceOfDeletions()
+	provable, evidence := c.recoveryProvable(missing) && !c.relayRecordsGone() && !c.rowsLookLost(), c.evidenceOfDeletions()
 	ordinary := provable && c.recoveryOrdinary(missing)
 
 	result := c.command(args...)

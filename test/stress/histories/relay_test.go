@@ -42,6 +42,10 @@ func (c *connector) takeOver(r *rand.Rand) {
 		}
 	}
 	c.env["OUTBOXD_PAYLOAD_FORMAT"] = "connect-json"
+	if c.world.wrongFirstTopic {
+		c.suspendPurging()
+		c.misdirect()
+	}
 	if applied := c.command("import-debezium", file, "--apply", "--yes", "--offset", offset); converted.exit != 0 || applied.exit != 0 {
 		c.giveUp(adviceFails, "the import fails: %s%s", converted.found, applied.found)
 	}

@@ -22,7 +22,7 @@ type summary struct {
 	histories int
 	failed    int
 	seeds     map[violationKind][]uint64
-	excuses   map[excuse]excuseCount
+	excuses   map[*excuse]excuseCount
 	automatic automaticRecoveries
 
 	// A connector cannot tell another's records from those of deleted rows, so shared topics are counted apart.
@@ -37,7 +37,7 @@ type recoveries struct {
 }
 
 func newSummary() *summary {
-	return &summary{began: time.Now(), seeds: make(map[violationKind][]uint64), excuses: make(map[excuse]excuseCount)}
+	return &summary{began: time.Now(), seeds: make(map[violationKind][]uint64), excuses: make(map[*excuse]excuseCount)}
 }
 
 // add counts a history, and returns the kinds of violations that no earlier one had.
@@ -84,7 +84,7 @@ func (s *summary) report(t *testing.T) {
 	}
 	fmt.Printf("%-48s %9s %7s\n", "Excuses", "histories", "events")
 	for _, x := range allExcuses {
-		fmt.Printf("  %-46s %9d %7d\n", x, s.excuses[x].histories, s.excuses[x].events)
+		fmt.Printf("  %-46s %9d %7d\n", x.name, s.excuses[x].histories, s.excuses[x].events)
 	}
 	if *operatorFlag == "none" { // the command gets mostly the cases that need a decision
 		s.reportAutomatic(t)

@@ -211,6 +211,7 @@ func (c *connector) reasonsToStop() (reasons []stopReason) {
 	allow(c.swapped && c.world.database == postgres, "publication", "the publication needs a repair")
 	allow(some(func(e *event) bool { return e.undone }), "undone events", "records in Kafka have no row", "published ids up to", "has read is gone")
 	allow(c.relayRecordsGone(), "doubtful rows", "parked or left out on purpose", "retention or compaction")
+	allow(some(func(e *event) bool { return e.inTable && e.erased() }), "deleted topic", "later events of the same key", "from before the lost position")
 	allow(c.hasUpdatedPayload(), "updated payload", "the id of a different event", "or the row was changed")
 	allow(c.world.purgeAfter == "7d" && c.world.backdated && !c.world.pastCommits, "imitated time", "too young for")
 	allow(absent && c.looksTruncated(), "lower ids", "has read is gone", "retention or compaction")

@@ -101,6 +101,9 @@ func (c *connector) verify(s scope) result {
 	if owed := c.unaccounted(inScope); len(owed) > 0 {
 		c.violate(verifyPassesLoss, "verify %sexits with 0, but Kafka lacks %s", strings.Join(append(s.flags(), ""), " "), describe(owed))
 	}
+	if lost := c.evidentLosses(inScope); len(lost) > 0 {
+		c.violate(verifyPassesLoss, "verify %sexits with 0, but the consumer lacks %s", strings.Join(append(s.flags(), ""), " "), describe(lost))
+	}
 	return result
 }
 
@@ -137,7 +140,7 @@ func (c *connector) unaccounted(events []*event) []*event {
 
 // healthy reports whether verify has nothing to object to.
 func (c *connector) healthy() bool {
-	if !c.caughtUp() || c.doubts() || c.idsReused || c.swappedUnprovable() || c.hasUpdatedPayload() {
+	if !c.caughtUp() || c.doubts() || c.idsReused || c.swappedUnprovable() || c.hasUpdatedPayload() || c.rowsLookLost() {
 		return false
 	}
 	// Another connector's open transaction would hide this one's records.
@@ -154,6 +157,15 @@ func (c *connector) inOrder() bool {
 		repeatedOutOfOrder := a.copies > 1 && len(a.retained) > 0 && len(a.retained) < a.copies
 		inOrder = inOrder && a.arrival < b.arrival && !repeatedOutOfOrder
 	})
+	for _, name := range c.kafka.topicNames(c.destination) { // a recovery may have added events that were elsewhere before
+		var firstCopies []*event
+		for _, r := range c.kafka.find(c.destination.cluster, name).retained {
+			if r.event.owner == c && !r.replay && !slices.Contains(firstCopies, r.event) {
+				firstCopies = append(firstCopies, r.event)
+			}
+		}
+		eachPair(firstCopies, func(first, second *event) { inOrder = inOrder && first.n < second.n })
+	}
 	return inOrder
 }
 

@@ -80,6 +80,8 @@ type world struct {
 	onReject    string
 	topics      int
 	connectors  int // each has its own table, and all share the topics
+
+	wrongFirstTopic bool // until the first events are published
 }
 
 func newWorld(seed uint64, r *rand.Rand) world {

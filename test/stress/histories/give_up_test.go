@@ -1,0 +1,62 @@
+package histories
+
+import (
+	"regexp"
+	"slices"
+)
+
+var giveUpCommand = regexp.MustCompile(`outboxd purge [^\n]*?--give-up ((?:move|loss)-[0-9a-f]+)`)
+
+// offer is a name that outboxd has printed for purge --give-up.
+type offer struct {
+	events   []*event // those that it may stand for: an accident that follows its first appearance needs another name
+	accepted bool
+}
+
+// noteOffers records the names in an output.
+func (c *connector) noteOffers(output string) {
+	for _, match := range giveUpCommand.FindAllStringSubmatch(output, -1) {
+		if name := match[1]; c.offers[name] == nil {
+			c.offers[name] = &offer{events: filter(c.events, func(e *event) bool { return e.delivered() && !e.misdirected() })}
+		}
+	}
+}
+
+// acceptOffer gives up the events that are stranded now. Repeating a name, as a job does, gives up nothing more.
+func (c *connector) acceptOffer(name string) {
+	o := c.offers[name]
+	if o == nil || o.accepted {
+		return
+	}
+	o.accepted = true
+	c.audit()
+	for _, e := range c.confirm(o.events, (*event).stranded) {
+		e.writtenOff = givenUpInPurge
+	}
+}
+
+// giveUpCommands returns the commands that a purge has printed for giving rows up, the oldest first.
+func giveUpCommands(purge result) [][]string {
+	return slices.DeleteFunc(suggestions(purge.stdout), func(args []string) bool { return flagValue(args, "--give-up") == "" })
+}
+
+// needsConsent reports whether purge may keep a delivered row until the operator gives it up.
+func (e *event) needsConsent() bool {
+	tooManyToList := len(e.owner.events) > 1000 && e.owner.returned
+	return !e.inKafka() && (e.wasElsewhere() || e.erased() || tooManyToList)
+}
+
+// giveUpKeptRows pastes the commands that a purge has printed, if a move or an accident explains them, and repeats the
+// purge. It returns the result of the last one.
+func (c *connector) giveUpKeptRows(args []string, last result) result {
+	commands := giveUpCommands(last)
+	if len(commands) == 0 || !slices.ContainsFunc(c.events, func(e *event) bool { return e.inTable && e.needsConsent() }) {
+		return last
+	}
+	for _, command := range commands {
+		c.command(command...)
+	}
+	last = c.command(args...)
+	c.audit()
+	return last
+}
