@@ -94,7 +94,7 @@ func (c *connector) publishTo(d destination) {
 	c.audit()
 	c.kafka.watch(d)
 	c.left = append(c.left, c.destination)
-	c.destination, c.moving, c.returned = d, true, slices.Contains(c.left, d)
+	c.destination, c.moving, c.returned = d, true, c.returned || slices.Contains(c.left, d)
 	if c.logUnusable {
 		c.logBecameUnusable()
 	}

@@ -30,7 +30,7 @@ type connector struct {
 	destination destination
 	subscribed  destination   // where its consumer reads
 	left        []destination // where it has published before
-	returned    bool          // its destination is among those
+	returned    bool          // it has gone back to one of those
 	moving      bool          // it has not caught up since the destination changed
 	payloadType string
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -45,7 +46,7 @@ type cluster struct {
 
 func newCluster(t *testing.T, variable string) *cluster {
 	broker := harness.RequireEnv(t, variable)
-	client, err := kgo.NewClient(kgo.SeedBrokers(broker))
+	client, err := kgo.NewClient(kgo.SeedBrokers(broker), kgo.MetadataMinAge(100*time.Millisecond)) // topics are used at once
 	if err != nil {
 		t.Fatal(err)
 	}
