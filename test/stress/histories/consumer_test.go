@@ -87,16 +87,21 @@ func (c *connector) evidentLosses(events []*event) []*event {
 		return nil
 	}
 	c.audit()
+	showsCopy := func(e *event) bool { return e.copiedWithRow && !e.deletedByApp }
 	return filter(filter(events, wanted), func(e *event) bool {
 		switch {
 		case e.misdirected():
 			c.excuse(wrongTopicInUse, e)
 		case e.erased() && c.retentionHides(e):
 			c.excuse(hiddenByRetention, e)
-		case e.erased(), c.cameBackAfter(e), e.cutFrom == c.destination && c.topicOf(e).hasCopiedRecords():
+		case e.erased(), c.cameBackAfter(e):
 			return true
-		default:
+		case e.cutFrom != c.destination || len(c.topicOf(e).copiedEvents()) == 0:
 			c.excuse(looksLikeMove, e)
+		case !slices.ContainsFunc(c.topicOf(e).copiedEvents(), showsCopy):
+			c.excuse(copyWithoutRows, e)
+		default:
+			return true
 		}
 		return false
 	})

@@ -38,6 +38,7 @@ var (
 	wrongTopicInUse   = listedAs("lost: the wrong topic is still in use", "The connector publishes to a wrong topic")
 	hiddenByRetention = listedAs("lost: retention hid it before any purge", "Kafka loses records, and retention then")
 	looksLikeMove     = listedAs("kept but verified: it looks like a move", "The first topic is wrong")
+	copyWithoutRows   = listedAs("kept but verified: a copy without rows", "The same, but the rows of the copied records")
 	updateHidden      = listedAs("purged or marked: updated, in another form", "A row is updated, and its record has another form")
 	updateOutlived    = listedAs("purged or marked: updated, and no record", "A row is updated, and its record expires")
 

@@ -68,6 +68,7 @@ type event struct {
 	erasedFrom      []destination // where its topic was deleted, until it is published there again
 	lossShown       bool          // a purge could see that it is erased
 	cutFrom         destination   // a copy of its topic that ends before it
+	copiedWithRow   bool          // it was in the table when its record was last copied
 	rescued         bool          // it was stranded, and then sent to the consumer
 	rescuedByReplay bool
 }

@@ -100,13 +100,19 @@ func (o *observer) copyRecords(records []record, d destination) {
 	to.copied = int64(len(records))
 	var copies []*kgo.Record
 	for _, r := range records {
+		r.event.copiedWithRow = r.event.inTable
 		copies = append(copies, &kgo.Record{Topic: to.name, Key: r.Key, Value: r.Value, Headers: r.Headers, Timestamp: r.Timestamp})
 	}
 	o.history.must(d.cluster.client.ProduceSync(o.history.t.Context(), copies...).FirstErr())
 	o.sync()
 }
 
-// hasCopiedRecords reports whether the topic still has a record that was copied into it, other than a replayed one.
-func (t *topic) hasCopiedRecords() bool {
-	return slices.ContainsFunc(t.retained, func(r record) bool { return r.Offset < t.copied && !r.replay })
+// copiedEvents returns the events whose records were copied into the topic and are still there, except for replays.
+func (t *topic) copiedEvents() (events []*event) {
+	for _, r := range t.retained {
+		if r.Offset < t.copied && !r.replay {
+			events = append(events, r.event)
+		}
+	}
+	return events
 }

@@ -214,6 +214,7 @@ func (c *connector) reasonsToStop() (reasons []stopReason) {
 	allow(some(func(e *event) bool { return e.inTable && e.erased() }), "deleted topic", "later events of the same key", "from before the lost position")
 	allow(c.hasUpdatedPayload(), "updated payload", "the id of a different event", "or the row was changed")
 	allow(c.world.purgeAfter == "7d" && c.world.backdated && !c.world.pastCommits, "imitated time", "too young for")
+	allow(some(func(e *event) bool { return e.inTable && c.unprovable(e) == noKeys }), "no key", "retention or compaction")
 	allow(absent && c.looksTruncated(), "lower ids", "has read is gone", "retention or compaction")
 	allow(c.streak > maxStreak, "repeated losses", "times in a row")
 	return reasons
