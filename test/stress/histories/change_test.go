@@ -118,10 +118,13 @@ func (c *connector) changeTopic(*rand.Rand) {
 // configureTopic makes the settings name the destination's topics.
 func (c *connector) configureTopic() {
 	prefix := c.destination.prefix
-	if c.env["OUTBOXD_TOPIC_ROUTE_BY"] != "" {
-		c.set("OUTBOXD_TOPIC_ROUTE_REPLACEMENT", prefix+"${routedByValue}")
-	} else {
+	switch {
+	case c.env["OUTBOXD_TOPIC_ROUTE_BY"] == "":
 		c.set("OUTBOXD_TOPIC", prefix+"{aggregate_type}")
+	case prefix == topicPrefix:
+		c.set("OUTBOXD_TOPIC_ROUTE_REPLACEMENT", "") // as the import has left it
+	default:
+		c.set("OUTBOXD_TOPIC_ROUTE_REPLACEMENT", prefix+"${routedByValue}")
 	}
 }
 

@@ -59,6 +59,8 @@ func (c *connector) checkConsumerHas(purged []*event) {
 			c.excuse(wrongTopicInUse, e)
 		case e.erased() && c.retentionHides(e):
 			c.excuse(hiddenByRetention, e)
+		case e.expiredBeforeFailback():
+			c.excuse(failback, e)
 		default:
 			wrong = append(wrong, e)
 		}
@@ -71,6 +73,11 @@ func (c *connector) checkConsumerHas(purged []*event) {
 // retentionHides reports whether retention had trimmed an erased event's new topic before any purge could see the loss.
 func (c *connector) retentionHides(e *event) bool {
 	return !e.lossShown && c.kafka.trimmed(c.topicOf(e))
+}
+
+// expiredBeforeFailback reports whether a copy lacked the event, and the connector is back where its record has expired.
+func (e *event) expiredBeforeFailback() bool {
+	return e.cutFrom != (destination{}) && e.places[0] == e.owner.destination && !e.erased()
 }
 
 // topicOf returns the topic to which the connector would publish an event now.
@@ -96,6 +103,8 @@ func (c *connector) evidentLosses(events []*event) []*event {
 			c.excuse(hiddenByRetention, e)
 		case e.erased(), c.cameBackAfter(e):
 			return true
+		case e.expiredBeforeFailback():
+			c.excuse(failback, e)
 		case e.cutFrom != c.destination || len(c.topicOf(e).copiedEvents()) == 0:
 			c.excuse(looksLikeMove, e)
 		case !slices.ContainsFunc(c.topicOf(e).copiedEvents(), showsCopy):

@@ -31,12 +31,14 @@ func listedAs(name, phrase string) *excuse { return statedIn(lossesPage, name, "
 var (
 	givenUp           = listedAs("lost: given up with --accept-gap", "You skip or drop events")
 	givenUpInPurge    = listedAs("lost: given up with purge --give-up", "You run `purge --give-up`")
+	declaredRead      = listedAs("lost: its move was given up before", "You give up a move while")
 	abandoned         = listedAs("lost: teardown --abandon", "You run `teardown --abandon`")
 	deletedUnread     = listedAs("lost: deleted, and in no log", "The log is lost, and the application deletes the unread rows")
 	amongLeftOut      = listedAs("lost: in no log, and taken for left out", "A session with `sql_log_bin=0` inserts rows into a table whose left-out rows")
 	undoneByRestore   = listedAs("lost: undone by a restore", "A restore or a failover undoes a transaction")
 	wrongTopicInUse   = listedAs("lost: the wrong topic is still in use", "The connector publishes to a wrong topic")
 	hiddenByRetention = listedAs("lost: retention hid it before any purge", "Kafka loses records, and retention then")
+	failback          = listedAs("lost: expired before a failback", "After such a failover")
 	looksLikeMove     = listedAs("kept but verified: it looks like a move", "The first topic is wrong")
 	copyWithoutRows   = listedAs("kept but verified: a copy without rows", "The same, but the rows of the copied records")
 	updateHidden      = listedAs("purged or marked: updated, in another form", "A row is updated, and its record has another form")
@@ -60,6 +62,7 @@ var (
 	countSpoiled       = listedAs("unprovable: deletions, lost log, no record", "The log is lost after the application has deleted rows")
 	noKeys             = listedAs("unprovable: no key, lost log, no record", "The log is lost, and the table has neither")
 	idsFellBack        = listedAs("unprovable: lower ids after a purge", "The log is lost after purging has deleted the highest id")
+	takenForAltered    = listedAs("altered: both relays' event, and a wrong topic", "A cutover has a wrong first topic")
 	copyLooksTruncated = listedAs("undecided: lower ids in a swapped table", "A table is swapped after its highest id")
 )
 

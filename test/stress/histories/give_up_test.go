@@ -3,6 +3,7 @@ package histories
 import (
 	"regexp"
 	"slices"
+	"strings"
 )
 
 var giveUpCommand = regexp.MustCompile(`outboxd purge [^\n]*?--give-up ((?:move|loss)-[0-9a-f]+)`)
@@ -22,7 +23,8 @@ func (c *connector) noteOffers(output string) {
 	}
 }
 
-// acceptOffer gives up the events that are stranded now. Repeating a name, as a job does, gives up nothing more.
+// acceptOffer gives up the events that are stranded now, and for a move declares that the consumer has read the others.
+// Repeating a name, as a job does, gives up nothing more.
 func (c *connector) acceptOffer(name string) {
 	o := c.offers[name]
 	if o == nil || o.accepted {
@@ -30,8 +32,14 @@ func (c *connector) acceptOffer(name string) {
 	}
 	o.accepted = true
 	c.audit()
-	for _, e := range c.confirm(o.events, (*event).stranded) {
-		e.writtenOff = givenUpInPurge
+	c.kafka.sync()
+	for _, e := range o.events {
+		switch {
+		case e.stranded():
+			e.writtenOff, e.anyOrder = givenUpInPurge, true
+		case strings.HasPrefix(name, "move-") && e.wasElsewhere():
+			e.writtenOff = declaredRead
+		}
 	}
 }
 
@@ -42,9 +50,12 @@ func giveUpCommands(purge result) [][]string {
 
 // needsConsent reports whether purge may keep a delivered row until the operator gives it up.
 func (e *event) needsConsent() bool {
-	tooManyToList := len(e.owner.events) > 1000 && e.owner.returned
-	return !e.inKafka() && (e.wasElsewhere() || e.erased() || tooManyToList)
+	c := e.owner
+	return !e.inKafka() && (e.wasElsewhere() || e.erased() || (c.returned && c.tooManyToList()))
 }
+
+// tooManyToList reports whether outboxd knows only the bounds of the rows that went to an earlier place.
+func (c *connector) tooManyToList() bool { return len(c.events) > 1000 }
 
 // giveUpKeptRows pastes the commands that a purge has printed, if a move or an accident explains them, and repeats the
 // purge. It returns the result of the last one.

@@ -38,16 +38,19 @@ func (c *connector) unprovable(e *event) *excuse {
 		return countSpoiled
 	case c.world.ids == uuidIDs && c.world.created == noTime && (e.movedInLoss || (e.exposedToLoss && len(e.retained) == 0)):
 		return noKeys
-	case e.exposedToLoss && c.looksTruncated():
+	case e.exposedToLoss && c.looksTruncated(e):
 		return idsFellBack
 	}
 	return nil
 }
 
-// looksTruncated reports whether purging may have deleted the highest id before lower ones were written. Without creation
-// times, a TRUNCATE leaves the same table.
-func (c *connector) looksTruncated() bool {
-	return c.purged && c.world.idsMayMislead() && c.world.created == noTime
+// looksTruncated reports whether purging may have deleted the highest id and left a row with a lower one, which was written
+// later or is kept after a move. A TRUNCATE leaves the same table. Creation times tell the two apart, unless the kept rows
+// are too many to list.
+func (c *connector) looksTruncated(e *event) bool {
+	undated := c.world.created == noTime
+	kept := e.needsConsent() && c.world.ids != uuidIDs
+	return c.purged && ((undated && c.world.idsMayMislead()) || (kept && (undated || c.tooManyToList())))
 }
 
 var unknownRows = regexp.MustCompile(`(?m)^doubt +(\d+) rows are unknown`)
@@ -91,7 +94,7 @@ func (c *connector) excuseUnprovable(rows []*event) []*event {
 
 // checkVerifyPasses judges the last verify, before which the operator has followed the advice of an earlier one.
 func (c *connector) checkVerifyPasses(last result) {
-	if last.exit == 0 || !c.intact() || c.hasUpdatedPayload() || !c.inOrder() || len(c.kafka.open) > 0 {
+	if last.exit == 0 || !c.intact() || c.hasUpdatedPayload() || !c.inOrder() || len(c.kafka.open) > 0 || c.relayRecordLooksAltered() {
 		return
 	}
 	rows := filter(c.events, func(e *event) bool { return e.inTable && e.delivered() })

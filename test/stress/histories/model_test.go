@@ -29,6 +29,7 @@ type event struct {
 
 	// The log.
 	earlier       bool // committed before the connector's first start
+	relayedTwice  bool // the other relay has published it, and outboxd again, but to a wrong first topic
 	unverified    bool // in the table at the import, so that only a purge with a boundary deletes it
 	beforeImport  bool // published by another relay, before the position that the connector took over
 	exposedToLoss bool // committed before the log became unusable
@@ -47,7 +48,7 @@ type event struct {
 	anyOrder   bool         // it may arrive after later events of its key
 	mayRepeat  bool         // it may arrive twice, even with exactly-once delivery
 	requested  bool         // it looked lost when the operator ran recover
-	writtenOff *excuse      // the decision, after it was stranded, that the consumer need not get it
+	writtenOff *excuse      // the decision, after its delivery, that the consumer need not get it
 
 	// Kafka.
 	unseen           bool // delivered, but neither its row nor its record was left at a recovery
@@ -103,6 +104,11 @@ func (e *event) fromTable() bool { return e.earlier || e.rescued || !e.inLog() }
 // the log, so such an event is not owed.
 func (e *event) owed() bool {
 	return e.committed && !e.delivered() && e.excluded == "" && (e.inTable || e.inLog())
+}
+
+// discarded reports whether the event was rejected, and then skipped or dropped.
+func (e *event) discarded() bool {
+	return !e.delivered() && (strings.Contains(e.excluded, "skip") || e.excluded == "parked drop")
 }
 
 // exclude records an operator's decision that the event need not be delivered.

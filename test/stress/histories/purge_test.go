@@ -97,7 +97,7 @@ func (c *connector) purgeEverything() result {
 
 // keptRows returns the delivered rows that are still in the table, with the payloads that they were inserted with.
 func (c *connector) keptRows() []*event {
-	return filter(c.events, func(e *event) bool { return e.inTable && e.delivered() && e.version == 0 })
+	return filter(c.events, func(e *event) bool { return e.inTable && e.delivered() && e.version == 0 && !e.relayedTwice })
 }
 
 // purgePolled requires that a purge has named the flag that deletes a polling relay's rows, and that the flag works.

@@ -104,7 +104,7 @@ func (c *connector) evidenceOfDeletions() *event {
 	gone := slices.ContainsFunc(c.events, func(e *event) bool {
 		return e.lost && e.deletedByApp && !e.delivered() && e.excluded == "" && !e.parked
 	})
-	if !gone || c.purged || c.env["OUTBOXD_PURGE_AFTER"] != "" || c.idsReused || c.tampered || c.recoveries > 0 {
+	if !gone || c.purged || c.env["OUTBOXD_PURGE_AFTER"] != "" || c.idsReused || c.tampered || c.recoveries > 0 || c.onlySingleDeletions() {
 		return nil
 	}
 	for _, e := range c.events {
@@ -117,6 +117,13 @@ func (c *connector) evidenceOfDeletions() *event {
 		}
 	}
 	return nil
+}
+
+// onlySingleDeletions reports whether the application has deleted at most ten delivered rows, and none of the newest 100.
+func (c *connector) onlySingleDeletions() bool {
+	delivered := filter(c.events, (*event).delivered)
+	deleted := func(e *event) bool { return e.deletedByApp }
+	return len(filter(delivered, deleted)) <= 10 && !slices.ContainsFunc(delivered[max(0, len(delivered)-100):], deleted)
 }
 
 // checkRecovered requires, of a connector that has caught up, the rows that a successful recover had to publish.

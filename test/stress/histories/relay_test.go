@@ -27,7 +27,11 @@ func (c *connector) takeOver(r *rand.Rand) {
 	}
 	offset := c.relayOffset()
 	c.transact(r, false, randomKey(r))
-	c.relay(filter(c.events, func(e *event) bool { return !e.delivered() }))
+	unsaved := filter(c.events, func(e *event) bool { return !e.delivered() })
+	c.relay(unsaved)
+	for _, e := range unsaved {
+		e.relayedTwice = c.world.wrongFirstTopic
+	}
 	c.write(r)
 	for _, e := range c.events {
 		e.unverified = true
@@ -57,6 +61,15 @@ func (c *connector) takeOver(r *rand.Rand) {
 	for imported := len(c.events); len(c.events) == imported; {
 		c.transact(r, false, randomKey(r))
 	}
+}
+
+// relayRecordLooksAltered reports whether a row's only record here is the other relay's, although outboxd has read the row.
+func (c *connector) relayRecordLooksAltered() bool {
+	rows := filter(c.events, func(e *event) bool { return e.relayedTwice && e.inTable && e.inKafka() })
+	for _, e := range rows {
+		c.excuse(takenForAltered, e)
+	}
+	return len(rows) > 0
 }
 
 // relay publishes events with outboxd's ids and keys. Like Debezium when it expands JSON, it drops spaces and nulls.

@@ -198,7 +198,8 @@ func (c *connector) reasonsToStop() (reasons []stopReason) {
 	tallyInDoubt := deleted || c.tampered || c.doubts()
 	missing := filter(c.events, (*event).owed)
 
-	allow(deleted && !c.onlyOldRowsExpired(), "deleted rows", "records in Kafka have no row", "has read is gone", "too young for", "events are not in Kafka")
+	deletedEvents := some(func(e *event) bool { return e.deletedByApp && !e.discarded() })
+	allow(deletedEvents && !c.onlyOldRowsExpired(), "deleted rows", "records in Kafka have no row", "has read is gone", "too young for", "events are not in Kafka")
 	allow(c.world.connectors > 1, "shared topics", "records in Kafka have no row")
 	allow(!some(func(e *event) bool { return e.inTable && !e.leftOut }), "empty table", "an outbox table is empty")
 	allow(c.idsReused, "reused ids", "the id of a different event")
@@ -212,10 +213,10 @@ func (c *connector) reasonsToStop() (reasons []stopReason) {
 	allow(some(func(e *event) bool { return e.undone }), "undone events", "records in Kafka have no row", "published ids up to", "has read is gone")
 	allow(c.relayRecordsGone(), "doubtful rows", "parked or left out on purpose", "retention or compaction")
 	allow(some(func(e *event) bool { return e.inTable && e.erased() }), "deleted topic", "later events of the same key", "from before the lost position")
-	allow(c.hasUpdatedPayload(), "updated payload", "the id of a different event", "or the row was changed")
+	allow(c.hasUpdatedPayload() || c.relayRecordLooksAltered(), "updated payload", "the id of a different event", "or the row was changed")
 	allow(c.world.purgeAfter == "7d" && c.world.backdated && !c.world.pastCommits, "imitated time", "too young for")
 	allow(some(func(e *event) bool { return e.inTable && c.unprovable(e) == noKeys }), "no key", "retention or compaction")
-	allow(absent && c.looksTruncated(), "lower ids", "has read is gone", "retention or compaction")
+	allow(some(func(e *event) bool { return e.inTable && !e.inKafka() && c.looksTruncated(e) }), "lower ids", "has read is gone", "retention or compaction")
 	allow(c.streak > maxStreak, "repeated losses", "times in a row")
 	return reasons
 }

@@ -140,7 +140,7 @@ func (c *connector) unaccounted(events []*event) []*event {
 
 // healthy reports whether verify has nothing to object to.
 func (c *connector) healthy() bool {
-	if !c.caughtUp() || c.doubts() || c.idsReused || c.swappedUnprovable() || c.hasUpdatedPayload() || c.rowsLookLost() {
+	if !c.caughtUp() || c.doubts() || c.idsReused || c.swappedUnprovable() || c.hasUpdatedPayload() || c.rowsLookLost() || c.relayRecordLooksAltered() {
 		return false
 	}
 	// Another connector's open transaction would hide this one's records.
