@@ -16,7 +16,7 @@ type loss struct {
 	elsewhere bool   // it is about a period
 
 	// A kept row outlasts later ones, so its table can look truncated. ifNotReused is what the tally should then have
-	// found, provided that the row is too old to be a new one with its id.
+	// found, provided that the row cannot be a new one with its id.
 	ifNotReused tally.Finding
 }
 
@@ -25,7 +25,11 @@ type loss struct {
 func (a *Audit) lossOf(p *Proof, t *source.Table, row Row, elsewhere, unexplained bool) (l loss) {
 	note := p.losses()
 	if i := note.incidentOf(row); i != nil {
-		l = loss{isKnown: true, isOpen: !i.GivenUp, isGivenUp: i.GivenUp, ifNotReused: p.findByAge(&i.Rows, row, i.Rows.MaxCreated.Add(zoneMargin))}
+		var readBy time.Time
+		if !i.Rows.MaxCreated.IsZero() {
+			readBy = i.Rows.MaxCreated.Add(zoneMargin)
+		}
+		l = loss{isKnown: true, isOpen: !i.GivenUp, isGivenUp: i.GivenUp, ifNotReused: a.findKept(p, &i.Rows, row, readBy)}
 		if l.isOpen {
 			l.keptFor = i.key()
 		}
@@ -38,7 +42,7 @@ func (a *Audit) lossOf(p *Proof, t *source.Table, row Row, elsewhere, unexplaine
 	if place == nil {
 		return l
 	}
-	l = loss{elsewhere: true, isGivenUp: note.isGivenUp(place), ifNotReused: p.findByAge(&place.Rows, row, place.Until)}
+	l = loss{elsewhere: true, isGivenUp: note.isGivenUp(place), ifNotReused: a.findKept(p, &place.Rows, row, place.Until)}
 	l.isKnown = place.lost || (unexplained && followsCopy(place, row, a.copies, note.stored.Copies))
 	if !l.isGivenUp {
 		l.keptFor, l.isOpen = place.key, l.isKnown
@@ -46,10 +50,11 @@ func (a *Audit) lossOf(p *Proof, t *source.Table, row Row, elsewhere, unexplaine
 	return l
 }
 
-// findByAge returns what a set of rows shows about one of them. All were read by some time, which may be zero.
-func (p *Proof) findByAge(rows *source.RowSet, row Row, readBy time.Time) tally.Finding {
+// findKept returns what a set of kept rows shows about one of them. All were read by some time, which may be zero.
+func (a *Audit) findKept(p *Proof, rows *source.RowSet, row Row, readBy time.Time) tally.Finding {
+	isOld := !row.Created.IsZero() && !rows.MaxCreated.IsZero() // or the set would not have it
 	switch {
-	case row.Created.IsZero() || rows.MaxCreated.IsZero():
+	case !isOld && !a.census.IDsHaveGoneOn(row.Table):
 	case rows.IDs.Contains(row.ID):
 		return tally.Read
 	case !readBy.IsZero() && p.state.LastCommit().Sub(readBy) >= tally.SettlingTime:
@@ -72,21 +77,4 @@ func (a *Audit) Offers(p *Proof) []Offer {
 		offers[i].Missing = offers[i].Missing || len(OffersFor(offers[i:i+1], a.missingFor)) > 0
 	}
 	return offers
-}
-
-// WasPublished reports whether the connector has published a row before, here or elsewhere. Unless by is zero, a record
-// with a later timestamp follows that row.
-func (r *Recovery) WasPublished(row Row) (published bool, by time.Time) {
-	p := r.Audit.initialProof
-	found := r.Audit.census.Find(row.Table, row.ID, row.Traits)
-	if found == tally.NeverRead || found == tally.Reused {
-		return false, by
-	}
-	if t := r.Audit.ensureTable(row.Table).table; t != nil {
-		// The current settings have an earlier place if the recovery changes them, and that has no bounds.
-		if place, _ := p.placesOf(t).find(row.ID, row.Created); place != nil && !place.Rows.Unbounded() {
-			return true, place.Until
-		}
-	}
-	return found == tally.Read || (p.state.reportsLosses && p.losses().incidentOf(row) != nil), by
 }

@@ -229,17 +229,6 @@ func (l *Losses) excuses(place *earlierPlace) bool {
 	return l.isGivenUp(place) && (!place.Rows.Unbounded() || l.onlyNow[place.key])
 }
 
-// Settle forgets the incidents whose rows a recovery has published. It reports whether there were any.
-func (l *Losses) Settle(r *Recovery) bool {
-	examined := r.Audit.initialProof.losses()
-	before := len(l.stored.Incidents)
-	l.stored.Incidents = slices.DeleteFunc(l.stored.Incidents, func(i *incident) bool {
-		wasExamined := slices.ContainsFunc(examined.stored.Incidents, func(e *incident) bool { return e.Table == i.Table && e.key() == i.key() })
-		return !i.GivenUp && wasExamined && r.settles(i.Table)
-	})
-	return len(l.stored.Incidents) < before
-}
-
 func integerID(id []byte) (int64, bool) {
 	if len(id) > len("-9223372036854775808") { // spares a UUID the cost of an error
 		return 0, false

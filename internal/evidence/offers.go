@@ -173,10 +173,10 @@ func (l *Losses) forgetOldest() {
 func Advise(offers []Offer, flags string) advice.Advice {
 	var publish advice.Advice
 	if slices.ContainsFunc(offers, func(o Offer) bool { return o.Missing }) {
-		publish = advice.Run("To publish the missing events here, stop the connector and run:", "outboxd recover")
+		publish = advice.Run("To publish the missing events here, first create their topic if it is gone. Then stop the connector and run:", "outboxd recover")
 	}
 	if slices.ContainsFunc(offers, func(o Offer) bool { return !o.Missing }) {
-		publish = advice.Join(publish, advice.Do("If consumers lack earlier events, as after a wrong topic, `outboxd replay` sends them here. After a failover to a copy of the topics, first run `outboxd verify`, which shows whether the copy lacks its end."))
+		publish = advice.Join(publish, advice.Do("If consumers lack earlier events, as after a wrong topic, run `outboxd verify`. It prints the `replay` that sends them here, and shows whether a copy of the topics lacks its end."))
 	}
 	return advice.Join(publish, AdviseGivingUp(offers, flags))
 }

@@ -72,7 +72,7 @@ func (p *Proof) placesOf(t *source.Table) *tablePlaces {
 		record := p.state.ledger.Tables[name]
 		v.places = &tablePlaces{name: name, record: record}
 		if record != nil {
-			if current := record.Current(now); !now.Known() || (current.Disagree(now) && !p.recovering) {
+			if current := record.Current(now); !now.Known() || (current.Disagree(now) && !p.today.Adopted) {
 				now = current
 			}
 			v.places.places = earlierPlaces(name, record, now)
@@ -122,7 +122,7 @@ func (e *earlierPlace) isCopied(row Row) bool {
 	switch {
 	case row.Location.Committed.IsZero():
 		return false
-	case e.Contains(row.ID, row.Created) == source.Member:
+	case e.key == "", e.Contains(row.ID, row.Created) == source.Member: // "": nothing was published here yet
 		return true
 	case !e.Until.IsZero():
 		return row.Location.Committed.Before(e.Until.Truncate(time.Millisecond)) // as Kafka's timestamps are

@@ -42,8 +42,7 @@ type Proof struct {
 	// valid for the other tables; see tenant.Interruption.
 	Interruption error
 
-	today      todaysSettings
-	recovering bool // it publishes with today's settings, whatever the connector's are
+	today todaysSettings
 
 	state         *State
 	eventualTally tally.Tally // what the state's tally will be once the connector has read the pending events

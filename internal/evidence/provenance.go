@@ -24,6 +24,8 @@ type Today struct {
 	Printed bool
 	// UpdatesIntended is an explicit OUTBOXD_ON_UPDATE=ignore.
 	UpdatesIntended bool
+	// Adopted means that these settings replace the connector's last ones, as in a recovery. Otherwise they may be wrong.
+	Adopted bool
 }
 
 // cluster returns today's cluster, given the one that the connector has last published to.
@@ -118,6 +120,13 @@ func (p *Proof) HasOtherPlace(t *source.Table) bool {
 	return record != nil && record.Current(today).OtherPlace(today)
 }
 
+// IsMove reports whether today's settings have another place than the connector's last, for one of the tables.
+func (s *State) IsMove(ctx context.Context, today Today, tables []*source.Table) bool {
+	p := &Proof{state: s}
+	p.CompareWith(ctx, today)
+	return slices.ContainsFunc(tables, p.HasOtherPlace)
+}
+
 // HadSettings reports whether today's settings for a table are those of an earlier period.
 func (p *Proof) HadSettings(t *source.Table) bool {
 	name, today := p.today.of(t)
@@ -170,7 +179,7 @@ func (p *Proof) provenanceOf(t *source.Table, id []byte, created, recordAt time.
 		return v
 	}
 	current := record.Current(today)
-	if current.Disagree(today) && !p.recovering { // a command with the wrong settings must not excuse every row
+	if current.Disagree(today) && !p.today.Adopted { // a command with the wrong settings must not excuse every row
 		return v
 	}
 	contains := func(period *ledger.Period) source.Membership {

@@ -73,7 +73,7 @@ func (r *Recorder) logMove(offers []Offer) {
 			zap.Stringer("fix", Advise(offers, "")))
 	default:
 		r.cfg.Log.Warn("the sink, cluster, topic or key has changed; earlier rows are purged only if they have a record here",
-			zap.Stringer("fix", advice.Join(advice.Do("If the change is a mistake, restore the setting and restart."), Advise(offers, ""))))
+			zap.Stringer("fix", advice.Join(advice.Do("If the change is a mistake, stop the connector, restore the setting, and run `outboxd recover` before you start it again."), Advise(offers, ""))))
 	}
 }
 

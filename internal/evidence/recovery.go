@@ -62,8 +62,9 @@ type recoveredTable struct {
 	foreign source.RowSet // those of another program, whose exclusion the recovery removes
 	earlier source.RowSet // all, if the recovery ends a period
 
-	// filled says of each earlier place with a row, by its key, whether all its rows will have a record here.
+	// filled says of earlier places and incidents, by their keys, whether all their rows will have a record here.
 	filled map[string]bool
+	moved  bool // the recovery has recorded other settings than the connector's
 
 	anyLeftOut  bool // the table still has a LeftOut row
 	anyIDReused bool // a newer row has the id of a row that was LeftOut, or in an accepted exclusion
@@ -71,7 +72,7 @@ type recoveredTable struct {
 
 // NewRecovery returns a Recovery of the audit's rows. The audit's Proof must come from WithoutLog with PositionLost.
 func NewRecovery(a *Audit, rules RecoveryRules) *Recovery {
-	a.initialProof.recovering = true
+	a.initialProof.today.Adopted = true
 	return &Recovery{
 		Audit:    a,
 		Rules:    rules,
@@ -252,9 +253,18 @@ func (r *Recovery) Settle(row Row, f Finding, fate Fate) {
 		t.anyIDReused = true
 	}
 
+	// Purging may delete a delivered row, and an unverified one too if it is given a boundary.
+	if fate == Published {
+		r.notePlace(row, true)
+	} else if fate != Unchanged || f.Status == Delivered || f.Reason == ReasonUnverified {
+		r.notePlace(row, false)
+		if key := f.evidence.Loss.keptFor; key != "" {
+			t.filled[key] = false
+		}
+	}
+
 	switch fate {
 	case Published: // the engine adds it to the tally
-		r.notePlace(row, true)
 	case ExcludedAsGap:
 		t.gap.Add(row.ID, row.Created)
 	case ExcludedAsUnverified:
@@ -268,7 +278,6 @@ func (r *Recovery) Settle(row Row, f Finding, fate Fate) {
 func (r *Recovery) noteUnchanged(t *recoveredTable, row Row, f Finding) {
 	switch {
 	case f.Status != Excluded: // it is delivered or parked
-		r.notePlace(row, false)
 		r.noteDelivered(row)
 		r.newTally.Add(row.Table, row.ID, row.Traits)
 	case f.Reason == ReasonSkipped:
@@ -328,45 +337,11 @@ func (f recovered) recordSettings(record *ledger.Table, t *source.Table, now tim
 	if rows.Unbounded() { // it must include the records that were sent after the last save
 		until = now
 	}
+	found, periods := f.recovery.ensureTable(name), len(record.Periods)
+	found.moved = record.Settings.Disagree(today)
 	record.Change(today, rows, until)
-}
-
-// notePlace notes whether a row that went to an earlier place has a record here once the recovery has finished.
-func (r *Recovery) notePlace(row Row, hasRecord bool) {
-	table := r.Audit.ensureTable(row.Table).table
-	if table == nil {
-		return
-	}
-	if place, _ := r.Audit.initialProof.placesOf(table).find(row.ID, row.Created); place != nil {
-		filled := r.ensureTable(row.Table).filled
-		soFar, anyBefore := filled[place.key]
-		filled[place.key] = hasRecord && (soFar || !anyBefore)
-	}
-}
-
-// settles reports whether the recovery has examined every missing row of a table, with the connector's settings.
-func (r *Recovery) settles(table string) bool {
-	t := r.Audit.tables[table]
-	return r.Audit.initialProof.state.reportsLosses && t != nil && t.table != nil && !r.ChangesSettings(table)
-}
-
-// Finished returns the change to apply to the State once the missing rows are published. An earlier place whose rows all
-// have a record here then counts as today's, so that retention may remove those records like any others.
-func (r *Recovery) Finished() Fact { return finished{r} }
-
-type finished struct{ recovery *Recovery }
-
-func (f finished) applyTo(s *State) {
-	for name, t := range f.recovery.tables {
-		record := s.ledger.Tables[name]
-		if record == nil || !f.recovery.settles(name) {
-			continue
-		}
-		for i := range record.Periods {
-			if period, now := &record.Periods[i], record.Settings; t.filled[period.Key(name)] {
-				period.Settings.Cluster, period.Settings.Place, period.Settings.IDAt = now.Cluster, now.Place, now.IDAt
-			}
-		}
+	if len(record.Periods) > periods { // it had no key so far
+		found.filled[record.Periods[periods].Key(name)] = found.filled[""]
 	}
 }
 

@@ -32,7 +32,16 @@ func (p *process) purgeConnector(c evidence.Config) purge.Connector {
 			return prover.Prove(ctx, listed...)
 		},
 		Announce: func(context.Context, time.Time) error { return nil },
+		Losses:   noLosses{},
 	}
+}
+
+// noLosses is an empty loss note. The model's Kafka loses no record.
+type noLosses struct{}
+
+func (noLosses) LoadLossNote(context.Context) (string, error) { return "", nil }
+func (noLosses) SaveLossNote(_ context.Context, text string) error {
+	panic("purging has found missing rows: " + text)
 }
 
 // purgeDuringLeases runs the purge worker as package app does, until the process ends.

@@ -103,12 +103,22 @@ func (f *gapFinder) classifyAbsent(event *absentEvent, shard *shardState) error 
 		return nil
 	}
 
-	overtaken = overtaken || overtakenByRecovery(event, key, shard.last)
+	overtaken = overtaken || overtakenByRecovery(event, key, shard.last) || f.mayBeOvertakenWithoutTrace(event, &row)
 	shard.withDoubtful.add(event, key, overtaken)
 	if choice == Publish {
 		shard.published.add(event, key, overtaken)
 	}
 	return nil
+}
+
+// mayBeOvertakenWithoutTrace reports whether a later event of the key may have lost both its row and its record. Purging
+// keeps a missing row for as long as it takes, so that retention may have passed by the time of its recovery.
+func (f *gapFinder) mayBeOvertakenWithoutTrace(event *absentEvent, row *Absence) bool {
+	if row.Record != evidence.MayBeGone {
+		return false
+	}
+	published, _ := f.wasPublished(event)
+	return published && f.LacksLaterRows != nil && f.LacksLaterRows(row.Row)
 }
 
 // mayBeCompactedAway reports whether compaction may have removed a row's record. keyReplaced is as for absenceOf.
@@ -246,8 +256,8 @@ func (f *gapFinder) overtakenByRowless(event *absentEvent, key topicKey, last ra
 		byID, laterByTime = true, newest >= event.earliestCreation()
 	case newest > by.UnixMicro():
 		return true
-	default:
-		byID = true
+	default: // MariaDB's commit times are whole seconds, so an equal time may be a later one
+		byID, laterByTime = true, laterByTime || newest == by.UnixMicro()
 	}
 
 	id, numeric := numericID(event.id)

@@ -24,9 +24,13 @@ type table struct {
 	keptFor map[string]bool // as in evidence.Objection
 }
 
+func newTable(m source.MaintainedTable) *table {
+	return &table{MaintainedTable: m, name: m.Table().String(), keptFor: map[string]bool{}}
+}
+
 // prepareTable checks that the rows of m can be deleted, and listed by age. archive may be "".
 func prepareTable(ctx context.Context, m source.MaintainedTable, age time.Duration, archive string) (*table, error) {
-	t := &table{MaintainedTable: m, name: m.Table().String(), keptFor: map[string]bool{}}
+	t := newTable(m)
 	err := t.retryLocks(ctx, func() (err error) {
 		t.deleter, err = m.Deleter(ctx, archive)
 		if err != nil {

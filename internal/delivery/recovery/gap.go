@@ -363,6 +363,7 @@ func (r *recoverer) gapOptions(g *gapSearch) compare.GapOptions {
 		RankExtra:         extraMayBeLater,
 		OtherHistory:      r.hasOtherHistory(g),
 		WasPublished:      g.selector.WasPublished,
+		LacksLaterRows:    g.selector.LacksLaterRows,
 		RanksCanRepeat:    g.hasTies,
 		ObserveOrder:      r.forecasting,
 		SortKey:           r.sortKey,

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/verify"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 )
 
 // consultLosses lets `outboxd recover` publish the events that went to a mistaken place, or that purging has found
@@ -27,24 +28,27 @@ func (r *recoverer) consultLosses(ctx context.Context) {
 }
 
 // causeInKafka is findCause for the rows that were read, but whose events Kafka lacks. Finding those takes a whole
-// comparison, so it makes one only after a move, or if purging has found some.
+// comparison, so it makes one only for a move, or if purging has found some.
 func (r *recoverer) causeInKafka(ctx context.Context) (string, error) {
 	losses, err := command.LoadLosses(ctx, r.store)
-	if err != nil || len(r.state.Offers(losses)) == 0 {
+	if err != nil {
 		return "", err
 	}
-	report, err := r.verify(ctx, verify.Options{Dir: r.Dir, Progress: r.Progress})
+	if len(r.state.Offers(losses)) == 0 && !r.state.IsMove(ctx, components.Today(r.cfg), r.mappings.Tables()) {
+		return "", nil
+	}
+	report, err := r.verify(ctx, verify.Options{Adopted: true, Dir: r.Dir, Progress: r.Progress})
 	if fault.ExitCode(err) == fault.ExitConfig { // a valid position alone needs no right to read the topics
 		r.log.Warn("cannot look for events that are missing from their topics", zap.Error(err))
 		return "", nil
 	}
-	if err != nil || report.Counts[compare.Missing] == 0 || len(report.OtherSettings) > 0 {
+	if err != nil || report.Counts[compare.Missing] == 0 {
 		return "", err
 	}
 	return fmt.Sprintf("the position is valid, but events are missing from their topics (%d)", report.Counts[compare.Missing]), nil
 }
 
-// settleLosses removes the rows that the recovery has examined from the loss note. Each is now in Kafka or excluded.
+// settleLosses removes the incidents from the loss note whose rows are now all in Kafka.
 func (r *recoverer) settleLosses(ctx context.Context, g *gapSearch) error {
 	if r.automatic {
 		return nil

@@ -69,6 +69,7 @@ const (
 // visible to the listing.
 func (v *verifier) newStatuses(ctx context.Context) (*statuses, error) {
 	s := &statuses{conn: v.connector, cfg: v.cfg, wait: v.Wait, today: components.Today(v.cfg)}
+	s.today.Adopted = v.Adopted
 	if settings := s.today.Settings; v.ID != "" { // the operator says where the id is, whatever the settings do
 		s.today.Settings = func(t *source.Table) evidence.Settings {
 			without := settings(t)
@@ -262,6 +263,9 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 	}
 	r.MayRecover = s.mayRecover
 	r.OtherSettings = s.audit.TablesWhere(s.proof.HasOtherSettings)
+	if len(r.OtherSettings) > 0 && r.Matched > 0 && r.Counts[compare.Missing] > 0 { // as before the first start on a mirror
+		r.NeedsRecovery = true
+	}
 	hasEveryRow := r.Events > 0 && r.Matched == r.Events && r.Counts[compare.Altered] == 0
 	outdated := func(t *source.Table) bool { return s.proof.HasOtherSettings(t) && s.proof.HadSettings(t) }
 	r.OtherSettingsHold = hasEveryRow && len(s.audit.TablesWhere(outdated)) == 0

@@ -35,6 +35,7 @@ type Options struct {
 	Dir          string    // for temporary files; by default the system's
 
 	OnlyBytes bool // as in compare.Options
+	Adopted   bool // as in evidence.Today
 	// Wait is how long the connector may take to deliver the listed rows; it always gets a few seconds.
 	Wait time.Duration
 

@@ -36,10 +36,15 @@ type purging struct {
 // eachPurging runs a test on each database, and purges continuously on the given ones.
 func eachPurging(t *testing.T, continuousOn string, test func(*testing.T, purging)) {
 	e2e.EachParallel(t, threeDatabases, func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).AllowPurge()
-		f.Topics = f.Topics[:1]
-		test(t, purging{f.WithTopics(), slices.Contains(strings.Fields(continuousOn), f.Service)})
+		f := withOneTopic(e2e.NewFixture(t, v).AllowPurge())
+		f.continuous = slices.Contains(strings.Fields(continuousOn), f.Service)
+		test(t, f)
 	})
+}
+
+func withOneTopic(f *e2e.Fixture) purging {
+	f.Topics = f.Topics[:1]
+	return purging{Fixture: f.WithTopics()}
 }
 
 // purge lets purging see every old row, requires the rows that stay and why old ones are kept, and returns the output.
@@ -245,6 +250,12 @@ func TestRowsOfADeletedTopicGoOnlyOnceItIsGivenUp(t *testing.T) {
 		harness.DeleteTopic(t, f.Topics[0])
 		f.Paste(giveUp...)
 		f.RequireRows("outbox", e2e.RowCounts{"lost": 2})
+
+		p := f.RunProcess(0, "purge", "--older-than", "1d", "--yes")
+		e2e.RequireText(t, p.Stdout(), "first create their topic", true)
+		f.WithTopics()
+		f.Paste(f.CommandsOf(p)[0])
+		f.RequireRecords(2)
 	})
 }
 
@@ -291,62 +302,13 @@ func TestPurgeRefusesAnOutdatedTopic(t *testing.T) {
 	})
 }
 
-// An automatic recovery publishes only its gap. Neither the kept rows nor giving them up looks like a deletion.
-func TestKeptRowsDoNotConcernAnAutomaticRecovery(t *testing.T) {
-	e2e.EachExclusive(t, postgresAndMySQL, func(t *testing.T, v e2e.Variant) {
-		f := purging{Fixture: e2e.NewRecoveringFixture(t, v).AllowPurge()}
-		f.Topics = f.Topics[:1]
-		f.WithTopics()
-		f.deliver("lost", 2)
-		f.withOtherTopic().deliver("misplaced", 3)
-		f.recreateTopic()
-		f.deliver("purged", 2)
-		giveUp := giveUpIn(t, f.purge(e2e.RowCounts{"lost": 2, "misplaced": 3}, e2e.RowCounts{"missing": 5}), 2)
-
-		for round := range 2 {
-			if round == 1 { // the newest row that was read is gone in the first, so that the table looks truncated
-				f.deliver("recent", 1)
-			}
-			f.CommitOld("gap", 1)
-			f.LosePosition()
-			p := f.StartActive()
-			p.WaitLog(t, e2e.RecoveredLine, 1)
-			p.Stop(t)
-			f.RequireRecords(3 + 2*round)
-			if round == 0 {
-				f.Verify(1).RequireCounts(t, "after the recovery", map[string]int{"missing": 5, "extra": 2})
-				f.Paste(giveUp...)
-				f.RequireRows("outbox", e2e.RowCounts{})
-			}
-		}
-	})
-}
-
-// The rows of the later events are purged, and neither the ids nor a local time that is ahead show their order.
-func TestRecoveryOfKeptRowsAsksBeforeReordering(t *testing.T) {
-	for _, accident := range []string{"wrong deploy", "recreated topic"} {
-		t.Run(accident, func(t *testing.T) {
-			t.Parallel()
-			f := purging{Fixture: e2e.NewFixture(t, e2e.On("mysql")).AllowPurge()}
-			f.Topics = f.Topics[:1]
-			f.WithTopics()
-			f.Exec("ALTER TABLE outbox MODIFY id char(36) NOT NULL DEFAULT (uuid()), MODIFY created_at datetime(6) NOT NULL")
-			deliver := func(to purging) {
-				p := to.StartActive()
-				f.Exec(f.PurgeInsert("outbox", "a", 1, time.Now().UTC().Add(9*time.Hour).Format("2006-01-02 15:04:05.000000"), 0))
-				harness.Eventually(t, "the event is published", func() bool { return len(harness.Records(t, to.Topics...)) == 1 })
-				p.Stop(t)
-			}
-			if accident == "wrong deploy" {
-				f.StartActive().Stop(t)
-				deliver(f.withOtherTopic())
-			} else {
-				deliver(f)
-				f.recreateTopic()
-			}
-			deliver(f)
-			f.RequirePurge(1, e2e.RowCounts{"missing": 1}, "--older-than", "0s")
-			f.RequireRecoverRefuses(2, "decision_needed", "--allow-reorder")
-		})
-	}
+func TestGivingUpNeedsNoPrivilegeToDelete(t *testing.T) {
+	t.Parallel()
+	f := withOneTopic(e2e.NewFixture(t, e2e.On("mysql")))
+	f.deliver("before", 1)
+	f.withOtherTopic().deliver("read", 2)
+	f.StartActive().Stop(t)
+	e2e.RequireExit(t, f.RunProcess(2, "purge", "--older-than", "1d", "--yes"), 2, "grant_missing", "DELETE")
+	f.Paste(giveUpIn(t, f.Run(1, "verify"), 1)...)
+	f.Verify(0)
 }

@@ -35,6 +35,7 @@ var (
 	abandoned         = listedAs("lost: teardown --abandon", "You run `teardown --abandon`")
 	deletedUnread     = listedAs("lost: deleted, and in no log", "The log is lost, and the application deletes the unread rows")
 	amongLeftOut      = listedAs("lost: in no log, and taken for left out", "A session with `sql_log_bin=0` inserts rows into a table whose left-out rows")
+	hiddenByMove      = listedAs("lost: in no log, and hidden by a move", "Rows have bypassed the log")
 	undoneByRestore   = listedAs("lost: undone by a restore", "A restore or a failover undoes a transaction")
 	wrongTopicInUse   = listedAs("lost: the wrong topic is still in use", "The connector publishes to a wrong topic")
 	hiddenByRetention = listedAs("lost: retention hid it before any purge", "Kafka loses records, and retention then")

@@ -28,17 +28,18 @@ type event struct {
 	polled    bool // published and marked by the polling relay, before the first start
 
 	// The log.
-	earlier       bool // committed before the connector's first start
-	relayedTwice  bool // the other relay has published it, and outboxd again, but to a wrong first topic
-	unverified    bool // in the table at the import, so that only a purge with a boundary deletes it
-	beforeImport  bool // published by another relay, before the position that the connector took over
-	exposedToLoss bool // committed before the log became unusable
-	movedInLoss   bool // and the connector had not run since a change of its topic or cluster
-	bypassed      bool // entered the table without entering the log
-	traceless     bool // bypassed, and the log has no entry that hints at it
-	lost          bool // undelivered when the log became unusable
-	passedOver    bool // undelivered at a checkpoint set
-	recovered     bool // lost or passed over, and in the table when recover succeeded
+	earlier       bool        // committed before the connector's first start
+	relayedTwice  bool        // the other relay has published it, and outboxd again, but to a wrong first topic
+	unverified    bool        // in the table at the import, so that only a purge with a boundary deletes it
+	beforeImport  bool        // published by another relay, before the position that the connector took over
+	exposedToLoss bool        // committed before the log became unusable
+	movedInLoss   bool        // and the connector had not run since a change of its topic or cluster
+	bypassed      bool        // entered the table without entering the log
+	traceless     bool        // bypassed, and the log has no entry that hints at it
+	missedBy      destination // where the connector was publishing when it became traceless
+	lost          bool        // undelivered when the log became unusable
+	passedOver    bool        // undelivered at a checkpoint set
+	recovered     bool        // lost or passed over, and in the table when recover succeeded
 
 	// The operator's decisions.
 	givenUp    *acceptedGap // the decision, if it is that

@@ -268,7 +268,7 @@ func (c *connector) insertUnlogged() {
 	events := c.insertBypassing(c.table, periodAges[c.app.period])
 	s.exec("SET sql_log_bin = 1")
 	for _, e := range events {
-		e.traceless = true
+		e.traceless, e.missedBy = true, c.destination
 		if c.leftOutUnknown() && slices.ContainsFunc(c.events, func(e *event) bool { return e.leftOut }) {
 			e.exclude("the first start")
 			c.excuse(amongLeftOut, e)

@@ -135,7 +135,18 @@ func (c *connector) outlivedByLowerID() *event {
 
 // unaccounted returns the events that are neither delivered, excluded nor parked.
 func (c *connector) unaccounted(events []*event) []*event {
+	c.excuseHiddenByMove()
 	return c.confirm(events, func(e *event) bool { return e.owed() && !e.parked })
+}
+
+// excuseHiddenByMove excuses the rows whose absence only their topic could show, because the tally does not.
+func (c *connector) excuseHiddenByMove() {
+	for _, e := range c.events {
+		if e.traceless && e.owed() && e.missedBy != c.destination && c.world.start == startRelay && c.world.idsMayMislead() {
+			e.exclude("a move")
+			c.excuse(hiddenByMove, e)
+		}
+	}
 }
 
 // healthy reports whether verify has nothing to object to.

@@ -20,6 +20,7 @@
     {{- $_ := set . "expr" (regexReplaceAll $threshold .expr (print "${1} " (toJson $override.threshold))) }}
   {{- end }}
   {{- $_ := set . "expr" (regexReplaceAll "outboxd_[a-z_]+" .expr (print "${0}{" (replace "$" "$$" $selector) "}")) }}
+  {{- $_ := set . "expr" (replace (print $selector "}{") (print $selector ", ") .expr) }}{{/* the series has matchers of its own */}}
   {{- $_ := set . "labels" (merge (pick $override "severity") ($values.alertLabels | default dict) .labels (dict "namespace" $.Release.Namespace "release" $.Release.Name)) }}
   {{- if dig "enabled" true $override }}
     {{- $rules = append $rules (merge (pick $override "for") $rule) }}

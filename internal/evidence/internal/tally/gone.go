@@ -258,3 +258,24 @@ func (c goneCounter) skippedAtEnd() bool {
 	g := &c.groups[last]
 	return c.integerIDs && g.count > 0 && c.inEnd(g, g.highestKept, 1)+c.from(last+1) == 0
 }
+
+// LacksLaterRows reports whether rows were deleted that may have been read after a row. Its arguments are those of Find.
+func (c *Census) LacksLaterRows(name string, id []byte, traits Traits) bool {
+	t := c.tables[name]
+	if t == nil {
+		return false
+	}
+	r, ok := t.rowOf(id, traits)
+	if !ok || t.totalsMatch() {
+		return false
+	}
+	own, _ := t.search(r.key)
+	return slices.ContainsFunc(t.groups[min(own, len(t.groups)):], func(g group) bool { return g.count < g.read.count })
+}
+
+// IDsHaveGoneOn reports whether a table lacks its witness, but has a higher id than any that was read. Had the ids started
+// over, they would have passed the witness's on their way.
+func (c *Census) IDsHaveGoneOn(name string) bool {
+	t := c.tables[name]
+	return t != nil && t.table != nil && t.witnessPresence == absent && t.highestID > c.tally.HighestID(name)
+}

@@ -1,0 +1,100 @@
+package evidence
+
+import (
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
+)
+
+// WasPublished reports whether the connector has published a row before, here or elsewhere. Unless by is zero, a record
+// with a later timestamp follows that row.
+func (r *Recovery) WasPublished(row Row) (published bool, by time.Time) {
+	p := r.Audit.initialProof
+	found := r.Audit.census.Find(row.Table, row.ID, row.Traits)
+	if found == tally.NeverRead || found == tally.Reused {
+		return false, by
+	}
+	if t := r.Audit.ensureTable(row.Table).table; t != nil {
+		// The current settings have an earlier place if the recovery changes them, and that has no bounds.
+		if place, _ := p.placesOf(t).find(row.ID, row.Created); place != nil && !place.Rows.Unbounded() {
+			return true, place.Until
+		}
+	}
+	return found == tally.Read || (p.state.reportsLosses && p.losses().incidentOf(row) != nil), by
+}
+
+// LacksLaterRows reports whether the table may have lost rows that were read after this one.
+func (r *Recovery) LacksLaterRows(row Row) bool {
+	return r.Audit.census.LacksLaterRows(row.Table, row.ID, row.Traits)
+}
+
+// notePlace notes whether a row that went to an earlier place has a record here once the recovery has finished.
+func (r *Recovery) notePlace(row Row, hasRecord bool) {
+	table := r.Audit.ensureTable(row.Table).table
+	if table == nil {
+		return
+	}
+	places, filled := r.Audit.initialProof.placesOf(table), r.ensureTable(row.Table).filled
+	own, later := places.find(row.ID, row.Created)
+	if own != nil {
+		soFar, anyBefore := filled[own.key]
+		filled[own.key] = hasRecord && (soFar || !anyBefore)
+	}
+	if hasRecord || len(later) == 0 {
+		return
+	}
+
+	// It may have gone to a later place instead, unless Assumption rules that out. Summer time adds an hour.
+	bounds := &places.record.Periods[len(places.record.Periods)-len(later)].Rows
+	if !row.Created.IsZero() && bounds.MaxCreated.Sub(row.Created) > 2*tally.SettlingTime {
+		return
+	}
+	for _, place := range later {
+		if place != nil {
+			filled[place.key] = false
+		}
+	}
+}
+
+// Settle forgets the incidents whose rows a recovery has published. It reports whether there were any.
+func (l *Losses) Settle(r *Recovery) bool {
+	examined := r.Audit.initialProof.losses()
+	before := len(l.stored.Incidents)
+	l.stored.Incidents = slices.DeleteFunc(l.stored.Incidents, func(i *incident) bool {
+		wasExamined := slices.ContainsFunc(examined.stored.Incidents, func(e *incident) bool { return e.Table == i.Table && e.key() == i.key() })
+		if i.GivenUp || !wasExamined || !r.settles(i.Table) {
+			return false
+		}
+		t := r.ensureTable(i.Table)
+		isFilled, isKnown := t.filled[i.key()]
+		return (isFilled || !isKnown) && !t.moved // those settings may be wrong
+	})
+	return len(l.stored.Incidents) < before
+}
+
+// settles reports whether the recovery has examined every missing row of a table.
+func (r *Recovery) settles(table string) bool {
+	t := r.Audit.tables[table]
+	return r.Audit.initialProof.state.reportsLosses && t != nil && t.table != nil
+}
+
+// Finished returns the change to apply to the State once the missing rows are published. An earlier place whose rows all
+// have a record here then counts as today's, so that retention may remove those records like any others.
+func (r *Recovery) Finished() Fact { return finished{r} }
+
+type finished struct{ recovery *Recovery }
+
+func (f finished) applyTo(s *State) {
+	for name, t := range f.recovery.tables {
+		record := s.ledger.Tables[name]
+		if record == nil || !f.recovery.settles(name) {
+			continue
+		}
+		for i := range record.Periods {
+			if period, now := &record.Periods[i], record.Settings; t.filled[period.Key(name)] {
+				period.Settings.Cluster, period.Settings.Place, period.Settings.IDAt = now.Cluster, now.Place, now.IDAt
+			}
+		}
+	}
+}
