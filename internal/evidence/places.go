@@ -87,20 +87,26 @@ func (t *tablePlaces) find(id []byte, created time.Time) (own *earlierPlace, lat
 	if t.places == nil {
 		return nil, nil
 	}
-	precedesLedger := func(e Exclusion) bool {
-		rows := ledger.Period{Rows: e.Rows}
-		return e.Kind == ledger.Unverified && !e.Rows.Unbounded() && rows.Contains(id, created) != source.NotMember
+	// Unverified rows precede every period. But a recovery also records the rows that it leaves out as such, and a period
+	// may have those.
+	var isUnverified, isAccepted bool
+	for _, e := range t.record.Exclusions {
+		if rows := (ledger.Period{Rows: e.Rows}); e.Kind == ledger.Unverified && !e.Rows.Unbounded() && rows.Contains(id, created) != source.NotMember {
+			isUnverified, isAccepted = true, e.Accepted
+		}
 	}
-	precedesPeriods := slices.ContainsFunc(t.record.Exclusions, precedesLedger)
 	for i := range t.record.Periods {
 		period := &t.record.Periods[i]
 		switch membership := period.Contains(id, created); {
 		case !period.Settings.Known():
 		case membership == source.MaybeMember:
 			return t.places[i], t.places[i+1:]
-		case membership == source.Member, precedesPeriods:
+		case membership == source.Member, isUnverified && !isAccepted:
 			return t.places[i], nil
 		}
+	}
+	if first := slices.IndexFunc(t.record.Periods, func(p ledger.Period) bool { return p.Settings.Known() }); isUnverified && first >= 0 {
+		return t.places[first], nil
 	}
 	return t.places[len(t.record.Periods)], nil
 }

@@ -115,7 +115,7 @@ func TestRecoveryBeforeTheNextStartKeepsTheOrder(t *testing.T) {
 			}
 			f.CommitOld("a", 1)
 
-			f.Paste(printedCommand(t, f.Run(1, "verify"), "recover"))
+			f.Paste(f.CommandsOf(f.RunProcess(1, "verify"))[0])
 			f.RequireRecords(11)
 			f.Verify(0)
 			f.deliver("a", 1)

@@ -131,7 +131,7 @@ func TestRowsOfAWrongDeployAreMissingAfterItsRollback(t *testing.T) {
 			f.Paste(fixes[1])
 			f.Verify(0).RequireCounts(t, "once they are given up", map[string]int{"skipped": 20})
 		} else {
-			f.Paste(fixes[0])
+			f.RecoverAsAdvised(f.RunProcess(1, "verify")) // the later events are gone, so it asks
 			f.RequireRecords(20)
 			f.retain()
 			f.Verify(0).RequireCounts(t, "once the recovered events have expired", map[string]int{"expired": 20})
@@ -215,7 +215,7 @@ func TestRowsOfARecreatedTopicOutlastRetention(t *testing.T) {
 		f.purge(e2e.RowCounts{"old": 3, "young": 2}, e2e.RowCounts{"missing": 5})
 		f.Verify(1).RequireCounts(t, "after retention", map[string]int{"missing": 5})
 
-		f.Paste(f.CommandsOf(f.RunProcess(1, "verify"))[0])
+		f.RecoverAsAdvised(f.RunProcess(1, "verify")) // the later events are gone, so it asks
 		f.RequireRecords(5)
 		f.retain()
 		f.Verify(0)
@@ -251,10 +251,10 @@ func TestRowsOfADeletedTopicGoOnlyOnceItIsGivenUp(t *testing.T) {
 		f.Paste(giveUp...)
 		f.RequireRows("outbox", e2e.RowCounts{"lost": 2})
 
-		p := f.RunProcess(0, "purge", "--older-than", "1d", "--yes")
-		e2e.RequireText(t, p.Stdout(), "first create their topic", true)
+		out := f.Run(0, "purge", "--older-than", "1d", "--yes")
+		e2e.RequireText(t, out, "first create their topic", true)
 		f.WithTopics()
-		f.Paste(f.CommandsOf(p)[0])
+		f.Paste(regexp.MustCompile(`(?m)^  outboxd recover.*$`).FindString(out)[2:])
 		f.RequireRecords(2)
 	})
 }
@@ -284,7 +284,7 @@ func TestEventsThatWereOnlyPrintedAreMissing(t *testing.T) {
 		f.deliver("published", 1)
 		f.retain()
 		f.purge(e2e.RowCounts{"printed": 3}, e2e.RowCounts{"missing": 3})
-		f.Paste(f.CommandsOf(f.RunProcess(1, "verify"))[0])
+		f.RecoverAsAdvised(f.RunProcess(1, "verify")) // the later events are gone, so it asks
 		f.RequireRecords(3)
 		f.Verify(0)
 	})
@@ -309,6 +309,6 @@ func TestGivingUpNeedsNoPrivilegeToDelete(t *testing.T) {
 	f.withOtherTopic().deliver("read", 2)
 	f.StartActive().Stop(t)
 	e2e.RequireExit(t, f.RunProcess(2, "purge", "--older-than", "1d", "--yes"), 2, "grant_missing", "DELETE")
-	f.Paste(giveUpIn(t, f.Run(1, "verify"), 1)...)
+	f.Paste(giveUpIn(t, f.RunProcess(1, "verify").Log(), 1)...)
 	f.Verify(0)
 }
