@@ -95,7 +95,7 @@ func TestProvenanceOfRow5(t *testing.T) {
 					record.EndPeriod(period)
 				}
 			})
-			p.recovering = c.recovering
+			p.today.Adopted = c.recovering
 			expect.Equal(t, "provenance", p.provenanceOf(publishedTable, []byte("5"), time.Time{}, time.Time{}), c.want)
 		})
 	}

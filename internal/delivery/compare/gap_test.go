@@ -37,6 +37,7 @@ func (r gapRow) event() *Event {
 func TestFindGap(t *testing.T) {
 	t.Parallel()
 	compacted := Extent{End: 9, Cleanup: Compacting}
+	publishedUntilThen := func(evidence.Row) (bool, time.Time) { return true, gapRow{id: "b"}.event().At }
 	for _, tc := range []struct {
 		name                        string
 		rows, records               []gapRow
@@ -64,6 +65,7 @@ func TestFindGap(t *testing.T) {
 		{name: "tied with a delivered row", rows: []gapRow{{id: "a", tied: true}, {id: "b", tied: true}}, records: []gapRow{{id: "a"}}, options: GapOptions{RanksCanRepeat: true}, want: map[string]Kind{"a": delivered, "b": Missing}},
 		{name: "tied with a row delivered after the gap", rows: []gapRow{{id: "a", tied: true}, {id: "b", tied: true}}, records: []gapRow{{id: "a"}}, options: GapOptions{Overrun: true}, want: map[string]Kind{"a": delivered, "b": Missing}, overtaken: 1},
 		{name: "overtaken by a purged row", rows: []gapRow{{id: "a"}}, records: []gapRow{{id: "b", created: time.Hour}}, options: GapOptions{Overrun: true}, want: map[string]Kind{"a": Missing}, overtaken: 1, extra: 1},
+		{name: "overtaken within the second of a move", rows: []gapRow{{id: "a"}}, records: []gapRow{{id: "b"}}, options: GapOptions{WasPublished: publishedUntilThen}, want: map[string]Kind{"a": Missing}, overtaken: 1, extra: 1},
 		{name: "only a replay remains", rows: []gapRow{{id: "1"}}, replays: []gapRow{{id: "1"}, {id: "7"}}, want: map[string]Kind{"1": delivered}},
 		{name: "compacted", rows: []gapRow{{id: "1"}, {id: "2"}, {id: "3"}}, records: []gapRow{{id: "2"}}, extent: compacted, want: map[string]Kind{"1": Compacted, "2": delivered, "3": Undecided}},
 		{name: "a low id in the log is not compacted", rows: []gapRow{{id: "1", inLog: true}, {id: "2"}}, records: []gapRow{{id: "2"}}, extent: compacted, want: map[string]Kind{"1 in log": Undecided, "2": delivered}},

@@ -42,7 +42,7 @@ func (e *event) wasElsewhere() bool {
 // for lost.
 func (e *event) looksLost() bool {
 	c := e.owner
-	return e.inTable && !e.inKafka() && (e.erased() || e.cutFrom == c.destination || (c.returned && e.wasElsewhere()))
+	return e.inTable && !e.inKafka() && (len(e.erasedFrom) > 0 || e.cutFrom == c.destination || (c.returned && e.wasElsewhere()))
 }
 
 // rowsLookLost reports whether verify may fail although the consumer has every event.

@@ -280,7 +280,7 @@ func (o *observer) judgeRepeat(e *event) {
 	switch {
 	case !overtaken && !e.owner.exactlyOnce():
 		return
-	case e.erased():
+	case len(e.erasedFrom) > 0: // purging remembers that after a move too
 		h.excuse(topicRefilled, e)
 		return
 	case e.requested:
