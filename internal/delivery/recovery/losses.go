@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/source"
 )
 
 // consultLosses lets `outboxd recover` publish the events that went to a mistaken place, or that purging has found
@@ -34,8 +35,10 @@ func (r *recoverer) causeInKafka(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if len(r.state.Offers(losses)) == 0 && !r.state.IsMove(ctx, components.Today(r.cfg), r.mappings.Tables()) {
-		return "", nil
+	if len(r.state.Offers(losses)) == 0 {
+		if moves, err := r.isMove(ctx); err != nil || !moves {
+			return "", err
+		}
 	}
 	report, err := r.verify(ctx, verify.Options{Adopted: true, Dir: r.Dir, Progress: r.Progress})
 	if fault.ExitCode(err) == fault.ExitConfig { // a valid position alone needs no right to read the topics
@@ -46,6 +49,21 @@ func (r *recoverer) causeInKafka(ctx context.Context) (string, error) {
 		return "", err
 	}
 	return fmt.Sprintf("the position is valid, but events are missing from their topics (%d)", report.Counts[compare.Missing]), nil
+}
+
+// isMove reports whether the command has another cluster, topic or key than the connector has last used. A valid
+// position alone needs no right to read the tables.
+func (r *recoverer) isMove(ctx context.Context) (bool, error) {
+	var tables []*source.Table
+	noteTable := func(t *source.Table) (id, created string, err error) {
+		tables = append(tables, t)
+		return components.IDColumns(r.cfg)(t)
+	}
+	err := r.listFirst(ctx, noteTable, 1, func([]source.Listed) error { return nil })
+	if err != nil && fault.As(err) == nil {
+		return false, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+	}
+	return r.state.IsMove(ctx, components.Today(r.cfg), tables), nil
 }
 
 // settleLosses removes the incidents from the loss note whose rows are now all in Kafka.
