@@ -54,29 +54,29 @@ func keptReasons(p *Proof, l *Losses, history string, record Record) string {
 		reason := p.ObjectionToPurging(l, publishedTable, row, Sighting{Record: record}).Reason
 		reasons = append(reasons, map[Reason]string{"": "gone", ReasonEarlier: "earlier", ReasonMissing: "missing"}[reason])
 	}
-	return strings.Join(reasons, " ")
+	return strings.Join(reasons, ",")
 }
 
 func TestRowsOfAnEarlierPlaceOutlastRetention(t *testing.T) {
 	t.Parallel()
 	for history, want := range map[string]string{
-		"aA":      "gone gone",
-		"ab":      "earlier gone",
-		"abc":     "earlier earlier gone",
-		"aba":     "gone missing gone",
-		"abBa":    "gone missing missing gone",
-		"abac":    "earlier missing earlier gone",
-		"abab":    "earlier gone missing gone",
-		"-b":      "missing gone",
-		"a-a":     "gone missing gone",
-		"abBbBbB": "earlier gone gone gone gone gone gone",
-		"abcdefa": "earlier earlier earlier earlier earlier earlier gone",
+		"aA":      "gone,gone",
+		"ab":      "earlier,gone",
+		"abc":     "earlier,earlier,gone",
+		"aba":     "gone,missing,gone",
+		"abBa":    "gone,missing,missing,gone",
+		"abac":    "earlier,missing,earlier,gone",
+		"abab":    "earlier,gone,missing,gone",
+		"-b":      "missing,gone",
+		"a-a":     "gone,missing,gone",
+		"abBbBbB": "earlier,gone,gone,gone,gone,gone,gone",
+		"abcdefa": "earlier,earlier,earlier,earlier,earlier,earlier,gone",
 	} {
 		p := proofAfter(t, history, idsUpTo)
 		for _, record := range []Record{MayBeGone, NotSearched} {
 			expect.Equal(t, history, keptReasons(p, &Losses{}, history, record), want)
 		}
-		expect.Equal(t, history+", with records", strings.Trim(keptReasons(p, &Losses{}, history, Present), "gone "), "")
+		expect.Equal(t, history+", with records", strings.Trim(keptReasons(p, &Losses{}, history, Present), "gone,"), "")
 	}
 }
 
@@ -90,10 +90,10 @@ func TestConsentCoversOnlyItsPlace(t *testing.T) {
 	require.NoError(t, "parse", err)
 
 	p := proofAfter(t, "aAbc", idsUpTo)
-	expect.Equal(t, "after another move", keptReasons(p, stored, "aAbc", MayBeGone), "gone gone earlier gone")
+	expect.Equal(t, "after another move", keptReasons(p, stored, "aAbc", MayBeGone), "gone,gone,earlier,gone")
 	expect.Equal(t, "the name is accepted again", stored.Knows(p.Offers(stored), offers[0].Name), true)
 	expect.Equal(t, "it gives up more", stored.GiveUp(p.Offers(stored), offers[0].Name), false)
-	expect.Equal(t, "lost after a return", keptReasons(proofAfter(t, "aAba", idsUpTo), stored, "aA", Absent), "missing missing")
+	expect.Equal(t, "lost after a return", keptReasons(proofAfter(t, "aAba", idsUpTo), stored, "aA", Absent), "missing,missing")
 }
 
 // Row 5 may have committed after row 10, and so have gone to the mistaken topic.
@@ -101,9 +101,9 @@ func TestRowWithinBoundsWaitsForTheLaterPlacesToo(t *testing.T) {
 	t.Parallel()
 	var l Losses
 	p := proofAfter(t, "aba", boundsUpTo)
-	expect.Equal(t, "after the return", keptReasons(p, &l, "aba", MayBeGone), "earlier missing gone")
+	expect.Equal(t, "after the return", keptReasons(p, &l, "aba", MayBeGone), "earlier,missing,gone")
 	l.GiveUp(p.Offers(&l), p.Offers(&l)[0].Name)
-	expect.Equal(t, "once it is given up", keptReasons(p, &l, "aba", MayBeGone), "gone gone gone")
+	expect.Equal(t, "once it is given up", keptReasons(p, &l, "aba", MayBeGone), "gone,gone,gone")
 }
 
 func TestPlaceWithoutEventsKeepsNothing(t *testing.T) {
