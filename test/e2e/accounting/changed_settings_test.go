@@ -270,7 +270,8 @@ func TestRecoveryToAMistakenTopicLeavesItsRowsMissing(t *testing.T) {
 	purging{Fixture: f}.retain()
 	f.Verify(1).RequireCounts(t, "with the connector's topic", map[string]int{"missing": 3, "expired": 5})
 	f.RequirePurge(5, e2e.RowCounts{"missing": 3})
-	f.RecoverJSON(0, map[string]int{"fromTable": 3})
+	f.RecoverAsAdvised(f.RunProcess(1, "verify")) // some rows and records are gone, so it asks
+	f.RequireRecords(3)
 	f.RequirePurge(3, e2e.RowCounts{})
 }
 
