@@ -14,8 +14,8 @@ import (
 // newestRows is how many of the rows that were read last must exist for Gone.NewestKept.
 const newestRows = 100
 
-// Gone counts the rows of a table that were read and no longer exist. It omits the skipped ones, because an operator
-// is told to delete those.
+// Gone counts the rows of a table that were read and no longer exist. It omits the skipped ones, because the manual
+// advises deleting those.
 type Gone struct {
 	// All counts them in every span. AllExact means that the tally can show each of them.
 	All      int64
