@@ -214,6 +214,8 @@ const (
 	// InRepeatedHour and MaybeInRepeatedHour are for a key that is a local time; see creation.Repetition.
 	InRepeatedHour
 	MaybeInRepeatedHour
+	// AgainstLog means that the log still has the rows, in another order.
+	AgainstLog
 )
 
 func (d Dispute) has(other Dispute) bool { return d&other != 0 }
@@ -325,6 +327,10 @@ func (k Key) Trust(byCommit bool, seen Observed) (_ Trust, why string) {
 	}
 	if seen.Contradicted {
 		return Refuted, fmt.Sprintf("delivered events show that %s does not follow the commit order", name)
+	}
+
+	if seen.Dispute.has(AgainstLog) {
+		return Refuted, fmt.Sprintf("the log shows that %s does not follow the commit order", name)
 	}
 
 	if seen.Dispute.has(InRepeatedHour) || (seen.Dispute.has(MaybeInRepeatedHour) && seen.LocalTime) {

@@ -27,6 +27,7 @@ type absentEvent struct {
 	id    []byte
 	expected
 	sameIDRecord sameIDRecord
+	logRank      int64 // see candidate
 }
 
 // A sameIDRecord describes an absent event's same-id record, if that exists.
@@ -37,7 +38,7 @@ type sameIDRecord struct {
 
 // addAbsent writes an event without a record to one of files. The event's key selects the file, so that the entries of
 // one key are read together when compaction is considered. sameID is the event's same-id record, or nil.
-func (c *Comparison) addAbsent(files *spill.Set, g *group, event *expected, sameID *observed) error {
+func (c *Comparison) addAbsent(files *spill.Set, g *group, event *expected, sameID *observed, logRank int64) error {
 	var n sameIDRecord
 	if sameID != nil {
 		n = sameIDRecord{
@@ -54,6 +55,7 @@ func (c *Comparison) addAbsent(files *spill.Set, g *group, event *expected, same
 	e.bool(n.sameKey)
 	e.int(n.partition)
 	e.int(n.offset)
+	e.int(logRank)
 
 	if len(event.key) == 0 { // any file will do, and the id spreads such events evenly
 		return files.Add(g.id, e.b)
@@ -73,6 +75,7 @@ func readAbsent(e *entry) absentEvent {
 			partition: e.readInt(),
 			offset:    e.readInt(),
 		},
+		logRank: e.readInt(),
 	}
 }
 

@@ -81,7 +81,7 @@ func (c *Comparison) compareGroup(g *group, unmatched *spill.Set) error {
 			sameIDRecord = new(extra[j])
 			extra = slices.Delete(extra, j, j+1)
 		}
-		if err := c.addAbsent(unmatched, g, event, sameIDRecord); err != nil {
+		if err := c.addAbsent(unmatched, g, event, sameIDRecord, 0); err != nil {
 			return err
 		}
 	}

@@ -182,7 +182,7 @@ func (f *gapFinder) addAbsentRow(g *group, row *candidate, sameIDRecord *observe
 			return err
 		}
 	}
-	return f.addAbsent(f.byKey, g, row.expected, sameIDRecord)
+	return f.addAbsent(f.byKey, g, row.expected, sameIDRecord, row.logRank)
 }
 
 // addDeliveredRow reports a delivered row to the Selector, and writes it to the file of its key.

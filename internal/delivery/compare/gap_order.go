@@ -30,7 +30,7 @@ type Conflicts struct {
 	// AcrossTables are the rows whose key also has a row to publish in another table. Tables have no common order.
 	AcrossTables Examples
 	// Needed has an entry for each Sorting that decides the order of two rows of one aggregate. The value says whether
-	// the rows' times or transaction ids dispute that order.
+	// the rows' times, their transaction ids or the log dispute that order.
 	Needed map[Sorting]sortkey.Dispute
 }
 
@@ -126,6 +126,12 @@ type conflictFinder struct {
 	tableOf map[series]int64         // for each aggregate, the table of its previous row
 	ranks   map[rankedRow]bool       // the ranks so far, if ranks can repeat (GapOptions.RanksCanRepeat)
 	rows    map[series][]sortkey.Row // the rows that finish compares in pairs
+	logged  map[series][]loggedRow   // the rows that are taken from the table although the log has them
+}
+
+type loggedRow struct {
+	sortkey.Row
+	logRank int64
 }
 
 type rankedRow struct {
@@ -140,6 +146,7 @@ func (f *gapFinder) newConflictFinder(found *Conflicts) *conflictFinder {
 		tableOf:   map[series]int64{},
 		ranks:     map[rankedRow]bool{},
 		rows:      map[series][]sortkey.Row{},
+		logged:    map[series][]loggedRow{},
 	}
 }
 
@@ -173,6 +180,9 @@ func (c *conflictFinder) add(row *absentEvent, key topicKey, overtaken bool) {
 		c.found.Needed[Sorting{Table: table}] = sortkey.Undisputed
 	}
 
+	if row.logRank > 0 {
+		c.logged[inTable] = append(c.logged[inTable], loggedRow{row.sortRow(), row.logRank})
+	}
 	if c.RanksCanRepeat {
 		ranked := rankedRow{inTable, row.rank}
 		if c.ranks[ranked] {
@@ -184,6 +194,7 @@ func (c *conflictFinder) add(row *absentEvent, key topicKey, overtaken bool) {
 
 // finish fills Conflicts.Needed from each pair of rows that follow each other in an aggregate.
 func (c *conflictFinder) finish() {
+	c.compareWithLog()
 	for s, rows := range c.rows {
 		slices.SortFunc(rows, func(a, b sortkey.Row) int { return cmp.Compare(a.Rank, b.Rank) })
 		table := c.names[s.table]
@@ -199,6 +210,20 @@ func (c *conflictFinder) finish() {
 			}
 			sorting := Sorting{Table: table, ByCommit: sortKey.OrdersByCommit(previous, next)}
 			c.found.Needed[sorting] |= sortKey.Disputes(previous, next)
+		}
+	}
+}
+
+// compareWithLog disputes a sort key that puts two rows of an aggregate in another order than the log has them.
+func (c *conflictFinder) compareWithLog() {
+	for s, rows := range c.logged {
+		slices.SortFunc(rows, func(a, b loggedRow) int { return cmp.Compare(a.logRank, b.logRank) })
+		table := c.names[s.table]
+		for i, next := range rows[1:] {
+			if previous := rows[i]; next.Rank < previous.Rank {
+				sorting := Sorting{Table: table, ByCommit: c.SortKey(table).OrdersByCommit(previous.Row, next.Row)}
+				c.found.Needed[sorting] |= sortkey.AgainstLog
+			}
 		}
 	}
 }

@@ -1,7 +1,9 @@
 package compare
 
 import (
+	"cmp"
 	"maps"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -17,11 +19,13 @@ type gapRow struct {
 	id, value, table, key string
 	created               time.Duration // after noon
 	inLog, tied           bool
+	rank                  int64 // if it is not the id
 	tombstone             bool
 }
 
 func (r gapRow) event() *Event {
 	rank, _ := strconv.ParseInt(r.id, 10, 64)
+	rank = cmp.Or(r.rank, rank)
 	at := noon.Add(r.created)
 	e := &Event{Topic: "t", ID: []byte(r.id), Key: []byte("k" + r.key), Value: []byte(r.id + r.value), At: at, Timestamp: at,
 		Origin: evidence.Row{Table: "outbox" + r.table, ID: []byte(r.id), Created: at, Rank: rank, InLog: r.inLog}}
@@ -87,6 +91,35 @@ func TestFindGap(t *testing.T) {
 			expect.Equal(t, "ambiguous rows", gap.Ambiguous.Count, tc.ambiguous)
 			expect.Equal(t, "extra records", gap.Extra.Count, tc.extra)
 		})
+	}
+}
+
+// After a table swap the log has holes, so its rows are published from the table, in the order of the sort key.
+func TestLogRefutesTheSortKey(t *testing.T) {
+	t.Parallel()
+	logged := func(id, key string, rank int64) []gapRow {
+		return []gapRow{{id: id, key: key}, {id: id, key: key, inLog: true, rank: rank}}
+	}
+	for _, tc := range []struct {
+		name    string
+		rows    []gapRow
+		refuted bool
+	}{
+		{"the same order", slices.Concat(logged("22", "a", 1), []gapRow{{id: "50", key: "a"}}, logged("102", "a", 2)), false},
+		{"another order", slices.Concat(logged("102", "a", 1), logged("22", "a", 2)), true},
+		{"another order around a hole", slices.Concat(logged("102", "a", 1), []gapRow{{id: "50", key: "a"}}, logged("22", "a", 2)), true},
+		{"another order of two aggregates", slices.Concat(logged("102", "a", 1), logged("22", "b", 2)), false},
+	} {
+		for _, basis := range []sortkey.Basis{sortkey.Counter, sortkey.AssignedID, sortkey.Custom} {
+			key := sortkey.Key{Basis: basis}
+			c := newGapComparison(t, Extent{}, tc.rows, nil, nil)
+			gap, err := c.FindGap(GapOptions{Selector: recordingSelector{}, PreferTable: true, SortKey: func(string) sortkey.Key { return key }})
+			must(t, err)
+			trust, _ := key.Trust(false, sortkey.Observed{Dispute: gap.Needed[Sorting{Table: "outbox"}], Agreeing: 1000})
+			if (trust == sortkey.Refuted) != tc.refuted {
+				t.Errorf("%s, basis %v: trust = %v, want refuted = %t", tc.name, basis, trust, tc.refuted)
+			}
+		}
 	}
 }
 
