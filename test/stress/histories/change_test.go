@@ -1,7 +1,9 @@
 package histories
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"regexp"
@@ -158,8 +160,19 @@ func (c *connector) changePayloadType(r *rand.Rand) {
 	}
 	c.note("the payload's type becomes %s", c.payloadType)
 	for _, e := range c.events {
-		e.otherForm, e.rewritten = true, true
+		e.otherForm, e.rewritten, e.retyped = true, true, e.delivered()
 	}
+}
+
+// retypedSinceNewestRow reports whether the payload's type has changed since the connector read the highest id of a table.
+func (c *connector) retypedSinceNewestRow() bool {
+	highest := map[string]*event{}
+	for _, e := range filter(c.events, (*event).delivered) {
+		if h := highest[e.table]; h == nil || cmp.Or(cmp.Compare(len(e.id), len(h.id)), cmp.Compare(e.id, h.id)) >= 0 {
+			highest[e.table] = e
+		}
+	}
+	return slices.ContainsFunc(slices.Collect(maps.Values(highest)), func(e *event) bool { return e.retyped })
 }
 
 // prepareMove follows the first two steps of docs/migrate/moving.md. The application keeps writing.

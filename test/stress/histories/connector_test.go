@@ -247,7 +247,9 @@ func (c *connector) kill() {
 func (c *connector) logBecameUnusable() {
 	c.kafka.sync()
 	c.logUnusable = true
+	retyped := c.retypedSinceNewestRow()
 	for _, e := range c.events {
+		e.retypedInLoss = e.retypedInLoss || retyped
 		e.lost = e.lost || !e.delivered()
 		e.exposedToLoss = true
 		e.movedInLoss = e.movedInLoss || c.moving

@@ -63,6 +63,7 @@ var (
 	countSpoiled       = listedAs("unprovable: deletions, lost log, no record", "The log is lost after the application has deleted rows")
 	noKeys             = listedAs("unprovable: no key, lost log, no record", "The log is lost, and the table has neither")
 	idsFellBack        = listedAs("unprovable: lower ids after a purge", "The log is lost after purging has deleted the highest id")
+	looksRefilled      = listedAs("unprovable: new payload type, lost log", "The log is lost right after the payload's type has changed")
 	takenForAltered    = listedAs("altered: both relays' event, and a wrong topic", "A cutover has a wrong first topic")
 	copyLooksTruncated = listedAs("undecided: lower ids in a swapped table", "A table is swapped after its highest id")
 )

@@ -26,6 +26,8 @@ func (c *connector) unprovable(e *event) *excuse {
 	switch {
 	case deletedAndLost && e.otherForm: // the table may have been emptied, so the record may be another row's
 		return countSpoiled
+	case e.retypedInLoss && e.otherForm && c.world.created == noTime && c.world.ids != uuidIDs:
+		return looksRefilled
 	case e.inKafka():
 		return nil
 	case e.beforeImport:

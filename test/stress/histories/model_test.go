@@ -34,6 +34,7 @@ type event struct {
 	beforeImport  bool        // published by another relay, before the position that the connector took over
 	exposedToLoss bool        // committed before the log became unusable
 	movedInLoss   bool        // and the connector had not run since a change of its topic or cluster
+	retypedInLoss bool        // and it had read no row since a change of the payload's type
 	bypassed      bool        // entered the table without entering the log
 	traceless     bool        // bypassed, and the log has no entry that hints at it
 	missedBy      destination // where the connector was publishing when it became traceless
@@ -62,6 +63,7 @@ type event struct {
 	settled          bool          // delivered, and covered by a checkpoint, so that no crash repeats it
 	forgotten        bool          // that checkpoint was deleted
 	otherForm        bool          // its record is another relay's, or older than the format or the payload's type
+	retyped          bool          // the payload's type has changed since its delivery
 	publishedVersion int           // the latest version in any record, even a replayed one
 	parked           bool          // its own connector wrote a dead letter for it, and has not forgotten that
 
