@@ -2,6 +2,8 @@ package accounting
 
 import (
 	"regexp"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/outboxd/outboxd/test/e2e"
@@ -11,6 +13,13 @@ import (
 const earlierLine = "delivered with earlier settings"
 
 var threeDatabases = []e2e.Variant{e2e.On("postgres"), e2e.On("mysql"), e2e.On("mariadb")}
+
+// usuallyOn returns the given databases, or the rest of the three in a run of the extra cases.
+func usuallyOn(services string) []e2e.Variant {
+	return slices.DeleteFunc(slices.Clone(threeDatabases), func(v e2e.Variant) bool {
+		return !harness.SelectsCase(slices.Contains(strings.Fields(services), v.Service))
+	})
+}
 
 // renameTopic makes the connector publish to a new topic from its next start on, and the fixture follow it.
 func renameTopic(f *e2e.Fixture) {
@@ -41,7 +50,7 @@ func printedCommand(t *testing.T, text, name string) string {
 }
 
 func TestRowsOfAnEarlierTopicStayDelivered(t *testing.T) {
-	e2e.EachParallel(t, threeDatabases, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, usuallyOn("mariadb"), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
 		f.DeliverOld(30)
 		oldSettings := f.CopyWith()
@@ -81,13 +90,10 @@ func TestWorkersPurgeAndMarkRowsOfEarlierSettings(t *testing.T) {
 			}
 		},
 	}
+	usual := map[string]string{"topic": "postgres", "format": "mariadb", "key": "mysql", "type": "postgres mysql"}
 	for name, change := range changes {
 		t.Run(name, func(t *testing.T) {
-			variants := threeDatabases
-			if name == "key" {
-				variants = variants[1:2]
-			}
-			e2e.EachParallel(t, variants, func(t *testing.T, v e2e.Variant) {
+			e2e.EachParallel(t, usuallyOn(usual[name]), func(t *testing.T, v e2e.Variant) {
 				f := e2e.NewFixture(t, v).AllowPurge().WithMarking().WithTopics()
 				marking := f.Env["OUTBOXD_MARK_DELIVERED"]
 				delete(f.Env, "OUTBOXD_MARK_DELIVERED")
@@ -210,7 +216,7 @@ func TestMovedConnectorRecoversOnlyItsGap(t *testing.T) {
 
 func testMovedConnector(t *testing.T, oldCluster, newCluster string) {
 	t.Helper()
-	e2e.EachExclusive(t, threeDatabases, func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, usuallyOn("postgres mysql"), func(t *testing.T, v e2e.Variant) {
 		harness.Setenv(t, "OUTBOXD_TEST_KAFKA", oldCluster)
 		f := e2e.NewRecoveringFixture(t, v).AllowPurge().WithTopics()
 		f.DeliverOld(2)

@@ -33,9 +33,9 @@ type purging struct {
 	continuous bool
 }
 
-// eachPurging runs a test on each database, and purges continuously on the given ones.
-func eachPurging(t *testing.T, continuousOn string, test func(*testing.T, purging)) {
-	e2e.EachParallel(t, threeDatabases, func(t *testing.T, v e2e.Variant) {
+// eachPurging runs a test on each database, and purges continuously on those in continuousOn. All but usual are extra cases.
+func eachPurging(t *testing.T, usual, continuousOn string, test func(*testing.T, purging)) {
+	e2e.EachParallel(t, usuallyOn(usual), func(t *testing.T, v e2e.Variant) {
 		f := withOneTopic(e2e.NewFixture(t, v).AllowPurge())
 		f.continuous = slices.Contains(strings.Fields(continuousOn), f.Service)
 		test(t, f)
@@ -109,7 +109,7 @@ func (f purging) retain() {
 }
 
 func TestRowsOfAWrongDeployAreMissingAfterItsRollback(t *testing.T) {
-	eachPurging(t, "postgres mariadb", func(t *testing.T, f purging) {
+	eachPurging(t, "postgres mysql", "postgres mariadb", func(t *testing.T, f purging) {
 		f.deliver("before", 5)
 		log := f.withOtherTopic().deliver("misplaced", 20)
 		e2e.RequireText(t, log, "If the change is a mistake", true)
@@ -143,7 +143,7 @@ func TestRowsOfAWrongDeployAreMissingAfterItsRollback(t *testing.T) {
 
 // Neither a wrong first topic nor a step on the way can be told from a move.
 func TestRowsOfEachEarlierTopicStayUntilItIsGivenUp(t *testing.T) {
-	eachPurging(t, "mysql", func(t *testing.T, f purging) {
+	eachPurging(t, "mysql", "mysql", func(t *testing.T, f purging) {
 		f.deliver("first", 4)
 		f.withOtherTopic().deliver("misplaced", 2)
 		f = f.withOtherTopic()
@@ -168,7 +168,7 @@ func TestRowsOfEachEarlierTopicStayUntilItIsGivenUp(t *testing.T) {
 
 // The table is too large to list, as a real one is, and its ids have gaps.
 func TestCopyThatLacksItsEndIsRecovered(t *testing.T) {
-	eachPurging(t, "mariadb", func(t *testing.T, f purging) {
+	eachPurging(t, "mariadb", "mariadb", func(t *testing.T, f purging) {
 		f.deliver("copied", 1100)
 		_ = f.InsertUncommitted().Rollback()
 		time.Sleep(1100 * time.Millisecond) // MariaDB's commit times are whole seconds
@@ -194,7 +194,7 @@ func TestCopyThatLacksItsEndIsRecovered(t *testing.T) {
 }
 
 func TestRowsOfARecreatedTopicOutlastRetention(t *testing.T) {
-	eachPurging(t, "postgres", func(t *testing.T, f purging) {
+	eachPurging(t, "postgres", "postgres", func(t *testing.T, f purging) {
 		p := f.StartActive()
 		f.CommitOld("old", 3)
 		f.Exec(f.PurgeInsert("outbox", "young", 2, time.Now().Add(12*time.Hour).Format(time.DateTime), 0))
@@ -224,7 +224,7 @@ func TestRowsOfARecreatedTopicOutlastRetention(t *testing.T) {
 }
 
 func TestRowsOfADeletedTopicGoOnlyOnceItIsGivenUp(t *testing.T) {
-	eachPurging(t, "mysql", func(t *testing.T, f purging) {
+	eachPurging(t, "mariadb", "mysql", func(t *testing.T, f purging) {
 		f.Set("OUTBOXD_CHECKPOINT=kafka:" + harness.NewCheckpointTopic(t))
 		f.deliver("retired", 3)
 		harness.DeleteTopic(t, f.Topics[0])
@@ -260,7 +260,7 @@ func TestRowsOfADeletedTopicGoOnlyOnceItIsGivenUp(t *testing.T) {
 }
 
 func TestChangeOfTheKeyExcusesNoLoss(t *testing.T) {
-	eachPurging(t, "postgres", func(_ *testing.T, f purging) {
+	eachPurging(t, "mysql", "postgres", func(_ *testing.T, f purging) {
 		f.deliver("lost", 3)
 		f.recreateTopic()
 		f.Verify(1)
@@ -271,7 +271,7 @@ func TestChangeOfTheKeyExcusesNoLoss(t *testing.T) {
 }
 
 func TestEventsThatWereOnlyPrintedAreMissing(t *testing.T) {
-	eachPurging(t, "mariadb", func(t *testing.T, f purging) {
+	eachPurging(t, "postgres", "mariadb", func(t *testing.T, f purging) {
 		trial := f.CopyWith("OUTBOXD_SINK=stdout")
 		if f.Service != "mysql" {
 			trial.Set("OUTBOXD_TOPIC=trial")
@@ -291,7 +291,7 @@ func TestEventsThatWereOnlyPrintedAreMissing(t *testing.T) {
 }
 
 func TestPurgeRefusesAnOutdatedTopic(t *testing.T) {
-	eachPurging(t, "", func(t *testing.T, outdated purging) {
+	eachPurging(t, "postgres", "", func(t *testing.T, outdated purging) {
 		outdated.deliver("earlier", 1)
 		f := outdated.withOtherTopic()
 		f.deliver("lost", 3)
