@@ -30,8 +30,9 @@ func TestChartHasTheSameRules(t *testing.T) {
 		for _, path := range []string{"alert", "for", "annotations", "labels.severity"} {
 			rules[i].require(t, map[string]string{path: rule.text(path)})
 		}
-		expr, matcher := rules[i].text("expr"), `{job=~"a$"}`
-		if strings.ReplaceAll(expr, matcher, "") != rule.text("expr") || strings.Count(expr, matcher) != strings.Count(expr, "outboxd_") {
+		expr, matcher := rules[i].text("expr"), `{job=~"a$"`
+		unselected := strings.NewReplacer(matcher+"}", "", matcher+", ", "{").Replace(expr)
+		if unselected != rule.text("expr") || strings.Count(expr, matcher) != strings.Count(expr, "outboxd_") {
 			t.Errorf("%s: %s", rule.text("alert"), expr)
 		}
 	}
