@@ -106,13 +106,13 @@ func TestStopUnderLoadCausesNoDuplicates(t *testing.T) {
 func TestStopMidTransactionCausesNoDuplicates(t *testing.T) {
 	e2e.EachExclusive(t, e2e.VariantsOn(0, "postgres", "mariadb"), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
-		f.Env["OUTBOXD_BUFFER_EVENTS"] = "150" // slows delivery down
+		f.Env["OUTBOXD_BUFFER_EVENTS"] = "20" // so that the transaction would take two minutes
 		f.Env["OUTBOXD_KAFKA_LINGER"] = "400ms"
 		p := f.StartActive()
 		const rows = 6000
 		f.CommitInOneTx(rows)
 		for range 2 {
-			f.WaitRecords(300)
+			f.WaitRecords(40)
 			p.Stop(t)
 			if n, _ := f.Tail.Counts(); n >= rows {
 				t.Error("the transaction was fully delivered before the stop")
@@ -120,7 +120,7 @@ func TestStopMidTransactionCausesNoDuplicates(t *testing.T) {
 			p = f.StartActive()
 		}
 		p.Stop(t)
-		f.Finish(f.StartActive("OUTBOXD_KAFKA_LINGER=5ms"), "stopped in a transaction", 0)
+		f.Finish(f.StartActive("OUTBOXD_KAFKA_LINGER=5ms", "OUTBOXD_BUFFER_EVENTS=1000"), "stopped in a transaction", 0)
 	})
 }
 

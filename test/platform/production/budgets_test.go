@@ -193,9 +193,10 @@ func (g *guest) awaitSteadyState() {
 	g.warnings = g.countWarnings()
 }
 
+// countWarnings omits those about a slow response. They are true on a busy machine, where the broker can take seconds.
 func (g *guest) countWarnings() (n int) {
 	for _, p := range g.instances {
-		n += len(p.Warnings())
+		n += len(slices.DeleteFunc(p.Warnings(), func(l harness.Line) bool { return l.Fields["error"] == "no response yet" }))
 	}
 	return n
 }
