@@ -89,7 +89,7 @@ func (c *connector) audit() {
 		case !present:
 			e.inTable, c.purged = false, true
 			purged = append(purged, e)
-		case isMarked && !e.marked && !e.polled:
+		case isMarked && !e.marked && !e.polled && !c.borrowsSettings: // marks are judged by the instance's settings
 			e.marked, e.rewritten = true, true
 			marked = append(marked, e)
 		}

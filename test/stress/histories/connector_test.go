@@ -27,12 +27,13 @@ type connector struct {
 	lastExit result // of the last instance
 	events   []*event
 
-	destination destination
-	subscribed  destination   // where its consumer reads
-	left        []destination // where it has published before
-	returned    bool          // it has gone back to one of those
-	moving      bool          // it has not caught up since the destination changed
-	payloadType string
+	destination     destination
+	subscribed      destination   // where its consumer reads
+	left            []destination // where it has published before
+	returned        bool          // it has gone back to one of those
+	borrowsSettings bool          // env and destination are those of a command, and not the instance's
+	moving          bool          // it has not caught up since the destination changed
+	payloadType     string
 
 	idBlocks      int        // blocks of pooled ids in use
 	jobDue        bool       // time has passed since the clean-up job ran

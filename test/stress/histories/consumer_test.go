@@ -33,6 +33,12 @@ func (e *event) misdirected() bool {
 // erased reports whether the event was published to today's topic before that was deleted, and not since.
 func (e *event) erased() bool { return slices.Contains(e.erasedFrom, e.owner.destination) }
 
+// onlyReplayedHere reports whether the event went to another place, and came to today's by a replay, which leaves no trace
+// in the checkpoint.
+func (e *event) onlyReplayedHere() bool {
+	return e.rescuedByReplay && e.places[0] != e.owner.destination
+}
+
 // wasElsewhere reports whether the event has been in another place than today's.
 func (e *event) wasElsewhere() bool {
 	return slices.ContainsFunc(e.places, func(d destination) bool { return d != e.owner.destination })
@@ -101,7 +107,7 @@ func (c *connector) evidentLosses(events []*event) []*event {
 			c.excuse(wrongTopicInUse, e)
 		case e.erased() && c.retentionHides(e):
 			c.excuse(hiddenByRetention, e)
-		case e.erased(), c.cameBackAfter(e):
+		case e.erased() && !e.onlyReplayedHere(), c.cameBackAfter(e):
 			return true
 		case e.expiredBeforeFailback():
 			c.excuse(failback, e)

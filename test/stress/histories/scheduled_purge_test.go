@@ -151,6 +151,8 @@ func (c *connector) withSettings(other settings, run func()) {
 	own := c.settings()
 	c.env, c.destination = other.env, other.destination
 	c.note("the next command has the earlier settings")
+	c.borrowsSettings = true
 	run()
+	c.borrowsSettings = false
 	c.env, c.destination = own.env, own.destination
 }
