@@ -65,6 +65,7 @@ func (c *connector) succeeded(args []string, output string, before []*event) {
 		c.unusual, c.gapOpen = true, true
 		c.logUnusable, c.logLost = false, false
 		for _, e := range before {
+			e.exposedToGap = true
 			e.passedOver = e.passedOver || !e.delivered()
 		}
 	case "checkpoint delete":

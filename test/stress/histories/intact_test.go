@@ -40,7 +40,7 @@ func (c *connector) unprovable(e *event) *excuse {
 		return countSpoiled
 	case c.world.ids == uuidIDs && c.world.created == noTime && (e.movedInLoss || (e.exposedToLoss && len(e.retained) == 0)):
 		return noKeys
-	case e.exposedToLoss && c.looksTruncated(e):
+	case (e.exposedToLoss || e.exposedToGap) && c.looksTruncated(e):
 		return idsFellBack
 	}
 	return nil
@@ -48,11 +48,11 @@ func (c *connector) unprovable(e *event) *excuse {
 
 // looksTruncated reports whether purging may have deleted the highest id and left a row with a lower one, which was written
 // later or is kept after a move. A TRUNCATE leaves the same table. Creation times tell the two apart, unless the kept rows
-// are too many to list.
+// are too many to list, or a gap may hide a table swap.
 func (c *connector) looksTruncated(e *event) bool {
 	undated := c.world.created == noTime
 	kept := e.needsConsent() && c.world.ids != uuidIDs
-	return c.purged && ((undated && c.world.idsMayMislead()) || (kept && (undated || c.tooManyToList())))
+	return c.purged && ((undated && c.world.idsMayMislead()) || (kept && (undated || c.tooManyToList() || e.exposedToGap)))
 }
 
 var unknownRows = regexp.MustCompile(`(?m)^doubt +(\d+) rows are unknown`)

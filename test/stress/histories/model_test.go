@@ -39,6 +39,7 @@ type event struct {
 	traceless     bool        // bypassed, and the log has no entry that hints at it
 	missedBy      destination // where the connector was publishing when it became traceless
 	lost          bool        // undelivered when the log became unusable
+	exposedToGap  bool        // committed before a checkpoint set
 	passedOver    bool        // undelivered at a checkpoint set
 	recovered     bool        // lost or passed over, and in the table when recover succeeded
 
