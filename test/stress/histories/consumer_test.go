@@ -115,6 +115,8 @@ func (c *connector) evidentLosses(events []*event) []*event {
 			c.excuse(looksLikeMove, e)
 		case !slices.ContainsFunc(c.topicOf(e).copiedEvents(), showsCopy):
 			c.excuse(copyWithoutRows, e)
+		case c.world.ids == uuidIDs && c.world.created == noTime:
+			c.excuse(copyWithoutKeys, e)
 		default:
 			return true
 		}

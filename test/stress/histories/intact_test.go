@@ -55,13 +55,13 @@ func (c *connector) looksTruncated(e *event) bool {
 	return c.purged && ((undated && c.world.idsMayMislead()) || (kept && (undated || c.tooManyToList() || e.exposedToGap)))
 }
 
-var unknownRows = regexp.MustCompile(`(?m)^doubt +(\d+) rows are unknown`)
+var unknownRows = regexp.MustCompile(`Reason: (\d+) rows are unknown`)
 
 // noteDoubts records whether a recovery has had more to doubt than the imported rows without a record. Those alone are no
 // reason to publish anything.
 func (c *connector) noteDoubts(recovery result) {
 	imported := filter(c.events, func(e *event) bool { return e.inTable && e.beforeImport && !e.inKafka() })
-	c.otherDoubts = c.otherDoubts || c.gapOpen || c.tampered || sumOfMatches(unknownRows, recovery.stdout) > len(imported)
+	c.otherDoubts = c.otherDoubts || c.gapOpen || c.tampered || sumOfMatches(unknownRows, recovery.found) > len(imported)
 }
 
 // judgeResent judges another copy of an event that the checkpoint covered, which has arrived behind a newer event.

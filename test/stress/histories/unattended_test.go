@@ -164,6 +164,7 @@ func (c *connector) judgeStop(stop result) {
 	if !refused && (c.tampered || c.leftToOperator) { // more than the position is lost, or the reason was given before
 		return
 	}
+	c.noteDoubts(stop)
 	c.leftToOperator = stop.code == "operation_unfinished"
 	for _, reason := range slices.Concat(c.attempt.reasons, c.reasonsToStop()) {
 		if refused && strings.Contains(stop.found, reason.text) {
@@ -207,6 +208,7 @@ func (c *connector) reasonsToStop() (reasons []stopReason) {
 	allow(absent && (tallyInDoubt || c.leftOutUnknown()), "doubtful rows", "parked or left out on purpose", "retention or compaction")
 	allow(!c.recoveryProvable(missing), "order", "cannot be put in order", "later events of the same key", "is unknown: ")
 	allow(c.world.idsMayMislead() && !c.orderKnown(c.events), "order", "is unknown: ", "order the events of an aggregate differently")
+	allow(!c.inOrder(), "order", "delivered events show") // the operator has reordered them, and within a minute
 	allow(c.world.database == postgres && c.world.ids != serialIDs, "untested order", "too few delivered events")
 	allow(c.world.ids == uuidIDs && c.world.created == noTime, "order", "no integer")
 	allow(c.swapped && c.world.database == postgres, "publication", "the publication needs a repair")
