@@ -42,7 +42,7 @@ var (
 	failback          = listedAs("lost: expired before a failback", "After such a failover")
 	looksLikeMove     = listedAs("kept but verified: it looks like a move", "The first topic is wrong")
 	copyWithoutRows   = listedAs("kept but verified: a copy without rows", "The same, but the rows of the copied records")
-	copyWithoutKeys   = listedAs("kept but verified: a copy without keys", "The same, but the table has neither")
+	copyWithoutKeys   = listedAs("kept but verified: a copy without keys", "A mirror or a copy lacks the last records, and the table has neither")
 	updateHidden      = listedAs("purged or marked: updated, in another form", "A row is updated, and its record has another form")
 	updateOutlived    = listedAs("purged or marked: updated, and no record", "A row is updated, and its record expires")
 
