@@ -341,3 +341,16 @@ func TestImportedEnvFileIsPrivate(t *testing.T) {
 	}
 	expect.Contains(t, "env file", string(text), "hunter2")
 }
+
+func TestPrintedACLsNeverCoverTheWholeCluster(t *testing.T) {
+	t.Parallel()
+	for _, topic := range []string{"OUTBOXD_TOPIC={event_type}", "OUTBOXD_TOPIC_ROUTE_REGEX=(?<routedByValue>[a-z]+)"} {
+		_, named, _ := run(t, env(t, topic), "setup", "--dry-run", "--topics", "A,B")
+		expect.Contains(t, topic, named, "--operation Write --operation DescribeConfigs --topic A --topic B\n", "--operation Read --topic A --topic B\n")
+		_, unnamed, _ := run(t, env(t, topic), "setup", "--dry-run")
+		expect.Contains(t, topic, unnamed, "only those in --topics")
+		expect.Lacks(t, topic, named+unnamed, "*")
+	}
+	_, mixed, _ := run(t, env(t, "OUTBOXD_TABLES=outbox,b=bills", "OUTBOXD_TABLE_B_TOPIC={event_type}"), "setup", "--dry-run", "--topics", "A")
+	expect.Contains(t, "two tables", mixed, "--topic A\n", "--topic outbox.event. --resource-pattern-type prefixed")
+}

@@ -267,7 +267,7 @@ func (s *setup) dryRun(o SetupOptions) {
 		s.add("-- dead-letter topic %q: %s",
 			s.c.DeadLetterTopic, kafka.CreateCommand(components.Kafka(s.c), s.c.DeadLetterTopic))
 	}
-	s.listACLs()
+	s.listACLs(o.Topics)
 	if o.Start != "" {
 		s.add("-- then %s in %s", s.describeStart(source.Start(o.Start)), s.c.Checkpoint)
 	}
@@ -313,30 +313,34 @@ func (s *setup) describeStart(mode source.Start) string {
 }
 
 // listACLs adds to setup's output the commands that grant Kafka ACLs: first the ACLs that `outboxd run` needs with
-// these settings, and then those that only other subcommands need.
-func (s *setup) listACLs() {
-	for _, command := range s.aclCommands() {
+// these settings, and then those that only other subcommands need. topics are the event topics that were named.
+func (s *setup) listACLs(topics []string) {
+	events, byName := components.GrantedResources(s.c, topics)
+	for _, command := range s.aclCommands(events) {
 		s.add("-- ACL, if Kafka has an authorizer: %s", command)
 	}
 	if s.c.Sink != "kafka" {
 		return
+	}
+	if byName {
+		s.add("-- the event topics' names have no fixed beginning, so ACLs cover only those in --topics; name each one there before its first event")
 	}
 	if s.c.RecoversAutomatically() { // the commands above already grant Read on the event topics
 		s.add("-- these ACLs also cover verify, recover, replay, purge and teardown")
 		return
 	}
 	s.add("-- these ACLs also cover replay, purge and teardown")
-	for _, command := range components.KafkaConn(s.c).GrantAll("Read", components.EventResources(s.c)...) {
+	for _, command := range components.KafkaConn(s.c).GrantAll("Read", events...) {
 		s.add("-- further ACL for verify and recover: %s", command)
 	}
 }
 
 // aclCommands returns the commands that grant the ACLs that `outboxd run` needs. They include DescribeConfigs, with
 // which outboxd finds the settings that would make Kafka delete records.
-func (s *setup) aclCommands() (commands []string) {
+func (s *setup) aclCommands(events []string) (commands []string) {
 	conn := components.KafkaConn(s.c)
 	if s.c.Sink == "kafka" {
-		commands = conn.GrantAll(s.eventOperations(), components.EventResources(s.c)...)
+		commands = conn.GrantAll(s.eventOperations(), events...)
 		if conn.UsesIAM() {
 			commands = append(commands, kafkaconn.IAMClusterGrant)
 		}

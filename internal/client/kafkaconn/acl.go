@@ -41,9 +41,18 @@ func (c Cluster) GrantAll(operations string, topics ...string) []string {
 	return c.grants(operations, Topic, topics)
 }
 
+// AnyTopic is the name, as for Grant, of the topics whose names have no fixed beginning.
+const AnyTopic = "*"
+
 // GrantFix is Grant for one or more resources, as the fix of a fault. With Write on a topic it grants DescribeConfigs, as
 // `outboxd setup` does, so that an administrator is asked only once.
+//
+// An ACL on AnyTopic would cover the whole cluster, so the fix asks for the topics' names instead.
 func (c Cluster) GrantFix(operations, resource string, names ...string) advice.Advice {
+	if resource == Topic && slices.Contains(names, AnyTopic) {
+		return advice.Run("Replace TOPICS by a list of the event topics, and grant the ACLs that this prints:",
+			"outboxd setup --dry-run --topics TOPICS")
+	}
 	if resource == Topic {
 		operations = strings.Replace(operations, "Write", "Write DescribeConfigs", 1)
 	}

@@ -98,7 +98,10 @@ type Shortfall struct {
 // String describes the shortfall as a clause.
 func (s *Shortfall) String() string {
 	topics := fmt.Sprintf("topic %q", s.Names[0])
-	if strings.HasSuffix(s.Names[0], "*") {
+	switch {
+	case s.Names[0] == AnyTopic:
+		topics = "the event topics"
+	case strings.HasSuffix(s.Names[0], "*"):
 		topics = fmt.Sprintf("the topics %q", s.Names[0])
 	}
 	if len(s.Names) > 1 {
@@ -170,6 +173,8 @@ func shortfall(operations, name string, existing []string, permissions map[strin
 	// A writable topic that lacks nothing may be the only one that the connector uses.
 	allWritableLack := len(lacking) == len(writable)
 	switch {
+	case name == AnyTopic && onName.allow("Write") && !allWritableLack: // the others are probably not the connector's
+		return nil
 	case onName.allow("Write"): // the prefix lacks only other operations
 		s.Certain = allWritableLack
 	case len(lacking) > 0: // ACLs are granted topic by topic: report only these topics, and what they lack

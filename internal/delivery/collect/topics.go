@@ -65,7 +65,7 @@ func (c cluster) completeGrant(err error, topics []string) error {
 	for _, topic := range topics {
 		name := topic // or the prefix that covers it, if one is configured
 		for _, resource := range c.resources {
-			if resource != "*" && kafkaconn.Covers(resource, topic) {
+			if resource != kafkaconn.AnyTopic && kafkaconn.Covers(resource, topic) {
 				name = resource
 			}
 		}

@@ -143,7 +143,7 @@ func (r *recoverer) findTopics(
 	delete(owners, "") // that of a rejected row
 
 	resources := components.EventResources(r.cfg)
-	if len(owners) > 0 || highestFirst[0].saved == 0 || slices.Contains(resources, "*") {
+	if len(owners) > 0 || highestFirst[0].saved == 0 || slices.Contains(resources, kafkaconn.AnyTopic) {
 		return owners, nil
 	}
 	topics, err := r.topics.Topics(ctx)

@@ -173,7 +173,7 @@ func (q *inquiry) answersFromKafka(ctx context.Context, ids []string) (all []Ans
 func (q *inquiry) findRecords(ctx context.Context, ids []string) (found map[string][]compare.Finding, whyNotSearched string) {
 	resources := components.EventResources(q.cfg)
 	switch {
-	case slices.Contains(resources, "*"):
+	case slices.Contains(resources, kafkaconn.AnyTopic):
 		return nil, "its event could be in any topic"
 	case slices.ContainsFunc(components.EventSettings(q.cfg), mayHaveSeparateRowID):
 		return nil, "a record does not have its row's id"

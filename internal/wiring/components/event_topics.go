@@ -34,6 +34,23 @@ func EventResources(c *config.Config) []string {
 	for _, e := range EventSettings(c) {
 		names = append(names, EventResource(e))
 	}
+	return withoutRedundant(names)
+}
+
+// GrantedResources is EventResources for printed ACLs. It has topics in place of kafkaconn.AnyTopic, which would cover
+// the whole cluster, and then sets byName.
+func GrantedResources(c *config.Config, topics []string) (names []string, byName bool) {
+	for _, e := range EventSettings(c) {
+		if name := EventResource(e); name != kafkaconn.AnyTopic {
+			names = append(names, name)
+		} else {
+			names, byName = append(names, topics...), true
+		}
+	}
+	return withoutRedundant(names), byName
+}
+
+func withoutRedundant(names []string) []string {
 	slices.Sort(names)
 	names = slices.Compact(names)
 
@@ -51,7 +68,7 @@ func EventResource(e config.Event) string {
 	template := e.Topic
 	switch {
 	case e.Route.Regex != "": // a value that the regex does not match becomes the topic, so any topic is possible
-		return "*"
+		return kafkaconn.AnyTopic
 	case e.Route != (config.Route{}):
 		template = e.Route.Replacement
 	}
