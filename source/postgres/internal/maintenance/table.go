@@ -270,11 +270,15 @@ func (s *session) readColumns(ctx context.Context, oid uint32) ([]column, error)
 		JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = tree.oid AND d.objsubid = l.attnum
 		  AND d.refobjid = tree.oid AND d.deptype = 'i')`
 
+	// The server stores DEFAULT NULL if the type has a precision, as in TIMESTAMP(0).
+	const hasDefault = `EXISTS (SELECT FROM pg_attrdef WHERE (adrelid, adnum) = (a.attrelid, a.attnum)
+		  AND pg_get_expr(adbin, adrelid) NOT LIKE 'NULL::%')`
+
 	const query = descendants + `
 		SELECT a.attname::text,
 		       format_type(a.atttypid, a.atttypmod),
 		       coalesce(nullif(y.typbasetype, 0), y.oid),
-		       NOT a.attnotnull AND NOT a.atthasdef,
+		       NOT a.attnotnull AND NOT ` + hasDefault + `,
 		       a.attnotnull,
 		       a.attgenerated <> '',
 		       ` + serial + `,
