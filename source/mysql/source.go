@@ -287,6 +287,7 @@ func (s *Source) Capabilities() capability.Source {
 		ListFirst:    s.rows.ListFirst,
 		EstimateRows: s.rows.EstimateRows,
 		Reread:       s.rows.Reread,
+		SampleRows:   s.rows.SampleRows,
 		IDCounters:   s.rows.IDCounters,
 		SnapshotLoss: s.rows.SnapshotLoss,
 		Definition:   s.rows.Definition,

@@ -344,6 +344,7 @@ func (s *Source) Capabilities() capability.Source {
 		ListFirst:    s.reader.ListFirst,
 		EstimateRows: s.reader.EstimateRows,
 		Reread:       s.reader.Reread,
+		SampleRows:   s.reader.SampleRows,
 		IDCounters:   s.reader.IDCounters,
 		SnapshotLoss: s.reader.SnapshotLoss,
 		Definition:   s.reader.Definition,

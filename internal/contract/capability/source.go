@@ -40,6 +40,8 @@ type Source struct {
 	EstimateRows EstimateRows
 	// Reread lets a running instance notice updates that its log does not show.
 	Reread Reread
+	// SampleRows lets the checks before a first start try more rows than the newest.
+	SampleRows SampleRows
 	// IDCounters lets a recovery find out whether new rows would get the ids of published ones.
 	IDCounters ReadIDCounters
 	// ServerChanged reports whether the source's last validation has reached another server than the one on which a

@@ -107,11 +107,7 @@ func (r idReader) MaxCreated(ctx context.Context, limit time.Duration) (created 
 
 // query runs a query, given without its SELECT, that the server ends after limit.
 func (r idReader) query(ctx context.Context, query string, limit time.Duration, handle func(row [][]byte) error) error {
-	prefix := fmt.Sprintf("SELECT /*+ MAX_EXECUTION_TIME(%d) */ ", limit.Milliseconds())
-	if r.session.Server().MariaDB {
-		prefix = fmt.Sprintf("SET STATEMENT max_statement_time = %.3f FOR SELECT ", limit.Seconds())
-	}
-
+	prefix := r.session.Server().SelectWithin(limit)
 	ctx, cancel := context.WithTimeout(ctx, limit+client.ReadTimeout)
 	defer cancel()
 	err := r.session.QueryRows(ctx, prefix+query, func(_ []client.ResultColumn, row [][]byte) error {

@@ -147,12 +147,8 @@ func (t *maintained) compare(ctx context.Context, p source.Partition, proven sou
 		return source.ErrPartitionChanged
 	}
 
-	selectWithTimeout := fmt.Sprintf("SELECT /*+ MAX_EXECUTION_TIME(%d) */", timeout.Milliseconds())
-	if t.server.MariaDB {
-		selectWithTimeout = fmt.Sprintf("SET STATEMENT max_statement_time = %g FOR SELECT", timeout.Seconds())
-	}
-	rows, err := t.query(ctx, fmt.Sprintf("%s COUNT(*), SUM(%s) FROM %s PARTITION (%s)",
-		selectWithTimeout, t.fingerprint(), t.name, sqltext.QuoteName(p.Name)))
+	rows, err := t.query(ctx, fmt.Sprintf("%sCOUNT(*), SUM(%s) FROM %s PARTITION (%s)",
+		t.server.SelectWithin(timeout), t.fingerprint(), t.name, sqltext.QuoteName(p.Name)))
 	switch client.ErrorCode(err) {
 	case mysqlTimeout, mariaDBTimeout:
 		return maintain.TooLargeError(p.Name)

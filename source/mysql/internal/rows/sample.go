@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
@@ -14,55 +15,93 @@ import (
 )
 
 // NewestRows returns the newest row of each table that has one.
-func (r *Reader) NewestRows(ctx context.Context) ([]source.Row, error) {
+func (r *Reader) NewestRows(ctx context.Context) (rows []source.Row, err error) {
+	err = r.sample(ctx, func(tables []sqltext.TableName, open sampleOpener) error {
+		rows, err = listing.Newest(tables, len(r.tables.Named), open)
+		return err
+	})
+	return rows, err
+}
+
+// SampleRows implements capability.SampleRows.
+func (r *Reader) SampleRows(ctx context.Context, sortBy func(*source.Table) string) (samples []capability.RowSample, err error) {
+	err = r.sample(ctx, func(tables []sqltext.TableName, open sampleOpener) error {
+		samples, err = listing.SampleRows(tables, sortBy, open)
+		return err
+	})
+	return samples, err
+}
+
+type sampleOpener = func(sqltext.TableName) (listing.Sampled, error)
+
+func (r *Reader) sample(ctx context.Context, read func([]sqltext.TableName, sampleOpener) error) error {
 	q, err := r.client.Connect(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer q.Disconnect()
 	tables, err := r.tables.Current(ctx, q)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return listing.Sample(tables, len(r.tables.Named), func(t sqltext.TableName) (source.Row, error) {
-		row, err := newestRow(ctx, q, t)
-		if err != nil {
-			err = fmt.Errorf("read the newest row of %s: %w", t, err)
-		}
-		return row, err
-	})
+	return read(tables, func(t sqltext.TableName) (listing.Sampled, error) { return openSampled(ctx, q, t) })
 }
 
-// newestRow returns the row with the greatest primary key, or any row if the table has no such key.
-func newestRow(ctx context.Context, q *client.Session, t sqltext.TableName) (source.Row, error) {
+func openSampled(ctx context.Context, q *client.Session, t sqltext.TableName) (s listing.Sampled, _ error) {
+	wrap := func(err error) error { return fmt.Errorf("read the newest row of %s: %w", t, err) }
 	columns, err := q.Columns(ctx, t)
 	if err != nil {
-		return source.Row{}, err
+		return s, wrap(err)
 	}
 	key, err := q.Query(ctx, `SELECT COLUMN_NAME FROM information_schema.STATISTICS
 		WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND INDEX_NAME = 'PRIMARY' ORDER BY SEQ_IN_INDEX`, t.Schema, t.Name)
 	if err != nil {
-		return source.Row{}, err
+		return s, wrap(err)
 	}
-	var quotedKey []string
+	declared := session.DeclaredTable(t, columns)
+	s = listing.Sampled{Table: declared, From: t.String(), Columns: asText(columns), Quote: sqltext.QuoteName}
 	for i := range key.RowNumber() {
-		quotedKey = append(quotedKey, sqltext.QuoteName(key.Text(i, 0)))
+		s.Key = append(s.Key, key.Text(i, 0))
 	}
-	query := listing.LastRowQuery(asText(columns), t.String(), quotedKey)
-
-	// A table does not say which transaction wrote a row, so the ID is a placeholder.
-	row := source.Row{Table: session.DeclaredTable(t, columns), Tx: &source.Tx{ID: "0-0-0"}}
-	err = q.QueryRows(ctx, query, func(_ []client.ResultColumn, values [][]byte) error {
-		for _, v := range values {
-			value := source.Value{State: source.Present, Data: bytes.Clone(v)}
-			if v == nil {
-				value.State = source.Null
-			}
-			row.Values = append(row.Values, value)
+	s.Read = func(query string, visit func(source.Row)) error {
+		err := q.QuerySorted(ctx, q.Server().SelectWithin(listing.SampleTimeout)+query, func(_ []client.ResultColumn, values [][]byte) error {
+			visit(sampledRow(declared, values))
+			return nil
+		})
+		if err != nil {
+			return wrap(client.Explain(err))
 		}
 		return nil
-	})
-	return row, client.Explain(err)
+	}
+	s.Defaults = func() (map[string]string, error) { return columnDefaults(ctx, q, t) }
+	return s, nil
+}
+
+func sampledRow(t *source.Table, values [][]byte) source.Row {
+	// A table does not say which transaction wrote a row, so the ID is a placeholder.
+	row := source.Row{Table: t, Tx: &source.Tx{ID: "0-0-0"}}
+	for _, v := range values {
+		value := source.Value{State: source.Present, Data: bytes.Clone(v)}
+		if v == nil {
+			value.State = source.Null
+		}
+		row.Values = append(row.Values, value)
+	}
+	return row
+}
+
+func columnDefaults(ctx context.Context, q *client.Session, t sqltext.TableName) (map[string]string, error) {
+	// MariaDB shows the lack of a default as the text NULL.
+	result, err := q.Query(ctx, `SELECT COLUMN_NAME, COLUMN_DEFAULT FROM information_schema.COLUMNS
+		WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND COLUMN_DEFAULT <> 'NULL'`, t.Schema, t.Name)
+	if err != nil {
+		return nil, fmt.Errorf("read the defaults of %s: %w", t, err)
+	}
+	defaults := map[string]string{}
+	for i := range result.RowNumber() {
+		defaults[result.Text(i, 0)] = result.Text(i, 1)
+	}
+	return defaults, nil
 }
 
 // asText returns expressions that yield the columns as text, unless they are binary.

@@ -3,6 +3,9 @@ package rows
 import (
 	"context"
 
+	"github.com/jackc/pgx/v5"
+
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -13,52 +16,74 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// sampleTimeout limits the search for a row that is only displayed.
-const sampleTimeout = "5s"
-
 // NewestRows returns the newest row of each table that has one.
-func (r *Reader) NewestRows(ctx context.Context) ([]source.Row, error) {
-	db, err := r.dialer.Connect(ctx, map[string]string{"statement_timeout": sampleTimeout})
+func (r *Reader) NewestRows(ctx context.Context) (rows []source.Row, err error) {
+	err = r.sample(ctx, func(tables []pgsql.Table, open sampleOpener) error {
+		rows, err = listing.Newest(tables, len(r.tables.Configured()), open)
+		return err
+	})
+	return rows, err
+}
+
+// SampleRows implements capability.SampleRows.
+func (r *Reader) SampleRows(ctx context.Context, sortBy func(*source.Table) string) (samples []capability.RowSample, err error) {
+	err = r.sample(ctx, func(tables []pgsql.Table, open sampleOpener) error {
+		samples, err = listing.SampleRows(tables, sortBy, open)
+		return err
+	})
+	return samples, err
+}
+
+type sampleOpener = func(pgsql.Table) (listing.Sampled, error)
+
+func (r *Reader) sample(ctx context.Context, read func([]pgsql.Table, sampleOpener) error) error {
+	db, err := r.dialer.Connect(ctx, map[string]string{"statement_timeout": listing.SampleTimeout.String()})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer db.Close()
 	tables, err := r.tables.Resolve(ctx, db)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return listing.Sample(tables, len(r.tables.Configured()), func(t pgsql.Table) (source.Row, error) {
-		row, err := newestRow(ctx, db, t)
-		return row, client.Wrap(err, "read the newest row of %s", t)
-	})
+	return read(tables, func(t pgsql.Table) (listing.Sampled, error) { return openSampled(ctx, db, t) })
 }
 
-// newestRow returns the row with the greatest key, or any row if the table has no key.
-func newestRow(ctx context.Context, db *catalog.Conn, t pgsql.Table) (newest source.Row, _ error) {
+func openSampled(ctx context.Context, db *catalog.Conn, t pgsql.Table) (s listing.Sampled, _ error) {
+	wrap := func(err error) error { return client.Wrap(err, "read the newest row of %s", t) }
 	described, _, err := db.Describe(ctx, t)
 	if err != nil {
-		return source.Row{}, err
+		return s, wrap(err)
 	}
 	_, key, err := db.ColumnsAndKey(ctx, t)
 	if err != nil {
-		return source.Row{}, err
+		return s, wrap(err)
 	}
-	var quotedKey []string
+	s = listing.Sampled{Table: described, From: t.String(), Columns: table.QuotedColumns(described), Quote: pgsql.Quote}
 	for _, c := range key {
-		quotedKey = append(quotedKey, pgsql.Quote(c.Name))
+		s.Key = append(s.Key, c.Name)
 	}
-	query := listing.LastRowQuery(table.QuotedColumns(described), t.String(), quotedKey)
-
-	buf := listing.Buffer{Table: described, Decode: pgoutput.DecodeText, Emit: func(rows []source.Listed) error {
-		newest = rows[0].Row
-		return nil
-	}}
-	err = session.ForEachRow(ctx, db, query, func(row [][]byte) error {
-		return buf.Add(row, source.Tx{ID: "0/0"}, source.Listed{}) // the commit's LSN is unknown
-	})
-	if err != nil {
-		return source.Row{}, err
+	s.Read = func(query string, visit func(source.Row)) error {
+		return wrap(session.ForEachRow(ctx, db, "SELECT "+query, func(values [][]byte) error {
+			rows, err := listing.Rows(described, pgoutput.DecodeText, [][][]byte{values})
+			if err == nil {
+				rows[0].Tx.ID = "0/0" // the commit's LSN is unknown
+				visit(rows[0])
+			}
+			return err
+		}))
 	}
-	err = buf.Flush()
-	return newest, err
+	s.Defaults = func() (map[string]string, error) {
+		defaults := map[string]string{}
+		var name, sql string
+		rows, _ := db.Query(ctx, `SELECT attname, pg_get_expr(adbin, adrelid)
+			FROM pg_attrdef JOIN pg_attribute ON attrelid = adrelid AND attnum = adnum
+			WHERE adrelid = $1::text::regclass`, t.String()) // ForEachRow returns the error
+		_, err := pgx.ForEachRow(rows, []any{&name, &sql}, func() error {
+			defaults[name] = sql
+			return nil
+		})
+		return defaults, wrap(err)
+	}
+	return s, nil
 }
