@@ -29,6 +29,7 @@ import (
 	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/activity"
+	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/internal/server/control"
 	"github.com/outboxd/outboxd/internal/server/metrics"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
@@ -110,6 +111,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		}
 		return checkIDs(ctx, c, saved, log.Named("recovery"))
 	}
+	cfg.AdviseFirstStart = o.firstStart.Advise
 	cfg.AwaitChecks = conn.warnings.await
 	cfg.Hooks = conn.hooks()
 	cfg.Route = recent.Watch(cfg.Route)
@@ -173,7 +175,7 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 		return err
 	}
 
-	shutdown, err := control.Serve(c, conn.version, conn.engine, conn.metrics, conn.activity, conn.log)
+	shutdown, err := control.Serve(c, conn.version, conn.engine, conn.metrics, conn.activity, conn.log, conn.addMarking)
 	if err != nil {
 		return err
 	}
@@ -209,6 +211,13 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 	}
 	conn.log.Info("stopped")
 	return nil
+}
+
+// addMarking adds what the marker has noticed to the instance's status.
+func (conn *Connector) addMarking(in *admin.Instance) {
+	if conn.workers != nil && conn.workers.marker != nil {
+		in.MarkedElsewhere = conn.workers.marker.MarkedElsewhere()
+	}
 }
 
 // Status returns the engine's status.

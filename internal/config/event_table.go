@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -97,6 +98,22 @@ func (c *Config) EventOf(schema, name string) (e *Event, prefix string) {
 		}
 	}
 	return &c.Event, Prefix
+}
+
+// WithEvent returns a copy of c in which all tables have the event settings of one, with some variables changed. values
+// has them by their global names.
+func (c *Config) WithEvent(schema, name string, values map[string]string) (*Config, error) {
+	event, _ := c.EventOf(schema, name)
+	changed := *c
+	changed.Event, changed.TableOverrides = *event, nil
+	for _, v := range eventVariables() {
+		if value, ok := values[v.Name]; ok {
+			if err := v.set(&changed, value); err != nil {
+				return nil, fmt.Errorf("%s %w", v.Name, err)
+			}
+		}
+	}
+	return &changed, nil
 }
 
 // IDLocation returns where a record has its event's id, as header:NAME or json:$.path, or "" if it has none.

@@ -34,7 +34,7 @@ func maintenanceVariables() []Variable {
 			Name:  markDelivered,
 			Unset: "rows are not updated",
 			Description: "SQL assignment to apply to each row after its event is delivered and checkpointed, such as `published_at = now()`. " +
-				"See [Migrating from a polling relay](../migrate/polling-relay.md).",
+				"See [Migrating from a poller](../migrate/polling-relay.md).",
 			kind: kind{"the text after SET in an UPDATE, such as published_at = now()", setMarkDelivered},
 		},
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -35,6 +36,11 @@ func (fakeDatabase) Starts() []source.TableStart { return nil }
 func (fakeDatabase) CurrentRows(context.Context) (map[string]source.RowSet, error) { return nil, nil }
 
 func (fakeDatabase) Newest(context.Context) ([]source.Row, error) { return nil, nil }
+
+func (fakeDatabase) Capabilities() capability.Source {
+	noRows := func(context.Context, func(*source.Table) string) ([]capability.RowSample, error) { return nil, nil }
+	return capability.Source{SampleRows: noRows}
+}
 
 func (fakeDatabase) Check(context.Context) []preflight.Result { return nil }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
 	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
@@ -184,6 +185,10 @@ func (s *setup) begin(ctx context.Context, store components.Store, mode source.S
 	if err := s.checkCarryover(ctx, saved); err != nil {
 		return err
 	}
+
+	starting := *s.c
+	starting.Start = string(mode)
+	check.LogPoller(ctx, &starting, s.connector, s.log)
 
 	hadIntent := found // a checkpoint with a position has returned above
 	if !hadIntent {

@@ -39,6 +39,8 @@ type Config struct {
 	// VerifyServer returns an error if the engine must not continue from a saved checkpoint on the server at which a
 	// stream has just been opened. It is called before any row is read, and may be nil.
 	VerifyServer func(ctx context.Context, saved checkpoint.Checkpoint) error
+	// AdviseFirstStart may add to the advice in an error of Source.Begin. It may be nil.
+	AdviseFirstStart func(error)
 	// AwaitChecks waits briefly for the checks that run beside the startup. It is called when the sink and the stream are
 	// open, before any row is read. It may be nil.
 	AwaitChecks func(context.Context)

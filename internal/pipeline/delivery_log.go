@@ -3,6 +3,7 @@ package pipeline
 import (
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -13,12 +14,17 @@ import (
 // maxLoggedEvents bounds a deliveryLog, which a large transaction would otherwise fill without limit.
 const maxLoggedEvents = 100_000
 
+// freshAge is the age of the oldest row for which EventID.Fresh is set.
+const freshAge = time.Minute
+
 // EventID identifies the row of an event. It retains no part of the event's batch.
 type EventID struct {
 	Table *source.Table
 	ID    []byte
 	// Content tells the row from a later one with the same id, and from itself after an update.
 	Content evidence.Content
+	// Fresh means that the row came from the log soon after its commit, unlike one of a snapshot or a backlog.
+	Fresh bool
 }
 
 // DeliveryReceiver receives the ids of delivered events. Its methods are called from any goroutine. They must not block
@@ -39,12 +45,18 @@ func copyEventIDs(rows []source.Row, messages []sink.Message, hasher *evidence.H
 	}
 	events := make([]EventID, 0, len(rows))
 	text := make([]byte, 0, size)
+	freshSince := time.Now().Add(-freshAge)
 	for i := range rows {
 		if id := messages[i].ID; id != nil {
 			start := len(text)
 			text = append(text, id...)
-			content := hasher.Content(&rows[i])
-			events = append(events, EventID{Table: rows[i].Table, ID: slices.Clip(text[start:]), Content: content})
+			row := &rows[i]
+			events = append(events, EventID{
+				Table:   row.Table,
+				ID:      slices.Clip(text[start:]),
+				Content: hasher.Content(row),
+				Fresh:   !row.Tx.Loose && row.Tx.CommitAt.After(freshSince),
+			})
 		}
 	}
 	return events

@@ -3,6 +3,7 @@ package pipeline
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -197,9 +198,19 @@ func TestDeliveryLog(t *testing.T) {
 func TestEventIDsAreCopies(t *testing.T) {
 	t.Parallel()
 	messages := []sink.Message{{ID: []byte("12")}, {}, {ID: []byte("345")}}
-	events := copyEventIDs(make([]source.Row, 3), messages, evidence.NewHasher(nil))
+	tx := &source.Tx{}
+	events := copyEventIDs([]source.Row{{Tx: tx}, {Tx: tx}, {Tx: tx}}, messages, evidence.NewHasher(nil))
 	clear(messages[0].ID)
 	require.Equal(t, "events", len(events), 2)
 	expect.Equal(t, "first id", string(events[0].ID), "12")
 	expect.Equal(t, "second id", string(events[1].ID), "345")
+}
+
+func TestOnlyRecentRowsOfTheLogAreFresh(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	for tx, want := range map[source.Tx]bool{{CommitAt: now}: true, {CommitAt: now, Loose: true}: false, {CommitAt: now.Add(-time.Hour)}: false} {
+		events := copyEventIDs([]source.Row{{Tx: &tx}}, []sink.Message{{ID: []byte("1")}}, evidence.NewHasher(nil))
+		expect.Equal(t, fmt.Sprint("fresh, for ", tx), events[0].Fresh, want)
+	}
 }

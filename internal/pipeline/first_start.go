@@ -62,6 +62,9 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 	})
 	done()
 	if err != nil {
+		if cfg.AdviseFirstStart != nil {
+			cfg.AdviseFirstStart(err)
+		}
 		// If Begin refused to start, whatever exists on the server is not ours. With the intent in place, the next
 		// start would treat it as its own unfinished work.
 		if savesIntent && fault.As(err) != nil && s.lease.Valid() {

@@ -60,14 +60,22 @@ type table struct {
 	hasher *evidence.Hasher
 }
 
+// marks is the result of table.mark.
+type marks struct {
+	source.MarkResult
+	// converted means that a row with other content was delivered with other column types than the table has, so its
+	// definition may be out of date.
+	converted bool
+	// foundMarked means that a fresh row was marked already.
+	foundMarked bool
+}
+
 // mark marks those of the rows that still have the content that was delivered. A row with other content was either
 // updated, and stays unmarked, or is a new one with an old id, and is queued when its own event has been delivered.
-//
-// converted means that such a row was delivered with other column types than t has, so t may be out of date.
-func (t table) mark(ctx context.Context, rows []row) (result source.MarkResult, converted bool, err error) {
+func (t table) mark(ctx context.Context, rows []row) (result marks, err error) {
 	marker, ok := t.marker.(capability.CheckedMarker)
 	if !ok {
-		return result, false, fmt.Errorf("the rows of %s cannot be examined", t.Table())
+		return result, fmt.Errorf("the rows of %s cannot be examined", t.Table())
 	}
 	ids := make([][]byte, len(rows))
 	delivered := make(map[string][]evidence.Content, len(rows))
@@ -75,19 +83,25 @@ func (t table) mark(ctx context.Context, rows []row) (result source.MarkResult, 
 		ids[i] = r.id
 		delivered[string(r.id)] = append(delivered[string(r.id)], r.content)
 	}
+	unmarkedOrMissing := make(map[string]bool, len(rows))
 	accept := func(id []byte, found *source.Row) bool {
+		unmarkedOrMissing[string(id)] = true
 		now := t.hasher.Content(found)
 		if slices.ContainsFunc(delivered[string(id)], func(c evidence.Content) bool { return !c.Differs(now) }) {
 			return true
 		}
-		converted = converted || slices.ContainsFunc(delivered[string(id)], now.Converted)
+		result.converted = result.converted || slices.ContainsFunc(delivered[string(id)], now.Converted)
 		return false
 	}
 	err = t.Do(ctx, func(ctx context.Context) (err error) {
-		result, err = marker.MarkIf(ctx, ids, accept)
+		result.MarkResult, err = marker.MarkIf(ctx, ids, accept)
 		return err
 	})
-	return result, converted, err
+	for _, id := range slices.Concat(result.Locked, result.Missing) {
+		unmarkedOrMissing[string(id)] = true
+	}
+	result.foundMarked = slices.ContainsFunc(rows, func(r row) bool { return r.fresh && !unmarkedOrMissing[string(r.id)] })
+	return result, err
 }
 
 // contents returns the content of each candidate by its Key, unless the row has changed since it was listed.

@@ -30,6 +30,7 @@ const (
 type row struct {
 	id      []byte
 	content evidence.Content
+	fresh   bool // as in pipeline.EventID, until its first UPDATE; no instance can have marked it yet
 }
 
 // batch is the rows for one UPDATE.
@@ -103,7 +104,7 @@ func (q *queue) offer(events []pipeline.EventID) {
 		if i == 0 || e.Table != events[i-1].Table {
 			name = e.Table.String()
 		}
-		q.addLocked(name, row{id: e.ID, content: e.Content})
+		q.addLocked(name, row{id: e.ID, content: e.Content, fresh: e.Fresh})
 	}
 	signal(q.added)
 }

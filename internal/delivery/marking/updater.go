@@ -180,10 +180,9 @@ func (u *updater) attempt(ctx context.Context, b *batch) bool {
 
 // outcome is the result of one try at a batch.
 type outcome struct {
-	source.MarkResult
+	marks
 	err         error
 	prepared    bool // the UPDATE was tried
-	converted   bool // see table.mark
 	unfitTenant bool // the table is a tenant that cannot be prepared without an operator
 }
 
@@ -196,7 +195,13 @@ func (u *updater) try(ctx context.Context, b *batch) (o outcome) {
 		return outcome{err: err, unfitTenant: unfit && u.worker.cfg.isTenant(b.table)}
 	}
 	o.prepared = true
-	o.MarkResult, o.converted, o.err = t.mark(ctx, b.rows)
+	o.marks, o.err = t.mark(ctx, b.rows)
+	if o.err == nil && o.foundMarked {
+		u.worker.rival.sighted(b.table, time.Now())
+	}
+	for i := range b.rows { // even after an error, the UPDATE may have been committed
+		b.rows[i].fresh = false
+	}
 	return o
 }
 

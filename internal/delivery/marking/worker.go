@@ -65,13 +65,14 @@ type Stats struct {
 type Worker struct {
 	cfg            Config
 	queue          *queue
+	rival          rival
 	marked, errors atomic.Uint64
 }
 
 var _ pipeline.DeliveryReceiver = (*Worker)(nil)
 
 // New returns a Worker. It does not connect.
-func New(cfg Config) *Worker { return &Worker{cfg: cfg, queue: newQueue()} }
+func New(cfg Config) *Worker { return &Worker{cfg: cfg, queue: newQueue(), rival: rival{log: cfg.Log}} }
 
 // Delivered implements pipeline.DeliveryReceiver.
 func (w *Worker) Delivered(events []pipeline.EventID) { w.queue.offer(events) }
@@ -84,6 +85,10 @@ func (w *Worker) Stats() Stats {
 	backlog, catchingUp := w.queue.state()
 	return Stats{Marked: w.marked.Load(), Errors: w.errors.Load(), Backlog: backlog, CatchingUp: catchingUp}
 }
+
+// MarkedElsewhere returns the last time at which a new row was found marked, if that has kept happening for minutes and
+// has not ended long ago. Otherwise it returns zero.
+func (w *Worker) MarkedElsewhere() time.Time { return w.rival.lastSeen(time.Now()) }
 
 // Validate returns a fault if the assignment is invalid for a table. Any other obstacle, such as an unreachable server
 // or a missing privilege, must not prevent publishing: it makes the result inconclusive, and Run reports it.

@@ -136,7 +136,7 @@ type fakeMarker struct {
 	r *rig
 }
 
-func (m fakeMarker) MarkIf(_ context.Context, ids [][]byte, _ func([]byte, *source.Row) bool) (result source.MarkResult, _ error) {
+func (m fakeMarker) MarkIf(_ context.Context, ids [][]byte, accept func([]byte, *source.Row) bool) (result source.MarkResult, _ error) {
 	time.Sleep(time.Millisecond)
 	r := m.r
 	r.mu.Lock()
@@ -159,6 +159,7 @@ func (m fakeMarker) MarkIf(_ context.Context, ids [][]byte, _ func([]byte, *sour
 		case row.locked:
 			result.Locked = append(result.Locked, id)
 		case !row.marked:
+			accept(id, &source.Row{Table: outbox})
 			row.marked = true
 			result.Marked++
 		}
@@ -203,7 +204,7 @@ func (r *rig) release() {
 func (r *rig) insert(n int, row fakeRow) (events []pipeline.EventID) {
 	r.set(func() {
 		for range n {
-			events = append(events, pipeline.EventID{Table: outbox, ID: fmt.Append(nil, len(r.rows))})
+			events = append(events, pipeline.EventID{Table: outbox, ID: fmt.Append(nil, len(r.rows)), Fresh: true})
 			r.rows = append(r.rows, row)
 		}
 	})
@@ -472,5 +473,46 @@ func TestValidateRefusesOnlyAnInvalidAssignment(t *testing.T) {
 			}
 			expect.Equal(t, fmt.Sprintf("%+v: conclusive", c), conclusive, c.conclusive)
 		}
+	})
+}
+
+// keepDelivering delivers a row each second.
+func (r *rig) keepDelivering(row fakeRow, during time.Duration) {
+	for range during / time.Second {
+		r.deliver(1, row)
+		time.Sleep(time.Second)
+	}
+}
+
+func TestWarnsOfAPollerThatMarksNewRows(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.start()
+		r.keepDelivering(fakeRow{marked: true}, time.Minute)
+		expect.Equal(t, "warnings after a minute", r.warnings(), 0)
+		r.keepDelivering(fakeRow{marked: true}, time.Hour)
+		expect.Equal(t, "warnings after an hour", r.warnings(), 1)
+		expect.Equal(t, "reported", r.worker.MarkedElsewhere().IsZero(), false)
+
+		r.keepDelivering(fakeRow{}, rivalMemory+time.Minute)
+		expect.Equal(t, "reported after the poller has stopped", r.worker.MarkedElsewhere().IsZero(), true)
+		r.keepDelivering(fakeRow{marked: true}, 3*time.Minute)
+		expect.Equal(t, "warnings after it has started again", r.warnings(), 2)
+	})
+}
+
+func TestOwnAndOldMarksAreNoPoller(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.start()
+		for range 20 {
+			republished := r.insert(1, fakeRow{marked: true})
+			republished[0].Fresh = false
+			r.worker.Delivered(republished)
+			r.deliver(1, fakeRow{invisible: true})
+			r.deliver(1, fakeRow{locked: true})
+			r.deliver(1, fakeRow{})
+			r.worker.Missed()
+			time.Sleep(time.Minute)
+		}
+		expect.Equal(t, "warnings", r.warnings(), 0)
 	})
 }

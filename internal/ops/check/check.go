@@ -19,6 +19,8 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
@@ -61,10 +63,14 @@ func Run(ctx context.Context, c *config.Config, showPayload bool, log *zap.Logge
 	// What the remaining checks need from the database.
 	stored := checkStore(ctx, c, servers.store(), servers.traces, workingDB)
 	var newest newestRows
+	var samples []capability.RowSample
 	var holder holderLabels
 	if workingDB != nil {
 		results.add(checkKeptRows(ctx, components.Maintenance{Config: c, Log: log, Source: db}, store, servers.store().saved)...)
 		newest.rows, newest.err = db.Newest(ctx)
+		if len(newest.rows) > 0 {
+			samples = sampleRows(ctx, c, db, servers.store())
+		}
 		if servers.kafkaWorks() {
 			holder, _ = readHolderLabels(ctx, c, db) // other checks report an unreachable database
 		}
@@ -81,15 +87,24 @@ func Run(ctx context.Context, c *config.Config, showPayload bool, log *zap.Logge
 
 	// The events. None of these results is a failure that would make checkRecovery pointless, so it runs meanwhile.
 	records := startIf(steps, workingDB != nil, func() []preflight.Result {
-		return previews(ctx, c, newest, servers.checkTopic, showPayload)
+		return append(previews(ctx, c, newest, servers.checkTopic, showPayload), tryRecentRows(ctx, c, samples, servers.checkTopic)...)
 	})
-	existing := startIf(steps, servers.kafkaWorks(), func() []preflight.Result { return checkExistingRecords(ctx, c, newest.rows) })
+	existing := startIf(steps, servers.kafkaWorks(), func() []preflight.Result {
+		return checkExistingRecords(ctx, c, slices.Concat(newest.rows, recentRows(samples)))
+	})
+	polled := ahead.Start(steps, func() poller.Report {
+		if !servers.kafkaWorks() {
+			return poller.Report{}
+		}
+		return findPoller(ctx, c, samples, showPayload)
+	})
 	changedTopics := ahead.Start(steps, func() []preflight.Result { return checkChangedTopics(ctx, c, holder, servers.loaded) })
 	var forecast []preflight.Result
 	if c.Sink == "kafka" && !results.anyFailed() {
 		forecast = checkRecovery(unlimited, c, results)
 	}
 	results.add(slices.Concat(existing(), changedTopics(), forecast, records())...)
+	results.addPoller(polled())
 
 	if c.HasPatterns() { // a pattern may match thousands of tables, so only the first results of each kind are kept
 		return condense(results.shown(), len(c.Tables)), nil

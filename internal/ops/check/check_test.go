@@ -26,7 +26,7 @@ import (
 
 func TestMappingResult(t *testing.T) {
 	t.Parallel()
-	r := mappingResult(transform.Mapping{Table: "public.o", ID: "id", Payload: "p", Topic: "t", Warning: "no key"}, []string{"a", "b"})
+	r := mappingResult(transform.Mapping{Table: "public.o", ID: "id", Payload: "p", Topic: "t", Warning: "no key"}, []string{"a", "b"}, nil)
 	expect.Equal(t, "status", r.Status, preflight.Warn)
 	expect.Equal(t, "finding", r.Found, `public.o: id "id", key "id", value "p", topic t, headers none; not published: a, b`)
 	expect.Equal(t, "number of fixes", len(r.Fix), 1)

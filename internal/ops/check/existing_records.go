@@ -25,7 +25,7 @@ const (
 	maxExaminedTopics  = 50 // including those that turn out to be empty
 )
 
-// checkExistingRecords is compareExistingRecords for Run. rows are the newest of each table, as far as they are known.
+// checkExistingRecords is compareExistingRecords for Run. rows are the newest of the tables, as far as they are known.
 func checkExistingRecords(ctx context.Context, c *config.Config, rows []source.Row) []preflight.Result {
 	ctx, cancel := context.WithTimeout(ctx, sampleCheckTimeout)
 	defer cancel()

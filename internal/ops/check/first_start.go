@@ -11,6 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -22,13 +24,14 @@ const (
 	sampleStartTimeout = 3 * time.Second
 )
 
-// FirstStartLog logs what is hard to change once a connector has published: which columns it leaves out, and whether
-// its partitioner and codec fit the records that the topics already have.
+// FirstStartLog logs what is hard to change once a connector has published: which columns it leaves out, whether
+// its partitioner and codec fit the records that the topics already have, and whether it fits the table's poller.
 type FirstStartLog struct {
 	Config *config.Config
 
 	mu        sync.Mutex
 	validated []*source.Table
+	poller    poller.Report
 }
 
 // Validated notes a table that the connector's source has validated, which spares Log a connection. It may be called
@@ -47,7 +50,7 @@ func (f *FirstStartLog) Validated(t *source.Table) {
 }
 
 // Log is called by a first start before it publishes any record.
-func (f *FirstStartLog) Log(ctx context.Context, db source.Sampler, log *zap.Logger) {
+func (f *FirstStartLog) Log(ctx context.Context, db components.Database, log *zap.Logger) {
 	tables, err := f.tables(ctx)
 	if err != nil {
 		log.Debug("cannot list the columns that are not published", zap.Error(err))
@@ -56,6 +59,40 @@ func (f *FirstStartLog) Log(ctx context.Context, db source.Sampler, log *zap.Log
 	if f.Config.Sink == "kafka" {
 		logExistingRecords(ctx, f.Config, db, log.Named("kafka"))
 	}
+	if slices.ContainsFunc(tables, func(t *source.Table) bool { return poller.MayHave(f.Config, t) }) {
+		found := LogPoller(ctx, f.Config, db, log)
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.poller = found
+	}
+}
+
+// Advise adds what Log has found about a poller to the error of a first start that refuses the existing rows.
+func (f *FirstStartLog) Advise(err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.poller.Advise(err)
+}
+
+// LogPoller logs the warnings about a poller before a first position is created, and returns all that it has found.
+func LogPoller(ctx context.Context, c *config.Config, db components.Database, log *zap.Logger) poller.Report {
+	if c.Start == "resume" {
+		return poller.Report{}
+	}
+	timeout := pollerTimeout
+	if c.StartTimeout > 0 {
+		timeout = min(timeout, c.StartTimeout/4)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	samples, _ := db.Capabilities().SampleRows(ctx, poller.SortBy(c)) // publishing needs no SELECT privilege
+	found := findPoller(ctx, c, samples, false)
+	for _, r := range found.Results() {
+		if !passed(r) {
+			finding.Log(log, r)
+		}
+	}
+	return found
 }
 
 // tables returns the definitions of the outbox tables.
@@ -97,7 +134,11 @@ func logUnusedColumns(c *config.Config, tables []*source.Table, log *zap.Logger)
 			continue
 		}
 		logged[list] = true
-		log.Info("some columns are not published", zap.Stringer("table", t), zap.Strings("columns", unused))
+		fields := []zap.Field{zap.Stringer("table", t), zap.Strings("columns", unused)}
+		if hints := components.ColumnHints(c, t); len(hints) > 0 {
+			fields = append(fields, zap.String("hint", strings.Join(hints, " ")))
+		}
+		log.Info("some columns are not published", fields...)
 	}
 }
 

@@ -83,13 +83,13 @@ func newCheckedSource(c *config.Config, report func(preflight.Result), log *zap.
 		if err := validateMapping(t); err != nil {
 			return err
 		}
-		report(mappingResult(mapping, components.UnusedColumns(c, t)))
+		report(mappingResult(mapping, components.UnusedColumns(c, t), components.ColumnHints(c, t)))
 		return nil
 	}
 	return components.NewSource(c, c.Source.Login, validate, log)
 }
 
-func mappingResult(m transform.Mapping, unused []string) preflight.Result {
+func mappingResult(m transform.Mapping, unused, hints []string) preflight.Result {
 	r := finding.OK("table.mapping", fmt.Sprintf("%s: id %q, key %q, value %q, topic %s, headers %s",
 		m.Table, m.ID, cmp.Or(m.AggregateID, m.ID), m.Payload, m.Topic, cmp.Or(strings.Join(m.Headers, ","), "none")))
 	if m.Filter != "" {
@@ -101,6 +101,9 @@ func mappingResult(m transform.Mapping, unused []string) preflight.Result {
 	if m.Warning != "" {
 		r.Status = preflight.Warn
 		finding.Advise(&r, advice.Do("%s", m.Warning))
+	}
+	for _, hint := range hints {
+		finding.Advise(&r, advice.Do("%s", hint))
 	}
 	return r
 }

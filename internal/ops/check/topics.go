@@ -213,7 +213,7 @@ func (t *eventTopics) addRows(c *config.Config, rows []source.Row) {
 		if !router.Selects(&row) {
 			continue
 		}
-		if messages, err := router.Route([]source.Row{committedAt(row, time.Now())}, nil); err == nil {
+		if messages, err := router.Route([]source.Row{committedAt(row, time.Now())}, nil); err == nil && !slices.Contains(t.own, messages[0].Topic) {
 			t.own = append(t.own, messages[0].Topic)
 		}
 	}

@@ -26,6 +26,8 @@ type Instance struct {
 	Positions     Positions        // with their text for people, which the engine cannot produce
 	Snapshot      *source.Snapshot // nil unless the initial snapshot is in progress
 	StoppedAtSize int              // the bytes of key, value and headers of the event in StoppedAt; 0 if unknown
+	// MarkedElsewhere is when a new row was last found marked by another program, or zero unless that keeps happening.
+	MarkedElsewhere time.Time
 
 	KafkaOutage   *Outage              // nil unless no broker responds
 	FetchThrottle *capability.Throttle // nil unless reading the checkpoint or the dead letters waits for a quota

@@ -20,7 +20,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Serve starts the HTTP server, unless OUTBOXD_HTTP_ADDR is off.
+// Serve starts the HTTP server, unless OUTBOXD_HTTP_ADDR is off. Each of additions completes the instance's status.
 func Serve(
 	c *config.Config,
 	version string,
@@ -28,6 +28,7 @@ func Serve(
 	m *metrics.Metrics,
 	recent *activity.Recorder,
 	log *zap.Logger,
+	additions ...func(*admin.Instance),
 ) (shutdown func(), err error) {
 	if c.HTTPAddr == "" {
 		return func() {}, nil
@@ -36,7 +37,14 @@ func Serve(
 	log = log.Named("http")
 	cfg := serverConfig(c, version, e, m.Handler(), recent, log)
 	brokers, stopWatching := watchBrokers(c, e.Status)
-	cfg.Instance = brokers.addTo(cfg.Instance)
+	observed := brokers.addTo(cfg.Instance)
+	cfg.Instance = func() admin.Instance {
+		in := observed()
+		for _, add := range additions {
+			add(&in)
+		}
+		return in
+	}
 	s := admin.New(cfg)
 	addr, err := s.Start(c.HTTPAddr)
 	if err != nil {

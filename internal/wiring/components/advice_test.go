@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -239,4 +241,25 @@ func mappingWarning(t *testing.T, table, env string) (warning string) {
 		t.Fatal(err)
 	}
 	return warning
+}
+
+func TestHintsFollowTheFormOfAName(t *testing.T) {
+	t.Parallel()
+	for column, want := range map[string]string{
+		"record_type":        `To use column "record_type" as the event type, set OUTBOXD_COLUMN_EVENT_TYPE=record_type.`,
+		"PayloadType":        `To use column "PayloadType" as the event type, set OUTBOXD_COLUMN_EVENT_TYPE=PayloadType.`,
+		"routing_key":        `To use column "routing_key" as the key, set OUTBOXD_COLUMN_AGGREGATE_ID=routing_key.`,
+		"tracingspancontext": `To send column "tracingspancontext" as the trace context, set OUTBOXD_COLUMN_TRACE=tracingspancontext and OUTBOXD_HEADERS=id,traceparent.`,
+		"retry_count":        "",
+	} {
+		table := &source.Table{Schema: "public", Name: "outbox", Columns: []source.Column{{Name: "id"}, {Name: "payload"}, {Name: column}}}
+		hints := strings.Join(ColumnHints(configtest.Load(t), table), " ")
+		expect.Equal(t, column, hints, want)
+
+		validate, err := TableValidator(configtest.Load(t), func(m transform.Mapping) { expect.Lacks(t, "warning", m.Warning, "not published") })
+		expect.Equal(t, column+": error", errors.Join(err, validate(table)), nil)
+
+		applied := configtest.Load(t, regexp.MustCompile(`OUTBOXD_\w+=[\w,]+`).FindAllString(hints, -1)...)
+		expect.Equal(t, column+" is unused with the hint's settings", slices.Contains(UnusedColumns(applied, table), column), want == "")
+	}
 }

@@ -2,12 +2,14 @@ package components
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/preset"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
 )
@@ -20,6 +22,8 @@ type likelyRole struct {
 	names   []string // in lower case and without underscores, the most specific first
 	// besideData are names that are too general, unless the payload's column is "data".
 	besideData []string
+	// form matches the other names that may mean it, in the same spelling; see ColumnHints.
+	form *regexp.Regexp
 	// isOpen reports whether the role is still vacant: neither a setting nor a default has given it a column.
 	isOpen func(e *config.Event, m *transform.Mapping) bool
 }
@@ -30,6 +34,7 @@ func likelyRoles(c *config.Config, prefix string) []likelyRole {
 		{
 			purpose: "as the topic",
 			setting: "TOPIC='{column:%s}'",
+			form:    regexp.MustCompile(`(topic|destination|channel|queue)(name)?$`),
 			names:   []string{"topic", "topicname", "kafkatopic", "destinationtopic", "targettopic", "destination"},
 			isOpen: func(e *config.Event, _ *transform.Mapping) bool {
 				return e.Topic == "outbox.event.{aggregate_type}" && e.Route.Regex == ""
@@ -38,6 +43,7 @@ func likelyRoles(c *config.Config, prefix string) []likelyRole {
 		{
 			purpose: "as the key",
 			setting: "COLUMN_AGGREGATE_ID=%s",
+			form:    regexp.MustCompile(`key$`),
 			names: []string{
 				"partitionkey", "messagekey", "kafkakey", "eventkey", "orderingkey", "key",
 				"aggregateidentifier", "entityid",
@@ -51,6 +57,7 @@ func likelyRoles(c *config.Config, prefix string) []likelyRole {
 			setting:    "COLUMN_EVENT_TYPE=%s",
 			names:      []string{"eventname", "eventkind", "messagetype", "messagekind", "messagename", "typename", "commandtype", "commandname"},
 			besideData: []string{"name"},
+			form:       regexp.MustCompile(`(type|kind|class)(name)?$`),
 			isOpen: func(e *config.Event, m *transform.Mapping) bool {
 				return e.Columns.EventType == "" && m.EventType == ""
 			},
@@ -58,6 +65,7 @@ func likelyRoles(c *config.Config, prefix string) []likelyRole {
 		{
 			purpose: "for headers, if it holds them as JSON",
 			setting: "COLUMN_HEADERS=%s",
+			form:    regexp.MustCompile(`(headers|metadata)(json)?$`),
 			names:   []string{"headers", "kafkaheaders", "messageheaders", "eventheaders", "metadata"},
 			isOpen: func(e *config.Event, _ *transform.Mapping) bool {
 				// A config.Event does not tell "none" from an unset variable.
@@ -159,4 +167,52 @@ func columnNamed(t *source.Table, names []string) string {
 		}
 	}
 	return ""
+}
+
+// ColumnHints returns a sentence for each unused column of t whose name ends like that of a part which its records
+// lack, as record_type does. Such a name says less than those that suggestColumns knows, so it causes no warning.
+func ColumnHints(c *config.Config, t *source.Table) (hints []string) {
+	event, prefix := c.EventOf(t.Schema, t.Name)
+	router, err := NewRouter(c)
+	if err != nil || event.Preset != "" {
+		return nil
+	}
+	mapping, err := router.Describe(t)
+	if err != nil {
+		return nil
+	}
+	roles := slices.DeleteFunc(likelyRoles(c, prefix), func(role likelyRole) bool {
+		isSuggested := columnNamed(t, role.names) != ""
+		return isSuggested || !role.isOpen(event, &mapping)
+	})
+	for _, column := range UnusedColumns(c, t) {
+		name := creation.Fold(column)
+		if i := slices.IndexFunc(roles, func(role likelyRole) bool { return role.form.MatchString(name) }); i >= 0 {
+			setting := prefix + fmt.Sprintf(roles[i].setting, column)
+			hints = append(hints, fmt.Sprintf("To use column %q %s, set %s.", column, roles[i].purpose, setting))
+		} else if traceForm.MatchString(name) && name != "traceparent" && t.Columns[t.Column(column)].Kind != source.JSON {
+			headers := strings.Join(append(headerEntries(event, &mapping), "traceparent"), ",")
+			hints = append(hints, fmt.Sprintf("To send column %q as the trace context, set %[2]sCOLUMN_TRACE=%[3]s and %[2]sHEADERS=%[4]s.",
+				column, prefix, cmdline.ShellWord(column), cmdline.ShellWord(headers)))
+		}
+	}
+	return hints
+}
+
+var traceForm = regexp.MustCompile(`(trac(e|ing)|span)(context|parent)$`)
+
+// headerEntries returns the entries of OUTBOXD_HEADERS that are in effect for a table.
+func headerEntries(e *config.Event, m *transform.Mapping) (entries []string) {
+	headers := e.Headers
+	if len(headers) == 0 {
+		headers = []config.Header{{Name: "id", Alias: "id"}, {Name: "eventType", Alias: "eventType"}, {Name: "aggregateType", Alias: "aggregateType"}}
+	}
+	for _, h := range headers {
+		// The default list omits the headers whose columns are missing, and any other list must.
+		lacksColumn := strings.HasSuffix(h.Name, "Type") && !slices.Contains(m.Headers, h.Alias)
+		if h.Name != config.None && !lacksColumn {
+			entries = append(entries, strings.TrimSuffix(h.Name+":"+h.Alias, ":"+h.Name))
+		}
+	}
+	return entries
 }

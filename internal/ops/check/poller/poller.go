@@ -1,0 +1,202 @@
+// Package poller prepares the switch from a poller: a program that sends the outbox table's rows to Kafka, and then
+// marks them as sent. Before a first start, it answers two questions:
+//
+//   - Which rows has the poller sent? A snapshot would otherwise publish its whole history again.
+//   - Would consumers get the same records from outboxd?
+//
+// Both answers rest on pairs of a recent row and the record that the poller made of it. A column's name only makes it a
+// candidate for the mark, because a wrong guess would leave events out. A setting is printed only if outboxd's own router
+// has then produced the poller's records. The package only reads, and shows no payload unless it is asked to.
+package poller
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	markCheck   = "table.mark"
+	recordCheck = "record.preview"
+	page        = "migrate/polling-relay.md"
+)
+
+// TailReader visits the last records of those of the topics that exist. A record is valid only until visit returns.
+type TailReader func(ctx context.Context, topics []string, visit func(*kafkaconn.Record) error) error
+
+// Report is what Examine has found. It is empty if no table has a poller.
+type Report struct {
+	// Start is about the settings of the first start. It is nil if they need no change.
+	Start *preflight.Result
+	// Records compares the poller's records with outboxd's.
+	Records []preflight.Result
+}
+
+// Results returns all of the report.
+func (r Report) Results() []preflight.Result {
+	if r.Start == nil {
+		return r.Records
+	}
+	return append([]preflight.Result{*r.Start}, r.Records...)
+}
+
+// Advise puts the settings in front of the fix of a first start that refuses a table's existing rows, and reports
+// whether err is such a refusal.
+func (r Report) Advise(err error) bool {
+	if r.Start == nil || !fault.Is(err, fault.CodeStartChoice) {
+		return false
+	}
+	refusal := fault.As(err)
+	message.SetFix(refusal, advice.Do("%s", message.Sentence(r.Start.Found)), finding.Fix(*r.Start).Fix(),
+		advice.Do("If the table has no poller:"), message.Fix(refusal))
+	return true
+}
+
+// MayHave reports whether a column of t is named like a poller's mark.
+func MayHave(c *config.Config, t *source.Table) bool { return len(markColumns(c, t)) > 0 }
+
+// SortBy returns the argument of capability.SampleRows. Only a poller's table needs its newest rows, since only their
+// records are near the end of the topics.
+func SortBy(c *config.Config) func(*source.Table) string {
+	return func(t *source.Table) string {
+		if !MayHave(c, t) {
+			return ""
+		}
+		return creationColumn(c, t)
+	}
+}
+
+func creationColumn(c *config.Config, t *source.Table) string {
+	event, _ := c.EventOf(t.Schema, t.Name)
+	name, _ := creation.Column(t, event.Columns.Timestamp)
+	return name
+}
+
+// Examine looks for a poller in the samples of a connector that has yet to make its first start.
+func Examine(ctx context.Context, c *config.Config, samples []capability.RowSample, read TailReader, showPayload bool) (report Report) {
+	var tables []polled
+	for _, s := range samples {
+		marks := candidates(c, s)
+		if len(marks) == 0 {
+			continue
+		}
+		events := eventsOf(c, s)
+		err := findRecords(ctx, events, read)
+		t := polled{table: s.Table(), events: events, verdict: weigh(marks, events), readErr: err}
+		if len(t.confirmed)+len(t.possible) == 0 {
+			continue
+		}
+		tables = append(tables, t)
+		if pairs := distinctPairs(events); len(pairs) > 0 && !c.UsesRegistry() {
+			report.Records = append(report.Records, compare(c, pairs, marks, showPayload)...)
+		}
+	}
+	if len(tables) > 0 && c.Snapshot.Where == "" {
+		report.Start = new(startResult(c, tables, len(samples)))
+	}
+	return report
+}
+
+// polled is a table that has a poller, or may have one.
+type polled struct {
+	table  *source.Table
+	events []*event
+	verdict
+	readErr error // why the topics could not be read
+}
+
+// startResult warns of what the first start would do with the rows of tables, which are some of all that were sampled.
+func startResult(c *config.Config, tables []polled, sampled int) preflight.Result {
+	t := tables[0]
+	if i := slices.IndexFunc(tables, func(t polled) bool { return len(t.confirmed) == 0 }); i >= 0 {
+		return unconfirmedResult(c, tables[i])
+	}
+	found := fmt.Sprintf("a poller marks the sent rows of %s: those with %s are in the topics%s",
+		t.table, t.confirmed[0], startRisk(c))
+	where, assignment := t.settings(c.Source.MySQL())
+	differs := func(other polled) bool {
+		otherWhere, otherAssignment := other.settings(c.Source.MySQL())
+		return otherWhere != where || otherAssignment != assignment
+	}
+	if len(tables) < sampled || slices.ContainsFunc(tables, differs) {
+		return finding.Warn(markCheck, found,
+			advice.Do("The tables are not marked alike, so give each a connector of its own."), seePage(""))
+	}
+
+	var settings []setting
+	if c.Start != "snapshot" {
+		settings = append(settings, setting{"START", "snapshot"})
+	}
+	settings = append(settings, setting{"SNAPSHOT_WHERE", where})
+	if c.Maintenance.MarkDelivered == "" {
+		settings = append(settings, setting{"MARK_DELIVERED", assignment})
+	}
+	r := finding.Warn(markCheck, found,
+		advice.Run("To publish only the other rows and go on marking, set:", lines(config.Prefix, settings)...))
+	if others := t.confirmed[0].otherValues(t.events); len(others) > 0 {
+		finding.Advise(&r, advice.Do("That publishes the rows with any other value, of which the recent ones have %s.", strings.Join(others, ", ")))
+	}
+	finding.Advise(&r, advice.Do("Stop the poller before you start outboxd; see %s", cmdline.Manual(page)))
+	return r
+}
+
+// unconfirmedResult names a column that may be the mark, and says why no settings are printed.
+func unconfirmedResult(c *config.Config, t polled) preflight.Result {
+	m := t.possible[0]
+	r := finding.Warn(markCheck, fmt.Sprintf("column %q of %s may mark the rows that a poller has sent%s", m.column.Name, t.table, startRisk(c)))
+	switch {
+	case fault.As(t.readErr) != nil:
+		finding.Advise(&r, advice.Do("check prints the settings once it may read the topics."), message.Fix(fault.As(t.readErr)))
+	case t.readErr != nil:
+		finding.Advise(&r, advice.Do("check prints the settings once it can read the topics, so run it again."))
+	case !slices.ContainsFunc(t.events, m.isOn):
+		finding.Advise(&r, advice.Do("No recent row is marked. check prints the settings once the poller has caught up."))
+	case m.assignable() && !m.allFound(t.events):
+		finding.Advise(&r, advice.Do("check prints the settings once it finds the marked rows' records, so set OUTBOXD_TOPIC to the poller's topics."))
+	}
+	finding.Advise(&r, advice.Do("To write the settings yourself, see %s", cmdline.Manual(page)),
+		advice.Do("If the column is the application's own data, change nothing."))
+	return r
+}
+
+// startRisk completes a sentence with what OUTBOXD_START would do.
+func startRisk(c *config.Config) string {
+	switch c.Start {
+	case "snapshot":
+		return ", and the first start would publish them again"
+	case "now":
+		return ", and the first start would leave out the unsent ones too"
+	}
+	return ""
+}
+
+func seePage(section string) advice.Advice { return advice.Do("See %s", cmdline.Manual(page+section)) }
+
+// setting is a variable, without its prefix, and its value.
+type setting struct{ name, value string }
+
+// lines returns the settings in a form that an env file and a shell read alike. An env file has no escapes, so a value
+// with a single quote must have nothing that is special between double quotes.
+func lines(prefix string, settings []setting) (all []string) {
+	for _, s := range settings {
+		value := cmdline.ShellWord(s.value)
+		if strings.Contains(s.value, "'") {
+			value = `"` + s.value + `"`
+		}
+		all = append(all, prefix+s.name+"="+value)
+	}
+	return all
+}

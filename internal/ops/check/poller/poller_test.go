@@ -1,0 +1,266 @@
+package poller
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	rows, sentRows = 60, 57 // the ids begin at 1
+	null           = "NULL"
+	created        = "2027-01-01 10:00:00"
+	later          = "2027-01-01 10:00:01"
+)
+
+// column is a column of a fake table, with its value in each row.
+type column struct {
+	source.Column
+	initial string // its default
+	value   func(id int) string
+}
+
+func byState(name, sqlType string, kind source.Kind, sent, unsent string) column {
+	return column{Column: source.Column{Name: name, Type: sqlType, Kind: kind, NotNull: unsent != null}, value: func(id int) string {
+		if id <= sentRows {
+			return sent
+		}
+		return unsent
+	}}
+}
+
+func (c column) withDefault(sql string) column {
+	c.initial = sql
+	return c
+}
+
+// except gives some rows another value.
+func (c column) except(value string, selects func(id int) bool) column {
+	usual := c.value
+	c.value = func(id int) string {
+		if selects(id) {
+			return value
+		}
+		return usual(id)
+	}
+	return c
+}
+
+func sentAt(name string) column             { return byState(name, "timestamp", source.Time, later, null) }
+func text(name, sent, unsent string) column { return byState(name, "text", source.Text, sent, unsent) }
+func number(name, sent, unsent string) column {
+	return byState(name, "int4", source.Number, sent, unsent)
+}
+
+func order(id int) string   { return strconv.Itoa(1000 + id/2) }
+func payload(id int) string { return fmt.Sprintf(`{"secret": "s%d", "order_id": %s}`, id, order(id)) }
+
+// team is a table, and the topic that its poller writes.
+type team struct {
+	env     []string
+	columns []column
+	payload func(id int) string
+	inTopic func(id int) bool // by default, the first sentRows
+	record  func(id int, r *kafkaconn.Record)
+}
+
+func (tm team) examine(t *testing.T, showPayload bool, env ...string) Report {
+	t.Helper()
+	if tm.payload == nil {
+		tm.payload = payload
+	}
+	columns := append([]column{
+		{Column: source.Column{Name: "id", Type: "int8", Kind: source.Number}, value: strconv.Itoa},
+		{Column: source.Column{Name: "aggregate_id", Type: "text"}, value: order},
+		{Column: source.Column{Name: "payload", Type: "jsonb", Kind: source.JSON}, value: tm.payload},
+		text("aggregate_type", "order", "order"), text("event_type", "Placed", "Placed"), number("attempts", "1", "1"),
+		byState("created_at", "timestamp", source.Time, created, created),
+	}, tm.columns...)
+	table := &source.Table{Schema: "public", Name: "outbox"}
+	sample := capability.RowSample{Defaults: map[string]string{}}
+	for _, c := range columns {
+		table.Columns = append(table.Columns, c.Column)
+		sample.Defaults[c.Name] = c.initial
+	}
+	for id := rows; id > 0; id-- {
+		row := source.Row{Table: table, Tx: &source.Tx{}}
+		for _, c := range columns {
+			value := source.Value{State: source.Present, Data: []byte(c.value(id))}
+			if c.value(id) == null {
+				value = source.Value{State: source.Null}
+			}
+			row.Values = append(row.Values, value)
+		}
+		sample.Recent = append(sample.Recent, row)
+	}
+	read := func(_ context.Context, _ []string, visit func(*kafkaconn.Record) error) error {
+		for id := 1; id <= rows; id++ {
+			if (tm.inTopic == nil && id > sentRows) || (tm.inTopic != nil && !tm.inTopic(id)) {
+				continue
+			}
+			r := &kafkaconn.Record{Topic: "events", Key: []byte(order(id)), Value: []byte(strings.ReplaceAll(tm.payload(id), " ", ""))}
+			if tm.record != nil {
+				tm.record(id, r)
+			}
+			if err := visit(r); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	c := configtest.Load(t, slices.Concat([]string{"OUTBOXD_TOPIC=events", "OUTBOXD_START=snapshot"}, tm.env, env)...)
+	return Examine(t.Context(), c, []capability.RowSample{sample}, read, showPayload)
+}
+
+// printed returns the settings in some results, as an env file reads them.
+func printed(t *testing.T, results ...preflight.Result) []string {
+	t.Helper()
+	var file []string
+	for _, r := range results {
+		file = append(file, finding.Fix(r).Commands()...)
+	}
+	settings, _, err := config.ParseEnvFile(strings.NewReader(strings.Join(file, "\n")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return settings
+}
+
+func TestRecognizesTheMark(t *testing.T) {
+	t.Parallel()
+	const silent, named = "silent", "only named"
+	everyFifth := func(id int) bool { return id%5 == 0 }
+	all := func(int) bool { return true }
+	mysql := []string{"OUTBOXD_SOURCE_URL=mysql://relay@127.0.0.1:1/shop"}
+	failedFifth := func(id int) bool { return id <= sentRows && !everyFifth(id) }
+	for name, c := range map[string]struct {
+		team
+		want string
+	}{
+		"a time": {team{columns: []column{sentAt("published_at")}}, "published_at IS NULL | published_at = now()"},
+		"a time with DEFAULT NULL": {team{columns: []column{sentAt("sent_at").withDefault("NULL::timestamp without time zone")}},
+			"sent_at IS NULL | sent_at = now()"},
+		"a boolean": {team{columns: []column{byState("sent", "bool", source.Boolean, "t", "f")}}, "sent <> true | sent = true"},
+		"a bit":     {team{env: mysql, columns: []column{byState("isSent", "bit(1)", source.Bytes, "\x01", null)}}, "isSent <> 1 OR isSent IS NULL | isSent = 1"},
+		"a status and a time": {team{env: mysql, inTopic: failedFifth, columns: []column{
+			byState("processed_at", "datetime(3)", source.Time, later, null), text("status", "processed", "pending").except("failed", everyFifth),
+		}}, "status <> 'processed' | status = 'processed', processed_at = now(6)"},
+		"names in quotes": {team{columns: []column{text("Status", "Sent", "New")}}, `"Status" <> $v$Sent$v$ | "Status" = $v$Sent$v$`},
+		"1 means unsent":  {team{columns: []column{number("status", "2", "1")}}, "status <> 2 | status = 2"},
+		"1 means unsent, and the poller has sent those rows since they were read": {
+			team{inTopic: all, columns: []column{number("status", "2", "1").withDefault("1")}}, "status <> 2 | status = 2"},
+		"a code, without any other value": {team{inTopic: all, columns: []column{number("status", "2", "2")}}, named},
+		"a constant code beside a time": {team{columns: []column{number("status", "1", "1").withDefault("0"), sentAt("sent_at")}},
+			"sent_at IS NULL OR status <> 1 | sent_at = now(), status = 1"},
+		"the oldest records have expired": {team{inTopic: func(id int) bool { return id > 30 && id <= sentRows }, columns: []column{sentAt("sent_at")}},
+			"sent_at IS NULL | sent_at = now()"},
+
+		"another topic":                         {team{env: []string{"OUTBOXD_TOPIC=other"}, columns: []column{sentAt("sent_at")}}, named},
+		"some marked rows are not in the topic": {team{inTopic: failedFifth, columns: []column{sentAt("sent_at")}}, named},
+		"equal payloads":                        {team{payload: func(int) string { return "{}" }, columns: []column{sentAt("sent_at")}}, named},
+		"a time as a number":                    {team{columns: []column{number("sent_at", "1700000000", null)}}, named},
+
+		"no such column":            {team{}, silent},
+		"nothing is marked":         {team{columns: []column{sentAt("sent_at").except(null, all)}}, silent},
+		"a delay":                   {team{columns: []column{sentAt("publish_at")}}, silent},
+		"a time that has a default": {team{columns: []column{sentAt("published_at").withDefault("now()")}}, silent},
+		"an article's time":         {team{columns: []column{sentAt("published_at").except("2026-12-01 00:00:00", all)}}, silent},
+		"the application's time, beside another relay": {team{inTopic: all, columns: []column{sentAt("published_at").except(null, everyFifth)}}, silent},
+		"an order's status, beside another relay":      {team{inTopic: all, columns: []column{text("status", "delivered", "paid").except("paid", everyFifth)}}, silent},
+		"a constant status, beside another relay":      {team{inTopic: all, columns: []column{text("status", "NEW", "NEW")}}, silent},
+		"the condition is set":                         {team{env: []string{"OUTBOXD_SNAPSHOT_WHERE=sent_at IS NULL"}, columns: []column{sentAt("sent_at")}}, silent},
+	} {
+		got := silent
+		if start := c.examine(t, false).Start; start != nil {
+			got = named
+			if settings := printed(t, *start); len(settings) > 0 {
+				got = strings.NewReplacer("OUTBOXD_SNAPSHOT_WHERE=", "", "OUTBOXD_MARK_DELIVERED=", "").Replace(strings.Join(settings, " | "))
+			}
+		}
+		expect.Equal(t, name, got, c.want)
+	}
+}
+
+func TestNamesTheOtherStatuses(t *testing.T) {
+	t.Parallel()
+	tm := team{columns: []column{text("status", "sent", "pending").except("failed", func(id int) bool { return id == rows })}}
+	expect.Contains(t, "fix", finding.Fix(*tm.examine(t, false).Start).String(), "failed, pending")
+}
+
+func wrap(format string) func(int, *kafkaconn.Record) {
+	return func(id int, r *kafkaconn.Record) {
+		r.Value = []byte(strings.NewReplacer("ORDER", order(id), "ID", strconv.Itoa(id), "QUOTED", strconv.Quote(payload(id)), "PAYLOAD", payload(id)).Replace(format))
+	}
+}
+
+func header(name string, value func(int) string) func(int, *kafkaconn.Record) {
+	return func(id int, r *kafkaconn.Record) {
+		r.Headers = []kafkaconn.Header{{Name: name, Value: []byte(value(id))}}
+	}
+}
+
+func TestPrintedSettingsMakeTheRecordsEqual(t *testing.T) {
+	t.Parallel()
+	for want, tm := range map[string]team{
+		"PAYLOAD_FORMAT=connect-json COLUMN_PLACEMENT=aggregate_id:envelope,aggregate_type:envelope EXPAND_JSON=true": {
+			record: wrap(`{"aggregate_type": "order", "aggregate_id": "ORDER", "payload": PAYLOAD}`)},
+		"PAYLOAD_FORMAT=connect-json COLUMN_PLACEMENT=id:envelope:eventId,event_type:envelope:type": {
+			record: wrap(`{"eventId": ID, "type": "Placed", "payload": QUOTED}`)},
+		"PAYLOAD_FORMAT=raw":                    {env: []string{"OUTBOXD_PAYLOAD_FORMAT=envelope"}},
+		"COLUMN_AGGREGATE_ID=id":                {record: func(id int, r *kafkaconn.Record) { r.Key = fmt.Append(nil, id) }},
+		"COLUMN_AGGREGATE_ID=$.secret":          {record: func(id int, r *kafkaconn.Record) { r.Key = fmt.Append(nil, "s", id) }},
+		"COLUMN_PLACEMENT=id:header:x-event-id": {record: header("x-event-id", strconv.Itoa)},
+		"COLUMN_PLACEMENT=source:header":        {columns: []column{text("source", "shop", "shop")}, record: header("source", func(int) string { return "shop" })},
+		"COLUMN_HEADERS=extra":                  {columns: []column{text("extra", `{"tenant": "a"}`, "{}")}, record: header("tenant", func(int) string { return "a" })},
+	} {
+		tm.columns = append(tm.columns, sentAt("sent_at"))
+		records := tm.examine(t, false).Records
+		settings := printed(t, records...)
+		expect.Equal(t, "settings", strings.ReplaceAll(strings.Join(settings, " "), config.Prefix, ""), want)
+		expect.Lacks(t, want, fmt.Sprint(records), "s57")
+		after := tm.examine(t, false, settings...).Records[0]
+		expect.Contains(t, want, after.Found, "the same records", "57 recent rows")
+		expect.Equal(t, want+": status", after.Status, preflight.OK)
+	}
+}
+
+func TestOnlyShowsWhatNoSettingMakesEqual(t *testing.T) {
+	t.Parallel()
+	byKind := func(id int) string {
+		return fmt.Sprintf(`{"n": %d, "%s": "k%s"}`, id, []string{"order_id", "user_id"}[id%2], order(id))
+	}
+	for want, tm := range map[string]team{
+		`its value is {"data": the payload, "id": a number}, and outboxd's is the payload`: {record: wrap(`{"id": ID, "data": PAYLOAD}`)},
+		`its value is {"payload": the payload, "version": a number}`:                       {record: wrap(`{"version": 1, "payload": PAYLOAD}`)},
+		`lack its headers "version"`: {record: header("version", func(int) string { return "1" })},
+		`lack its headers "id"`:      {record: header("id", order)},
+		"its key is $.order_id in some records and $.user_id in others": {
+			payload: byKind, record: func(id int, r *kafkaconn.Record) { r.Key = []byte("k" + order(id)) }},
+	} {
+		tm.columns = []column{sentAt("sent_at")}
+		r := tm.examine(t, false).Records[0]
+		expect.Contains(t, "found", r.Found, want)
+		expect.Equal(t, want+": status", r.Status, preflight.Warn)
+		expect.Equal(t, want+": settings", fmt.Sprint(printed(t, r)), "[]")
+		expect.Lacks(t, want, fmt.Sprint(r), "s57")
+	}
+}
+
+func TestShowsValuesOnRequest(t *testing.T) {
+	t.Parallel()
+	tm := team{columns: []column{sentAt("sent_at")}, record: wrap(`{"data": PAYLOAD}`)}
+	found := tm.examine(t, true).Records[0].Found
+	expect.Equal(t, "payloads in "+found, strings.Count(found, "s57"), 2)
+}

@@ -1,0 +1,143 @@
+package check
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/ops/check/poller"
+	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+// The limits of the search for a poller's records.
+const (
+	pollerTimeout = 10 * time.Second
+	tailRecords   = 20_000 // of all partitions, but each gets between the next two
+	minTail       = 300
+	maxTail       = 3000
+)
+
+// maxSampledTopics is how many topics of the recent rows are checked, besides that of the newest.
+const maxSampledTopics = 10
+
+// sampleRows reads the recent rows if the next start is the first. A connector that is running has tried them already.
+// The preview reports an error.
+func sampleRows(ctx context.Context, c *config.Config, db components.Database, state storeState) []capability.RowSample {
+	isFirst := errors.Is(state.loadErr, checkpoint.ErrNone) || (state.loadErr == nil && state.saved.Intent())
+	if !isFirst || c.Start == "resume" {
+		return nil
+	}
+	samples, _ := db.Capabilities().SampleRows(ctx, poller.SortBy(c))
+	return samples
+}
+
+func recentRows(samples []capability.RowSample) (rows []source.Row) {
+	for _, s := range samples {
+		rows = append(rows, s.Recent...)
+	}
+	return rows
+}
+
+// findPoller is poller.Examine with the configured brokers.
+func findPoller(ctx context.Context, c *config.Config, samples []capability.RowSample, showPayload bool) poller.Report {
+	ctx, cancel := context.WithTimeout(ctx, pollerTimeout)
+	defer cancel()
+	conn := components.KafkaConn(c)
+	readTails := func(ctx context.Context, topics []string, visit func(*kafkaconn.Record) error) error {
+		extents, _, err := conn.Extents(ctx, topics[:min(len(topics), maxExaminedTopics)], time.Time{})
+		if err != nil {
+			return err
+		}
+		for i, e := range extents {
+			extents[i] = e.From(e.Stable - int64(min(max(tailRecords/len(extents), minTail), maxTail)))
+		}
+		return conn.ReadRetained(ctx, extents, visit, func(kafkaconn.Extent) {})
+	}
+	return poller.Examine(ctx, c, samples, readTails, showPayload)
+}
+
+// addPoller adds what was found about a poller. If the first start would refuse the existing rows, the poller's settings
+// become the fix of that failure.
+func (all *report) addPoller(found poller.Report) {
+	for i, r := range *all {
+		if (r.ID == pgFirstStartCheck || r.ID == mysqlFirstStartCheck) && found.Advise(r.Err) {
+			(*all)[i] = preflight.Failed(r.ID, r.Err)
+			found.Start = nil
+		}
+	}
+	all.add(found.Results()...)
+}
+
+// tryRecentRows finds what a preview of each table's newest row cannot: a kind of event that would be rejected, or
+// whose topic is not ready. It does not encode for a Schema Registry.
+func tryRecentRows(ctx context.Context, c *config.Config, samples []capability.RowSample, checkTopic topicChecker) (results []preflight.Result) {
+	router, err := components.NewRouter(c)
+	if err != nil {
+		return nil // Run has already reported it
+	}
+	now := time.Now()
+	var topics []string
+	for _, s := range samples {
+		var refusals []*sink.Refusal
+		for _, row := range s.Recent {
+			if !router.Selects(&row) {
+				continue
+			}
+			messages, err := router.Route([]source.Row{committedAt(row, now)}, nil)
+			refusal, _ := errors.AsType[*sink.Refusal](err)
+			if err == nil && c.Sink == "kafka" {
+				refusal = kafka.Validate(components.Kafka(c), &messages[0])
+			}
+			switch {
+			case refusal != nil:
+				refusals = append(refusals, refusal)
+			case err == nil && c.Sink == "kafka" && len(topics) < maxSampledTopics && !slices.Contains(topics, messages[0].Topic):
+				topics = append(topics, messages[0].Topic)
+				results = append(results, topicProblems(checkTopic(ctx, &messages[0]))...)
+			}
+		}
+		if len(refusals) > 0 && len(s.Recent) > 1 {
+			results = append(results, rejectedRows(c, s, refusals))
+		}
+	}
+	return results
+}
+
+// topicProblems returns the results that are about a missing topic or ACL, as warnings: the row may be an old one.
+func topicProblems(results []preflight.Result) (problems []preflight.Result) {
+	for _, r := range results {
+		if !passed(r) && finding.Subject(r) != "" {
+			r.Status = preflight.Warn
+			problems = append(problems, r)
+		}
+	}
+	return problems
+}
+
+// rejectedRows describes the recent rows of a table that cannot be published, by the newest of them.
+func rejectedRows(c *config.Config, s capability.RowSample, refusals []*sink.Refusal) preflight.Result {
+	newest := refusals[0]
+	_ = forOneTenant(c, s.Table(), newest) // it changes the refusal
+	r := finding.Warn(previewCheck, fmt.Sprintf("%d of %d recent rows of %s would be rejected: %s",
+		len(refusals), len(s.Recent), s.Table(), newest.Detail))
+	if newest.Reason == transform.ReasonNullKey && len(refusals) < len(s.Recent) {
+		finding.Advise(&r, advice.Do("If each kind of event has a key of its own, keep their order with a column for it; see %s",
+			cmdline.Manual("migrate/polling-relay.md#the-key")))
+	}
+	finding.Advise(&r, advice.Of(newest.Advice, newest.Fix).Fix())
+	return r
+}
