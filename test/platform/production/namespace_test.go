@@ -74,6 +74,8 @@ func download() error {
 	}
 	for _, command := range [][]string{
 		{ctl, "fetch", broker, "kafka", "postgres", "mysql", "mariadb"},
+		{ctl, "tool", "php"},
+		{ctl, "tool", "python"},
 		{"go", "-C", "../../..", "list", "-deps", "./cmd/outboxd"},
 	} {
 		if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {

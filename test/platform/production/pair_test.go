@@ -107,6 +107,20 @@ func (p *pair) newWarnings() []harness.Line {
 	return slices.Concat(p.active.Warnings()[p.active.judged:], p.standby.Warnings()[p.standby.judged:])
 }
 
+// recoverUnattended starts both instances after their log was lost, and expects no warning but that of the recovery.
+func (p *pair) recoverUnattended() {
+	p.t.Helper()
+	const recovered = "recovered from a lost position"
+	p.startBoth(harness.BinaryPath(p.t))
+	harness.Eventually(p.t, "an instance has recovered or given up", func() bool { return len(p.newWarnings()) > 0 })
+	if first := p.newWarnings()[0]; first.Msg != recovered {
+		p.t.Fatalf("the recovery has failed: %s", first.Text)
+	}
+	p.awaitRoles()
+	p.expectNoWarning(p.active, recovered)
+	p.expectNoWarning(p.standby, recovered)
+}
+
 // expectHealthy runs the page's check, status and verify, and reads both logs.
 func (p *pair) expectHealthy() {
 	p.t.Helper()

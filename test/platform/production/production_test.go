@@ -156,17 +156,8 @@ func (l life) loseLogAndRecover() {
 	l.app.awaitWritten(2 * eventsPerSecond)
 	l.db.LosePosition(l.t)
 	l.app.awaitWritten(2 * eventsPerSecond)
-	l.pair.startBoth(harness.BinaryPath(l.t))
-
-	const recovered = "recovered from a lost position"
-	harness.Eventually(l.t, "an instance has recovered or given up", func() bool { return len(l.pair.newWarnings()) > 0 })
-	if first := l.pair.newWarnings()[0]; first.Msg != recovered {
-		l.t.Fatalf("the recovery has failed: %s", first.Text)
-	}
-	l.pair.awaitRoles()
+	l.pair.recoverUnattended()
 	l.app.awaitConsumed(eventsPerSecond)
-	l.expectNoWarning(l.pair.active, recovered)
-	l.expectNoWarning(l.pair.standby, recovered)
 	for _, line := range slices.Concat(l.pair.active.Lines(), l.pair.standby.Lines()) {
 		if line.Msg == "comparing more rows and records" {
 			l.t.Errorf("the recovery has widened to all rows: %s", line.Text)

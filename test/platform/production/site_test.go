@@ -34,7 +34,27 @@ type site struct {
 	kafkaProxy *faultproxy.Proxy
 }
 
+// newSite has the recommended table, with a column for marking.
 func newSite(t *testing.T, service string) *site {
+	t.Helper()
+	tables := harness.ReadPage(t, "events/outbox-table.md").Blocks(t, "The recommended table", "sql")
+	table := []string{tables[0], "ALTER TABLE outbox ADD published_at TIMESTAMPTZ"}
+	if service != "postgres" {
+		table = []string{tables[1], "ALTER TABLE outbox ADD published_at TIMESTAMP(6) NULL"}
+	}
+	s := newSiteWith(t, service, table)
+	s.prepareKafka()
+	s.meter.countStatements()
+
+	// The page has no marking. These two come from the page on pollers.
+	s.exec("GRANT UPDATE ON outbox TO outboxd")
+	s.set("OUTBOXD_MARK_DELIVERED=published_at = now()\n")
+	return s
+}
+
+// newSiteWith follows the page up to its section on Kafka. table has the statements that create the outbox, and changes
+// are pairs of the page's text and its replacement.
+func newSiteWith(t *testing.T, service string, table []string, changes ...string) *site {
 	t.Helper()
 	harness.Disposable(t, service, broker)
 	harness.Setenv(t, "OUTBOXD_TEST_KAFKA", harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_PRODUCTION"))
@@ -44,7 +64,7 @@ func newSite(t *testing.T, service string) *site {
 	s.meter = meter{t: t, db: s.db, user: "outboxd", proxy: startProxy(t, net.JoinHostPort(serverHost, "0"), s.db.Addr())}
 
 	database := nameOf(s.db)
-	s.page = harness.ReadPage(t, "operate/production.md",
+	s.page = harness.ReadPage(t, "operate/production.md", append(changes,
 		"/etc/outboxd", s.dir,
 		"db.example:5432/shop", s.meter.proxy.Addr()+"/"+database,
 		"db.example:3306/shop", s.meter.proxy.Addr()+"/"+database,
@@ -54,21 +74,18 @@ func newSite(t *testing.T, service string) *site {
 		"REPLICATION=3", "REPLICATION=1",
 		"groupadd --system outboxd-secrets", "",
 		"outboxd-secrets", strconv.Itoa(os.Getgid()),
-	)
+	)...)
 	s.write("outboxd.env", s.page.Blocks(t, "The env file", "ini")[0])
 	s.paste(s.page.Blocks(t, "The env file", "sh")...)
+	for _, statement := range table {
+		s.exec(statement)
+	}
 	switch db := s.db.(type) {
 	case *harness.Postgres:
 		s.preparePostgres(db)
 	case *harness.MySQL:
 		s.prepareMySQL(db)
 	}
-	s.prepareKafka()
-	s.meter.countStatements()
-
-	// The page has no marking. These two come from the page on polling relays.
-	s.exec("GRANT UPDATE ON outbox TO outboxd")
-	s.set("OUTBOXD_MARK_DELIVERED=published_at = now()\n")
 	return s
 }
 
@@ -90,7 +107,6 @@ func (s *site) preparePostgres(db *harness.Postgres) {
 	s.exec("ALTER SYSTEM SET log_line_prefix = '" + postgresLogPrefix + "'")
 	s.restartWithDefaults()
 	db.EnableTLS(s.t, s.newDatabaseAuthority(), serverHost, time.Hour)
-	s.createTable(0, "TIMESTAMPTZ")
 	s.exec("REVOKE ALL ON DATABASE " + db.Name + " FROM PUBLIC")
 	s.exec("REVOKE ALL ON SCHEMA public FROM PUBLIC")
 	s.execLines(blocks[1])
@@ -103,7 +119,6 @@ func (s *site) prepareMySQL(db *harness.MySQL) {
 	harness.Setenv(s.t, "OUTBOXD_TEST_MYSQL_OPTIONS", "--"+strings.Join(settings, " --"))
 	s.restartWithDefaults()
 	db.EnableTLS(s.t, s.newDatabaseAuthority(), serverHost, time.Hour)
-	s.createTable(1, "TIMESTAMP(6) NULL")
 	s.execLines(s.page.Blocks(s.t, section, "sql")[0])
 	s.set(s.page.Blocks(s.t, "The env file", "ini")[1])
 }
@@ -122,13 +137,6 @@ func (s *site) newDatabaseAuthority() *harness.Authority {
 	ca := harness.NewAuthority(s.t)
 	s.write("db-ca.pem", s.read(ca.File))
 	return ca
-}
-
-// createTable creates the recommended table from the nth block of its page, with a column for marking.
-func (s *site) createTable(n int, timeType string) {
-	s.t.Helper()
-	s.exec(harness.ReadPage(s.t, "events/outbox-table.md").Blocks(s.t, "The recommended table", "sql")[n])
-	s.exec("ALTER TABLE outbox ADD published_at " + timeType)
 }
 
 // prepareKafka runs the section's commands as an administrator who connects like any other user.

@@ -4,6 +4,7 @@ PYTHON_VERSION=3.13.16
 MYPY_VERSION=2.4.1
 NODE_VERSION=24.16.0
 PHP_SERIES=8.2
+PHP_PACKAGES=(php-codesniffer librdkafka1)
 SYMFONY_PACKAGES=(php-symfony-{doctrine-messenger,serializer,property-access} php-doctrine-dbal)
 
 # example_tool LANGUAGE: prints a directory with the language's programs in bin/ and the example's libraries.
@@ -14,7 +15,7 @@ example_tool() {
   python) pins=$(cat - "$example/requirements.txt" <<<"$PYTHON_VERSION $MYPY_VERSION") ;;
   node) pins=$(cat - "$example"/package{,-lock}.json <<<"$NODE_VERSION") ;;
   java | spring) pins=$(cat - "$example/pom.xml" <<<"${JAVA_ROOT##*/}") ;;
-  php) pins=$PHP_SERIES ;;
+  php) pins="$PHP_SERIES ${PHP_PACKAGES[*]}" ;;
   esac
   root=$CACHE/example-$1-$(cksum <<<"$pins" | cut -d' ' -f1)
   cached "$root" "example_$1" "$root" "$example" >&2
@@ -96,7 +97,7 @@ spring_recipes_tool() {
 
 # PHP comes from Debian, because conda-forge's build has no MySQL driver. Trixie has no PHP_CodeSniffer.
 example_php() { # ROOT
-  php_fetch "$1" php-codesniffer
+  php_fetch "$1" "${PHP_PACKAGES[@]}"
   printf '#!/usr/bin/env bash\nexec %q %q "$@"\n' "$1/bin/php" "$1/debian/usr/bin/phpcs" >"$1/bin/phpcs"
   chmod 755 "$1/bin/phpcs"
 }
@@ -111,7 +112,7 @@ php_fetch() {
   {
     echo "extension_dir=\"$(dirname "$1"/debian/usr/lib/php/*/pdo.so)\""
     echo "include_path=\"$1/debian/usr/share/php\""
-    printf 'extension=%s\n' pdo mysqlnd pdo_mysql ctype tokenizer xml dom simplexml xmlwriter
+    printf 'extension=%s\n' pdo mysqlnd pdo_mysql ctype tokenizer xml dom simplexml xmlwriter ffi
   } >"$1/php.ini"
   mkdir "$1/bin"
   printf '#!/usr/bin/env bash\nPHP_INI_SCAN_DIR= exec %q -c %q "$@"\n' "$1/debian/run/$php" "$1/php.ini" >"$1/bin/php"
