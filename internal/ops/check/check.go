@@ -96,7 +96,7 @@ func Run(ctx context.Context, c *config.Config, showPayload bool, log *zap.Logge
 		if !servers.kafkaWorks() {
 			return poller.Report{}
 		}
-		return findPoller(ctx, c, samples, showPayload)
+		return findPoller(ctx, c, db, samples, showPayload)
 	})
 	changedTopics := ahead.Start(steps, func() []preflight.Result { return checkChangedTopics(ctx, c, holder, servers.loaded) })
 	var forecast []preflight.Result

@@ -86,7 +86,7 @@ func LogPoller(ctx context.Context, c *config.Config, db components.Database, lo
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	samples, _ := db.Capabilities().SampleRows(ctx, poller.SortBy(c)) // publishing needs no SELECT privilege
-	found := findPoller(ctx, c, samples, false)
+	found := findPoller(ctx, c, db, samples, false)
 	for _, r := range found.Results() {
 		if !passed(r) {
 			finding.Log(log, r)

@@ -129,14 +129,19 @@ func probePurge(ctx context.Context, settings config.Maintenance, t source.Maint
 // checkMarking reports whether OUTBOXD_MARK_DELIVERED is a valid assignment for t.
 func checkMarking(ctx context.Context, c *config.Config, t source.MaintainedTable) preflight.Result {
 	const id = "table.mark"
-	mapped, err := components.MappedColumns(c, t.Table())
-	if err != nil {
-		return preflight.Failed(id, err)
-	}
-	if _, err := t.Marker(ctx, c.Maintenance.MarkDelivered, mapped); err != nil {
+	if err := tryMarking(ctx, c, t, c.Maintenance.MarkDelivered); err != nil {
 		return preflight.Failed(id, err)
 	}
 	return finding.OK(id, fmt.Sprintf("%s can be marked with OUTBOXD_MARK_DELIVERED", t.Table()))
+}
+
+// tryMarking validates an assignment, and changes no row.
+func tryMarking(ctx context.Context, c *config.Config, t source.MaintainedTable, assignment string) error {
+	mapped, err := components.MappedColumns(c, t.Table())
+	if err == nil {
+		_, err = t.Marker(ctx, assignment, mapped)
+	}
+	return err
 }
 
 // purgeCaveat describes the error that a purge would get, while no setting asks for one.

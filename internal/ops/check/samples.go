@@ -52,22 +52,37 @@ func recentRows(samples []capability.RowSample) (rows []source.Row) {
 	return rows
 }
 
-// findPoller is poller.Examine with the configured brokers.
-func findPoller(ctx context.Context, c *config.Config, samples []capability.RowSample, showPayload bool) poller.Report {
+// findPoller is poller.Examine with the configured servers.
+func findPoller(ctx context.Context, c *config.Config, db components.Database, samples []capability.RowSample, showPayload bool) poller.Report {
 	ctx, cancel := context.WithTimeout(ctx, pollerTimeout)
 	defer cancel()
 	conn := components.KafkaConn(c)
-	readTails := func(ctx context.Context, topics []string, visit func(*kafkaconn.Record) error) error {
+	readTails := func(ctx context.Context, topics []string, visit func(*kafkaconn.Record) error) (map[string]int32, error) {
 		extents, _, err := conn.Extents(ctx, topics[:min(len(topics), maxExaminedTopics)], time.Time{})
+		if err != nil {
+			return nil, err
+		}
+		partitions := map[string]int32{}
+		for i, e := range extents {
+			partitions[e.Topic]++
+			extents[i] = e.From(e.Stable - int64(min(max(tailRecords/len(extents), minTail), maxTail)))
+		}
+		return partitions, conn.ReadRetained(ctx, extents, visit, func(kafkaconn.Extent) {})
+	}
+	tryMark := func(ctx context.Context, t *source.Table, assignment string) error {
+		session, err := db.Maintain(ctx, nil)
 		if err != nil {
 			return err
 		}
-		for i, e := range extents {
-			extents[i] = e.From(e.Stable - int64(min(max(tailRecords/len(extents), minTail), maxTail)))
+		defer session.Close()
+		for _, maintained := range session.Tables() {
+			if maintained.Table().String() == t.String() {
+				return tryMarking(ctx, c, maintained, assignment)
+			}
 		}
-		return conn.ReadRetained(ctx, extents, visit, func(kafkaconn.Extent) {})
+		return nil
 	}
-	return poller.Examine(ctx, c, samples, readTails, showPayload)
+	return poller.Examine(ctx, c, samples, poller.Servers{ReadTails: readTails, TryMark: tryMark}, showPayload)
 }
 
 // addPoller adds what was found about a poller. If the first start would refuse the existing rows, the poller's settings

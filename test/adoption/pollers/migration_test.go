@@ -22,11 +22,14 @@ const (
 	equalityClaim = "consumers would get the same records as from the poller"
 )
 
-// printedSetting matches a setting on a line of its own, and the advice about the Kafka client and about a framework.
-var printedSetting = regexp.MustCompile(`(?m)^ +(OUTBOXD_\w+)=(.+)$|[Ss]et (OUTBOXD_KAFKA_\w+)=(\w+)|expect, set (OUTBOXD_PRESET)=([\w-]+)`)
+// printedSetting matches a setting on a line of its own, and the advice about the Kafka client.
+var printedSetting = regexp.MustCompile(`(?m)^ +(OUTBOXD_\w+)=(.+)$|[Ss]et (OUTBOXD_KAFKA_\w+)=(\w+)`)
 
 // printedIndex matches the statement of a failure that asks for an index.
 var printedIndex = regexp.MustCompile(`(?m)^FAIL .*\n +fix: Run:\n +(CREATE INDEX .+)`)
+
+// clearedColumn matches the advice about a column that the poller may clear.
+var clearedColumn = regexp.MustCompile(`Only unsent rows have a value in (\w+)`)
 
 // shownDifference matches the list of differences between the records.
 var shownDifference = regexp.MustCompile(`would differ from the poller's: (.+)`)
@@ -108,7 +111,11 @@ func (s *site) followCheck(t *testing.T, env settings) (report string, ready boo
 		before := maps.Clone(env)
 		report, ready = check(t, env)
 		for _, m := range printedSetting.FindAllStringSubmatch(report, -1) {
-			env[m[1]+m[3]+m[5]] = m[2] + m[4] + m[6]
+			env[m[1]+m[3]] = m[2] + m[4]
+		}
+		if m := clearedColumn.FindStringSubmatch(report); m != nil && strings.Contains(s.selection, m[1]) {
+			mark := env[markSetting]
+			env[markSetting] = mark[:len(mark)-1] + ", " + m[1] + " = NULL" + mark[len(mark)-1:] // within the quotes
 		}
 		if index := printedIndex.FindStringSubmatch(report); index != nil {
 			s.exec(t, index[1])
@@ -185,7 +192,7 @@ func (s *site) judgeComparison(t *testing.T, report string, unsent map[string]ro
 	differing := map[string][]checker.Record{} // by part
 	for _, r := range records {
 		if tag := string(tags.Find(r.Value)); unsent[tag] != nil {
-			for _, part := range s.differences(unsent[tag], r) {
+			for _, part := range s.differences(report, unsent[tag], r) {
 				differing[part] = append(differing[part], r)
 			}
 		}
@@ -222,8 +229,8 @@ func (s *site) judgeComparison(t *testing.T, report string, unsent map[string]ro
 }
 
 // differences returns the parts in which outboxd's record of a row is not the poller's. It may also have outboxd's
-// own headers, and any key if the poller's has none.
-func (s *site) differences(r row, got checker.Record) (parts []string) {
+// own headers, an empty one that the report mentions, and any key if the poller's has none.
+func (s *site) differences(report string, r row, got checker.Record) (parts []string) {
 	want := s.record(r, got.Timestamp)
 	if s.topicColumn != "" && got.Topic != r[s.topicColumn] {
 		parts = append(parts, "topic")
@@ -239,7 +246,8 @@ func (s *site) differences(r row, got checker.Record) (parts []string) {
 	}
 	headers := map[string]string{}
 	for _, h := range got.Headers {
-		if !slices.Contains([]string{"id", "eventType", "aggregateType"}, h.Name) {
+		mentioned := h.Value == nil && strings.Contains(report, `have no header "`+h.Name+`"`)
+		if !mentioned && !slices.Contains([]string{"id", "eventType", "aggregateType"}, h.Name) {
 			headers[h.Name] = string(h.Value)
 		}
 	}

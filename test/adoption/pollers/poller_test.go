@@ -1,7 +1,6 @@
 package pollers
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"database/sql"
 	"encoding/json"
@@ -24,6 +23,7 @@ import (
 
 const (
 	partitions = 6
+	aggregates = 23
 	history    = 330 // events before the switch
 	unseen     = 15  // the newest of those, which the poller has not seen
 	later      = 30  // events after the switch
@@ -36,7 +36,6 @@ type poller struct {
 	schema      string
 	id          string // the column that identifies a row
 	topicColumn string // empty if there is only one topic
-	aggregates  int    // how many the events belong to; 0 means 23
 	insert      func(event) columns
 
 	selection string   // the condition for the rows that it will send, now or when a delay is over
@@ -176,7 +175,7 @@ func (s *site) commit(t *testing.T, first, count int, interval time.Duration) (e
 	var names, tuples []string
 	var args []any
 	for i := range count {
-		e := event{n: first + i, aggregate: (first + i) * 7 % cmp.Or(s.aggregates, 23), time: now.Add(-time.Duration(count-i) * interval)}
+		e := event{n: first + i, aggregate: (first + i) * 7 % aggregates, time: now.Add(-time.Duration(count-i) * interval)}
 		e.topic = s.topics[e.aggregate%len(s.topics)]
 		events = append(events, e)
 

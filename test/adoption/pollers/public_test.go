@@ -11,29 +11,21 @@ import (
 func TestPublicPollers(t *testing.T) {
 	t.Parallel()
 	for name, p := range map[string]poller{
-		"outbox2kafka":           outbox2kafka,
-		"dafda":                  dafda,
-		"outbox2kafka-many-keys": withManyKeys(outbox2kafka),
-		"dafda-many-keys":        withManyKeys(dafda),
-		"relay-patterns":         relayPatterns,
-		"relay-with-keys":        relayPatternsWithKeys(),
-		"saga":                   saga,
-		"servicedesk-lite":       servicedesk,
-		"spring-outbox":          springOutbox,
-		"outbox-js":              outboxJS,
-		"eventuate":              eventuate,
+		"outbox2kafka":     outbox2kafka,
+		"dafda":            dafda,
+		"relay-patterns":   relayPatterns,
+		"relay-with-keys":  relayPatternsWithKeys(),
+		"saga":             saga,
+		"servicedesk-lite": servicedesk,
+		"spring-outbox":    springOutbox,
+		"outbox-js":        outboxJS,
+		"eventuate":        eventuate,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p.migrate(t)
 		})
 	}
-}
-
-// withManyKeys gives each topic enough keys to identify the partitioner, so that the records must become equal.
-func withManyKeys(p poller) poller {
-	p.aggregates, p.want.differs = 101, nil
-	return p
 }
 
 // Modelled on mesuutt/outbox2kafka. The table has no key or index, and a column holds further headers.
@@ -68,7 +60,7 @@ var outbox2kafka = poller{
 		return record{key: r.bytes("aggregate_id"), value: r["payload"], headers: headers}
 	},
 	asked: settings{"OUTBOXD_SNAPSHOT_ORDER_BY": "occurred_on"},
-	want:  outcome{marks: true, differs: []string{"partition"}},
+	want:  outcome{marks: true},
 }
 
 // Modelled on dfds/dafda. The names are quoted, and the payload column already holds an envelope.
@@ -96,7 +88,7 @@ var dafda = poller{
 	mark:      `"ProcessedUtc" = "OccurredUtc" + interval '1 second'`,
 	partition: librdkafka,
 	record:    func(r row, _ time.Time) record { return record{key: r.bytes("Key"), value: r["Payload"]} },
-	want:      outcome{marks: true, differs: []string{"partition"}},
+	want:      outcome{marks: true},
 }
 
 // Modelled on bakhoraliev/message-relay-patterns. The values are plain text, and the table has no time. As in that
@@ -165,7 +157,7 @@ var saga = poller{
 	stuck:     []string{"reserved_to = created_at + interval '1 minute'"},
 	partition: sarama,
 	record:    func(r row, _ time.Time) record { return record{key: []byte("sync"), value: r["payload"]} },
-	want:      outcome{differs: []string{"key", "partition"}},
+	want:      outcome{marks: true, differs: []string{"key", "partition"}},
 }
 
 // Modelled on k1networth/servicedesk-lite. Its envelope has renamed columns and a member of the payload.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/config/preset"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
@@ -30,10 +31,11 @@ type comparison struct {
 	pairs  []*event
 	fields []field
 
-	changes     []setting // that have been kept
-	differences []string  // clauses
-	unsolved    []advice.Advice
-	remarks     []string // differences that need no change
+	changes      []setting // that have been kept
+	kafkaChanges []setting // the same, of settings that all tables share
+	differences  []string  // clauses
+	unsolved     []advice.Advice
+	remarks      []string // differences that need no change
 }
 
 // sameFunc reports whether a part of outboxd's record equals that of a pair.
@@ -47,6 +49,9 @@ func compare(c *config.Config, pairs []*event, marks []mark, showPayload bool) [
 	}
 	comp := &comparison{config: c, table: t, pairs: pairs, fields: fieldsOf(t, pairs, marks)}
 	comp.compareKeys()
+	if len(comp.unsolved) == 0 { // another key has another partition anyway
+		comp.comparePartitions()
+	}
 	comp.compareValues(showPayload)
 	comp.compareHeaders()
 
@@ -57,13 +62,18 @@ func compare(c *config.Config, pairs []*event, marks []mark, showPayload bool) [
 	}
 	r := finding.Warn(recordCheck, fmt.Sprintf("the records of %s would differ from the poller's: %s",
 		t, strings.Join(slices.Concat(comp.differences, comp.remarks), "; ")))
-	if len(comp.changes) > 0 {
-		_, prefix := c.EventOf(t.Schema, t.Name)
+	event, prefix := c.EventOf(t.Schema, t.Name)
+	if fitting, found := preset.Match(t); found && event.Preset == "" && len(comp.unsolved) > 0 {
+		finding.Advise(&r, advice.Run(fmt.Sprintf("The table looks like the outbox of %s, so set this and check again:", fitting.Framework),
+			lines(prefix, []setting{{"PRESET", fitting.Name}})...))
+		return []preflight.Result{r}
+	}
+	if settings := append(lines(prefix, comp.changes), lines(config.Prefix, comp.kafkaChanges)...); len(settings) > 0 {
 		text := "To make them equal, set:"
 		if len(comp.unsolved) > 0 {
 			text = "To make the other parts equal, set:"
 		}
-		comp.unsolved = append(comp.unsolved, advice.Run(text, lines(prefix, comp.changes)...))
+		comp.unsolved = append(comp.unsolved, advice.Run(text, settings...))
 	}
 	finding.Advise(&r, comp.unsolved...)
 	return []preflight.Result{r}
@@ -249,6 +259,13 @@ func (c *comparison) compareHeaders() {
 			unexplained = append(unexplained, name)
 		}
 	}
+	empty := slices.DeleteFunc(names, func(name string) bool {
+		e, _ := c.firstDifference(lacksAlike(name))
+		return e == nil
+	})
+	if len(empty) > 0 {
+		c.remarks = append(c.remarks, "where its records have no header "+quoted(empty)+", outboxd's have one without a value")
+	}
 	if len(lacking) > 0 {
 		c.differences = append(c.differences, "outboxd's lack its headers "+quoted(lacking))
 	}
@@ -301,6 +318,14 @@ func sameHeader(name string) sameFunc {
 			found = found || h.Name == name
 		}
 		return found || theirs == nil
+	}
+}
+
+// lacksAlike is false for a null header in place of one that the poller's record does not have.
+func lacksAlike(name string) sameFunc {
+	return func(ours *sink.Message, e *event) bool {
+		_, has := e.record.Header(name)
+		return has || !slices.ContainsFunc(ours.Headers, func(h sink.Header) bool { return h.Name == name && h.Value == nil })
 	}
 }
 

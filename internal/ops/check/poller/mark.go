@@ -165,20 +165,6 @@ func (m mark) String() string {
 	return m.column.Name + " = " + m.literal("'")
 }
 
-// otherValues returns the values of a status column besides the mark's.
-func (m mark) otherValues(events []*event) (others []string) {
-	if m.form != namedStatus && m.form != codedStatus {
-		return nil
-	}
-	for _, e := range events {
-		if v, _ := m.of(e.row); v != m.value && plainValue.MatchString(v) && !slices.Contains(others, v) {
-			others = append(others, v)
-		}
-	}
-	slices.Sort(others)
-	return others
-}
-
 // assignable is false for a time that is stored as a number, whose unit is unknown.
 func (m mark) assignable() bool { return m.form != filled || m.column.Kind == source.Time }
 

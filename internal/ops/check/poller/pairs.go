@@ -29,6 +29,8 @@ type event struct {
 	members   map[string]any // of the payload; only a comparison sets them
 	shared    bool           // another recent row has the same payload
 
+	partitions int32 // of the topic, or 0 if that is unknown
+
 	record    *kafkaconn.Record // the first that was found, or nil
 	ambiguous bool              // that may be the record of another row
 }
@@ -91,7 +93,7 @@ func newRoute(c *config.Config, t *source.Table, changes []setting) route {
 
 // findRecords looks for the events' records at the end of their topics. A record is that of a row if its value is the
 // payload or has it as a member, or if it has the row's long id.
-func findRecords(ctx context.Context, events []*event, read TailReader) error {
+func findRecords(ctx context.Context, events []*event, servers Servers) error {
 	var topics []string
 	byText := map[string][]*event{} // by payload and by long id
 	for _, e := range events {
@@ -103,7 +105,7 @@ func findRecords(ctx context.Context, events []*event, read TailReader) error {
 			byText[e.id] = append(byText[e.id], e)
 		}
 	}
-	return read(ctx, topics, func(r *kafkaconn.Record) error {
+	partitions, err := servers.ReadTails(ctx, topics, func(r *kafkaconn.Record) error {
 		texts := textsOf(r)
 		for text := range texts {
 			for _, e := range byText[text] {
@@ -114,6 +116,10 @@ func findRecords(ctx context.Context, events []*event, read TailReader) error {
 		}
 		return nil
 	})
+	for _, e := range events {
+		e.partitions = partitions[e.topic]
+	}
+	return err
 }
 
 // textsOf returns a record's key, headers and value, and the members of that value, in canonical form.
@@ -150,7 +156,7 @@ func (e *event) add(r *kafkaconn.Record) {
 		e.ambiguous = e.ambiguous || !bytes.Equal(e.record.Key, r.Key) || !bytes.Equal(e.record.Value, r.Value)
 		return
 	}
-	e.record = &kafkaconn.Record{Topic: r.Topic, Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value)}
+	e.record = &kafkaconn.Record{Topic: r.Topic, Partition: r.Partition, Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value)}
 	for _, h := range r.Headers {
 		e.record.Headers = append(e.record.Headers, kafkaconn.Header{Name: h.Name, Value: bytes.Clone(h.Value)})
 	}

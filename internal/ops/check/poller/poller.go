@@ -24,6 +24,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
@@ -34,8 +35,14 @@ const (
 	page        = "migrate/polling-relay.md"
 )
 
-// TailReader visits the last records of those of the topics that exist. A record is valid only until visit returns.
-type TailReader func(ctx context.Context, topics []string, visit func(*kafkaconn.Record) error) error
+// Servers is what Examine asks of Kafka and of the database.
+type Servers struct {
+	// ReadTails visits the last records of those of the topics that exist, and returns their numbers of partitions. A
+	// record is valid only until visit returns.
+	ReadTails func(ctx context.Context, topics []string, visit func(*kafkaconn.Record) error) (partitions map[string]int32, _ error)
+	// TryMark returns the error that check would report for an assignment in OUTBOXD_MARK_DELIVERED. It changes no row.
+	TryMark func(ctx context.Context, t *source.Table, assignment string) error
+}
 
 // Report is what Examine has found. It is empty if no table has a poller.
 type Report struct {
@@ -61,7 +68,7 @@ func (r Report) Advise(err error) bool {
 	}
 	refusal := fault.As(err)
 	message.SetFix(refusal, advice.Do("%s", message.Sentence(r.Start.Found)), finding.Fix(*r.Start).Fix(),
-		advice.Do("If the table has no poller:"), message.Fix(refusal))
+		advice.Do("The rest applies only if the table has no poller."), message.Fix(refusal))
 	return true
 }
 
@@ -86,7 +93,7 @@ func creationColumn(c *config.Config, t *source.Table) string {
 }
 
 // Examine looks for a poller in the samples of a connector that has yet to make its first start.
-func Examine(ctx context.Context, c *config.Config, samples []capability.RowSample, read TailReader, showPayload bool) (report Report) {
+func Examine(ctx context.Context, c *config.Config, samples []capability.RowSample, servers Servers, showPayload bool) (report Report) {
 	var tables []polled
 	for _, s := range samples {
 		marks := candidates(c, s)
@@ -94,10 +101,16 @@ func Examine(ctx context.Context, c *config.Config, samples []capability.RowSamp
 			continue
 		}
 		events := eventsOf(c, s)
-		err := findRecords(ctx, events, read)
+		err := findRecords(ctx, events, servers)
 		t := polled{table: s.Table(), events: events, verdict: weigh(marks, events), readErr: err}
 		if len(t.confirmed)+len(t.possible) == 0 {
 			continue
+		}
+		if len(t.confirmed) > 0 && c.Snapshot.Where == "" && c.Maintenance.MarkDelivered == "" {
+			_, assignment := t.settings(c.Source.MySQL())
+			if err := servers.TryMark(ctx, t.table, assignment); fault.Is(err, fault.CodeConfig) { // any other has a fix
+				t.refusal = fault.As(err)
+			}
 		}
 		tables = append(tables, t)
 		if pairs := distinctPairs(events); len(pairs) > 0 && !c.UsesRegistry() {
@@ -115,7 +128,8 @@ type polled struct {
 	table  *source.Table
 	events []*event
 	verdict
-	readErr error // why the topics could not be read
+	readErr error        // why the topics could not be read
+	refusal *fault.Error // why outboxd cannot set the confirmed marks
 }
 
 // startResult warns of what the first start would do with the rows of tables, which are some of all that were sampled.
@@ -129,7 +143,7 @@ func startResult(c *config.Config, tables []polled, sampled int) preflight.Resul
 	where, assignment := t.settings(c.Source.MySQL())
 	differs := func(other polled) bool {
 		otherWhere, otherAssignment := other.settings(c.Source.MySQL())
-		return otherWhere != where || otherAssignment != assignment
+		return otherWhere != where || otherAssignment != assignment || (other.refusal == nil) != (t.refusal == nil)
 	}
 	if len(tables) < sampled || slices.ContainsFunc(tables, differs) {
 		return finding.Warn(markCheck, found,
@@ -141,16 +155,35 @@ func startResult(c *config.Config, tables []polled, sampled int) preflight.Resul
 		settings = append(settings, setting{"START", "snapshot"})
 	}
 	settings = append(settings, setting{"SNAPSHOT_WHERE", where})
-	if c.Maintenance.MarkDelivered == "" {
+	r := finding.Warn(markCheck, found)
+	switch {
+	case t.refusal != nil:
+		finding.Advise(&r, advice.Run("To publish only the other rows, set:", lines(config.Prefix, settings)...),
+			advice.Do("outboxd cannot go on marking, so a poller would send its rows again. %s", message.Sentence(t.refusal.Found)))
+	case c.Maintenance.MarkDelivered != "":
+		finding.Advise(&r, advice.Run("To publish only the other rows, set:", lines(config.Prefix, settings)...))
+	default:
 		settings = append(settings, setting{"MARK_DELIVERED", assignment})
+		finding.Advise(&r, advice.Run("To publish only the other rows and go on marking, set:", lines(config.Prefix, settings)...))
+		if cleared := t.clearedColumns(c); len(cleared) > 0 {
+			finding.Advise(&r, advice.Do("Only unsent rows have a value in %s. If the poller clears that and also selects by it, add the assignment of NULL to the mark.",
+				strings.Join(cleared, ", ")))
+		}
 	}
-	r := finding.Warn(markCheck, found,
-		advice.Run("To publish only the other rows and go on marking, set:", lines(config.Prefix, settings)...))
-	if others := t.confirmed[0].otherValues(t.events); len(others) > 0 {
-		finding.Advise(&r, advice.Do("That publishes the rows with any other value, of which the recent ones have %s.", strings.Join(others, ", ")))
+	if others := t.otherStatuses(t.events); len(others) > 0 {
+		finding.Advise(&r, advice.Do("The condition selects the rows with any other status, of which the recent ones have %s.", strings.Join(others, ", ")))
 	}
 	finding.Advise(&r, advice.Do("Stop the poller before you start outboxd; see %s", cmdline.Manual(page)))
 	return r
+}
+
+// clearedColumns returns the unpublished times that only rows without the mark have, such as the end of a claim.
+func (t polled) clearedColumns(c *config.Config) []string {
+	return slices.DeleteFunc(components.UnusedColumns(c, t.table), func(name string) bool {
+		column := t.table.Column(name)
+		filled := slices.DeleteFunc(slices.Clone(t.events), func(e *event) bool { return e.row.Values[column].State != source.Present })
+		return t.table.Columns[column].Kind != source.Time || len(filled) == 0 || slices.ContainsFunc(filled, t.confirmed[0].isOn)
+	})
 }
 
 // unconfirmedResult names a column that may be the mark, and says why no settings are printed.

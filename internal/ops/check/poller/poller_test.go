@@ -8,8 +8,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/contract/capability"
@@ -69,11 +71,13 @@ func payload(id int) string { return fmt.Sprintf(`{"secret": "s%d", "order_id": 
 
 // team is a table, and the topic that its poller writes.
 type team struct {
-	env     []string
-	columns []column
-	payload func(id int) string
-	inTopic func(id int) bool // by default, the first sentRows
-	record  func(id int, r *kafkaconn.Record)
+	env        []string
+	columns    []column
+	payload    func(id int) string
+	inTopic    func(id int) bool // by default, the first sentRows
+	record     func(id int, r *kafkaconn.Record)
+	partitions int32
+	markErr    error
 }
 
 func (tm team) examine(t *testing.T, showPayload bool, env ...string) Report {
@@ -105,7 +109,7 @@ func (tm team) examine(t *testing.T, showPayload bool, env ...string) Report {
 		}
 		sample.Recent = append(sample.Recent, row)
 	}
-	read := func(_ context.Context, _ []string, visit func(*kafkaconn.Record) error) error {
+	read := func(_ context.Context, _ []string, visit func(*kafkaconn.Record) error) (map[string]int32, error) {
 		for id := 1; id <= rows; id++ {
 			if (tm.inTopic == nil && id > sentRows) || (tm.inTopic != nil && !tm.inTopic(id)) {
 				continue
@@ -115,13 +119,14 @@ func (tm team) examine(t *testing.T, showPayload bool, env ...string) Report {
 				tm.record(id, r)
 			}
 			if err := visit(r); err != nil {
-				return err
+				return nil, err
 			}
 		}
-		return nil
+		return map[string]int32{"events": tm.partitions}, nil
 	}
+	tryMark := func(context.Context, *source.Table, string) error { return tm.markErr }
 	c := configtest.Load(t, slices.Concat([]string{"OUTBOXD_TOPIC=events", "OUTBOXD_START=snapshot"}, tm.env, env)...)
-	return Examine(t.Context(), c, []capability.RowSample{sample}, read, showPayload)
+	return Examine(t.Context(), c, []capability.RowSample{sample}, Servers{read, tryMark}, showPayload)
 }
 
 // printed returns the settings in some results, as an env file reads them.
@@ -167,6 +172,11 @@ func TestRecognizesTheMark(t *testing.T) {
 		"the oldest records have expired": {team{inTopic: func(id int) bool { return id > 30 && id <= sentRows }, columns: []column{sentAt("sent_at")}},
 			"sent_at IS NULL | sent_at = now()"},
 
+		"a mark that outboxd may not set": {team{markErr: fault.Config(fault.CodeConfig, "", nil, "refused"), columns: []column{sentAt("sent_at")}},
+			"sent_at IS NULL"},
+		"a mark that needs a grant": {team{markErr: fault.Config(fault.CodeGrantMissing, "", nil, "denied"), columns: []column{sentAt("sent_at")}},
+			"sent_at IS NULL | sent_at = now()"},
+
 		"another topic":                         {team{env: []string{"OUTBOXD_TOPIC=other"}, columns: []column{sentAt("sent_at")}}, named},
 		"some marked rows are not in the topic": {team{inTopic: failedFifth, columns: []column{sentAt("sent_at")}}, named},
 		"equal payloads":                        {team{payload: func(int) string { return "{}" }, columns: []column{sentAt("sent_at")}}, named},
@@ -197,6 +207,8 @@ func TestNamesTheOtherStatuses(t *testing.T) {
 	t.Parallel()
 	tm := team{columns: []column{text("status", "sent", "pending").except("failed", func(id int) bool { return id == rows })}}
 	expect.Contains(t, "fix", finding.Fix(*tm.examine(t, false).Start).String(), "failed, pending")
+	tm.columns = []column{sentAt("sent_at"), number("status", "9", "0").except("4", func(id int) bool { return id == rows })}
+	expect.Contains(t, "fix for a code", finding.Fix(*tm.examine(t, false).Start).String(), "0, 4")
 }
 
 func wrap(format string) func(int, *kafkaconn.Record) {
@@ -204,6 +216,9 @@ func wrap(format string) func(int, *kafkaconn.Record) {
 		r.Value = []byte(strings.NewReplacer("ORDER", order(id), "ID", strconv.Itoa(id), "QUOTED", strconv.Quote(payload(id)), "PAYLOAD", payload(id)).Replace(format))
 	}
 }
+
+// inCRC32 places a record as librdkafka does, among four partitions.
+func inCRC32(_ int, r *kafkaconn.Record) { r.Partition = partitioner.CRC32.Partition(r.Key, 4) }
 
 func header(name string, value func(int) string) func(int, *kafkaconn.Record) {
 	return func(id int, r *kafkaconn.Record) {
@@ -218,6 +233,7 @@ func TestPrintedSettingsMakeTheRecordsEqual(t *testing.T) {
 			record: wrap(`{"aggregate_type": "order", "aggregate_id": "ORDER", "payload": PAYLOAD}`)},
 		"PAYLOAD_FORMAT=connect-json COLUMN_PLACEMENT=id:envelope:eventId,event_type:envelope:type": {
 			record: wrap(`{"eventId": ID, "type": "Placed", "payload": QUOTED}`)},
+		"KAFKA_PARTITIONER=crc32":               {partitions: 4, record: inCRC32},
 		"PAYLOAD_FORMAT=raw":                    {env: []string{"OUTBOXD_PAYLOAD_FORMAT=envelope"}},
 		"COLUMN_AGGREGATE_ID=id":                {record: func(id int, r *kafkaconn.Record) { r.Key = fmt.Append(nil, id) }},
 		"COLUMN_AGGREGATE_ID=$.secret":          {record: func(id int, r *kafkaconn.Record) { r.Key = fmt.Append(nil, "s", id) }},
@@ -244,8 +260,10 @@ func TestOnlyShowsWhatNoSettingMakesEqual(t *testing.T) {
 	for want, tm := range map[string]team{
 		`its value is {"data": the payload, "id": a number}, and outboxd's is the payload`: {record: wrap(`{"id": ID, "data": PAYLOAD}`)},
 		`its value is {"payload": the payload, "version": a number}`:                       {record: wrap(`{"version": 1, "payload": PAYLOAD}`)},
-		`lack its headers "version"`: {record: header("version", func(int) string { return "1" })},
-		`lack its headers "id"`:      {record: header("id", order)},
+		`lack its headers "version"`:      {record: header("version", func(int) string { return "1" })},
+		"in another partition":            {partitions: 4},
+		"1 of 1 are in another partition": {partitions: 4, inTopic: func(id int) bool { return id == sentRows }, record: inCRC32},
+		`lack its headers "id"`:           {record: header("id", order)},
 		"its key is $.order_id in some records and $.user_id in others": {
 			payload: byKind, record: func(id int, r *kafkaconn.Record) { r.Key = []byte("k" + order(id)) }},
 	} {

@@ -109,3 +109,19 @@ func (v verdict) settings(mysql bool) (where, assignment string) {
 	}
 	return strings.Join(conditions, " OR "), strings.Join(assignments, ", ")
 }
+
+// otherStatuses returns the values that the events have besides that of the confirmed status, if there is one.
+func (v verdict) otherStatuses(events []*event) (others []string) {
+	i := slices.IndexFunc(v.confirmed, func(m mark) bool { return m.form == namedStatus || m.form == codedStatus })
+	if i < 0 {
+		return nil
+	}
+	status := v.confirmed[i]
+	for _, e := range events {
+		if value, _ := status.of(e.row); value != status.value && plainValue.MatchString(value) && !slices.Contains(others, value) {
+			others = append(others, value)
+		}
+	}
+	slices.Sort(others)
+	return others
+}
