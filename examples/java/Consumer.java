@@ -3,6 +3,7 @@ import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -38,18 +39,42 @@ public final class Consumer {
     }
   }
 
+  /** Returns the settings for TLS and SCRAM, or none if KAFKA_USERNAME is not set. */
+  static Map<String, String> security() {
+    if (System.getenv().getOrDefault("KAFKA_USERNAME", "").isEmpty()) {
+      return Map.of();
+    }
+    return Map.of(
+        "security.protocol", "SASL_SSL",
+        "ssl.truststore.type", "PEM",
+        "ssl.truststore.location", env("KAFKA_CA_FILE"),
+        "sasl.mechanism", "SCRAM-SHA-512",
+        "sasl.jaas.config", "org.apache.kafka.common.security.scram.ScramLoginModule required username=%s password=%s;"
+            .formatted(quote(env("KAFKA_USERNAME")), quote(env("KAFKA_PASSWORD"))));
+  }
+
+  /** Quotes a JAAS value. A syntax error would print a part of the password. */
+  static String quote(String value) {
+    return '"' + value.replace("\\", "\\\\").replace("\"", "\\\"").replace("\n", "\\n") + '"';
+  }
+
+  static String env(String name) {
+    return Objects.requireNonNull(System.getenv(name), name + " is not set");
+  }
+
   public static void main(String[] args) throws SQLException {
-    Map<String, Object> settings = Map.of(
-        "bootstrap.servers", System.getenv("KAFKA_BROKERS"),
-        "group.id", System.getenv("KAFKA_GROUP"),
-        "group.instance.id", System.getenv("KAFKA_INSTANCE"),
+    var settings = new HashMap<String, Object>(Map.of(
+        "bootstrap.servers", env("KAFKA_BROKERS"),
+        "group.id", env("KAFKA_GROUP"),
+        "group.instance.id", env("KAFKA_INSTANCE"),
         "isolation.level", "read_committed",
         "auto.offset.reset", "earliest",
-        "enable.auto.commit", "false");
-    try (var db = DriverManager.getConnection(System.getenv("JDBC_URL"));
+        "enable.auto.commit", "false"));
+    settings.putAll(security());
+    try (var db = DriverManager.getConnection(env("JDBC_URL"));
         var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
       db.setAutoCommit(false);
-      consumer.subscribe(List.of(System.getenv("KAFKA_TOPIC")));
+      consumer.subscribe(List.of(env("KAFKA_TOPIC")));
       while (true) {
         var records = consumer.poll(Duration.ofSeconds(1));
         for (var record : records) {

@@ -1,5 +1,7 @@
 // Adds one statement line for each deposit, however often its event is delivered.
-import { Consumer, FetchIsolationLevels, type Message, stringDeserializers } from "@platformatic/kafka";
+import { readFileSync } from "node:fs";
+import type { ConnectionOptions, Message } from "@platformatic/kafka";
+import { Consumer, FetchIsolationLevels, stringDeserializers } from "@platformatic/kafka";
 import { Client } from "pg";
 
 type Deposited = { account: string; amount: number; balance: number };
@@ -35,6 +37,17 @@ function env(name: string): string {
   return process.env[name] ?? fail(`${name} is not set`);
 }
 
+// Returns the options for TLS and SCRAM, or none if KAFKA_USERNAME is not set.
+function security(): ConnectionOptions {
+  if (!process.env.KAFKA_USERNAME) {
+    return {};
+  }
+  return {
+    tls: { ca: readFileSync(env("KAFKA_CA_FILE")) },
+    sasl: { mechanism: "SCRAM-SHA-512", username: env("KAFKA_USERNAME"), password: env("KAFKA_PASSWORD") },
+  };
+}
+
 const db = new Client({ connectionString: env("DATABASE_URL") });
 await db.connect();
 const consumer = new Consumer({
@@ -43,6 +56,7 @@ const consumer = new Consumer({
   groupId: env("KAFKA_GROUP"),
   groupInstanceId: env("KAFKA_INSTANCE"),
   deserializers: stringDeserializers,
+  ...security(),
 });
 const messages = await consumer.consume({
   topics: [env("KAFKA_TOPIC")],

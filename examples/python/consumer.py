@@ -30,6 +30,19 @@ def handle(db: psycopg.Connection, message: Message) -> None:
         )
 
 
+def security() -> dict[str, str]:
+    """Returns the settings for TLS and SCRAM, or none if KAFKA_USERNAME is not set."""
+    if not os.environ.get("KAFKA_USERNAME"):
+        return {}
+    return {
+        "security.protocol": "SASL_SSL",
+        "ssl.ca.location": os.environ["KAFKA_CA_FILE"],
+        "sasl.mechanism": "SCRAM-SHA-512",
+        "sasl.username": os.environ["KAFKA_USERNAME"],
+        "sasl.password": os.environ["KAFKA_PASSWORD"],
+    }
+
+
 def main() -> None:
     settings = {
         "bootstrap.servers": os.environ["KAFKA_BROKERS"],
@@ -38,6 +51,7 @@ def main() -> None:
         "isolation.level": "read_committed",
         "auto.offset.reset": "earliest",
         "enable.auto.commit": "false",
+        **security(),
     }
     with (
         psycopg.connect(os.environ["DATABASE_URL"], autocommit=True) as db,

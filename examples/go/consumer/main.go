@@ -3,6 +3,8 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"log"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
 // handle commits the event's id and its effect together, or does nothing if the id is already in the inbox.
@@ -43,21 +46,42 @@ func handle(ctx context.Context, db *pgx.Conn, record *kgo.Record) error {
 	})
 }
 
+// security returns the options for TLS and SCRAM, or none if KAFKA_USERNAME is not set.
+func security() []kgo.Opt {
+	user := os.Getenv("KAFKA_USERNAME")
+	if user == "" {
+		return nil
+	}
+	pem, err := os.ReadFile(os.Getenv("KAFKA_CA_FILE"))
+	if err != nil {
+		log.Fatalf("KAFKA_CA_FILE: %v", err)
+	}
+	authorities := x509.NewCertPool()
+	if !authorities.AppendCertsFromPEM(pem) {
+		log.Fatal("KAFKA_CA_FILE has no PEM certificate")
+	}
+	return []kgo.Opt{
+		kgo.DialTLSConfig(&tls.Config{RootCAs: authorities}),
+		kgo.SASL(scram.Auth{User: user, Pass: os.Getenv("KAFKA_PASSWORD")}.AsSha512Mechanism()),
+	}
+}
+
 func main() {
 	ctx := context.Background()
 	db, err := pgx.Connect(ctx, os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Fatal(err)
 	}
-	consumer, err := kgo.NewClient(
+	consumer, err := kgo.NewClient(append(security(),
 		kgo.SeedBrokers(strings.Split(os.Getenv("KAFKA_BROKERS"), ",")...),
 		kgo.ConsumeTopics(os.Getenv("KAFKA_TOPIC")),
 		kgo.ConsumerGroup(os.Getenv("KAFKA_GROUP")),
 		kgo.InstanceID(os.Getenv("KAFKA_INSTANCE")),
+		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.DisableAutoCommit(),
 		kgo.BlockRebalanceOnPoll(),
-	)
+	)...)
 	if err != nil {
 		log.Fatal(err)
 	}

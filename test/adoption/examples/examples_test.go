@@ -31,9 +31,12 @@ func TestEachEffectHappensOnceWhenKilled(t *testing.T) {
 			if pair.consumer != pair.producer {
 				commands.consumer = build(t, pair.consumer).consumer
 			}
-			for _, delivery := range []string{"at-least-once", "exactly-once"} {
-				t.Run(delivery, func(t *testing.T) {
-					s := newScenario(t, commands, pair.service, delivery)
+			for _, setup := range []setup{
+				{name: "at-least-once", delivery: "at-least-once"},
+				{name: "exactly-once-secured", delivery: "exactly-once", secured: true},
+			} {
+				t.Run(setup.name, func(t *testing.T) {
+					s := newScenario(t, commands, pair.service, setup)
 					s.killProducerBeforeOutboxInsert(t)
 					s.killConsumerBeforeEffect(t)
 					s.killConsumerBeforeOffsetCommit(t)
@@ -46,6 +49,11 @@ func TestEachEffectHappensOnceWhenKilled(t *testing.T) {
 			}
 		})
 	}
+}
+
+type setup struct {
+	name, delivery string
+	secured        bool // the consumer needs TLS and SCRAM, and has only the manual's ACLs
 }
 
 // scenario is two producers, which compete for the accounts, outboxd and a consumer group.
@@ -62,12 +70,15 @@ type scenario struct {
 	outboxd, consumer, secondConsumer *harness.Process
 }
 
-func newScenario(t *testing.T, commands programs, service, delivery string) *scenario {
+func newScenario(t *testing.T, commands programs, service string, setup setup) *scenario {
 	t.Helper()
+	if setup.secured {
+		useSecuredBroker(t)
+	}
 	name, brokers := harness.Unique("example-"), strings.Join(harness.Brokers(t), ",")
 	s := &scenario{
 		commands: commands, source: newDatabase(t, service), target: newDatabase(t, "postgres"),
-		topic: name + ".account", exactlyOnce: delivery == "exactly-once",
+		topic: name + ".account", exactlyOnce: setup.delivery == "exactly-once", admin: newAdmin(t),
 	}
 	s.target.instrumentInbox(t)
 	harness.CreateTopics(t, 3, s.topic)
@@ -78,19 +89,17 @@ func newScenario(t *testing.T, commands programs, service, delivery string) *sce
 		"OUTBOXD_KAFKA_BROKERS": brokers,
 		"OUTBOXD_TOPIC":         name + ".{aggregate_type}",
 		"OUTBOXD_CHECKPOINT":    "kafka:" + name + ".checkpoints",
-		"OUTBOXD_DELIVERY":      delivery,
+		"OUTBOXD_DELIVERY":      setup.delivery,
 	}
 	if !s.exactlyOnce {
 		s.connectorEnv["OUTBOXD_CHECKPOINT_INTERVAL"] = "1h" // so that a kill always causes duplicates
 	}
 	s.consumerEnv = map[string]string{"KAFKA_BROKERS": brokers, "KAFKA_TOPIC": s.topic, "KAFKA_GROUP": name, "KAFKA_INSTANCE": "1"}
 	maps.Copy(s.consumerEnv, s.target.settings)
-
-	var err error
-	if s.admin, err = kadm.NewOptClient(kgo.SeedBrokers(harness.Brokers(t)...)); err != nil {
-		t.Fatal(err)
+	if setup.secured {
+		maps.Copy(s.consumerEnv, newConsumerUser(t, s.admin, name))
+		grantConsumerACLs(t, name, s.topic)
 	}
-	t.Cleanup(s.admin.Close)
 
 	s.produceAborted(t)
 	s.startOutboxd(t)

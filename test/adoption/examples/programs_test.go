@@ -27,10 +27,7 @@ func build(t *testing.T, language string) programs {
 	case "java":
 		libs := tool + "/libs/*"
 		harness.Output(t, tool+"/bin/javac", "-cp", libs, "-d", out, source+"/Producer.java", source+"/Consumer.java")
-		java := func(class string) []string { // the options shorten the start
-			return []string{runtime, "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-cp", out + ":" + libs, class}
-		}
-		return programs{java("Producer"), java("Consumer")}
+		return programs{javaCommand(runtime, out+":"+libs, "Producer"), javaCommand(runtime, out+":"+libs, "Consumer")}
 	case "node": // Node finds node_modules only beside the source, so a copy is run
 		harness.Output(t, "cp", source+"/producer.ts", source+"/consumer.ts", source+"/package.json", out)
 		if err := os.Symlink(tool+"/node_modules", out+"/node_modules"); err != nil {
@@ -40,6 +37,11 @@ func build(t *testing.T, language string) programs {
 	default:
 		return programs{producer: []string{runtime, source + "/producer.php"}}
 	}
+}
+
+// javaCommand returns a command line with options that shorten the start.
+func javaCommand(java, classPath, class string) []string {
+	return []string{java, "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-cp", classPath, class}
 }
 
 func start(t *testing.T, command []string, env map[string]string) *harness.Process {
