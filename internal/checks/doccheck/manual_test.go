@@ -197,19 +197,28 @@ func TestUserPagesDoNotLinkToDevelopmentPages(t *testing.T) {
 	}
 }
 
-// The tests run the examples, so the page's code is tested for as long as it is theirs.
-func TestCodeForConsumersIsFromTheExamples(t *testing.T) {
+// The tests run the examples, so the page's settings are tested for as long as they are theirs. test/adoption/examples
+// runs the page's SQL.
+func TestSettingsForConsumersAreFromTheExamples(t *testing.T) {
 	t.Parallel()
 	const page = "docs/events/consuming.md"
-	words := func(code string) string { return strings.Join(strings.Fields(code), " ") }
-	examples := words(readFile(t, "examples/schema.sql") + readFile(t, "examples/java/Consumer.java"))
-	blocks := regexp.MustCompile("(?s)```sql\n(.*?)```").FindAllStringSubmatch(readFile(t, page), -1)
-	if len(blocks) == 0 {
-		t.Errorf("%s has no SQL block", page)
+	columns := [][]string{{"java/Consumer.java", "python/consumer.py"}, {"go/consumer/main.go"}, {"node/consumer.ts"}}
+	rows := regexp.MustCompile("(?m)^[|] `.*").FindAllString(readFile(t, page), -1)
+	if len(rows) == 0 {
+		t.Errorf("%s has no table of settings", page)
 	}
-	for _, block := range blocks {
-		if !strings.Contains(examples, words(block[1])) {
-			t.Errorf("%s has code that is not in the examples:\n%s", page, block[1])
+	code := regexp.MustCompile("`(.*?)`")
+	asProperties := strings.NewReplacer(`", "`, "=", `": "`, "=")
+	for i, files := range columns {
+		for _, file := range files {
+			example := asProperties.Replace(readFile(t, "examples/"+file))
+			for _, row := range rows {
+				for _, setting := range code.FindAllStringSubmatch(strings.Split(row, "|")[i+1], -1) {
+					if !strings.Contains(example, setting[1]) {
+						t.Errorf("%s recommends %s, which examples/%s does not have", page, setting[1], file)
+					}
+				}
+			}
 		}
 	}
 }
