@@ -139,7 +139,7 @@ func (m migration) followCheck() {
 	const mostRounds = 4
 	for range mostRounds {
 		out := m.output(m.guide.Blocks(m.t, "What check finds", "sh")[0], nil)
-		m.t.Log(out)
+		m.t.Log(out[max(0, strings.Index(out, "WARN")):])
 		require.Equal(m.t, "check shows a payload", strings.Contains(out, "bar"), false)
 		if !strings.Contains(out, "WARN") && !strings.Contains(out, "FAIL") {
 			expect.Contains(m.t, "check's output", out, "consumers would get the same records as from the poller")
