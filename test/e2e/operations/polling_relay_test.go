@@ -4,7 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -12,6 +12,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -19,12 +21,13 @@ import (
 
 // relayTable is one of the table shapes in docs/migrate/polling-relay.md, with the SQL that its poller uses.
 type relayTable struct {
-	section, pending, claim, sent string
+	name, pending, claim, sent string
+	settings                   int // the index of its block in the section "The mark"
 }
 
 var (
-	relayTimestamp = relayTable{"A timestamp column", "published_at IS NULL", "", "published_at = now()"}
-	relayStatus    = relayTable{"A status column", "status = 'pending'", "status = 'processing'", "status = 'processed', processed_at = now()"}
+	relayTimestamp = relayTable{"time", "published_at IS NULL", "", "published_at = now()", 0}
+	relayStatus    = relayTable{"status", "status = 'pending'", "status = 'processing'", "status = 'processed', processed_at = now()", 1}
 )
 
 // relayPoller is a polling relay that writes the same records as outboxd.
@@ -100,18 +103,10 @@ func (p *relayPoller) start(t *testing.T) (stop func()) {
 	return stop
 }
 
-var quotedExport = regexp.MustCompile(`(?m)^export (\w+)="(.*)"\n`)
-
-// pasteRelayShell is PasteShell for a block whose exports may contain spaces.
-func pasteRelayShell(f *e2e.Fixture, block string) *harness.Process {
-	f.T.Helper()
-	for _, m := range quotedExport.FindAllStringSubmatch(block, -1) {
-		f.Env[m[1]] = m[2]
-	}
-	return f.PasteShell(quotedExport.ReplaceAllString(block, ""))
-}
+const relayPage = "migrate/polling-relay.md"
 
 // TestPollingRelayGuide goes from a poller to outboxd, back, and forward again, while the application keeps writing.
+// It has the settings that a user writes. Those that check prints are in the production test.
 //
 //test:tier nightly
 func TestPollingRelayGuide(t *testing.T) {
@@ -119,7 +114,7 @@ func TestPollingRelayGuide(t *testing.T) {
 	shapes := map[string]relayTable{"postgres": relayStatus, "mysql": relayStatus, "mariadb": relayTimestamp}
 	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
 		for _, table := range harness.SelectCases([]relayTable{relayTimestamp, relayStatus}, shapes[v.Service]) {
-			t.Run(table.section, func(t *testing.T) {
+			t.Run(table.name, func(t *testing.T) {
 				t.Parallel()
 				f := e2e.NewFixture(t, v)
 				if (table == relayStatus) == (v.Service == "mysql") { // with the extra cases, each database and each shape has both modes
@@ -132,7 +127,11 @@ func TestPollingRelayGuide(t *testing.T) {
 }
 
 func followRelayGuide(t *testing.T, f *e2e.Fixture, table relayTable) {
-	const page = "migrate/polling-relay.md"
+	settings, _, err := config.ParseEnvFile(strings.NewReader(e2e.CodeBlocks(t, relayPage, "The mark", "ini")[table.settings]))
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.Set(settings...)
 	kafka, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...))
 	if err != nil {
 		t.Fatal(err)
@@ -146,8 +145,8 @@ func followRelayGuide(t *testing.T, f *e2e.Fixture, table relayTable) {
 		f.Exec("ALTER TABLE outbox DROP published_at, ADD status VARCHAR(20) NOT NULL DEFAULT 'pending', ADD processed_at TIMESTAMP(3) NULL")
 		f.CommitEvent("obsolete", 10)
 		leftOut = f.CommittedEvents()
-		f.CommitEvent("wanted", 10)
-		f.Exec("UPDATE outbox SET status = 'failed', event_type = CASE aggregate_id WHEN 'wanted' THEN 'OrderPlaced' ELSE event_type END")
+		f.Exec("UPDATE outbox SET status = 'failed'")
+		f.Env["OUTBOXD_SNAPSHOT_WHERE"] += " AND status <> 'failed'"
 	}
 	if f.IsPostgres() {
 		f.Exec("REVOKE UPDATE ON outbox FROM cdc")
@@ -156,7 +155,7 @@ func followRelayGuide(t *testing.T, f *e2e.Fixture, table relayTable) {
 	stopPoller := poller.start(t)
 	f.WaitRecords(50)
 
-	f.ExecScript(strings.Replace(e2e.CodeBlocks(t, page, "", "sql")[0], "TO outboxd", "TO "+f.MarkingUser(), 1))
+	f.ExecScript(strings.Replace(e2e.CodeBlocks(t, relayPage, "", "sql")[0], "TO outboxd", "TO "+f.MarkingUser(), 1))
 	stopPoller()
 	harness.Eventually(t, "rows are pending", func() bool { return f.MarkingCount(table.pending) >= 10 })
 	if table == relayStatus { // the poller dies in the middle of a batch
@@ -168,18 +167,16 @@ func followRelayGuide(t *testing.T, f *e2e.Fixture, table relayTable) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		f.ExecScript(e2e.CodeBlocks(t, page, table.section, "sql")[0])
 	}
 	forward := func() *harness.Process {
-		p := pasteRelayShell(f, e2e.CodeBlocks(t, page, table.section, "sh")[0])
-		p.WaitActive(t)
+		p := f.StartActive("OUTBOXD_START=snapshot")
 		f.WaitResumed()
 		return p
 	}
 	p := forward()
 
 	p.Stop(t)
-	pasteRelayShell(f, e2e.CodeBlocks(t, page, "Going back", "sh")[0])
+	f.PasteShell(strings.Replace(e2e.CodeBlocks(t, relayPage, "Going back", "sh")[0], " --env-file outboxd.env", "", 1))
 	stopPoller = poller.start(t)
 	f.WaitResumed()
 
@@ -202,4 +199,50 @@ func followRelayGuide(t *testing.T, f *e2e.Fixture, table relayTable) {
 	if n := f.MarkingCount("true"); n != 0 || !strings.Contains(command.Log(), "including left-out rows") {
 		t.Errorf("%d rows remain after\n%s%s", n, command.Stdout(), command.Log())
 	}
+}
+
+// Two kinds of events have their keys in different members. check notices that, although the newest row has the
+// configured one, and the page's column gives each kind its key. A value is built in the same way.
+//
+//test:tier nightly
+func TestKeyFromEitherMember(t *testing.T) {
+	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).WithTopics()
+		f.Exec("ALTER TABLE outbox DROP aggregate_id")
+		commit := func(members ...string) {
+			for _, member := range members {
+				f.Exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, event_type, payload) VALUES ('%s', 'Changed', '{%s}')`, f.Types[0], member))
+			}
+		}
+		commit(`"user_id": "u1"`, `"order_id": 1`)
+		f.Set("OUTBOXD_START=snapshot", "OUTBOXD_COLUMN_AGGREGATE_ID=$.order_id")
+		expect.Contains(t, "check's output", f.Run(0, "check"), "1 of 2 recent rows", relayPage+"#the-key")
+
+		keyRecipes := e2e.CodeBlocks(t, relayPage, "The key", "sql")
+		if f.IsPostgres() {
+			f.Exec(keyRecipes[1])
+			f.Exec("ALTER TABLE outbox ADD body TEXT")
+			f.Exec(`CREATE FUNCTION outbox_body() RETURNS trigger LANGUAGE plpgsql AS $$
+				BEGIN NEW.body := json_build_object('data', NEW.payload); RETURN NEW; END $$;
+				CREATE TRIGGER outbox_body BEFORE INSERT ON outbox FOR EACH ROW EXECUTE FUNCTION outbox_body();
+				UPDATE outbox SET body = json_build_object('data', payload)`)
+		} else {
+			f.Exec(keyRecipes[0])
+			f.Exec("ALTER TABLE outbox ADD body JSON AS (JSON_OBJECT('data', payload)) VIRTUAL")
+		}
+		f.Set("OUTBOXD_COLUMN_AGGREGATE_ID=", "OUTBOXD_COLUMN_PAYLOAD=body")
+		expect.Lacks(t, "check's output with the column", f.Run(0, "check"), "would be rejected")
+
+		p := f.StartActive()
+		commit(`"user_id": "u2"`, `"order_id": 2`)
+		f.Tail.WaitRecords(t, 4)
+		p.Stop(t)
+		var keys []string
+		for _, r := range harness.Records(t, f.Topics...) {
+			keys = append(keys, string(r.Key))
+			expect.Contains(t, "value", string(r.Value), `{"data"`, "_id")
+		}
+		slices.Sort(keys)
+		expect.Equal(t, "keys", strings.Join(keys, " "), "1 2 u1 u2")
+	})
 }

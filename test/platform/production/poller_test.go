@@ -72,6 +72,8 @@ func TestSwitchFromAPoller(t *testing.T) {
 	}
 }
 
+const oldRows = 20_000 // their records have expired
+
 // migration has the steps of the test.
 type migration struct {
 	*shop
@@ -95,15 +97,12 @@ func newMigration(t *testing.T, team team) migration {
 	for _, topic := range shopTopics {
 		harness.CreateTopic(t, topic, shopPartitions, nil)
 	}
-	s := &shop{site: site, team: team, consumer: harness.NewRecordingTail(t, checker.Uncommitted, shopPartitions, shopTopics...)}
+	s := &shop{site: site, team: team, late: map[shopEvent]bool{}, consumer: harness.NewRecordingTail(t, checker.Uncommitted, shopPartitions, shopTopics...)}
 
-	s.addHistory(20_000, 20)
-	s.exec("UPDATE outbox SET " + team.setSent)
+	s.addHistory(oldRows, 20)
+	s.exec("UPDATE outbox SET " + team.setSent + " WHERE NOT " + team.failed)
 	s.first = s.written()
 	s.addHistory(3000, 1)
-	if !s.isPostgres() { // the poller gave up on this event, and outboxd will send it
-		s.addFailedEvent()
-	}
 	return migration{shop: s, pair: &pair{site: site}, guide: guide}
 }
 
@@ -165,6 +164,7 @@ func (m migration) firstStart() {
 	first.WaitActive(m.t)
 	m.awaitProgress()
 	m.set(m.page.Blocks(m.t, "First start", "ini")[1])
+	m.expectNoWarning(first, "the first start leaves out existing rows, which will not be published")
 	m.stop(first)
 	m.pair.startBoth(harness.BinaryPath(m.t))
 	m.pair.awaitRoles()
@@ -177,20 +177,13 @@ func (m migration) stopBoth() {
 	m.stop(m.pair.active)
 }
 
-// cleanUp runs the page's job twice: now, and as if a week had passed since outboxd published its first rows.
+// cleanUp runs the page's job. It deletes the poller's old rows, and the failed ones that outboxd has published.
 func (m migration) cleanUp() {
 	m.t.Helper()
-	job := strings.Replace(m.guide.Blocks(m.t, "The clean-up job", "sql")[0], "status = 'processed'", m.sent, 1)
-	oldest := m.number("SELECT min(id) FROM outbox")
-	m.exec(job)
-	expect.AtLeast(m.t, "the oldest id after the job", m.number("SELECT min(id) FROM outbox"), oldest+1)
-
-	published := m.number("SELECT max(id) FROM outbox")
-	aged := fmt.Sprintf("SELECT count(*) FROM outbox WHERE id <= %d AND created_at >= now() - INTERVAL '3' SECOND", published)
-	harness.Eventually(m.t, "outboxd's rows are old", func() bool { return m.number(aged) == 0 })
-	m.awaitMarked()
-	m.exec(strings.Replace(job, "'7' DAY", "'3' SECOND", 1))
-	expect.AtLeast(m.t, "the oldest id after the later job", m.number("SELECT min(id) FROM outbox"), published+1)
+	const old = "SELECT count(*) FROM outbox WHERE created_at < now() - INTERVAL '7' DAY"
+	require.Equal(m.t, "old rows", m.number(old), oldRows)
+	m.exec(strings.Replace(m.guide.Blocks(m.t, "The clean-up job", "sql")[0], "status = 'processed'", m.sent, 1))
+	expect.Equal(m.t, "old rows after the job", m.number(old), 0)
 	m.awaitProgress()
 }
 
@@ -204,7 +197,7 @@ func (m migration) resend() {
 	m.pair.awaitRoles()
 	m.expectEachEventOnce() // none, although the row is marked again
 
-	m.run(strings.Replace(m.guide.Blocks(m.t, "Resending an event", "sh")[0], "42", fmt.Sprint(id), 1), nil)
+	m.run(strings.Replace(m.guide.Blocks(m.t, "Resending an event", "sh")[0], "42", fmt.Sprint(id), 1)+" --yes", nil)
 	m.first--
 	m.expectEachEventOnce()
 }

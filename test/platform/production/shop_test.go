@@ -25,14 +25,16 @@ var shopTopics = []string{"OrderPlaced", "OrderPaid", "UserRegistered"}
 
 // team has an outbox table and a poller.
 type team struct {
-	service  string
-	table    []string // statements
-	language string   // of the poller
-	script   string
-	sent     string // the poller's mark, as a condition
-	setSent  string
-	setNew   string
-	wraps    bool // its value has the payload as a member
+	service   string
+	table     []string // statements
+	language  string   // of the poller
+	script    string
+	sent      string // the poller's mark, as a condition
+	setSent   string
+	setNew    string
+	setFailed string
+	failed    string // the condition for a row on which the poller has given up
+	wraps     bool   // its value has the payload as a member
 }
 
 var teams = []team{
@@ -43,6 +45,7 @@ var teams = []team{
 			status ENUM('pending', 'processing', 'processed', 'failed') NOT NULL DEFAULT 'pending', attempts INT NOT NULL DEFAULT 0,
 			created_at DATETIME(3) NOT NULL DEFAULT CURRENT_TIMESTAMP(3), processed_at DATETIME(3) NULL, INDEX (status, created_at))`},
 		sent: "status = 'processed'", setSent: "status = 'processed', processed_at = created_at", setNew: "status = 'pending', processed_at = NULL",
+		setFailed: "status = 'failed', attempts = 5", failed: "attempts = 5",
 	},
 	{
 		service: "postgres", language: "python", script: "poller.py", wraps: true,
@@ -52,6 +55,7 @@ var teams = []team{
 			published_at TIMESTAMP, retry_count INT NOT NULL DEFAULT 0)`,
 			"CREATE INDEX ON outbox (id) WHERE published_at IS NULL"},
 		sent: "published_at IS NOT NULL", setSent: "published_at = created_at", setNew: "published_at = NULL",
+		setFailed: "retry_count = 5", failed: "retry_count = 5",
 	},
 }
 
@@ -77,9 +81,8 @@ type shop struct {
 	*site
 	team
 	consumer *harness.Tail
-	first    shopEvent // the earlier ones have expired from the topics
-	failed   shopEvent // the poller has passed over it
-	failedID int64
+	first    shopEvent          // the earlier ones have expired from the topics, or have been examined
+	late     map[shopEvent]bool // the failed ones, which only outboxd sends
 
 	mu   sync.Mutex
 	next shopEvent
@@ -122,7 +125,7 @@ func (s *shop) written() shopEvent {
 	return s.next
 }
 
-// addHistory writes n rows that are some days old, with gaps in their ids.
+// addHistory writes n rows that are some days old, with gaps in their ids. The poller has given up on one in 500.
 func (s *shop) addHistory(n, days int) {
 	s.t.Helper()
 	const batch = 500
@@ -130,16 +133,10 @@ func (s *shop) addHistory(n, days int) {
 	for range n / batch {
 		require.NoError(s.t, "roll back an event", s.insert(s.t.Context(), 1, false))
 		require.NoError(s.t, "write events", s.insert(s.t.Context(), batch, true))
+		s.late[s.written()-1] = true
+		s.exec(fmt.Sprintf("UPDATE outbox SET %s WHERE id = %d", s.setFailed, s.number("SELECT max(id) FROM outbox")))
 	}
 	s.exec(fmt.Sprintf("UPDATE outbox SET created_at = created_at - INTERVAL '%d' DAY WHERE id > %d", days, before))
-}
-
-// addFailedEvent writes an event on which the poller has given up.
-func (s *shop) addFailedEvent() {
-	s.t.Helper()
-	require.NoError(s.t, "write an event", s.insert(s.t.Context(), 1, true))
-	s.failed, s.failedID = s.written()-1, s.number("SELECT max(id) FROM outbox")
-	s.exec(fmt.Sprint("UPDATE outbox SET status = 'failed', attempts = 5 WHERE id = ", s.failedID))
 }
 
 // startWriting writes events until stop is called, and rolls some back.
@@ -171,10 +168,10 @@ func (s *shop) awaitWritten() {
 	harness.Eventually(s.t, "the application has written more events", func() bool { return s.written() >= want })
 }
 
-// awaitMarked waits until the rows that exist now have the poller's mark, except for the failed one.
+// awaitMarked waits until the rows that exist now have the poller's mark, except for the failed ones.
 func (s *shop) awaitMarked() {
 	s.t.Helper()
-	unmarked := fmt.Sprintf("SELECT count(*) FROM outbox WHERE NOT (%s) AND id <= %d AND id <> %d", s.sent, s.number("SELECT max(id) FROM outbox"), s.failedID)
+	unmarked := fmt.Sprintf("SELECT count(*) FROM outbox WHERE NOT (%s OR %s) AND id <= %d", s.sent, s.failed, s.number("SELECT max(id) FROM outbox"))
 	harness.Eventually(s.t, "the rows are marked", func() bool { return s.number(unmarked) == 0 })
 }
 
@@ -228,28 +225,28 @@ func (s *shop) eventOf(r checker.Record) shopEvent {
 	return e
 }
 
-// expectEachEventOnce reads what the consumer has received since the last call, which must be the events from first on,
-// each once and in order within its topic and key. The application must have stopped.
+// expectEachEventOnce reads what the consumer has received since the last call. That must be the events from first on,
+// each once and in order within its topic and key, and the late ones. The application must have stopped.
 func (s *shop) expectEachEventOnce() {
 	s.t.Helper()
 	s.awaitMarked()
 	s.consumer.WaitRecords(s.t, len(harness.Records(s.t, shopTopics...)))
-	records, latest, failed := s.consumer.Take(), map[string]shopEvent{}, 0
+	want := int(s.written() - s.first)
+	for e := range s.late {
+		if e < s.first {
+			want++
+		}
+	}
+	records, seen, latest := s.consumer.Take(), map[shopEvent]bool{}, map[string]shopEvent{}
 	for _, r := range records {
 		e := s.eventOf(r)
-		if e == s.failed { // it comes late, as the page says
-			failed++
-			continue
-		}
-		if before, ok := latest[e.topic()+e.key()]; e < s.first || ok && e <= before {
+		if seen[e] || !s.late[e] && (e < s.first || e < latest[e.topic()+e.key()]) {
 			s.t.Fatalf("event %d is repeated or out of order: %s", e, &r)
 		}
-		latest[e.topic()+e.key()] = e
+		seen[e], latest[e.topic()+e.key()] = true, max(e, latest[e.topic()+e.key()])
 	}
-	if s.failed >= s.first {
-		require.Equal(s.t, "records of the failed event", failed, 1)
-	}
-	require.Equal(s.t, "consumed events", len(records), int(s.written()-s.first))
+	require.Equal(s.t, "consumed events", len(records), want)
+	clear(s.late)
 	s.t.Logf("%d events, each once", len(records))
 	s.first = s.written()
 }

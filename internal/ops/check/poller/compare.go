@@ -250,7 +250,11 @@ func (c *comparison) compareHeaders() {
 	}
 	var lacking, unexplained []string
 	for _, name := range names {
-		if e, _ := c.firstDifference(sameHeader(name)); e != nil {
+		hasTheirs := func(ours *sink.Message, e *event) bool { // the topic may also have records of an earlier switch
+			_, has := e.record.Header(name)
+			return !has || sameHeader(name)(ours, e)
+		}
+		if e, _ := c.firstDifference(hasTheirs); e != nil {
 			lacking = append(lacking, name)
 		}
 	}

@@ -171,7 +171,7 @@ func startResult(c *config.Config, tables []polled, sampled int) preflight.Resul
 		}
 	}
 	if others := t.otherStatuses(t.events); len(others) > 0 {
-		finding.Advise(&r, advice.Do("The condition selects the rows with any other status, of which the recent ones have %s.", strings.Join(others, ", ")))
+		finding.Advise(&r, advice.Do("The condition selects the rows with any other status, even failed ones. The recent rows have %s.", strings.Join(others, ", ")))
 	}
 	finding.Advise(&r, advice.Do("Stop the poller before you start outboxd; see %s", cmdline.Manual(page)))
 	return r

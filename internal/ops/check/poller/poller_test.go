@@ -276,6 +276,16 @@ func TestOnlyShowsWhatNoSettingMakesEqual(t *testing.T) {
 	}
 }
 
+func TestRecordsOfAnEarlierSwitchAreNoDifference(t *testing.T) {
+	t.Parallel()
+	tm := team{columns: []column{sentAt("sent_at")}, record: func(id int, r *kafkaconn.Record) {
+		if id < sentRows/2 {
+			header("id", strconv.Itoa)(id, r)
+		}
+	}}
+	expect.Contains(t, "found", tm.examine(t, false).Records[0].Found, "the same records")
+}
+
 func TestShowsValuesOnRequest(t *testing.T) {
 	t.Parallel()
 	tm := team{columns: []column{sentAt("sent_at")}, record: wrap(`{"data": PAYLOAD}`)}

@@ -9,7 +9,8 @@ import psycopg
 from confluent_kafka import KafkaError, Message, Producer
 
 SELECT = """SELECT id, aggregate_type, aggregate_id, event_type, payload FROM outbox
-            WHERE published_at IS NULL ORDER BY id LIMIT 500 FOR UPDATE SKIP LOCKED"""
+            WHERE published_at IS NULL AND retry_count < 5
+            ORDER BY id LIMIT 500 FOR UPDATE SKIP LOCKED"""
 
 
 def require_delivery(error: KafkaError | None, _: Message) -> None:
