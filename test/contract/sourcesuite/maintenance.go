@@ -270,7 +270,7 @@ func marksOnce(m Maintained) {
 }
 
 func validatesAssignments(m Maintained) {
-	m.Run("CREATE TABLE outbox (seq bigint, shard int, id bigint, payload text, created_at " + m.timeType() + ", done_at " + m.timeType() + ", seen_at " + m.timeType() + " NOT NULL, PRIMARY KEY (seq, shard)) PARTITION BY HASH (shard)")
+	m.Run("CREATE TABLE outbox (seq bigint, shard int, id bigint, payload text, created_at " + m.timeType() + ", done_at TIMESTAMP(0) NULL DEFAULT NULL, seen_at " + m.timeType() + " NOT NULL, PRIMARY KEY (seq, shard)) PARTITION BY HASH (shard)")
 	m.Run(m.Pick("CREATE TABLE p PARTITION OF outbox FOR VALUES WITH (MODULUS 1, REMAINDER 0)", "DO 0"))
 	refusal := func(assignment string) error {
 		_, err := m.Open().Marker(m.T.Context(), assignment, []string{"payload"})
