@@ -456,8 +456,8 @@ func (q *Session) showGlobal(ctx context.Context, kind string, names ...string) 
 }
 
 // SelectWithin returns the beginning of a SELECT that the server ends after limit.
-func (s *Server) SelectWithin(limit time.Duration) string {
-	if s.MariaDB {
+func (v *Server) SelectWithin(limit time.Duration) string {
+	if v.MariaDB {
 		return fmt.Sprintf("SET STATEMENT max_statement_time = %g FOR SELECT ", limit.Truncate(time.Millisecond).Seconds())
 	}
 	return fmt.Sprintf("SELECT /*+ MAX_EXECUTION_TIME(%d) */ ", limit.Milliseconds())

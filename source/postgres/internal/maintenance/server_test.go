@@ -130,7 +130,7 @@ func (s *scene) on(part string, rows func() []row) {
 
 // Parts of the queries that tests look for.
 const (
-	columnsPart    = "NOT a.attnotnull AND NOT a.atthasdef"
+	columnsPart    = "NOT a.attnotnull AND NOT EXISTS"
 	relationsPart  = "published.age"
 	scanPart       = "SELECT tableoid, ctid, xmin"
 	clockPart      = "SELECT CASE WHEN isfinite("
