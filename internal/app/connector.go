@@ -29,7 +29,6 @@ import (
 	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/activity"
-	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/internal/server/control"
 	"github.com/outboxd/outboxd/internal/server/metrics"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
@@ -175,7 +174,7 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 		return err
 	}
 
-	shutdown, err := control.Serve(c, conn.version, conn.engine, conn.metrics, conn.activity, conn.log, conn.addMarking)
+	shutdown, err := control.Serve(c, conn.version, conn.engine, conn.metrics, conn.activity, conn.log, conn.markedElsewhere)
 	if err != nil {
 		return err
 	}
@@ -213,11 +212,12 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 	return nil
 }
 
-// addMarking adds what the marker has noticed to the instance's status.
-func (conn *Connector) addMarking(in *admin.Instance) {
-	if conn.workers != nil && conn.workers.marker != nil {
-		in.MarkedElsewhere = conn.workers.marker.MarkedElsewhere()
+// markedElsewhere returns what the marker has noticed, if there is one.
+func (conn *Connector) markedElsewhere() time.Time {
+	if conn.workers == nil || conn.workers.marker == nil {
+		return time.Time{}
 	}
+	return conn.workers.marker.MarkedElsewhere()
 }
 
 // Status returns the engine's status.

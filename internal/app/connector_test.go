@@ -170,7 +170,7 @@ func TestServerAcceptsOnlyConfiguredHosts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shut, err := control.Serve(c, "", conn.engine, conn.metrics, conn.activity, log)
+	shut, err := control.Serve(c, "", conn.engine, conn.metrics, conn.activity, log, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

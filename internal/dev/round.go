@@ -95,7 +95,7 @@ func newRound(c *config.Config, o Options, deadline time.Time, progress *progres
 
 	r.engine = pipeline.New(cfg)
 	r.listener = &listener{
-		serve:    func() (func(), error) { return control.Serve(c, o.Version, r.engine, meters, recent, log) },
+		serve:    func() (func(), error) { return control.Serve(c, o.Version, r.engine, meters, recent, log, nil) },
 		optional: c.IsDefault("OUTBOXD_HTTP_ADDR"),
 		log:      o.Log,
 	}

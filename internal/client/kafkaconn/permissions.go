@@ -173,8 +173,6 @@ func shortfall(operations, name string, existing []string, permissions map[strin
 	// A writable topic that lacks nothing may be the only one that the connector uses.
 	allWritableLack := len(lacking) == len(writable)
 	switch {
-	case name == AnyTopic && onName.allow("Write") && !allWritableLack: // the others are probably not the connector's
-		return nil
 	case onName.allow("Write"): // the prefix lacks only other operations
 		s.Certain = allWritableLack
 	case len(lacking) > 0: // ACLs are granted topic by topic: report only these topics, and what they lack

@@ -57,17 +57,17 @@ func findPoller(ctx context.Context, c *config.Config, db components.Database, s
 	ctx, cancel := context.WithTimeout(ctx, pollerTimeout)
 	defer cancel()
 	conn := components.KafkaConn(c)
-	readTails := func(ctx context.Context, topics []string, visit func(*kafkaconn.Record) error) (map[string]int32, error) {
+	readTails := func(ctx context.Context, topics []string, visit func(*kafkaconn.Record) error) (map[string]poller.Topic, error) {
 		extents, _, err := conn.Extents(ctx, topics[:min(len(topics), maxExaminedTopics)], time.Time{})
 		if err != nil {
 			return nil, err
 		}
-		partitions := map[string]int32{}
+		read := map[string]poller.Topic{}
 		for i, e := range extents {
-			partitions[e.Topic]++
+			read[e.Topic] = poller.Topic{Partitions: read[e.Topic].Partitions + 1, Used: read[e.Topic].Used || e.End > 0}
 			extents[i] = e.From(e.Stable - int64(min(max(tailRecords/len(extents), minTail), maxTail)))
 		}
-		return partitions, conn.ReadRetained(ctx, extents, visit, func(kafkaconn.Extent) {})
+		return read, conn.ReadRetained(ctx, extents, visit, func(kafkaconn.Extent) {})
 	}
 	tryMark := func(ctx context.Context, t *source.Table, assignment string) error {
 		session, err := db.Maintain(ctx, nil)

@@ -204,18 +204,18 @@ func summarizePublishing(in Instance, now time.Time) summary {
 		}
 	case in.unpublished().any():
 		return in.unpublished().summary()
+	case in.ParkedEvents > 0:
+		const why = "An event is parked if it was rejected, follows a rejected event of its aggregate, or has no topic yet."
+		return summary{
+			headline: fmt.Sprintf("Publishing, with %s parked.", plural(in.ParkedEvents, "event")),
+			details:  progress.after(why),
+		}
 	case !in.MarkedElsewhere.IsZero():
 		return summary{
 			headline: "Publishing, but something else marks new rows as sent.",
 			details: progress.after("No event is lost, but if it is a poller, events are published twice and out of order.",
 				fmt.Sprintf("The last such row was found %s ago.", now.Sub(in.MarkedElsewhere).Round(time.Second))),
 			todo: advice.Do("Stop the poller, and keep deployments and schedulers from starting it again."),
-		}
-	case in.ParkedEvents > 0:
-		const why = "An event is parked if it was rejected, follows a rejected event of its aggregate, or has no topic yet."
-		return summary{
-			headline: fmt.Sprintf("Publishing, with %s parked.", plural(in.ParkedEvents, "event")),
-			details:  progress.after(why),
 		}
 	}
 	return progress

@@ -20,7 +20,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Serve starts the HTTP server, unless OUTBOXD_HTTP_ADDR is off. Each of additions completes the instance's status.
+// Serve starts the HTTP server, unless OUTBOXD_HTTP_ADDR is off. markedElsewhere returns that field of admin.Instance, and
+// may be nil.
 func Serve(
 	c *config.Config,
 	version string,
@@ -28,7 +29,7 @@ func Serve(
 	m *metrics.Metrics,
 	recent *activity.Recorder,
 	log *zap.Logger,
-	additions ...func(*admin.Instance),
+	markedElsewhere func() time.Time,
 ) (shutdown func(), err error) {
 	if c.HTTPAddr == "" {
 		return func() {}, nil
@@ -40,8 +41,8 @@ func Serve(
 	observed := brokers.addTo(cfg.Instance)
 	cfg.Instance = func() admin.Instance {
 		in := observed()
-		for _, add := range additions {
-			add(&in)
+		if markedElsewhere != nil {
+			in.MarkedElsewhere = markedElsewhere()
 		}
 		return in
 	}

@@ -83,10 +83,15 @@ func SampleRows[Name any](
 }
 
 func (t Sampled) sample(sortBy string) (s capability.RowSample, err error) {
-	if s.Recent, err = t.first(recentRows, t.Key, "DESC"); err != nil || len(s.Recent) == 0 {
+	if s.Oldest, err = t.first(oldestRows, t.Key, "ASC"); err != nil || len(s.Oldest) == 0 {
 		return s, err
 	}
-	if s.Oldest, err = t.first(oldestRows, t.Key, "ASC"); err != nil {
+	size := 1
+	for _, row := range s.Oldest {
+		size += rowBytes(row)
+	}
+	n := min(recentRows, 1+sampleBytes*len(s.Oldest)/size) // the server would send large rows only for them to be dropped
+	if s.Recent, err = t.first(n, t.Key, "DESC"); err != nil {
 		return s, err
 	}
 	if s.Defaults, err = t.Defaults(); err != nil {
@@ -94,7 +99,7 @@ func (t Sampled) sample(sortBy string) (s capability.RowSample, err error) {
 	}
 	if sortBy != "" && !t.hasNumberedKey() {
 		// Without an index, a large table takes too long. The rows by key are then better than none.
-		if sorted, err := t.first(recentRows, []string{sortBy}, "DESC"); err == nil && len(sorted) > 0 {
+		if sorted, err := t.first(n, []string{sortBy}, "DESC"); err == nil && len(sorted) > 0 {
 			s.Recent = sorted
 		}
 	}
@@ -121,13 +126,16 @@ func (t Sampled) first(n int, columns []string, direction string) (rows []source
 	}
 	size := 0
 	err = t.Read(fmt.Sprintf("%s LIMIT %d", query, n), func(row source.Row) {
-		if size > sampleBytes {
-			return
+		if size <= sampleBytes {
+			rows, size = append(rows, row), size+rowBytes(row)
 		}
-		for _, v := range row.Values {
-			size += len(v.Data)
-		}
-		rows = append(rows, row)
 	})
 	return rows, err
+}
+
+func rowBytes(row source.Row) (size int) {
+	for _, v := range row.Values {
+		size += len(v.Data)
+	}
+	return size
 }

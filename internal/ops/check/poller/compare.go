@@ -41,8 +41,9 @@ type comparison struct {
 // sameFunc reports whether a part of outboxd's record equals that of a pair.
 type sameFunc func(ours *sink.Message, e *event) bool
 
-// compare returns how outboxd's records would differ from those of the pairs.
-func compare(c *config.Config, pairs []*event, marks []mark, showPayload bool) []preflight.Result {
+// compare returns how outboxd's records would differ from those of the pairs. missing is the number of sent
+// rows whose records were not found.
+func compare(c *config.Config, pairs []*event, marks []mark, missing int, showPayload bool) []preflight.Result {
 	t := pairs[0].row.Table
 	for _, e := range pairs {
 		e.members = members([]byte(e.payload))
@@ -54,6 +55,10 @@ func compare(c *config.Config, pairs []*event, marks []mark, showPayload bool) [
 	}
 	comp.compareValues(showPayload)
 	comp.compareHeaders()
+	if missing > 0 {
+		comp.differences = append(comp.differences, fmt.Sprintf("%d marked rows have no record with their payload in outboxd's topics", missing))
+		comp.unsolved = append(comp.unsolved, whyMissing)
+	}
 
 	if len(comp.differences) == 0 {
 		found := fmt.Sprintf("consumers would get the same records as from the poller, for %d recent rows of %s", len(pairs), t)
@@ -271,7 +276,7 @@ func (c *comparison) compareHeaders() {
 		c.remarks = append(c.remarks, "where its records have no header "+quoted(empty)+", outboxd's have one without a value")
 	}
 	if len(lacking) > 0 {
-		c.differences = append(c.differences, "outboxd's lack its headers "+quoted(lacking))
+		c.differences = append(c.differences, "its headers "+quoted(lacking)+" are missing or different in outboxd's")
 	}
 	if len(unexplained) > 0 {
 		c.unsolved = append(c.unsolved, advice.Do("check found no column for %s.", quoted(unexplained)), seePage("#headers"))

@@ -152,8 +152,10 @@ func (m mark) precedesCreation(rows []source.Row, created int) bool {
 }
 
 // isOn reports whether an event's row has the mark.
-func (m mark) isOn(e *event) bool {
-	value, present := m.of(e.row)
+func (m mark) isOn(e *event) bool { return m.isOnRow(e.row) }
+
+func (m mark) isOnRow(row *source.Row) bool {
+	value, present := m.of(row)
 	return present && (m.form == filled || value == m.value)
 }
 
@@ -213,7 +215,7 @@ func (d dialect) lacks(m mark) string {
 	case m.column.NotNull:
 		return differs
 	}
-	return differs + " OR " + isNull
+	return isNull + " OR " + differs // in this order, a user can append AND and another value
 }
 
 // sets returns the assignment of the mark.

@@ -29,7 +29,7 @@ type event struct {
 	members   map[string]any // of the payload; only a comparison sets them
 	shared    bool           // another recent row has the same payload
 
-	partitions int32 // of the topic, or 0 if that is unknown
+	Topic // zero if it does not exist or cannot be read
 
 	record    *kafkaconn.Record // the first that was found, or nil
 	ambiguous bool              // that may be the record of another row
@@ -105,7 +105,7 @@ func findRecords(ctx context.Context, events []*event, servers Servers) error {
 			byText[e.id] = append(byText[e.id], e)
 		}
 	}
-	partitions, err := servers.ReadTails(ctx, topics, func(r *kafkaconn.Record) error {
+	read, err := servers.ReadTails(ctx, topics, func(r *kafkaconn.Record) error {
 		texts := textsOf(r)
 		for text := range texts {
 			for _, e := range byText[text] {
@@ -117,7 +117,7 @@ func findRecords(ctx context.Context, events []*event, servers Servers) error {
 		return nil
 	})
 	for _, e := range events {
-		e.partitions = partitions[e.topic]
+		e.Topic = read[e.topic]
 	}
 	return err
 }

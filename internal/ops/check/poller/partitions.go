@@ -19,7 +19,7 @@ func (c *comparison) comparePartitions() {
 		for _, e := range c.pairs {
 			ours, _ := route(e.row)
 			if !ours.Pinned && e.hasChoice() {
-				ours.Partition = p.Partition(e.record.Key, e.partitions)
+				ours.Partition = p.Partition(e.record.Key, e.Partitions)
 			}
 			if (ours.Pinned || e.hasChoice()) && ours.Partition != e.record.Partition {
 				n++
@@ -47,14 +47,14 @@ func (c *comparison) comparePartitions() {
 }
 
 // hasChoice reports whether the key of the event's record has chosen one of several partitions.
-func (e *event) hasChoice() bool { return e.record.Key != nil && e.partitions > 1 }
+func (e *event) hasChoice() bool { return e.record.Key != nil && e.Partitions > 1 }
 
 // oddsAgainstChance returns the number of ways to place the pairs' distinct keys. A key counts once, whatever its topics.
 func (c *comparison) oddsAgainstChance() float64 {
 	odds, seen := 1.0, map[string]bool{}
 	for _, e := range c.pairs {
 		if key := string(e.record.Key); e.hasChoice() && !seen[key] {
-			odds, seen[key] = odds*float64(e.partitions), true
+			odds, seen[key] = odds*float64(e.Partitions), true
 		}
 	}
 	return odds

@@ -35,11 +35,21 @@ const (
 	page        = "migrate/polling-relay.md"
 )
 
+// whyMissing is the advice for marked rows whose records were not found.
+var whyMissing = advice.Do("Make sure that OUTBOXD_TOPIC names the poller's topic for every row. " +
+	"If it does, the poller changes some payloads, or also marks rows that it has not sent.")
+
+// Topic describes a topic that exists.
+type Topic struct {
+	Partitions int32
+	Used       bool // it has ever had a record
+}
+
 // Servers is what Examine asks of Kafka and of the database.
 type Servers struct {
-	// ReadTails visits the last records of those of the topics that exist, and returns their numbers of partitions. A
+	// ReadTails visits the last records of those of the topics that exist, and describes them by name. A
 	// record is valid only until visit returns.
-	ReadTails func(ctx context.Context, topics []string, visit func(*kafkaconn.Record) error) (partitions map[string]int32, _ error)
+	ReadTails func(ctx context.Context, topics []string, visit func(*kafkaconn.Record) error) (map[string]Topic, error)
 	// TryMark returns the error that check would report for an assignment in OUTBOXD_MARK_DELIVERED. It changes no row.
 	TryMark func(ctx context.Context, t *source.Table, assignment string) error
 }
@@ -63,7 +73,7 @@ func (r Report) Results() []preflight.Result {
 // Advise puts the settings in front of the fix of a first start that refuses a table's existing rows, and reports
 // whether err is such a refusal.
 func (r Report) Advise(err error) bool {
-	if r.Start == nil || !fault.Is(err, fault.CodeStartChoice) {
+	if r.Start == nil || r.Start.Status == preflight.OK || !fault.Is(err, fault.CodeStartChoice) {
 		return false
 	}
 	refusal := fault.As(err)
@@ -102,22 +112,20 @@ func Examine(ctx context.Context, c *config.Config, samples []capability.RowSamp
 		}
 		events := eventsOf(c, s)
 		err := findRecords(ctx, events, servers)
-		t := polled{table: s.Table(), events: events, verdict: weigh(marks, events), readErr: err}
+		t := polled{table: s.Table(), rows: slices.Concat(s.Recent, s.Oldest), events: events, verdict: weigh(marks, events), readErr: err}
 		if len(t.confirmed)+len(t.possible) == 0 {
 			continue
 		}
 		if len(t.confirmed) > 0 && c.Snapshot.Where == "" && c.Maintenance.MarkDelivered == "" {
-			_, assignment := t.settings(c.Source.MySQL())
+			_, assignment := t.settings(c.Source.MySQL(), t.rows)
 			if err := servers.TryMark(ctx, t.table, assignment); fault.Is(err, fault.CodeConfig) { // any other has a fix
 				t.refusal = fault.As(err)
 			}
 		}
 		tables = append(tables, t)
-		if pairs := distinctPairs(events); len(pairs) > 0 && !c.UsesRegistry() {
-			report.Records = append(report.Records, compare(c, pairs, marks, showPayload)...)
-		}
+		report.Records = append(report.Records, t.compareRecords(c, marks, showPayload)...)
 	}
-	if len(tables) > 0 && c.Snapshot.Where == "" {
+	if len(tables) > 0 && (c.Snapshot.Where == "" || c.Start == "now") {
 		report.Start = new(startResult(c, tables, len(samples)))
 	}
 	return report
@@ -126,10 +134,34 @@ func Examine(ctx context.Context, c *config.Config, samples []capability.RowSamp
 // polled is a table that has a poller, or may have one.
 type polled struct {
 	table  *source.Table
+	rows   []source.Row // the recent and the oldest
 	events []*event
 	verdict
 	readErr error        // why the topics could not be read
 	refusal *fault.Error // why outboxd cannot set the confirmed marks
+}
+
+// hasUnusedTopics reports whether it is known that nothing has ever written to the topics of the recent rows.
+func (t polled) hasUnusedTopics() bool {
+	return t.readErr == nil && !slices.ContainsFunc(t.events, func(e *event) bool { return e.Used })
+}
+
+// compareRecords compares the poller's records with outboxd's. If it cannot, it says so, unless startResult will.
+func (t polled) compareRecords(c *config.Config, marks []mark, showPayload bool) []preflight.Result {
+	pairs := distinctPairs(t.events)
+	switch {
+	case c.UsesRegistry():
+	case len(pairs) > 0:
+		likeliest := slices.Concat(t.confirmed, t.possible)[0]
+		return compare(c, pairs, marks, likeliest.missing(t.events), showPayload)
+	case c.Snapshot.Where != "":
+		found := fmt.Sprintf("the records of %s were not compared with a poller's, because none of its recent rows was found in the topics", t.table)
+		if t.hasUnusedTopics() || t.readErr != nil {
+			return []preflight.Result{finding.Caveat(recordCheck, found)}
+		}
+		return []preflight.Result{finding.Warn(recordCheck, found, whyMissing, seePage("#the-value"))}
+	}
+	return nil
 }
 
 // startResult warns of what the first start would do with the rows of tables, which are some of all that were sampled.
@@ -140,9 +172,9 @@ func startResult(c *config.Config, tables []polled, sampled int) preflight.Resul
 	}
 	found := fmt.Sprintf("a poller marks the sent rows of %s: those with %s are in the topics%s",
 		t.table, t.confirmed[0], startRisk(c))
-	where, assignment := t.settings(c.Source.MySQL())
+	where, assignment := t.settings(c.Source.MySQL(), t.rows)
 	differs := func(other polled) bool {
-		otherWhere, otherAssignment := other.settings(c.Source.MySQL())
+		otherWhere, otherAssignment := other.settings(c.Source.MySQL(), other.rows)
 		return otherWhere != where || otherAssignment != assignment || (other.refusal == nil) != (t.refusal == nil)
 	}
 	if len(tables) < sampled || slices.ContainsFunc(tables, differs) {
@@ -154,7 +186,9 @@ func startResult(c *config.Config, tables []polled, sampled int) preflight.Resul
 	if c.Start != "snapshot" {
 		settings = append(settings, setting{"START", "snapshot"})
 	}
-	settings = append(settings, setting{"SNAPSHOT_WHERE", where})
+	if c.Snapshot.Where == "" {
+		settings = append(settings, setting{"SNAPSHOT_WHERE", where})
+	}
 	r := finding.Warn(markCheck, found)
 	switch {
 	case t.refusal != nil:
@@ -170,8 +204,8 @@ func startResult(c *config.Config, tables []polled, sampled int) preflight.Resul
 				strings.Join(cleared, ", ")))
 		}
 	}
-	if others := t.otherStatuses(t.events); len(others) > 0 {
-		finding.Advise(&r, advice.Do("The condition selects the rows with any other status, even failed ones. The recent rows have %s.", strings.Join(others, ", ")))
+	if others := t.otherStatuses(t.rows); len(others) > 0 {
+		finding.Advise(&r, advice.Do("The condition selects the rows with any other status, even failed ones. The sampled rows have %s.", strings.Join(others, ", ")))
 	}
 	finding.Advise(&r, advice.Do("Stop the poller before you start outboxd; see %s", cmdline.Manual(page)))
 	return r
@@ -190,6 +224,10 @@ func (t polled) clearedColumns(c *config.Config) []string {
 func unconfirmedResult(c *config.Config, t polled) preflight.Result {
 	m := t.possible[0]
 	r := finding.Warn(markCheck, fmt.Sprintf("column %q of %s may mark the rows that a poller has sent%s", m.column.Name, t.table, startRisk(c)))
+	if t.hasUnusedTopics() { // no consumer has had the rows from there
+		found := fmt.Sprintf("column %q of %s is named like a poller's mark, but the topics have never had a record", m.column.Name, t.table)
+		return finding.Caveat(markCheck, found, advice.Do("If the table has a poller, set OUTBOXD_TOPIC to its topics."), seePage(""))
+	}
 	switch {
 	case fault.As(t.readErr) != nil:
 		finding.Advise(&r, advice.Do("check prints the settings once it may read the topics."), message.Fix(fault.As(t.readErr)))
@@ -198,10 +236,12 @@ func unconfirmedResult(c *config.Config, t polled) preflight.Result {
 	case !slices.ContainsFunc(t.events, m.isOn):
 		finding.Advise(&r, advice.Do("No recent row is marked. check prints the settings once the poller has caught up."))
 	case m.assignable() && !m.allFound(t.events):
-		finding.Advise(&r, advice.Do("check prints the settings once it finds the marked rows' records, so set OUTBOXD_TOPIC to the poller's topics."))
+		finding.Advise(&r, advice.Do("check has not found the record of every marked row."), whyMissing)
+	case m.assignable():
+		finding.Advise(&r, advice.Do("check cannot tell which values mean that a row is sent."))
 	}
-	finding.Advise(&r, advice.Do("To write the settings yourself, see %s", cmdline.Manual(page)),
-		advice.Do("If the column is the application's own data, change nothing."))
+	finding.Advise(&r, advice.Do("If the column is the application's own data, change nothing."),
+		advice.Do("To write the settings yourself, see %s", cmdline.Manual(page)))
 	return r
 }
 

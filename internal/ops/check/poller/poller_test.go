@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	rows, sentRows = 60, 57 // the ids begin at 1
+	rows, sentRows = 260, 257 // the ids begin at 1
 	null           = "NULL"
 	created        = "2027-01-01 10:00:00"
 	later          = "2027-01-01 10:00:01"
@@ -109,7 +109,7 @@ func (tm team) examine(t *testing.T, showPayload bool, env ...string) Report {
 		}
 		sample.Recent = append(sample.Recent, row)
 	}
-	read := func(_ context.Context, _ []string, visit func(*kafkaconn.Record) error) (map[string]int32, error) {
+	read := func(_ context.Context, _ []string, visit func(*kafkaconn.Record) error) (map[string]Topic, error) {
 		for id := 1; id <= rows; id++ {
 			if (tm.inTopic == nil && id > sentRows) || (tm.inTopic != nil && !tm.inTopic(id)) {
 				continue
@@ -122,7 +122,7 @@ func (tm team) examine(t *testing.T, showPayload bool, env ...string) Report {
 				return nil, err
 			}
 		}
-		return map[string]int32{"events": tm.partitions}, nil
+		return map[string]Topic{"events": {tm.partitions, true}, "other": {1, true}, "new": {1, false}}, nil
 	}
 	tryMark := func(context.Context, *source.Table, string) error { return tm.markErr }
 	c := configtest.Load(t, slices.Concat([]string{"OUTBOXD_TOPIC=events", "OUTBOXD_START=snapshot"}, tm.env, env)...)
@@ -145,7 +145,7 @@ func printed(t *testing.T, results ...preflight.Result) []string {
 
 func TestRecognizesTheMark(t *testing.T) {
 	t.Parallel()
-	const silent, named = "silent", "only named"
+	const silent, named, tip = "silent", "only named", "only a tip"
 	everyFifth := func(id int) bool { return id%5 == 0 }
 	all := func(int) bool { return true }
 	mysql := []string{"OUTBOXD_SOURCE_URL=mysql://relay@127.0.0.1:1/shop"}
@@ -158,7 +158,7 @@ func TestRecognizesTheMark(t *testing.T) {
 		"a time with DEFAULT NULL": {team{columns: []column{sentAt("sent_at").withDefault("NULL::timestamp without time zone")}},
 			"sent_at IS NULL | sent_at = now()"},
 		"a boolean": {team{columns: []column{byState("sent", "bool", source.Boolean, "t", "f")}}, "sent <> true | sent = true"},
-		"a bit":     {team{env: mysql, columns: []column{byState("isSent", "bit(1)", source.Bytes, "\x01", null)}}, "isSent <> 1 OR isSent IS NULL | isSent = 1"},
+		"a bit":     {team{env: mysql, columns: []column{byState("isSent", "bit(1)", source.Bytes, "\x01", null)}}, "isSent IS NULL OR isSent <> 1 | isSent = 1"},
 		"a status and a time": {team{env: mysql, inTopic: failedFifth, columns: []column{
 			byState("processed_at", "datetime(3)", source.Time, later, null), text("status", "processed", "pending").except("failed", everyFifth),
 		}}, "status <> 'processed' | status = 'processed', processed_at = now(6)"},
@@ -177,6 +177,17 @@ func TestRecognizesTheMark(t *testing.T) {
 		"a mark that needs a grant": {team{markErr: fault.Config(fault.CodeGrantMissing, "", nil, "denied"), columns: []column{sentAt("sent_at")}},
 			"sent_at IS NULL | sent_at = now()"},
 
+		"two marks, of which one may be a claim": {team{columns: []column{sentAt("dispatched_at"), sentAt("delivered_at")}},
+			"dispatched_at IS NULL OR delivered_at IS NULL | dispatched_at = now(), delivered_at = now()"},
+		"a start that would skip the unsent rows": {team{env: []string{"OUTBOXD_START=now", "OUTBOXD_SNAPSHOT_WHERE=sent_at IS NULL", "OUTBOXD_MARK_DELIVERED=sent_at = now()"},
+			columns: []column{sentAt("sent_at")}}, "OUTBOXD_START=snapshot"},
+		"an old claim": {team{inTopic: func(id int) bool { return id <= sentRows && id != 10 }, columns: []column{
+			sentAt("dispatched_at"), sentAt("delivered_at").except(null, func(id int) bool { return id == 10 })}},
+			"delivered_at IS NULL | delivered_at = now()"},
+
+		"two words for sent":                    {team{columns: []column{text("status", "sent", "new").except("published", func(id int) bool { return id > 200 && id <= sentRows })}}, named},
+		"archived rows":                         {team{columns: []column{text("status", "sent", "new").except("archived", func(id int) bool { return id < 50 })}}, named},
+		"a topic that was never used":           {team{env: []string{"OUTBOXD_TOPIC=new"}, columns: []column{sentAt("sent_at")}}, tip},
 		"another topic":                         {team{env: []string{"OUTBOXD_TOPIC=other"}, columns: []column{sentAt("sent_at")}}, named},
 		"some marked rows are not in the topic": {team{inTopic: failedFifth, columns: []column{sentAt("sent_at")}}, named},
 		"equal payloads":                        {team{payload: func(int) string { return "{}" }, columns: []column{sentAt("sent_at")}}, named},
@@ -194,7 +205,7 @@ func TestRecognizesTheMark(t *testing.T) {
 	} {
 		got := silent
 		if start := c.examine(t, false).Start; start != nil {
-			got = named
+			got = map[preflight.Status]string{preflight.OK: tip, preflight.Warn: named}[start.Status]
 			if settings := printed(t, *start); len(settings) > 0 {
 				got = strings.NewReplacer("OUTBOXD_SNAPSHOT_WHERE=", "", "OUTBOXD_MARK_DELIVERED=", "").Replace(strings.Join(settings, " | "))
 			}
@@ -245,9 +256,9 @@ func TestPrintedSettingsMakeTheRecordsEqual(t *testing.T) {
 		records := tm.examine(t, false).Records
 		settings := printed(t, records...)
 		expect.Equal(t, "settings", strings.ReplaceAll(strings.Join(settings, " "), config.Prefix, ""), want)
-		expect.Lacks(t, want, fmt.Sprint(records), "s57")
+		expect.Lacks(t, want, fmt.Sprint(records), "s257")
 		after := tm.examine(t, false, settings...).Records[0]
-		expect.Contains(t, want, after.Found, "the same records", "57 recent rows")
+		expect.Contains(t, want, after.Found, "the same records", "200 recent rows")
 		expect.Equal(t, want+": status", after.Status, preflight.OK)
 	}
 }
@@ -260,10 +271,11 @@ func TestOnlyShowsWhatNoSettingMakesEqual(t *testing.T) {
 	for want, tm := range map[string]team{
 		`its value is {"data": the payload, "id": a number}, and outboxd's is the payload`: {record: wrap(`{"id": ID, "data": PAYLOAD}`)},
 		`its value is {"payload": the payload, "version": a number}`:                       {record: wrap(`{"version": 1, "payload": PAYLOAD}`)},
-		`lack its headers "version"`:      {record: header("version", func(int) string { return "1" })},
-		"in another partition":            {partitions: 4},
-		"1 of 1 are in another partition": {partitions: 4, inTopic: func(id int) bool { return id == sentRows }, record: inCRC32},
-		`lack its headers "id"`:           {record: header("id", order)},
+		`headers "version" are missing`:                                                    {record: header("version", func(int) string { return "1" })},
+		"25 marked rows have no record":                                                    {inTopic: func(id int) bool { return id <= sentRows && id%10 != 0 }},
+		"in another partition":                                                             {partitions: 4},
+		"1 of 1 are in another partition":                                                  {partitions: 4, inTopic: func(id int) bool { return id == sentRows }, record: inCRC32},
+		`headers "id" are missing or different`:                                            {record: header("id", order)},
 		"its key is $.order_id in some records and $.user_id in others": {
 			payload: byKind, record: func(id int, r *kafkaconn.Record) { r.Key = []byte("k" + order(id)) }},
 	} {
@@ -272,23 +284,30 @@ func TestOnlyShowsWhatNoSettingMakesEqual(t *testing.T) {
 		expect.Contains(t, "found", r.Found, want)
 		expect.Equal(t, want+": status", r.Status, preflight.Warn)
 		expect.Equal(t, want+": settings", fmt.Sprint(printed(t, r)), "[]")
-		expect.Lacks(t, want, fmt.Sprint(r), "s57")
+		expect.Lacks(t, want, fmt.Sprint(r), "s257")
 	}
 }
 
 func TestRecordsOfAnEarlierSwitchAreNoDifference(t *testing.T) {
 	t.Parallel()
 	tm := team{columns: []column{sentAt("sent_at")}, record: func(id int, r *kafkaconn.Record) {
-		if id < sentRows/2 {
+		if id < sentRows-30 {
 			header("id", strconv.Itoa)(id, r)
 		}
 	}}
 	expect.Contains(t, "found", tm.examine(t, false).Records[0].Found, "the same records")
 }
 
+func TestSaysIfItHasComparedNothing(t *testing.T) {
+	t.Parallel()
+	r := team{columns: []column{sentAt("sent_at")}}.examine(t, false, "OUTBOXD_TOPIC=other", "OUTBOXD_SNAPSHOT_WHERE=sent_at IS NULL").Records[0]
+	expect.Contains(t, "found", r.Found, "not compared")
+	expect.Equal(t, "status", r.Status, preflight.Warn)
+}
+
 func TestShowsValuesOnRequest(t *testing.T) {
 	t.Parallel()
 	tm := team{columns: []column{sentAt("sent_at")}, record: wrap(`{"data": PAYLOAD}`)}
 	found := tm.examine(t, true).Records[0].Found
-	expect.Equal(t, "payloads in "+found, strings.Count(found, "s57"), 2)
+	expect.Equal(t, "payloads in "+found, strings.Count(found, "s257"), 2)
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// weighedRows is how many marked rows, and how many unmarked ones, decide on a mark.
+// weighedRows is how many of the newest marked rows are expected in every partition, whatever its retention.
 const weighedRows = 100
 
 // verdict is what the topics say about a table's candidates.
@@ -28,56 +28,96 @@ func weigh(marks []mark, events []*event) (v verdict) {
 			if m.assignable() && m.accompanies(v.confirmed, events) {
 				v.confirmed = append(v.confirmed, m)
 			}
-		case found && m.assignable() && (m.form != codedStatus || m.hasOpposite(events)):
+		case found && m.assignable() && (m.form != codedStatus || m.hasOpposite(events)) && !m.hasPredecessor(events):
 			v.confirmed = []mark{m}
 		case m.form != codedStatus || (found && m.column.Kind == source.Number && m.value != "0"):
 			v.possible = append(v.possible, m)
 		}
 	}
+	// A status with two words for "sent" leaves open which of them the poller sets.
+	if len(v.confirmed) > 0 && slices.ContainsFunc(marks, func(m mark) bool {
+		return m.form == namedStatus && m.index == v.confirmed[0].index && m.value != v.confirmed[0].value && m.allFound(events)
+	}) {
+		return verdict{possible: v.confirmed[:1]}
+	}
 	return v
 }
 
-// split returns the newest marked events whose records can be recognized, and the unmarked ones that are older than half
-// of them. A newer one may have been sent since it was read.
-func (m mark) split(events []*event) (marked, passedOver []*event) {
-	var places []int // of the marked ones
-	for i, e := range events {
-		if e.isRecognizable() && m.isOn(e) && len(marked) < weighedRows {
-			marked, places = append(marked, e), append(places, i)
-		}
-	}
+// marked returns the events with the mark whose records can be recognized, the newest first.
+func (m mark) marked(events []*event) []*event {
+	return slices.DeleteFunc(slices.Clone(events), func(e *event) bool { return !e.isRecognizable() || !m.isOn(e) })
+}
+
+// unmarked returns the old events without the mark: those between marked ones, and those before all of them. It leaves
+// out the newer ones, which may have been sent since they were read.
+func (m mark) unmarked(events []*event) (passedOver, earlier []*event) {
+	marked := m.marked(events)
 	if len(marked) == 0 {
 		return nil, nil
 	}
-	for _, e := range events[places[len(places)/2]:] {
-		if e.isRecognizable() && !m.isOn(e) && len(passedOver) < weighedRows {
-			passedOver = append(passedOver, e)
+	lacking := func(events []*event) []*event {
+		return slices.DeleteFunc(slices.Clone(events), func(e *event) bool { return !e.isRecognizable() || m.isOn(e) })
+	}
+	from, last := slices.Index(events, marked[min(len(marked), weighedRows)/2]), slices.Index(events, marked[len(marked)-1])
+	return lacking(events[from:last]), lacking(events[last:])
+}
+
+// missing returns the number of marked rows that have no record, although an older row has one. Beyond the newest
+// marked rows, each partition must have such a record, because partitions expire and are read to different depths.
+func (m mark) missing(events []*event) (n int) {
+	type partition struct {
+		topic  string
+		number int32
+	}
+	oldest, last := map[partition]int{}, -1 // the places of the oldest events that were found
+	for i, e := range events {
+		if e.isFound() {
+			oldest[partition{e.topic, e.record.Partition}], last = i, i
 		}
 	}
-	return marked, passedOver
-}
-
-// allFound reports whether the newest marked rows are in the topics, back to the oldest that has not expired.
-func (m mark) allFound(events []*event) bool {
-	marked, _ := m.split(events)
-	found := slices.IndexFunc(marked, func(e *event) bool { return !e.isFound() })
-	if found < 0 {
-		return len(marked) > 0
+	complete := last // up to here, no partition lacks a record for its age
+	for _, i := range oldest {
+		complete = min(complete, i)
 	}
-	return found > 0 && !slices.ContainsFunc(marked[found:], (*event).isFound)
+	marked := 0
+	for i, e := range events[:last+1] {
+		if !e.isRecognizable() || !m.isOn(e) {
+			continue
+		}
+		if marked++; !e.isFound() && (marked <= weighedRows || i < complete) {
+			n++
+		}
+	}
+	return n
 }
 
-// isRefuted reports whether most of the old rows without the mark are in the topics too. One such row can be a poller's
-// that has timed out.
+// allFound reports whether the marked rows are in the topics, back to the oldest that has not expired.
+func (m mark) allFound(events []*event) bool {
+	marked := m.marked(events)
+	return len(marked) > 0 && marked[0].isFound() && m.missing(events) == 0
+}
+
+// isRefuted reports whether most of the rows that the poller would have passed over are in the topics too. One such row
+// can be one whose acknowledgement has timed out.
 func (m mark) isRefuted(events []*event) bool {
-	_, passedOver := m.split(events)
+	passedOver, _ := m.unmarked(events)
+	return areMostlyFound(passedOver)
+}
+
+// hasPredecessor reports whether the rows before the marked ones were sent too, and marked in another way or not at all.
+func (m mark) hasPredecessor(events []*event) bool {
+	_, earlier := m.unmarked(events)
+	return areMostlyFound(earlier[:min(len(earlier), weighedRows)])
+}
+
+func areMostlyFound(events []*event) bool {
 	found := 0
-	for _, e := range passedOver {
+	for _, e := range events {
 		if e.isFound() {
 			found++
 		}
 	}
-	return found >= 2 && 2*found > len(passedOver)
+	return found >= 2 && 2*found > len(events)
 }
 
 // hasOpposite reports whether rows are known to have another value before they are sent.
@@ -90,19 +130,20 @@ func (m mark) accompanies(confirmed []mark, events []*event) bool {
 	if slices.ContainsFunc(confirmed, func(other mark) bool { return other.index == m.index }) {
 		return false
 	}
-	marked, _ := confirmed[0].split(events)
-	return !slices.ContainsFunc(marked, func(e *event) bool { return !m.isOn(e) })
+	marked := confirmed[0].marked(events)
+	return !slices.ContainsFunc(marked[:min(len(marked), weighedRows)], func(e *event) bool { return !m.isOn(e) })
 }
 
-// settings returns the values of OUTBOXD_SNAPSHOT_WHERE and OUTBOXD_MARK_DELIVERED.
+// settings returns the values of OUTBOXD_SNAPSHOT_WHERE and OUTBOXD_MARK_DELIVERED. rows are all that were sampled.
 //
-// A poller may set its time or flag for a failed row too, and tell that from a sent one by a coded status. So unless a
-// status says "sent", the condition excludes only the rows that have all the marks.
-func (v verdict) settings(mysql bool) (where, assignment string) {
+// A poller may set one mark when it claims a row or gives up on it, and another when it has sent it. So unless a status
+// says "sent", the condition excludes only the rows that have all the marks, apart from a column that older rows lack.
+func (v verdict) settings(mysql bool, rows []source.Row) (where, assignment string) {
 	d := newDialect(mysql, v.confirmed)
 	var conditions, assignments []string
 	for i, m := range v.confirmed {
-		if i == 0 || (m.form == codedStatus && v.confirmed[0].form != namedStatus) {
+		isYounger := slices.ContainsFunc(rows, func(row source.Row) bool { return v.confirmed[0].isOnRow(&row) && !m.isOnRow(&row) })
+		if i == 0 || (v.confirmed[0].form != namedStatus && (m.form == codedStatus || !isYounger)) {
 			conditions = append(conditions, d.lacks(m))
 		}
 		assignments = append(assignments, d.sets(m))
@@ -110,15 +151,15 @@ func (v verdict) settings(mysql bool) (where, assignment string) {
 	return strings.Join(conditions, " OR "), strings.Join(assignments, ", ")
 }
 
-// otherStatuses returns the values that the events have besides that of the confirmed status, if there is one.
-func (v verdict) otherStatuses(events []*event) (others []string) {
+// otherStatuses returns the values that the rows have besides that of the confirmed status, if there is one.
+func (v verdict) otherStatuses(rows []source.Row) (others []string) {
 	i := slices.IndexFunc(v.confirmed, func(m mark) bool { return m.form == namedStatus || m.form == codedStatus })
 	if i < 0 {
 		return nil
 	}
 	status := v.confirmed[i]
-	for _, e := range events {
-		if value, _ := status.of(e.row); value != status.value && plainValue.MatchString(value) && !slices.Contains(others, value) {
+	for _, row := range rows {
+		if value, _ := status.of(&row); value != status.value && plainValue.MatchString(value) && !slices.Contains(others, value) {
 			others = append(others, value)
 		}
 	}
