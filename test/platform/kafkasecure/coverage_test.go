@@ -26,9 +26,9 @@ func withEverySetting(t *testing.T, o *harness.Outbox) (dead string) {
 }
 
 // printedACLs returns the commands that setup prints in the lines that start with label.
-func printedACLs(t *testing.T, o *harness.Outbox, label string) (commands []string) {
+func printedACLs(t *testing.T, o *harness.Outbox, label string, flags ...string) (commands []string) {
 	t.Helper()
-	for line := range strings.Lines(o.Run(t, 0, "setup", "--dry-run")) {
+	for line := range strings.Lines(o.Run(t, 0, append([]string{"setup", "--dry-run"}, flags...)...)) {
 		if strings.HasPrefix(line, "-- "+label) {
 			commands = append(commands, harness.KafkaCommands(line)...)
 		}
@@ -170,12 +170,23 @@ func TestCheckNamesEachMissingACL(t *testing.T) {
 	}
 }
 
-// The names of the topics come from the rows, so the printed ACL is for all topics.
+// The names of the topics come from the rows, so check asks for them, and no printed ACL covers other topics.
 func TestPrintedACLsCoverTopicsWithoutAPrefix(t *testing.T) {
 	t.Parallel()
 	o, _, _ := newOutboxWithoutACLs(t, false)
 	o.Env["OUTBOXD_TOPIC_ROUTE_REGEX"] = "(?<routedByValue>.+)"
-	runAsAdministrator(t, printedACLs(t, o, "ACL")...)
+	unnamed := printedACLs(t, o, "ACL")
+	runAsAdministrator(t, unnamed...)
+	harness.Eventually(t, "check asks for the topics' names", func() bool {
+		check := harness.Start(t, harness.Command{Args: []string{"check"}, Env: o.Env})
+		check.Wait(t)
+		return strings.Contains(check.Stdout(), "outboxd setup --dry-run --topics TOPICS")
+	})
+	named := printedACLs(t, o, "ACL", "--topics", strings.Join(o.Topics, ","))
+	if script := strings.Join(append(unnamed, named...), "\n"); strings.Contains(script, "*") {
+		t.Errorf("an ACL covers more than the named topics:\n%s", script)
+	}
+	runAsAdministrator(t, named...)
 	waitCleanCheck(t, o)
 	deliver(t, o, 20)
 }
