@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	_ "github.com/jackc/pgx/v5/stdlib" // registers the "pgx" driver
+	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/load"
@@ -59,13 +59,23 @@ func NewPostgres(t testing.TB, service string, options ...string) *Postgres {
 		t.Fatalf("create database on %s: %v", service, err)
 	}
 	t.Cleanup(func() { p.remove(t) })
-	p.db, err = sql.Open("pgx", p.urlFor(p.admin.User, p.Name))
+	p.open(t)
+	p.db.SetMaxIdleConns(20)
+	return p
+}
+
+// open creates the superuser's pool. By default pgx tests a connection only after a second of idleness, and a server
+// can restart in less. So this pool also tests those that it has not reused since the last action of ctl.
+func (p *Postgres) open(t testing.TB) {
+	t.Helper()
+	config, err := pgx.ParseConfig(p.urlFor(p.admin.User, p.Name))
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.db.SetMaxIdleConns(20)
+	p.db = stdlib.OpenDB(*config, stdlib.OptionShouldPing(func(_ context.Context, c stdlib.ShouldPingParams) bool {
+		return c.IdleDuration > time.Second || ctlRanWithin(c.IdleDuration)
+	}))
 	t.Cleanup(func() { _ = p.db.Close() })
-	return p
 }
 
 // urlFor returns the URL of a database for a user.

@@ -1,7 +1,6 @@
 package harness
 
 import (
-	"database/sql"
 	"fmt"
 	"net/url"
 	"os"
@@ -27,11 +26,7 @@ func (p *Postgres) Standby(t testing.TB) *Postgres {
 	})
 	Ctl(t, "start", service)
 	s := &Postgres{Name: p.Name, service: service, admin: admin}
-	s.db, err = sql.Open("pgx", s.urlFor(admin.User, p.Name))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = s.db.Close() })
+	s.open(t)
 	return s
 }
 

@@ -4,7 +4,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 )
 
 // shared lists the services that test/run starts once for all packages.
@@ -19,7 +21,18 @@ func Ctl(t testing.TB, action, service string) string {
 	if exclusive.all(t)[service] == nil && slices.Contains(shared, strings.TrimSuffix(service, "-standby")) {
 		t.Fatalf("ctl %s %s would disturb other tests: call harness.Exclusive first", action, service)
 	}
-	return runCtl(t, action, service)
+	out := runCtl(t, action, service)
+	now := time.Now()
+	lastCtl.Store(&now)
+	return out
+}
+
+// lastCtl is when Ctl last returned.
+var lastCtl atomic.Pointer[time.Time]
+
+func ctlRanWithin(d time.Duration) bool {
+	last := lastCtl.Load()
+	return last != nil && time.Since(*last) <= d
 }
 
 // ServerLog returns the lines that a service has logged since it started.

@@ -102,3 +102,17 @@ func requireGapless(t *testing.T, events []checker.Event) {
 		}
 	}
 }
+
+// A restart takes about half a second, which is too short for pgx to doubt its idle connections.
+func TestStatementAfterRestartGetsNewConnection(t *testing.T) {
+	t.Parallel()
+	Exclusive(t, "postgres")
+	db := NewPostgres(t, "postgres")
+	db.Exec(t, "SELECT 1")
+	db.Exec(t, "SELECT 1") // pgx measures idleness from a connection's last reuse
+	Ctl(t, "stop", "postgres")
+	Ctl(t, "start", "postgres")
+	if _, err := db.SQL().ExecContext(t.Context(), "SELECT 1"); err != nil {
+		t.Errorf("the first statement after a restart failed: %v", err)
+	}
+}
