@@ -100,8 +100,7 @@ func replayMigrations(t *testing.T, d database, s source.Source, at source.Posit
 		for stop := read + 1 + random.IntN(written-read); read < stop; {
 			b, err := r.TryNext()
 			if err != nil {
-				// The stream has read the catalog while a migration was replacing the table. The engine would retry.
-				if fault.As(err) == nil && strings.Contains(err.Error(), "it was just replaced") {
+				if racedWithSwap(err) {
 					break
 				}
 				t.Fatalf("after %d rows: %v", read, err)
@@ -117,6 +116,12 @@ func replayMigrations(t *testing.T, d database, s source.Source, at source.Posit
 		}
 		r.Close()
 	}
+}
+
+// racedWithSwap reports whether a stream has read the catalog while a migration was replacing the table. That is no
+// fault, so the engine opens another stream at its last position.
+func racedWithSwap(err error) bool {
+	return err != nil && fault.As(err) == nil && strings.Contains(err.Error(), "it was just replaced")
 }
 
 // withoutColumnLists returns a position as a release that keeps no column lists saves it.

@@ -1,6 +1,7 @@
 package mysqlsource
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -79,9 +80,19 @@ func readWhileChanging(t *testing.T, s *mysql.Source, at source.Position, r *sch
 		if late && errors.Is(err, context.DeadlineExceeded) {
 			continue
 		}
+		if racedWithSwap(err) {
+			_ = st.Close(t.Context())
+			next, err := s.Open(t.Context(), at)
+			if err != nil {
+				return read, err
+			}
+			st = next
+			continue
+		}
 		if err != nil {
 			return read, err
 		}
+		at = cmp.Or(b.Position, at)
 		for _, row := range b.Rows {
 			read++
 			id := string(row.Values[row.Table.Column("id")].Data)
