@@ -109,6 +109,7 @@ func TestTopicsTimestampLimitsStopNothing(t *testing.T) {
 
 			p := f.StartActive()
 			commitAt("parked", -2*time.Hour, 30000)
+			p.WaitLog(t, "parked a rejected event", 0) // a rejection repeats the events that are in flight
 			commitAt("backlog", -2*time.Hour, 1)
 			commitAt("ahead", 2*time.Hour, 1)
 			f.Tail.WaitEvents(t, 2)
