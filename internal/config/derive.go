@@ -6,6 +6,7 @@ import "slices"
 func (l *loader) derive() {
 	c := l.c
 	l.deriveAccounts()
+	l.c.Kafka.Security.PasswordFix = l.settings["OUTBOXD_KAFKA_SASL_PASSWORD"].passwordFix()
 	c.HTTPViewToken = l.secretOf("OUTBOXD_HTTP_VIEW_TOKEN")
 	c.HTTPToken = l.secretOf("OUTBOXD_HTTP_TOKEN")
 

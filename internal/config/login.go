@@ -3,8 +3,11 @@ package config
 import (
 	"cmp"
 	"fmt"
+	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/contract/login"
 )
 
@@ -13,18 +16,36 @@ import (
 func (l *loader) deriveAccounts() {
 	c := l.c
 	servers := new(login.Servers)
-	newAccount := func(urlVariable, user string, password Secret) *login.Account {
-		return login.NewAccount(credentialsReader(l.settings[urlVariable], user, password), servers)
+	newAccount := func(urlVariable, user string, password setting) *login.Account {
+		url := l.settings[urlVariable]
+		account := login.NewAccount(credentialsReader(url, user, password.secret), servers)
+		if address, _ := parseURL(url.value); password.secret == nil && address.password != "" {
+			password = url
+		}
+		account.PasswordFix = password.passwordFix()
+		return account
 	}
 
 	// Only the source has variables that override the user and the password in its URL.
-	c.Source.Account = newAccount("OUTBOXD_SOURCE_URL", c.Source.User, l.secretOf("OUTBOXD_SOURCE_PASSWORD"))
+	c.Source.Account = newAccount("OUTBOXD_SOURCE_URL", c.Source.User, l.settings["OUTBOXD_SOURCE_PASSWORD"])
 	if c.Maintenance.Login.URL != "" {
-		c.Maintenance.Login.Account = newAccount(maintenanceURL, "", nil)
+		c.Maintenance.Login.Account = newAccount(maintenanceURL, "", setting{})
 	}
 	if c.SetupURL.URL != "" {
-		c.SetupURL.Account = newAccount("OUTBOXD_SETUP_URL", "", nil)
+		c.SetupURL.Account = newAccount("OUTBOXD_SETUP_URL", "", setting{})
 	}
+}
+
+// passwordFix says how to correct the password that a setting has supplied. It is empty if the setting is.
+func (s setting) passwordFix() advice.Advice {
+	if path, inFile := strings.CutPrefix(s.origin, "file:"); inFile && strings.HasSuffix(s.name, fileSuffix) {
+		return advice.Do("Put the user's current password in the file %q, which %s names. A running instance rereads it.",
+			boundedfile.DisplaySecretPath(path), s.name)
+	}
+	if s.name == "" {
+		return advice.Advice{}
+	}
+	return advice.Do("Put the user's current password in %s. A running instance then needs a restart.", s.name)
 }
 
 // credentialsReader returns a function that rereads the user and password in a database URL. The arguments user and

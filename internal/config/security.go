@@ -6,6 +6,8 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+
+	"github.com/outboxd/outboxd/internal/base/advice"
 )
 
 // Security holds the TLS and SASL settings for Kafka.
@@ -19,7 +21,9 @@ type Security struct {
 	Mechanism string // PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER, AWS_MSK_IAM; empty: no SASL
 	Username  string
 	Password  Secret // called for each authentication
-	OAuth     OAuth
+	// PasswordFix says where Password comes from.
+	PasswordFix advice.Advice
+	OAuth       OAuth
 
 	AllowPlaintext bool // allow sending credentials without TLS
 }

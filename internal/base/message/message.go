@@ -55,6 +55,24 @@ func Parts(f *fault.Error) advice.Advice {
 // Fix returns the steps of a fault.
 func Fix(f *fault.Error) advice.Advice { return Parts(f).Fix() }
 
+// Cause returns the headline and code of the fault in err, with its steps. That is what to say first about a failure
+// which the fault explains. It is empty if there is no fault.
+func Cause(err error) advice.Advice {
+	f := fault.As(err)
+	if f == nil {
+		return advice.Advice{}
+	}
+	return advice.Advice{Headline: Parts(f).Headline + " (" + f.Code + ")", Steps: Fix(f).Steps}
+}
+
+// After returns a log message about a symptom, which begins with the headline of cause if that has one.
+func After(cause advice.Advice, symptom string) string {
+	if cause.Headline == "" {
+		return symptom
+	}
+	return cause.Headline + ": " + symptom
+}
+
 // Set replaces what a fault says.
 func Set(f *fault.Error, a advice.Advice) {
 	f.Advice, f.Found, f.Fix = &a, a.Found(), a.String()

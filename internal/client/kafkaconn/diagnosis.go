@@ -164,12 +164,17 @@ func (c Cluster) credentialsFault(address string, err error) error {
 		return fault.Config(fault.CodeAccessDenied, fix,
 			err, "broker %s rejected %s authentication", address, sasl.Mechanism)
 	}
-	fix := "Check OUTBOXD_KAFKA_SASL_USERNAME and OUTBOXD_KAFKA_SASL_PASSWORD(_FILE), and that the user has " + sasl.Mechanism + " credentials in Kafka."
-	if c.EventHubs() {
-		fix = "Set OUTBOXD_KAFKA_SASL_USERNAME to the literal text '" + eventHubsUser + "', and OUTBOXD_KAFKA_SASL_PASSWORD(_FILE) to the namespace's whole connection string."
+	password := advice.Do("Check the password in OUTBOXD_KAFKA_SASL_PASSWORD or its file.")
+	if sasl.Advice != nil && len(sasl.Advice.Steps) > 0 {
+		password = *sasl.Advice
 	}
-	return fault.Config(fault.CodeAccessDenied, fix,
-		err, "broker %s rejected %s authentication for user %q", address, sasl.Mechanism, sasl.Username)
+	fix := advice.Join(password,
+		advice.Do("Then check OUTBOXD_KAFKA_SASL_USERNAME, and that the user has %s credentials in Kafka.", sasl.Mechanism))
+	if c.EventHubs() {
+		fix = advice.Do("Set OUTBOXD_KAFKA_SASL_USERNAME to the literal text '%s', and OUTBOXD_KAFKA_SASL_PASSWORD(_FILE) to the namespace's whole connection string.", eventHubsUser)
+	}
+	return message.Config(fault.CodeAccessDenied, err,
+		fmt.Sprintf("broker %s rejected %s authentication for user %q", address, sasl.Mechanism, sasl.Username), fix)
 }
 
 // requiredMechanisms returns a listener's SASL mechanisms if it refuses unauthenticated requests.

@@ -2,7 +2,9 @@ package capability
 
 import (
 	"context"
+	"errors"
 
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -21,6 +23,27 @@ type LastingSession interface {
 	Reopen(ctx context.Context) (source.Maintenance, error)
 	// Survives reports whether the connection can still be used after the last call has returned err.
 	Survives(err error) bool
+}
+
+// ErrReplica is the cause of a refusal to open a source.Maintenance on a writable replica.
+var ErrReplica = errors.New("its changes would not reach its primary")
+
+// ReplicaDoubt says whether a source.Maintenance may be on a writable replica. The zero value means that it is not.
+type ReplicaDoubt struct {
+	Warning *preflight.Result
+	// Stopped means that the server has been a replica, and has had no write of its own since.
+	Stopped bool
+}
+
+// ReplicaDoubter is implemented by the source.Maintenance of MySQL.
+type ReplicaDoubter interface{ ReplicaDoubt() ReplicaDoubt }
+
+// ReplicaDoubtOf returns the doubt of any session.
+func ReplicaDoubtOf(session source.Maintenance) ReplicaDoubt {
+	if doubter, ok := session.(ReplicaDoubter); ok {
+		return doubter.ReplicaDoubt()
+	}
+	return ReplicaDoubt{}
 }
 
 // IndexAdvisor is implemented by the source.MaintainedTable of both sources.

@@ -11,7 +11,10 @@ package capability
 
 import (
 	"context"
+	"errors"
+	"time"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
@@ -89,6 +92,12 @@ type Source struct {
 	// instance.
 	CheckResume func(ctx context.Context, saved source.Position) []preflight.Result
 
+	// Standstill returns why the log of the latest stream does not get the application's commits, or nil. It does no I/O,
+	// and may be called from any goroutine. CheckCurrent asks the server the same, and returns a warning or nothing. Both
+	// are nil on Postgres, where outboxd reads only from a primary.
+	Standstill   func() *Standstill
+	CheckCurrent func(context.Context) []preflight.Result
+
 	// GrantUnreadable returns a GRANT statement for each table that the user may not read, of the named ones and the
 	// tenants that at follows. at may be empty. Each also allows a purge if purge is set, and the SQL assignment mark
 	// unless that is empty. It is for MySQL, which hides such a table from other checks, and is nil on Postgres.
@@ -97,6 +106,12 @@ type Source struct {
 	// Horizon is postgres.Source.Horizon, whose transaction id lets a recovery skip the rows of older transactions.
 	// It is nil on MySQL, whose rows do not name their transaction.
 	Horizon func(ctx context.Context) (xid uint32, relations []uint32, err error)
+}
+
+// Standstill describes a log that has stopped growing although the application may be writing, as on a stopped replica.
+type Standstill struct {
+	advice.Advice
+	Since time.Time // when it was noticed
 }
 
 // InstanceConnections is how many database connections are enough for an instance, besides a WAL sender and those of
@@ -173,6 +188,16 @@ type LogGapError struct {
 
 func (e *LogGapError) Error() string { return e.Err.Error() }
 func (e *LogGapError) Unwrap() error { return e.Err }
+
+// ErrFailoverLosesPosition is the Err of a check's warning that an automatic recovery makes needless.
+var ErrFailoverLosesPosition = errors.New("a failover would lose the position")
+
+// BusyError is the cause of a fault about a limit of the server that other clients have used up. They may leave at any
+// moment, so even an instance that has never worked waits.
+type BusyError struct{ Err error }
+
+func (e BusyError) Error() string { return e.Err.Error() }
+func (e BusyError) Unwrap() error { return e.Err }
 
 // Finisher is a stream that can tell at its end how far it has read. A stream needs this if it reports its position
 // only now and then while there are no outbox rows, and its server deletes old logs whether or not they were read.

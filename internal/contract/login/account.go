@@ -21,6 +21,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 )
 
@@ -38,6 +39,8 @@ type Reader func() (c Credentials, warning string, err error)
 type Account struct {
 	// Read returns the configured credentials, whether or not a server accepts them.
 	Read Reader
+	// PasswordFix says where the password comes from, in place of CheckPassword. It may be empty.
+	PasswordFix advice.Advice
 
 	servers *Servers
 
@@ -174,10 +177,25 @@ func (a *Account) try(s *server, at Attempt, c Credentials) error {
 		return nil
 	}
 	if at.WrongPassword(err) {
-		err = s.recordRefusal(c, at.Factor, err)
+		err = s.recordRefusal(c, at.Factor, a.namePassword(err), a.PasswordFix)
 	}
 	if isDenial(err) {
 		a.recordDenial(at, c, err)
+	}
+	return err
+}
+
+// CheckPassword is the first step of the fix for a refused password. An Account replaces it if it knows more.
+var CheckPassword = advice.Do("Check the user and password in OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD.")
+
+// namePassword puts PasswordFix in the fault of a refused password.
+func (a *Account) namePassword(err error) error {
+	f := fault.As(err)
+	if f == nil || len(a.PasswordFix.Steps) == 0 {
+		return err
+	}
+	if steps := message.Fix(f).Steps; len(steps) > 0 && steps[0].Text == CheckPassword.Steps[0].Text {
+		message.SetFix(f, a.PasswordFix, advice.Advice{Steps: steps[1:]})
 	}
 	return err
 }

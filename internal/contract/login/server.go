@@ -111,13 +111,17 @@ func (s *server) standingRefusal(c Credentials, factor, policyUser string) error
 }
 
 // recordRefusal remembers that the server has refused c with err, and returns the error to report while that stands.
-func (s *server) recordRefusal(c Credentials, factor string, err error) error {
+// fix is Account.PasswordFix.
+func (s *server) recordRefusal(c Credentials, factor string, err error, fix advice.Advice) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if f := fault.As(err); f != nil && s.locking[c.User] {
+		if len(fix.Steps) == 0 {
+			fix = advice.Do("Put the right password in its file.")
+		}
 		err = message.Config(f.Code, f.Err, message.Parts(f).Headline,
 			advice.Detail("The password is not tried again because the server would lock the account."),
-			advice.Do("Put the right password in its file."),
+			fix,
 			advice.Do("If it is not in a file, or you correct the account on the server instead, restart outboxd."))
 	}
 	s.refusals[c] = refusal{factor: factor, at: time.Now(), err: err}

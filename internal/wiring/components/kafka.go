@@ -45,6 +45,7 @@ func sasl(c *config.Config) *connection.SASL {
 		Mechanism:      settings.Mechanism,
 		Username:       settings.Username,
 		Password:       settings.Password,
+		Advice:         &settings.PasswordFix,
 		Extensions:     settings.OAuth.Extensions,
 		AllowPlaintext: settings.AllowPlaintext,
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
@@ -211,4 +212,15 @@ func iamToken(c *config.Config, credentials config.Login) func(ctx context.Conte
 		return nil
 	}
 	return c.AWS.RDSToken
+}
+
+// WarnUnlessCurrent logs a warning if the database is a replica that no longer receives the application's commits.
+func WarnUnlessCurrent(ctx context.Context, db Database, log *zap.Logger) {
+	check := db.Capabilities().CheckCurrent
+	if check == nil {
+		return
+	}
+	for _, warning := range check(ctx) {
+		finding.Log(log, warning)
+	}
 }

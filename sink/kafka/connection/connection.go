@@ -9,6 +9,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 )
 
@@ -71,6 +72,10 @@ type SASL struct {
 	// AllowPlaintext permits PLAIN and OAUTHBEARER without TLS. By default their secrets are sent unencrypted only to a
 	// loopback address.
 	AllowPlaintext bool
+
+	// Advice says how to correct a rejected Password. Only outboxd sets it. Its type is internal, and may change in any
+	// release.
+	Advice *advice.Advice
 }
 
 // Tokens is a source of OAuth access tokens.

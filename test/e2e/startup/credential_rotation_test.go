@@ -38,11 +38,22 @@ func TestSurvivesPostgresPasswordRotation(t *testing.T) {
 			f.Exec("ALTER ROLE " + role + " PASSWORD '" + password + "'")
 			f.Exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '" + role + "'")
 			_, seen = p.WaitLog(t, "access_denied", seen)
+			waitStatusNames(f, p, file)
 			write(password)
 		}
 		f.WaitResumed()
 		f.StopLoad(l)
 		f.Finish(p, "password rotated", 0)
+	})
+}
+
+// waitStatusNames waits until the status begins with the refused login, and its fix with the password's file.
+func waitStatusNames(f *e2e.Fixture, p *harness.Process, file string) {
+	f.T.Helper()
+	harness.Eventually(f.T, "the status names the login and the password's file", func() bool {
+		status := p.Status()
+		return strings.Contains(fmt.Sprint(status["headline"]), "authentication failed") &&
+			strings.HasPrefix(fmt.Sprint(status["todo"]), fmt.Sprintf("Put the user's current password in the file %q", file))
 	})
 }
 
@@ -67,6 +78,7 @@ func TestSurvivesMySQLPasswordRotation(t *testing.T) {
 			f.Exec("ALTER USER " + f.DB.(*harness.MySQL).Name + " IDENTIFIED BY '" + password + "'")
 			harness.Eventually(t, "a replication connection is killed", func() bool { return f.DB.KillLogReaders(t) > 0 })
 			_, seen = p.WaitLog(t, "access_denied", seen)
+			waitStatusNames(f, p, file)
 			write(password)
 		}
 		f.WaitResumed()

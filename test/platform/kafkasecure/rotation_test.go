@@ -1,6 +1,7 @@
 package kafkasecure
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -105,6 +106,10 @@ func TestPasswordRotation(t *testing.T) {
 		if !strings.Contains(line.Text, "access_denied") || !strings.Contains(line.Text, name) {
 			t.Errorf("rotation %d: %s", i, line.Text)
 		}
+		underLoad(t, o, func() bool {
+			status := p.Status()
+			return strings.Contains(fmt.Sprint(status["headline"]), "rejected SCRAM-SHA-512 authentication") && strings.Contains(fmt.Sprint(status["todo"]), secret)
+		})
 		writeFile(t, secret, next+"\n")
 		o.Commit(t, 200)
 		o.Tail.WaitEvents(t, len(o.DB.CommittedEvents(t, harness.Plain.Checker())))

@@ -6,8 +6,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/contract/finding"
-	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // LongWait is how long a request may go unanswered before the wait is reported.
@@ -18,9 +17,11 @@ var BrokersFix = advice.Do("Check that the brokers are running and reachable fro
 
 // ConnectionFix returns the fix that err carries, or else fallback. A connection can fail because of outboxd's own
 // settings, such as an outdated CA file, and then the brokers need no attention.
+//
+// The result then has that cause as its headline, with which the status and the log begin.
 func ConnectionFix(err error, fallback advice.Advice) advice.Advice {
-	if fix := finding.Fix(preflight.Failed("", err)); len(fix.Steps) > 0 {
-		return fix
+	if cause := message.Cause(err); len(cause.Steps) > 0 {
+		return cause
 	}
 	return fallback
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
@@ -239,8 +240,8 @@ func (c *Cache) found(topic string) {
 
 // warn records why a topic is unavailable, and logs the message unless it repeats the last one.
 // The detail is not compared, because it can contain an ephemeral port.
-func (c *Cache) warn(topic, message, detail string, fix advice.Advice) {
-	reason := blocker.Reason{What: fmt.Sprintf("%s: %q", message, topic), Fix: fix}
+func (c *Cache) warn(topic, symptom, detail string, fix advice.Advice) {
+	reason := blocker.Reason{What: fmt.Sprintf("%s: %q", symptom, topic), Fix: fix}
 	fields := []zap.Field{zap.String("topic", topic)}
 	if detail != "" {
 		reason.What += ": " + detail
@@ -248,12 +249,12 @@ func (c *Cache) warn(topic, message, detail string, fix advice.Advice) {
 	}
 	var repeated bool
 	c.update(topic, func(t *missingTopic) {
-		repeated = t.logged == message
-		t.logged = message
+		repeated = t.logged == symptom
+		t.logged = symptom
 		t.reason = reason
 	})
 	if !repeated {
-		c.log.Warn(message, append(fields, zap.Stringer("fix", fix))...)
+		c.log.Warn(message.After(fix, symptom), append(fields, zap.Stringer("fix", fix))...)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/contract/missing"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -40,8 +41,8 @@ const (
 func Explain(err error) error {
 	switch ErrorCode(err) {
 	case mysql.ER_ACCESS_DENIED_ERROR, mysql.ER_DBACCESS_DENIED_ERROR, mysql.ER_ACCESS_DENIED_NO_PASSWORD_ERROR:
-		const fix = "Check the user and password in OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD. Then check that the user may connect from this host, and whether it requires TLS."
-		return fault.Config(fault.CodeAccessDenied, fix, err, "authentication failed")
+		return message.Config(fault.CodeAccessDenied, err, "database authentication failed", login.CheckPassword,
+			advice.Do("Then check that the user may connect from this host, and whether it requires TLS."))
 
 	case mysql.ER_PLUGIN_IS_NOT_LOADED: // MySQL 8.4 also sends it for some users that do not exist
 		const fix = "Check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER. If it is right, change the account to an authentication plugin that the server loads (caching_sha2_password on MySQL)."
@@ -64,7 +65,7 @@ func Explain(err error) error {
 		return fault.Config(fault.CodeAccessDenied, fix, err, "the account is locked after too many failed logins")
 
 	case mysql.ER_MUST_CHANGE_PASSWORD, mysql.ER_MUST_CHANGE_PASSWORD_LOGIN:
-		const fix = "Set a new password on the server and in OUTBOXD_SOURCE_PASSWORD."
+		const fix = "Set a new password on the server, and in OUTBOXD_SOURCE_PASSWORD or its file."
 		return fault.Config(fault.CodeAccessDenied, fix, err, "the user's password has expired")
 
 	case codeSecureTransportRequired:
