@@ -46,7 +46,7 @@ func TestEveryTLSFileSettingExplainsAKeyStoreOnce(t *testing.T) {
 			code, stdout, stderr := run(t, environ, "check")
 			expect.Equal(t, "exit code", code, 2)
 			expect.Equal(t, "several checks of Kafka failed", strings.Count(stdout, "FAIL kafka.") > 1, false)
-			if n := strings.Count(stdout+stderr, "openssl pkcs12 -nokeys -in "+store); n != 1 {
+			if n := strings.Count(stdout+stderr, "openssl pkcs12 -nokeys -clcerts -in "+store); n != 1 {
 				t.Errorf("the conversion is printed %d times:\n%s%s", n, stdout, stderr)
 			}
 		})

@@ -5,11 +5,13 @@ package boundedfile
 import (
 	"bytes"
 	"crypto/tls"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 )
 
 // Limit is the maximum size of one kind of file, in MiB.
@@ -87,7 +89,8 @@ func ReadPEM(path string) ([]byte, error) {
 	return bytes.ReplaceAll(DecodeUTF16(data), []byte(ByteOrderMark), nil), nil
 }
 
-// KeyPair is tls.LoadX509KeyPair with ReadPEM for both files.
+// KeyPair is tls.LoadX509KeyPair with ReadPEM for both files. The key's certificate need not be the first, as it may not
+// be in an export of a Java key store.
 func KeyPair(certFile, keyFile string) (tls.Certificate, error) {
 	cert, err := ReadPEM(certFile)
 	if err != nil {
@@ -97,5 +100,16 @@ func KeyPair(certFile, keyFile string) (tls.Certificate, error) {
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	return tls.X509KeyPair(cert, key)
+	pair, err := tls.X509KeyPair(cert, key)
+	if err == nil {
+		return pair, nil
+	}
+	for block, rest := pem.Decode(cert); block != nil; block, rest = pem.Decode(rest) {
+		before := cert[:len(cert)-len(rest)]
+		before = before[:bytes.LastIndex(before, []byte("-----BEGIN"))]
+		if pair, err := tls.X509KeyPair(slices.Concat(pem.EncodeToMemory(block), before, rest), key); err == nil {
+			return pair, nil
+		}
+	}
+	return tls.Certificate{}, err
 }

@@ -47,7 +47,10 @@ func PEMFix(err error, usual string) advice.Advice {
 		commands = append(commands, "keytool -importkeystore -srckeystore "+store+" -deststoretype PKCS12 -destkeystore "+output(".p12"))
 		store = output(".p12")
 	}
-	commands = append(commands, "openssl pkcs12 -nokeys -in "+store+" -out "+output(".crt"))
+	// A client presents the first certificate of its file, and a store may list an authority's before the key's.
+	commands = append(commands,
+		"openssl pkcs12 -nokeys -clcerts -in "+store+" -out "+output(".crt"),
+		"openssl pkcs12 -nokeys -cacerts -in "+store+" >>"+output(".crt"))
 	return advice.Join(
 		advice.Run("Export its certificates, and name the .crt file in its place:", commands...),
 		advice.Run("If it has the client's key, export that too, and name the result as the key file:",

@@ -1,14 +1,19 @@
 package boundedfile
 
 import (
+	"bytes"
 	"crypto/ed25519"
 	"crypto/rand"
+	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/outboxd/outboxd/internal/base/require"
 )
 
 // newKeyPair returns a self-signed certificate and its key as PEM.
@@ -47,5 +52,27 @@ func TestPEMIsReadAsWindowsSavesIt(t *testing.T) {
 		if pair, err := KeyPair(path, path); len(pair.Certificate) != 2 {
 			t.Errorf("%s: got %d certificates, %v; want 2", form, len(pair.Certificate), err)
 		}
+	}
+}
+
+func TestKeysCertificateNeedNotBeFirst(t *testing.T) {
+	t.Parallel()
+	authority, _ := newKeyPair(t)
+	cert, key := newKeyPair(t)
+	dir := t.TempDir()
+	load := func(certificates string) (tls.Certificate, error) {
+		require.NoError(t, "write", os.WriteFile(filepath.Join(dir, "crt"), []byte(certificates), 0o600))
+		require.NoError(t, "write", os.WriteFile(filepath.Join(dir, "key"), []byte(key), 0o600))
+		return KeyPair(filepath.Join(dir, "crt"), filepath.Join(dir, "key"))
+	}
+	want, err := load(cert + authority)
+	require.NoError(t, "load in order", err)
+	got, err := load("Bag Attributes\n" + authority + "Bag Attributes\n" + cert)
+	require.NoError(t, "load out of order", err)
+	if !slices.EqualFunc(got.Certificate, want.Certificate, bytes.Equal) {
+		t.Error("the chain differs")
+	}
+	if _, err := load(authority); err == nil {
+		t.Error("a file without the key's certificate was accepted")
 	}
 }

@@ -32,7 +32,8 @@ func TestPrintedCommandsConvertJavaKeyStores(t *testing.T) {
 			allowAll(t, "CN="+name)
 			shell("keytool -importcert -noprompt -keystore 'trust store' -storetype " + format + " -file '" + authority(t).File + "'")
 			shell("openssl pkcs12 -export -in crt -inkey key -out pair -passout stdin")
-			shell("keytool -importkeystore -srckeystore pair -destkeystore keys -deststoretype " + format)
+			shell("keytool -importcert -noprompt -alias CARoot -keystore keys -storetype " + format + " -file '" + authority(t).File + "'")
+			shell("keytool -importkeystore -srckeystore pair -srcalias 1 -destalias localhost -destkeystore keys -deststoretype " + format)
 
 			trust, keys := filepath.Join(dir, "trust store"), filepath.Join(dir, "keys")
 			o := newOutbox(t, listener(t, "MTLS"), true, "TLS=on", "TLS_CA_FILE="+trust, "TLS_CERT_FILE="+keys, "TLS_KEY_FILE="+keys)
