@@ -60,6 +60,7 @@ func newWorkers(
 	}
 	w := &workers{config: c, log: log}
 	w.session = maintenance.NewSession(w.maintenance(log.Named("maintenance")).Open)
+	w.session.Warn = finding.LogTo(log.Named("maintenance"))
 
 	var receiver pipeline.DeliveryReceiver
 	if c.Maintenance.MarkDelivered != "" {

@@ -278,6 +278,8 @@ func (s *Source) Capabilities() capability.Source {
 		SortKeys:        s.rows.SortKeys(),
 		UseAccount:      s.client.UseAccount,
 		CheckResume:     s.checker.CheckResume,
+		CheckCurrent:    s.checker.CheckCurrent,
+		Standstill:      s.streamer.Standstill,
 		GrantUnreadable: s.checker.GrantUnreadable,
 		WatchUpdates:    s.streamer.WatchUpdates,
 		HurryWhile:      s.streamer.HurryWhile,

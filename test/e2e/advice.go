@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,6 +17,31 @@ import (
 func (f *Fixture) CommandsOf(p *harness.Process) []string {
 	f.T.Helper()
 	return harness.CommandsIn(PrintedFix(f.T, p, `(?s).+`))
+}
+
+// StatusCommands returns the lines that `outboxd status` shows for pasting.
+func (f *Fixture) StatusCommands() []string {
+	f.T.Helper()
+	return PastedLines(f.Run(0, "status"))
+}
+
+var pastedLine = regexp.MustCompile(`(?m)^ {2,}((?:outboxd |kafka-|[A-Z]{3,} ).*)$`)
+
+// PastedLines returns the commands and statements that a command's output has on indented lines of their own.
+func PastedLines(output string) (lines []string) {
+	for _, match := range pastedLine.FindAllStringSubmatch(output, -1) {
+		lines = append(lines, match[1])
+	}
+	return lines
+}
+
+// WaitMetric waits until an alert's metric has a value. An absent one counts as 0.
+func (f *Fixture) WaitMetric(p *harness.Process, name string, want float64) {
+	f.T.Helper()
+	harness.Eventually(f.T, fmt.Sprintf("%s is %v", name, want), func() bool {
+		got, _ := p.Metric(name)
+		return got == want
+	})
 }
 
 // RecoverAsAdvised runs the command that p has printed, which must be a recovery that asks for a decision. It then
@@ -86,7 +112,7 @@ func (f *Fixture) RunInShell(line string) {
 		f.T.Fatalf("%s: %v", line, err)
 	}
 	args := strings.Split(strings.TrimSuffix(string(words), "\x00"), "\x00")
-	if args[0] != "verify" && args[0] != "check" {
+	if args[0] != "verify" && args[0] != "check" && !strings.HasPrefix(line, "parked list") {
 		args = append(args, "--yes")
 	}
 	f.Run(0, args...)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -29,6 +30,9 @@ var errReplaced = errors.New("the database connection was closed")
 // The workers take turns, one call at a time, so neither holds up the other while it waits for a proof or for Kafka.
 // It is safe for concurrent use.
 type Session struct {
+	// Warn receives the warning of a login that may have reached a replica.
+	Warn func(preflight.Result)
+
 	open    func(context.Context) (source.Maintenance, error)
 	expired atomic.Bool
 
@@ -36,6 +40,8 @@ type Session struct {
 	conn     *connection   // nil at first
 	tables   []*SharedTable
 	loadedAt time.Time
+	// onReplica is the refusal of the last login, if that has reached a replica.
+	onReplica error
 }
 
 // connection lasts from one login to the next.
@@ -47,7 +53,7 @@ type connection struct {
 
 // NewSession returns a Session that logs in with open. It does not connect.
 func NewSession(open func(context.Context) (source.Maintenance, error)) *Session {
-	return &Session{open: open, turn: make(chan struct{}, 1)}
+	return &Session{Warn: func(preflight.Result) {}, open: open, turn: make(chan struct{}, 1)}
 }
 
 // Tables returns the outbox tables. The elements are the same as before, unless it has read their definitions again.
@@ -88,7 +94,7 @@ func (s *Session) close() {
 func (s *Session) load(ctx context.Context) error {
 	if !s.reopen(ctx) {
 		s.close()
-		opened, err := s.open(ctx)
+		opened, err := s.logIn(ctx)
 		if err != nil {
 			return err
 		}
@@ -100,6 +106,28 @@ func (s *Session) load(ctx context.Context) error {
 		s.tables = append(s.tables, &SharedTable{MaintainedTable: t, Name: t.Table().String(), session: s, conn: s.conn})
 	}
 	return nil
+}
+
+// logIn opens a session. A replica that has been refused stays so while its replication is stopped, as for a backup.
+// Only a write of its own shows that it has been promoted.
+func (s *Session) logIn(ctx context.Context) (source.Maintenance, error) {
+	opened, err := s.open(ctx)
+	if errors.Is(err, capability.ErrReplica) {
+		s.onReplica = err
+	}
+	if err != nil {
+		return nil, err
+	}
+	doubt := capability.ReplicaDoubtOf(opened)
+	if s.onReplica != nil && doubt.Stopped {
+		opened.Close()
+		return nil, s.onReplica
+	}
+	s.onReplica = nil
+	if doubt.Warning != nil {
+		s.Warn(*doubt.Warning)
+	}
+	return opened, nil
 }
 
 func (s *Session) reopen(ctx context.Context) (ok bool) {

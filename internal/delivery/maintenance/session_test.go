@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -112,4 +113,35 @@ func TestStopInterruptsOnlyASlowCall(t *testing.T) {
 			expect.ErrorIs(t, err, want)
 		})
 	}
+}
+
+// replica is a server that may be a replica.
+type replica struct {
+	server
+	running bool
+	doubt   capability.ReplicaDoubt
+}
+
+func (r *replica) open(context.Context) (source.Maintenance, error) {
+	if r.running {
+		return nil, capability.ErrReplica
+	}
+	return r, nil
+}
+
+func (r *replica) ReplicaDoubt() capability.ReplicaDoubt { return r.doubt }
+
+func TestReplicaStaysRefusedWhileItsReplicationIsStopped(t *testing.T) {
+	t.Parallel()
+	db := &replica{running: true}
+	s := NewSession(db.open)
+	isRefused := func() bool {
+		_, err := s.Tables(t.Context())
+		return errors.Is(err, capability.ErrReplica)
+	}
+	expect.Equal(t, "refused while it replicates", isRefused(), true)
+	db.running, db.doubt.Stopped = false, true
+	expect.Equal(t, "refused while it is stopped", isRefused(), true)
+	db.doubt.Stopped = false
+	expect.Equal(t, "refused after a write of its own", isRefused(), false)
 }

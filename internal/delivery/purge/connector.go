@@ -4,9 +4,11 @@ import (
 	"context"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/delivery/maintenance"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -19,6 +21,8 @@ type Connector struct {
 	// Screen compares delivered rows with their records.
 	Screen maintenance.Screen
 	Losses LossStore
+	// Warn receives the warning of a server that may be a replica.
+	Warn func(preflight.Result)
 	// TableFlag returns the value of --table for a table. It is nil if the connector has only one.
 	TableFlag func(*source.Table) string
 	// Announce durably records that rows are being purged, so that recover does not blame the application for their
@@ -30,6 +34,7 @@ type Connector struct {
 func NewConnector(m components.Maintenance, prover *evidence.Prover) Connector {
 	connector := Connector{
 		Open: m.Open,
+		Warn: finding.LogTo(m.Log),
 		Prove: func(ctx context.Context, listed ...evidence.Candidates) (Proof, error) {
 			return prover.Prove(ctx, listed...)
 		},

@@ -22,6 +22,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
 	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
 )
@@ -124,6 +125,9 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (rep
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, conn.store.Close()) }()
+	if db, ok := conn.leaser.(components.Database); ok { // the pending events of a stopped replica cannot be counted
+		components.WarnUnlessCurrent(ctx, db, log)
+	}
 	return run(ctx, c, conn, o, log)
 }
 

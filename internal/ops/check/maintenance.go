@@ -43,6 +43,10 @@ func checkMaintenance(ctx context.Context, c *config.Config, db components.Datab
 		results.Add("table.maintenance", sameDatabase, nil)
 	}
 
+	if warning := capability.ReplicaDoubtOf(session).Warning; warning != nil && hasWorker {
+		results = append(results, *warning)
+	}
+
 	var tables []*source.Table
 	for _, t := range session.Tables() {
 		tables = append(tables, t.Table())

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -107,7 +108,8 @@ func TestFailoverStopsIfReplicaLacksTransactions(t *testing.T) {
 		e2e.RequireExit(t, p, 3, code, "`outboxd "+command+"`", "failover")
 		f.DB = replica
 		f.Commit(50)
-		f.Run(0, append(strings.Fields(command), "--yes", "--accept-gap", "lost in the failover")...)
+		recovery := f.RunProcess(0, append(strings.Fields(command), "--yes", "--accept-gap", "lost in the failover")...)
+		expect.Equal(t, "announced waits", strings.Count(recovery.Log(), "waiting for the server to execute"), 1)
 		p = f.StartActive()
 		f.Commit(50)
 		f.Tail.WaitEvents(t, 220)

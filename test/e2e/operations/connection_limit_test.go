@@ -81,5 +81,19 @@ func TestFourConnectionsAreEnough(t *testing.T) {
 		f := newLimitedFixture(t, v, 4)
 		expect.Equal(t, "the status", f.Problem(connectionsCheck(f)).Status, "")
 		requirePurgingAndMarking(t, f)
+		if f.IsPostgres() {
+			return
+		}
+
+		// The server keeps the dump of a stopped instance until a write to it fails, and counts it meanwhile.
+		for range 2 {
+			p := f.StartActive()
+			harness.Eventually(t, "a pass of purging has succeeded", func() bool {
+				at, _ := p.Metric("outboxd_purge_last_success_timestamp_seconds")
+				return at > 0
+			})
+			p.Stop(t)
+			e2e.RequireText(t, p.Log(), "max_user_connections", false)
+		}
 	})
 }

@@ -79,6 +79,7 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 		all,
 		prereq.CheckEngines(ctx, q, c.Tables.Names),
 		checkSettings(q.Server(), c.Tables.Locator().ForceFile),
+		c.checkReplica(ctx, q),
 		[]preflight.Result{checkRetention(ctx, q)},
 		checkSync(ctx, q),
 		checkCluster(q.Server(), len(c.Client.Addrs())),

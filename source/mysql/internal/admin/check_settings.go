@@ -46,12 +46,7 @@ func checkSettings(server *client.Server, wantsFile bool) []preflight.Result {
 			server.RowImage),
 		server.SetVariable("binlog_row_image", "FULL"))
 
-	replica := warnIf(server.SkipsReplicated, "mysql.replica",
-		"the binlog includes all writes on this server",
-		fmt.Sprintf("the server is a replica and does not log replicated changes (%s is off): only local writes are published", server.LogUpdatesVariable()),
-		server.LogUpdatesFix())
-
-	return []preflight.Result{forProduction(server, rowMetadata), rowImage, replica, checkGTIDs(server, wantsFile)}
+	return []preflight.Result{forProduction(server, rowMetadata), rowImage, checkGTIDs(server, wantsFile)}
 }
 
 func checkGTIDs(server *client.Server, wantsFile bool) preflight.Result {

@@ -44,18 +44,20 @@ func (m *Maintainer) Open(ctx context.Context, reader any) (_ source.Maintenance
 			q.Disconnect()
 		}
 	}()
-	return m.openOn(ctx, q, reader)
+	return m.openOn(ctx, q, reader, false)
 }
 
-// openOn is Open on a given connection, which it does not close if it fails.
-func (m *Maintainer) openOn(ctx context.Context, q *client.Session, reader any) (_ source.Maintenance, err error) {
+// openOn is Open on a given connection, which it does not close if it fails. again says that it has been opened before.
+func (m *Maintainer) openOn(ctx context.Context, q *client.Session, reader any, again bool) (_ source.Maintenance, err error) {
 	cfg := maintenance.Config{Tables: m.Tables.Named, Columns: m.Columns, ColumnZone: m.TimeZone, Catalog: q}
-	cfg.Reopen = func(ctx context.Context) (source.Maintenance, error) { return m.openOn(ctx, q, reader) }
+	cfg.Reopen = func(ctx context.Context) (source.Maintenance, error) { return m.openOn(ctx, q, reader, true) }
+	catalogOwner := m // whose user has the replication privileges
 	if reader != nil {
 		other, ok := reader.(*Maintainer)
 		if !ok || !slices.Equal(other.Tables.Named, m.Tables.Named) {
 			return nil, maintain.OtherDatabaseError()
 		}
+		catalogOwner = other
 		cfg.Catalog, err = other.Client.Clone().Connect(ctx)
 		if err != nil {
 			return nil, err
@@ -67,6 +69,10 @@ func (m *Maintainer) openOn(ctx context.Context, q *client.Session, reader any) 
 	}
 
 	cfg.Tenants, err = cfg.Catalog.ListTenants(ctx, m.Tables.Tenants)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Doubt, err = catalogOwner.examineReplica(ctx, cfg.Catalog, again)
 	if err != nil {
 		return nil, err
 	}

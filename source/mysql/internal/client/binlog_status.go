@@ -11,6 +11,8 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
@@ -158,7 +160,16 @@ const gtidWaitTimeout = 15 * time.Second
 // WaitForGTIDs gives the server time to execute gtids. A commit that awaits a replica's acknowledgement (AFTER_SYNC)
 // has been sent to outboxd but does not count as executed, and a promoted replica may still be applying its relay
 // log. The outcome is ignored, because the caller validates against whatever the server has afterwards.
-func (q *Session) WaitForGTIDs(ctx context.Context, gtids string) {
+//
+// executed describes how much of gtids the server has. A wait that has timed out is repeated only if that has changed,
+// because one command validates a position several times.
+func (q *Session) WaitForGTIDs(ctx context.Context, gtids, executed string) {
+	wait := gtidWait{server: q.client.Server.Identity, gtids: gtids, executed: executed}
+	if last := q.client.futileWait.Load(); last != nil && *last == wait {
+		return
+	}
+	q.client.log.Info("waiting for the server to execute the checkpoint's transactions", zap.Duration("at_most", gtidWaitTimeout))
+
 	function := "WAIT_FOR_EXECUTED_GTID_SET"
 	if q.client.Server.MariaDB {
 		function = "MASTER_GTID_WAIT"
@@ -168,10 +179,16 @@ func (q *Session) WaitForGTIDs(ctx context.Context, gtids string) {
 	for time.Now().Before(deadline) {
 		// After a KILL QUERY the wait is repeated. Otherwise the caller would conclude that the server has diverged.
 		if _, err := q.Query(ctx, statement, gtids); ErrorCode(err) != mysql.ER_QUERY_INTERRUPTED {
+			if err == nil {
+				q.client.futileWait.Store(&wait) // after a success, the server no longer lacks them
+			}
 			return
 		}
 	}
 }
+
+// gtidWait has the circumstances of a call of WaitForGTIDs.
+type gtidWait struct{ server, gtids, executed string }
 
 // ErrInvalidOffset means that no event ends at the given coordinates.
 var ErrInvalidOffset = errors.New("the server's binlog has no such offset")

@@ -22,6 +22,7 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-mysql-org/go-mysql/client"
@@ -74,6 +75,8 @@ type Client struct {
 	kept     *login.Kept // see ShareSession; may be nil
 	silent   *silent.Hosts
 	log      *zap.Logger
+
+	futileWait *atomic.Pointer[gtidWait] // the last one; shared with the clones
 }
 
 // New validates cfg without connecting.
@@ -97,6 +100,8 @@ func New(cfg Config, log *zap.Logger) (*Client, error) {
 		log:      log,
 		serverID: cmp.Or(cfg.ServerID, deriveServerID(cfg.Name, e)),
 		dumpLock: dumpLockName(cfg.Name, e.database),
+
+		futileWait: new(atomic.Pointer[gtidWait]),
 	}, nil
 }
 

@@ -129,6 +129,9 @@ func (q *Session) configureDump(ctx context.Context, from DumpRequest) (checksum
 	if !from.Auxiliary {
 		query += ", GET_LOCK('" + q.client.dumpLock + "', 0)"
 	}
+	if server.MariaDB {
+		query += ", GET_LOCK(" + fmt.Sprintf(dumpMark, "CONNECTION_ID()") + ", 0)"
+	}
 	r, err := q.Query(ctx, query)
 	if err != nil {
 		return false, false, err
@@ -142,13 +145,16 @@ func (q *Session) configureDump(ctx context.Context, from DumpRequest) (checksum
 	return r.Text(0, 1) != "NONE", !from.Auxiliary && r.Text(0, 2) == "1", err
 }
 
+// replicaHost is the host name under which a server lists a dump of outboxd among its replicas.
+const replicaHost = "outboxd"
+
 // register announces the session as a replica, with COM_REGISTER_SLAVE.
 func (q *Session) register(serverID uint32) error {
 	q.reusable = false // the server lists the session as a replica, and gives it that server_id
 	b := make([]byte, packetHeaderSize, 64)
 	b = append(b, mysql.COM_REGISTER_SLAVE)
 	b = binary.LittleEndian.AppendUint32(b, serverID)
-	b = appendShortString(b, "outboxd") // host
+	b = appendShortString(b, replicaHost)
 	b = appendShortString(b, q.user)
 	b = append(b, 0)                            // no password: the server would show it to other users
 	b = append(b, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0) // port (2 bytes), rank (4), source ID (4)
@@ -195,26 +201,29 @@ func (q *Session) dumpConn() net.Conn {
 // dumpServerID returns the server ID for a dump on this session. A dump identifies itself with one, as a replica does,
 // and the server allows one dump for each ID.
 //
+// The stream first ends the connector's previous dump, unless locked says that the session has the dump lock already.
+// A server keeps the dump of a stopped instance until a write to it fails, and counts it against the user's limit.
+//
 // MariaDB makes a dump wait until an older one with the same ID has ended, and cannot end one that is blocked in a
 // write to a frozen or unreachable instance. So on MariaDB the stream uses the configured ID only if it is sure that no
-// other dump has it, and otherwise a spare one. locked says whether the session has the dump lock.
+// other dump has it, and otherwise a spare one.
 func (q *Session) dumpServerID(ctx context.Context, from DumpRequest, locked bool) (uint32, error) {
 	configured := q.client.serverID
 	if from.Auxiliary {
 		return spareServerID(configured), nil
 	}
-	if !q.Server().MariaDB {
-		return configured, nil
-	}
-
 	if !locked {
-		seized, err := q.seizeDumpLock(ctx)
+		var err error
+		locked, err = q.seizeDumpLock(ctx)
 		if err != nil {
 			return 0, fmt.Errorf("end the connector's previous dump: %w", err)
 		}
-		if !seized {
-			return spareServerID(configured), nil
-		}
+	}
+	if !q.Server().MariaDB {
+		return configured, nil
+	}
+	if !locked {
+		return spareServerID(configured), nil
 	}
 
 	// Another connector may have the same ID, because its settings were copied from this one's. The server would then

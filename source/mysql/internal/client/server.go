@@ -49,7 +49,7 @@ func (q *Session) CheckServer(ctx context.Context) error {
 		return err
 	}
 	v := &q.client.Server
-	if v.ID == strconv.FormatUint(uint64(q.client.serverID), 10) {
+	if v.HasID(q.client.serverID) {
 		const fix = "Set OUTBOXD_MYSQL_SERVER_ID to a number that no server or replica uses."
 		return fault.Config(fault.CodeServerID, fix, nil, "the server's server_id, %s, is the same as outboxd's", v.ID)
 	}
@@ -58,6 +58,9 @@ func (q *Session) CheckServer(ctx context.Context) error {
 	}
 	return v.RequireLogging()
 }
+
+// HasID reports whether id is the server's server_id.
+func (v *Server) HasID(id uint32) bool { return v.ID == strconv.FormatUint(uint64(id), 10) }
 
 // refresh updates the client's Server from this session.
 func (q *Session) refresh(ctx context.Context) error {
@@ -243,18 +246,15 @@ func (q *Session) QueryIdentity(ctx context.Context) (string, error) {
 }
 
 func (v *Server) isReplica(ctx context.Context, q *Session) (bool, error) {
-	query := "SHOW REPLICA STATUS"
 	if v.MariaDB { // SHOW REPLICA STATUS would need another privilege
-		query = "SELECT 1 FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME = 'SLAVES_RUNNING' AND VARIABLE_VALUE > 0"
+		r, err := q.Query(ctx, "SELECT 1 FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME = 'SLAVES_RUNNING' AND VARIABLE_VALUE > 0")
+		if err != nil {
+			return false, fmt.Errorf("query the replica status: %w", err)
+		}
+		return r.RowNumber() > 0, nil
 	}
-	r, err := q.Query(ctx, query)
-	if ErrorCode(err) == mysql.ER_PARSE_ERROR { // MySQL before 8.0.22
-		r, err = q.Query(ctx, "SHOW SLAVE STATUS")
-	}
-	if err != nil {
-		return false, v.privilegeError(fmt.Errorf("query the replica status: %w", err), v.monitorPrivilege())
-	}
-	return r.RowNumber() > 0, nil
+	channels, err := q.mysqlChannels(ctx)
+	return len(channels) > 0, v.privilegeError(err, v.monitorPrivilege())
 }
 
 // queryCollations returns the character set of each collation ID.
@@ -424,8 +424,7 @@ func (q *Session) Cluster(ctx context.Context) (Cluster, error) {
 
 // clusterOf is Cluster for a caller that has the values of clusterVariables.
 func (q *Session) clusterOf(ctx context.Context, variables map[string]string) (Cluster, error) {
-	provider := variables["wsrep_provider"]
-	if provider == "" || strings.EqualFold(provider, "none") || variables["wsrep_on"] == "OFF" { // not Galera
+	if !isGalera(variables) {
 		return Cluster{MultiPrimary: variables["group_replication_single_primary_mode"] == "OFF"}, nil
 	}
 
@@ -443,6 +442,11 @@ func (q *Session) clusterOf(ctx context.Context, variables map[string]string) (C
 		SharedGTIDs:  variables["wsrep_gtid_mode"] == "ON" && variables["wsrep_gtid_domain_id"] != localDomain,
 		LocalDomain:  localDomain,
 	}, err
+}
+
+func isGalera(variables map[string]string) bool {
+	provider := variables["wsrep_provider"]
+	return provider != "" && !strings.EqualFold(provider, "none") && variables["wsrep_on"] != "OFF"
 }
 
 // showGlobal returns those of the named VARIABLES or STATUS values that the server has.

@@ -73,6 +73,8 @@ type Config struct {
 	Catalog *client.Session
 	// Reopen calls Open again for the same connection.
 	Reopen func(context.Context) (source.Maintenance, error)
+	// Doubt says whether the server may be a replica.
+	Doubt capability.ReplicaDoubt
 }
 
 // conn is the part of a *client.Session that maintenance uses. The tests script one.
@@ -99,6 +101,7 @@ type session struct {
 	usesUTC   bool          // the application's sessions do, so inDefaultZone would change nothing
 	tables    []*maintained
 	reopen    func(context.Context) (source.Maintenance, error)
+	doubt     capability.ReplicaDoubt
 }
 
 // Open returns a session that owns q. It does not close q if it fails.
@@ -107,7 +110,7 @@ func Open(ctx context.Context, q *client.Session, cfg Config) (source.Maintenanc
 }
 
 func open(ctx context.Context, q, catalog conn, cfg Config) (source.Maintenance, error) {
-	s := &session{q: q, forUpdate: " FOR UPDATE SKIP LOCKED", reopen: cfg.Reopen}
+	s := &session{q: q, forUpdate: " FOR UPDATE SKIP LOCKED", reopen: cfg.Reopen, doubt: cfg.Doubt}
 	if err := s.configure(ctx); err != nil {
 		return nil, fmt.Errorf("set up the maintenance session: %w", err)
 	}
@@ -175,6 +178,9 @@ func (s *session) Reopen(ctx context.Context) (source.Maintenance, error) { retu
 func (*session) Survives(err error) bool {
 	return client.ErrorCode(err) != 0 || fault.As(err) != nil || errors.Is(err, errCursor)
 }
+
+// ReplicaDoubt implements capability.ReplicaDoubter.
+func (s *session) ReplicaDoubt() capability.ReplicaDoubt { return s.doubt }
 
 func (s *session) grant(privileges string, on sqltext.TableName) string {
 	return fmt.Sprintf("GRANT %s ON %s TO %s;", privileges, on, s.account)

@@ -106,7 +106,7 @@ func awaitAndCompareGTIDs(ctx context.Context, q *client.Session, at Position) (
 	if err != nil || sets.executedAll {
 		return sets, err
 	}
-	q.WaitForGTIDs(ctx, at.GTIDs)
+	q.WaitForGTIDs(ctx, at.GTIDs, sets.common)
 
 	// A commit that waits for a replica is logged and sent, but counts as owned instead of executed.
 	owned, err := q.QueryValue(ctx, "SELECT @@global.gtid_owned")

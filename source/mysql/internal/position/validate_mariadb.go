@@ -223,7 +223,11 @@ func (v Validator) awaitLoggedGTIDs(ctx context.Context, q *client.Session, at P
 	if onServer != nil {
 		return onServer, nil
 	}
-	q.WaitForGTIDs(ctx, at.GTIDs)
+	applied, err := q.QueryGTIDs(ctx, "@@global.gtid_slave_pos") // it advances while the relay log is being applied
+	if err != nil {
+		return nil, fmt.Errorf("query the server's GTIDs: %w", err)
+	}
+	q.WaitForGTIDs(ctx, at.GTIDs, applied)
 	return v.loggedGTIDs(ctx, q, at)
 }
 

@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -35,6 +36,7 @@ type monitor struct {
 	clock     *serverClock
 	log       *zap.Logger
 	retention retentionTracker
+	replica   replicaWatch
 	reached   *atomic.Pointer[binlog.Coordinates] // how far the stream has read; shared with its producer
 
 	awaitsMove bool // the server is a former primary; see moveInterval
@@ -71,7 +73,8 @@ func (m *monitor) run(ctx context.Context) {
 	}
 }
 
-// check gives up the lease if this instance must stop reading. Otherwise it measures the clock and the retention.
+// check gives up the lease if this instance must stop reading. Otherwise it measures the clock and the retention, and
+// looks at the replication.
 func (m *monitor) check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, client.ConnectTimeout)
 	defer cancel()
@@ -107,7 +110,7 @@ func (m *monitor) check(ctx context.Context) error {
 	if pos := m.confirmed.Load(); pos != nil {
 		_, err = m.retention.update(ctx, q, *pos)
 	}
-	return err
+	return errors.Join(err, m.replica.check(ctx, m.client, q))
 }
 
 // cancelLeaseIfReset gives up the lease if the binlog ends before a point that the stream has reached, so that the next

@@ -145,6 +145,7 @@ func (s *Streamer) openLog(ctx context.Context, from position.Start, opts logOpt
 		lease:        s.lease,
 		clock:        &p.clock,
 		reached:      &p.reached,
+		replica:      replicaWatch{tables: s.tables.Named, lastWriter: &p.lastWriter, standstill: &s.standstill, log: s.log},
 		log:          s.log,
 		awaitsMove:   s.isOnFormerPrimary(),
 		firstConfirm: make(chan struct{}),

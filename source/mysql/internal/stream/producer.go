@@ -41,7 +41,8 @@ type producer struct {
 	gate         *visibilityGate          // nil without OUTBOXD_WAIT_FOR_VISIBILITY
 	awaitVisible func(source.Batch) error // gate.pass, until the stream is closed
 
-	reached atomic.Pointer[binlog.Coordinates] // the end of the binlog, when the dump was last there
+	reached    atomic.Pointer[binlog.Coordinates] // the end of the binlog, when the dump was last there
+	lastWriter atomic.Uint32                      // txn.Progress.Writer at that time
 
 	sentCaughtUp bool      // CaughtUp of the last batch
 	sentAt       time.Time // when the last position was sent
@@ -166,6 +167,7 @@ func (p *producer) sendProgress() error {
 	caughtUp := p.dump.CaughtUp() && !progress.InTransaction
 	if caughtUp {
 		p.reached.Store(new(progress.Read))
+		p.lastWriter.Store(progress.Writer)
 	}
 
 	interval := p.idleInterval

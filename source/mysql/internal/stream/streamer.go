@@ -3,6 +3,7 @@ package stream
 import (
 	"cmp"
 	"context"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -39,6 +40,8 @@ type Streamer struct {
 	primary    string           // the identity of the last server that Acquire has found writable
 	labelLocks []string         // the user locks that accompany the lease; see leaseLabels
 	retention  retentionTracker // used while no stream is open
+
+	standstill atomic.Pointer[capability.Standstill] // see replicaWatch; it outlasts a stream
 }
 
 // Parts has a Streamer's settings, which the public mysql.Config documents, and the parts that it uses.

@@ -31,6 +31,7 @@ type cursor struct {
 	read      binlog.Coordinates // after the last event; the offset may exceed 4 GiB
 	bytesRead uint64
 	timestamp uint32 // of the last event that has one
+	writer    uint32 // the server_id of the last transaction
 
 	// at is the position after the last complete transaction, except for its GTID fields and UnrelatedXA.
 	// Formatting those is expensive, so the position method derives them on demand.

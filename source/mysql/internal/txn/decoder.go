@@ -167,6 +167,7 @@ func (d *Decoder) dispatch(e *binlog.Event) error {
 		return nil
 
 	case binlog.EventGTID, binlog.EventAnonymousGTID, binlog.EventTaggedGTID, binlog.EventMariaGTID:
+		d.cursor.writer = e.ServerID
 		return d.begin(e)
 	case binlog.EventQuery, binlog.EventQueryCompressed, binlog.EventExecuteLoadQuery:
 		return d.query(e)
@@ -428,6 +429,7 @@ type Progress struct {
 	Committed      binlog.Coordinates // after the last complete transaction
 	Bytes          uint64             // of all events so far
 	Timestamp      uint32             // of the last event, in Unix seconds
+	Writer         uint32             // the server_id of the last transaction; 0 if there has been none
 	InTransaction  bool
 	HasTransaction bool // at least one transaction has ended
 	Urgent         bool // the position has changed in a way that must be saved without delay
@@ -443,6 +445,7 @@ func (d *Decoder) Progress() Progress {
 		Committed:      c.at.Coordinates(),
 		Bytes:          c.bytesRead,
 		Timestamp:      c.timestamp,
+		Writer:         c.writer,
 		InTransaction:  d.tx.isOpen(),
 		HasTransaction: c.last.isSet(),
 		Urgent:         c.urgent,

@@ -1,0 +1,42 @@
+package prereq
+
+import (
+	"context"
+
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// ReplicaCheck is the id of the results about a server that is a replica.
+const ReplicaCheck = "mysql.replica"
+
+// StoppedReplica describes a replica that receives nothing from its primary.
+func StoppedReplica() advice.Advice {
+	return advice.Join(
+		advice.Advice{Headline: "the database is a replica whose replication has stopped"},
+		advice.Detail("Events that are committed on its primary wait there, and outboxd cannot see them."),
+		advice.SQL("On the replica, find out why, remove the cause, and start it:", "SHOW REPLICA STATUS", "START REPLICA"),
+		advice.Do("If the server has been promoted, leave it stopped: this warning ends with its first write."))
+}
+
+// StoppedReplicaWarning is StoppedReplica as the result of a check.
+func StoppedReplicaWarning() preflight.Result {
+	return finding.Warn(ReplicaCheck, StoppedReplica().Headline, StoppedReplica())
+}
+
+// IsStoppedReplica reports whether the tables' replication has stopped on q's server, which c must have described. A
+// promoted server often keeps a stopped channel, but is writable and has logged transactions of its own.
+func IsStoppedReplica(ctx context.Context, c *client.Client, q *client.Session, tables []sqltext.TableName) (bool, error) {
+	r, err := q.Replication(ctx, tables)
+	if err != nil || !r.Stopped {
+		return false, err
+	}
+	if c.Server.ReadOnly {
+		return true, nil
+	}
+	q.Unshare()
+	return c.LastWriteWasReplicated(ctx, r)
+}

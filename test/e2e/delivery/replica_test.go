@@ -1,0 +1,106 @@
+package delivery
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/test/e2e"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// readFromReplica starts a writable replica, and points the connector at it. The application writes to the primary.
+func readFromReplica(f *e2e.Fixture) (primary, replica *harness.MySQL) {
+	f.T.Helper()
+	primary = f.DB.(*harness.MySQL)
+	replica = primary.Standby(f.T)
+	replica.Exec(f.T, "SET GLOBAL read_only = OFF")
+	f.Env["OUTBOXD_SOURCE_URL"] = strings.Replace(f.Env["OUTBOXD_SOURCE_URL"], primary.Addr(), replica.Addr(), 1)
+	return primary, replica
+}
+
+// The connector reads a replica through its life: running, stopped, restarted and promoted.
+//
+//test:tier nightly databases
+func TestReplicaIsWatchedAndNotWrittenTo(t *testing.T) {
+	e2e.EachExclusive(t, []e2e.Variant{e2e.On("mysql"), e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
+		const stopped, refused = "replication has stopped", "rows are not purged or marked on it"
+		f := e2e.NewFixture(t, v).WithTopics().WithShortTimers()
+		f.EnableCommands()
+		primary, replica := readFromReplica(f)
+		p := f.StartActive()
+		f.CommitOld("old", 5)
+		f.WaitDelivered()
+		expect.Equal(t, "the check of a running replica", f.Problem("mysql.replica").Status, "")
+
+		replica.StopReplication(t)
+		f.Commit(5)
+		harness.Eventually(t, "the status reports it", func() bool { return strings.Contains(fmt.Sprint(p.Status()["headline"]), stopped) })
+		e2e.RequireText(t, f.Run(0, "status"), "Caught up", false)
+		expect.Equal(t, "ready", e2e.IsReady(p, "/readyz"), true)
+		expect.Equal(t, "the check of a stopped replica", f.Problem("mysql.replica").Status, preflight.Warn)
+		e2e.RequireText(t, f.RunProcess(0, "verify").Log(), stopped, true)
+		harness.Eventually(t, "the lag grows", func() bool { lag, _ := p.Metric("outboxd_lag_seconds"); return lag > 0 })
+		for _, statement := range f.StatusCommands() {
+			replica.Exec(t, statement)
+		}
+		f.WaitDelivered()
+		f.WaitMetric(p, "outboxd_lag_seconds", 0)
+		p.Stop(t)
+
+		f.WithWorkers()
+		primary.WaitForStandby(t, replica)
+		rowsOnReplica := func() (counts string) {
+			if err := replica.SQL().QueryRow("SELECT CONCAT(COUNT(*), ' rows, ', COUNT(published_at), ' marked') FROM outbox").Scan(&counts); err != nil {
+				t.Fatal(err)
+			}
+			return counts
+		}
+		e2e.RequireText(t, f.Run(2, "check"), refused, true)
+		e2e.RequireExit(t, harness.Start(t, f.CommandWithArgs("purge", "--older-than", "1d", "--yes")), 2, "server_setting", refused)
+		p = f.StartActive()
+		p.WaitLog(t, refused, 0)
+		f.Commit(5)
+		f.WaitDelivered()
+		expect.Equal(t, "the replica", rowsOnReplica(), "15 rows, 0 marked")
+
+		// The promoted server keeps its stopped channel.
+		replica.StopReplication(t)
+		f.DB = replica
+		f.Commit(1)
+		harness.Eventually(t, "the promoted server is purged and marked", func() bool { return rowsOnReplica() == "11 rows, 11 marked" })
+		f.WaitMetric(p, "outboxd_lag_seconds", 0)
+		expect.Equal(t, "the check of a promoted server", f.Problem("mysql.replica").Status, "")
+		p.Stop(t)
+		f.DB = primary
+	})
+}
+
+//test:tier nightly databases
+func TestOneOfTwoPrimariesIsPurgedAndMarked(t *testing.T) {
+	e2e.EachExclusive(t, []e2e.Variant{e2e.On("mysql"), e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).WithTopics()
+		first, second := readFromReplica(f)
+		f.WithWorkers()
+		first.WaitForStandby(t, second)
+		if v.Service == "mariadb" {
+			first.Exec(t, "SET GLOBAL gtid_slave_pos = @@global.gtid_binlog_pos")
+		}
+		first.Follow(t, second)
+		defer first.Promote(t)
+		first.Exec(t, "SET GLOBAL read_only = OFF")
+		second.Exec(t, "CREATE TABLE written_on_second (id INT PRIMARY KEY)")
+		second.WaitForStandby(t, first)
+		p := f.StartActive()
+		f.CommitOld("old", 5)
+		f.WaitRows(e2e.RowCounts{}) // on the first server, which the second one's changes reach
+		f.Commit(5)
+		f.WaitAllMarked()
+		p.Stop(t)
+		if v.Service == "mysql" { // MariaDB does not show its replicas to outboxd's user
+			expect.Equal(t, "warnings about a replica", e2e.CountWarnings(p, "replica"), 0)
+		}
+	})
+}
