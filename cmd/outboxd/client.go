@@ -193,7 +193,8 @@ func (c client) do(ctx context.Context, method, target string, token config.Secr
 			err = fmt.Errorf("%w: %w", errNoInstance, err)
 		}
 		return response{}, message.Failure(fault.CodeNotReached, err, "no instance responds at "+address,
-			advice.Do("Start outboxd, or set OUTBOXD_HTTP_ADDR to the address on which it listens."))
+			advice.Do("Start outboxd, or set OUTBOXD_HTTP_ADDR to the address on which it listens."),
+			advice.Do("If it has exited by itself, first apply the fix at the end of its log."))
 	}
 	defer resp.Body.Close()
 	content, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))

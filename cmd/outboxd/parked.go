@@ -11,7 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/server/control"
 )
 
@@ -113,10 +115,29 @@ func (p *process) listParked(ctx context.Context, _ string) error {
 		return err
 	}
 	var b strings.Builder
-	for _, e := range entries {
+	for i, e := range entries {
 		b.WriteString(parkedEntryText(e))
+		if i < maxListedFixes {
+			b.WriteString(p.parkedFixText(e))
+		}
 	}
-	return p.printResult(entries, cmp.Or(b.String(), "nothing is parked\n"))
+	if len(entries) > maxListedFixes {
+		b.WriteString("For the fix of another entry, run: outboxd parked show ID\n")
+	}
+	return p.printResult(entries, cmp.Or(b.String(), nothingParked))
+}
+
+const (
+	nothingParked  = "nothing is parked\n"
+	maxListedFixes = 3
+)
+
+// parkedFixText returns the steps that get an entry published, indented below it.
+func (p *process) parkedFixText(e control.ParkedEntry) (text string) {
+	for line := range strings.Lines(message.Format(p.addEnvFile(advice.Advice{Steps: e.Steps}).Steps)) {
+		text += "  " + line
+	}
+	return text
 }
 
 func parkedEntryText(e control.ParkedEntry) string {
@@ -150,7 +171,7 @@ func (p *process) showParked(ctx context.Context, id string, showPayload bool) e
 	if more := entry.Events - len(entry.Letters); more > 0 {
 		fmt.Fprintf(&b, "  and %d more\n", more)
 	}
-	return p.printResult(entry, b.String())
+	return p.printResult(entry, b.String()+p.parkedFixText(entry.ParkedEntry))
 }
 
 func (p *process) releaseParked(ctx context.Context, id string, all bool, skip string) error {
@@ -160,6 +181,9 @@ func (p *process) releaseParked(ctx context.Context, id string, all bool, skip s
 		entries, err := p.client().parkedEntries(ctx)
 		if err != nil {
 			return err
+		}
+		if len(entries) == 0 {
+			return p.printResult([]control.ParkedResult{}, nothingParked)
 		}
 		ids = nil
 		// An aggregate can have its own entry, and newer events in the entry of its whole topic. The list has the

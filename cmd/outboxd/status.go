@@ -58,6 +58,9 @@ func statusFigures(s *admin.Status) string {
 	if s.State == "standby" { // the rest is the active instance's to report
 		return b.String()
 	}
+	if s.State != "active" && s.Positions.Saved == "" { // it has not read the checkpoint, which the rest would be based on
+		return b.String()
+	}
 
 	row("lag", "%s", time.Duration(s.LagSeconds*float64(time.Second)).Round(time.Millisecond))
 	switch {

@@ -55,6 +55,8 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 		Tenants: db.Capabilities().Tenants,
 		Start:   source.Start(c.Start),
 
+		Standstill: db.Capabilities().Standstill,
+
 		AddColumns: newRowPreparer(c, o.Log),
 		Filter:     newFilter(c, router.Router, o.Log),
 		Route:      components.WithTenantAdvice(c, router.Route),

@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -138,19 +139,22 @@ func checkControl(cmd, previous *command, s *Status) error {
 	}
 
 	resumable := s.Paused != nil || s.State == Held || s.State == Waiting // in those two, a resume retries at once
+	var refusal error
 	switch {
 	case cmd.kind == cmdPause && s.Paused != nil:
-		return wrongState(nil, "already paused by "+s.Paused.By, advice.Run("To continue:", "outboxd resume"))
+		refusal = wrongState(nil, "already paused by "+s.Paused.By, advice.Run("To continue:", "outboxd resume"))
 	case cmd.kind == cmdResume && !resumable:
-		return wrongState(nil, fmt.Sprintf("nothing to resume: this instance is %s", s.State), seeStatus())
+		refusal = wrongState(nil, fmt.Sprintf("nothing to resume: this instance is %s", s.State), seeStatus())
 	case cmd.kind == cmdSkip && s.StoppedAt == nil:
-		return wrongState(nil, fmt.Sprintf("publishing is not stopped at an event: this instance is %s", s.State), seeStatus())
+		refusal = wrongState(nil, fmt.Sprintf("publishing is not stopped at an event: this instance is %s", s.State), seeStatus())
 	case cmd.kind == cmdSkip && !cmdline.SameEvent(s.StoppedAt.ID, cmd.eventID):
 		return wrongState(nil,
 			fmt.Sprintf("publishing stopped at event %q, not at %.64q", cmdline.EventID(s.StoppedAt.ID), cmd.eventID),
 			advice.Do("Use the id shown by `outboxd status`."))
+	default:
+		return nil
 	}
-	return nil
+	return cmp.Or(requireCheckpoint(s), refusal) // each of those reasons is a statement about the checkpoint
 }
 
 // checkOperation returns an error if the state rules out a session that could run an operation.
@@ -163,11 +167,29 @@ func checkOperation(s *Status) error {
 	}
 }
 
+// requireCheckpoint returns a fault unless s.CheckpointKnown is set.
+func requireCheckpoint(s *Status) error {
+	switch {
+	case s.CheckpointKnown:
+		return nil
+	case s.State == Standby, s.State == Recovering:
+		return notActive(s)
+	}
+	return wrongState(s.Err, fmt.Sprintf("this instance is %s, and has not read the current checkpoint", s.State),
+		advice.Do("If another instance is running, send the command there."),
+		advice.Run("To see what this one waits for, run:", "outboxd status"),
+		advice.Run("To read the checkpoint without an instance, run:", "outboxd checkpoint show"))
+}
+
+func askHolder(holder string) advice.Advice {
+	return advice.Do("Send the command to the active instance, which is %s.", holder)
+}
+
 // notActive returns the fault for a command that needs an active engine.
 func notActive(s *Status) error {
 	switch s.State {
 	case Standby:
-		return wrongState(nil, "this instance is a standby", advice.Do("Send the command to %s, which is active.", s.Holder))
+		return wrongState(nil, "this instance is a standby", askHolder(s.Holder))
 	case Recovering:
 		return wrongState(nil, "this instance is recovering a lost position",
 			advice.Do("Try again when `outboxd status` shows it active."))

@@ -25,6 +25,8 @@ type Config struct {
 	Capture capability.Capture
 	// Tenants follows the tables that match Source's patterns. It is nil if there are none.
 	Tenants tenant.Source
+	// Standstill is capability.Source.Standstill. It may be nil.
+	Standstill func() *capability.Standstill
 	// OpenSink creates a sink. It is called again after a sink has failed, and may run concurrently with Source.Open.
 	OpenSink func(ctx context.Context) (sink.Sink, error)
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -52,6 +53,7 @@ func New(c Config) *Engine {
 	e.status.recorder = recorder
 	e.status.tenants = c.Tenants
 	e.status.capture = c.Capture
+	e.status.standstill = c.Standstill
 	e.status.inspector = inspector
 
 	e.parker = parking.New(parking.Config{
@@ -123,6 +125,15 @@ func (e *Engine) Status() Status { return e.status.snapshot() }
 
 // Parked returns the parked entries, sorted by ID.
 func (e *Engine) Parked() []checkpoint.Parked { return slices.Clone(e.parked.Entries()) }
+
+// RequireCheckpoint returns a fault that says whom to ask, unless the results of Parked and ParkedFix are current.
+func (e *Engine) RequireCheckpoint() error {
+	s := e.status.current()
+	return requireCheckpoint(&s)
+}
+
+// ParkedFix is [parking.Parker.Fix].
+func (e *Engine) ParkedFix(entry *checkpoint.Parked) advice.Advice { return e.parker.Fix(entry) }
 
 // Pause drains the engine and keeps it idle, holding the lease, until Resume. The pause is stored in the checkpoint, so
 // it also applies after a restart or a failover. If ctx ends first, the pause stays pending.

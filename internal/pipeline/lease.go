@@ -98,6 +98,7 @@ func (s *supervisor) discardLease(ctx context.Context) {
 	releaseLease(ctx, s.lease)
 	s.lease = nil
 	s.checkpointLoaded = false // another instance may save meanwhile, so the checkpoint must be loaded again
+	s.status.setCheckpointKnown(false)
 
 	// With exactly-once delivery the next lease needs a new sink, because opening one fences the other producers.
 	if s.isExactlyOnce() && s.sink != nil {

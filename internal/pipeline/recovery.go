@@ -161,6 +161,7 @@ func (s *supervisor) showRecovery(p RecoveryProgress, published int64) {
 		s.states.endHold()
 	}
 	if state := s.status.current().State; state != Held && state != Recovering {
+		s.status.setCheckpointKnown(false) // the recovery's own engine saves it
 		s.states.enter(Recovering, nil)
 		s.commands.complete(cmdResume, nil) // an operator's resume command, if one is waiting, has succeeded
 	}

@@ -281,7 +281,15 @@ func (h *rejectionHandler) stop(event checkpoint.Refused, refusal *sink.Refusal,
 		return message.Refused(cause, fmt.Sprintf("row %d of transaction %s in %s was rejected", event.Row, event.Tx, event.Table), fix)
 	}
 	return message.Refused(Rejection{cause}, fmt.Sprintf("event %q in %s was rejected", cmdline.EventID(event.ID), event.Table),
-		fix, advice.Run("To give the event up:", cmdline.SkipCommand(event.ID)))
+		fix, advice.Run("To give the event up:", cmdline.SkipCommand(event.ID)), repairFix(refusal))
+}
+
+// repairFix follows the step that skips a rejected event.
+func repairFix(refusal *sink.Refusal) advice.Advice {
+	if refusal.TopicWide {
+		return advice.Advice{}
+	}
+	return advice.Do("Updating its row does not change the event. To publish a repaired one, also insert that as a new row, which follows the later events of its aggregate.")
 }
 
 // stoppedBeforeAt reports whether an earlier session stopped at the same row. An engine that keeps running after a stop

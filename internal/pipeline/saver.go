@@ -9,6 +9,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -160,12 +162,23 @@ func (s *saver) handleResult(r saveResult) {
 
 // reportFailure reports a save that failed or is overdue.
 func (s *saver) reportFailure(err error) {
-	if !s.failing && !s.leaseLost {
-		s.cfg.Log.Error("cannot save the checkpoint; reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS is reached",
-			zap.Error(err))
+	// An outage can end in a refused login, as when a broker restarts after a rotation.
+	foundCause := fault.As(err) != nil && fault.As(s.status.current().SaveErr) == nil
+	if (!s.failing || foundCause) && !s.leaseLost {
+		s.logFailure(err)
 	}
 	s.failing = true
 	s.status.update(func(status *Status) { status.SaveErr = err })
+}
+
+func (s *saver) logFailure(err error) {
+	fields := []zap.Field{zap.Error(err)}
+	cause := message.Cause(err)
+	if f := fault.As(err); f != nil {
+		fields = append(fields, zap.String("code", f.Code), zap.Stringer("fix", cause))
+	}
+	s.cfg.Log.Error(message.After(cause, "cannot save the checkpoint; reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS is reached"),
+		fields...)
 }
 
 // disable cancels the running save and prevents further ones, because the lease is lost (I9).

@@ -323,6 +323,7 @@ func (s *supervisor) loadCheckpoint(ctx context.Context) error {
 		return inCheckpoint.wrap(err)
 	}
 	s.checkpointLoaded = true
+	s.status.setCheckpointKnown(true)
 	s.otherHeldLease = false
 	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/base/advice"
 )
 
 // State is what the engine is doing.
@@ -119,12 +118,12 @@ func (m *stateMachine) standBy(holder string) {
 	m.status.update(func(s *Status) {
 		s.setState(Standby)
 		s.Holder = holder
+		s.CheckpointKnown = false
 		s.Err = nil
 		s.Paused = nil
 		s.StoppedAt = nil
 	})
-	m.commands.complete(controlCommands,
-		wrongState(nil, "another instance is active: "+holder, advice.Do("Send the command to the active instance.")))
+	m.commands.complete(controlCommands, wrongState(nil, "another instance is active", askHolder(holder)))
 	m.commands.stateChanged()
 	m.log.Info("standby: another instance is active", zap.String("holder", holder))
 }

@@ -24,6 +24,10 @@ type Status struct {
 	ErrFromDatabase bool      // Err concerns the source or the lease
 	InactiveSince   time.Time // Starting, Waiting: when the first of the attempts began
 
+	// CheckpointKnown says that Paused, StoppedAt and Parked are those of the stored checkpoint, because the current or
+	// the last attempt has read that under the lease. Otherwise they are empty, or another instance may have changed them.
+	CheckpointKnown bool
+
 	Paused      *checkpoint.Paused  // nil unless paused
 	StoppedAt   *checkpoint.Refused // Held: the event that publishing stopped at, if any
 	NextRetryAt time.Time           // Held: time of the next automatic retry
@@ -46,6 +50,8 @@ type Status struct {
 
 	SchemaErr  error        // why the next event cannot be encoded yet; nil unless it waits for a schema
 	SourceWait *source.Wait // why the stream holds back what it has received, or nil
+
+	Standstill *capability.Standstill // why the stream's log does not get the application's commits, or nil
 
 	OldestInFlight *sink.Unanswered // oldest event in flight, or nil
 

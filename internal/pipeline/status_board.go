@@ -22,6 +22,8 @@ type statusBoard struct {
 	capture   capability.Capture // may be nil
 	inspector *inspector         // takes the place of capture in a standby or a paused instance, which has no stream
 
+	standstill func() *capability.Standstill // may be nil
+
 	mu      sync.Mutex // acquired before the tracker's and the registry's locks
 	status  Status
 	tracker *tracker      // of the current or last session
@@ -64,6 +66,10 @@ func (b *statusBoard) holdCause() error {
 
 func (b *statusBoard) isHeld() bool { return b.holdCause() != nil }
 
+func (b *statusBoard) setCheckpointKnown(known bool) {
+	b.update(func(s *Status) { s.CheckpointKnown = known })
+}
+
 // attach makes a new session the source of the live fields.
 func (b *statusBoard) attach(tracker *tracker, stream *streamHandle, sink *sinkHandle) {
 	b.update(func(s *Status) {
@@ -85,6 +91,7 @@ func (b *statusBoard) detachStream() {
 		s.BatchReceivedAt = time.Time{}
 		s.SchemaErr = nil
 		s.SourceWait = nil
+		s.Standstill = nil
 	})
 }
 
@@ -244,6 +251,13 @@ func (b *statusBoard) fillFromStream(s *Status) {
 		if s.SourceWait != nil && s.CaughtUp {
 			s.CaughtUp = false
 			s.CaughtUpAt = s.SourceWait.Since
+		}
+	}
+	if b.standstill != nil {
+		s.Standstill = b.standstill()
+		if s.Standstill != nil && s.CaughtUp {
+			s.CaughtUp = false
+			s.CaughtUpAt = s.Standstill.Since
 		}
 	}
 	if b.stream.retention != nil {

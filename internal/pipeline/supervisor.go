@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/base/timers"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/source"
 )
@@ -128,6 +129,7 @@ func (s *supervisor) runAttempt(ctx, running context.Context) (exit bool, _ erro
 
 	s.costlyAttempt = false
 	progressed, err := s.runSession(ctx, attempt)
+	s.status.setCheckpointKnown(s.checkpointLoaded && s.lease != nil && !isLost(s.lease))
 	if progressed {
 		s.resetRetryDelays()
 	}
@@ -272,7 +274,7 @@ func (s *supervisor) isFatal(f *fault.Error) bool {
 		return true
 	case f.Code == fault.CodeServerID: // each retry would disconnect the other replica
 		return true
-	case s.streamOpened:
+	case s.streamOpened, errors.As(f, new(capability.BusyError)):
 		return false
 	}
 

@@ -125,7 +125,7 @@ func (p *Parker) Open(ctx context.Context, event checkpoint.Refused, m *sink.Mes
 	}
 	e.Next = end
 	p.registry.insert(e)
-	p.logOpened(e, refusal)
+	p.logOpened(e)
 	return e, nil
 }
 
@@ -149,26 +149,38 @@ func (p *Parker) checkLimits(e *Entry, refusal *sink.Refusal) error {
 }
 
 // logOpened tells the operator about a new entry, and how to get its events published.
-func (p *Parker) logOpened(e *Entry, refusal *sink.Refusal) {
-	release := "outboxd parked release " + cmdline.ShellQuote(e.ID)
-	fix := advice.Run("Fix the cause, then run:", release)
-	switch {
-	case p.awaitsTopic(&e.Parked):
-		fix = advice.Join(
-			advice.Do("Create the topic and the events are released automatically."),
-			advice.Do("With OUTBOXD_ON_REJECT=skip, do so within OUTBOXD_REJECT_AFTER."),
-			fixOf(refusal))
-	case refusal != nil && refusal.Fix != "":
-		fix = advice.Join(fixOf(refusal), advice.Run("Then run:", release))
-	}
+func (p *Parker) logOpened(e *Entry) {
 	p.cfg.Logger.Warn("parked a rejected event; later events of its aggregate are parked too",
 		zap.String("entry", e.ID),
 		zap.String("table", e.Table),
 		zap.String("id", e.Event),
 		zap.String("reason", e.Reason),
 		zap.String("detail", e.Detail),
-		zap.Stringer("fix", fix))
+		zap.Stringer("fix", p.Fix(&e.Parked)))
 }
+
+// Fix returns the steps that get an entry's events published. The last is the entry's release, unless that is automatic.
+// It may be called from any goroutine.
+func (p *Parker) Fix(e *checkpoint.Parked) advice.Advice {
+	fix := p.registry.fixOf(e.ID)
+	if len(fix.Steps) == 0 && e.Reason == sink.ReasonUnknownTopic {
+		fix = advice.Run("", "outboxd setup --topics "+cmdline.ShellWord(e.Topic))
+	}
+	release := ReleaseCommand(e.ID)
+	switch {
+	case p.awaitsTopic(e) && p.cfg.Policy == Skip:
+		return advice.Join(advice.Do("Create the topic within OUTBOXD_REJECT_AFTER, and the events are released automatically."), fix)
+	case p.awaitsTopic(e):
+		return advice.Join(advice.Do("Create the topic and the events are released automatically."), fix)
+	case len(fix.Steps) == 0: // the event was parked before this instance loaded the checkpoint
+		return advice.Join(advice.Run("Fix the cause. This command says how:", "outboxd help "+cmdline.ShellWord(e.Reason)),
+			advice.Run("Then release the events. If one is still rejected, that prints the exact fix:", release))
+	}
+	return advice.Join(fix, advice.Run("Then run:", release))
+}
+
+// ReleaseCommand returns the command line that releases an entry.
+func ReleaseCommand(id string) string { return "outboxd parked release " + cmdline.ShellQuote(id) }
 
 // newEntry returns an entry for the event's whole topic if that is rejected, and otherwise for its topic and key.
 // If the event has no key or its topic is unknown, the entry is for that event alone.
@@ -181,6 +193,7 @@ func (p *Parker) newEntry(event checkpoint.Refused, m *sink.Message, refusal *si
 	}}
 	if refusal != nil {
 		e.Detail = strings.ToValidUTF8(refusal.Detail, "?")
+		e.fix = fixOf(refusal)
 		e.Early = refusal.Early && p.cfg.Policy != Park // parked despite the policy, while the cause may still clear
 	}
 	if m != nil && m.Topic != "" {

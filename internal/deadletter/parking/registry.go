@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/sink"
 )
@@ -19,7 +20,8 @@ import (
 //	keyless    neither        blocks nothing, because an event without a key has no order
 type Entry struct {
 	checkpoint.Parked
-	durable bool // its first letter is acknowledged; until then it stays out of checkpoints
+	durable bool          // its first letter is acknowledged; until then it stays out of checkpoints
+	fix     advice.Advice // of its latest rejection; the checkpoint does not store it
 }
 
 // WaitsFor returns the id of the rejected event that a new member of e waits for. It returns "" if the new member is
@@ -141,6 +143,16 @@ func (r *Registry) aggregateEntry(m *sink.Message) *Entry {
 		return topic.byKey[string(m.Key)]
 	}
 	return nil
+}
+
+// fixOf returns Entry.fix, which is empty if there is no such entry. It may be called from any goroutine.
+func (r *Registry) fixOf(id string) advice.Advice {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if e := r.byID[id]; e != nil {
+		return e.fix
+	}
+	return advice.Advice{}
 }
 
 // update runs change, which modifies entries, under the lock.

@@ -230,6 +230,9 @@ func (r *release) handleRejection(ctx context.Context, l *Letter, m *sink.Messag
 	if refusal == nil {
 		return err
 	}
+	if refusal.TopicWide || !r.entry.Whole {
+		r.parker.registry.update(func() { r.entry.fix = fixOf(refusal) })
+	}
 	if refusal.TopicWide {
 		return stillRejected(r.entry, l.Event(), err)
 	}
@@ -389,7 +392,7 @@ func (r *release) stillParkedError() error {
 	cause := r.stillParked[first]
 	return message.Refused(cause.Err,
 		fmt.Sprintf("released %q except for aggregates with a rejected event, which stay parked as %q%s", r.id, first, more),
-		message.Fix(cause))
+		advice.Advice{Details: message.Parts(cause).Details}, message.Fix(cause))
 }
 
 // stillRejected returns the fault for an event of e that was rejected again, with err.
@@ -400,11 +403,12 @@ func stillRejected(e *Entry, event string, err error) *fault.Error {
 		fix = advice.Join(fixOf(refusal), advice.Do("Then release it again."))
 	}
 	if refusal == nil || !refusal.TopicWide {
-		skip := fmt.Sprintf("outboxd parked release %s --skip %s --reason TEXT",
-			cmdline.ShellQuote(e.ID), cmdline.ShellQuote(cmdline.EventID(event)))
-		fix = advice.Join(fix, advice.Run("Or skip that event and release the rest:", skip))
+		skip := ReleaseCommand(e.ID) + " --skip " + cmdline.ShellQuote(cmdline.EventID(event)) + " --reason TEXT"
+		fix = advice.Join(advice.Detail("A release sends the event as it was inserted, even if its row has been updated since."), fix,
+			advice.Do("To publish a repaired event instead, first insert it as a new row. Consumers get it after the events that are parked behind this one."),
+			advice.Run("Then, or to give the event up, skip it and release the rest:", skip))
 	}
-	return message.Refused(err, fmt.Sprintf("event %q is still rejected, so %q stays parked", event, e.ID), fix)
+	return message.Refused(err, fmt.Sprintf("event %q is still rejected, so %q stays parked", cmdline.EventID(event), e.ID), fix)
 }
 
 // replayBatch collects the letters of a Replay.

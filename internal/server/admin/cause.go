@@ -33,7 +33,7 @@ const (
 // lease. The status and /readyz report the cause instead. Each function that is tried here returns nil if its cause
 // does not apply.
 func serverCause(in Instance, now time.Time) *summary {
-	if in.Paused != nil || fault.As(in.Err) != nil {
+	if in.isPaused() || fault.As(in.Err) != nil {
 		return nil // publishing waits for an operator, not for a server
 	}
 	var s *summary
@@ -41,7 +41,7 @@ func serverCause(in Instance, now time.Time) *summary {
 	case pipeline.Starting, pipeline.Waiting:
 		s = cmp.Or(fetchThrottle(in), databaseCause(in, now), kafkaOutage(in, now))
 	case pipeline.Active, pipeline.Draining:
-		s = cmp.Or(kafkaOutage(in, now), produceThrottle(in, now), fetchThrottle(in))
+		s = cmp.Or(kafkaOutage(in, now), refusal(in), produceThrottle(in, now), fetchThrottle(in))
 	}
 	switch {
 	case s == nil:
@@ -58,6 +58,26 @@ func (s summary) reason() string { return strings.Join(s.after(), " ") }
 
 func nothingPublished(cause string, since, now time.Time) string {
 	return fmt.Sprintf("%s; nothing has been published for %s.", cause, max(0, now.Sub(since)).Round(time.Second))
+}
+
+// refusal describes a fault that keeps the sink or the store from working, such as a refused login.
+func refusal(in Instance) *summary {
+	s := &summary{}
+	var cause advice.Advice
+	switch saveFault := fault.As(in.SaveErr); {
+	case in.Blocker != "" && in.BlockerFix.Headline != "":
+		cause = in.BlockerFix
+		s.details = sentences(blockerText(in))
+	case saveFault != nil:
+		cause = message.Cause(saveFault)
+		s.details = append(message.Of(saveFault).Details,
+			"The checkpoint cannot be saved, and reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved.")
+	default:
+		return nil
+	}
+	s.headline = sentence(cause.Headline)
+	s.todo = thenContinues(cause.Fix())
+	return s
 }
 
 func kafkaOutage(in Instance, now time.Time) *summary {

@@ -119,7 +119,7 @@ func (s *Status) stateSentence(now time.Time) string {
 // suggestedCommands returns the commands that apply in the instance's state.
 func suggestedCommands(in Instance) []Command {
 	switch {
-	case in.Paused != nil:
+	case in.isPaused():
 		return []Command{{"outboxd resume", "continues publishing"}}
 	case in.State == pipeline.Active && in.unpublished().any():
 		return in.unpublished().commands()

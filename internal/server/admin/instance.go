@@ -23,6 +23,9 @@ type Instance struct {
 	PauseWarning  string // a sentence on what a pause costs the database
 	MaxEventBytes int    // the configured size limit; 0 if there is none
 
+	ParkedFix    advice.Advice // gets the oldest parked entry published
+	RetentionFix advice.Advice // raises the database's limit on the log that it retains
+
 	Positions     Positions        // with their text for people, which the engine cannot produce
 	Snapshot      *source.Snapshot // nil unless the initial snapshot is in progress
 	StoppedAtSize int              // the bytes of key, value and headers of the event in StoppedAt; 0 if unknown
@@ -37,6 +40,11 @@ type Instance struct {
 type Outage struct {
 	Since time.Time
 	Err   error
+}
+
+// isPaused reports whether the connector is known to be paused. While this instance is cut off, another may resume it.
+func (in Instance) isPaused() bool {
+	return in.Paused != nil && (in.State == pipeline.Paused || in.CheckpointKnown)
 }
 
 // secondsToLimit returns the time until the database deletes unread log, or nil if there is no limit or it is not

@@ -181,7 +181,7 @@ const slowDelivery = 2 * time.Second
 // status builds the response of /status from an instance's state. The limits decide whether it counts as stalled.
 func (l Limits) status(in Instance, now time.Time) Status {
 	ready := l.readiness(in, now)
-	summary := l.summarize(in, now).withUncaptured(in)
+	summary := l.summarize(in, now).withLogExpiry(in).withUncaptured(in)
 	s := Status{
 		Headline: summary.headline,
 		Detail:   strings.Join(summary.details, " "),
@@ -208,6 +208,10 @@ func (l Limits) status(in Instance, now time.Time) Status {
 		StoppedAt: in.rejectedEvent(),
 		RetryAt:   in.NextRetryAt,
 	}
+	// Attempts alternate between these two states.
+	if (in.State == pipeline.Starting || in.State == pipeline.Waiting) && !in.InactiveSince.IsZero() {
+		s.Since = in.InactiveSince
+	}
 	s.Explanation = explain(summary, s.Commands, s.Error)
 	s.Sentence = s.sentence(summary.todo, now)
 
@@ -225,6 +229,9 @@ func (l Limits) status(in Instance, now time.Time) Status {
 	s.InFlight.Bytes = in.InFlightBytes
 	if o := in.OldestInFlight; o != nil && now.Sub(o.Since) > slowDelivery {
 		s.InFlight.Oldest = newInFlightEvent(o)
+		if in.KafkaOutage != nil { // a broker's last answer is from before that
+			s.InFlight.Oldest.Error = ""
+		}
 	}
 
 	s.Last.Received = in.LastRead

@@ -8,6 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
@@ -38,10 +39,9 @@ func (s summary) after(first ...string) []string {
 func (l Limits) summarize(in Instance, now time.Time) summary {
 	cause := serverCause(in, now)
 	switch {
-	case in.Paused != nil:
+	case in.isPaused():
 		return summarizePaused(in)
 	case in.State == pipeline.Active && cause != nil:
-		cause.details = append(cause.details, sentences(logExpiry(in))...)
 		return *cause
 	case in.State == pipeline.Active:
 		return summarizeActive(in, l.stall(in, now), now)
@@ -67,16 +67,18 @@ func summarizeStandby(in Instance) summary {
 	if f := fault.As(in.TakeoverErr); f != nil {
 		return summary{
 			headline: "Standing by, but could not publish if it took over.",
-			details:  append(faultDetails(f, "Nothing is lost."), "Do not stop "+cmp.Or(in.Holder, "the active instance")+"."),
+			details:  append(faultDetails(f, "Nothing is lost."), "Do not stop "+cmp.Or(in.Holder, "the active instance")+".", speaksForItself),
 			todo:     message.Fix(f),
 		}
 	}
 	return summary{
 		headline: "Standing by while another instance is active.",
 		details: sentences("This instance takes over when "+cmp.Or(in.Holder, "the active one")+" stops",
-			in.takeoverCause()),
+			in.takeoverCause(), speaksForItself),
 	}
 }
+
+const speaksForItself = "A standby speaks only for itself: for lag, outages and parked events, ask the active instance."
 
 func (l Limits) summarizeRecovery(in Instance, now time.Time) summary {
 	s := summary{
@@ -197,18 +199,16 @@ func summarizePublishing(in Instance, now time.Time) summary {
 	}
 	switch {
 	case logExpiry(in) != "":
-		return summary{
-			headline: logExpiry(in),
-			details:  progress.after(),
-			todo:     advice.Do("Find the cause of the delay, or raise the database's retention limit."),
-		}
+		return summary{headline: logExpiry(in), details: progress.after(), todo: advice.Do("Find the cause of the delay.")}
 	case in.unpublished().any():
 		return in.unpublished().summary()
+	case in.Standstill != nil:
+		return progress
 	case in.ParkedEvents > 0:
-		const why = "An event is parked if it was rejected, follows a rejected event of its aggregate, or has no topic yet."
 		return summary{
 			headline: fmt.Sprintf("Publishing, with %s parked.", plural(in.ParkedEvents, "event")),
-			details:  progress.after(why),
+			details:  progress.after(whyParked(in.Parked)...),
+			todo:     in.ParkedFix,
 		}
 	case !in.MarkedElsewhere.IsZero():
 		return summary{
@@ -221,8 +221,27 @@ func summarizePublishing(in Instance, now time.Time) summary {
 	return progress
 }
 
+// whyParked describes the oldest of the entries.
+func whyParked(entries []checkpoint.Parked) []string {
+	if len(entries) == 0 {
+		return nil
+	}
+	e := slices.MinFunc(entries, func(a, b checkpoint.Parked) int { return a.Since.Compare(b.Since) })
+	rejected := rejectionCause(&RejectedEvent{ID: e.Event, Table: e.Table, Reason: e.Reason}, 0)
+	if e.Detail != "" {
+		rejected += ": " + e.Detail
+	}
+	others := ""
+	if len(entries) > 1 {
+		others = fmt.Sprintf("That is the oldest of %d entries, which may have other causes", len(entries))
+	}
+	return sentences(rejected, "Later events of its aggregate or topic wait behind it", others)
+}
+
 func summarizeProgress(in Instance, now time.Time) summary {
 	switch snapshot := in.Snapshot; {
+	case in.Standstill != nil:
+		return summary{headline: sentence(in.Standstill.Headline), details: in.Standstill.Details, todo: in.Standstill.Fix()}
 	case snapshot != nil:
 		return summary{
 			headline: fmt.Sprintf("Publishing the initial snapshot: %d of about %d rows read.",
@@ -247,6 +266,22 @@ func logExpiry(in Instance) string {
 	}
 	left := time.Duration(*seconds * float64(time.Second)).Round(time.Second)
 	return fmt.Sprintf("In %s the database will delete log that outboxd still needs.", left)
+}
+
+// withLogExpiry adds to a summary that the database is about to delete unread log, and how to put that off.
+func (s summary) withLogExpiry(in Instance) summary {
+	expiry := logExpiry(in)
+	if expiry == "" || fault.ExitCode(in.Err) == fault.ExitPosition { // the position may be lost already
+		return s
+	}
+	if s.headline != expiry {
+		s.details = append(slices.Clone(s.details), expiry)
+	}
+	if in.isPaused() {
+		s.todo = advice.Run("", "outboxd resume")
+	}
+	s.todo = advice.Join(s.todo, in.RetentionFix)
+	return s
 }
 
 const (

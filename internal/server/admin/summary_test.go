@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 )
@@ -53,23 +54,31 @@ func TestSummaryOfEachState(t *testing.T) {
 		"draining slowly": {Instance{Status: pipeline.Status{State: pipeline.Draining, Wait: waitFor("a save")}},
 			texts{"Stopping, with 0 events in flight.", "Waiting for a save (7s so far). The wait ends after OUTBOXD_DRAIN_TIMEOUT.", ""}},
 		"standby": {Instance{Status: pipeline.Status{State: pipeline.Standby, Holder: "pid 7 on 10.0.0.1"}},
-			texts{"Standing by while another instance is active.", "This instance takes over when pid 7 on 10.0.0.1 stops.", ""}},
+			texts{"Standing by while another instance is active.", "This instance takes over when pid 7 on 10.0.0.1 stops. " + speaksForItself, ""}},
 		"standby without a known holder": {Instance{Status: pipeline.Status{State: pipeline.Standby}},
-			texts{"Standing by while another instance is active.", "This instance takes over when the active one stops.", ""}},
+			texts{"Standing by while another instance is active.", "This instance takes over when the active one stops. " + speaksForItself, ""}},
 		"caught up": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now}}, texts{"Caught up with the database.", "", ""}},
 		"lagging": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 12, CaughtUpAt: ago(3210 * time.Millisecond), LastDelivered: now}},
 			texts{"Publishing, 3.21s behind, with 12 events in flight.", "", ""}},
 		"snapshot": {Instance{Snapshot: &source.Snapshot{Table: "public.outbox", Rows: 1000, Estimate: 3000}, Status: pipeline.Status{State: pipeline.Active, LastRead: now}},
 			texts{"Publishing the initial snapshot: 1000 of about 3000 rows read.", "Reading public.outbox; the log is read afterwards.", ""}},
-		"parked": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now, ParkedEvents: 9}},
-			texts{"Publishing, with 9 events parked.", "An event is parked if it was rejected, follows a rejected event of its aggregate, or has no topic yet. Caught up with the database.", ""}},
+		"parked": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now, ParkedEvents: 9,
+			Parked: []checkpoint.Parked{{Table: "outbox", Event: "7", Reason: "null_key"}}}, ParkedFix: advice.Do("Release it.")},
+			texts{"Publishing, with 9 events parked.", "Event 7 in outbox has no key. Later events of its aggregate or topic wait behind it. Caught up with the database.", "Release it."}},
+		"stopped replica": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now,
+			Standstill: &capability.Standstill{Advice: advice.Join(advice.Advice{Headline: "replication has stopped"}, advice.Do("Start it."))}}},
+			texts{"Replication has stopped.", "", "Start it."}},
+		"a refused login keeps the checkpoint from being saved": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now,
+			SaveErr: fault.Config(fault.CodeAccessDenied, "Correct the password.", nil, "the broker rejected the login")}},
+			texts{"The broker rejected the login (access_denied).",
+				"No events are lost. The checkpoint cannot be saved, and reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved.", "Correct the password." + recovers}},
 		"a poller is running": {Instance{MarkedElsewhere: ago(time.Second), Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now}},
 			texts{"Publishing, but something else marks new rows as sent.",
 				"No event is lost, but if it is a poller, events are published twice and out of order. The last such row was found 1s ago. Caught up with the database.",
 				"Stop the poller, and keep deployments and schedulers from starting it again."}},
 		"retention limit is near": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUpAt: ago(time.Hour), LastRead: now, Retention: source.Retention{Limit: &source.Limit{Left: 72004, Shrink: 10}}, ParkedEvents: 9}},
 			texts{"In 2h0m0s the database will delete log that outboxd still needs.", "Publishing, 1h0m0s behind, with 0 events in flight.",
-				"Find the cause of the delay, or raise the database's retention limit."}},
+				"Find the cause of the delay."}},
 		"silent source": {Instance{Status: pipeline.Status{State: pipeline.Active}},
 			texts{"Publishing is stalled: the database is not sending data.", "No data from the source for 1m2s.", "Check that the database is reachable." + recovers}},
 		"stuck reader": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, BatchReceivedAt: ago(50 * time.Second)}},
@@ -99,7 +108,7 @@ func TestSummaryOfEachState(t *testing.T) {
 			texts{`Publishing stopped: slot "orders" is gone (position_lost).`, "Cause: 42704. The next automatic retry is in 42s. " + atRisk, "Create a new slot."}},
 		"paused": {Instance{PauseWarning: "Watch the disk.", Status: pipeline.Status{State: pipeline.Paused, Paused: &checkpoint.Paused{By: "ann@box", Why: "a\nmigration", At: ago(time.Hour)}}},
 			texts{"Publishing is paused.", "Paused by ann@box at 2026-11-30T11:00:00Z (a migration). Nothing is read or published, even after a restart. Watch the disk.", ""}},
-		"paused while the database is down": {Instance{Status: pipeline.Status{State: pipeline.Waiting, Err: errors.New("refused"), Paused: &checkpoint.Paused{By: "ann@box", At: ago(time.Hour)}}},
+		"paused while the database is down": {Instance{Status: pipeline.Status{State: pipeline.Waiting, CheckpointKnown: true, Err: errors.New("refused"), Paused: &checkpoint.Paused{By: "ann@box", At: ago(time.Hour)}}},
 			texts{"Publishing is paused.", "Paused by ann@box at 2026-11-30T11:00:00Z. Nothing is read or published, even after a restart. Last error: refused.", ""}},
 		"stopped on request": {Instance{Status: pipeline.Status{State: pipeline.Stopped}}, texts{"Stopped on request.", "", ""}},
 	} {

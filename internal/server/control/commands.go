@@ -22,16 +22,15 @@ type commands struct {
 
 func actions(cfg *config.Config, engine *pipeline.Engine, log *zap.Logger) []admin.Action {
 	c := commands{cfg, engine, log}
-	all := []admin.Action{action("pause", c.pause), action("resume", c.resume), action("skip", c.skip)}
-	if engine.DeadLetters == nil {
-		return all
-	}
-	return append(all,
+	return []admin.Action{
+		action("pause", c.pause),
+		action("resume", c.resume),
+		action("skip", c.skip),
 		readOnlyAction("parked-list", c.listParked),
 		readOnlyAction("parked-show", c.showParked),
 		action("parked-release", c.releaseParked),
 		action("parked-drop", c.dropParked),
-	)
+	}
 }
 
 // CommandResult is the connector's state after pause, resume or skip.

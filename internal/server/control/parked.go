@@ -24,6 +24,8 @@ type ParkedEntry struct {
 	Detail string    `json:"detail,omitempty"`
 	Since  time.Time `json:"since"`
 	Events int       `json:"events"` // a lower bound
+	// Steps get the events published. An older release does not send them.
+	Steps []advice.Step `json:"steps,omitempty"`
 }
 
 // ParkedEvent is one event of a ParkedEntry.
@@ -63,9 +65,12 @@ type ParkedResult struct {
 const maxShownEvents = 100
 
 func (c commands) listParked(context.Context, admin.Call, struct{}) ([]ParkedEntry, error) {
+	if err := c.engine.RequireCheckpoint(); err != nil {
+		return nil, err
+	}
 	entries := []ParkedEntry{}
 	for _, p := range c.engine.Parked() {
-		entries = append(entries, parkedEntry(p))
+		entries = append(entries, c.parkedEntry(p))
 	}
 	return entries, nil
 }
@@ -75,6 +80,9 @@ func (c commands) showParked(ctx context.Context, _ admin.Call, a ParkedArgument
 	if payload && !c.cfg.ShowPayloads {
 		const fix = "Set OUTBOXD_HTTP_SHOW_PAYLOADS=true for the running instance, or read the dead-letter topic."
 		return ParkedDetails{}, fault.Config(fault.CodeConfig, fix, nil, "the running instance does not show payloads")
+	}
+	if err := c.engine.RequireCheckpoint(); err != nil {
+		return ParkedDetails{}, err
 	}
 	entry := c.findParked(a.ID)
 	if entry == nil {
@@ -86,7 +94,7 @@ func (c commands) showParked(ctx context.Context, _ admin.Call, a ParkedArgument
 	if err != nil {
 		return ParkedDetails{}, err
 	}
-	details := ParkedDetails{ParkedEntry: parkedEntry(*entry)}
+	details := ParkedDetails{ParkedEntry: c.parkedEntry(*entry)}
 	for i := range letters {
 		details.Letters = append(details.Letters, parkedEvent(&letters[i], payload))
 	}
@@ -133,7 +141,7 @@ func (c commands) findParked(id string) *checkpoint.Parked {
 	return nil
 }
 
-func parkedEntry(p checkpoint.Parked) ParkedEntry {
+func (c commands) parkedEntry(p checkpoint.Parked) ParkedEntry {
 	return ParkedEntry{
 		ID:     p.ID,
 		Topic:  p.Topic,
@@ -143,6 +151,7 @@ func parkedEntry(p checkpoint.Parked) ParkedEntry {
 		Detail: p.Detail,
 		Since:  p.Since,
 		Events: p.Events,
+		Steps:  c.engine.ParkedFix(&p).Steps,
 	}
 }
 

@@ -113,6 +113,8 @@ func observe(c *config.Config, version string, e *pipeline.Engine, recent *activ
 		HideKeys:     c.HideKeys,
 		PauseWarning: pauseWarning(c),
 	}
+	in.ParkedFix = parkedFix(e, in.Parked)
+	in.RetentionFix = retentionFix(c, in.Retention)
 	in.Positions = describePositions(in.Status)
 	if s, ok := e.Source.(source.Snapshotter); ok {
 		in.Snapshot = s.Snapshot()

@@ -140,8 +140,9 @@ func TestRowsInAnAttachedPartitionMakeItUnready(t *testing.T) {
 	p = f.Start()
 	f.WaitUnpublished(p)
 	f.Verify(1, "--wait").RequireCounts(t, "attached", map[string]int{"missing": 3})
+	fix := f.StatusCommands()
 	p.Stop(t)
-	f.RecoverJSON(0, map[string]int{"fromTable": 3})
+	f.Paste(fix...)
 	f.RequireAllPublished(7)
 }
 

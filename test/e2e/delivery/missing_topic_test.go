@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -124,6 +125,7 @@ func TestMissingTopicIsRejectedAfterTimeout(t *testing.T) {
 func TestMissingTopicIsReported(t *testing.T) {
 	t.Parallel()
 	f := e2e.NewFixture(t, e2e.Variant{Service: "mysql", Store: e2e.InFile, Shape: harness.Debezium})
+	f.EnableCommands()
 	p := f.StartActive()
 	f.Commit(20)
 	// The first batch may contain events for only one of the topics.
@@ -141,7 +143,16 @@ func TestMissingTopicIsReported(t *testing.T) {
 	if !p.Running() {
 		t.Fatal("the connector exited")
 	}
-	f.WithTopics()
+	lags := func() bool { lag, _ := p.Metric("outboxd_lag_seconds"); return lag > 0 }
+	expect.Equal(t, "it lags without the topics", lags(), true)
+	harness.DeleteTopicsLater(t, f.Topics...)
+	harness.Eventually(t, "the printed commands end the lag", func() bool {
+		if fix := f.StatusCommands(); len(fix) > 0 { // it names one topic at a time
+			f.Paste(fix...)
+		}
+		return !lags()
+	})
+	f.Tail = harness.NewTailAt(t, f.Level, f.Topics...)
 	f.WaitDelivered()
 	p.Stop(t)
 	checker.Require(t, f.Report("topic created late"), 40)

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -131,8 +132,38 @@ func TestRetainedLogIsReportedWhilePaused(t *testing.T) {
 		if source, _ := p.Status()["source"].(map[string]any); source["retained_bytes"].(float64) < 10e6 {
 			t.Errorf("the status does not report the retained log (metric before the writes: %v, present: %t): %v", kept, present, source)
 		}
+		nearLimitAndRaiseIt(f, p, fill)
 		f.Run(0, "resume", "--yes")
 		f.Commit(10)
 		f.Finish(p, "paused while the log grows", 0)
 	})
+}
+
+// nearLimitAndRaiseIt causes the condition of OutboxdTimeToLimit, and ends it with the statements that the status prints.
+func nearLimitAndRaiseIt(f *e2e.Fixture, p *harness.Process, fill string) {
+	f.T.Helper()
+	if f.IsPostgres() {
+		f.ResetSystemLater()
+		f.Paste("ALTER SYSTEM SET max_slot_wal_keep_size = '1GB'", "SELECT pg_reload_conf()")
+	} else {
+		f.Exec("SET GLOBAL binlog_expire_logs_seconds = 3600")
+		defer f.Exec("SET GLOBAL binlog_expire_logs_seconds = DEFAULT")
+		f.Exec("FLUSH BINARY LOGS") // only a closed file expires
+	}
+	harness.Eventually(f.T, "the limit is known", func() bool {
+		_, present := p.Metric("outboxd_source_seconds_to_limit")
+		return present
+	})
+	for range 3 { // a slot that is less than 16 MiB behind counts as keeping up
+		f.Exec(fill)
+	}
+	alerts := func() bool {
+		left, present := p.Metric("outboxd_source_seconds_to_limit")
+		return present && left < 4*time.Hour.Seconds()
+	}
+	harness.Eventually(f.T, "the limit is near", alerts)
+	fix := f.StatusCommands()
+	expect.Equal(f.T, "the first step", fix[0], "outboxd resume")
+	f.Paste(fix[1:]...)
+	harness.Eventually(f.T, "the limit is no longer near", func() bool { return !alerts() })
 }

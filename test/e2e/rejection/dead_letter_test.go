@@ -69,12 +69,16 @@ func TestRejectedEventIsParkedAndReleased(t *testing.T) {
 				f.SetSizeLimit("1000000")
 				other := f.Start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
 				f.WaitState(other, "standby")
+				f.Env["OUTBOXD_HTTP_ADDR"] = strings.TrimPrefix(other.HTTP, "http://")
+				for _, args := range [][]string{{"parked", "list"}, {"parked", "release", "--all", "--yes"}} {
+					e2e.RequireText(t, f.RunProcess(1, args...).Log(), "Send the command to the active instance", true)
+				}
 				p.Kill()
 				other.WaitActive(t)
-				f.Env["OUTBOXD_HTTP_ADDR"] = strings.TrimPrefix(other.HTTP, "http://")
 				if out := f.Run(0, "parked", "release", "--all", "--yes", "--reason", "limit raised"); !strings.Contains(out, "3 events delivered (released)") && !strings.Contains(out, "4 events delivered (released)") && !strings.Contains(out, "5 events delivered (released)") {
 					t.Errorf("release: %s", out)
 				}
+				f.RequireVerdict(0, "nothing is parked", "parked", "release", "--all", "--yes")
 				f.CommitEvent("poison", 30)
 				if n, _ := other.Metric("outboxd_parked_events"); n != 0 || len(f.ParkedList()) != 0 {
 					t.Errorf("parked: %v events, %v", n, f.ParkedList())

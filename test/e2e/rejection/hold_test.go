@@ -48,12 +48,11 @@ func TestHoldsAtRejectedEvent(t *testing.T) {
 			f.RequireSkipAudit(p, large)
 			expected = e2e.Without(expected, []checker.Event{large})
 		} else {
-			for _, topic := range f.Topics {
-				harness.SetTopicConfig(t, topic, "max.message.bytes", "1000000")
-			}
+			f.Paste(f.StatusCommands()[0])
 		}
 		f.Tail.WaitEvents(t, len(expected))
 		p.WaitActive(t)
+		f.WaitMetric(p, "outboxd_stopped", 0)
 		p.Stop(t)
 		checker.Require(t, f.Compare("held, fixed by "+recovery, expected), 100)
 	})

@@ -81,6 +81,8 @@ func TestPauseSurvivesTakeover(t *testing.T) {
 	f.WaitState(other, "paused")
 	f.Env["OUTBOXD_HTTP_ADDR"] = strings.TrimPrefix(other.HTTP, "http://")
 	requirePaused(f, other)
-	f.Run(0, "resume", "--yes")
+	f.WaitMetric(other, "outboxd_active", 0)
+	f.Paste(f.StatusCommands()...)
+	f.WaitMetric(other, "outboxd_active", 1)
 	f.Finish(other, "paused, killed and taken over", 0)
 }

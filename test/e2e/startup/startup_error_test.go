@@ -202,18 +202,22 @@ func TestSetupBlamesItsOwnURL(t *testing.T) {
 	}
 }
 
+// The instance exits, which is the condition of OutboxdDown and OutboxdAbsent.
 func TestOversizedEventPrintsTheCommandsThatPublishIt(t *testing.T) {
 	t.Parallel()
 	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
 	f.Env["OUTBOXD_KAFKA_COMPRESSION"] = "none"
+	f.EnableCommands()
 	p := f.StartActive()
 	f.CommitEvent("large", 2_000_000)
 	e2e.RequireExit(t, p, 4, "event_refused", "the limit is 1 MiB", "outboxd skip --id")
+	e2e.RequireExit(t, f.RunProcess(1, "status"), 1, "not_reached", "Start outboxd", "the fix at the end of its log")
 	fix := regexp.MustCompile("`(kafka-configs.sh [^`]+)`.*? (OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=\\w+)").FindStringSubmatch(p.Log())
 	if fix == nil {
 		t.Fatal("the error lacks the command or the setting")
 	}
 	harness.RunKafkaCommand(t, fix[1])
-	f.Start(fix[2])
+	p = f.StartActive(fix[2])
 	f.WaitDelivered()
+	f.WaitMetric(p, "outboxd_up", 1)
 }

@@ -48,7 +48,15 @@ function severity(s) {
   const active = s.state === 'active';
   if (['stopped', 'held', 'waiting'].includes(s.state) || active && !s.ready) return 'bad';
   if (s.paused || s.recovery || active && (s.blocked || s.save_error || s.parked || s.todo)) return 'warn';
-  return active || s.state === 'standby' ? 'good' : 'neutral';
+  if (s.state === 'standby' && !s.ready) return 'warn';
+  return active ? 'good' : 'neutral';
+}
+
+// An active instance holds the lease, but may be publishing nothing.
+function stateLabel(s) {
+  if (s.state === 'active' && !s.ready) return 'Not ready';
+  if (s.state === 'active' && s.blocked) return 'Waiting';
+  return stateLabels[s.state] || s.state;
 }
 
 let announced = '';
@@ -67,7 +75,7 @@ function renderExplanation({details, steps, next}) {
 function renderSummary(s, now) {
   const since = new Date(s.since).toLocaleString('en-GB', {day: 'numeric', month: 'short', hour: '2-digit', minute: '2-digit'});
   $('hero').dataset.severity = severity(s);
-  setText('state', stateLabels[s.state] || s.state);
+  setText('state', stateLabel(s));
   setText('since', s.since ? `for ${elapsed(s.since, now)}, since ${since}` : '');
   setText('headline', s.headline);
   const o = s.in_flight.oldest;
@@ -82,7 +90,7 @@ function renderSummary(s, now) {
 
 function renderPositions(s, now) {
   for (const [id, time] of [['read', s.last.read], ['settled', s.last.delivered], ['saved', s.last.saved]]) {
-    setText(id, s.positions[id + '_text'] || 'none yet');
+    setText(id, s.positions[id + '_text'] || (s.state === 'active' ? 'none yet' : 'unknown'));
     setText(id + '-at', time ? elapsed(time, now) + ' ago' : '');
     $(id).title = s.positions[id]; // encoded, for checkpoint set --to
   }
@@ -111,7 +119,7 @@ function renderChart(field, name, samples, format, minScale) {
 }
 
 function retentionNote(source, now) {
-  if (!source) return 'not reported by this source';
+  if (!source) return 'not measured yet';
   if (source.seconds_to_limit !== undefined) return duration(source.seconds_to_limit) + ' to the limit at the current rate';
   if (source.oldest_transaction) return 'open transaction: ' + source.oldest_transaction.name;
   return `checked ${elapsed(source.asked_at, now)} ago`;
@@ -119,7 +127,7 @@ function retentionNote(source, now) {
 
 function renderCounters(s, samples, now) {
   const rate = n => number(n) + ' events/s';
-  setText('lag', s.caught_up ? 'caught up' : s.state === 'standby' ? '–' : duration(s.lag_seconds));
+  setText('lag', s.caught_up ? 'caught up' : s.state !== 'active' && !s.positions.saved ? '–' : duration(s.lag_seconds));
   setText('rate', rate(samples.at(-1)?.rate ?? 0));
   renderChart('lag', 'Lag', samples, duration, 1);
   renderChart('rate', 'Throughput', samples, rate, 1);
@@ -169,6 +177,7 @@ const parkedRow = e => labelledRow('parked-entries',
 
 function render(message) {
   const s = message.status;
+  document.documentElement.dataset.state = s.state;
   renderSummary(s, message.at);
   renderExplanation(message.explanation);
   setText('source', message.source || '–');

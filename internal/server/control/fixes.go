@@ -1,0 +1,48 @@
+package control
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/source"
+)
+
+// parkedFix returns admin.Instance.ParkedFix. It releases all entries, because the id of one may reveal a hidden key.
+func parkedFix(e *pipeline.Engine, entries []checkpoint.Parked) advice.Advice {
+	if len(entries) == 0 {
+		return advice.Advice{}
+	}
+	oldest := slices.MinFunc(entries, func(a, b checkpoint.Parked) int { return a.Since.Compare(b.Since) })
+	fix := e.ParkedFix(&oldest)
+	if last := &fix.Steps[len(fix.Steps)-1]; slices.Equal(last.Commands, []string{parking.ReleaseCommand(oldest.ID)}) {
+		last.Commands = []string{"outboxd parked release --all"}
+	}
+	return fix
+}
+
+// retentionFix returns admin.Instance.RetentionFix.
+func retentionFix(c *config.Config, r source.Retention) advice.Advice {
+	if r.Limit == nil {
+		return advice.Advice{}
+	}
+	const managed = "On a managed service, change that parameter in its settings."
+	if c.Source.MySQL() {
+		return advice.Join(
+			advice.SQL("To gain time, keep the binlog a week longer, if the database's disk has room for that:",
+				"SET GLOBAL binlog_expire_logs_seconds = @@global.binlog_expire_logs_seconds + 604800"),
+			advice.Do(managed))
+	}
+	const gained, gibibyte = 12 * time.Hour, 1 << 30
+	limit := r.Bytes + max(0, r.Limit.Left)
+	raised := (limit+max(limit, int64(r.Limit.Shrink*gained.Seconds())))/gibibyte + 1
+	return advice.Join(
+		advice.SQL(fmt.Sprintf("To gain time, raise the limit, but only if the database's disk has room for %d GiB of WAL:", raised),
+			fmt.Sprintf("ALTER SYSTEM SET max_slot_wal_keep_size = '%dGB'", raised), "SELECT pg_reload_conf()"),
+		advice.Do(managed))
+}
