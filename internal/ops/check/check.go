@@ -13,6 +13,7 @@ package check
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"go.uber.org/zap"
@@ -52,6 +53,9 @@ func Run(ctx context.Context, c *config.Config, showPayload bool, log *zap.Logge
 	disconnect := components.ReuseConnections(db)
 	defer disconnect()
 	results := checkSource(ctx, c, db, servers.loaded) // fills mappings
+	if c.RecoversAutomatically() {                     // checkRecovery reports whether that would work
+		results = slices.DeleteFunc(results, func(r preflight.Result) bool { return errors.Is(r.Err, capability.ErrFailoverLosesPosition) })
+	}
 	results.add(mappings...)
 	var workingDB components.Database // nil if the database has failed its checks
 	if !slices.ContainsFunc(results, preventsLaterChecks) {

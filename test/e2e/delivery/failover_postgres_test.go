@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -66,6 +67,8 @@ func TestFailoverStopsWithOrdinarySlot(t *testing.T) {
 		f.Commit(100)
 		f.WaitDelivered()
 		primary.WaitForStandby(t, standby)
+		e2e.RequireText(t, f.CheckFix("pg.failover"), "OUTBOXD_ON_LOST_POSITION=recover", true)
+		expect.Equal(t, "the warning after its fix", f.CopyWith("OUTBOXD_ON_LOST_POSITION=recover").Problem("pg.failover").Status, "")
 		harness.Ctl(t, "kill", v.Service)
 		standby.Promote(t)
 		f.DB = standby

@@ -70,7 +70,11 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	results = append(results, tableWarnings...)
 	results = append(results, serverWarnings...)
 
-	results.Add("pg.replication", "the role may replicate", c.Inspector.CheckReplication(ctx))
+	err = c.Inspector.CheckReplication(ctx)
+	if err == nil {
+		err = db.RequirePgoutput(ctx)
+	}
+	results.Add("pg.replication", "the role may replicate", err)
 	p := c.Provision.On(db)
 	publicationState, err := p.CheckPublication(ctx)
 	results.Add("pg.publication", publicationState, err)

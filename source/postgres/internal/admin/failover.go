@@ -6,6 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -83,10 +84,13 @@ func (f failoverState) slotWarnings() (warnings []preflight.Result) {
 	default:
 		fix = advice.Do("If a standby may be promoted, copy the slot with Patroni or pg_failover_slots, or upgrade to PostgreSQL 17 for failover slots.")
 	}
-	return append(warnings, finding.Warn(failoverCheck,
-		fmt.Sprintf("the server has standbys, but none reports a copy of slot %q: after a failover, outboxd would need `outboxd recover` or OUTBOXD_ON_LOST_POSITION=recover",
-			slot),
-		fix))
+	warning := finding.Warn(failoverCheck,
+		fmt.Sprintf("the server has standbys, but none reports a copy of slot %q, so a failover would need a recovery", slot), fix)
+	if !f.patroni && !f.objects.Failover { // nothing is meant to copy the slot
+		warning.Err = capability.ErrFailoverLosesPosition
+		finding.Advise(&warning, advice.Do("Or keep the outbox rows for a while, and set OUTBOXD_ON_LOST_POSITION=recover."))
+	}
+	return append(warnings, warning)
 }
 
 // commitWarnings reports that a failover could undo published events. It is silent unless the operator seems to expect

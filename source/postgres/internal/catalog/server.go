@@ -3,6 +3,7 @@ package catalog
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pglogrepl"
@@ -32,6 +33,25 @@ func (c *Conn) ReadSettings(ctx context.Context) (s Settings, err error) {
 		current_setting('synchronous_standby_names')`
 	err = c.QueryRow(ctx, query).Scan(&s.Version, &s.WALLevel, &s.InRecovery, &s.SynchronousStandbys)
 	return s, client.Wrap(err, "read the server's settings")
+}
+
+// RequirePgoutput fails if the server forbids the plugin. Only a role that may read all settings can see that.
+func (c *Conn) RequirePgoutput(ctx context.Context) error {
+	var list *string
+	err := c.QueryRow(ctx, "SELECT (SELECT setting FROM pg_settings WHERE name = $1)", client.OutputPluginsSetting).Scan(&list)
+	if err != nil || list == nil {
+		return client.Wrap(err, "read %s", client.OutputPluginsSetting)
+	}
+	var plugins []string
+	for plugin := range strings.SplitSeq(*list, ",") {
+		if plugin = strings.Trim(plugin, ` "`); plugin != "" {
+			plugins = append(plugins, plugin)
+		}
+	}
+	if slices.Contains(plugins, "pgoutput") {
+		return nil
+	}
+	return client.PluginNotAllowedError(nil, c.Provider().SetList(client.OutputPluginsSetting, append(plugins, "pgoutput")))
 }
 
 // CountsAsStandby reports whether the server may treat a session with this application_name as a synchronous standby.

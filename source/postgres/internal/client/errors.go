@@ -15,6 +15,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/contract/missing"
 	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -59,6 +61,10 @@ func explain(err error, p fixes.Provider) error {
 		const fix = "Correct the database name in OUTBOXD_SOURCE_URL. If the application's migrations create the database, start outboxd again after they have run."
 		return fault.Config(fault.CodeConfig, fix, missing.Database(pg), "the database does not exist")
 	case insufficientPrivilege:
+		if strings.Contains(pg.Hint, OutputPluginsSetting) { // no grant helps
+			return PluginNotAllowedError(pg, advice.Do("Add pgoutput to %s in the server's configuration, and reload it.", OutputPluginsSetting),
+				advice.SQL("To see the list, run as a superuser:", "SHOW "+OutputPluginsSetting))
+		}
 		const fix = "Grant the privilege named in the message to outboxd's role."
 		return fault.Config(fault.CodeGrantMissing, fix, err, "a privilege is missing")
 	case characterNotInRepertoire, untranslatableCharacter:
@@ -73,9 +79,17 @@ func explain(err error, p fixes.Provider) error {
 	return err
 }
 
+// OutputPluginsSetting lists the plugins that logical decoding may use. Older minor versions lack it.
+const OutputPluginsSetting = "output_plugin_libraries"
+
+// PluginNotAllowedError reports that OutputPluginsSetting lacks pgoutput. cause may be nil.
+func PluginNotAllowedError(cause error, fix ...advice.Advice) error {
+	return message.Config(fault.CodeServerSetting, cause, OutputPluginsSetting+" does not list pgoutput, which outboxd needs", fix...)
+}
+
 func authenticationError(p fixes.Provider, cause error) error {
-	fix := "Check the user and password in OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD. Then check the client certificate if the server requires one, and " + p.AccessRules() + "."
-	return fault.Config(fault.CodeAccessDenied, fix, cause, "database authentication failed")
+	return message.Config(fault.CodeAccessDenied, cause, "database authentication failed", login.CheckPassword,
+		advice.Do("Then check the client certificate if the server requires one, and %s.", p.AccessRules()))
 }
 
 // explainConnect extends explain with the errors of a connection attempt.
@@ -101,7 +115,7 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 			advice.Do("Start OUTBOXD_SOURCE_URL with mysql://, or give it PostgreSQL's port, usually 5432."),
 			advice.Run("Then run:", "outboxd check"))
 
-	case denied && replication:
+	case denied && replication && pg.Routine != "CheckMyDatabase": // that routine requires CONNECT
 		return message.Config(fault.CodeGrantMissing, cause, fmt.Sprintf("role %q may not replicate", c.User), p.GrantReplication(c.User))
 
 	case denied:
@@ -124,7 +138,7 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 		return message.Config(fault.CodeAccessDenied, err, "no line of pg_hba.conf admits this connection", addRule)
 
 	case NoFreeWalsender(err):
-		return message.Config(fault.CodeServerSetting, err, "no replication connection is free: max_wal_senders is exhausted",
+		return message.Config(fault.CodeServerSetting, capability.BusyError{Err: err}, "no replication connection is free: max_wal_senders is exhausted",
 			advice.Risk("Nothing is lost."),
 			FreeWalsenderFix(advice.Do("Raise max_wal_senders and restart the server, standbys first.")))
 

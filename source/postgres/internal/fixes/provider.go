@@ -84,6 +84,18 @@ func (p Provider) Set(name, value string) advice.Advice {
 	return advice.SQL("", alterSystem(name, value), "SELECT pg_reload_conf()")
 }
 
+// SetList is Set for a list of names. ALTER SYSTEM would take one literal with commas for one name.
+func (p Provider) SetList(name string, values []string) advice.Advice {
+	if p.Managed() {
+		return p.setOnService(name, strings.Join(values, ","), "")
+	}
+	literals := make([]string, len(values))
+	for i, value := range values {
+		literals[i] = pgsql.Literal(value)
+	}
+	return advice.SQL("", fmt.Sprintf("ALTER SYSTEM SET %s = %s", name, strings.Join(literals, ", ")), "SELECT pg_reload_conf()")
+}
+
 // SetAndRestart is Set for a parameter that needs a restart.
 func (p Provider) SetAndRestart(name, value string) advice.Advice {
 	if p.Managed() {
