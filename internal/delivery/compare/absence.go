@@ -87,6 +87,9 @@ func (c *Comparison) addExtra(unmatched *spill.Set, g *group, records []observed
 		return nil
 	}
 	for _, record := range records {
+		if c.followsReading(record.at) {
+			continue
+		}
 		e := entry{}
 		e.int(isRecord)
 		e.int(g.topic)
@@ -99,6 +102,16 @@ func (c *Comparison) addExtra(unmatched *spill.Set, g *group, records []observed
 		}
 	}
 	return nil
+}
+
+// followsReading reports whether a record's timestamp says that its row was committed too late to be read.
+func (c *Comparison) followsReading(timestamp int64) bool {
+	at, began := time.UnixMicro(timestamp), c.opts.EventsReadAt
+	if at.Nanosecond() == 0 { // MariaDB's commit times are whole seconds
+		began = began.Truncate(time.Second)
+	}
+	isCommitTime := time.Until(at) < time.Minute // a timestamp column may hold any time
+	return !began.IsZero() && !at.Before(began.Truncate(time.Millisecond)) && isCommitTime
 }
 
 // reportUnmatched reports the events and records in one of the unmatched files.

@@ -27,6 +27,8 @@ type Options struct {
 	OnOutcome func(Outcome)
 	// ReportExtra makes a record without an event a finding. Set it only if all events of the topics are added.
 	ReportExtra bool
+	// EventsReadAt, unless it is zero, is when the reading of the events began. A later record is not extra.
+	EventsReadAt time.Time
 	// OtherRelay means that the events are another relay's records. The relays may cover different periods, so entries
 	// outside their common range are not discrepancies.
 	OtherRelay bool

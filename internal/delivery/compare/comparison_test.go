@@ -35,6 +35,7 @@ type record struct {
 
 func TestComparison(t *testing.T) {
 	t.Parallel()
+	const readAt = 100 * time.Hour // after noon
 	e := func(id string) event { return event{id: id, value: "v" + id} }
 	r := func(offset int64, id string) record { return record{offset: offset, id: id, value: "v" + id} }
 	early := func(offset int64, id string) record {
@@ -91,11 +92,12 @@ func TestComparison(t *testing.T) {
 		{name: "another connector has the same id", events: []event{e("1")}, records: []record{{id: "1", value: "other"}, r(1, "1")}, whole: true, want: map[Kind]int64{Extra: 1}},
 		{name: "only another connector's record", events: []event{e("1")}, records: []record{{id: "1", value: "other"}}, lagging: true, want: map[Kind]int64{Pending: 1}},
 		{name: "deleted row", events: []event{e("2")}, records: []record{r(0, "1"), r(1, "2")}, whole: true, want: map[Kind]int64{Extra: 1}},
+		{name: "committed during the reading", events: []event{e("1")}, records: []record{r(0, "1"), {offset: 1, id: "2", at: readAt + time.Millisecond}}, whole: true},
 		{name: "a record outside of the range", events: []event{e("2")}, records: []record{r(0, "1"), r(1, "2")}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			c, err := New(Options{Dir: t.TempDir(), ReportExtra: tc.whole})
+			c, err := New(Options{Dir: t.TempDir(), ReportExtra: tc.whole, EventsReadAt: noon.Add(readAt)})
 			if err != nil {
 				t.Fatal(err)
 			}

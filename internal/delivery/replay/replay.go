@@ -31,6 +31,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -98,6 +99,8 @@ type Report struct {
 	Held       []Held           `json:"held"`
 	NotFound   []string         `json:"notFound"` // requested event and aggregate ids that match no row
 	NotSent    []string         `json:"notSent"`  // requested event ids that are held back
+	// Deleted, unless it is "", says why the selection may lack events whose rows are gone.
+	Deleted string `json:"-"`
 }
 
 // checkComplete returns an error if something that was requested by its id is not replayed.
@@ -142,6 +145,10 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (*Re
 		return nil, err
 	}
 	report := &p.report
+	report.Deleted, err = p.findDeleted(ctx)
+	if err != nil {
+		return nil, err
+	}
 	for _, topic := range slices.Sorted(maps.Keys(report.Topics)) {
 		if err := checkTarget(ctx, p.producer, topic, p.targets[topic], o.AllowCompacted); err != nil {
 			return report, err
@@ -204,6 +211,8 @@ type connector struct {
 	// prove returns the evidence of which rows were delivered. It covers the rows that were visible before the call.
 	// watch receives the pending rows.
 	prove func(ctx context.Context, watch func([]source.Row)) (*evidence.Proof, error)
+	// purged returns what outboxd has noted about its purging. It is zero if that is nothing, or cannot be read.
+	purged func(ctx context.Context) capability.PurgeNote
 }
 
 // connect returns the configured connector. It opens no connection.
@@ -227,6 +236,12 @@ func connect(c *config.Config, log *zap.Logger) connector {
 			}
 			defer prover.Close() //nolint:errcheck // the store was only read
 			return prover.Prove(ctx)
+		},
+		purged: func(ctx context.Context) capability.PurgeNote {
+			store := components.NewStore(c, log)
+			defer store.Close() //nolint:errcheck // it was only read
+			note, _ := store.LoadPurgeNote(ctx)
+			return note
 		},
 	}
 }

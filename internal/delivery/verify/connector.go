@@ -31,6 +31,8 @@ type connector struct {
 	tablesAddedSince func(source.Position) []string
 	// mayBeRunning reports false if the server shows that no instance reads its log.
 	mayBeRunning func(context.Context) bool
+	// warnUnlessCurrent logs it if the tables lack the application's latest commits.
+	warnUnlessCurrent func(context.Context)
 }
 
 // connect returns the configured connector, without opening a connection yet. deadLetters, unless it is "", replaces
@@ -58,6 +60,7 @@ func connect(c *config.Config, deadLetters string, log *zap.Logger) (connector, 
 			activity, err := db.Capabilities().Ownership.Activity(ctx)
 			return err != nil || activity == ownership.Reading
 		},
+		warnUnlessCurrent: func(ctx context.Context) { components.WarnUnlessCurrent(ctx, db, log) },
 	}, nil
 }
 

@@ -59,6 +59,9 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (com
 		return compare.Report{}, err
 	}
 	defer conn.store.Close() //nolint:errcheck // it was only read
+	if o.Against == "" {
+		conn.warnUnlessCurrent(ctx)
+	}
 	return run(ctx, c, conn, o)
 }
 
@@ -93,6 +96,8 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 		OnlyBytes:   v.OnlyBytes,
 		Encode:      v.EncodeFunc(ctx),
 		IsTenant:    v.cfg.IsTenant,
+
+		EventsReadAt: time.Now(),
 	}
 	if v.Answers != nil && v.FromID != "" && v.ToID != "" {
 		v.inquiry = &inquiry{verifier: v}

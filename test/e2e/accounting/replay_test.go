@@ -242,3 +242,20 @@ func TestReplayNeedsAnOrder(t *testing.T) {
 		f.RequireReplay(0, 1, nil, "--id", id)
 	})
 }
+
+func TestReplaySaysThatRowsOfThePeriodAreGone(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
+	p := f.StartActive()
+	f.CommitOld("purged", 3)
+	f.Exec(f.PurgeInsert("outbox", "kept", 1, time.Now().UTC().AddDate(0, 0, -3).Format(time.DateTime), 0))
+	f.CommitEvent("kept", 0)
+	f.WaitDelivered()
+	p.Stop(t)
+	const caveat = "cannot be replayed"
+	e2e.RequireText(t, f.Run(0, "replay", "--dry-run", "--since", "10d"), caveat, false)
+	f.Run(0, "purge", "--older-than", "7d", "--yes")
+	e2e.RequireText(t, f.Run(0, "replay", "--yes", "--since", "10d"), "the period begins before the oldest row", true)
+	e2e.RequireText(t, f.Run(0, "replay", "--dry-run", "--aggregate", "kept"), "outboxd has purged rows", true)
+	e2e.RequireText(t, f.Run(0, "replay", "--dry-run", "--since", "1d"), caveat, false)
+}

@@ -364,6 +364,9 @@ func TestVerifyWaitsForPendingEvents(t *testing.T) {
 	if result := f.ParseVerifyOutput(waiting.Stdout()); result.Report.Matched != 50 || len(result.Examples) > 0 {
 		t.Errorf("after the connector started: %+v", result)
 	}
+	writer := f.StartLoad(500)
+	e2e.RequireText(t, f.Run(0, "verify", "--wait"), "without a row", false)
+	f.StopLoad(writer)
 	p.Stop(t)
 }
 

@@ -1,0 +1,35 @@
+package replay
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/source"
+)
+
+var errOlderRow = errors.New("a row is older than the period")
+
+// findDeleted returns Report.Deleted. The purge note is needed too, because purging keeps some old rows.
+func (p *plan) findDeleted(ctx context.Context) (string, error) {
+	if len(p.IDs) > 0 { // an id without a row is reported as such
+		return "", nil
+	}
+	if !p.Since.IsZero() {
+		err := p.list(ctx, source.Listing{Until: p.Since}, func(*source.Listed, *sortkey.Keys) error { return errOlderRow })
+		if err == nil {
+			return "the period begins before the oldest row, and events whose rows were deleted cannot be replayed", nil
+		}
+		if !errors.Is(err, errOlderRow) {
+			return "", err
+		}
+	}
+	note := p.purged(ctx)
+	if until := cmp.Or(note.Cutoff, note.At); !until.IsZero() && !p.Since.After(until) {
+		return fmt.Sprintf("outboxd has purged rows that were created up to %s, and their events cannot be replayed", until.UTC().Format(time.RFC3339)), nil
+	}
+	return "", nil
+}
