@@ -42,7 +42,7 @@ requirements:
 lint: ## gofmt, golangci-lint, actionlint, shellcheck, ruff, and the linters and type checkers of the examples
 	@.ci/lint
 
-docs: ## regenerates docs/reference/configuration.md and commands.md, and the help from errors.md
+docs: ## regenerates docs/reference/configuration.md and commands.md, and the help that comes from the manual
 	@mkdir -p bin; go run ./cmd/outboxd config --markdown >bin/configuration.md.new && mv bin/configuration.md.new docs/reference/configuration.md
 	@go test ./cmd/outboxd -run Reference -update
 

@@ -19,7 +19,7 @@ const referencePath = "../../docs/reference/commands.md"
 
 const referenceIntro = "# Commands\n\n" +
 	"<!-- Generated from cmd/outboxd. To update: go test ./cmd/outboxd -run Reference -update -->\n\n" +
-	"`outboxd help COMMAND` prints the same text, and `outboxd help CODE` explains an [error code or check id](errors.md).\n" +
+	"`outboxd help COMMAND` prints the same text, and `outboxd help CODE` explains an [error code or check id](errors.md), or an [alert](../operate/monitoring.md#alerts).\n" +
 	"Without a command, outboxd runs the connector.\n\n" +
 	"Commands read the [configuration](configuration.md) from the environment and from `--env-file FILE`; the environment\n" +
 	"takes precedence. Results go to stdout and logs to stderr. [Errors](errors.md) explains the exit codes.\n\n" +

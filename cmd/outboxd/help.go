@@ -12,15 +12,16 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 )
 
-// topicsText has the sections of docs/reference/errors.md as plain text. `make docs` generates it, because a package
-// cannot embed a file outside its directory. Each section follows a line with topicMarker and its name.
+// topicsText has the sections of docs/reference/errors.md, and what the manual says about each alert, as plain text.
+// `make docs` generates it, because a package cannot embed a file outside its directory. Each topic follows a line with
+// topicMarker and its name.
 //
 //go:embed help_topics.txt
 var topicsText string
 
 const topicMarker = "\n=== "
 
-// helpTopics returns the explanation of each error code, check id and rejection reason.
+// helpTopics returns the explanation of each error code, check id, rejection reason and alert.
 func helpTopics() map[string]string {
 	topics := map[string]string{}
 	for _, section := range strings.Split(topicsText, topicMarker)[1:] { // the first is a comment
@@ -33,8 +34,8 @@ func helpTopics() map[string]string {
 // newHelpCommand returns the command that explains a topic. normalizeArgs turns the help for a command into its --help.
 func newHelpCommand(p *process) *cobra.Command {
 	return &cobra.Command{
-		Use:   "help [COMMAND|CODE]",
-		Short: "Explain a command, an error code, a check id or a rejection reason",
+		Use:   "help [COMMAND|CODE|ALERT]",
+		Short: "Explain a command, an error code, a check id, a rejection reason or an alert",
 		Args:  cobra.ExactArgs(1),
 		RunE:  func(_ *cobra.Command, args []string) error { return p.print(helpTopics()[args[0]]) },
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
@@ -72,16 +73,22 @@ func unknownCommandError(root *cobra.Command, word string) error {
 
 func unknownTopicError(root *cobra.Command, word string) error {
 	return usageErrorWith(suggestion("outboxd help ", likelyMeant(word, helpNames(root))),
-		"unknown command, error code or check id %q", word)
+		"unknown command, error code, check id or alert %q", word)
 }
 
 // likelyMeant returns the candidate of which word is a misspelling, or "".
 func likelyMeant(word string, candidates []string) string {
-	nearest, edits := config.Nearest(strings.ToLower(word), candidates)
+	byLowerCase := map[string]string{}
+	var lowerCase []string
+	for _, candidate := range candidates {
+		byLowerCase[strings.ToLower(candidate)] = candidate
+		lowerCase = append(lowerCase, strings.ToLower(candidate))
+	}
+	nearest, edits := config.Nearest(strings.ToLower(word), lowerCase)
 	if edits > (len(word)+2)/3 {
 		return ""
 	}
-	return nearest
+	return byLowerCase[nearest]
 }
 
 func suggestion(prefix, meant string) advice.Advice {

@@ -14,9 +14,7 @@ import (
 
 func TestTopicsMatchTheReference(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/reference/errors.md")
-	require.NoError(t, "read the page", err)
-	want := renderTopics(string(page))
+	want := renderTopics(t)
 	if *update {
 		require.NoError(t, "update", os.WriteFile("help_topics.txt", []byte(want), 0o644))
 	} else if topicsText != want {
@@ -24,18 +22,49 @@ func TestTopicsMatchTheReference(t *testing.T) {
 	}
 }
 
+func TestEveryAlertHasHelp(t *testing.T) {
+	t.Parallel()
+	rules, err := os.ReadFile("../../deploy/prometheus/rules.yml")
+	require.NoError(t, "read the rules", err)
+	alerts := regexp.MustCompile(`- alert: (\w+)`).FindAllStringSubmatch(string(rules), -1)
+	if len(alerts) == 0 {
+		t.Fatal("found no alert")
+	}
+	for _, alert := range alerts {
+		if helpTopics()[alert[1]] == "" {
+			t.Errorf("%s has no row in %s", alert[1], alertsPage)
+		}
+	}
+}
+
+const (
+	errorsPage = "reference/errors.md"
+	alertsPage = "operate/monitoring.md"
+)
+
+func readManual(t *testing.T, page string) string {
+	t.Helper()
+	text, err := os.ReadFile("../../docs/" + page)
+	require.NoError(t, "read the page", err)
+	return string(text)
+}
+
 // reasonRow matches a row of the table of rejection reasons.
 var reasonRow = regexp.MustCompile("(?m)^\\| (`[a-z_`, ]+`) \\| (.*) \\|$")
 
-// renderTopics returns the contents of help_topics.txt: a topic for each heading of the third level, and one for each
-// rejection reason.
-func renderTopics(page string) string {
+// alertRow matches a row of the table of alerts: their names, their condition, and what to do.
+var alertRow = regexp.MustCompile("(?m)^\\| (`Outboxd[A-Za-z`, ]+`) \\| (.*) \\| (.*) \\|$")
+
+// renderTopics returns the contents of help_topics.txt: a topic for each of errorsPage's headings of the third level,
+// for each rejection reason, and for each alert.
+func renderTopics(t *testing.T) string {
 	var b strings.Builder
-	b.WriteString("Generated from docs/reference/errors.md. To update: make docs\n")
+	b.WriteString("Generated from the manual. To update: make docs\n")
+	page := errorsPage
 	add := func(name, group, markdown string) {
-		fmt.Fprintf(&b, "%s%s\n%s: %[2]s\n\n%[4]s", topicMarker, name, group, plainText(markdown))
+		fmt.Fprintf(&b, "%s%s\n%s: %[2]s\n\n%[4]s", topicMarker, name, group, plainText(page, markdown))
 	}
-	for _, chapter := range strings.Split(page, "\n## ")[1:] {
+	for _, chapter := range strings.Split(readManual(t, errorsPage), "\n## ")[1:] {
 		group, _, _ := strings.Cut(chapter, "\n")
 		for _, section := range strings.Split(chapter, "\n### ")[1:] {
 			name, body, _ := strings.Cut(section, "\n")
@@ -50,7 +79,37 @@ func renderTopics(page string) string {
 			}
 		}
 	}
+
+	var todo string
+	for _, row := range alertRow.FindAllStringSubmatch(readManual(t, alertsPage), -1) {
+		if row[3] != "The same" {
+			page, todo = linkedSection(t, row[3])
+		}
+		for alert := range strings.SplitSeq(row[1], ", ") {
+			add(strings.Trim(alert, "`"), "Alerts", row[2]+".\n\n"+todo)
+		}
+	}
 	return b.String()
+}
+
+// linkedSection returns the text to which a cell of alertsPage links, up to the next heading. A cell without a link
+// is its own text.
+func linkedSection(t *testing.T, cell string) (page, markdown string) {
+	t.Helper()
+	link := markdownLink.FindStringSubmatch(cell)
+	if link == nil {
+		return alertsPage, cell
+	}
+	file, anchor, _ := strings.Cut(link[2], "#")
+	page = path.Join(path.Dir(alertsPage), file)
+	toAnchor := strings.NewReplacer(" ", "-", "'", "")
+	for _, section := range regexp.MustCompile(`\n##+ `).Split(readManual(t, page), -1) {
+		if heading, body, _ := strings.Cut(section, "\n"); toAnchor.Replace(strings.ToLower(heading)) == anchor {
+			return page, body
+		}
+	}
+	t.Fatalf("%s has no section %s", page, anchor)
+	return "", ""
 }
 
 var (
@@ -59,20 +118,25 @@ var (
 	codeSpan = regexp.MustCompile("`([^` ]+)`|`[^`]+`")
 )
 
-// plainText converts the Markdown that the page uses. A link to another page becomes a numbered URL at the end.
-func plainText(markdown string) string {
+// plainText converts the Markdown that a page uses. A link to anything but another topic becomes a numbered URL at
+// the end.
+func plainText(page, markdown string) string {
 	var urls string
 	markdown = markdownLink.ReplaceAllStringFunc(markdown, func(link string) string {
 		match := markdownLink.FindStringSubmatch(link)
 		text, target := match[1], match[2]
-		if topic, onThisPage := strings.CutPrefix(target, "#"); onThisPage {
+		topic, onThisPage := strings.CutPrefix(target, "#")
+		if onThisPage && page == errorsPage {
 			if strings.Contains(text, topic) {
 				return text
 			}
 			return text + " (" + topic + ")"
 		}
+		if onThisPage {
+			target = path.Base(page) + target
+		}
 		number := fmt.Sprintf("[%d]", strings.Count(urls, "\n")+1)
-		urls += number + " " + cmdline.Manual(path.Join("reference", target)) + "\n"
+		urls += number + " " + cmdline.Manual(path.Join(path.Dir(page), target)) + "\n"
 		return text + " " + number
 	})
 
@@ -93,12 +157,19 @@ func plainBlock(lines []string) (text string) {
 	case strings.HasPrefix(first, "#"):
 		return strings.TrimLeft(first, "# ") + ":\n"
 	case strings.HasPrefix(first, "|"):
-		for _, row := range lines[2:] { // after the header and its rule
-			text += wrapped("- ", strings.Replace(strings.Trim(row, "| "), " | ", ": ", 1))
+		cells := func(row string) []string { return strings.Split(strings.Trim(row, "| "), " | ") }
+		for _, line := range lines[2:] { // after the header and its rule
+			row := cells(line)
+			item := row[0] + ": " + row[1]
+			for i := 2; i < len(row); i++ {
+				item += " (" + cells(first)[i] + ": " + row[i] + ")"
+			}
+			text += wrapped("- ", item)
 		}
-	case strings.HasPrefix(first, "- "):
-		for _, item := range lines {
-			text += wrapped("- ", strings.TrimPrefix(item, "- "))
+	case strings.HasPrefix(first, "- "), strings.HasPrefix(first, "1. "):
+		for _, line := range lines {
+			bullet, item, _ := strings.Cut(line, " ")
+			text += wrapped(bullet+" ", item)
 		}
 	default:
 		text = wrapped("", strings.Join(lines, " "))

@@ -70,7 +70,8 @@ func TestUsageErrorsExitWithTwo(t *testing.T) {
 		found string
 	}{
 		{"unknown command", []string{"rum"}, "", `unknown command "rum"`},
-		{"unknown topic", []string{"help", "no_such_code"}, "", `error code or check id "no_such_code"`},
+		{"an id as an operand", []string{"verify", "42"}, "", `unexpected argument "42"`},
+		{"unknown topic", []string{"help", "no_such_code"}, "", `check id or alert "no_such_code"`},
 		{"no file to import", []string{"import-debezium"}, "", "FILE is required"},
 		{"unknown flag", []string{"check", "--payload"}, "", "payload"},
 		{"extra argument", []string{"version", "please"}, "", `"please"`},

@@ -36,6 +36,7 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 		Example: `  outboxd replay --id 4711 --id 4712
   outboxd replay --aggregate order-42 --dry-run
   outboxd replay --since 2d --to-topic orders.backfill --rate 500`,
+		Args:    p.idIsNoOperand("To replay one event, run:", func(id string) string { return "outboxd replay --id " + id + " --reason TEXT" }),
 		PreRunE: func(cmd *cobra.Command, _ []string) error { return o.parse(cmd) },
 		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.replay(ctx, o.Options) }),
 	}
@@ -112,6 +113,9 @@ func (p *process) replay(ctx context.Context, o replay.Options) error {
 	if report == nil { // a report is printed even if there is an error too
 		return err
 	}
+	if report.Deleted != "" && p.json {
+		p.log.Warn(report.Deleted)
+	}
 	outcome := fmt.Sprintf("sent %s\n", plural(report.Sent, "event"))
 	if o.DryRun {
 		outcome = "dry run: nothing was sent\n"
@@ -132,6 +136,9 @@ func replayPlanText(r *replay.Report) string {
 	}
 	for _, h := range r.Held {
 		row("held back", "%s %s, such as %q: %s", plural(h.Rows, "row"), statusOfReason(h.Reason), h.Examples, h.Detail)
+	}
+	if r.Deleted != "" {
+		row("note", "%s", r.Deleted)
 	}
 	if len(r.NotFound) > 0 {
 		row("not found", "%q", r.NotFound)

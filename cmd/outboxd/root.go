@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 )
@@ -109,6 +110,17 @@ func maxArgs(n int) cobra.PositionalArgs {
 			return usageError("%s: unexpected argument %q", commandName(cmd), args[n])
 		}
 		return nil
+	}
+}
+
+// idIsNoOperand is maxArgs(0) for a command that takes an event's id after flags. example returns its command line.
+func (p *process) idIsNoOperand(lead string, example func(id string) string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return nil
+		}
+		fix := advice.Run(lead, example(cmdline.ShellWord(config.MaskURLPasswords(args[0]))))
+		return usageErrorWith(p.addEnvFile(fix), "%s: unexpected argument %q", commandName(cmd), args[0])
 	}
 }
 

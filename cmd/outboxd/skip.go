@@ -25,6 +25,7 @@ later events of its aggregate are.
 With OUTBOXD_HTTP_TOKEN the command goes to the running instance. Otherwise, or
 if none is running, the decision is saved in the checkpoint.`,
 		Example: `  outboxd skip --id 753 --reason 'sent by hand'`,
+		Args:    p.idIsNoOperand("To skip an event, run:", func(id string) string { return "outboxd skip --id " + id + " --reason TEXT" }),
 		PreRunE: requireFlag(&id, "skip: --id ID is required"),
 		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.skip(ctx, id) }),
 	}

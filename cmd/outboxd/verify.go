@@ -36,6 +36,8 @@ type verifyOptions struct {
 
 func newVerifyCommand(p *process) *cobra.Command {
 	var o verifyOptions
+	const toAskAboutOne = "To ask about one event, run:"
+	askAboutOne := func(id string) string { return "outboxd verify --from-id " + id + " --to-id " + id }
 	cmd := &cobra.Command{
 		Use:   "verify",
 		Short: "Compare the outbox table with the records in Kafka",
@@ -52,13 +54,13 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 		Example: `  outboxd verify --since 2h
   outboxd verify --from-id 42 --to-id 42
   outboxd verify --wait=10m --allow-repeats --out differences.jsonl`,
+		Args: p.idIsNoOperand(toAskAboutOne, askAboutOne),
 		PreRunE: func(*cobra.Command, []string) error {
 			if o.wait.on && o.Against != "" {
 				return usageError("verify: --wait waits for rows and cannot be combined with --against")
 			}
 			if _, err := compare.ParseID(o.ID); o.ID != "" && err != nil && !strings.HasPrefix(o.ID, "json:") {
-				id := cmdline.ShellWord(o.ID)
-				fix := advice.Run("To ask about one event, run:", "outboxd verify --from-id "+id+" --to-id "+id)
+				fix := advice.Run(toAskAboutOne, askAboutOne(cmdline.ShellWord(o.ID)))
 				return usageErrorWith(p.addEnvFile(fix), "verify: --id says where records have their id, and %q %v", o.ID, err)
 			}
 			return nil
