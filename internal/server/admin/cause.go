@@ -70,8 +70,8 @@ func refusal(in Instance) *summary {
 		s.details = sentences(blockerText(in))
 	case saveFault != nil:
 		cause = message.Cause(saveFault)
-		s.details = append(message.Of(saveFault).Details,
-			"The checkpoint cannot be saved, and reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved.")
+		s.details = slices.Concat(message.Of(saveFault).Details,
+			sentences("The checkpoint cannot be saved, and reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved"))
 	default:
 		return nil
 	}

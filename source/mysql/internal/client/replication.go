@@ -51,8 +51,8 @@ func (q *Session) Replication(ctx context.Context, tables []sqltext.TableName) (
 		list = q.mariaDBChannels
 	}
 	channels, err := list(ctx)
-	if fault.As(err) != nil { // a missing privilege, or a proxy that does not know the statement
-		return Replication{}, nil
+	if fault.As(err) != nil {
+		return Replication{}, nil //nolint:nilerr // a missing privilege, or a proxy that does not know the statement
 	}
 	if err != nil || len(channels) == 0 {
 		return Replication{}, err
@@ -202,8 +202,8 @@ func (q *Session) Direction(ctx context.Context, r Replication) (Direction, erro
 	}
 
 	rows, err := q.showReplication(ctx, "SHOW REPLICAS", "SHOW SLAVE HOSTS")
-	if fault.As(err) != nil { // as in Replication
-		return UnknownDirection, nil
+	if fault.As(err) != nil {
+		return UnknownDirection, nil //nolint:nilerr // as in Replication
 	}
 	if err != nil {
 		return UnknownDirection, fmt.Errorf("list the server's replicas: %w", err)
