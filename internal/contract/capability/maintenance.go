@@ -2,7 +2,6 @@ package capability
 
 import (
 	"context"
-	"errors"
 
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -25,14 +24,12 @@ type LastingSession interface {
 	Survives(err error) bool
 }
 
-// ErrReplica is the cause of a refusal to open a source.Maintenance on a writable replica.
-var ErrReplica = errors.New("its changes would not reach its primary")
-
 // ReplicaDoubt says whether a source.Maintenance may be on a writable replica. The zero value means that it is not.
 type ReplicaDoubt struct {
 	Warning *preflight.Result
-	// Stopped means that the server has been a replica, and has had no write of its own since.
-	Stopped bool
+	// Wait, unless it is nil, says why a worker must not write yet: the server has been a replica, and has had no write of
+	// its own since. The worker's write would pass for a promotion, and so hide that replication has stopped.
+	Wait error
 }
 
 // ReplicaDoubter is implemented by the source.Maintenance of MySQL.

@@ -40,8 +40,6 @@ type Session struct {
 	conn     *connection   // nil at first
 	tables   []*SharedTable
 	loadedAt time.Time
-	// onReplica is the refusal of the last login, if that has reached a replica.
-	onReplica error
 }
 
 // connection lasts from one login to the next.
@@ -108,22 +106,17 @@ func (s *Session) load(ctx context.Context) error {
 	return nil
 }
 
-// logIn opens a session. A replica that has been refused stays so while its replication is stopped, as for a backup.
-// Only a write of its own shows that it has been promoted.
+// logIn opens a session, unless the server may be a stopped replica.
 func (s *Session) logIn(ctx context.Context) (source.Maintenance, error) {
 	opened, err := s.open(ctx)
-	if errors.Is(err, capability.ErrReplica) {
-		s.onReplica = err
-	}
 	if err != nil {
 		return nil, err
 	}
 	doubt := capability.ReplicaDoubtOf(opened)
-	if s.onReplica != nil && doubt.Stopped {
+	if doubt.Wait != nil {
 		opened.Close()
-		return nil, s.onReplica
+		return nil, doubt.Wait
 	}
-	s.onReplica = nil
 	if doubt.Warning != nil {
 		s.Warn(*doubt.Warning)
 	}

@@ -118,30 +118,18 @@ func TestStopInterruptsOnlyASlowCall(t *testing.T) {
 // replica is a server that may be a replica.
 type replica struct {
 	server
-	running bool
-	doubt   capability.ReplicaDoubt
-}
-
-func (r *replica) open(context.Context) (source.Maintenance, error) {
-	if r.running {
-		return nil, capability.ErrReplica
-	}
-	return r, nil
+	doubt capability.ReplicaDoubt
 }
 
 func (r *replica) ReplicaDoubt() capability.ReplicaDoubt { return r.doubt }
 
-func TestReplicaStaysRefusedWhileItsReplicationIsStopped(t *testing.T) {
+func TestWorkersWaitUntilAFormerReplicaHasAWrite(t *testing.T) {
 	t.Parallel()
-	db := &replica{running: true}
-	s := NewSession(db.open)
-	isRefused := func() bool {
-		_, err := s.Tables(t.Context())
-		return errors.Is(err, capability.ErrReplica)
-	}
-	expect.Equal(t, "refused while it replicates", isRefused(), true)
-	db.running, db.doubt.Stopped = false, true
-	expect.Equal(t, "refused while it is stopped", isRefused(), true)
-	db.doubt.Stopped = false
-	expect.Equal(t, "refused after a write of its own", isRefused(), false)
+	db := &replica{doubt: capability.ReplicaDoubt{Wait: errors.New("it may be a stopped replica")}}
+	s := NewSession(func(context.Context) (source.Maintenance, error) { return db, nil })
+	_, err := s.Tables(t.Context())
+	expect.Equal(t, "the error", err, db.doubt.Wait)
+	expect.Equal(t, "logouts", db.logouts, 1)
+	db.doubt.Wait = nil
+	outboxOf(t, s)
 }

@@ -33,7 +33,13 @@ func TestReplicaIsWatchedAndNotWrittenTo(t *testing.T) {
 		p := f.StartActive()
 		f.CommitOld("old", 5)
 		f.WaitDelivered()
+		if v.Service == "mysql" {
+			replica.Exec(t, "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = 1 FOR CHANNEL 'former'")
+		}
 		expect.Equal(t, "the check of a running replica", f.Problem("mysql.replica").Status, "")
+		if v.Service == "mysql" {
+			replica.Exec(t, "RESET REPLICA ALL FOR CHANNEL 'former'")
+		}
 
 		replica.StopReplication(t)
 		f.Commit(5)
@@ -66,8 +72,15 @@ func TestReplicaIsWatchedAndNotWrittenTo(t *testing.T) {
 		f.WaitDelivered()
 		expect.Equal(t, "the replica", rowsOnReplica(), "15 rows, 0 marked")
 
-		// The promoted server keeps its stopped channel.
+		// A write of the next instance would be errant, and would make the replica look promoted.
+		p.Stop(t)
 		replica.StopReplication(t)
+		p = f.StartActive()
+		p.WaitLog(t, "may be a stopped replica", 0)
+		p.WaitLog(t, stopped, 0)
+		expect.Equal(t, "the stopped replica", rowsOnReplica(), "15 rows, 0 marked")
+
+		// The promoted server keeps its stopped channel.
 		f.DB = replica
 		f.Commit(1)
 		harness.Eventually(t, "the promoted server is purged and marked", func() bool { return rowsOnReplica() == "11 rows, 11 marked" })
@@ -92,6 +105,7 @@ func TestOneOfTwoPrimariesIsPurgedAndMarked(t *testing.T) {
 		defer first.Promote(t)
 		first.Exec(t, "SET GLOBAL read_only = OFF")
 		second.Exec(t, "CREATE TABLE written_on_second (id INT PRIMARY KEY)")
+		second.Exec(t, "INSERT INTO written_on_second VALUES (1)")
 		second.WaitForStandby(t, first)
 		p := f.StartActive()
 		f.CommitOld("old", 5)
@@ -102,5 +116,23 @@ func TestOneOfTwoPrimariesIsPurgedAndMarked(t *testing.T) {
 		if v.Service == "mysql" { // MariaDB does not show its replicas to outboxd's user
 			expect.Equal(t, "warnings about a replica", e2e.CountWarnings(p, "replica"), 0)
 		}
+
+		// Without the link back, the second server is the outbox's primary once the application writes to it.
+		first.StopReplication(t)
+		f.DB = second
+		defer func() { f.DB = first }()
+		f.CommitOld("own", 5)
+		delete(f.Env, "OUTBOXD_PURGE_AFTER")
+		p = f.StartActive()
+		f.Tail.WaitEvents(t, 15)
+		harness.Eventually(t, "the server no longer counts its replica", func() bool {
+			second.Exec(t, "UPDATE written_on_second SET id = id + 1") // a dump ends when a write to it fails
+			var dumps int
+			err := second.SQL().QueryRow("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%' AND USER = 'root'").Scan(&dumps)
+			return err == nil && dumps == 0
+		})
+		p.Stop(t)
+		e2e.RequireText(t, f.RunProcess(0, "purge", "--older-than", "1d", "--yes").Log(), "may not receive those changes", true)
+		expect.Equal(t, "old rows", f.MarkingCount("aggregate_id = 'own'"), 0)
 	})
 }

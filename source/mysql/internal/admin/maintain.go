@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/contract/login"
@@ -23,6 +24,8 @@ type Maintainer struct {
 	Tables   *session.Tables
 	Columns  table.Chooser
 	TimeZone func(*source.Table) *time.Location // returns the configured zone of a table's timestamps, or nil
+
+	inserts atomic.Pointer[insertOrigin] // see takesInserts
 }
 
 // Open opens a session. If the receiver has a separate maintenance user, reader belongs to the source with the

@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
@@ -58,28 +59,63 @@ func (m *Maintainer) examineReplica(ctx context.Context, q *client.Session, agai
 	if err != nil {
 		return doubt, err
 	}
-	warn := func(found string) *preflight.Result {
-		return new(finding.Warn(prereq.ReplicaCheck, found, advice.Detail(replicaHarm),
-			advice.Do("If it is a primary, no action is needed."), replicaFix))
+	if !r.Running {
+		m.inserts.Store(nil)
+		if !r.Stopped || again {
+			return doubt, nil
+		}
+		q.Unshare()
+		if replicated, _ := m.Client.LastWriteWasReplicated(ctx, r); replicated { // an error proves nothing
+			const found = "the server may be a stopped replica, because it has had no write of its own since it replicated"
+			fix := advice.Join(advice.Detail(replicaHarm),
+				advice.Do("If it has been promoted, no action is needed: an instance purges and marks again after the first write."), replicaFix)
+			doubt.Warning = new(finding.Warn(prereq.ReplicaCheck, found, fix))
+			doubt.Wait = message.Config(fault.CodeServerSetting, nil, found, fix)
+		}
+		return doubt, nil
 	}
 
-	switch {
-	case r.Running:
-		direction, err := q.Direction(ctx, r)
-		switch {
-		case err != nil:
+	direction, err := q.Direction(ctx, r)
+	if err != nil || direction == client.BothWays {
+		return doubt, err
+	}
+	if direction == client.OneWay {
+		isPrimary, err := m.takesInserts(ctx, q)
+		if err != nil {
 			return doubt, err
-		case direction == client.OneWay:
-			return doubt, message.Config(fault.CodeServerSetting, capability.ErrReplica,
-				"the server is a replica, so rows are not purged or marked on it", advice.Detail(replicaHarm), replicaFix)
-		case direction == client.UnknownDirection:
-			doubt.Warning = warn("rows are purged or marked on a server that replicates from another, which may not receive those changes")
 		}
-	case r.Stopped && !again:
-		q.Unshare()
-		if doubt.Stopped, _ = m.Client.LastWriteWasReplicated(ctx, r); doubt.Stopped { // an error proves nothing
-			doubt.Warning = warn("rows are purged or marked on a server that was a replica, and has had no write of its own since")
+		if !isPrimary {
+			return doubt, message.Config(fault.CodeServerSetting, nil,
+				"the server is a replica, so rows are not purged or marked on it", advice.Detail(replicaHarm), replicaFix)
 		}
 	}
+	doubt.Warning = new(finding.Warn(prereq.ReplicaCheck,
+		"rows are purged or marked on a server that replicates from another, which may not receive those changes",
+		advice.Detail(replicaHarm), advice.Do("If it is the outbox's primary, no action is needed."), replicaFix))
 	return doubt, nil
+}
+
+// insertOrigin is where the outbox's rows were inserted, at one time.
+type insertOrigin struct {
+	server string
+	own    bool
+	at     time.Time
+}
+
+// originLifetime spares a replica a scan of its binlog for each retry of a worker.
+const originLifetime = 10 * time.Minute
+
+// takesInserts reports whether the application inserts its events on q's server, although that replicates from another.
+// The channel may carry other databases, or be left from a migration. A true result stands while the channel runs.
+func (m *Maintainer) takesInserts(ctx context.Context, q *client.Session) (bool, error) {
+	server := q.Server().Identity
+	if known := m.inserts.Load(); known != nil && known.server == server && (known.own || time.Since(known.at) < originLifetime) {
+		return known.own, nil
+	}
+	q.Unshare()
+	own, err := m.Client.LastInsertWasOwn(ctx, m.Tables.Named)
+	if err == nil {
+		m.inserts.Store(&insertOrigin{server: server, own: own, at: time.Now()})
+	}
+	return own, err
 }

@@ -76,7 +76,9 @@ type Client struct {
 	silent   *silent.Hosts
 	log      *zap.Logger
 
-	futileWait *atomic.Pointer[gtidWait] // the last one; shared with the clones
+	// These are the latest of their kind, and are shared with the clones.
+	futileWait *atomic.Pointer[gtidWait]
+	lastWrite  *atomic.Pointer[lastWrite]
 }
 
 // New validates cfg without connecting.
@@ -102,6 +104,7 @@ func New(cfg Config, log *zap.Logger) (*Client, error) {
 		dumpLock: dumpLockName(cfg.Name, e.database),
 
 		futileWait: new(atomic.Pointer[gtidWait]),
+		lastWrite:  new(atomic.Pointer[lastWrite]),
 	}, nil
 }
 

@@ -11,7 +11,6 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
@@ -22,7 +21,7 @@ import (
 // without a channel, and shares its own with them.
 type Replication struct {
 	Running bool // a channel receives and applies changes
-	Stopped bool // a channel does not. A promoted server often keeps such a channel.
+	Stopped bool // there is a channel, but none does. A promoted server often keeps a stopped one.
 
 	mariaDB  bool
 	serverID string
@@ -80,6 +79,7 @@ func (q *Session) Replication(ctx context.Context, tables []sqltext.TableName) (
 			r.Stopped = true
 		}
 	}
+	r.Stopped = r.Stopped && !r.Running
 	return r, nil
 }
 
@@ -221,51 +221,4 @@ func (q *Session) Direction(ctx context.Context, r Replication) (Direction, erro
 		return UnknownDirection, nil
 	}
 	return BothWays, nil
-}
-
-const (
-	// ownTransactionsOfPrimary is how many of its own transactions in a row show that a server takes writes.
-	ownTransactionsOfPrimary = 1000
-	// maxFilesWithoutTransactions limits the search for the last transaction. Each restart begins a file.
-	maxFilesWithoutTransactions = 5
-)
-
-// LastWriteWasReplicated reports whether the last transaction in the binlog came from another server. It tells a
-// stopped replica from a promoted one. r must have a channel. On MySQL it reads the binlog, on another connection.
-func (c *Client) LastWriteWasReplicated(ctx context.Context, r Replication) (bool, error) {
-	if r.mariaDB { // r.logged has the last GTID of each domain, as DOMAIN-SERVER-SEQUENCE
-		return r.logged != "" && !strings.Contains(r.logged, "-"+r.serverID+"-"), nil
-	}
-
-	c = c.Clone()
-	q, err := c.Refresh(ctx)
-	if err != nil {
-		return false, err
-	}
-	files, err := q.BinlogFiles(ctx)
-	q.Disconnect()
-	if err != nil {
-		return false, err
-	}
-	for _, file := range slices.Backward(files[max(0, len(files)-maxFilesWithoutTransactions):]) {
-		found, ownInARow := false, 0
-		err := c.ScanFile(ctx, binlog.FileStart(file.Name), func(e binlog.Event, _ binlog.Coordinates) error {
-			found = true
-			ownInARow++
-			if !c.Server.HasID(e.ServerID) {
-				ownInARow = 0
-			}
-			if ownInARow == ownTransactionsOfPrimary {
-				return ErrStopScan
-			}
-			return nil
-		}, binlog.EventGTID, binlog.EventAnonymousGTID, binlog.EventTaggedGTID)
-		if err != nil {
-			return false, err
-		}
-		if found {
-			return ownInARow == 0, nil
-		}
-	}
-	return true, nil // nothing has been written here for as long as those files reach back
 }
