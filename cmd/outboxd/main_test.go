@@ -70,7 +70,6 @@ func TestUsageErrorsExitWithTwo(t *testing.T) {
 		found string
 	}{
 		{"unknown command", []string{"rum"}, "", `unknown command "rum"`},
-		{"an id as an operand", []string{"verify", "42"}, "", `unexpected argument "42"`},
 		{"unknown topic", []string{"help", "no_such_code"}, "", `check id or alert "no_such_code"`},
 		{"no file to import", []string{"import-debezium"}, "", "FILE is required"},
 		{"unknown flag", []string{"check", "--payload"}, "", "payload"},
@@ -119,6 +118,15 @@ func TestUsageErrorsExitWithTwo(t *testing.T) {
 				t.Error("the logged fix is empty")
 			}
 		})
+	}
+}
+
+func TestIDAsAnOperandGetsItsFlag(t *testing.T) {
+	t.Parallel()
+	for command, want := range map[string]string{"verify": "--from-id 42 --to-id 42", "replay": "--id 42", "skip": "--id 42"} {
+		o := invoke(t, env(t, ""), command, "42")
+		o.expectExit(2)
+		o.expectInStderr("outboxd " + command + " " + want)
 	}
 }
 

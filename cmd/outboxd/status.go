@@ -71,7 +71,7 @@ func statusFigures(s *admin.Status) string {
 	default:
 		row("pending", "any that are not read yet")
 	}
-	if entries := s.Parked.Aggregates; entries > 0 {
+	if entries := s.Parked.Aggregates; entries > 0 && s.State != "starting" && s.State != "waiting" { // those may have lost the lease
 		row("parked", "%s in %s: outboxd parked list", plural(s.Parked.Events, "event"), plural(entries, "entry"))
 	}
 	// The count of events read is not shown. It includes those read again after a reconnect, so it can exceed the count

@@ -136,7 +136,7 @@ func differenceFix(r compare.Report, o verifyOptions) advice.Advice {
 		fix = advice.Risk("Neither relay lacks an event in their common range.")
 	}
 	return advice.Join(fix,
-		advice.Detail("At-least-once delivery sends some events again after a crash."),
+		advice.Detail("At-least-once delivery sends some events again after a crash or a rejected event."),
 		advice.Do("To accept duplicates, run the command again with --allow-repeats."))
 }
 

@@ -182,7 +182,7 @@ func requireCheckpoint(s *Status) error {
 }
 
 func askHolder(holder string) advice.Advice {
-	return advice.Do("Send the command to the active instance, which is %s.", holder)
+	return advice.Do("Send the command to the active instance, last seen as %s.", holder)
 }
 
 // notActive returns the fault for a command that needs an active engine.

@@ -122,7 +122,7 @@ func (v *validator) tooLargeFix(topic string, size int) advice.Advice {
 	raise := v.cluster.AlterCommand(topic, "max.message.bytes="+kafkaconn.MaxMessageBytes(mebibytes<<20))
 	return advice.Join(
 		advice.Run("Raise the topic's limit, unless it is higher already:", raise),
-		advice.Do("Then restart outboxd with OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=%dMiB.", mebibytes))
+		advice.Do("Then restart outboxd, and any standby, with OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=%dMiB.", mebibytes))
 }
 
 func setFix(r *sink.Refusal, fix advice.Advice) { r.Fix, r.Advice = fix.String(), &fix }

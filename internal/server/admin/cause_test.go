@@ -87,3 +87,11 @@ func TestServerDoesNotHideAnotherCause(t *testing.T) {
 		}
 	}
 }
+
+func TestWaitIsTimedFromTheFirstAttempt(t *testing.T) {
+	t.Parallel()
+	s := limits.status(Instance{Status: pipeline.Status{State: pipeline.Waiting, Err: errRefused, Since: ago(time.Second), InactiveSince: ago(time.Minute)}}, now)
+	if !s.Since.Equal(ago(time.Minute)) {
+		t.Errorf("waiting since %v, want a minute ago", s.Since)
+	}
+}

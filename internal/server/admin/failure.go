@@ -29,6 +29,9 @@ func summarizeFailure(in Instance, now time.Time) summary {
 	if in.Wait != nil {
 		next = sentence("The current retry is " + waitText(in, now))
 	}
+	if in.State != pipeline.Held && in.State != pipeline.Stopped && in.ErrFromDatabase && !in.CheckpointKnown {
+		next += " Meanwhile another instance may be active."
+	}
 	f := fault.As(in.Err)
 	if f == nil {
 		return summary{headline: lead + " because of an error.", details: sentences("Last error: "+in.Err.Error(), next)}

@@ -179,11 +179,11 @@ func summarizeActive(in Instance, stalled *stall, now time.Time) summary {
 		if in.InFlightEvents == 0 && in.Wait != nil { // a commit
 			headline = "Waiting for " + in.Wait.For + "."
 		}
-		return summary{
-			headline: headline,
-			details:  sentences(in.Blocker),
-			todo:     thenContinues(in.BlockerFix),
+		detail := sentence(in.Blocker)
+		if utf8.RuneCountInString(detail) <= maxCauseLength && !strings.Contains(detail, ". ") { // the cause fits a headline
+			headline, detail = detail, headline
 		}
+		return summary{headline: headline, details: []string{detail}, todo: thenContinues(in.BlockerFix)}
 	}
 	return summarizePublishing(in, now)
 }
@@ -227,7 +227,7 @@ func whyParked(entries []checkpoint.Parked) []string {
 		return nil
 	}
 	e := slices.MinFunc(entries, func(a, b checkpoint.Parked) int { return a.Since.Compare(b.Since) })
-	rejected := rejectionCause(&RejectedEvent{ID: e.Event, Table: e.Table, Reason: e.Reason}, 0)
+	rejected := "The cause at " + e.Since.UTC().Format(time.RFC3339) + ": " + rejectionCause(&RejectedEvent{ID: e.Event, Table: e.Table, Reason: e.Reason}, 0)
 	if e.Detail != "" {
 		rejected += ": " + e.Detail
 	}

@@ -148,7 +148,7 @@ func TestInstanceSaysOnlyWhatItKnows(t *testing.T) {
 	t.Parallel()
 	const (
 		ok           = "" // the command succeeds, and the checkpoint shows it
-		askTheActive = "Send the command to the active instance, which is"
+		askTheActive = "Send the command to the active instance, last seen as"
 		unread       = "has not read the current checkpoint"
 		recovering   = "this instance is recovering"
 		noEvent      = "publishing is not stopped at an event"

@@ -245,7 +245,7 @@ func TestPageShowsHeadlineAndCommandsOfEachState(t *testing.T) {
 			[]string{"Held", "next automatic retry", "Raise max.message.bytes", "outboxd skip --id '" + strings.ReplaceAll(markup, "'", `'\''`) + "'", "outboxd resume", "retries now"}},
 		{"paused", "warn", "Publishing is paused.", admin.Instance{PauseWarning: "Watch the disk.", Status: pipeline.Status{State: "paused", Paused: &checkpoint.Paused{By: "ann@box", Why: markup, At: time.Now()}}},
 			[]string{"Paused", "Paused by ann@box", markup, "Watch the disk.", "outboxd resume"}},
-		{"blocked", "warn", "Waiting for the sink to accept 9 events.", admin.Instance{Status: pipeline.Status{State: "active", LastRead: time.Now(), LastDelivered: time.Now(), InFlightEvents: 9, Blocker: "a partition accepts no writes", BlockerFix: advice.Do("Check its brokers."),
+		{"blocked", "warn", "A partition accepts no writes.", admin.Instance{Status: pipeline.Status{State: "active", LastRead: time.Now(), LastDelivered: time.Now(), InFlightEvents: 9, Blocker: "a partition accepts no writes", BlockerFix: advice.Do("Check its brokers."),
 			OldestInFlight: &sink.Unanswered{Topic: "orders", ID: markup, Since: time.Now().Add(-9 * time.Second), Tries: 5, Err: "NOT_ENOUGH_REPLICAS"}}},
 			[]string{"Longest in flight", "for orders/0", "5 failed attempts", "NOT_ENOUGH_REPLICAS", markup}},
 		{"parked", "warn", "Publishing, with 9 events parked.", admin.Instance{Status: pipeline.Status{State: "active", LastRead: time.Now(), CaughtUp: true, ParkedEvents: 9, Parked: []checkpoint.Parked{
