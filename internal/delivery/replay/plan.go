@@ -47,6 +47,8 @@ type plan struct {
 	ties     tieFinder
 	disputes disputeFinder
 
+	reachesBack bool // a listed row is from the beginningOfPeriod, or older
+
 	// The results.
 	spool   spool                 // the records to send, in order
 	targets map[string]topicNeeds // by topic
@@ -128,6 +130,9 @@ func (p *plan) build(ctx context.Context) error {
 		if read%1000 == 0 {
 			p.Progress("rows", read, 0)
 		}
+		if at := createdAt(listed, clocks); !at.IsZero() && at.Before(p.Since.Add(beginningOfPeriod)) {
+			p.reachesBack = true
+		}
 		if !p.inPeriod(listed, clocks) {
 			outsidePeriod++
 			return nil
@@ -177,8 +182,16 @@ func (p *plan) inPeriod(listed *source.Listed, clocks map[string]creation.Clock)
 	if listed.Made.IsZero() || clocks == nil {
 		return true
 	}
-	at := clocks[listed.Table.String()].Instant(listed.Made)
+	at := createdAt(listed, clocks)
 	return !at.Before(p.Since) && (p.Until.IsZero() || at.Before(p.Until))
+}
+
+// createdAt returns the instant of a row's creation time, or else its commit time, which may be zero too.
+func createdAt(listed *source.Listed, clocks map[string]creation.Clock) time.Time {
+	if listed.Made.IsZero() || clocks == nil {
+		return listed.Tx.CommitAt
+	}
+	return clocks[listed.Table.String()].Instant(listed.Made)
 }
 
 // A rowVisitor receives a listed row, and the sort keys of the listing's tables.

@@ -92,7 +92,7 @@ func requireStandbyNames(f *e2e.Fixture, active *harness.Process) {
 		}
 		want = fmt.Sprintf("process %d on %s", active.PID(), regexp.QuoteMeta(host))
 	}
-	e2e.PrintedFix(f.T, f.RunProcess(1, "pause", "--yes"), `Send the command to (`+want+`) \(database session \d+\)`)
+	e2e.PrintedFix(f.T, f.RunProcess(1, "pause", "--yes"), `Send the command to the active instance, last seen as (`+want+`) \(database session \d+\)`)
 }
 
 func requireTakeover(f *e2e.Fixture, first, second *harness.Process, end syscall.Signal, maxDups int) {

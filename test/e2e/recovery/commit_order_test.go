@@ -264,7 +264,16 @@ func TestForecastWarnsOfTextIDsWithoutRecords(t *testing.T) {
 
 		harness.DeleteRecords(t, s.Topics...)
 		applyOrderFix(s.Fixture, s.requireForecastWarns("its transaction was open at the stop"))
-		s.deliver(s.work)
+		s.deliver(func() {
+			// On MySQL, the rows whose ids ascend with the new column may be older than it. A host whose clock is behind ends
+			// that run, which would otherwise end by chance, and maybe only in the gap.
+			s.ticks.Add(1)
+			s.must(s.begin(0).insert(0).commit())
+			s.ticks.Add(-2)
+			s.must(s.begin(1).insert(1).commit())
+			s.ticks.Add(1)
+			s.work()
+		})
 		late := s.begin(0).insert(1)
 		s.deliver(func() {
 			for range 20 {
