@@ -125,29 +125,29 @@ linters:
         below-ops:
           files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/ops, desc: "it is a higher layer" }]
-        below-delivery:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,delivery}/**"]
-          deny: [{ pkg: github.com/outboxd/outboxd/internal/delivery, desc: "it is a higher layer" }]
+        below-accounting:
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,accounting}/**"]
+          deny: [{ pkg: github.com/outboxd/outboxd/internal/accounting, desc: "it is a higher layer" }]
         below-wiring:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,delivery,wiring}/**"]
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,accounting,wiring}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/wiring, desc: "it is a higher layer" }]
         below-config:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,delivery,wiring,config}/**"]
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,accounting,wiring,config}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/config, desc: "it is a higher layer" }]
         below-pipeline:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,delivery,wiring,config,pipeline}/**"]
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,accounting,wiring,config,pipeline}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/pipeline, desc: "it is a higher layer" }]
         below-deadletter:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,delivery,wiring,config,pipeline,deadletter}/**"]
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,accounting,wiring,config,pipeline,deadletter}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/deadletter, desc: "it is a higher layer" }]
         below-evidence:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,delivery,wiring,config,pipeline,deadletter,evidence}/**"]
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,accounting,wiring,config,pipeline,deadletter,evidence}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/evidence, desc: "it is a higher layer" }]
         below-client:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,delivery,wiring,config,pipeline,deadletter,evidence,client}/**"]
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,accounting,wiring,config,pipeline,deadletter,evidence,client}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/client, desc: "it is a higher layer" }]
         below-contract:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,delivery,wiring,config,pipeline,deadletter,evidence,client,contract}/**"]
+          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,accounting,wiring,config,pipeline,deadletter,evidence,client,contract}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/contract, desc: "it is a higher layer" }]
 
         # What the lower layers and the public packages may import, including libraries.
@@ -355,15 +355,15 @@ linters:
         workers:
           list-mode: lax
           files:
-            - "${config-path}/internal/delivery/{spill,maintenance,marking,purge}/**"
-            - "!${config-path}/internal/delivery/purge/connector.go"
+            - "${config-path}/internal/accounting/{spill,maintenance,marking,purge}/**"
+            - "!${config-path}/internal/accounting/purge/connector.go"
           deny:
             - { pkg: github.com/outboxd/outboxd/internal/config, desc: "a worker is given its parts" }
             - { pkg: github.com/outboxd/outboxd/internal/wiring, desc: "a worker is given its parts" }
         compare: # opens no connection
           list-mode: strict
           files:
-            - "${config-path}/internal/delivery/compare/**"
+            - "${config-path}/internal/accounting/compare/**"
           allow:
             - $gostd
             - github.com/outboxd/outboxd/fault$
@@ -371,7 +371,7 @@ linters:
             - github.com/outboxd/outboxd/internal/base/
             - github.com/outboxd/outboxd/internal/contract/sortkey$
             - github.com/outboxd/outboxd/internal/evidence
-            - github.com/outboxd/outboxd/internal/delivery/
+            - github.com/outboxd/outboxd/internal/accounting/
         admin: # presents the engine's status over HTTP, and knows no implementation
           list-mode: strict
           files:

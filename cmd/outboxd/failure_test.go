@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/accounting/compare"
 )
 
 func compareGolden(t *testing.T, name, got string) {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/delivery/purge"
+	"github.com/outboxd/outboxd/internal/accounting/purge"
 )
 
 func TestPurgeRejectsInvalidFlags(t *testing.T) {

@@ -3,8 +3,8 @@ package main
 import (
 	"cmp"
 
-	"github.com/outboxd/outboxd/internal/delivery/purge"
-	"github.com/outboxd/outboxd/internal/delivery/replay"
+	"github.com/outboxd/outboxd/internal/accounting/purge"
+	"github.com/outboxd/outboxd/internal/accounting/replay"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 )

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/outboxd/outboxd/internal/delivery/replay"
+	"github.com/outboxd/outboxd/internal/accounting/replay"
 )
 
 type replayOptions struct {

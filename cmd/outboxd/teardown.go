@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/outboxd/outboxd/internal/delivery/teardown"
+	"github.com/outboxd/outboxd/internal/accounting/teardown"
 )
 
 func newTeardownCommand(p *process) *cobra.Command {

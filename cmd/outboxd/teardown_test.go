@@ -3,8 +3,8 @@ package main
 import (
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/accounting/teardown"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/delivery/teardown"
 )
 
 func TestTeardownDoesNotDenyKeptObjects(t *testing.T) {

@@ -8,14 +8,14 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/accounting/maintenance"
+	"github.com/outboxd/outboxd/internal/accounting/marking"
+	"github.com/outboxd/outboxd/internal/accounting/purge"
+	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/contract/finding"
-	"github.com/outboxd/outboxd/internal/delivery/maintenance"
-	"github.com/outboxd/outboxd/internal/delivery/marking"
-	"github.com/outboxd/outboxd/internal/delivery/purge"
-	"github.com/outboxd/outboxd/internal/delivery/verify"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/metrics"

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/delivery/marking"
-	"github.com/outboxd/outboxd/internal/delivery/purge"
+	"github.com/outboxd/outboxd/internal/accounting/marking"
+	"github.com/outboxd/outboxd/internal/accounting/purge"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/metrics"
 	"github.com/outboxd/outboxd/source"

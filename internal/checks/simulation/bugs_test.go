@@ -37,7 +37,7 @@ var bugs = []bug{
 		"case e.Last == old.Last && e.Events == old.Events:", "case e.Last >= old.Last:"},
 	{"a snapshot's cursor is one row ahead", "source/internal/snapshot/batcher.go",
 		"b.cursor.advance(b.lastKey.values(), b.read, b.skipped)", "b.cursor.advance(key.values(), b.read, b.skipped)"},
-	{"recover omits rows committed before the new slot", "internal/delivery/recovery/table_stream.go",
+	{"recover omits rows committed before the new slot", "internal/accounting/recovery/table_stream.go",
 		"return s.Replaced && !logged.Contains(table, id), nil", "return false, nil"},
 }
 

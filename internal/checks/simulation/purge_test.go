@@ -7,9 +7,9 @@ import (
 
 	"go.uber.org/zap"
 
+	workers "github.com/outboxd/outboxd/internal/accounting/maintenance"
+	"github.com/outboxd/outboxd/internal/accounting/purge"
 	"github.com/outboxd/outboxd/internal/checks/simulation/history"
-	workers "github.com/outboxd/outboxd/internal/delivery/maintenance"
-	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"

@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/delivery/marking"
+	"github.com/outboxd/outboxd/internal/accounting/marking"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 

@@ -1,0 +1,368 @@
+// Package accountingtest has an outbox table, its log and its topic in memory, so that the commands' decisions can be
+// tested without servers.
+package accountingtest
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/keyrange"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/evidence/evidencetest"
+	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/sourcetest"
+)
+
+// Outbox is the table of a World.
+var Outbox = &source.Table{Schema: "public", Name: "outbox", Columns: []source.Column{
+	{Name: "id", Type: "int8", Kind: source.Number},
+	{Name: "aggregate_type", Type: "text"},
+	{Name: "aggregate_id", Type: "text"},
+	{Name: "payload", Type: "text"},
+	{Name: "created_at", Type: "timestamp", Kind: source.Time, NotNull: true},
+}}
+
+// World is a stopped connector that has started on an empty table. It also acts as that connector's database and as its
+// Kafka cluster, both in memory. It is not safe for concurrent use.
+type World struct {
+	*sourcetest.Fake // grants the lease
+	Config           *config.Config
+	Store            components.Store
+	// Key is the table's sort key. A listing sorts by the creation time if its Basis is sortkey.Time, and otherwise by the id.
+	// With sortkey.None, all rows tie.
+	Key sortkey.Key
+	// Age backdates the rows that are inserted from now on.
+	Age time.Duration
+	// Table is Outbox, unless it is replaced before the first insert by one with the same columns.
+	Table *source.Table
+	// These count what has been read. A row counts only if it comes with its payload.
+	RowsListed, RecordsRead int
+
+	t       *testing.T
+	table   []source.Listed
+	log     []source.Row
+	read    int                // the checkpoint is after this many rows of the log
+	lost    bool               // the log after the checkpoint cannot be read
+	facts   []evidence.Fact    // what the checkpoint records about the table, such as its start
+	records []kafkaconn.Record // of the topic
+	expired int                // this many of the first records are deleted
+
+	expiresDuringRead int // the value of expired after the next read's first record
+}
+
+// NewWorld returns a World with the settings of env, as configtest.Load takes them.
+func NewWorld(t *testing.T, env ...string) *World {
+	t.Helper()
+	c := configtest.Load(t, env...)
+	w := &World{
+		Fake:   sourcetest.NewFake(),
+		Config: c,
+		Store:  components.NewStore(c, zap.NewNop()),
+		Key:    sortkey.Key{Basis: sortkey.Counter, Name: `"id"`, Unique: true},
+		Table:  Outbox,
+		t:      t,
+		facts:  []evidence.Fact{evidence.Started{Table: Outbox.String()}},
+	}
+	w.Deliver()
+	return w
+}
+
+// Insert commits an event of one aggregate for each id.
+func (w *World) Insert(ids ...int) {
+	for _, id := range ids {
+		w.Add(w.nextEvent(id))
+	}
+}
+
+// InsertUnlogged adds a row to the table, and nothing to the log.
+func (w *World) InsertUnlogged(id int) {
+	e := w.nextEvent(id)
+	e.Unlogged = true
+	w.Add(e)
+}
+
+func (w *World) nextEvent(id int) Event {
+	// The first row is dated Age and one minute ago. Each row in the log adds a second, so that the rows have different
+	// times however fast they are inserted.
+	first := time.Now().UTC().Add(-w.Age - time.Minute)
+	at := first.Add(time.Duration(len(w.log)) * time.Second).Truncate(time.Second)
+	return Event{ID: strconv.Itoa(id), Aggregate: "a", Created: at, Committed: at}
+}
+
+// An Event is a row to add.
+type Event struct {
+	ID, Aggregate      string
+	Created, Committed time.Time
+	Unlogged           bool
+}
+
+// Add commits an event.
+func (w *World) Add(e Event) {
+	row := source.Row{Table: w.Table, Tx: &source.Tx{CommitAt: e.Committed}}
+	for _, text := range []string{e.ID, "order", e.Aggregate, "event " + e.ID, e.Created.Format("2006-01-02 15:04:05.999999")} {
+		row.Values = append(row.Values, source.Value{Data: []byte(text), State: source.Present})
+	}
+	if !e.Unlogged {
+		w.log = append(w.log, row)
+	}
+	row.Tx = &source.Tx{CommitAt: e.Created} // the table does not show the commit
+	id, _ := strconv.ParseInt(e.ID, 10, 64)
+	w.table = append(w.table, source.Listed{Row: row, Made: e.Created, Rank: id})
+}
+
+// Delete deletes rows, as the application would.
+func (w *World) Delete(ids ...int) {
+	w.DeleteFunc(func(row source.Listed) bool { return slices.Contains(ids, int(row.Rank)) })
+}
+
+// DeleteFunc deletes the rows that match.
+func (w *World) DeleteFunc(match func(source.Listed) bool) {
+	w.table = slices.DeleteFunc(w.table, match)
+}
+
+// Apply makes facts part of the next checkpoint.
+func (w *World) Apply(facts ...evidence.Fact) { w.facts = append(w.facts, facts...) }
+
+// Deliver publishes the rest of the log and saves a checkpoint.
+func (w *World) Deliver() {
+	w.t.Helper()
+	router, err := components.NewRouter(w.Config)
+	w.must(err)
+	messages, err := router.Route(w.log[w.read:], nil)
+	w.must(err)
+	for _, m := range messages {
+		r := kafkaconn.Record{
+			Topic:     m.Topic,
+			Offset:    int64(len(w.records)),
+			Timestamp: m.Timestamp,
+			Key:       m.Key,
+			Value:     m.Value,
+		}
+		for _, h := range m.Headers {
+			r.Headers = append(r.Headers, kafkaconn.Header{Name: h.Name, Value: h.Value})
+		}
+		w.records = append(w.records, r)
+	}
+	w.read = len(w.log)
+	saved := evidencetest.Saved(position(w.read), components.CountedColumns(w.Config), w.log, w.facts...)
+	saved.Name = w.Config.Name
+	saved.SavedAt = time.Now().Add(-time.Second)
+	w.must(w.Store.Save(w.t.Context(), saved))
+}
+
+// LoseLog makes the checkpoint unusable.
+func (w *World) LoseLog() { w.lost = true }
+
+// Expire deletes all records, as retention would.
+func (w *World) Expire() { w.expired = len(w.records) }
+
+// ExpireFirst deletes the first n records.
+func (w *World) ExpireFirst(n int) { w.expired = n }
+
+// Tables returns what the engine reads the table with.
+func (w *World) Tables() evidence.Tables {
+	return evidence.Tables{
+		DB:      w,
+		Columns: components.IDColumns(w.Config),
+		Counted: components.CountedColumns(w.Config),
+		Selects: func(*source.Row) bool { return true },
+	}
+}
+
+func (w *World) must(err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// A position is positionPrefix and the number of rows of the log that precede it.
+const positionPrefix = "fake1?"
+
+func position(rows int) source.Position { return source.Position(positionPrefix + strconv.Itoa(rows)) }
+
+func rowsBefore(at source.Position) int {
+	n, _ := strconv.Atoi(strings.TrimPrefix(string(at), positionPrefix))
+	return n
+}
+
+// List implements source.Lister. It ignores Where and IDs.
+func (w *World) List(ctx context.Context, what source.Listing, take func([]source.Listed) error) error {
+	return w.ListSkimming(ctx, what, nil, take)
+}
+
+// ListSkimming implements capability.ListSkimming.
+func (w *World) ListSkimming(_ context.Context, what source.Listing, skim capability.Skimmer, take func([]source.Listed) error) (err error) {
+	if _, _, err := what.Columns(w.Table); err != nil {
+		return err
+	}
+	var selection keyrange.Selection
+	if skim != nil {
+		if selection, err = skim(w.Table, w.scan); err != nil {
+			return err
+		}
+	}
+	var rows []source.Listed
+	for _, row := range w.table {
+		if !isSelected(&row, selection) || !isWithinBounds(&row, what) {
+			continue
+		}
+		if w.Key.Basis == sortkey.Time {
+			row.Rank = row.Made.UnixMicro()
+		}
+		rows = append(rows, row)
+	}
+	if len(rows) == 0 {
+		return nil
+	}
+	slices.SortStableFunc(rows, func(a, b source.Listed) int { return cmp.Compare(a.Rank, b.Rank) })
+	for i := range rows {
+		if (!what.Ordered && w.Key.Basis != sortkey.Time) || w.Key.Basis == sortkey.None {
+			rows[i].Rank = 0
+		}
+	}
+	w.RowsListed += len(rows)
+	return take(rows)
+}
+
+func isSelected(row *source.Listed, selection keyrange.Selection) bool {
+	key := row.Rank
+	if selection.Times {
+		key = row.Made.UnixMicro()
+	}
+	return selection.Column == "" || slices.ContainsFunc(selection.Ranges, func(r keyrange.Range) bool { return r.First <= key && key <= r.Last })
+}
+
+func isWithinBounds(row *source.Listed, what source.Listing) bool {
+	inPeriod := !row.Made.Before(what.Since) && (what.Until.IsZero() || row.Made.Before(what.Until))
+	from, fromErr := strconv.ParseInt(what.FromID, 10, 64)
+	to, toErr := strconv.ParseInt(what.ToID, 10, 64)
+	return inPeriod && (fromErr != nil || row.Rank >= from) && (toErr != nil || row.Rank <= to)
+}
+
+// scan implements capability.Scan. It begins in the middle, because a server may return the rows in any order.
+func (w *World) scan(columns []int, take func(*source.Listed) error) error {
+	values := slices.Repeat([]source.Value{{State: source.Absent}}, len(w.Table.Columns))
+	for i := range w.table {
+		row := w.table[(i+len(w.table)/2)%len(w.table)]
+		for _, column := range columns {
+			values[column] = row.Values[column]
+		}
+		row.Values, row.Rank = values, 0
+		if err := take(&row); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// EstimateRows implements capability.EstimateRows.
+func (w *World) EstimateRows(context.Context) (map[string]int64, error) {
+	return map[string]int64{w.Table.String(): int64(len(w.table))}, nil
+}
+
+// Mark implements source.Lister. It returns the end of the log.
+func (w *World) Mark(context.Context) (string, error) { return string(position(len(w.log))), nil }
+
+// Passed implements source.Lister.
+func (w *World) Passed(at source.Position, logEnd string) (bool, error) {
+	return rowsBefore(at) >= rowsBefore(source.Position(logEnd)), nil
+}
+
+// Judge implements source.PositionValidator.
+func (w *World) Judge(context.Context, source.Position) error {
+	if w.lost {
+		return fault.Position(fault.CodePositionLost, "Run `outboxd recover`.", nil, "the log is gone")
+	}
+	return nil
+}
+
+// Unread implements source.LogScanner.
+func (w *World) Unread(ctx context.Context, from source.Position, _ string, take func([]source.Row) error) error {
+	if err := w.Judge(ctx, from); err != nil {
+		return err
+	}
+	return take(w.log[rowsBefore(from):])
+}
+
+// Covered implements source.LogScanner.
+func (w *World) Covered(context.Context, source.Position) ([]string, error) {
+	return []string{Outbox.String()}, nil
+}
+
+// PlanRestart implements source.Restarter.
+func (w *World) PlanRestart(_ context.Context, at source.Position, _ bool) (source.Restart, error) {
+	if w.lost {
+		return source.Restart{Changes: []string{`create slot "outboxd"`}}, nil
+	}
+	return source.Restart{From: at, Complete: true}, nil
+}
+
+// Restart implements source.Restarter. It always fails, because the tests only check what a recovery decides to do.
+func (w *World) Restart(context.Context) (source.Position, error) { return "", errors.ErrUnsupported }
+
+// Starts implements source.StartReporter.
+func (w *World) Starts() []source.TableStart { return nil }
+
+// CurrentRows implements source.StartReporter. No command calls it.
+func (w *World) CurrentRows(context.Context) (map[string]source.RowSet, error) {
+	return nil, errors.ErrUnsupported
+}
+
+// topic is the only topic of a World.
+const topic = "outbox.event.order"
+
+// Topics implements collect.Topics.
+func (w *World) Topics(context.Context) ([]string, error) { return []string{topic}, nil }
+
+// Extents implements collect.Topics. The topic has one partition.
+func (w *World) Extents(_ context.Context, _ []string, since time.Time) (_ []kafkaconn.Extent, missing []string, _ error) {
+	from := w.expired
+	for from < len(w.records) && w.records[from].Timestamp.Before(since) {
+		from++
+	}
+	end := int64(len(w.records))
+	all := kafkaconn.Extent{Topic: topic, Start: int64(w.expired), Stable: end, End: end}
+	return []kafkaconn.Extent{all.From(int64(from))}, nil, nil
+}
+
+// ReadRetained implements collect.Topics.
+func (w *World) ReadRetained(_ context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error, expired func(kafkaconn.Extent)) error {
+	for _, e := range extents {
+		from, to := e.Wanted()
+		for i := max(int(from), w.expired); i < int(to); i++ {
+			w.RecordsRead++
+			if err := visit(&w.records[i]); err != nil {
+				return err
+			}
+			if w.expiresDuringRead > w.expired {
+				w.expired = w.expiresDuringRead
+				expired(kafkaconn.Extent{Topic: topic, Start: int64(w.expired)})
+				i = w.expired - 1
+			}
+		}
+	}
+	return nil
+}
+
+// ExpireDuringRead deletes the present records once the next read has visited the first of them.
+func (w *World) ExpireDuringRead() { w.expiresDuringRead = len(w.records) }
+
+// Cleanup implements collect.Topics.
+func (w *World) Cleanup(context.Context, string) compare.Cleanup { return compare.NotCompacting }

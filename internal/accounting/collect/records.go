@@ -1,0 +1,118 @@
+package collect
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/client/schemaregistry"
+	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/sink"
+)
+
+// Records is the name under which AddRecords reports its progress.
+const Records = "records"
+
+// AddRecords reads the records in the extents, and adds them to the comparison. missing lists the topics that do not
+// exist.
+func (c *Collector) AddRecords(ctx context.Context, extents []kafkaconn.Extent, missing []string, comparison *compare.Comparison) error {
+	comparison.SetExtents(c.withCleanup(ctx, extents), missing)
+	return c.read(ctx, extents, comparison, func(r *kafkaconn.Record) error { return comparison.AddRecord(c.ParseRecord(r)) })
+}
+
+// withCleanup is ExtentsOf with each topic's cleanup policy.
+func (c *Collector) withCleanup(ctx context.Context, extents []kafkaconn.Extent) []compare.Extent {
+	ranges := ExtentsOf(extents)
+	for i, e := range ranges {
+		if _, known := c.cleanups[e.Topic]; !known {
+			c.cleanups[e.Topic] = c.topics.Cleanup(ctx, e.Topic)
+		}
+		ranges[i].Cleanup = c.cleanups[e.Topic]
+	}
+	return ranges
+}
+
+// AnyCompacting reports whether a topic whose records were added is known to be compacted.
+func (c *Collector) AnyCompacting() bool {
+	return slices.Contains(slices.Collect(maps.Values(c.cleanups)), compare.Compacting)
+}
+
+// read visits the records in the extents, and tells the comparison if retention overtakes it.
+func (c *Collector) read(ctx context.Context, extents []kafkaconn.Extent, comparison *compare.Comparison, visit func(*kafkaconn.Record) error) error {
+	var total int64
+	for _, e := range extents {
+		from, to := e.Wanted()
+		total += max(0, to-from)
+	}
+	c.reading, c.done = Records, 0
+	count := func(r *kafkaconn.Record) error {
+		c.CountProgress(Records, max(total, c.done+1))
+		return visit(r)
+	}
+	return c.topics.ReadRetained(ctx, extents, count, func(e kafkaconn.Extent) {
+		comparison.ExpireRecords(e.Topic, e.Partition, e.Start)
+	})
+}
+
+// ParseRecord converts a record for a comparison. Tables with different formats may share a topic, so it uses the first
+// format that finds an id in r. If none does, the result has no ID.
+func (c *Collector) ParseRecord(r *kafkaconn.Record) *compare.Record {
+	formats := c.byTopic[r.Topic]
+	if formats == nil { // no row was listed for the topic, as in `verify --against`, so any format may apply
+		formats = c.formats
+	}
+	out := &compare.Record{
+		Topic:     r.Topic,
+		Partition: r.Partition,
+		Offset:    r.Offset,
+		At:        r.Timestamp,
+		Key:       r.Key,
+		Value:     r.Value,
+	}
+	out.PartitionHash = c.partitionHash(&sink.Message{Key: r.Key})
+	_, out.Replay = r.Header(compare.ReplayHeader)
+	schemaID, body := schemaregistry.SplitValue(r.Value)
+	out.SchemaID = schemaID
+
+	for _, format := range formats {
+		if format.idErr != nil {
+			continue
+		}
+		out.ID = format.id.Extract(r.Header, body)
+		if out.ID != nil {
+			out.Value = compare.ClearMember(r.Value, format.timeField)
+			out.Position = string(format.position.Extract(r.Header, nil)) // a header, so no value is needed
+			break
+		}
+	}
+	return out
+}
+
+// EncodeFunc returns the function that encodes a payload with the schema of its record.
+func (c *Collector) EncodeFunc(ctx context.Context) compare.EncodeFunc {
+	schemas := schemaregistry.NewByID(components.Registry(c.cfg))
+	return func(subject string, id int, payload []byte) ([]byte, string, error) {
+		return schemas.Encode(ctx, subject, id, payload)
+	}
+}
+
+// ExtentsOf converts partition ranges for a comparison.
+func ExtentsOf(extents []kafkaconn.Extent) []compare.Extent {
+	out := make([]compare.Extent, len(extents))
+	for i, e := range extents {
+		out[i] = compare.Extent{
+			Topic:     e.Topic,
+			Partition: e.Partition,
+			Start:     e.Start,
+			End:       e.Stable,
+			Partial:   e.SkipsOlder(),
+			Open:      e.End > e.Stable,
+		}
+		if e.SkipsOlder() {
+			out[i].Start = 0 // the older records exist; they were only not read
+		}
+	}
+	return out
+}

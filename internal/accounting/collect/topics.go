@@ -1,0 +1,88 @@
+package collect
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/sink/kafka"
+)
+
+// Topics is the part of Kafka that is read to compare rows with records. Its first three methods are those of
+// kafkaconn.Cluster.
+type Topics interface {
+	Topics(ctx context.Context) ([]string, error)
+	Extents(ctx context.Context, topics []string, since time.Time) (_ []kafkaconn.Extent, missing []string, _ error)
+	ReadRetained(ctx context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error, expired func(kafkaconn.Extent)) error
+	// Cleanup returns a topic's cleanup policy, as far as its settings may be read.
+	Cleanup(ctx context.Context, topic string) compare.Cleanup
+}
+
+// ConnectTopics returns the configured cluster. It does not connect.
+func ConnectTopics(c *config.Config) Topics {
+	return cluster{Cluster: components.KafkaConn(c), sink: components.Kafka(c), resources: components.EventResources(c)}
+}
+
+// cluster implements Topics.
+type cluster struct {
+	kafkaconn.Cluster
+	sink      kafka.Config
+	resources []string // the names for ACLs on the event topics
+}
+
+func (c cluster) Extents(ctx context.Context, topics []string, since time.Time) ([]kafkaconn.Extent, []string, error) {
+	extents, missing, err := c.Cluster.Extents(ctx, topics, since)
+	return extents, missing, c.completeGrant(err, topics)
+}
+
+func (c cluster) ReadRetained(
+	ctx context.Context,
+	extents []kafkaconn.Extent,
+	visit func(*kafkaconn.Record) error,
+	expired func(kafkaconn.Extent),
+) error {
+	var topics []string
+	for _, e := range extents {
+		topics = append(topics, e.Topic)
+	}
+	return c.completeGrant(c.Cluster.ReadRetained(ctx, extents, visit, expired), topics)
+}
+
+// completeGrant rewrites the fix of an error that names one denied topic, so that one command grants every ACL that the
+// comparison needs on all the topics. Other errors are returned unchanged.
+func (c cluster) completeGrant(err error, topics []string) error {
+	denial := fault.As(err)
+	if denial == nil || !kafkaconn.Denied(err) {
+		return err
+	}
+	var names []string
+	for _, topic := range topics {
+		name := topic // or the prefix that covers it, if one is configured
+		for _, resource := range c.resources {
+			if resource != kafkaconn.AnyTopic && kafkaconn.Covers(resource, topic) {
+				name = resource
+			}
+		}
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	message.SetFix(denial, c.GrantFix(components.ComparisonACLs, kafkaconn.Topic, slices.Compact(names)...))
+	return denial
+}
+
+func (c cluster) Cleanup(ctx context.Context, topic string) compare.Cleanup {
+	t, _ := kafka.Inspect(ctx, c.sink, topic) // an error leaves the settings unknown
+	switch {
+	case t.Compacted:
+		return compare.Compacting
+	case t.MaxBytes == 0: // every topic has max.message.bytes, so the settings could not be read
+		return compare.CleanupUnknown
+	}
+	return compare.NotCompacting
+}

@@ -1,0 +1,133 @@
+package marking
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/maintenance"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source"
+)
+
+// database prepares the tables of the session for marking. It belongs to one goroutine.
+type database struct {
+	cfg    *Config
+	tables map[string]table // by name: the tables that have been prepared
+}
+
+func newDatabase(cfg *Config) *database { return &database{cfg: cfg, tables: map[string]table{}} }
+
+// openTable validates the assignment for a table, unless it has done so for the same definition. If the table was
+// found, the result has a SharedTable even after an error.
+func (d *database) openTable(ctx context.Context, name string) (t table, _ error) {
+	all, err := d.cfg.Session.Tables(ctx)
+	if err != nil {
+		return t, err
+	}
+	i := slices.IndexFunc(all, func(t *maintenance.SharedTable) bool { return t.Name == name })
+	if i < 0 {
+		return t, fmt.Errorf("table %s %w", name, errNoTable)
+	}
+	if prepared, ok := d.tables[name]; ok {
+		if prepared.SharedTable == all[i] {
+			return prepared, nil
+		}
+		clear(d.tables) // the others are as old
+	}
+
+	t = table{SharedTable: all[i], hasher: evidence.NewHasher(d.cfg.Mapped)}
+	t.mapped, err = d.cfg.Mapped(t.Table())
+	if err != nil {
+		return t, err
+	}
+	t.marker, err = t.Marker(ctx, d.cfg.Assignment, t.mapped)
+	if err != nil {
+		return t, assignmentError{err}
+	}
+	d.tables[name] = t
+	return t, nil
+}
+
+// table is an outbox table with the marker that applies the assignment to its rows.
+type table struct {
+	*maintenance.SharedTable
+	marker source.Marker
+	mapped []string // the published columns
+	hasher *evidence.Hasher
+}
+
+// marks is the result of table.mark.
+type marks struct {
+	source.MarkResult
+	// converted means that a row with other content was delivered with other column types than the table has, so its
+	// definition may be out of date.
+	converted bool
+	// foundMarked means that a fresh row was marked already.
+	foundMarked bool
+}
+
+// mark marks those of the rows that still have the content that was delivered. A row with other content was either
+// updated, and stays unmarked, or is a new one with an old id, and is queued when its own event has been delivered.
+func (t table) mark(ctx context.Context, rows []row) (result marks, err error) {
+	marker, ok := t.marker.(capability.CheckedMarker)
+	if !ok {
+		return result, fmt.Errorf("the rows of %s cannot be examined", t.Table())
+	}
+	ids := make([][]byte, len(rows))
+	delivered := make(map[string][]evidence.Content, len(rows))
+	for i, r := range rows {
+		ids[i] = r.id
+		delivered[string(r.id)] = append(delivered[string(r.id)], r.content)
+	}
+	unmarkedOrMissing := make(map[string]bool, len(rows))
+	accept := func(id []byte, found *source.Row) bool {
+		unmarkedOrMissing[string(id)] = true
+		now := t.hasher.Content(found)
+		if slices.ContainsFunc(delivered[string(id)], func(c evidence.Content) bool { return !c.Differs(now) }) {
+			return true
+		}
+		result.converted = result.converted || slices.ContainsFunc(delivered[string(id)], now.Converted)
+		return false
+	}
+	err = t.Do(ctx, func(ctx context.Context) (err error) {
+		result.MarkResult, err = marker.MarkIf(ctx, ids, accept)
+		return err
+	})
+	for _, id := range slices.Concat(result.Locked, result.Missing) {
+		unmarkedOrMissing[string(id)] = true
+	}
+	result.foundMarked = slices.ContainsFunc(rows, func(r row) bool { return r.fresh && !unmarkedOrMissing[string(r.id)] })
+	return result, err
+}
+
+// contents returns the content of each candidate by its Key, unless the row has changed since it was listed.
+func (t table) contents(ctx context.Context, candidates []source.Candidate) (map[string]evidence.Content, error) {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	contents := make(map[string]evidence.Content, len(candidates))
+	err := t.ReadRows(ctx, candidates, t.mapped, func(i int, found *source.Row) error {
+		contents[candidates[i].Key] = t.hasher.Content(found)
+		return nil
+	})
+	return contents, err
+}
+
+var errNoTable = errors.New("was not found")
+
+// assignmentError wraps an error of MaintainedTable.Marker, which validates the assignment for a table.
+type assignmentError struct{ error }
+
+func (e assignmentError) Unwrap() error { return e.error }
+
+// isInvalidAssignment reports whether err is about the assignment itself, rather than a privilege or the server.
+func isInvalidAssignment(err error) bool {
+	if _, ok := errors.AsType[assignmentError](err); !ok {
+		return false
+	}
+	f := fault.As(err)
+	return f != nil && f.Exit == fault.ExitConfig && f.Code != fault.CodeGrantMissing
+}

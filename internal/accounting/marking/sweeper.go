@@ -1,0 +1,227 @@
+package marking
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/accounting/maintenance"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	pageSize = 5000
+	// rowsPerProof spreads the cost of a proof, which may wait for a whole checkpoint interval.
+	rowsPerProof = 20_000
+	// sweepInterval separates sweeps, each of which may read the whole table.
+	sweepInterval = 5 * time.Second
+
+	reasonOfDelivered evidence.Reason = ""
+)
+
+// sweeper finds the delivered rows that are not marked.
+type sweeper struct {
+	worker *Worker
+	prover Prover
+	// emit receives the rows to mark.
+	emit      func(ctx context.Context, table string, rows []row) error
+	nextSaved evidence.NextSaved // waits for a checkpoint; nil once the engine has stopped
+
+	changed map[string]bool // the ids of the current table's rows that have changed since they were listed
+}
+
+// run sweeps on request until ctx ends.
+func (s *sweeper) run(ctx context.Context) {
+	failures := failureLog{worker: s.worker}
+	maintenance.Repeat(ctx, maintenance.Job{
+		Session:   s.worker.cfg.Session,
+		Pass:      s.sweepWhenDue,
+		Succeeded: failures.reset,
+		Failed: func(err error) {
+			failures.report("sweep", "cannot search for delivered rows that are not marked", connectFix, err)
+		},
+	})
+}
+
+// sweepWhenDue waits for a request and sweeps. It returns the earliest time for the next sweep.
+func (s *sweeper) sweepWhenDue(ctx context.Context) (next time.Time, _ error) {
+	queue := s.worker.queue
+	for {
+		select {
+		case <-queue.sweepDue:
+		case <-ctx.Done():
+			return next, ctx.Err()
+		}
+		if queue.startSweep() {
+			err := s.sweep(ctx)
+			queue.endSweep(err == nil)
+			return time.Now().Add(sweepInterval), err
+		}
+	}
+}
+
+// sweep emits the delivered, unmarked rows of every table. One table's failure does not keep it from the others.
+func (s *sweeper) sweep(ctx context.Context) error {
+	db := newDatabase(&s.worker.cfg)
+	s.worker.cfg.Session.Expire() // an earlier definition could make rows look updated
+	opening, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	tables, err := s.worker.cfg.Session.Tables(opening)
+	for _, t := range tables {
+		err = errors.Join(err, s.sweepTable(ctx, db, t.Name))
+	}
+	return err
+}
+
+// sweepTable lists a table's unmarked rows, and emits the delivered ones after every rowsPerProof.
+func (s *sweeper) sweepTable(ctx context.Context, db *database, name string) error {
+	counts := map[evidence.Reason]int{}
+	s.changed = map[string]bool{}
+	var rows []source.Candidate
+	var page source.CandidatePage
+	for !page.Done {
+		var err error
+		page, err = listUnmarked(ctx, db, name, page.Next)
+		if err != nil {
+			return err
+		}
+		rows = append(rows, page.Rows...)
+		if len(rows) >= rowsPerProof || (page.Done && len(rows) > 0) {
+			if err := s.emitDelivered(ctx, db, name, rows, counts); err != nil {
+				return err
+			}
+			rows = rows[:0]
+		}
+	}
+
+	// A pending row is one that the checkpoint has not passed yet. The queue may already have dropped its id, and then
+	// only another sweep finds it.
+	engineRuns := s.nextSaved != nil
+	if counts[evidence.ReasonPending] > 0 && engineRuns {
+		s.worker.queue.requestSweep()
+	}
+	delivered := counts[reasonOfDelivered]
+	delete(counts, reasonOfDelivered)
+	if delivered > 0 || len(counts) > 0 {
+		s.worker.cfg.Log.Info("checked the unmarked rows",
+			zap.String("table", name), zap.Int("delivered", delivered), zap.Any("not_delivered", counts))
+	}
+	return s.revisitChanged(ctx, db, name)
+}
+
+// revisitChanged requests another sweep if a row in s.changed is still unmarked. Usually none is, because the change
+// was the updater's own mark. Under steady writes every sweep meets such rows, so they must not cause the next.
+func (s *sweeper) revisitChanged(ctx context.Context, db *database, name string) (err error) {
+	var page source.CandidatePage
+	for len(s.changed) > 0 && !page.Done {
+		page, err = listUnmarked(ctx, db, name, page.Next)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(page.Rows, func(row source.Candidate) bool { return s.changed[string(row.ID)] }) {
+			s.worker.queue.requestSweep()
+			break
+		}
+	}
+	return nil
+}
+
+func listUnmarked(ctx context.Context, db *database, name, after string) (source.CandidatePage, error) {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	t, err := db.openTable(ctx, name)
+	if err != nil {
+		return source.CandidatePage{}, err
+	}
+	return t.Candidates(ctx, source.CandidateQuery{Unmarked: t.marker, After: after, Limit: pageSize})
+}
+
+// emitDelivered emits those of the listed rows that are proven delivered. It adds every row to counts, under the reason
+// of its verdict.
+func (s *sweeper) emitDelivered(ctx context.Context, db *database, table string, rows []source.Candidate, counts map[evidence.Reason]int) error {
+	t, err := db.openTable(ctx, table)
+	if err != nil {
+		return err
+	}
+	proof, err := s.prove(ctx, evidence.Candidates{Table: t, Rows: rows})
+	if err != nil {
+		return err
+	}
+	if err := proof.CheckMapping(t.Table()); err != nil {
+		return err
+	}
+
+	var delivered []source.Candidate
+	for _, row := range rows {
+		if verdict := proof.VerdictFor(t.Table(), &row); verdict.Status != evidence.Delivered {
+			counts[verdict.Reason]++
+		} else if row.ID != nil {
+			delivered = append(delivered, row)
+		}
+	}
+	toMark, err := s.screen(ctx, t, proof, delivered, counts)
+	if err != nil {
+		return err
+	}
+	return s.emit(ctx, table, toMark)
+}
+
+// screen returns those of the delivered rows that Kafka has as they are now, and adds all to counts.
+func (s *sweeper) screen(
+	ctx context.Context,
+	t table,
+	proof *evidence.Proof,
+	delivered []source.Candidate,
+	counts map[evidence.Reason]int,
+) (rows []row, _ error) {
+	// The contents are read first, so that a row which changes during the comparison is not marked.
+	contents, err := t.contents(ctx, delivered)
+	if err != nil {
+		return nil, err
+	}
+	objections, err := s.worker.cfg.Screen.Objections(ctx, proof, t.SharedTable, delivered)
+	for i, objection := range objections {
+		candidate := &delivered[i]
+		if objection.Reason != "" {
+			counts[objection.Reason]++
+		} else if content, unchanged := contents[candidate.Key]; unchanged {
+			counts[reasonOfDelivered]++
+			rows = append(rows, row{id: candidate.ID, content: content})
+		} else {
+			s.changed[string(candidate.ID)] = true
+		}
+	}
+	return rows, err
+}
+
+// prove returns a proof that covers the rows' table. While the table is being added or its snapshot is unfinished, no
+// checkpoint does, so prove waits for later ones.
+func (s *sweeper) prove(ctx context.Context, listed evidence.Candidates) (*evidence.Proof, error) {
+	table := listed.Table.Table().String()
+	backoff := maintenance.NewBackoff()
+	for {
+		proof, err := s.prover.Prove(ctx, listed)
+		if err != nil {
+			return nil, err
+		}
+		if proof.Covers(table) {
+			return proof, nil
+		}
+
+		// Waiting is useless if the engine has stopped. It may be endless for a tenant, because adding one can need an
+		// operator.
+		if s.nextSaved == nil || s.worker.cfg.isTenant(table) {
+			return nil, fmt.Errorf("%s: %s", table, proof.Obstacle(table))
+		}
+		_, nextErr := s.nextSaved(ctx, proof.Checkpoint)
+		waitErr := backoff.Wait(ctx)
+		if err := errors.Join(nextErr, waitErr); err != nil {
+			return nil, err
+		}
+	}
+}

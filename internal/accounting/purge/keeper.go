@@ -1,0 +1,209 @@
+package purge
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/outboxd/outboxd/internal/accounting/maintenance"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source"
+)
+
+// LossStore holds the loss note, as a capability.Store does.
+type LossStore interface {
+	LoadLossNote(ctx context.Context) (string, error)
+	SaveLossNote(ctx context.Context, text string) error
+}
+
+// keeper decides about the delivered rows that have no record. It owns the loss note.
+//
+// Say that rows are purged after a week, that Kafka keeps records for three days, and that a topic is recreated. The next
+// pass finds its oldest rows missing. The youngest are missing too, but by their turn they will look expired. So the
+// first missing row makes the keeper look at all rows, and remember the missing ones before anything else is deleted.
+//
+// While every row has its record, it does not even load the note.
+type keeper struct {
+	connector Connector
+	dryRun    bool            // the note is changed only in memory
+	tables    func() []*table // all that are being purged
+
+	losses evidence.Losses
+	loaded bool
+}
+
+// load reads the note again, because another process may have changed it.
+func (k *keeper) load(ctx context.Context) error {
+	if k.loaded && k.dryRun {
+		return nil
+	}
+	text, err := k.connector.Losses.LoadLossNote(ctx)
+	if err != nil {
+		return err
+	}
+	latest, err := evidence.ParseLosses(text)
+	if err != nil {
+		return err
+	}
+	k.losses.Replace(latest)
+	k.loaded = true
+	return nil
+}
+
+// update applies a change to the latest note, and saves the result if change reports one.
+func (k *keeper) update(ctx context.Context, change func() bool) error {
+	if err := k.load(ctx); err != nil {
+		return err
+	}
+	if !change() || k.dryRun {
+		return nil
+	}
+	return k.connector.Losses.SaveLossNote(ctx, k.losses.Encode())
+}
+
+// objector implements maintenance.Objector for purging.
+type objector struct {
+	proof  Proof
+	losses *evidence.Losses
+}
+
+func (o objector) IgnoresAbsence(t *source.Table, row *source.Candidate, topic string) bool {
+	return o.proof.PurgingIgnoresAbsence(o.losses, t, row, topic)
+}
+
+func (o objector) ObjectionTo(t *source.Table, row *source.Candidate, seen evidence.Sighting) evidence.Objection {
+	return o.proof.ObjectionToPurging(o.losses, t, row, seen)
+}
+
+// objections returns the objection to deleting each of a table's delivered rows. Whatever must outlast those rows or
+// their records is in the note by then.
+func (k *keeper) objections(ctx context.Context, screen maintenance.Screen, proof Proof, t *table, rows []source.Candidate) ([]evidence.Objection, error) {
+	rules := objector{proof, &k.losses}
+	isCurrent := len(rows) > 0 && !k.losses.IsEmpty() // it decides how far to search
+	if isCurrent {
+		if err := k.load(ctx); err != nil {
+			return nil, err
+		}
+	}
+	seen, err := t.look(ctx, screen, rules.IgnoresAbsence, rows)
+	if err != nil {
+		return nil, err
+	}
+	if proof.HasOtherSettings(t.Table()) {
+		if err := requireSameResult(proof, t, seen); err != nil {
+			return nil, err
+		}
+	}
+
+	lacksRecord := func(s evidence.Sighting) bool { return s.Record != evidence.Present && s.Record != evidence.Differs }
+	if !isCurrent && slices.ContainsFunc(seen, lacksRecord) {
+		if err := k.load(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err := k.noteCopies(ctx, proof, t, rows, seen); err != nil {
+		return nil, err
+	}
+	objections := screen.Object(rules, t.Table(), rows, seen)
+	if !slices.ContainsFunc(objections, isLost) {
+		return objections, nil
+	}
+
+	if err := k.survey(ctx); err != nil {
+		return nil, fmt.Errorf("look for other missing rows: %w", err)
+	}
+	var overlooked evidence.Incidents // as when the topic has changed during the survey
+	for i, o := range screen.Object(rules, t.Table(), rows, seen) {
+		if o.Lost {
+			overlooked.Add(t.name, seen[i].Location.Topic, &rows[i])
+		}
+	}
+	if err := k.remember(ctx, &overlooked); err != nil {
+		return nil, err
+	}
+	return screen.Object(rules, t.Table(), rows, seen), nil
+}
+
+func isLost(o evidence.Objection) bool { return o.Lost }
+
+// noteCopies saves how far the topics reach that were copied from an earlier place.
+func (k *keeper) noteCopies(ctx context.Context, proof Proof, t *table, rows []source.Candidate, seen []evidence.Sighting) error {
+	var copied []int
+	for i := range rows {
+		if !seen[i].Location.Committed.IsZero() && proof.WentElsewhere(t.Table(), &rows[i]) {
+			copied = append(copied, i)
+		}
+	}
+	if len(copied) == 0 {
+		return nil
+	}
+	return k.update(ctx, func() (changed bool) {
+		for _, i := range copied {
+			changed = proof.NoteCopy(&k.losses, t.Table(), &rows[i], seen[i]) || changed
+		}
+		return changed
+	})
+}
+
+func (k *keeper) remember(ctx context.Context, found *evidence.Incidents) error {
+	if found.IsEmpty() {
+		return nil
+	}
+	return k.update(ctx, func() bool {
+		k.losses.Add(found)
+		return true
+	})
+}
+
+// survey compares the rows of every age with Kafka, and remembers those that are missing.
+func (k *keeper) survey(ctx context.Context) error {
+	var found evidence.Incidents
+	for _, t := range k.tables() {
+		for page := (source.CandidatePage{}); !page.Done; {
+			var err error
+			page, _, err = readPaced(ctx, t, source.CandidateQuery{After: page.Next}, workerWindow)
+			if err != nil {
+				return err
+			}
+			if err := k.surveyRows(ctx, t, page.Rows, &found); err != nil {
+				return err
+			}
+		}
+	}
+	return k.remember(ctx, &found)
+}
+
+// surveyRows adds the missing ones among some rows to found.
+func (k *keeper) surveyRows(ctx context.Context, t *table, rows []source.Candidate, found *evidence.Incidents) error {
+	if len(rows) == 0 {
+		return nil
+	}
+	proof, err := k.connector.Prove(ctx, evidence.Candidates{Table: t, Rows: rows})
+	if err != nil || proof.HasOtherSettings(t.Table()) {
+		return err
+	}
+	rows = slices.DeleteFunc(rows, func(row source.Candidate) bool {
+		reason := reasonToKeep(proof.VerdictFor(t.Table(), &row), &row)
+		return reason != "" && reason != Unverified // not even a Boundary lets it go
+	})
+
+	// To be sure of an absence takes the whole topic. Once a topic lacks many rows, a short search has to do.
+	rules := objector{proof, &k.losses}
+	lacksMany := found.TopicsWithMany(t.name)
+	seen, err := t.look(ctx, k.connector.Screen, func(table *source.Table, row *source.Candidate, topic string) bool {
+		return lacksMany[topic] || rules.IgnoresAbsence(table, row, topic)
+	}, rows)
+	if err != nil {
+		return err
+	}
+	for i, s := range seen {
+		topic := s.Location.Topic
+		if (s.Record == evidence.NotSearched && lacksMany[topic]) || (s.Record == evidence.Overdue && found.Has(t.name, topic)) {
+			s.Record = evidence.Absent
+		}
+		if rules.ObjectionTo(t.Table(), &rows[i], s).Lost {
+			found.Add(t.name, topic, &rows[i])
+		}
+	}
+	return nil
+}

@@ -1,0 +1,169 @@
+package purge
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/maintenance"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source"
+)
+
+// table is an outbox table that can be purged. Its statements are repeated after a lock timeout.
+type table struct {
+	source.MaintainedTable
+	name    string
+	deleter source.Deleter
+	waiver  Boundary        // would include the rows that were kept for a waivable objection
+	keptFor map[string]bool // as in evidence.Objection
+}
+
+func newTable(m source.MaintainedTable) *table {
+	return &table{MaintainedTable: m, name: m.Table().String(), keptFor: map[string]bool{}}
+}
+
+// prepareTable checks that the rows of m can be deleted, and listed by age. archive may be "".
+func prepareTable(ctx context.Context, m source.MaintainedTable, age time.Duration, archive string) (*table, error) {
+	t := newTable(m)
+	err := t.retryLocks(ctx, func() (err error) {
+		t.deleter, err = m.Deleter(ctx, archive)
+		if err != nil {
+			return err
+		}
+		_, err = m.Candidates(ctx, source.CandidateQuery{OlderThan: age, StopAtYoung: true, Limit: 1})
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return t, nil
+}
+
+func (t *table) Candidates(ctx context.Context, query source.CandidateQuery) (page source.CandidatePage, err error) {
+	err = t.retryLocks(ctx, func() (err error) {
+		page, err = t.MaintainedTable.Candidates(ctx, query)
+		return err
+	})
+	return page, err
+}
+
+// ReadRange implements capability.RangeReader.
+func (t *table) ReadRange(ctx context.Context, r capability.ColumnRange, limit int) (rows []source.Candidate, ok bool, err error) {
+	reader, ok := t.MaintainedTable.(capability.RangeReader)
+	if !ok {
+		return nil, false, nil
+	}
+	err = t.retryLocks(ctx, func() (err error) {
+		rows, ok, err = reader.ReadRange(ctx, r, limit)
+		return err
+	})
+	return rows, ok, err
+}
+
+// readWindow lists candidates page by page, and returns them as one page. Before each page but the first, goOn receives
+// the number of rows so far. It may change the query.
+func (t *table) readWindow(ctx context.Context, query *source.CandidateQuery, goOn func(rows int) bool) (window source.CandidatePage, _ error) {
+	for {
+		page, err := t.Candidates(ctx, *query)
+		if err != nil {
+			return window, err
+		}
+		// The window takes Done and Next from the last page, and has the rows of all pages.
+		page.Rows = append(window.Rows, page.Rows...)
+		window = page
+		if window.Done || !goOn(len(window.Rows)) {
+			return window, nil
+		}
+		query.After = page.Next
+	}
+}
+
+// look returns what Kafka shows about some rows.
+func (t *table) look(ctx context.Context, screen maintenance.Screen, optional maintenance.IgnoresAbsence, rows []source.Candidate) (seen []evidence.Sighting, err error) {
+	err = t.retryLocks(ctx, func() (err error) {
+		seen, err = screen.Look(ctx, optional, t.MaintainedTable, rows)
+		return err
+	})
+	return seen, err
+}
+
+// sift returns the rows to which there is no objection, or one that the boundary waives. It counts the others in kept,
+// and notes in t what would let them go. It overwrites rows.
+func (t *table) sift(rows []source.Candidate, objections []evidence.Objection, boundary Boundary, kept Counts) []source.Candidate {
+	passed := rows[:0]
+	for i, objection := range objections {
+		if objection.Reason == "" || (objection.Waivable && boundary.includes(&rows[i])) {
+			passed = append(passed, rows[i])
+			continue
+		}
+		kept[Reason(objection.Reason)]++
+		if objection.Waivable {
+			t.waiver.widen(&rows[i])
+		}
+		if objection.KeptFor != "" {
+			t.keptFor[objection.KeptFor] = true
+		}
+	}
+	return passed
+}
+
+// requireSameResult refuses a purge with other settings than the connector's, unless they make no difference to these
+// rows. A record in the connector's earlier topic, or an expired one in a mistaken topic, shows nothing.
+func requireSameResult(proof Proof, t *table, seen []evidence.Sighting) error {
+	otherPlace := proof.HasOtherPlace(t.Table())
+	isOutdated := otherPlace && proof.HadSettings(t.Table())
+	for _, s := range seen {
+		switch {
+		case s.Location.Topic == "": // Kafka was not read
+		case s.Record == evidence.Present && !isOutdated:
+		case otherPlace || s.Record == evidence.Differs || s.Record == evidence.Absent || s.Record == evidence.NoTopic:
+			return otherSettings(t)
+		}
+	}
+	return nil
+}
+
+func otherSettings(t *table) error {
+	return message.Config(fault.CodeConfig, nil, "the rows of "+t.name+" cannot be compared with their records, because "+evidence.OtherSettings,
+		noRisk, advice.Do("%s", evidence.OtherSettingsFix))
+}
+
+// deleteRows deletes rows in one transaction, and counts those that stay in kept.
+func (t *table) deleteRows(ctx context.Context, rows []source.Candidate, kept Counts) (deleted int, err error) {
+	err = t.retryLocks(ctx, func() (err error) {
+		deleted, err = t.deleter.Delete(ctx, rows)
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+	if deleted < len(rows) {
+		kept[Locked] += int64(len(rows) - deleted)
+	}
+	return deleted, nil
+}
+
+// retryLocks repeats a statement after a lock timeout. The pause lets the statements that queued behind it run.
+func (t *table) retryLocks(ctx context.Context, statement func() error) error {
+	for attempt := 1; ; attempt++ {
+		err := statement()
+		if !errors.Is(err, source.ErrLockTimeout) {
+			return err
+		}
+		if attempt == lockAttempts {
+			return message.Failure(fault.CodeNotReached, err,
+				fmt.Sprintf("another session holds a lock on %s, and purging gave way %d times", t.name, lockAttempts),
+				noRisk, advice.Do("Purging can continue when that session's transaction has ended."))
+		}
+		if err := retry.Sleep(ctx, lockPause); err != nil {
+			return err
+		}
+	}
+}

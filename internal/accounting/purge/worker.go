@@ -1,0 +1,439 @@
+package purge
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/accounting/maintenance"
+	"github.com/outboxd/outboxd/internal/accounting/spill"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	// The windows of a pass share a budget of about workerWindow rows. Once that is used up, each further table still
+	// gets one page. A window also ends after windowTime, so that one long scan does not hold up the others.
+	workerWindow = 50_000
+	windowTime   = time.Second
+	// announceInterval is how often the worker records that it is deleting rows; see Connector.Announce.
+	announceInterval = time.Minute
+	// quickSearch is how long a pass may compare rows with their records without having to rest for it.
+	quickSearch = time.Second
+	// manyKept is how many rows of a window may stay although it counts as purged.
+	manyKept = 100
+)
+
+// Hooks receive a Worker's measurements. All must be set.
+type Hooks struct {
+	Purged    func(table string, rows int)
+	Kept      func(table string, rows Counts) // after each complete scan of a table
+	Failed    func()
+	Succeeded func()
+}
+
+// Worker purges continuously inside the running instance. It works in passes, each over one window of every table that
+// is due. It shares no connection, lock or queue with the pipeline, and it only reads the checkpoints that the engine
+// has saved. It uses its Session instead of Connector.Open.
+type Worker struct {
+	// IsTenant may be nil. A tenant that cannot be prepared for purging does not hold up the other tables.
+	IsTenant func(table string) bool
+	// NotePurged is evidence.Recorder.NotePurged. It may be nil.
+	NotePurged func(table *source.Table, after, before *source.Candidate)
+
+	connector Connector
+	age       time.Duration
+	hooks     Hooks
+	log       *zap.Logger
+
+	session     *maintenance.Session
+	described   []*maintenance.SharedTable // what the session has last returned
+	tables      []*workerTable             // those of them that can be purged
+	schedules   map[string]*schedule       // by table; they outlive its definition
+	keeper      *keeper
+	announcedAt time.Time
+	keptUpTo    map[string]*source.Candidate // by table; see notePurged
+	warned      map[string]bool              // by table and message, or by the name or a key of an offer
+}
+
+// NewWorker returns a Worker that purges the rows older than age. It does not connect.
+func NewWorker(c Connector, session *maintenance.Session, age time.Duration, hooks Hooks, log *zap.Logger) *Worker {
+	w := &Worker{connector: c, session: session, age: age, hooks: hooks, log: log, warned: map[string]bool{}}
+	w.keeper = &keeper{connector: c, tables: w.purgeable}
+	return w
+}
+
+func (w *Worker) purgeable() (tables []*table) {
+	for _, t := range w.tables {
+		tables = append(tables, t.table)
+	}
+	return tables
+}
+
+// Run purges until ctx ends. It retries after every error. It may be called again after it has returned.
+func (w *Worker) Run(ctx context.Context) {
+	w.described, w.tables = nil, nil
+	w.schedules = map[string]*schedule{}
+	w.keptUpTo = map[string]*source.Candidate{}
+	w.announcedAt = time.Time{}
+	lastCause := "" // the cause that was last logged
+	maintenance.Repeat(ctx, maintenance.Job{
+		Session: w.session,
+		Pass:    w.pass,
+		Succeeded: func() {
+			w.hooks.Succeeded()
+			if lastCause != "" {
+				w.log.Info("purging works again")
+			}
+			lastCause = ""
+		},
+		Failed: func(err error) { lastCause = w.reportFailure(err, lastCause) },
+	})
+}
+
+// workerTable is a table with what only a Worker needs to know.
+type workerTable struct {
+	*table
+	shared        *maintenance.SharedTable
+	keyFollowsAge bool // see capability.IndexAdvisor
+}
+
+// window is the part of a scan that one pass handles.
+type window struct {
+	source.CandidatePage
+	table *table
+	scan  *scan
+	began time.Time
+	cost  time.Duration // of listing it
+	// inAgeOrder means that the rows with lower keys in the tally are older, apart from a few.
+	inAgeOrder bool
+}
+
+// pass handles one window of each table that is due, with one proof for all. It returns when the next pass is due.
+func (w *Worker) pass(ctx context.Context) (next time.Time, err error) {
+	windows, rows, err := w.list(ctx)
+	if err != nil {
+		return next, err
+	}
+
+	var proof Proof
+	if rows > 0 {
+		listed := make([]evidence.Candidates, len(windows))
+		for i, win := range windows {
+			listed[i] = evidence.Candidates{Table: win.table, Rows: win.Rows}
+		}
+		proof, err = w.connector.Prove(ctx, listed...) // waits for as long as the connector is paused or lagging
+		if err != nil {
+			return next, err
+		}
+	}
+
+	caughtUp := !slices.ContainsFunc(windows, func(win window) bool { return !win.Done })
+	var searchTime time.Duration
+	for _, window := range windows {
+		began := time.Now()
+		deletable, kept, err := w.deletable(ctx, window, proof)
+		if err != nil {
+			return next, err
+		}
+		searchTime += time.Since(began)
+		if err := w.purge(ctx, window, deletable, kept); err != nil {
+			return next, err
+		}
+	}
+
+	// A proof may have to count the rows of a whole table, and a comparison may have to read whole topics. To spare the
+	// servers, rest for a multiple of that time.
+	var rest time.Duration
+	if proof != nil {
+		rest = shortRestFactor * proof.CountTime()
+	}
+	if caughtUp {
+		rest = max(rest, shortRestFactor*(searchTime-quickSearch))
+	}
+	return w.nextPass(rest), nil
+}
+
+// nextPass returns when the next pass is due, which is no sooner than after rest.
+func (w *Worker) nextPass(rest time.Duration) time.Time {
+	next := time.Now().Add(maxTailInterval)
+	for _, t := range w.tables {
+		if due := w.schedules[t.name].earliest().due; due.Before(next) {
+			next = due
+		}
+	}
+	if rested := time.Now().Add(rest); rested.After(next) {
+		next = rested
+	}
+	return next
+}
+
+// list reads a window of each table that is due, and returns their total number of rows.
+func (w *Worker) list(ctx context.Context) (windows []window, rows int, err error) {
+	if err := w.prepareTables(ctx); err != nil {
+		return nil, 0, err
+	}
+	for _, t := range w.tables {
+		s := w.schedules[t.name].earliest()
+		began := time.Now()
+		if s.due.After(began) {
+			continue
+		}
+		if err := w.reviewSkip(ctx, s); err != nil {
+			return nil, 0, err
+		}
+		// Only a scan that stops at the first young row goes along an index on the creation time.
+		q := source.CandidateQuery{OlderThan: w.age, StopAtYoung: s.isTail || !t.keyFollowsAge, After: s.after}
+		page, cost, err := readPaced(ctx, t.table, q, workerWindow-rows)
+		if err != nil {
+			if t.shared.IsOpen() && !errors.Is(err, source.ErrLockTimeout) {
+				w.schedules[t.name].fail()
+			}
+			return nil, 0, err
+		}
+		windows = append(windows, window{CandidatePage: page, table: t.table, scan: s, began: began, cost: cost, inAgeOrder: t.keyFollowsAge || !hasIntegerIDs(page)})
+		rows += len(page.Rows)
+	}
+	return windows, rows, nil
+}
+
+// hasIntegerIDs reports whether the tally counts some rows by their ids, rather than their creation times.
+func hasIntegerIDs(page source.CandidatePage) bool {
+	return len(page.Rows) > 0 && compare.NumberOf(page.Rows[0].ID) != compare.NoNumber
+}
+
+// reviewSkip makes a sweep that is about to begin skip the rows that wait for an operator, unless one has acted since.
+func (w *Worker) reviewSkip(ctx context.Context, s *scan) error {
+	if s.after != "" || s.skip.to == "" {
+		return nil
+	}
+	if err := w.keeper.load(ctx); err != nil {
+		return err
+	}
+	s.begin(w.keeper.losses.Decisions())
+	return nil
+}
+
+// deletable returns the rows of a window that may be deleted, and counts the others. proof may be nil if the window is
+// empty.
+func (w *Worker) deletable(ctx context.Context, win window, proof Proof) (rows []source.Candidate, _ Counts, _ error) {
+	t := win.table
+	kept := Counts{}
+	if len(win.Rows) == 0 {
+		return nil, kept, nil
+	}
+	if err := proof.CheckMapping(t.Table()); err != nil {
+		return nil, nil, err
+	}
+	for _, row := range win.Rows {
+		if reason := reasonToKeep(proof.VerdictFor(t.Table(), &row), &row); reason != "" {
+			kept[reason]++
+		} else {
+			rows = append(rows, row)
+		}
+	}
+	// The session's definition of the table may be minutes old. If the payload's type has changed since, rows look updated.
+	var updated [][]byte
+	screen := w.connector.Screen
+	screen.Remember = func(_ string, ids [][]byte) { updated = ids }
+	objections, err := w.keeper.objections(ctx, screen, proof, t, rows)
+	if err != nil {
+		return nil, nil, err
+	}
+	rows = t.sift(rows, objections, Boundary{}, kept)
+	if len(updated) > 0 && w.connector.Screen.Remember != nil {
+		if err := w.requireCurrent(ctx, t); err != nil {
+			return nil, nil, err
+		}
+		w.connector.Screen.Remember(t.name, updated)
+	}
+	if len(kept) > 0 {
+		w.warn(t, kept, proof)
+	}
+	return rows, kept, nil
+}
+
+// requireCurrent fails unless the table still has the same columns.
+func (w *Worker) requireCurrent(ctx context.Context, t *table) error {
+	w.session.Expire()
+	tables, err := w.session.Tables(ctx)
+	if err != nil {
+		return err
+	}
+	for _, current := range tables {
+		if current.Name == t.name && slices.Equal(current.Table().Columns, t.Table().Columns) {
+			return nil
+		}
+	}
+	return errors.New("the table's definition has changed")
+}
+
+// purge deletes rows of a window and advances its scan. kept counts the window's other rows.
+func (w *Worker) purge(ctx context.Context, win window, rows []source.Candidate, kept Counts) error {
+	t := win.table
+	if len(rows) > 0 {
+		if err := w.announceIfDue(ctx); err != nil {
+			return err
+		}
+	}
+
+	for batch := range slices.Chunk(rows, DefaultBatchSize) {
+		deleted, err := t.deleteRows(ctx, batch, kept)
+		if err != nil {
+			return err
+		}
+		w.hooks.Purged(t.name, deleted)
+		_ = retry.Sleep(ctx, statementPause) // the next batch reports a cancellation
+	}
+
+	w.notePurged(win, rows, kept)
+	win.scan.noteWaiting(win, kept, w.keeper.losses.Decisions)
+	if total := w.schedules[t.name].advance(win, kept); total != nil {
+		w.hooks.Kept(t.name, total)
+		w.log.Debug("scanned the old rows", zap.String("table", t.name), zap.Int64("kept", total.Total()))
+	}
+	return nil
+}
+
+// notePurged reports how far the tail has come, which has just deleted rows. If many rows stay, or one that was never
+// read, it reports only what follows them, because the tally must go on accounting for those.
+func (w *Worker) notePurged(win window, deleted []source.Candidate, kept Counts) {
+	if !win.scan.isTail || len(win.Rows) == 0 || w.NotePurged == nil {
+		return
+	}
+	name := win.table.name
+	if kept[Reason(evidence.ReasonNeverRead)] > 0 || kept.Total() > manyKept {
+		last := len(win.Rows) - 1
+		for i := len(deleted) - 1; last > 0 && i >= 0 && deleted[i].Key == win.Rows[last].Key; i-- {
+			last--
+		}
+		w.keptUpTo[name] = new(win.Rows[last])
+	}
+	if len(deleted) > 0 && win.inAgeOrder {
+		w.NotePurged(win.table.Table(), w.keptUpTo[name], &deleted[len(deleted)-1])
+	}
+}
+
+// announceIfDue records that outboxd is deleting rows, at most once per announceInterval. Without that record, a
+// recovery would conclude from the missing rows that the application deletes them.
+func (w *Worker) announceIfDue(ctx context.Context) error {
+	if time.Since(w.announcedAt) < announceInterval {
+		return nil
+	}
+	// Without a cutoff, a recovery reads the age of the purged rows from OUTBOXD_PURGE_AFTER.
+	if err := w.connector.Announce(ctx, time.Time{}); err != nil {
+		return err
+	}
+	w.announcedAt = time.Now()
+	return nil
+}
+
+// prepareTables sets w.tables, unless the session has the same definitions as before.
+func (w *Worker) prepareTables(ctx context.Context) error {
+	described, err := w.session.Tables(ctx)
+	if err != nil || slices.Equal(described, w.described) {
+		return err
+	}
+
+	var tables []*workerTable
+	cause := "" // of the failure that was last logged
+	for _, m := range described {
+		t, err := prepareTable(ctx, m, w.age, "")
+		if fault.As(err) != nil && w.isTenant(m.Name) { // it is tried again with the next definitions
+			cause = w.reportFailure(err, cause)
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if w.schedules[t.name] == nil {
+			w.schedules[t.name] = newSchedule(w.age)
+		}
+		advisor, ok := m.MaintainedTable.(capability.IndexAdvisor)
+		tables = append(tables, &workerTable{table: t, shared: m, keyFollowsAge: ok && advisor.KeyFollowsAge()})
+	}
+	w.described = described
+	w.tables = tables
+	return nil
+}
+
+func (w *Worker) isTenant(table string) bool { return w.IsTenant != nil && w.IsTenant(table) }
+
+// reportFailure counts err, logs it unless its cause is the previous one, and returns its cause.
+func (w *Worker) reportFailure(err error, previous string) (cause string) {
+	w.hooks.Failed()
+	cause = fault.CodeUnexpected
+	fix := advice.Do("If the database or a broker is unreachable, purging continues when it is back.")
+	if f := fault.As(spill.Explain(err, "")); f != nil {
+		cause = f.Code
+		fix = message.Fix(f)
+	}
+	if cause != previous {
+		w.log.Error("cannot purge delivered rows; they are kept, and publishing is not affected",
+			zap.Error(err), zap.Stringer("fix", fix))
+	}
+	return cause
+}
+
+// warn logs, once for each table, the reasons to keep rows that need an operator.
+func (w *Worker) warn(t *table, kept Counts, proof Proof) {
+	table := t.name
+	once := func(text string, field zap.Field) {
+		if key := table + text; !w.warned[key] {
+			w.warned[key] = true
+			w.log.Warn(text, zap.String("table", table), field)
+		}
+	}
+	if obstacle := proof.Obstacle(table); obstacle != "" {
+		once("no row can be purged", zap.String("reason", obstacle))
+	}
+	var waiver advice.Advice
+	if command := w.connector.waiverCommand(t, w.age); command != "" {
+		waiver = advice.Run(WaiverText, command)
+	}
+	hasOffers := len(t.keptFor) > 0
+	w.warnOfOffers(t, proof)
+	for _, reason := range []Reason{Reason(evidence.ReasonAltered), Missing, Unverified} {
+		if kept[reason] > 0 && (reason != Missing || !hasOffers) {
+			once("some rows are not purged, because "+keptWarnings[reason], zap.Stringer("fix", advice.Join(advice.Do("%s", KeptFixes[reason]), waiver)))
+		}
+	}
+}
+
+// warnOfOffers logs one line for each earlier place and each loss, however many tables have rows of it.
+func (w *Worker) warnOfOffers(t *table, proof Proof) {
+	defer clear(t.keptFor)
+	maps.DeleteFunc(t.keptFor, func(key string, _ bool) bool { return w.warned[key] })
+	if len(t.keptFor) == 0 {
+		return
+	}
+	maps.Copy(w.warned, t.keptFor)
+	for _, o := range evidence.OffersFor(proof.Offers(&w.keeper.losses), t.keptFor) {
+		reason := Earlier
+		if o.Missing {
+			reason = Missing
+		}
+		if !w.warned[o.Name] {
+			w.warned[o.Name] = true
+			w.log.Warn("some rows are not purged, because "+keptWarnings[reason], zap.String("table", t.name),
+				zap.Stringer("fix", evidence.Advise([]evidence.Offer{o}, " --older-than "+w.age.String())))
+		}
+	}
+}
+
+var keptWarnings = map[Reason]string{
+	Reason(evidence.ReasonAltered): "Kafka does not have them as they are now",
+	Missing:                        "Kafka has no record with their payloads",
+	Earlier:                        "they went to an earlier cluster, topic or key, and have no record here",
+	Unverified:                     "they are older than the checkpoint's ledger, or a recovery or many updates left them in doubt",
+}

@@ -1,0 +1,210 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
+	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/accounting/verify"
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/source"
+)
+
+const day = 24 * time.Hour
+
+// quietSurroundings has no other connector, no dead letters and no earlier producer.
+type quietSurroundings struct {
+	surroundings
+	letters
+	w *accountingtest.World
+}
+
+func (quietSurroundings) checkOwner(context.Context, source.Position) error           { return nil }
+func (quietSurroundings) checkElsewhere(context.Context, checkpoint.Checkpoint) error { return nil }
+func (quietSurroundings) fence(context.Context) error                                 { return nil }
+
+func (s quietSurroundings) bypassed(ctx context.Context, at checkpoint.Checkpoint) ([]string, error) {
+	return s.w.Tables().Bypassed(ctx, at)
+}
+
+func (quietSurroundings) verify(context.Context, verify.Options) (compare.Report, error) {
+	return compare.Report{}, errors.ErrUnsupported // no test has an earlier place
+}
+
+func (s quietSurroundings) lister(string) (source.Lister, error) { return s.w, nil }
+
+func (quietSurroundings) Extend(context.Context, []checkpoint.Parked) ([]checkpoint.Parked, error) {
+	return nil, nil
+}
+
+func (quietSurroundings) Superseded(context.Context, []checkpoint.Parked, func(string, []byte)) error {
+	return nil
+}
+
+func connectorOf(w *accountingtest.World) connector {
+	quiet := quietSurroundings{w: w}
+	return connector{
+		db: w, sortKey: func(string) sortkey.Key { return w.Key }, mappings: &components.Mappings{},
+		store: w.Store, topics: w, letters: quiet, surroundings: quiet,
+		idCounters: func(_ context.Context, columns []capability.IDColumn) ([]capability.IDCounter, error) {
+			return slices.Repeat([]capability.IDCounter{{Reached: math.MaxInt64}}, len(columns)), nil // it never goes back
+		},
+		serverChanged: func(source.Position) bool { return false },
+		listFirst: func(ctx context.Context, columns func(*source.Table) (string, string, error), limit int, take func([]source.Listed) error) error {
+			return w.List(ctx, source.Listing{Columns: columns}, func(rows []source.Listed) error { return take(rows[:min(len(rows), limit)]) })
+		},
+		listSkimming: w.ListSkimming,
+		estimateRows: w.EstimateRows,
+	}
+}
+
+var errPlanned = errors.New("the plan needs no further decision")
+
+// decide runs a recovery up to its confirmation, and returns the number of rows that it would publish.
+func decide(t *testing.T, w *accountingtest.World, o Options) (rows int64, err error) {
+	t.Helper()
+	saved, err := w.Store.Load(t.Context())
+	must(t, err)
+	o.failedAt = saved.Position
+	o.Dir = t.TempDir()
+	o.Progress = func(string, int64, int64) {}
+	o.Confirm = func(r *Report) error {
+		rows = r.Rows.FromTable + r.Rows.FromLog
+		return errPlanned
+	}
+	_, err = newRecoverer(w.Config, connectorOf(w), o, zap.NewNop()).run(t.Context())
+	if errors.Is(err, errPlanned) {
+		err = nil
+	}
+	return rows, err
+}
+
+// deliverMonth delivers the ids 1 to 6, two each from 30, 2 and 0 days ago.
+func deliverMonth(w *accountingtest.World) {
+	for i, age := range []time.Duration{30 * day, 2 * day, 0} {
+		w.Age = age
+		w.Insert(2*i+1, 2*i+2)
+	}
+	w.Deliver()
+}
+
+// The gap has the rows 11 and 12.
+func TestForecastAndAutomaticRecoveryAgree(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		before func(*accountingtest.World)
+		stops  string // part of the refusal, or "" if it recovers
+	}{
+		"the rows stay":          {before: func(*accountingtest.World) {}},
+		"the records expire":     {before: (*accountingtest.World).Expire},
+		"a job deletes old rows": {before: func(w *accountingtest.World) { w.Delete(1, 2) }},
+		"a job, and expiry":      {before: func(w *accountingtest.World) { w.Delete(1, 2); w.Expire() }},
+		"all rows are deleted":   {func(w *accountingtest.World) { w.Delete(1, 2, 3, 4, 5, 6) }, "has read is gone"},
+		"a young row is deleted": {func(w *accountingtest.World) { w.Delete(5) }, "records in Kafka have no row"},
+		"nothing orders rows":    {func(w *accountingtest.World) { w.Key = sortkey.Key{} }, "cannot be put in order"},
+		"the key is untested":    {func(w *accountingtest.World) { w.Key.Basis = sortkey.TransactionStart }, "too few delivered events"},
+		"records refute the key": {refuteKey, "does not follow the commit order"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := accountingtest.NewWorld(t)
+			deliverMonth(w)
+			c.before(w)
+			forecast, err := predict(t.Context(), w.Config, connectorOf(w), ForecastOptions{ScanBytes: 1 << 30, DryRunTime: time.Hour})
+			must(t, err)
+			predicted := strings.Join(obstacles(forecast.Obstacles).texts(), "; ")
+			if c.stops == "" {
+				expect.Equal(t, "forecast", predicted, "")
+			} else if !strings.Contains(predicted, c.stops) {
+				t.Errorf("the forecast is %q, want it to contain %q", predicted, c.stops)
+			}
+
+			w.Insert(11, 12)
+			w.LoseLog()
+			rows, err := decide(t, w, Options{automatic: true})
+			if c.stops == "" {
+				must(t, err)
+				expect.Equal(t, "published rows", rows, 2)
+			} else if !strings.Contains(fmt.Sprint(err), c.stops) {
+				t.Errorf("the recovery's error is %v, want %q", err, c.stops)
+			}
+		})
+	}
+}
+
+// refuteKey delivers id 8 before id 7.
+func refuteKey(w *accountingtest.World) {
+	w.Key.Basis = sortkey.AssignedID
+	w.Insert(8, 7)
+	w.Deliver()
+}
+
+func TestOneRefusalNamesEveryFlag(t *testing.T) {
+	t.Parallel()
+	w := accountingtest.NewWorld(t)
+	deliverMonth(w)
+	refuteKey(w)
+	w.Delete(6)
+	w.Insert(11, 12)
+	w.LoseLog()
+	_, err := decide(t, w, Options{})
+	refusal := fault.As(err)
+	if refusal == nil {
+		t.Fatalf("error = %v, want a fault", err)
+	}
+	if want := "`outboxd recover --accept-gap '" + acceptedLoss + "' --allow-reorder "; !strings.Contains(refusal.Fix, want) {
+		t.Fatalf("%s: %q does not suggest %s", refusal.Found, refusal.Fix, want)
+	}
+	rows, err := decide(t, w, Options{Choices: Choices{AcceptGapReason: acceptedLoss, AllowReorder: true}})
+	must(t, err)
+	expect.Equal(t, "rows that the suggested command publishes", rows, 2)
+}
+
+func TestValidPositionIsRecoveredOnlyIfRowsBypassedTheLog(t *testing.T) {
+	t.Parallel()
+	w := accountingtest.NewWorld(t)
+	deliverMonth(w)
+	for want := range int64(2) {
+		rows, err := decide(t, w, Options{})
+		must(t, err)
+		expect.Equal(t, "published rows", rows, want)
+		w.InsertUnlogged(7)
+	}
+}
+
+// A listing that its caller ends with an error leaves a line in the server's log.
+func TestForecastReadsALimitedPartOfALargeTable(t *testing.T) {
+	t.Parallel()
+	const limit = 2 * probeRows
+	w := accountingtest.NewWorld(t)
+	for id := range 10 * limit {
+		w.Insert(id + 1)
+	}
+	w.Deliver()
+	conn := connectorOf(w)
+	listFirst, listed := conn.listFirst, 0
+	conn.listSkimming = nil // it would sort the table
+	conn.listFirst = func(ctx context.Context, columns func(*source.Table) (string, string, error), limit int, take func([]source.Listed) error) error {
+		listed += limit
+		must(t, listFirst(ctx, columns, limit, take))
+		return nil
+	}
+	forecast, err := predict(t.Context(), w.Config, conn, ForecastOptions{ScanBytes: limit * rowOverhead})
+	must(t, err)
+	expect.Equal(t, "unfinished", forecast.Unfinished, true)
+	expect.AtMost(t, "listed rows", listed, probeRows+limit)
+}

@@ -1,0 +1,380 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/collect"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/keyrange"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Forecast says beforehand whether an automatic recovery would work.
+type Forecast struct {
+	Obstacles []Obstacle
+	// Unfinished means that the tables or the topics were too large for a whole dry run.
+	Unfinished bool
+	// Slow, unless its Found is "", says why a recovery would have to compare many rows with Kafka.
+	Slow Obstacle
+}
+
+// ForecastOptions limits what Predict costs the servers.
+type ForecastOptions struct {
+	ScanBytes int // about how much of the tables is read unsorted
+	// DryRunTime limits the dry run. If it is 0, there is none, and a sample is compared only if the scan has finished.
+	DryRunTime time.Duration
+}
+
+// A sample has up to sampleRows rows of each table, and maxSample in all.
+const (
+	sampleRows = 500
+	maxSample  = 5000
+)
+
+const (
+	// probeRows is how many rows show the size of the others.
+	probeRows = 200
+	// rowOverhead is the cost of a row besides its values, in bytes.
+	rowOverhead = 200
+	// A scan is repeated with scanGrowth times the rows, beginning with firstScanRows, for as long as it takes less than
+	// quickScan. That limits its time on a slow connection, where abandoning a query would leave a line in the server's log.
+	firstScanRows = 20_000
+	scanGrowth    = 10
+	quickScan     = 1500 * time.Millisecond
+)
+
+// Predict looks for the obstacles that an automatic recovery would meet if the log were lost now, at the saved
+// position, such as a sign that rows were deleted. It changes nothing, and is safe beside a running instance.
+//
+// It uses the recovery's own code, in up to three steps:
+//
+//  1. The scan reads the tables unsorted, up to a limit, to see whether they are small enough for the server to sort them.
+//     The server's estimate of their rows often makes that unnecessary.
+//  2. If they are, the dry run plans a whole recovery, which compares the sorted tables with Kafka.
+//  3. If there was no dry run, or it took too long, a sample of recent rows is compared instead.
+//
+// A recovery must also put the missing rows in order. No row is missing yet, so steps 2 and 3 test instead whether
+// sorting the delivered rows reproduces their order in Kafka.
+func Predict(ctx context.Context, c *config.Config, o ForecastOptions) (Forecast, error) {
+	denials, err := aclObstacles(ctx, c)
+	if err != nil {
+		return Forecast{Obstacles: denials}, err
+	}
+	if slices.ContainsFunc(denials, func(d Obstacle) bool { return d.Certain }) {
+		return Forecast{Obstacles: denials}, nil
+	}
+
+	conn, err := connect(c, zap.NewNop())
+	if err != nil {
+		return Forecast{}, err
+	}
+	defer conn.store.Close() //nolint:errcheck // it was only read
+	defer components.ReuseConnections(conn.db.(components.Database))()
+	forecast, err := predict(ctx, c, conn, o)
+	forecast.Obstacles = append(denials, forecast.Obstacles...)
+	return forecast, err
+}
+
+func predict(ctx context.Context, c *config.Config, conn connector, o ForecastOptions) (Forecast, error) {
+	r := newRecoverer(c, conn, Options{automatic: true, Progress: func(string, int64, int64) {}}, zap.NewNop())
+	r.forecasting = true
+	f := forecaster{recoverer: r, limits: o}
+	err := f.run(ctx)
+
+	// A fault in the configuration would stop a real recovery too.
+	failure := fault.As(err)
+	if failure != nil && failure.Exit == fault.ExitConfig && !isTemporary(failure) {
+		f.addCertain(message.Fix(failure), message.Parts(failure).Headline)
+		err = nil
+	}
+	return Forecast{Obstacles: f.found, Unfinished: f.unfinished, Slow: f.slow}, err
+}
+
+// aclObstacles returns the ACLs that a future recovery would lack on the event topics. Predict needs it because a dry
+// run reads only the topics for which the tables have rows now.
+func aclObstacles(ctx context.Context, c *config.Config) (found []Obstacle, _ error) {
+	shortfalls, err := components.EventShortfalls(ctx, c, components.ComparisonACLs)
+	for _, s := range shortfalls {
+		// A recovery always needs Read. It needs DescribeConfigs only if an offset has no record, to rule out that
+		// compaction removed one. With exactly-once delivery, every transaction's commit marker is such an offset.
+		indispensable := slices.Contains(s.Operations, "Read") || c.Delivery == config.ExactlyOnce
+		fix := components.KafkaConn(c).GrantFix(strings.Join(s.Operations, " "), kafkaconn.Topic, s.Names...)
+		found = append(found, Obstacle{Found: s.String(), Advice: fix, Certain: s.Certain && indispensable})
+	}
+	return found, err
+}
+
+// forecaster is one call of Predict.
+type forecaster struct {
+	*recoverer
+	limits     ForecastOptions
+	found      obstacles
+	slow       Obstacle
+	unfinished bool // the scan or the dry run has reached its limit
+}
+
+func (f *forecaster) addCertain(fix advice.Advice, found string) {
+	f.found = append(f.found, Obstacle{Found: found, Advice: fix, Certain: true})
+}
+
+func (f *forecaster) run(ctx context.Context) error {
+	if f.cfg.Postgres.MessagePrefix != "" {
+		f.addCertain(advice.Do("Write the events to an outbox table."), "no table keeps the logical messages")
+		return nil
+	}
+	if err := f.load(ctx); err != nil {
+		return err
+	}
+	if err := f.omitWaitingTenants(ctx); err != nil {
+		return err
+	}
+	scanned, err := f.scan(ctx, probeRows)
+	if err != nil {
+		return err
+	}
+	if err := requireTempDir(); err != nil {
+		f.addCertain(advice.Do("Mount a writable directory at /tmp, or name one in TMPDIR."), err.Error())
+		return nil
+	}
+	if scanned.all {
+		return f.examine(ctx, scanned, true)
+	}
+
+	estimates, err := f.estimateRows(ctx)
+	if err != nil {
+		return err
+	}
+	limit := int64(f.limits.ScanBytes / (scanned.bytes/probeRows + rowOverhead))
+	work := f.estimateWork(scanned.gapSearch, estimates)
+	// Statistics that show few rows may be outdated.
+	surelySmall := work.all >= firstScanRows && work.all <= limit && work.compared < work.all && f.limits.DryRunTime > 0
+	if !surelySmall && work.all <= limit {
+		if scanned, err = f.scanUpTo(ctx, scanned, int(limit)); err != nil {
+			return err
+		}
+	}
+	err = f.examine(ctx, scanned, scanned.all || surelySmall)
+	f.addCost(ctx, scanned.gapSearch, work)
+	return err
+}
+
+// examine makes the dry run if the tables are small, and otherwise compares a sample.
+func (f *forecaster) examine(ctx context.Context, scanned scanResult, small bool) error {
+	f.unfinished = !small
+	// A connector that has yet to finish its first start has no position to lose.
+	examinable := !f.stored.Checkpoint.Intent() && small
+	if examinable && f.limits.DryRunTime > 0 {
+		if err := f.dryRun(ctx); err != nil {
+			return err
+		}
+		if !f.unfinished {
+			return nil // the dry run has found everything
+		}
+	}
+
+	// Without a whole dry run, the scan has to reveal deleted rows, and the sample has to test the order.
+	if examinable && scanned.all {
+		if err := f.addDeletionObstacles(ctx, scanned.gapSearch); err != nil {
+			return err
+		}
+	}
+	if !scanned.all && f.limits.DryRunTime == 0 { // the caller has no time for a sample; see ForecastOptions
+		return nil
+	}
+	return f.compareSample(ctx, f.sampleOf(scanned))
+}
+
+// requireTempDir tests whether a recovery could create the files of its Plan in the system's temporary directory.
+func requireTempDir() error {
+	plan, err := NewPlan("")
+	if err != nil {
+		return err
+	}
+	plan.Close()
+	return nil
+}
+
+// addDeletionObstacles adds the signs of deleted rows that the scan alone reveals, without a comparison with Kafka.
+func (f *forecaster) addDeletionObstacles(ctx context.Context, g *gapSearch) error {
+	app := f.describeApplication()
+	app.IDsInOrder = func(string) bool { return false } // only a sorted listing shows that
+	deletions, err := f.findDeletions(ctx, g, app)
+	f.found = append(f.found, deletions.obstacles...)
+	return err
+}
+
+// load reads the checkpoint into f.diagnosis, and adds the obstacles that it alone shows. A real recovery would also
+// examine what is wrong with the position.
+func (f *forecaster) load(ctx context.Context) error {
+	// Records can be matched with rows only if they carry the event id.
+	collector, err := collect.New(f.cfg, f.topics, "", nil)
+	if err != nil {
+		return err
+	}
+	if err := collector.CheckIDLocation(); err != nil {
+		return err
+	}
+	saved, err := command.LoadCommitted(ctx, f.store)
+	if err != nil && !errors.Is(err, checkpoint.ErrNone) {
+		return err
+	}
+	if err := f.resetDiagnosis(command.StoreContents{Checkpoint: saved, Saved: true}); err != nil {
+		return err
+	}
+
+	if nextStreak(f.state.Streak(), &f.diagnosis).Recoveries > maxStreak {
+		f.found.add(advice.Do("Find what keeps dropping the slot or removing the log."),
+			"the position was lost %d times in quick succession, so the next loss needs `outboxd recover`", maxStreak)
+	}
+	if f.hasSkippedLog() {
+		f.found.add(advice.Run("Stop outboxd and run:", "outboxd recover"), "an earlier gap has not been examined")
+	}
+
+	// The log can have a row shortly before queries see it. If the checkpoint is brand new, wait, or its last rows
+	// would look deleted.
+	const visibilityDelay = time.Second
+	return retry.Sleep(ctx, min(visibilityDelay, time.Until(saved.SavedAt.Add(visibilityDelay))))
+}
+
+// dryRun plans a recovery. It sets f.unfinished if that takes too long.
+func (f *forecaster) dryRun(ctx context.Context) error {
+	limited, cancel := context.WithTimeout(ctx, f.limits.DryRunTime)
+	defer cancel()
+	g, err := f.planGap(limited)
+	if g == nil { // the comparison itself failed
+		f.unfinished = limited.Err() != nil && ctx.Err() == nil
+		if f.unfinished {
+			return nil
+		}
+		return err
+	}
+	defer g.plan.Close()
+	// With a result, err says that the recovery would refuse to go on. It is dropped, and its reasons are listed here.
+	f.found = slices.Concat(
+		f.found,
+		g.losses.obstacles,
+		doubtfulRows(g.selector.Counts),
+		f.unattendedObstacles(g),
+		f.orderForecast(g),
+	)
+	return nil
+}
+
+// compareSample tests the sort keys against the records of some rows.
+func (f *forecaster) compareSample(ctx context.Context, rows sample) error {
+	f.sample = &rows
+	g, err := f.compare(ctx, shortcutScope, withoutLog)
+	if err != nil {
+		return err
+	}
+	defer g.plan.Close()
+	f.found = append(f.found, f.orderForecast(g)...)
+	return nil
+}
+
+// scanResult describes the rows that a scan has read. Its audit looks for signs of deleted rows.
+type scanResult struct {
+	*gapSearch
+	all    bool                // the tables have no other rows
+	bytes  int                 // of their values
+	latest map[string][]string // by table: the ids of the last sampleRows rows
+}
+
+// scanUpTo reads more rows than an earlier scan, until it has all or limit, or more would take too long.
+func (f *forecaster) scanUpTo(ctx context.Context, s scanResult, limit int) (_ scanResult, err error) {
+	for rows := firstScanRows; limit > probeRows; rows *= scanGrowth {
+		began := time.Now()
+		s, err = f.scan(ctx, min(rows, limit))
+		if err != nil || s.all || rows >= limit || time.Since(began) > quickScan {
+			break
+		}
+	}
+	return s, err
+}
+
+// scan reads at most limit rows, unsorted.
+func (f *forecaster) scan(ctx context.Context, limit int) (s scanResult, _ error) {
+	router, err := components.NewRouter(f.cfg)
+	if err != nil {
+		return s, err
+	}
+	g, err := f.newGapSearch(ctx)
+	if err != nil {
+		return s, err
+	}
+	s = scanResult{gapSearch: g, latest: map[string][]string{}}
+	ids := idReader{source: &Source{Columns: components.IDColumns(f.cfg), Route: router.Route}}
+	listed := 0
+	err = f.listFirst(ctx, g.columns, limit, func(rows []source.Listed) error {
+		listed += len(rows)
+		for i := range rows {
+			for _, value := range rows[i].Values {
+				s.bytes += len(value.Data)
+			}
+			if !router.Selects(&rows[i].Row) {
+				continue
+			}
+			table, id, err := ids.read(&rows[i].Row)
+			if err != nil {
+				return err
+			}
+			g.audit.AddRow(&evidence.Row{Table: table, ID: id, Created: rows[i].Made}, &rows[i].Row)
+			if i >= len(rows)-sampleRows { // an earlier row would be displaced within this batch
+				kept := s.latest[table]
+				if len(kept) == sampleRows {
+					kept = kept[1:]
+				}
+				s.latest[table] = append(kept, cmdline.EventID(string(id)))
+			}
+		}
+		return nil
+	})
+	s.all = listed < limit
+	return s, err
+}
+
+// A sample selects some rows, by recent unless that is the zero value.
+type sample struct {
+	source.Listing
+	recent keyrange.Selection
+}
+
+// sampleOf returns recent rows that the server can find by an index.
+func (f *forecaster) sampleOf(s scanResult) (rows sample) {
+	// An unfinished scan has not reached the newest rows. In a single table, a range of its keys selects them.
+	if t := f.soleTable(s.gapSearch); t != nil && !s.all {
+		if rows.recent = s.audit.RecentRows(t, maxSample); rows.recent.Column != "" {
+			return rows
+		}
+	}
+
+	nothing := sample{Listing: source.Listing{Where: "1 = 0"}}
+	for name, t := range s.tables {
+		if components.CountedColumns(f.cfg)(t).ID == "" { // without an id column, all its rows would be listed
+			return nothing
+		}
+		if len(rows.IDs) < maxSample {
+			rows.IDs = append(rows.IDs, s.latest[name]...)
+		}
+	}
+	if len(rows.IDs) == 0 {
+		return nothing
+	}
+	return rows
+}

@@ -1,0 +1,284 @@
+package recovery
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/wiring/carryover"
+	"github.com/outboxd/outboxd/internal/wiring/command"
+)
+
+// An Obstacle is a reason why a recovery needs an operator. Publishing the rows that Kafka lacks may not be enough: if
+// the application has deleted a row, its event is gone. A forecast, for `outboxd check`, finds the same obstacles.
+//
+// The obstacles are of three kinds:
+//
+//   - Losses: events of the gap may be gone, or consumers will ignore them (findLosses).
+//   - Doubtful rows: it is unknown whether they should be published (doubtfulRows).
+//   - Those that stop only an automatic recovery (unattendedObstacles).
+type Obstacle struct {
+	// Found says what is wrong.
+	Found string
+	// Advice is what can be done before the position is lost.
+	Advice advice.Advice
+	// Certain is false if the obstacle may or may not exist by the time that the position is lost.
+	Certain bool
+	// Passing means that the obstacle goes away by itself: it is the normal state of a new or upgraded connector.
+	Passing bool
+}
+
+type obstacles []Obstacle
+
+// add adds an obstacle that is not certain. fix is noFix if nothing can be done beforehand.
+func (o *obstacles) add(fix advice.Advice, format string, args ...any) {
+	*o = append(*o, Obstacle{Found: fmt.Sprintf(format, args...), Advice: fix})
+}
+
+func (o obstacles) texts() (found []string) {
+	for _, obstacle := range o {
+		found = append(found, obstacle.Found)
+	}
+	return found
+}
+
+var (
+	noFix       advice.Advice
+	deletionFix = advice.Join(
+		advice.Do("Delete rows only by their age, and keep them for longer than an outage can last, as OUTBOXD_PURGE_AFTER does."),
+		advice.Do("Such a job is recognized once a delivered row has stayed for 10 minutes."),
+		advice.Do("Otherwise use OUTBOXD_ON_LOST_POSITION=stop."))
+	verifyFix = advice.Run("Run this command, and follow its advice:", "outboxd verify")
+)
+
+// losses are the reasons why a gap may hold events that no recovery can publish, or that consumers will ignore.
+type losses struct {
+	obstacles
+	// rowsKnownGone means that rows as young as those of the gap are known to be gone.
+	rowsKnownGone bool
+	// cleanedByAge means that rows were deleted, but only older ones.
+	cleanedByAge bool
+	// erased counts the deleted rows that are too few to be the application's habit.
+	erased int64
+}
+
+// findLosses lists the losses of a gap, once its rows have been compared with Kafka.
+func (r *recoverer) findLosses(ctx context.Context, g *gapSearch) (found losses, err error) {
+	if g.needsTables() { // deleted rows matter only if the log may lack their events
+		found, err = r.findDeletions(ctx, g, r.describeApplication())
+		if err != nil {
+			return found, err
+		}
+	}
+	found.obstacles = slices.Concat(r.checkpointLosses(g), idReuseLosses(g), r.tableOnlyLosses(g), found.obstacles)
+	if len(g.forgotten) > 0 { // events in the dead-letter topic that have neither a row nor a checkpoint any more
+		found.add(noFix, "%s", g.forgotten.doubt(r.cfg.DeadLetterTopic))
+		found.rowsKnownGone = true
+	}
+
+	if loss := r.findSnapshotLoss(ctx); loss != "" {
+		found.add(noFix, "%s", loss)
+		found.rowsKnownGone = true
+	}
+
+	// The checkpoint may be missing because the brokers are the wrong ones. With --all-missing that is intended: it is
+	// how a new cluster is filled.
+	if r.stored.Empty() && !r.AllMissing {
+		err := r.checkCluster(ctx)
+		switch {
+		case fault.Is(err, fault.CodePositionLost):
+			found.add(noFix, "%s, so first check OUTBOXD_KAFKA_BROKERS", message.Parts(fault.As(err)).Headline)
+		case err != nil:
+			return found, command.Unreachable(err, carryover.SearchFailed, carryover.SearchFix)
+		}
+	}
+	return found, nil
+}
+
+// findSnapshotLoss describes the rows that an unfinished snapshot has lost, or returns "". They are the table's oldest,
+// so a clean-up by age, which spares the events of any other gap, deletes them first.
+func (r *recoverer) findSnapshotLoss(ctx context.Context) string {
+	if r.forecasting || r.snapshotLoss == nil {
+		return ""
+	}
+	loss, err := r.snapshotLoss(ctx, r.intent.Lost)
+	if err != nil { // a migration may have dropped a column of the snapshot's order, which must not prevent the recovery
+		return fmt.Sprintf("the rows that the snapshot had yet to publish cannot be counted, so some may be gone: %v", err)
+	}
+	return loss
+}
+
+// checkpointLosses reports a checkpoint that is unreadable or missing, and so cannot tell where the gap begins.
+func (r *recoverer) checkpointLosses(g *gapSearch) (found obstacles) {
+	positionUnreadable := r.positionFault != nil && r.positionFault.Code == fault.CodeCheckpointUnreadable
+	if r.stored.Damage == "unreadable" || positionUnreadable {
+		found.add(noFix, "the checkpoint cannot be read; if a newer outboxd wrote it, run that version instead")
+	}
+	if r.stored.Empty() && !g.logComplete { // no checkpoint, and the log may not have every undelivered row
+		found.add(noFix, "no checkpoint was found; if the connector has run before, first check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS")
+	}
+	return found
+}
+
+// idReuseLosses reports missing rows that have the id of a different event in Kafka. Consumers that deduplicate would
+// ignore them.
+//
+// Normally that counts only if this connector has, or may have, read the other event (selector.ReusedIDs), since the
+// record could be another connector's. But the server may have another history, as after a failover that undid
+// transactions, and may have given their ids to new rows. Every such row then counts (selector.WithSameIDRecord), and
+// so does every record without a row.
+func idReuseLosses(g *gapSearch) (found obstacles) {
+	otherHistory := g.intent.ReusedIDs
+	reused := g.selector.ReusedIDs
+	if otherHistory {
+		reused = g.selector.WithSameIDRecord
+	}
+	if reused.Count > 0 {
+		found.add(advice.Do("Use ids that never repeat."),
+			"%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", reused.Count, reused.ID, reused.Topic)
+	}
+	if extra := g.Extra; otherHistory && extra.Count > 0 {
+		found.add(noFix, "records in Kafka have no row (%d), such as %.64q in topic %q: if this server is a replica that is still catching up, wait for it instead",
+			extra.Count, extra.ID, extra.Topic)
+	}
+	return found
+}
+
+// tableOnlyLosses applies if some events of the gap can come only from the tables, because the log may lack them. It
+// reports the events that no table has either: those of a dropped table, and logical messages.
+func (r *recoverer) tableOnlyLosses(g *gapSearch) (found obstacles) {
+	if !g.needsTables() {
+		return nil
+	}
+	if len(r.vanished) > 0 {
+		found.add(advice.Do("Let the connector run until it has noticed that."),
+			"dropped or renamed since the checkpoint: %s; the events that a dropped table received in the gap are gone",
+			tenant.Some(r.vanished))
+	}
+	if r.cfg.Postgres.MessagePrefix != "" {
+		found.add(noFix, "logical messages are not stored in a table, so those of the gap are gone")
+	}
+	return found
+}
+
+// describeApplication says how the user's application writes the tables, which helps to tell whether it deletes rows.
+// The tables must have been listed.
+func (r *recoverer) describeApplication() evidence.Application {
+	return evidence.Application{
+		SavedAt: r.intent.SavedAt,
+		Entries: len(r.cfg.Tables),
+		EntryOf: r.entryOf,
+		IDsInOrder: func(table string) bool {
+			// A table whose ids come from pools, and so are out of order, is sorted by a time instead.
+			basis := r.sortKey(table).Basis
+			return basis != sortkey.Time && basis != sortkey.TransactionStart
+		},
+	}
+}
+
+// entryOf returns a table's entry: the pattern that it matches, or else its own name.
+func (r *recoverer) entryOf(table string) string {
+	i := slices.IndexFunc(r.cfg.Tables, func(t config.Table) bool {
+		return t.IsPattern() && t.Matches(tenant.Split(table))
+	})
+	if i < 0 {
+		return table
+	}
+	return r.cfg.Tables[i].String()
+}
+
+// findDeletions returns the deletionObstacles that the rows of dropped events do not explain. Only the letters name such
+// an event if its id is not an integer, and they are read only if that may remove an obstacle.
+func (r *recoverer) findDeletions(ctx context.Context, g *gapSearch, app evidence.Application) (losses, error) {
+	found := deletionObstacles(g.audit, app, &g.Gap)
+	if len(found.obstacles) == 0 || !g.audit.AnySkipped() {
+		return found, nil
+	}
+	if err := r.letters.EventsUntil(ctx, r.intent.SavedAt, g.audit.NameSkipped); err != nil {
+		return found, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+	}
+	return deletionObstacles(g.audit, app, &g.Gap), nil
+}
+
+// deletionObstacles reports the signs that the application deletes outbox rows, each kind of sign once. Only such signs
+// are available, because a row that was deleted before anything read it leaves no trace.
+func deletionObstacles(audit *evidence.Audit, app evidence.Application, compared *compare.Gap) losses {
+	const consequence = "so events of a gap may be gone too"
+	deletions, byAge := audit.Deletions(app, compared.Orphans)
+	found := losses{cleanedByAge: byAge}
+	if len(deletions) == 0 {
+		found.erased = audit.Erased(compared.Orphans)
+	}
+	reported := map[evidence.Sign]bool{}
+	for _, deletion := range deletions {
+		if reported[deletion.Sign] {
+			continue
+		}
+		reported[deletion.Sign] = true
+
+		o := Obstacle{Advice: deletionFix}
+		switch deletion.Sign {
+		case evidence.RecordsLackRows:
+			extra := compared.Extra
+			o.Found = fmt.Sprintf("records in Kafka have no row (%d), such as %.64q in topic %q, so the application deletes its rows or the database lost them", extra.Count, extra.ID, extra.Topic)
+		case evidence.NewestRowGone:
+			o.Found = fmt.Sprintf("the newest row of %s that the connector has read is gone, and outboxd did not purge it: the application deletes its rows, %s", deletion.Table, consequence)
+			o.Certain = deletion.Recent
+			found.rowsKnownGone = true
+		case evidence.YoungRowsGone:
+			o.Found = fmt.Sprintf("rows of %s that were too young for OUTBOXD_PURGE_AFTER are gone: the application deletes its rows, %s", deletion.Table, consequence)
+			o.Certain = true
+		case evidence.NoRowsToExamine:
+			o.Found = "an outbox table is empty, or has only rows from before the first start: if the application deletes its rows, their events in a gap are gone"
+			o.Advice = advice.Do("Wait for its next event. Remove an unused table from OUTBOXD_TABLES.")
+			o.Passing = true
+		}
+		found.obstacles = append(found.obstacles, o)
+	}
+	return found
+}
+
+// doubtfulRows describes the rows whose status is unknown.
+func doubtfulRows(rows Counts) (found obstacles) {
+	if rows.Unrecorded > 0 {
+		found.add(verifyFix, "%d rows are unknown: they are not in Kafka, and the checkpoint does not record whether they were parked or left out on purpose", rows.Unrecorded)
+	}
+	if rows.Expired > 0 {
+		found.add(verifyFix, "%d rows are unknown: they have no record in Kafka, and the checkpoint does not show whether retention or compaction removed one, or the row was changed", rows.Expired)
+	}
+	return found
+}
+
+// unattendedObstacles lists what stops only an automatic recovery. `outboxd recover` needs no flag for these, because
+// an operator confirms its plan.
+func (r *recoverer) unattendedObstacles(g *gapSearch) (found obstacles) {
+	for _, change := range g.changes { // the planned changes to the slot and the publication, in words
+		isSlot := strings.HasPrefix(change, "drop slot ") || strings.HasPrefix(change, "create slot ")
+		if !isSlot {
+			found.add(noFix, "the publication needs a repair too: %s", change)
+		}
+	}
+	if rows := g.selector.WithSameIDRecord; rows.Count > 0 {
+		found.add(advice.Do("Use ids that are unique within a topic."),
+			"%d missing rows have the id of a different event in Kafka, such as %.64q in topic %q: a failover may have undone that event, and consumers that deduplicate will ignore the new one",
+			rows.Count, rows.ID, rows.Topic)
+	}
+	if rows := g.AcrossTables; rows.Count > 0 {
+		found.add(advice.Do("Write each aggregate's events to one table."),
+			"missing events of one key are in different tables, such as %.64q in topic %q, so their order is unknown",
+			rows.ID, rows.Topic)
+	}
+	if rows := g.selector.Earlier; rows.Count > 0 {
+		found.add(verifyFix, "%d rows from before the lost position are not in Kafka, such as %.64q in topic %q: they were passed over, or their topic was replaced", rows.Count, rows.ID, rows.Topic)
+	}
+	return found
+}

@@ -1,0 +1,339 @@
+package recovery
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/internal/evidence"
+)
+
+// A refusal collects everything that an operator has to decide, so that the command which it suggests is not refused
+// again.
+//
+// It suggests the command that publishes the most. If some rows are doubtful or missing before --since, it also offers
+// an alternative that gives them up.
+type refusal struct {
+	code  string   // of the first reason; "" if there is nothing to refuse
+	found []string // the reasons, as clauses
+
+	next    Choices  // the flags of the suggested command
+	orderBy string   // OUTBOXD_SNAPSHOT_ORDER_BY for that command, or ""
+	effects []string // what it does, each to follow "This command"
+
+	instead      *Choices // the flags of the alternative, or nil
+	insteadText  string   // introduces it
+	insteadFirst bool     // the alternative gives up nothing that the lost log had, and so is the better choice
+
+	afterwards advice.Advice // how to avoid the next refusal
+}
+
+func (f *refusal) hasReasons() bool { return f.code != "" }
+
+func (f *refusal) add(code string, found ...string) {
+	if f.code == "" {
+		f.code = code
+	}
+	f.found = append(f.found, found...)
+}
+
+// offerGivingUp adds the alternative command, which is the operator's own with --accept-gap and the given reason.
+// introduction is the text that precedes it.
+func (f *refusal) offerGivingUp(flags Choices, reason, introduction string) {
+	flags.AcceptGapReason = reason
+	f.instead = &flags
+	f.insteadText = introduction
+}
+
+// review completes the plan in the result, and decides whether the recovery may go ahead. If events may be lost,
+// duplicated or reordered, the operator must agree with a flag of `outboxd recover`. Without that flag, review fails
+// with a message that has the complete command line.
+func (r *recoverer) review(ctx context.Context, g *gapSearch) (err error) {
+	g.losses, err = r.findLosses(ctx, g)
+	if err != nil {
+		return err
+	}
+	g.rewound, err = r.findRewoundCounters(ctx, g)
+	if err != nil {
+		return err
+	}
+	rows := g.selector.Counts
+	r.result.Rows = rows
+	r.result.Overtaken = g.Overtaken
+	r.result.Changes = g.changes
+	r.result.Doubts = slices.Concat(g.losses.obstacles, doubtfulRows(rows)).texts()
+	r.result.Assumption = r.assumption(g)
+
+	f := &refusal{next: r.Choices}
+	r.reviewCompleteness(g, f)
+	if f.instead == nil { // there is only one command
+		r.reviewOrder(g, &g.Conflicts, f, &f.next)
+	} else {
+		// The suggested command also publishes the doubtful rows, and the alternative does not, so they may need
+		// different flags. Only the reasons of the suggested one are shown.
+		notShown := &refusal{}
+		r.reviewOrder(g, &g.WithDoubtful, f, &f.next)
+		r.reviewOrder(g, &g.Conflicts, notShown, f.instead)
+	}
+	if r.automatic {
+		r.reviewUnattended(g, f)
+	}
+	// These need no flag: the statements settle them, and whether those were run may be hidden from this user.
+	r.result.Doubts = append(r.result.Doubts, g.rewound.found...)
+	r.result.Statements = g.rewound.statements
+	if !f.hasReasons() {
+		return nil
+	}
+	var reasons advice.Advice
+	for _, found := range f.found {
+		reasons = advice.Join(reasons, advice.Detail("Reason: %s.", found))
+	}
+	return message.Config(f.code, nil, "the recovery needs a decision", reasons, nothingChanged, r.risk(g), r.fixOf(g, f))
+}
+
+// assumption says what the plan takes for granted.
+func (r *recoverer) assumption(g *gapSearch) string {
+	var all []string
+	if tables := g.selector.TablesWithOtherSettings(); len(tables) > 0 {
+		all = append(all, "the connector has last published "+tenant.Some(tables)+" with another cluster, topic, key or format. Unless you have changed those on purpose, use its environment")
+	}
+	if n := g.selector.Assumed + g.oldAssumed; n > 0 {
+		all = append(all, fmt.Sprintf("rows without a record (%d) count as delivered, provided that %s", n, evidence.Assumption))
+	}
+	if g.losses.cleanedByAge {
+		all = append(all, "rows have been deleted, oldest first; none of the gap is gone, provided that only their age decides that")
+	}
+	if n := g.losses.erased; n > 0 {
+		all = append(all, fmt.Sprintf("some delivered rows (%d) have been deleted; none of the gap is gone, provided that those were single cases", n))
+	}
+	if trust, why := r.leastTrusted(g, &g.Conflicts); trust == sortkey.Untested {
+		all = append(all, why+"; they are published by that time")
+	}
+	return strings.Join(all, "; ")
+}
+
+// acceptedLoss is the argument of --accept-gap in a suggested command.
+const acceptedLoss = "publish what the table still has"
+
+// reviewCompleteness adds the decisions about the events that may stay unpublished:
+//
+//   - Lost events have no row any more, so no command can publish them.
+//   - Doubtful rows have no record in Kafka, but retention may have removed it, or they were left out on purpose.
+//   - Rows that are missing before --since were never published, but that flag excludes them.
+func (r *recoverer) reviewCompleteness(g *gapSearch, f *refusal) {
+	if r.AcceptGapReason != "" { // the operator has accepted all three
+		return
+	}
+	rows := g.selector.Counts
+	mayBeLost := len(g.losses.obstacles) > 0
+	lossNeedsConsent := mayBeLost && !r.sinceRulesOutLoss(g)
+	if lossNeedsConsent || rows.Doubtful() > 0 {
+		f.add(fault.CodeDecisionNeeded, r.result.Doubts...)
+		if mayBeLost {
+			f.next.AcceptGapReason = acceptedLoss
+		}
+	}
+	r.chooseCommands(g, f)
+	if rows.MissingBeforeSince > 0 {
+		f.add(fault.CodeDecisionNeeded,
+			fmt.Sprintf("%d missing rows that were created before --since were never published", rows.MissingBeforeSince))
+		f.next.Since = SinceFor(g.selector.Earliest)
+	}
+}
+
+// sinceRulesOutLoss reports whether --since makes --accept-gap unnecessary for lost events.
+//
+// With --since, the operator states when the gap began. That answers a suspicion, but not the knowledge that rows are
+// gone. Together with --new-server it answers both, because it then means that the old server was drained.
+func (r *recoverer) sinceRulesOutLoss(g *gapSearch) bool {
+	if r.Since.IsZero() {
+		return false
+	}
+	return r.NewServer || !g.losses.rowsKnownGone
+}
+
+// chooseCommands makes the suggested command include the doubtful rows, and says what it does. If some rows are
+// doubtful or missing before --since, it offers the alternative.
+func (r *recoverer) chooseCommands(g *gapSearch, f *refusal) {
+	rows := g.selector.Counts
+	missing := rows.FromTable + rows.FromLog
+	switch {
+	case rows.Doubtful() > 0:
+		f.effects = append(f.effects, fmt.Sprintf(
+			"publishes the missing events (%d) and the unknown ones (%d), which consumers may then see twice",
+			missing, rows.Doubtful()))
+		f.offerGivingUp(r.Choices, "unknown rows are not needed",
+			"Only if you know that the unknown ones are not needed, leave them out")
+		since := SinceFor(g.selector.Earliest)
+		if g.selector.BeforeTakeover == rows.Doubtful() {
+			since = unixEpoch
+			f.insteadFirst = true
+			f.insteadText = "The unknown rows were in the table before this connector took over, so the lost log did not have them. To leave them as they are"
+		}
+		switch {
+		case g.selector.BeforeTakeover > 0 && since.After(unixEpoch):
+			f.next.Since = since
+			f.effects = append(f.effects, "omits the unknown rows before --since, which were in the table before this connector took over")
+		case rows.LeftOut > 0, len(g.selector.TablesWithOtherSettings()) > 0:
+			// --all-missing would also publish the rows that were left out on purpose, or delivered to an earlier topic.
+			f.next.Since = since
+		default:
+			f.next.AllMissing = true
+		}
+	case rows.MissingBeforeSince > 0:
+		f.effects = append(f.effects, "publishes the earlier rows too")
+		f.offerGivingUp(r.Choices, "earlier rows are not needed", "To give the earlier rows up for good")
+	case f.hasReasons(): // only a loss has to be accepted
+		f.effects = append(f.effects, remainderEffect(missing))
+	}
+}
+
+// remainderEffect describes a recovery that accepts a possible loss. found is the number of events that it publishes.
+func remainderEffect(found int64) string {
+	if found == 0 {
+		return "finds no missing event in the table, and continues without any that are lost"
+	}
+	return fmt.Sprintf("publishes every missing event that can still be found (%d), and continues without any that are lost", found)
+}
+
+var orderFix = advice.Do("So that later recoveries need no operator, then apply the fix that `outboxd check` prints for table.recovery.")
+
+// reviewOrder adds the decisions about order to f. rows has the ordering conflicts among the rows that one command
+// would publish, and flags has that command's flags, in which reviewOrder sets --allow-reorder if it is needed.
+func (r *recoverer) reviewOrder(g *gapSearch, rows *compare.Conflicts, f *refusal, flags *Choices) {
+	if tied := rows.Ambiguous; tied.Count > 0 {
+		f.add(fault.CodeSnapshotOrder, describeTie(tied.Topic, tied.ID))
+		f.orderBy = r.arbitraryOrder(g)
+		f.effects = append(f.effects, "publishes the events whose order is unknown in an arbitrary order")
+		flags.AllowReorder = true // that order will contradict the delivered events
+	}
+	if r.AllowReorder {
+		return
+	}
+	if late := rows.Overtaken; late.Count > 0 {
+		f.add(fault.CodeDecisionNeeded, fmt.Sprintf(
+			"later events of the same key were, or may have been, delivered for %d missing events, such as %.64q in topic %q",
+			late.Count, late.ID, late.Topic))
+		f.effects = append(f.effects, "publishes missing events after later ones, which on a compacted topic they then replace")
+		flags.AllowReorder = true
+	}
+	// A table's rows are published in the order of a sort key. It is refuted if there is evidence that this is not the
+	// commit order.
+	if trust, why := r.leastTrusted(g, rows); trust == sortkey.Refuted {
+		f.add(fault.CodeDecisionNeeded, why)
+		f.effects = append(f.effects, "publishes the events by their sort key anyway, which may reorder some")
+		f.afterwards = orderFix
+		flags.AllowReorder = true
+	}
+}
+
+// reviewUnattended adds what stops only an automatic recovery. `outboxd recover` needs no flag for it, because an
+// operator confirms the plan.
+func (r *recoverer) reviewUnattended(g *gapSearch, f *refusal) {
+	for _, o := range r.unattendedObstacles(g) {
+		f.add(fault.CodeDecisionNeeded, o.Found)
+	}
+	if len(g.rewound.found) > 0 {
+		f.add(fault.CodeDecisionNeeded, g.rewound.found...)
+	}
+	// An untested sort key has not been shown to be the commit order, although nothing refutes it.
+	if trust, why := r.leastTrusted(g, &g.Conflicts); trust == sortkey.Untested {
+		f.add(fault.CodeDecisionNeeded, why)
+		f.effects = append(f.effects, "publishes the events by their creation time, which may reorder some")
+		f.afterwards = orderFix
+	}
+}
+
+// fixOf suggests how to proceed. The command that publishes the most comes first.
+func (r *recoverer) fixOf(g *gapSearch, f *refusal) advice.Advice {
+	fix := []advice.Advice{g.rewound.fix()} // first, because the application may be writing already
+	environment := ""
+	if f.orderBy != "" {
+		environment = "OUTBOXD_SNAPSHOT_ORDER_BY=" + cmdline.ShellQuote(f.orderBy) + " "
+		fix = append(fix, advice.Do("If existing columns reflect the commit order, name them in OUTBOXD_SNAPSHOT_ORDER_BY. A column that is added now orders only later rows."))
+	}
+
+	if len(f.effects) == 0 {
+		f.effects = []string{"carries out the plan, which --dry-run shows"}
+	}
+	commands := []advice.Advice{advice.Run("This command "+strings.Join(f.effects, ". It ")+":", environment+r.commandWith(f.next))}
+	if f.instead != nil {
+		if g.Ambiguous.Count == 0 { // only the rows that the alternative leaves out needed an order
+			environment = ""
+		}
+		commands = append(commands, advice.Run(f.insteadText+":", environment+r.commandWith(*f.instead)))
+	}
+	if f.insteadFirst {
+		slices.Reverse(commands)
+	}
+	if !g.movedAt.IsZero() && !r.requestsEarlierRows() {
+		flags := r.Choices
+		flags.Since = g.movedAt
+		place := len(commands)
+		if g.Overtaken.Count > 0 { // the other commands would put old events behind newer ones
+			place = 0
+		}
+		commands = slices.Insert(commands, place, advice.Run(MovedText(g.movedAt)+", run:", r.commandWith(flags)))
+	}
+	return advice.Join(append(slices.Concat(fix, commands), f.afterwards)...)
+}
+
+// MovedText introduces the recovery that leaves out the rows from before evidence.Audit.MovedAt. It ends with a clause.
+func MovedText(at time.Time) string {
+	return "If the connector was moved to this cluster or topic by " + at.Format("2006-01-02 15:04 UTC") + ", the earlier events were delivered to the old one. To go on without sending them again"
+}
+
+// risk says whether the gap may hold events that no recovery can publish.
+func (r *recoverer) risk(g *gapSearch) advice.Advice {
+	switch {
+	case len(g.losses.obstacles) == 0:
+		return rowsAreSafe
+	case r.intent.SavedAt.IsZero():
+		return advice.Risk("Events that were not yet published may be lost.")
+	}
+	savedAt := r.intent.SavedAt.UTC().Format("2006-01-02 15:04 UTC")
+	return advice.Risk("Events that were not published by %s may be lost.", savedAt)
+}
+
+// unixEpoch is the value of --since that selects every row, even in a table without a creation time.
+var unixEpoch = time.Unix(0, 0).UTC()
+
+// SinceFor returns a value for --since that includes a row created at t, in whatever time zone it was written.
+func SinceFor(t time.Time) time.Time {
+	const (
+		day        = 24 * time.Hour
+		zoneMargin = 27 * time.Hour // exceeds the difference between any two time zones
+	)
+	if since := t.Add(-zoneMargin).UTC().Truncate(day); since.After(unixEpoch) {
+		return since
+	}
+	return unixEpoch
+}
+
+// commandWith returns the command line that repeats this recovery with other choices.
+func (r *recoverer) commandWith(c Choices) string {
+	words := []string{"outboxd", "recover"}
+	add := func(set bool, flag ...string) {
+		if set {
+			words = append(words, flag...)
+		}
+	}
+	add(c.NewServer, "--new-server")
+	add(!c.Since.IsZero(), "--since", c.Since.UTC().Format(time.RFC3339Nano))
+	add(c.AllMissing, "--all-missing")
+	add(c.AcceptGapReason != "", "--accept-gap", cmdline.ShellQuote(c.AcceptGapReason))
+	add(c.AllowReorder, "--allow-reorder")
+	add(r.Reason != "", "--reason", cmdline.ShellQuote(r.Reason))
+	add(r.Dir != "", "--temp-dir", cmdline.ShellQuote(r.Dir))
+	add(r.Yes, "--yes")
+	return strings.Join(words, " ")
+}

@@ -1,0 +1,351 @@
+package replay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/client/schemaregistry"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+// plan holds what a replay is going to send, and the state with which it finds that out.
+type plan struct {
+	Options
+	connector
+	cfg          *config.Config
+	listingCfg   *config.Config // cfg with only the selected tables
+	log          *zap.Logger
+	producer     kafka.Config
+	replayHeader sink.Header // added to each record
+
+	selection       source.Listing // has at least the selected rows
+	columns         func(*source.Table) (id, created string, err error)
+	ids, aggregates requestedIDs
+	router          *rowRouter
+	plainKeys       *transform.Router         // its keys are the plain aggregate ids, as --aggregate gives them
+	encoder         components.EncodingRouter // only for selected rows, so that the others need no schema
+
+	guard    *guard // set at the first selected row
+	ties     tieFinder
+	disputes disputeFinder
+
+	reachesBack bool // a listed row is from the beginningOfPeriod, or older
+
+	// The results.
+	spool   spool                 // the records to send, in order
+	targets map[string]topicNeeds // by topic
+	report  Report
+}
+
+func newPlan(c *config.Config, conn connector, o Options, log *zap.Logger) (p *plan, err error) {
+	now := time.Now().UTC().Truncate(time.Second)
+	p = &plan{
+		Options:      o,
+		connector:    conn,
+		cfg:          c,
+		listingCfg:   c,
+		log:          log,
+		producer:     producerConfig(c),
+		replayHeader: sink.Header{Name: compare.ReplayHeader, Value: []byte(now.Format(time.RFC3339))},
+		columns:      components.IDColumns(c),
+		ids:          newRequestedIDs(o.IDs),
+		aggregates:   newRequestedIDs(o.Aggregates),
+		spool:        newSpool(o.Dir),
+		targets:      map[string]topicNeeds{},
+		report: Report{
+			DryRun:    o.DryRun,
+			StartedAt: now,
+			Topics:    map[string]int64{},
+			Held:      []Held{}, // empty rather than null in JSON
+			NotFound:  []string{},
+			NotSent:   []string{},
+		},
+	}
+	if o.Table != "" {
+		p.listingCfg, err = c.WithTable(o.Table)
+		if err != nil {
+			return nil, fault.Config(fault.CodeConfig, "Pass a name or an alias from OUTBOXD_TABLES.", nil, "replay: --table %v", err)
+		}
+	}
+	p.router, err = newRowRouter(c)
+	if err != nil {
+		return nil, err
+	}
+	p.encoder, err = components.NewEncodingRouter(c, schemaregistry.Options{EarlierVersions: true, Log: zap.NewNop()})
+	if err != nil {
+		return nil, err
+	}
+	p.plainKeys, err = aggregateRouter(c)
+	if err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// build is the first phase. It reads the selected rows, and fills the spool and the report. It sends nothing, so an
+// error here leaves Kafka untouched.
+func (p *plan) build(ctx context.Context) error {
+	ofAggregates, err := p.aggregateCondition(ctx)
+	if err != nil {
+		return err
+	}
+	p.selection = source.Listing{
+		Since:   p.Since,
+		Until:   p.Until,
+		IDs:     p.IDs,
+		Where:   bothConditions(p.Where, ofAggregates),
+		Ordered: true,
+	}
+
+	var clocks map[string]creation.Clock
+	if !p.Since.IsZero() || !p.Until.IsZero() {
+		// This comes before the listing, which holds its locks while it passes on rows.
+		clocks, err = p.clocks(ctx, p.listingCfg)
+		if err != nil {
+			return err
+		}
+	}
+
+	var read, outsidePeriod int64
+	err = p.list(ctx, p.selection, func(listed *source.Listed, keys *sortkey.Keys) error {
+		read++
+		if read%1000 == 0 {
+			p.Progress("rows", read, 0)
+		}
+		if at := createdAt(listed, clocks); !at.IsZero() && at.Before(p.Since.Add(beginningOfPeriod)) {
+			p.reachesBack = true
+		}
+		if !p.inPeriod(listed, clocks) {
+			outsidePeriod++
+			return nil
+		}
+		return p.addIfRequested(ctx, listed, keys, ofAggregates)
+	})
+
+	if outsidePeriod > 0 {
+		p.log.Warn("some rows are not selected, but would be in the period if their creation time is in another zone than assumed",
+			zap.Int64("rows", outsidePeriod),
+			zap.String("fix", "Set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes."))
+	}
+	p.report.NotFound = append(p.report.NotFound, p.ids.missing()...)
+	p.report.NotFound = append(p.report.NotFound, p.aggregates.missing()...)
+	return err
+}
+
+// addIfRequested routes a listed row, and passes it to add if it matches --id and --aggregate. ofAggregates is the
+// result of p.aggregateCondition.
+func (p *plan) addIfRequested(ctx context.Context, listed *source.Listed, keys *sortkey.Keys, ofAggregates string) error {
+	if listed.Tx.CommitAt.IsZero() { // the row has no creation time, but a format with an envelope needs a time
+		listed.Tx.CommitAt = p.report.StartedAt
+	}
+	row, err := p.router.route(listed)
+	if err != nil {
+		return err
+	}
+	selected := p.noteIfRequested(&row)
+	if !selected {
+		return nil
+	}
+	// The guard can check only the rows that were visible before it was made. Making it here, once the listing has
+	// begun, ensures that for every listed row.
+	if p.guard == nil {
+		p.guard, err = p.newGuard(ctx, ofAggregates)
+		if err != nil {
+			return err
+		}
+	}
+	return p.add(ctx, &row, keys.Get(row.table.name))
+}
+
+// inPeriod reports whether a listed row was created between --since and --until. If the time zone of the creation times
+// is uncertain, the source lists the rows that are within the period in any plausible zone. Replaying all of those
+// would send hours of events that nobody asked for.
+func (p *plan) inPeriod(listed *source.Listed, clocks map[string]creation.Clock) bool {
+	if listed.Made.IsZero() || clocks == nil {
+		return true
+	}
+	at := createdAt(listed, clocks)
+	return !at.Before(p.Since) && (p.Until.IsZero() || at.Before(p.Until))
+}
+
+// createdAt returns the instant of a row's creation time, or else its commit time, which may be zero too.
+func createdAt(listed *source.Listed, clocks map[string]creation.Clock) time.Time {
+	if listed.Made.IsZero() || clocks == nil {
+		return listed.Tx.CommitAt
+	}
+	return clocks[listed.Table.String()].Instant(listed.Made)
+}
+
+// A rowVisitor receives a listed row, and the sort keys of the listing's tables.
+type rowVisitor func(*source.Listed, *sortkey.Keys) error
+
+// list calls visit for each row of the listing that passes the row filter. visit may call list again.
+func (p *plan) list(ctx context.Context, what source.Listing, visit rowVisitor) error {
+	db, keys, err := p.open(p.listingCfg)
+	if err != nil {
+		return err
+	}
+	if what.Columns == nil {
+		what.Columns = p.columns
+	}
+	return db.List(ctx, what, func(listed []source.Listed) error {
+		for i := range listed {
+			if !p.plainKeys.Selects(&listed[i].Row) {
+				continue
+			}
+			if err := visit(&listed[i], keys); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// aggregateCondition returns the SQL that narrows a listing to the requested aggregates, or "".
+func (p *plan) aggregateCondition(ctx context.Context) (string, error) {
+	if len(p.Aggregates) == 0 {
+		return "", nil
+	}
+	tables, err := p.tables(ctx)
+	if err != nil {
+		return "", err
+	}
+	return aggregateCondition(p.plainKeys, tables, p.Aggregates, p.cfg.Source.MySQL()), nil
+}
+
+// tables describes the selected tables, by a listing without rows.
+func (p *plan) tables(ctx context.Context) (tables []*source.Table, _ error) {
+	describe := source.Listing{Where: "1 = 0", Columns: func(t *source.Table) (id, created string, err error) {
+		tables = append(tables, t)
+		return p.columns(t)
+	}}
+	err := p.list(ctx, describe, func(*source.Listed, *sortkey.Keys) error { return nil })
+	return tables, err
+}
+
+// noteIfRequested reports whether a row has one of the requested ids and belongs to one of the requested aggregates.
+// If so, it notes that those were found.
+func (p *plan) noteIfRequested(row *routedRow) bool {
+	if !p.ids.admits(row.id) {
+		return false
+	}
+	if len(p.Aggregates) > 0 {
+		plain, _ := routeOne(p.plainKeys, row.Row) // if the row is rejected, p.add reports that
+		if !p.aggregates.admits(plain.Key) {
+			return false
+		}
+		p.aggregates.noteFound(plain.Key)
+	}
+	p.ids.noteFound(row.id)
+	return true
+}
+
+// add holds a selected row back, or validates its record and appends it to the spool.
+func (p *plan) add(ctx context.Context, row *routedRow, key sortkey.Key) error {
+	p.report.Selected++
+	whyHeldBack, unverified := p.guard.check(row)
+	if whyHeldBack != "" {
+		p.reportHeldBack(row, whyHeldBack)
+		return nil
+	}
+	// The events of one key must be replayed in their original order, so check that the listing's order is reliable.
+	if err := p.ties.add(row); err != nil {
+		return err
+	}
+	if err := p.disputes.add(row, key); err != nil {
+		return err
+	}
+	if err := p.encode(ctx, row); err != nil {
+		return err
+	}
+
+	m := &row.message
+	p.adapt(m, row.table)
+	if row.refusal == nil {
+		row.refusal = kafka.Validate(p.producer, m)
+	}
+	if refusal := row.refusal; refusal != nil {
+		return message.Refused(nil, fmt.Sprintf("event %q of %s cannot be replayed: %s", cmdline.EventID(row.id), row.table.name, refusal.Detail),
+			nothingSent, advice.Of(refusal.Advice, refusal.Fix), advice.Do("Or leave the event out with --where."))
+	}
+
+	p.report.Replayable++
+	p.report.Topics[m.Topic]++
+	p.targets[m.Topic] = p.targets[m.Topic].with(m)
+	if unverified {
+		p.report.Unverified++
+	}
+	if p.DryRun {
+		return nil
+	}
+	return p.spool.add(m)
+}
+
+// adapt turns the message that the connector would publish into that of a replay.
+func (p *plan) adapt(m *sink.Message, table *tableInfo) {
+	if p.ToTopic != "" {
+		m.Topic = p.ToTopic
+	}
+	// A table does not record log positions, and a wrong one would mislead a consumer.
+	if table.positionHeader != "" {
+		i := slices.IndexFunc(m.Headers, func(h sink.Header) bool { return h.Name == table.positionHeader })
+		if i >= 0 {
+			m.Headers = slices.Delete(m.Headers, i, i+1)
+		}
+	}
+	m.Headers = append(m.Headers, p.replayHeader)
+	// The record gets the time at which it is sent. With an old timestamp, Kafka could delete it before it is read.
+	m.Timestamp = time.Time{}
+}
+
+// encode gives a row its final value, or its refusal, if that depends on a schema.
+func (p *plan) encode(ctx context.Context, row *routedRow) error {
+	if row.refusal != nil || !p.cfg.UsesRegistry() {
+		return nil //nolint:nilerr // the row keeps its refusal
+	}
+	m, err := p.encoder.Message(ctx, row.Row)
+	if refusal, rejected := errors.AsType[*sink.Refusal](err); rejected {
+		row.refusal = refusal
+		return nil
+	}
+	row.message = m
+	return err
+}
+
+const maxHeldExamples = 5
+
+// reportHeldBack adds a row that is not sent to the report.
+func (p *plan) reportHeldBack(row *routedRow, reason evidence.Reason) {
+	r := &p.report
+	id := cmdline.EventID(row.id)
+	i := slices.IndexFunc(r.Held, func(h Held) bool { return h.Reason == string(reason) })
+	if i < 0 {
+		i = len(r.Held)
+		r.Held = append(r.Held, Held{Reason: string(reason), Detail: p.guard.explain(row, reason)})
+	}
+	r.Held[i].Rows++
+	if r.Held[i].Rows <= maxHeldExamples {
+		r.Held[i].Examples = append(r.Held[i].Examples, id)
+	}
+	if len(p.IDs) > 0 {
+		r.NotSent = append(r.NotSent, id)
+	}
+}

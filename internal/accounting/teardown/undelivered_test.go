@@ -1,0 +1,70 @@
+package teardown
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
+	"github.com/outboxd/outboxd/internal/config"
+)
+
+var errReset = errors.New("connection reset")
+
+// unreadableLog is a database whose connection breaks when it is asked for the end of its log.
+type unreadableLog struct{ *accountingtest.World }
+
+func (unreadableLog) Mark(context.Context) (string, error) { return "", errReset }
+
+func TestFailedSearchForUndeliveredEventsNeedsAbandon(t *testing.T) {
+	t.Parallel()
+	for name, fail := range map[string]func(*connector, *accountingtest.World){
+		"in the log": func(c *connector, w *accountingtest.World) { c.source = unreadableLog{w} },
+		"in the tables": func(c *connector, _ *accountingtest.World) {
+			c.bypassed = func(context.Context, checkpoint.Checkpoint) ([]string, error) { return nil, errReset }
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := deliveredWorld(t)
+			conn := connector{
+				source: w, leaser: w, store: w.Store, bypassed: w.Tables().Bypassed,
+				checkStoredOwner: func(context.Context, *config.Config) error { return nil },
+				noteDeletion:     func(context.Context, *config.Config, *zap.Logger) {},
+			}
+			fail(&conn, w)
+			o := Options{Progress: func(string) {}}
+			_, err := run(t.Context(), w.Config, conn, o, zap.NewNop())
+			expect.ErrorIs(t, err, errReset)
+			_, err = w.Store.Load(t.Context())
+			require.NoError(t, "load the checkpoint after the refusal", err)
+
+			o.Abandon = true
+			report, err := run(t.Context(), w.Config, conn, o, zap.NewNop())
+			require.NoError(t, "teardown --abandon", err)
+			expect.Contains(t, "abandoned events", report.Undelivered(), "an unknown number", errReset.Error())
+		})
+	}
+}
+
+// The checkpoint counts a delivered row of the next transaction. Only the connector checks that the log still has that
+// transaction next, so the one row that the scan finds may be another.
+func TestPartlyDeliveredTransactionNeedsAbandon(t *testing.T) {
+	t.Parallel()
+	w := deliveredWorld(t)
+	w.Insert(3)
+	saved, err := w.Store.Load(t.Context())
+	require.NoError(t, "load", err)
+	saved.Done = checkpoint.Done{Tx: "7", Rows: 1, ID: "public.outbox/9"}
+	require.NoError(t, "save", w.Store.Save(t.Context(), saved))
+
+	removed, err := tearDown(t, w, Options{})
+	expect.Fault(t, err, fault.CodeDecisionNeeded)
+	expect.Equal(t, "the checkpoint is removed", removed, false)
+}

@@ -1,0 +1,101 @@
+package verify
+
+import (
+	"hash/maphash"
+	"maps"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/config"
+)
+
+const (
+	// The entries take about 15 MB, and have room for a search of the first records and for what follows it.
+	maxEntries = 2 * firstRecords
+	// maxLasting is how many replays and leading records of a partition outlast its other entries.
+	maxLasting = 10_000
+	// trustedFor is how long an entry stands for its record. An older one only shows where to look.
+	trustedFor = 10 * time.Minute
+	// entryLifetime bounds the effect of a topic that was recreated, and had outgrown the old one by the next search.
+	entryLifetime = 24 * time.Hour
+)
+
+// recordMemory is what earlier searches have read, so that later ones need not fetch it again. A broker sends whole
+// batches, which may hold the records of an hour's rows.
+//
+// At its limit it forgets nearly everything. That costs little, because what matters most is read next.
+type recordMemory struct {
+	seed       maphash.Seed
+	partitions map[memoryKey]*partitionMemory
+	added      int // entries since it last forgot them
+	expires    time.Time
+	resets     int // how often the entries were forgotten
+}
+
+// memoryKey includes a table's settings, because they say where a record has its id.
+type memoryKey struct {
+	partition
+	settings *config.Event
+}
+
+type partition struct {
+	topic  string
+	number int32
+}
+
+type partitionMemory struct {
+	read       spans // each of their records has an entry
+	entries    map[int64]entry
+	next       int64 // the offset after the last record that a row has asked for, or 0
+	start, end int64 // the partition's offsets at the last search
+}
+
+type eventHash struct{ id, key uint64 }
+
+// entry describes a record.
+type entry struct {
+	eventHash
+	compare.Sighting
+	trustedUntil int64 // in Unix seconds
+}
+
+func (m *recordMemory) hash(id, key []byte) eventHash {
+	return eventHash{maphash.Bytes(m.seed, id), maphash.Bytes(m.seed, key)}
+}
+
+// of returns the memory of a partition whose offsets have just been listed.
+func (m *recordMemory) of(e kafkaconn.Extent, settings *config.Event) *partitionMemory {
+	key := memoryKey{partition{e.Topic, e.Partition}, settings}
+	p := m.partitions[key]
+	if p == nil || e.End < p.end || e.Start < p.start { // the topic was recreated, or has lost records
+		p = &partitionMemory{entries: map[int64]entry{}}
+		m.partitions[key] = p
+	}
+	p.start, p.end = e.Start, e.End
+	return p
+}
+
+func (m *recordMemory) add(p *partitionMemory, e entry) {
+	if m.added++; m.added > maxEntries {
+		m.forget()
+	}
+	p.entries[e.Offset] = e
+}
+
+// forget keeps the replays, which an altered row may ask for much later, and the beginning of each partition.
+func (m *recordMemory) forget() {
+	for _, p := range m.partitions {
+		lasting := 0
+		maps.DeleteFunc(p.entries, func(offset int64, e entry) bool {
+			if !e.Replay && offset >= p.start+leadingOffsets {
+				return true
+			}
+			lasting++
+			return e.Replay && lasting > maxLasting
+		})
+		p.read = nil
+	}
+	m.added, m.expires = 0, time.Now().Add(entryLifetime)
+	m.resets++
+}

@@ -1,0 +1,386 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/accounting/collect"
+	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/evidence"
+)
+
+const (
+	// fewOffsets is how many offsets are tried beyond the number of wanted records, and at a partition's ends.
+	fewOffsets = 4
+	// leadingOffsets is how many of a partition's first offsets show how far back retention reaches. Half of them may be
+	// the markers of transactions.
+	leadingOffsets = 200
+)
+
+// wanted is an event whose record is searched for.
+type wanted struct {
+	eventHash
+	same          *wanted // the next event with this id and key, or nil
+	row           int     // its index in the call of Compare
+	topic         *topicSearch
+	idText        []byte
+	partitionHash int64
+	number        int64     // see compare.NumberOf
+	created       time.Time // now, if the row has no creation time
+	undated       bool
+	value         uint64 // a hash
+
+	offset int64           // of the record that has its id and key, or -1
+	done   bool            // the search for it has ended
+	excuse evidence.Record // what Kafka shows about it, if that has ended the search
+	// excused means that the search has ended without its record.
+	excused    bool
+	outOfOrder bool // it is older than its partition's first records, but has a higher id
+}
+
+func (w *wanted) contents() contents { return contents{w.eventHash, w.value} }
+
+// recordSearch adds the records with the id and key of some events to a comparison. It reads the parts of the topics
+// that it is told to, each offset once, and only until it has those records. A rowSearch directs it.
+type recordSearch struct {
+	kafka      collect.Topics
+	memory     *recordMemory
+	collector  *collect.Collector
+	comparison *compare.Comparison
+	// exhaustive means that an event's first record does not end the search for it.
+	exhaustive bool
+
+	events  map[eventHash]*wanted
+	pending []*wanted // may include some that are done
+	topics  map[string]*topicSearch
+	missing []string // the topics that do not exist
+
+	anyLocated bool
+	delay      time.Duration // from the creation of the last located event to its record's timestamp
+}
+
+type topicSearch struct {
+	name       string
+	partitions []*partitionSearch
+	offsets    int64 // of all partitions
+	cleanup    compare.Cleanup
+	keys       map[uint64]bool // the hashes of the events' keys for which no record has been seen
+}
+
+type partitionSearch struct {
+	kafkaconn.Extent
+	topic    *topicSearch
+	memory   *partitionMemory
+	searched spans
+	records  int64 // in searched
+	wanted   int64 // how many pending records to expect
+	moved    bool  // retention has overtaken the search
+
+	lastLocation int64 // the highest offset of an event's record
+	// describeBeginnings sets these, as far as the records are known.
+	begins    int64 // the latest timestamp of the leadingOffsets, or 0
+	leadingID int64 // the ids below it are taken to precede the partition; it may be compare.NoNumber
+}
+
+// describeBeginnings drops the events that are done, and describes the partitions of the others.
+func (s *recordSearch) describeBeginnings() {
+	for _, p := range s.countWanted(ownPartition) {
+		// Concurrent transactions blur the order of the ids. Only a small topic is cheap enough to search because of that.
+		blur := int64(fewOffsets)
+		if p.topic.offsets <= firstRecords {
+			blur = 0
+		}
+		p.begins, p.leadingID = 0, compare.NoNumber
+		for offset := p.Start; offset < p.Start+leadingOffsets; offset++ {
+			e, ok := p.memory.entries[offset]
+			p.begins = max(p.begins, e.At)
+			if ok && !e.Replay && (p.leadingID == compare.NoNumber || offset < p.Start+blur) {
+				p.leadingID = max(p.leadingID, e.Number)
+			}
+		}
+	}
+}
+
+func (p *partitionSearch) name() partition { return partition{p.Topic, p.Partition} }
+
+func (p *partitionSearch) whole() span { return span{p.Start, p.Stable} }
+
+func (p *partitionSearch) isSearched() bool { return p.searched.firstGap(p.whole()).isEmpty() }
+
+// want adds the event of the row with the given index. It must precede begin.
+func (s *recordSearch) want(row int, event *compare.Event) *wanted {
+	t := s.topics[event.Topic]
+	if t == nil {
+		t = &topicSearch{name: event.Topic, keys: map[uint64]bool{}}
+		s.topics[event.Topic] = t
+	}
+	hash := s.memory.hash(event.ID, event.Key)
+	w := &wanted{
+		eventHash:     hash,
+		same:          s.events[hash],
+		row:           row,
+		topic:         t,
+		idText:        slices.Clone(event.ID),
+		partitionHash: event.PartitionHash,
+		number:        compare.NumberOf(event.ID),
+		created:       cmp.Or(event.Origin.Created, time.Now()),
+		undated:       event.Origin.Created.IsZero(),
+		offset:        -1,
+	}
+	t.keys[hash.key] = true
+	s.events[hash] = w
+	s.pending = append(s.pending, w)
+	return w
+}
+
+// partitions returns those that the connector may send the event to today.
+func (w *wanted) partitions() []*partitionSearch {
+	all := w.topic.partitions
+	if w.partitionHash < 0 || len(all) == 0 {
+		return all
+	}
+	return all[w.partitionHash%int64(len(all)):][:1]
+}
+
+// pendingTopics drops the events that are done from s.pending, and returns the topics of the others.
+func (s *recordSearch) pendingTopics() []string {
+	s.pending = slices.DeleteFunc(s.pending, func(w *wanted) bool { return w.done })
+	topics := map[string]bool{}
+	for _, w := range s.pending {
+		topics[w.topic.name] = true
+	}
+	return slices.Sorted(maps.Keys(topics))
+}
+
+// begin lists the partitions, and searches what is remembered of them and what follows the last located records.
+func (s *recordSearch) begin(ctx context.Context, remembered func(kafkaconn.Extent) *partitionMemory) error {
+	extents, missing, err := s.kafka.Extents(ctx, s.pendingTopics(), time.Time{})
+	if err != nil {
+		return err
+	}
+	s.missing = missing
+	slices.SortStableFunc(extents, func(a, b kafkaconn.Extent) int { return cmp.Compare(a.Partition, b.Partition) })
+	again := map[*partitionSearch]span{}
+	for _, e := range extents {
+		t := s.topics[e.Topic]
+		p := &partitionSearch{Extent: e, topic: t, memory: remembered(e), lastLocation: -1}
+		t.partitions = append(t.partitions, p)
+		t.offsets += e.Records()
+		again[p], err = s.recall(p)
+		if err != nil {
+			return err
+		}
+	}
+	if err := s.read(ctx, anyPartition, func(p *partitionSearch) span { return again[p] }); err != nil {
+		return err
+	}
+	return s.readOn(ctx)
+}
+
+// recall searches the memory of a partition. It returns the offsets that must be read again, because wanted records
+// were seen there too long ago.
+func (s *recordSearch) recall(p *partitionSearch) (again span, _ error) {
+	now := time.Now().Unix()
+	for offset, e := range p.memory.entries {
+		if offset < p.Start {
+			delete(p.memory.entries, offset)
+		} else if w := s.events[e.eventHash]; w != nil && w.offset != offset && e.trustedUntil < now {
+			again = again.including(offset)
+		}
+	}
+	p.searched = p.memory.read.without(again)
+	for offset, e := range p.memory.entries {
+		if p.searched.contains(offset) {
+			p.records++
+		}
+		if offset < p.Stable && !again.contains(offset) {
+			if err := s.offer(p, e); err != nil {
+				return again, err
+			}
+		}
+	}
+	return again, nil
+}
+
+// offer adds a record to the comparison if it has an event's id and key, or may have replaced an event's record.
+func (s *recordSearch) offer(p *partitionSearch, e entry) error {
+	var id []byte
+	for w := s.events[e.eventHash]; w != nil; w = w.same {
+		if w.topic != p.topic {
+			continue
+		}
+		id = w.idText
+		if !e.Replay && !s.exhaustive { // a replay that differs says nothing about the row
+			w.done, w.excused, w.offset = true, false, e.Offset
+			p.lastLocation = max(p.lastLocation, e.Offset)
+			p.memory.next = p.lastLocation + 1
+			s.anyLocated, s.delay = true, time.UnixMicro(e.At).Sub(w.created)
+		}
+	}
+	if id == nil && !p.topic.keys[e.key] {
+		return nil
+	}
+	delete(p.topic.keys, e.key)
+	return s.comparison.AddSighting(p.Topic, p.Partition, id, &e.Sighting, "")
+}
+
+// reach says in which partitions to search for an event.
+type reach bool
+
+const (
+	ownPartition reach = false
+	anyPartition reach = true // its topic may have had fewer, or another partitioner
+)
+
+// countWanted sets each partition's number of wanted records, and returns those that are to be searched.
+func (s *recordSearch) countWanted(r reach) (partitions []*partitionSearch) {
+	for _, topic := range s.pendingTopics() {
+		partitions = append(partitions, s.topics[topic].partitions...)
+	}
+	for _, p := range partitions {
+		p.wanted = 0
+	}
+	for _, w := range s.pending {
+		own := w.partitions()
+		for i, p := range own {
+			if p.wanted == 0 || w.row%len(own) == i { // events without a key are spread evenly
+				p.wanted++
+			}
+		}
+	}
+	return slices.DeleteFunc(partitions, func(p *partitionSearch) bool { return p.wanted == 0 && r == ownPartition })
+}
+
+// read searches a span of each partition, until no event is pending there. It begins after the last located record if
+// that is in the span. The first step has room only for the wanted records, and each later one for twice as many others.
+func (s *recordSearch) read(ctx context.Context, r reach, within func(*partitionSearch) span) error {
+	for others := int64(0); ; others = min(max(fewOffsets, 2*others), 1<<32) {
+		steps := map[*partitionSearch]span{}
+		for _, p := range s.countWanted(r) {
+			all := within(p)
+			all = span{max(all.from, p.Start), min(all.to, p.Stable)}
+			step := p.searched.firstGap(span{max(all.from, p.memory.next), all.to})
+			if step.isEmpty() {
+				step = p.searched.firstGap(all)
+			}
+			if !step.isEmpty() {
+				steps[p] = span{step.from, min(step.to, step.from+max(1, p.wanted+others))}
+			}
+		}
+		if len(steps) == 0 {
+			return nil
+		}
+		if err := s.fetch(ctx, steps); err != nil {
+			return err
+		}
+	}
+}
+
+// readOn searches the offsets that follow each partition's last located record, for as long as they yield others.
+func (s *recordSearch) readOn(ctx context.Context) error {
+	for {
+		following := map[*partitionSearch]span{}
+		for _, p := range s.countWanted(ownPartition) {
+			if next := p.memory.next; next > 0 {
+				following[p] = span{next, next + p.wanted + fewOffsets}
+			}
+		}
+		pending := len(s.pending)
+		err := s.read(ctx, ownPartition, func(p *partitionSearch) span { return following[p] })
+		if err != nil || len(s.pending) == pending {
+			return err
+		}
+	}
+}
+
+// readAround searches the records whose timestamps are within some margins of the events' creation times plus delay.
+func (s *recordSearch) readAround(ctx context.Context, r reach, delay, before, after time.Duration) error {
+	topics := s.pendingTopics()
+	if len(topics) == 0 {
+		return nil
+	}
+	byCreation := func(a, b *wanted) int { return a.created.Compare(b.created) }
+	oldest, newest := slices.MinFunc(s.pending, byCreation).created, slices.MaxFunc(s.pending, byCreation).created
+	from, err := s.offsetsAt(ctx, topics, oldest.Add(delay-before).Truncate(time.Second)) // as MariaDB's commit times are
+	if err != nil {
+		return err
+	}
+	to, err := s.offsetsAt(ctx, topics, newest.Add(delay+after))
+	if err != nil {
+		return err
+	}
+	return s.read(ctx, r, func(p *partitionSearch) span { return span{from[p.name()], to[p.name()]} })
+}
+
+// offsetsAt returns the offset of each partition's first record that is not older than at.
+func (s *recordSearch) offsetsAt(ctx context.Context, topics []string, at time.Time) (map[partition]int64, error) {
+	extents, _, err := s.kafka.Extents(ctx, topics, time.UnixMilli(max(1, at.UnixMilli()))) // Kafka gives negative ones other meanings
+	offsets := map[partition]int64{}
+	for _, e := range extents {
+		offsets[partition{e.Topic, e.Partition}] = e.Stable - e.Records()
+	}
+	return offsets, err
+}
+
+// fetch searches a span of some partitions, and the records that arrive with it.
+func (s *recordSearch) fetch(ctx context.Context, steps map[*partitionSearch]span) error {
+	var extents []kafkaconn.Extent
+	partitions := map[partition]*partitionSearch{}
+	for p, step := range steps {
+		extents = append(extents, p.From(step.from).Until(step.to))
+		partitions[p.name()] = p
+	}
+	slices.SortFunc(extents, func(a, b kafkaconn.Extent) int { return cmp.Compare(a.Topic, b.Topic) })
+
+	resets, trustedUntil := s.memory.resets, time.Now().Add(trustedFor).Unix()
+	visit := func(r *kafkaconn.Record) error {
+		p := partitions[partition{r.Topic, r.Partition}]
+		steps[p] = steps[p].including(r.Offset)
+		if !p.searched.contains(r.Offset) {
+			p.records++
+		}
+		record := s.collector.ParseRecord(r)
+		e := entry{s.memory.hash(record.ID, r.Key), s.comparison.Sight(record), trustedUntil}
+		s.memory.add(p.memory, e)
+		return s.offer(p, e)
+	}
+	err := s.kafka.ReadRetained(ctx, extents, visit, func(e kafkaconn.Extent) {
+		p := partitions[partition{e.Topic, e.Partition}]
+		p.Start, p.moved = e.Start, true
+	})
+	if err != nil {
+		return err
+	}
+	for p, step := range steps {
+		p.searched = p.searched.with(step)
+		if s.memory.resets == resets {
+			p.memory.read = p.memory.read.with(step)
+		}
+	}
+	return nil
+}
+
+// finish tells the comparison what it needs to explain the absence of a record.
+func (s *recordSearch) finish() {
+	var extents []compare.Extent
+	for _, t := range s.topics {
+		partial := slices.ContainsFunc(t.partitions, func(p *partitionSearch) bool { return !p.isSearched() })
+		for _, p := range t.partitions {
+			e := collect.ExtentsOf([]kafkaconn.Extent{p.Extent})[0]
+			e.Start, e.Cleanup = p.Start, t.cleanup
+			e.Partial = partial || (p.moved && !s.exhaustive) // if it has moved, where it begins is unknown
+			if !e.Partial && !p.moved {
+				e.Records = p.records
+				for _, offset := range slices.Sorted(maps.Keys(p.memory.entries)) {
+					e.Sightings = append(e.Sightings, p.memory.entries[offset].Sighting)
+				}
+			}
+			extents = append(extents, e)
+		}
+	}
+	s.comparison.SetExtents(extents, s.missing)
+}

@@ -1,0 +1,433 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"hash/maphash"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/accounting/collect"
+	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	// The margins are how far from the rows' creation times the successive searches look.
+	narrowMargin = 5 * time.Second
+	wideMargin   = 5 * time.Minute
+	zoneMargin   = 27 * time.Hour
+	// firstRecords is how many offsets of a topic are searched before times alone may excuse the absence of a record.
+	firstRecords = 50_000
+	// lastRecords is how many of a partition's new offsets are searched for a replay, at most.
+	lastRecords = 1000
+	// markerDelay is the time that the brokers get to write the markers of a transaction that has just committed.
+	markerDelay = 500 * time.Millisecond
+	// readTimeout ends the reading of rows when the server has stopped responding.
+	readTimeout = 5 * time.Minute
+	// rowsPerSearch limits the memory for a backlog.
+	rowsPerSearch = 50_000
+	// manyRows is how many optional rows a Thorough search must fail to find before it becomes a short one.
+	manyRows = 10_000
+	// maxKeptRows limits the memory for rows whose search is not repeated.
+	maxKeptRows = 100_000
+)
+
+// rowSearch is one call of RowComparer.Compare.
+type rowSearch struct {
+	*RowComparer
+	table     source.MaintainedTable
+	state     *tableState
+	rows      []source.Candidate
+	ignores   func(row int, topic string) bool // may be nil
+	optional  []bool                           // its results
+	records   []evidence.Record                // the result for each row
+	locations []evidence.Location
+	events    []*wanted      // each row's event in its last comparison; nil if it has none
+	numbers   map[int]uint32 // by row, the payloads that may refer to large objects
+}
+
+// isThorough is Thorough, unless that would read whole topics again and again for a week of rows that are kept anyway.
+func (s *rowSearch) isThorough() bool { return s.Thorough && !s.state.searchedInVain }
+
+func (s *rowSearch) run(ctx context.Context) error {
+	all := make([]int, len(s.rows))
+	for i := range all {
+		all[i] = i
+	}
+	if len(all) <= rowsPerSearch || s.rows[0].Created.IsZero() { // without times, each part might read the whole topic
+		return s.settle(ctx, all)
+	}
+	slices.SortStableFunc(all, func(a, b int) int { return s.rows[a].Created.Compare(s.rows[b].Created) })
+	for part := range slices.Chunk(all, rowsPerSearch) {
+		if err := s.settle(ctx, part); err != nil {
+			return err
+		}
+		clear(s.events)
+	}
+	return nil
+}
+
+// settle finds the results of some rows. Those that would be kept, or are still undecided, get a second search.
+func (s *rowSearch) settle(ctx context.Context, rows []int) error {
+	if err := s.compare(ctx, rows, s.findRecords); err != nil {
+		return err
+	}
+	var again []int
+	kept := map[int]keptRow{}
+	for _, i := range rows {
+		w := s.events[i]
+		if w == nil || s.records[i] == evidence.Present {
+			continue
+		}
+		if w.excused {
+			s.records[i] = w.excuse
+		} else if s.records[i] == evidence.MayBeGone && w.outOfOrder {
+			s.state.idsRise = false // or else each later row might cause a search of the whole topic
+		}
+		switch record := s.records[i]; {
+		case !w.excused && (record == evidence.NotSearched || record == evidence.Hidden):
+			again = append(again, i) // the search has stopped at another row's record, or at an open transaction
+		case s.isKept(i) && w.done: // otherwise its whole topic has just been searched
+			again, kept[i] = append(again, i), keptRow{record: record, offset: w.offset}
+		}
+	}
+	if slices.Contains(s.records, evidence.Hidden) {
+		if err := retry.Sleep(ctx, markerDelay); err != nil {
+			return err
+		}
+	}
+	err := s.compare(ctx, again, func(ctx context.Context, search *recordSearch) error { return s.findOthers(ctx, search, kept) })
+	if err != nil {
+		return err
+	}
+
+	for _, i := range rows {
+		w := s.events[i]
+		if first, ok := kept[i]; ok && s.records[i] != evidence.Present {
+			s.records[i] = first.record
+		}
+		switch {
+		case w == nil:
+		case len(w.topic.partitions) == 0 && !w.excused:
+			s.records[i] = evidence.NoTopic
+		case !s.isKept(i):
+			delete(s.state.kept, w.contents())
+		case len(s.state.kept) < maxKeptRows:
+			s.state.kept[w.contents()] = keptRow{record: s.records[i], offset: w.offset}
+		}
+	}
+	s.noteSearchInVain(rows)
+	return nil
+}
+
+// noteSearchInVain sets searchedInVain if none of many optional rows has a record, and clears it if one has.
+func (s *rowSearch) noteSearchInVain(rows []int) {
+	absent := 0
+	for _, i := range rows {
+		switch {
+		case !s.optional[i]:
+		case s.records[i] == evidence.Present:
+			s.state.searchedInVain = false
+			return
+		default:
+			absent++
+		}
+	}
+	s.state.searchedInVain = s.state.searchedInVain || absent >= manyRows
+}
+
+func (s *rowSearch) isKept(row int) bool {
+	record := s.records[row]
+	return record == evidence.Absent || record == evidence.Differs || (record != evidence.Present && s.optional[row])
+}
+
+// findRecords looks for each row's own record, from the likeliest place to the whole topic.
+//
+// A timestamp only suggests where a record is: a row may be backdated, have a time in another zone, or have been part of
+// a snapshot. So a row leaves the search early only if it will be kept anyway, or if Kafka may have removed its record.
+func (s *rowSearch) findRecords(ctx context.Context, search *recordSearch) error {
+	for _, w := range search.pending {
+		if earlier, ok := s.state.kept[w.contents()]; ok {
+			w.excuseAs(earlier.record)
+			w.offset = earlier.offset
+		}
+	}
+	around := func(r reach, before, after time.Duration) error {
+		return search.readAround(ctx, r, s.state.delay, before, after)
+	}
+	for _, step := range []func() error{
+		func() error { return s.begin(ctx, search) },
+		func() error { return around(ownPartition, 0, narrowMargin) },
+		func() error { return search.read(ctx, ownPartition, firstOffsets) },
+		func() error { return around(anyPartition, narrowMargin, narrowMargin) },
+		func() error {
+			s.excuseExpired(search)
+			return search.read(ctx, ownPartition, lastOffsets)
+		},
+		func() error {
+			s.excuseKeptRows(search)
+			return around(anyPartition, wideMargin, wideMargin)
+		},
+		func() error { return s.excuseRemoved(ctx, search) },
+		func() error { return around(anyPartition, zoneMargin, zoneMargin) },
+		func() error { return search.read(ctx, anyPartition, (*partitionSearch).whole) },
+	} {
+		if err := step(); err != nil {
+			return err
+		}
+		if err := search.readOn(ctx); err != nil { // rows come of age in the order of their records
+			return err
+		}
+	}
+	s.state.delayKnown = s.state.delayKnown || search.anyLocated || len(search.pending) > 0
+	if search.anyLocated {
+		s.state.delay = search.delay.Truncate(time.Second)
+	}
+	return nil
+}
+
+func firstOffsets(p *partitionSearch) span { return span{p.Start, p.Start + fewOffsets} }
+
+func lastOffsets(p *partitionSearch) span { return span{p.Stable - p.wanted - fewOffsets, p.Stable} }
+
+// excuseAs ends the search for an event.
+func (w *wanted) excuseAs(record evidence.Record) { w.done, w.excused, w.excuse = true, true, record }
+
+// predatesLog reports whether the times say that retention has deleted an event's record.
+func (w *wanted) predatesLog() bool {
+	return slices.ContainsFunc(w.partitions(), func(p *partitionSearch) bool {
+		return p.Start > 0 && (w.undated || p.begins == 0 || w.created.UnixMicro() <= p.begins)
+	})
+}
+
+// excuseExpired ends the search where the ids confirm predatesLog: the partition begins with later rows of the table.
+func (s *rowSearch) excuseExpired(search *recordSearch) {
+	search.describeBeginnings()
+	for _, w := range search.pending {
+		if !s.state.idsRise || w.number == compare.NoNumber || !w.predatesLog() {
+			continue
+		}
+		confirmed := true
+		for _, p := range w.partitions() {
+			if w.number >= p.leadingID {
+				confirmed = false
+				w.outOfOrder = w.outOfOrder || p.leadingID != compare.NoNumber
+			}
+		}
+		if confirmed {
+			w.excuseAs(evidence.MayBeGone)
+		}
+	}
+}
+
+// excuseKeptRows spares the wide searches for the rows that are optional, or that are shown to be altered by a record that
+// has their id and another key.
+func (s *rowSearch) excuseKeptRows(search *recordSearch) {
+	if s.isThorough() {
+		return
+	}
+	for _, name := range search.pendingTopics() {
+		t := search.topics[name]
+		ids := map[uint64]bool{}
+		for _, p := range t.partitions {
+			for _, e := range p.memory.entries {
+				ids[e.id] = ids[e.id] || !e.Replay
+			}
+		}
+		for _, w := range search.pending {
+			switch {
+			case w.topic != t:
+			case ids[w.id] && s.hasOneTable() && t.cleanup == compare.NotCompacting && !w.predatesLog():
+				w.excuseAs(evidence.Absent)
+			case s.optional[w.row]:
+				w.excuseAs(evidence.NotSearched)
+			}
+		}
+	}
+}
+
+// excuseRemoved ends the search for the records that retention or compaction may have removed, which would otherwise
+// read whole topics for nearly every row. A small topic is searched to its end first, and a large one at its beginning,
+// where the oldest rows' records are. Both are remembered, so later calls read only what has been added.
+func (s *rowSearch) excuseRemoved(ctx context.Context, search *recordSearch) error {
+	mayHaveExpired := func(w *wanted) bool { return !w.outOfOrder && w.predatesLog() }
+	limits := map[*topicSearch]int64{}
+	for _, w := range search.pending {
+		t := w.topic
+		if t.offsets <= firstRecords {
+			limits[t] = firstRecords
+		} else if mayHaveExpired(w) {
+			limits[t] = firstRecords / int64(len(t.partitions))
+		}
+	}
+	err := search.read(ctx, anyPartition, func(p *partitionSearch) span { return span{p.Start, p.Start + limits[p.topic]} })
+	search.describeBeginnings()
+	for _, w := range search.pending {
+		mayBeReplaced := w.topic.cleanup == compare.Compacting && (s.state.delayKnown || search.anyLocated)
+		if w.topic.offsets > firstRecords && (mayHaveExpired(w) || mayBeReplaced) {
+			w.excuseAs(evidence.MayBeGone)
+		}
+	}
+	return err
+}
+
+// findOthers looks for more records with the rows' ids and keys: anywhere for an undecided row, and among the likely
+// places of a replay for a kept one.
+//
+// A replay may be anywhere after a row's own record, and only a Thorough search reads that much. Others try the newest
+// records. They find an older replay in the memory, once the rows that were written with it have been compared.
+func (s *rowSearch) findOthers(ctx context.Context, search *recordSearch, kept map[int]keptRow) error {
+	search.exhaustive = true
+	for _, w := range search.pending {
+		if first, ok := kept[w.row]; ok {
+			w.offset = first.offset
+		}
+	}
+	newest := func(p *partitionSearch) span {
+		if s.isThorough() {
+			return p.whole()
+		}
+		end := cmp.Or(s.state.ends[p.name()], p.Stable)
+		return span{min(p.Stable-fewOffsets, max(end, p.Stable-lastRecords)), p.Stable}
+	}
+	// The record that differs may be another row's: an earlier one with the same id, or one of another table.
+	err := s.begin(ctx, search)
+	if err == nil && !s.hasOneTable() {
+		err = search.readAround(ctx, ownPartition, s.state.delay, narrowMargin, narrowMargin)
+	}
+	if err == nil {
+		err = search.read(ctx, ownPartition, newest)
+	}
+	if err != nil {
+		return err
+	}
+	for _, p := range search.countWanted(ownPartition) {
+		s.state.ends[p.name()] = p.Stable
+	}
+	for _, w := range search.pending {
+		_, w.done = kept[w.row]
+	}
+	return search.read(ctx, anyPartition, (*partitionSearch).whole)
+}
+
+func (s *rowSearch) begin(ctx context.Context, search *recordSearch) error {
+	settings, _ := s.cfg.EventOf(s.table.Table().Schema, s.table.Table().Name)
+	for name, t := range search.topics {
+		if _, known := s.cleanups[name]; !known {
+			s.cleanups[name] = s.topics.Cleanup(ctx, name)
+		}
+		t.cleanup = s.cleanups[name]
+	}
+	return search.begin(ctx, func(e kafkaconn.Extent) *partitionMemory { return s.memory.of(e, settings) })
+}
+
+// compare compares some rows with the records that find adds, and updates s.records.
+func (s *rowSearch) compare(ctx context.Context, rows []int, find func(context.Context, *recordSearch) error) error {
+	if len(rows) == 0 {
+		return nil
+	}
+	collector, err := collect.New(s.cfg, s.topics, "", nil)
+	if err != nil {
+		return err
+	}
+	comparison, err := compare.New(compare.Options{Excerpts: true, Encode: collector.EncodeFunc(ctx), MayLackTombstones: collector.PublishesTombstones})
+	if err != nil {
+		return fmt.Errorf("%w: %w", errNoTemporaryFiles, err)
+	}
+	defer comparison.Close()
+	search := &recordSearch{
+		kafka:      s.topics,
+		memory:     s.memory,
+		collector:  collector,
+		comparison: comparison,
+		events:     map[eventHash]*wanted{},
+		topics:     map[string]*topicSearch{},
+	}
+	if err := s.addRows(ctx, rows, search); err != nil {
+		return err
+	}
+	if err := find(ctx, search); err != nil {
+		return err
+	}
+	search.finish()
+	_, err = comparison.Compare(s)
+	return err
+}
+
+// addRows reads rows and adds their events. An event's rank is the index of its row.
+func (s *rowSearch) addRows(ctx context.Context, indexes []int, search *recordSearch) error {
+	reader, ok := s.table.(capability.RowReader)
+	if !ok {
+		return fmt.Errorf("the values of %s cannot be read", s.table.Table())
+	}
+	names, err := components.MappedColumns(s.cfg, s.table.Table())
+	if err != nil {
+		return err
+	}
+	columns := make([]int, len(names))
+	for i, name := range names {
+		columns[i] = s.table.Table().Column(name)
+	}
+	rows := s.rows // only a part of them is in another order
+	if len(indexes) < len(s.rows) {
+		rows = make([]source.Candidate, len(indexes))
+		for i, index := range indexes {
+			rows[i] = s.rows[index]
+		}
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	var eventErr error // kept apart from the errors of the query
+	err = reader.ReadRows(ctx, rows, names, func(i int, row *source.Row) error {
+		if eventErr == nil {
+			eventErr = s.addRow(indexes[i], row, columns, search)
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("%w: %w", errRowsUnreadable, err)
+	}
+	return eventErr
+}
+
+func (s *rowSearch) addRow(index int, row *source.Row, published []int, search *recordSearch) error {
+	for _, column := range published {
+		if row.Values[column].State == source.Absent {
+			return fmt.Errorf("%w: %s", errColumnHidden, row.Table.Columns[column].Name)
+		}
+	}
+	s.noteNumber(index, row)
+	created := s.rows[index].Created
+	row.Tx.CommitAt = created
+	event, err := search.collector.CollectRow(&source.Listed{Row: *row, Made: created, Rank: int64(index)})
+	if err != nil || event.Rejection != "" {
+		return err
+	}
+	s.optional[index] = s.ignores != nil && s.ignores(index, event.Topic)
+	w := search.want(index, &event)
+	w.value = maphash.Bytes(s.memory.seed, event.Value)
+	s.events[index] = w
+	return search.comparison.AddEvent(&event)
+}
+
+// Found implements compare.Statuses.
+func (s *rowSearch) Found(row evidence.Row) {
+	s.records[row.Rank], s.locations[row.Rank] = evidence.Present, row.Location
+}
+
+// WasPassedOver implements compare.Statuses.
+func (s *rowSearch) WasPassedOver(evidence.Row) bool { return false }
+
+// Absent implements compare.Statuses.
+func (s *rowSearch) Absent(row evidence.Row, record evidence.Record) evidence.Verdict {
+	s.records[row.Rank], s.locations[row.Rank] = record, row.Location
+	return evidence.Verdict{Status: evidence.Delivered}
+}

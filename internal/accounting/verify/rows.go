@@ -1,0 +1,153 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"hash/maphash"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/collect"
+	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/source"
+)
+
+// settingsLifetime is how long a missing ACL or a topic's cleanup policy is assumed to stay as it is.
+const settingsLifetime = 10 * time.Minute
+
+// errNoTemporaryFiles marks a failure to begin a comparison, as on a read-only file system.
+var errNoTemporaryFiles = errors.New("a comparison needs a writable directory at /tmp or in TMPDIR")
+
+// errColumnHidden marks a published column that the user who purges and marks rows may not read.
+var errColumnHidden = errors.New("the database user may not read a published column")
+
+// errRowsUnreadable distinguishes the database's errors from Kafka's.
+var errRowsUnreadable = errors.New("compare rows with their records")
+
+// RowComparer compares the rows that are about to be purged or marked with their records, by the rules of Run.
+//
+// The topics may hold a week of records, and the rows a few seconds of them. So it follows the topics as a slow consumer
+// would, and usually fetches each record once, shortly before its row's turn. It looks elsewhere only for the rows that
+// it has not found there; see rowSearch.findRecords.
+//
+// It is not safe for concurrent use.
+type RowComparer struct {
+	// Thorough makes it search an altered row's whole partition for a replay. That is too much for a periodic job.
+	Thorough bool
+	// LargeObjects, if set, gives the result evidence.OnlyReference to the rows that it recognizes.
+	LargeObjects *components.LargeObjects
+
+	cfg    *config.Config
+	topics collect.Topics
+	memory *recordMemory
+	tables map[string]*tableState
+
+	expires   time.Time        // of the following
+	obstacles map[string]error // by table
+	cleanups  map[string]compare.Cleanup
+}
+
+// tableState is what earlier calls have learned about a table.
+type tableState struct {
+	// delay is how much later than its row's creation time the last record was stamped. It makes up for time zones and
+	// backdated rows.
+	delay time.Duration
+	// delayKnown means that a record has shown the delay, or that a search of whole topics has found none to show it.
+	delayKnown bool
+	// idsRise means that a partition's later records are taken to have higher ids, if those are integers.
+	idsRise bool
+	// searchedInVain means that a Thorough search has found none of many optional rows.
+	searchedInVain bool
+	// kept has the altered and missing rows. Every sweep asks about them again.
+	kept map[contents]keptRow
+	// ends has the end of each partition at the last search for their replays.
+	ends map[partition]int64
+}
+
+// contents identifies a row as it is now.
+type contents struct {
+	eventHash
+	value uint64
+}
+
+// keptRow is what the topics showed about a row.
+type keptRow struct {
+	record evidence.Record
+	offset int64 // of the record that differs, or -1
+}
+
+// NewRowComparer returns a RowComparer. It does not connect.
+func NewRowComparer(c *config.Config) *RowComparer {
+	memory := &recordMemory{seed: maphash.MakeSeed(), partitions: map[memoryKey]*partitionMemory{}}
+	return &RowComparer{cfg: c, topics: collect.ConnectTopics(c), memory: memory, tables: map[string]*tableState{}}
+}
+
+// Obstacle returns why the rows of a table could not be compared, or nil.
+func (c *RowComparer) Obstacle(table string) error { return c.obstacles[table] }
+
+// hasOneTable reports whether the connector's event ids all come from one table.
+func (c *RowComparer) hasOneTable() bool {
+	return len(c.cfg.Tables) == 1 && !c.cfg.Tables[0].IsPattern()
+}
+
+// Compare implements maintenance.CompareFunc. Purging and marking need no right to read the event topics or the
+// payloads. So wherever the set-up rules out a comparison, the result is evidence.NotSearched rather than an error.
+func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable, rows []source.Candidate, optional func(row int, topic string) bool) ([]evidence.Sighting, error) {
+	s := c.newSearch(table, rows, optional)
+	if err := s.runUnlessRuledOut(ctx); err != nil {
+		return nil, err
+	}
+	seen := make([]evidence.Sighting, len(rows))
+	for i := range seen {
+		seen[i] = evidence.Sighting{Record: s.records[i], Location: s.locations[i]}
+	}
+	return seen, nil
+}
+
+func (c *RowComparer) newSearch(table source.MaintainedTable, rows []source.Candidate, optional func(int, string) bool) *rowSearch {
+	if time.Now().After(c.expires) {
+		c.expires = time.Now().Add(settingsLifetime)
+		c.obstacles = map[string]error{}
+		c.cleanups = map[string]compare.Cleanup{}
+	}
+	name := table.Table().String()
+	if time.Now().After(c.memory.expires) {
+		c.memory.forget()
+	}
+	if c.tables[name] == nil {
+		c.tables[name] = &tableState{idsRise: c.hasOneTable(), kept: map[contents]keptRow{}, ends: map[partition]int64{}}
+	}
+	return &rowSearch{
+		RowComparer: c,
+		table:       table,
+		state:       c.tables[name],
+		rows:        rows,
+		ignores:     optional,
+		optional:    make([]bool, len(rows)),
+		records:     make([]evidence.Record, len(rows)),
+		locations:   make([]evidence.Location, len(rows)),
+		events:      make([]*wanted, len(rows)),
+		numbers:     map[int]uint32{},
+	}
+}
+
+func (s *rowSearch) runUnlessRuledOut(ctx context.Context) error {
+	name := s.table.Table().String()
+	if s.cfg.Sink != "kafka" || s.obstacles[name] != nil {
+		return s.findReferences(ctx)
+	}
+	err := s.run(ctx)
+	switch {
+	case errors.Is(err, errRowsUnreadable):
+		return err
+	case errors.Is(err, errNoTemporaryFiles) || errors.Is(err, errColumnHidden) || fault.ExitCode(err) == fault.ExitConfig:
+		s.obstacles[name] = err
+		return s.findReferences(ctx)
+	case err != nil:
+		return err
+	}
+	return s.confirmReferences(ctx)
+}

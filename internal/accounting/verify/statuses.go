@@ -1,0 +1,352 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/collect"
+	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/source"
+)
+
+// statuses says why a row has no record. It implements compare.Statuses.
+//
+// Say that the tables have the rows 1 to 100, and Kafka lacks 50 and 100. Two kinds of evidence explain that:
+//
+//   - An evidence.Proof is the checkpoint and the log after its position. That log has row 100, which is thus pending.
+//   - An evidence.Audit compares the listed rows with the tally. It shows that row 50 was never read, and so is
+//     missing.
+//
+// It is used in this order:
+//
+//  1. newStatuses loads the checkpoint, with its tally.
+//  2. The caller lists the rows of the tables and passes each to audit.AddRow.
+//  3. prove loads the checkpoint again, and reads the log after it to find the events that are pending.
+//  4. The comparison with Kafka calls Found or Absent for the rows.
+//  5. complete adds to the report what the rows do not show.
+type statuses struct {
+	conn  connector
+	cfg   *config.Config
+	wait  time.Duration // Options.Wait
+	today evidence.Today
+
+	firstLoadErr error           // why the checkpoint could not be loaded before the listing
+	audit        *evidence.Audit // the listed rows, and the checkpoint from before the listing
+	proof        *evidence.Proof // the checkpoint from after the listing, and the log that follows it
+
+	losses    *evidence.Losses // nil until a row lacks its record
+	lossesErr error
+
+	resumability resumability
+	mayRecover   bool  // as in compare.Report
+	listedInLog  int64 // listed rows that are among the proof's pending events
+}
+
+// resumability says whether the connector can resume from its checkpoint.
+type resumability struct {
+	state  resumeState
+	reason string // for the report; "" with canResume
+}
+
+type resumeState int
+
+const (
+	canResume     resumeState = iota
+	resumeUnknown             // there is no checkpoint, or it could not be validated
+	cannotResume              // the position is unusable, as when it is another server's
+	logLost                   // the log will never supply some rows after the position, so a recovery is needed
+)
+
+// newStatuses loads the checkpoint before the rows are listed, so that every row that the checkpoint has counted is
+// visible to the listing.
+func (v *verifier) newStatuses(ctx context.Context) (*statuses, error) {
+	s := &statuses{conn: v.connector, cfg: v.cfg, wait: v.Wait, today: components.Today(v.cfg)}
+	s.today.Adopted = v.Adopted
+	if settings := s.today.Settings; v.ID != "" { // the operator says where the id is, whatever the settings do
+		s.today.Settings = func(t *source.Table) evidence.Settings {
+			without := settings(t)
+			without.IDAt = ""
+			return without
+		}
+	}
+	saved, loadErr := s.loadCheckpoint(ctx)
+	s.firstLoadErr = loadErr // prove deals with it
+
+	// The audit needs only the checkpoint, so the log is not read yet.
+	before, err := s.checkpointOnlyProof(ctx, saved)
+	if err != nil {
+		return nil, err
+	}
+	if s.conn.tenants != nil {
+		// This fails if a tenant is hidden from the database user. The listing would silently omit it.
+		if _, err := s.conn.tenants.Tables(ctx, before.Checkpoint.Position); err != nil {
+			return nil, err
+		}
+	}
+	s.audit = evidence.NewAudit(before, evidence.Cleanup{})
+	return s, nil
+}
+
+// loadCheckpoint returns the stored checkpoint. With an error it returns an empty one, which accounts for no row.
+func (s *statuses) loadCheckpoint(ctx context.Context) (checkpoint.Checkpoint, error) {
+	saved, err := command.LoadCommitted(ctx, s.conn.store)
+	if err != nil {
+		return checkpoint.Checkpoint{}, err
+	}
+	return saved, nil
+}
+
+// checkpointOnlyProof returns the evidence of a checkpoint alone. Without the log, nothing shows whether a row was
+// committed before or after the checkpoint's position.
+func (s *statuses) checkpointOnlyProof(ctx context.Context, saved checkpoint.Checkpoint) (*evidence.Proof, error) {
+	side := evidence.PositionUnvalidated // the connector may yet publish a row that it has not read
+	if s.resumability.state == logLost {
+		side = evidence.PositionLost // it never will
+	}
+	state, _ := evidence.Load(saved) // if a later version saved the checkpoint, the state accounts for no row
+	proof, err := evidence.WithoutLog(ctx, saved, state, components.CountedColumns(s.cfg), s.conn.deadLetters, side)
+	return proof, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+}
+
+// prove sets s.proof and s.resumability. It gives a running connector time to deliver the listed rows, validates the
+// checkpoint as a start would, and reads the log after the checkpoint. If one of these steps fails, it falls back on
+// the checkpoint alone.
+func (s *statuses) prove(ctx context.Context) error {
+	began := time.Now()
+	proof, err := s.proveWithLog(ctx)
+	if err == nil {
+		s.proof = proof
+		s.resumability = resumabilityOf(proof)
+		return nil
+	}
+	if ctx.Err() != nil {
+		return err
+	}
+
+	s.resumability = s.resumabilityAfter(err)
+	if s.resumability.state == resumeUnknown {
+		// A successful proof would have given the connector s.wait to deliver the rows. Allow the rest of that time:
+		// the connector may be about to start, or another program may be publishing this outbox.
+		_ = retry.Sleep(ctx, s.wait-time.Since(began))
+	}
+	saved, _ := s.loadCheckpoint(ctx) // s.resumability already says what is wrong
+	// A recovery may have finished since the proof failed, so saved cannot tell which operation was unfinished.
+	recoverable := fault.Is(err, fault.CodePositionLost) || fault.Is(err, fault.CodeUnfinished)
+	s.mayRecover = recoverable && s.cfg.RecoversAutomatically() && saved.Paused == nil
+	s.proof, err = s.checkpointOnlyProof(ctx, saved)
+	if err == nil {
+		s.proof.CompareWith(ctx, s.today)
+	}
+	return err
+}
+
+// consultLosses makes the verdicts follow the loss note. That may take a search of the whole checkpoint topic, so it is
+// loaded only if a verdict asks for it. complete reports an error.
+func (s *statuses) consultLosses(ctx context.Context) {
+	const report = true
+	s.proof.Consult(func() *evidence.Losses {
+		if s.losses == nil {
+			s.losses, s.lossesErr = command.LoadLosses(ctx, s.conn.store)
+		}
+		return s.losses
+	}, report)
+}
+
+func (s *statuses) proveWithLog(ctx context.Context) (*evidence.Proof, error) {
+	// If the checkpoint could not be loaded before, try again only if an open Kafka transaction was in the way.
+	if s.firstLoadErr != nil && !errors.Is(s.firstLoadErr, checkpoint.ErrOpen) {
+		return nil, s.firstLoadErr
+	}
+	prover := evidence.New(evidence.Config{
+		Log:         s.conn.db,
+		Tenants:     s.conn.tenants,
+		DeadLetters: s.conn.deadLetters,
+		Columns:     components.IDColumns(s.cfg),
+		Counted:     components.CountedColumns(s.cfg),
+		Today:       s.today,
+		Store:       s.conn.store,
+		Wait:        max(command.OpenTransactionWait, s.wait),
+	})
+	return prover.Prove(ctx)
+}
+
+// resumabilityOf interprets a successful proveWithLog. The connector may be stuck although its log could be read.
+func resumabilityOf(proof *evidence.Proof) resumability {
+	if proof.Interruption != nil { // the log may lack rows of some tenants
+		return resumability{logLost, proof.Interruption.Error()}
+	}
+	if stop := proof.Checkpoint.Refused; stoppedAtLogEntry(stop) {
+		return resumability{cannotResume, "publishing stopped at " + stop.ID + ": " + stop.Reason}
+	}
+	return resumability{state: canResume}
+}
+
+// resumabilityAfter interprets an error of proveWithLog.
+func (s *statuses) resumabilityAfter(err error) resumability {
+	switch {
+	case isLostLog(err):
+		return resumability{logLost, err.Error()}
+	case fault.ExitCode(err) == fault.ExitPosition:
+		return resumability{cannotResume, err.Error()}
+	case errors.Is(err, checkpoint.ErrNone):
+		return resumability{resumeUnknown, "there is no checkpoint in " + s.cfg.Checkpoint.String()}
+	}
+	return resumability{resumeUnknown, "the checkpoint could not be validated: " + err.Error()}
+}
+
+// stoppedAtLogEntry reports whether publishing stopped at an entry of the log that the source cannot turn into rows,
+// rather than at a rejected row. Only such a stop sets Behind, the position just after the entry.
+func stoppedAtLogEntry(stop *checkpoint.Refused) bool { return stop != nil && stop.Behind != "" }
+
+// isLostLog reports whether err means that the log will never supply the rows after the position.
+func isLostLog(err error) bool {
+	codes := []string{fault.CodePositionLost, fault.CodePublicationLost, fault.CodeStatementLogged}
+	return slices.ContainsFunc(codes, func(code string) bool { return fault.Is(err, code) })
+}
+
+// Found implements compare.Statuses.
+func (s *statuses) Found(row evidence.Row) {
+	s.audit.Found(row)
+	s.audit.NoteCopy(s.proof, row)
+	s.countInLog(row)
+}
+
+// Absent implements compare.Statuses.
+func (s *statuses) Absent(row evidence.Row, record evidence.Record) evidence.Verdict {
+	s.countInLog(row)
+	return s.audit.VerdictFor(s.proof, row, record)
+}
+
+// needsRecord is collect.Search.NeedsRecord. The search may end for a row that is pending or has expired. Its creation time
+// alone does not show the latter, because a snapshot or a recovery publishes a row long after that.
+func (s *statuses) needsRecord(row compare.Absence, reach collect.Reach) bool {
+	switch {
+	case row.Rejected, s.proof.InLog(row.Table, row.ID):
+		return false
+	case row.Record != evidence.MayBeGone:
+		return true
+	}
+	searchedEnough := reach >= collect.AllCommits || (reach >= collect.NearEstimate && row.PrecedesHead)
+	return !searchedEnough || !s.audit.IsDelivered(s.proof, row.Row, row.Record)
+}
+
+// WasPassedOver implements compare.Statuses.
+func (s *statuses) WasPassedOver(row evidence.Row) bool { return s.audit.WasPassedOver(s.proof, row) }
+
+// accepts is compare.Options.Accepts.
+func (s *statuses) accepts(row evidence.Row, recordAt time.Time, hasEqual bool) (accepted, earlier bool) {
+	return s.audit.Accepts(s.proof, row, recordAt, hasEqual)
+}
+
+func (s *statuses) countInLog(row evidence.Row) {
+	if s.proof.PendingEvents > 0 && s.proof.InLog(row.Table, row.ID) {
+		s.listedInLog++
+	}
+}
+
+// complete adds to the comparison's report what the listed rows do not show: the state of the connector, and the events
+// whose rows were not listed. since and example are those of Options.
+func (s *statuses) complete(r *compare.Report, since time.Time, example func(compare.Finding) error) error {
+	if s.lossesErr != nil && s.resumability.state == canResume { // otherwise the report fails anyway
+		return command.Unreachable(s.lossesErr, command.BrokersUnreachable, command.BrokersFix)
+	}
+	switch s.resumability.state {
+	case canResume:
+		r.Uncaptured = s.uncapturedTables()
+		hasAllTables := len(r.Uncaptured) == 0 && s.proof.CoversAll(len(s.cfg.Tables)) // no snapshot is unfinished
+		r.CaughtUp = hasAllTables && s.proof.PendingEvents == 0
+	case resumeUnknown:
+		r.WhyLogNotRead = s.resumability.reason
+	case cannotResume, logLost:
+		r.PositionError = s.resumability.reason
+	}
+	r.NeedsRecovery = s.needsRecovery()
+	if s.losses != nil {
+		r.Offers = s.audit.Offers(s.proof)
+		// `outboxd recover` then looks for the missing rows itself, whereas --since would send the earlier places' too.
+		r.NeedsRecovery = r.NeedsRecovery || (r.Counts[compare.Missing] > 0 && len(s.proof.Offers(s.losses)) > 0)
+	}
+	r.MayRecover = s.mayRecover
+	r.OtherSettings = s.audit.TablesWhere(s.proof.HasOtherSettings)
+	if len(r.OtherSettings) > 0 && r.Matched > 0 && r.Counts[compare.Missing] > 0 { // as before the first start on a mirror
+		r.NeedsRecovery = true
+	}
+	hasEveryRow := r.Events > 0 && r.Matched == r.Events && r.Counts[compare.Altered] == 0
+	outdated := func(t *source.Table) bool { return s.proof.HasOtherSettings(t) && s.proof.HadSettings(t) }
+	r.OtherSettingsHold = hasEveryRow && len(s.audit.TablesWhere(outdated)) == 0
+	if s.conn.deadLetters.denied {
+		r.DeniedDeadLetters = s.conn.deadLetters.topic
+	}
+	// An application may delete a row as soon as it has inserted it. The event is then only in the log.
+	if unlisted := s.proof.PendingEvents - s.listedInLog; unlisted > 0 {
+		r.Counts[compare.Pending] += unlisted
+	}
+	return s.reportUndecidedTables(r, since, example)
+}
+
+// uncapturedTables returns the tables that were added to OUTBOXD_TABLES after the checkpoint, and the new tenants. The
+// connector has yet to begin on them. A renamed table looks newly added too, but the checkpoint covers its rows.
+func (s *statuses) uncapturedTables() []string {
+	at := s.proof.Checkpoint.Position
+	added := s.conn.tablesAddedSince(at)
+	if s.conn.tenants != nil {
+		isNew := s.conn.tenants.Unlisted(at)
+		for _, table := range s.proof.Uncovered() {
+			if isNew(table) && !slices.Contains(added, table) {
+				added = append(added, table)
+			}
+		}
+	}
+	return slices.DeleteFunc(added, s.proof.Covers)
+}
+
+// reportUndecidedTables adds a finding for each table that may have unpublished rows which the comparison cannot see.
+func (s *statuses) reportUndecidedTables(r *compare.Report, since time.Time, example func(compare.Finding) error) error {
+	addUndecided := func(table, detail string) error {
+		r.Counts[compare.Undecided]++
+		if example == nil {
+			return nil
+		}
+		return example(compare.Finding{
+			Kind:      compare.Undecided,
+			Partition: -1,
+			Offset:    -1,
+			Detail:    "table " + table + ": " + detail,
+		})
+	}
+	// Say that an operator moved the position past row 7, which the application has since deleted. The comparison has
+	// not seen that row, so the table as a whole is reported as undecided.
+	for _, table := range s.proof.Covered() {
+		if !s.audit.MayHaveLostDeletedRows(s.proof, table, since) {
+			continue
+		}
+		r.UndecidedTables++
+		const detail = "a part of the log was passed over, and the rows of its events may have been deleted"
+		if err := addUndecided(table, detail); err != nil {
+			return err
+		}
+	}
+	r.Children = s.proof.UnpublishedChildren()
+	for _, table := range r.Children {
+		const detail = "it is a child table or foreign partition of an outbox table, and its rows are not published"
+		if err := addUndecided(table, detail); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// needsRecovery reports whether some rows may never be published without `outboxd recover`: either the log after the
+// position is lost, or the connector has moved past a part of the log without reading it.
+func (s *statuses) needsRecovery() bool {
+	return s.resumability.state == logLost || slices.ContainsFunc(s.proof.Covered(), s.proof.HasUnexaminedGap)
+}

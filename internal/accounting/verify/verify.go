@@ -1,0 +1,316 @@
+// Package verify is `outboxd verify`. [Run] compares the connector's Kafka topics with the outbox tables, or with the
+// topics of another relay such as Debezium. A [RowComparer] does the same for the rows that are about to be purged or
+// marked.
+//
+// Package collect reads the rows and records, and package compare matches them. A row without a record need not be
+// lost: it may be pending, parked or skipped. Kafka cannot tell which, so package evidence answers that from the
+// checkpoint and the log.
+package verify
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/collect"
+	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Options holds the options of Run.
+type Options struct {
+	Since, Until time.Time // limit the rows by time; zero means unbounded
+	FromID, ToID string    // limit the rows by id
+	ID           string    // location of a record's id: header:NAME or json:$.path; by default where outboxd puts it
+	Against      string    // compare with another relay's topics, which have this prefix, instead of the tables
+	DeadLetter   string    // dead-letter topic, if any
+	Dir          string    // for temporary files; by default the system's
+
+	OnlyBytes bool // as in compare.Options
+	Adopted   bool // as in evidence.Today
+	// Wait is how long the connector may take to deliver the listed rows; it always gets a few seconds.
+	Wait time.Duration
+
+	// Example, if not nil, is called for each finding.
+	Example func(compare.Finding) error
+	// Answers, if not nil, receives an Answer for each event, provided that FromID and ToID select only a few.
+	Answers func([]Answer)
+	// Progress is called periodically with what is being read and how much is done. total is 0 if unknown.
+	Progress func(what string, done, total int64)
+}
+
+// Run compares the connector's topics with the outbox rows or, if Against is set, with another relay's topics.
+func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (compare.Report, error) {
+	if c.Sink != "kafka" {
+		const fix = "Set OUTBOXD_SINK=kafka and OUTBOXD_KAFKA_BROKERS."
+		return compare.Report{}, fault.Config(fault.CodeConfig, fix, nil,
+			"verify reads Kafka topics, but the sink is %s", c.Sink)
+	}
+	conn, err := connect(c, o.DeadLetter, log)
+	if err != nil {
+		return compare.Report{}, err
+	}
+	defer conn.store.Close() //nolint:errcheck // it was only read
+	if o.Against == "" {
+		conn.warnUnlessCurrent(ctx)
+	}
+	return run(ctx, c, conn, o)
+}
+
+func run(ctx context.Context, c *config.Config, conn connector, o Options) (compare.Report, error) {
+	collector, err := collect.New(c, conn.topics, o.ID, o.Progress)
+	if err != nil {
+		return compare.Report{}, err
+	}
+	v := &verifier{Options: o, Collector: collector, connector: conn, cfg: c}
+	if v.Against != "" {
+		return v.compareTopics(ctx)
+	}
+	return v.compareTables(ctx)
+}
+
+// verifier is one run of Run.
+type verifier struct {
+	Options
+	*collect.Collector
+	connector
+	cfg     *config.Config
+	inquiry *inquiry // nil unless the caller wants Answers
+}
+
+// compareTables compares the outbox tables with the topics their rows go to.
+func (v *verifier) compareTables(ctx context.Context) (report compare.Report, err error) {
+	options := compare.Options{
+		Dir:         v.Dir,
+		OnFinding:   v.Example,
+		Progress:    v.Progress,
+		ReportExtra: v.comparesAllRows(),
+		OnlyBytes:   v.OnlyBytes,
+		Encode:      v.EncodeFunc(ctx),
+		IsTenant:    v.cfg.IsTenant,
+
+		EventsReadAt: time.Now(),
+	}
+	if v.Answers != nil && v.FromID != "" && v.ToID != "" {
+		v.inquiry = &inquiry{verifier: v}
+		options.OnOutcome = v.inquiry.addOutcome
+	}
+	rowStatuses, err := v.newStatuses(ctx)
+	if err != nil {
+		return report, err
+	}
+	options.Accepts = rowStatuses.accepts
+	options.MayLackTombstones = func() bool {
+		return v.PublishesTombstones() && (!v.comparesAllRows() || rowStatuses.audit.AnyDeleted(func(string) bool { return true }))
+	}
+	comparison, err := compare.New(options)
+	if err != nil {
+		return report, err
+	}
+	defer comparison.Close()
+
+	// A connector may be running, so the next three steps must keep their order:
+	//  1. List the rows.
+	//  2. Find out from the checkpoint and the log which rows were delivered. That holds only for rows listed earlier.
+	//  3. Read the topics' end offsets. The record of every delivered row is then before them.
+	if err := v.addRows(ctx, rowStatuses.audit, comparison); err != nil {
+		return report, err
+	}
+	if err := rowStatuses.prove(ctx); err != nil {
+		return report, err
+	}
+	rowStatuses.consultLosses(ctx)
+	if err := v.addRecords(ctx, rowStatuses, comparison); err != nil {
+		return report, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+	}
+	report, err = comparison.Compare(rowStatuses)
+	if err != nil {
+		return report, err
+	}
+	if err := rowStatuses.complete(&report, v.Since, v.Example); err != nil {
+		return report, err
+	}
+	report.MovedAt = rowStatuses.audit.MovedAt(comparison.OldestRecord())
+	if report.Counts[compare.Undecided] > 0 && rowStatuses.proof.AwaitsCensus() {
+		report.AwaitsCensus = v.mayBeRunning(ctx)
+	}
+	if report.Unsettled() {
+		report.NotRunning = !v.mayBeRunning(ctx)
+	}
+	if v.inquiry != nil {
+		v.Answers(v.inquiry.answers(ctx, rowStatuses.proof, report))
+	}
+	return report, nil
+}
+
+// addRecords adds the records that the listed rows may have.
+func (v *verifier) addRecords(ctx context.Context, rowStatuses *statuses, comparison *compare.Comparison) error {
+	if v.Until.IsZero() && v.FromID == "" && v.ToID == "" { // nearly all of them are needed
+		extents, missing, err := v.topics.Extents(ctx, v.Topics(), v.recordsSince())
+		if err != nil {
+			return err
+		}
+		return v.AddRecords(ctx, extents, missing, comparison)
+	}
+	search := collect.Search{Audit: rowStatuses.audit, Since: v.recordsSince(), NeedsRecord: rowStatuses.needsRecord}
+	if rowStatuses.proof.PendingEvents > 0 { // they may have been published since the checkpoint
+		search.Newest = rowStatuses.proof.LastCommit()
+	}
+	_, err := v.FindRecords(ctx, comparison, search)
+	return err
+}
+
+// recordsSince returns the earliest timestamp of a record that the listed rows can have, or zero.
+func (v *verifier) recordsSince() time.Time {
+	since := v.Since
+	if since.IsZero() {
+		return since
+	}
+	// A timestamp column can predate the row's creation.
+	if oldest := v.Oldest(); !oldest.IsZero() && oldest.Before(since) {
+		since = oldest
+	}
+	return since.Add(-time.Hour) // allow for clock skew
+}
+
+func (v *verifier) comparesAllRows() bool {
+	return v.Since.IsZero() && v.Until.IsZero() && v.FromID == "" && v.ToID == ""
+}
+
+// addRows lists the rows, and adds them to comparison and to audit.
+func (v *verifier) addRows(ctx context.Context, audit *evidence.Audit, comparison *compare.Comparison) error {
+	listing := source.Listing{
+		Since:  v.Since,
+		Until:  v.Until,
+		FromID: v.FromID,
+		ToID:   v.ToID,
+		Columns: collect.Columns(v.cfg, func(t *source.Table) {
+			audit.AddTable(t)
+			v.inquiry.addTable(t)
+		}),
+	}
+	return v.db.List(ctx, listing, func(listed []source.Listed) error {
+		for i := range listed {
+			v.CountProgress("rows", collect.UnknownTotal)
+			row := &listed[i]
+			if !v.Selects(&row.Row) {
+				v.inquiry.addIgnored(&row.Row)
+				continue
+			}
+			event, err := v.CollectRow(row)
+			if err != nil {
+				return err
+			}
+			audit.AddRow(&event.Origin, &row.Row)
+			v.inquiry.addEvent(&event)
+			if err := comparison.AddEvent(&event); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// compareTopics implements `outboxd verify --against PREFIX`. Another relay, such as Debezium, publishes the same rows
+// to topics with that prefix, so shadow.orders is compared with this connector's topic orders. No table is read: this
+// connector's records are the expected events.
+func (v *verifier) compareTopics(ctx context.Context) (compare.Report, error) {
+	if !v.comparesAllRows() {
+		return compare.Report{}, fault.Config(fault.CodeConfig, "Omit those flags, or omit --against.", nil,
+			"--since, --until, --from-id and --to-id select table rows, so they cannot be combined with --against")
+	}
+	if err := v.CheckIDLocation(); err != nil {
+		return compare.Report{}, err
+	}
+	comparison, err := compare.New(compare.Options{
+		Dir:         v.Dir,
+		OnFinding:   v.Example,
+		Progress:    v.Progress,
+		ReportExtra: true,
+		OtherRelay:  true,
+	})
+	if err != nil {
+		return compare.Report{}, err
+	}
+	defer comparison.Close()
+
+	ours, theirs, err := v.pairTopics(ctx)
+	if err != nil {
+		return compare.Report{}, err
+	}
+	if err := v.addOurRecords(ctx, ours, comparison); err != nil {
+		return compare.Report{}, err
+	}
+	if err := v.addTheirRecords(ctx, theirs, comparison); err != nil {
+		return compare.Report{}, err
+	}
+	return comparison.Compare(nil) // there are no rows, and so no statuses
+}
+
+// pairTopics returns the event topics that exist both without and with the other relay's prefix.
+func (v *verifier) pairTopics(ctx context.Context) (ours, theirs []string, _ error) {
+	all, err := v.topics.Topics(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, topic := range all {
+		own, prefixed := strings.CutPrefix(topic, v.Against)
+		holdsState := v.cfg.IsStateTopic(own) || v.cfg.IsStateTopic(topic)
+		if prefixed && own != "" && slices.Contains(all, own) && !holdsState {
+			ours = append(ours, own)
+			theirs = append(theirs, topic)
+		}
+	}
+	if len(ours) == 0 {
+		const fix = "Pass the prefix of the other relay's topics, such as `--against shadow.`, and grant Describe on both sets of topics."
+		return nil, nil, fault.Config(fault.CodeConfig, fix, nil,
+			"no topic exists both with and without the prefix %q", v.Against)
+	}
+	return ours, theirs, nil
+}
+
+// addOurRecords adds this connector's records as the expected events.
+func (v *verifier) addOurRecords(ctx context.Context, topics []string, comparison *compare.Comparison) error {
+	extents, _, err := v.topics.Extents(ctx, topics, time.Time{})
+	if err != nil {
+		return err
+	}
+	add := func(r *kafkaconn.Record) error {
+		v.CountProgress("records of this connector", collect.UnknownTotal)
+		return comparison.AddRecordAsEvent(v.ParseRecord(r))
+	}
+	return v.topics.ReadRetained(ctx, extents, add, func(e kafkaconn.Extent) {
+		comparison.ExpireEvents(e.Topic, e.Partition, e.Start)
+	})
+}
+
+// addTheirRecords adds the other relay's records, under the topic names without the prefix.
+func (v *verifier) addTheirRecords(ctx context.Context, topics []string, comparison *compare.Comparison) error {
+	extents, missing, err := v.topics.Extents(ctx, topics, time.Time{})
+	if err != nil {
+		return err
+	}
+	ranges := collect.ExtentsOf(extents)
+	for i := range ranges {
+		ranges[i].Topic = strings.TrimPrefix(ranges[i].Topic, v.Against)
+	}
+	comparison.SetExtents(ranges, missing)
+
+	add := func(r *kafkaconn.Record) error {
+		v.CountProgress("records of the other relay", collect.UnknownTotal)
+		record := v.ParseRecord(r)
+		record.Topic = strings.TrimPrefix(record.Topic, v.Against)
+		return comparison.AddRecord(record)
+	}
+	return v.topics.ReadRetained(ctx, extents, add, func(e kafkaconn.Extent) {
+		comparison.ExpireRecords(strings.TrimPrefix(e.Topic, v.Against), e.Partition, e.Start)
+	})
+}
