@@ -107,47 +107,47 @@ linters:
       rules:
         # The folders of internal/, from the highest. Only those above a folder may import it. A folder that is not
         # named here is at the bottom, with base.
-        below-checks:
-          files: [&internal "${config-path}/internal/**", "!${config-path}/internal/checks/**"]
-          deny: [{ pkg: github.com/outboxd/outboxd/internal/checks, desc: "it is a higher layer" }]
+        below-selftest:
+          files: [&internal "${config-path}/internal/**", "!${config-path}/internal/selftest/**"]
+          deny: [{ pkg: github.com/outboxd/outboxd/internal/selftest, desc: "it is a higher layer" }]
         below-dev:
-          files: [*internal, "!${config-path}/internal/{checks,dev}/**"]
+          files: [*internal, "!${config-path}/internal/{selftest,dev}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/dev, desc: "it is a higher layer" }]
         below-app:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app}/**"]
+          files: [*internal, "!${config-path}/internal/{selftest,dev,app}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/app, desc: "it is a higher layer" }]
         below-server:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server}/**"]
+          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/server, desc: "it is a higher layer" }]
         below-debezium:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium}/**"]
+          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/debezium, desc: "it is a higher layer" }]
         below-ops:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops}/**"]
+          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/ops, desc: "it is a higher layer" }]
         below-accounting:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,accounting}/**"]
+          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops,accounting}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/accounting, desc: "it is a higher layer" }]
         below-wiring:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,accounting,wiring}/**"]
+          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops,accounting,wiring}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/wiring, desc: "it is a higher layer" }]
         below-config:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,accounting,wiring,config}/**"]
+          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops,accounting,wiring,config}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/config, desc: "it is a higher layer" }]
         below-pipeline:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,accounting,wiring,config,pipeline}/**"]
+          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops,accounting,wiring,config,pipeline}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/pipeline, desc: "it is a higher layer" }]
         below-deadletter:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,accounting,wiring,config,pipeline,deadletter}/**"]
+          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops,accounting,wiring,config,pipeline,deadletter}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/deadletter, desc: "it is a higher layer" }]
         below-evidence:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,accounting,wiring,config,pipeline,deadletter,evidence}/**"]
+          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops,accounting,wiring,config,pipeline,deadletter,evidence}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/evidence, desc: "it is a higher layer" }]
         below-client:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,accounting,wiring,config,pipeline,deadletter,evidence,client}/**"]
+          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops,accounting,wiring,config,pipeline,deadletter,evidence,client}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/client, desc: "it is a higher layer" }]
         below-contract:
-          files: [*internal, "!${config-path}/internal/{checks,dev,app,server,debezium,ops,accounting,wiring,config,pipeline,deadletter,evidence,client,contract}/**"]
+          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops,accounting,wiring,config,pipeline,deadletter,evidence,client,contract}/**"]
           deny: [{ pkg: github.com/outboxd/outboxd/internal/contract, desc: "it is a higher layer" }]
 
         # What the lower layers and the public packages may import, including libraries.

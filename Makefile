@@ -114,11 +114,11 @@ vulncheck: ## govulncheck on outboxd and outboxd-msk-token; reads Go's online vu
 ##@ Searching for faults
 
 simulate: ## 100,000 seeded fault histories of the engine, on all cores (docs/development/simulation.md)
-	@mkdir -p bin; go test -c -o bin/simulation.test ./internal/checks/simulation
+	@mkdir -p bin; go test -c -o bin/simulation.test ./internal/selftest/simulation
 	@seq 1 10000 100000 | xargs -P "$$(nproc)" -I {} bin/simulation.test -test.run TestSimulation -test.v -test.timeout 15m -seed {} -histories 10000
 
 simulate-bugs: ## plants eleven bugs, one at a time; the simulation must catch each
-	@go test -count=1 -timeout 30m -v -run TestPlantedBugs ./internal/checks/simulation -plant
+	@go test -count=1 -timeout 30m -v -run TestPlantedBugs ./internal/selftest/simulation -plant
 
 HISTORIES ?= 100
 SERVERS ?= 5

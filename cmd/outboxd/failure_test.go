@@ -47,7 +47,7 @@ func TestErrorsOnATerminalArePlainLines(t *testing.T) {
 	compareGolden(t, "terminal", out.String())
 }
 
-// The other codes have their golden files in internal/checks/messages.
+// The other codes have their golden files in internal/selftest/messages.
 func TestVerdictsOfVerify(t *testing.T) {
 	t.Parallel()
 	verify, _, err := newTestRoot().Find([]string{"verify"})

@@ -16,7 +16,7 @@ func TestHelpExplainsEveryCodeAndCheck(t *testing.T) {
 	entry := regexp.MustCompile(`(?m)^(?:check|error) ([a-z_.]+)\b`)
 	names := []string{"position_lost", "pg.wal_limit", "too_large", "invalid_record"}
 	for _, list := range []string{"released.txt", "added.txt"} {
-		text, err := os.ReadFile("../../internal/checks/compat/testdata/" + list)
+		text, err := os.ReadFile("../../internal/selftest/compat/testdata/" + list)
 		require.NoError(t, list, err)
 		for _, match := range entry.FindAllStringSubmatch(string(text), -1) {
 			names = append(names, match[1])

@@ -1,4 +1,4 @@
-// Package bridge gives internal/checks/simulation the lease and snapshot code that the sources share, which Go lets only
+// Package bridge gives internal/selftest/simulation the lease and snapshot code that the sources share, which Go lets only
 // packages under source/ import. It is in testdata so that it is not part of the public API.
 package bridge
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/checks/doccheck"
+	"github.com/outboxd/outboxd/internal/selftest/doccheck"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 

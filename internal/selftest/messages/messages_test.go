@@ -99,7 +99,7 @@ func compareGolden(t *testing.T, code string, sites []site) {
 		t.Fatal(err)
 	}
 	if string(got) != want {
-		t.Errorf("%s is stale: run go test ./internal/checks/messages -update, and read the difference", path)
+		t.Errorf("%s is stale: run go test ./internal/selftest/messages -update, and read the difference", path)
 	}
 }
 

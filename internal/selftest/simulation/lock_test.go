@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/checks/simulation/history"
+	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/testdata/bridge"
 )

@@ -9,9 +9,9 @@ import (
 
 	workers "github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/accounting/purge"
-	"github.com/outboxd/outboxd/internal/checks/simulation/history"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
 	"github.com/outboxd/outboxd/source"
 )
 

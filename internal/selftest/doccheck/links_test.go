@@ -16,7 +16,7 @@ var mentionExtensions = []string{"", ".go", ".yml", ".yaml", ".json", ".html", "
 func TestLinksResolve(t *testing.T) {
 	t.Parallel()
 	for _, name := range repositoryFiles(t) {
-		if !slices.Contains(mentionExtensions, path.Ext(name)) || path.Dir(name) == "internal/checks/doccheck" {
+		if !slices.Contains(mentionExtensions, path.Ext(name)) || path.Dir(name) == "internal/selftest/doccheck" {
 			continue
 		}
 		for _, problem := range BrokenLinks(repository, name, readFile(t, name)) {

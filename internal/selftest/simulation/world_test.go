@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/checks/simulation/history"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
 )
 
 // patience is how long the connector may take to catch up after the faults have ended.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/checks/simulation/history"
+	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
 )
 
 // incident is a fault or an action that comes from outside the processes.

@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/checks/simulation/history"
 	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
 )
 
 const (
@@ -38,7 +38,7 @@ func TestSimulation(t *testing.T) {
 		w := simulate(t, env, seed)
 		total.add(w)
 		if violations := history.Check(&w.history); len(violations) > 0 {
-			t.Errorf("seed %d violates %v\nreplay: go test ./internal/checks/simulation -run TestSimulation -seed %[1]d -histories 1 -repeat 100\n%+[3]v\n%[4]v",
+			t.Errorf("seed %d violates %v\nreplay: go test ./internal/selftest/simulation -run TestSimulation -seed %[1]d -histories 1 -repeat 100\n%+[3]v\n%[4]v",
 				seed, violations, w.scenario, &w.history)
 			if failed++; failed == *maxFailed {
 				return

@@ -66,7 +66,7 @@ func TestInterfaceOnlyGrows(t *testing.T) {
 			t.Fatal(err)
 		}
 	default:
-		t.Errorf("Not recorded. To support these from now on, run go test ./internal/checks/compat -update:\n%s", strings.Join(unrecorded, "\n"))
+		t.Errorf("Not recorded. To support these from now on, run go test ./internal/selftest/compat -update:\n%s", strings.Join(unrecorded, "\n"))
 	}
 }
 
