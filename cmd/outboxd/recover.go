@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
@@ -78,7 +79,7 @@ func (p *process) recover(ctx context.Context, o recovery.Options) error {
 		planShown = true
 		return p.confirmRecovery(plan)
 	}
-	o.Publish = func(ctx context.Context, from source.Source, store components.Store, progress func(int64)) error {
+	o.Publish = func(ctx context.Context, from source.Source, store capability.Store, progress func(int64)) error {
 		return app.PublishRecovery(ctx, p.cfg, from, store, progress, p.log)
 	}
 

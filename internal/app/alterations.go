@@ -8,6 +8,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/alteration"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -20,7 +21,7 @@ func watchAlterations(c *config.Config, engine *pipeline.Config, record func(tab
 		return nil
 	}
 	watcher := &alteration.Watcher{
-		RowID:     components.IDColumns(c),
+		RowID:     routing.IDColumns(c),
 		Published: engine.Published,
 		Record:    record,
 		Log:       log,
@@ -51,12 +52,12 @@ func watchAlterations(c *config.Config, engine *pipeline.Config, record func(tab
 
 // sampledColumns ignores errors, because validation reports an unusable table.
 func sampledColumns(c *config.Config, t *source.Table) alteration.Columns {
-	counted := components.CountedColumns(c)(t)
+	counted := routing.CountedColumns(c)(t)
 	columns := alteration.Columns{ID: counted.ID, Created: counted.Created, Compared: counted.Content}
 	if !c.Filters() {
-		columns.Compared, _ = components.MappedColumns(c, t)
+		columns.Compared, _ = routing.MappedColumns(c, t)
 	}
-	if router, err := components.NewRouter(c); err == nil {
+	if router, err := routing.NewRouter(c); err == nil {
 		mapping, _ := router.Describe(t)
 		columns.Kind = []string{mapping.AggregateType, mapping.EventType}
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/alteration"
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/login"
@@ -28,11 +29,11 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/server/activity"
 	"github.com/outboxd/outboxd/internal/server/control"
 	"github.com/outboxd/outboxd/internal/server/metrics"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -58,7 +59,7 @@ type Connector struct {
 	config   *config.Config
 	version  string
 	log      *zap.Logger
-	store    components.Store
+	store    capability.Store
 	engine   *pipeline.Engine
 	metrics  *metrics.Metrics
 	activity *activity.Recorder
@@ -75,7 +76,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	components.ShareKafkaIdentity(c)
 	c.Source.Login.Kept = new(login.Kept)
 
-	router, err := components.NewRouter(c)
+	router, err := routing.NewRouter(c)
 	if err != nil {
 		return nil, err
 	}
@@ -114,16 +115,16 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	cfg.AwaitChecks = conn.warnings.await
 	cfg.Hooks = conn.hooks()
 	cfg.Route = recent.Watch(cfg.Route)
-	cfg.Published = func(t *source.Table) ([]string, error) { return components.MappedColumns(c, t) }
+	cfg.Published = func(t *source.Table) ([]string, error) { return routing.MappedColumns(c, t) }
 	cfg.Inspect = conn.inspect
 	cfg.CheckStandby = func(ctx context.Context) error { return check.Standby(ctx, c) }
-	if c.Sink == "kafka" || c.Checkpoint.Topic != "" {
+	if c.UsesKafka() {
 		cfg.KeepWarm = components.KafkaConn(c).KeepWarm
 	}
 	db.Capabilities().Labels.Set(check.LeaseLabels(c))
-	cfg.RecycleBatches = c.Sink == "kafka" // another sink may keep its messages, so their memory cannot be reused
+	cfg.RecycleBatches = c.PublishesToKafka() // another sink may keep its messages, so their memory cannot be reused
 	if c.RecoversAutomatically() {
-		if c.Sink != "kafka" {
+		if !c.PublishesToKafka() {
 			return nil, fault.Config(fault.CodeConfig, "Unset it, or use the Kafka sink.", nil,
 				"OUTBOXD_ON_LOST_POSITION=recover compares the table with Kafka, but the sink is %s", c.Sink)
 		}
@@ -246,7 +247,7 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 	}
 
 	// The brokers have just answered. During a takeover, the warnings would use up the connections that are kept for it.
-	if c.Sink == "kafka" && c.Checkpoint.Topic != "" {
+	if c.PublishesToKafka() && c.Checkpoint.Topic != "" {
 		conn.warnings.request()
 	}
 

@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/server/control"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink"
@@ -25,7 +26,7 @@ import (
 func TestMappingIsLoggedOncePerSchema(t *testing.T) {
 	t.Parallel()
 	log, seen := logs()
-	validate, err := components.TableValidator(configtest.Load(t), logMapping(log))
+	validate, err := routing.TableValidator(configtest.Load(t), logMapping(log))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +64,7 @@ func TestUnknownSourceAndSinkAreRejected(t *testing.T) {
 	if _, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop()); err == nil {
 		t.Error("a source was built")
 	}
-	if _, err := openSink(c, components.Store{}, Options{Log: zap.NewNop()}); err == nil {
+	if _, err := openSink(c, nil, Options{Log: zap.NewNop()}); err == nil {
 		t.Error("a sink was built")
 	}
 }
@@ -90,7 +91,7 @@ func TestStdoutAfterAFullDisk(t *testing.T) {
 	c := configtest.Load(t)
 	c.Sink = "stdout"
 	disk := &fullDisk{}
-	open, err := openSink(c, components.Store{}, Options{Stdout: disk, Log: zap.NewNop()})
+	open, err := openSink(c, nil, Options{Stdout: disk, Log: zap.NewNop()})
 	if err != nil {
 		t.Fatal(err)
 	}

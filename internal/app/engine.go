@@ -9,10 +9,12 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
@@ -21,12 +23,12 @@ import (
 // EngineConfig returns the configuration of an engine that has no hooks and no background workers. Its Source
 // is a components.Database. It opens no connection, and the caller closes store.
 // If o.OpenSink is set, it changes c.Sink to "custom".
-func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline.Config, error) {
+func EngineConfig(c *config.Config, store capability.Store, o Options) (pipeline.Config, error) {
 	router, schemas, err := newEngineRouter(c, o)
 	if err != nil {
 		return pipeline.Config{}, err
 	}
-	mappings := &components.Mappings{}
+	mappings := &routing.Mappings{}
 	db, err := newEngineSource(c, o, mappings)
 	if err != nil {
 		return pipeline.Config{}, err
@@ -59,7 +61,7 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 
 		AddColumns: newRowPreparer(c, o.Log),
 		Filter:     newFilter(c, router.Router, o.Log),
-		Route:      components.WithTenantAdvice(c, router.Route),
+		Route:      routing.WithTenantAdvice(c, router.Route),
 		Schemas:    schemas,
 
 		OpenSink:     open,
@@ -79,7 +81,7 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 		Mappings:  mappings.Current,
 		Validated: mappings.Tables,
 		Today:     components.Today(c),
-		Counted:   components.CountedColumns(c),
+		Counted:   routing.CountedColumns(c),
 		Tables:    tables,
 
 		HoldOnStop:   c.OnStop == "hold",
@@ -100,7 +102,7 @@ func newRowPreparer(c *config.Config, log *zap.Logger) func(context.Context, []s
 }
 
 // newEngineRouter returns the engine's router, and its access to the Schema Registry, which is nil if none is used.
-func newEngineRouter(c *config.Config, o Options) (components.EncodingRouter, *pipeline.Schemas, error) {
+func newEngineRouter(c *config.Config, o Options) (routing.EncodingRouter, *pipeline.Schemas, error) {
 	registry := schemaregistry.Options{
 		RejectAfter:     c.Kafka.RejectAfter,
 		EarlierVersions: o.oldRows,
@@ -111,15 +113,15 @@ func newEngineRouter(c *config.Config, o Options) (components.EncodingRouter, *p
 	}
 	router, err := components.NewEncodingRouter(c, registry)
 	if err != nil {
-		return components.EncodingRouter{}, nil, err
+		return routing.EncodingRouter{}, nil, err
 	}
 	if !c.UsesRegistry() {
 		return router, nil, nil
 	}
 
-	unencoded, err := components.NewRouter(c)
+	unencoded, err := routing.NewRouter(c)
 	if err != nil {
-		return components.EncodingRouter{}, nil, err
+		return routing.EncodingRouter{}, nil, err
 	}
 	return router, &pipeline.Schemas{
 		RowsRead:       router.Schemas.RowsRead,
@@ -129,8 +131,8 @@ func newEngineRouter(c *config.Config, o Options) (components.EncodingRouter, *p
 }
 
 // newEngineSource returns a source that logs the mapping of each table that it validates, and adds it to mappings.
-func newEngineSource(c *config.Config, o Options, mappings *components.Mappings) (components.Database, error) {
-	validateColumns, err := components.TableValidator(c, logMapping(o.Log))
+func newEngineSource(c *config.Config, o Options, mappings *routing.Mappings) (components.Database, error) {
+	validateColumns, err := routing.TableValidator(c, logMapping(o.Log))
 	if err != nil {
 		return nil, err
 	}

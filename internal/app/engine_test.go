@@ -7,7 +7,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -15,7 +15,7 @@ func TestFilterWarnsOnceIfItMatchesNothing(t *testing.T) {
 	c := configtest.Load(t, "OUTBOXD_FILTER_BY=payload", "OUTBOXD_FILTER_REGEX=event")
 	table := &source.Table{Schema: "public", Name: "outbox", Columns: []source.Column{{Name: "id"}, {Name: "payload"}}}
 	for first, want := range map[string]int{"other": 1, "event": 0} {
-		router, err := components.NewRouter(c)
+		router, err := routing.NewRouter(c)
 		if err != nil {
 			t.Fatal(err)
 		}

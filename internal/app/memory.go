@@ -44,7 +44,7 @@ func CheckMemory(c *config.Config) error {
 // Such an event would otherwise cause an out-of-memory kill at every restart.
 func checkLargestEventFits(c *config.Config, limit int64) error {
 	need := heaplimit.Copies * int64(c.Kafka.MaxMessageBytes)
-	if c.Sink != "kafka" || need <= limit {
+	if !c.PublishesToKafka() || need <= limit {
 		return nil
 	}
 	const fix = "Lower OUTBOXD_KAFKA_MAX_MESSAGE_BYTES, or raise the container's memory limit, or GOMEMLIMIT if it is set."

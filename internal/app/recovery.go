@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/wiring/components"
@@ -25,7 +26,7 @@ const recoveryPollInterval = 20 * time.Millisecond
 // PublishRecovery publishes the events that a recovery has found missing. Package recovery offers them as a source,
 // from, whose positions are of source.RecoveryKind. An engine runs on that source until it has saved an ordinary
 // position again. If ctx ends first, the engine drains. progress receives the number of delivered events.
-func PublishRecovery(ctx context.Context, c *config.Config, from source.Source, store components.Store, progress func(int64), log *zap.Logger) error {
+func PublishRecovery(ctx context.Context, c *config.Config, from source.Source, store capability.Store, progress func(int64), log *zap.Logger) error {
 	cfg, err := recoveryEngineConfig(c, store, Options{Log: log})
 	if err != nil {
 		return err
@@ -34,7 +35,7 @@ func PublishRecovery(ctx context.Context, c *config.Config, from source.Source, 
 }
 
 // recoveryEngineConfig is EngineConfig for an engine that publishes old rows and logs only warnings and errors.
-func recoveryEngineConfig(c *config.Config, store components.Store, o Options) (pipeline.Config, error) {
+func recoveryEngineConfig(c *config.Config, store capability.Store, o Options) (pipeline.Config, error) {
 	o.oldRows = true
 	if o.Log.Level() < zap.WarnLevel {
 		o.Log = o.Log.WithOptions(zap.IncreaseLevel(zap.WarnLevel))
@@ -194,7 +195,7 @@ func (a autoRecoverer) Recover(
 			}
 			report(progress)
 		},
-		Publish: func(ctx context.Context, from source.Source, store components.Store, delivered func(int64)) error {
+		Publish: func(ctx context.Context, from source.Source, store capability.Store, delivered func(int64)) error {
 			cfg, err := recoveryEngineConfig(a.config, store, a.options)
 			if err != nil {
 				return err

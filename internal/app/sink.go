@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -20,7 +22,7 @@ import (
 // sinkOpener is the type of pipeline.Config.OpenSink.
 type sinkOpener = func(context.Context) (sink.Sink, error)
 
-func openSink(c *config.Config, store components.Store, o Options) (sinkOpener, error) {
+func openSink(c *config.Config, store capability.Store, o Options) (sinkOpener, error) {
 	switch c.Sink {
 	case "kafka":
 		return kafkaOpener(c, store, o), nil
@@ -33,7 +35,7 @@ func openSink(c *config.Config, store components.Store, o Options) (sinkOpener, 
 }
 
 // kafkaOpener returns the function that opens a Kafka sink. Its first success also logs the risky Kafka settings.
-func kafkaOpener(c *config.Config, store components.Store, o Options) sinkOpener {
+func kafkaOpener(c *config.Config, store capability.Store, o Options) sinkOpener {
 	log := o.Log.Named("kafka")
 	cfg := components.Kafka(c)
 	cfg.Limits = kafka.NewLimits() // shared, so that a reopened sink still knows the topics' size limits
@@ -41,10 +43,10 @@ func kafkaOpener(c *config.Config, store components.Store, o Options) sinkOpener
 		cfg.PossibleDuplicates = o.metrics.PossibleDuplicates
 		cfg.Retried = o.metrics.Retried
 	}
-	if store.Topic != nil && c.Delivery == config.ExactlyOnce {
+	if c.Delivery == config.ExactlyOnce {
 		// In a transaction one missing topic would block all events, so its events may go to the dead-letter topic.
 		cfg.ParkMissingTopics = true
-		cfg.Checkpoints = store.Topic
+		cfg.Checkpoints = store.(transactionalStore)
 	}
 
 	var warn sync.Once
@@ -62,13 +64,20 @@ func kafkaOpener(c *config.Config, store components.Store, o Options) sinkOpener
 	}
 }
 
+// transactionalStore is the store of a checkpoint topic, which exactly-once delivery always has.
+type transactionalStore interface {
+	kafka.CheckpointReader
+	Records(checkpoint.Checkpoint) []topic.Record
+	Saved(checkpoint.Checkpoint)
+}
+
 // newTransactions returns what the engine needs to commit a checkpoint in the same Kafka transaction as its events.
 // It returns nil unless delivery is exactly-once.
-func newTransactions(c *config.Config, store components.Store) *pipeline.Transactions {
-	checkpoints := store.Topic
-	if c.Delivery != config.ExactlyOnce || checkpoints == nil { // exactly-once always has a checkpoint topic
+func newTransactions(c *config.Config, store capability.Store) *pipeline.Transactions {
+	if c.Delivery != config.ExactlyOnce {
 		return nil
 	}
+	checkpoints := store.(transactionalStore)
 	return &pipeline.Transactions{
 		Interval: c.Transaction.Interval,
 		Timeout:  c.Transaction.Timeout,
@@ -84,7 +93,7 @@ func newTransactions(c *config.Config, store components.Store) *pipeline.Transac
 
 // newDeadLetters returns the dead-letter log, or nil if the sink is not Kafka.
 func newDeadLetters(c *config.Config) parking.Log {
-	if c.Sink != "kafka" {
+	if !c.PublishesToKafka() {
 		return nil
 	}
 	return components.NewDeadLetters(c)

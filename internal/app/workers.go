@@ -165,7 +165,7 @@ func (w *workers) runWith(ctx context.Context, stop <-chan struct{}, engine *pip
 		_ = retry.Sleep(untilDeadline, w.config.DrainTimeout+markingGrace)
 	})
 
-	if w.config.Sink == "stdout" {
+	if w.config.Prints() {
 		w.log.Warn("OUTBOXD_SINK is stdout, so rows are marked or purged as delivered once their events are printed")
 	}
 	if w.marker != nil {

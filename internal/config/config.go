@@ -225,3 +225,19 @@ type Kafka struct {
 
 // RecoversAutomatically reports whether run replaces a lost position itself.
 func (c *Config) RecoversAutomatically() bool { return c.OnLostPosition == "recover" }
+
+// PublishesToKafka reports whether the events go to Kafka.
+func (c *Config) PublishesToKafka() bool { return c.Sink == "kafka" }
+
+// Prints reports whether the events go to standard output.
+func (c *Config) Prints() bool { return c.Sink == "stdout" }
+
+// UsesKafka reports whether the events or the checkpoint go to Kafka.
+func (c *Config) UsesKafka() bool { return c.PublishesToKafka() || c.Checkpoint.Topic != "" }
+
+// Parks reports whether rejected events go to the dead-letter topic.
+func (c *Config) Parks() bool { return c.PublishesToKafka() && c.OnReject == "dead-letter" }
+
+// MayPark reports whether the dead-letter topic can be needed. With exactly-once delivery, events also wait there for
+// a missing topic.
+func (c *Config) MayPark() bool { return c.Parks() || c.Delivery == ExactlyOnce }

@@ -42,7 +42,7 @@ func (l *loader) deriveCheckpoint() {
 		return
 	}
 	store := fileCheckpoint
-	if c.Sink == "kafka" {
+	if c.PublishesToKafka() {
 		store = "kafka:" + c.DefaultTopic()
 	}
 	_ = c.Checkpoint.set(store) // the defaults are valid

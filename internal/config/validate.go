@@ -38,7 +38,7 @@ func (l *loader) checkRequired() {
 		return
 	}
 	switch {
-	case l.c.Sink == "kafka":
+	case l.c.PublishesToKafka():
 		missing("OUTBOXD_KAFKA_BROKERS", "is required")
 	case l.c.Checkpoint.Topic != "":
 		missing("OUTBOXD_KAFKA_BROKERS", "is required by OUTBOXD_CHECKPOINT="+l.c.Checkpoint.String())
@@ -90,7 +90,7 @@ func (l *loader) checkRecovery() {
 		return
 	}
 	switch {
-	case l.c.Sink != "kafka":
+	case !l.c.PublishesToKafka():
 		l.reject(name, "is recover, which compares the table with Kafka, but OUTBOXD_SINK is "+l.c.Sink, "stop")
 	case l.c.Postgres.MessagePrefix != "":
 		l.reject(name, "is recover, but no table keeps the logical messages of OUTBOXD_POSTGRES_MESSAGE_PREFIX", "stop")
@@ -98,7 +98,7 @@ func (l *loader) checkRecovery() {
 }
 
 func (l *loader) checkDeadLetter() {
-	if l.c.Sink != "kafka" && l.c.OnReject == "dead-letter" {
+	if !l.c.PublishesToKafka() && l.c.OnReject == "dead-letter" {
 		l.problems = append(l.problems, Problem{
 			Name:     "OUTBOXD_ON_REJECT",
 			Value:    "dead-letter",
@@ -113,7 +113,7 @@ func (l *loader) checkExactlyOnce() {
 	if c.Delivery != ExactlyOnce {
 		return
 	}
-	if c.Sink != "kafka" {
+	if !c.PublishesToKafka() {
 		l.reject("OUTBOXD_SINK", "does not support transactions, but OUTBOXD_DELIVERY is exactly-once",
 			"kafka, or OUTBOXD_DELIVERY=at-least-once")
 	} else if c.Checkpoint.Path != "" {

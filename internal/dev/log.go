@@ -16,7 +16,7 @@ import (
 
 func announce(log *zap.Logger, c *config.Config, ignored []string) {
 	to := "stdout"
-	if c.Sink == "kafka" {
+	if c.PublishesToKafka() {
 		to = strings.Join(c.Kafka.Brokers, ",")
 	}
 	log.Info("development mode: each start publishes the existing rows again",

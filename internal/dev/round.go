@@ -17,6 +17,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/server/activity"
 	"github.com/outboxd/outboxd/internal/server/control"
 	"github.com/outboxd/outboxd/internal/server/metrics"
@@ -59,7 +60,7 @@ type round struct {
 
 // newRound builds an engine, and connects it to the metrics and to the list of recent events. It opens no connection.
 func newRound(c *config.Config, o Options, deadline time.Time, progress *progressLog) (*round, error) {
-	router, err := components.NewRouter(c)
+	router, err := routing.NewRouter(c)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +105,7 @@ func newRound(c *config.Config, o Options, deadline time.Time, progress *progres
 
 // engineConfig returns the engine's configuration as for `outboxd run`, but without anything that outlasts the round.
 func engineConfig(c *config.Config, o Options, log *zap.Logger) (pipeline.Config, error) {
-	cfg, err := app.EngineConfig(c, components.Store{}, app.Options{Stdout: o.Stdout, Log: log, TemporarySource: true})
+	cfg, err := app.EngineConfig(c, nil, app.Options{Stdout: o.Stdout, Log: log, TemporarySource: true})
 	if err != nil {
 		return cfg, err
 	}
@@ -114,7 +115,7 @@ func engineConfig(c *config.Config, o Options, log *zap.Logger) (pipeline.Config
 	cfg.Counted = nil // nothing will ask which rows were delivered
 	cfg.Tables = nil
 	cfg.StartTimeout = 0 // the timeout covers all rounds together; see round.deadline
-	if c.Sink == "kafka" {
+	if c.PublishesToKafka() {
 		// The usual OpenSink warns of topic settings that only production needs.
 		settings := components.Kafka(c)
 		settings.Limits = kafka.NewLimits()
@@ -141,7 +142,7 @@ func (r *round) run(ctx, running context.Context) error {
 	var watchers sync.WaitGroup
 	watchers.Go(func() { end(r.watchEngine(ctx)) })
 	watchers.Go(func() { r.engine.LogWaits(ctx) })
-	if r.config.Sink == "kafka" {
+	if r.config.PublishesToKafka() {
 		watchers.Go(func() { end(r.topics.run(ctx)) })
 	}
 	end(r.engine.Run(ctx, running.Done()))
@@ -158,7 +159,7 @@ func (r *round) prepare(ctx context.Context) error {
 	}
 	// Check that the brokers respond. The engine would wait for them with its snapshot open, whose locks block
 	// migrations.
-	if r.config.Sink == "kafka" {
+	if r.config.PublishesToKafka() {
 		if _, err := r.topics.lookUp(ctx, nil); err != nil {
 			return fmt.Errorf("connect to Kafka: %w", err)
 		}

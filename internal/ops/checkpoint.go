@@ -16,10 +16,12 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
@@ -32,13 +34,13 @@ type Editor struct {
 	Reason string // for the audit log
 	Log    *zap.Logger
 
-	db       components.Database  // nil means the configured source
-	mappings *components.Mappings // collects each table's id column and row filter for recordInLedger; may be nil
+	db       components.Database // nil means the configured source
+	mappings *routing.Mappings   // collects each table's id column and row filter for recordInLedger; may be nil
 }
 
 // WithStore calls do with the connector's source and store, while holding the lease. The store's saves are fenced by
 // that lease. It fails if the store has the checkpoint of another connector on the same server.
-func (e Editor) WithStore(ctx context.Context, do func(context.Context, components.Database, components.Store) error) error {
+func (e Editor) WithStore(ctx context.Context, do func(context.Context, components.Database, capability.Store) error) error {
 	return e.withLease(ctx, func(ctx context.Context, db components.Database, lease source.Lease) (err error) {
 		store := components.NewStore(e.Config, e.Log).Under(lease)
 		defer func() { err = errors.Join(err, store.Close()) }()
@@ -89,8 +91,8 @@ func (e Editor) TakeOver(ctx context.Context, text string) (checkpoint.Checkpoin
 // rows, it also records that in the ledger, with the entry that fact returns.
 func (e Editor) setPosition(ctx context.Context, text string, fact factFunc) (saved checkpoint.Checkpoint, err error) {
 	c := e.Config
-	e.mappings = &components.Mappings{}
-	err = e.WithStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
+	e.mappings = &routing.Mappings{}
+	err = e.WithStore(ctx, func(ctx context.Context, db components.Database, s capability.Store) error {
 		current, err := command.InspectStore(ctx, s, c)
 		if err != nil {
 			return err
@@ -161,7 +163,7 @@ func requireWholeTransaction(c checkpoint.Checkpoint) error {
 // set.
 func (e Editor) DeleteCheckpoint(ctx context.Context, discardParked bool) error {
 	c := e.Config
-	return e.WithStore(ctx, func(ctx context.Context, _ components.Database, s components.Store) error {
+	return e.WithStore(ctx, func(ctx context.Context, _ components.Database, s capability.Store) error {
 		current, err := command.InspectStore(ctx, s, c)
 		if err != nil {
 			return err
@@ -201,8 +203,8 @@ func parkedEntriesError(c *config.Config, n int) error {
 //     so the ledger records a gap.
 func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Refused, err error) {
 	c := e.Config
-	e.mappings = &components.Mappings{}
-	err = e.WithStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
+	e.mappings = &routing.Mappings{}
+	err = e.WithStore(ctx, func(ctx context.Context, db components.Database, s capability.Store) error {
 		saved, err := command.LoadCheckpoint(ctx, s, c)
 		switch {
 		case errors.Is(err, checkpoint.ErrNone), err == nil && saved.Refused == nil:
@@ -298,7 +300,7 @@ func copyNote(ctx context.Context, load func(context.Context) (string, error), s
 // copyTo saves original in target, which is the store in to.Checkpoint.
 func (e Editor) copyTo(
 	ctx context.Context,
-	target components.Store,
+	target capability.Store,
 	to *config.Config,
 	original checkpoint.Checkpoint,
 	replace bool,

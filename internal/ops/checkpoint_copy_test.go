@@ -12,10 +12,10 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
@@ -184,22 +184,22 @@ func TestCopyOverLostPosition(t *testing.T) {
 	e := editor(nil, from, "", zap.NewNop())
 	c := checkpoint.Checkpoint{Name: from.Name, Position: "here", SavedAt: time.Now()}
 	for code, text := range map[string]string{fault.CodePositionLost: "lost", fault.CodeCheckpointUnreadable: "unreadable"} {
-		s := &damagedStore{Store: components.NewStore(to, zap.NewNop()).Store, err: fault.Position(code, "", nil, "broken")}
-		current, err := command.InspectStore(t.Context(), components.Store{Store: s}, to)
+		s := &damagedStore{Store: components.NewStore(to, zap.NewNop()), err: fault.Position(code, "", nil, "broken")}
+		current, err := command.InspectStore(t.Context(), s, to)
 		if err != nil {
 			t.Fatal(err)
 		}
 		expect.Equal(t, "contents", current.String(), text)
-		_, err = e.copyTo(t.Context(), components.Store{Store: s}, to, c, false)
+		_, err = e.copyTo(t.Context(), s, to, c, false)
 		_ = requireFault(t, err, fault.CodeConfig)
 		expect.Equal(t, text+" checkpoint deleted without --yes", s.deleted, false)
-		if _, err := e.copyTo(t.Context(), components.Store{Store: s}, to, c, true); err != nil {
+		if _, err := e.copyTo(t.Context(), s, to, c, true); err != nil {
 			t.Error(err)
 		}
 		assertPosition(t, to, "here")
 	}
-	none := &damagedStore{Store: components.NewStore(to, zap.NewNop()).Store, err: errors.New("no response")}
-	if _, err := command.InspectStore(t.Context(), components.Store{Store: none}, to); err == nil {
+	none := &damagedStore{Store: components.NewStore(to, zap.NewNop()), err: errors.New("no response")}
+	if _, err := command.InspectStore(t.Context(), none, to); err == nil {
 		t.Error("an unreachable store was treated as empty")
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
@@ -25,7 +26,7 @@ func TestEditorSavesAreFenced(t *testing.T) {
 	save(t, c, "here")
 	db := sourcetest.NewFake()
 
-	loseLeaseAndSave := func(ctx context.Context, _ components.Database, store components.Store) error {
+	loseLeaseAndSave := func(ctx context.Context, _ components.Database, store capability.Store) error {
 		db.LoseLease(true)
 		return store.Save(ctx, checkpoint.Checkpoint{Name: c.Name, Position: "there"})
 	}

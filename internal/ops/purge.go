@@ -14,12 +14,13 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
@@ -165,7 +166,7 @@ func validateBoundary(c *config.Config, b purge.Boundary, t *source.Table) error
 	if b.FromID == "" {
 		return nil
 	}
-	id, _, err := components.IDColumns(c)(t)
+	id, _, err := routing.IDColumns(c)(t)
 	if err != nil {
 		return err
 	}
@@ -182,12 +183,12 @@ func validateBoundary(c *config.Config, b purge.Boundary, t *source.Table) error
 // eventsOnceParked returns the connector's events in the dead-letter topic, by table.
 func eventsOnceParked(ctx context.Context, c *config.Config) (evidence.RowIDs, error) {
 	events := evidence.RowIDs{}
-	if c.Sink != "kafka" {
+	if !c.PublishesToKafka() {
 		return events, nil
 	}
 	err := components.NewDeadLetters(c).AllEvents(ctx, events.Add)
 	// A connector that never parks needs no ACL for the topic.
-	if fault.Is(err, fault.CodeGrantMissing) && !components.MayPark(c) {
+	if fault.Is(err, fault.CodeGrantMissing) && !c.MayPark() {
 		return events, nil
 	}
 	return events, err

@@ -16,12 +16,14 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops/check"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
@@ -37,7 +39,7 @@ type SetupOptions struct {
 // Setup creates missing objects and returns one line for each. It is idempotent.
 // After an error, the lines show how far it got.
 func Setup(ctx context.Context, c *config.Config, o SetupOptions, log *zap.Logger) ([]string, error) {
-	if len(o.Topics) > 0 && c.Sink != "kafka" {
+	if len(o.Topics) > 0 && !c.PublishesToKafka() {
 		return nil, fault.Config(fault.CodeConfig, "Omit --topics, or set OUTBOXD_SINK=kafka.", nil,
 			"--topics needs Kafka, but the sink is %s", c.Sink)
 	}
@@ -47,7 +49,7 @@ func Setup(ctx context.Context, c *config.Config, o SetupOptions, log *zap.Logge
 
 	allowed := *c
 	allowed.AutoSetup = true // OUTBOXD_AUTO_SETUP restricts only run
-	s := setup{c: &allowed, autoSetup: c.AutoSetup, log: log, mappings: &components.Mappings{}}
+	s := setup{c: &allowed, autoSetup: c.AutoSetup, log: log, mappings: &routing.Mappings{}}
 	var err error
 	s.connector, err = components.NewSource(s.c, c.Source.Login, s.mappings.Collector(c), log)
 	if err != nil {
@@ -73,9 +75,9 @@ func Setup(ctx context.Context, c *config.Config, o SetupOptions, log *zap.Logge
 
 // setup is one run of the command.
 type setup struct {
-	c         *config.Config       // with AutoSetup set
-	autoSetup bool                 // the configured OUTBOXD_AUTO_SETUP
-	mappings  *components.Mappings // collects each table's row id and filter, for the first checkpoint
+	c         *config.Config    // with AutoSetup set
+	autoSetup bool              // the configured OUTBOXD_AUTO_SETUP
+	mappings  *routing.Mappings // collects each table's row id and filter, for the first checkpoint
 	log       *zap.Logger
 	connector components.Database // authenticated as the connector's user
 	admin     components.Database // authenticated by OUTBOXD_SETUP_URL, if set
@@ -104,9 +106,9 @@ func (s *setup) apply(ctx context.Context, o SetupOptions) error {
 	if err := s.createCheckpointTopic(ctx); err != nil {
 		return err
 	}
-	if components.MayPark(s.c) {
+	if s.c.MayPark() {
 		if err := s.createTopics(ctx, "dead-letter topic", []string{s.c.DeadLetterTopic}); err != nil {
-			if components.Parks(s.c) {
+			if s.c.Parks() {
 				return err
 			}
 			// Exactly-once delivery uses it only for the events of a missing topic, and can run without it.
@@ -121,7 +123,7 @@ func (s *setup) apply(ctx context.Context, o SetupOptions) error {
 		return nil
 	}
 	editor := Editor{Config: s.c, Log: s.log, db: s.connector}
-	return editor.WithStore(ctx, func(ctx context.Context, _ components.Database, store components.Store) error {
+	return editor.WithStore(ctx, func(ctx context.Context, _ components.Database, store capability.Store) error {
 		return s.begin(ctx, store, source.Start(o.Start))
 	})
 }
@@ -169,7 +171,7 @@ func (s *setup) report(created bool, what string) {
 //
 // It first saves an intent, and only then creates anything on the server. After a crash, the intent tells the next
 // attempt that those objects are its own (invariant I6 in package pipeline).
-func (s *setup) begin(ctx context.Context, store components.Store, mode source.Start) error {
+func (s *setup) begin(ctx context.Context, store capability.Store, mode source.Start) error {
 	saved, err := command.LoadCheckpoint(ctx, store, s.c)
 	if err != nil && !errors.Is(err, checkpoint.ErrNone) {
 		return err
@@ -224,7 +226,7 @@ func (s *setup) checkCarryover(ctx context.Context, saved checkpoint.Checkpoint)
 			zap.Error(err))
 		return nil
 	}
-	return command.Unreachable(err, carryover.SearchFailed, carryover.SearchFix)
+	return command.Unreachable(err, command.SearchFailed, command.SearchFix)
 }
 
 // firstCheckpoint returns the checkpoint for pos, the first position, which the source has just created. Its ledger has
@@ -234,7 +236,7 @@ func firstCheckpoint(
 	name string,
 	pos source.Position,
 	db source.StartReporter,
-	mappings *components.Mappings,
+	mappings *routing.Mappings,
 	s checkpoint.Store,
 ) checkpoint.Checkpoint {
 	var state evidence.State
@@ -268,7 +270,7 @@ func (s *setup) dryRun(o SetupOptions) {
 	if s.c.Checkpoint.Topic != "" {
 		s.add("-- checkpoint topic %q: %s", s.c.Checkpoint.Topic, components.CheckpointTopic(s.c).Command())
 	}
-	if components.MayPark(s.c) {
+	if s.c.MayPark() {
 		s.add("-- dead-letter topic %q: %s",
 			s.c.DeadLetterTopic, kafka.CreateCommand(components.Kafka(s.c), s.c.DeadLetterTopic))
 	}
@@ -320,11 +322,11 @@ func (s *setup) describeStart(mode source.Start) string {
 // listACLs adds to setup's output the commands that grant Kafka ACLs: first the ACLs that `outboxd run` needs with
 // these settings, and then those that only other subcommands need. topics are the event topics that were named.
 func (s *setup) listACLs(topics []string) {
-	events, byName := components.GrantedResources(s.c, topics)
+	events, byName := routing.GrantedResources(s.c, topics)
 	for _, command := range s.aclCommands(events) {
 		s.add("-- ACL, if Kafka has an authorizer: %s", command)
 	}
-	if s.c.Sink != "kafka" {
+	if !s.c.PublishesToKafka() {
 		return
 	}
 	if byName {
@@ -344,7 +346,7 @@ func (s *setup) listACLs(topics []string) {
 // which outboxd finds the settings that would make Kafka delete records.
 func (s *setup) aclCommands(events []string) (commands []string) {
 	conn := components.KafkaConn(s.c)
-	if s.c.Sink == "kafka" {
+	if s.c.PublishesToKafka() {
 		commands = conn.GrantAll(s.eventOperations(), events...)
 		if conn.UsesIAM() {
 			commands = append(commands, kafkaconn.IAMClusterGrant)
@@ -358,7 +360,7 @@ func (s *setup) aclCommands(events []string) (commands []string) {
 	if s.c.Checkpoint.Topic != "" {
 		internal = append(internal, s.c.Checkpoint.Topic)
 	}
-	if components.MayPark(s.c) {
+	if s.c.MayPark() {
 		internal = append(internal, s.c.DeadLetterTopic)
 	}
 	operations := "Read Write DescribeConfigs"

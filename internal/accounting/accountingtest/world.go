@@ -24,6 +24,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/evidence/evidencetest"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/sourcetest"
@@ -43,7 +44,7 @@ var Outbox = &source.Table{Schema: "public", Name: "outbox", Columns: []source.C
 type World struct {
 	*sourcetest.Fake // grants the lease
 	Config           *config.Config
-	Store            components.Store
+	Store            capability.Store
 	// Key is the table's sort key. A listing sorts by the creation time if its Basis is sortkey.Time, and otherwise by the id.
 	// With sortkey.None, all rows tie.
 	Key sortkey.Key
@@ -142,7 +143,7 @@ func (w *World) Apply(facts ...evidence.Fact) { w.facts = append(w.facts, facts.
 // Deliver publishes the rest of the log and saves a checkpoint.
 func (w *World) Deliver() {
 	w.t.Helper()
-	router, err := components.NewRouter(w.Config)
+	router, err := routing.NewRouter(w.Config)
 	w.must(err)
 	messages, err := router.Route(w.log[w.read:], nil)
 	w.must(err)
@@ -160,7 +161,7 @@ func (w *World) Deliver() {
 		w.records = append(w.records, r)
 	}
 	w.read = len(w.log)
-	saved := evidencetest.Saved(position(w.read), components.CountedColumns(w.Config), w.log, w.facts...)
+	saved := evidencetest.Saved(position(w.read), routing.CountedColumns(w.Config), w.log, w.facts...)
 	saved.Name = w.Config.Name
 	saved.SavedAt = time.Now().Add(-time.Second)
 	w.must(w.Store.Save(w.t.Context(), saved))
@@ -179,8 +180,8 @@ func (w *World) ExpireFirst(n int) { w.expired = n }
 func (w *World) Tables() evidence.Tables {
 	return evidence.Tables{
 		DB:      w,
-		Columns: components.IDColumns(w.Config),
-		Counted: components.CountedColumns(w.Config),
+		Columns: routing.IDColumns(w.Config),
+		Counted: routing.CountedColumns(w.Config),
 		Selects: func(*source.Row) bool { return true },
 	}
 }

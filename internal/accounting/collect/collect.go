@@ -20,7 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/keyrange"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
@@ -76,11 +76,11 @@ func New(cfg *config.Config, topics Topics, idLocation string, progress Progress
 	}
 
 	var err error
-	c.subjectOf, err = components.SubjectFinder(cfg)
+	c.subjectOf, err = routing.SubjectFinder(cfg)
 	if err != nil {
 		return nil, err
 	}
-	c.router, err = components.NewRouter(cfg)
+	c.router, err = routing.NewRouter(cfg)
 	if err != nil {
 		return nil, err
 	}

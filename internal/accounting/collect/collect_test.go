@@ -10,7 +10,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -33,7 +33,7 @@ func TestVerifyMatchesEveryRecordFormat(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			router, err := components.NewRouter(c)
+			router, err := routing.NewRouter(c)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
@@ -25,7 +25,7 @@ type ColumnsFunc = func(*source.Table) (id, created string, err error)
 // Columns returns a function for source.Listing.Columns that passes each table to visit. A table that lacks the
 // required columns is an error, unless it is a tenant, whose columns matter only if it has a row.
 func Columns(c *config.Config, visit func(*source.Table)) ColumnsFunc {
-	columns := components.IDColumns(c)
+	columns := routing.IDColumns(c)
 	return func(t *source.Table) (id, created string, err error) {
 		id, created, err = columns(t)
 		switch {

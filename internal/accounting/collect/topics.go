@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink/kafka"
 )
@@ -26,7 +27,7 @@ type Topics interface {
 
 // ConnectTopics returns the configured cluster. It does not connect.
 func ConnectTopics(c *config.Config) Topics {
-	return cluster{Cluster: components.KafkaConn(c), sink: components.Kafka(c), resources: components.EventResources(c)}
+	return cluster{Cluster: components.KafkaConn(c), sink: components.Kafka(c), resources: routing.EventResources(c)}
 }
 
 // cluster implements Topics.
@@ -72,7 +73,7 @@ func (c cluster) completeGrant(err error, topics []string) error {
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	message.SetFix(denial, c.GrantFix(components.ComparisonACLs, kafkaconn.Topic, slices.Compact(names)...))
+	message.SetFix(denial, c.GrantFix(routing.ComparisonACLs, kafkaconn.Topic, slices.Compact(names)...))
 	return denial
 }
 

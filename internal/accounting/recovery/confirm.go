@@ -5,10 +5,10 @@ import (
 
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/command"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -75,7 +75,7 @@ func (r *recoverer) addUnconfirmed(ctx context.Context, to feed, g *gapSearch, u
 		}
 		return keyrange.None
 	})
-	listing := source.Listing{Transient: true, Columns: components.IDColumns(r.cfg)}
+	listing := source.Listing{Transient: true, Columns: routing.IDColumns(r.cfg)}
 	err := r.listSkimming(ctx, listing, skim, func(rows []source.Listed) error {
 		name := rows[0].Table.String()
 		for i := range rows {

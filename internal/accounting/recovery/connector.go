@@ -10,14 +10,15 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
@@ -44,9 +45,9 @@ type connector struct {
 	// snapshotLoss is capability.Source.SnapshotLoss. It may be nil.
 	snapshotLoss func(context.Context, source.Position) (string, error)
 
-	mappings *components.Mappings // by table, the settings that identify and select its rows
-	store    components.Store     // holds the checkpoint
-	topics   collect.Topics       // reads the events' topics
+	mappings *routing.Mappings // by table, the settings that identify and select its rows
+	store    capability.Store  // holds the checkpoint
+	topics   collect.Topics    // reads the events' topics
 	letters  letters
 	surroundings
 }
@@ -91,7 +92,7 @@ type surroundings interface {
 
 // connect returns the configured connector. It opens no connection. The caller closes the store.
 func connect(c *config.Config, log *zap.Logger) (connector, error) {
-	mappings := &components.Mappings{}
+	mappings := &routing.Mappings{}
 	db, err := components.NewSource(c, c.Source.Login, newTableCheck(c, mappings), log)
 	if err != nil {
 		return connector{}, err
@@ -119,9 +120,9 @@ func connect(c *config.Config, log *zap.Logger) (connector, error) {
 
 // newTableCheck returns the function that the source calls with each table's definition. It adds the table to mappings.
 // It rejects a tenant that has no usable id columns, so that the source can skip it if it is empty.
-func newTableCheck(c *config.Config, mappings *components.Mappings) func(*source.Table) error {
+func newTableCheck(c *config.Config, mappings *routing.Mappings) func(*source.Table) error {
 	collectMapping := mappings.Collector(c)
-	idColumns := components.IDColumns(c)
+	idColumns := routing.IDColumns(c)
 	return func(t *source.Table) error {
 		_, _, err := idColumns(t)
 		if err != nil && c.IsTenant(t.String()) {

@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 )
 
 // slowRows is how many rows a recovery must compare with Kafka to count as slow. They take about a quarter of a minute.
@@ -54,7 +54,7 @@ func (f *forecaster) workFor(g *gapSearch, table string, rows int64) work {
 		return all("the checkpoint has not counted all the rows that were read", advice.Do("That ends with the next recovery."))
 	case g.audit.LacksKeys(table):
 		return all(table+" has neither an integer id nor a creation time", keepFewerRows)
-	case !rules.MayFollowSkimmed(g.tables[table], components.CountedColumns(f.cfg)(g.tables[table]).ID):
+	case !rules.MayFollowSkimmed(g.tables[table], routing.CountedColumns(f.cfg)(g.tables[table]).ID):
 		return all("OUTBOXD_SNAPSHOT_ORDER_BY begins with neither the id, the creation time nor a counter of "+table, keepFewerRows)
 	case !f.isPurged(g) && 2*rows < f.state.RowsRead(table): // the estimate is too rough to show fewer deletions
 		return all("something other than outboxd deletes rows of "+table, purgeContinuously)

@@ -20,7 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -58,7 +58,7 @@ func (quietSurroundings) Superseded(context.Context, []checkpoint.Parked, func(s
 func connectorOf(w *accountingtest.World) connector {
 	quiet := quietSurroundings{w: w}
 	return connector{
-		db: w, sortKey: func(string) sortkey.Key { return w.Key }, mappings: &components.Mappings{},
+		db: w, sortKey: func(string) sortkey.Key { return w.Key }, mappings: &routing.Mappings{},
 		store: w.Store, topics: w, letters: quiet, surroundings: quiet,
 		idCounters: func(_ context.Context, columns []capability.IDColumn) ([]capability.IDCounter, error) {
 			return slices.Repeat([]capability.IDCounter{{Reached: math.MaxInt64}}, len(columns)), nil // it never goes back

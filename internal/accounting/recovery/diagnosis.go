@@ -9,10 +9,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/carryover"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -88,7 +87,7 @@ func (r *recoverer) diagnose(ctx context.Context) error {
 	// The connector's current state may be in another store or under another name, in which case a setting is wrong.
 	if stored.Damage == "" && !r.resumed {
 		if err := r.checkElsewhere(ctx, saved); err != nil {
-			return command.Unreachable(err, carryover.SearchFailed, carryover.SearchFix)
+			return command.Unreachable(err, command.SearchFailed, command.SearchFix)
 		}
 	}
 	if at := r.intent.Latest(); at != "" {

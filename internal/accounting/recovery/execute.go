@@ -13,9 +13,10 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
@@ -148,7 +149,7 @@ func (r *recoverer) finish(ctx context.Context, lease source.Lease, g *gapSearch
 
 // newSource returns the source that yields the planned rows to the engine.
 func (r *recoverer) newSource(lease source.Lease, g *gapSearch) (*Source, error) {
-	router, err := components.NewRouter(r.cfg)
+	router, err := routing.NewRouter(r.cfg)
 	if err != nil {
 		return nil, err
 	}

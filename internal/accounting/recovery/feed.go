@@ -16,11 +16,11 @@ import (
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/command"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -150,7 +150,7 @@ func (r *recoverer) skimmer(to feed, g *gapSearch) capability.Skimmer {
 	return func(t *source.Table, scan capability.Scan) (_ keyrange.Selection, err error) {
 		var filter []string
 		if r.cfg.Filters() { // only its values show whether a row is an event
-			if filter, err = components.MappedColumns(r.cfg, t); err != nil {
+			if filter, err = routing.MappedColumns(r.cfg, t); err != nil {
 				return keyrange.Selection{}, err
 			}
 		}

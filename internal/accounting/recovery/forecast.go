@@ -17,10 +17,11 @@ import (
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
@@ -109,7 +110,7 @@ func predict(ctx context.Context, c *config.Config, conn connector, o ForecastOp
 // aclObstacles returns the ACLs that a future recovery would lack on the event topics. Predict needs it because a dry
 // run reads only the topics for which the tables have rows now.
 func aclObstacles(ctx context.Context, c *config.Config) (found []Obstacle, _ error) {
-	shortfalls, err := components.EventShortfalls(ctx, c, components.ComparisonACLs)
+	shortfalls, err := components.EventShortfalls(ctx, c, routing.ComparisonACLs)
 	for _, s := range shortfalls {
 		// A recovery always needs Read. It needs DescribeConfigs only if an offset has no record, to rule out that
 		// compaction removed one. With exactly-once delivery, every transaction's commit marker is such an offset.
@@ -310,7 +311,7 @@ func (f *forecaster) scanUpTo(ctx context.Context, s scanResult, limit int) (_ s
 
 // scan reads at most limit rows, unsorted.
 func (f *forecaster) scan(ctx context.Context, limit int) (s scanResult, _ error) {
-	router, err := components.NewRouter(f.cfg)
+	router, err := routing.NewRouter(f.cfg)
 	if err != nil {
 		return s, err
 	}
@@ -319,7 +320,7 @@ func (f *forecaster) scan(ctx context.Context, limit int) (s scanResult, _ error
 		return s, err
 	}
 	s = scanResult{gapSearch: g, latest: map[string][]string{}}
-	ids := idReader{source: &Source{Columns: components.IDColumns(f.cfg), Route: router.Route}}
+	ids := idReader{source: &Source{Columns: routing.IDColumns(f.cfg), Route: router.Route}}
 	listed := 0
 	err = f.listFirst(ctx, g.columns, limit, func(rows []source.Listed) error {
 		listed += len(rows)
@@ -366,7 +367,7 @@ func (f *forecaster) sampleOf(s scanResult) (rows sample) {
 
 	nothing := sample{Listing: source.Listing{Where: "1 = 0"}}
 	for name, t := range s.tables {
-		if components.CountedColumns(f.cfg)(t).ID == "" { // without an id column, all its rows would be listed
+		if routing.CountedColumns(f.cfg)(t).ID == "" { // without an id column, all its rows would be listed
 			return nothing
 		}
 		if len(rows.IDs) < maxSample {

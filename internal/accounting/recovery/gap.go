@@ -12,10 +12,11 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
@@ -254,7 +255,7 @@ func (r *recoverer) readKafkaState(ctx context.Context, g *gapSearch) (err error
 	}
 
 	// The audit starts from a proof: what the checkpoint and the letters say about the rows. The log is not consulted.
-	counted := components.CountedColumns(r.cfg)
+	counted := routing.CountedColumns(r.cfg)
 	proof, err := evidence.WithoutLog(ctx, *saved, r.state, counted, r.letters, evidence.PositionLost)
 	if err != nil {
 		return err

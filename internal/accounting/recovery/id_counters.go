@@ -14,10 +14,10 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/wiring/command"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -77,7 +77,7 @@ func (r *recoverer) readCounters(ctx context.Context, tables map[string]*source.
 	var columns []capability.IDColumn
 	for _, name := range slices.Sorted(maps.Keys(tables)) {
 		t := tables[name]
-		id := components.CountedColumns(r.cfg)(t).ID
+		id := routing.CountedColumns(r.cfg)(t).ID
 		if i := t.Column(id); i >= 0 && t.Columns[i].Kind == source.Number {
 			columns = append(columns, capability.IDColumn{Table: t, Name: id})
 		}
@@ -193,7 +193,7 @@ func (r *recoverer) diagnoseWithIDs(ctx context.Context) error {
 // even if the application has updated or deleted them. Otherwise the counter is below 60, or the log has other rows
 // with these ids.
 func (r *recoverer) checkIDs(ctx context.Context) error {
-	if r.cfg.Sink != "kafka" || r.cfg.Delivery == config.ExactlyOnce { // the latter commits no event without its checkpoint
+	if !r.cfg.PublishesToKafka() || r.cfg.Delivery == config.ExactlyOnce { // the latter commits no event without its checkpoint
 		return nil
 	}
 	definitions := map[string]*source.Table{}

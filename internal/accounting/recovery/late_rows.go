@@ -7,10 +7,10 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/command"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -57,7 +57,7 @@ func (r *recoverer) writtenSinceListing(g *gapSearch) string {
 	}
 	// No index serves that condition, so Postgres would read the whole table again. One on integer ids can find the rows
 	// that were not skimmed.
-	id := `"` + strings.ReplaceAll(components.CountedColumns(r.cfg)(t).ID, `"`, `""`) + `"`
+	id := `"` + strings.ReplaceAll(routing.CountedColumns(r.cfg)(t).ID, `"`, `""`) + `"`
 	if others := notAmong(id, g.selector.SkimmedIDs(t.String())); others != "" {
 		return fmt.Sprintf("(%s) AND (%s)", others, condition)
 	}

@@ -10,8 +10,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
@@ -57,7 +58,7 @@ func (r *recoverer) isMove(ctx context.Context) (bool, error) {
 	var tables []*source.Table
 	noteTable := func(t *source.Table) (id, created string, err error) {
 		tables = append(tables, t)
-		return components.IDColumns(r.cfg)(t)
+		return routing.IDColumns(r.cfg)(t)
 	}
 	err := r.listFirst(ctx, noteTable, 1, func([]source.Listed) error { return nil })
 	if err != nil && fault.As(err) == nil {

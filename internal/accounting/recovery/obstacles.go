@@ -10,12 +10,11 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/carryover"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 )
 
 // An Obstacle is a reason why a recovery needs an operator. Publishing the rows that Kafka lacks may not be enough: if
@@ -98,7 +97,7 @@ func (r *recoverer) findLosses(ctx context.Context, g *gapSearch) (found losses,
 		case fault.Is(err, fault.CodePositionLost):
 			found.add(noFix, "%s, so first check OUTBOXD_KAFKA_BROKERS", message.Parts(fault.As(err)).Headline)
 		case err != nil:
-			return found, command.Unreachable(err, carryover.SearchFailed, carryover.SearchFix)
+			return found, command.Unreachable(err, command.SearchFailed, command.SearchFix)
 		}
 	}
 	return found, nil

@@ -10,7 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 )
 
 // deliveredOrder returns how well Kafka's order agrees with a Sorting. It computes all answers on its first call, and
@@ -118,7 +118,7 @@ func (r *recoverer) arbitraryOrder(g *gapSearch) string {
 	}
 	var orders []string // the distinct lists of columns
 	for _, t := range g.tables {
-		columns := components.CountedColumns(r.cfg)(t)
+		columns := routing.CountedColumns(r.cfg)(t)
 		by := slices.DeleteFunc([]string{columns.Created, columns.ID}, func(name string) bool { return name == "" })
 		for i, name := range by {
 			if !plainName.MatchString(name) {

@@ -13,8 +13,8 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/internal/wiring/command"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -142,7 +142,7 @@ func (r *recoverer) findTopics(
 	}
 	delete(owners, "") // that of a rejected row
 
-	resources := components.EventResources(r.cfg)
+	resources := routing.EventResources(r.cfg)
 	if len(owners) > 0 || highestFirst[0].saved == 0 || slices.Contains(resources, kafkaconn.AnyTopic) {
 		return owners, nil
 	}
@@ -166,7 +166,7 @@ func (r *recoverer) eachRecentTopic(ctx context.Context, collector *collect.Coll
 	recent := source.Listing{
 		FromID:    strconv.FormatInt(max(0, min(last, t.Reached)-maxIDJump), 10),
 		ToID:      strconv.FormatInt(last+min(maxIDJump, max(0, t.Reached-last)), 10), // within the range of the column
-		Columns:   components.IDColumns(r.cfg),
+		Columns:   routing.IDColumns(r.cfg),
 		Transient: true,
 	}
 	return db.List(ctx, recent, func(rows []source.Listed) error {
@@ -195,7 +195,7 @@ func (r *recoverer) lastCommit() time.Time {
 
 // hasColumnTimes reports whether the application chooses the timestamps of some records.
 func (r *recoverer) hasColumnTimes() bool {
-	for _, e := range components.EventSettings(r.cfg) {
+	for _, e := range routing.EventSettings(r.cfg) {
 		if e.Columns.Timestamp != "" {
 			return true
 		}

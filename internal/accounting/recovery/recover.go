@@ -16,10 +16,11 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
@@ -37,7 +38,7 @@ type Options struct {
 	Progress func(what string, done, total int64)
 	// Publish runs an engine on the source until the saved position is no longer an intent. It passes the number of
 	// delivered events to progress.
-	Publish func(ctx context.Context, from source.Source, store components.Store, progress func(delivered int64)) error
+	Publish func(ctx context.Context, from source.Source, store capability.Store, progress func(delivered int64)) error
 
 	automatic  bool            // set by RunAutomatic
 	recentRows int64           // as in evidence.RecoveryRules
@@ -88,7 +89,7 @@ var (
 // Run replaces an unusable position and publishes the rows that Kafka lacks. The result is nil if it failed before
 // it had a plan.
 func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (_ *Report, err error) {
-	if c.Sink != "kafka" {
+	if !c.PublishesToKafka() {
 		return nil, fault.Config(fault.CodeConfig, "Use `outboxd checkpoint set`, or `outboxd checkpoint delete` and OUTBOXD_START=snapshot.", nil,
 			"recover compares the table with Kafka, but the sink is %s", c.Sink)
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/command"
 )
 
 var errSlotGone = fault.Position(fault.CodePositionLost, "", nil, "the slot is gone")

@@ -19,6 +19,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -40,8 +41,8 @@ type plan struct {
 	columns         func(*source.Table) (id, created string, err error)
 	ids, aggregates requestedIDs
 	router          *rowRouter
-	plainKeys       *transform.Router         // its keys are the plain aggregate ids, as --aggregate gives them
-	encoder         components.EncodingRouter // only for selected rows, so that the others need no schema
+	plainKeys       *transform.Router      // its keys are the plain aggregate ids, as --aggregate gives them
+	encoder         routing.EncodingRouter // only for selected rows, so that the others need no schema
 
 	guard    *guard // set at the first selected row
 	ties     tieFinder
@@ -65,7 +66,7 @@ func newPlan(c *config.Config, conn connector, o Options, log *zap.Logger) (p *p
 		log:          log,
 		producer:     producerConfig(c),
 		replayHeader: sink.Header{Name: compare.ReplayHeader, Value: []byte(now.Format(time.RFC3339))},
-		columns:      components.IDColumns(c),
+		columns:      routing.IDColumns(c),
 		ids:          newRequestedIDs(o.IDs),
 		aggregates:   newRequestedIDs(o.Aggregates),
 		spool:        newSpool(o.Dir),

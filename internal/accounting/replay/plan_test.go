@@ -12,7 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -44,7 +44,7 @@ func (d *database) plan(t *testing.T, o Options) (Report, error) {
 	t.Helper()
 	var keys sortkey.Keys
 	keys.Set(accountingtest.Outbox.String(), d.Key)
-	prover := evidence.New(evidence.Config{Log: d, Store: d.Store, Columns: components.IDColumns(d.Config), Counted: components.CountedColumns(d.Config)})
+	prover := evidence.New(evidence.Config{Log: d, Store: d.Store, Columns: routing.IDColumns(d.Config), Counted: routing.CountedColumns(d.Config)})
 	conn := connector{
 		open: func(*config.Config) (source.Lister, *sortkey.Keys, error) { return d, &keys, nil },
 		prove: func(ctx context.Context, watch func([]source.Row)) (*evidence.Proof, error) {

@@ -30,12 +30,12 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
@@ -176,7 +176,7 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (*Re
 
 // validate checks that the connector can replay, and that toTopic, unless it is "", may receive events.
 func validate(c *config.Config, toTopic string) error {
-	if c.Sink != "kafka" {
+	if !c.PublishesToKafka() {
 		return fault.Config(fault.CodeConfig, "Set OUTBOXD_SINK=kafka and OUTBOXD_KAFKA_BROKERS.", nil,
 			"replay publishes to Kafka, but the sink is %s", c.Sink)
 	}

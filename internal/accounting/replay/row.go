@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
@@ -47,7 +47,7 @@ type rowRouter struct {
 }
 
 func newRowRouter(c *config.Config) (*rowRouter, error) {
-	router, err := components.NewRouter(c)
+	router, err := routing.NewRouter(c)
 	if err != nil {
 		return nil, err
 	}

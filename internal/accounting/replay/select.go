@@ -8,7 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
 )
@@ -64,7 +64,7 @@ func aggregateRouter(c *config.Config) (*transform.Router, error) {
 	for i := range plain.TableOverrides {
 		plain.TableOverrides[i].KeyFormat = plain.KeyFormat
 	}
-	return components.NewRouter(&plain)
+	return routing.NewRouter(&plain)
 }
 
 // aggregateCondition returns an SQL condition that holds for at least the rows of the given aggregates in each table.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
@@ -21,7 +22,7 @@ type connector struct {
 	tenants  tenant.Source      // nil without table patterns
 	postgres *postgres.Teardown // nil for MySQL, where a connector has no objects on the server
 	leaser   source.Source      // grants the lease
-	store    components.Store
+	store    capability.Store
 	// bypassed returns the tables with rows that never passed through the log, as evidence.Tables.Bypassed does.
 	bypassed func(context.Context, checkpoint.Checkpoint) ([]string, error)
 	// These are the functions of package carryover. They fail if the checkpoint is another connector's, or if a changed

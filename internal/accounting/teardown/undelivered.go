@@ -11,9 +11,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/command"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source/postgres"
 )
 
@@ -90,7 +90,7 @@ func (t *teardown) handleScanError(ctx context.Context, r *Report, err error) er
 // of undelivered events that the log does not have.
 func (t *teardown) scanLog(ctx context.Context, r *Report) error {
 	noPosition := t.stored.Checkpoint.Position == ""
-	cfg := evidence.Config{Log: t.source, Tenants: t.tenants, Columns: components.IDColumns(t.cfg), Store: t.store}
+	cfg := evidence.Config{Log: t.source, Tenants: t.tenants, Columns: routing.IDColumns(t.cfg), Store: t.store}
 	if noPosition {
 		at, err := t.postgres.SlotPosition(ctx)
 		if err != nil {

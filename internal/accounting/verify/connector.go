@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -24,7 +25,7 @@ type connector struct {
 		evidence.Log
 	}
 	tenants     tenant.Source // nil without table patterns
-	store       components.Store
+	store       capability.Store
 	topics      collect.Topics
 	deadLetters *optionalDeadLetters
 	// tablesAddedSince returns the entries of OUTBOXD_TABLES that were added after a position was saved.

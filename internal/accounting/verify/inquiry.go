@@ -18,7 +18,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -60,7 +60,7 @@ func (q *inquiry) addIgnored(row *source.Row) {
 	if q == nil || q.tooMany {
 		return
 	}
-	name, _, _ := components.IDColumns(q.cfg)(row.Table) // the listing has selected by that column
+	name, _, _ := routing.IDColumns(q.cfg)(row.Table) // the listing has selected by that column
 	if column := row.Table.Column(name); column >= 0 {
 		q.add(askedRow{table: row.Table.String(), id: row.Values[column].Data, ignored: true})
 	}
@@ -171,11 +171,11 @@ func (q *inquiry) answersFromKafka(ctx context.Context, ids []string) (all []Ans
 
 // findRecords returns the first record with each of the ids in every topic that the connector can write.
 func (q *inquiry) findRecords(ctx context.Context, ids []string) (found map[string][]compare.Finding, whyNotSearched string) {
-	resources := components.EventResources(q.cfg)
+	resources := routing.EventResources(q.cfg)
 	switch {
 	case slices.Contains(resources, kafkaconn.AnyTopic):
 		return nil, "its event could be in any topic"
-	case slices.ContainsFunc(components.EventSettings(q.cfg), mayHaveSeparateRowID):
+	case slices.ContainsFunc(routing.EventSettings(q.cfg), mayHaveSeparateRowID):
 		return nil, "a record does not have its row's id"
 	case q.CheckIDLocation() != nil:
 		return nil, "the records have no id"

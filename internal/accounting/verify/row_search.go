@@ -14,7 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -367,7 +367,7 @@ func (s *rowSearch) addRows(ctx context.Context, indexes []int, search *recordSe
 	if !ok {
 		return fmt.Errorf("the values of %s cannot be read", s.table.Table())
 	}
-	names, err := components.MappedColumns(s.cfg, s.table.Table())
+	names, err := routing.MappedColumns(s.cfg, s.table.Table())
 	if err != nil {
 		return err
 	}

@@ -136,7 +136,7 @@ func (c *RowComparer) newSearch(table source.MaintainedTable, rows []source.Cand
 
 func (s *rowSearch) runUnlessRuledOut(ctx context.Context) error {
 	name := s.table.Table().String()
-	if s.cfg.Sink != "kafka" || s.obstacles[name] != nil {
+	if !s.cfg.PublishesToKafka() || s.obstacles[name] != nil {
 		return s.findReferences(ctx)
 	}
 	err := s.run(ctx)

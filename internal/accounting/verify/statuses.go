@@ -11,9 +11,10 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
@@ -113,7 +114,7 @@ func (s *statuses) checkpointOnlyProof(ctx context.Context, saved checkpoint.Che
 		side = evidence.PositionLost // it never will
 	}
 	state, _ := evidence.Load(saved) // if a later version saved the checkpoint, the state accounts for no row
-	proof, err := evidence.WithoutLog(ctx, saved, state, components.CountedColumns(s.cfg), s.conn.deadLetters, side)
+	proof, err := evidence.WithoutLog(ctx, saved, state, routing.CountedColumns(s.cfg), s.conn.deadLetters, side)
 	return proof, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
 }
 
@@ -170,8 +171,8 @@ func (s *statuses) proveWithLog(ctx context.Context) (*evidence.Proof, error) {
 		Log:         s.conn.db,
 		Tenants:     s.conn.tenants,
 		DeadLetters: s.conn.deadLetters,
-		Columns:     components.IDColumns(s.cfg),
-		Counted:     components.CountedColumns(s.cfg),
+		Columns:     routing.IDColumns(s.cfg),
+		Counted:     routing.CountedColumns(s.cfg),
 		Today:       s.today,
 		Store:       s.conn.store,
 		Wait:        max(command.OpenTransactionWait, s.wait),

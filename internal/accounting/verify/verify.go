@@ -19,9 +19,9 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -49,7 +49,7 @@ type Options struct {
 
 // Run compares the connector's topics with the outbox rows or, if Against is set, with another relay's topics.
 func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (compare.Report, error) {
-	if c.Sink != "kafka" {
+	if !c.PublishesToKafka() {
 		const fix = "Set OUTBOXD_SINK=kafka and OUTBOXD_KAFKA_BROKERS."
 		return compare.Report{}, fault.Config(fault.CodeConfig, fix, nil,
 			"verify reads Kafka topics, but the sink is %s", c.Sink)

@@ -11,9 +11,10 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/ops"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
@@ -60,7 +61,7 @@ func (c *Cutover) Prepare(ctx context.Context) (lines []string, err error) {
 	allowed := *c.Config
 	allowed.AutoSetup = true // OUTBOXD_AUTO_SETUP restricts only run
 	editor := ops.Editor{Config: &allowed, Log: c.Log}
-	err = editor.WithStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
+	err = editor.WithStore(ctx, func(ctx context.Context, db components.Database, s capability.Store) error {
 		created, err := c.createSlot(ctx, db, s)
 		if err != nil {
 			return err
@@ -80,7 +81,7 @@ func (c *Cutover) Prepare(ctx context.Context) (lines []string, err error) {
 // It saves the unfinished cutover twice: before it creates the slot, and afterwards with the slot's first position.
 // Without the first save, a crash would leave a slot that `run` could adopt before the connector's position is taken
 // over. See invariant I6 in package pipeline.
-func (c *Cutover) createSlot(ctx context.Context, db components.Database, s components.Store) (created bool, err error) {
+func (c *Cutover) createSlot(ctx context.Context, db components.Database, s capability.Store) (created bool, err error) {
 	saved, err := command.LoadCheckpoint(ctx, s, c.Config)
 	noCheckpoint := errors.Is(err, checkpoint.ErrNone)
 	if err != nil && !noCheckpoint {
@@ -113,7 +114,7 @@ func (c *Cutover) createSlot(ctx context.Context, db components.Database, s comp
 }
 
 // saveUnfinished saves the unfinished cutover. first is the new slot's first position, or "" while there is no slot.
-func (c *Cutover) saveUnfinished(ctx context.Context, s components.Store, first source.Position) error {
+func (c *Cutover) saveUnfinished(ctx context.Context, s capability.Store, first source.Position) error {
 	position := source.Position(command.CutoverPrefix + url.QueryEscape(string(first)))
 	unfinished := checkpoint.Checkpoint{Name: c.Config.Name, Position: position, SavedAt: time.Now().UTC()}
 	if err := s.Save(ctx, unfinished); err != nil {

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/wiring/command"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/source"
 )
 

@@ -15,10 +15,11 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/ops"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/source/postgres"
@@ -105,14 +106,14 @@ func slotBehind(ctx context.Context, c *config.Config, lsn uint64, log *zap.Logg
 
 // CheckpointOffset converts the checkpoint to a Debezium offset. It fails if an instance is active.
 func CheckpointOffset(ctx context.Context, e ops.Editor) (o debezium.Offset, err error) {
-	err = e.WithStore(ctx, func(ctx context.Context, _ components.Database, s components.Store) (err error) {
+	err = e.WithStore(ctx, func(ctx context.Context, _ components.Database, s capability.Store) (err error) {
 		o, err = storedOffset(ctx, s, e.Config)
 		return err
 	})
 	return o, err
 }
 
-func storedOffset(ctx context.Context, s components.Store, c *config.Config) (o debezium.Offset, err error) {
+func storedOffset(ctx context.Context, s capability.Store, c *config.Config) (o debezium.Offset, err error) {
 	saved, err := command.LoadCheckpoint(ctx, s, c)
 	if errors.Is(err, checkpoint.ErrNone) {
 		return o, fault.Config(fault.CodeConfig, "Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT.", nil,

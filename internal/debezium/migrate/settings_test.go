@@ -6,7 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/debezium"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 )
 
 // The env file that import-debezium writes loads unchanged, whatever characters its values contain.
@@ -45,7 +45,7 @@ func TestImportedSettingsLoad(t *testing.T) {
 			t.Errorf("load the settings: %v\n%s", err, i.EnvFile())
 			continue
 		}
-		if _, err := components.NewRouter(c); err != nil {
+		if _, err := routing.NewRouter(c); err != nil {
 			t.Errorf("build the router: %v\n%s", err, i.EnvFile())
 		}
 	}

@@ -19,10 +19,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/base/ahead"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 )
@@ -104,7 +104,7 @@ func Run(ctx context.Context, c *config.Config, showPayload bool, log *zap.Logge
 	})
 	changedTopics := ahead.Start(steps, func() []preflight.Result { return checkChangedTopics(ctx, c, holder, servers.loaded) })
 	var forecast []preflight.Result
-	if c.Sink == "kafka" && !results.anyFailed() {
+	if c.PublishesToKafka() && !results.anyFailed() {
 		forecast = checkRecovery(unlimited, c, results)
 	}
 	results.add(slices.Concat(existing(), changedTopics(), forecast, records())...)

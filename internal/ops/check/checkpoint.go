@@ -15,13 +15,14 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -36,7 +37,7 @@ type storeState struct {
 }
 
 // readStore tests the store, and loads the checkpoint for all the checks that need it.
-func readStore(ctx context.Context, c *config.Config, store components.Store) storeState {
+func readStore(ctx context.Context, c *config.Config, store capability.Store) storeState {
 	s := storeState{store: store, checkErr: store.Check(ctx)}
 	if c.Checkpoint.Topic != "" && s.unreachable() {
 		s.loadErr = s.checkErr
@@ -261,7 +262,7 @@ func bypassResult(tables []string) preflight.Result {
 
 // checkParkedSink fails if entries are parked and the sink cannot release them, which a start refuses.
 func checkParkedSink(saved checkpoint.Checkpoint, c *config.Config) []preflight.Result {
-	if err := parking.RequireLog(saved.Parked, c.Sink == "kafka"); err != nil {
+	if err := parking.RequireLog(saved.Parked, c.PublishesToKafka()); err != nil {
 		return []preflight.Result{preflight.Failed(checkpointCheck, err)}
 	}
 	return nil

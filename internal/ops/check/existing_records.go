@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -181,7 +182,7 @@ func movedKeys(s kafkaconn.KeySample, p partitioner.Partitioner) string {
 
 // rowsNamePartition reports whether the rows of any table name their partition.
 func rowsNamePartition(c *config.Config) bool {
-	return slices.ContainsFunc(components.EventSettings(c), func(e config.Event) bool {
+	return slices.ContainsFunc(routing.EventSettings(c), func(e config.Event) bool {
 		return slices.ContainsFunc(e.Placement, func(p config.Placement) bool { return p.Place == "partition" })
 	})
 }

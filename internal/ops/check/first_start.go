@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -56,7 +57,7 @@ func (f *FirstStartLog) Log(ctx context.Context, db components.Database, log *za
 		log.Debug("cannot list the columns that are not published", zap.Error(err))
 	}
 	logUnusedColumns(f.Config, tables, log)
-	if f.Config.Sink == "kafka" {
+	if f.Config.PublishesToKafka() {
 		logExistingRecords(ctx, f.Config, db, log.Named("kafka"))
 	}
 	if slices.ContainsFunc(tables, func(t *source.Table) bool { return poller.MayHave(f.Config, t) }) {
@@ -128,14 +129,14 @@ func (f *FirstStartLog) tables(ctx context.Context) ([]*source.Table, error) {
 func logUnusedColumns(c *config.Config, tables []*source.Table, log *zap.Logger) {
 	logged := map[string]bool{} // by the joined names
 	for _, t := range tables {
-		unused := components.UnusedColumns(c, t)
+		unused := routing.UnusedColumns(c, t)
 		list := strings.Join(unused, ",")
 		if list == "" || logged[list] {
 			continue
 		}
 		logged[list] = true
 		fields := []zap.Field{zap.Stringer("table", t), zap.Strings("columns", unused)}
-		if hints := components.ColumnHints(c, t); len(hints) > 0 {
+		if hints := routing.ColumnHints(c, t); len(hints) > 0 {
 			fields = append(fields, zap.String("hint", strings.Join(hints, " ")))
 		}
 		log.Info("some columns are not published", fields...)

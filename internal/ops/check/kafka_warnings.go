@@ -32,7 +32,7 @@ func LogKafkaWarnings(ctx context.Context, c *config.Config, log *zap.Logger) {
 	ctx, cancel := context.WithTimeout(ctx, kafkaWarningsTimeout)
 	defer cancel()
 	var results []preflight.Result
-	if components.Parks(c) {
+	if c.Parks() {
 		if t, err := kafka.Inspect(ctx, components.Kafka(c), c.DeadLetterTopic); err == nil {
 			results = append(results, kafka.CheckDeadLetterRetention(components.Kafka(c), t))
 		}
@@ -69,7 +69,7 @@ func kafkaWarnings(ctx context.Context, c *config.Config, load checkpointLoader)
 			warnings = append(warnings, largeSegments(ctx, components.KafkaConn(c), c.Checkpoint.Topic)...)
 		}
 	}
-	if components.MayPark(c) {
+	if c.MayPark() {
 		ownTopics = append(ownTopics, c.DeadLetterTopic)
 		warnings = append(warnings, deadLetterWarnings(ctx, c, load)...)
 	}
@@ -79,7 +79,7 @@ func kafkaWarnings(ctx context.Context, c *config.Config, load checkpointLoader)
 // autoCreateWarning warns an operator who may expect the brokers to create the topic of a new kind of event. It is only
 // for `outboxd check`, because Kafka's default causes it, and nothing is wrong as long as the topics exist.
 func autoCreateWarning(ctx context.Context, c *config.Config) []preflight.Result {
-	if c.Sink != "kafka" || c.Kafka.CreateTopics || !topicsVary(c) || !kafka.BrokersAutoCreate(ctx, components.Kafka(c)) {
+	if !c.PublishesToKafka() || c.Kafka.CreateTopics || !topicsVary(c) || !kafka.BrokersAutoCreate(ctx, components.Kafka(c)) {
 		return nil
 	}
 	return []preflight.Result{finding.Warn("kafka.create_topics",
@@ -234,7 +234,7 @@ func largeSegments(ctx context.Context, cluster kafkaconn.Cluster, topic string)
 
 // checkTenantIsolation warns if an event of one tenant can stop them all.
 func checkTenantIsolation(c *config.Config) []preflight.Result {
-	if !c.HasPatterns() || c.Sink != "kafka" || c.OnReject != "stop" {
+	if !c.HasPatterns() || !c.PublishesToKafka() || c.OnReject != "stop" {
 		return nil
 	}
 	if components.KafkaConn(c).EventHubs() { // it cannot keep dead letters

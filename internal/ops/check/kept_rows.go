@@ -5,9 +5,10 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -17,7 +18,7 @@ import (
 const firstRows = 100
 
 // checkKeptRows reports the rows that purging keeps until an operator acts, in one result for all tables.
-func checkKeptRows(ctx context.Context, m components.Maintenance, store components.Store, saved checkpoint.Checkpoint) []preflight.Result {
+func checkKeptRows(ctx context.Context, m components.Maintenance, store capability.Store, saved checkpoint.Checkpoint) []preflight.Result {
 	const id = "table.purge"
 	if saved.Position == "" {
 		return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -71,7 +72,7 @@ func checkSpotChecks(ctx context.Context, c *config.Config, db components.Databa
 		report = finding.Warn
 	}
 	for _, t := range tables {
-		id := t.Column(components.CountedColumns(c)(t).ID)
+		id := t.Column(routing.CountedColumns(c)(t).ID)
 		if id < 0 { // checkPurge reports that
 			continue
 		}
@@ -141,7 +142,7 @@ func checkMarking(ctx context.Context, c *config.Config, t source.MaintainedTabl
 
 // tryMarking validates an assignment, and changes no row.
 func tryMarking(ctx context.Context, c *config.Config, t source.MaintainedTable, assignment string) error {
-	mapped, err := components.MappedColumns(c, t.Table())
+	mapped, err := routing.MappedColumns(c, t.Table())
 	if err == nil {
 		_, err = t.Marker(ctx, assignment, mapped)
 	}

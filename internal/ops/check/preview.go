@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
@@ -61,7 +62,7 @@ func previews(ctx context.Context, c *config.Config, newest newestRows, checkTop
 func previewRow(
 	ctx context.Context,
 	c *config.Config,
-	router components.EncodingRouter,
+	router routing.EncodingRouter,
 	row source.Row,
 	now time.Time,
 	checkTopic topicChecker,
@@ -91,7 +92,7 @@ func previewRow(
 		results = append(results, futureTimestamp(row.Table, m.Timestamp.Sub(now)))
 	}
 
-	if c.Sink != "kafka" {
+	if !c.PublishesToKafka() {
 		return results
 	}
 	if refusal := kafka.Validate(components.Kafka(c), &m); refusal != nil {
@@ -121,7 +122,7 @@ func futureTimestamp(t *source.Table, ahead time.Duration) preflight.Result {
 // forOneTenant returns the router's error with advice that does not break the other tenants.
 func forOneTenant(c *config.Config, t *source.Table, err error) error {
 	if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
-		fix := components.TenantAdvice(c, t, advice.Of(refusal.Advice, refusal.Fix))
+		fix := routing.TenantAdvice(c, t, advice.Of(refusal.Advice, refusal.Fix))
 		refusal.Fix, refusal.Advice = fix.String(), &fix
 	}
 	return err

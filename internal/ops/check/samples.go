@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
@@ -100,7 +101,7 @@ func (all *report) addPoller(found poller.Report) {
 // tryRecentRows finds what a preview of each table's newest row cannot: a kind of event that would be rejected, or
 // whose topic is not ready. It does not encode for a Schema Registry.
 func tryRecentRows(ctx context.Context, c *config.Config, samples []capability.RowSample, checkTopic topicChecker) (results []preflight.Result) {
-	router, err := components.NewRouter(c)
+	router, err := routing.NewRouter(c)
 	if err != nil {
 		return nil // Run has already reported it
 	}
@@ -114,13 +115,13 @@ func tryRecentRows(ctx context.Context, c *config.Config, samples []capability.R
 			}
 			messages, err := router.Route([]source.Row{committedAt(row, now)}, nil)
 			refusal, _ := errors.AsType[*sink.Refusal](err)
-			if err == nil && c.Sink == "kafka" {
+			if err == nil && c.PublishesToKafka() {
 				refusal = kafka.Validate(components.Kafka(c), &messages[0])
 			}
 			switch {
 			case refusal != nil:
 				refusals = append(refusals, refusal)
-			case err == nil && c.Sink == "kafka" && len(topics) < maxSampledTopics && !slices.Contains(topics, messages[0].Topic):
+			case err == nil && c.PublishesToKafka() && len(topics) < maxSampledTopics && !slices.Contains(topics, messages[0].Topic):
 				topics = append(topics, messages[0].Topic)
 				results = append(results, topicProblems(checkTopic(ctx, &messages[0]))...)
 			}

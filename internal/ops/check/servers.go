@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
 	"github.com/outboxd/outboxd/internal/wiring/components"
@@ -40,9 +41,9 @@ type serverChecks struct {
 
 // startServerChecks starts at once each check that reports an unreachable server, so that they time out together. The
 // others follow, and only if the brokers respond. That also keeps the connections few, whose rate some providers limit.
-func startServerChecks(ctx context.Context, steps *ahead.Group, c *config.Config, store components.Store) *serverChecks {
+func startServerChecks(ctx context.Context, steps *ahead.Group, c *config.Config, store capability.Store) *serverChecks {
 	s := &serverChecks{config: c}
-	s.brokers = startIf(steps, c.Sink == "kafka", func() []preflight.Result { return kafka.Check(ctx, components.Kafka(c)) })
+	s.brokers = startIf(steps, c.PublishesToKafka(), func() []preflight.Result { return kafka.Check(ctx, components.Kafka(c)) })
 	s.registry = ahead.Start(steps, func() []preflight.Result { return checkRegistry(ctx, c) })
 	s.store = ahead.Start(steps, func() storeState { return readStore(ctx, c, store) })
 	s.checkpointACLs = startIf(steps, c.Checkpoint.Topic != "", func() []preflight.Result {
@@ -52,7 +53,7 @@ func startServerChecks(ctx context.Context, steps *ahead.Group, c *config.Config
 
 	s.traces = ahead.Start(steps, func() carryover.Traces { return s.readTraces(ctx, steps) })
 	s.warnings = ahead.Start(steps, func() []preflight.Result {
-		if s.brokersAreDown() || (c.Sink != "kafka" && s.store().unreachable()) {
+		if s.brokersAreDown() || (!c.PublishesToKafka() && s.store().unreachable()) {
 			return nil
 		}
 		return append(autoCreateWarning(ctx, c), kafkaWarnings(ctx, c, s.loaded)...)
@@ -92,7 +93,7 @@ func (s *serverChecks) loaded() (checkpoint.Checkpoint, error) {
 }
 
 func (s *serverChecks) kafkaWorks() bool {
-	return s.config.Sink == "kafka" && !report(s.brokers()).anyFailed()
+	return s.config.PublishesToKafka() && !report(s.brokers()).anyFailed()
 }
 
 // brokersAreDown reports whether no broker can be used, for whatever reason.
@@ -125,14 +126,14 @@ func checkRegistry(ctx context.Context, c *config.Config) []preflight.Result {
 
 // checkDeadLetters checks that events can be parked.
 func checkDeadLetters(ctx context.Context, c *config.Config) []preflight.Result {
-	if !components.MayPark(c) {
+	if !c.MayPark() {
 		return nil
 	}
 	if kafka.CheckFeatures(components.Kafka(c)) != nil { // kafka.Check reports that
 		return nil
 	}
 	results := kafka.CheckDeadLetterTopic(ctx, components.Kafka(c))
-	if components.Parks(c) {
+	if c.Parks() {
 		return results
 	}
 

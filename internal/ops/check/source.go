@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -75,7 +76,7 @@ func preventsLaterChecks(r preflight.Result) bool {
 // newCheckedSource returns a source that reports the mapping of each usable table that it validates.
 func newCheckedSource(c *config.Config, report func(preflight.Result), log *zap.Logger) (components.Database, error) {
 	var mapping transform.Mapping // of the table that was validated last
-	validateMapping, err := components.TableValidator(c, func(m transform.Mapping) { mapping = m })
+	validateMapping, err := routing.TableValidator(c, func(m transform.Mapping) { mapping = m })
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +84,7 @@ func newCheckedSource(c *config.Config, report func(preflight.Result), log *zap.
 		if err := validateMapping(t); err != nil {
 			return err
 		}
-		report(mappingResult(mapping, components.UnusedColumns(c, t), components.ColumnHints(c, t)))
+		report(mappingResult(mapping, routing.UnusedColumns(c, t), routing.ColumnHints(c, t)))
 		return nil
 	}
 	return components.NewSource(c, c.Source.Login, validate, log)

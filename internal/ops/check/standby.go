@@ -18,11 +18,12 @@ import (
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -140,7 +141,7 @@ func (s *standby) checkServers(ctx context.Context) (problems []preflight.Result
 	principal := s.holder.comparePrincipal(c)
 	access := max(principal, s.holder.compare(stateLabel(c)))
 	results := checkRegistry(ctx, c)
-	if c.Sink == "kafka" {
+	if c.PublishesToKafka() {
 		results = append(results, kafka.Check(ctx, components.Kafka(c))...)
 	}
 	for _, r := range results {
@@ -158,7 +159,7 @@ func (s *standby) checkServers(ctx context.Context) (problems []preflight.Result
 	if c.Checkpoint.Topic != "" && access != same {
 		problems = append(problems, access.own(checkCheckpointACLs(ctx, c))...)
 	}
-	if components.Parks(c) && max(principal, s.holder.compare(deadLetterLabel(c))) != same {
+	if c.Parks() && max(principal, s.holder.compare(deadLetterLabel(c))) != same {
 		problems = append(problems, unknown.own(checkDeadLetters(ctx, c)...)...) // its warnings stop no event
 	}
 	return problems, nil
@@ -166,12 +167,12 @@ func (s *standby) checkServers(ctx context.Context) (problems []preflight.Result
 
 // checkEvents returns what would keep this instance's events from reaching their topics.
 func (s *standby) checkEvents(ctx context.Context) (problems []preflight.Result) {
-	if s.c.Sink != "kafka" {
+	if !s.c.PublishesToKafka() {
 		return nil
 	}
 	principal := s.holder.comparePrincipal(s.c)
 	differs := len(s.added) > 0 || principal != same || s.holder.compareRecords(s.c) != same
-	for _, e := range components.EventSettings(s.c) {
+	for _, e := range routing.EventSettings(s.c) {
 		topics := s.holder.compare(topicLabel(s.c, e))
 		if access := max(principal, topics); access != same {
 			differs = true
@@ -198,7 +199,7 @@ func (s *standby) checkEvents(ctx context.Context) (problems []preflight.Result)
 
 // checkWriteACL tests the ACL for the topics of e, unless the active instance has had to park them.
 func (s *standby) checkWriteACL(ctx context.Context, e config.Event) []preflight.Result {
-	name := components.EventResource(e)
+	name := routing.EventResource(e)
 	if s.isParked(name) {
 		return nil
 	}
@@ -241,7 +242,7 @@ func checkAnyTopicExists(ctx context.Context, c *config.Config, pattern string, 
 }
 
 // checkNewestRow follows a table's newest row, which stands for its next events, to its topic.
-func (s *standby) checkNewestRow(ctx context.Context, router components.EncodingRouter, row source.Row) (problems []preflight.Result) {
+func (s *standby) checkNewestRow(ctx context.Context, router routing.EncodingRouter, row source.Row) (problems []preflight.Result) {
 	table := row.Table.String()
 	isAdded := slices.ContainsFunc(s.added, func(entry string) bool { return tenant.Includes(entry, table) })
 	if !router.Selects(&row) || (isAdded && s.c.Start != "snapshot") {
@@ -266,8 +267,8 @@ func (s *standby) checkNewestRow(ctx context.Context, router components.Encoding
 		return nil
 	}
 
-	for _, e := range components.EventSettings(s.c) {
-		if kafkaconn.Covers(components.EventResource(e), m.Topic) {
+	for _, e := range routing.EventSettings(s.c) {
+		if kafkaconn.Covers(routing.EventResource(e), m.Topic) {
 			topics = max(topics, s.holder.compare(topicLabel(s.c, e)))
 		}
 	}
@@ -326,7 +327,7 @@ func standbyError(problems []preflight.Result) error {
 // checkChangedTopics returns, for Run, what would keep a standby with these settings from becoming ready beside the
 // active instance. Each result is a warning, because a start would succeed.
 func checkChangedTopics(ctx context.Context, c *config.Config, holder holderLabels, load checkpointLoader) (warnings []preflight.Result) {
-	for _, e := range components.EventSettings(c) {
+	for _, e := range routing.EventSettings(c) {
 		if holder.compare(topicLabel(c, e)) != changed {
 			continue
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 )
@@ -28,7 +29,7 @@ func LeaseLabels(c *config.Config) []string {
 	if principal, known := principalLabel(c); known {
 		labels = append(labels, principal)
 	}
-	for _, e := range components.EventSettings(c) {
+	for _, e := range routing.EventSettings(c) {
 		labels = append(labels, topicLabel(c, e))
 	}
 	slices.Sort(labels)
@@ -49,7 +50,7 @@ func topicLabel(c *config.Config, e config.Event) string {
 // recordsLabel and formatLabel have the settings that decide whether a row can become a record.
 func recordsLabel(c *config.Config) string {
 	label := fmt.Sprintln("records", c.Kafka.MaxMessageBytes, c.Registry.URLs)
-	for _, e := range components.EventSettings(c) {
+	for _, e := range routing.EventSettings(c) {
 		label += fmt.Sprintln(e.Columns, e.Placement, e.Filter, e.PayloadFormat, e.Schema, e.KeyFormat, e.OnNullKey)
 	}
 	return label
@@ -57,7 +58,7 @@ func recordsLabel(c *config.Config) string {
 
 func formatLabel(c *config.Config) string {
 	label := fmt.Sprintln(anyFormatLabel)
-	for _, e := range components.EventSettings(c) {
+	for _, e := range routing.EventSettings(c) {
 		label += fmt.Sprintln(e.Headers, e.HeaderFormat, e.OnMissingColumn, e.ExpandJSON, e.TombstoneOnEmpty, e.TimestampZone)
 	}
 	return label
@@ -69,7 +70,7 @@ func stateLabel(c *config.Config) string {
 }
 
 func deadLetterLabel(c *config.Config) string {
-	return fmt.Sprintln("dead letters", components.Parks(c), c.Kafka.Brokers, c.DeadLetterTopic, c.AutoSetup)
+	return fmt.Sprintln("dead letters", c.Parks(), c.Kafka.Brokers, c.DeadLetterTopic, c.AutoSetup)
 }
 
 // principalLabel has the settings that decide whose ACLs apply. With IAM or a token file, they do not show that.

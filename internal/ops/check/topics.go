@@ -19,6 +19,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
@@ -37,7 +38,7 @@ func checkEventACLs(ctx context.Context, c *config.Config) (results []preflight.
 		results = append(results, shortfallResult(c, shortfall))
 	}
 	if c.Kafka.CreateTopics {
-		for _, name := range components.EventResources(c) {
+		for _, name := range routing.EventResources(c) {
 			results = append(results, checkCreation(ctx, c, name)...)
 		}
 	}
@@ -151,7 +152,7 @@ func missingTopicResults(ctx context.Context, c *config.Config, name string, loa
 // stopsAtMissingTopic reports whether the next start is certain to stop at a missing topic. That the topic of a table's
 // newest row is missing does not show this, because the row may be old, and no event may need the topic.
 func stopsAtMissingTopic(c *config.Config, load checkpointLoader) bool {
-	if c.OnReject != "stop" || components.MayPark(c) { // the connector would carry on without the event
+	if c.OnReject != "stop" || c.MayPark() { // the connector would carry on without the event
 		return false
 	}
 	saved, err := load()
@@ -177,7 +178,7 @@ type eventTopics struct {
 // configuredTopics returns what the settings alone say about the topics.
 func configuredTopics(c *config.Config) (t eventTopics) {
 	t.isState = c.IsStateTopic
-	for _, e := range components.EventSettings(c) {
+	for _, e := range routing.EventSettings(c) {
 		pattern := topicPattern(e)
 		switch {
 		case !strings.Contains(pattern, "*"):
@@ -205,7 +206,7 @@ func topicPattern(e config.Event) string {
 
 // addRows adds the topics of some rows.
 func (t *eventTopics) addRows(c *config.Config, rows []source.Row) {
-	router, err := components.NewRouter(c)
+	router, err := routing.NewRouter(c)
 	if err != nil {
 		return
 	}

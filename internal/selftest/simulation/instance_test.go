@@ -17,8 +17,8 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/transform"
 )
 
@@ -32,7 +32,7 @@ type instance struct {
 }
 
 func (w *world) newRouter() *transform.Router {
-	router, err := components.NewRouter(w.config)
+	router, err := routing.NewRouter(w.config)
 	if err != nil {
 		panic(err)
 	}

@@ -25,7 +25,7 @@ type brokerWatch struct {
 
 // watchBrokers starts a watch if the sink is Kafka.
 func watchBrokers(c *config.Config, status func() pipeline.Status) (w brokerWatch, stop func()) {
-	if c.Sink != "kafka" {
+	if !c.PublishesToKafka() {
 		return w, func() {}
 	}
 	ctx, cancel := context.WithCancel(context.Background())

@@ -99,7 +99,7 @@ func describeTables(c *config.Config) (tables []string) {
 }
 
 func describeSink(c *config.Config) string {
-	if c.Sink == "kafka" {
+	if c.PublishesToKafka() {
 		return "kafka " + strings.Join(c.Kafka.Brokers, ",")
 	}
 	return c.Sink
@@ -119,7 +119,7 @@ func observe(c *config.Config, version string, e *pipeline.Engine, recent *activ
 	if s, ok := e.Source.(source.Snapshotter); ok {
 		in.Snapshot = s.Snapshot()
 	}
-	if c.Sink == "kafka" {
+	if c.PublishesToKafka() {
 		in.MaxEventBytes = c.Kafka.MaxMessageBytes
 	}
 	if event := in.StoppedAt; event != nil {

@@ -36,12 +36,6 @@ import (
 	"github.com/outboxd/outboxd/internal/wiring/components"
 )
 
-// What a command reports after a temporary error of Check.
-const (
-	SearchFailed = "could not look for an earlier checkpoint"
-	SearchFix    = "Check that the database and the brokers are reachable, then try again."
-)
-
 // A Warner reports a finding that may be intended. fix is a sentence without a command.
 type Warner func(found, fix string)
 

@@ -14,8 +14,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -30,7 +30,7 @@ var deadLetterName = regexp.MustCompile(`(?i)dead|dlq|dlt|parked|reject`)
 //
 // If the letters are in no topic, the start is allowed, because only a running instance can drop their entry.
 func findDeadLetters(ctx context.Context, c *config.Config, parked []checkpoint.Parked) error {
-	if len(parked) == 0 || c.Sink != "kafka" {
+	if len(parked) == 0 || !c.PublishesToKafka() {
 		return nil
 	}
 
@@ -75,7 +75,7 @@ func holds(ctx context.Context, c *config.Config, entry checkpoint.Parked) bool 
 // deleted checkpoint for that long. Without letters there is no note. A failure is only logged, because a checkpoint
 // file can be deleted while the brokers are down.
 func NoteDeletion(ctx context.Context, c *config.Config, log *zap.Logger) {
-	if c.Sink != "kafka" {
+	if !c.PublishesToKafka() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, command.LoadTimeout)
@@ -84,7 +84,7 @@ func NoteDeletion(ctx context.Context, c *config.Config, log *zap.Logger) {
 	if found {
 		err = noteUnlessMoved(ctx, c, log)
 	}
-	if err != nil && (found || components.MayPark(c)) {
+	if err != nil && (found || c.MayPark()) {
 		log.Warn("cannot note the deletion in the dead-letter topic, so a first start under this name may be refused",
 			zap.Error(err),
 			zap.Stringer("fix", advice.Run("Before that start, run:", "outboxd checkpoint delete --parked")))

@@ -22,7 +22,7 @@ import (
 // mayBeLost reports whether Check must look for signs that the connector is not new, but has lost its checkpoint, so
 // that a first start would lose events. That is so if not even an intent is saved.
 func mayBeLost(c *config.Config, own checkpoint.Checkpoint) bool {
-	return own.Name == "" && c.Sink == "kafka"
+	return own.Name == "" && c.PublishesToKafka()
 }
 
 // CheckCluster is the part of Check that tests whether a connector without a checkpoint has used another Kafka cluster.
@@ -70,7 +70,7 @@ func findForgottenLetters(ctx context.Context, c *config.Config) error {
 // rejectBlindResume is findForgottenLetters for a dead-letter topic that may not be read. OUTBOXD_START=resume says
 // that the connector has run before, so it must not adopt its slot if it may have parked events.
 func rejectBlindResume(c *config.Config) error {
-	if source.Start(c.Start) != source.StartResume || c.Source.MySQL() || !components.Parks(c) {
+	if source.Start(c.Start) != source.StartResume || c.Source.MySQL() || !c.Parks() {
 		return nil
 	}
 	headline := fmt.Sprintf("connector %q has no checkpoint in %s, and may have parked events in topic %q, which it may not read",
@@ -85,7 +85,7 @@ func rejectBlindResume(c *config.Config) error {
 // pending ones here, and that cluster would never get them.
 func (s Search) findOtherCluster(ctx context.Context) error {
 	c := s.Config
-	if c.Source.MySQL() || c.Sink != "kafka" || c.Checkpoint.Topic == "" {
+	if c.Source.MySQL() || !c.PublishesToKafka() || c.Checkpoint.Topic == "" {
 		return nil
 	}
 

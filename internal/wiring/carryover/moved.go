@@ -55,9 +55,9 @@ func copyFix(c, from *config.Config, flags string) advice.Advice {
 		advice.Run("To carry it over, run:", "outboxd checkpoint copy --from "+storeWord(from)+flags),
 		advice.Run("If it is obsolete, run:", deleteCommand(from)))
 	switch {
-	case c.Sink == "stdout" && from.Checkpoint.Topic != "":
+	case c.Prints() && from.Checkpoint.Topic != "":
 		return advice.Join(advice.Do("To print events while that connector goes on publishing them to Kafka, set another OUTBOXD_NAME."), fix)
-	case c.Sink == "kafka" && from.Checkpoint.Path != "":
+	case c.PublishesToKafka() && from.Checkpoint.Path != "":
 		return advice.Join(fix, advice.Do("It is obsolete if it was saved with OUTBOXD_SINK=stdout, because those events are not in Kafka."))
 	}
 	return fix

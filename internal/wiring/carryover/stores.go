@@ -18,8 +18,8 @@ import (
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/wiring/command"
 	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
@@ -41,9 +41,8 @@ func checkpointTopics(ctx context.Context, c *config.Config) ([]string, error) {
 		return nil, nil
 	}
 	topics, err := singlePartitionTopics(ctx, c)
-	needsBrokers := c.Sink == "kafka" || c.Checkpoint.Topic != ""
 	// A connector that does not use Kafka ignores the error, and searches no topic.
-	if err != nil && needsBrokers {
+	if err != nil && c.UsesKafka() {
 		return nil, err
 	}
 

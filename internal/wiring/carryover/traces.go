@@ -57,7 +57,7 @@ func readElsewhere(ctx context.Context, c *config.Config, own checkpoint.Checkpo
 	letters := ahead.Start(steps, func() error { return findDeadLetters(ctx, c, own.Parked) })
 	// This happens at every start, so it reads no topics but the two default ones.
 	var topics []string
-	if c.Sink == "kafka" || c.Checkpoint.Topic != "" {
+	if c.UsesKafka() {
 		topics = []string{config.DefaultCheckpointTopic, config.DefaultCheckpointTopic + "." + c.Name}
 	}
 	t.stores = loadOthers(ctx, c, topics)
@@ -74,7 +74,7 @@ func surveyTopics(ctx context.Context, c *config.Config, topics []string) survey
 	}
 	store := components.NewStore(inStore(c, topics[0], ""), zap.NewNop())
 	defer store.Close() //nolint:errcheck // it was only read
-	return store.Store.(capability.TopicSurveyor).Survey(ctx, topics)
+	return store.(capability.TopicSurveyor).Survey(ctx, topics)
 }
 
 // lacks reports whether a topic is known to have no checkpoint of the named connector.

@@ -31,8 +31,8 @@ func TestComponentsFollowConfiguration(t *testing.T) {
 		}
 	}
 	for setting, want := range map[string]string{"OUTBOXD_CHECKPOINT=file:checkpoint": "file.leasedStore", "OUTBOXD_CHECKPOINT=kafka:checkpoints": "topic.leasedStore"} {
-		if s := NewStore(configtest.Load(t, setting), zap.NewNop()); fmt.Sprintf("%T", s.Store) != want {
-			t.Errorf("%s: %T", setting, s.Store)
+		if s := NewStore(configtest.Load(t, setting), zap.NewNop()); fmt.Sprintf("%T", s) != want {
+			t.Errorf("%s: %T", setting, s)
 		}
 	}
 	c := configtest.Load(t, "OUTBOXD_AUTO_SETUP=false", "OUTBOXD_CHECKPOINT=kafka:checkpoints")

@@ -10,10 +10,12 @@ import (
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/awsauth"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/deadletter"
-	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
@@ -100,7 +102,7 @@ func Kafka(c *config.Config) kafka.Config {
 		CheckpointTopic:  c.Checkpoint.Topic,
 
 		RejectAfter:           c.Kafka.RejectAfter,
-		ParkRejected:          Parks(c),
+		ParkRejected:          c.Parks(),
 		DeadLetterTopic:       c.DeadLetterTopic,
 		CreateDeadLetterTopic: c.AutoSetup,
 	}
@@ -142,13 +144,43 @@ func NewDeadLetters(c *config.Config) *deadletter.Log {
 	})
 }
 
-// Parks reports whether rejected events go to the dead-letter topic.
-func Parks(c *config.Config) bool {
-	return c.Sink == "kafka" && c.OnReject == string(parking.Park)
+// EventShortfalls returns the ACLs that the connector lacks on its event topics. operations is a list such as
+// "Read Write".
+func EventShortfalls(ctx context.Context, c *config.Config, operations string) ([]*kafkaconn.Shortfall, error) {
+	var all []*kafkaconn.Shortfall
+	for _, name := range routing.EventResources(c) {
+		shortfall, err := EventShortfall(ctx, c, operations, name)
+		if err != nil {
+			return nil, err
+		}
+		if shortfall != nil {
+			all = append(all, shortfall)
+		}
+	}
+	return all, nil
 }
 
-// MayPark reports whether the dead-letter topic can be needed. With exactly-once delivery, events also wait there for
-// a missing topic.
-func MayPark(c *config.Config) bool {
-	return Parks(c) || c.Delivery == config.ExactlyOnce
+// EventShortfall is EventShortfalls for one result of EventResource. It returns nil if nothing is missing.
+func EventShortfall(ctx context.Context, c *config.Config, operations, name string) (*kafkaconn.Shortfall, error) {
+	return KafkaConn(c).FindShortfall(ctx, operations, name, c.IsStateTopic)
 }
+
+// Registry returns the client of the Schema Registry.
+func Registry(c *config.Config) *schemaregistry.Client {
+	r := &c.Registry
+	return &schemaregistry.Client{
+		URLs:        r.URLs,
+		Credentials: r.Credentials,
+		CAFile:      r.CAFile,
+		CertFile:    r.CertFile,
+		KeyFile:     r.KeyFile,
+	}
+}
+
+// NewEncodingRouter returns a router that fetches its schemas from the Schema Registry.
+func NewEncodingRouter(c *config.Config, o schemaregistry.Options) (routing.EncodingRouter, error) {
+	return routing.NewEncodingRouter(c, schemaregistry.NewCache(Registry(c), o))
+}
+
+// Today is routing.Today with the configured cluster.
+func Today(c *config.Config) evidence.Today { return routing.Today(c, KafkaConn(c).ID) }

@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
@@ -141,7 +142,7 @@ func (l *LargeObjects) Column(t *source.Table) int {
 		clear(l.payloads)
 	}
 	column = -1
-	if router, err := NewRouter(l.cfg); err == nil && !l.cfg.Source.MySQL() && t.Schema != "" { // a logical message has no table
+	if router, err := routing.NewRouter(l.cfg); err == nil && !l.cfg.Source.MySQL() && t.Schema != "" { // a logical message has no table
 		mapping, _ := router.Describe(t) // validation reports an unusable table
 		name, _, _ := strings.Cut(mapping.Payload, "|")
 		if i := t.Column(name); i >= 0 && t.Columns[i].Kind == source.Text {
@@ -157,7 +158,7 @@ func (l *LargeObjects) describe(t *source.Table) preflight.Result {
 	column := t.Columns[l.Column(t)].Name
 	convert := fmt.Sprintf("UPDATE %s.%s o SET %s = convert_from(lo_get(m.oid), 'UTF8') FROM pg_largeobject_metadata m WHERE o.%[3]s = m.oid::text",
 		quote(t.Schema), quote(t.Name), quote(column))
-	if id, _, _ := IDColumns(l.cfg)(t); id != "" {
+	if id, _, _ := routing.IDColumns(l.cfg)(t); id != "" {
 		convert += " RETURNING o." + quote(id)
 	}
 	return finding.Warn("record.preview",

@@ -58,7 +58,7 @@ func (m Maintenance) ownSource() (Database, error) {
 }
 
 // newStore returns a store under the current lease. It is opened for one load or save, because notes are seldom used.
-func (m Maintenance) newStore() Store {
+func (m Maintenance) newStore() capability.Store {
 	store := NewStore(m.Config, m.Log)
 	if m.Lease == nil {
 		return store
@@ -81,7 +81,7 @@ func (m Maintenance) saveAttachNote(ctx context.Context, text string) error {
 // LossStore gives purging its loss note. It has a connection only during a call, and is not safe for concurrent use.
 type LossStore struct {
 	maintenance Maintenance
-	reader      Store // it remembers how far it has searched
+	reader      capability.Store // it remembers how far it has searched
 }
 
 // LossStore does not connect.
@@ -114,14 +114,6 @@ func (m Maintenance) SavePurgeNote(ctx context.Context, cutoff time.Time) error 
 	return nil
 }
 
-// MaintenanceLogin returns the credentials for writing to the database.
-func MaintenanceLogin(c *config.Config) config.Login {
-	if c.Maintenance.Login.URL != "" {
-		return c.Maintenance.Login
-	}
-	return c.Source.Login
-}
-
 // CheckMaintenanceURL returns a fault if the server rejects a parameter of OUTBOXD_MAINTENANCE_URL. Only Postgres
 // receives parameters that the configuration has not validated.
 func CheckMaintenanceURL(ctx context.Context, c *config.Config, log *zap.Logger) error {
@@ -133,4 +125,12 @@ func CheckMaintenanceURL(ctx context.Context, c *config.Config, log *zap.Logger)
 		return nil //nolint:nilerr // the workers report it, and publishing continues
 	}
 	return db.CheckMaintenanceURL(ctx)
+}
+
+// MaintenanceLogin returns the credentials for writing to the database.
+func MaintenanceLogin(c *config.Config) config.Login {
+	if c.Maintenance.Login.URL != "" {
+		return c.Maintenance.Login
+	}
+	return c.Source.Login
 }

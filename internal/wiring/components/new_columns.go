@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
 )
@@ -129,7 +130,7 @@ func (n *NewColumns) extension(ctx context.Context, logged *source.Table, last *
 // lacksOnlyOptionalColumns reports whether t does not suit the settings, but has the id, the payload and the filter's
 // column. A NULL in one of those could make the event anonymous, make it a tombstone, or leave it out.
 func (n *NewColumns) lacksOnlyOptionalColumns(t *source.Table) bool {
-	if _, err := MappedColumns(n.cfg, t); err == nil || t.Schema == "" { // a logical message has no table
+	if _, err := routing.MappedColumns(n.cfg, t); err == nil || t.Schema == "" { // a logical message has no table
 		return false
 	}
 	event, _ := n.cfg.EventOf(t.Schema, t.Name)
@@ -150,7 +151,7 @@ func (n *NewColumns) lacksOnlyOptionalColumns(t *source.Table) bool {
 // extend returns logged with the published columns that only current has.
 func (n *NewColumns) extend(logged, current *source.Table) *source.Table {
 	mayBeRenamed := slices.ContainsFunc(logged.Columns, func(c source.Column) bool { return current.Column(c.Name) < 0 })
-	published, err := MappedColumns(n.cfg, current)
+	published, err := routing.MappedColumns(n.cfg, current)
 	if mayBeRenamed || err != nil {
 		return logged
 	}

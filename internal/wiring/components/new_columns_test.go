@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
@@ -62,7 +63,7 @@ func TestOnlyAnOptionalColumnThatARowPredatesIsNull(t *testing.T) {
 			}
 			require.NoError(t, "add the columns", columns.AddTo(t.Context(), rows))
 
-			router, err := NewRouter(cfg)
+			router, err := routing.NewRouter(cfg)
 			require.NoError(t, "create the router", err)
 			_, err = router.Route(rows, nil)
 			rejection := ""

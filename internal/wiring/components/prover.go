@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -22,7 +23,7 @@ const idleWait = 90 * time.Second
 // NewCommandProver returns a Prover with its own source and checkpoint store. The caller must close it.
 //
 // The store is never given the lease, even inside the active instance. A store that loads under the lease takes over as
-// the checkpoint's writer, and the engine's saves would then fail; see Store.
+// the checkpoint's writer, and the engine's saves would then fail; see NewStore.
 func NewCommandProver(c *config.Config, log *zap.Logger) (*evidence.Prover, error) {
 	return NewWatchedProver(c, func([]source.Row) {}, log)
 }
@@ -87,11 +88,11 @@ func proverConfig(c *config.Config, log *zap.Logger) (evidence.Config, error) {
 	cfg := evidence.Config{
 		Log:     db,
 		Tenants: db.Capabilities().Tenants,
-		Columns: IDColumns(c),
-		Counted: CountedColumns(c),
+		Columns: routing.IDColumns(c),
+		Counted: routing.CountedColumns(c),
 		Today:   Today(c),
 	}
-	if c.Sink == "kafka" {
+	if c.PublishesToKafka() {
 		cfg.DeadLetters = NewDeadLetters(c)
 	}
 	return cfg, nil
@@ -113,14 +114,14 @@ func NewEngineTables(c *config.Config, log *zap.Logger) (*evidence.Tables, error
 	if err != nil {
 		return nil, err
 	}
-	router, err := NewRouter(c)
+	router, err := routing.NewRouter(c)
 	if err != nil {
 		return nil, err
 	}
 	tables := &evidence.Tables{
 		DB:      db,
-		Columns: IDColumns(c),
-		Counted: CountedColumns(c),
+		Columns: routing.IDColumns(c),
+		Counted: routing.CountedColumns(c),
 		Selects: router.Selects,
 		First:   db.Capabilities().ListFirst,
 	}

@@ -1,9 +1,4 @@
-// Package components builds what a configuration describes: the source, the checkpoint store, the router, the Kafka
-// settings and the provers. The running connector and the operator commands share the package. Its New functions open
-// no connection.
-//
-// Only the router knows which column is a table's id, aggregate id or timestamp. The sources and package evidence need
-// to know too, but cannot import it, so they get callbacks such as [IDColumns].
+// Package components builds what a configuration describes.
 package components
 
 import (
@@ -16,7 +11,9 @@ import (
 
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
@@ -169,7 +166,7 @@ func mysqlConfig(c *config.Config, credentials config.Login, validate func(*sour
 			Timestamp: timestampColumn(c),
 		},
 		Validate: validate,
-		Columns:  IDColumns(c),
+		Columns:  routing.IDColumns(c),
 		TimeZone: timeZone(c),
 	}
 }
@@ -200,7 +197,7 @@ func postgresConfig(c *config.Config, credentials config.Login, validate func(*s
 			Timestamp: timestampColumn(c),
 		},
 		Validate: validate,
-		Columns:  IDColumns(c),
+		Columns:  routing.IDColumns(c),
 		TimeZone: timeZone(c),
 	}
 }
@@ -222,5 +219,52 @@ func WarnUnlessCurrent(ctx context.Context, db Database, log *zap.Logger) {
 	}
 	for _, warning := range check(ctx) {
 		finding.Log(log, warning)
+	}
+}
+
+// CreationClocks returns a creation.Clock for each table, by source.Table.String, and logs the zones that it assumes.
+// A row's creation time (source.Listed.Made or source.Candidate.Created) may be stored without a time zone. A command
+// needs the table's clock to compare such a value with an instant:
+//
+//	clock.Instant(row.Made)              // when the row was created, in the configured or the most likely zone
+//	!row.Made.Before(clock.Lower(since)) // it may have been created at since or later
+//	!row.Made.Before(clock.Upper(since)) // it certainly was
+func CreationClocks(ctx context.Context, c *config.Config, credentials config.Login, log *zap.Logger) (map[string]creation.Clock, error) {
+	db, err := NewSource(c, credentials, nil, log) // nil: the tables are not validated
+	if err != nil {
+		return nil, err
+	}
+	zones, err := db.CreationZones(ctx)
+	clocks := map[string]creation.Clock{}
+	for table, candidates := range zones {
+		clocks[table] = creation.FromCandidates(candidates)
+	}
+	return clocks, err
+}
+
+// aggregateColumns returns a function for the sources' Snapshot.Aggregate.
+func aggregateColumns(c *config.Config) func(*source.Table) ([]string, bool) {
+	return func(t *source.Table) ([]string, bool) {
+		router, err := routing.NewRouter(c)
+		if err != nil {
+			return nil, false
+		}
+		return router.AggregateColumns(t)
+	}
+}
+
+// timestampColumn returns a function for the sources' Snapshot.Timestamp.
+func timestampColumn(c *config.Config) func(*source.Table) string {
+	return func(t *source.Table) string {
+		_, name, _ := routing.IDColumns(c)(t) // validation reports an unusable table
+		return name
+	}
+}
+
+// timeZone returns a function for the sources' Config.TimeZone.
+func timeZone(c *config.Config) func(*source.Table) *time.Location {
+	return func(t *source.Table) *time.Location {
+		event, _ := c.EventOf(t.Schema, t.Name)
+		return event.TimestampZone
 	}
 }

@@ -7,33 +7,19 @@ import (
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-// Store is the configured checkpoint store. The instance that holds the lease saves through the result of Under.
+// NewStore returns the configured checkpoint store, under no lease. The instance that holds the lease saves through the
+// result of its Under.
 //
 // Code that only reads the checkpoint while the engine runs must not use Under. The first load under a lease fences all
 // earlier writers, and would thus lock out the engine.
-type Store struct {
-	capability.Store
-	// Topic is the same store if it is a topic, and otherwise nil. Exactly-once delivery needs its records.
-	Topic *topic.Store
-}
-
-// NewStore returns the configured checkpoint store, under no lease.
-func NewStore(c *config.Config, log *zap.Logger) Store {
+func NewStore(c *config.Config, log *zap.Logger) capability.Store {
 	if c.Checkpoint.Topic == "" {
-		return Store{Store: file.New(c.Checkpoint.Path, c.Name).Capabilities()}
+		return file.New(c.Checkpoint.Path, c.Name).Capabilities()
 	}
-	inTopic := topic.Open(CheckpointTopic(c), log.Named("checkpoint"))
-	return Store{Store: inTopic.Capabilities(), Topic: inTopic}
-}
-
-// Under returns the same store, tied to lease: once the lease is lost, a save fails with
-// fence.ErrLeaseLost. See capability.Store.Under.
-func (s Store) Under(lease fence.Lease) Store {
-	return Store{Store: s.Store.Under(lease), Topic: s.Topic}
+	return topic.Open(CheckpointTopic(c), log.Named("checkpoint")).Capabilities()
 }
 
 // CheckpointTopic returns the settings of the checkpoint topic.

@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -51,11 +51,11 @@ const maxStatuses = 8
 
 // markColumns returns the unpublished columns of t that are named like a mark. Marking does not work with a filter.
 func markColumns(c *config.Config, t *source.Table) []string {
-	if c.Sink != "kafka" || c.Filters() {
+	if !c.PublishesToKafka() || c.Filters() {
 		return nil
 	}
 	created := creationColumn(c, t)
-	return slices.DeleteFunc(components.UnusedColumns(c, t), func(name string) bool {
+	return slices.DeleteFunc(routing.UnusedColumns(c, t), func(name string) bool {
 		folded := creation.Fold(name)
 		return name == created || !plainName.MatchString(name) || !sentName.MatchString(folded) && !statusName.MatchString(folded)
 	})

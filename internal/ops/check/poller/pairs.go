@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -75,7 +75,7 @@ func newRoute(c *config.Config, t *source.Table, changes []setting) route {
 	if err != nil {
 		return invalid
 	}
-	router, err := components.NewRouter(changed)
+	router, err := routing.NewRouter(changed)
 	if err != nil {
 		return invalid
 	}

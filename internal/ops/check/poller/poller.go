@@ -24,7 +24,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/finding"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
@@ -213,7 +213,7 @@ func startResult(c *config.Config, tables []polled, sampled int) preflight.Resul
 
 // clearedColumns returns the unpublished times that only rows without the mark have, such as the end of a claim.
 func (t polled) clearedColumns(c *config.Config) []string {
-	return slices.DeleteFunc(components.UnusedColumns(c, t.table), func(name string) bool {
+	return slices.DeleteFunc(routing.UnusedColumns(c, t.table), func(name string) bool {
 		column := t.table.Column(name)
 		filled := slices.DeleteFunc(slices.Clone(t.events), func(e *event) bool { return e.row.Values[column].State != source.Present })
 		return t.table.Columns[column].Kind != source.Time || len(filled) == 0 || slices.ContainsFunc(filled, t.confirmed[0].isOn)

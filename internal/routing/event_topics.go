@@ -1,8 +1,7 @@
-package components
+package routing
 
 import (
 	"cmp"
-	"context"
 	"slices"
 	"strings"
 
@@ -78,25 +77,4 @@ func EventResource(e config.Event) string {
 		return template[:varying] + "*"
 	}
 	return template
-}
-
-// EventShortfalls returns the ACLs that the connector lacks on its event topics. operations is a list such as
-// "Read Write".
-func EventShortfalls(ctx context.Context, c *config.Config, operations string) ([]*kafkaconn.Shortfall, error) {
-	var all []*kafkaconn.Shortfall
-	for _, name := range EventResources(c) {
-		shortfall, err := EventShortfall(ctx, c, operations, name)
-		if err != nil {
-			return nil, err
-		}
-		if shortfall != nil {
-			all = append(all, shortfall)
-		}
-	}
-	return all, nil
-}
-
-// EventShortfall is EventShortfalls for one result of EventResource. It returns nil if nothing is missing.
-func EventShortfall(ctx context.Context, c *config.Config, operations, name string) (*kafkaconn.Shortfall, error) {
-	return KafkaConn(c).FindShortfall(ctx, operations, name, c.IsStateTopic)
 }

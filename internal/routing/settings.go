@@ -1,7 +1,8 @@
-package components
+package routing
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
@@ -14,16 +15,16 @@ import (
 )
 
 // Today describes how the configuration publishes a row, so that package evidence can tell the rows that were published
-// in another way.
-func Today(c *config.Config) evidence.Today {
+// in another way. clusterID may be nil.
+func Today(c *config.Config, clusterID func(context.Context) (string, error)) evidence.Today {
 	today := evidence.Today{
 		Settings:        func(t *source.Table) evidence.Settings { return settingsOf(c, t) },
-		Printed:         c.Sink == "stdout",
+		Printed:         c.Prints(),
 		UpdatesIntended: c.IgnoresUpdates(),
 	}
-	if c.Sink == "kafka" {
+	if c.PublishesToKafka() {
 		today.Brokers = c.Kafka.Brokers
-		today.ClusterID = KafkaConn(c).ID
+		today.ClusterID = clusterID
 	}
 	return today
 }

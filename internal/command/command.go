@@ -47,6 +47,8 @@ const (
 	DatabaseFix         = "Check that the database in OUTBOXD_SOURCE_URL is running and reachable, then try again."
 	BrokersUnreachable  = "the brokers did not respond"
 	BrokersFix          = "Check that the brokers in OUTBOXD_KAFKA_BROKERS are running and reachable, then try again."
+	SearchFailed        = "could not look for an earlier checkpoint"
+	SearchFix           = "Check that the database and the brokers are reachable, then try again."
 )
 
 // TimeoutFor returns the time limit for a command that examines every table. It exceeds Timeout if there may be many

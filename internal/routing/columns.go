@@ -1,13 +1,9 @@
-package components
+package routing
 
 import (
-	"context"
 	"slices"
 	"strings"
 	"sync"
-	"time"
-
-	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
@@ -94,52 +90,5 @@ func CountedColumns(c *config.Config) evidence.ColumnsFunc {
 			Content:  []string{mapping.AggregateID, mapping.Payload},
 			Sequence: sequence,
 		}
-	}
-}
-
-// CreationClocks returns a creation.Clock for each table, by source.Table.String, and logs the zones that it assumes.
-// A row's creation time (source.Listed.Made or source.Candidate.Created) may be stored without a time zone. A command
-// needs the table's clock to compare such a value with an instant:
-//
-//	clock.Instant(row.Made)              // when the row was created, in the configured or the most likely zone
-//	!row.Made.Before(clock.Lower(since)) // it may have been created at since or later
-//	!row.Made.Before(clock.Upper(since)) // it certainly was
-func CreationClocks(ctx context.Context, c *config.Config, credentials config.Login, log *zap.Logger) (map[string]creation.Clock, error) {
-	db, err := NewSource(c, credentials, nil, log) // nil: the tables are not validated
-	if err != nil {
-		return nil, err
-	}
-	zones, err := db.CreationZones(ctx)
-	clocks := map[string]creation.Clock{}
-	for table, candidates := range zones {
-		clocks[table] = creation.FromCandidates(candidates)
-	}
-	return clocks, err
-}
-
-// aggregateColumns returns a function for the sources' Snapshot.Aggregate.
-func aggregateColumns(c *config.Config) func(*source.Table) ([]string, bool) {
-	return func(t *source.Table) ([]string, bool) {
-		router, err := NewRouter(c)
-		if err != nil {
-			return nil, false
-		}
-		return router.AggregateColumns(t)
-	}
-}
-
-// timestampColumn returns a function for the sources' Snapshot.Timestamp.
-func timestampColumn(c *config.Config) func(*source.Table) string {
-	return func(t *source.Table) string {
-		_, name, _ := IDColumns(c)(t) // validation reports an unusable table
-		return name
-	}
-}
-
-// timeZone returns a function for the sources' Config.TimeZone.
-func timeZone(c *config.Config) func(*source.Table) *time.Location {
-	return func(t *source.Table) *time.Location {
-		event, _ := c.EventOf(t.Schema, t.Name)
-		return event.TimestampZone
 	}
 }

@@ -1,4 +1,4 @@
-package components
+package routing
 
 import (
 	"cmp"
@@ -35,7 +35,7 @@ func (s *Mappings) add(t *source.Table, m transform.Mapping) {
 	s.tables[m.Table] = evidence.Mapping{RowID: cmp.Or(m.RowID, m.ID), Filtered: m.Filter != ""}
 }
 
-// Collector returns a validate function for NewSource that only collects. It adds each table that suits the
+// Collector returns a validate function for a source that only collects. It adds each table that suits the
 // configuration, and passes over any other without an error.
 func (s *Mappings) Collector(c *config.Config) func(*source.Table) error {
 	if s == nil {

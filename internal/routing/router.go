@@ -1,4 +1,9 @@
-package components
+// Package routing answers how a configuration turns rows into events: which columns it uses, which topics the events go
+// to, and which settings would suit a table better. Its functions reach no server that they are not given.
+//
+// Only the router knows which column is a table's id, aggregate id or timestamp. The sources and package evidence need
+// to know too, but cannot import it, so they get callbacks such as [IDColumns].
+package routing
 
 import (
 	"context"
@@ -63,27 +68,14 @@ func eventConfig(c *config.Config, e config.Event, schemas transform.SchemaEncod
 	}
 }
 
-// Registry returns the client of the Schema Registry.
-func Registry(c *config.Config) *schemaregistry.Client {
-	r := &c.Registry
-	return &schemaregistry.Client{
-		URLs:        r.URLs,
-		Credentials: r.Credentials,
-		CAFile:      r.CAFile,
-		CertFile:    r.CertFile,
-		KeyFile:     r.KeyFile,
-	}
-}
-
 // EncodingRouter is a router whose messages are ready to publish, including those that need a schema.
 type EncodingRouter struct {
 	*transform.Router
 	Schemas *schemaregistry.Cache
 }
 
-// NewEncodingRouter returns an EncodingRouter. It opens no connection.
-func NewEncodingRouter(c *config.Config, o schemaregistry.Options) (EncodingRouter, error) {
-	cache := schemaregistry.NewCache(Registry(c), o)
+// NewEncodingRouter returns an EncodingRouter that takes its schemas from cache.
+func NewEncodingRouter(c *config.Config, cache *schemaregistry.Cache) (EncodingRouter, error) {
 	router, err := newRouter(c, func(e config.Event) transform.SchemaEncoder {
 		switch transform.Format(e.PayloadFormat) {
 		case transform.FormatAvro:

@@ -10,8 +10,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 )
 
 // LoadCheckpoint loads from s, the store that c configures. If that is a Kafka topic, it retries temporary errors for
@@ -89,7 +89,7 @@ func (h StoreContents) summary() string {
 
 // InspectStore returns what a store holds, even if the checkpoint is missing or damaged. It fails for another
 // connector's checkpoint or an unreachable store.
-func InspectStore(ctx context.Context, s components.Store, c *config.Config) (StoreContents, error) {
+func InspectStore(ctx context.Context, s capability.Store, c *config.Config) (StoreContents, error) {
 	saved, err := LoadCheckpoint(ctx, s, c)
 	current := StoreContents{Checkpoint: saved}
 	switch {
@@ -110,7 +110,7 @@ func InspectStore(ctx context.Context, s components.Store, c *config.Config) (St
 }
 
 // LoadLosses returns the loss note. It is empty after an error.
-func LoadLosses(ctx context.Context, store components.Store) (*evidence.Losses, error) {
+func LoadLosses(ctx context.Context, store capability.Store) (*evidence.Losses, error) {
 	text, err := store.LoadLossNote(ctx)
 	if err != nil {
 		return &evidence.Losses{}, err
