@@ -102,7 +102,7 @@ func New(c Config) (*Connector, error) {
 	}
 	if err != nil {
 		// The error may blame a setting that the caller never made, because Config.env has added it.
-		if c.OpenSink != nil && strings.Contains(err.Error(), "OUTBOXD_SINK") {
+		if c.OpenSink != nil && settings.NeedsKafkaSink() {
 			return nil, fmt.Errorf("%w (Config.OpenSink has the restrictions of OUTBOXD_SINK=stdout)", err)
 		}
 		return nil, err

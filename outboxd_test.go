@@ -42,7 +42,7 @@ func TestFieldsOverrideEnvWhichOverridesDefaults(t *testing.T) {
 
 func TestOwnSinkRejectsOptionsThatNeedKafka(t *testing.T) {
 	t.Parallel()
-	for _, setting := range []string{"OUTBOXD_DELIVERY=exactly-once", "OUTBOXD_ON_REJECT=dead-letter"} {
+	for _, setting := range []string{"OUTBOXD_DELIVERY=exactly-once", "OUTBOXD_ON_REJECT=dead-letter", "OUTBOXD_ON_LOST_POSITION=recover"} {
 		if _, err := New(unreachable(t, setting)); !fault.Is(err, fault.CodeConfig) || !strings.Contains(err.Error(), "OpenSink") {
 			t.Errorf("%s: got %v, want config_invalid that names OpenSink", setting, err)
 		}
@@ -88,7 +88,7 @@ func TestStatesMatchTheEngine(t *testing.T) {
 
 func TestOwnSinkIsNotBlamedForOtherSettings(t *testing.T) {
 	t.Parallel()
-	if _, err := New(unreachable(t, "OUTBOXD_START=never")); !fault.Is(err, fault.CodeConfig) || strings.Contains(err.Error(), "OpenSink") {
+	if _, err := New(unreachable(t, "OUTBOXD_START=OUTBOXD_SINK")); !fault.Is(err, fault.CodeConfig) || strings.Contains(err.Error(), "OpenSink") {
 		t.Errorf("got %v, want config_invalid that does not name OpenSink", err)
 	}
 }

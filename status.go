@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -56,7 +56,7 @@ func (c *Connector) Status() Status {
 		Since:           s.Since,
 		Err:             s.Err,
 		Checkpoint:      s.Saved,
-		CheckpointText:  components.DescribePosition(s.Saved),
+		CheckpointText:  wiring.DescribePosition(s.Saved),
 		CaughtUp:        s.CaughtUp,
 		Lag:             s.Lag(time.Now()),
 		EventsRead:      s.EventsRead,

@@ -34,7 +34,7 @@ A check that passes without a caveat is only named; --json has what it found.
 }
 
 func (p *process) check(ctx context.Context, showPayload bool) error {
-	results, err := check.Run(ctx, p.cfg, showPayload, p.log)
+	results, err := check.Run(ctx, p.parts, showPayload, p.log)
 	if err != nil {
 		return err
 	}

@@ -91,7 +91,7 @@ func newCheckpointDeleteCommand(p *process) *cobra.Command {
 }
 
 func (p *process) showCheckpoint(ctx context.Context, _ string) error {
-	c, saved, err := ops.ShowCheckpoint(ctx, p.cfg, p.log)
+	c, saved, err := ops.ShowCheckpoint(ctx, p.parts, p.log)
 	if err != nil {
 		return err
 	}
@@ -154,8 +154,8 @@ func (p *process) copyCheckpoint(ctx context.Context, origin, destination string
 	}
 
 	editor := p.editor(p.reason)
-	editor.Config = from
-	c, copied, err := editor.CopyCheckpoint(ctx, to, p.yes)
+	editor.Parts = p.parts.For(from)
+	c, copied, err := editor.CopyCheckpoint(ctx, p.parts.For(to), p.yes)
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 )
 
 // checkpointJSON returns what the checkpoint commands print with --json.
@@ -23,7 +23,7 @@ func checkpointJSON(c checkpoint.Checkpoint, store string) map[string]any {
 	return map[string]any{
 		"name":         c.Name,
 		"position":     c.Position,
-		"positionText": components.DescribePosition(c.Position),
+		"positionText": wiring.DescribePosition(c.Position),
 		"intent":       c.Intent(),
 		"savedAt":      c.SavedAt,
 		"store":        store,
@@ -52,7 +52,7 @@ func checkpointText(c checkpoint.Checkpoint, store string) string {
 		}
 	} else {
 		row("position", "%s", c.Position) // encoded, because scripts pass it to checkpoint set --to
-		row("readable", "%s", components.DescribePosition(c.Position))
+		row("readable", "%s", wiring.DescribePosition(c.Position))
 	}
 	row("saved at", "%s", c.SavedAt.Format(time.RFC3339Nano))
 	row("store", "%s", store)

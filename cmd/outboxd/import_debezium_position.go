@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/debezium/migrate"
 	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/wiring"
 )
 
 // transfer moves the position between a Debezium connector and outboxd, for --prepare, --apply or --back. Debezium's
@@ -53,7 +54,7 @@ func (t transfer) loadRunConfig() error {
 		}
 	}
 	cfg, warnings, err := config.Load(t.environ, defaults...)
-	t.cfg = cfg
+	t.cfg, t.parts = cfg, wiring.New(cfg)
 	t.logWarnings(t.envFileWarnings)
 	t.logWarnings(warnings)
 	return err
@@ -61,7 +62,7 @@ func (t transfer) loadRunConfig() error {
 
 // applyOffset runs --apply. It saves the connector's offset as outboxd's checkpoint.
 func (t transfer) applyOffset(ctx context.Context) error {
-	if err := migrate.AwaitStopped(ctx, t.cfg, t.log); err != nil { // it saves its last offset as it stops
+	if err := migrate.AwaitStopped(ctx, t.parts, t.log); err != nil { // it saves its last offset as it stops
 		return err
 	}
 	position, duplicates, err := t.debeziumPosition(ctx)
@@ -118,7 +119,7 @@ func (t transfer) debeziumPosition(ctx context.Context) (position, duplicates st
 	if t.imported.DriverAdvancesSlot { // the slot may be past the offset, with no events between the two
 		position = debezium.SlotPosition
 	}
-	lag, err := migrate.SlotLag(ctx, t.cfg, offset, t.log)
+	lag, err := migrate.SlotLag(ctx, t.parts, offset, t.log)
 	if err != nil {
 		return "", "", err
 	}
@@ -148,7 +149,7 @@ func (t transfer) readOffset(ctx context.Context) ([]byte, error) {
 		return migrate.FileOffset(file, t.imported.Name, t.imported.TopicPrefix)
 	}
 	topic := cmp.Or(t.options.offsetsTopic, t.imported.OffsetsTopic, "connect-offsets")
-	return migrate.TopicOffset(ctx, t.cfg, topic, t.imported.Name, t.imported.TopicPrefix)
+	return migrate.TopicOffset(ctx, t.parts, topic, t.imported.Name, t.imported.TopicPrefix)
 }
 
 // needsNewSlot reports whether outboxd replaces the connector's slot by another. It does not if the operator has

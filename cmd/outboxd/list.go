@@ -18,7 +18,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/ops"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -51,7 +51,7 @@ func (p *process) list(ctx context.Context, topics []string) error {
 			return usageError("list: --topic %q %v", name, err)
 		}
 	}
-	listings, err := ops.List(ctx, p.cfg, topics)
+	listings, err := ops.List(ctx, p.parts, topics)
 	if err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func newListedConnector(s topic.Summary, topicName string, now time.Time) listed
 	if c.Position.Unfinished() != nil {
 		l.Unfinished = new(c.Position.Kind())
 	} else {
-		l.PositionText = components.DescribePosition(c.Position)
+		l.PositionText = wiring.DescribePosition(c.Position)
 	}
 	return l
 }

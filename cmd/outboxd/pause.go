@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/internal/server/control"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -44,7 +44,7 @@ func (p *process) changeState(ctx context.Context, action, question string) erro
 	}
 	text := fmt.Sprintf("%s is %s", r.Name, r.State)
 	if r.Position != "" {
-		text += ", saved at " + components.DescribePosition(source.Position(r.Position))
+		text += ", saved at " + wiring.DescribePosition(source.Position(r.Position))
 	}
 	if r.Note != "" {
 		text += "\n" + r.Note

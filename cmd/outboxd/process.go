@@ -16,7 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/ops"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 )
 
 // process holds the inputs and outputs of one invocation.
@@ -34,7 +34,9 @@ type process struct {
 
 	envFileWarnings []config.Warning // set by readEnvFile
 
-	cfg *config.Config // set by loadConfig
+	// loadConfig sets these.
+	cfg   *config.Config
+	parts *wiring.Parts
 
 	log     *zap.Logger
 	console bool // the log is for a person, not JSON
@@ -82,7 +84,7 @@ func (p *process) withLoader(load configLoader, run commandFunc) func(*cobra.Com
 		if err := p.loadConfigWith(load); err != nil {
 			return err
 		}
-		defer components.ReuseKafkaConnections(p.cfg)()
+		defer p.parts.Cluster().ReuseConnections()()
 		ctx, cancel := p.untilSignal(cmd.Context())
 		defer cancel()
 		return run(ctx, cmd.Flags().Arg(0))
@@ -125,6 +127,7 @@ func (p *process) loadConfigWith(load configLoader) error {
 	}
 	cfg, warnings, err := load(p.environ, defaults...)
 	p.cfg = cfg // not nil even after an error, which is then logged in the configured format
+	p.parts = wiring.New(cfg)
 	p.log = p.newLogger(cfg.LogLevel, cfg.LogFormat)
 	p.logWarnings(p.envFileWarnings)
 	p.logWarnings(warnings)
@@ -166,7 +169,7 @@ func (c withoutAudit) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) 
 // editor returns an editor of the checkpoint whose audit lines have the given reason.
 func (p *process) editor(reason string) ops.Editor {
 	p.enableAuditLog()
-	return ops.Editor{Config: p.cfg, Reason: reason, Log: p.log}
+	return ops.Editor{Parts: p.parts, Reason: reason, Log: p.log}
 }
 
 func (p *process) client() client { return client{p.cfg} }

@@ -124,7 +124,7 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 	bar := p.newProgress()
 	o.Reason = p.reason
 	o.Progress = func(step string, rows int64) { bar.update(step, rows, 0) } // the total is unknown
-	results, err := ops.Purge(ctx, p.cfg, o.PurgeOptions, p.log)
+	results, err := ops.Purge(ctx, p.parts, o.PurgeOptions, p.log)
 	bar.finish()
 
 	// After an error, the result is printed only if something has been deleted.

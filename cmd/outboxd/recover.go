@@ -15,7 +15,8 @@ import (
 	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -80,10 +81,10 @@ func (p *process) recover(ctx context.Context, o recovery.Options) error {
 		return p.confirmRecovery(plan)
 	}
 	o.Publish = func(ctx context.Context, from source.Source, store capability.Store, progress func(int64)) error {
-		return app.PublishRecovery(ctx, p.cfg, from, store, progress, p.log)
+		return app.PublishRecovery(ctx, p.parts, from, store, progress, p.log)
 	}
 
-	report, err := recovery.Run(ctx, p.cfg, o, p.log)
+	report, err := ops.Recover(ctx, p.parts, o, p.log)
 	bar.finish()
 	err = spill.Explain(err, o.Dir)
 	if report == nil {
@@ -192,7 +193,7 @@ func recoveryHeadline(r *recovery.Report, err error) string {
 		return strings.TrimSuffix(recoverableText(r), "\n") + " This was a dry run: nothing was changed.\n"
 	}
 	text := fmt.Sprintf("Recovered: published %s; `outboxd run` continues from %s\n",
-		plural(r.Published, "event"), components.DescribePosition(r.Position))
+		plural(r.Published, "event"), wiring.DescribePosition(r.Position))
 	if r.Vanished > 0 {
 		text += fmt.Sprintf("warning: %s of the gap could not be published, having been deleted during the recovery\n", plural(r.Vanished, "row"))
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/internal/accounting/replay"
+	"github.com/outboxd/outboxd/internal/ops"
 )
 
 type replayOptions struct {
@@ -108,7 +109,7 @@ func (p *process) replay(ctx context.Context, o replay.Options) error {
 		return p.requireConfirmation("replay", replayPlanText(r)+question)
 	}
 
-	report, err := replay.Run(ctx, p.cfg, o, p.log)
+	report, err := ops.Replay(ctx, p.parts, o, p.log)
 	bar.finish()
 	if report == nil { // a report is printed even if there is an error too
 		return err

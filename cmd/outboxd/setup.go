@@ -50,7 +50,7 @@ func (p *process) setup(ctx context.Context, o ops.SetupOptions) error {
 
 	// setup only creates what is missing, so a script needs no --yes.
 	if p.stdinTerminal && !p.yes && !o.DryRun {
-		plan, err := ops.Setup(ctx, p.cfg, ops.SetupOptions{Start: o.Start, Topics: o.Topics, DryRun: true}, p.log)
+		plan, err := ops.Setup(ctx, p.parts, ops.SetupOptions{Start: o.Start, Topics: o.Topics, DryRun: true}, p.log)
 		if err != nil {
 			return err
 		}
@@ -60,7 +60,7 @@ func (p *process) setup(ctx context.Context, o ops.SetupOptions) error {
 		}
 	}
 
-	steps, err := ops.Setup(ctx, p.cfg, o, p.log) // the completed steps are printed even after an error
+	steps, err := ops.Setup(ctx, p.parts, o, p.log) // the completed steps are printed even after an error
 	var text strings.Builder
 	for _, step := range steps {
 		text.WriteString(step + "\n")

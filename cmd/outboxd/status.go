@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/internal/server/admin"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -86,7 +86,7 @@ func statusFigures(s *admin.Status) string {
 	}
 
 	b.WriteByte('\n')
-	position := func(p string) string { return cmp.Or(components.DescribePosition(source.Position(p)), "none yet") }
+	position := func(p string) string { return cmp.Or(wiring.DescribePosition(source.Position(p)), "none yet") }
 	row("read", "%s", position(s.Positions.Read))
 	row("confirmed", "%s", position(s.Positions.Settled))
 	row("saved", "%s", position(s.Positions.Saved))

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/internal/accounting/teardown"
+	"github.com/outboxd/outboxd/internal/ops"
 )
 
 func newTeardownCommand(p *process) *cobra.Command {
@@ -51,7 +52,7 @@ func (p *process) teardown(ctx context.Context, o teardown.Options) error {
 	}
 	p.enableAuditLog()
 	o.Reason = p.reason
-	report, err := teardown.Run(ctx, p.cfg, o, p.log)
+	report, err := ops.Teardown(ctx, p.parts, o, p.log)
 	if report == nil {
 		return err
 	}

@@ -16,13 +16,13 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
-	"github.com/outboxd/outboxd/internal/accounting/recovery"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/ops"
 )
 
 // verifyOptions holds the flags of `outboxd verify`. Most are stored directly in verify.Options.
@@ -103,6 +103,7 @@ func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 		if err != nil {
 			return usageError("verify: --table %v", err)
 		}
+		p.parts = p.parts.For(p.cfg)
 	}
 
 	found := &examples{path: o.out}
@@ -175,7 +176,7 @@ func (p *process) compare(ctx context.Context, options verify.Options, wait wait
 	options.OnlyBytes = true // usually every record is equal, and JSON need not be parsed
 	for {
 		began := time.Now()
-		report, err := found.collect(func() (compare.Report, error) { return verify.Run(ctx, p.cfg, options, p.log) })
+		report, err := found.collect(func() (compare.Report, error) { return ops.Verify(ctx, p.parts, options, p.log) })
 		if err != nil {
 			return compare.Report{}, err
 		}
@@ -193,7 +194,7 @@ func (p *process) compare(ctx context.Context, options verify.Options, wait wait
 		if mayRecover {
 			p.log.Info("waiting for an automatic recovery, if an instance makes one", limit)
 			recoveryRounds++
-			if seen := recovery.AwaitAutomatic(ctx, p.cfg, deadline); !seen {
+			if seen := ops.AwaitRecovery(ctx, p.parts, deadline); !seen {
 				recoveryRounds = maxRecoveryRounds
 			}
 			continue

@@ -8,10 +8,9 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/ops/check"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -22,8 +21,8 @@ import (
 // Before a first start, it also logs the unused columns, and whether keys keep the partitions that an earlier producer
 // gave them.
 type carryoverCheck struct {
-	config     *config.Config
-	source     components.Database // the engine's, which is idle while verifyCheckpoint runs
+	parts      *wiring.Parts
+	source     wiring.Database // the engine's, which is idle while verifyCheckpoint runs
 	firstStart *check.FirstStartLog
 	log        *zap.Logger
 
@@ -54,7 +53,7 @@ func (s *carryoverCheck) verifyCheckpoint(ctx context.Context, saved checkpoint.
 // A search that this instance has made as a standby does not count. Since then, the active instance may have saved in
 // another store, or parked events in another topic.
 func (s *carryoverCheck) check(ctx context.Context, saved checkpoint.Checkpoint) error {
-	search := carryover.Search{Config: s.config, Source: s.source}
+	search := carryover.Search{Parts: s.parts, Source: s.source}
 	if s.searched {
 		if saved.Position == s.owned {
 			return nil
@@ -79,7 +78,7 @@ const instanceCheckTimeout = 10 * time.Second
 func (s *carryoverCheck) verifyInstance(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, instanceCheckTimeout)
 	defer cancel()
-	err := carryover.CheckInstance(ctx, s.config)
+	err := carryover.Search{Parts: s.parts}.CheckInstance(ctx)
 	switch {
 	case fault.As(err) != nil:
 		s.conflict = err

@@ -17,24 +17,23 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/alteration"
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/server/activity"
 	"github.com/outboxd/outboxd/internal/server/control"
 	"github.com/outboxd/outboxd/internal/server/metrics"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -45,18 +44,20 @@ type Options struct {
 	Stdout          io.Writer                                // output of the stdout sink
 	Log             *zap.Logger
 	Version, Commit string
-	TemporarySource bool // EngineConfig uses components.NewTemporarySource
+	// Development gives the engine a temporary source, and omits the warnings of Kafka settings that production needs.
+	Development bool
 
 	// This package sets the remaining fields before it calls EngineConfig.
 	metrics    *metrics.Metrics     // counts the sink's retries and schema fallbacks; may be nil
 	warnings   *kafkaWarnings       // logs risky Kafka settings in the background; if nil, opening the sink waits for that
 	firstStart *check.FirstStartLog // collects the tables that the source validates; may be nil
-	oldRows    bool                 // a recovery publishes rows that may predate the current version of their schema
+	stream     capability.StreamOptions
+	oldRows    bool // a recovery publishes rows that may predate the current version of their schema
 }
 
 // Connector is an engine together with its checkpoint store, metrics, HTTP server and background workers.
 type Connector struct {
-	config   *config.Config
+	parts    *wiring.Parts
 	version  string
 	log      *zap.Logger
 	store    capability.Store
@@ -72,68 +73,63 @@ type Connector struct {
 
 // New builds a connector. It opens no connection.
 func New(c *config.Config, o Options) (*Connector, error) {
-	// Before the parts copy the settings.
-	components.ShareKafkaIdentity(c)
-	c.Source.Login.Kept = new(login.Kept)
+	if o.OpenSink != nil {
+		c.Sink = "custom"
+	}
+	p := wiring.NewInstance(c)
 
-	router, err := routing.NewRouter(c)
+	recent, err := NewRecorder(c)
 	if err != nil {
 		return nil, err
 	}
-	recent := activity.New(activity.Config{
-		HideKeys:     c.HideKeys,
-		ShowPayloads: c.ShowPayloads,
-		Identify:     router.Identify,
-	})
 	log := o.Log.WithOptions(zap.WrapCore(recent.Core)).With(zap.String("name", c.Name))
 
-	conn := &Connector{config: c, version: o.Version, log: log, store: components.NewStore(c, log), activity: recent}
+	conn := &Connector{parts: p, version: o.Version, log: log, store: p.NewStore(log), activity: recent}
 	conn.metrics = metrics.New(c.Name, o.Version, o.Commit, conn.Status, time.Now)
-	conn.metrics.Certificate(components.CertificateExpiry(c))
-	conn.warnings = newKafkaWarnings(func(ctx context.Context) { check.LogKafkaWarnings(ctx, c, log.Named("kafka")) })
+	conn.metrics.Certificate(p.Cluster().TLS.Expiry) // the method accepts a nil TLS
+	conn.warnings = newKafkaWarnings(func(ctx context.Context) { check.LogKafkaWarnings(ctx, p, log.Named("kafka")) })
 
 	o.Log = log
 	o.metrics = conn.metrics
 	o.warnings = conn.warnings
-	o.firstStart = &check.FirstStartLog{Config: c}
-	cfg, err := EngineConfig(c, conn.store, o)
+	o.firstStart = &check.FirstStartLog{Parts: p}
+	recordAltered := func(table string, ids [][]byte) { conn.engine.Alter(table, ids) }
+	watcher := newWatcher(c, recordAltered, log.Named("updates"))
+	o.stream = conn.streamOptions(watcher)
+	cfg, err := EngineConfig(p, conn.store, o)
 	if err != nil {
 		return nil, err
 	}
 
-	db := cfg.Source.(components.Database)
-	verifier := &carryoverCheck{config: c, source: db, firstStart: o.firstStart, log: log}
+	db := cfg.Source.(wiring.Database)
+	verifier := &carryoverCheck{parts: p, source: db, firstStart: o.firstStart, log: log}
 	cfg.VerifyCheckpoint = verifier.verifyCheckpoint
 	cfg.VerifyInstance = verifier.verifyInstance
 	cfg.VerifyServer = func(ctx context.Context, saved checkpoint.Checkpoint) error {
 		if !db.Capabilities().ServerChanged(saved.Position) {
 			return nil
 		}
-		return checkIDs(ctx, c, saved, log.Named("recovery"))
+		return checkIDs(ctx, p, saved, log.Named("recovery"))
 	}
 	cfg.AdviseFirstStart = o.firstStart.Advise
 	cfg.AwaitChecks = conn.warnings.await
-	cfg.Hooks = conn.hooks()
+	cfg.Hooks = Hooks(conn.metrics, recent)
 	cfg.Route = recent.Watch(cfg.Route)
-	cfg.Published = func(t *source.Table) ([]string, error) { return routing.MappedColumns(c, t) }
+	cfg.Published = watcher.Published
 	cfg.Inspect = conn.inspect
-	cfg.CheckStandby = func(ctx context.Context) error { return check.Standby(ctx, c) }
+	cfg.CheckStandby = func(ctx context.Context) error { return check.Standby(ctx, p) }
 	if c.UsesKafka() {
-		cfg.KeepWarm = components.KafkaConn(c).KeepWarm
+		cfg.KeepWarm = p.Cluster().KeepWarm
 	}
-	db.Capabilities().Labels.Set(check.LeaseLabels(c))
 	cfg.RecycleBatches = c.PublishesToKafka() // another sink may keep its messages, so their memory cannot be reused
 	if c.RecoversAutomatically() {
-		if !c.PublishesToKafka() {
-			return nil, fault.Config(fault.CodeConfig, "Unset it, or use the Kafka sink.", nil,
-				"OUTBOXD_ON_LOST_POSITION=recover compares the table with Kafka, but the sink is %s", c.Sink)
-		}
-		cfg.Recoverer = autoRecoverer{config: c, options: o, hooks: cfg.Hooks}
+		cfg.Recoverer = autoRecoverer{parts: p, options: o, hooks: cfg.Hooks}
 	}
 
-	recordAltered := func(table string, ids [][]byte) { conn.engine.Alter(table, ids) }
-	conn.sampler = watchAlterations(c, &cfg, recordAltered, log.Named("updates"))
-	conn.workers, err = newWorkers(c, &cfg, recordAltered, conn.metrics, log)
+	if !c.IgnoresUpdates() && !c.LogShowsUpdates() {
+		conn.sampler = newSampler(p, &cfg, watcher)
+	}
+	conn.workers, err = newWorkers(p, &cfg, recordAltered, conn.metrics, log)
 	if err != nil {
 		return nil, err
 	}
@@ -144,14 +140,37 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	return conn, nil
 }
 
-// hooks returns the engine's hooks, which feed the metrics and the list of recent events.
-func (conn *Connector) hooks() pipeline.Hooks {
-	hooks := conn.metrics.Hooks()
-	hooks.RejectedEvent = conn.activity.Rejected
+// streamOptions returns the options of the engine's source.
+func (conn *Connector) streamOptions(watcher *alteration.Watcher) capability.StreamOptions {
+	c := conn.parts.Config
+	o := capability.StreamOptions{Labels: check.LeaseLabels(c)}
+	if !c.IgnoresUpdates() && c.LogShowsUpdates() {
+		o.Updates = watcher
+	}
+	if c.Maintenance.HasWorker() {
+		// A proof waits for a checkpoint at the log's end, which would otherwise take a minute while no outbox rows arrive.
+		o.Awaited = func() bool { return conn.workers.feed.Awaited() }
+	}
+	return o
+}
+
+// NewRecorder returns the list of recent events.
+func NewRecorder(c *config.Config) (*activity.Recorder, error) {
+	router, err := routing.NewRouter(c)
+	if err != nil {
+		return nil, err
+	}
+	return activity.New(activity.Config{HideKeys: c.HideKeys, ShowPayloads: c.ShowPayloads, Identify: router.Identify}), nil
+}
+
+// Hooks returns the engine's hooks, which feed the metrics and the list of recent events.
+func Hooks(meters *metrics.Metrics, recent *activity.Recorder) pipeline.Hooks {
+	hooks := meters.Hooks()
+	hooks.RejectedEvent = recent.Rejected
 	countDelivered := hooks.Delivered
 	hooks.Delivered = func(table, topic string, n int) {
 		countDelivered(table, topic, n)
-		conn.activity.Delivered(topic, n)
+		recent.Delivered(topic, n)
 	}
 	return hooks
 }
@@ -159,34 +178,34 @@ func (conn *Connector) hooks() pipeline.Hooks {
 // Run publishes events until an unrecoverable error occurs or stop is closed, and then drains.
 // Cancelling ctx cuts the drain short.
 func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error) {
-	c := conn.config
-	defer components.ReuseKafkaConnections(c)()
+	p := conn.parts
+	defer p.Cluster().ReuseConnections()()
 	defer func() { err = errors.Join(err, conn.store.Close()) }()
 
 	// Detect an unwritable checkpoint file before anything is published. A checkpoint topic is left to the engine,
 	// which can wait for the brokers.
-	if c.Checkpoint.Topic == "" {
+	if p.Checkpoint.Topic == "" {
 		// An abort must not fail this check. Nothing is in flight yet, so the engine will report a clean stop.
 		if err := conn.store.Check(context.WithoutCancel(ctx)); err != nil {
 			return err
 		}
 	}
-	if err := CheckMemory(c); err != nil {
+	if err := CheckMemory(p.Config); err != nil {
 		return err
 	}
 
-	shutdown, err := control.Serve(c, conn.version, conn.engine, conn.metrics, conn.activity, conn.log, conn.markedElsewhere)
+	shutdown, err := control.Serve(p, conn.version, conn.engine, conn.metrics, conn.activity, conn.log, conn.markedElsewhere)
 	if err != nil {
 		return err
 	}
 	defer shutdown()
 	conn.log.Info("starting",
 		zap.String("version", conn.version),
-		zap.String("source", c.Source.MaskedURL),
-		zap.Stringers("tables", c.Tables),
-		zap.String("sink", c.Sink),
-		zap.Stringer("checkpoint", c.Checkpoint),
-		zap.String("http", c.HTTPAddr))
+		zap.String("source", p.Source.MaskedURL),
+		zap.Stringers("tables", p.Tables),
+		zap.String("sink", p.Sink),
+		zap.Stringer("checkpoint", p.Checkpoint),
+		zap.String("http", p.HTTPAddr))
 
 	watching, stopWatching := context.WithCancel(ctx)
 	var watchers sync.WaitGroup
@@ -197,7 +216,7 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 	if conn.sampler != nil {
 		watchers.Go(func() { conn.sampler.Run(watching) })
 	}
-	if c.RecoversAutomatically() {
+	if p.RecoversAutomatically() {
 		watchers.Go(func() { conn.watchRecoverability(watching) })
 	}
 
@@ -231,13 +250,13 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 
-	c := conn.config
-	store := components.NewStore(c, zap.NewNop())
+	p := conn.parts
+	store := p.NewStore(zap.NewNop())
 	defer func() { _ = store.Close() }() // it was only read
 	saved, err := command.LoadCommitted(ctx, store)
 	switch {
 	case errors.Is(err, checkpoint.ErrNone):
-		return capability.TableChanges{}, fmt.Errorf("there is no checkpoint in %s, which all instances must share", c.Checkpoint)
+		return capability.TableChanges{}, fmt.Errorf("there is no checkpoint in %s, which all instances must share", p.Checkpoint)
 	case err != nil:
 		return capability.TableChanges{}, err
 	case saved.Intent():
@@ -247,16 +266,16 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 	}
 
 	// The brokers have just answered. During a takeover, the warnings would use up the connections that are kept for it.
-	if c.PublishesToKafka() && c.Checkpoint.Topic != "" {
+	if p.PublishesToKafka() && p.Checkpoint.Topic != "" {
 		conn.warnings.request()
 	}
 
-	db, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop())
+	db, err := p.NewSource(nil, zap.NewNop())
 	if err != nil {
 		return capability.TableChanges{}, err
 	}
-	defer components.ReuseConnections(db)()
-	if err := (carryover.Search{Config: c, Source: db}).CheckOwner(ctx, saved.Position); err != nil {
+	defer db.Capabilities().ReuseConnections()()
+	if err := (carryover.Search{Parts: p, Source: db}).CheckOwner(ctx, saved.Position); err != nil {
 		return capability.TableChanges{}, err
 	}
 	if err := conn.judgeUnlessStreamed(ctx, db, saved.Position); err != nil {
@@ -276,7 +295,7 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 
 // judgeUnlessStreamed validates a position for inspect. After one has passed, it leaves that to the active instance for
 // as long as it reads the log. A validation takes a replication connection, which MariaDB notes in its error log.
-func (conn *Connector) judgeUnlessStreamed(ctx context.Context, db components.Database, at source.Position) error {
+func (conn *Connector) judgeUnlessStreamed(ctx context.Context, db wiring.Database, at source.Position) error {
 	if conn.judged {
 		if activity, _ := db.Capabilities().Ownership.Activity(ctx); activity == ownership.Reading { // or else Judge fails
 			_, err := db.Covered(ctx, at) // resolves the tables' names, as Judge would
@@ -327,7 +346,7 @@ func (conn *Connector) watchRecoverability(ctx context.Context) {
 func (conn *Connector) logForecast(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, forecastTimeout)
 	defer cancel()
-	forecast, err := recovery.Predict(ctx, conn.config, recovery.ForecastOptions{ScanBytes: forecastScanBytes})
+	forecast, err := ops.PredictRecovery(ctx, conn.parts, recovery.ForecastOptions{ScanBytes: forecastScanBytes})
 	for _, obstacle := range forecast.Obstacles {
 		log := conn.log.Warn
 		outlook := "may not work"

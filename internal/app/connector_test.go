@@ -18,7 +18,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/server/control"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -61,10 +61,10 @@ func TestUnknownSourceAndSinkAreRejected(t *testing.T) {
 	c := configtest.Load(t)
 	c.Source.Scheme = "sqlite"
 	c.Sink = "pigeon"
-	if _, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop()); err == nil {
+	if _, err := wiring.New(c).NewSource(nil, zap.NewNop()); err == nil {
 		t.Error("a source was built")
 	}
-	if _, err := openSink(c, nil, Options{Log: zap.NewNop()}); err == nil {
+	if _, err := openSink(wiring.New(c), nil, Options{Log: zap.NewNop()}); err == nil {
 		t.Error("a sink was built")
 	}
 }
@@ -91,7 +91,7 @@ func TestStdoutAfterAFullDisk(t *testing.T) {
 	c := configtest.Load(t)
 	c.Sink = "stdout"
 	disk := &fullDisk{}
-	open, err := openSink(c, nil, Options{Stdout: disk, Log: zap.NewNop()})
+	open, err := openSink(wiring.New(c), nil, Options{Stdout: disk, Log: zap.NewNop()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -171,7 +171,7 @@ func TestServerAcceptsOnlyConfiguredHosts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shut, err := control.Serve(c, "", conn.engine, conn.metrics, conn.activity, log, nil)
+	shut, err := control.Serve(wiring.New(c), "", conn.engine, conn.metrics, conn.activity, log, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

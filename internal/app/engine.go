@@ -15,86 +15,88 @@ import (
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
 )
 
 // EngineConfig returns the configuration of an engine that has no hooks and no background workers. Its Source
-// is a components.Database. It opens no connection, and the caller closes store.
-// If o.OpenSink is set, it changes c.Sink to "custom".
-func EngineConfig(c *config.Config, store capability.Store, o Options) (pipeline.Config, error) {
-	router, schemas, err := newEngineRouter(c, o)
+// is a wiring.Database. It opens no connection, and the caller closes store.
+func EngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.Config, error) {
+	router, schemas, err := newEngineRouter(p, o)
 	if err != nil {
 		return pipeline.Config{}, err
 	}
 	mappings := &routing.Mappings{}
-	db, err := newEngineSource(c, o, mappings)
+	db, err := newEngineSource(p, o, mappings)
 	if err != nil {
 		return pipeline.Config{}, err
 	}
-	tables, err := components.NewEngineTables(c, o.Log)
+	tables, err := p.NewEngineTables(o.Log)
 	if err != nil {
 		return pipeline.Config{}, err
 	}
 
 	open := o.OpenSink
-	if open != nil {
-		c.Sink = "custom"
-	} else {
-		open, err = openSink(c, store, o)
+	if open == nil {
+		open, err = openSink(p, store, o)
 		if err != nil {
 			return pipeline.Config{}, err
 		}
 	}
 
+	var letters parking.Log
+	if p.PublishesToKafka() {
+		letters = p.NewDeadLetters()
+	}
+
 	return pipeline.Config{
-		Name: c.Name,
+		Name: p.Name,
 		Log:  o.Log.Named("pipeline"),
 
 		Source:  db,
 		Capture: db.Capabilities().Capture,
 		Tenants: db.Capabilities().Tenants,
-		Start:   source.Start(c.Start),
+		Start:   source.Start(p.Start),
 
 		Standstill: db.Capabilities().Standstill,
 
-		AddColumns: newRowPreparer(c, o.Log),
-		Filter:     newFilter(c, router.Router, o.Log),
-		Route:      routing.WithTenantAdvice(c, router.Route),
+		AddColumns: newRowPreparer(p, o.Log),
+		Filter:     newFilter(p.Config, router.Router, o.Log),
+		Route:      routing.WithTenantAdvice(p.Config, router.Route),
 		Schemas:    schemas,
 
 		OpenSink:     open,
-		Transactions: newTransactions(c, store),
-		BufferEvents: c.BufferEvents,
-		BufferBytes:  c.BufferBytes,
+		Transactions: newTransactions(p.Config, store),
+		BufferEvents: p.BufferEvents,
+		BufferBytes:  p.BufferBytes,
 
-		OnReject:         parking.Policy(c.OnReject),
-		DeadLetters:      newDeadLetters(c),
-		MaxParkedEntries: c.ParkMax,
+		OnReject:         parking.Policy(p.OnReject),
+		DeadLetters:      letters,
+		MaxParkedEntries: p.ParkMax,
 
 		Store:               store,
 		StoreUnder:          func(lease fence.Lease) checkpoint.Store { return store.Under(lease) },
-		CheckpointInterval:  c.Checkpoint.Interval,
-		CheckpointMaxEvents: c.Checkpoint.MaxEvents,
+		CheckpointInterval:  p.Checkpoint.Interval,
+		CheckpointMaxEvents: p.Checkpoint.MaxEvents,
 
 		Mappings:  mappings.Current,
 		Validated: mappings.Tables,
-		Today:     components.Today(c),
-		Counted:   routing.CountedColumns(c),
+		Today:     p.Today(),
+		Counted:   routing.CountedColumns(p.Config),
 		Tables:    tables,
 
-		HoldOnStop:   c.OnStop == "hold",
-		DrainTimeout: c.DrainTimeout,
-		StartTimeout: c.StartTimeout,
+		HoldOnStop:   p.OnStop == "hold",
+		DrainTimeout: p.DrainTimeout,
+		StartTimeout: p.StartTimeout,
 	}, nil
 }
 
 // newRowPreparer returns the engine's AddColumns. That is where a batch may wait for the catalog, so it also looks for
 // large objects.
-func newRowPreparer(c *config.Config, log *zap.Logger) func(context.Context, []source.Row) error {
-	columns := components.FindNewColumns(c, c.Source.Login)
-	largeObjects := components.FindLargeObjects(c, finding.LogTo(log))
+func newRowPreparer(p *wiring.Parts, log *zap.Logger) func(context.Context, []source.Row) error {
+	columns := p.FindNewColumns()
+	largeObjects := p.FindLargeObjects(finding.LogTo(log))
 	return func(ctx context.Context, rows []source.Row) error {
 		largeObjects.Watch(ctx, rows)
 		return columns.AddTo(ctx, rows)
@@ -102,24 +104,24 @@ func newRowPreparer(c *config.Config, log *zap.Logger) func(context.Context, []s
 }
 
 // newEngineRouter returns the engine's router, and its access to the Schema Registry, which is nil if none is used.
-func newEngineRouter(c *config.Config, o Options) (routing.EncodingRouter, *pipeline.Schemas, error) {
+func newEngineRouter(p *wiring.Parts, o Options) (routing.EncodingRouter, *pipeline.Schemas, error) {
 	registry := schemaregistry.Options{
-		RejectAfter:     c.Kafka.RejectAfter,
+		RejectAfter:     p.Kafka.RejectAfter,
 		EarlierVersions: o.oldRows,
 		Log:             o.Log.Named("registry"),
 	}
 	if o.metrics != nil {
 		registry.OnFallback = o.metrics.SchemaFallback
 	}
-	router, err := components.NewEncodingRouter(c, registry)
+	router, err := p.NewEncodingRouter(registry)
 	if err != nil {
 		return routing.EncodingRouter{}, nil, err
 	}
-	if !c.UsesRegistry() {
+	if !p.UsesRegistry() {
 		return router, nil, nil
 	}
 
-	unencoded, err := routing.NewRouter(c)
+	unencoded, err := routing.NewRouter(p.Config)
 	if err != nil {
 		return routing.EncodingRouter{}, nil, err
 	}
@@ -131,12 +133,12 @@ func newEngineRouter(c *config.Config, o Options) (routing.EncodingRouter, *pipe
 }
 
 // newEngineSource returns a source that logs the mapping of each table that it validates, and adds it to mappings.
-func newEngineSource(c *config.Config, o Options, mappings *routing.Mappings) (components.Database, error) {
-	validateColumns, err := routing.TableValidator(c, logMapping(o.Log))
+func newEngineSource(p *wiring.Parts, o Options, mappings *routing.Mappings) (wiring.Database, error) {
+	validateColumns, err := routing.TableValidator(p.Config, logMapping(o.Log))
 	if err != nil {
 		return nil, err
 	}
-	collect := mappings.Collector(c)
+	collect := mappings.Collector(p.Config)
 	validate := func(t *source.Table) error {
 		if err := validateColumns(t); err != nil {
 			return err
@@ -146,10 +148,10 @@ func newEngineSource(c *config.Config, o Options, mappings *routing.Mappings) (c
 		}
 		return collect(t)
 	}
-	if o.TemporarySource {
-		return components.NewTemporarySource(c, validate, o.Log)
+	if o.Development {
+		return p.NewTemporarySource(validate, o.Log)
 	}
-	return components.NewSource(c, c.Source.Login, validate, o.Log)
+	return p.NewStreamSource(validate, o.stream, o.Log)
 }
 
 // logMapping returns a function that logs a table's column mapping, unless that is unchanged. The same mapping recurs,

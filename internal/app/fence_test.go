@@ -8,10 +8,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/accounting/purge"
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/contract/fence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -24,8 +24,8 @@ func (lostLease) Valid() bool { return false }
 func TestEngineSavesAreFenced(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
-	store := components.NewStore(c, zap.NewNop())
-	cfg, err := EngineConfig(c, store, Options{Log: zap.NewNop()})
+	store := wiring.New(c).NewStore(zap.NewNop())
+	cfg, err := EngineConfig(wiring.New(c), store, Options{Log: zap.NewNop()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,15 +42,15 @@ func TestEngineSavesAreFenced(t *testing.T) {
 func TestWorkersPurgeNoteIsFenced(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
-	w := &workers{config: c}
-	purging := purge.NewConnector(w.maintenance(zap.NewNop()), nil) // as in newWorkers, before there is a lease
+	w := &workers{parts: wiring.New(c)}
+	purging, _ := ops.PurgeConnector(w.maintenance(zap.NewNop()), nil) // as in newWorkers, before there is a lease
 	var lease source.Lease = lostLease{}
 	w.lease.Store(&lease)
 
 	if err := purging.Announce(t.Context(), time.Now()); !errors.Is(err, fence.ErrLeaseLost) {
 		t.Errorf("save: error = %v, want %v", err, fence.ErrLeaseLost)
 	}
-	note, err := components.NewStore(c, zap.NewNop()).LoadPurgeNote(t.Context())
+	note, err := wiring.New(c).NewStore(zap.NewNop()).LoadPurgeNote(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,11 +12,11 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -26,8 +26,8 @@ const recoveryPollInterval = 20 * time.Millisecond
 // PublishRecovery publishes the events that a recovery has found missing. Package recovery offers them as a source,
 // from, whose positions are of source.RecoveryKind. An engine runs on that source until it has saved an ordinary
 // position again. If ctx ends first, the engine drains. progress receives the number of delivered events.
-func PublishRecovery(ctx context.Context, c *config.Config, from source.Source, store capability.Store, progress func(int64), log *zap.Logger) error {
-	cfg, err := recoveryEngineConfig(c, store, Options{Log: log})
+func PublishRecovery(ctx context.Context, p *wiring.Parts, from source.Source, store capability.Store, progress func(int64), log *zap.Logger) error {
+	cfg, err := recoveryEngineConfig(p, store, Options{Log: log})
 	if err != nil {
 		return err
 	}
@@ -35,12 +35,12 @@ func PublishRecovery(ctx context.Context, c *config.Config, from source.Source, 
 }
 
 // recoveryEngineConfig is EngineConfig for an engine that publishes old rows and logs only warnings and errors.
-func recoveryEngineConfig(c *config.Config, store capability.Store, o Options) (pipeline.Config, error) {
+func recoveryEngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.Config, error) {
 	o.oldRows = true
 	if o.Log.Level() < zap.WarnLevel {
 		o.Log = o.Log.WithOptions(zap.IncreaseLevel(zap.WarnLevel))
 	}
-	return EngineConfig(c, store, o)
+	return EngineConfig(p, store, o)
 }
 
 // RunRecovery is PublishRecovery for an engine that is already configured.
@@ -118,16 +118,16 @@ const (
 
 // checkIDs keeps an instance from continuing on a promoted server whose ids have gone back. If that cannot be found
 // out, it only warns: publishing needs neither to read the topics nor a second reader of the log.
-func checkIDs(ctx context.Context, c *config.Config, saved checkpoint.Checkpoint, log *zap.Logger) error {
+func checkIDs(ctx context.Context, p *wiring.Parts, saved checkpoint.Checkpoint, log *zap.Logger) error {
 	log.Info("the server has changed; comparing its ids with the published ones")
 	began := time.Now()
 	delay := retry.NewBackoff(time.Second, idCheckPatience/3)
 	for {
 		limited, cancel := context.WithTimeout(ctx, idCheckTimeout)
-		err := recovery.CheckIDs(limited, c, saved, log)
+		err := ops.CheckIDs(limited, p, saved, log)
 		cancel()
 		diverged := fault.Is(err, fault.CodeDiverged)
-		mayPass := !fault.Is(err, fault.CodeGrantMissing) && (!diverged || c.Source.MySQL())
+		mayPass := !fault.Is(err, fault.CodeGrantMissing) && (!diverged || p.Source.MySQL())
 		switch {
 		case err == nil:
 			return nil
@@ -140,7 +140,7 @@ func checkIDs(ctx context.Context, c *config.Config, saved checkpoint.Checkpoint
 			return err
 		}
 		// While Kafka is down nothing can be published either, so the engine may as well try again.
-		if err := recovery.ReachKafka(ctx, c); err != nil {
+		if err := recovery.ReachKafka(ctx, p.Topics()); err != nil {
 			return err
 		}
 		recovery.WarnOfUncheckedIDs(log, err)
@@ -150,7 +150,7 @@ func checkIDs(ctx context.Context, c *config.Config, saved checkpoint.Checkpoint
 
 // autoRecoverer implements pipeline.Recoverer for OUTBOXD_ON_LOST_POSITION=recover.
 type autoRecoverer struct {
-	config  *config.Config
+	parts   *wiring.Parts
 	options Options
 	hooks   pipeline.Hooks // the connector's
 }
@@ -179,7 +179,7 @@ func (a autoRecoverer) Recover(
 	lost *fault.Error,
 	report func(pipeline.RecoveryProgress),
 ) (bool, error) {
-	if err := recovery.ReachKafka(ctx, a.config); err != nil {
+	if err := recovery.ReachKafka(ctx, a.parts.Topics()); err != nil {
 		return false, fmt.Errorf("%w: %w", pipeline.ErrRecoveryWaits, err)
 	}
 
@@ -196,7 +196,7 @@ func (a autoRecoverer) Recover(
 			report(progress)
 		},
 		Publish: func(ctx context.Context, from source.Source, store capability.Store, delivered func(int64)) error {
-			cfg, err := recoveryEngineConfig(a.config, store, a.options)
+			cfg, err := recoveryEngineConfig(a.parts, store, a.options)
 			if err != nil {
 				return err
 			}
@@ -213,7 +213,7 @@ func (a autoRecoverer) Recover(
 		},
 	}
 	log := a.options.Log.Named("recovery")
-	result, err := recovery.RunAutomatic(ctx, a.config, saved, lost, options, log)
+	result, err := ops.RecoverAutomatically(ctx, a.parts, saved, lost, options, log)
 	if result == nil { // err is nil too if the work has passed to another instance or to an operator
 		return false, err
 	}
@@ -224,6 +224,6 @@ func (a autoRecoverer) Recover(
 	log.Warn("recovered from a lost position",
 		zap.String("cause", result.Cause),
 		zap.Int64("published", result.Published),
-		zap.String("position", components.DescribePosition(result.Position)))
+		zap.String("position", wiring.DescribePosition(result.Position)))
 	return true, nil
 }

@@ -10,10 +10,9 @@ import (
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/sink/stdout"
@@ -22,28 +21,28 @@ import (
 // sinkOpener is the type of pipeline.Config.OpenSink.
 type sinkOpener = func(context.Context) (sink.Sink, error)
 
-func openSink(c *config.Config, store capability.Store, o Options) (sinkOpener, error) {
-	switch c.Sink {
+func openSink(p *wiring.Parts, store capability.Store, o Options) (sinkOpener, error) {
+	switch p.Sink {
 	case "kafka":
-		return kafkaOpener(c, store, o), nil
+		return kafkaOpener(p, store, o), nil
 	case "stdout":
 		output := &stdout.Output{Writer: o.Stdout}
 		return func(context.Context) (sink.Sink, error) { return stdout.New(output), nil }, nil
 	default:
-		return nil, fmt.Errorf("unknown sink %q", c.Sink)
+		return nil, fmt.Errorf("unknown sink %q", p.Sink)
 	}
 }
 
 // kafkaOpener returns the function that opens a Kafka sink. Its first success also logs the risky Kafka settings.
-func kafkaOpener(c *config.Config, store capability.Store, o Options) sinkOpener {
+func kafkaOpener(p *wiring.Parts, store capability.Store, o Options) sinkOpener {
 	log := o.Log.Named("kafka")
-	cfg := components.Kafka(c)
+	cfg := p.SinkConfig()
 	cfg.Limits = kafka.NewLimits() // shared, so that a reopened sink still knows the topics' size limits
 	if o.metrics != nil {
 		cfg.PossibleDuplicates = o.metrics.PossibleDuplicates
 		cfg.Retried = o.metrics.Retried
 	}
-	if c.Delivery == config.ExactlyOnce {
+	if p.Delivery == config.ExactlyOnce {
 		// In a transaction one missing topic would block all events, so its events may go to the dead-letter topic.
 		cfg.ParkMissingTopics = true
 		cfg.Checkpoints = store.(transactionalStore)
@@ -57,8 +56,8 @@ func kafkaOpener(c *config.Config, store capability.Store, o Options) sinkOpener
 		}
 		if o.warnings != nil {
 			o.warnings.request()
-		} else {
-			warn.Do(func() { check.LogKafkaWarnings(ctx, c, log) })
+		} else if !o.Development {
+			warn.Do(func() { check.LogKafkaWarnings(ctx, p, log) })
 		}
 		return opened, nil
 	}
@@ -89,14 +88,6 @@ func newTransactions(c *config.Config, store capability.Store) *pipeline.Transac
 		},
 		Saved: checkpoints.Saved,
 	}
-}
-
-// newDeadLetters returns the dead-letter log, or nil if the sink is not Kafka.
-func newDeadLetters(c *config.Config) parking.Log {
-	if !c.PublishesToKafka() {
-		return nil
-	}
-	return components.NewDeadLetters(c)
 }
 
 // warningsPatience bounds how long collecting warnings can delay publishing.

@@ -13,13 +13,13 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/purge"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/metrics"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -33,10 +33,10 @@ const markingGrace = 5 * time.Second
 // Both start whenever the engine acquires the lease. Purging ends with the lease. Marking goes on briefly, because rows
 // that were delivered remain so whoever holds the lease next.
 type workers struct {
-	config *config.Config
-	log    *zap.Logger
-	feed   *pipeline.Feed               // reports the engine's leases and saved checkpoints
-	lease  atomic.Pointer[source.Lease] // under which the workers are running and save their notes, or nil
+	parts *wiring.Parts
+	log   *zap.Logger
+	feed  *pipeline.Feed               // reports the engine's leases and saved checkpoints
+	lease atomic.Pointer[source.Lease] // under which the workers are running and save their notes, or nil
 
 	session   *maintenance.Session // closed after each lease, so that it does not outlast a change of the primary
 	purger    *purge.Worker        // nil unless rows are purged
@@ -49,29 +49,29 @@ type workers struct {
 // newWorkers returns nil if no worker is configured. Otherwise it also connects the workers to the engine's
 // configuration, so it must be called before pipeline.New.
 func newWorkers(
-	c *config.Config,
+	p *wiring.Parts,
 	engine *pipeline.Config,
 	recordAltered func(table string, ids [][]byte),
 	meters *metrics.Metrics,
 	log *zap.Logger,
 ) (_ *workers, err error) {
-	if c.Maintenance.MarkDelivered == "" && c.Maintenance.PurgeAfter == nil {
+	if !p.Maintenance.HasWorker() {
 		return nil, nil //nolint:nilnil // documented
 	}
-	w := &workers{config: c, log: log}
+	w := &workers{parts: p, log: log}
 	w.session = maintenance.NewSession(w.maintenance(log.Named("maintenance")).Open)
 	w.session.Warn = finding.LogTo(log.Named("maintenance"))
 
 	var receiver pipeline.DeliveryReceiver
-	if c.Maintenance.MarkDelivered != "" {
+	if p.Maintenance.MarkDelivered != "" {
 		log := log.Named("marking")
 		w.marker = marking.New(marking.Config{
-			Assignment: c.Maintenance.MarkDelivered,
-			IsTenant:   c.IsTenant,
+			Assignment: p.Maintenance.MarkDelivered,
+			IsTenant:   p.IsTenant,
 			Log:        log,
 			Session:    w.session,
 			Mapped:     engine.Published,
-			Screen:     maintenance.Screen{Compare: verify.NewRowComparer(c).Compare, Remember: recordAltered},
+			Screen:     maintenance.Screen{Compare: verify.NewRowComparer(p.Config, p.Topics()).Compare, Remember: recordAltered},
 		})
 		receiver = w.marker
 		engine.OpenSink = w.validateBefore(engine.OpenSink)
@@ -84,38 +84,34 @@ func newWorkers(
 
 	// The feed needs the marker, and the provers need the feed.
 	w.feed = pipeline.NewFeed(engine, receiver)
-	// A proof waits for a checkpoint at the log's end, which would otherwise take a minute while no outbox rows arrive.
-	engine.Source.(components.Database).Capabilities().HurryWhile(w.feed.Awaited)
 	if w.marker != nil {
-		w.prover, err = components.NewWorkerProver(c, w.feed.NextSaved, log)
+		w.prover, err = p.NewWorkerProver(w.feed.NextSaved, log)
 		if err != nil {
 			return nil, err
 		}
-		w.scanning, err = components.NewCommandProver(c, log)
+		w.scanning, err = p.NewCommandProver(log)
 		if err != nil {
 			return nil, err
 		}
 	}
 
-	if c.Maintenance.PurgeAfter != nil {
+	if p.Maintenance.PurgeAfter != nil {
 		log := log.Named("purge")
-		prover, err := components.NewWorkerProver(c, w.feed.NextSaved, log)
+		prover, err := p.NewWorkerProver(w.feed.NextSaved, log)
 		if err != nil {
 			return nil, err
 		}
-		connector := purge.NewConnector(w.maintenance(log), prover)
-		comparer := verify.NewRowComparer(c)
-		comparer.LargeObjects = components.FindLargeObjects(c, finding.LogTo(log))
-		connector.Screen = maintenance.Screen{Compare: comparer.Compare, Remember: recordAltered}
-		w.purger = purge.NewWorker(connector, w.session, *c.Maintenance.PurgeAfter, meters.PurgeHooks(c.Name), log)
-		w.purger.IsTenant = c.IsTenant
+		connector, _ := ops.PurgeConnector(w.maintenance(log), prover)
+		connector.Screen.Remember = recordAltered
+		w.purger = purge.NewWorker(connector, w.session, *p.Maintenance.PurgeAfter, meters.PurgeHooks(p.Name), log)
+		w.purger.IsTenant = p.IsTenant
 	}
 	return w, nil
 }
 
 // maintenance returns a worker's access to the database and to the notes, which it saves under the current lease.
-func (w *workers) maintenance(log *zap.Logger) components.Maintenance {
-	return components.Maintenance{Config: w.config, Log: log, Lease: w.currentLease}
+func (w *workers) maintenance(log *zap.Logger) wiring.Maintenance {
+	return wiring.Maintenance{Parts: w.parts, Log: log, Lease: w.currentLease}
 }
 
 func (w *workers) currentLease() fence.Lease {
@@ -162,10 +158,10 @@ func (w *workers) runWith(ctx context.Context, stop <-chan struct{}, engine *pip
 		case <-untilDeadline.Done():
 		}
 		cancelUntilStop()
-		_ = retry.Sleep(untilDeadline, w.config.DrainTimeout+markingGrace)
+		_ = retry.Sleep(untilDeadline, w.parts.DrainTimeout+markingGrace)
 	})
 
-	if w.config.Prints() {
+	if w.parts.Prints() {
 		w.log.Warn("OUTBOXD_SINK is stdout, so rows are marked or purged as delivered once their events are printed")
 	}
 	if w.marker != nil {
@@ -189,7 +185,7 @@ func (w *workers) runWith(ctx context.Context, stop <-chan struct{}, engine *pip
 
 // checkSettings runs before a first start creates anything, and on a standby too.
 func (w *workers) checkSettings(ctx context.Context) (err error) {
-	if err := components.CheckMaintenanceURL(ctx, w.config, w.log); err != nil {
+	if err := w.parts.CheckMaintenanceURL(ctx, w.log); err != nil {
 		return err
 	}
 	if w.marker != nil {

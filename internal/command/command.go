@@ -41,15 +41,25 @@ func Unreachable(err error, found, fix string) error {
 	return &fault.Error{Code: fault.CodeNotReached, Exit: fault.ExitFailure, Err: err, Found: found, Fix: fix}
 }
 
-// Messages for Unreachable.
+// What a command says if a server does not respond.
 const (
 	DatabaseUnreachable = "the database did not respond"
-	DatabaseFix         = "Check that the database in OUTBOXD_SOURCE_URL is running and reachable, then try again."
 	BrokersUnreachable  = "the brokers did not respond"
 	BrokersFix          = "Check that the brokers in OUTBOXD_KAFKA_BROKERS are running and reachable, then try again."
-	SearchFailed        = "could not look for an earlier checkpoint"
-	SearchFix           = "Check that the database and the brokers are reachable, then try again."
 )
+
+// DatabaseError is Unreachable for an error of the database.
+func DatabaseError(err error) error {
+	return Unreachable(err, DatabaseUnreachable, "Check that the database in OUTBOXD_SOURCE_URL is running and reachable, then try again.")
+}
+
+// BrokersError is Unreachable for an error of Kafka.
+func BrokersError(err error) error { return Unreachable(err, BrokersUnreachable, BrokersFix) }
+
+// SearchError is Unreachable for the search for state that a changed setting has left behind.
+func SearchError(err error) error {
+	return Unreachable(err, "could not look for an earlier checkpoint", "Check that the database and the brokers are reachable, then try again.")
+}
 
 // TimeoutFor returns the time limit for a command that examines every table. It exceeds Timeout if there may be many
 // tenants.

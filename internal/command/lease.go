@@ -19,9 +19,14 @@ const releaseTimeout = 5 * time.Second
 // errLeaseHeld cancels the wait for the lease.
 var errLeaseHeld = errors.New("another instance holds the lease")
 
+// Leaser is the part of a source.Source that grants the lease.
+type Leaser interface {
+	Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error)
+}
+
 // AcquireLease waits for the lease, and fails if one other instance keeps it for longer than patience. The wait starts
 // over when the holder changes, because several held instances may take the lease in turn.
-func AcquireLease(ctx context.Context, db source.Source, patience time.Duration) (source.Lease, error) {
+func AcquireLease(ctx context.Context, db Leaser, patience time.Duration) (source.Lease, error) {
 	acquireCtx, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
 
@@ -43,7 +48,7 @@ func AcquireLease(ctx context.Context, db source.Source, patience time.Duration)
 		return nil, fault.Config(fault.CodeLeaseHeld, fix, nil, "an instance is active (%s)", holder)
 	}
 	if err != nil {
-		return nil, Unreachable(fmt.Errorf("acquire the lease: %w", err), DatabaseUnreachable, DatabaseFix)
+		return nil, DatabaseError(fmt.Errorf("acquire the lease: %w", err))
 	}
 	return lease, nil
 }

@@ -45,14 +45,23 @@ const OpenTransactionWait = 3 * time.Second
 // LoadCommitted loads the checkpoint, waiting briefly if it is in an open transaction.
 // With exactly-once delivery that happens at every commit.
 func LoadCommitted(ctx context.Context, s checkpoint.Store) (checkpoint.Checkpoint, error) {
-	began := time.Now()
-	for {
-		saved, err := s.Load(ctx)
-		if !errors.Is(err, checkpoint.ErrOpen) || time.Since(began) >= OpenTransactionWait {
-			return saved, err
+	isOpen := func(err error) bool { return errors.Is(err, checkpoint.ErrOpen) }
+	return repeat(ctx, OpenTransactionWait, isOpen, func() (checkpoint.Checkpoint, error) { return s.Load(ctx) })
+}
+
+// WhileUnreachable repeats attempt after a temporary error, for up to LoadTimeout.
+func WhileUnreachable[T any](ctx context.Context, attempt func() (T, error)) (T, error) {
+	return repeat(ctx, LoadTimeout, func(err error) bool { return err != nil && fault.As(err) == nil }, attempt)
+}
+
+func repeat[T any](ctx context.Context, patience time.Duration, mayPass func(error) bool, attempt func() (T, error)) (T, error) {
+	for began := time.Now(); ; {
+		result, err := attempt()
+		if !mayPass(err) || time.Since(began) >= patience {
+			return result, err
 		}
 		if retry.Sleep(ctx, PollInterval) != nil {
-			return saved, err
+			return result, err
 		}
 	}
 }

@@ -5,8 +5,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-
-	"github.com/outboxd/outboxd/internal/client/awsauth"
 )
 
 // MSKIAM is the SASL mechanism for Amazon MSK with IAM access control.
@@ -17,7 +15,12 @@ const (
 	awsIAM     = "aws-iam"
 )
 
-// deriveAWS selects the database URLs that use IAM, and creates the signer if anything does.
+// UsesAWS reports whether the database or Kafka is reached with IAM.
+func (c *Config) UsesAWS() bool {
+	return c.Source.Auth == awsIAM || c.Kafka.Security.Mechanism == MSKIAM
+}
+
+// deriveAWS selects the database URLs that use IAM.
 func (l *loader) deriveAWS(environ []string) {
 	c := l.c
 	if c.Source.Auth == awsIAM {
@@ -30,9 +33,6 @@ func (l *loader) deriveAWS(environ []string) {
 		l.useIAM(&c.Source.Login, "OUTBOXD_SOURCE_URL", environ)
 		l.useIAM(&c.Maintenance.Login, maintenanceURL, environ)
 		l.useIAM(&c.SetupURL, "OUTBOXD_SETUP_URL", environ)
-	}
-	if c.Source.Auth == awsIAM || c.Kafka.Security.Mechanism == MSKIAM {
-		c.AWS = &awsauth.Signer{SessionName: strings.TrimSuffix("outboxd-"+c.Name, "-")}
 	}
 }
 

@@ -40,7 +40,7 @@ func TestAWSSettings(t *testing.T) {
 		c, warnings, err := Load(env)
 		switch want {
 		case "", "warning":
-			if err != nil || (len(warnings) > 0) != (want == "warning") || c.AWS == nil || c.Kafka.Security.TLS != strings.HasPrefix(settings, msk) {
+			if err != nil || (len(warnings) > 0) != (want == "warning") || !c.UsesAWS() || c.Kafka.Security.TLS != strings.HasPrefix(settings, msk) {
 				t.Errorf("%s: %v, warnings %v, TLS %v", settings, err, warnings, c.Kafka.Security.TLS)
 			}
 		default:
@@ -55,14 +55,14 @@ func TestLoginsThatUseIAM(t *testing.T) {
 	t.Parallel()
 	env := with("OUTBOXD_NAME=shop", "OUTBOXD_SETUP_URL=postgres://master:hunter2@h/shop", "OUTBOXD_MAINTENANCE_URL=postgres://purger@h/shop")
 	c, _, err := Load(env)
-	if err != nil || c.AWS != nil || c.Source.IAM || c.Maintenance.Login.IAM {
+	if err != nil || c.UsesAWS() || c.Source.IAM || c.Maintenance.Login.IAM {
 		t.Fatalf("IAM is used by default: %v", err)
 	}
 	c, _, err = Load(append(env, "OUTBOXD_SOURCE_AUTH=aws-iam"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !c.Source.IAM || !c.Maintenance.Login.IAM || c.SetupURL.IAM || c.AWS.SessionName != "outboxd-shop" {
-		t.Errorf("source %v, maintenance %v, setup %v, session %q", c.Source.IAM, c.Maintenance.Login.IAM, c.SetupURL.IAM, c.AWS.SessionName)
+	if !c.Source.IAM || !c.Maintenance.Login.IAM || c.SetupURL.IAM {
+		t.Errorf("source %v, maintenance %v, setup %v", c.Source.IAM, c.Maintenance.Login.IAM, c.SetupURL.IAM)
 	}
 }

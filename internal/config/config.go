@@ -18,12 +18,12 @@ package config
 import (
 	"time"
 
-	"github.com/outboxd/outboxd/internal/client/awsauth"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/contract/login"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-// Config is the validated configuration, with defaults applied.
+// Config is the validated configuration, with defaults applied. It holds only values: package wiring makes the objects
+// that connect or keep state.
 type Config struct {
 	Name   string // identifies the slot, publication, lease, checkpoint and metrics
 	Source Source
@@ -60,8 +60,6 @@ type Config struct {
 	Kafka    Kafka
 	Registry Registry
 
-	AWS *awsauth.Signer // shared by the database and Kafka; nil unless one of them uses IAM
-
 	HTTPAddr  string   // empty: HTTP is disabled
 	HTTPHosts []string // accepted Host headers, in addition to IP addresses and localhost
 	// HTTPViewToken protects the status page and /status. If nil, they are public.
@@ -93,12 +91,10 @@ func (s Source) MySQL() bool { return s.Scheme == "mysql" || s.Scheme == "mariad
 type Login struct {
 	// URL excludes the password but may contain a client key's passphrase (sslpassword), so it must not be logged.
 	URL string
-	// Account supplies the user and password of each connection, so that both can be rotated.
-	Account *login.Account
-	// IAM replaces the password with a token from Config.AWS.
-	IAM bool
-	// Kept has the session that the sources of a running instance share. It is nil in a command.
-	Kept *login.Kept
+	// ReadCredentials rereads the user and password, as a Secret does, so that both can be rotated.
+	ReadCredentials login.Reader
+	PasswordFix     advice.Advice // where to correct the password; may be empty
+	IAM             bool          // a token from AWS replaces the password
 }
 
 // Maintenance configures the features that write to the outbox tables.
@@ -217,10 +213,6 @@ type Kafka struct {
 	TopicPartitions  int           // -1: the broker's default
 	TopicReplication int           // -1: the broker's default
 	RejectAfter      time.Duration // how long to retry a recoverable error before rejecting the event
-
-	// Shared is Security as all of the connector's Kafka clients use it, so that they can reuse each other's
-	// connections. It is not a setting; see components.ReuseKafkaConnections.
-	Shared *connection.Security
 }
 
 // RecoversAutomatically reports whether run replaces a lost position itself.

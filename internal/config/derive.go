@@ -5,7 +5,7 @@ import "slices"
 // derive computes the defaults that depend on other settings.
 func (l *loader) derive() {
 	c := l.c
-	l.deriveAccounts()
+	l.deriveLogins()
 	l.c.Kafka.Security.PasswordFix = l.settings["OUTBOXD_KAFKA_SASL_PASSWORD"].passwordFix()
 	c.HTTPViewToken = l.secretOf("OUTBOXD_HTTP_VIEW_TOKEN")
 	c.HTTPToken = l.secretOf("OUTBOXD_HTTP_TOKEN")

@@ -22,7 +22,7 @@ func TestSpellingsMeanTheSame(t *testing.T) {
 		name, _, _ := strings.Cut(typed, "=")
 		got, _, err := Load(with(Prefix + typed))
 		want, _, _ := Load(with(Prefix + name + "=" + canonical))
-		got.values, got.Source.Account, want.values, want.Source.Account = nil, nil, nil, nil
+		got.values, got.Source.ReadCredentials, want.values, want.Source.ReadCredentials = nil, nil, nil, nil
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s does not mean %s: %v", typed, canonical, err)
 		}

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/message"
 )
 
@@ -41,7 +43,7 @@ func TestDefaults(t *testing.T) {
 	if err != nil || password != "" {
 		t.Errorf("password %q, %v", password, err)
 	}
-	c.Source.Account, c.values = nil, nil
+	c.Source.ReadCredentials, c.values = nil, nil
 	want := &Config{
 		Name:         "shop-outbox",
 		Source:       Source{Scheme: "postgres", Auth: "password", Database: "shop", Login: Login{URL: "postgres://relay@db.example/shop"}, MaskedURL: "postgres://relay@db.example/shop"},
@@ -100,7 +102,10 @@ func TestLoadsEveryVariable(t *testing.T) {
 	if p, _ := passwordOf(c.SetupURL); p != "hunter2" {
 		t.Errorf("setup password %q", p)
 	}
-	c.Source.Account, c.SetupURL.Account, c.values = nil, nil, nil
+	expect.Equal(t, "the source's fix names its variable", strings.Contains(c.Source.PasswordFix.String(), "OUTBOXD_SOURCE_URL"), true)
+	expect.Equal(t, "the setup user's fix names its variable", strings.Contains(c.SetupURL.PasswordFix.String(), "OUTBOXD_SETUP_URL"), true)
+	c.Source.ReadCredentials, c.SetupURL.ReadCredentials, c.values = nil, nil, nil
+	c.Source.PasswordFix, c.SetupURL.PasswordFix = advice.Advice{}, advice.Advice{}
 	want := &Config{
 		Name: "orders-1",
 		Source: Source{Scheme: "postgres", Auth: "password", Database: "shop",

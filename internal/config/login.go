@@ -11,28 +11,25 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/login"
 )
 
-// deriveAccounts gives each database URL the login.Account that all its connections share. An account rereads its
-// credentials, so that they can be rotated without a restart.
-func (l *loader) deriveAccounts() {
+// deriveLogins tells each database URL how to reread its credentials.
+func (l *loader) deriveLogins() {
 	c := l.c
-	servers := new(login.Servers)
-	newAccount := func(urlVariable, user string, password setting) *login.Account {
+	derive := func(to *Login, urlVariable, user string, password setting) {
 		url := l.settings[urlVariable]
-		account := login.NewAccount(credentialsReader(url, user, password.secret), servers)
+		to.ReadCredentials = credentialsReader(url, user, password.secret)
 		if address, _ := parseURL(url.value); password.secret == nil && address.password != "" {
 			password = url
 		}
-		account.PasswordFix = password.passwordFix()
-		return account
+		to.PasswordFix = password.passwordFix()
 	}
 
 	// Only the source has variables that override the user and the password in its URL.
-	c.Source.Account = newAccount("OUTBOXD_SOURCE_URL", c.Source.User, l.settings["OUTBOXD_SOURCE_PASSWORD"])
+	derive(&c.Source.Login, "OUTBOXD_SOURCE_URL", c.Source.User, l.settings["OUTBOXD_SOURCE_PASSWORD"])
 	if c.Maintenance.Login.URL != "" {
-		c.Maintenance.Login.Account = newAccount(maintenanceURL, "", setting{})
+		derive(&c.Maintenance.Login, maintenanceURL, "", setting{})
 	}
 	if c.SetupURL.URL != "" {
-		c.SetupURL.Account = newAccount("OUTBOXD_SETUP_URL", "", setting{})
+		derive(&c.SetupURL, "OUTBOXD_SETUP_URL", "", setting{})
 	}
 }
 

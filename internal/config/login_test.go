@@ -10,7 +10,7 @@ import (
 )
 
 func passwordOf(l Login) (string, error) {
-	c, _, err := l.Account.Read()
+	c, _, err := l.ReadCredentials()
 	return c.Password, err
 }
 
@@ -40,7 +40,7 @@ func TestRereadsCredentialsInURLFile(t *testing.T) {
 				t.Fatal(err)
 			}
 			writeFile(t, file, tt.text)
-			got, ignored, err := c.Source.Account.Read()
+			got, ignored, err := c.Source.ReadCredentials()
 			if tt.err != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.err) || strings.Contains(err.Error(), "hunter") {
 					t.Errorf("error %v, want %q and no password", err, tt.err)

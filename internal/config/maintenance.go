@@ -137,3 +137,10 @@ func (l *loader) checkMaintenanceURL() {
 		l.reject(given.name, reason, "the same database")
 	}
 }
+
+// LogShowsUpdates reports whether the log suffices to notice the updates of published columns. A table with a filter has
+// rows that are not events, and the column that tells them apart may well be updated.
+func (c *Config) LogShowsUpdates() bool { return c.Source.MySQL() && !c.Filters() }
+
+// HasWorker reports whether `outboxd run` purges or marks rows in the background.
+func (m Maintenance) HasWorker() bool { return m.PurgeAfter != nil || m.MarkDelivered != "" }

@@ -125,3 +125,8 @@ func (l *loader) checkExactlyOnce() {
 		l.reject("OUTBOXD_TRANSACTION_INTERVAL", reason, "at most a third of the timeout")
 	}
 }
+
+// NeedsKafkaSink reports whether Load rejects the settings with any other sink.
+func (c *Config) NeedsKafkaSink() bool {
+	return c.RecoversAutomatically() || c.OnReject == "dead-letter" || c.Delivery == ExactlyOnce
+}

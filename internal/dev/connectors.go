@@ -10,23 +10,22 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 )
 
 // rejectCheckpoints keeps `outboxd dev` away from an outbox that a real connector publishes. It returns a fault if a
 // stored checkpoint can be continued on this MySQL server, and covers one of the configured tables. It has to search
 // the checkpoints because MySQL, unlike Postgres, has no record of a stopped connector, or of the tables that a running
 // one reads.
-func rejectCheckpoints(ctx context.Context, c *config.Config) error {
-	stored, err := readCheckpoints(ctx, c)
+func rejectCheckpoints(ctx context.Context, p *wiring.Parts) error {
+	stored, err := readCheckpoints(ctx, p)
 	// After a fault, such as a missing ACL, the store is ignored. Any other error may pass.
 	if err != nil && fault.As(err) == nil {
 		return fmt.Errorf("look for the checkpoints of connectors: %w", err)
 	}
 	for _, saved := range stored {
-		db, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop()) // nil: the columns are not validated
+		db, err := p.NewSource(nil, zap.NewNop()) // nil: the columns are not validated
 		if err != nil {
 			return err
 		}
@@ -40,8 +39,8 @@ func rejectCheckpoints(ctx context.Context, c *config.Config) error {
 
 		// Added lists the configured tables that the position does not cover.
 		notCovered := db.Capabilities().Capture.Compare(saved.Position).Added
-		if len(notCovered) < len(c.Tables) {
-			return ownership.Published(fmt.Sprintf("%q has a checkpoint in %s", saved.Name, c.Checkpoint))
+		if len(notCovered) < len(p.Tables) {
+			return ownership.Published(fmt.Sprintf("%q has a checkpoint in %s", saved.Name, p.Checkpoint))
 		}
 	}
 	return nil
@@ -49,9 +48,9 @@ func rejectCheckpoints(ctx context.Context, c *config.Config) error {
 
 // readCheckpoints returns what is stored where `outboxd run` would keep its checkpoint. It writes nothing. A fault
 // means that the store is unreadable, or not for this user to read.
-func readCheckpoints(ctx context.Context, c *config.Config) ([]checkpoint.Checkpoint, error) {
-	if c.Checkpoint.Topic == "" { // a file holds one checkpoint, whereas a topic holds those of many connectors
-		store := components.NewStore(c, zap.NewNop())
+func readCheckpoints(ctx context.Context, p *wiring.Parts) ([]checkpoint.Checkpoint, error) {
+	if p.Checkpoint.Topic == "" { // a file holds one checkpoint, whereas a topic holds those of many connectors
+		store := p.NewStore(zap.NewNop())
 		defer func() { _ = store.Close() }() // it was only read
 		saved, err := store.Load(ctx)
 		if errors.Is(err, checkpoint.ErrNone) {
@@ -63,7 +62,7 @@ func readCheckpoints(ctx context.Context, c *config.Config) ([]checkpoint.Checkp
 		return []checkpoint.Checkpoint{saved}, nil
 	}
 
-	summaries, err := topic.List(ctx, components.CheckpointTopic(c).Conn, c.Checkpoint.Topic)
+	summaries, err := topic.List(ctx, p.CheckpointTopic().Conn, p.Checkpoint.Topic)
 	if errors.Is(err, topic.ErrNoTopic) {
 		return nil, nil
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/missing"
+	"github.com/outboxd/outboxd/internal/wiring"
 )
 
 const (
@@ -56,9 +57,10 @@ func Run(ctx context.Context, stop <-chan struct{}, c *config.Config, o Options)
 		deadline = time.Now().Add(c.StartTimeout)
 	}
 	progress := &progressLog{log: o.Log}
+	parts := wiring.New(c)
 	delays := newDelays()
 	for {
-		r, err := newRound(c, o, deadline, progress)
+		r, err := newRound(parts, o, deadline, progress)
 		if err != nil {
 			return err
 		}

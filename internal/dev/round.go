@@ -15,15 +15,10 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/server/activity"
 	"github.com/outboxd/outboxd/internal/server/control"
 	"github.com/outboxd/outboxd/internal/server/metrics"
-	"github.com/outboxd/outboxd/internal/wiring/components"
-	"github.com/outboxd/outboxd/sink"
-	"github.com/outboxd/outboxd/sink/kafka"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/transform"
 )
 
@@ -45,7 +40,7 @@ var errStandby = errors.New("another outboxd dev is publishing this outbox")
 
 // round is one engine's run.
 type round struct {
-	config   *config.Config
+	parts    *wiring.Parts
 	deadline time.Time // for the existing rows to be published; may be zero
 	log      *zap.Logger
 	progress *progressLog
@@ -59,32 +54,25 @@ type round struct {
 }
 
 // newRound builds an engine, and connects it to the metrics and to the list of recent events. It opens no connection.
-func newRound(c *config.Config, o Options, deadline time.Time, progress *progressLog) (*round, error) {
-	router, err := routing.NewRouter(c)
+func newRound(p *wiring.Parts, o Options, deadline time.Time, progress *progressLog) (*round, error) {
+	recent, err := app.NewRecorder(p.Config)
 	if err != nil {
 		return nil, err
 	}
-	recent := activity.New(activity.Config{
-		HideKeys:     c.HideKeys,
-		ShowPayloads: c.ShowPayloads,
-		Identify:     router.Identify,
-	})
 	log := engineLog(o.Log).WithOptions(zap.WrapCore(recent.Core))
-	cfg, err := engineConfig(c, o, log)
+	cfg, err := engineConfig(p, o, log)
 	if err != nil {
 		return nil, err
 	}
-	r := &round{config: c, deadline: deadline, log: o.Log, progress: progress}
-	r.topics = &topicWatch{lookUp: components.KafkaConn(c).TopicIDs, ids: map[string]string{}}
+	r := &round{parts: p, deadline: deadline, log: o.Log, progress: progress}
+	r.topics = &topicWatch{lookUp: p.Cluster().TopicIDs, ids: map[string]string{}}
 
-	meters := metrics.New(c.Name, o.Version, o.Commit, func() pipeline.Status { return r.engine.Status() }, time.Now)
-	count := meters.Hooks()
+	meters := metrics.New(p.Name, o.Version, o.Commit, func() pipeline.Status { return r.engine.Status() }, time.Now)
+	count := app.Hooks(meters, recent)
 	cfg.Route = recent.Watch(cfg.Route)
 	cfg.Hooks = count
-	cfg.Hooks.RejectedEvent = recent.Rejected
 	cfg.Hooks.Delivered = func(table, topic string, n int) {
 		count.Delivered(table, topic, n)
-		recent.Delivered(topic, n)
 		r.topics.delivered(topic)
 	}
 	cfg.Hooks.Rejected = func(reason string) {
@@ -96,16 +84,16 @@ func newRound(c *config.Config, o Options, deadline time.Time, progress *progres
 
 	r.engine = pipeline.New(cfg)
 	r.listener = &listener{
-		serve:    func() (func(), error) { return control.Serve(c, o.Version, r.engine, meters, recent, log, nil) },
-		optional: c.IsDefault("OUTBOXD_HTTP_ADDR"),
+		serve:    func() (func(), error) { return control.Serve(p, o.Version, r.engine, meters, recent, log, nil) },
+		optional: p.IsDefault("OUTBOXD_HTTP_ADDR"),
 		log:      o.Log,
 	}
 	return r, nil
 }
 
 // engineConfig returns the engine's configuration as for `outboxd run`, but without anything that outlasts the round.
-func engineConfig(c *config.Config, o Options, log *zap.Logger) (pipeline.Config, error) {
-	cfg, err := app.EngineConfig(c, nil, app.Options{Stdout: o.Stdout, Log: log, TemporarySource: true})
+func engineConfig(p *wiring.Parts, o Options, log *zap.Logger) (pipeline.Config, error) {
+	cfg, err := app.EngineConfig(p, nil, app.Options{Stdout: o.Stdout, Log: log, Development: true})
 	if err != nil {
 		return cfg, err
 	}
@@ -115,18 +103,6 @@ func engineConfig(c *config.Config, o Options, log *zap.Logger) (pipeline.Config
 	cfg.Counted = nil // nothing will ask which rows were delivered
 	cfg.Tables = nil
 	cfg.StartTimeout = 0 // the timeout covers all rounds together; see round.deadline
-	if c.PublishesToKafka() {
-		// The usual OpenSink warns of topic settings that only production needs.
-		settings := components.Kafka(c)
-		settings.Limits = kafka.NewLimits()
-		cfg.OpenSink = func(ctx context.Context) (sink.Sink, error) {
-			s, err := kafka.Open(ctx, settings, log.Named("kafka"))
-			if err != nil {
-				return nil, err // a nil *kafka.Sink would be a non-nil sink.Sink
-			}
-			return s, nil
-		}
-	}
 	return cfg, nil
 }
 
@@ -142,7 +118,7 @@ func (r *round) run(ctx, running context.Context) error {
 	var watchers sync.WaitGroup
 	watchers.Go(func() { end(r.watchEngine(ctx)) })
 	watchers.Go(func() { r.engine.LogWaits(ctx) })
-	if r.config.PublishesToKafka() {
+	if r.parts.PublishesToKafka() {
 		watchers.Go(func() { end(r.topics.run(ctx)) })
 	}
 	end(r.engine.Run(ctx, running.Done()))
@@ -159,13 +135,13 @@ func (r *round) prepare(ctx context.Context) error {
 	}
 	// Check that the brokers respond. The engine would wait for them with its snapshot open, whose locks block
 	// migrations.
-	if r.config.PublishesToKafka() {
+	if r.parts.PublishesToKafka() {
 		if _, err := r.topics.lookUp(ctx, nil); err != nil {
 			return fmt.Errorf("connect to Kafka: %w", err)
 		}
 	}
-	if r.config.Source.MySQL() { // only a stored checkpoint shows there that a real connector publishes this outbox
-		return rejectCheckpoints(ctx, r.config)
+	if r.parts.Source.MySQL() { // only a stored checkpoint shows there that a real connector publishes this outbox
+		return rejectCheckpoints(ctx, r.parts)
 	}
 	return nil
 }

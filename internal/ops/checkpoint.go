@@ -14,15 +14,14 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -30,35 +29,35 @@ import (
 //
 // A change that may leave rows unpublished is recorded in the ledger, so that they are never taken for delivered.
 type Editor struct {
-	Config *config.Config
+	Parts  *wiring.Parts
 	Reason string // for the audit log
 	Log    *zap.Logger
 
-	db       components.Database // nil means the configured source
-	mappings *routing.Mappings   // collects each table's id column and row filter for recordInLedger; may be nil
+	db       wiring.Database   // nil means the configured source
+	mappings *routing.Mappings // collects each table's id column and row filter for recordInLedger; may be nil
 }
 
 // WithStore calls do with the connector's source and store, while holding the lease. The store's saves are fenced by
 // that lease. It fails if the store has the checkpoint of another connector on the same server.
-func (e Editor) WithStore(ctx context.Context, do func(context.Context, components.Database, capability.Store) error) error {
-	return e.withLease(ctx, func(ctx context.Context, db components.Database, lease source.Lease) (err error) {
-		store := components.NewStore(e.Config, e.Log).Under(lease)
+func (e Editor) WithStore(ctx context.Context, do func(context.Context, wiring.Database, capability.Store) error) error {
+	return e.withLease(ctx, func(ctx context.Context, db wiring.Database, lease source.Lease) (err error) {
+		store := e.Parts.NewStore(e.Log).Under(lease)
 		defer func() { err = errors.Join(err, store.Close()) }()
 		return do(ctx, db, store)
 	})
 }
 
 // withLease is WithStore for a caller that opens its stores itself. That caller must fence each one with Store.Under.
-func (e Editor) withLease(ctx context.Context, do func(context.Context, components.Database, source.Lease) error) (err error) {
+func (e Editor) withLease(ctx context.Context, do func(context.Context, wiring.Database, source.Lease) error) (err error) {
 	db := e.db
 	if db == nil {
-		db, err = components.NewSource(e.Config, e.Config.Source.Login, e.mappings.Collector(e.Config), e.Log)
+		db, err = e.Parts.NewSource(e.mappings.Collector(e.Parts.Config), e.Log)
 		if err != nil {
 			return err
 		}
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(e.Config))
+	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(e.Parts.Config))
 	defer cancel()
 	lease, err := command.AcquireLease(ctx, db, 0) // fail at once if an instance holds it
 	if err != nil {
@@ -66,7 +65,7 @@ func (e Editor) withLease(ctx context.Context, do func(context.Context, componen
 	}
 	defer func() { err = errors.Join(err, command.ReleaseLease(ctx, lease)) }()
 
-	if err := carryover.CheckStoredOwner(ctx, e.Config); err != nil {
+	if err := (carryover.Search{Parts: e.Parts}).CheckStoredOwner(ctx); err != nil {
 		return err
 	}
 	return do(ctx, db, lease)
@@ -90,10 +89,10 @@ func (e Editor) TakeOver(ctx context.Context, text string) (checkpoint.Checkpoin
 // setPosition stores the position given by text, where "current" stands for the stored one. If the change may skip
 // rows, it also records that in the ledger, with the entry that fact returns.
 func (e Editor) setPosition(ctx context.Context, text string, fact factFunc) (saved checkpoint.Checkpoint, err error) {
-	c := e.Config
+	p := e.Parts
 	e.mappings = &routing.Mappings{}
-	err = e.WithStore(ctx, func(ctx context.Context, db components.Database, s capability.Store) error {
-		current, err := command.InspectStore(ctx, s, c)
+	err = e.WithStore(ctx, func(ctx context.Context, db wiring.Database, s capability.Store) error {
+		current, err := command.InspectStore(ctx, s, p.Config)
 		if err != nil {
 			return err
 		}
@@ -112,7 +111,7 @@ func (e Editor) setPosition(ctx context.Context, text string, fact factFunc) (sa
 
 		// Done and Refused are not copied, because they describe the transaction after the old position.
 		saved = checkpoint.Checkpoint{
-			Name:     c.Name,
+			Name:     p.Name,
 			Position: pos,
 			Paused:   current.Checkpoint.Paused,
 			Parked:   current.Checkpoint.Parked,
@@ -122,7 +121,7 @@ func (e Editor) setPosition(ctx context.Context, text string, fact factFunc) (sa
 		}
 		// On MySQL, "current" only converts the position to another format, which skips nothing. On Postgres it also
 		// accepts changes of the publication, which may have hidden rows.
-		if c.Source.MySQL() && text == "current" {
+		if p.Source.MySQL() && text == "current" {
 			if err := requireWholeTransaction(current.Checkpoint); err != nil {
 				return err
 			}
@@ -135,7 +134,7 @@ func (e Editor) setPosition(ctx context.Context, text string, fact factFunc) (sa
 			return fmt.Errorf("save the position: %w", err)
 		}
 		after := command.StoreContents{Checkpoint: saved, Saved: true}
-		object := c.Name + " in " + c.Checkpoint.String()
+		object := p.Name + " in " + p.Checkpoint.String()
 		command.Audit(e.Log, "checkpoint set", object, current.String(), after.String(), e.Reason)
 		return nil
 	})
@@ -144,7 +143,7 @@ func (e Editor) setPosition(ctx context.Context, text string, fact factFunc) (sa
 
 // mayHaveSkippedRows reports whether moving from one position to another may leave rows unpublished. Even if the two
 // are equal, rows may be missing if validation rejects that position, as it would at a start.
-func mayHaveSkippedRows(ctx context.Context, db components.Database, from, to source.Position) bool {
+func mayHaveSkippedRows(ctx context.Context, db wiring.Database, from, to source.Position) bool {
 	return to != from || db.Judge(ctx, from) != nil
 }
 
@@ -162,22 +161,22 @@ func requireWholeTransaction(c checkpoint.Checkpoint) error {
 // DeleteCheckpoint deletes the checkpoint, even a corrupt one. If events are parked, it fails unless discardParked is
 // set.
 func (e Editor) DeleteCheckpoint(ctx context.Context, discardParked bool) error {
-	c := e.Config
-	return e.WithStore(ctx, func(ctx context.Context, _ components.Database, s capability.Store) error {
-		current, err := command.InspectStore(ctx, s, c)
+	p := e.Parts
+	return e.WithStore(ctx, func(ctx context.Context, _ wiring.Database, s capability.Store) error {
+		current, err := command.InspectStore(ctx, s, p.Config)
 		if err != nil {
 			return err
 		}
 		if n := len(current.Checkpoint.Parked); n > 0 && !discardParked {
-			return parkedEntriesError(c, n)
+			return parkedEntriesError(p.Config, n)
 		}
 		if err := s.Delete(ctx); err != nil {
 			return err
 		}
-		object := c.Name + " in " + c.Checkpoint.String()
+		object := p.Name + " in " + p.Checkpoint.String()
 		command.Audit(e.Log, "checkpoint delete", object, current.String(), "none", e.Reason)
 		if discardParked || (current.Saved && current.Damage == "") { // otherwise unknown events may be parked
-			carryover.NoteDeletion(ctx, c, e.Log)
+			carryover.Search{Parts: p}.NoteDeletion(ctx, e.Log)
 		}
 		return nil
 	})
@@ -196,65 +195,20 @@ func parkedEntriesError(c *config.Config, n int) error {
 		advice.Run("This command discards them; their events stay in the dead-letter topic:", "outboxd checkpoint delete --parked"))
 }
 
-// SkipEvent skips what publishing has stopped at, which the checkpoint has in Refused. There are two cases:
-//
-//   - A rejected event is only flagged. The next start skips it when it reads it again.
-//   - An entry of the log that cannot be read is passed at once: the position moves to its end. Its rows are unknown,
-//     so the ledger records a gap.
-func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Refused, err error) {
-	c := e.Config
-	e.mappings = &routing.Mappings{}
-	err = e.WithStore(ctx, func(ctx context.Context, db components.Database, s capability.Store) error {
-		saved, err := command.LoadCheckpoint(ctx, s, c)
-		switch {
-		case errors.Is(err, checkpoint.ErrNone), err == nil && saved.Refused == nil:
-			const fix = "Start the connector. If it rejects an event, its last log line names that event."
-			return fault.Config(fault.CodeConfig, fix, nil, "connector %q did not stop at a rejected event", c.Name)
-		case err != nil:
-			return err
-		case !cmdline.SameEvent(saved.Refused.ID, id):
-			return fault.Config(fault.CodeConfig, "Pass the id that `outboxd checkpoint show` prints.", nil,
-				"publishing stopped at event %q, not at %.64q", cmdline.EventID(saved.Refused.ID), id)
-		}
-
-		skipped = *saved.Refused
-		skipped.Skip = true
-		skipped.Why = e.Reason
-		saved.Refused = &skipped
-		saved.SavedAt = time.Now().UTC()
-		if skipped.Behind != "" { // a log entry that cannot be read, rather than a rejected event
-			saved.Position = skipped.Behind // the position after the entry
-			saved.Done = checkpoint.Done{}
-			saved.Refused = nil
-			e.recordInLedger(ctx, db, s, &saved, func([]string) evidence.Fact {
-				return evidence.SkippedLogEntry{Entry: &skipped, Why: e.Reason}
-			})
-		}
-
-		if err := s.Save(ctx, saved); err != nil {
-			return fmt.Errorf("save the checkpoint: %w", err)
-		}
-		object := fmt.Sprintf("event %q of %s in %s", id, skipped.Table, c.Name)
-		command.Audit(e.Log, "skip", object, "refused: "+skipped.Reason, "skip", e.Reason)
-		return nil
-	})
-	return skipped, err
-}
-
 // CopyCheckpoint copies the checkpoint and its notes to the store in to.Checkpoint, and leaves the originals. A
 // different checkpoint in the target is overwritten only if replace is set. copied is false if the target already has
 // this checkpoint.
-func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace bool) (saved checkpoint.Checkpoint, copied bool, err error) {
-	from := e.Config
+func (e Editor) CopyCheckpoint(ctx context.Context, to *wiring.Parts, replace bool) (saved checkpoint.Checkpoint, copied bool, err error) {
+	from := e.Parts
 	if from.Checkpoint.String() == to.Checkpoint.String() {
 		return saved, false, fault.Config(fault.CodeConfig, "Pass a different store to --to or --from.", nil,
 			"%s is already the store to copy from", to.Checkpoint)
 	}
 
-	err = e.withLease(ctx, func(ctx context.Context, _ components.Database, lease source.Lease) (err error) {
-		origin := components.NewStore(from, e.Log).Under(lease)
+	err = e.withLease(ctx, func(ctx context.Context, _ wiring.Database, lease source.Lease) (err error) {
+		origin := from.NewStore(e.Log).Under(lease)
 		defer func() { err = errors.Join(err, origin.Close()) }()
-		saved, err = command.LoadCheckpoint(ctx, origin, from)
+		saved, err = command.LoadCheckpoint(ctx, origin, from.Config)
 		if errors.Is(err, checkpoint.ErrNone) {
 			const fix = "Set OUTBOXD_CHECKPOINT or --from to the store that holds the checkpoint."
 			return fault.Config(fault.CodeConfig, fix, nil, "there is no checkpoint in %s", from.Checkpoint)
@@ -263,7 +217,7 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace b
 			return err
 		}
 
-		target := components.NewStore(to, e.Log).Under(lease)
+		target := to.NewStore(e.Log).Under(lease)
 		defer func() { err = errors.Join(err, target.Close()) }()
 		purgeNote, err := origin.LoadPurgeNote(ctx)
 		if err != nil {
@@ -301,15 +255,15 @@ func copyNote(ctx context.Context, load func(context.Context) (string, error), s
 func (e Editor) copyTo(
 	ctx context.Context,
 	target capability.Store,
-	to *config.Config,
+	to *wiring.Parts,
 	original checkpoint.Checkpoint,
 	replace bool,
 ) (copied bool, _ error) {
 	// The target may hold the checkpoint of a different connector with the same name.
-	if err := carryover.CheckStoredOwner(ctx, to); err != nil {
+	if err := (carryover.Search{Parts: to}).CheckStoredOwner(ctx); err != nil {
 		return false, err
 	}
-	current, err := command.InspectStore(ctx, target, to)
+	current, err := command.InspectStore(ctx, target, to.Config)
 	if err != nil {
 		return false, err
 	}
@@ -336,7 +290,7 @@ func (e Editor) copyTo(
 	if err := target.Save(ctx, original); err != nil {
 		return false, err
 	}
-	object := fmt.Sprintf("%s from %s to %s", e.Config.Name, e.Config.Checkpoint, to.Checkpoint)
+	object := fmt.Sprintf("%s from %s to %s", e.Parts.Name, e.Parts.Checkpoint, to.Checkpoint)
 	after := command.StoreContents{Checkpoint: original, Saved: true}
 	command.Audit(e.Log, "checkpoint copy", object, current.String(), after.String(), e.Reason)
 	return true, nil
@@ -385,4 +339,17 @@ func (e Editor) currentRows(ctx context.Context, db source.StartReporter) map[st
 		return nil
 	}
 	return current
+}
+
+// ShowCheckpoint returns the stored checkpoint, if there is one.
+func ShowCheckpoint(ctx context.Context, p *wiring.Parts, log *zap.Logger) (saved checkpoint.Checkpoint, found bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
+	defer cancel()
+	s := p.NewStore(log)
+	defer func() { err = errors.Join(err, s.Close()) }()
+	saved, err = command.LoadCheckpoint(ctx, s, p.Config)
+	if errors.Is(err, checkpoint.ErrNone) {
+		return saved, false, nil
+	}
+	return saved, err == nil, err
 }

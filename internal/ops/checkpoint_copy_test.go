@@ -16,7 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
@@ -37,7 +37,7 @@ func TestCopyCheckpoint(t *testing.T) {
 	save(t, from, "here")
 	log, observed := logs()
 	e := editor(sourcetest.NewFake(), from, "to Kafka", log)
-	saved, copied, err := e.CopyCheckpoint(t.Context(), to, false)
+	saved, copied, err := e.CopyCheckpoint(t.Context(), wiring.New(to), false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +54,7 @@ func TestCopyCheckpoint(t *testing.T) {
 	object := audit.ContextMap()["object"].(string)
 	expect.Contains(t, "audit field object", object, from.Checkpoint.String()+" to "+to.Checkpoint.String())
 
-	saved, copied, err = e.CopyCheckpoint(t.Context(), to, false)
+	saved, copied, err = e.CopyCheckpoint(t.Context(), wiring.New(to), false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,14 +90,14 @@ func TestCopyToNonEmptyStore(t *testing.T) {
 			tc.fill(t, to)
 			log, observed := logs()
 			e := editor(sourcetest.NewFake(), from, "", log)
-			_, copied, err := e.CopyCheckpoint(t.Context(), to, false)
+			_, copied, err := e.CopyCheckpoint(t.Context(), wiring.New(to), false)
 			if !tc.free {
 				refusal := requireFault(t, err, fault.CodeConfig)
 				expect.Equal(t, "copied without --yes", copied, false)
 				expect.Contains(t, "error", err.Error(), tc.before)
 				expect.Contains(t, "fix", refusal.Fix, "--yes")
 				expect.Equal(t, "log lines of the refusal", observed.Len(), 0)
-				_, copied, err = e.CopyCheckpoint(t.Context(), to, true)
+				_, copied, err = e.CopyCheckpoint(t.Context(), wiring.New(to), true)
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -117,7 +117,7 @@ func TestCopyRefuses(t *testing.T) {
 	t.Parallel()
 	from, to := twoStores(t)
 	run := func(from, to *config.Config, db *sourcetest.Fake) error {
-		_, copied, err := editor(db, from, "", zap.NewNop()).CopyCheckpoint(t.Context(), to, true)
+		_, copied, err := editor(db, from, "", zap.NewNop()).CopyCheckpoint(t.Context(), wiring.New(to), true)
 		if copied {
 			t.Error("copied")
 		}
@@ -184,21 +184,21 @@ func TestCopyOverLostPosition(t *testing.T) {
 	e := editor(nil, from, "", zap.NewNop())
 	c := checkpoint.Checkpoint{Name: from.Name, Position: "here", SavedAt: time.Now()}
 	for code, text := range map[string]string{fault.CodePositionLost: "lost", fault.CodeCheckpointUnreadable: "unreadable"} {
-		s := &damagedStore{Store: components.NewStore(to, zap.NewNop()), err: fault.Position(code, "", nil, "broken")}
+		s := &damagedStore{Store: wiring.New(to).NewStore(zap.NewNop()), err: fault.Position(code, "", nil, "broken")}
 		current, err := command.InspectStore(t.Context(), s, to)
 		if err != nil {
 			t.Fatal(err)
 		}
 		expect.Equal(t, "contents", current.String(), text)
-		_, err = e.copyTo(t.Context(), s, to, c, false)
+		_, err = e.copyTo(t.Context(), s, wiring.New(to), c, false)
 		_ = requireFault(t, err, fault.CodeConfig)
 		expect.Equal(t, text+" checkpoint deleted without --yes", s.deleted, false)
-		if _, err := e.copyTo(t.Context(), s, to, c, true); err != nil {
+		if _, err := e.copyTo(t.Context(), s, wiring.New(to), c, true); err != nil {
 			t.Error(err)
 		}
 		assertPosition(t, to, "here")
 	}
-	none := &damagedStore{Store: components.NewStore(to, zap.NewNop()), err: errors.New("no response")}
+	none := &damagedStore{Store: wiring.New(to).NewStore(zap.NewNop()), err: errors.New("no response")}
 	if _, err := command.InspectStore(t.Context(), none, to); err == nil {
 		t.Error("an unreachable store was treated as empty")
 	}
@@ -209,7 +209,7 @@ func TestCopyOfAnIntent(t *testing.T) {
 	from, to := twoStores(t)
 	save(t, from, "")
 	log, observed := logs()
-	_, copied, err := editor(sourcetest.NewFake(), from, "", log).CopyCheckpoint(t.Context(), to, false)
+	_, copied, err := editor(sourcetest.NewFake(), from, "", log).CopyCheckpoint(t.Context(), wiring.New(to), false)
 	if err != nil {
 		t.Fatal(err)
 	}

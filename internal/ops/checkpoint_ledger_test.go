@@ -16,7 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/evidence/evidencetest"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
@@ -66,13 +66,13 @@ func TestCommandsRecordGaps(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cfg := configtest.Load(t)
-			store := components.NewStore(cfg, zap.NewNop())
+			store := wiring.New(cfg).NewStore(zap.NewNop())
 			stoppedAt := &checkpoint.Refused{ID: "log:7", Table: "t", Behind: "fake:6"}
 			if err := store.Save(t.Context(), checkpoint.Checkpoint{Name: cfg.Name, Position: c.position, Ledger: c.ledger, Refused: stoppedAt}); err != nil {
 				t.Fatal(err)
 			}
 			c.db.Fake = sourcetest.NewFake()
-			if _, err := c.run(t.Context(), Editor{Config: cfg, Log: zap.NewNop(), db: c.db}); err != nil {
+			if _, err := c.run(t.Context(), Editor{Parts: wiring.New(cfg), Log: zap.NewNop(), db: c.db}); err != nil {
 				t.Fatal(err)
 			}
 			saved, err := store.Load(t.Context())
@@ -110,8 +110,8 @@ func TestCopyCarriesLedgerAndPurgeTime(t *testing.T) {
 	t.Parallel()
 	from := configtest.Load(t)
 	to := configtest.Load(t)
-	origin := components.NewStore(from, zap.NewNop())
-	target := components.NewStore(to, zap.NewNop())
+	origin := wiring.New(from).NewStore(zap.NewNop())
+	target := wiring.New(to).NewStore(zap.NewNop())
 	c := checkpoint.Checkpoint{Name: from.Name, Position: "here", SavedAt: time.Now()}
 	note := capability.PurgeNote{At: time.Unix(2, 0).UTC(), Cutoff: time.Unix(1, 0).UTC()}
 	withLedger := c
@@ -120,7 +120,7 @@ func TestCopyCarriesLedgerAndPurgeTime(t *testing.T) {
 	if err := errors.Join(target.Save(t.Context(), c), origin.Save(t.Context(), withLedger), origin.SavePurgeNote(t.Context(), note)); err != nil {
 		t.Fatal(err)
 	}
-	_, copied, err := editor(sourcetest.NewFake(), from, "", zap.NewNop()).CopyCheckpoint(t.Context(), to, false)
+	_, copied, err := editor(sourcetest.NewFake(), from, "", zap.NewNop()).CopyCheckpoint(t.Context(), wiring.New(to), false)
 	if err != nil {
 		t.Fatal(err)
 	}

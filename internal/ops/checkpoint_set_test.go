@@ -12,7 +12,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
@@ -58,7 +58,7 @@ func TestSetCheckpoint(t *testing.T) {
 func TestSetCheckpointKeepsPause(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
-	st := components.NewStore(c, zap.NewNop())
+	st := wiring.New(c).NewStore(zap.NewNop())
 	err := st.Save(t.Context(), checkpoint.Checkpoint{Name: c.Name, Position: "here", Paused: &checkpoint.Paused{By: "ann@box"}, SavedAt: time.Now()})
 	if err = errors.Join(err, st.Close()); err != nil {
 		t.Fatal(err)

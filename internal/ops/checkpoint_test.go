@@ -15,7 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
@@ -61,7 +61,7 @@ func TestDeleteRefusesWhileEventsAreParked(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
 	saved := checkpoint.Checkpoint{Name: c.Name, Position: "here", Parked: []checkpoint.Parked{{ID: "orders/1"}, {ID: "orders/2"}}, SavedAt: time.Now()}
-	if err := components.NewStore(c, zap.NewNop()).Save(t.Context(), saved); err != nil {
+	if err := wiring.New(c).NewStore(zap.NewNop()).Save(t.Context(), saved); err != nil {
 		t.Fatal(err)
 	}
 	log, observed := logs()

@@ -1,8 +1,6 @@
-// Package ops implements the operator commands that work without a running instance:
+// Package ops has the entry of each command that works without a running instance, in a file of the command's name.
 //
-//   - [Setup] creates what a start needs.
-//   - [Editor] changes the checkpoint under the lease, and [ShowCheckpoint] and [List] read checkpoints without it.
-//   - [Purge] connects package purge to a configuration.
-//
-// `outboxd check` has a package of its own, below this one.
+// [Verify], [Recover], [Replay], [Purge] and [Teardown] take what they need from a wiring.Parts, and hand it to their
+// package in internal/accounting. [Setup], [List] and the methods of [Editor] do their work here. `outboxd check` has
+// a package of its own, check.
 package ops

@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
@@ -26,7 +26,7 @@ func TestEditorSavesAreFenced(t *testing.T) {
 	save(t, c, "here")
 	db := sourcetest.NewFake()
 
-	loseLeaseAndSave := func(ctx context.Context, _ components.Database, store capability.Store) error {
+	loseLeaseAndSave := func(ctx context.Context, _ wiring.Database, store capability.Store) error {
 		db.LoseLease(true)
 		return store.Save(ctx, checkpoint.Checkpoint{Name: c.Name, Position: "there"})
 	}
@@ -67,7 +67,7 @@ func TestTargetOfCopyIsFenced(t *testing.T) {
 	save(t, from, "here")
 	db := leasedDatabase{lease: leaseLostAtWrite{path: to.Checkpoint.Path}}
 
-	saved, copied, err := Editor{Config: from, Log: zap.NewNop(), db: db}.CopyCheckpoint(t.Context(), to, false)
+	saved, copied, err := Editor{Parts: wiring.New(from), Log: zap.NewNop(), db: db}.CopyCheckpoint(t.Context(), wiring.New(to), false)
 	if !errors.Is(err, fence.ErrLeaseLost) {
 		t.Errorf("error = %v, want %v", err, fence.ErrLeaseLost)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/sourcetest"
@@ -26,8 +26,8 @@ type fakeDatabase struct {
 	created bool
 }
 
-// unusedAbilities completes a components.Database with methods that panic.
-type unusedAbilities struct{ components.Database }
+// unusedAbilities completes a wiring.Database with methods that panic.
+type unusedAbilities struct{ wiring.Database }
 
 func (fakeDatabase) Judge(context.Context, source.Position) error { return nil }
 
@@ -58,7 +58,7 @@ func (fakeDatabase) Locate(_ context.Context, text string, _ source.Position) (s
 }
 
 func editor(db *sourcetest.Fake, c *config.Config, reason string, log *zap.Logger) Editor {
-	return Editor{Config: c, Reason: reason, Log: log, db: fakeDatabase{Fake: db}}
+	return Editor{Parts: wiring.New(c), Reason: reason, Log: log, db: fakeDatabase{Fake: db}}
 }
 
 func logs() (*zap.Logger, *observer.ObservedLogs) {
@@ -68,7 +68,7 @@ func logs() (*zap.Logger, *observer.ObservedLogs) {
 
 func save(t *testing.T, c *config.Config, pos source.Position) {
 	t.Helper()
-	if err := components.NewStore(c, zap.NewNop()).Save(t.Context(), checkpoint.Checkpoint{Name: c.Name, Position: pos, SavedAt: time.Now()}); err != nil {
+	if err := wiring.New(c).NewStore(zap.NewNop()).Save(t.Context(), checkpoint.Checkpoint{Name: c.Name, Position: pos, SavedAt: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -101,7 +101,7 @@ func assertPosition(t *testing.T, c *config.Config, want source.Position) {
 // show returns the stored checkpoint, if there is one.
 func show(t *testing.T, c *config.Config) (saved checkpoint.Checkpoint, found bool) {
 	t.Helper()
-	saved, found, err := ShowCheckpoint(t.Context(), c, zap.NewNop())
+	saved, found, err := ShowCheckpoint(t.Context(), wiring.New(c), zap.NewNop())
 	if err != nil {
 		t.Fatalf("load %s: %v", c.Checkpoint, err)
 	}

@@ -6,17 +6,12 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
-	"go.uber.org/zap"
-
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
@@ -31,15 +26,15 @@ type TopicListing struct {
 }
 
 // List reads the named checkpoint topics. Without names, it reads the configured topic and those with default names.
-func List(ctx context.Context, c *config.Config, names []string) ([]TopicListing, error) {
-	conn := connection.Config(components.KafkaConn(c))
-	existing, err := whileUnreachable(ctx, func() ([]string, error) { return topic.Names(ctx, conn) })
+func List(ctx context.Context, p *wiring.Parts, names []string) ([]TopicListing, error) {
+	conn := connection.Config(p.Cluster())
+	existing, err := command.WhileUnreachable(ctx, func() ([]string, error) { return topic.Names(ctx, conn) })
 	if err != nil {
-		return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+		return nil, command.BrokersError(err)
 	}
 	optional := len(names) == 0
 	if optional {
-		names = checkpointTopics(existing, c.Checkpoint.Topic)
+		names = checkpointTopics(existing, p.Checkpoint.Topic)
 	}
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
 
@@ -74,7 +69,7 @@ func checkpointTopics(existing []string, configured string) []string {
 
 // listTopic reads one topic. If that does not exist, it is an error unless optional is set.
 func listTopic(ctx context.Context, conn connection.Config, name string, optional bool) TopicListing {
-	connectors, err := whileUnreachable(ctx, func() ([]topic.Summary, error) {
+	connectors, err := command.WhileUnreachable(ctx, func() ([]topic.Summary, error) {
 		connectors, err := topic.List(ctx, conn, name)
 		switch {
 		case !errors.Is(err, topic.ErrNoTopic):
@@ -88,31 +83,4 @@ func listTopic(ctx context.Context, conn connection.Config, name string, optiona
 	err = command.Unreachable(err, fmt.Sprintf("could not read checkpoint topic %q", name),
 		"Check that the topic's partition has a leader and that the leader is reachable, then try again.")
 	return TopicListing{Topic: name, Connectors: connectors, Err: err}
-}
-
-// whileUnreachable retries a temporary error for command.LoadTimeout.
-func whileUnreachable[T any](ctx context.Context, attempt func() (T, error)) (T, error) {
-	began := time.Now()
-	for {
-		result, err := attempt()
-		if err == nil || fault.As(err) != nil || time.Since(began) >= command.LoadTimeout {
-			return result, err
-		}
-		if retry.Sleep(ctx, command.PollInterval) != nil {
-			return result, err
-		}
-	}
-}
-
-// ShowCheckpoint returns the stored checkpoint, if there is one.
-func ShowCheckpoint(ctx context.Context, c *config.Config, log *zap.Logger) (saved checkpoint.Checkpoint, found bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
-	defer cancel()
-	s := components.NewStore(c, log)
-	defer func() { err = errors.Join(err, s.Close()) }()
-	saved, err = command.LoadCheckpoint(ctx, s, c)
-	if errors.Is(err, checkpoint.ErrNone) {
-		return saved, false, nil
-	}
-	return saved, err == nil, err
 }

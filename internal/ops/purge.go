@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/accounting/purge"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
@@ -21,7 +22,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -34,11 +35,11 @@ type PurgeOptions struct {
 
 // Purge deletes the old rows that are proven delivered. It does not take the lease, so the connector may keep running.
 // After an error, the results say what was deleted until then.
-func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logger) ([]*purge.TableResult, error) {
-	if err := c.RefuseFilter("outboxd purge"); err != nil {
+func Purge(ctx context.Context, p *wiring.Parts, o PurgeOptions, log *zap.Logger) ([]*purge.TableResult, error) {
+	if err := p.RefuseFilter("outboxd purge"); err != nil {
 		return nil, err
 	}
-	prover, err := components.NewCommandProver(c, log)
+	prover, err := p.NewCommandProver(log)
 	if err != nil {
 		return nil, err
 	}
@@ -48,12 +49,12 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 	// events that were ever in the dead-letter topic remain an exception, because they may have been dropped without
 	// being published.
 	if !o.Boundary.IsZero() {
-		o.OnceParked, err = eventsOnceParked(ctx, c)
+		o.OnceParked, err = eventsOnceParked(ctx, p)
 		if err != nil {
-			return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+			return nil, command.BrokersError(err)
 		}
 	}
-	selection := &tableSelection{config: c, options: o, log: log}
+	selection := &tableSelection{parts: p, options: o, log: log}
 	o.Select = selection.add
 	if o.OlderThan > 0 || !o.Boundary.Since.IsZero() {
 		o.LoadClocks = selection.loadClocks
@@ -65,11 +66,8 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 			zap.String("options", describePurgeOptions(o)),
 			zap.String("reason", o.Reason))
 	}
-	comparer := verify.NewRowComparer(c)
+	connector, comparer := PurgeConnector(wiring.Maintenance{Parts: p, Log: log}, prover)
 	comparer.Thorough = true
-	comparer.LargeObjects = components.FindLargeObjects(c, finding.LogTo(log))
-	connector := purge.NewConnector(components.Maintenance{Config: c, Log: log}, prover)
-	connector.Screen.Compare = comparer.Compare
 	results, err := purge.Run(ctx, connector, o.Options)
 	for _, r := range results {
 		if obstacle := comparer.Obstacle(r.Table); obstacle != nil {
@@ -82,9 +80,35 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 			"--table %s matches no usable table", o.Table)
 	}
 	if (err == nil || purge.Changed(results)) && !o.DryRun {
-		command.Audit(log, "purge", c.Name, describePurgeOptions(o), describePurgeResults(results, err), o.Reason)
+		command.Audit(log, "purge", p.Name, describePurgeOptions(o), describePurgeResults(results, err), o.Reason)
 	}
 	return results, explainPurgeError(ctx, o, err)
+}
+
+// PurgeConnector returns what Purge and OUTBOXD_PURGE_AFTER use, and the comparer in its Screen. It does not connect.
+func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connector, *verify.RowComparer) {
+	p := m.Parts
+	comparer := verify.NewRowComparer(p.Config, p.Topics())
+	comparer.LargeObjects = p.FindLargeObjects(finding.LogTo(m.Log))
+	connector := purge.Connector{
+		Open: m.Open,
+		Warn: finding.LogTo(m.Log),
+		Prove: func(ctx context.Context, listed ...evidence.Candidates) (purge.Proof, error) {
+			return prover.Prove(ctx, listed...)
+		},
+		Screen:   maintenance.Screen{Compare: comparer.Compare},
+		Announce: m.SavePurgeNote,
+		Losses:   m.LossStore(),
+	}
+	if len(p.Tables) > 1 || p.HasPatterns() {
+		connector.TableFlag = func(t *source.Table) string {
+			if _, err := p.WithTable(t.String()); err != nil { // OUTBOXD_TABLES names it without its schema
+				return t.Name
+			}
+			return t.String()
+		}
+	}
+	return connector, comparer
 }
 
 // explainPurgeError rewords an interruption or a temporary error, to assure the operator that only the intended rows
@@ -114,7 +138,7 @@ func explainPurgeError(ctx context.Context, o PurgeOptions, err error) error {
 
 // tableSelection applies --table. purge.Run calls add for each table, and only then loadClocks.
 type tableSelection struct {
-	config  *config.Config
+	parts   *wiring.Parts
 	options PurgeOptions
 	log     *zap.Logger
 
@@ -123,7 +147,7 @@ type tableSelection struct {
 
 // add implements purge.Options.Select.
 func (s *tableSelection) add(t *source.Table) (selected bool, _ error) {
-	if s.options.Table != nil && !namesTable(*s.options.Table, t, s.config.Source.MySQL()) {
+	if s.options.Table != nil && !namesTable(*s.options.Table, t, s.parts.Source.MySQL()) {
 		return false, nil
 	}
 	s.tables = append(s.tables, config.Table{Schema: t.Schema, Name: t.Name})
@@ -132,16 +156,16 @@ func (s *tableSelection) add(t *source.Table) (selected bool, _ error) {
 		return false, fault.Config(fault.CodeConfig, "Write each table of OUTBOXD_TABLES with its schema.", nil,
 			"--table %s matches more than one table", s.options.Table)
 	}
-	return true, validateBoundary(s.config, s.options.Boundary, t)
+	return true, validateBoundary(s.parts.Config, s.options.Boundary, t)
 }
 
 // loadClocks implements purge.Options.LoadClocks for the selected tables. It logs the time zones that it has to assume.
 func (s *tableSelection) loadClocks(ctx context.Context) (map[string]creation.Clock, error) {
-	narrowed := *s.config
+	narrowed := *s.parts.Config
 	if s.options.Table != nil && len(s.tables) > 0 {
 		narrowed.Tables = s.tables
 	}
-	clocks, err := components.CreationClocks(ctx, &narrowed, components.MaintenanceLogin(s.config), s.log)
+	clocks, err := s.parts.For(&narrowed).AsMaintenanceUser().CreationClocks(ctx, s.log)
 	if s.options.Boundary.Since.IsZero() {
 		// Only --since needs the clocks. Without it, the call serves only to log the time zones that are assumed, so
 		// its error is ignored.
@@ -181,14 +205,14 @@ func validateBoundary(c *config.Config, b purge.Boundary, t *source.Table) error
 }
 
 // eventsOnceParked returns the connector's events in the dead-letter topic, by table.
-func eventsOnceParked(ctx context.Context, c *config.Config) (evidence.RowIDs, error) {
+func eventsOnceParked(ctx context.Context, p *wiring.Parts) (evidence.RowIDs, error) {
 	events := evidence.RowIDs{}
-	if !c.PublishesToKafka() {
+	if !p.PublishesToKafka() {
 		return events, nil
 	}
-	err := components.NewDeadLetters(c).AllEvents(ctx, events.Add)
+	err := p.NewDeadLetters().AllEvents(ctx, events.Add)
 	// A connector that never parks needs no ACL for the topic.
-	if fault.Is(err, fault.CodeGrantMissing) && !c.MayPark() {
+	if fault.Is(err, fault.CodeGrantMissing) && !p.MayPark() {
 		return events, nil
 	}
 	return events, err

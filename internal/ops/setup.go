@@ -21,10 +21,10 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/ops/check"
+	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/routing"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 )
@@ -38,26 +38,26 @@ type SetupOptions struct {
 
 // Setup creates missing objects and returns one line for each. It is idempotent.
 // After an error, the lines show how far it got.
-func Setup(ctx context.Context, c *config.Config, o SetupOptions, log *zap.Logger) ([]string, error) {
-	if len(o.Topics) > 0 && !c.PublishesToKafka() {
+func Setup(ctx context.Context, p *wiring.Parts, o SetupOptions, log *zap.Logger) ([]string, error) {
+	if len(o.Topics) > 0 && !p.PublishesToKafka() {
 		return nil, fault.Config(fault.CodeConfig, "Omit --topics, or set OUTBOXD_SINK=kafka.", nil,
-			"--topics needs Kafka, but the sink is %s", c.Sink)
+			"--topics needs Kafka, but the sink is %s", p.Sink)
 	}
-	if err := kafka.CheckFeatures(components.Kafka(c)); err != nil {
+	if err := kafka.CheckFeatures(p.SinkConfig()); err != nil {
 		return nil, err
 	}
 
-	allowed := *c
+	allowed := *p.Config
 	allowed.AutoSetup = true // OUTBOXD_AUTO_SETUP restricts only run
-	s := setup{c: &allowed, autoSetup: c.AutoSetup, log: log, mappings: &routing.Mappings{}}
+	s := setup{parts: p.For(&allowed), autoSetup: p.AutoSetup, log: log, mappings: &routing.Mappings{}}
 	var err error
-	s.connector, err = components.NewSource(s.c, c.Source.Login, s.mappings.Collector(c), log)
+	s.connector, err = s.parts.NewSource(s.mappings.Collector(p.Config), log)
 	if err != nil {
 		return nil, err
 	}
 	s.admin = s.connector
-	if c.SetupURL.URL != "" {
-		s.admin, err = components.NewSource(s.c, c.SetupURL, nil, log)
+	if p.SetupURL.URL != "" {
+		s.admin, err = s.parts.AsSetupUser().NewSource(nil, log)
 		if err != nil {
 			return nil, login.AboutURL("setup", err)
 		}
@@ -67,7 +67,7 @@ func Setup(ctx context.Context, c *config.Config, o SetupOptions, log *zap.Logge
 		s.dryRun(o)
 		return s.lines, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(c))
+	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(p.Config))
 	defer cancel()
 	err = s.apply(ctx, o)
 	return s.lines, err
@@ -75,13 +75,13 @@ func Setup(ctx context.Context, c *config.Config, o SetupOptions, log *zap.Logge
 
 // setup is one run of the command.
 type setup struct {
-	c         *config.Config    // with AutoSetup set
+	parts     *wiring.Parts     // with AutoSetup set
 	autoSetup bool              // the configured OUTBOXD_AUTO_SETUP
 	mappings  *routing.Mappings // collects each table's row id and filter, for the first checkpoint
 	log       *zap.Logger
-	connector components.Database // authenticated as the connector's user
-	admin     components.Database // authenticated by OUTBOXD_SETUP_URL, if set
-	lines     []string            // the output so far
+	connector wiring.Database // authenticated as the connector's user
+	admin     wiring.Database // authenticated by OUTBOXD_SETUP_URL, if set
+	lines     []string        // the output so far
 }
 
 func (s *setup) add(line string, args ...any) { s.lines = append(s.lines, fmt.Sprintf(line, args...)) }
@@ -90,25 +90,24 @@ func (s *setup) add(line string, args ...any) { s.lines = append(s.lines, fmt.Sp
 func (s *setup) apply(ctx context.Context, o SetupOptions) error {
 	created, err := s.admin.Setup(ctx)
 	if err != nil {
-		err = command.Unreachable(fmt.Errorf("set up the source: %w", err),
-			command.DatabaseUnreachable, command.DatabaseFix)
-		if s.c.SetupURL.URL != "" {
+		err = command.DatabaseError(fmt.Errorf("set up the source: %w", err))
+		if s.parts.SetupURL.URL != "" {
 			return login.AboutURL("setup", err)
 		}
 		return err
 	}
-	if s.c.Source.MySQL() {
-		s.add("nothing to create in %s: outboxd only reads its binary log", s.c.Source.Scheme)
+	if s.parts.Source.MySQL() {
+		s.add("nothing to create in %s: outboxd only reads its binary log", s.parts.Source.Scheme)
 	} else {
-		s.report(created, "publication "+strconv.Quote(s.c.Postgres.Publication))
+		s.report(created, "publication "+strconv.Quote(s.parts.Postgres.Publication))
 	}
 
 	if err := s.createCheckpointTopic(ctx); err != nil {
 		return err
 	}
-	if s.c.MayPark() {
-		if err := s.createTopics(ctx, "dead-letter topic", []string{s.c.DeadLetterTopic}); err != nil {
-			if s.c.Parks() {
+	if s.parts.MayPark() {
+		if err := s.createTopics(ctx, "dead-letter topic", []string{s.parts.DeadLetterTopic}); err != nil {
+			if s.parts.Parks() {
 				return err
 			}
 			// Exactly-once delivery uses it only for the events of a missing topic, and can run without it.
@@ -122,23 +121,23 @@ func (s *setup) apply(ctx context.Context, o SetupOptions) error {
 	if o.Start == "" {
 		return nil
 	}
-	editor := Editor{Config: s.c, Log: s.log, db: s.connector}
-	return editor.WithStore(ctx, func(ctx context.Context, _ components.Database, store capability.Store) error {
+	editor := Editor{Parts: s.parts, Log: s.log, db: s.connector}
+	return editor.WithStore(ctx, func(ctx context.Context, _ wiring.Database, store capability.Store) error {
 		return s.begin(ctx, store, source.Start(o.Start))
 	})
 }
 
 func (s *setup) createCheckpointTopic(ctx context.Context) (err error) {
-	if s.c.Checkpoint.Topic == "" {
+	if s.parts.Checkpoint.Topic == "" {
 		return nil
 	}
-	t := topic.Open(components.CheckpointTopic(s.c), s.log.Named("checkpoint"))
+	t := topic.Open(s.parts.CheckpointTopic(), s.log.Named("checkpoint"))
 	defer func() { err = errors.Join(err, t.Close()) }()
 	created, err := t.Create(ctx)
 	if err != nil {
-		return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+		return command.BrokersError(err)
 	}
-	s.report(created, "checkpoint topic "+strconv.Quote(s.c.Checkpoint.Topic))
+	s.report(created, "checkpoint topic "+strconv.Quote(s.parts.Checkpoint.Topic))
 	return nil
 }
 
@@ -147,14 +146,14 @@ func (s *setup) createTopics(ctx context.Context, what string, names []string) e
 	if len(names) == 0 {
 		return nil
 	}
-	created, existing, err := kafka.CreateTopics(ctx, components.Kafka(s.c), names)
+	created, existing, err := kafka.CreateTopics(ctx, s.parts.SinkConfig(), names)
 	for _, t := range created {
 		s.report(true, what+" "+strconv.Quote(t))
 	}
 	for _, t := range existing {
 		s.report(false, what+" "+strconv.Quote(t))
 	}
-	return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+	return command.BrokersError(err)
 }
 
 // report adds a line for one object, and an audit line if it was created.
@@ -172,7 +171,7 @@ func (s *setup) report(created bool, what string) {
 // It first saves an intent, and only then creates anything on the server. After a crash, the intent tells the next
 // attempt that those objects are its own (invariant I6 in package pipeline).
 func (s *setup) begin(ctx context.Context, store capability.Store, mode source.Start) error {
-	saved, err := command.LoadCheckpoint(ctx, store, s.c)
+	saved, err := command.LoadCheckpoint(ctx, store, s.parts.Config)
 	if err != nil && !errors.Is(err, checkpoint.ErrNone) {
 		return err
 	}
@@ -181,24 +180,24 @@ func (s *setup) begin(ctx context.Context, store capability.Store, mode source.S
 		return err
 	}
 	if found && !saved.Intent() {
-		s.add("position %s already exists in %s", components.DescribePosition(saved.Position), s.c.Checkpoint)
+		s.add("position %s already exists in %s", wiring.DescribePosition(saved.Position), s.parts.Checkpoint)
 		return nil
 	}
 	if err := s.checkCarryover(ctx, saved); err != nil {
 		return err
 	}
 
-	starting := *s.c
+	starting := *s.parts.Config
 	starting.Start = string(mode)
-	check.LogPoller(ctx, &starting, s.connector, s.log)
+	poller.Log(ctx, s.parts.For(&starting), s.connector, s.log)
 
 	hadIntent := found // a checkpoint with a position has returned above
 	if !hadIntent {
-		if err := store.Save(ctx, checkpoint.Checkpoint{Name: s.c.Name, SavedAt: time.Now().UTC()}); err != nil {
+		if err := store.Save(ctx, checkpoint.Checkpoint{Name: s.parts.Name, SavedAt: time.Now().UTC()}); err != nil {
 			return fmt.Errorf("save intent: %w", err)
 		}
 	}
-	start := source.First{Mode: mode, Intended: hadIntent, ExactlyOnce: s.c.Delivery == config.ExactlyOnce}
+	start := source.First{Mode: mode, Intended: hadIntent, ExactlyOnce: s.parts.Delivery == config.ExactlyOnce}
 	pos, err := s.connector.Begin(ctx, start)
 	if err != nil {
 		if fault.As(err) != nil && !hadIntent {
@@ -209,7 +208,7 @@ func (s *setup) begin(ctx context.Context, store capability.Store, mode source.S
 		return fmt.Errorf("create the first position: %w", err)
 	}
 
-	first := firstCheckpoint(s.c.Name, pos, s.connector, s.mappings, store)
+	first := firstCheckpoint(s.parts.Name, pos, s.connector, s.mappings, store)
 	if err := store.Save(ctx, first); err != nil {
 		return fmt.Errorf("save the first position: %w", err)
 	}
@@ -219,14 +218,14 @@ func (s *setup) begin(ctx context.Context, store capability.Store, mode source.S
 
 // checkCarryover fails if the connector only looks new, because a changed setting has left its state behind.
 func (s *setup) checkCarryover(ctx context.Context, saved checkpoint.Checkpoint) error {
-	err := carryover.Check(ctx, s.c, saved, carryover.WarnIn(s.log))
-	if errors.Is(err, carryover.ErrTopicsUnknown) && s.c.Checkpoint.Topic == "" {
+	err := carryover.Search{Parts: s.parts}.Check(ctx, saved, carryover.WarnIn(s.log))
+	if errors.Is(err, carryover.ErrTopicsUnknown) && s.parts.Checkpoint.Topic == "" {
 		// With a checkpoint file, setup must work while the brokers are unreachable.
 		s.log.Warn("if this connector has a checkpoint in Kafka, delete the new one and copy that instead",
 			zap.Error(err))
 		return nil
 	}
-	return command.Unreachable(err, command.SearchFailed, command.SearchFix)
+	return command.SearchError(err)
 }
 
 // firstCheckpoint returns the checkpoint for pos, the first position, which the source has just created. Its ledger has
@@ -251,37 +250,37 @@ func firstCheckpoint(
 
 func (s *setup) reportFirst(first checkpoint.Checkpoint) {
 	pos := first.Position
-	what := "position " + components.DescribePosition(pos)
-	if !s.c.Source.MySQL() {
-		what = fmt.Sprintf("slot %q and %s", s.c.Postgres.Slot, what)
+	what := "position " + wiring.DescribePosition(pos)
+	if !s.parts.Source.MySQL() {
+		what = fmt.Sprintf("slot %q and %s", s.parts.Postgres.Slot, what)
 	}
-	s.add("%s saved in %s", what, s.c.Checkpoint)
+	s.add("%s saved in %s", what, s.parts.Checkpoint)
 	state, _ := evidence.Load(first) // this version has just saved it
 	leftOut := state.LeftOutRows()
 	for _, table := range slices.Sorted(maps.Keys(leftOut)) {
 		s.add("existing rows of %s that will not be published: %s", table, leftOut[table])
 	}
-	command.Audit(s.log, "setup", s.c.Name+" in "+s.c.Checkpoint.String(), "none", string(pos), "")
+	command.Audit(s.log, "setup", s.parts.Name+" in "+s.parts.Checkpoint.String(), "none", string(pos), "")
 }
 
 // dryRun lists what apply would do, as an SQL script. Whatever is not SQL, such as a Kafka command, is a comment.
 func (s *setup) dryRun(o SetupOptions) {
 	s.listStatements()
-	if s.c.Checkpoint.Topic != "" {
-		s.add("-- checkpoint topic %q: %s", s.c.Checkpoint.Topic, components.CheckpointTopic(s.c).Command())
+	if s.parts.Checkpoint.Topic != "" {
+		s.add("-- checkpoint topic %q: %s", s.parts.Checkpoint.Topic, s.parts.CheckpointTopic().Command())
 	}
-	if s.c.MayPark() {
+	if s.parts.MayPark() {
 		s.add("-- dead-letter topic %q: %s",
-			s.c.DeadLetterTopic, kafka.CreateCommand(components.Kafka(s.c), s.c.DeadLetterTopic))
+			s.parts.DeadLetterTopic, kafka.CreateCommand(s.parts.SinkConfig(), s.parts.DeadLetterTopic))
 	}
 	s.listACLs(o.Topics)
 	if o.Start != "" {
-		s.add("-- then %s in %s", s.describeStart(source.Start(o.Start)), s.c.Checkpoint)
+		s.add("-- then %s in %s", s.describeStart(source.Start(o.Start)), s.parts.Checkpoint)
 	}
 	for _, t := range o.Topics {
-		s.add("-- topic %q: %s", t, kafka.CreateCommand(components.Kafka(s.c), t))
+		s.add("-- topic %q: %s", t, kafka.CreateCommand(s.parts.SinkConfig(), t))
 	}
-	if conn := components.KafkaConn(s.c); conn.TLS != nil || conn.SASL != nil {
+	if conn := s.parts.Cluster(); conn.TLS != nil || conn.SASL != nil {
 		s.add("-- add --command-config FILE, with an administrator's TLS and SASL settings, to each Kafka command, also to one that ends at ||")
 	}
 }
@@ -290,18 +289,18 @@ func (s *setup) dryRun(o SetupOptions) {
 func (s *setup) listStatements() {
 	statements := s.admin.Statements()
 	if len(statements) == 0 {
-		s.add("-- %s needs no SQL: outboxd only reads its binary log", s.c.Source.Scheme)
+		s.add("-- %s needs no SQL: outboxd only reads its binary log", s.parts.Source.Scheme)
 		return
 	}
 	for _, statement := range statements {
 		s.add("%s;", statement)
 	}
 
-	if s.c.HasPatterns() {
+	if s.parts.HasPatterns() {
 		s.add("-- in a database with TimescaleDB, setup lists the matching tables instead of publishing all; see %s", cmdline.Manual("connect/tenants.md#timescaledb"))
 		return
 	}
-	for _, t := range s.c.Tables {
+	for _, t := range s.parts.Tables {
 		if t.Schema == "" {
 			s.add("-- the schema of table %q is unknown: run this with a search_path that finds it, or qualify it in OUTBOXD_TABLES", t.Name)
 		}
@@ -310,34 +309,34 @@ func (s *setup) listStatements() {
 
 // describeStart describes what begin would do.
 func (s *setup) describeStart(mode source.Start) string {
-	if s.c.Source.MySQL() {
+	if s.parts.Source.MySQL() {
 		if mode == source.StartSnapshot {
 			return "save the end of the binary log and the start of the snapshot"
 		}
 		return "save the end of the binary log"
 	}
-	return fmt.Sprintf("create slot %q and save its position", s.c.Postgres.Slot)
+	return fmt.Sprintf("create slot %q and save its position", s.parts.Postgres.Slot)
 }
 
 // listACLs adds to setup's output the commands that grant Kafka ACLs: first the ACLs that `outboxd run` needs with
 // these settings, and then those that only other subcommands need. topics are the event topics that were named.
 func (s *setup) listACLs(topics []string) {
-	events, byName := routing.GrantedResources(s.c, topics)
+	events, byName := routing.GrantedResources(s.parts.Config, topics)
 	for _, command := range s.aclCommands(events) {
 		s.add("-- ACL, if Kafka has an authorizer: %s", command)
 	}
-	if !s.c.PublishesToKafka() {
+	if !s.parts.PublishesToKafka() {
 		return
 	}
 	if byName {
 		s.add("-- the event topics' names have no fixed beginning, so ACLs cover only those in --topics; name each one there before its first event")
 	}
-	if s.c.RecoversAutomatically() { // the commands above already grant Read on the event topics
+	if s.parts.RecoversAutomatically() { // the commands above already grant Read on the event topics
 		s.add("-- these ACLs also cover verify, recover, replay, purge and teardown")
 		return
 	}
 	s.add("-- these ACLs also cover replay, purge and teardown")
-	for _, command := range components.KafkaConn(s.c).GrantAll("Read", events...) {
+	for _, command := range s.parts.Cluster().GrantAll("Read", events...) {
 		s.add("-- further ACL for verify and recover: %s", command)
 	}
 }
@@ -345,23 +344,23 @@ func (s *setup) listACLs(topics []string) {
 // aclCommands returns the commands that grant the ACLs that `outboxd run` needs. They include DescribeConfigs, with
 // which outboxd finds the settings that would make Kafka delete records.
 func (s *setup) aclCommands(events []string) (commands []string) {
-	conn := components.KafkaConn(s.c)
-	if s.c.PublishesToKafka() {
+	conn := s.parts.Cluster()
+	if s.parts.PublishesToKafka() {
 		commands = conn.GrantAll(s.eventOperations(), events...)
 		if conn.UsesIAM() {
 			commands = append(commands, kafkaconn.IAMClusterGrant)
 		}
 	}
-	if id := components.Kafka(s.c).TransactionalID; id != "" {
+	if id := s.parts.SinkConfig().TransactionalID; id != "" {
 		commands = append(commands, conn.Grant("Write", kafkaconn.TransactionalID, id))
 	}
 
 	var internal []string // outboxd's own topics
-	if s.c.Checkpoint.Topic != "" {
-		internal = append(internal, s.c.Checkpoint.Topic)
+	if s.parts.Checkpoint.Topic != "" {
+		internal = append(internal, s.parts.Checkpoint.Topic)
 	}
-	if s.c.MayPark() {
-		internal = append(internal, s.c.DeadLetterTopic)
+	if s.parts.MayPark() {
+		internal = append(internal, s.parts.DeadLetterTopic)
 	}
 	operations := "Read Write DescribeConfigs"
 	if s.autoSetup {
@@ -372,10 +371,10 @@ func (s *setup) aclCommands(events []string) (commands []string) {
 
 func (s *setup) eventOperations() string {
 	operations := "Write DescribeConfigs"
-	if s.c.RecoversAutomatically() {
+	if s.parts.RecoversAutomatically() {
 		operations = "Read " + operations
 	}
-	if s.c.Kafka.CreateTopics {
+	if s.parts.Kafka.CreateTopics {
 		operations += " Create"
 	}
 	return operations

@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
@@ -21,7 +22,7 @@ func TestSetupCreatesFirstPositionOnce(t *testing.T) {
 	log, observed := logs()
 	db := fakeDatabase{Fake: sourcetest.NewFake(), created: true}
 	run := func() ([]string, error) {
-		s := setup{c: c, log: log, connector: db, admin: db}
+		s := setup{parts: wiring.New(c), log: log, connector: db, admin: db}
 		err := s.apply(t.Context(), SetupOptions{Start: "now"})
 		return s.lines, err
 	}
@@ -94,7 +95,7 @@ func TestRefusedSetupLeavesNoIntent(t *testing.T) {
 			save(t, c, "")
 		}
 		db := refusingDatabase{fakeDatabase{Fake: sourcetest.NewFake(), created: false}, new(source.First)}
-		s := setup{c: c, log: zap.NewNop(), connector: db, admin: db}
+		s := setup{parts: wiring.New(c), log: zap.NewNop(), connector: db, admin: db}
 		if err := s.apply(t.Context(), SetupOptions{Start: "snapshot"}); !fault.Is(err, fault.CodePositionLost) {
 			t.Fatal(err)
 		}

@@ -28,11 +28,7 @@ func IDColumns(c *config.Config) func(*source.Table) (id, created string, err er
 			return cached.id, cached.created, nil
 		}
 
-		router, err := NewRouter(c)
-		if err != nil {
-			return "", "", err
-		}
-		mapping, err := router.Describe(t)
+		mapping, err := Describe(c, t)
 		if len(cache) > 2*tenant.Limit {
 			clear(cache)
 		}
@@ -71,11 +67,7 @@ func UnusedColumns(c *config.Config, t *source.Table) (unused []string) {
 // later compares the tally with the table.
 func CountedColumns(c *config.Config) evidence.ColumnsFunc {
 	return func(t *source.Table) evidence.Columns {
-		router, err := NewRouter(c)
-		if err != nil {
-			return evidence.Columns{}
-		}
-		mapping, err := router.Describe(t)
+		mapping, err := Describe(c, t)
 		if err != nil { // validation reports an unusable table
 			return evidence.Columns{}
 		}

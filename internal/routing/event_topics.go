@@ -2,6 +2,7 @@ package routing
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"strings"
 
@@ -77,4 +78,20 @@ func EventResource(e config.Event) string {
 		return template[:varying] + "*"
 	}
 	return template
+}
+
+// EventShortfalls returns the ACLs that the connector lacks on its event topics. operations is a list such as
+// "Read Write".
+func EventShortfalls(ctx context.Context, c *config.Config, cluster kafkaconn.Cluster, operations string) ([]*kafkaconn.Shortfall, error) {
+	var all []*kafkaconn.Shortfall
+	for _, name := range EventResources(c) {
+		shortfall, err := cluster.FindShortfall(ctx, operations, name, c.IsStateTopic)
+		if err != nil {
+			return nil, err
+		}
+		if shortfall != nil {
+			all = append(all, shortfall)
+		}
+	}
+	return all, nil
 }

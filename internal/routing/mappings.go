@@ -42,10 +42,8 @@ func (s *Mappings) Collector(c *config.Config) func(*source.Table) error {
 		return nil
 	}
 	return func(t *source.Table) error {
-		if router, err := NewRouter(c); err == nil {
-			if m, err := router.Describe(t); err == nil {
-				s.add(t, m)
-			}
+		if m, err := Describe(c, t); err == nil {
+			s.add(t, m)
 		}
 		return nil
 	}

@@ -23,6 +23,15 @@ func NewRouter(c *config.Config) (*transform.Router, error) {
 	return newRouter(c, func(config.Event) transform.SchemaEncoder { return nil })
 }
 
+// Describe is Router.Describe with a router of its own.
+func Describe(c *config.Config, t *source.Table) (transform.Mapping, error) {
+	router, err := NewRouter(c)
+	if err != nil {
+		return transform.Mapping{}, err
+	}
+	return router.Describe(t)
+}
+
 // newRouter is NewRouter with encoders for the formats that need a schema registry. It calls schemas once for each
 // table that has its own event settings, and once for the settings that the other tables share.
 func newRouter(c *config.Config, schemas func(config.Event) transform.SchemaEncoder) (*transform.Router, error) {

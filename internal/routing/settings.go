@@ -34,11 +34,7 @@ func Today(c *config.Config, clusterID func(context.Context) (string, error)) ev
 // The result is stored, so it must stay the same in later releases. It has the columns that were found rather than the
 // variables, so that spelling out a default changes nothing. It omits what no comparison looks at, such as most headers.
 func settingsOf(c *config.Config, t *source.Table) evidence.Settings {
-	router, err := NewRouter(c)
-	if err != nil {
-		return evidence.Settings{}
-	}
-	m, err := router.Describe(t)
+	m, err := Describe(c, t)
 	if err != nil {
 		return evidence.Settings{}
 	}

@@ -173,12 +173,8 @@ func columnNamed(t *source.Table, names []string) string {
 // lack, as record_type does. Such a name says less than those that suggestColumns knows, so it causes no warning.
 func ColumnHints(c *config.Config, t *source.Table) (hints []string) {
 	event, prefix := c.EventOf(t.Schema, t.Name)
-	router, err := NewRouter(c)
+	mapping, err := Describe(c, t)
 	if err != nil || event.Preset != "" {
-		return nil
-	}
-	mapping, err := router.Describe(t)
-	if err != nil {
 		return nil
 	}
 	roles := slices.DeleteFunc(likelyRoles(c, prefix), func(role likelyRole) bool {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -265,24 +266,25 @@ func (s *Source) Maintain(ctx context.Context, reader source.Source) (source.Mai
 // may change in any release.
 func (s *Source) Capabilities() capability.Source {
 	return capability.Source{
+		Init: func(account *login.Account, session *login.Kept, o capability.StreamOptions) {
+			s.client.UseAccount(account)
+			s.client.ShareSession(session)
+			s.streamer.SetOptions(o)
+		},
 		ConnectionLimit: func(context.Context) (capability.ConnectionLimit, error) {
 			return s.client.Server.ConnectionLimit(), nil
 		},
 		ReuseConnections: s.client.ReuseSessions,
-		ShareSession:     s.client.ShareSession,
 
 		Capture:         s.streamer.Capture(),
 		Ownership:       s.ownership,
-		Labels:          s.streamer.Labels(),
+		HeldLabels:      s.streamer.HeldLabels,
 		Tenants:         s.tenants,
 		SortKeys:        s.rows.SortKeys(),
-		UseAccount:      s.client.UseAccount,
 		CheckResume:     s.checker.CheckResume,
 		CheckCurrent:    s.checker.CheckCurrent,
 		Standstill:      s.streamer.Standstill,
 		GrantUnreadable: s.checker.GrantUnreadable,
-		WatchUpdates:    s.streamer.WatchUpdates,
-		HurryWhile:      s.streamer.HurryWhile,
 		ServerChanged:   func(at source.Position) bool { return position.ServerChanged(at, &s.client.Server) },
 
 		ListSkimming: s.rows.ListSkimming,

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -324,17 +325,20 @@ func Coordinates(pos source.Position) (lsn uint64, err error) { return resume.Co
 // change in any release.
 func (s *Source) Capabilities() capability.Source {
 	return capability.Source{
+		Init: func(account *login.Account, session *login.Kept, o capability.StreamOptions) {
+			s.dialer.Client.Account = account
+			s.dialer.Kept = cmp.Or(session, s.dialer.Kept)
+			s.dialer.Awaited = o.Awaited
+			s.streamer.SetLabels(o.Labels)
+		},
 		ConnectionLimit:  s.dialer.ConnectionLimit,
 		ReuseConnections: s.dialer.Kept.Keep,
-		ShareSession:     func(kept *login.Kept) { s.dialer.Kept = kept },
 
 		Capture:     s.streamer.Capture(),
 		Tenants:     s.streamer.Tenants(),
 		Ownership:   s.ownership,
-		Labels:      s.streamer.Labels(),
+		HeldLabels:  s.streamer.HeldLabels,
 		SortKeys:    s.reader.SortKeys(),
-		UseAccount:  func(account *login.Account) { s.dialer.Client.Account = account },
-		HurryWhile:  func(awaited func() bool) { s.dialer.Awaited = awaited },
 		CheckResume: s.checker.CheckResume,
 		Horizon:     s.Horizon,
 

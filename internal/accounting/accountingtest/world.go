@@ -12,8 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/zap"
-
+	"github.com/outboxd/outboxd/checkpoint/file"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
@@ -25,7 +24,6 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/evidence/evidencetest"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
@@ -74,7 +72,7 @@ func NewWorld(t *testing.T, env ...string) *World {
 	w := &World{
 		Fake:   sourcetest.NewFake(),
 		Config: c,
-		Store:  components.NewStore(c, zap.NewNop()),
+		Store:  file.New(c.Checkpoint.Path, c.Name).Capabilities(),
 		Key:    sortkey.Key{Basis: sortkey.Counter, Name: `"id"`, Unique: true},
 		Table:  Outbox,
 		t:      t,
@@ -367,3 +365,6 @@ func (w *World) ExpireDuringRead() { w.expiresDuringRead = len(w.records) }
 
 // Cleanup implements collect.Topics.
 func (w *World) Cleanup(context.Context, string) compare.Cleanup { return compare.NotCompacting }
+
+// EncodeFunc implements collect.Topics. No record has a schema.
+func (w *World) EncodeFunc(context.Context) compare.EncodeFunc { return nil }

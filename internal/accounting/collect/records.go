@@ -8,7 +8,6 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -88,14 +87,6 @@ func (c *Collector) ParseRecord(r *kafkaconn.Record) *compare.Record {
 		}
 	}
 	return out
-}
-
-// EncodeFunc returns the function that encodes a payload with the schema of its record.
-func (c *Collector) EncodeFunc(ctx context.Context) compare.EncodeFunc {
-	schemas := schemaregistry.NewByID(components.Registry(c.cfg))
-	return func(subject string, id int, payload []byte) ([]byte, string, error) {
-		return schemas.Encode(ctx, subject, id, payload)
-	}
 }
 
 // ExtentsOf converts partition ranges for a comparison.

@@ -9,9 +9,8 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink/kafka"
 )
 
@@ -23,18 +22,21 @@ type Topics interface {
 	ReadRetained(ctx context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error, expired func(kafkaconn.Extent)) error
 	// Cleanup returns a topic's cleanup policy, as far as its settings may be read.
 	Cleanup(ctx context.Context, topic string) compare.Cleanup
+	// EncodeFunc returns the function that encodes a payload with the schema of its record.
+	EncodeFunc(ctx context.Context) compare.EncodeFunc
 }
 
-// ConnectTopics returns the configured cluster. It does not connect.
-func ConnectTopics(c *config.Config) Topics {
-	return cluster{Cluster: components.KafkaConn(c), sink: components.Kafka(c), resources: routing.EventResources(c)}
+// NewTopics returns the topics in a sink's cluster. resources are the names for ACLs on them. It does not connect.
+func NewTopics(sink kafka.Config, registry func() *schemaregistry.Client, resources []string) Topics {
+	return cluster{kafkaconn.Cluster{Brokers: sink.Brokers, Security: sink.Security}, sink, registry, resources}
 }
 
 // cluster implements Topics.
 type cluster struct {
 	kafkaconn.Cluster
 	sink      kafka.Config
-	resources []string // the names for ACLs on the event topics
+	registry  func() *schemaregistry.Client
+	resources []string
 }
 
 func (c cluster) Extents(ctx context.Context, topics []string, since time.Time) ([]kafkaconn.Extent, []string, error) {
@@ -86,4 +88,11 @@ func (c cluster) Cleanup(ctx context.Context, topic string) compare.Cleanup {
 		return compare.CleanupUnknown
 	}
 	return compare.NotCompacting
+}
+
+func (c cluster) EncodeFunc(ctx context.Context) compare.EncodeFunc {
+	schemas := schemaregistry.NewByID(c.registry())
+	return func(subject string, id int, payload []byte) ([]byte, string, error) {
+		return schemas.Encode(ctx, subject, id, payload)
+	}
 }

@@ -14,9 +14,12 @@
 package purge
 
 import (
+	"context"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -31,6 +34,24 @@ const (
 	lockAttempts = 3
 	lockPause    = 250 * time.Millisecond
 )
+
+// Connector gives access to the connector whose rows are purged.
+type Connector struct {
+	// Open opens a maintenance session.
+	Open func(ctx context.Context) (source.Maintenance, error)
+	// Prove is evidence.Prover.Prove.
+	Prove func(ctx context.Context, listed ...evidence.Candidates) (Proof, error)
+	// Screen compares delivered rows with their records.
+	Screen maintenance.Screen
+	Losses LossStore
+	// Warn receives the warning of a server that may be a replica.
+	Warn func(preflight.Result)
+	// TableFlag returns the value of --table for a table. It is nil if the connector has only one.
+	TableFlag func(*source.Table) string
+	// Announce durably records that rows are being purged, so that recover does not blame the application for their
+	// absence. It is called before the first deletion. cutoff is the latest creation time of those rows, or zero.
+	Announce func(ctx context.Context, cutoff time.Time) error
+}
 
 // Proof is the part of an *evidence.Proof that purging uses.
 type Proof interface {

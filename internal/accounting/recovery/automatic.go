@@ -12,14 +12,13 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -42,13 +41,13 @@ var errCheckpointChanged = errors.New("the checkpoint has changed")
 //
 // The error is as for pipeline.Recoverer: a *fault.Error needs an operator, and any other is temporary. If both results
 // are nil, the work has passed to another instance or to an operator.
-func RunAutomatic(ctx context.Context, c *config.Config, saved source.Position, lost *fault.Error, o Options, log *zap.Logger) (*Report, error) {
+func RunAutomatic(ctx context.Context, c *config.Config, conn Connector, saved source.Position, lost *fault.Error, o Options, log *zap.Logger) (*Report, error) {
 	o.automatic = true
 	o.failedAt = saved
 	// Instead of asking an operator, go ahead if Kafka responds. While it is down, a new slot would only retain WAL.
-	o.Confirm = func(*Report) error { return ReachKafka(ctx, c) }
+	o.Confirm = func(*Report) error { return ReachKafka(ctx, conn.Kafka) }
 
-	result, err := Run(ctx, c, o, log)
+	result, err := Run(ctx, c, conn, o, log)
 	if result != nil && result.finished {
 		return result, nil
 	}
@@ -60,49 +59,19 @@ func RunAutomatic(ctx context.Context, c *config.Config, saved source.Position, 
 		return nil, nil //nolint:nilnil // documented
 	}
 
-	begunNow := result != nil && result.begun
-	begunEarlier := lost.Code == fault.CodeUnfinished
-	return nil, automaticError(c, lost, err, begunNow || begunEarlier)
+	return nil, AutomaticError(c, lost, err, result != nil && result.begun)
 }
 
-// automaticLabel marks the lease of an automatic recovery. The checkpoint cannot show that one is running: it is unchanged
-// while the recovery makes its plan, and stays unfinished if the instance dies.
-const automaticLabel = "automatic recovery"
-
-// noticeTime is how long an instance may take to notice a lost position, or to take over a recovery.
-const noticeTime = 10 * time.Second
-
-// AwaitAutomatic waits until an automatic recovery has begun and ended, and reports whether it has seen one. That says
-// nothing about the outcome, and a short recovery can pass unseen.
-func AwaitAutomatic(ctx context.Context, c *config.Config, deadline time.Time) (seen bool) {
-	db, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop())
-	if err != nil {
-		return false
-	}
-	defer components.ReuseConnections(db)()
-	ctx, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
-	for began := time.Now(); ctx.Err() == nil; {
-		held, _ := db.Capabilities().Labels.Held(ctx, []string{automaticLabel})
-		if len(held) > 0 {
-			seen = true
-		} else if seen || time.Since(began) > noticeTime {
-			break
-		}
-		_ = retry.Sleep(ctx, time.Second/2)
-	}
-	return seen
-}
-
-// automaticError turns recoveryErr, at which an automatic recovery has failed, into the error for the engine. lost is
-// the engine's original fault. begun says whether this attempt or an earlier one may have changed something.
-func automaticError(c *config.Config, lost *fault.Error, recoveryErr error, begun bool) error {
+// AutomaticError turns recoveryErr, at which an automatic recovery has failed, into the error for the engine. lost is
+// the engine's original fault. begun says whether this attempt may have changed something.
+func AutomaticError(c *config.Config, lost *fault.Error, recoveryErr error, begun bool) error {
 	// stopped returns the original fault, extended by why it was not repaired.
 	stopped := func(reason string, parts ...advice.Advice) error {
 		original := message.Parts(lost)
 		f := message.Position(lost.Code, nil, original.Headline, advice.Advice{Details: original.Details},
 			advice.Detail("The automatic recovery has stopped: %s.", reason), advice.Join(parts...))
-		if begun && !c.Source.MySQL() {
+		begunEarlier := lost.Code == fault.CodeUnfinished
+		if (begun || begunEarlier) && !c.Source.MySQL() {
 			message.Add(f, advice.Detail("Slot %q may have been created again, and then retains WAL until the recovery is finished.", c.Postgres.Slot))
 		}
 		return f
@@ -173,10 +142,10 @@ func isOutOfSpace(err error) bool {
 }
 
 // ReachKafka returns an error unless a broker responds.
-func ReachKafka(ctx context.Context, c *config.Config) error {
+func ReachKafka(ctx context.Context, cluster collect.Topics) error {
 	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
-	_, err := components.KafkaConn(c).Topics(ctx)
+	_, err := cluster.Topics(ctx)
 	return err
 }
 
@@ -255,7 +224,7 @@ var errRowsVanished = errors.New("missing rows were deleted before they could be
 func (r *recoverer) leaveToOperator(ctx context.Context, cause error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), command.LoadTimeout) // also during a stop
 	defer cancel()
-	c, err := command.LoadCheckpoint(ctx, r.store, r.cfg)
+	c, err := command.LoadCheckpoint(ctx, r.Store, r.cfg)
 	if err != nil {
 		return errors.Join(cause, err)
 	}
@@ -266,5 +235,5 @@ func (r *recoverer) leaveToOperator(ctx context.Context, cause error) error {
 	intent.Automatic = false
 	c.Position = intent.Position()
 	c.SavedAt = time.Now().UTC()
-	return errors.Join(cause, r.store.Save(ctx, c))
+	return errors.Join(cause, r.Store.Save(ctx, c))
 }

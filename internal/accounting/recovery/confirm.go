@@ -22,11 +22,11 @@ func (r *recoverer) confirmSkimmed(ctx context.Context, g *gapSearch) error {
 	if len(unconfirmed) == 0 {
 		return r.requireNoOldRowMissing()
 	}
-	collector, err := collect.New(r.cfg, r.topics, "", r.Progress)
+	collector, err := collect.New(r.cfg, r.Kafka, "", r.Progress)
 	if err != nil {
 		return err
 	}
-	comparison, err := compare.New(compare.Options{Dir: r.Dir, Encode: collector.EncodeFunc(ctx), Accepts: g.selector.Accepts})
+	comparison, err := compare.New(compare.Options{Dir: r.Dir, Encode: r.Kafka.EncodeFunc(ctx), Accepts: g.selector.Accepts})
 	if err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func (r *recoverer) confirmSkimmed(ctx context.Context, g *gapSearch) error {
 		GivesUp:     func() bool { return anySurplus || collector.AnyCompacting() }, // the rest would hardly have them all
 	})
 	if err != nil {
-		return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+		return command.BrokersError(err)
 	}
 	err = comparison.EachAbsent(func(row compare.Absence) {
 		if verdict := g.selector.examineOld(row); !isAccountedFor(verdict) {
@@ -76,7 +76,7 @@ func (r *recoverer) addUnconfirmed(ctx context.Context, to feed, g *gapSearch, u
 		return keyrange.None
 	})
 	listing := source.Listing{Transient: true, Columns: routing.IDColumns(r.cfg)}
-	err := r.listSkimming(ctx, listing, skim, func(rows []source.Listed) error {
+	err := r.Capabilities.ListSkimming(ctx, listing, skim, func(rows []source.Listed) error {
 		name := rows[0].Table.String()
 		for i := range rows {
 			to.collector.CountProgress(StepRows, collect.UnknownTotal)
@@ -99,7 +99,7 @@ func (r *recoverer) addUnconfirmed(ctx context.Context, to feed, g *gapSearch, u
 	if err == nil && lacking != 0 { // they have changed since they were skimmed
 		return errNarrowScope
 	}
-	return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+	return command.DatabaseError(err)
 }
 
 // examineOld returns the status of a skimmed row whose record has not been found. Unless Kafka shows why, the row is

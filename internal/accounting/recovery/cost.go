@@ -83,7 +83,7 @@ func (f *forecaster) isPurged(g *gapSearch) bool {
 // addCost reports a recovery that would be slow, or would not fit in the temporary directory.
 func (f *forecaster) addCost(ctx context.Context, g *gapSearch, w work) {
 	if w.all >= slowRows && w.compared < w.all && f.isPurged(g) {
-		isCompacted := func(topic string) bool { return f.topics.Cleanup(ctx, topic) == compare.Compacting }
+		isCompacted := func(topic string) bool { return f.Kafka.Cleanup(ctx, topic) == compare.Compacting }
 		if i := slices.IndexFunc(f.topicsRead, isCompacted); i >= 0 {
 			w.compared, w.why, w.fix = w.all, fmt.Sprintf("topic %q is compacted", f.topicsRead[i]), keepFewerRows
 		}

@@ -26,49 +26,43 @@ import (
 
 const day = 24 * time.Hour
 
-// quietSurroundings has no other connector, no dead letters and no earlier producer.
-type quietSurroundings struct {
-	surroundings
-	letters
-	w *accountingtest.World
-}
+// noLetters is an empty dead-letter topic.
+type noLetters struct{ Letters }
 
-func (quietSurroundings) checkOwner(context.Context, source.Position) error           { return nil }
-func (quietSurroundings) checkElsewhere(context.Context, checkpoint.Checkpoint) error { return nil }
-func (quietSurroundings) fence(context.Context) error                                 { return nil }
-
-func (s quietSurroundings) bypassed(ctx context.Context, at checkpoint.Checkpoint) ([]string, error) {
-	return s.w.Tables().Bypassed(ctx, at)
-}
-
-func (quietSurroundings) verify(context.Context, verify.Options) (compare.Report, error) {
-	return compare.Report{}, errors.ErrUnsupported // no test has an earlier place
-}
-
-func (s quietSurroundings) lister(string) (source.Lister, error) { return s.w, nil }
-
-func (quietSurroundings) Extend(context.Context, []checkpoint.Parked) ([]checkpoint.Parked, error) {
+func (noLetters) Extend(context.Context, []checkpoint.Parked) ([]checkpoint.Parked, error) {
 	return nil, nil
 }
 
-func (quietSurroundings) Superseded(context.Context, []checkpoint.Parked, func(string, []byte)) error {
+func (noLetters) Superseded(context.Context, []checkpoint.Parked, func(string, []byte)) error {
 	return nil
 }
 
-func connectorOf(w *accountingtest.World) connector {
-	quiet := quietSurroundings{w: w}
-	return connector{
-		db: w, sortKey: func(string) sortkey.Key { return w.Key }, mappings: &routing.Mappings{},
-		store: w.Store, topics: w, letters: quiet, surroundings: quiet,
-		idCounters: func(_ context.Context, columns []capability.IDColumn) ([]capability.IDCounter, error) {
-			return slices.Repeat([]capability.IDCounter{{Reached: math.MaxInt64}}, len(columns)), nil // it never goes back
+// connectorOf returns a connector without neighbors or an earlier producer.
+func connectorOf(w *accountingtest.World) Connector {
+	keys := new(sortkey.Keys)
+	keys.Set(w.Table.String(), w.Key)
+	return Connector{
+		DB: w, Mappings: &routing.Mappings{}, Store: w.Store, Kafka: w, Letters: noLetters{}, Today: routing.Today(w.Config, nil),
+		Capabilities: capability.Source{
+			SortKeys: keys,
+			IDCounters: func(_ context.Context, columns []capability.IDColumn) ([]capability.IDCounter, error) {
+				return slices.Repeat([]capability.IDCounter{{Reached: math.MaxInt64}}, len(columns)), nil // it never goes back
+			},
+			ServerChanged: func(source.Position) bool { return false },
+			ListFirst: func(ctx context.Context, columns func(*source.Table) (string, string, error), limit int, take func([]source.Listed) error) error {
+				return w.List(ctx, source.Listing{Columns: columns}, func(rows []source.Listed) error { return take(rows[:min(len(rows), limit)]) })
+			},
+			ListSkimming: w.ListSkimming,
+			EstimateRows: w.EstimateRows,
 		},
-		serverChanged: func(source.Position) bool { return false },
-		listFirst: func(ctx context.Context, columns func(*source.Table) (string, string, error), limit int, take func([]source.Listed) error) error {
-			return w.List(ctx, source.Listing{Columns: columns}, func(rows []source.Listed) error { return take(rows[:min(len(rows), limit)]) })
+		CheckOwner:     func(context.Context, source.Position) error { return nil },
+		CheckElsewhere: func(context.Context, checkpoint.Checkpoint) error { return nil },
+		Fence:          func(context.Context) error { return nil },
+		Bypassed:       w.Tables().Bypassed,
+		Lister:         func(string) (source.Lister, error) { return w, nil },
+		Verify: func(context.Context, verify.Options) (compare.Report, error) {
+			return compare.Report{}, errors.ErrUnsupported // no test has an earlier place
 		},
-		listSkimming: w.ListSkimming,
-		estimateRows: w.EstimateRows,
 	}
 }
 
@@ -196,9 +190,9 @@ func TestForecastReadsALimitedPartOfALargeTable(t *testing.T) {
 	}
 	w.Deliver()
 	conn := connectorOf(w)
-	listFirst, listed := conn.listFirst, 0
-	conn.listSkimming = nil // it would sort the table
-	conn.listFirst = func(ctx context.Context, columns func(*source.Table) (string, string, error), limit int, take func([]source.Listed) error) error {
+	listFirst, listed := conn.Capabilities.ListFirst, 0
+	conn.Capabilities.ListSkimming = nil // it would sort the table
+	conn.Capabilities.ListFirst = func(ctx context.Context, columns func(*source.Table) (string, string, error), limit int, take func([]source.Listed) error) error {
 		listed += limit
 		must(t, listFirst(ctx, columns, limit, take))
 		return nil

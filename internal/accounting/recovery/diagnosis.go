@@ -66,7 +66,7 @@ func (d *diagnosis) needsAutomaticRecovery() bool { return d.positionFault != ni
 // diagnose loads the checkpoint and sets the result's Needed and Cause. It fails if the problem calls for something
 // other than a recovery, such as correcting a setting.
 func (r *recoverer) diagnose(ctx context.Context) error {
-	stored, err := command.InspectStore(ctx, r.store, r.cfg)
+	stored, err := command.InspectStore(ctx, r.Store, r.cfg)
 	if err != nil {
 		return err
 	}
@@ -86,8 +86,8 @@ func (r *recoverer) diagnose(ctx context.Context) error {
 	}
 	// The connector's current state may be in another store or under another name, in which case a setting is wrong.
 	if stored.Damage == "" && !r.resumed {
-		if err := r.checkElsewhere(ctx, saved); err != nil {
-			return command.Unreachable(err, command.SearchFailed, command.SearchFix)
+		if err := r.CheckElsewhere(ctx, saved); err != nil {
+			return command.SearchError(err)
 		}
 	}
 	if at := r.intent.Latest(); at != "" {
@@ -113,11 +113,11 @@ func (r *recoverer) diagnose(ctx context.Context) error {
 // That is believed only if its position cannot be used on this server, as is to be expected after a move.
 func (r *recoverer) requireOwn(ctx context.Context) error {
 	at := r.intent.Latest()
-	conflict := r.checkOwner(ctx, at)
+	conflict := r.CheckOwner(ctx, at)
 	if conflict == nil || !r.NewServer {
 		return conflict
 	}
-	if err := r.db.Judge(ctx, at); isUnreadableLog(err) {
+	if err := r.DB.Judge(ctx, at); isUnreadableLog(err) {
 		return nil
 	}
 	return conflict
@@ -162,17 +162,17 @@ func (r *recoverer) validate(ctx context.Context, at source.Position) (failure *
 // tryPosition validates a position as a start would. Unless an earlier attempt is being resumed, it then reads the log
 // to its end and discards the rows, because some problems appear only while the log is read.
 func (r *recoverer) tryPosition(ctx context.Context, at source.Position) error {
-	if err := command.ValidatePosition(ctx, r.store, r.db, at); err != nil {
+	if err := command.ValidatePosition(ctx, r.Store, r.DB, at); err != nil {
 		return err
 	}
 	if r.resumed {
 		return nil
 	}
-	logEnd, err := r.db.Mark(ctx)
+	logEnd, err := r.DB.Mark(ctx)
 	if err != nil {
 		return err
 	}
-	return r.db.Unread(ctx, at, logEnd, func([]source.Row) error { return nil })
+	return r.DB.Unread(ctx, at, logEnd, func([]source.Row) error { return nil })
 }
 
 // isUnreadableLog reports whether err means that the log does not supply some rows.
@@ -204,7 +204,7 @@ func (r *recoverer) findCause(ctx context.Context) (string, error) {
 // causeDespiteValidPosition is findCause for a position that can be used. Rows may be missing all the same, because
 // they never entered the log, or because the connector moved past a part of it.
 func (r *recoverer) causeDespiteValidPosition(ctx context.Context) (string, error) {
-	tables, err := r.db.Covered(ctx, r.intent.Latest())
+	tables, err := r.DB.Covered(ctx, r.intent.Latest())
 	if err != nil {
 		return "", err
 	}
@@ -222,7 +222,7 @@ func (r *recoverer) causeDespiteValidPosition(ctx context.Context) (string, erro
 		return "", nil
 	}
 
-	bypassed, err := r.bypassed(ctx, r.stored.Checkpoint) // late, because it reads the tables
+	bypassed, err := r.Bypassed(ctx, r.stored.Checkpoint) // late, because it reads the tables
 	if err != nil {
 		return "", err
 	}

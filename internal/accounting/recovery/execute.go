@@ -17,7 +17,6 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -80,7 +79,7 @@ func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gapSearc
 
 // publishMissing runs an engine on src until it ends, and reports its progress towards total events.
 func (r *recoverer) publishMissing(ctx context.Context, src *Source, total int64) error {
-	err := r.Publish(ctx, src, r.store, func(delivered int64) {
+	err := r.Publish(ctx, src, r.Store, func(delivered int64) {
 		r.result.Published = delivered
 		r.Progress(StepPublished, delivered, max(total, delivered))
 	})
@@ -102,10 +101,10 @@ func (r *recoverer) intentCheckpoint(intent Intent, g *gapSearch) checkpoint.Che
 	c.Refused = nil
 	r.state.Apply(
 		g.selector.Result(cmp.Or(r.AcceptGapReason, r.Reason)), // what the comparison has found
-		evidence.Remapped{Tables: r.mappings.Current(), AnyParked: len(c.Parked) > 0},
+		evidence.Remapped{Tables: r.Mappings.Current(), AnyParked: len(c.Parked) > 0},
 		r.streakNow(), // the number of automatic recoveries in a row
 	)
-	r.state.SaveTo(&c, r.store)
+	r.state.SaveTo(&c, r.Store)
 	return c
 }
 
@@ -115,13 +114,13 @@ func (r *recoverer) save(ctx context.Context, lease source.Lease, c checkpoint.C
 		return Interrupted(fence.Lost(lease))
 	}
 	c.SavedAt = time.Now().UTC()
-	return command.Unreachable(r.store.Save(ctx, c), "the checkpoint could not be saved", command.BrokersFix)
+	return command.Unreachable(r.Store.Save(ctx, c), "the checkpoint could not be saved", command.BrokersFix)
 }
 
 // finish records that the gaps are closed, once the engine has saved a usable position. A crash before that is
 // harmless: the next recovery examines the gaps, and finds nothing missing.
 func (r *recoverer) finish(ctx context.Context, lease source.Lease, g *gapSearch) error {
-	c, err := command.LoadCheckpoint(ctx, r.store, r.cfg)
+	c, err := command.LoadCheckpoint(ctx, r.Store, r.cfg)
 	if err != nil {
 		return err
 	}
@@ -155,7 +154,7 @@ func (r *recoverer) newSource(lease source.Lease, g *gapSearch) (*Source, error)
 	}
 	replaced := g.noLogLeft()
 	src := &Source{
-		DB:         r.db,
+		DB:         r.DB,
 		Lease:      lease,
 		Plan:       g.plan,
 		Columns:    collect.Columns(r.cfg, func(*source.Table) {}),
@@ -164,13 +163,13 @@ func (r *recoverer) newSource(lease source.Lease, g *gapSearch) (*Source, error)
 		ReadTables: replaced || g.selector.Counts.FromTable > 0,
 		Replaced:   replaced,
 		LastTx:     g.lastTx,
-		addColumns: components.FindNewColumns(r.cfg, r.cfg.Source.Login).AddTo,
+		addColumns: r.AddColumns,
 	}
 	if r.automatic { // with fewer rows than planned, the stream fails with errRowsVanished
 		src.required = g.selector.Counts.FromTable
 	}
 	if g.selector.SkimmedRows() > 0 {
-		src.listSkimming, src.skim = r.listSkimming, selecting(g.selector.RowsToPublish)
+		src.listSkimming, src.skim = r.Capabilities.ListSkimming, selecting(g.selector.RowsToPublish)
 	}
 	return src, nil
 }
@@ -179,12 +178,12 @@ func (r *recoverer) newSource(lease source.Lease, g *gapSearch) (*Source, error)
 // publication must be repaired first, which only the maintenance user may do.
 func (r *recoverer) restart(ctx context.Context, needsOwner bool) (source.Position, error) {
 	if needsOwner {
-		if err := r.repairPublication(ctx); err != nil {
-			return "", command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		if err := r.RepairPublication(ctx); err != nil {
+			return "", command.DatabaseError(err)
 		}
 	}
-	at, err := r.db.Restart(ctx)
-	return at, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+	at, err := r.DB.Restart(ctx)
+	return at, command.DatabaseError(err)
 }
 
 // closeGaps updates the evidence in c after the recovery.
@@ -193,12 +192,12 @@ func (r *recoverer) closeGaps(ctx context.Context, c *checkpoint.Checkpoint, g *
 	if err != nil {
 		return err
 	}
-	tables, err := r.db.Covered(ctx, c.Position)
+	tables, err := r.DB.Covered(ctx, c.Position)
 	if err != nil {
 		return err
 	}
 	state.Apply(evidence.GapsClosed{Tables: tables}, g.selector.Finished(), r.streakNow())
-	state.SaveTo(c, r.store)
+	state.SaveTo(c, r.Store)
 	return nil
 }
 

@@ -100,7 +100,7 @@ func (r *recoverer) addTableRows(ctx context.Context, to feed, g *gapSearch) err
 	var previous source.Listed
 	anyCreationTime := false
 	var listed int64
-	err := r.listSkimming(ctx, listing, r.skimmer(to, g), func(rows []source.Listed) error {
+	err := r.Capabilities.ListSkimming(ctx, listing, r.skimmer(to, g), func(rows []source.Listed) error {
 		listed += int64(len(rows))
 		defer g.audit.Detach(rows[0].Table) // the listing reuses the memory of rows
 		name := rows[0].Table.String()
@@ -125,7 +125,7 @@ func (r *recoverer) addTableRows(ctx context.Context, to feed, g *gapSearch) err
 		return nil
 	})
 	if err != nil {
-		return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		return command.DatabaseError(err)
 	}
 	if r.automatic {
 		r.log.Info("read the tables", zap.Int64("listed", listed), zap.Int64("summarized", g.selector.SkimmedRows()))
@@ -198,15 +198,15 @@ func (r *recoverer) addLogRows(ctx context.Context, to feed, g *gapSearch) error
 	if g.noLogLeft() {
 		return nil
 	}
-	logEnd, err := r.db.Mark(ctx)
+	logEnd, err := r.DB.Mark(ctx)
 	if err != nil {
-		return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		return command.DatabaseError(err)
 	}
 	r.takeBypassReport() // discard the reports of earlier scans
 
 	var rank int64
 	// Unread scans the log between the two points without consuming it.
-	err = r.db.Unread(ctx, g.intent.Start, logEnd, func(rows []source.Row) error {
+	err = r.DB.Unread(ctx, g.intent.Start, logEnd, func(rows []source.Row) error {
 		for _, row := range rows {
 			g.lastTx = row.Tx.ID
 			if !to.collector.Selects(&row) {
@@ -232,13 +232,13 @@ func (r *recoverer) addLogRows(ctx context.Context, to feed, g *gapSearch) error
 	case isUnreadableLog(err):
 		return fmt.Errorf("%w: %w", errLogUnreadable, err)
 	}
-	return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+	return command.DatabaseError(err)
 }
 
 // takeBypassReport reports whether a scan of the log has met a change that can add rows without logging them, such as a
 // RENAME TABLE that swaps in a filled table. Each call covers only the scans since the previous call.
 func (r *recoverer) takeBypassReport() bool {
-	reports := r.db.Starts() // the source returns each report only once
+	reports := r.DB.Starts() // the source returns each report only once
 	return slices.ContainsFunc(reports, func(s source.TableStart) bool {
 		return evidence.Started(s).MayHaveBypassedLog()
 	})
@@ -253,7 +253,7 @@ func (r *recoverer) addRecords(ctx context.Context, to feed, g *gapSearch, withi
 		since = r.recordsSince(g, to.collector.Oldest())
 	}
 	r.topicsRead = to.collector.Topics()
-	extents, missing, err := stableExtents(ctx, r.topics, r.topicsRead, since)
+	extents, missing, err := stableExtents(ctx, r.Kafka, r.topicsRead, since)
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,6 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -72,8 +71,8 @@ const (
 //
 // A recovery must also put the missing rows in order. No row is missing yet, so steps 2 and 3 test instead whether
 // sorting the delivered rows reproduces their order in Kafka.
-func Predict(ctx context.Context, c *config.Config, o ForecastOptions) (Forecast, error) {
-	denials, err := aclObstacles(ctx, c)
+func Predict(ctx context.Context, c *config.Config, conn Connector, o ForecastOptions) (Forecast, error) {
+	denials, err := aclObstacles(ctx, c, conn.ACLs)
 	if err != nil {
 		return Forecast{Obstacles: denials}, err
 	}
@@ -81,18 +80,12 @@ func Predict(ctx context.Context, c *config.Config, o ForecastOptions) (Forecast
 		return Forecast{Obstacles: denials}, nil
 	}
 
-	conn, err := connect(c, zap.NewNop())
-	if err != nil {
-		return Forecast{}, err
-	}
-	defer conn.store.Close() //nolint:errcheck // it was only read
-	defer components.ReuseConnections(conn.db.(components.Database))()
 	forecast, err := predict(ctx, c, conn, o)
 	forecast.Obstacles = append(denials, forecast.Obstacles...)
 	return forecast, err
 }
 
-func predict(ctx context.Context, c *config.Config, conn connector, o ForecastOptions) (Forecast, error) {
+func predict(ctx context.Context, c *config.Config, conn Connector, o ForecastOptions) (Forecast, error) {
 	r := newRecoverer(c, conn, Options{automatic: true, Progress: func(string, int64, int64) {}}, zap.NewNop())
 	r.forecasting = true
 	f := forecaster{recoverer: r, limits: o}
@@ -109,13 +102,13 @@ func predict(ctx context.Context, c *config.Config, conn connector, o ForecastOp
 
 // aclObstacles returns the ACLs that a future recovery would lack on the event topics. Predict needs it because a dry
 // run reads only the topics for which the tables have rows now.
-func aclObstacles(ctx context.Context, c *config.Config) (found []Obstacle, _ error) {
-	shortfalls, err := components.EventShortfalls(ctx, c, routing.ComparisonACLs)
+func aclObstacles(ctx context.Context, c *config.Config, cluster kafkaconn.Cluster) (found []Obstacle, _ error) {
+	shortfalls, err := routing.EventShortfalls(ctx, c, cluster, routing.ComparisonACLs)
 	for _, s := range shortfalls {
 		// A recovery always needs Read. It needs DescribeConfigs only if an offset has no record, to rule out that
 		// compaction removed one. With exactly-once delivery, every transaction's commit marker is such an offset.
 		indispensable := slices.Contains(s.Operations, "Read") || c.Delivery == config.ExactlyOnce
-		fix := components.KafkaConn(c).GrantFix(strings.Join(s.Operations, " "), kafkaconn.Topic, s.Names...)
+		fix := cluster.GrantFix(strings.Join(s.Operations, " "), kafkaconn.Topic, s.Names...)
 		found = append(found, Obstacle{Found: s.String(), Advice: fix, Certain: s.Certain && indispensable})
 	}
 	return found, err
@@ -157,7 +150,7 @@ func (f *forecaster) run(ctx context.Context) error {
 		return f.examine(ctx, scanned, true)
 	}
 
-	estimates, err := f.estimateRows(ctx)
+	estimates, err := f.Capabilities.EstimateRows(ctx)
 	if err != nil {
 		return err
 	}
@@ -224,14 +217,14 @@ func (f *forecaster) addDeletionObstacles(ctx context.Context, g *gapSearch) err
 // examine what is wrong with the position.
 func (f *forecaster) load(ctx context.Context) error {
 	// Records can be matched with rows only if they carry the event id.
-	collector, err := collect.New(f.cfg, f.topics, "", nil)
+	collector, err := collect.New(f.cfg, f.Kafka, "", nil)
 	if err != nil {
 		return err
 	}
 	if err := collector.CheckIDLocation(); err != nil {
 		return err
 	}
-	saved, err := command.LoadCommitted(ctx, f.store)
+	saved, err := command.LoadCommitted(ctx, f.Store)
 	if err != nil && !errors.Is(err, checkpoint.ErrNone) {
 		return err
 	}
@@ -322,7 +315,7 @@ func (f *forecaster) scan(ctx context.Context, limit int) (s scanResult, _ error
 	s = scanResult{gapSearch: g, latest: map[string][]string{}}
 	ids := idReader{source: &Source{Columns: routing.IDColumns(f.cfg), Route: router.Route}}
 	listed := 0
-	err = f.listFirst(ctx, g.columns, limit, func(rows []source.Listed) error {
+	err = f.Capabilities.ListFirst(ctx, g.columns, limit, func(rows []source.Listed) error {
 		listed += len(rows)
 		for i := range rows {
 			for _, value := range rows[i].Values {

@@ -17,7 +17,6 @@ import (
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -153,16 +152,16 @@ func (r *recoverer) planPosition(ctx context.Context, useLog bool) (*gapSearch, 
 	if r.forecasting { // a forecast assumes that no log will be left
 		return r.newGapSearch(ctx)
 	}
-	restart, err := r.db.PlanRestart(ctx, r.intent.Latest(), useLog)
+	restart, err := r.DB.PlanRestart(ctx, r.intent.Latest(), useLog)
 	// If the source's user may not make the changes, the user of OUTBOXD_MAINTENANCE_URL is to make them. It then
 	// suffices that this user can connect.
 	changesDenied := fault.Is(err, fault.CodeGrantMissing) && len(restart.Changes) > 0
 	needsOwner := changesDenied && r.cfg.Maintenance.Login.URL != ""
 	if needsOwner {
-		err = r.reachOwner(ctx)
+		err = r.ReachOwner(ctx)
 	}
 	if err != nil {
-		return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		return nil, command.DatabaseError(err)
 	}
 
 	g, err := r.newGapSearch(ctx)
@@ -212,17 +211,17 @@ func (r *recoverer) newGapSearch(ctx context.Context) (*gapSearch, error) {
 		},
 	}
 	if err := r.surveyTenants(ctx); err != nil {
-		return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		return nil, command.DatabaseError(err)
 	}
 	if r.omitsOlderRows() { // creation times must then be compared with --since
-		clocks, err := r.creationClocks(ctx)
+		clocks, err := r.CreationClocks(ctx)
 		if err != nil {
-			return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+			return nil, command.DatabaseError(err)
 		}
 		g.rules.Clocks = clocks
 	}
 	if err := r.readKafkaState(ctx, g); err != nil {
-		return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+		return nil, command.BrokersError(err)
 	}
 
 	// The audit can compare a row's commit time with the last commit that the connector has read. After an unfinished
@@ -244,24 +243,24 @@ func (r *recoverer) readKafkaState(ctx context.Context, g *gapSearch) (err error
 	saved := &r.stored.Checkpoint
 	// Events may have been parked after the last save, so add them to the checkpoint's entries. The recovery saves the
 	// result with its own first checkpoint.
-	saved.Parked, err = r.letters.Extend(ctx, saved.Parked)
+	saved.Parked, err = r.Letters.Extend(ctx, saved.Parked)
 	if err != nil {
 		return err
 	}
 	// After a crash, a key's letters may read 1 2 3 1, because the resending was cut short. Publishing those would end
 	// with an old state, so 2 and 3 (the superseded events) must be parked again.
-	if err := r.letters.Superseded(ctx, saved.Parked, g.rules.Evidence.Superseded.Add); err != nil {
+	if err := r.Letters.Superseded(ctx, saved.Parked, g.rules.Evidence.Superseded.Add); err != nil {
 		return err
 	}
 
 	// The audit starts from a proof: what the checkpoint and the letters say about the rows. The log is not consulted.
 	counted := routing.CountedColumns(r.cfg)
-	proof, err := evidence.WithoutLog(ctx, *saved, r.state, counted, r.letters, evidence.PositionLost)
+	proof, err := evidence.WithoutLog(ctx, *saved, r.state, counted, r.Letters, evidence.PositionLost)
 	if err != nil {
 		return err
 	}
-	proof.CompareWith(ctx, components.Today(r.cfg))
-	purged, err := r.store.LoadPurgeNote(ctx)
+	proof.CompareWith(ctx, r.Today)
+	purged, err := r.Store.LoadPurgeNote(ctx)
 	if err != nil {
 		return err
 	}
@@ -288,7 +287,7 @@ func (r *recoverer) readOldLetters(ctx context.Context, oldDeadLetters evidence.
 		return nil
 	}
 	// A letter from after the checkpoint cannot have been dropped, because that decision would have been saved.
-	return r.letters.EventsUntil(ctx, r.intent.SavedAt, func(table string, id []byte) {
+	return r.Letters.EventsUntil(ctx, r.intent.SavedAt, func(table string, id []byte) {
 		if lacksDrops(table) {
 			oldDeadLetters.Add(table, id)
 		}
@@ -297,14 +296,14 @@ func (r *recoverer) readOldLetters(ctx context.Context, oldDeadLetters evidence.
 
 // planRows compares the rows with Kafka and fills the plan of g.
 func (r *recoverer) planRows(ctx context.Context, g *gapSearch, within scope) error {
-	collector, err := collect.New(r.cfg, r.topics, "", r.Progress) // the records have their id where outboxd puts it
+	collector, err := collect.New(r.cfg, r.Kafka, "", r.Progress) // the records have their id where outboxd puts it
 	if err != nil {
 		return err
 	}
 	comparison, err := compare.New(compare.Options{
 		Dir:      r.Dir,
 		Progress: r.comparisonProgress,
-		Encode:   collector.EncodeFunc(ctx),
+		Encode:   r.Kafka.EncodeFunc(ctx),
 		Excerpts: within != fullScope, // only a part of Kafka's records is read
 		IsTenant: r.cfg.IsTenant,
 		Accepts:  g.selector.Accepts,
@@ -323,7 +322,7 @@ func (r *recoverer) planRows(ctx context.Context, g *gapSearch, within scope) er
 	}
 	r.reportStep(StepRecords)
 	if err := r.addRecords(ctx, to, g, within); err != nil {
-		return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+		return command.BrokersError(err)
 	}
 	if err := g.selectRows(comparison, r.gapOptions(g)); err != nil {
 		return err
@@ -410,7 +409,7 @@ func (r *recoverer) readForgottenLetters(ctx context.Context) (forgottenLetters,
 	if !r.stored.Empty() {
 		return forgotten, nil
 	}
-	err := r.letters.ReadableEvents(ctx, func(table string, id []byte) {
+	err := r.Letters.ReadableEvents(ctx, func(table string, id []byte) {
 		forgotten[letterID{table, string(id)}] = true
 	})
 	return forgotten, err

@@ -85,12 +85,12 @@ func (r *recoverer) readCounters(ctx context.Context, tables map[string]*source.
 	if len(columns) == 0 {
 		return nil, nil
 	}
-	counters, err := r.idCounters(ctx, columns)
+	counters, err := r.Capabilities.IDCounters(ctx, columns)
 	for i, counter := range counters {
 		name := columns[i].Table.String()
 		numbered = append(numbered, &numberedTable{IDCounter: counter, name: name, saved: r.state.HighestID(name)})
 	}
-	return numbered, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+	return numbered, command.DatabaseError(err)
 }
 
 // findRewoundCounters compares the counters with the highest published ids, for a recovery. The tally has those up to
@@ -104,7 +104,7 @@ func (r *recoverer) findRewoundCounters(ctx context.Context, g *gapSearch) (rewo
 		return rewound, nil
 	}
 	mayHaveLostRows := r.hasOtherHistory(g) || len(g.losses.obstacles) > 0
-	otherServer := r.hasOtherHistory(g) || r.serverChanged(r.intent.Lost)
+	otherServer := r.hasOtherHistory(g) || r.Capabilities.ServerChanged(r.intent.Lost)
 	if !mayHaveLostRows && !otherServer {
 		return rewound, nil
 	}
@@ -155,12 +155,7 @@ func WarnOfUncheckedIDs(log *zap.Logger, err error) {
 // CheckIDs is for a checkpoint that is valid on another server than the one on which it was saved. It returns a fault
 // with the code diverged if that server lacks events that were published after the checkpoint, and new rows get their
 // ids. Any other error means that it cannot tell. It changes nothing.
-func CheckIDs(ctx context.Context, c *config.Config, saved checkpoint.Checkpoint, log *zap.Logger) error {
-	conn, err := connect(c, zap.NewNop())
-	if err != nil {
-		return err
-	}
-	defer conn.store.Close() //nolint:errcheck // it was not used
+func CheckIDs(ctx context.Context, c *config.Config, conn Connector, saved checkpoint.Checkpoint, log *zap.Logger) error {
 	r := newRecoverer(c, conn, Options{automatic: true}, log)
 	if err := r.resetDiagnosis(command.StoreContents{Checkpoint: saved, Saved: true}); err != nil {
 		return err
@@ -173,7 +168,7 @@ func (r *recoverer) diagnoseWithIDs(ctx context.Context) error {
 	if err := r.diagnose(ctx); err != nil {
 		return err
 	}
-	if r.automatic || r.resumed || r.positionFault != nil || !r.serverChanged(r.intent.Lost) {
+	if r.automatic || r.resumed || r.positionFault != nil || !r.Capabilities.ServerChanged(r.intent.Lost) {
 		return nil //nolint:nilerr // positionFault is what the recovery repairs
 	}
 	err := r.checkIDs(ctx)
@@ -198,7 +193,7 @@ func (r *recoverer) checkIDs(ctx context.Context) error {
 	}
 	definitions := map[string]*source.Table{}
 	noRows := source.Listing{Where: "1 = 0", Columns: collect.Columns(r.cfg, func(t *source.Table) { definitions[t.String()] = t })}
-	if err := r.db.List(ctx, noRows, func([]source.Listed) error { return nil }); err != nil {
+	if err := r.DB.List(ctx, noRows, func([]source.Listed) error { return nil }); err != nil {
 		return err
 	}
 	tables, err := r.readCounters(ctx, definitions)

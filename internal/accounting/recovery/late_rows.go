@@ -42,7 +42,7 @@ func (r *recoverer) findLateRows(ctx context.Context, g *gapSearch, src *Source,
 		}
 		return nil
 	})
-	return late, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+	return late, command.DatabaseError(err)
 }
 
 // writtenSinceListing returns a condition for at least the rows that the comparison has not seen, or "" for all rows.

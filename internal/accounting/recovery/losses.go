@@ -13,7 +13,6 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -21,7 +20,7 @@ import (
 // missing. An automatic recovery leaves them to an operator, and their rows stay.
 func (r *recoverer) consultLosses(ctx context.Context) {
 	r.state.Consult(sync.OnceValue(func() *evidence.Losses {
-		losses, err := command.LoadLosses(ctx, r.store)
+		losses, err := command.LoadLosses(ctx, r.Store)
 		if err != nil { // that must not keep the connector from publishing
 			r.log.Warn("the rows that purging has found missing are unknown, and may stay unpublished", zap.Error(err))
 		}
@@ -32,7 +31,7 @@ func (r *recoverer) consultLosses(ctx context.Context) {
 // causeInKafka is findCause for the rows that were read, but whose events Kafka lacks. Finding those takes a whole
 // comparison, so it makes one only for a move, or if purging has found some.
 func (r *recoverer) causeInKafka(ctx context.Context) (string, error) {
-	losses, err := command.LoadLosses(ctx, r.store)
+	losses, err := command.LoadLosses(ctx, r.Store)
 	if err != nil {
 		return "", err
 	}
@@ -41,7 +40,7 @@ func (r *recoverer) causeInKafka(ctx context.Context) (string, error) {
 			return "", err
 		}
 	}
-	report, err := r.verify(ctx, verify.Options{Adopted: true, Dir: r.Dir, Progress: r.Progress})
+	report, err := r.Verify(ctx, verify.Options{Adopted: true, Dir: r.Dir, Progress: r.Progress})
 	if fault.ExitCode(err) == fault.ExitConfig { // a valid position alone needs no right to read the topics
 		r.log.Warn("cannot look for events that are missing from their topics", zap.Error(err))
 		return "", nil
@@ -60,11 +59,11 @@ func (r *recoverer) isMove(ctx context.Context) (bool, error) {
 		tables = append(tables, t)
 		return routing.IDColumns(r.cfg)(t)
 	}
-	err := r.listFirst(ctx, noteTable, 1, func([]source.Listed) error { return nil })
+	err := r.Capabilities.ListFirst(ctx, noteTable, 1, func([]source.Listed) error { return nil })
 	if err != nil && fault.As(err) == nil {
-		return false, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		return false, command.DatabaseError(err)
 	}
-	return r.state.IsMove(ctx, components.Today(r.cfg), tables), nil
+	return r.state.IsMove(ctx, r.Today, tables), nil
 }
 
 // settleLosses removes the incidents from the loss note whose rows are now all in Kafka.
@@ -72,9 +71,9 @@ func (r *recoverer) settleLosses(ctx context.Context, g *gapSearch) error {
 	if r.automatic {
 		return nil
 	}
-	losses, _ := command.LoadLosses(ctx, r.store) // after an error, the rows only stay
+	losses, _ := command.LoadLosses(ctx, r.Store) // after an error, the rows only stay
 	if !losses.Settle(g.selector.Recovery) {
 		return nil
 	}
-	return command.Unreachable(r.store.SaveLossNote(ctx, losses.Encode()), "the note of missing rows could not be saved", command.BrokersFix)
+	return command.Unreachable(r.Store.SaveLossNote(ctx, losses.Encode()), "the note of missing rows could not be saved", command.BrokersFix)
 }

@@ -92,12 +92,12 @@ func (r *recoverer) findLosses(ctx context.Context, g *gapSearch) (found losses,
 	// The checkpoint may be missing because the brokers are the wrong ones. With --all-missing that is intended: it is
 	// how a new cluster is filled.
 	if r.stored.Empty() && !r.AllMissing {
-		err := r.checkCluster(ctx)
+		err := r.CheckCluster(ctx)
 		switch {
 		case fault.Is(err, fault.CodePositionLost):
 			found.add(noFix, "%s, so first check OUTBOXD_KAFKA_BROKERS", message.Parts(fault.As(err)).Headline)
 		case err != nil:
-			return found, command.Unreachable(err, command.SearchFailed, command.SearchFix)
+			return found, command.SearchError(err)
 		}
 	}
 	return found, nil
@@ -106,10 +106,10 @@ func (r *recoverer) findLosses(ctx context.Context, g *gapSearch) (found losses,
 // findSnapshotLoss describes the rows that an unfinished snapshot has lost, or returns "". They are the table's oldest,
 // so a clean-up by age, which spares the events of any other gap, deletes them first.
 func (r *recoverer) findSnapshotLoss(ctx context.Context) string {
-	if r.forecasting || r.snapshotLoss == nil {
+	if r.forecasting || r.Capabilities.SnapshotLoss == nil {
 		return ""
 	}
-	loss, err := r.snapshotLoss(ctx, r.intent.Lost)
+	loss, err := r.Capabilities.SnapshotLoss(ctx, r.intent.Lost)
 	if err != nil { // a migration may have dropped a column of the snapshot's order, which must not prevent the recovery
 		return fmt.Sprintf("the rows that the snapshot had yet to publish cannot be counted, so some may be gone: %v", err)
 	}
@@ -202,8 +202,8 @@ func (r *recoverer) findDeletions(ctx context.Context, g *gapSearch, app evidenc
 	if len(found.obstacles) == 0 || !g.audit.AnySkipped() {
 		return found, nil
 	}
-	if err := r.letters.EventsUntil(ctx, r.intent.SavedAt, g.audit.NameSkipped); err != nil {
-		return found, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+	if err := r.Letters.EventsUntil(ctx, r.intent.SavedAt, g.audit.NameSkipped); err != nil {
+		return found, command.BrokersError(err)
 	}
 	return deletionObstacles(g.audit, app, &g.Gap), nil
 }

@@ -72,7 +72,7 @@ func (t *numberedTable) reusedIDs() (n int, lowest int64) {
 // readUnsaved finds the unsaved records of the tables. tablesOf has, by topic, the tables that are already known to be
 // published there. It may be nil.
 func (r *recoverer) readUnsaved(ctx context.Context, tables []*numberedTable, tablesOf map[string]map[string]bool) error {
-	collector, err := collect.New(r.cfg, r.topics, "", nil)
+	collector, err := collect.New(r.cfg, r.Kafka, "", nil)
 	if err != nil {
 		return err
 	}
@@ -85,11 +85,11 @@ func (r *recoverer) readUnsaved(ctx context.Context, tables []*numberedTable, ta
 	}
 	extents, err := r.unsavedExtents(ctx, slices.Sorted(maps.Keys(owners)))
 	if err != nil {
-		return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+		return command.BrokersError(err)
 	}
 
 	records := map[*numberedTable][]unsavedRecord{}
-	err = r.topics.ReadRetained(ctx, extents, func(raw *kafkaconn.Record) error {
+	err = r.Kafka.ReadRetained(ctx, extents, func(raw *kafkaconn.Record) error {
 		record := collector.ParseRecord(raw)
 		t := owners[record.Topic]
 		id := compare.NumberOf(record.ID)
@@ -103,7 +103,7 @@ func (r *recoverer) readUnsaved(ctx context.Context, tables []*numberedTable, ta
 		return nil
 	}, func(kafkaconn.Extent) {})
 	if err != nil {
-		return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+		return command.BrokersError(err)
 	}
 
 	for t, all := range records {
@@ -137,7 +137,7 @@ func (r *recoverer) findTopics(
 			continue
 		}
 		if err := r.eachRecentTopic(ctx, collector, t, func(topic string) { owners[topic] = cmp.Or(owners[topic], t) }); err != nil {
-			return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+			return nil, command.DatabaseError(err)
 		}
 	}
 	delete(owners, "") // that of a rejected row
@@ -146,19 +146,19 @@ func (r *recoverer) findTopics(
 	if len(owners) > 0 || highestFirst[0].saved == 0 || slices.Contains(resources, kafkaconn.AnyTopic) {
 		return owners, nil
 	}
-	topics, err := r.topics.Topics(ctx)
+	topics, err := r.Kafka.Topics(ctx)
 	for _, topic := range topics {
 		isEventTopic := slices.ContainsFunc(resources, func(resource string) bool { return kafkaconn.Covers(resource, topic) })
 		if isEventTopic && topic != r.cfg.DeadLetterTopic && !r.cfg.IsStateTopic(topic) {
 			owners[topic] = highestFirst[0]
 		}
 	}
-	return owners, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+	return owners, command.BrokersError(err)
 }
 
 // eachRecentTopic visits the topic of each row of t whose id is near the checkpoint's.
 func (r *recoverer) eachRecentTopic(ctx context.Context, collector *collect.Collector, t *numberedTable, visit func(topic string)) error {
-	db, err := r.lister(t.name)
+	db, err := r.Lister(t.name)
 	if err != nil {
 		return err
 	}
@@ -211,7 +211,7 @@ func (r *recoverer) unsavedExtents(ctx context.Context, topics []string) ([]kafk
 	if len(topics) == 0 {
 		return nil, nil
 	}
-	extents, _, err := r.topics.Extents(ctx, topics, time.Time{})
+	extents, _, err := r.Kafka.Extents(ctx, topics, time.Time{})
 	if err != nil || len(extents) == 0 || r.lacksBounds() {
 		return extents, err
 	}
@@ -219,7 +219,7 @@ func (r *recoverer) unsavedExtents(ctx context.Context, topics []string) ([]kafk
 	later := extents
 	if since := r.lastCommit(); since.IsZero() { // they are taken to be spread over the partitions
 		mostUnsaved = max(maxIDJump, mostUnsaved/int64(len(extents)))
-	} else if later, _, err = r.topics.Extents(ctx, topics, since); err != nil {
+	} else if later, _, err = r.Kafka.Extents(ctx, topics, since); err != nil {
 		return nil, err
 	}
 	type partition struct {
@@ -292,17 +292,17 @@ func (r *recoverer) matchWithLog(ctx context.Context, tables []*numberedTable) e
 	if len(wanted) == 0 {
 		return nil
 	}
-	collector, err := collect.New(r.cfg, r.topics, "", nil)
+	collector, err := collect.New(r.cfg, r.Kafka, "", nil)
 	if err != nil {
 		return err
 	}
-	logEnd, err := r.db.Mark(ctx)
+	logEnd, err := r.DB.Mark(ctx)
 	if err != nil {
 		return err
 	}
 
 	columnTimes := r.hasColumnTimes()
-	err = r.db.Unread(ctx, r.intent.Lost, logEnd, func(rows []source.Row) error {
+	err = r.DB.Unread(ctx, r.intent.Lost, logEnd, func(rows []source.Row) error {
 		for _, row := range rows {
 			if !collector.Selects(&row) {
 				continue

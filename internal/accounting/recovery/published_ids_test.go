@@ -108,15 +108,15 @@ func TestCheckIDs(t *testing.T) {
 			}
 
 			conn := connectorOf(promoted)
-			conn.db = restoredServer{World: promoted, logged: []int64{4, 5, 6, 7}}
+			conn.DB = restoredServer{World: promoted, logged: []int64{4, 5, 6, 7}}
 			if !c.undone {
-				conn.db = promoted
+				conn.DB = promoted
 			}
 			if c.noScan {
-				conn.db = unreadableLog{promoted}
+				conn.DB = unreadableLog{promoted}
 			}
-			conn.topics = sharedTopic{World: former, old: c.old, recent: c.recent}
-			conn.idCounters = func(context.Context, []capability.IDColumn) ([]capability.IDCounter, error) {
+			conn.Kafka = sharedTopic{World: former, old: c.old, recent: c.recent}
+			conn.Capabilities.IDCounters = func(context.Context, []capability.IDColumn) ([]capability.IDCounter, error) {
 				return []capability.IDCounter{c.counter}, nil
 			}
 			core, warnings := observer.New(zap.WarnLevel)

@@ -20,8 +20,8 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -88,20 +88,7 @@ var (
 
 // Run replaces an unusable position and publishes the rows that Kafka lacks. The result is nil if it failed before
 // it had a plan.
-func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (_ *Report, err error) {
-	if !c.PublishesToKafka() {
-		return nil, fault.Config(fault.CodeConfig, "Use `outboxd checkpoint set`, or `outboxd checkpoint delete` and OUTBOXD_START=snapshot.", nil,
-			"recover compares the table with Kafka, but the sink is %s", c.Sink)
-	}
-	conn, err := connect(c, log)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, conn.store.Close()) }()
-	if o.automatic {
-		conn.db.(components.Database).Capabilities().Labels.Set([]string{automaticLabel})
-	}
-
+func Run(ctx context.Context, c *config.Config, conn Connector, o Options, log *zap.Logger) (*Report, error) {
 	r := newRecoverer(c, conn, o, log)
 	r.Confirm = func(plan *Report) error {
 		if err := r.requireWriteACL(ctx); err != nil {
@@ -117,7 +104,7 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (_ *
 // recoverer is the state of one call of Run. It also serves a forecast.
 type recoverer struct {
 	Options
-	connector
+	Connector
 	cfg    *config.Config
 	log    *zap.Logger
 	result *Report
@@ -133,15 +120,18 @@ type recoverer struct {
 	diagnosis
 }
 
-func newRecoverer(c *config.Config, conn connector, o Options, log *zap.Logger) *recoverer {
-	return &recoverer{Options: o, connector: conn, cfg: c, log: log, result: &Report{Name: c.Name, DryRun: o.DryRun}}
+func newRecoverer(c *config.Config, conn Connector, o Options, log *zap.Logger) *recoverer {
+	return &recoverer{Options: o, Connector: conn, cfg: c, log: log, result: &Report{Name: c.Name, DryRun: o.DryRun}}
 }
+
+// sortKey returns what the database sorts a table's rows by.
+func (r *recoverer) sortKey(table string) sortkey.Key { return r.Capabilities.SortKeys.Get(table) }
 
 // run takes the lease, if a recovery is needed and this is not a dry run, and then recovers.
 func (r *recoverer) run(ctx context.Context) (*Report, error) {
 	if r.diagnosesWithoutLease(ctx) {
 		if err := r.diagnoseWithIDs(ctx); err != nil {
-			return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+			return nil, command.DatabaseError(err)
 		}
 		if !r.result.Needed {
 			return r.result, nil
@@ -159,13 +149,13 @@ func (r *recoverer) runUnderLease(ctx context.Context) (_ *Report, err error) {
 	if r.automatic {
 		patience = handoverPatience
 	}
-	lease, err := command.AcquireLease(ctx, r.db, patience)
+	lease, err := command.AcquireLease(ctx, r.DB, patience)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, command.ReleaseLease(ctx, lease)) }()
 
-	r.store = r.store.Under(lease)
+	r.Store = r.Store.Under(lease)
 
 	// The recovery's queries have no time limit, so only the lease's heartbeat notices a server that has gone silent.
 	// The loss of the lease therefore cancels them.
@@ -201,18 +191,18 @@ func (r *recoverer) diagnosesWithoutLease(ctx context.Context) bool {
 	}
 	// With exactly-once delivery, an open Kafka transaction can hide the checkpoint (ErrOpen). Only the holder of the
 	// lease may end that transaction, so the diagnosis must then wait for the lease. A dry run never takes the lease.
-	_, err := command.LoadCommitted(ctx, r.store)
+	_, err := command.LoadCommitted(ctx, r.Store)
 	return r.DryRun || !errors.Is(err, checkpoint.ErrOpen)
 }
 
 // runLeased diagnoses and, if necessary, recovers. The caller holds the lease.
 func (r *recoverer) runLeased(ctx context.Context, lease source.Lease) (*Report, error) {
 	r.reportStep(StepDiagnosis)
-	if err := r.fence(ctx); err != nil { // ends an earlier producer's transaction, so that what Kafka shows is final
+	if err := r.Fence(ctx); err != nil { // ends an earlier producer's transaction, so that what Kafka shows is final
 		return nil, err
 	}
 	if err := r.diagnoseWithIDs(ctx); err != nil {
-		return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		return nil, command.DatabaseError(err)
 	}
 	if r.automatic {
 		if err := r.checkAutomaticAllowed(); err != nil {
@@ -280,7 +270,7 @@ func (r *recoverer) deniedTopics(ctx context.Context, operation string) []string
 		return nil
 	}
 	// After an error nothing is known to be denied. The next request to Kafka reports the failure.
-	permissions, _ := components.KafkaConn(r.cfg).Permissions(ctx, r.topicsRead...)
+	permissions, _ := r.ACLs.Permissions(ctx, r.topicsRead...)
 	allowed := func(topic string) bool { return len(permissions[topic].Missing(operation)) == 0 }
 	return slices.DeleteFunc(slices.Clone(r.topicsRead), allowed)
 }
@@ -296,7 +286,7 @@ func (r *recoverer) requireWriteACL(ctx context.Context) error {
 		return nil
 	}
 	return message.Config(fault.CodeGrantMissing, nil, fmt.Sprintf("the ACL to write to topic %q is missing", denied[0]),
-		nothingChanged, components.KafkaConn(r.cfg).GrantFix("Write", kafkaconn.Topic, denied...))
+		nothingChanged, r.ACLs.GrantFix("Write", kafkaconn.Topic, denied...))
 }
 
 // offerSettingsACL returns err, and may change its fix in place. That happens if the recovery has stopped for the
@@ -313,7 +303,7 @@ func (r *recoverer) offerSettingsACL(ctx context.Context, err error) error {
 	decision := fault.As(err)
 	message.SetFix(decision,
 		advice.Detail("outboxd may not read the topics' settings, which can rule out compaction."),
-		components.KafkaConn(r.cfg).GrantFix("DescribeConfigs", kafkaconn.Topic, denied...),
+		r.ACLs.GrantFix("DescribeConfigs", kafkaconn.Topic, denied...),
 		advice.Do("Then try again."),
 		message.Fix(decision))
 	return err

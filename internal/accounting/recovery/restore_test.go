@@ -63,8 +63,8 @@ func (s restoredServer) Unread(ctx context.Context, _ source.Position, _ string,
 func (s restoredServer) plan(t *testing.T) (*Report, error) {
 	t.Helper()
 	conn := connectorOf(s.World)
-	conn.db = s
-	conn.listSkimming = func(ctx context.Context, what source.Listing, _ capability.Skimmer, take func([]source.Listed) error) error {
+	conn.DB = s
+	conn.Capabilities.ListSkimming = func(ctx context.Context, what source.Listing, _ capability.Skimmer, take func([]source.Listed) error) error {
 		return s.List(ctx, what, take)
 	}
 	return newRecoverer(s.Config, conn, Options{

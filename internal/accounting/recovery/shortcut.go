@@ -44,12 +44,12 @@ func (r *recoverer) newShortcut(ctx context.Context) (*shortcut, error) {
 	if r.sample != nil {
 		s.margin = sampleMargin
 	}
-	if r.horizon == nil || r.forecasting { // a forecast has no second listing
+	if r.Capabilities.Horizon == nil || r.forecasting { // a forecast has no second listing
 		return s, nil
 	}
-	xid, relations, err := r.horizon(ctx)
+	xid, relations, err := r.Capabilities.Horizon(ctx)
 	if err != nil {
-		return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		return nil, command.DatabaseError(err)
 	}
 	s.horizon = &horizon{xid: xid, relations: relations}
 	return s, nil

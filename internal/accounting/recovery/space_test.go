@@ -71,12 +71,12 @@ func TestFullTemporaryDirectoryIsExplained(t *testing.T) {
 	t.Setenv("TMPDIR", full)
 	err = plan()
 	must(t, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &usual))
-	err = command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix) // as if a listing had returned it
+	err = command.DatabaseError(err) // as if a listing had returned it
 	if strings.Contains(fmt.Sprint(err), command.DatabaseUnreachable) {
 		t.Errorf("the database is blamed: %v", err)
 	}
 	want := []string{"files in " + full + " ", "300 bytes for each row", "Set TMPDIR"}
-	requireSays(t, automaticError(w.Config, errSlotGone, err, false), want...)
+	requireSays(t, AutomaticError(w.Config, errSlotGone, err, false), want...)
 	requireSays(t, spill.Explain(err, ""), want...)
 
 	t.Setenv("TMPDIR", roomy)
@@ -88,6 +88,6 @@ func TestFullTemporaryDirectoryIsExplained(t *testing.T) {
 func TestServersTemporaryLimitIsNamed(t *testing.T) {
 	t.Parallel()
 	err := errors.New(`ERROR: temporary file size exceeds "temp_file_limit" (20480kB) (SQLSTATE 53400)`)
-	err = command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
-	requireSays(t, automaticError(accountingtest.NewWorld(t).Config, errSlotGone, err, false), "Raise temp_file_limit")
+	err = command.DatabaseError(err)
+	requireSays(t, AutomaticError(accountingtest.NewWorld(t).Config, errSlotGone, err, false), "Raise temp_file_limit")
 }

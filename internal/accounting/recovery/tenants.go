@@ -16,13 +16,13 @@ import (
 //
 // It is called once for each attempt, so that a tenant which is repaired meanwhile is left out of every step alike.
 func (r *recoverer) omitWaitingTenants(ctx context.Context) error {
-	omitter, ok := r.tenants.(tenant.Omitter)
+	omitter, ok := r.Capabilities.Tenants.(tenant.Omitter)
 	if !ok {
 		return nil
 	}
 	waiting, err := omitter.FindWaiting(ctx, r.intent.Lost)
 	if err != nil {
-		return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		return command.DatabaseError(err)
 	}
 	waiting = slices.DeleteFunc(waiting, r.addsToPublication)
 	if len(waiting) == 0 {
@@ -35,10 +35,10 @@ func (r *recoverer) omitWaitingTenants(ctx context.Context) error {
 	omitter.Omit(names)
 
 	// If a tenant has vanished, a waiting one may be that tenant under another name, and must be compared with Kafka.
-	current, err := r.tenants.Tables(ctx, r.intent.Lost)
+	current, err := r.Capabilities.Tenants.Tables(ctx, r.intent.Lost)
 	if err != nil || len(r.vanishedTenants(current)) > 0 {
 		omitter.Omit(nil)
-		return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		return command.DatabaseError(err)
 	}
 
 	for _, w := range waiting {
@@ -60,15 +60,15 @@ func (r *recoverer) addsToPublication(w tenant.Waiting) bool {
 // a has vanished and b is new, b may be a under another name, with rows that were already published. No start is
 // recorded then, and the rows of b stay in doubt.
 func (r *recoverer) surveyTenants(ctx context.Context) error {
-	if r.tenants == nil {
+	if r.Capabilities.Tenants == nil {
 		return nil
 	}
-	current, err := r.tenants.Tables(ctx, r.intent.Lost)
+	current, err := r.Capabilities.Tenants.Tables(ctx, r.intent.Lost)
 	if err != nil {
 		return err
 	}
 	r.vanished = r.vanishedTenants(current)
-	isNew := r.tenants.Unlisted(r.intent.Lost)
+	isNew := r.Capabilities.Tenants.Unlisted(r.intent.Lost)
 	for _, name := range current {
 		if isNew(name) && len(r.vanished) == 0 {
 			r.state.Apply(evidence.Started{Table: name})
@@ -79,7 +79,7 @@ func (r *recoverer) surveyTenants(ctx context.Context) error {
 
 // vanishedTenants returns the tenants of the lost position that are not among the current tables.
 func (r *recoverer) vanishedTenants(current []string) []string {
-	isNew := r.tenants.Unlisted(r.intent.Lost)
+	isNew := r.Capabilities.Tenants.Unlisted(r.intent.Lost)
 	return slices.DeleteFunc(r.state.Tables(), func(name string) bool {
 		existedAtLoss := r.state.Recorded(name) && r.cfg.IsTenant(name) && !isNew(name)
 		return !existedAtLoss || slices.Contains(current, name)

@@ -239,7 +239,7 @@ func TestForecastSaysWhatARecoveryWouldCost(t *testing.T) {
 	w := newWeek(t, accountingtest.Week{Shape: accountingtest.Serial, Events: 1000}, 0, purging, "OUTBOXD_SNAPSHOT_ORDER_BY=id + 0")
 	forecast := func(rows int64) Forecast {
 		conn := connectorOf(w.World)
-		conn.estimateRows = func(context.Context) (map[string]int64, error) { return map[string]int64{w.Table.String(): rows}, nil }
+		conn.Capabilities.EstimateRows = func(context.Context) (map[string]int64, error) { return map[string]int64{w.Table.String(): rows}, nil }
 		f, err := predict(t.Context(), w.Config, conn, ForecastOptions{ScanBytes: 1 << 20})
 		must(t, err)
 		return f

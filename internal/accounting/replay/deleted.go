@@ -32,7 +32,7 @@ func (p *plan) findDeleted(ctx context.Context) (string, error) {
 			return "", err
 		}
 	}
-	note := p.purged(ctx)
+	note := p.Purged(ctx)
 	if until := cmp.Or(note.Cutoff, note.At); !until.IsZero() && !p.Since.After(until) {
 		return fmt.Sprintf("outboxd has purged rows that were created up to %s, and their events cannot be replayed", until.UTC().Format(time.RFC3339)), nil
 	}

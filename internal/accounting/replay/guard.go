@@ -30,7 +30,7 @@ type guard struct {
 // the listing must have begun. where is an SQL condition that holds for all rows of the aggregates of interest.
 func (p *plan) newGuard(ctx context.Context, where string) (*guard, error) {
 	pending := pendingIDs{byTable: map[string][]string{}}
-	proof, err := p.prove(ctx, func(rows []source.Row) { p.notePending(&pending, rows) })
+	proof, err := p.Prove(ctx, func(rows []source.Row) { p.notePending(&pending, rows) })
 	if err != nil {
 		return nil, err
 	}

@@ -9,18 +9,15 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
@@ -30,9 +27,8 @@ import (
 // plan holds what a replay is going to send, and the state with which it finds that out.
 type plan struct {
 	Options
-	connector
+	Connector
 	cfg          *config.Config
-	listingCfg   *config.Config // cfg with only the selected tables
 	log          *zap.Logger
 	producer     kafka.Config
 	replayHeader sink.Header // added to each record
@@ -41,8 +37,7 @@ type plan struct {
 	columns         func(*source.Table) (id, created string, err error)
 	ids, aggregates requestedIDs
 	router          *rowRouter
-	plainKeys       *transform.Router      // its keys are the plain aggregate ids, as --aggregate gives them
-	encoder         routing.EncodingRouter // only for selected rows, so that the others need no schema
+	plainKeys       *transform.Router // its keys are the plain aggregate ids, as --aggregate gives them
 
 	guard    *guard // set at the first selected row
 	ties     tieFinder
@@ -56,15 +51,14 @@ type plan struct {
 	report  Report
 }
 
-func newPlan(c *config.Config, conn connector, o Options, log *zap.Logger) (p *plan, err error) {
+func newPlan(c *config.Config, conn Connector, o Options, log *zap.Logger) (p *plan, err error) {
 	now := time.Now().UTC().Truncate(time.Second)
 	p = &plan{
 		Options:      o,
-		connector:    conn,
+		Connector:    conn,
 		cfg:          c,
-		listingCfg:   c,
 		log:          log,
-		producer:     producerConfig(c),
+		producer:     producerConfig(conn.Sink),
 		replayHeader: sink.Header{Name: compare.ReplayHeader, Value: []byte(now.Format(time.RFC3339))},
 		columns:      routing.IDColumns(c),
 		ids:          newRequestedIDs(o.IDs),
@@ -80,17 +74,7 @@ func newPlan(c *config.Config, conn connector, o Options, log *zap.Logger) (p *p
 			NotSent:   []string{},
 		},
 	}
-	if o.Table != "" {
-		p.listingCfg, err = c.WithTable(o.Table)
-		if err != nil {
-			return nil, fault.Config(fault.CodeConfig, "Pass a name or an alias from OUTBOXD_TABLES.", nil, "replay: --table %v", err)
-		}
-	}
 	p.router, err = newRowRouter(c)
-	if err != nil {
-		return nil, err
-	}
-	p.encoder, err = components.NewEncodingRouter(c, schemaregistry.Options{EarlierVersions: true, Log: zap.NewNop()})
 	if err != nil {
 		return nil, err
 	}
@@ -119,7 +103,7 @@ func (p *plan) build(ctx context.Context) error {
 	var clocks map[string]creation.Clock
 	if !p.Since.IsZero() || !p.Until.IsZero() {
 		// This comes before the listing, which holds its locks while it passes on rows.
-		clocks, err = p.clocks(ctx, p.listingCfg)
+		clocks, err = p.Clocks(ctx)
 		if err != nil {
 			return err
 		}
@@ -200,7 +184,7 @@ type rowVisitor func(*source.Listed, *sortkey.Keys) error
 
 // list calls visit for each row of the listing that passes the row filter. visit may call list again.
 func (p *plan) list(ctx context.Context, what source.Listing, visit rowVisitor) error {
-	db, keys, err := p.open(p.listingCfg)
+	db, keys, err := p.Open()
 	if err != nil {
 		return err
 	}
@@ -322,7 +306,7 @@ func (p *plan) encode(ctx context.Context, row *routedRow) error {
 	if row.refusal != nil || !p.cfg.UsesRegistry() {
 		return nil //nolint:nilerr // the row keeps its refusal
 	}
-	m, err := p.encoder.Message(ctx, row.Row)
+	m, err := p.Encoder.Message(ctx, row.Row)
 	if refusal, rejected := errors.AsType[*sink.Refusal](err); rejected {
 		row.refusal = refusal
 		return nil

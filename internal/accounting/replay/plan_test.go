@@ -9,10 +9,10 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
+	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -45,12 +45,13 @@ func (d *database) plan(t *testing.T, o Options) (Report, error) {
 	var keys sortkey.Keys
 	keys.Set(accountingtest.Outbox.String(), d.Key)
 	prover := evidence.New(evidence.Config{Log: d, Store: d.Store, Columns: routing.IDColumns(d.Config), Counted: routing.CountedColumns(d.Config)})
-	conn := connector{
-		open: func(*config.Config) (source.Lister, *sortkey.Keys, error) { return d, &keys, nil },
-		prove: func(ctx context.Context, watch func([]source.Row)) (*evidence.Proof, error) {
+	conn := Connector{
+		Open: func() (source.Lister, *sortkey.Keys, error) { return d, &keys, nil },
+		Prove: func(ctx context.Context, watch func([]source.Row)) (*evidence.Proof, error) {
 			d.watch = watch
 			return prover.Prove(ctx)
 		},
+		Sink: kafka.Config{MaxMessageBytes: d.Config.Kafka.MaxMessageBytes},
 	}
 	o.DryRun, o.Dir = true, t.TempDir()
 	p, err := newPlan(d.Config, conn, o, zap.NewNop())

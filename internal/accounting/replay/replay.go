@@ -36,7 +36,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 )
@@ -87,6 +87,23 @@ func (o Options) describe() string {
 	return strings.Join(flags, " ")
 }
 
+// Connector is everything outside the process that a replay uses.
+type Connector struct {
+	// Open returns a source that lists the rows of the selected tables, and the keys by which it has sorted each. Each
+	// source has its own session, so one can list rows while another is still doing so.
+	Open func() (source.Lister, *sortkey.Keys, error)
+	// Clocks returns, by selected table, how to convert its creation times to instants.
+	Clocks func(context.Context) (map[string]creation.Clock, error)
+	// Prove returns the evidence of which rows were delivered. It covers the rows that were visible before the call.
+	// watch receives the pending rows.
+	Prove func(ctx context.Context, watch func([]source.Row)) (*evidence.Proof, error)
+	// Purged returns what outboxd has noted about its purging. It is zero if that is nothing, or cannot be read.
+	Purged func(context.Context) capability.PurgeNote
+
+	Encoder routing.EncodingRouter // used only for selected rows, so that the others need no schema
+	Sink    kafka.Config           // the connector's
+}
+
 // Report is the plan of a replay and, once events were sent, its result.
 type Report struct {
 	DryRun     bool             `json:"dryRun"`
@@ -132,11 +149,8 @@ var nothingSent = advice.Detail("Nothing was sent.")
 
 // Run publishes delivered rows again. The report is nil if the rows could not be read, and may accompany an error
 // otherwise.
-func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (*Report, error) {
-	if err := validate(c, o.ToTopic); err != nil {
-		return nil, err
-	}
-	p, err := newPlan(c, connect(c, log), o, log)
+func Run(ctx context.Context, c *config.Config, conn Connector, o Options, log *zap.Logger) (*Report, error) {
+	p, err := newPlan(c, conn, o, log)
 	if err != nil {
 		return nil, err
 	}
@@ -172,76 +186,4 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (*Re
 		}
 	}
 	return report, report.checkComplete()
-}
-
-// validate checks that the connector can replay, and that toTopic, unless it is "", may receive events.
-func validate(c *config.Config, toTopic string) error {
-	if !c.PublishesToKafka() {
-		return fault.Config(fault.CodeConfig, "Set OUTBOXD_SINK=kafka and OUTBOXD_KAFKA_BROKERS.", nil,
-			"replay publishes to Kafka, but the sink is %s", c.Sink)
-	}
-	if len(c.Tables) == 0 {
-		return fault.Config(fault.CodeConfig, "Copy the records from their topic instead.", nil,
-			"replay reads outbox rows, but this connector publishes only logical messages")
-	}
-	if toTopic == "" {
-		return nil
-	}
-
-	const fix = "Pass an event topic to --to-topic."
-	switch {
-	case !kafka.ValidTopicName(toTopic):
-		return fault.Config(fault.CodeConfig, "Use 1 to 249 letters, digits, dots, underscores and hyphens.", nil,
-			"--to-topic %.300q is not a valid topic name", toTopic)
-	case toTopic == c.Checkpoint.Topic, config.IsDefaultCheckpointTopic(toTopic):
-		return fault.Config(fault.CodeConfig, fix, nil, "%q is a checkpoint topic", toTopic)
-	case toTopic == c.DeadLetterTopic:
-		return fault.Config(fault.CodeConfig, fix, nil, "%q is the dead-letter topic", toTopic)
-	}
-	return nil
-}
-
-// connector is replay's access to the database and to the connector's saved state, which decide the rows to replay.
-type connector struct {
-	// open returns a source that lists the rows of c's tables, and the keys by which it has sorted each table. Each
-	// source has its own session, so one can list rows while another is still doing so.
-	open func(c *config.Config) (source.Lister, *sortkey.Keys, error)
-	// clocks returns, by table, how to convert the creation times of c's tables to instants.
-	clocks func(ctx context.Context, c *config.Config) (map[string]creation.Clock, error)
-	// prove returns the evidence of which rows were delivered. It covers the rows that were visible before the call.
-	// watch receives the pending rows.
-	prove func(ctx context.Context, watch func([]source.Row)) (*evidence.Proof, error)
-	// purged returns what outboxd has noted about its purging. It is zero if that is nothing, or cannot be read.
-	purged func(ctx context.Context) capability.PurgeNote
-}
-
-// connect returns the configured connector. It opens no connection.
-func connect(c *config.Config, log *zap.Logger) connector {
-	return connector{
-		open: func(listed *config.Config) (source.Lister, *sortkey.Keys, error) {
-			db, err := components.NewSource(listed, listed.Source.Login, nil, log)
-			if err != nil {
-				return nil, nil, err
-			}
-			return db, db.Capabilities().SortKeys, nil
-		},
-		clocks: func(ctx context.Context, listed *config.Config) (map[string]creation.Clock, error) {
-			// The listing logs which zones are assumed.
-			return components.CreationClocks(ctx, listed, listed.Source.Login, zap.NewNop())
-		},
-		prove: func(ctx context.Context, watch func([]source.Row)) (*evidence.Proof, error) {
-			prover, err := components.NewWatchedProver(c, watch, log)
-			if err != nil {
-				return nil, err
-			}
-			defer prover.Close() //nolint:errcheck // the store was only read
-			return prover.Prove(ctx)
-		},
-		purged: func(ctx context.Context) capability.PurgeNote {
-			store := components.NewStore(c, log)
-			defer store.Close() //nolint:errcheck // it was only read
-			note, _ := store.LoadPurgeNote(ctx)
-			return note
-		},
-	}
 }

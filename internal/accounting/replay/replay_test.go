@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
@@ -125,21 +124,6 @@ func TestReplayTies(t *testing.T) {
 		err := ties.add(&routedRow{Listed: &source.Listed{Rank: c.rank}, table: c.table, message: sink.Message{Topic: c.topic, Key: c.key}})
 		if fault.Is(err, fault.CodeSnapshotOrder) != c.ambiguous {
 			t.Errorf("row %d: error = %v, want it ambiguous: %t", i, err, c.ambiguous)
-		}
-	}
-}
-
-func TestReplayRejectsInternalTopics(t *testing.T) {
-	c, _, err := config.Load([]string{"OUTBOXD_SOURCE_URL=postgres://cdc@127.0.0.1/shop", "OUTBOXD_KAFKA_BROKERS=127.0.0.1", "OUTBOXD_CHECKPOINT=kafka:positions"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for topic, valid := range map[string]bool{
-		"orders": true, "outboxd.checkpoints-archive": true,
-		c.Checkpoint.Topic: false, "outboxd.checkpoints.other": false, c.DeadLetterTopic: false, "a b": false,
-	} {
-		if err := validate(c, topic); (err == nil) != valid {
-			t.Errorf("--to-topic %q: error = %v, want it valid: %t", topic, err, valid)
 		}
 	}
 }

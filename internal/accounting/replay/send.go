@@ -14,9 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 )
@@ -33,8 +31,7 @@ const (
 
 // producerConfig returns the settings of an idempotent producer that creates no topic. It must not use the running
 // connector's transactional ID, because Kafka would then fence the connector's producer.
-func producerConfig(c *config.Config) kafka.Config {
-	k := components.Kafka(c)
+func producerConfig(k kafka.Config) kafka.Config {
 	k.TransactionalID = ""
 	k.CreateTopics = false
 	k.ParkRejected = false
@@ -49,7 +46,7 @@ func (p *plan) send(ctx context.Context) error {
 	defer cancel()
 	producer, err := kafka.Open(opening, p.producer, p.log.Named("kafka"))
 	if err != nil {
-		return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+		return command.BrokersError(err)
 	}
 	defer func() {
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
@@ -165,7 +162,7 @@ func checkTarget(ctx context.Context, cfg kafka.Config, name string, needs topic
 
 	topic, err := kafka.Inspect(ctx, cfg, name)
 	if err != nil && !kafkaconn.Denied(err) {
-		return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+		return command.BrokersError(err)
 	}
 	inspectionDenied := err != nil
 	cluster := kafkaconn.Cluster{Brokers: cfg.Brokers, Security: cfg.Security}

@@ -21,8 +21,10 @@ import (
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
 )
@@ -38,6 +40,23 @@ type Options struct {
 	Confirm func(*Report) error
 	// Progress is called at the start of each step. It must not be nil.
 	Progress func(step string)
+}
+
+// Connector is everything outside the process that a teardown uses.
+type Connector struct {
+	DB       evidence.Log
+	Tenants  tenant.Source      // nil without table patterns
+	Postgres *postgres.Teardown // nil for MySQL, where a connector has no objects on the server
+	Leaser   command.Leaser
+	Store    capability.Store
+
+	// Bypassed returns the tables with rows that never passed through the log, as evidence.Tables.Bypassed does.
+	Bypassed func(context.Context, checkpoint.Checkpoint) ([]string, error)
+	// These fail if the checkpoint is another connector's, or if a changed setting has left the connector's state in
+	// another store or cluster.
+	CheckStoredOwner, CheckMoved, CheckCluster func(context.Context) error
+	// NoteDeletion tells a later first start that the dead letters were given up.
+	NoteDeletion func(context.Context, *zap.Logger)
 }
 
 // Report is the plan of a teardown and, once objects were removed, its result.
@@ -119,32 +138,20 @@ func (o Object) IsKept() bool { return o.KeepReason != "" }
 
 // Run removes the connector's slot, its own publication and its checkpoint.
 // The report is nil if they could not be inspected or Confirm has canceled. It may accompany any other error.
-func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (report *Report, err error) {
-	conn, err := connect(c, log)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, conn.store.Close()) }()
-	if db, ok := conn.leaser.(components.Database); ok { // the pending events of a stopped replica cannot be counted
-		components.WarnUnlessCurrent(ctx, db, log)
-	}
-	return run(ctx, c, conn, o, log)
-}
-
-func run(ctx context.Context, c *config.Config, conn connector, o Options, log *zap.Logger) (_ *Report, err error) {
-	t := &teardown{Options: o, connector: conn, cfg: c, log: log}
+func Run(ctx context.Context, c *config.Config, conn Connector, o Options, log *zap.Logger) (_ *Report, err error) {
+	t := &teardown{Options: o, Connector: conn, cfg: c, log: log}
 	if o.DryRun {
 		return t.plan(ctx)
 	}
 
 	connecting, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
-	t.lease, err = command.AcquireLease(connecting, t.leaser, 0) // fails at once if a running instance holds it
+	t.lease, err = command.AcquireLease(connecting, t.Leaser, 0) // fails at once if a running instance holds it
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, command.ReleaseLease(ctx, t.lease)) }()
-	t.store = t.store.Under(t.lease) // its writes are fenced by the lease from here on
+	t.Store = t.Store.Under(t.lease) // its writes are fenced by the lease from here on
 
 	report, err := t.plan(ctx)
 	if err != nil {
@@ -168,7 +175,7 @@ func run(ctx context.Context, c *config.Config, conn connector, o Options, log *
 // teardown is one run of Run.
 type teardown struct {
 	Options
-	connector
+	Connector
 	cfg    *config.Config
 	log    *zap.Logger
 	lease  source.Lease
@@ -198,29 +205,29 @@ func (t *teardown) findObjects(ctx context.Context, r *Report) (slot *postgres.L
 	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 	c := t.cfg
-	if err := t.checkStoredOwner(ctx, c); err != nil {
+	if err := t.CheckStoredOwner(ctx); err != nil {
 		return nil, err
 	}
-	t.stored, err = command.InspectStore(ctx, t.store, c)
+	t.stored, err = command.InspectStore(ctx, t.Store, c)
 	if err != nil {
 		return nil, err
 	}
 	r.Resumed = t.stored.Checkpoint.Position.Kind() == source.TeardownKind // apply saves such a position
-	if t.postgres != nil {
+	if t.Postgres != nil {
 		slot, err = t.findPostgresObjects(ctx, r)
 		if err != nil {
-			return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+			return nil, command.DatabaseError(err)
 		}
 	}
 	if t.hasCheckpoint() {
-		r.Objects = append(r.Objects, Object{Kind: "checkpoint", Name: c.Checkpoint.String(), remove: t.store.Delete})
+		r.Objects = append(r.Objects, Object{Kind: "checkpoint", Name: c.Checkpoint.String(), remove: t.Store.Delete})
 	}
 	return slot, nil
 }
 
 // findPostgresObjects adds the slot and the publication to r.Objects. It returns the slot if that is to be dropped.
 func (t *teardown) findPostgresObjects(ctx context.Context, r *Report) (*postgres.Leftover, error) {
-	slot, publication, err := t.postgres.Inspect(ctx, lastPosition(t.stored.Checkpoint.Position))
+	slot, publication, err := t.Postgres.Inspect(ctx, lastPosition(t.stored.Checkpoint.Position))
 	if err != nil {
 		return nil, err
 	}
@@ -232,7 +239,7 @@ func (t *teardown) findPostgresObjects(ctx context.Context, r *Report) (*postgre
 			Name:       t.cfg.Postgres.Slot,
 			KeepReason: slot.Keep,
 			DropSQL:    slot.DropSQL,
-			remove:     t.postgres.DropSlot,
+			remove:     t.Postgres.DropSlot,
 		}
 		r.Objects = append(r.Objects, object)
 		if !object.IsKept() {
@@ -248,7 +255,7 @@ func (t *teardown) findPostgresObjects(ctx context.Context, r *Report) (*postgre
 		keepReason = "--keep-publication was given"
 	}
 	if keepReason == "" { // find out now, before anything is removed, whether it can be dropped
-		if err := t.postgres.CheckOwner(ctx); err != nil {
+		if err := t.Postgres.CheckOwner(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -257,7 +264,7 @@ func (t *teardown) findPostgresObjects(ctx context.Context, r *Report) (*postgre
 		Name:       t.cfg.Postgres.Publication,
 		KeepReason: keepReason,
 		DropSQL:    publication.DropSQL,
-		remove:     t.postgres.DropPublication,
+		remove:     t.Postgres.DropPublication,
 	})
 	return slotToDrop, nil
 }
@@ -280,7 +287,7 @@ func (t *teardown) apply(ctx context.Context, r *Report) error {
 			Skipped:  old.Skipped,
 			Ledger:   old.Ledger,
 		}
-		save := func(ctx context.Context) error { return t.store.Save(ctx, intent) }
+		save := func(ctx context.Context) error { return t.Store.Save(ctx, intent) }
 		if err := t.step(ctx, "saving the intent", save); err != nil {
 			return err
 		}
@@ -304,7 +311,7 @@ func (t *teardown) apply(ctx context.Context, r *Report) error {
 		object.Removed = true
 	}
 	if t.hasCheckpoint() { // without one, the operator was not told of parked events
-		t.noteDeletion(ctx, t.cfg, t.log)
+		t.NoteDeletion(ctx, t.log)
 	}
 	return nil
 }

@@ -12,20 +12,19 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
 
 // tearDown reports whether the checkpoint is gone afterwards.
 func tearDown(t *testing.T, w *accountingtest.World, o Options) (removed bool, err error) {
 	t.Helper()
-	conn := connector{
-		source: w, leaser: w, store: w.Store, bypassed: w.Tables().Bypassed,
-		checkStoredOwner: func(context.Context, *config.Config) error { return nil },
-		noteDeletion:     func(context.Context, *config.Config, *zap.Logger) {},
+	conn := Connector{
+		DB: w, Leaser: w, Store: w.Store, Bypassed: w.Tables().Bypassed,
+		CheckStoredOwner: func(context.Context) error { return nil },
+		NoteDeletion:     func(context.Context, *zap.Logger) {},
 	}
 	o.Progress = func(string) {}
-	_, err = run(t.Context(), w.Config, conn, o, zap.NewNop())
+	_, err = Run(t.Context(), w.Config, conn, o, zap.NewNop())
 	_, loadErr := w.Store.Load(t.Context())
 	return errors.Is(loadErr, checkpoint.ErrNone), err
 }

@@ -56,12 +56,12 @@ func (t *teardown) findUndelivered(ctx context.Context, r *Report, slot *postgre
 func (t *teardown) suspectCheckpointElsewhere(ctx context.Context) (reason string, suspected bool) {
 	// Search the other stores. If the search itself fails, go on: a connector with a checkpoint file can be removed
 	// while the brokers are down.
-	if err := t.checkMoved(ctx, t.cfg); fault.Is(err, fault.CodeStartChoice) { // another store has it
+	if err := t.CheckMoved(ctx); fault.Is(err, fault.CodeStartChoice) { // another store has it
 		return message.Parts(fault.As(err)).Headline, true
 	}
 
 	// An error here means that the connector has used another cluster, or that this could not be ruled out.
-	if err := t.checkCluster(ctx, t.cfg); err != nil {
+	if err := t.CheckCluster(ctx); err != nil {
 		return err.Error(), true
 	}
 	return "", false
@@ -90,13 +90,13 @@ func (t *teardown) handleScanError(ctx context.Context, r *Report, err error) er
 // of undelivered events that the log does not have.
 func (t *teardown) scanLog(ctx context.Context, r *Report) error {
 	noPosition := t.stored.Checkpoint.Position == ""
-	cfg := evidence.Config{Log: t.source, Tenants: t.tenants, Columns: routing.IDColumns(t.cfg), Store: t.store}
+	cfg := evidence.Config{Log: t.DB, Tenants: t.Tenants, Columns: routing.IDColumns(t.cfg), Store: t.Store}
 	if noPosition {
-		at, err := t.postgres.SlotPosition(ctx)
+		at, err := t.Postgres.SlotPosition(ctx)
 		if err != nil {
 			return err
 		}
-		cfg.Store = assumedCheckpoint{Store: t.store, assumed: checkpoint.Checkpoint{Name: t.cfg.Name, Position: at}}
+		cfg.Store = assumedCheckpoint{Store: t.Store, assumed: checkpoint.Checkpoint{Name: t.cfg.Name, Position: at}}
 	}
 	proof, err := evidence.New(cfg).Prove(ctx)
 	if err != nil {
@@ -120,7 +120,7 @@ func (t *teardown) scanLog(ctx context.Context, r *Report) error {
 	if r.Undelivered() != "" || noPosition {
 		return nil
 	}
-	bypassed, err := t.bypassed(ctx, proof.Checkpoint)
+	bypassed, err := t.Bypassed(ctx, proof.Checkpoint)
 	if len(bypassed) > 0 {
 		r.WhyUnknown = fmt.Sprintf("rows reached %s without passing through the log, and `outboxd recover` has not published them", strings.Join(bypassed, ", "))
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/config"
 )
 
 var errReset = errors.New("connection reset")
@@ -24,29 +23,29 @@ func (unreadableLog) Mark(context.Context) (string, error) { return "", errReset
 
 func TestFailedSearchForUndeliveredEventsNeedsAbandon(t *testing.T) {
 	t.Parallel()
-	for name, fail := range map[string]func(*connector, *accountingtest.World){
-		"in the log": func(c *connector, w *accountingtest.World) { c.source = unreadableLog{w} },
-		"in the tables": func(c *connector, _ *accountingtest.World) {
-			c.bypassed = func(context.Context, checkpoint.Checkpoint) ([]string, error) { return nil, errReset }
+	for name, fail := range map[string]func(*Connector, *accountingtest.World){
+		"in the log": func(c *Connector, w *accountingtest.World) { c.DB = unreadableLog{w} },
+		"in the tables": func(c *Connector, _ *accountingtest.World) {
+			c.Bypassed = func(context.Context, checkpoint.Checkpoint) ([]string, error) { return nil, errReset }
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := deliveredWorld(t)
-			conn := connector{
-				source: w, leaser: w, store: w.Store, bypassed: w.Tables().Bypassed,
-				checkStoredOwner: func(context.Context, *config.Config) error { return nil },
-				noteDeletion:     func(context.Context, *config.Config, *zap.Logger) {},
+			conn := Connector{
+				DB: w, Leaser: w, Store: w.Store, Bypassed: w.Tables().Bypassed,
+				CheckStoredOwner: func(context.Context) error { return nil },
+				NoteDeletion:     func(context.Context, *zap.Logger) {},
 			}
 			fail(&conn, w)
 			o := Options{Progress: func(string) {}}
-			_, err := run(t.Context(), w.Config, conn, o, zap.NewNop())
+			_, err := Run(t.Context(), w.Config, conn, o, zap.NewNop())
 			expect.ErrorIs(t, err, errReset)
 			_, err = w.Store.Load(t.Context())
 			require.NoError(t, "load the checkpoint after the refusal", err)
 
 			o.Abandon = true
-			report, err := run(t.Context(), w.Config, conn, o, zap.NewNop())
+			report, err := Run(t.Context(), w.Config, conn, o, zap.NewNop())
 			require.NoError(t, "teardown --abandon", err)
 			expect.Contains(t, "abandoned events", report.Undelivered(), "an unknown number", errReset.Error())
 		})

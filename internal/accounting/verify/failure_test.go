@@ -7,8 +7,11 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
+	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -40,7 +43,9 @@ func TestComparisonThatFailsIsAnError(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			comparer := NewRowComparer(configtest.Load(t)) // its broker refuses connections
+			c := configtest.Load(t)
+			registry := func() *schemaregistry.Client { return &schemaregistry.Client{} }
+			comparer := NewRowComparer(c, collect.NewTopics(kafka.Config{Brokers: c.Kafka.Brokers}, registry, nil)) // its broker refuses connections
 			records, err := comparer.Compare(t.Context(), table, []source.Candidate{{ID: []byte("1")}}, nil)
 			if err == nil {
 				t.Errorf("got the records %v and no error", records)
@@ -64,7 +69,7 @@ func TestRowsThatWereNotListedDoNotPass(t *testing.T) {
 	w := accountingtest.NewWorld(t)
 	w.InsertUnlogged(1)
 	conn := connectorOf(w)
-	conn.db = cutListing{w}
-	_, err := run(t.Context(), w.Config, conn, Options{Dir: t.TempDir()})
+	conn.DB = cutListing{w}
+	_, err := Run(t.Context(), w.Config, conn, Options{Dir: t.TempDir()})
 	expect.ErrorIs(t, err, errReset)
 }

@@ -180,7 +180,7 @@ func (q *inquiry) findRecords(ctx context.Context, ids []string) (found map[stri
 	case q.CheckIDLocation() != nil:
 		return nil, "the records have no id"
 	}
-	topics, err := q.topics.Topics(ctx)
+	topics, err := q.Kafka.Topics(ctx)
 	if err != nil {
 		return nil, err.Error()
 	}
@@ -188,7 +188,7 @@ func (q *inquiry) findRecords(ctx context.Context, ids []string) (found map[stri
 		isEventTopic := slices.ContainsFunc(resources, func(resource string) bool { return kafkaconn.Covers(resource, topic) })
 		return !isEventTopic || topic == q.deadLetters.topic || q.cfg.IsStateTopic(topic)
 	})
-	extents, _, err := q.topics.Extents(ctx, topics, time.Time{})
+	extents, _, err := q.Kafka.Extents(ctx, topics, time.Time{})
 	if err != nil {
 		return nil, err.Error()
 	}
@@ -203,7 +203,7 @@ func (q *inquiry) findRecords(ctx context.Context, ids []string) (found map[stri
 		}
 	}
 	found = map[string][]compare.Finding{}
-	err = q.topics.ReadRetained(ctx, extents, func(r *kafkaconn.Record) error {
+	err = q.Kafka.ReadRetained(ctx, extents, func(r *kafkaconn.Record) error {
 		q.CountProgress("records of all event topics", collect.UnknownTotal)
 		id, ok := wanted[string(q.ParseRecord(r).ID)]
 		if ok && !slices.ContainsFunc(found[id], func(f compare.Finding) bool { return f.Topic == r.Topic }) {

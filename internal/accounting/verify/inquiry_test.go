@@ -47,7 +47,7 @@ func TestAnswers(t *testing.T) {
 				c.then(w)
 				var got []Answer
 				o := Options{FromID: c.from, ToID: c.to, Dir: t.TempDir(), Wait: time.Second, Answers: func(all []Answer) { got = all }}
-				if _, err := run(t.Context(), w.Config, connectorOf(w), o); err != nil {
+				if _, err := Run(t.Context(), w.Config, connectorOf(w), o); err != nil {
 					t.Fatal(err)
 				}
 				if len(got) != len(c.want) {
@@ -65,12 +65,12 @@ func TestUnusableTemporaryDirectoryIsExplained(t *testing.T) {
 	w := accountingtest.NewWorld(t)
 	usable := t.TempDir()
 	t.Setenv("TMPDIR", filepath.Join(usable, "absent"))
-	_, err := run(t.Context(), w.Config, connectorOf(w), Options{})
+	_, err := Run(t.Context(), w.Config, connectorOf(w), Options{})
 	if f := fault.As(spill.Explain(err, "")); f == nil || !strings.Contains(f.Fix, "TMPDIR") {
 		t.Fatalf("got %v, want a fault whose fix names TMPDIR", err)
 	}
 	t.Setenv("TMPDIR", usable)
-	if _, err := run(t.Context(), w.Config, connectorOf(w), Options{}); err != nil {
+	if _, err := Run(t.Context(), w.Config, connectorOf(w), Options{}); err != nil {
 		t.Errorf("after the fix: %v", err)
 	}
 }

@@ -10,6 +10,13 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
+// LargeObjects recognizes the payloads that are only the number of a Postgres large object.
+type LargeObjects interface {
+	Column(*source.Table) int
+	Number(*source.Row) (uint32, bool)
+	Confirm(ctx context.Context, table *source.Table, numbers []uint32) (bool, error)
+}
+
 // noteNumber remembers a row's payload if that may be the number of a large object.
 func (s *rowSearch) noteNumber(index int, row *source.Row) {
 	if s.LargeObjects == nil {

@@ -337,7 +337,7 @@ func (s *rowSearch) compare(ctx context.Context, rows []int, find func(context.C
 	if err != nil {
 		return err
 	}
-	comparison, err := compare.New(compare.Options{Excerpts: true, Encode: collector.EncodeFunc(ctx), MayLackTombstones: collector.PublishesTombstones})
+	comparison, err := compare.New(compare.Options{Excerpts: true, Encode: s.topics.EncodeFunc(ctx), MayLackTombstones: collector.PublishesTombstones})
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNoTemporaryFiles, err)
 	}

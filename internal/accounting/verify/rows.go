@@ -11,7 +11,6 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -38,7 +37,7 @@ type RowComparer struct {
 	// Thorough makes it search an altered row's whole partition for a replay. That is too much for a periodic job.
 	Thorough bool
 	// LargeObjects, if set, gives the result evidence.OnlyReference to the rows that it recognizes.
-	LargeObjects *components.LargeObjects
+	LargeObjects LargeObjects
 
 	cfg    *config.Config
 	topics collect.Topics
@@ -80,9 +79,9 @@ type keptRow struct {
 }
 
 // NewRowComparer returns a RowComparer. It does not connect.
-func NewRowComparer(c *config.Config) *RowComparer {
+func NewRowComparer(c *config.Config, topics collect.Topics) *RowComparer {
 	memory := &recordMemory{seed: maphash.MakeSeed(), partitions: map[memoryKey]*partitionMemory{}}
-	return &RowComparer{cfg: c, topics: collect.ConnectTopics(c), memory: memory, tables: map[string]*tableState{}}
+	return &RowComparer{cfg: c, topics: topics, memory: memory, tables: map[string]*tableState{}}
 }
 
 // Obstacle returns why the rows of a table could not be compared, or nil.

@@ -64,8 +64,7 @@ type fakePartition struct {
 
 func newOutbox(t *testing.T, settings ...string) *outbox {
 	o := &outbox{t: t, idFormat: "%d", payloads: map[int]string{}, keys: map[int]string{}, batch: 1}
-	o.comparer = NewRowComparer(configtest.Load(t, settings...))
-	o.comparer.topics = fakeKafka{o}
+	o.comparer = NewRowComparer(configtest.Load(t, settings...), fakeKafka{o})
 	return o
 }
 
@@ -177,6 +176,8 @@ func (o *outbox) expectFetched(what string, most int) {
 
 // fakeKafka is the collect.Topics of an outbox.
 type fakeKafka struct{ *outbox }
+
+func (fakeKafka) EncodeFunc(context.Context) compare.EncodeFunc { return nil }
 
 func (fakeKafka) Topics(context.Context) ([]string, error) { return nil, nil }
 

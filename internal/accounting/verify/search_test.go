@@ -31,7 +31,7 @@ func TestAnHourReadsTheRecordsNearIt(t *testing.T) {
 			verifyHourFrom := func(n int) compare.Report {
 				w.RecordsRead = 0
 				since := week.Event(n).Created
-				report, err := run(t.Context(), w.Config, connectorOf(w), Options{Since: since, Until: since.Add(time.Hour)})
+				report, err := Run(t.Context(), w.Config, connectorOf(w), Options{Since: since, Until: since.Add(time.Hour)})
 				require.NoError(t, "verify", err)
 				expect.AtLeast(t, "events", report.Events, 200)
 				return report
@@ -76,7 +76,7 @@ func TestRecordFarFromItsTimeIsFound(t *testing.T) {
 	w.Add(late)
 	w.Deliver()
 	w.ExpireFirst(5000)
-	report, err := run(t.Context(), w.Config, connectorOf(w), Options{Since: late.Created, Until: late.Created.Add(time.Second)})
+	report, err := Run(t.Context(), w.Config, connectorOf(w), Options{Since: late.Created, Until: late.Created.Add(time.Second)})
 	require.NoError(t, "verify", err)
 	expect.Equal(t, "matched events", report.Matched, 1)
 	expect.Equal(t, "kinds of findings", len(report.Counts), 0)
@@ -93,7 +93,7 @@ func TestProgressIsReportedToTheEnd(t *testing.T) {
 			finished = append(finished, fmt.Sprint(what, " ", total))
 		}
 	}
-	_, err := run(t.Context(), w.Config, connectorOf(w), Options{Progress: progress})
+	_, err := Run(t.Context(), w.Config, connectorOf(w), Options{Progress: progress})
 	require.NoError(t, "verify", err)
 	expect.Equal(t, "finished steps", strings.Join(finished, "; "), "records 3; rows and records compared 6; records checked for order 3")
 }

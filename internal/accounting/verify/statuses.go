@@ -15,7 +15,6 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -35,10 +34,11 @@ import (
 //  4. The comparison with Kafka calls Found or Absent for the rows.
 //  5. complete adds to the report what the rows do not show.
 type statuses struct {
-	conn  connector
-	cfg   *config.Config
-	wait  time.Duration // Options.Wait
-	today evidence.Today
+	conn        Connector
+	deadLetters *optionalDeadLetters
+	cfg         *config.Config
+	wait        time.Duration // Options.Wait
+	today       evidence.Today
 
 	firstLoadErr error           // why the checkpoint could not be loaded before the listing
 	audit        *evidence.Audit // the listed rows, and the checkpoint from before the listing
@@ -70,7 +70,7 @@ const (
 // newStatuses loads the checkpoint before the rows are listed, so that every row that the checkpoint has counted is
 // visible to the listing.
 func (v *verifier) newStatuses(ctx context.Context) (*statuses, error) {
-	s := &statuses{conn: v.connector, cfg: v.cfg, wait: v.Wait, today: components.Today(v.cfg)}
+	s := &statuses{conn: v.Connector, deadLetters: v.deadLetters, cfg: v.cfg, wait: v.Wait, today: v.Today}
 	s.today.Adopted = v.Adopted
 	if settings := s.today.Settings; v.ID != "" { // the operator says where the id is, whatever the settings do
 		s.today.Settings = func(t *source.Table) evidence.Settings {
@@ -87,9 +87,9 @@ func (v *verifier) newStatuses(ctx context.Context) (*statuses, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.conn.tenants != nil {
+	if s.conn.Tenants != nil {
 		// This fails if a tenant is hidden from the database user. The listing would silently omit it.
-		if _, err := s.conn.tenants.Tables(ctx, before.Checkpoint.Position); err != nil {
+		if _, err := s.conn.Tenants.Tables(ctx, before.Checkpoint.Position); err != nil {
 			return nil, err
 		}
 	}
@@ -99,7 +99,7 @@ func (v *verifier) newStatuses(ctx context.Context) (*statuses, error) {
 
 // loadCheckpoint returns the stored checkpoint. With an error it returns an empty one, which accounts for no row.
 func (s *statuses) loadCheckpoint(ctx context.Context) (checkpoint.Checkpoint, error) {
-	saved, err := command.LoadCommitted(ctx, s.conn.store)
+	saved, err := command.LoadCommitted(ctx, s.conn.Store)
 	if err != nil {
 		return checkpoint.Checkpoint{}, err
 	}
@@ -114,8 +114,8 @@ func (s *statuses) checkpointOnlyProof(ctx context.Context, saved checkpoint.Che
 		side = evidence.PositionLost // it never will
 	}
 	state, _ := evidence.Load(saved) // if a later version saved the checkpoint, the state accounts for no row
-	proof, err := evidence.WithoutLog(ctx, saved, state, routing.CountedColumns(s.cfg), s.conn.deadLetters, side)
-	return proof, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+	proof, err := evidence.WithoutLog(ctx, saved, state, routing.CountedColumns(s.cfg), s.deadLetters, side)
+	return proof, command.BrokersError(err)
 }
 
 // prove sets s.proof and s.resumability. It gives a running connector time to deliver the listed rows, validates the
@@ -156,7 +156,7 @@ func (s *statuses) consultLosses(ctx context.Context) {
 	const report = true
 	s.proof.Consult(func() *evidence.Losses {
 		if s.losses == nil {
-			s.losses, s.lossesErr = command.LoadLosses(ctx, s.conn.store)
+			s.losses, s.lossesErr = command.LoadLosses(ctx, s.conn.Store)
 		}
 		return s.losses
 	}, report)
@@ -168,13 +168,13 @@ func (s *statuses) proveWithLog(ctx context.Context) (*evidence.Proof, error) {
 		return nil, s.firstLoadErr
 	}
 	prover := evidence.New(evidence.Config{
-		Log:         s.conn.db,
-		Tenants:     s.conn.tenants,
-		DeadLetters: s.conn.deadLetters,
+		Log:         s.conn.DB,
+		Tenants:     s.conn.Tenants,
+		DeadLetters: s.deadLetters,
 		Columns:     routing.IDColumns(s.cfg),
 		Counted:     routing.CountedColumns(s.cfg),
 		Today:       s.today,
-		Store:       s.conn.store,
+		Store:       s.conn.Store,
 		Wait:        max(command.OpenTransactionWait, s.wait),
 	})
 	return prover.Prove(ctx)
@@ -258,7 +258,7 @@ func (s *statuses) countInLog(row evidence.Row) {
 // whose rows were not listed. since and example are those of Options.
 func (s *statuses) complete(r *compare.Report, since time.Time, example func(compare.Finding) error) error {
 	if s.lossesErr != nil && s.resumability.state == canResume { // otherwise the report fails anyway
-		return command.Unreachable(s.lossesErr, command.BrokersUnreachable, command.BrokersFix)
+		return command.BrokersError(s.lossesErr)
 	}
 	switch s.resumability.state {
 	case canResume:
@@ -284,8 +284,8 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 	hasEveryRow := r.Events > 0 && r.Matched == r.Events && r.Counts[compare.Altered] == 0
 	outdated := func(t *source.Table) bool { return s.proof.HasOtherSettings(t) && s.proof.HadSettings(t) }
 	r.OtherSettingsHold = hasEveryRow && len(s.audit.TablesWhere(outdated)) == 0
-	if s.conn.deadLetters.denied {
-		r.DeniedDeadLetters = s.conn.deadLetters.topic
+	if s.deadLetters.denied {
+		r.DeniedDeadLetters = s.deadLetters.topic
 	}
 	// An application may delete a row as soon as it has inserted it. The event is then only in the log.
 	if unlisted := s.proof.PendingEvents - s.listedInLog; unlisted > 0 {
@@ -298,9 +298,9 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 // connector has yet to begin on them. A renamed table looks newly added too, but the checkpoint covers its rows.
 func (s *statuses) uncapturedTables() []string {
 	at := s.proof.Checkpoint.Position
-	added := s.conn.tablesAddedSince(at)
-	if s.conn.tenants != nil {
-		isNew := s.conn.tenants.Unlisted(at)
+	added := s.conn.TablesAddedSince(at)
+	if s.conn.Tenants != nil {
+		isNew := s.conn.Tenants.Unlisted(at)
 		for _, table := range s.proof.Uncovered() {
 			if isNew(table) && !slices.Contains(added, table) {
 				added = append(added, table)

@@ -8,12 +8,11 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
 	"time"
-
-	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
@@ -48,29 +47,13 @@ type Options struct {
 }
 
 // Run compares the connector's topics with the outbox rows or, if Against is set, with another relay's topics.
-func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (compare.Report, error) {
-	if !c.PublishesToKafka() {
-		const fix = "Set OUTBOXD_SINK=kafka and OUTBOXD_KAFKA_BROKERS."
-		return compare.Report{}, fault.Config(fault.CodeConfig, fix, nil,
-			"verify reads Kafka topics, but the sink is %s", c.Sink)
-	}
-	conn, err := connect(c, o.DeadLetter, log)
+func Run(ctx context.Context, c *config.Config, conn Connector, o Options) (compare.Report, error) {
+	collector, err := collect.New(c, conn.Kafka, o.ID, o.Progress)
 	if err != nil {
 		return compare.Report{}, err
 	}
-	defer conn.store.Close() //nolint:errcheck // it was only read
-	if o.Against == "" {
-		conn.warnUnlessCurrent(ctx)
-	}
-	return run(ctx, c, conn, o)
-}
-
-func run(ctx context.Context, c *config.Config, conn connector, o Options) (compare.Report, error) {
-	collector, err := collect.New(c, conn.topics, o.ID, o.Progress)
-	if err != nil {
-		return compare.Report{}, err
-	}
-	v := &verifier{Options: o, Collector: collector, connector: conn, cfg: c}
+	v := &verifier{Options: o, Collector: collector, Connector: conn, cfg: c}
+	v.deadLetters = &optionalDeadLetters{DeadLetters: conn.DeadLetters, topic: cmp.Or(o.DeadLetter, c.DeadLetterTopic)}
 	if v.Against != "" {
 		return v.compareTopics(ctx)
 	}
@@ -81,9 +64,10 @@ func run(ctx context.Context, c *config.Config, conn connector, o Options) (comp
 type verifier struct {
 	Options
 	*collect.Collector
-	connector
-	cfg     *config.Config
-	inquiry *inquiry // nil unless the caller wants Answers
+	Connector
+	deadLetters *optionalDeadLetters
+	cfg         *config.Config
+	inquiry     *inquiry // nil unless the caller wants Answers
 }
 
 // compareTables compares the outbox tables with the topics their rows go to.
@@ -94,7 +78,7 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 		Progress:    v.Progress,
 		ReportExtra: v.comparesAllRows(),
 		OnlyBytes:   v.OnlyBytes,
-		Encode:      v.EncodeFunc(ctx),
+		Encode:      v.Kafka.EncodeFunc(ctx),
 		IsTenant:    v.cfg.IsTenant,
 
 		EventsReadAt: time.Now(),
@@ -129,7 +113,7 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 	}
 	rowStatuses.consultLosses(ctx)
 	if err := v.addRecords(ctx, rowStatuses, comparison); err != nil {
-		return report, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+		return report, command.BrokersError(err)
 	}
 	report, err = comparison.Compare(rowStatuses)
 	if err != nil {
@@ -140,10 +124,10 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 	}
 	report.MovedAt = rowStatuses.audit.MovedAt(comparison.OldestRecord())
 	if report.Counts[compare.Undecided] > 0 && rowStatuses.proof.AwaitsCensus() {
-		report.AwaitsCensus = v.mayBeRunning(ctx)
+		report.AwaitsCensus = v.MayBeRunning(ctx)
 	}
 	if report.Unsettled() {
-		report.NotRunning = !v.mayBeRunning(ctx)
+		report.NotRunning = !v.MayBeRunning(ctx)
 	}
 	if v.inquiry != nil {
 		v.Answers(v.inquiry.answers(ctx, rowStatuses.proof, report))
@@ -154,7 +138,7 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 // addRecords adds the records that the listed rows may have.
 func (v *verifier) addRecords(ctx context.Context, rowStatuses *statuses, comparison *compare.Comparison) error {
 	if v.Until.IsZero() && v.FromID == "" && v.ToID == "" { // nearly all of them are needed
-		extents, missing, err := v.topics.Extents(ctx, v.Topics(), v.recordsSince())
+		extents, missing, err := v.Kafka.Extents(ctx, v.Topics(), v.recordsSince())
 		if err != nil {
 			return err
 		}
@@ -197,7 +181,7 @@ func (v *verifier) addRows(ctx context.Context, audit *evidence.Audit, compariso
 			v.inquiry.addTable(t)
 		}),
 	}
-	return v.db.List(ctx, listing, func(listed []source.Listed) error {
+	return v.DB.List(ctx, listing, func(listed []source.Listed) error {
 		for i := range listed {
 			v.CountProgress("rows", collect.UnknownTotal)
 			row := &listed[i]
@@ -257,7 +241,7 @@ func (v *verifier) compareTopics(ctx context.Context) (compare.Report, error) {
 
 // pairTopics returns the event topics that exist both without and with the other relay's prefix.
 func (v *verifier) pairTopics(ctx context.Context) (ours, theirs []string, _ error) {
-	all, err := v.topics.Topics(ctx)
+	all, err := v.Kafka.Topics(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -279,7 +263,7 @@ func (v *verifier) pairTopics(ctx context.Context) (ours, theirs []string, _ err
 
 // addOurRecords adds this connector's records as the expected events.
 func (v *verifier) addOurRecords(ctx context.Context, topics []string, comparison *compare.Comparison) error {
-	extents, _, err := v.topics.Extents(ctx, topics, time.Time{})
+	extents, _, err := v.Kafka.Extents(ctx, topics, time.Time{})
 	if err != nil {
 		return err
 	}
@@ -287,14 +271,14 @@ func (v *verifier) addOurRecords(ctx context.Context, topics []string, compariso
 		v.CountProgress("records of this connector", collect.UnknownTotal)
 		return comparison.AddRecordAsEvent(v.ParseRecord(r))
 	}
-	return v.topics.ReadRetained(ctx, extents, add, func(e kafkaconn.Extent) {
+	return v.Kafka.ReadRetained(ctx, extents, add, func(e kafkaconn.Extent) {
 		comparison.ExpireEvents(e.Topic, e.Partition, e.Start)
 	})
 }
 
 // addTheirRecords adds the other relay's records, under the topic names without the prefix.
 func (v *verifier) addTheirRecords(ctx context.Context, topics []string, comparison *compare.Comparison) error {
-	extents, missing, err := v.topics.Extents(ctx, topics, time.Time{})
+	extents, missing, err := v.Kafka.Extents(ctx, topics, time.Time{})
 	if err != nil {
 		return err
 	}
@@ -310,7 +294,7 @@ func (v *verifier) addTheirRecords(ctx context.Context, topics []string, compari
 		record.Topic = strings.TrimPrefix(record.Topic, v.Against)
 		return comparison.AddRecord(record)
 	}
-	return v.topics.ReadRetained(ctx, extents, add, func(e kafkaconn.Extent) {
+	return v.Kafka.ReadRetained(ctx, extents, add, func(e kafkaconn.Extent) {
 		comparison.ExpireRecords(strings.TrimPrefix(e.Topic, v.Against), e.Partition, e.Start)
 	})
 }

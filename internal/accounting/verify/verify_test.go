@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -40,7 +41,7 @@ func TestReport(t *testing.T) {
 				w.Insert(1, 2)
 				w.Deliver()
 				c.then(w)
-				report, err := run(t.Context(), w.Config, connectorOf(w), Options{Dir: t.TempDir(), Wait: time.Second})
+				report, err := Run(t.Context(), w.Config, connectorOf(w), Options{Dir: t.TempDir(), Wait: time.Second})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -58,11 +59,11 @@ func TestReport(t *testing.T) {
 	}
 }
 
-func connectorOf(w *accountingtest.World) connector {
-	return connector{
-		db: w, store: w.Store, topics: w, deadLetters: &optionalDeadLetters{},
-		tablesAddedSince: func(source.Position) []string { return nil },
-		mayBeRunning:     func(context.Context) bool { return false },
+func connectorOf(w *accountingtest.World) Connector {
+	return Connector{
+		DB: w, Store: w.Store, Kafka: w, Today: routing.Today(w.Config, nil),
+		TablesAddedSince: func(source.Position) []string { return nil },
+		MayBeRunning:     func(context.Context) bool { return false },
 	}
 }
 

@@ -25,14 +25,19 @@ import (
 
 // Source has the capabilities of a built-in source. A field is nil only where its comment says so.
 type Source struct {
+	// Init completes the source's construction with what its public configuration has no field for. Only package wiring
+	// calls it. account replaces the configured user and password with ones that can be rotated. The sources that are
+	// given one session borrow it for their brief reads. It may be nil.
+	Init func(account *login.Account, session *login.Kept, o StreamOptions)
+
 	// Capture knows which tables a position captures.
 	Capture Capture
 	// Tenants is nil if OUTBOXD_TABLES has no pattern.
 	Tenants tenant.Source
 	// Ownership tells this connector from another one with the same name.
 	Ownership ownership.Source
-	// Labels compares the settings of two instances of this connector.
-	Labels LeaseLabels
+	// HeldLabels compares the settings of two instances of this connector.
+	HeldLabels HeldLabels
 	// SortKeys describes the order of the source's listings.
 	SortKeys *sortkey.Keys
 	// ListSkimming lets a recovery count old rows instead of listing them.
@@ -61,28 +66,12 @@ type Source struct {
 	// Definition returns a table's current columns, as a stream would describe them.
 	Definition func(context.Context, tenant.Name) (*source.Table, error)
 
-	// UseAccount replaces the user and password of the source's configuration with credentials that can be rotated.
-	// It must be called before the first connection.
-	UseAccount func(*login.Account)
-
 	// ReuseConnections lets consecutive calls of the source share a connection, until stop closes it. stop may be called
 	// again.
 	ReuseConnections func() (stop func())
 
-	// ShareSession makes the source's brief reads borrow the same session as the other sources that were given kept. It
-	// must be called before the first connection.
-	ShareSession func(kept *login.Kept)
-
 	// ConnectionLimit returns the limit of the source's user. Check must have passed.
 	ConnectionLimit func(context.Context) (ConnectionLimit, error)
-
-	// WatchUpdates gives the streams a watcher, and must be called before the first is opened. It is nil on Postgres,
-	// whose log does not show what an update has changed.
-	WatchUpdates func(UpdateWatcher)
-
-	// HurryWhile makes the streams report their position every second while awaited returns true, even without outbox
-	// rows. It must be called before the first is opened. awaited is called often, and must not block.
-	HurryWhile func(awaited func() bool)
 
 	// CheckResume returns the problems of a start from a position that the source has just validated. A failure means
 	// that the instance would exit or not become ready. A table that may have rows which are not in the log is reported
@@ -106,6 +95,17 @@ type Source struct {
 	// Horizon is postgres.Source.Horizon, whose transaction id lets a recovery skip the rows of older transactions.
 	// It is nil on MySQL, whose rows do not name their transaction.
 	Horizon func(ctx context.Context) (xid uint32, relations []uint32, err error)
+}
+
+// StreamOptions are the options of a source that takes the lease and reads the log. Each may be nil.
+type StreamOptions struct {
+	// Labels are given to each lease; see HeldLabels.
+	Labels []string
+	// Updates watches the streams, unless the log does not show what an update has changed, as on Postgres.
+	Updates UpdateWatcher
+	// Awaited makes the streams report their position every second while it returns true, even without outbox rows. It is
+	// called often, and must not block.
+	Awaited func() bool
 }
 
 // Standstill describes a log that has stopped growing although the application may be writing, as on a stopped replica.
@@ -152,15 +152,10 @@ type Capture interface {
 	Describe(at source.Position) string
 }
 
-// LeaseLabels lets a standby learn which of its settings the active instance shares. A label is a text that describes
-// some settings. While an instance holds the lease, the same session holds a lock on a hash of each of its labels.
-// Nothing is stored, and any user of the database can test for a label.
-type LeaseLabels interface {
-	// Set gives the labels to each lease that the source acquires afterwards.
-	Set(labels []string)
-	// Held returns those of labels that the current holder of the lease has. It needs no lease.
-	Held(ctx context.Context, labels []string) ([]string, error)
-}
+// HeldLabels returns those of labels that the current holder of the lease has, so that a standby learns which of its
+// settings the active instance shares. A label is a text that describes some settings. The session that holds the lease
+// also holds a lock on a hash of each of its labels. Nothing is stored, and any user of the database can test for one.
+type HeldLabels func(ctx context.Context, labels []string) ([]string, error)
 
 // UpdateWatcher learns of the updates in a stream that change a published column. The stream calls it from one
 // goroutine at a time, before it returns a position after the update.

@@ -15,7 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/ops"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
 )
@@ -36,11 +36,11 @@ type Cutover struct {
 
 // NewCutover returns the cutover from the connector that owns slot. It does not connect.
 func NewCutover(e ops.Editor, slot string) (*Cutover, error) {
-	if e.Config.Source.MySQL() {
+	if e.Parts.Source.MySQL() {
 		return nil, fault.Config(fault.CodeConfig, "Correct OUTBOXD_SOURCE_URL.", nil,
-			"the connector reads PostgreSQL, but the source is %s", e.Config.Source.Scheme)
+			"the connector reads PostgreSQL, but the source is %s", e.Parts.Source.Scheme)
 	}
-	pg, err := components.NewPostgres(e.Config, e.Config.Source.Login, e.Log)
+	pg, err := e.Parts.NewPostgres(e.Log)
 	if err != nil {
 		return nil, err
 	}
@@ -53,23 +53,23 @@ func (c *Cutover) Prepare(ctx context.Context) (lines []string, err error) {
 	if err := c.requireOldSlot(ctx, oldSlotFix); err != nil {
 		return nil, err
 	}
-	lines, err = ops.Setup(ctx, c.Config, ops.SetupOptions{}, c.Log)
+	lines, err = ops.Setup(ctx, c.Parts, ops.SetupOptions{}, c.Log)
 	if err != nil {
 		return lines, err
 	}
 
-	allowed := *c.Config
+	allowed := *c.Parts.Config
 	allowed.AutoSetup = true // OUTBOXD_AUTO_SETUP restricts only run
-	editor := ops.Editor{Config: &allowed, Log: c.Log}
-	err = editor.WithStore(ctx, func(ctx context.Context, db components.Database, s capability.Store) error {
+	editor := ops.Editor{Parts: c.Parts.For(&allowed), Log: c.Log}
+	err = editor.WithStore(ctx, func(ctx context.Context, db wiring.Database, s capability.Store) error {
 		created, err := c.createSlot(ctx, db, s)
 		if err != nil {
 			return err
 		}
 		if created {
-			lines = append(lines, fmt.Sprintf("slot %q created", c.Config.Postgres.Slot))
+			lines = append(lines, fmt.Sprintf("slot %q created", c.Parts.Postgres.Slot))
 		} else {
-			lines = append(lines, fmt.Sprintf("slot %q already exists", c.Config.Postgres.Slot))
+			lines = append(lines, fmt.Sprintf("slot %q already exists", c.Parts.Postgres.Slot))
 		}
 		return nil
 	})
@@ -81,8 +81,8 @@ func (c *Cutover) Prepare(ctx context.Context) (lines []string, err error) {
 // It saves the unfinished cutover twice: before it creates the slot, and afterwards with the slot's first position.
 // Without the first save, a crash would leave a slot that `run` could adopt before the connector's position is taken
 // over. See invariant I6 in package pipeline.
-func (c *Cutover) createSlot(ctx context.Context, db components.Database, s capability.Store) (created bool, err error) {
-	saved, err := command.LoadCheckpoint(ctx, s, c.Config)
+func (c *Cutover) createSlot(ctx context.Context, db wiring.Database, s capability.Store) (created bool, err error) {
+	saved, err := command.LoadCheckpoint(ctx, s, c.Parts.Config)
 	noCheckpoint := errors.Is(err, checkpoint.ErrNone)
 	if err != nil && !noCheckpoint {
 		return false, err
@@ -93,7 +93,7 @@ func (c *Cutover) createSlot(ctx context.Context, db components.Database, s capa
 	}
 	if saved.Position != "" && saved.Position.Kind() != source.CutoverKind {
 		return false, message.Config(fault.CodeNameTaken, nil,
-			fmt.Sprintf("%q already has a checkpoint in %s", c.Config.Name, c.Config.Checkpoint),
+			fmt.Sprintf("%q already has a checkpoint in %s", c.Parts.Name, c.Parts.Checkpoint),
 			advice.Do("If `outboxd setup --start now` saved it, stop the connector and continue with --apply."),
 			advice.Do("Otherwise check OUTBOXD_NAME and OUTBOXD_CHECKPOINT."))
 	}
@@ -108,7 +108,7 @@ func (c *Cutover) createSlot(ctx context.Context, db components.Database, s capa
 		return false, command.Unreachable(err, "the new slot was not created",
 			"Creating it waits for all open transactions. Let them end, then run this command again.")
 	}
-	slot := fmt.Sprintf("slot %q", c.Config.Postgres.Slot)
+	slot := fmt.Sprintf("slot %q", c.Parts.Postgres.Slot)
 	command.Audit(c.Log, "import-debezium --prepare", slot, "absent", string(first), "")
 	return true, c.saveUnfinished(ctx, s, first)
 }
@@ -116,7 +116,7 @@ func (c *Cutover) createSlot(ctx context.Context, db components.Database, s capa
 // saveUnfinished saves the unfinished cutover. first is the new slot's first position, or "" while there is no slot.
 func (c *Cutover) saveUnfinished(ctx context.Context, s capability.Store, first source.Position) error {
 	position := source.Position(command.CutoverPrefix + url.QueryEscape(string(first)))
-	unfinished := checkpoint.Checkpoint{Name: c.Config.Name, Position: position, SavedAt: time.Now().UTC()}
+	unfinished := checkpoint.Checkpoint{Name: c.Parts.Name, Position: position, SavedAt: time.Now().UTC()}
 	if err := s.Save(ctx, unfinished); err != nil {
 		return fmt.Errorf("save the intent: %w", err)
 	}
@@ -130,7 +130,7 @@ func (c *Cutover) Plan(ctx context.Context, offset debezium.Offset, driverAdvanc
 	if err := c.requireOldSlot(ctx, oldSlotFix); err != nil {
 		return "", false, err
 	}
-	saved, _, err := ops.ShowCheckpoint(ctx, c.Config, c.Log)
+	saved, _, err := ops.ShowCheckpoint(ctx, c.Parts, c.Log)
 	if err != nil {
 		return "", false, err
 	}
@@ -140,7 +140,7 @@ func (c *Cutover) Plan(ctx context.Context, offset debezium.Offset, driverAdvanc
 	// Validate the position that Prepare saved: the publication must not have changed since.
 	if first := command.PreparedPosition(saved.Position); first != "" {
 		if err := c.handover.Source.Judge(ctx, first); err != nil {
-			return "", false, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+			return "", false, command.DatabaseError(err)
 		}
 	}
 
@@ -159,7 +159,7 @@ func (c *Cutover) Plan(ctx context.Context, offset debezium.Offset, driverAdvanc
 			advice.Do("If outboxd has already taken over, only drop slot %q. Otherwise:", c.handover.Slot),
 			message.Fix(f))
 	}
-	return lsn, overlaps, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+	return lsn, overlaps, command.DatabaseError(err)
 }
 
 // Apply saves the LSN that Plan returned as the checkpoint, and then drops the connector's slot.
@@ -180,7 +180,7 @@ func (c *Cutover) Apply(ctx context.Context, lsn string) (checkpoint.Checkpoint,
 // CheckRollback fails if the connector cannot resume with its present configuration. Debezium would create its slot
 // again at the end of the WAL, and skip the events up to there.
 func (c *Cutover) CheckRollback(ctx context.Context) error {
-	names := c.Config.Postgres
+	names := c.Parts.Postgres
 	return c.requireOldSlot(ctx, advice.Join(
 		advice.Do("Do not resume the connector as it is: it would skip events."),
 		advice.Do("Set plugin.name=pgoutput, slot.name=%s, publication.name=%s and publication.autocreate.mode=disabled in its configuration, then run this command with the changed file.",
@@ -197,7 +197,7 @@ func (c *Cutover) requireOldSlot(ctx context.Context, fix advice.Advice) error {
 	defer cancel()
 	exists, err := c.handover.SlotExists(ctx)
 	if err != nil {
-		return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		return command.DatabaseError(err)
 	}
 	if !exists {
 		return message.Config(fault.CodeConfig, nil,

@@ -20,15 +20,15 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/ops"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/source/postgres"
 )
 
 // TopicOffset reads a connector's latest offset from Kafka Connect's offsets topic. name is the connector's name, and
 // prefix is its topic.prefix.
-func TopicOffset(ctx context.Context, c *config.Config, topic, name, prefix string) ([]byte, error) {
-	conn := components.KafkaConn(c)
+func TopicOffset(ctx context.Context, p *wiring.Parts, topic, name, prefix string) ([]byte, error) {
+	conn := p.Cluster()
 	var sinceBeginning time.Time
 	extents, missing, err := conn.Extents(ctx, []string{topic}, sinceBeginning)
 	if err != nil {
@@ -77,37 +77,37 @@ func FileOffset(path, name, prefix string) ([]byte, error) {
 }
 
 // AwaitStopped waits until a Postgres connector has let go of its slot, and fails if it is still running.
-func AwaitStopped(ctx context.Context, c *config.Config, log *zap.Logger) error {
-	if c.Source.MySQL() {
+func AwaitStopped(ctx context.Context, p *wiring.Parts, log *zap.Logger) error {
+	if p.Source.MySQL() {
 		return nil
 	}
-	_, err := slotBehind(ctx, c, 0, log)
+	_, err := slotBehind(ctx, p, 0, log)
 	return err
 }
 
 // SlotLag returns the bytes of WAL between the slot's confirmed position and the offset's last transaction.
 // Events in that range are published again. The gap exists because Debezium does not always confirm its offset.
-func SlotLag(ctx context.Context, c *config.Config, o debezium.Offset, log *zap.Logger) (int64, error) {
-	if c.Source.MySQL() || o.LSNCommit == 0 {
+func SlotLag(ctx context.Context, p *wiring.Parts, o debezium.Offset, log *zap.Logger) (int64, error) {
+	if p.Source.MySQL() || o.LSNCommit == 0 {
 		return 0, nil
 	}
-	return slotBehind(ctx, c, o.LSNCommit, log)
+	return slotBehind(ctx, p, o.LSNCommit, log)
 }
 
 // slotBehind waits until the slot is free, and returns by how many bytes it precedes lsn.
-func slotBehind(ctx context.Context, c *config.Config, lsn uint64, log *zap.Logger) (int64, error) {
-	db, err := components.NewPostgres(c, c.Source.Login, log)
+func slotBehind(ctx context.Context, p *wiring.Parts, lsn uint64, log *zap.Logger) (int64, error) {
+	db, err := p.NewPostgres(log)
 	if err != nil {
 		return 0, err
 	}
 	n, err := db.Behind(ctx, lsn)
-	return n, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+	return n, command.DatabaseError(err)
 }
 
 // CheckpointOffset converts the checkpoint to a Debezium offset. It fails if an instance is active.
 func CheckpointOffset(ctx context.Context, e ops.Editor) (o debezium.Offset, err error) {
-	err = e.WithStore(ctx, func(ctx context.Context, _ components.Database, s capability.Store) (err error) {
-		o, err = storedOffset(ctx, s, e.Config)
+	err = e.WithStore(ctx, func(ctx context.Context, _ wiring.Database, s capability.Store) (err error) {
+		o, err = storedOffset(ctx, s, e.Parts.Config)
 		return err
 	})
 	return o, err

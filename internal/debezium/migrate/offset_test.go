@@ -9,13 +9,13 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 )
 
 func TestUnfinishedCommandHasNoOffset(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
-	store := components.NewStore(c, zap.NewNop())
+	store := wiring.New(c).NewStore(zap.NewNop())
 	if err := store.Save(t.Context(), checkpoint.Checkpoint{Name: c.Name, Position: "teardown1?x", SavedAt: time.Now()}); err != nil {
 		t.Fatal(err)
 	}

@@ -20,10 +20,9 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -33,85 +32,85 @@ import (
 //
 // This goroutine makes all calls to the database, one at a time, so that a user with a low connection limit suffices.
 // The other servers are checked meanwhile. No check changes anything, so they need no order among themselves.
-func Run(ctx context.Context, c *config.Config, showPayload bool, log *zap.Logger) ([]preflight.Result, error) {
+func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger) ([]preflight.Result, error) {
 	var mappings []preflight.Result // how each table's columns map to a record
-	db, err := newCheckedSource(c, func(r preflight.Result) { mappings = append(mappings, r) }, log)
+	db, err := newCheckedSource(p, func(r preflight.Result) { mappings = append(mappings, r) }, log)
 	if err != nil {
 		return nil, err
 	}
-	store := components.NewStore(c, log)
+	store := p.NewStore(log)
 	defer store.Close() //nolint:errcheck // it was only read
 
 	unlimited := ctx // for checkRecovery, which has its own time limit
-	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(c))
+	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(p.Config))
 	defer cancel()
 	steps, ctx := ahead.NewGroup(ctx)
 	defer steps.Close()
-	servers := startServerChecks(ctx, steps, c, store)
+	servers := startServerChecks(ctx, steps, p, store)
 
 	// The database.
-	disconnect := components.ReuseConnections(db)
+	disconnect := db.Capabilities().ReuseConnections()
 	defer disconnect()
-	results := checkSource(ctx, c, db, servers.loaded) // fills mappings
-	if c.RecoversAutomatically() {                     // checkRecovery reports whether that would work
+	results := checkSource(ctx, p, db, servers.loaded) // fills mappings
+	if p.RecoversAutomatically() {                     // checkRecovery reports whether that would work
 		results = slices.DeleteFunc(results, func(r preflight.Result) bool { return errors.Is(r.Err, capability.ErrFailoverLosesPosition) })
 	}
 	results.add(mappings...)
-	var workingDB components.Database // nil if the database has failed its checks
+	var workingDB wiring.Database // nil if the database has failed its checks
 	if !slices.ContainsFunc(results, preventsLaterChecks) {
 		workingDB = db
-		results.add(checkMaintenance(ctx, c, db, log)...)
-		results.add(checkConnections(ctx, c, db, servers.loaded)...)
+		results.add(checkMaintenance(ctx, p, db, log)...)
+		results.add(checkConnections(ctx, p.Config, db, servers.loaded)...)
 	}
 
 	// What the remaining checks need from the database.
-	stored := checkStore(ctx, c, servers.store(), servers.traces, workingDB)
+	stored := checkStore(ctx, p, servers.store(), servers.traces, workingDB)
 	var newest newestRows
 	var samples []capability.RowSample
 	var holder holderLabels
 	if workingDB != nil {
-		results.add(checkKeptRows(ctx, components.Maintenance{Config: c, Log: log, Source: db}, store, servers.store().saved)...)
+		results.add(checkKeptRows(ctx, wiring.Maintenance{Parts: p, Log: log, Source: db}, store, servers.store().saved)...)
 		newest.rows, newest.err = db.Newest(ctx)
 		if len(newest.rows) > 0 {
-			samples = sampleRows(ctx, c, db, servers.store())
+			samples = sampleRows(ctx, p.Config, db, servers.store())
 		}
 		if servers.kafkaWorks() {
-			holder, _ = readHolderLabels(ctx, c, db) // other checks report an unreachable database
+			holder, _ = db.Capabilities().HeldLabels(ctx, LeaseLabels(p.Config)) // other checks report an unreachable database
 		}
 	}
 
 	disconnect() // the remaining checks have sources of their own
-	components.FindLargeObjects(c, func(r preflight.Result) { results.add(r) }).Watch(ctx, newest.rows)
+	p.FindLargeObjects(func(r preflight.Result) { results.add(r) }).Watch(ctx, newest.rows)
 
 	// The other servers, and the stored state.
 	results.add(slices.Concat(servers.brokers(), servers.registry())...)
 	results.revise(stored...)
-	results.add(slices.Concat(servers.checkpointACLs(), servers.deadLetters(), checkTenantIsolation(c),
+	results.add(slices.Concat(servers.checkpointACLs(), servers.deadLetters(), checkTenantIsolation(p),
 		servers.warnings(), servers.eventACLs())...)
 
 	// The events. None of these results is a failure that would make checkRecovery pointless, so it runs meanwhile.
 	records := startIf(steps, workingDB != nil, func() []preflight.Result {
-		return append(previews(ctx, c, newest, servers.checkTopic, showPayload), tryRecentRows(ctx, c, samples, servers.checkTopic)...)
+		return append(previews(ctx, p, newest, servers.checkTopic, showPayload), tryRecentRows(ctx, p, samples, servers.checkTopic)...)
 	})
 	existing := startIf(steps, servers.kafkaWorks(), func() []preflight.Result {
-		return checkExistingRecords(ctx, c, slices.Concat(newest.rows, recentRows(samples)))
+		return checkExistingRecords(ctx, p, slices.Concat(newest.rows, recentRows(samples)))
 	})
 	polled := ahead.Start(steps, func() poller.Report {
 		if !servers.kafkaWorks() {
 			return poller.Report{}
 		}
-		return findPoller(ctx, c, db, samples, showPayload)
+		return poller.Find(ctx, p, db, samples, showPayload)
 	})
-	changedTopics := ahead.Start(steps, func() []preflight.Result { return checkChangedTopics(ctx, c, holder, servers.loaded) })
+	changedTopics := ahead.Start(steps, func() []preflight.Result { return checkChangedTopics(ctx, p, holder, servers.loaded) })
 	var forecast []preflight.Result
-	if c.PublishesToKafka() && !results.anyFailed() {
-		forecast = checkRecovery(unlimited, c, results)
+	if p.PublishesToKafka() && !results.anyFailed() {
+		forecast = checkRecovery(unlimited, p, results)
 	}
 	results.add(slices.Concat(existing(), changedTopics(), forecast, records())...)
 	results.addPoller(polled())
 
-	if c.HasPatterns() { // a pattern may match thousands of tables, so only the first results of each kind are kept
-		return condense(results.shown(), len(c.Tables)), nil
+	if p.HasPatterns() { // a pattern may match thousands of tables, so only the first results of each kind are kept
+		return condense(results.shown(), len(p.Tables)), nil
 	}
 	return results.shown(), nil
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
@@ -35,7 +35,7 @@ func TestMappingResult(t *testing.T) {
 func save(t *testing.T, c *config.Config, pos source.Position) {
 	t.Helper()
 	saved := checkpoint.Checkpoint{Name: c.Name, Position: pos, SavedAt: time.Now()}
-	if err := components.NewStore(c, zap.NewNop()).Save(t.Context(), saved); err != nil {
+	if err := wiring.New(c).NewStore(zap.NewNop()).Save(t.Context(), saved); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -56,9 +56,9 @@ func (s *busyStore) Load(context.Context) (checkpoint.Checkpoint, error) {
 
 func checkOnlyStore(t *testing.T, c *config.Config) []preflight.Result {
 	t.Helper()
-	store := components.NewStore(c, zap.NewNop())
+	store := wiring.New(c).NewStore(zap.NewNop())
 	defer store.Close()
-	return checkStore(t.Context(), c, readStore(t.Context(), c, store), nil, nil)
+	return checkStore(t.Context(), wiring.New(c), readStore(t.Context(), c, store), nil, nil)
 }
 
 func TestCheckReportsStoreContents(t *testing.T) {
@@ -109,7 +109,7 @@ func TestCheckWaitsForATransaction(t *testing.T) {
 			s := &busyStore{loads: fails}
 			state := storeState{store: s}
 			state.saved, state.loadErr = command.LoadCommitted(t.Context(), s)
-			results := checkCheckpoint(t.Context(), c, state, nil, nil)
+			results := checkCheckpoint(t.Context(), wiring.New(c), state, nil, nil)
 			when := fmt.Sprintf("open %d times: ", fails)
 			if len(results) != 1 {
 				t.Fatalf("%sresults = %+v, want one", when, results)
@@ -141,7 +141,7 @@ func TestCheckAlwaysNamesAFix(t *testing.T) {
 	for _, address := range []string{"127.0.0.1:1", stranger.Addr().String()} {
 		for _, scheme := range []string{"postgres", "mysql"} {
 			c := configtest.Load(t, "OUTBOXD_SOURCE_URL="+scheme+"://relay@"+address+"/shop", "OUTBOXD_KAFKA_BROKERS="+address, "OUTBOXD_CHECKPOINT=kafka:checkpoints")
-			results, err := Run(t.Context(), c, false, zap.NewNop())
+			results, err := Run(t.Context(), wiring.New(c), false, zap.NewNop())
 			if err != nil {
 				t.Fatal(err)
 			}

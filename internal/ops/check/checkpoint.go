@@ -22,8 +22,9 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
@@ -58,15 +59,15 @@ func (s storeState) readable() bool {
 type checkpointLoader func() (checkpoint.Checkpoint, error)
 
 // checkStore checks the checkpoint store and its contents. db is nil if the database failed its own checks.
-func checkStore(ctx context.Context, c *config.Config, state storeState, traces func() carryover.Traces, db components.Database) []preflight.Result {
-	usable := finding.OK("checkpoint.writable", c.Checkpoint.String()+" is writable")
-	if c.Checkpoint.Topic != "" {
-		usable = finding.OK(checkpointTopicCheck, c.Checkpoint.String()+" has one partition and is compacted, or can be created")
+func checkStore(ctx context.Context, p *wiring.Parts, state storeState, traces func() carryover.Traces, db wiring.Database) []preflight.Result {
+	usable := finding.OK("checkpoint.writable", p.Checkpoint.String()+" is writable")
+	if p.Checkpoint.Topic != "" {
+		usable = finding.OK(checkpointTopicCheck, p.Checkpoint.String()+" has one partition and is compacted, or can be created")
 	}
 	if state.checkErr != nil {
 		return []preflight.Result{preflight.Failed(usable.ID, state.checkErr)}
 	}
-	return append([]preflight.Result{usable}, checkCheckpoint(ctx, c, state, traces, db)...)
+	return append([]preflight.Result{usable}, checkCheckpoint(ctx, p, state, traces, db)...)
 }
 
 // checkCheckpoint predicts what the next start will make of the store, which is in one of three states:
@@ -76,12 +77,12 @@ func checkStore(ctx context.Context, c *config.Config, state storeState, traces 
 //   - It has a position. The next start resumes there, if the database still can.
 //
 // db is nil if the database failed its own checks.
-func checkCheckpoint(ctx context.Context, c *config.Config, state storeState, traces func() carryover.Traces, db components.Database) []preflight.Result {
+func checkCheckpoint(ctx context.Context, p *wiring.Parts, state storeState, traces func() carryover.Traces, db wiring.Database) []preflight.Result {
 	saved, err := state.saved, state.loadErr
 	switch {
 	case errors.Is(err, checkpoint.ErrOpen):
 		return []preflight.Result{finding.Warn(checkpointCheck, err.Error(),
-			advice.Do("Run check again. A transaction left open by a killed instance ends at the next start, or after %s (OUTBOXD_TRANSACTION_TIMEOUT).", c.Transaction.Timeout))}
+			advice.Do("Run check again. A transaction left open by a killed instance ends at the next start, or after %s (OUTBOXD_TRANSACTION_TIMEOUT).", p.Transaction.Timeout))}
 	case !state.readable():
 		return []preflight.Result{preflight.Failed(checkpointCheck, err)}
 	}
@@ -90,20 +91,20 @@ func checkCheckpoint(ctx context.Context, c *config.Config, state storeState, tr
 	// A changed setting may have left the connector's state in another store or under another name. The search
 	// looks for it, which needs the database. It calls warn only if there is no position, so its warnings belong in the
 	// result for a first start.
-	firstStart := finding.OK(checkpointCheck, "none: the next start is the first, with OUTBOXD_START="+c.Start)
+	firstStart := finding.OK(checkpointCheck, "none: the next start is the first, with OUTBOXD_START="+p.Start)
 	warn := func(found, fix string) {
 		firstStart.Status = preflight.Warn
 		firstStart.Found += "; " + found
 		finding.Advise(&firstStart, advice.Do("%s", fix))
 	}
 	if db != nil {
-		search := carryover.Search{Config: c, Source: db}
+		search := carryover.Search{Parts: p, Source: db}
 		if err := search.CheckWith(ctx, saved, traces, warn); err != nil {
 			return []preflight.Result{preflight.Failed(checkpointCheck, err)}
 		}
 	}
 	if saved.Position != "" {
-		return checkSavedPosition(ctx, state.store, c, db, saved)
+		return checkSavedPosition(ctx, state.store, p, db, saved)
 	}
 
 	results := []preflight.Result{firstStart}
@@ -111,22 +112,22 @@ func checkCheckpoint(ctx context.Context, c *config.Config, state storeState, tr
 		return results
 	}
 	start := source.First{
-		Mode:        source.Start(c.Start),
+		Mode:        source.Start(p.Start),
 		Intended:    hasCheckpoint, // it has no position
-		ExactlyOnce: c.Delivery == config.ExactlyOnce,
+		ExactlyOnce: p.Delivery == config.ExactlyOnce,
 	}
 	checkFirst := func(ctx context.Context) []preflight.Result { return db.CheckFirst(ctx, start) }
 	return append(results, withinHalfTheTime(ctx, checkFirst)...)
 }
 
 // checkSavedPosition checks a start from a checkpoint that has a position. db may be nil.
-func checkSavedPosition(ctx context.Context, store checkpoint.Store, c *config.Config, db components.Database, saved checkpoint.Checkpoint) []preflight.Result {
+func checkSavedPosition(ctx context.Context, store checkpoint.Store, p *wiring.Parts, db wiring.Database, saved checkpoint.Checkpoint) []preflight.Result {
 	if err := command.ValidatePosition(ctx, store, db, saved.Position); err != nil {
 		failure := preflight.Failed(checkpointCheck, err)
 		// A recovery stores its own state in place of the position. `outboxd run` may resume one that it has begun.
 		unfinishedRecovery, _ := recovery.ParseIntent(saved.Position) // zero for an ordinary position
 		recoverable := unfinishedRecovery.Automatic || fault.Is(err, fault.CodePositionLost)
-		if c.RecoversAutomatically() && recoverable {
+		if p.RecoversAutomatically() && recoverable {
 			return []preflight.Result{asRecoverable(failure)}
 		}
 		return []preflight.Result{failure}
@@ -135,8 +136,8 @@ func checkSavedPosition(ctx context.Context, store checkpoint.Store, c *config.C
 		checkHiddenTenants(ctx, db, saved.Position),
 		[]preflight.Result{checkpointResult(saved)},
 		checkKnownLosses(saved, db),
-		checkParkedSink(saved, c),
-		withinHalfTheTime(ctx, func(ctx context.Context) []preflight.Result { return checkResume(ctx, c, db, saved) }),
+		checkParkedSink(saved, p.Config),
+		withinHalfTheTime(ctx, func(ctx context.Context) []preflight.Result { return checkResume(ctx, p, db, saved) }),
 	)
 }
 
@@ -181,14 +182,14 @@ func checkpointResult(saved checkpoint.Checkpoint) preflight.Result {
 	}
 
 	r.Found += fmt.Sprintf("position %s, saved at %s",
-		components.DescribePosition(saved.Position), saved.SavedAt.Format(time.RFC3339))
+		wiring.DescribePosition(saved.Position), saved.SavedAt.Format(time.RFC3339))
 	return r
 }
 
 // checkResume asks the source whether it can start from the saved position. If the source suspects that rows have
 // bypassed the log, checkResume does what the start would do: it compares the tables with the tally. db is nil if the
 // database is not usable.
-func checkResume(ctx context.Context, c *config.Config, db components.Database, saved checkpoint.Checkpoint) []preflight.Result {
+func checkResume(ctx context.Context, p *wiring.Parts, db wiring.Database, saved checkpoint.Checkpoint) []preflight.Result {
 	if db == nil {
 		return nil
 	}
@@ -196,7 +197,7 @@ func checkResume(ctx context.Context, c *config.Config, db components.Database, 
 	failed := slices.ContainsFunc(results, func(r preflight.Result) bool { return r.Status == preflight.Fail })
 	if !failed && db.Capabilities().ServerChanged(saved.Position) {
 		// Any other error would not stop a start.
-		if err := recovery.CheckIDs(ctx, c, saved, zap.NewNop()); fault.Is(err, fault.CodeDiverged) {
+		if err := ops.CheckIDs(ctx, p, saved, zap.NewNop()); fault.Is(err, fault.CodeDiverged) {
 			results = append(results, preflight.Failed(checkpointCheck, err))
 		}
 	}
@@ -206,11 +207,7 @@ func checkResume(ctx context.Context, c *config.Config, db components.Database, 
 		return results
 	}
 
-	tables, err := components.NewEngineTables(c, zap.NewNop())
-	if err != nil {
-		return append(results, preflight.Failed(checkpointCheck, err))
-	}
-	bypassed, err := tables.Bypassed(ctx, saved)
+	bypassed, err := p.Bypassed(ctx, saved, zap.NewNop())
 	if err != nil {
 		return append(results, preflight.Failed(checkpointCheck, err))
 	}
@@ -224,7 +221,7 @@ var errRowsInChildren = errors.New("were not published, so no instance becomes r
 
 // checkKnownLosses returns a failure for each kind of row that the checkpoint records as not published, because an
 // instance is not ready while there is one. db may be nil.
-func checkKnownLosses(saved checkpoint.Checkpoint, db components.Database) (results []preflight.Result) {
+func checkKnownLosses(saved checkpoint.Checkpoint, db wiring.Database) (results []preflight.Result) {
 	state, err := evidence.Load(saved)
 	if err != nil { // a start discards a ledger that it cannot read
 		return nil
@@ -269,7 +266,7 @@ func checkParkedSink(saved checkpoint.Checkpoint, c *config.Config) []preflight.
 }
 
 // checkHiddenTenants warns of a tenant that the checkpoint knows and the catalog does not show. db may be nil.
-func checkHiddenTenants(ctx context.Context, db components.Database, at source.Position) []preflight.Result {
+func checkHiddenTenants(ctx context.Context, db wiring.Database, at source.Position) []preflight.Result {
 	if db == nil {
 		return nil
 	}

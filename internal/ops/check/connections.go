@@ -10,13 +10,13 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 )
 
 // checkConnections fails if the database user may open too few connections for what is configured. It warns of a limit
 // that only keeps an instance from its periodic checks, and has no result for a higher one.
-func checkConnections(ctx context.Context, c *config.Config, db components.Database, load checkpointLoader) []preflight.Result {
+func checkConnections(ctx context.Context, c *config.Config, db wiring.Database, load checkpointLoader) []preflight.Result {
 	id := "pg.connections"
 	if c.Source.MySQL() {
 		id = "mysql.connections"

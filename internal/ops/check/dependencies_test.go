@@ -12,7 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/contract/finding"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
@@ -119,7 +119,7 @@ func TestNoFailureDependsOnItself(t *testing.T) {
 
 // withoutSlot is a database whose slot has to be created by hand.
 type withoutSlot struct {
-	components.Database
+	wiring.Database
 	judgment error
 }
 
@@ -142,6 +142,6 @@ func TestLostSlotIsNotToBeCreatedByHand(t *testing.T) {
 		"a lost slot":             {"pg1", lost, 0},
 	} {
 		load := func() (checkpoint.Checkpoint, error) { return checkpoint.Checkpoint{Position: c.saved}, nil }
-		expect.Equal(t, name, len(checkSource(t.Context(), configtest.Load(t), withoutSlot{judgment: c.judgment}, load)), c.left)
+		expect.Equal(t, name, len(checkSource(t.Context(), wiring.New(configtest.Load(t)), withoutSlot{judgment: c.judgment}, load)), c.left)
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
@@ -27,19 +27,19 @@ const (
 )
 
 // checkExistingRecords is compareExistingRecords for Run. rows are the newest of the tables, as far as they are known.
-func checkExistingRecords(ctx context.Context, c *config.Config, rows []source.Row) []preflight.Result {
+func checkExistingRecords(ctx context.Context, p *wiring.Parts, rows []source.Row) []preflight.Result {
 	ctx, cancel := context.WithTimeout(ctx, sampleCheckTimeout)
 	defer cancel()
-	topics := configuredTopics(c)
-	topics.addRows(c, rows)
-	return compareExistingRecords(ctx, c, topics)
+	topics := configuredTopics(p.Config)
+	topics.addRows(p.Config, rows)
+	return compareExistingRecords(ctx, p, topics)
 }
 
 // compareExistingRecords samples the topics, and compares their records with the configured partitioner and codec.
 // It also examines the topics' replication. An error is not even a warning, because publishing needs no Read ACL, and
 // other checks report unreachable brokers.
-func compareExistingRecords(ctx context.Context, c *config.Config, topics eventTopics) []preflight.Result {
-	conn := components.KafkaConn(c)
+func compareExistingRecords(ctx context.Context, p *wiring.Parts, topics eventTopics) []preflight.Result {
+	conn := p.Cluster()
 	// After an error, counts has no topics and nothing is sampled. comparePartitioner gives err as the reason.
 	counts, err := conn.PartitionCounts(ctx)
 	partitioned, single := topics.existing(counts)
@@ -51,8 +51,8 @@ func compareExistingRecords(ctx context.Context, c *config.Config, topics eventT
 
 	// The partitioner matters only with several partitions. Those topics come first, in names and so in samples.
 	ofPartitioned := samples[:min(len(samples), len(partitioned))]
-	results := comparePartitioner(ctx, c, topics, partitioned, ofPartitioned, err)
-	results = append(results, compareCodecs(c, samples)...)
+	results := comparePartitioner(ctx, p.Config, topics, partitioned, ofPartitioned, err)
+	results = append(results, compareCodecs(p, samples)...)
 	return append(results, weakReplication(ctx, conn, names)...)
 }
 
@@ -196,12 +196,12 @@ var builtInCodecs = []string{"none", "gzip"}
 // Once outboxd has written there, those consumers may be stuck at its first record, so the warning stays. But it ends
 // if the other codec needs an extra package too: the records may then be outboxd's own, from before
 // OUTBOXD_KAFKA_COMPRESSION was changed, and the advice would be to change it back.
-func compareCodecs(c *config.Config, samples []kafkaconn.KeySample) (results []preflight.Result) {
-	ours := c.Kafka.Compression
+func compareCodecs(p *wiring.Parts, samples []kafkaconn.KeySample) (results []preflight.Result) {
+	ours := p.Kafka.Compression
 	if slices.Contains(builtInCodecs, ours) {
 		return nil
 	}
-	if components.KafkaConn(c).EventHubs() { // there, the sink uses only built-in codecs
+	if p.Cluster().EventHubs() { // there, the sink uses only built-in codecs
 		return nil
 	}
 

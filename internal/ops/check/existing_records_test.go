@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -89,7 +90,7 @@ func TestCodecIsFlaggedIfItIsNewToTheTopic(t *testing.T) {
 		for codec := range strings.FieldsSeq(c.existing) {
 			samples[0].Codecs[codec] = true
 		}
-		results := compareCodecs(configWith(t, "KAFKA_COMPRESSION="+c.ours), samples)
+		results := compareCodecs(wiring.New(configWith(t, "KAFKA_COMPRESSION="+c.ours)), samples)
 		if c.advised == "" {
 			expect.Equal(t, c.name+": warnings", len(results), 0)
 			continue
@@ -100,7 +101,7 @@ func TestCodecIsFlaggedIfItIsNewToTheTopic(t *testing.T) {
 		}
 		expect.Equal(t, c.name+": fix", results[0].Fix[0], "Set OUTBOXD_KAFKA_COMPRESSION="+c.advised+".")
 		fixed := configWith(t, "KAFKA_COMPRESSION="+c.advised)
-		expect.Equal(t, c.name+": warnings after the fix", len(compareCodecs(fixed, samples)), 0)
+		expect.Equal(t, c.name+": warnings after the fix", len(compareCodecs(wiring.New(fixed), samples)), 0)
 	}
 }
 

@@ -11,10 +11,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
@@ -28,7 +27,7 @@ const (
 // FirstStartLog logs what is hard to change once a connector has published: which columns it leaves out, whether
 // its partitioner and codec fit the records that the topics already have, and whether it fits the table's poller.
 type FirstStartLog struct {
-	Config *config.Config
+	Parts *wiring.Parts
 
 	mu        sync.Mutex
 	validated []*source.Table
@@ -38,7 +37,7 @@ type FirstStartLog struct {
 // Validated notes a table that the connector's source has validated, which spares Log a connection. It may be called
 // from any goroutine.
 func (f *FirstStartLog) Validated(t *source.Table) {
-	if f.Config.HasPatterns() { // a source validates tenants only as it meets them, so the list would be incomplete
+	if f.Parts.HasPatterns() { // a source validates tenants only as it meets them, so the list would be incomplete
 		return
 	}
 	f.mu.Lock()
@@ -51,17 +50,17 @@ func (f *FirstStartLog) Validated(t *source.Table) {
 }
 
 // Log is called by a first start before it publishes any record.
-func (f *FirstStartLog) Log(ctx context.Context, db components.Database, log *zap.Logger) {
+func (f *FirstStartLog) Log(ctx context.Context, db wiring.Database, log *zap.Logger) {
 	tables, err := f.tables(ctx)
 	if err != nil {
 		log.Debug("cannot list the columns that are not published", zap.Error(err))
 	}
-	logUnusedColumns(f.Config, tables, log)
-	if f.Config.PublishesToKafka() {
-		logExistingRecords(ctx, f.Config, db, log.Named("kafka"))
+	logUnusedColumns(f.Parts.Config, tables, log)
+	if f.Parts.PublishesToKafka() {
+		logExistingRecords(ctx, f.Parts, db, log.Named("kafka"))
 	}
-	if slices.ContainsFunc(tables, func(t *source.Table) bool { return poller.MayHave(f.Config, t) }) {
-		found := LogPoller(ctx, f.Config, db, log)
+	if slices.ContainsFunc(tables, func(t *source.Table) bool { return poller.MayHave(f.Parts.Config, t) }) {
+		found := poller.Log(ctx, f.Parts, db, log)
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.poller = found
@@ -75,40 +74,19 @@ func (f *FirstStartLog) Advise(err error) {
 	f.poller.Advise(err)
 }
 
-// LogPoller logs the warnings about a poller before a first position is created, and returns all that it has found.
-func LogPoller(ctx context.Context, c *config.Config, db components.Database, log *zap.Logger) poller.Report {
-	if c.Start == "resume" {
-		return poller.Report{}
-	}
-	timeout := pollerTimeout
-	if c.StartTimeout > 0 {
-		timeout = min(timeout, c.StartTimeout/4)
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	samples, _ := db.Capabilities().SampleRows(ctx, poller.SortBy(c)) // publishing needs no SELECT privilege
-	found := findPoller(ctx, c, db, samples, false)
-	for _, r := range found.Results() {
-		if !passed(r) {
-			finding.Log(log, r)
-		}
-	}
-	return found
-}
-
 // tables returns the definitions of the outbox tables.
 func (f *FirstStartLog) tables(ctx context.Context) ([]*source.Table, error) {
-	c := f.Config
+	p := f.Parts
 	f.mu.Lock()
 	tables := slices.Clone(f.validated)
 	f.mu.Unlock()
-	if len(tables) >= len(c.Tables) {
+	if len(tables) >= len(p.Tables) {
 		return tables, nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
-	db, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop())
+	db, err := p.NewSource(nil, zap.NewNop())
 	if err != nil {
 		return nil, err
 	}
@@ -144,21 +122,21 @@ func logUnusedColumns(c *config.Config, tables []*source.Table, log *zap.Logger)
 }
 
 // logExistingRecords logs the results of compareExistingRecords.
-func logExistingRecords(ctx context.Context, c *config.Config, db source.Sampler, log *zap.Logger) {
+func logExistingRecords(ctx context.Context, p *wiring.Parts, db source.Sampler, log *zap.Logger) {
 	timeout := sampleStartTimeout
-	if c.StartTimeout > 0 {
-		timeout = min(timeout, c.StartTimeout/4)
+	if p.StartTimeout > 0 {
+		timeout = min(timeout, p.StartTimeout/4)
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	topics := configuredTopics(c)
+	topics := configuredTopics(p.Config)
 	if topics.namedByRows {
 		reading, cancel := context.WithTimeout(ctx, timeout/2) // the other half is for Kafka
 		defer cancel()
 		rows, _ := db.Newest(reading) // an error is no problem, because publishing needs no SELECT privilege
-		topics.addRows(c, rows)
+		topics.addRows(p.Config, rows)
 	}
-	for _, r := range compareExistingRecords(ctx, c, topics) {
+	for _, r := range compareExistingRecords(ctx, p, topics) {
 		switch {
 		case errors.Is(r.Err, errTooFewKeys): // usual after a trial, and nothing that an operator could change
 		case r.Status == preflight.OK:

@@ -19,7 +19,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/deadletter"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
 )
@@ -28,21 +28,21 @@ const kafkaWarningsTimeout = time.Minute
 
 // LogKafkaWarnings logs, for a connector that is starting, the risky Kafka settings that `outboxd check` would report.
 // A topic that cannot be inspected is not reported.
-func LogKafkaWarnings(ctx context.Context, c *config.Config, log *zap.Logger) {
+func LogKafkaWarnings(ctx context.Context, p *wiring.Parts, log *zap.Logger) {
 	ctx, cancel := context.WithTimeout(ctx, kafkaWarningsTimeout)
 	defer cancel()
 	var results []preflight.Result
-	if c.Parks() {
-		if t, err := kafka.Inspect(ctx, components.Kafka(c), c.DeadLetterTopic); err == nil {
-			results = append(results, kafka.CheckDeadLetterRetention(components.Kafka(c), t))
+	if p.Parks() {
+		if t, err := kafka.Inspect(ctx, p.SinkConfig(), p.DeadLetterTopic); err == nil {
+			results = append(results, kafka.CheckDeadLetterRetention(p.SinkConfig(), t))
 		}
 	}
 	load := func() (checkpoint.Checkpoint, error) {
-		store := components.NewStore(c, zap.NewNop())
+		store := p.NewStore(zap.NewNop())
 		defer store.Close() //nolint:errcheck // it was only read
 		return store.Load(ctx)
 	}
-	for _, r := range append(results, kafkaWarnings(ctx, c, load)...) {
+	for _, r := range append(results, kafkaWarnings(ctx, p, load)...) {
 		if r.Status != preflight.OK {
 			logKafkaWarning(log, r)
 		}
@@ -59,32 +59,32 @@ func logKafkaWarning(log *zap.Logger, r preflight.Result) {
 }
 
 // kafkaWarnings returns risks that do not prevent a start. Other checks report unreachable brokers and missing ACLs.
-func kafkaWarnings(ctx context.Context, c *config.Config, load checkpointLoader) (warnings []preflight.Result) {
-	cfg := components.Kafka(c)
+func kafkaWarnings(ctx context.Context, p *wiring.Parts, load checkpointLoader) (warnings []preflight.Result) {
+	cfg := p.SinkConfig()
 	var ownTopics []string
-	if c.Checkpoint.Topic != "" {
-		ownTopics = append(ownTopics, c.Checkpoint.Topic)
-		if t, err := kafka.Inspect(ctx, cfg, c.Checkpoint.Topic); err == nil {
-			warnings = append(warnings, singleReplica(c.Checkpoint.Topic, t)...)
-			warnings = append(warnings, largeSegments(ctx, components.KafkaConn(c), c.Checkpoint.Topic)...)
+	if p.Checkpoint.Topic != "" {
+		ownTopics = append(ownTopics, p.Checkpoint.Topic)
+		if t, err := kafka.Inspect(ctx, cfg, p.Checkpoint.Topic); err == nil {
+			warnings = append(warnings, singleReplica(p.Checkpoint.Topic, t)...)
+			warnings = append(warnings, largeSegments(ctx, p.Cluster(), p.Checkpoint.Topic)...)
 		}
 	}
-	if c.MayPark() {
-		ownTopics = append(ownTopics, c.DeadLetterTopic)
-		warnings = append(warnings, deadLetterWarnings(ctx, c, load)...)
+	if p.MayPark() {
+		ownTopics = append(ownTopics, p.DeadLetterTopic)
+		warnings = append(warnings, deadLetterWarnings(ctx, p, load)...)
 	}
-	return append(warnings, weakReplication(ctx, components.KafkaConn(c), ownTopics)...)
+	return append(warnings, weakReplication(ctx, p.Cluster(), ownTopics)...)
 }
 
 // autoCreateWarning warns an operator who may expect the brokers to create the topic of a new kind of event. It is only
 // for `outboxd check`, because Kafka's default causes it, and nothing is wrong as long as the topics exist.
-func autoCreateWarning(ctx context.Context, c *config.Config) []preflight.Result {
-	if !c.PublishesToKafka() || c.Kafka.CreateTopics || !topicsVary(c) || !kafka.BrokersAutoCreate(ctx, components.Kafka(c)) {
+func autoCreateWarning(ctx context.Context, p *wiring.Parts) []preflight.Result {
+	if !p.PublishesToKafka() || p.Kafka.CreateTopics || !topicsVary(p.Config) || !kafka.BrokersAutoCreate(ctx, p.SinkConfig()) {
 		return nil
 	}
 	return []preflight.Result{finding.Warn("kafka.create_topics",
 		fmt.Sprintf("the brokers have auto.create.topics.enable=true, but outboxd does not use it: an event for a new topic is rejected after %s, and OUTBOXD_ON_REJECT=%s applies",
-			c.Kafka.RejectAfter, c.OnReject),
+			p.Kafka.RejectAfter, p.OnReject),
 		advice.Do("Set OUTBOXD_KAFKA_CREATE_TOPICS=true, or create each topic before its first event."))}
 }
 
@@ -96,16 +96,16 @@ func topicsVary(c *config.Config) bool {
 }
 
 // deadLetterWarnings warns if the dead-letter topic may lose parked events, or has lost some.
-func deadLetterWarnings(ctx context.Context, c *config.Config, load checkpointLoader) []preflight.Result {
-	t, err := kafka.Inspect(ctx, components.Kafka(c), c.DeadLetterTopic)
+func deadLetterWarnings(ctx context.Context, p *wiring.Parts, load checkpointLoader) []preflight.Result {
+	t, err := kafka.Inspect(ctx, p.SinkConfig(), p.DeadLetterTopic)
 	if err != nil || ctx.Err() != nil {
 		return nil
 	}
-	warnings := singleReplica(c.DeadLetterTopic, t)
+	warnings := singleReplica(p.DeadLetterTopic, t)
 	if t.Partitions > 0 && t.MaxBytes == 0 { // it exists, but its settings are unknown
 		warnings = append(warnings, finding.Warn("kafka.dead_letter_settings",
-			fmt.Sprintf("cannot read the settings of topic %q: if it has a retention limit or is compacted, Kafka deletes parked events", c.DeadLetterTopic),
-			components.KafkaConn(c).GrantFix("DescribeConfigs", kafkaconn.Topic, c.DeadLetterTopic)))
+			fmt.Sprintf("cannot read the settings of topic %q: if it has a retention limit or is compacted, Kafka deletes parked events", p.DeadLetterTopic),
+			p.Cluster().GrantFix("DescribeConfigs", kafkaconn.Topic, p.DeadLetterTopic)))
 	}
 
 	// The checkpoint lists the parked events. Check that the topic still has them.
@@ -113,7 +113,7 @@ func deadLetterWarnings(ctx context.Context, c *config.Config, load checkpointLo
 	if err != nil || len(saved.Parked) == 0 {
 		return warnings
 	}
-	err = deadletter.ValidateEntries(ctx, components.KafkaConn(c), c.DeadLetterTopic, saved.Parked)
+	err = deadletter.ValidateEntries(ctx, p.Cluster(), p.DeadLetterTopic, saved.Parked)
 	if fault.As(err) != nil {
 		warnings = append(warnings, finding.Of(preflight.Warn, "kafka.parked_events", err))
 	}
@@ -233,11 +233,11 @@ func largeSegments(ctx context.Context, cluster kafkaconn.Cluster, topic string)
 }
 
 // checkTenantIsolation warns if an event of one tenant can stop them all.
-func checkTenantIsolation(c *config.Config) []preflight.Result {
-	if !c.HasPatterns() || !c.PublishesToKafka() || c.OnReject != "stop" {
+func checkTenantIsolation(p *wiring.Parts) []preflight.Result {
+	if !p.HasPatterns() || !p.PublishesToKafka() || p.OnReject != "stop" {
 		return nil
 	}
-	if components.KafkaConn(c).EventHubs() { // it cannot keep dead letters
+	if p.Cluster().EventHubs() { // it cannot keep dead letters
 		return nil
 	}
 	return []preflight.Result{finding.Warn("table.tenants",

@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
@@ -18,7 +18,7 @@ import (
 const firstRows = 100
 
 // checkKeptRows reports the rows that purging keeps until an operator acts, in one result for all tables.
-func checkKeptRows(ctx context.Context, m components.Maintenance, store capability.Store, saved checkpoint.Checkpoint) []preflight.Result {
+func checkKeptRows(ctx context.Context, m wiring.Maintenance, store capability.Store, saved checkpoint.Checkpoint) []preflight.Result {
 	const id = "table.purge"
 	if saved.Position == "" {
 		return nil
@@ -53,7 +53,7 @@ func checkKeptRows(ctx context.Context, m components.Maintenance, store capabili
 		return nil
 	case slices.ContainsFunc(offers, func(o evidence.Offer) bool { return o.Missing }):
 		return []preflight.Result{finding.Warn(id, "some events are missing from their topic, so their rows are not purged", fix)}
-	case m.Config.Maintenance.PurgeAfter != nil:
+	case m.Parts.Maintenance.PurgeAfter != nil:
 		return []preflight.Result{finding.Warn(id, moved, fix)}
 	}
 	return []preflight.Result{finding.Caveat(id, moved, fix)}

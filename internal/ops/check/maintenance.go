@@ -14,26 +14,26 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
 
 // checkMaintenance tests whether delivered rows can be purged and marked. If no setting asks for purging, an obstacle
 // to it is only a caveat.
-func checkMaintenance(ctx context.Context, c *config.Config, db components.Database, log *zap.Logger) (results preflight.Results) {
-	if len(c.Tables) == 0 {
+func checkMaintenance(ctx context.Context, p *wiring.Parts, db wiring.Database, log *zap.Logger) (results preflight.Results) {
+	if len(p.Tables) == 0 {
 		return nil
 	}
-	settings := c.Maintenance
+	settings := p.Maintenance
 	hasOwnURL := settings.Login.URL != ""
-	hasWorker := settings.PurgeAfter != nil || settings.MarkDelivered != "" // run purges or marks in the background
 	const sameDatabase = "OUTBOXD_MAINTENANCE_URL reaches the same server and database as the source"
 
-	session, err := components.Maintenance{Config: c, Log: log, Source: db}.Open(ctx)
+	session, err := wiring.Maintenance{Parts: p, Log: log, Source: db}.Open(ctx)
 	if err != nil {
-		if hasOwnURL || hasWorker {
+		if hasOwnURL || settings.HasWorker() {
 			results.Add("table.maintenance", sameDatabase, err)
 		} else {
 			results = append(results, purgeCaveat(err))
@@ -44,7 +44,7 @@ func checkMaintenance(ctx context.Context, c *config.Config, db components.Datab
 		results.Add("table.maintenance", sameDatabase, nil)
 	}
 
-	if warning := capability.ReplicaDoubtOf(session).Warning; warning != nil && hasWorker {
+	if warning := capability.ReplicaDoubtOf(session).Warning; warning != nil && settings.HasWorker() {
 		results = append(results, *warning)
 	}
 
@@ -53,22 +53,21 @@ func checkMaintenance(ctx context.Context, c *config.Config, db components.Datab
 		tables = append(tables, t.Table())
 		results = append(results, checkPurge(ctx, settings, t))
 		if settings.MarkDelivered != "" {
-			results = append(results, checkMarking(ctx, c, t))
+			results = append(results, checkMarking(ctx, p.Config, t))
 		}
 	}
 	session.Close() // the user may have few connections
-	return append(results, checkSpotChecks(ctx, c, db, tables, hasWorker)...)
+	return append(results, checkSpotChecks(ctx, p.Config, db, tables)...)
 }
 
 // checkSpotChecks reports the tables in which a running instance cannot look for updated rows, for lack of an index.
 // That is only a caveat unless a worker purges or marks such rows.
-func checkSpotChecks(ctx context.Context, c *config.Config, db components.Database, tables []*source.Table, hasWorker bool) (results preflight.Results) {
-	logShowsUpdates := db.Capabilities().WatchUpdates != nil && !c.Filters()
-	if logShowsUpdates || c.IgnoresUpdates() {
+func checkSpotChecks(ctx context.Context, c *config.Config, db wiring.Database, tables []*source.Table) (results preflight.Results) {
+	if c.LogShowsUpdates() || c.IgnoresUpdates() {
 		return nil
 	}
 	report := finding.Caveat
-	if hasWorker {
+	if c.Maintenance.HasWorker() {
 		report = finding.Warn
 	}
 	for _, t := range tables {
@@ -134,19 +133,10 @@ func probePurge(ctx context.Context, settings config.Maintenance, t source.Maint
 // checkMarking reports whether OUTBOXD_MARK_DELIVERED is a valid assignment for t.
 func checkMarking(ctx context.Context, c *config.Config, t source.MaintainedTable) preflight.Result {
 	const id = "table.mark"
-	if err := tryMarking(ctx, c, t, c.Maintenance.MarkDelivered); err != nil {
+	if err := poller.TryMarking(ctx, c, t, c.Maintenance.MarkDelivered); err != nil {
 		return preflight.Failed(id, err)
 	}
 	return finding.OK(id, fmt.Sprintf("%s can be marked with OUTBOXD_MARK_DELIVERED", t.Table()))
-}
-
-// tryMarking validates an assignment, and changes no row.
-func tryMarking(ctx context.Context, c *config.Config, t source.MaintainedTable, assignment string) error {
-	mapped, err := routing.MappedColumns(c, t.Table())
-	if err == nil {
-		_, err = t.Marker(ctx, assignment, mapped)
-	}
-	return err
 }
 
 // purgeCaveat describes the error that a purge would get, while no setting asks for one.

@@ -16,7 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -36,8 +36,8 @@ type newestRows struct {
 type topicChecker func(context.Context, *sink.Message) []preflight.Result
 
 // previews describes the record that each table's newest row would become, including its value if showPayload is set.
-func previews(ctx context.Context, c *config.Config, newest newestRows, checkTopic topicChecker, showPayload bool) []preflight.Result {
-	router, err := components.NewEncodingRouter(c, schemaregistry.Options{Log: zap.NewNop()})
+func previews(ctx context.Context, p *wiring.Parts, newest newestRows, checkTopic topicChecker, showPayload bool) []preflight.Result {
+	router, err := p.NewEncodingRouter(schemaregistry.Options{Log: zap.NewNop()})
 	if err != nil {
 		return nil // Run has already reported it
 	}
@@ -45,7 +45,7 @@ func previews(ctx context.Context, c *config.Config, newest newestRows, checkTop
 	now := time.Now()
 	var results []preflight.Result
 	for _, row := range newest.rows {
-		results = append(results, previewRow(ctx, c, router, row, now, checkTopic, showPayload)...)
+		results = append(results, previewRow(ctx, p, router, row, now, checkTopic, showPayload)...)
 	}
 	switch {
 	case newest.err != nil:
@@ -61,7 +61,7 @@ func previews(ctx context.Context, c *config.Config, newest newestRows, checkTop
 // previewRow describes the record that a row would become if it were committed now, and checks its way to Kafka.
 func previewRow(
 	ctx context.Context,
-	c *config.Config,
+	p *wiring.Parts,
 	router routing.EncodingRouter,
 	row source.Row,
 	now time.Time,
@@ -74,7 +74,7 @@ func previewRow(
 	}
 	m, err := router.Message(ctx, committedAt(row, now))
 	if err != nil {
-		return []preflight.Result{rejectedPreview(row.Table, forOneTenant(c, row.Table, err))}
+		return []preflight.Result{rejectedPreview(row.Table, forOneTenant(p.Config, row.Table, err))}
 	}
 
 	parts := recordParts(&m, now, showPayload)
@@ -92,10 +92,10 @@ func previewRow(
 		results = append(results, futureTimestamp(row.Table, m.Timestamp.Sub(now)))
 	}
 
-	if !c.PublishesToKafka() {
+	if !p.PublishesToKafka() {
 		return results
 	}
-	if refusal := kafka.Validate(components.Kafka(c), &m); refusal != nil {
+	if refusal := kafka.Validate(p.SinkConfig(), &m); refusal != nil {
 		return append(results, rejectedPreview(row.Table, refusal))
 	}
 	return append(results, checkTopic(ctx, &m)...)

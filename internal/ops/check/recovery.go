@@ -11,6 +11,8 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -23,14 +25,14 @@ var recoverableFix = advice.Run("With "+recoverySetting+", `outboxd run` attempt
 
 // checkRecovery says whether outboxd could recover by itself if its position were lost. Unless automatic recovery is
 // enabled, the answer is only advice and gets less time. earlier are the results of the other checks.
-func checkRecovery(ctx context.Context, c *config.Config, earlier []preflight.Result) []preflight.Result {
+func checkRecovery(ctx context.Context, p *wiring.Parts, earlier []preflight.Result) []preflight.Result {
 	limits := recovery.ForecastOptions{ScanBytes: 64 << 20, DryRunTime: 5 * time.Second}
-	if c.RecoversAutomatically() {
+	if p.RecoversAutomatically() {
 		limits = recovery.ForecastOptions{ScanBytes: 512 << 20, DryRunTime: 30 * time.Second}
 	}
 	ctx, cancel := context.WithTimeout(ctx, limits.DryRunTime+command.Timeout)
 	defer cancel()
-	forecast, err := recovery.Predict(ctx, c, limits)
+	forecast, err := ops.PredictRecovery(ctx, p, limits)
 	if err != nil {
 		forecast.Obstacles = append(forecast.Obstacles, recovery.Obstacle{
 			Found:  "the examination failed: " + err.Error(),
@@ -40,9 +42,9 @@ func checkRecovery(ctx context.Context, c *config.Config, earlier []preflight.Re
 
 	var results []preflight.Result
 	for _, obstacle := range forecast.Obstacles {
-		results = append(results, obstacleResult(c, obstacle))
+		results = append(results, obstacleResult(p.Config, obstacle))
 	}
-	if slow := forecast.Slow; slow.Found != "" && c.RecoversAutomatically() {
+	if slow := forecast.Slow; slow.Found != "" && p.RecoversAutomatically() {
 		results = append(results, finding.Caveat(recoveryCheck, "an automatic recovery would be slow: "+slow.Found, slow.Advice))
 	}
 	// If the position is lost already, give no reassurance: only comparing the tables with Kafka can show that every
@@ -55,7 +57,7 @@ func checkRecovery(ctx context.Context, c *config.Config, earlier []preflight.Re
 	if forecast.Unfinished {
 		found += ", but the tables or topics are too large for a whole dry run; `outboxd verify` compares them all"
 	}
-	if !c.RecoversAutomatically() {
+	if !p.RecoversAutomatically() {
 		found += ". If the application does not delete undelivered rows, set " + recoverySetting
 	}
 	if forecast.Unfinished {

@@ -10,13 +10,12 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -24,20 +23,12 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-// The limits of the search for a poller's records.
-const (
-	pollerTimeout = 10 * time.Second
-	tailRecords   = 20_000 // of all partitions, but each gets between the next two
-	minTail       = 300
-	maxTail       = 3000
-)
-
 // maxSampledTopics is how many topics of the recent rows are checked, besides that of the newest.
 const maxSampledTopics = 10
 
 // sampleRows reads the recent rows if the next start is the first. A connector that is running has tried them already.
 // The preview reports an error.
-func sampleRows(ctx context.Context, c *config.Config, db components.Database, state storeState) []capability.RowSample {
+func sampleRows(ctx context.Context, c *config.Config, db wiring.Database, state storeState) []capability.RowSample {
 	isFirst := errors.Is(state.loadErr, checkpoint.ErrNone) || (state.loadErr == nil && state.saved.Intent())
 	if !isFirst || c.Start == "resume" {
 		return nil
@@ -51,39 +42,6 @@ func recentRows(samples []capability.RowSample) (rows []source.Row) {
 		rows = append(rows, s.Recent...)
 	}
 	return rows
-}
-
-// findPoller is poller.Examine with the configured servers.
-func findPoller(ctx context.Context, c *config.Config, db components.Database, samples []capability.RowSample, showPayload bool) poller.Report {
-	ctx, cancel := context.WithTimeout(ctx, pollerTimeout)
-	defer cancel()
-	conn := components.KafkaConn(c)
-	readTails := func(ctx context.Context, topics []string, visit func(*kafkaconn.Record) error) (map[string]poller.Topic, error) {
-		extents, _, err := conn.Extents(ctx, topics[:min(len(topics), maxExaminedTopics)], time.Time{})
-		if err != nil {
-			return nil, err
-		}
-		read := map[string]poller.Topic{}
-		for i, e := range extents {
-			read[e.Topic] = poller.Topic{Partitions: read[e.Topic].Partitions + 1, Used: read[e.Topic].Used || e.End > 0}
-			extents[i] = e.From(e.Stable - int64(min(max(tailRecords/len(extents), minTail), maxTail)))
-		}
-		return read, conn.ReadRetained(ctx, extents, visit, func(kafkaconn.Extent) {})
-	}
-	tryMark := func(ctx context.Context, t *source.Table, assignment string) error {
-		session, err := db.Maintain(ctx, nil)
-		if err != nil {
-			return err
-		}
-		defer session.Close()
-		for _, maintained := range session.Tables() {
-			if maintained.Table().String() == t.String() {
-				return tryMarking(ctx, c, maintained, assignment)
-			}
-		}
-		return nil
-	}
-	return poller.Examine(ctx, c, samples, poller.Servers{ReadTails: readTails, TryMark: tryMark}, showPayload)
 }
 
 // addPoller adds what was found about a poller. If the first start would refuse the existing rows, the poller's settings
@@ -100,8 +58,8 @@ func (all *report) addPoller(found poller.Report) {
 
 // tryRecentRows finds what a preview of each table's newest row cannot: a kind of event that would be rejected, or
 // whose topic is not ready. It does not encode for a Schema Registry.
-func tryRecentRows(ctx context.Context, c *config.Config, samples []capability.RowSample, checkTopic topicChecker) (results []preflight.Result) {
-	router, err := routing.NewRouter(c)
+func tryRecentRows(ctx context.Context, p *wiring.Parts, samples []capability.RowSample, checkTopic topicChecker) (results []preflight.Result) {
+	router, err := routing.NewRouter(p.Config)
 	if err != nil {
 		return nil // Run has already reported it
 	}
@@ -115,19 +73,19 @@ func tryRecentRows(ctx context.Context, c *config.Config, samples []capability.R
 			}
 			messages, err := router.Route([]source.Row{committedAt(row, now)}, nil)
 			refusal, _ := errors.AsType[*sink.Refusal](err)
-			if err == nil && c.PublishesToKafka() {
-				refusal = kafka.Validate(components.Kafka(c), &messages[0])
+			if err == nil && p.PublishesToKafka() {
+				refusal = kafka.Validate(p.SinkConfig(), &messages[0])
 			}
 			switch {
 			case refusal != nil:
 				refusals = append(refusals, refusal)
-			case err == nil && c.PublishesToKafka() && len(topics) < maxSampledTopics && !slices.Contains(topics, messages[0].Topic):
+			case err == nil && p.PublishesToKafka() && len(topics) < maxSampledTopics && !slices.Contains(topics, messages[0].Topic):
 				topics = append(topics, messages[0].Topic)
 				results = append(results, topicProblems(checkTopic(ctx, &messages[0]))...)
 			}
 		}
 		if len(refusals) > 0 && len(s.Recent) > 1 {
-			results = append(results, rejectedRows(c, s, refusals))
+			results = append(results, rejectedRows(p.Config, s, refusals))
 		}
 	}
 	return results

@@ -9,11 +9,10 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -32,7 +31,7 @@ func startIf(steps *ahead.Group, applies bool, check func() []preflight.Result) 
 
 // serverChecks are the parts of Run that need no database.
 type serverChecks struct {
-	config *config.Config
+	parts  *wiring.Parts
 	store  func() storeState
 	traces func() carryover.Traces
 
@@ -41,28 +40,28 @@ type serverChecks struct {
 
 // startServerChecks starts at once each check that reports an unreachable server, so that they time out together. The
 // others follow, and only if the brokers respond. That also keeps the connections few, whose rate some providers limit.
-func startServerChecks(ctx context.Context, steps *ahead.Group, c *config.Config, store capability.Store) *serverChecks {
-	s := &serverChecks{config: c}
-	s.brokers = startIf(steps, c.PublishesToKafka(), func() []preflight.Result { return kafka.Check(ctx, components.Kafka(c)) })
-	s.registry = ahead.Start(steps, func() []preflight.Result { return checkRegistry(ctx, c) })
-	s.store = ahead.Start(steps, func() storeState { return readStore(ctx, c, store) })
-	s.checkpointACLs = startIf(steps, c.Checkpoint.Topic != "", func() []preflight.Result {
-		return []preflight.Result{checkCheckpointACLs(ctx, c)}
+func startServerChecks(ctx context.Context, steps *ahead.Group, p *wiring.Parts, store capability.Store) *serverChecks {
+	s := &serverChecks{parts: p}
+	s.brokers = startIf(steps, p.PublishesToKafka(), func() []preflight.Result { return kafka.Check(ctx, p.SinkConfig()) })
+	s.registry = ahead.Start(steps, func() []preflight.Result { return checkRegistry(ctx, p) })
+	s.store = ahead.Start(steps, func() storeState { return readStore(ctx, p.Config, store) })
+	s.checkpointACLs = startIf(steps, p.Checkpoint.Topic != "", func() []preflight.Result {
+		return []preflight.Result{checkCheckpointACLs(ctx, p)}
 	})
-	s.deadLetters = ahead.Start(steps, func() []preflight.Result { return checkDeadLetters(ctx, c) })
+	s.deadLetters = ahead.Start(steps, func() []preflight.Result { return checkDeadLetters(ctx, p) })
 
 	s.traces = ahead.Start(steps, func() carryover.Traces { return s.readTraces(ctx, steps) })
 	s.warnings = ahead.Start(steps, func() []preflight.Result {
-		if s.brokersAreDown() || (!c.PublishesToKafka() && s.store().unreachable()) {
+		if s.brokersAreDown() || (!p.PublishesToKafka() && s.store().unreachable()) {
 			return nil
 		}
-		return append(autoCreateWarning(ctx, c), kafkaWarnings(ctx, c, s.loaded)...)
+		return append(autoCreateWarning(ctx, p), kafkaWarnings(ctx, p, s.loaded)...)
 	})
 	s.eventACLs = ahead.Start(steps, func() []preflight.Result {
 		if !s.kafkaWorks() {
 			return nil
 		}
-		return checkEventACLs(ctx, c)
+		return checkEventACLs(ctx, p)
 	})
 	return s
 }
@@ -84,7 +83,7 @@ func (s *serverChecks) readTraces(ctx context.Context, steps *ahead.Group) carry
 			}
 		})
 	}
-	return carryover.ReadTraces(ctx, s.config, state.saved)
+	return carryover.ReadTraces(ctx, s.parts, state.saved)
 }
 
 func (s *serverChecks) loaded() (checkpoint.Checkpoint, error) {
@@ -93,7 +92,7 @@ func (s *serverChecks) loaded() (checkpoint.Checkpoint, error) {
 }
 
 func (s *serverChecks) kafkaWorks() bool {
-	return s.config.PublishesToKafka() && !report(s.brokers()).anyFailed()
+	return s.parts.PublishesToKafka() && !report(s.brokers()).anyFailed()
 }
 
 // brokersAreDown reports whether no broker can be used, for whatever reason.
@@ -104,7 +103,7 @@ func (s *serverChecks) checkTopic(ctx context.Context, m *sink.Message) []prefli
 	if s.brokersAreDown() {
 		return nil
 	}
-	results := report(topicResults(ctx, s.config, m, s.loaded))
+	results := report(topicResults(ctx, s.parts, m, s.loaded))
 	grantsTopic := func(r preflight.Result) bool { return failed(r) && kafkaconn.Covers(finding.Subject(r), m.Topic) }
 	if results.has(writeCheck, grantsTopic) && slices.ContainsFunc(slices.Concat(s.brokers(), s.eventACLs()), grantsTopic) {
 		return nil
@@ -113,27 +112,27 @@ func (s *serverChecks) checkTopic(ctx context.Context, m *sink.Message) []prefli
 }
 
 // checkRegistry checks the connection to the Schema Registry, if a table needs one.
-func checkRegistry(ctx context.Context, c *config.Config) []preflight.Result {
-	if !c.UsesRegistry() {
+func checkRegistry(ctx context.Context, p *wiring.Parts) []preflight.Result {
+	if !p.UsesRegistry() {
 		return nil
 	}
-	if err := components.Registry(c).Ping(ctx); err != nil {
+	if err := p.NewRegistry().Ping(ctx); err != nil {
 		return []preflight.Result{preflight.Failed(registryCheck, err)}
 	}
-	found := fmt.Sprintf("the Schema Registry at %s responds", strings.Join(c.Registry.URLs, ", "))
+	found := fmt.Sprintf("the Schema Registry at %s responds", strings.Join(p.Registry.URLs, ", "))
 	return []preflight.Result{finding.OK(registryCheck, found)}
 }
 
 // checkDeadLetters checks that events can be parked.
-func checkDeadLetters(ctx context.Context, c *config.Config) []preflight.Result {
-	if !c.MayPark() {
+func checkDeadLetters(ctx context.Context, p *wiring.Parts) []preflight.Result {
+	if !p.MayPark() {
 		return nil
 	}
-	if kafka.CheckFeatures(components.Kafka(c)) != nil { // kafka.Check reports that
+	if kafka.CheckFeatures(p.SinkConfig()) != nil { // kafka.Check reports that
 		return nil
 	}
-	results := kafka.CheckDeadLetterTopic(ctx, components.Kafka(c))
-	if c.Parks() {
+	results := kafka.CheckDeadLetterTopic(ctx, p.SinkConfig())
+	if p.Parks() {
 		return results
 	}
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -45,7 +46,7 @@ func TestCheckWaitsForAllServersAtOnce(t *testing.T) {
 	c := configtest.Load(t, "OUTBOXD_SOURCE_URL=postgres://relay@"+frozen(1)+"/shop",
 		"OUTBOXD_KAFKA_BROKERS="+frozen(3), "OUTBOXD_CHECKPOINT=kafka:checkpoints")
 
-	results, err := Run(t.Context(), c, false, zap.NewNop())
+	results, err := Run(t.Context(), wiring.New(c), false, zap.NewNop())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,22 +11,21 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
 )
 
 // checkSource runs the source's own checks, with the advice that depends on settings which the source does not have.
-func checkSource(ctx context.Context, c *config.Config, db components.Database, load checkpointLoader) (results report) {
+func checkSource(ctx context.Context, p *wiring.Parts, db wiring.Database, load checkpointLoader) (results report) {
 	for _, r := range db.Check(ctx) {
 		switch {
 		case r.ID == mysqlTablesCheck && failed(r):
-			r = withAllGrants(ctx, c, db, r)
-		case r.ID == slotCheck && fault.Is(r.Err, fault.CodePositionLost) && c.RecoversAutomatically():
+			r = withAllGrants(ctx, p, db, r)
+		case r.ID == slotCheck && fault.Is(r.Err, fault.CodePositionLost) && p.RecoversAutomatically():
 			r = asRecoverable(r)
 		case r.ID == slotCheck && fault.Is(r.Err, fault.CodeSetupNeeded) && hasUnusablePosition(ctx, db, load):
 			continue // a new slot would not have the unread events; the check of the checkpoint says what helps
@@ -43,15 +42,15 @@ func hasUnusablePosition(ctx context.Context, db source.PositionValidator, load 
 
 // withAllGrants completes the fix for tables that a MySQL user may not read. No later check can examine those, so each
 // missing privilege would otherwise take a run of its own.
-func withAllGrants(ctx context.Context, c *config.Config, db components.Database, failure preflight.Result) preflight.Result {
-	settings := c.Maintenance
+func withAllGrants(ctx context.Context, p *wiring.Parts, db wiring.Database, failure preflight.Result) preflight.Result {
+	settings := p.Maintenance
 	purge, mark := settings.PurgeAfter != nil, settings.MarkDelivered
 	var grants []string
 	if settings.Login.URL == "" {
 		grants = db.Capabilities().GrantUnreadable(ctx, "", purge, mark)
 	} else {
 		grants = db.Capabilities().GrantUnreadable(ctx, "", false, "")
-		writer, err := components.NewSource(c, settings.Login, nil, zap.NewNop())
+		writer, err := p.AsMaintenanceUser().NewSource(nil, zap.NewNop())
 		if err == nil && (purge || mark != "") {
 			grants = append(grants, writer.Capabilities().GrantUnreadable(ctx, "", purge, mark)...)
 		}
@@ -74,9 +73,9 @@ func preventsLaterChecks(r preflight.Result) bool {
 }
 
 // newCheckedSource returns a source that reports the mapping of each usable table that it validates.
-func newCheckedSource(c *config.Config, report func(preflight.Result), log *zap.Logger) (components.Database, error) {
+func newCheckedSource(p *wiring.Parts, report func(preflight.Result), log *zap.Logger) (wiring.Database, error) {
 	var mapping transform.Mapping // of the table that was validated last
-	validateMapping, err := routing.TableValidator(c, func(m transform.Mapping) { mapping = m })
+	validateMapping, err := routing.TableValidator(p.Config, func(m transform.Mapping) { mapping = m })
 	if err != nil {
 		return nil, err
 	}
@@ -84,10 +83,10 @@ func newCheckedSource(c *config.Config, report func(preflight.Result), log *zap.
 		if err := validateMapping(t); err != nil {
 			return err
 		}
-		report(mappingResult(mapping, routing.UnusedColumns(c, t), routing.ColumnHints(c, t)))
+		report(mappingResult(mapping, routing.UnusedColumns(p.Config, t), routing.ColumnHints(p.Config, t)))
 		return nil
 	}
-	return components.NewSource(c, c.Source.Login, validate, log)
+	return p.NewSource(validate, log)
 }
 
 func mappingResult(m transform.Mapping, unused, hints []string) preflight.Result {

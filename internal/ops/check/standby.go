@@ -23,8 +23,8 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/routing"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
@@ -40,31 +40,31 @@ import (
 //     unpublished rows concern both instances, but a table that has yet to be added concerns only this one.
 //   - The lease's labels show which other settings are the same. A topic that is missing under the same template, or
 //     an ACL that the same user lacks, concerns both.
-func Standby(ctx context.Context, c *config.Config) error {
-	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(c))
+func Standby(ctx context.Context, p *wiring.Parts) error {
+	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(p.Config))
 	defer cancel()
-	db, err := newCheckedSource(c, func(preflight.Result) {}, zap.NewNop())
+	db, err := newCheckedSource(p, func(preflight.Result) {}, zap.NewNop())
 	if err != nil {
 		return err
 	}
-	defer components.ReuseConnections(db)()
-	store := components.NewStore(c, zap.NewNop())
+	defer db.Capabilities().ReuseConnections()()
+	store := p.NewStore(zap.NewNop())
 	defer store.Close() //nolint:errcheck // it was only read
 	steps, ctx := ahead.NewGroup(ctx)
 	defer steps.Close()
 
 	// As in Run, only this goroutine uses the database.
 	load := ahead.Start2(steps, func() (checkpoint.Checkpoint, error) { return command.LoadCommitted(ctx, store) })
-	holder, labelsErr := readHolderLabels(ctx, c, db)
+	holder, labelsErr := db.Capabilities().HeldLabels(ctx, LeaseLabels(p.Config))
 	saved, err := load()
 	if err != nil {
-		return fmt.Errorf("read the checkpoint in %s: %w", c.Checkpoint, err)
+		return fmt.Errorf("read the checkpoint in %s: %w", p.Checkpoint, err)
 	}
 	if labelsErr != nil {
 		return labelsErr
 	}
 
-	s := standby{c: c, db: db, saved: saved, holder: holder}
+	s := standby{parts: p, db: db, saved: saved, holder: holder}
 	checkServers := ahead.Start2(steps, func() ([]preflight.Result, error) { return s.checkServers(ctx) })
 	problems, err := s.checkStart(ctx, store)
 	if err != nil {
@@ -83,8 +83,8 @@ func Standby(ctx context.Context, c *config.Config) error {
 
 // standby compares a configuration with the active instance's.
 type standby struct {
-	c      *config.Config
-	db     components.Database
+	parts  *wiring.Parts
+	db     wiring.Database
 	saved  checkpoint.Checkpoint
 	holder holderLabels
 	added  []string // the tables and patterns that a takeover would add; set by checkStart
@@ -104,7 +104,7 @@ func (s *standby) checkStart(ctx context.Context, store checkpoint.Store) ([]pre
 	if err != nil {
 		return nil, err
 	}
-	if err := carryover.CheckElsewhere(ctx, s.c, s.saved, func(string, string) {}); err != nil {
+	if err := (carryover.Search{Parts: s.parts}).CheckElsewhere(ctx, s.saved, func(string, string) {}); err != nil {
 		return nil, err
 	}
 	s.added = s.db.Capabilities().Capture.Compare(s.saved.Position).Added
@@ -116,13 +116,13 @@ func (s *standby) checkStart(ctx context.Context, store checkpoint.Store) ([]pre
 		stopsStart := slices.Contains([]string{pgFirstStartCheck, mysqlFirstStartCheck, publicationCheck, slotCheck}, r.ID)
 		return r.Status != preflight.Fail || !stopsStart
 	})
-	return slices.Concat(results, s.checkFollowedTenants(ctx), checkParkedSink(s.saved, s.c)), nil
+	return slices.Concat(results, s.checkFollowedTenants(ctx), checkParkedSink(s.saved, s.parts.Config)), nil
 }
 
 // checkFollowedTenants reports the tenants that the active instance publishes, and that MySQL hides from another user.
 func (s *standby) checkFollowedTenants(ctx context.Context) []preflight.Result {
 	grantUnreadable := s.db.Capabilities().GrantUnreadable
-	if grantUnreadable == nil || !s.c.HasPatterns() || s.holder.compare(sourceLabel(s.c)) != changed {
+	if grantUnreadable == nil || !s.parts.HasPatterns() || s.holder.compare(sourceLabel(s.parts.Config)) != changed {
 		return nil
 	}
 	grants := grantUnreadable(ctx, s.saved.Position, false, "")
@@ -137,12 +137,12 @@ func (s *standby) checkFollowedTenants(ctx context.Context) []preflight.Result {
 // checkServers returns what would keep this instance from opening the sink, saving the checkpoint or parking an event.
 // A server that does not respond is an error, because the active instance may or may not be cut off from it too.
 func (s *standby) checkServers(ctx context.Context) (problems []preflight.Result, _ error) {
-	c := s.c
-	principal := s.holder.comparePrincipal(c)
-	access := max(principal, s.holder.compare(stateLabel(c)))
-	results := checkRegistry(ctx, c)
-	if c.PublishesToKafka() {
-		results = append(results, kafka.Check(ctx, components.Kafka(c))...)
+	p := s.parts
+	principal := s.holder.comparePrincipal(p.Config)
+	access := max(principal, s.holder.compare(stateLabel(p.Config)))
+	results := checkRegistry(ctx, p)
+	if p.PublishesToKafka() {
+		results = append(results, kafka.Check(ctx, p.SinkConfig())...)
 	}
 	for _, r := range results {
 		switch {
@@ -156,37 +156,37 @@ func (s *standby) checkServers(ctx context.Context) (problems []preflight.Result
 		}
 	}
 
-	if c.Checkpoint.Topic != "" && access != same {
-		problems = append(problems, access.own(checkCheckpointACLs(ctx, c))...)
+	if p.Checkpoint.Topic != "" && access != same {
+		problems = append(problems, access.own(checkCheckpointACLs(ctx, p))...)
 	}
-	if c.Parks() && max(principal, s.holder.compare(deadLetterLabel(c))) != same {
-		problems = append(problems, unknown.own(checkDeadLetters(ctx, c)...)...) // its warnings stop no event
+	if p.Parks() && max(principal, s.holder.compare(deadLetterLabel(p.Config))) != same {
+		problems = append(problems, unknown.own(checkDeadLetters(ctx, p)...)...) // its warnings stop no event
 	}
 	return problems, nil
 }
 
 // checkEvents returns what would keep this instance's events from reaching their topics.
 func (s *standby) checkEvents(ctx context.Context) (problems []preflight.Result) {
-	if !s.c.PublishesToKafka() {
+	if !s.parts.PublishesToKafka() {
 		return nil
 	}
-	principal := s.holder.comparePrincipal(s.c)
-	differs := len(s.added) > 0 || principal != same || s.holder.compareRecords(s.c) != same
-	for _, e := range routing.EventSettings(s.c) {
-		topics := s.holder.compare(topicLabel(s.c, e))
+	principal := s.holder.comparePrincipal(s.parts.Config)
+	differs := len(s.added) > 0 || principal != same || s.holder.compareRecords(s.parts.Config) != same
+	for _, e := range routing.EventSettings(s.parts.Config) {
+		topics := s.holder.compare(topicLabel(s.parts.Config, e))
 		if access := max(principal, topics); access != same {
 			differs = true
 			problems = append(problems, access.own(s.checkWriteACL(ctx, e)...)...)
 		}
 		if topics == changed {
-			problems = append(problems, checkAnyTopicExists(ctx, s.c, topicPattern(e), s.loaded)...)
+			problems = append(problems, checkAnyTopicExists(ctx, s.parts, topicPattern(e), s.loaded)...)
 		}
 	}
 	if !differs {
 		return problems
 	}
 
-	router, err := components.NewEncodingRouter(s.c, schemaregistry.Options{Log: zap.NewNop()})
+	router, err := s.parts.NewEncodingRouter(schemaregistry.Options{Log: zap.NewNop()})
 	if err != nil {
 		return append(problems, preflight.Failed(previewCheck, err))
 	}
@@ -203,38 +203,38 @@ func (s *standby) checkWriteACL(ctx context.Context, e config.Event) []preflight
 	if s.isParked(name) {
 		return nil
 	}
-	shortfall, err := components.EventShortfall(ctx, s.c, "Write", name)
+	shortfall, err := s.parts.Cluster().FindShortfall(ctx, "Write", name, s.parts.IsStateTopic)
 	if err != nil {
 		return []preflight.Result{preflight.Failed(writeCheck, err)}
 	}
 	if shortfall == nil {
 		return nil
 	}
-	return []preflight.Result{shortfallResult(s.c, shortfall)}
+	return []preflight.Result{shortfallResult(s.parts, shortfall)}
 }
 
 // checkAnyTopicExists reports a result of topicPattern under which no event would find its topic.
-func checkAnyTopicExists(ctx context.Context, c *config.Config, pattern string, load checkpointLoader) []preflight.Result {
+func checkAnyTopicExists(ctx context.Context, p *wiring.Parts, pattern string, load checkpointLoader) []preflight.Result {
 	if !strings.Contains(pattern, "*") {
 		// checkWriteACL reports a denial.
-		if topic, err := kafka.Inspect(ctx, components.Kafka(c), pattern); err != nil || !isMissing(topic) {
+		if topic, err := kafka.Inspect(ctx, p.SinkConfig(), pattern); err != nil || !isMissing(topic) {
 			return nil
 		}
-		return changed.own(missingTopicResults(ctx, c, pattern, load)...)
+		return changed.own(missingTopicResults(ctx, p, pattern, load)...)
 	}
 
-	counts, err := components.KafkaConn(c).PartitionCounts(ctx)
+	counts, err := p.Cluster().PartitionCounts(ctx)
 	if err != nil {
 		return []preflight.Result{preflight.Failed(topicCheck, err)}
 	}
 	for name := range counts {
-		if matched, _ := path.Match(pattern, name); matched && !c.IsStateTopic(name) {
+		if matched, _ := path.Match(pattern, name); matched && !p.IsStateTopic(name) {
 			return nil
 		}
 	}
-	if c.Kafka.CreateTopics {
+	if p.Kafka.CreateTopics {
 		prefix, _, _ := strings.Cut(pattern, "*")
-		return checkCreation(ctx, c, prefix+"*")
+		return checkCreation(ctx, p, prefix+"*")
 	}
 	return []preflight.Result{finding.Warn(topicCheck,
 		fmt.Sprintf("no topic that the user may see matches %q, so every event would be rejected", pattern),
@@ -245,10 +245,10 @@ func checkAnyTopicExists(ctx context.Context, c *config.Config, pattern string, 
 func (s *standby) checkNewestRow(ctx context.Context, router routing.EncodingRouter, row source.Row) (problems []preflight.Result) {
 	table := row.Table.String()
 	isAdded := slices.ContainsFunc(s.added, func(entry string) bool { return tenant.Includes(entry, table) })
-	if !router.Selects(&row) || (isAdded && s.c.Start != "snapshot") {
+	if !router.Selects(&row) || (isAdded && s.parts.Start != "snapshot") {
 		return nil
 	}
-	records, topics := s.holder.compareRecords(s.c), same
+	records, topics := s.holder.compareRecords(s.parts.Config), same
 	if isAdded { // the active instance has never read the table
 		records, topics = changed, changed
 	} else if s.hasRejected(table) { // this may be the row
@@ -260,20 +260,20 @@ func (s *standby) checkNewestRow(ctx context.Context, router routing.EncodingRou
 	if err != nil {
 		return records.own(rejectedPreview(row.Table, err))
 	}
-	if refusal := kafka.Validate(components.Kafka(s.c), &m); refusal != nil {
+	if refusal := kafka.Validate(s.parts.SinkConfig(), &m); refusal != nil {
 		return records.own(rejectedPreview(row.Table, refusal))
 	}
 	if s.isParked(m.Topic) {
 		return nil
 	}
 
-	for _, e := range routing.EventSettings(s.c) {
+	for _, e := range routing.EventSettings(s.parts.Config) {
 		if kafkaconn.Covers(routing.EventResource(e), m.Topic) {
-			topics = max(topics, s.holder.compare(topicLabel(s.c, e)))
+			topics = max(topics, s.holder.compare(topicLabel(s.parts.Config, e)))
 		}
 	}
-	access := max(topics, s.holder.comparePrincipal(s.c))
-	for _, r := range topicResults(ctx, s.c, &m, s.loaded) {
+	access := max(topics, s.holder.comparePrincipal(s.parts.Config))
+	for _, r := range topicResults(ctx, s.parts, &m, s.loaded) {
 		switch r.ID {
 		case writeCheck:
 			problems = append(problems, access.own(r)...)
@@ -326,12 +326,12 @@ func standbyError(problems []preflight.Result) error {
 
 // checkChangedTopics returns, for Run, what would keep a standby with these settings from becoming ready beside the
 // active instance. Each result is a warning, because a start would succeed.
-func checkChangedTopics(ctx context.Context, c *config.Config, holder holderLabels, load checkpointLoader) (warnings []preflight.Result) {
-	for _, e := range routing.EventSettings(c) {
-		if holder.compare(topicLabel(c, e)) != changed {
+func checkChangedTopics(ctx context.Context, p *wiring.Parts, holder holderLabels, load checkpointLoader) (warnings []preflight.Result) {
+	for _, e := range routing.EventSettings(p.Config) {
+		if holder.compare(topicLabel(p.Config, e)) != changed {
 			continue
 		}
-		for _, r := range checkAnyTopicExists(ctx, c, topicPattern(e), load) {
+		for _, r := range checkAnyTopicExists(ctx, p, topicPattern(e), load) {
 			r.Status = preflight.Warn
 			warnings = append(warnings, r)
 		}

@@ -1,14 +1,12 @@
 package check
 
 import (
-	"context"
 	"fmt"
 	"slices"
 
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -20,7 +18,7 @@ const (
 )
 
 // LeaseLabels returns the labels by which a standby recognizes the settings that it shares with the active instance;
-// see capability.LeaseLabels. Each has the settings on which one kind of check depends, and no secret.
+// see capability.HeldLabels. Each has the settings on which one kind of check depends, and no secret.
 //
 // Two releases must spell a label alike, or an upgrade counts as a change of those settings. Some labels print
 // whole structs, so a new field of those, like any new setting, must go into a new label.
@@ -109,10 +107,6 @@ func (d difference) own(results ...preflight.Result) []preflight.Result {
 
 // holderLabels are those of this instance's labels that the holder of the lease has too.
 type holderLabels []string
-
-func readHolderLabels(ctx context.Context, c *config.Config, db components.Database) (holderLabels, error) {
-	return db.Capabilities().Labels.Held(ctx, LeaseLabels(c))
-}
 
 func (h holderLabels) compare(label string) difference {
 	switch {

@@ -20,7 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -29,24 +29,24 @@ import (
 
 // checkEventACLs tests the ACLs for publishing to the configured topics, which needs no row in the tables.
 // checkRecovery tests those for reading.
-func checkEventACLs(ctx context.Context, c *config.Config) (results []preflight.Result) {
-	shortfalls, err := components.EventShortfalls(ctx, c, "Write")
+func checkEventACLs(ctx context.Context, p *wiring.Parts) (results []preflight.Result) {
+	shortfalls, err := routing.EventShortfalls(ctx, p.Config, p.Cluster(), "Write")
 	if err != nil {
 		return []preflight.Result{warningFor(writeCheck, err)}
 	}
 	for _, shortfall := range shortfalls {
-		results = append(results, shortfallResult(c, shortfall))
+		results = append(results, shortfallResult(p, shortfall))
 	}
-	if c.Kafka.CreateTopics {
-		for _, name := range routing.EventResources(c) {
-			results = append(results, checkCreation(ctx, c, name)...)
+	if p.Kafka.CreateTopics {
+		for _, name := range routing.EventResources(p.Config) {
+			results = append(results, checkCreation(ctx, p, name)...)
 		}
 	}
 	return results
 }
 
-func shortfallResult(c *config.Config, shortfall *kafkaconn.Shortfall) preflight.Result {
-	fix := components.KafkaConn(c).GrantFix("Write", kafkaconn.Topic, shortfall.Names...)
+func shortfallResult(p *wiring.Parts, shortfall *kafkaconn.Shortfall) preflight.Result {
+	fix := p.Cluster().GrantFix("Write", kafkaconn.Topic, shortfall.Names...)
 	r := finding.Fail(writeCheck, shortfall.String(), fix)
 	if !shortfall.Certain { // the connector may never use the topics that lack the ACL
 		r.Status = preflight.Warn
@@ -55,16 +55,16 @@ func shortfallResult(c *config.Config, shortfall *kafkaconn.Shortfall) preflight
 	return finding.WithSubject(shortfall.Names[0], r)
 }
 
-func checkCheckpointACLs(ctx context.Context, c *config.Config) preflight.Result {
-	return kafka.CheckACLs(ctx, components.Kafka(c), checkpointACLCheck, c.Checkpoint.Topic, "Read Write")
+func checkCheckpointACLs(ctx context.Context, p *wiring.Parts) preflight.Result {
+	return kafka.CheckACLs(ctx, p.SinkConfig(), checkpointACLCheck, p.Checkpoint.Topic, "Read Write")
 }
 
 // checkCreation returns a result if the connector may write to a missing topic but not create it.
 // A name that ends in * is a prefix. Its topics may all exist already, so it gets only a warning.
-func checkCreation(ctx context.Context, c *config.Config, name string) []preflight.Result {
-	conn := components.KafkaConn(c)
+func checkCreation(ctx context.Context, p *wiring.Parts, name string) []preflight.Result {
+	conn := p.Cluster()
 	probe := kafkaconn.ProbeName(name) // for a prefix, a made-up topic that has it
-	topic, err := kafka.Inspect(ctx, components.Kafka(c), probe)
+	topic, err := kafka.Inspect(ctx, p.SinkConfig(), probe)
 	if err != nil || !isMissing(topic) || !conn.CreationDenied(ctx, probe) {
 		return nil
 	}
@@ -82,8 +82,8 @@ func checkCreation(ctx context.Context, c *config.Config, name string) []preflig
 func isMissing(t kafka.Topic) bool { return t.Partitions == 0 }
 
 // topicResults checks the topic that m, the message made from a table's newest row, would be sent to.
-func topicResults(ctx context.Context, c *config.Config, m *sink.Message, load checkpointLoader) []preflight.Result {
-	cfg := components.Kafka(c)
+func topicResults(ctx context.Context, p *wiring.Parts, m *sink.Message, load checkpointLoader) []preflight.Result {
+	cfg := p.SinkConfig()
 	if acl := kafka.CheckACLs(ctx, cfg, writeCheck, m.Topic, "Write"); acl.Status != preflight.OK {
 		return []preflight.Result{finding.WithSubject(m.Topic, acl)}
 	}
@@ -92,7 +92,7 @@ func topicResults(ctx context.Context, c *config.Config, m *sink.Message, load c
 		return []preflight.Result{warningFor(topicCheck, err)}
 	}
 	if isMissing(topic) {
-		return missingTopicResults(ctx, c, m.Topic, load)
+		return missingTopicResults(ctx, p, m.Topic, load)
 	}
 	if m.Pinned && m.Partition >= topic.Partitions {
 		return []preflight.Result{finding.Warn(topicCheck,
@@ -129,9 +129,9 @@ func describeDestination(cfg kafka.Config, m *sink.Message, topic kafka.Topic) s
 }
 
 // missingTopicResults says what would happen to an event whose topic does not exist.
-func missingTopicResults(ctx context.Context, c *config.Config, name string, load checkpointLoader) []preflight.Result {
-	if c.Kafka.CreateTopics {
-		if denial := checkCreation(ctx, c, name); denial != nil {
+func missingTopicResults(ctx context.Context, p *wiring.Parts, name string, load checkpointLoader) []preflight.Result {
+	if p.Kafka.CreateTopics {
+		if denial := checkCreation(ctx, p, name); denial != nil {
 			return denial
 		}
 		found := fmt.Sprintf("topic %q does not exist; it will be created for its first event", name)
@@ -142,8 +142,8 @@ func missingTopicResults(ctx context.Context, c *config.Config, name string, loa
 		fmt.Sprintf("topic %q does not exist: its events would wait for it and then be rejected", name),
 		advice.Run("To create it, run:", "outboxd setup --topics "+cmdline.ShellWord(name)),
 		advice.Run("If outboxd may not create topics, add a Kafka administrator's --command-config and run:",
-			kafka.CreateCommand(components.Kafka(c), name)))
-	if stopsAtMissingTopic(c, load) {
+			kafka.CreateCommand(p.SinkConfig(), name)))
+	if stopsAtMissingTopic(p.Config, load) {
 		r.Status = preflight.Fail
 	}
 	return []preflight.Result{finding.WithSubject(name, r)}

@@ -21,7 +21,7 @@ func tallyColumns(*source.Table) evidence.Columns {
 	return evidence.Columns{ID: "id", Content: []string{"aggregate_id", "payload"}}
 }
 
-// purgeConnector corresponds to purge.NewConnector.
+// purgeConnector corresponds to ops.PurgeConnector.
 func (p *process) purgeConnector(c evidence.Config) purge.Connector {
 	c.Log, c.DeadLetters, c.Columns = p.newSource(), p.newDeadLetters(), idColumns
 	c.Counted = tallyColumns

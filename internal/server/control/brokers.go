@@ -5,11 +5,10 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/admin"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 )
 
 // The brokers are checked only while they acknowledge no events. Each check counts against a request_percentage quota.
@@ -24,12 +23,12 @@ type brokerWatch struct {
 }
 
 // watchBrokers starts a watch if the sink is Kafka.
-func watchBrokers(c *config.Config, status func() pipeline.Status) (w brokerWatch, stop func()) {
-	if !c.PublishesToKafka() {
+func watchBrokers(p *wiring.Parts, status func() pipeline.Status) (w brokerWatch, stop func()) {
+	if !p.PublishesToKafka() {
 		return w, func() {}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	w.monitor = components.KafkaConn(c).NewMonitor(ctx)
+	w.monitor = p.Cluster().NewMonitor(ctx)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

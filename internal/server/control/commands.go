@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/admin"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 )
 
 // commands executes operator commands on the engine. To add one, write a method that logs an audit line, list it in
@@ -47,7 +47,7 @@ func (c commands) result(s pipeline.Status, note string) CommandResult {
 		Name:         c.cfg.Name,
 		State:        string(s.State),
 		Position:     string(s.Saved),
-		PositionText: components.DescribePosition(s.Saved),
+		PositionText: wiring.DescribePosition(s.Saved),
 		Note:         note,
 	}
 }

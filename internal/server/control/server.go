@@ -16,14 +16,14 @@ import (
 	"github.com/outboxd/outboxd/internal/server/activity"
 	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/internal/server/metrics"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 )
 
 // Serve starts the HTTP server, unless OUTBOXD_HTTP_ADDR is off. markedElsewhere returns that field of admin.Instance, and
 // may be nil.
 func Serve(
-	c *config.Config,
+	p *wiring.Parts,
 	version string,
 	e *pipeline.Engine,
 	m *metrics.Metrics,
@@ -31,13 +31,13 @@ func Serve(
 	log *zap.Logger,
 	markedElsewhere func() time.Time,
 ) (shutdown func(), err error) {
-	if c.HTTPAddr == "" {
+	if p.HTTPAddr == "" {
 		return func() {}, nil
 	}
 
 	log = log.Named("http")
-	cfg := serverConfig(c, version, e, m.Handler(), recent, log)
-	brokers, stopWatching := watchBrokers(c, e.Status)
+	cfg := serverConfig(p.Config, version, e, m.Handler(), recent, log)
+	brokers, stopWatching := watchBrokers(p, e.Status)
 	observed := brokers.addTo(cfg.Instance)
 	cfg.Instance = func() admin.Instance {
 		in := observed()
@@ -47,7 +47,7 @@ func Serve(
 		return in
 	}
 	s := admin.New(cfg)
-	addr, err := s.Start(c.HTTPAddr)
+	addr, err := s.Start(p.HTTPAddr)
 	if err != nil {
 		stopWatching()
 		return nil, err
@@ -133,8 +133,8 @@ func describePositions(s pipeline.Status) admin.Positions {
 		Read:        string(s.Read),
 		Settled:     string(s.Settled),
 		Saved:       string(s.Saved),
-		ReadText:    components.DescribePosition(s.Read),
-		SettledText: components.DescribePosition(s.Settled),
-		SavedText:   components.DescribePosition(s.Saved),
+		ReadText:    wiring.DescribePosition(s.Read),
+		SettledText: wiring.DescribePosition(s.Settled),
+		SavedText:   wiring.DescribePosition(s.Saved),
 	}
 }

@@ -17,8 +17,8 @@
 // are this connector's. Any number of other connectors may share the servers, so both steps first rule those out in
 // bulk. What remains is loaded and examined one by one, and only that leads to a fault.
 //
-// Throughout, c configures the connector that is starting. Another store, or the connector under a former name, is
-// represented by a changed copy of c. Topics and files that may hold a checkpoint are guessed from their names.
+// Throughout, p is the connector that is starting. Another store, or the connector under a former name, is represented
+// by a changed copy of p. Topics and files that may hold a checkpoint are guessed from their names.
 package carryover
 
 import (
@@ -32,8 +32,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 )
 
 // A Warner reports a finding that may be intended. fix is a sentence without a command.
@@ -46,11 +45,11 @@ func WarnIn(log *zap.Logger) Warner {
 	}
 }
 
-// Search looks for the state of the connector that Config configures. It changes nothing.
+// Search looks for the state of a connector. It changes nothing.
 type Search struct {
-	Config *config.Config
+	Parts *wiring.Parts
 	// Source is the connector's source, which nothing else may use during a call. If it is nil, one is built.
-	Source components.Database
+	Source wiring.Database
 }
 
 // Check returns a *fault.Error if the connector would start with another's state, or without its own. own is the
@@ -58,7 +57,7 @@ type Search struct {
 func (s Search) Check(ctx context.Context, own checkpoint.Checkpoint, warn Warner) error {
 	steps, ctx := ahead.NewGroup(ctx)
 	defer steps.Close()
-	return s.CheckWith(ctx, own, ahead.Start(steps, func() Traces { return ReadTraces(ctx, s.Config, own) }), warn)
+	return s.CheckWith(ctx, own, ahead.Start(steps, func() Traces { return ReadTraces(ctx, s.Parts, own) }), warn)
 }
 
 // CheckWith is Check for a caller that has started ReadTraces for own already. awaitTraces returns its result.
@@ -68,7 +67,7 @@ func (s Search) CheckWith(ctx context.Context, own checkpoint.Checkpoint, awaitT
 		return err
 	}
 	var otherCluster error
-	if mayBeLost(s.Config, own) {
+	if mayBeLost(s.Parts, own) {
 		otherCluster = s.findOtherCluster(ctx)
 	}
 
@@ -76,50 +75,40 @@ func (s Search) CheckWith(ctx context.Context, own checkpoint.Checkpoint, awaitT
 	if err := s.findElsewhere(ctx, own, traces, warn); err != nil {
 		return err
 	}
-	return unlessDeleted(ctx, s.Config, cmp.Or(traces.forgottenLetters, otherCluster))
+	return unlessDeleted(ctx, s.Parts, cmp.Or(traces.forgottenLetters, otherCluster))
 }
 
 // CheckElsewhere is the part of Check that looks for state that the connector has in another store or under another
 // name.
 func (s Search) CheckElsewhere(ctx context.Context, own checkpoint.Checkpoint, warn Warner) error {
-	return s.findElsewhere(ctx, own, readElsewhere(ctx, s.Config, own), warn)
+	return s.findElsewhere(ctx, own, readElsewhere(ctx, s.Parts, own), warn)
+}
+
+// CheckMoved is the part of Check that looks for the connector's checkpoint in other stores, if the configured one has
+// none.
+func (s Search) CheckMoved(ctx context.Context) error {
+	traces := readElsewhere(ctx, s.Parts, checkpoint.Checkpoint{})
+	return cmp.Or(findMoved(ctx, s.Parts, traces.stores), traces.listErr)
 }
 
 func (s Search) findElsewhere(ctx context.Context, own checkpoint.Checkpoint, traces Traces, warn Warner) error {
 	if own.Position != "" {
-		return cmp.Or(findNewer(ctx, s.Config, own, traces.stores), traces.movedLetters)
+		return cmp.Or(findNewer(ctx, s.Parts, own, traces.stores), traces.movedLetters)
 	}
 	// findMoved also searches checkpoint files. So it runs even if the topics cannot be listed, and its finding takes
 	// precedence over that error.
-	if err := cmp.Or(findMoved(ctx, s.Config, traces.stores), traces.listErr); err != nil {
+	if err := cmp.Or(findMoved(ctx, s.Parts, traces.stores), traces.listErr); err != nil {
 		return err
 	}
 	return s.findRenamed(ctx, traces, warn)
 }
 
 // source returns Source, or else a new source.
-func (s Search) source() (components.Database, error) {
+func (s Search) source() (wiring.Database, error) {
 	if s.Source != nil {
 		return s.Source, nil
 	}
-	return sourceFor(s.Config, "")
-}
-
-// Check is Search.Check with a source of its own.
-func Check(ctx context.Context, c *config.Config, own checkpoint.Checkpoint, warn Warner) error {
-	return Search{Config: c}.Check(ctx, own, warn)
-}
-
-// CheckElsewhere is Search.CheckElsewhere with a source of its own.
-func CheckElsewhere(ctx context.Context, c *config.Config, own checkpoint.Checkpoint, warn Warner) error {
-	return Search{Config: c}.CheckElsewhere(ctx, own, warn)
-}
-
-// CheckMoved is the part of Check that looks for the connector's checkpoint in other stores, if the configured one has
-// none.
-func CheckMoved(ctx context.Context, c *config.Config) error {
-	traces := readElsewhere(ctx, c, checkpoint.Checkpoint{})
-	return cmp.Or(findMoved(ctx, c, traces.stores), traces.listErr)
+	return sourceFor(s.Parts, "")
 }
 
 var (

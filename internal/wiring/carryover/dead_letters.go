@@ -15,8 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 )
@@ -29,30 +28,30 @@ var deadLetterName = regexp.MustCompile(`(?i)dead|dlq|dlt|parked|reject`)
 // earlier ones.
 //
 // If the letters are in no topic, the start is allowed, because only a running instance can drop their entry.
-func findDeadLetters(ctx context.Context, c *config.Config, parked []checkpoint.Parked) error {
-	if len(parked) == 0 || !c.PublishesToKafka() {
+func findDeadLetters(ctx context.Context, p *wiring.Parts, parked []checkpoint.Parked) error {
+	if len(parked) == 0 || !p.PublishesToKafka() {
 		return nil
 	}
 
 	// Search for the entry whose letters begin at the highest offset (Next), because retention deletes those last.
 	newest := slices.MaxFunc(parked, func(a, b checkpoint.Parked) int { return cmp.Compare(a.Next, b.Next) })
-	if holds(ctx, c, newest) {
+	if holds(ctx, p, newest) {
 		return nil
 	}
 
-	topics, err := singlePartitionTopics(ctx, c)
+	topics, err := singlePartitionTopics(ctx, p)
 	if err != nil {
 		return err
 	}
 	for _, topic := range topics {
-		if topic == c.DeadLetterTopic || !deadLetterName.MatchString(topic) {
+		if topic == p.DeadLetterTopic || !deadLetterName.MatchString(topic) {
 			continue
 		}
-		other := *c
+		other := *p.Config
 		other.DeadLetterTopic = topic
-		if holds(ctx, &other, newest) {
+		if holds(ctx, p.For(&other), newest) {
 			headline := fmt.Sprintf("the parked events of connector %q are in topic %q, but OUTBOXD_DEAD_LETTER_TOPIC is %q",
-				c.Name, topic, c.DeadLetterTopic)
+				p.Name, topic, p.DeadLetterTopic)
 			return message.Config(fault.CodeConfig, nil, headline, nothingLost,
 				advice.Do("Set OUTBOXD_DEAD_LETTER_TOPIC=%s again, and release or drop the entries (`outboxd parked list`) before you change it.", topic))
 		}
@@ -60,11 +59,11 @@ func findDeadLetters(ctx context.Context, c *config.Config, parked []checkpoint.
 	return nil
 }
 
-// holds reports whether c's dead-letter topic is known to have a letter of an entry.
-func holds(ctx context.Context, c *config.Config, entry checkpoint.Parked) bool {
+// holds reports whether p's dead-letter topic is known to have a letter of an entry.
+func holds(ctx context.Context, p *wiring.Parts, entry checkpoint.Parked) bool {
 	ctx, cancel := context.WithTimeout(ctx, command.OpenTransactionWait)
 	defer cancel()
-	letters, _, err := components.NewDeadLetters(c).Read(ctx, &entry, 1)
+	letters, _, err := p.NewDeadLetters().Read(ctx, &entry, 1)
 	return err == nil && len(letters) > 0
 }
 
@@ -74,25 +73,26 @@ func holds(ctx context.Context, c *config.Config, entry checkpoint.Parked) bool 
 // The note is in the dead-letter topic, because it must last as long as the letters, and a store keeps nothing of a
 // deleted checkpoint for that long. Without letters there is no note. A failure is only logged, because a checkpoint
 // file can be deleted while the brokers are down.
-func NoteDeletion(ctx context.Context, c *config.Config, log *zap.Logger) {
-	if !c.PublishesToKafka() {
+func (s Search) NoteDeletion(ctx context.Context, log *zap.Logger) {
+	p := s.Parts
+	if !p.PublishesToKafka() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, command.LoadTimeout)
 	defer cancel()
-	found, err := hasLetters(ctx, c)
+	found, err := hasLetters(ctx, p)
 	if found {
-		err = noteUnlessMoved(ctx, c, log)
+		err = noteUnlessMoved(ctx, p, log)
 	}
-	if err != nil && (found || c.MayPark()) {
+	if err != nil && (found || p.MayPark()) {
 		log.Warn("cannot note the deletion in the dead-letter topic, so a first start under this name may be refused",
 			zap.Error(err),
 			zap.Stringer("fix", advice.Run("Before that start, run:", "outboxd checkpoint delete --parked")))
 	}
 }
 
-func noteUnlessMoved(ctx context.Context, c *config.Config, log *zap.Logger) error {
-	err := CheckMoved(ctx, c)
+func noteUnlessMoved(ctx context.Context, p *wiring.Parts, log *zap.Logger) error {
+	err := Search{Parts: p}.CheckMoved(ctx)
 	if fault.Is(err, fault.CodeStartChoice) { // the checkpoint lives on in another store, with its parked entries
 		return nil
 	}
@@ -100,7 +100,7 @@ func noteUnlessMoved(ctx context.Context, c *config.Config, log *zap.Logger) err
 		return err
 	}
 
-	settings := components.Kafka(c)
+	settings := p.SinkConfig()
 	settings.TransactionalID = ""
 	settings.ParkRejected = false
 	producer, err := kafka.Open(ctx, settings, log.Named("kafka"))
@@ -115,7 +115,7 @@ func noteUnlessMoved(ctx context.Context, c *config.Config, log *zap.Logger) err
 	producer.Guard(func() bool { return true })
 
 	done := make(chan error, 1)
-	producer.Publish(ctx, []sink.Message{components.NewDeadLetters(c).DeletionNote()}, func(err error) { done <- err })
+	producer.Publish(ctx, []sink.Message{p.NewDeadLetters().DeletionNote()}, func(err error) { done <- err })
 	select {
 	case err := <-done:
 		return err
@@ -125,7 +125,7 @@ func noteUnlessMoved(ctx context.Context, c *config.Config, log *zap.Logger) err
 }
 
 // hasLetters reports whether the connector has dead letters that no operator has given up.
-func hasLetters(ctx context.Context, c *config.Config) (found bool, err error) {
-	err = components.NewDeadLetters(c).EventsSinceDeletion(ctx, func(string, []byte) { found = true })
+func hasLetters(ctx context.Context, p *wiring.Parts) (found bool, err error) {
+	err = p.NewDeadLetters().EventsSinceDeletion(ctx, func(string, []byte) { found = true })
 	return found, err
 }

@@ -13,30 +13,29 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 )
 
 // mayBeLost reports whether Check must look for signs that the connector is not new, but has lost its checkpoint, so
 // that a first start would lose events. That is so if not even an intent is saved.
-func mayBeLost(c *config.Config, own checkpoint.Checkpoint) bool {
-	return own.Name == "" && c.PublishesToKafka()
+func mayBeLost(p *wiring.Parts, own checkpoint.Checkpoint) bool {
+	return own.Name == "" && p.PublishesToKafka()
 }
 
 // CheckCluster is the part of Check that tests whether a connector without a checkpoint has used another Kafka cluster.
-func CheckCluster(ctx context.Context, c *config.Config) error {
-	return unlessDeleted(ctx, c, Search{Config: c}.findOtherCluster(ctx))
+func (s Search) CheckCluster(ctx context.Context) error {
+	return unlessDeleted(ctx, s.Parts, s.findOtherCluster(ctx))
 }
 
 // unlessDeleted returns nil if loss is a fault, but the operator has deleted the checkpoint on purpose. Otherwise it
 // returns loss, which is the result of findForgottenLetters or findOtherCluster.
-func unlessDeleted(ctx context.Context, c *config.Config, loss error) error {
+func unlessDeleted(ctx context.Context, p *wiring.Parts, loss error) error {
 	if fault.As(loss) == nil { // nothing was found, or the search itself failed
 		return loss
 	}
-	deleted, err := wasDeleted(ctx, c)
+	deleted, err := wasDeleted(ctx, p)
 	if err != nil || deleted {
 		return err
 	}
@@ -46,11 +45,11 @@ func unlessDeleted(ctx context.Context, c *config.Config, loss error) error {
 // findForgottenLetters returns a fault if the connector has events in the dead-letter topic. Only the checkpoint knew
 // which of them were still parked. A first start would never publish those, and later events of their aggregates would
 // overtake them.
-func findForgottenLetters(ctx context.Context, c *config.Config) error {
-	found, err := hasLetters(ctx, c)
+func findForgottenLetters(ctx context.Context, p *wiring.Parts) error {
+	found, err := hasLetters(ctx, p)
 	switch {
 	case kafkaconn.Denied(err):
-		return rejectBlindResume(c)
+		return rejectBlindResume(p)
 	case err != nil:
 		return fmt.Errorf("look for the connector's dead letters: %w", err)
 	case !found:
@@ -58,7 +57,7 @@ func findForgottenLetters(ctx context.Context, c *config.Config) error {
 	}
 
 	headline := fmt.Sprintf("connector %q has no checkpoint in %s, but has parked events in topic %q",
-		c.Name, c.Checkpoint, c.DeadLetterTopic)
+		p.Name, p.Checkpoint, p.DeadLetterTopic)
 	return message.Position(fault.CodePositionLost, nil, headline,
 		advice.Detail("Those that were not released would be lost."), nothingChanged,
 		advice.Do("Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT."),
@@ -69,14 +68,14 @@ func findForgottenLetters(ctx context.Context, c *config.Config) error {
 
 // rejectBlindResume is findForgottenLetters for a dead-letter topic that may not be read. OUTBOXD_START=resume says
 // that the connector has run before, so it must not adopt its slot if it may have parked events.
-func rejectBlindResume(c *config.Config) error {
-	if source.Start(c.Start) != source.StartResume || c.Source.MySQL() || !c.Parks() {
+func rejectBlindResume(p *wiring.Parts) error {
+	if source.Start(p.Start) != source.StartResume || p.Source.MySQL() || !p.Parks() {
 		return nil
 	}
 	headline := fmt.Sprintf("connector %q has no checkpoint in %s, and may have parked events in topic %q, which it may not read",
-		c.Name, c.Checkpoint, c.DeadLetterTopic)
+		p.Name, p.Checkpoint, p.DeadLetterTopic)
 	return message.Position(fault.CodePositionLost, nil, headline, nothingChanged,
-		components.KafkaConn(c).GrantFix("Read", kafkaconn.Topic, c.DeadLetterTopic),
+		p.Cluster().GrantFix("Read", kafkaconn.Topic, p.DeadLetterTopic),
 		advice.Run("If you know that no event is parked, continue from the slot:", "outboxd checkpoint set --to slot"))
 }
 
@@ -84,8 +83,8 @@ func rejectBlindResume(c *config.Config) error {
 // checkpoint nor any event. The earlier events then went to another cluster. Resuming from the slot would publish the
 // pending ones here, and that cluster would never get them.
 func (s Search) findOtherCluster(ctx context.Context) error {
-	c := s.Config
-	if c.Source.MySQL() || !c.PublishesToKafka() || c.Checkpoint.Topic == "" {
+	p := s.Parts
+	if p.Source.MySQL() || !p.PublishesToKafka() || p.Checkpoint.Topic == "" {
 		return nil
 	}
 
@@ -93,13 +92,13 @@ func (s Search) findOtherCluster(ctx context.Context) error {
 	if err != nil || activity == ownership.NoActivity {
 		return err
 	}
-	published, err := hasEventRecords(ctx, c)
+	published, err := hasEventRecords(ctx, p)
 	if err != nil || published {
 		return err
 	}
 
 	headline := fmt.Sprintf("slot %q has been read before, but this Kafka cluster has neither the checkpoint of %q nor any event",
-		c.Postgres.Slot, c.Name)
+		p.Postgres.Slot, p.Name)
 	return message.Position(fault.CodePositionLost, nil, headline, nothingChanged,
 		advice.Do("Check OUTBOXD_KAFKA_BROKERS."),
 		advice.Do("For a second connector, set another OUTBOXD_NAME; to move this one, see %s.", cmdline.Manual("migrate/moving.md")),
@@ -107,17 +106,17 @@ func (s Search) findOtherCluster(ctx context.Context) error {
 }
 
 // hasEventRecords reports whether anything was ever written to a topic that the connector may publish to.
-func hasEventRecords(ctx context.Context, c *config.Config) (bool, error) {
-	conn := components.KafkaConn(c)
+func hasEventRecords(ctx context.Context, p *wiring.Parts) (bool, error) {
+	conn := p.Cluster()
 	counts, err := conn.PartitionCounts(ctx)
 	if err != nil {
 		return false, fmt.Errorf("look for the connector's events: %w", err)
 	}
 
-	prefix := components.Kafka(c).TopicPrefix
+	prefix := p.SinkConfig().TopicPrefix
 	var topics []string
 	for name := range counts {
-		if strings.HasPrefix(name, prefix) && !c.IsStateTopic(name) {
+		if strings.HasPrefix(name, prefix) && !p.IsStateTopic(name) {
 			topics = append(topics, name)
 		}
 	}
@@ -136,18 +135,18 @@ func hasEventRecords(ctx context.Context, c *config.Config) (bool, error) {
 // wasDeleted reports whether `checkpoint delete` or `teardown` removed the checkpoint. Both commands have then asked
 // the operator about parked events. In a checkpoint topic they leave a tombstone, which lasts until compaction removes
 // it. The releases up to 0.4.0 leave nothing else; see NoteDeletion.
-func wasDeleted(ctx context.Context, c *config.Config) (deleted bool, _ error) {
-	if c.Checkpoint.Topic == "" {
+func wasDeleted(ctx context.Context, p *wiring.Parts) (deleted bool, _ error) {
+	if p.Checkpoint.Topic == "" {
 		return false, nil
 	}
-	conn := components.KafkaConn(c)
-	extents, err := extentsOf(ctx, conn, c.Checkpoint.Topic)
+	conn := p.Cluster()
+	extents, err := extentsOf(ctx, conn, p.Checkpoint.Topic)
 	if err != nil || len(extents) == 0 {
 		return false, err
 	}
 
 	// This is the key under which checkpoint/topic saves the position. Its last record decides.
-	checkpointKey := c.Name + "/place"
+	checkpointKey := p.Name + "/place"
 	err = conn.Read(ctx, extents, func(r *kafkaconn.Record) error {
 		if string(r.Key) == checkpointKey {
 			deleted = r.Value == nil

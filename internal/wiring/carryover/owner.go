@@ -13,16 +13,10 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 )
-
-// CheckOwner is Search.CheckOwner with a source of its own.
-func CheckOwner(ctx context.Context, c *config.Config, stored source.Position) error {
-	return Search{Config: c}.CheckOwner(ctx, stored)
-}
 
 // CheckOwner returns a fault if a stored position belongs to another connector that has the same name and server. Any
 // other error is temporary.
@@ -56,30 +50,25 @@ func positionInUnfinished(state source.Position) source.Position {
 //
 // It loads without a lease on purpose. A store's first call under a lease revokes the unfinished writes of everyone
 // else (see package fence). If the checkpoint belongs to another connector, that would make its save fail.
-func CheckStoredOwner(ctx context.Context, c *config.Config) error {
-	s := components.NewStore(c, zap.NewNop())
-	defer s.Close() //nolint:errcheck // it was only read
-	saved, err := command.LoadCheckpoint(ctx, s, c)
+func (s Search) CheckStoredOwner(ctx context.Context) error {
+	store := s.Parts.NewStore(zap.NewNop())
+	defer store.Close() //nolint:errcheck // it was only read
+	saved, err := command.LoadCheckpoint(ctx, store, s.Parts.Config)
 	switch {
 	case fault.Is(err, fault.CodeNotReached): // the store did not answer
 		return err
 	case err != nil:
 		return nil // the command decides about a missing or damaged checkpoint
 	}
-	return command.Unreachable(CheckOwner(ctx, c, saved.Position), command.DatabaseUnreachable, command.DatabaseFix)
-}
-
-// CheckInstance is Search.CheckInstance with a source of its own.
-func CheckInstance(ctx context.Context, c *config.Config) error {
-	return Search{Config: c}.CheckInstance(ctx)
+	return command.DatabaseError(s.CheckOwner(ctx, saved.Position))
 }
 
 // CheckInstance returns a fault if this instance and another one with its name are different connectors: the stored
 // checkpoint is for other tables, or the active instance saves its checkpoint elsewhere. It needs no lease.
 // Any other error means that it cannot tell.
 func (s Search) CheckInstance(ctx context.Context) error {
-	c := s.Config
-	store := components.NewStore(c, zap.NewNop())
+	p := s.Parts
+	store := p.NewStore(zap.NewNop())
 	defer store.Close() //nolint:errcheck // it was only read
 	saved, err := command.LoadCommitted(ctx, store)
 	if errors.Is(err, checkpoint.ErrNone) {
@@ -93,10 +82,10 @@ func (s Search) CheckInstance(ctx context.Context) error {
 	switch {
 	case errors.Is(err, checkpoint.ErrNone):
 		// CheckMoved searches for that store. If it succeeds, its fault is the more helpful one.
-		if moved := CheckMoved(ctx, c); fault.As(moved) != nil {
+		if moved := s.CheckMoved(ctx); fault.As(moved) != nil {
 			return moved
 		}
-		return savedElsewhere(c)
+		return savedElsewhere(p)
 	case holdsNothing(saved, err): // there is no position whose owner could be checked
 		return nil
 	case err != nil:
@@ -105,9 +94,9 @@ func (s Search) CheckInstance(ctx context.Context) error {
 	return s.CheckOwner(ctx, saved.Position)
 }
 
-func savedElsewhere(c *config.Config) error {
+func savedElsewhere(p *wiring.Parts) error {
 	return message.Position(fault.CodeForeign, nil,
-		fmt.Sprintf("an instance of connector %q is active, but its checkpoint is not in %s", c.Name, c.Checkpoint),
+		fmt.Sprintf("an instance of connector %q is active, but its checkpoint is not in %s", p.Name, p.Checkpoint),
 		advice.Detail("It uses another Kafka cluster or another store."), nothingChanged,
 		advice.Do("For a second connector, set another OUTBOXD_NAME."),
 		advice.Do("For a standby, use the active instance's OUTBOXD_KAFKA_BROKERS and OUTBOXD_CHECKPOINT, and restart."))

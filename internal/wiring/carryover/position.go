@@ -11,17 +11,16 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 )
 
-// onThisServer reports whether a saved position may belong to c's database. A checkpoint in another store, or under
+// onThisServer reports whether a saved position may belong to p's database. A checkpoint in another store, or under
 // another name, need not: another database can have a connector or a table with the same name. An unusable position,
 // such as one whose log was purged, still counts as this database's, unless the fault points to another server.
-func onThisServer(ctx context.Context, c *config.Config, at source.Position) (bool, error) {
-	err := validate(ctx, c, at)
+func onThisServer(ctx context.Context, p *wiring.Parts, at source.Position) (bool, error) {
+	err := validate(ctx, p, at)
 	if err == nil {
 		return true, nil
 	}
@@ -37,10 +36,10 @@ func onThisServer(ctx context.Context, c *config.Config, at source.Position) (bo
 	return !command.IsForeign(f), nil
 }
 
-// validate returns nil if the connector that c configures could resume from a position. It ignores a fault that
+// validate returns nil if the connector that p configures could resume from a position. It ignores a fault that
 // concerns only some tenants, because the position is still valid for the other tables.
-func validate(ctx context.Context, c *config.Config, at source.Position) error {
-	db, err := sourceFor(c, at)
+func validate(ctx context.Context, p *wiring.Parts, at source.Position) error {
+	db, err := sourceFor(p, at)
 	if err != nil {
 		return err
 	}
@@ -60,11 +59,11 @@ func ifAnotherMariaDB(at source.Position, fix string) advice.Advice {
 	return advice.Do("If that checkpoint belongs to another MariaDB server, leave it alone and %s.", fix)
 }
 
-// sourceFor returns the source that c configures. If at names a Postgres slot, that one replaces the configured slot.
-func sourceFor(c *config.Config, at source.Position) (components.Database, error) {
-	other := *c
-	other.Postgres.Slot = cmp.Or(field(at, "slot"), c.Postgres.Slot)
-	return components.NewSource(&other, c.Source.Login, nil, zap.NewNop())
+// sourceFor returns the source that p configures. If at names a Postgres slot, that one replaces the configured slot.
+func sourceFor(p *wiring.Parts, at source.Position) (wiring.Database, error) {
+	other := *p.Config
+	other.Postgres.Slot = cmp.Or(field(at, "slot"), p.Postgres.Slot)
+	return p.For(&other).NewSource(nil, zap.NewNop())
 }
 
 // field returns a field of a position, or "". The fields follow a question mark, as in a URL's query.

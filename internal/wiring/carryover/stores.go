@@ -19,8 +19,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
@@ -36,18 +35,18 @@ var ErrTopicsUnknown = errors.New("cannot search Kafka for the connector's earli
 
 // checkpointTopics returns the topics whose names suggest that they hold checkpoints. Other applications' topics are
 // not read.
-func checkpointTopics(ctx context.Context, c *config.Config) ([]string, error) {
-	if len(c.Kafka.Brokers) == 0 {
+func checkpointTopics(ctx context.Context, p *wiring.Parts) ([]string, error) {
+	if len(p.Kafka.Brokers) == 0 {
 		return nil, nil
 	}
-	topics, err := singlePartitionTopics(ctx, c)
+	topics, err := singlePartitionTopics(ctx, p)
 	// A connector that does not use Kafka ignores the error, and searches no topic.
-	if err != nil && c.UsesKafka() {
+	if err != nil && p.UsesKafka() {
 		return nil, err
 	}
 
 	return slices.DeleteFunc(topics, func(name string) bool {
-		if name == c.Checkpoint.Topic {
+		if name == p.Checkpoint.Topic {
 			return false
 		}
 		ofMirrorMaker := strings.HasSuffix(name, ".checkpoints.internal")
@@ -56,8 +55,8 @@ func checkpointTopics(ctx context.Context, c *config.Config) ([]string, error) {
 }
 
 // singlePartitionTopics returns the sorted names of the topics that have one partition and that the user may describe.
-func singlePartitionTopics(ctx context.Context, c *config.Config) ([]string, error) {
-	counts, err := components.KafkaConn(c).PartitionCounts(ctx)
+func singlePartitionTopics(ctx context.Context, p *wiring.Parts) ([]string, error) {
+	counts, err := p.Cluster().PartitionCounts(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrTopicsUnknown, err)
 	}
@@ -73,15 +72,15 @@ func singlePartitionTopics(ctx context.Context, c *config.Config) ([]string, err
 
 // checkpointFiles returns the files that may be checkpoints, except for the configured one. It searches the working
 // directory and the directory of the configured file.
-func checkpointFiles(c *config.Config) (paths []string) {
-	for _, dir := range slices.Compact([]string{".", filepath.Dir(c.Checkpoint.Path)}) {
+func checkpointFiles(p *wiring.Parts) (paths []string) {
+	for _, dir := range slices.Compact([]string{".", filepath.Dir(p.Checkpoint.Path)}) {
 		entries, _ := os.ReadDir(dir) // this user cannot have saved in a directory that it cannot read
 		for _, entry := range entries {
-			if !entry.Type().IsRegular() || !hasCheckpointName(c, entry.Name()) {
+			if !entry.Type().IsRegular() || !hasCheckpointName(p, entry.Name()) {
 				continue
 			}
 			path := filepath.Join(dir, entry.Name())
-			if looksLikeCheckpoint(path) && !samePath(path, c.Checkpoint.Path) {
+			if looksLikeCheckpoint(path) && !samePath(path, p.Checkpoint.Path) {
 				paths = append(paths, path)
 			}
 		}
@@ -89,8 +88,8 @@ func checkpointFiles(c *config.Config) (paths []string) {
 	return paths
 }
 
-func hasCheckpointName(c *config.Config, file string) bool {
-	return !otherFile.MatchString(file) && (checkpointName.MatchString(file) || strings.Contains(file, c.Name))
+func hasCheckpointName(p *wiring.Parts, file string) bool {
+	return !otherFile.MatchString(file) && (checkpointName.MatchString(file) || strings.Contains(file, p.Name))
 }
 
 // samePath reports whether two paths lead to one directory entry. os.SameFile is unreliable here, because each save
@@ -118,20 +117,20 @@ func looksLikeCheckpoint(path string) bool {
 	return err == nil && string(start) == prefix
 }
 
-// inStore returns a copy of c that keeps its checkpoint in the given topic or file. One of the two is "".
-func inStore(c *config.Config, topic, path string) *config.Config {
-	other := *c
+// inStore returns a copy of p that keeps its checkpoint in the given topic or file. One of the two is "".
+func inStore(p *wiring.Parts, topic, path string) *wiring.Parts {
+	other := *p.Config
 	other.Checkpoint.Topic = topic
 	other.Checkpoint.Path = path
-	return &other
+	return p.For(&other)
 }
 
-// load reads the checkpoint from the store that c configures.
+// load reads the checkpoint from the store that p configures.
 //
 // While a Kafka transaction is open in the checkpoint topic, the store cannot tell which checkpoint is the last. load
 // then returns the one from before that transaction, without its ledger and parked entries.
-func load(ctx context.Context, c *config.Config) (checkpoint.Checkpoint, error) {
-	s := components.NewStore(c, zap.NewNop())
+func load(ctx context.Context, p *wiring.Parts) (checkpoint.Checkpoint, error) {
+	s := p.NewStore(zap.NewNop())
 	defer s.Close() //nolint:errcheck // it was only read
 	saved, err := patiently(ctx, func() (checkpoint.Checkpoint, error) { return s.Load(ctx) })
 	if !errors.Is(err, checkpoint.ErrOpen) {
@@ -139,9 +138,9 @@ func load(ctx context.Context, c *config.Config) (checkpoint.Checkpoint, error) 
 	}
 
 	// Unlike Load, listing the topic works while a transaction is open.
-	connectors, err := list(ctx, c, c.Checkpoint.Topic)
+	connectors, err := list(ctx, p, p.Checkpoint.Topic)
 	for _, connector := range connectors {
-		if connector.Checkpoint.Name == c.Name {
+		if connector.Checkpoint.Name == p.Name {
 			return connector.Checkpoint, connector.Err
 		}
 	}
@@ -150,8 +149,8 @@ func load(ctx context.Context, c *config.Config) (checkpoint.Checkpoint, error) 
 
 // list returns the connectors that have a checkpoint in the named topic. It returns none, and no error, if the topic is
 // gone, is unsuitable for checkpoints, or may not be read.
-func list(ctx context.Context, c *config.Config, name string) ([]topic.Summary, error) {
-	conn := connection.Config(components.KafkaConn(c))
+func list(ctx context.Context, p *wiring.Parts, name string) ([]topic.Summary, error) {
+	conn := connection.Config(p.Cluster())
 	connectors, err := patiently(ctx, func() ([]topic.Summary, error) { return topic.List(ctx, conn, name) })
 	if errors.Is(err, topic.ErrNoTopic) || fault.As(err) != nil {
 		return nil, nil //nolint:nilerr // documented

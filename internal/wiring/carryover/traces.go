@@ -10,7 +10,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 )
 
 // Traces are the signs of a connector's earlier state in Kafka and in files.
@@ -28,14 +28,14 @@ type Traces struct {
 }
 
 // ReadTraces is the part of Search.Check that needs no database. Its failures are part of the result.
-func ReadTraces(ctx context.Context, c *config.Config, own checkpoint.Checkpoint) Traces {
-	if !mayBeLost(c, own) {
-		return readElsewhere(ctx, c, own)
+func ReadTraces(ctx context.Context, p *wiring.Parts, own checkpoint.Checkpoint) Traces {
+	if !mayBeLost(p, own) {
+		return readElsewhere(ctx, p, own)
 	}
 	steps, ctx := ahead.NewGroup(ctx)
 	defer steps.Close()
-	forgotten := ahead.Start(steps, func() error { return findForgottenLetters(ctx, c) })
-	traces := readElsewhere(ctx, c, own)
+	forgotten := ahead.Start(steps, func() error { return findForgottenLetters(ctx, p) })
+	traces := readElsewhere(ctx, p, own)
 	if traces.listErr == nil { // otherwise that error is reported, and the brokers need not time out again
 		traces.forgottenLetters = forgotten()
 	}
@@ -43,24 +43,24 @@ func ReadTraces(ctx context.Context, c *config.Config, own checkpoint.Checkpoint
 }
 
 // readElsewhere reads the traces that findElsewhere needs.
-func readElsewhere(ctx context.Context, c *config.Config, own checkpoint.Checkpoint) (t Traces) {
+func readElsewhere(ctx context.Context, p *wiring.Parts, own checkpoint.Checkpoint) (t Traces) {
 	if own.Position == "" {
-		t.topics, t.listErr = checkpointTopics(ctx, c)
-		t.survey = surveyTopics(ctx, c, t.topics)
-		lacksConnector := func(topic string) bool { return t.survey.lacks(topic, c.Name) }
-		t.stores = loadOthers(ctx, c, slices.DeleteFunc(slices.Clone(t.topics), lacksConnector))
+		t.topics, t.listErr = checkpointTopics(ctx, p)
+		t.survey = surveyTopics(ctx, p, t.topics)
+		lacksConnector := func(topic string) bool { return t.survey.lacks(topic, p.Name) }
+		t.stores = loadOthers(ctx, p, slices.DeleteFunc(slices.Clone(t.topics), lacksConnector))
 		return t
 	}
 
 	steps, ctx := ahead.NewGroup(ctx)
 	defer steps.Close()
-	letters := ahead.Start(steps, func() error { return findDeadLetters(ctx, c, own.Parked) })
+	letters := ahead.Start(steps, func() error { return findDeadLetters(ctx, p, own.Parked) })
 	// This happens at every start, so it reads no topics but the two default ones.
 	var topics []string
-	if c.UsesKafka() {
-		topics = []string{config.DefaultCheckpointTopic, config.DefaultCheckpointTopic + "." + c.Name}
+	if p.UsesKafka() {
+		topics = []string{config.DefaultCheckpointTopic, config.DefaultCheckpointTopic + "." + p.Name}
 	}
-	t.stores = loadOthers(ctx, c, topics)
+	t.stores = loadOthers(ctx, p, topics)
 	t.movedLetters = letters()
 	return t
 }
@@ -68,11 +68,11 @@ func readElsewhere(ctx context.Context, c *config.Config, own checkpoint.Checkpo
 // survey is the result of capability.TopicSurveyor.Survey.
 type survey map[string][]checkpoint.Checkpoint
 
-func surveyTopics(ctx context.Context, c *config.Config, topics []string) survey {
+func surveyTopics(ctx context.Context, p *wiring.Parts, topics []string) survey {
 	if len(topics) == 0 {
 		return nil
 	}
-	store := components.NewStore(inStore(c, topics[0], ""), zap.NewNop())
+	store := inStore(p, topics[0], "").NewStore(zap.NewNop())
 	defer store.Close() //nolint:errcheck // it was only read
 	return store.(capability.TopicSurveyor).Survey(ctx, topics)
 }
@@ -85,29 +85,29 @@ func (s survey) lacks(topic, name string) bool {
 
 // otherStore is a store other than the configured one, which has a position of the connector or cannot be read.
 type otherStore struct {
-	config *config.Config // a copy of c that names the store
-	saved  checkpoint.Checkpoint
-	err    error // temporary
+	parts *wiring.Parts // a copy of p that names the store
+	saved checkpoint.Checkpoint
+	err   error // temporary
 }
 
 // loadOthers loads the connector's checkpoint from the topics and the nearby files. It stops at the first error.
-func loadOthers(ctx context.Context, c *config.Config, topics []string) (found []otherStore) {
-	var stores []*config.Config
+func loadOthers(ctx context.Context, p *wiring.Parts, topics []string) (found []otherStore) {
+	var stores []*wiring.Parts
 	for _, topic := range topics {
-		stores = append(stores, inStore(c, topic, ""))
+		stores = append(stores, inStore(p, topic, ""))
 	}
-	for _, path := range checkpointFiles(c) {
-		stores = append(stores, inStore(c, "", path))
+	for _, path := range checkpointFiles(p) {
+		stores = append(stores, inStore(p, "", path))
 	}
 	for _, other := range stores {
-		if other.Checkpoint.String() == c.Checkpoint.String() {
+		if other.Checkpoint.String() == p.Checkpoint.String() {
 			continue
 		}
 		saved, err := load(ctx, other)
 		if holdsNothing(saved, err) {
 			continue
 		}
-		found = append(found, otherStore{config: other, saved: saved, err: err})
+		found = append(found, otherStore{parts: other, saved: saved, err: err})
 		if err != nil {
 			break
 		}

@@ -3,13 +3,14 @@ package carryover
 import (
 	"testing"
 
-	"github.com/IBM/sarama" //nolint:depguard // only for its mock broker
+	"github.com/IBM/sarama" // only for its mock broker
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/internal/wiring"
 )
 
 // brokerWithoutLeader returns the address of a broker that lists one topic, whose only partition has no leader.
@@ -33,7 +34,7 @@ func TestFirstStartWaitsForATopicThatMayHoldItsState(t *testing.T) {
 		t.Run(topic, func(t *testing.T) {
 			t.Parallel()
 			c := configtest.Load(t, "OUTBOXD_KAFKA_BROKERS="+brokerWithoutLeader(t, topic), "OUTBOXD_DEAD_LETTER_TOPIC=letters")
-			err := Check(t.Context(), c, checkpoint.Checkpoint{}, nil)
+			err := Search{Parts: wiring.New(c)}.Check(t.Context(), checkpoint.Checkpoint{}, nil)
 			if !waits {
 				expect.NoError(t, "start", err)
 				return

@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint/file"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -177,7 +177,7 @@ func TestLedgerRecordsEveryExclusion(t *testing.T) {
 		l.waitLedger("more", "skips")
 		harness.Eventually(t, "the table is added", func() bool {
 			saved, err := l.store.Load(t.Context())
-			return err == nil && !strings.Contains(components.DescribePosition(saved.Position), "adding tables")
+			return err == nil && !strings.Contains(wiring.DescribePosition(saved.Position), "adding tables")
 		})
 		p.Stop(t)
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
-	"github.com/outboxd/outboxd/internal/wiring/components"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -34,7 +34,7 @@ func TestOtherTablesConnectorsAreRuledOutTogether(t *testing.T) {
 			}
 			return c
 		}
-		store := components.NewStore(configure(), zap.NewNop())
+		store := wiring.New(configure()).NewStore(zap.NewNop())
 		defer store.Close()
 		saved, err := store.Load(t.Context())
 		if err != nil {
@@ -44,7 +44,7 @@ func TestOtherTablesConnectorsAreRuledOutTogether(t *testing.T) {
 			t.Helper()
 			f.Env["OUTBOXD_TABLES"] = tables
 			c := configure()
-			db, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop())
+			db, err := wiring.New(c).NewSource(nil, zap.NewNop())
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -100,19 +100,15 @@ func (l leaseLocks) holderOf(ctx context.Context, q *client.Session, name string
 	return id, marked != "", err
 }
 
-// leaseLabels implements capability.LeaseLabels with user locks. In a multi-primary cluster, it sees only those of an
+// HeldLabels implements capability.HeldLabels with user locks. In a multi-primary cluster, it sees only those of an
 // instance on the same node.
-type leaseLabels struct{ streamer *Streamer }
-
-func (l leaseLabels) Set(labels []string) { l.streamer.labelLocks = l.locks(labels) }
-
-func (l leaseLabels) Held(ctx context.Context, labels []string) (held []string, _ error) {
-	q, err := l.streamer.client.Connect(ctx)
+func (s *Streamer) HeldLabels(ctx context.Context, labels []string) (held []string, _ error) {
+	q, err := s.client.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer q.Disconnect()
-	free, err := q.Query(ctx, selectForEach("IS_FREE_LOCK(%s)", l.locks(labels)))
+	free, err := q.Query(ctx, selectForEach("IS_FREE_LOCK(%s)", s.locksOf(labels)))
 	if err != nil {
 		return nil, fmt.Errorf("compare the settings with the active instance's: %w", err)
 	}
@@ -124,11 +120,11 @@ func (l leaseLabels) Held(ctx context.Context, labels []string) (held []string, 
 	return held, nil
 }
 
-// locks returns the names of the labels' locks. They are server-wide, so each depends on the connector and its database.
-func (l leaseLabels) locks(labels []string) []string {
+// locksOf returns the names of the labels' locks. They are server-wide, so each depends on the connector and its database.
+func (s *Streamer) locksOf(labels []string) []string {
 	names := make([]string, len(labels))
 	for i, label := range labels {
-		hash := sha256.Sum256([]byte(l.streamer.name + "\x00" + l.streamer.client.Database() + "\x00" + label))
+		hash := sha256.Sum256([]byte(s.name + "\x00" + s.client.Database() + "\x00" + label))
 		names[i] = fmt.Sprintf("outboxd/label/%x", hash[:16])
 	}
 	return names

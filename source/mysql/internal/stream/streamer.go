@@ -24,7 +24,7 @@ type Streamer struct {
 	name              string
 	addedStart        source.Start // what happens to the existing rows of an added table
 	idleInterval      time.Duration
-	awaited           func() bool // see HurryWhile; may be nil
+	awaited           func() bool // as in capability.StreamOptions
 	waitForVisibility bool
 	log               *zap.Logger
 
@@ -95,16 +95,12 @@ func (s *Streamer) Validator() *resume.Validator { return s.validator }
 // Capture returns what tells the engine which tables are captured.
 func (s *Streamer) Capture() capability.Capture { return s.capture }
 
-// Labels returns the labels of the lease.
-func (s *Streamer) Labels() capability.LeaseLabels { return leaseLabels{streamer: s} }
-
-// WatchUpdates gives the streams that are opened from now on a watcher.
-func (s *Streamer) WatchUpdates(watcher capability.UpdateWatcher) {
-	s.reader.Decoding.Updates = watcher
+// SetOptions applies to the leases and streams from now on.
+func (s *Streamer) SetOptions(o capability.StreamOptions) {
+	s.labelLocks = s.locksOf(o.Labels)
+	s.reader.Decoding.Updates = o.Updates
+	s.awaited = o.Awaited
 }
-
-// HurryWhile implements capability.Source.HurryWhile.
-func (s *Streamer) HurryWhile(awaited func() bool) { s.awaited = awaited }
 
 // ExpectResets sets txn.Config.ExpectsResets for the streams that are opened from now on.
 func (s *Streamer) ExpectResets() { s.reader.Decoding.ExpectsResets = true }

@@ -45,7 +45,7 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*l
 	locker := &leaseSession{
 		db:          db,
 		key:         lockKey(s.cfg.Name),
-		labelKeys:   s.labels.current,
+		labelKeys:   s.labelKeys,
 		signature:   signature(),
 		onContended: s.snapshots.CloseView, // a standby must not keep a snapshot's transaction, which blocks vacuum
 		prepare:     s.openIdleSession,
@@ -274,17 +274,9 @@ func signature() string {
 	return fmt.Sprintf(" /* outboxd, process %d on %s */", os.Getpid(), notInAName.ReplaceAllString(host, "_"))
 }
 
-// leaseLabels implements capability.LeaseLabels with shared advisory locks.
-type leaseLabels struct {
-	name    string // the connector's
-	dialer  *session.Dialer
-	current []int64 // the advisory locks that accompany each later lease
-}
-
-func (l *leaseLabels) Set(labels []string) { l.current = l.keys(labels) }
-
-func (l *leaseLabels) Held(ctx context.Context, labels []string) ([]string, error) {
-	db, err := l.dialer.Borrow(ctx)
+// HeldLabels implements capability.HeldLabels with shared advisory locks.
+func (s *Streamer) HeldLabels(ctx context.Context, labels []string) ([]string, error) {
+	db, err := s.dialer.Borrow(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -295,15 +287,15 @@ func (l *leaseLabels) Held(ctx context.Context, labels []string) ([]string, erro
 		WHERE key IN (SELECT classid::bigint << 32 | objid::bigint FROM pg_locks
 		              WHERE locktype = 'advisory' AND granted AND objsubid = 1
 		                AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))`,
-		labels, l.keys(labels)) // CollectRows returns the error
+		labels, s.keysOf(labels)) // CollectRows returns the error
 	held, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	return held, client.Wrap(err, "compare the settings with the active instance's")
 }
 
-func (l *leaseLabels) keys(labels []string) []int64 {
+func (s *Streamer) keysOf(labels []string) []int64 {
 	keys := make([]int64, len(labels))
 	for i, label := range labels {
-		keys[i] = lockKey(l.name + "\x00" + label)
+		keys[i] = lockKey(s.cfg.Name + "\x00" + label)
 	}
 	return keys
 }

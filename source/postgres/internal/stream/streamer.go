@@ -33,7 +33,7 @@ type Streamer struct {
 	bypasses  *bypass.Watch
 	log       *zap.Logger
 
-	labels    *leaseLabels
+	labelKeys []int64           // the advisory locks that accompany each lease
 	capture   captureSource     // says whether a position covers every configured table
 	retention *retentionTracker // measures the WAL that the slot retains while no stream is open
 	starts    *follow.Starts    // reports of rows that a start left unpublished, until the engine takes them
@@ -75,7 +75,6 @@ func New(p Parts) *Streamer {
 		roster:    p.Roster,
 		bypasses:  p.Bypasses,
 		log:       p.Log,
-		labels:    &leaseLabels{name: p.Config.Name, dialer: p.Dialer},
 		capture:   captureSource{follow.NewCaptureTracker(contentsOf), p.Tables, p.Dialer.Objects.Tenants},
 		retention: &retentionTracker{walEnd: p.Positions.WALEnd()},
 		starts:    &follow.Starts{},
@@ -108,8 +107,8 @@ func (s *Streamer) TakeStarts() []source.TableStart {
 // Capture returns the capability that tells which tables a position captures.
 func (s *Streamer) Capture() capability.Capture { return s.capture }
 
-// Labels returns the labels of the leases that Acquire returns.
-func (s *Streamer) Labels() capability.LeaseLabels { return s.labels }
+// SetLabels gives labels to the leases that Acquire returns.
+func (s *Streamer) SetLabels(labels []string) { s.labelKeys = s.keysOf(labels) }
 
 // Tenants returns the capability that reports on tenants, or nil if no pattern is configured.
 func (s *Streamer) Tenants() tenant.Source {

@@ -1,4 +1,4 @@
-package components
+package wiring
 
 import (
 	"testing"
@@ -13,7 +13,7 @@ func TestWatchingOrdinaryPayloadsDoesNotAllocate(t *testing.T) {
 	c := configtest.Load(t, "OUTBOXD_SOURCE_URL=postgres://cdc@127.0.0.1:1/shop")
 	table := &source.Table{Schema: "public", Name: "outbox", Columns: []source.Column{{Name: "id", Type: "text"}, {Name: "payload", Type: "text"}}}
 	for _, payload := range []string{`{"total": 1}`, "", "7", "20000", "2026-01-02", "9999999999"} {
-		l := FindLargeObjects(c, func(r preflight.Result) { t.Errorf("%q: %s", payload, r.Found) })
+		l := New(c).FindLargeObjects(func(r preflight.Result) { t.Errorf("%q: %s", payload, r.Found) })
 		rows := []source.Row{{Table: table, Values: []source.Value{{}, {State: source.Present, Data: []byte(payload)}}}}
 		allocations := testing.AllocsPerRun(10, func() { // after a first run, which is not counted
 			for range 1000 {

@@ -1,11 +1,10 @@
-package components
+package wiring
 
 import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint/file"
 	"github.com/outboxd/outboxd/checkpoint/topic"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
@@ -15,20 +14,20 @@ import (
 //
 // Code that only reads the checkpoint while the engine runs must not use Under. The first load under a lease fences all
 // earlier writers, and would thus lock out the engine.
-func NewStore(c *config.Config, log *zap.Logger) capability.Store {
-	if c.Checkpoint.Topic == "" {
-		return file.New(c.Checkpoint.Path, c.Name).Capabilities()
+func (p *Parts) NewStore(log *zap.Logger) capability.Store {
+	if p.Checkpoint.Topic == "" {
+		return file.New(p.Checkpoint.Path, p.Name).Capabilities()
 	}
-	return topic.Open(CheckpointTopic(c), log.Named("checkpoint")).Capabilities()
+	return topic.Open(p.CheckpointTopic(), log.Named("checkpoint")).Capabilities()
 }
 
 // CheckpointTopic returns the settings of the checkpoint topic.
-func CheckpointTopic(c *config.Config) topic.Config {
+func (p *Parts) CheckpointTopic() topic.Config {
 	return topic.Config{
-		Conn:        connection.Config(KafkaConn(c)),
-		Topic:       c.Checkpoint.Topic,
-		Name:        c.Name,
-		CreateTopic: c.AutoSetup,
-		Replication: int16(c.Kafka.TopicReplication),
+		Conn:        connection.Config(p.Cluster()),
+		Topic:       p.Checkpoint.Topic,
+		Name:        p.Name,
+		CreateTopic: p.AutoSetup,
+		Replication: int16(p.Kafka.TopicReplication),
 	}
 }

@@ -1,5 +1,4 @@
-// Package components builds what a configuration describes.
-package components
+package wiring
 
 import (
 	"cmp"
@@ -9,7 +8,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/finding"
@@ -50,27 +48,32 @@ type Database interface {
 	Setup(ctx context.Context) (created bool, err error)
 }
 
-// NewSource returns the configured source, authenticated with credentials. validate, if not nil, is called with the
-// definition of each outbox table, and may reject it.
-func NewSource(c *config.Config, credentials config.Login, validate func(*source.Table) error, log *zap.Logger) (Database, error) {
+// NewSource returns the configured source. validate, if not nil, is called with the definition of each outbox table,
+// and may reject it.
+func (p *Parts) NewSource(validate func(*source.Table) error, log *zap.Logger) (Database, error) {
+	return p.NewStreamSource(validate, capability.StreamOptions{}, log)
+}
+
+// NewStreamSource is NewSource for a source that takes the lease and reads the log.
+func (p *Parts) NewStreamSource(validate func(*source.Table) error, o capability.StreamOptions, log *zap.Logger) (Database, error) {
 	var db Database
 	var err error
-	switch c.Source.Scheme {
+	switch p.Source.Scheme {
 	case "mysql", "mariadb":
-		s := mysqlSource{columns: FindNewColumns(c, credentials)}
-		s.Source, err = mysql.New(mysqlConfig(c, credentials, validate), log.Named("mysql"))
+		s := mysqlSource{columns: p.FindNewColumns()}
+		s.Source, err = mysql.New(p.mysqlConfig(validate), log.Named("mysql"))
 		db = s
 	case "postgres":
-		s := postgresSource{columns: FindNewColumns(c, credentials)}
-		s.Source, err = postgres.New(postgresConfig(c, credentials, validate), log.Named("postgres"))
+		s := postgresSource{columns: p.FindNewColumns()}
+		s.Source, err = postgres.New(p.postgresConfig(validate), log.Named("postgres"))
 		db = s
 	default:
-		err = fmt.Errorf("unknown source %q", c.Source.Scheme)
+		err = fmt.Errorf("unknown source %q", p.Source.Scheme)
 	}
 	if err != nil {
 		return nil, err
 	}
-	useAccount(db, credentials)
+	db.Capabilities().Init(p.user.account, p.user.session, o)
 	return db, nil
 }
 
@@ -95,46 +98,29 @@ func (s postgresSource) Unread(ctx context.Context, from source.Position, mark s
 }
 
 // NewPostgres is NewSource for the commands that deal with slots and publications. The source must be Postgres.
-func NewPostgres(c *config.Config, credentials config.Login, log *zap.Logger) (*postgres.Source, error) {
-	db, err := postgres.New(postgresConfig(c, credentials, nil), log.Named("postgres"))
+func (p *Parts) NewPostgres(log *zap.Logger) (*postgres.Source, error) {
+	db, err := p.NewSource(nil, log)
 	if err != nil {
 		return nil, err
 	}
-	useAccount(db, credentials)
-	return db, nil
+	return db.(postgresSource).Source, nil
 }
 
 // NewTemporarySource is NewSource for `outboxd dev`. The source keeps no state on the server.
-func NewTemporarySource(c *config.Config, validate func(*source.Table) error, log *zap.Logger) (Database, error) {
-	credentials := c.Source.Login
+func (p *Parts) NewTemporarySource(validate func(*source.Table) error, log *zap.Logger) (Database, error) {
 	var temporary source.Source
 	var err error
-	if c.Source.MySQL() {
-		temporary, err = mysql.NewTemporary(mysqlConfig(c, credentials, validate), log.Named("mysql"))
+	if p.Source.MySQL() {
+		temporary, err = mysql.NewTemporary(p.mysqlConfig(validate), log.Named("mysql"))
 	} else {
-		temporary, err = postgres.NewTemporary(postgresConfig(c, credentials, validate), log.Named("postgres"))
+		temporary, err = postgres.NewTemporary(p.postgresConfig(validate), log.Named("postgres"))
 	}
 	if err != nil {
 		return nil, err
 	}
 	db := temporary.(Database) // both embed their usual source
-	useAccount(db, credentials)
+	db.Capabilities().Init(p.user.account, p.user.session, capability.StreamOptions{})
 	return db, nil
-}
-
-// useAccount makes db reread its user and password for each connection, and share a session with their other users.
-func useAccount(db Database, credentials config.Login) {
-	if credentials.Account != nil {
-		db.Capabilities().UseAccount(credentials.Account)
-	}
-	if credentials.Kept != nil {
-		db.Capabilities().ShareSession(credentials.Kept)
-	}
-}
-
-// ReuseConnections lets consecutive calls of db share a connection, until stop is called. stop may be called again.
-func ReuseConnections(db Database) (stop func()) {
-	return db.Capabilities().ReuseConnections()
 }
 
 // DescribePosition returns a position as the database's own tools show it: an LSN, a GTID set, or a file and offset.
@@ -143,72 +129,72 @@ func DescribePosition(p source.Position) string {
 	return cmp.Or(postgres.DescribePosition(p), mysql.DescribePosition(p), string(p))
 }
 
-func mysqlConfig(c *config.Config, credentials config.Login, validate func(*source.Table) error) mysql.Config {
-	tables := make([]mysql.TableName, len(c.Tables))
-	for i, t := range c.Tables {
+func (p *Parts) mysqlConfig(validate func(*source.Table) error) mysql.Config {
+	tables := make([]mysql.TableName, len(p.Tables))
+	for i, t := range p.Tables {
 		tables[i] = mysql.TableName{Schema: t.Schema, Name: t.Name}
 	}
 	return mysql.Config{
-		URL:               credentials.URL,
-		IAMToken:          iamToken(c, credentials),
-		Name:              c.Name,
+		URL:               p.user.URL,
+		IAMToken:          p.iamToken(),
+		Name:              p.Name,
 		Tables:            tables,
-		ServerID:          c.MySQL.ServerID,
-		Place:             mysql.PositionMode(c.MySQL.Position),
-		Hold:              c.BufferBytes,
-		OnUpdate:          source.OnUpdate(c.OnUpdate),
-		New:               source.Start(c.Start),
-		WaitForVisibility: c.WaitForVisibility,
+		ServerID:          p.MySQL.ServerID,
+		Place:             mysql.PositionMode(p.MySQL.Position),
+		Hold:              p.BufferBytes,
+		OnUpdate:          source.OnUpdate(p.OnUpdate),
+		New:               source.Start(p.Start),
+		WaitForVisibility: p.WaitForVisibility,
 		Snapshot: mysql.Snapshot{
-			Where:     c.Snapshot.Where,
-			OrderBy:   c.Snapshot.OrderBy,
-			Aggregate: aggregateColumns(c),
-			Timestamp: timestampColumn(c),
+			Where:     p.Snapshot.Where,
+			OrderBy:   p.Snapshot.OrderBy,
+			Aggregate: p.aggregateColumns,
+			Timestamp: p.timestampColumn,
 		},
 		Validate: validate,
-		Columns:  routing.IDColumns(c),
-		TimeZone: timeZone(c),
+		Columns:  routing.IDColumns(p.Config),
+		TimeZone: p.timeZone,
 	}
 }
 
-func postgresConfig(c *config.Config, credentials config.Login, validate func(*source.Table) error) postgres.Config {
-	tables := make([]postgres.TableName, len(c.Tables))
-	for i, t := range c.Tables {
+func (p *Parts) postgresConfig(validate func(*source.Table) error) postgres.Config {
+	tables := make([]postgres.TableName, len(p.Tables))
+	for i, t := range p.Tables {
 		tables[i] = postgres.TableName{Schema: t.Schema, Name: t.Name}
 	}
 	return postgres.Config{
-		URL:               credentials.URL,
-		IAMToken:          iamToken(c, credentials),
-		Name:              c.Name,
+		URL:               p.user.URL,
+		IAMToken:          p.iamToken(),
+		Name:              p.Name,
 		Tables:            tables,
-		Slot:              c.Postgres.Slot,
-		Publication:       c.Postgres.Publication,
-		AutoSetup:         c.AutoSetup,
-		MessagePrefix:     c.Postgres.MessagePrefix,
-		Failover:          c.Postgres.Failover,
-		WaitForStandby:    c.Postgres.WaitForStandby,
-		OnUpdate:          source.OnUpdate(c.OnUpdate),
-		New:               source.Start(c.Start),
-		WaitForVisibility: c.WaitForVisibility,
+		Slot:              p.Postgres.Slot,
+		Publication:       p.Postgres.Publication,
+		AutoSetup:         p.AutoSetup,
+		MessagePrefix:     p.Postgres.MessagePrefix,
+		Failover:          p.Postgres.Failover,
+		WaitForStandby:    p.Postgres.WaitForStandby,
+		OnUpdate:          source.OnUpdate(p.OnUpdate),
+		New:               source.Start(p.Start),
+		WaitForVisibility: p.WaitForVisibility,
 		Snapshot: postgres.Snapshot{
-			Where:     c.Snapshot.Where,
-			OrderBy:   c.Snapshot.OrderBy,
-			Aggregate: aggregateColumns(c),
-			Timestamp: timestampColumn(c),
+			Where:     p.Snapshot.Where,
+			OrderBy:   p.Snapshot.OrderBy,
+			Aggregate: p.aggregateColumns,
+			Timestamp: p.timestampColumn,
 		},
 		Validate: validate,
-		Columns:  routing.IDColumns(c),
-		TimeZone: timeZone(c),
+		Columns:  routing.IDColumns(p.Config),
+		TimeZone: p.timeZone,
 	}
 }
 
 // iamToken returns the function that creates an AWS IAM token, which replaces the password. It returns nil unless the
-// credentials select IAM.
-func iamToken(c *config.Config, credentials config.Login) func(ctx context.Context, addr, user string) (string, error) {
-	if !credentials.IAM {
+// user has IAM.
+func (p *Parts) iamToken() func(ctx context.Context, addr, user string) (string, error) {
+	if !p.user.IAM {
 		return nil
 	}
-	return c.AWS.RDSToken
+	return p.signer.RDSToken
 }
 
 // WarnUnlessCurrent logs a warning if the database is a replica that no longer receives the application's commits.
@@ -229,8 +215,8 @@ func WarnUnlessCurrent(ctx context.Context, db Database, log *zap.Logger) {
 //	clock.Instant(row.Made)              // when the row was created, in the configured or the most likely zone
 //	!row.Made.Before(clock.Lower(since)) // it may have been created at since or later
 //	!row.Made.Before(clock.Upper(since)) // it certainly was
-func CreationClocks(ctx context.Context, c *config.Config, credentials config.Login, log *zap.Logger) (map[string]creation.Clock, error) {
-	db, err := NewSource(c, credentials, nil, log) // nil: the tables are not validated
+func (p *Parts) CreationClocks(ctx context.Context, log *zap.Logger) (map[string]creation.Clock, error) {
+	db, err := p.NewSource(nil, log) // nil: the tables are not validated
 	if err != nil {
 		return nil, err
 	}
@@ -242,29 +228,20 @@ func CreationClocks(ctx context.Context, c *config.Config, credentials config.Lo
 	return clocks, err
 }
 
-// aggregateColumns returns a function for the sources' Snapshot.Aggregate.
-func aggregateColumns(c *config.Config) func(*source.Table) ([]string, bool) {
-	return func(t *source.Table) ([]string, bool) {
-		router, err := routing.NewRouter(c)
-		if err != nil {
-			return nil, false
-		}
-		return router.AggregateColumns(t)
+func (p *Parts) aggregateColumns(t *source.Table) ([]string, bool) {
+	router, err := routing.NewRouter(p.Config)
+	if err != nil {
+		return nil, false
 	}
+	return router.AggregateColumns(t)
 }
 
-// timestampColumn returns a function for the sources' Snapshot.Timestamp.
-func timestampColumn(c *config.Config) func(*source.Table) string {
-	return func(t *source.Table) string {
-		_, name, _ := routing.IDColumns(c)(t) // validation reports an unusable table
-		return name
-	}
+func (p *Parts) timestampColumn(t *source.Table) string {
+	mapping, _ := routing.Describe(p.Config, t) // validation reports an unusable table
+	return mapping.TimestampColumn
 }
 
-// timeZone returns a function for the sources' Config.TimeZone.
-func timeZone(c *config.Config) func(*source.Table) *time.Location {
-	return func(t *source.Table) *time.Location {
-		event, _ := c.EventOf(t.Schema, t.Name)
-		return event.TimestampZone
-	}
+func (p *Parts) timeZone(t *source.Table) *time.Location {
+	event, _ := p.EventOf(t.Schema, t.Name)
+	return event.TimestampZone
 }

@@ -1,4 +1,4 @@
-package components
+package wiring
 
 import (
 	"context"
@@ -47,10 +47,10 @@ type definition struct {
 	readAt time.Time
 }
 
-// FindNewColumns returns a NewColumns that connects with credentials, and only when it needs to.
-func FindNewColumns(c *config.Config, credentials config.Login) *NewColumns {
-	return &NewColumns{cfg: c, lookUp: func(ctx context.Context, t *source.Table) (*source.Table, error) {
-		db, err := NewSource(c, credentials, nil, zap.NewNop())
+// FindNewColumns returns a NewColumns that connects only when it needs to.
+func (p *Parts) FindNewColumns() *NewColumns {
+	return &NewColumns{cfg: p.Config, lookUp: func(ctx context.Context, t *source.Table) (*source.Table, error) {
+		db, err := p.NewSource(nil, zap.NewNop())
 		if err != nil {
 			return nil, err
 		}

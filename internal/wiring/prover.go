@@ -1,4 +1,4 @@
-package components
+package wiring
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -24,22 +25,22 @@ const idleWait = 90 * time.Second
 //
 // The store is never given the lease, even inside the active instance. A store that loads under the lease takes over as
 // the checkpoint's writer, and the engine's saves would then fail; see NewStore.
-func NewCommandProver(c *config.Config, log *zap.Logger) (*evidence.Prover, error) {
-	return NewWatchedProver(c, func([]source.Row) {}, log)
+func (p *Parts) NewCommandProver(log *zap.Logger) (*evidence.Prover, error) {
+	return p.NewWatchedProver(func([]source.Row) {}, log)
 }
 
 // NewWatchedProver is NewCommandProver for a caller that needs the pending rows themselves. watch receives at least
 // those of each proof, and must not keep them.
-func NewWatchedProver(c *config.Config, watch func([]source.Row), log *zap.Logger) (*evidence.Prover, error) {
-	cfg, err := proverConfig(c, log)
+func (p *Parts) NewWatchedProver(watch func([]source.Row), log *zap.Logger) (*evidence.Prover, error) {
+	cfg, err := p.proverConfig(log)
 	if err != nil {
 		return nil, err
 	}
 	cfg.Log = watchedLog{cfg.Log.(Database), watch}
-	cfg.Store = NewStore(c, log)
+	cfg.Store = p.NewStore(log)
 	cfg.Wait = commandWait
 	// A scan needs a free replication slot, which a connector that purges or marks its rows is not required to have.
-	if !c.Source.MySQL() && (c.Maintenance.PurgeAfter != nil || c.Maintenance.MarkDelivered != "") {
+	if !p.Source.MySQL() && p.Maintenance.HasWorker() {
 		cfg.LongWait = idleWait
 	}
 	return evidence.New(cfg), nil
@@ -60,13 +61,13 @@ func (l watchedLog) Unread(ctx context.Context, from source.Position, logEnd str
 
 // NewWorkerProver returns a Prover for one background worker of the running instance, such as the one that purges.
 // It has its own source, and gets the engine's saved checkpoints from next instead of from a store.
-func NewWorkerProver(c *config.Config, next evidence.NextSaved, log *zap.Logger) (*evidence.Prover, error) {
-	cfg, err := proverConfig(c, log)
+func (p *Parts) NewWorkerProver(next evidence.NextSaved, log *zap.Logger) (*evidence.Prover, error) {
+	cfg, err := p.proverConfig(log)
 	if err != nil {
 		return nil, err
 	}
 	cfg.Next = next
-	if c.Source.MySQL() {
+	if p.Source.MySQL() {
 		cfg.Log = streamedBinlog{cfg.Log}
 	}
 	return evidence.New(cfg), nil
@@ -80,64 +81,73 @@ type streamedBinlog struct{ evidence.Log }
 
 func (streamedBinlog) Judge(context.Context, source.Position) error { return nil }
 
-func proverConfig(c *config.Config, log *zap.Logger) (evidence.Config, error) {
-	db, err := newQuietSource(c, log)
+func (p *Parts) proverConfig(log *zap.Logger) (evidence.Config, error) {
+	db, err := p.newQuietSource(log)
 	if err != nil {
 		return evidence.Config{}, err
 	}
 	cfg := evidence.Config{
 		Log:     db,
 		Tenants: db.Capabilities().Tenants,
-		Columns: routing.IDColumns(c),
-		Counted: routing.CountedColumns(c),
-		Today:   Today(c),
+		Columns: routing.IDColumns(p.Config),
+		Counted: routing.CountedColumns(p.Config),
+		Today:   p.Today(),
 	}
-	if c.PublishesToKafka() {
-		cfg.DeadLetters = NewDeadLetters(c)
+	if p.PublishesToKafka() {
+		cfg.DeadLetters = p.NewDeadLetters()
 	}
 	return cfg, nil
 }
 
 // newQuietSource returns a source that logs only errors, unless the level is debug. It would otherwise repeat the
 // warnings of a start each time that it validates a position.
-func newQuietSource(c *config.Config, log *zap.Logger) (Database, error) {
+func (p *Parts) newQuietSource(log *zap.Logger) (Database, error) {
 	if log.Core().Enabled(zap.WarnLevel) && !log.Core().Enabled(zap.DebugLevel) {
 		log = log.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))
 	}
-	return NewSource(c, c.Source.Login, nil, log)
+	return p.NewSource(nil, log)
 }
 
 // NewEngineTables returns the reader with which the engine compares the outbox tables with the rows that it has read
 // from the log. It does not connect.
-func NewEngineTables(c *config.Config, log *zap.Logger) (*evidence.Tables, error) {
-	db, err := newQuietSource(c, log)
+func (p *Parts) NewEngineTables(log *zap.Logger) (*evidence.Tables, error) {
+	db, err := p.newQuietSource(log)
 	if err != nil {
 		return nil, err
 	}
-	router, err := routing.NewRouter(c)
+	router, err := routing.NewRouter(p.Config)
 	if err != nil {
 		return nil, err
 	}
 	tables := &evidence.Tables{
 		DB:      db,
-		Columns: routing.IDColumns(c),
-		Counted: routing.CountedColumns(c),
+		Columns: routing.IDColumns(p.Config),
+		Counted: routing.CountedColumns(p.Config),
 		Selects: router.Selects,
 		First:   db.Capabilities().ListFirst,
 	}
-	if c.HasPatterns() {
-		tables.Only = func(names []string) (source.Lister, error) { return NewLister(c, names, log) }
+	if p.HasPatterns() {
+		tables.Only = func(names []string) (source.Lister, error) { return p.NewLister(names, log) }
 	}
 	return tables, nil
 }
 
+// Bypassed returns the tables with rows that never passed through the log; see evidence.Tables.Bypassed.
+func (p *Parts) Bypassed(ctx context.Context, at checkpoint.Checkpoint, log *zap.Logger) ([]string, error) {
+	tables, err := p.NewEngineTables(log)
+	if err != nil {
+		return nil, err
+	}
+	return tables.Bypassed(ctx, at)
+}
+
 // NewLister returns a source that has only some of the tables, which are named as by source.Table.String.
-func NewLister(c *config.Config, tables []string, log *zap.Logger) (source.Lister, error) {
-	only := *c
+func (p *Parts) NewLister(tables []string, log *zap.Logger) (source.Lister, error) {
+	only := *p.Config
 	only.Tables = nil
 	for _, text := range tables {
 		name := tenant.Split(text)
 		only.Tables = append(only.Tables, config.Table{Schema: name.Schema, Name: name.Name})
 	}
-	return newQuietSource(&only, log)
+	return p.For(&only).newQuietSource(log)
 }

@@ -1,4 +1,4 @@
-package components
+package wiring
 
 import (
 	"context"
@@ -9,7 +9,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/source"
@@ -17,8 +16,8 @@ import (
 
 // Maintenance gives purging and marking their database session, and their notes in the checkpoint store.
 type Maintenance struct {
-	Config *config.Config
-	Log    *zap.Logger
+	Parts *Parts
+	Log   *zap.Logger
 	// Source is the connector's own source, if the caller has one that nothing else is using. Otherwise Open builds one.
 	Source Database
 	// Lease returns the instance's current lease, under which notes are saved, or nil if it has none. A CLI command
@@ -26,18 +25,19 @@ type Maintenance struct {
 	Lease func() fence.Lease
 }
 
-// Open opens a maintenance session as MaintenanceLogin, and verifies that it is on the source's database.
-func (m Maintenance) Open(ctx context.Context) (source.Maintenance, error) {
-	c := m.Config
-	writer, err := m.ownSource()
-	if err != nil {
-		return nil, err
+// Open opens a maintenance session as the maintenance user, and verifies that it is on the source's database.
+func (m Maintenance) Open(ctx context.Context) (_ source.Maintenance, err error) {
+	writer := m.Source
+	if writer == nil {
+		if writer, err = m.Parts.NewSource(nil, m.Log); err != nil {
+			return nil, err
+		}
 	}
 	// With a separate maintenance URL, Maintain needs the connector's own source to compare the two databases.
 	var reader source.Source
-	if c.Maintenance.Login.URL != "" {
+	if m.Parts.Maintenance.Login.URL != "" {
 		reader = writer
-		writer, err = NewSource(c, c.Maintenance.Login, nil, m.Log)
+		writer, err = m.Parts.AsMaintenanceUser().NewSource(nil, m.Log)
 		if err != nil {
 			return nil, err
 		}
@@ -50,16 +50,9 @@ func (m Maintenance) Open(ctx context.Context) (source.Maintenance, error) {
 	return session, err
 }
 
-func (m Maintenance) ownSource() (Database, error) {
-	if m.Source != nil {
-		return m.Source, nil
-	}
-	return NewSource(m.Config, m.Config.Source.Login, nil, m.Log)
-}
-
 // newStore returns a store under the current lease. It is opened for one load or save, because notes are seldom used.
 func (m Maintenance) newStore() capability.Store {
-	store := NewStore(m.Config, m.Log)
+	store := m.Parts.NewStore(m.Log)
 	if m.Lease == nil {
 		return store
 	}
@@ -85,7 +78,7 @@ type LossStore struct {
 }
 
 // LossStore does not connect.
-func (m Maintenance) LossStore() LossStore { return LossStore{m, NewStore(m.Config, m.Log)} }
+func (m Maintenance) LossStore() LossStore { return LossStore{m, m.Parts.NewStore(m.Log)} }
 
 // LoadLossNote is that of a Store.
 func (s LossStore) LoadLossNote(ctx context.Context) (string, error) {
@@ -109,28 +102,20 @@ func (m Maintenance) SavePurgeNote(ctx context.Context, cutoff time.Time) error 
 	store := m.newStore()
 	err := store.SavePurgeNote(ctx, capability.PurgeNote{At: time.Now(), Cutoff: cutoff})
 	if err := errors.Join(err, store.Close()); err != nil {
-		return fmt.Errorf("record the purge in %s: %w", m.Config.Checkpoint, err)
+		return fmt.Errorf("record the purge in %s: %w", m.Parts.Checkpoint, err)
 	}
 	return nil
 }
 
 // CheckMaintenanceURL returns a fault if the server rejects a parameter of OUTBOXD_MAINTENANCE_URL. Only Postgres
 // receives parameters that the configuration has not validated.
-func CheckMaintenanceURL(ctx context.Context, c *config.Config, log *zap.Logger) error {
-	if c.Source.MySQL() || !strings.Contains(c.Maintenance.Login.URL, "?") {
+func (p *Parts) CheckMaintenanceURL(ctx context.Context, log *zap.Logger) error {
+	if p.Source.MySQL() || !strings.Contains(p.Maintenance.Login.URL, "?") {
 		return nil
 	}
-	db, err := NewPostgres(c, c.Maintenance.Login, log)
+	db, err := p.AsMaintenanceUser().NewPostgres(log)
 	if err != nil {
 		return nil //nolint:nilerr // the workers report it, and publishing continues
 	}
 	return db.CheckMaintenanceURL(ctx)
-}
-
-// MaintenanceLogin returns the credentials for writing to the database.
-func MaintenanceLogin(c *config.Config) config.Login {
-	if c.Maintenance.Login.URL != "" {
-		return c.Maintenance.Login
-	}
-	return c.Source.Login
 }

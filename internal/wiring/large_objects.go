@@ -1,4 +1,4 @@
-package components
+package wiring
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/routing"
@@ -32,7 +31,7 @@ const (
 //
 // Only Watch is safe for concurrent use.
 type LargeObjects struct {
-	cfg    *config.Config
+	parts  *Parts
 	report func(preflight.Result) // called once for a table
 
 	mu       sync.Mutex
@@ -49,8 +48,8 @@ type numericTable struct {
 }
 
 // FindLargeObjects returns a LargeObjects that connects only when it needs to.
-func FindLargeObjects(c *config.Config, report func(preflight.Result)) *LargeObjects {
-	return &LargeObjects{cfg: c, report: report, payloads: map[*source.Table]int{}, tables: map[tenant.Name]*numericTable{}}
+func (p *Parts) FindLargeObjects(report func(preflight.Result)) *LargeObjects {
+	return &LargeObjects{parts: p, report: report, payloads: map[*source.Table]int{}, tables: map[tenant.Name]*numericTable{}}
 }
 
 // Watch examines the first number among each table's consecutive rows.
@@ -104,7 +103,7 @@ func (l *LargeObjects) Confirm(ctx context.Context, table *source.Table, numbers
 	if len(numbers) == 0 || (t.misses >= largeObjectLookups && !t.reported) {
 		return false, nil
 	}
-	db, err := NewSource(l.cfg, l.cfg.Source.Login, nil, zap.NewNop())
+	db, err := l.parts.NewSource(nil, zap.NewNop())
 	if err != nil {
 		return false, err
 	}
@@ -142,8 +141,8 @@ func (l *LargeObjects) Column(t *source.Table) int {
 		clear(l.payloads)
 	}
 	column = -1
-	if router, err := routing.NewRouter(l.cfg); err == nil && !l.cfg.Source.MySQL() && t.Schema != "" { // a logical message has no table
-		mapping, _ := router.Describe(t) // validation reports an unusable table
+	if !l.parts.Source.MySQL() && t.Schema != "" { // a logical message has no table
+		mapping, _ := routing.Describe(l.parts.Config, t) // validation reports an unusable table
 		name, _, _ := strings.Cut(mapping.Payload, "|")
 		if i := t.Column(name); i >= 0 && t.Columns[i].Kind == source.Text {
 			column = i
@@ -158,7 +157,7 @@ func (l *LargeObjects) describe(t *source.Table) preflight.Result {
 	column := t.Columns[l.Column(t)].Name
 	convert := fmt.Sprintf("UPDATE %s.%s o SET %s = convert_from(lo_get(m.oid), 'UTF8') FROM pg_largeobject_metadata m WHERE o.%[3]s = m.oid::text",
 		quote(t.Schema), quote(t.Name), quote(column))
-	if id, _, _ := routing.IDColumns(l.cfg)(t); id != "" {
+	if id, _, _ := routing.IDColumns(l.parts.Config)(t); id != "" {
 		convert += " RETURNING o." + quote(id)
 	}
 	return finding.Warn("record.preview",

@@ -1,4 +1,4 @@
-package components
+package wiring
 
 import (
 	"fmt"
@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/source"
@@ -19,10 +20,10 @@ import (
 func TestComponentsFollowConfiguration(t *testing.T) {
 	t.Parallel()
 	for url, want := range map[string]string{
-		"postgres://relay@127.0.0.1:1/shop": "components.postgresSource", "mysql://relay@127.0.0.1:1/shop": "components.mysqlSource", "mariadb://relay@127.0.0.1:1/shop": "components.mysqlSource",
+		"postgres://relay@127.0.0.1:1/shop": "wiring.postgresSource", "mysql://relay@127.0.0.1:1/shop": "wiring.mysqlSource", "mariadb://relay@127.0.0.1:1/shop": "wiring.mysqlSource",
 	} {
 		c := configtest.Load(t, "OUTBOXD_SOURCE_URL="+url)
-		db, err := NewSource(c, c.Source.Login, nil, zap.NewNop())
+		db, err := New(c).NewSource(nil, zap.NewNop())
 		if err != nil {
 			t.Fatalf("%s: %v", url, err)
 		}
@@ -31,12 +32,12 @@ func TestComponentsFollowConfiguration(t *testing.T) {
 		}
 	}
 	for setting, want := range map[string]string{"OUTBOXD_CHECKPOINT=file:checkpoint": "file.leasedStore", "OUTBOXD_CHECKPOINT=kafka:checkpoints": "topic.leasedStore"} {
-		if s := NewStore(configtest.Load(t, setting), zap.NewNop()); fmt.Sprintf("%T", s) != want {
+		if s := New(configtest.Load(t, setting)).NewStore(zap.NewNop()); fmt.Sprintf("%T", s) != want {
 			t.Errorf("%s: %T", setting, s)
 		}
 	}
 	c := configtest.Load(t, "OUTBOXD_AUTO_SETUP=false", "OUTBOXD_CHECKPOINT=kafka:checkpoints")
-	topic := CheckpointTopic(c)
+	topic := New(c).CheckpointTopic()
 	if topic.CreateTopic {
 		t.Error("CreateTopic is set although OUTBOXD_AUTO_SETUP is false")
 	}
@@ -55,8 +56,8 @@ func TestMySQLConfig(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t, "OUTBOXD_SOURCE_URL=mysql://relay:secret@127.0.0.1:1/shop", "OUTBOXD_SOURCE_USER=other", "OUTBOXD_TABLES=a,b.C",
 		"OUTBOXD_MYSQL_SERVER_ID=77", "OUTBOXD_MYSQL_POSITION=file", "OUTBOXD_ON_UPDATE=stop", "OUTBOXD_BUFFER_BYTES=3MiB", "OUTBOXD_SNAPSHOT_WHERE=id > 5", "OUTBOXD_SNAPSHOT_ORDER_BY=id")
-	got := mysqlConfig(c, c.Source.Login, nil)
-	credentials, _, err := c.Source.Account.Read()
+	got := New(c).mysqlConfig(nil)
+	credentials, _, err := c.Source.ReadCredentials()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,11 +84,32 @@ func TestMySQLConfig(t *testing.T) {
 func TestMissingCAFileInMySQLURL(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t, "OUTBOXD_SOURCE_URL=mysql://relay@127.0.0.1:1/shop?ssl-ca="+filepath.Join(t.TempDir(), "absent"))
-	_, err := NewSource(c, c.Source.Login, nil, zap.NewNop())
+	_, err := New(c).NewSource(nil, zap.NewNop())
 	if !fault.Is(err, fault.CodeConfig) {
 		t.Fatalf("error = %v, want %s", err, fault.CodeConfig)
 	}
 	if !strings.Contains(err.Error(), "absent") {
 		t.Errorf("error %q does not name the file", err)
 	}
+}
+
+func TestEachUserLogsInAsConfigured(t *testing.T) {
+	t.Parallel()
+	p := NewInstance(configtest.Load(t, "OUTBOXD_NAME=shop", "OUTBOXD_SOURCE_AUTH=aws-iam", "OUTBOXD_SETUP_URL=postgres://admin:secret@127.0.0.1:1/shop"))
+	expect.Equal(t, "the name of the AWS session", p.signer.SessionName, "outboxd-shop")
+	expect.Equal(t, "the source has a token", p.iamToken() != nil, true)
+	expect.Equal(t, "the setup user has a token", p.AsSetupUser().iamToken() != nil, false)
+	expect.Equal(t, "the setup user borrows the source's session", p.AsSetupUser().user.session != nil, false)
+	expect.Equal(t, "without a URL of its own, the maintenance user is the source's", p.AsMaintenanceUser().user == p.user, true)
+	expect.Equal(t, "a connector without IAM has a signer", New(configtest.Load(t)).signer != nil, false)
+}
+
+// Only clients with an equal Security reuse each other's connections, and only one Account counts a user's failed logins.
+func TestPartsForOtherSettingsShareTheLogins(t *testing.T) {
+	t.Parallel()
+	p := NewInstance(configtest.Load(t, "OUTBOXD_KAFKA_TLS=on"))
+	other := p.For(p.WithName("other"))
+	expect.Equal(t, "the checkpoint topic has the sink's identity", other.CheckpointTopic().Conn.Security == p.SinkConfig().Security, true)
+	expect.Equal(t, "the user is shared", other.user == p.user, true)
+	expect.Equal(t, "another connector has that identity", New(p.Config).Cluster().Security == p.Cluster().Security, false)
 }
