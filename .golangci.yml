@@ -101,55 +101,11 @@ linters:
     unparam:
       check-exported: false
 
-    # The layers of docs/development/architecture.md. A file must pass every rule that matches it, and so must a test.
+    # What the layers of docs/development/architecture.md leave open; internal/selftest/layers enforces those.
+    # A file must pass every rule that matches it, and so must a test.
     # An import path that ends in $ is a single package, and any other is a prefix.
     depguard:
       rules:
-        # The folders of internal/, from the highest. Only those above a folder may import it. A folder that is not
-        # named here is at the bottom, with base.
-        below-selftest:
-          files: [&internal "${config-path}/internal/**", "!${config-path}/internal/selftest/**"]
-          deny: [{ pkg: github.com/outboxd/outboxd/internal/selftest, desc: "it is a higher layer" }]
-        below-dev:
-          files: [*internal, "!${config-path}/internal/{selftest,dev}/**"]
-          deny: [{ pkg: github.com/outboxd/outboxd/internal/dev, desc: "it is a higher layer" }]
-        below-app:
-          files: [*internal, "!${config-path}/internal/{selftest,dev,app}/**"]
-          deny: [{ pkg: github.com/outboxd/outboxd/internal/app, desc: "it is a higher layer" }]
-        below-server:
-          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server}/**"]
-          deny: [{ pkg: github.com/outboxd/outboxd/internal/server, desc: "it is a higher layer" }]
-        below-debezium:
-          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium}/**"]
-          deny: [{ pkg: github.com/outboxd/outboxd/internal/debezium, desc: "it is a higher layer" }]
-        below-ops:
-          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops}/**"]
-          deny: [{ pkg: github.com/outboxd/outboxd/internal/ops, desc: "it is a higher layer" }]
-        below-accounting:
-          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops,accounting}/**"]
-          deny: [{ pkg: github.com/outboxd/outboxd/internal/accounting, desc: "it is a higher layer" }]
-        below-wiring:
-          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops,accounting,wiring}/**"]
-          deny: [{ pkg: github.com/outboxd/outboxd/internal/wiring, desc: "it is a higher layer" }]
-        below-config:
-          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops,accounting,wiring,config}/**"]
-          deny: [{ pkg: github.com/outboxd/outboxd/internal/config, desc: "it is a higher layer" }]
-        below-pipeline:
-          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops,accounting,wiring,config,pipeline}/**"]
-          deny: [{ pkg: github.com/outboxd/outboxd/internal/pipeline, desc: "it is a higher layer" }]
-        below-deadletter:
-          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops,accounting,wiring,config,pipeline,deadletter}/**"]
-          deny: [{ pkg: github.com/outboxd/outboxd/internal/deadletter, desc: "it is a higher layer" }]
-        below-evidence:
-          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops,accounting,wiring,config,pipeline,deadletter,evidence}/**"]
-          deny: [{ pkg: github.com/outboxd/outboxd/internal/evidence, desc: "it is a higher layer" }]
-        below-client:
-          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops,accounting,wiring,config,pipeline,deadletter,evidence,client}/**"]
-          deny: [{ pkg: github.com/outboxd/outboxd/internal/client, desc: "it is a higher layer" }]
-        below-contract:
-          files: [*internal, "!${config-path}/internal/{selftest,dev,app,server,debezium,ops,accounting,wiring,config,pipeline,deadletter,evidence,client,contract}/**"]
-          deny: [{ pkg: github.com/outboxd/outboxd/internal/contract, desc: "it is a higher layer" }]
-
         # What the lower layers and the public packages may import, including libraries.
         base:
           list-mode: strict
@@ -356,10 +312,10 @@ linters:
           list-mode: lax
           files:
             - "${config-path}/internal/accounting/{spill,maintenance,marking,purge}/**"
-            - "!${config-path}/internal/accounting/purge/connector.go"
           deny:
             - { pkg: github.com/outboxd/outboxd/internal/config, desc: "a worker is given its parts" }
-            - { pkg: github.com/outboxd/outboxd/internal/wiring, desc: "a worker is given its parts" }
+            - { pkg: github.com/outboxd/outboxd/internal/routing, desc: "a worker is given its parts" }
+            - { pkg: github.com/outboxd/outboxd/internal/command, desc: "a worker is given its parts" }
         compare: # opens no connection
           list-mode: strict
           files:
@@ -406,38 +362,7 @@ linters:
             - golang.org/x/text
             - mvdan.cc/sh/v3/syntax$
 
-        # Each library is confined to its area.
-        home-mysql:
-          list-mode: lax
-          files: ["$all", "!${config-path}/source/mysql/**", "!${config-path}/test/**"]
-          deny:
-            - { pkg: github.com/go-mysql-org, desc: "only source/mysql uses go-mysql" }
-            - { pkg: github.com/go-sql-driver, desc: "only source/mysql connects to MySQL" }
-        home-postgres:
-          list-mode: lax
-          files: ["$all", "!${config-path}/source/postgres/**", "!${config-path}/test/**"]
-          deny:
-            - { pkg: github.com/jackc, desc: "only source/postgres uses pgx and pglogrepl" }
-        home-kafka:
-          list-mode: lax
-          files:
-            - "$all"
-            - "!${config-path}/sink/kafka/**"
-            - "!${config-path}/checkpoint/topic/**"
-            - "!${config-path}/internal/client/kafkaconn/**"
-            - "!${config-path}/test/**"
-          deny:
-            - { pkg: github.com/IBM/sarama, desc: "only sink/kafka, checkpoint/topic and internal/client/kafkaconn use sarama" }
-        home-prometheus:
-          list-mode: lax
-          files: ["$all", "!${config-path}/internal/server/metrics/**", "!${config-path}/test/**"]
-          deny:
-            - { pkg: github.com/prometheus, desc: "only internal/server/metrics uses Prometheus" }
-        home-aws:
-          list-mode: lax
-          files: ["$all", "!${config-path}/internal/client/awsauth/**", "!${config-path}/cmd/outboxd-msk-token/**", "!${config-path}/test/**"]
-          deny:
-            - { pkg: github.com/aws, desc: "only internal/client/awsauth uses the AWS SDK" }
+        # The product and its tests.
         product:
           list-mode: lax
           files: ["$all", "!${config-path}/test/**", "!${config-path}/cmd/outboxd-msk-token/**", "!${config-path}/deploy/**"]
