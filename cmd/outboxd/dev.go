@@ -45,5 +45,5 @@ func (p *process) dev(cmd *cobra.Command, _ []string) error {
 	app.TuneMemory(p.cfg, p.log)
 	v := readVersion()
 	options := dev.Options{Ignored: ignored, Stdout: p.dataOutput(), Log: p.log, Version: v.Version, Commit: v.Commit}
-	return dev.Run(cmd.Context(), p.stop, p.cfg, options)
+	return dev.Run(cmd.Context(), p.stop, p.parts, options)
 }

@@ -71,7 +71,7 @@ type Connector struct {
 	judged bool // the position has passed the last inspection; only for inspect
 }
 
-// New builds a connector. It opens no connection.
+// New builds a connector. It opens no connection. If o.OpenSink is set, it changes c.Sink to "custom".
 func New(c *config.Config, o Options) (*Connector, error) {
 	if o.OpenSink != nil {
 		c.Sink = "custom"

@@ -70,6 +70,8 @@ type transactionalStore interface {
 	Saved(checkpoint.Checkpoint)
 }
 
+var _ transactionalStore = (*topic.Store)(nil)
+
 // newTransactions returns what the engine needs to commit a checkpoint in the same Kafka transaction as its events.
 // It returns nil unless delivery is exactly-once.
 func newTransactions(c *config.Config, store capability.Store) *pipeline.Transactions {

@@ -18,7 +18,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/missing"
 	"github.com/outboxd/outboxd/internal/wiring"
 )
@@ -38,8 +37,8 @@ type Options struct {
 }
 
 // Run publishes events until stop is closed, and then drains. Cancelling ctx cuts the drain short.
-// c must come from config.LoadDevelopment.
-func Run(ctx context.Context, stop <-chan struct{}, c *config.Config, o Options) error {
+// The configuration must come from config.LoadDevelopment.
+func Run(ctx context.Context, stop <-chan struct{}, p *wiring.Parts, o Options) error {
 	// running ends when stop is closed, while ctx lasts through the drain.
 	running, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -50,17 +49,16 @@ func Run(ctx context.Context, stop <-chan struct{}, c *config.Config, o Options)
 		case <-running.Done():
 		}
 	}()
-	announce(o.Log, c, o.Ignored)
+	announce(o.Log, p.Config, o.Ignored)
 
 	var deadline time.Time // for some round to publish all the existing rows; zero if there is none
-	if c.StartTimeout > 0 {
-		deadline = time.Now().Add(c.StartTimeout)
+	if p.StartTimeout > 0 {
+		deadline = time.Now().Add(p.StartTimeout)
 	}
 	progress := &progressLog{log: o.Log}
-	parts := wiring.New(c)
 	delays := newDelays()
 	for {
-		r, err := newRound(parts, o, deadline, progress)
+		r, err := newRound(p, o, deadline, progress)
 		if err != nil {
 			return err
 		}
@@ -76,7 +74,7 @@ func Run(ctx context.Context, stop <-chan struct{}, c *config.Config, o Options)
 			deadline = time.Time{}
 		}
 		if isPast(deadline) {
-			return startTimeout(c.StartTimeout, err)
+			return startTimeout(p.StartTimeout, err)
 		}
 		delivered := r.engine.Status().EventsDelivered > 0
 		progress.roundEnded(r.published || (delivered && isReset(err)), err)

@@ -1,6 +1,5 @@
-// Package ops has the entry of each command that works without a running instance, in a file of the command's name.
+// Package ops has the entries of the commands that act on a connector's servers, each in a file of its name.
 //
-// [Verify], [Recover], [Replay], [Purge] and [Teardown] take what they need from a wiring.Parts, and hand it to their
-// package in internal/accounting. [Setup], [List] and the methods of [Editor] do their work here. `outboxd check` has
-// a package of its own, check.
+// [Verify], [Recover], [Replay], [Purge] and [Teardown] hand the parts that they need to their package in
+// internal/accounting. [Setup], [List] and the methods of [Editor] do their work here. Package check is `outboxd check`.
 package ops

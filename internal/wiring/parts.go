@@ -1,8 +1,8 @@
 // Package wiring makes what a configuration describes: the source, the checkpoint store, the dead-letter log, Kafka's
 // clients and the provers. Making one opens no connection.
 //
-// A command or an instance calls [New] once, and hands the [Parts] down. Code that has only a *config.Config can reach
-// no server, and the packages of internal/accounting are given just the parts that they use.
+// A command or an instance calls [New] once, and hands the [Parts] down. The packages below this one, such as those of
+// internal/accounting, can reach only the servers that they are given.
 package wiring
 
 import (

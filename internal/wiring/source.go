@@ -216,7 +216,7 @@ func WarnUnlessCurrent(ctx context.Context, db Database, log *zap.Logger) {
 //	!row.Made.Before(clock.Lower(since)) // it may have been created at since or later
 //	!row.Made.Before(clock.Upper(since)) // it certainly was
 func (p *Parts) CreationClocks(ctx context.Context, log *zap.Logger) (map[string]creation.Clock, error) {
-	db, err := p.NewSource(nil, log) // nil: the tables are not validated
+	db, err := p.NewSource(nil, log)
 	if err != nil {
 		return nil, err
 	}

@@ -37,7 +37,8 @@ var errCheckpointChanged = errors.New("the checkpoint has changed")
 
 // RunAutomatic is Run without an operator. With OUTBOXD_ON_LOST_POSITION=recover, a running connector calls it when its
 // position is lost, as when the slot was dropped. saved is the position that the engine could not use, and lost is the
-// fault that it got. Set only Progress and Publish in o. The report is nil unless the recovery has finished.
+// fault that it got. Set only Progress and Publish in o. The report is nil unless the recovery has finished. Other
+// processes can see the recovery only by a label that the caller has given to conn's lease.
 //
 // The error is as for pipeline.Recoverer: a *fault.Error needs an operator, and any other is temporary. If both results
 // are nil, the work has passed to another instance or to an operator.

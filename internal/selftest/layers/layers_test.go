@@ -113,7 +113,7 @@ func TestImportsFollowTheLayers(t *testing.T) {
 		switch {
 		case err != nil:
 			return err
-		case name == "test", name == "examples", entry.Name() == "testdata", name != "." && entry.IsDir() && name[0] == '.':
+		case name == "test", name == "examples", name == "vendor", entry.Name() == "testdata", name != "." && entry.IsDir() && name[0] == '.':
 			return fs.SkipDir
 		case path.Ext(name) != ".go":
 			return nil
@@ -164,6 +164,9 @@ func TestWrongImportsAreRejected(t *testing.T) {
 		{"cmd/outboxd", "github.com/go-mysql-org/go-mysql/mysql", "belongs in source/mysql"},
 		{"source/internal/lease", "github.com/go-mysql-org/go-mysql/client", "belongs in source/mysql"},
 		{"internal/ops", "github.com/IBM/sarama", "belongs in sink/kafka"},
+		{"internal/ops", "github.com/go-sql-driver/mysql", "belongs in source/mysql"},
+		{"internal/ops", "github.com/prometheus/client_golang/prometheus", "belongs in internal/server/metrics"},
+		{"internal/wiring", "github.com/aws/aws-sdk-go-v2/aws", "belongs in internal/client/awsauth"},
 	} {
 		if err := r.check(c.folder, c.imported); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s imports %s: error = %v, want %q", c.folder, c.imported, err, c.want)

@@ -99,7 +99,7 @@ type lockSession struct {
 	session *client.Session
 	log     *zap.Logger
 	locks   leaseLocks
-	labels  []string // further locks, which are no part of the lease; see leaseLabels
+	labels  []string // further locks, which are no part of the lease; see HeldLabels
 
 	// These serve only to acquire the lease.
 	client    *client.Client

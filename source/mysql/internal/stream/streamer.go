@@ -38,7 +38,7 @@ type Streamer struct {
 
 	lease      *heldLease       // the most recent one, or nil
 	primary    string           // the identity of the last server that Acquire has found writable
-	labelLocks []string         // the user locks that accompany the lease; see leaseLabels
+	labelLocks []string         // the user locks that accompany the lease; see HeldLabels
 	retention  retentionTracker // used while no stream is open
 
 	standstill atomic.Pointer[capability.Standstill] // see replicaWatch; it outlasts a stream
