@@ -47,11 +47,7 @@ func TestLossNoteOutlastsARollback(t *testing.T) {
 		o := newTrackedOutbox(c)
 		o.firstStart(c.released)
 		o.deliver(c.released)
-		for _, topic := range o.Topics {
-			harness.DeleteTopic(t, topic)
-		}
-		harness.CreateTopics(t, 3, o.Topics...)
-		o.Tail = harness.NewTail(t, o.Topics...)
+		o.recreateTopics()
 		o.purge(c.current, map[string]int{"delivered": 3})
 
 		o.deliverNew(c.released)
@@ -62,4 +58,12 @@ func TestLossNoteOutlastsARollback(t *testing.T) {
 		o.giveUp()
 		o.purge(c.current, map[string]int{})
 	})
+}
+
+func (o *trackedOutbox) recreateTopics() {
+	for _, topic := range o.Topics {
+		harness.DeleteTopic(o.t, topic)
+	}
+	harness.CreateTopics(o.t, 3, o.Topics...)
+	o.Tail = harness.NewTail(o.t, o.Topics...)
 }

@@ -23,6 +23,7 @@ var (
 	withAlteredRows     = since("0.5.0")    // and the note of a deleted checkpoint
 	withAlteredRowsOnly = []string{"0.5.0"} // no periods
 	withPeriods         = since("0.6.0")
+	withLossNote        = since("0.7.0")
 	withoutColumnLists  = []string{"0.1.0", "0.2.0"}
 )
 
