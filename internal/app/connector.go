@@ -62,6 +62,7 @@ type Connector struct {
 	log      *zap.Logger
 	store    capability.Store
 	engine   *pipeline.Engine
+	brokers  control.BrokerWatch
 	metrics  *metrics.Metrics
 	activity *activity.Recorder
 	warnings *kafkaWarnings
@@ -121,6 +122,9 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	if c.UsesKafka() {
 		cfg.KeepWarm = p.Cluster().KeepWarm
 	}
+	if c.PublishesToKafka() {
+		cfg.SinkOutage = conn.brokers.Err
+	}
 	cfg.RecycleBatches = c.PublishesToKafka() // another sink may keep its messages, so their memory cannot be reused
 	if c.RecoversAutomatically() {
 		cfg.Recoverer = autoRecoverer{parts: p, options: o, hooks: cfg.Hooks}
@@ -144,6 +148,9 @@ func New(c *config.Config, o Options) (*Connector, error) {
 func (conn *Connector) streamOptions(watcher *alteration.Watcher) capability.StreamOptions {
 	c := conn.parts.Config
 	o := capability.StreamOptions{Labels: check.LeaseLabels(c)}
+	if c.PublishesToKafka() {
+		o.Offer = func() capability.Signal { return conn.engine.Offer() }
+	}
 	if !c.IgnoresUpdates() && c.LogShowsUpdates() {
 		o.Updates = watcher
 	}
@@ -194,7 +201,7 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 		return err
 	}
 
-	shutdown, err := control.Serve(p, conn.version, conn.engine, conn.metrics, conn.activity, conn.log, conn.markedElsewhere)
+	shutdown, err := control.Serve(p, conn.version, conn.engine, &conn.brokers, conn.metrics, conn.activity, conn.log, conn.markedElsewhere)
 	if err != nil {
 		return err
 	}
@@ -213,6 +220,7 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 	defer stopWatching()
 	watchers.Go(func() { conn.warnings.run(watching) })
 	watchers.Go(func() { conn.engine.LogWaits(watching) })
+	watchers.Go(func() { conn.brokers.Run(watching, p, conn.Status) })
 	if conn.sampler != nil {
 		watchers.Go(func() { conn.sampler.Run(watching) })
 	}
@@ -256,13 +264,13 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 	saved, err := command.LoadCommitted(ctx, store)
 	switch {
 	case errors.Is(err, checkpoint.ErrNone):
-		return capability.TableChanges{}, fmt.Errorf("there is no checkpoint in %s, which all instances must share", p.Checkpoint)
+		return capability.TableChanges{}, pipeline.NoPositionError(fmt.Sprintf("there is no checkpoint in %s, which all instances must share", p.Checkpoint))
 	case err != nil:
 		return capability.TableChanges{}, err
 	case saved.Intent():
-		return capability.TableChanges{}, errors.New("the first start has not saved a position yet")
+		return capability.TableChanges{}, pipeline.NoPositionError("the first start has not saved a position yet")
 	case saved.Position.Kind() == source.RecoveryKind:
-		return capability.TableChanges{}, errors.New("a recovery has not finished yet")
+		return capability.TableChanges{}, pipeline.NoPositionError("a recovery has not finished yet")
 	}
 
 	// The brokers have just answered. During a takeover, the warnings would use up the connections that are kept for it.

@@ -171,7 +171,7 @@ func TestServerAcceptsOnlyConfiguredHosts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shut, err := control.Serve(wiring.New(c), "", conn.engine, conn.metrics, conn.activity, log, nil)
+	shut, err := control.Serve(wiring.New(c), "", conn.engine, &conn.brokers, conn.metrics, conn.activity, log, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

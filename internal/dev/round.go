@@ -48,6 +48,7 @@ type round struct {
 	topics   *topicWatch
 	listener *listener
 
+	brokers      control.BrokerWatch
 	lostColumn   atomic.Bool // a row was rejected because a column is missing
 	failingSince time.Time   // zero while the engine has a stream, or waits for the lease
 	published    bool        // the existing rows have been delivered
@@ -84,7 +85,9 @@ func newRound(p *wiring.Parts, o Options, deadline time.Time, progress *progress
 
 	r.engine = pipeline.New(cfg)
 	r.listener = &listener{
-		serve:    func() (func(), error) { return control.Serve(p, o.Version, r.engine, meters, recent, log, nil) },
+		serve: func() (func(), error) {
+			return control.Serve(p, o.Version, r.engine, &r.brokers, meters, recent, log, nil)
+		},
 		optional: p.IsDefault("OUTBOXD_HTTP_ADDR"),
 		log:      o.Log,
 	}
@@ -118,6 +121,7 @@ func (r *round) run(ctx, running context.Context) error {
 	var watchers sync.WaitGroup
 	watchers.Go(func() { end(r.watchEngine(ctx)) })
 	watchers.Go(func() { r.engine.LogWaits(ctx) })
+	watchers.Go(func() { r.brokers.Run(ctx, r.parts, r.engine.Status) })
 	if r.parts.PublishesToKafka() {
 		watchers.Go(func() { end(r.topics.run(ctx)) })
 	}

@@ -233,6 +233,16 @@ func (q *commandQueue) interruptOnControl(ctx context.Context) (context.Context,
 	return ctx, q.interruptSupervisor
 }
 
+// interruptIf cancels that context with cause, if due accepts the status and no control command is pending. A pause that
+// is not saved yet would otherwise be lost to the next holder of the lease.
+func (q *commandQueue) interruptIf(cause error, due func(Status) bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.firstLocked(controlCommands) == nil && due(q.status.current()) {
+		q.interruptSupervisor(cause)
+	}
+}
+
 // interruptOnOperation returns a context that is canceled with errCommand as soon as an operation is pending.
 func (q *commandQueue) interruptOnOperation(ctx context.Context) (context.Context, context.CancelCauseFunc) {
 	q.mu.Lock()

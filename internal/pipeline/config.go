@@ -81,9 +81,13 @@ type Config struct {
 	// CheckStandby returns a fault if this instance could not publish where the active one can, and any other error if
 	// it cannot tell. It runs after Inspect while the engine is a standby. It may be nil.
 	CheckStandby func(context.Context) error
-	// KeepWarm keeps the connections open that a takeover will need, until its context ends. It runs while the engine is
-	// a standby, so it must neither write nor fence. It must not use Source or Store, and may be nil.
-	KeepWarm func(context.Context)
+	// KeepWarm keeps the connections open that a takeover will need, until its context ends, and reports every few
+	// seconds whether Kafka responds. It runs while the engine is a standby, so it must neither write nor fence. It must
+	// not use Source or Store, and may be nil.
+	KeepWarm func(ctx context.Context, report func(error))
+	// SinkOutage returns an error while no broker responds to an engine that has the given status. It must not block. If
+	// it is nil, the engine never gives way to a standby.
+	SinkOutage func(Status) error
 	// HoldOnStop keeps Run from returning on a lost position or a rejected event. The engine enters Held instead, and
 	// retries periodically and on Resume.
 	HoldOnStop bool

@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
@@ -122,6 +123,9 @@ func (e *Engine) Run(ctx context.Context, stop <-chan struct{}) error {
 
 // Status returns a consistent snapshot of the engine.
 func (e *Engine) Status() Status { return e.status.snapshot() }
+
+// Offer implements capability.StreamOptions.Offer.
+func (e *Engine) Offer() capability.Signal { return e.supervisor.inspector.standby.offer() }
 
 // Parked returns the parked entries, sorted by ID.
 func (e *Engine) Parked() []checkpoint.Parked { return slices.Clone(e.parked.Entries()) }

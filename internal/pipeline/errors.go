@@ -66,6 +66,11 @@ type componentError struct {
 func (e componentError) Error() string { return e.err.Error() }
 func (e componentError) Unwrap() error { return e.err }
 
+// NoPositionError is an error of Config.Inspect that has read the store, and found no position there.
+type NoPositionError string
+
+func (e NoPositionError) Error() string { return string(e) }
+
 // Rejection marks the cause of a fault that says no more than that an event was rejected.
 type Rejection struct{ Err error }
 

@@ -25,7 +25,9 @@ func (s *supervisor) acquireLease(ctx context.Context) error {
 	}
 	s.lease = lease
 	s.checkpoints.leased = newLeasedStore(s.cfg, lease)
+	wasStandby := s.status.current().State == Standby
 	s.states.enter(Starting, s.status.current().Err) // the status keeps showing the last error
+	s.startOutageWatch(wasStandby)
 	return nil
 }
 
@@ -39,7 +41,7 @@ func (s *supervisor) waitForLease(ctx context.Context) (source.Lease, error) {
 	defer giveUp()
 	startWarming := sync.OnceFunc(func() {
 		if s.cfg.KeepWarm != nil {
-			warming.Go(func() { s.cfg.KeepWarm(ctx) })
+			warming.Go(func() { s.cfg.KeepWarm(ctx, s.inspector.standby.noteBrokers) })
 		}
 	})
 

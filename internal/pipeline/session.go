@@ -241,8 +241,13 @@ func (s *session) loop(ctx, attempt context.Context) {
 	}
 }
 
-// beginDrain gives the batches in flight DrainTimeout to settle.
+// beginDrain gives the batches in flight DrainTimeout to settle, unless they are known to be unable to.
 func (s *session) beginDrain(cause error) {
+	if errors.As(cause, new(cutOffError)) {
+		s.failSink(cause)
+		s.saver.disable() // the standby continues from the last save, as after a lost lease
+		return
+	}
 	s.states.drain(cause)
 	s.sink.setDraining(true)
 	s.deadline = time.After(s.cfg.DrainTimeout)

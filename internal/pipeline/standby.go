@@ -8,7 +8,10 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 )
 
@@ -18,21 +21,32 @@ const (
 	pauseFactorAfterSuccess = 50
 )
 
+// warnAfter is how long a server must fail to respond before a standby warns of it. A restart of a broker or a lost
+// connection usually takes less.
+const warnAfter = 10 * time.Second
+
 var errNotChecked = errors.New("its settings have not been checked yet")
 
 // standbyCheck finds out whether a standby could publish if it took over, so that a rollout does not replace a working
-// instance with one that cannot.
+// instance with one that cannot, and so that a holder of the lease gives way only to one that can.
 //
 // The check is repeated until it passes. After that it is repeated only while a table waits to be added, because the
 // application may write to that table at any time. A standbyCheck is safe for concurrent use.
 type standbyCheck struct {
-	check func(context.Context) error // nil: every standby passes
+	check func(context.Context) error // nil: every standby passes, and makes no offer
 	log   *zap.Logger
 
 	mu        sync.Mutex
 	enabled   bool // the engine is a standby
 	err       error
 	notBefore time.Time
+
+	// The last report of Config.KeepWarm. It decides the offer, but not the result.
+	reachesKafka bool
+	kafkaErr     error
+
+	doubtSince time.Time // zero while doubt returns nil
+	warned     bool      // and has not logged the end of the problem since
 }
 
 // enable makes a check due, unless the engine was a standby already.
@@ -45,6 +59,10 @@ func (c *standbyCheck) enable() {
 	c.enabled = true
 	c.err = errNotChecked
 	c.notBefore = time.Time{}
+	c.reachesKafka = false
+	c.kafkaErr = nil
+	c.doubtSince = time.Time{}
+	c.warned = false
 }
 
 // disable discards the result.
@@ -60,6 +78,28 @@ func (c *standbyCheck) result() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.err
+}
+
+// noteBrokers receives the reports of Config.KeepWarm.
+func (c *standbyCheck) noteBrokers(err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.reachesKafka = err == nil
+	c.kafkaErr = err
+	c.logDoubt()
+}
+
+// offer returns what the standby tells the holder of the lease.
+func (c *standbyCheck) offer() capability.Signal {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case !c.enabled, !c.reachesKafka, fault.As(c.err) != nil:
+		return capability.NoSignal
+	case c.err != nil:
+		return capability.ReachesKafka
+	}
+	return capability.CanPublish
 }
 
 // runIfDue is called after each inspection of a series. addsTables says whether a takeover would add a table.
@@ -79,8 +119,9 @@ func (c *standbyCheck) runIfDue(series context.Context, addsTables bool) {
 		return
 	}
 	if c.err != nil || fault.As(err) != nil { // an outage does not undo a success
-		c.logChange(err)
+		c.logFault(err)
 		c.err = err
+		c.logDoubt()
 	}
 	pause := pauseFactorAfterSuccess * time.Since(began)
 	if c.err != nil {
@@ -89,13 +130,42 @@ func (c *standbyCheck) runIfDue(series context.Context, addsTables bool) {
 	c.notBefore = time.Now().Add(pause)
 }
 
-// logChange logs err if it is a new fault, or the end of one. c.mu is held.
-func (c *standbyCheck) logChange(err error) {
+// logFault logs err if it is a new fault. c.mu is held.
+func (c *standbyCheck) logFault(err error) {
 	previous, f := fault.As(c.err), fault.As(err)
-	switch {
-	case f != nil && (previous == nil || previous.Found != f.Found):
+	if f != nil && (previous == nil || previous.Found != f.Found) {
 		c.log.Warn("not ready: this standby could not publish if it took over", finding.Fields(f)...)
-	case err == nil && previous != nil:
-		c.log.Info("this standby can take over now")
+		c.warned = true
 	}
+}
+
+// logDoubt warns once of a doubt that has lasted, and logs the end of any problem that was warned of. c.mu is held.
+func (c *standbyCheck) logDoubt() {
+	doubt := c.doubt()
+	switch {
+	case doubt == nil:
+		c.doubtSince = time.Time{}
+	case c.doubtSince.IsZero():
+		c.doubtSince = time.Now()
+	case !c.warned && time.Since(c.doubtSince) >= warnAfter:
+		c.log.Warn("this standby may not be able to take over", zap.Error(doubt), zap.Stringer("fix",
+			advice.Run("Check this instance's settings, and its connections to the servers:", "outboxd check")))
+		c.warned = true
+	}
+	if c.warned && c.err == nil && doubt == nil {
+		c.log.Info("this standby can take over now")
+		c.warned = false
+	}
+}
+
+// doubt returns the error of a server that the standby needs, or nil. A checkpoint that does not exist yet is none,
+// because the holder of the lease is about to save it. c.mu is held.
+func (c *standbyCheck) doubt() error {
+	switch {
+	case c.kafkaErr != nil:
+		return c.kafkaErr
+	case errors.Is(c.err, errNotChecked), errors.Is(c.err, checkpoint.ErrNone):
+		return nil
+	}
+	return c.err
 }

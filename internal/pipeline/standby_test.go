@@ -1,9 +1,12 @@
 package pipeline
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,8 +14,11 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 )
 
@@ -21,6 +27,14 @@ type scriptedCheck struct {
 	mu    sync.Mutex
 	err   error
 	calls int
+
+	kafkaErr atomic.Pointer[error]
+}
+
+func (c *scriptedCheck) keepWarm(ctx context.Context, report func(error)) {
+	for ; ctx.Err() == nil; _ = retry.Sleep(ctx, 4*time.Second) {
+		report(*cmp.Or(c.kafkaErr.Load(), new(error)))
+	}
 }
 
 func (c *scriptedCheck) check(context.Context) error {
@@ -46,7 +60,7 @@ func (c *scriptedCheck) answer(err error) int {
 func (r *rig) startStandby(added ...string) *scriptedCheck {
 	check := &scriptedCheck{}
 	r.configure = func(c *Config) {
-		c.CheckStandby = check.check
+		c.CheckStandby, c.KeepWarm = check.check, check.keepWarm
 		c.Inspect = func(context.Context) (capability.TableChanges, error) {
 			return capability.TableChanges{Added: added}, nil
 		}
@@ -109,5 +123,60 @@ func TestStandbyWithNewTableIsCheckedAgain(t *testing.T) {
 		if err := r.shutDown(); err != nil {
 			t.Error(err)
 		}
+	})
+}
+
+func TestStandbyOffersAndWarns(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		checkErr, kafkaErr error
+		offer              capability.Signal
+		warnings           int
+	}{
+		"healthy":                     {offer: capability.CanPublish},
+		"before the first start":      {checkErr: fmt.Errorf("read: %w", checkpoint.ErrNone), offer: capability.ReachesKafka},
+		"without the registry":        {checkErr: errors.New("the registry does not respond"), offer: capability.ReachesKafka, warnings: 1},
+		"with a fault":                {checkErr: errNoGrant, warnings: 1},
+		"with a wrong port":           {checkErr: errNoBroker, kafkaErr: errNoBroker, warnings: 1},
+		"cut off after it has passed": {kafkaErr: errNoBroker, warnings: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t)
+				core, log := observer.New(zap.InfoLevel)
+				r.log = zap.New(core)
+				check := r.startStandby()
+				check.kafkaErr.Store(&c.kafkaErr)
+				check.answer(c.checkErr)
+				expect.Equal(t, "offer", r.engine.Offer(), c.offer)
+				r.expectTakeoverErr("readiness", c.checkErr)
+
+				check.kafkaErr.Store(nil)
+				check.answer(nil)
+				expect.Equal(t, "offer after the repair", r.engine.Offer(), capability.CanPublish)
+				expect.Equal(t, "warnings", log.FilterLevelExact(zap.WarnLevel).Len(), c.warnings)
+				expect.Equal(t, "ends of a warning", log.FilterMessage("this standby can take over now").Len(), c.warnings)
+				require.NoError(t, "stop", r.shutDown())
+			})
+		})
+	}
+}
+
+func TestStandbyDoesNotWarnOfBriefOutages(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		core, warnings := observer.New(zap.WarnLevel)
+		r.log = zap.New(core)
+		check := r.startStandby()
+		for range 10 {
+			check.kafkaErr.Store(&errNoBroker)
+			time.Sleep(9 * time.Second)
+			check.kafkaErr.Store(nil)
+			time.Sleep(5 * time.Second)
+		}
+		expect.Equal(t, "warnings", warnings.Len(), 0)
+		require.NoError(t, "stop", r.shutDown())
 	})
 }

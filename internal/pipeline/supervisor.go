@@ -46,7 +46,7 @@ var (
 // Its methods use three contexts:
 //
 //	running  ends when a stop is requested
-//	attempt  ends with running, or when a control command arrives
+//	attempt  ends with running, or when a control command arrives or the instance is to give way
 //	ctx      ends only when the drain that follows a stop is aborted
 //
 // Only the goroutine in Engine.Run uses a supervisor, except in openSinkAndSource.
@@ -79,6 +79,8 @@ type supervisor struct {
 	reconnectDelay retry.Backoff // after one that ended a cheap attempt
 	heldDelay      retry.Backoff // between the retries of a held engine
 	recoveryDelay  retry.Backoff // after a transient error of a recovery
+
+	sessionsWhenGaveWay uint64 // Status.Sessions when this instance last gave way to a standby
 
 	lastLoggedErr       string          // text of the last transient error
 	reconnectReportedAt time.Time       // when a failed reconnect was last reported; zero after any other result
@@ -149,7 +151,7 @@ func (s *supervisor) runAttempt(ctx, running context.Context) (exit bool, _ erro
 	case errors.Is(err, errPaused):
 		s.idle(attempt, s.lease.Done()) // until a command, a stop or the loss of the lease
 	case attempt.Err() != nil && !needsOperator:
-		// A control command ended the session. The next session executes that command.
+		// A control command ended the session, and the next one executes that command. Or the instance gives way below.
 		if f != nil {
 			s.cfg.Log.Warn("some events in flight were not acknowledged; they will be sent again from the settled position", zap.Error(f))
 		}
@@ -181,6 +183,9 @@ func (s *supervisor) runAttempt(ctx, running context.Context) (exit bool, _ erro
 		if err := s.waitToRetry(attempt, err); err != nil {
 			return true, err
 		}
+	}
+	if cause, ok := errors.AsType[cutOffError](context.Cause(attempt)); ok {
+		s.giveWay(running, cause)
 	}
 	return false, nil
 }

@@ -70,7 +70,7 @@ func TestInspectedStandbyValidatesOnlyInOpen(t *testing.T) {
 				verifications.Add(1)
 				return nil
 			}
-			c.KeepWarm = func(ctx context.Context) {
+			c.KeepWarm = func(ctx context.Context, _ func(error)) {
 				warm.Store(true)
 				<-ctx.Done()
 				warm.Store(false)

@@ -329,7 +329,7 @@ func (s *Source) Capabilities() capability.Source {
 			s.dialer.Client.Account = account
 			s.dialer.Kept = cmp.Or(session, s.dialer.Kept)
 			s.dialer.Awaited = o.Awaited
-			s.streamer.SetLabels(o.Labels)
+			s.streamer.SetOptions(o)
 		},
 		ConnectionLimit:  s.dialer.ConnectionLimit,
 		ReuseConnections: s.dialer.Kept.Keep,

@@ -1,6 +1,7 @@
 package kafkaconn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -24,9 +25,9 @@ const (
 )
 
 // KeepWarm keeps connections to the brokers ready for other clients until ctx ends, and for some seconds longer. It
-// requests nothing but API versions and the brokers' addresses, and ignores errors: a client that finds no connection
-// opens its own. It returns at once unless ReuseConnections is in effect.
-func (c Cluster) KeepWarm(ctx context.Context) {
+// requests nothing but API versions and the brokers' addresses. After each round it calls report, with nil if a
+// bootstrap broker has responded. It returns at once unless ReuseConnections is in effect.
+func (c Cluster) KeepWarm(ctx context.Context, report func(error)) {
 	if poolOf(c) == nil {
 		return
 	}
@@ -34,6 +35,10 @@ func (c Cluster) KeepWarm(ctx context.Context) {
 	for {
 		next := time.Now().Add(warmInterval)
 		found, err := c.warmAll(ctx, advertised)
+		if ctx.Err() != nil {
+			return
+		}
+		report(err)
 		switch {
 		case fault.As(err) != nil && found == nil:
 			next = time.Now().Add(rejectedLoginDelay)
@@ -49,7 +54,8 @@ func (c Cluster) KeepWarm(ctx context.Context) {
 	}
 }
 
-// warmAll warms the bootstrap brokers and the advertised ones, and returns the addresses that are advertised now.
+// warmAll warms the bootstrap brokers and the advertised ones, and returns the addresses that are advertised now. It
+// fails if no bootstrap broker has responded. Any other error is harmless: a client that finds no connection opens its own.
 func (c Cluster) warmAll(ctx context.Context, advertised []string) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, warmInterval) // so that a silent broker does not let the others go cold
 	defer cancel()
@@ -70,7 +76,13 @@ func (c Cluster) warmAll(ctx context.Context, advertised []string) ([]string, er
 		warming.Go(func() { found[i], errs[i] = warm(conf, address, min(warmPerBroker, maxWarm/len(addresses))) })
 	}
 	warming.Wait()
-	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(found...)))), errors.Join(errs...)
+
+	advertised = slices.Compact(slices.Sorted(slices.Values(slices.Concat(found...))))
+	bootstrap := min(len(c.Brokers), maxWarm)
+	if len(slices.Concat(found[:bootstrap]...)) > 0 {
+		return advertised, nil
+	}
+	return advertised, cmp.Or[error](errors.Join(errs[:bootstrap]...), sarama.ErrBrokerNotAvailable) // one that has just started lists none
 }
 
 // warm leaves count recently used connections to one broker in the pool, and returns the addresses that it advertises.

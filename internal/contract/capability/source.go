@@ -101,6 +101,8 @@ type Source struct {
 type StreamOptions struct {
 	// Labels are given to each lease; see HeldLabels.
 	Labels []string
+	// Offer returns the signal that the source gives while it waits for the lease. It is called often, and must not block.
+	Offer func() Signal
 	// Updates watches the streams, unless the log does not show what an update has changed, as on Postgres.
 	Updates UpdateWatcher
 	// Awaited makes the streams report their position every second while it returns true, even without outbox rows. It is

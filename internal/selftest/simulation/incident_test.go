@@ -14,6 +14,8 @@ type incident = occurrence
 const (
 	databaseRestart incident = "database restart"
 	kafkaOutage     incident = "Kafka outage"
+	holderCutOff    incident = "holder cut off from Kafka"
+	hostCutOff      incident = "any host cut off from Kafka"
 	storeOutage     incident = "store outage"
 	leaseTerminated incident = "lease session terminated"
 	leaseCut        incident = "lease connection cut"
@@ -26,7 +28,7 @@ const (
 	purgeRequested  incident = "purge command"
 )
 
-var incidents = []incident{databaseRestart, kafkaOutage, storeOutage, leaseTerminated, leaseCut, splitBrain, holderFrozen,
+var incidents = []incident{databaseRestart, kafkaOutage, holderCutOff, hostCutOff, storeOutage, leaseTerminated, leaseCut, splitBrain, holderFrozen,
 	slotDropped, slotAdvanced, stopRequested, pauseRequested, purgeRequested}
 
 func (w *world) strike(what incident, d *dice) {
@@ -56,7 +58,9 @@ func (w *world) prepare(what incident, d *dice) (action func(), happened bool) {
 			db.holder.terminate()
 		}
 	case what == kafkaOutage:
-		w.downUntil[kafkaServer] = until
+		w.beginOutage(everyHost, d)
+	case what == hostCutOff:
+		w.beginOutage(hostOf(d.below(w.Instances)), d)
 	case what == storeOutage:
 		w.downUntil[storeServer] = until
 	case what == purgeRequested:
@@ -77,11 +81,14 @@ func (w *world) prepare(what incident, d *dice) (action func(), happened bool) {
 	case what == splitBrain && w.ExactlyOnce && started: // only exactly-once delivery promises to survive it
 		db.holder = nil
 		w.record(history.Event{Kind: history.SplitBrain})
+	case what == holderCutOff:
+		w.beginOutage(active.host, d)
 	case what == holderFrozen:
 		active.freeze(d)
 	case what == stopRequested:
 		action = active.stop
 	case what == pauseRequested:
+		active.pausePending.Store(true)
 		action = func() {
 			active.submit(paused, "", func(ctx context.Context) error { return active.engine.Pause(ctx, "operator", "") })
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -29,6 +30,8 @@ type instance struct {
 	*process
 	engine *pipeline.Engine
 	stop   func() // as SIGTERM does
+
+	pausePending atomic.Bool
 }
 
 func (w *world) newRouter() *transform.Router {
@@ -68,10 +71,13 @@ func (w *world) keepRunning(ctx context.Context, replica int) {
 }
 
 func (w *world) runInstance(replica int) {
-	p, stop := w.newProcess("run"), make(chan struct{})
+	p, stop := w.newProcess("run", hostOf(replica)), make(chan struct{})
 	cfg := p.engineConfig(newModelStore(p))
 	cfg.RecycleBatches = true
-	cfg.Inspect = p.inspect
+	cfg.Inspect, cfg.CheckStandby, cfg.KeepWarm = p.inspect, p.checkStandby, p.keepWarm
+	d := w.dice("broker watch", p.number)
+	lag := d.between(0, 10*time.Second)
+	cfg.SinkOutage = func(pipeline.Status) error { return p.sinkOutage(lag) }
 	var workers sync.WaitGroup
 	if w.PurgeWorker {
 		cfg.AdoptTables = true
@@ -79,6 +85,7 @@ func (w *world) runInstance(replica int) {
 		workers.Go(func() { p.purgeDuringLeases(feed) })
 	}
 	in := &instance{process: p, engine: pipeline.New(cfg), stop: sync.OnceFunc(func() { close(stop) })}
+	cfg.Source.(*modelSource).offer = in.engine.Offer
 	w.locked(func() { w.instances[replica] = in })
 	p.exit(in.engine.Run(p.ctx, stop))
 	workers.Wait()
@@ -163,6 +170,9 @@ func (c logCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 		}
 		return strings.ReplaceAll(text, "\n", "; ")
 	}))
+	if strings.HasPrefix(e.Message, "giving up the lease") {
+		c.p.noteGaveWay()
+	}
 	// The drain before a command, and that before a stop at a rejected event, report only in the log that they failed.
 	if strings.HasPrefix(e.Message, "some events in flight were not acknowledged") || strings.HasPrefix(e.Message, "could not save the position of the rejected event") {
 		c.p.interrupt(incompleteDrain)

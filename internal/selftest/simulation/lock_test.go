@@ -3,8 +3,10 @@ package simulation
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/testdata/bridge"
@@ -16,7 +18,7 @@ var errSessionEnded = errors.New("the server closed the session")
 func (s *modelSource) Acquire(ctx context.Context, waiting func(string)) (source.Lease, error) {
 	session := &lockSession{p: s.p}
 	session.connected, session.disconnect = context.WithCancel(context.Background())
-	lease, err := bridge.AcquireLease(ctx, session, waiting)
+	lease, err := bridge.AcquireLease(ctx, session, waiting, s.offer)
 	if err != nil {
 		return nil, err
 	}
@@ -25,7 +27,7 @@ func (s *modelSource) Acquire(ctx context.Context, waiting func(string)) (source
 
 // freezableLease keeps a frozen process from acting on the expiry of its lease before it wakes.
 type freezableLease struct {
-	source.Lease
+	*bridge.Lease
 	p *process
 }
 
@@ -40,6 +42,7 @@ type lockSession struct {
 	p          *process
 	lastHeard  time.Time       // by the server
 	cut        bool            // the network drops its packets
+	broken     bool            // a statement about a signal has failed, so the connection is unusable
 	connected  context.Context //nolint:containedctx // ends when the client learns that the session has ended
 	disconnect context.CancelFunc
 }
@@ -53,7 +56,11 @@ func (s *lockSession) TryLock(ctx context.Context) (holder string, sent time.Tim
 	w, db := s.p.w, &s.p.w.db
 	sent = time.Now()
 	err = s.p.call(ctx, opLock, func() error {
+		if s.broken {
+			return errSessionEnded
+		}
 		if db.holder.holds() {
+			s.lastHeard = time.Now()
 			s.p.standby = true
 			holder = db.holder.p.name
 			return nil
@@ -89,23 +96,67 @@ func (s *lockSession) Idle(ctx context.Context, d time.Duration) bool {
 	return true
 }
 
-func (s *lockSession) Heartbeat(ctx context.Context) error {
+func (s *lockSession) Heartbeat(ctx context.Context) error { return s.renew(ctx, func() {}) }
+
+// renew sends a statement of the holder.
+func (s *lockSession) renew(ctx context.Context, effect func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.connected, cancel)()
 	cut := false
 	err := s.p.call(ctx, opHeartbeat, func() error {
-		if cut = s.cut; cut || !s.holds() {
+		if cut = s.cut; cut || s.broken || !s.holds() {
 			return errSessionEnded
 		}
 		s.lastHeard = time.Now()
 		s.p.w.record(history.Event{Kind: history.Renew, Process: s.p.name})
+		effect()
 		return nil
 	})
 	if cut {
 		<-ctx.Done()
 	}
+	return s.breakOn(err)
+}
+
+func (s *lockSession) breakOn(err error) error {
+	s.p.w.locked(func() { s.broken = s.broken || err != nil })
 	return err
+}
+
+func (s *lockSession) Give(ctx context.Context, signal capability.Signal) (granted bool, _ error) {
+	err := s.p.call(ctx, opLock, func() error {
+		if s.cut || s.broken {
+			return errSessionEnded
+		}
+		s.p.w.signals[s] = signal
+		s.p.w.note(s.p.name, "signals %q", signal)
+		return nil
+	})
+	return err == nil, s.breakOn(err)
+}
+
+func (s *lockSession) Withdraw(ctx context.Context, _ capability.Signal) error {
+	_, err := s.Give(ctx, capability.NoSignal)
+	return err
+}
+
+func (s *lockSession) Signaled(ctx context.Context, signals []capability.Signal) (signaled bool, _ error) {
+	err := s.renew(ctx, func() {
+		for other, signal := range s.p.w.signals {
+			signaled = signaled || slices.Contains(signals, signal) && time.Since(other.lastHeard) < bridge.LeaseIdleTimeout
+		}
+	})
+	return signaled, err
+}
+
+func (s *lockSession) Unlock(ctx context.Context) error {
+	return s.p.call(ctx, opLock, func() error {
+		if s.p.w.db.holder == s {
+			s.p.w.db.holder = nil
+		}
+		return nil
+	})
 }
 
 // Close frees the lock, unless the server does not learn of it: the network is cut, or the whole host crashed.
@@ -114,7 +165,10 @@ func (s *lockSession) Close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s.p.awaitThaw(&d) // a frozen process does not notice that its lease has ended
-	if hostCrashed := s.p.dead && d.chance(0.3); w.db.holder == s && !s.cut && !hostCrashed {
+	if hostCrashed := s.p.dead && d.chance(0.3); s.cut || hostCrashed {
+		return
+	}
+	if delete(w.signals, s); w.db.holder == s {
 		w.db.holder = nil
 		w.note(s.p.name, "frees the lock")
 	}

@@ -49,6 +49,7 @@ func (in *instance) attend(d *dice) {
 	w, status := in.w, in.engine.Status()
 	switch {
 	case status.State == pipeline.Paused:
+		in.pausePending.Store(false)
 		in.submit(resumed, "", in.engine.Resume)
 	case status.State == pipeline.Held && fault.ExitCode(status.Err) == fault.ExitPosition:
 		w.locked(in.reportLostPosition)

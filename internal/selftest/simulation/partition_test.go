@@ -105,7 +105,7 @@ func (s *modelSink) attempt(d *dice, r *request) (answered bool) {
 				w.count(p.name, ackLost)
 			}
 		}
-		if !answered && r.err == nil && d.chance(0.1) { // the outcome is unknown and a retry is not safe
+		if !answered && r.err == nil && d.chance(0.1) && !p.cannotReach(kafkaServer) { // the outcome is unknown and a retry is not safe
 			answered, r.err, r.culprit = true, errProducerUnknown, r.messages[0].batch
 		}
 	})

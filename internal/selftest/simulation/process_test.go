@@ -19,6 +19,8 @@ const (
 	storeServer    server = "store"
 )
 
+var servers = []server{databaseServer, kafkaServer, storeServer}
+
 // operation is a kind of request to a server.
 type operation struct {
 	name   string
@@ -60,21 +62,23 @@ var (
 // the process next touches the world: after a crash nothing that it does has an effect, and during a freeze it waits.
 type process struct {
 	w             *world
+	host          host
 	number        int
 	command, name string
 	ctx           context.Context //nolint:containedctx // the lifetime of the process
 	cancel        context.CancelFunc
 
-	dead        bool
-	frozenUntil time.Time
-	standby     bool                    // it has found the lock taken, perhaps by its own lost session, and has not loaded the checkpoint since
-	checkpoints []checkpoint.Checkpoint // see encodeCheckpoint
+	dead         bool
+	frozenUntil  time.Time
+	hasPublished bool                    // since it started or last gave way
+	standby      bool                    // it has found the lock taken, perhaps by its own lost session, and has not loaded the checkpoint since
+	checkpoints  []checkpoint.Checkpoint // see encodeCheckpoint
 }
 
-func (w *world) newProcess(command string) *process {
+func (w *world) newProcess(command string, h host) *process {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	p := &process{w: w, number: len(w.processes) + 1, command: command}
+	p := &process{w: w, host: h, number: len(w.processes) + 1, command: command}
 	p.name = fmt.Sprintf("%s-%d", command, p.number)
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	w.processes = append(w.processes, p)
@@ -159,6 +163,9 @@ func (p *process) freeze(d *dice) {
 func (p *process) latency(d *dice, op operation) time.Duration {
 	p.w.mu.Lock()
 	defer p.w.mu.Unlock()
+	if p.w.isCutOff(p.host, op.server, time.Now()) && d.chance(0.05) { // it may arrive after the outage and a takeover
+		return d.between(time.Second, 50*time.Second)
+	}
 	if p.suffers(d, p.w.Delay, op) {
 		return d.between(100*time.Millisecond, pick(d, time.Second, 4*time.Second, 12*time.Second))
 	}
@@ -173,7 +180,12 @@ func (p *process) stagger(ctx context.Context, op operation) {
 
 // fails reports whether a request or a response is lost. It needs the lock.
 func (p *process) fails(d *dice, op operation) bool {
-	return time.Now().Before(p.w.downUntil[op.server]) || p.suffers(d, p.w.Failure, op)
+	return p.cannotReach(op.server) || p.suffers(d, p.w.Failure, op)
+}
+
+// cannotReach needs the lock.
+func (p *process) cannotReach(s server) bool {
+	return time.Now().Before(p.w.downUntil[s]) || p.w.isCutOff(p.host, s, time.Now())
 }
 
 // call sends a request. effect is the server's side and runs under the lock. The process may crash or freeze before

@@ -68,7 +68,7 @@ func (p *process) purgeDuringLeases(feed *pipeline.Feed) {
 
 // purgeCommand is `outboxd purge --older-than 0s`.
 func (w *world) purgeCommand() {
-	p := w.newProcess("purge")
+	p := w.newProcess("purge", operatorHost)
 	_, err := purge.Run(p.ctx, p.purgeConnector(evidence.Config{Store: newModelStore(p), Wait: 250 * time.Millisecond}), purge.Options{
 		BatchSize: 16, Select: func(*source.Table) (bool, error) { return true, nil }, Progress: func(string, int64) {},
 	})

@@ -39,7 +39,7 @@ type recoverer struct {
 }
 
 func (w *world) recoverCommand() {
-	p := w.newProcess("recover")
+	p := w.newProcess("recover", operatorHost)
 	r := &recoverer{process: p, db: p.newSource(), store: newModelStore(p)}
 	p.exit(r.run(p.ctx))
 }

@@ -126,6 +126,7 @@ func (s *modelSink) publish(ctx context.Context, messages []sink.Message, b *bat
 	}
 	s.w.locked(func() {
 		if err = context.Cause(s.running); err == nil {
+			s.p.hasPublished = true
 			s.batches, s.w.largestBatch = append(s.batches, b), max(s.w.largestBatch, len(messages))
 			for i := range messages {
 				s.enqueue(&messages[i], b)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/testdata/bridge"
@@ -18,6 +19,7 @@ type modelSource struct {
 	db       *database
 	progress bridge.SnapshotProgress
 	starts   []source.TableStart
+	offer    func() capability.Signal // nil in a command
 
 	// The result of a Begin that created the slot.
 	created      position

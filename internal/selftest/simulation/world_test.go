@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
 )
 
@@ -28,6 +29,8 @@ type world struct {
 	kafka        cluster
 	store        storedCheckpoint
 	downUntil    map[server]time.Time
+	outages      []outage // of Kafka
+	signals      map[*lockSession]capability.Signal
 	calm         bool // the faults have ended
 	largestBatch int
 	over         bool
@@ -46,6 +49,7 @@ type environment struct {
 
 func newWorld(env environment, seed uint64) *world {
 	w := &world{scenario: newScenario(seed), environment: env, seed: seed, start: time.Now(), downUntil: map[server]time.Time{}, counts: counts{}}
+	w.signals = map[*lockSession]capability.Signal{}
 	w.db.changed = make(chan struct{})
 	w.kafka = cluster{topicMissing: w.MissingTopic, delivered: map[string]bool{}}
 	w.history = history.History{ExactlyOnce: w.ExactlyOnce, Events: make([]history.Event, 0, 512)}
@@ -80,6 +84,7 @@ func (w *world) run() {
 	})
 
 	for waited := time.Second; waited < patience && !w.caughtUp(); waited += time.Second {
+		w.watchProgress()
 		time.Sleep(time.Second)
 		if waited%time.Minute == 0 { // even an idle server's log grows
 			w.locked(func() { w.db.commit(nil) })

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"strings"
@@ -77,6 +78,10 @@ func (in Instance) rejectedEvent() *RejectedEvent {
 // table is captured.
 func (in Instance) uncapturedCause() string {
 	switch {
+	case in.captureUnknown() && in.State == pipeline.Standby:
+		return "this standby cannot tell whether new rows are captured: " + in.PositionErr.Error()
+	case in.captureUnknown():
+		return "this instance cannot tell whether new rows are captured: " + in.PositionErr.Error()
 	case in.PositionErr != nil:
 		return "new rows may not be captured: " + in.PositionErr.Error()
 	case in.State == pipeline.Recovering && !in.Recovery.Captured:
@@ -85,6 +90,13 @@ func (in Instance) uncapturedCause() string {
 		return "new rows of " + tenant.Some(in.Uncaptured) + " are not captured yet"
 	}
 	return ""
+}
+
+// captureUnknown reports whether this instance could not examine the saved position. That says nothing about the
+// position, from which another instance may be publishing.
+func (in Instance) captureUnknown() bool {
+	unusable := fault.ExitCode(in.PositionErr) == fault.ExitPosition || errors.As(in.PositionErr, new(pipeline.NoPositionError))
+	return in.PositionErr != nil && !unusable
 }
 
 // takeoverCause says why a standby is not known to be able to publish, or returns "".

@@ -296,7 +296,10 @@ func (s summary) withUncaptured(in Instance) summary {
 	if cause == "" || len(in.Tenants) > 0 {
 		return s
 	}
-	s.details = append(s.details, sentence(cause), uncapturedRisk)
+	s.details = append(s.details, sentence(cause))
+	if !in.captureUnknown() {
+		s.details = append(s.details, uncapturedRisk)
+	}
 	switch {
 	case len(s.todo.Steps) > 0, in.State == pipeline.Recovering: // there is advice already, or the recovery will end it
 	case in.PositionErr != nil:

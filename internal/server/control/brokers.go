@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
@@ -17,32 +18,20 @@ const (
 	slowBrokerCheckInterval = 5 * time.Second
 )
 
-// brokerWatch tells the status whether Kafka is unreachable. The zero value watches nothing.
-type brokerWatch struct {
-	monitor *kafkaconn.Monitor
+// BrokerWatch tells the status and the engine whether Kafka is unreachable. The zero value knows of no outage. It is safe
+// for concurrent use.
+type BrokerWatch struct {
+	monitor atomic.Pointer[kafkaconn.Monitor] // nil until Run is called
 }
 
-// watchBrokers starts a watch if the sink is Kafka.
-func watchBrokers(p *wiring.Parts, status func() pipeline.Status) (w brokerWatch, stop func()) {
+// Run checks the brokers at the intervals above until ctx ends. It returns at once unless the sink is Kafka.
+func (w *BrokerWatch) Run(ctx context.Context, p *wiring.Parts, status func() pipeline.Status) {
 	if !p.PublishesToKafka() {
-		return w, func() {}
+		return
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	w.monitor = p.Cluster().NewMonitor(ctx)
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		w.run(ctx, status)
-	}()
-	return w, func() {
-		cancel()
-		<-done
-	}
-}
-
-// run checks the brokers at the intervals above until ctx ends.
-func (w brokerWatch) run(ctx context.Context, status func() pipeline.Status) {
-	defer w.monitor.Close()
+	monitor := p.Cluster().NewMonitor(ctx)
+	defer monitor.Close()
+	w.monitor.Store(monitor)
 	ticker := time.NewTicker(brokerCheckInterval)
 	defer ticker.Stop()
 
@@ -63,32 +52,47 @@ func (w brokerWatch) run(ctx context.Context, status func() pipeline.Status) {
 		switch {
 		case s.State == pipeline.Standby, s.State == pipeline.Paused, s.State == pipeline.Held:
 			// The instance is not publishing, so it keeps no connection and reports no outage.
-			w.monitor.Close()
-			w.monitor.Clear()
-		case acknowledging:
-			w.monitor.Clear()
-		case waiting && !wasWaiting, w.monitor.Outage() != nil, time.Since(checked) >= slowBrokerCheckInterval:
-			w.monitor.Check()
+			monitor.Close()
+			monitor.Clear()
+		case acknowledging, monitor.Outage() != nil && w.outage(s) == nil:
+			monitor.Clear()
+		case waiting && !wasWaiting, monitor.Outage() != nil, time.Since(checked) >= slowBrokerCheckInterval:
+			monitor.Check()
 			checked = time.Now()
 		}
 		wasWaiting = waiting
 	}
 }
 
-// addTo returns a function that adds what the monitor knows to each result of current.
-func (w brokerWatch) addTo(current func() admin.Instance) func() admin.Instance {
-	if w.monitor == nil {
-		return current
+// outage returns the current outage of an instance with the status s, or nil.
+func (w *BrokerWatch) outage(s pipeline.Status) *kafkaconn.Outage {
+	monitor := w.monitor.Load()
+	if monitor == nil {
+		return nil
 	}
-	return func() admin.Instance {
-		in := current()
-		// A later acknowledgement shows that the outage is over, or affects only the bootstrap brokers.
-		if o := w.monitor.Outage(); o != nil && !in.LastDelivered.After(o.Since) {
-			in.KafkaOutage = (*admin.Outage)(o)
-		}
-		if t := w.monitor.FetchThrottle(); t != nil {
-			in.FetchThrottle = &capability.Throttle{Broker: t.Address, Pause: t.Pause}
-		}
-		return in
+	// A later acknowledgement shows that the outage is over, or affects only the bootstrap brokers.
+	if o := monitor.Outage(); o != nil && !s.LastDelivered.After(o.Since) {
+		return o
+	}
+	return nil
+}
+
+// Err returns why no broker responds to an instance with the status s, or nil if there is no outage.
+func (w *BrokerWatch) Err(s pipeline.Status) error {
+	if o := w.outage(s); o != nil {
+		return o.Err
+	}
+	return nil
+}
+
+// addTo adds what the watch knows to in.
+func (w *BrokerWatch) addTo(in *admin.Instance) {
+	monitor := w.monitor.Load()
+	if monitor == nil {
+		return
+	}
+	in.KafkaOutage = (*admin.Outage)(w.outage(in.Status))
+	if t := monitor.FetchThrottle(); t != nil {
+		in.FetchThrottle = &capability.Throttle{Broker: t.Address, Pause: t.Pause}
 	}
 }

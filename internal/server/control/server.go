@@ -26,6 +26,7 @@ func Serve(
 	p *wiring.Parts,
 	version string,
 	e *pipeline.Engine,
+	brokers *BrokerWatch,
 	m *metrics.Metrics,
 	recent *activity.Recorder,
 	log *zap.Logger,
@@ -37,10 +38,10 @@ func Serve(
 
 	log = log.Named("http")
 	cfg := serverConfig(p.Config, version, e, m.Handler(), recent, log)
-	brokers, stopWatching := watchBrokers(p, e.Status)
-	observed := brokers.addTo(cfg.Instance)
+	observed := cfg.Instance
 	cfg.Instance = func() admin.Instance {
 		in := observed()
+		brokers.addTo(&in)
 		if markedElsewhere != nil {
 			in.MarkedElsewhere = markedElsewhere()
 		}
@@ -49,13 +50,11 @@ func Serve(
 	s := admin.New(cfg)
 	addr, err := s.Start(p.HTTPAddr)
 	if err != nil {
-		stopWatching()
 		return nil, err
 	}
 	log.Info("listening", zap.Stringer("address", addr))
 
 	return func() {
-		defer stopWatching()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		if err := s.Shutdown(ctx); err != nil {

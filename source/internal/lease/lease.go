@@ -10,6 +10,9 @@
 // A standby tries the lock, and learns who holds it. A [Watcher] then looks out for the lock in a cheaper way, twice a
 // second, and the next attempt follows when it is free or after 30 s. Any other session tries about once a second.
 //
+// The lease proves only that its holder reaches the database. So the sessions also carry signals, by which a standby
+// offers to publish and a holder gives way to it; see capability.Signal. The engine decides when.
+//
 // A lock exists on one server. After a switchover the old primary may stay up, along with the connections to it, and
 // only a new login shows that the address leads elsewhere. So the holder logs in every LoginInterval, and a standby
 // does so once it is granted the lock. Either gives the lease up if [RequireServer] fails.
@@ -24,6 +27,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/base/timers"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/monotime"
@@ -40,7 +44,7 @@ var (
 	IdleTimeout = Validity + HeartbeatInterval
 )
 
-// watchTime is the longest that Poll takes, and so for how long a standby may name a former holder.
+// watchTime is the longest that a standby polls between two attempts, and so for how long a standby may name a former holder.
 var watchTime = timers.Choose(30*time.Second, time.Second)
 
 const (
@@ -58,6 +62,7 @@ const (
 
 // Session is a database connection that can hold the lock. Its methods are never called concurrently.
 type Session interface {
+	Signaler
 	// TryLock tries once to take the lock, without waiting on the server, and limits each query to
 	// QueryTimeout. On success holder is empty and sent is when the granted request was sent.
 	// Otherwise holder describes the session that has the lock.
@@ -73,34 +78,27 @@ type Session interface {
 
 // Watcher is a Session that can notice between two attempts that the lock has become free.
 type Watcher interface {
-	// AwaitFree follows a TryLock that found another holder. It calls Poll, or waits for d if it cannot watch this holder.
-	// It may take the lock, because TryLock or Close is called next, and only TryLock's answer counts.
-	AwaitFree(ctx context.Context, d time.Duration) error
-}
-
-// Poll calls free twice a second, until that reports true or watchTime has passed. free should be one cheap statement.
-func Poll(ctx context.Context, free func(context.Context) (bool, error)) error {
-	for range watchTime / pollInterval {
-		if err := retry.Sleep(ctx, pollInterval); err != nil {
-			return err
-		}
-		query, cancel := context.WithTimeout(ctx, QueryTimeout)
-		isFree, err := free(query)
-		cancel()
-		if isFree || err != nil {
-			return err
-		}
-	}
-	return nil
+	// Watch follows a TryLock that found another holder. It returns a function that tells, with one cheap statement,
+	// whether the lock may be free, or nil if it cannot watch this holder. The function may take the lock, because
+	// TryLock or Close is called next, and only TryLock's answer counts.
+	Watch(ctx context.Context) (free func(context.Context) (bool, error))
 }
 
 // Lease is a held lock. It is safe for concurrent use.
 type Lease struct {
-	renewed *monotime.Atomic // when the last successful heartbeat was sent
-	done    chan struct{}
-	ended   error // why the lease has ended; set before done is closed
-	cancel  context.CancelFunc
+	renewed  *monotime.Atomic // when the last successful heartbeat was sent
+	requests chan request
+	done     chan struct{}
+	ended    error // why the lease has ended; set before done is closed
+	cancel   context.CancelFunc
+
+	// These belong to the lease's goroutine until done is closed.
+	session Session
+	offer   offer
 }
+
+// A request runs on the lease's goroutine, just before a heartbeat. An error ends the lease.
+type request func(context.Context) error
 
 var (
 	_ source.Lease        = (*Lease)(nil)
@@ -118,15 +116,13 @@ var (
 const CheckTimeout = 2 * time.Minute
 
 // Acquire polls until session holds the lock. It takes ownership of session and closes it on error
-// or when the lease ends. If waiting is not nil, it is called whenever the holder changes.
-func Acquire(ctx context.Context, session Session, waiting func(holder string)) (*Lease, error) {
+// or when the lease ends. If waiting is not nil, it is called whenever the holder changes. If offered is not nil, the
+// session gives the signal that it returns for as long as it waits.
+func Acquire(ctx context.Context, session Session, waiting func(holder string), offered func() capability.Signal) (*Lease, error) {
 	// The delay does not grow; the Backoff only adds jitter. Two instances may lock different nodes of a cluster at
 	// once, and then both give the lock up. The jitter keeps them from colliding again.
 	pauses := retry.NewBackoff(attemptInterval, attemptInterval)
-	pause := retry.Sleep
-	if w, ok := session.(Watcher); ok {
-		pause = w.AwaitFree
-	}
+	offer := offer{wanted: offered}
 	var lastHolder string
 	for {
 		holder, sent, err := session.TryLock(ctx)
@@ -135,26 +131,56 @@ func Acquire(ctx context.Context, session Session, waiting func(holder string)) 
 			return nil, err
 		}
 		if holder == "" {
-			return hold(ctx, session, sent)
+			return hold(ctx, session, offer, sent)
 		}
 		if holder != lastHolder && waiting != nil {
 			lastHolder = holder
 			waiting(holder)
 		}
-		if err := pause(ctx, pauses.Next()); err != nil {
+		if err := awaitFree(ctx, session, &offer, pauses.Next()); err != nil {
 			session.Close()
 			return nil, cmp.Or(context.Cause(ctx), err)
 		}
 	}
 }
 
+// awaitFree polls until the lock may be free or watchTime has passed. If the session cannot poll, it waits for pause.
+func awaitFree(ctx context.Context, session Session, offer *offer, pause time.Duration) error {
+	var free func(context.Context) (bool, error)
+	if w, ok := session.(Watcher); ok {
+		free = w.Watch(ctx)
+	}
+	if free == nil {
+		if err := offer.update(ctx, session); err != nil {
+			return err
+		}
+		return retry.Sleep(ctx, pause)
+	}
+
+	for range watchTime / pollInterval {
+		if err := offer.update(ctx, session); err != nil {
+			return err
+		}
+		if err := retry.Sleep(ctx, pollInterval); err != nil {
+			return err
+		}
+		query, cancel := context.WithTimeout(ctx, QueryTimeout)
+		isFree, err := free(query)
+		cancel()
+		if isFree || err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // hold returns the lease for a lock that was requested at sent.
-func hold(ctx context.Context, session Session, sent time.Time) (*Lease, error) {
-	l := &Lease{renewed: monotime.New(sent), done: make(chan struct{})}
+func hold(ctx context.Context, session Session, offer offer, sent time.Time) (*Lease, error) {
+	l := &Lease{renewed: monotime.New(sent), requests: make(chan request), done: make(chan struct{}), session: session, offer: offer}
 	// TryLock may have spent seconds since then on asking other cluster nodes. If a heartbeat is due already, it is
 	// sent now, so that the caller does not get a lease that is about to expire.
 	if l.untilHeartbeat() <= 0 {
-		if err := l.heartbeat(ctx, session); err != nil {
+		if err := l.heartbeat(ctx); err != nil {
 			session.Close()
 			return nil, err
 		}
@@ -164,10 +190,12 @@ func hold(ctx context.Context, session Session, sent time.Time) (*Lease, error) 
 	l.cancel = cancel
 	go func() {
 		defer close(l.done)
-		defer session.Close()
-		l.ended = l.renew(held, session)
+		l.ended = l.renew(held)
 		if held.Err() != nil {
 			l.ended = errGivenUp
+		}
+		if !errors.Is(l.ended, errGaveWay) { // GiveWay still needs the session
+			session.Close()
 		}
 	}()
 	return l, nil
@@ -181,28 +209,68 @@ func (l *Lease) untilHeartbeat() time.Duration {
 }
 
 // renew sends heartbeats until one fails, the connection closes or ctx ends.
-func (l *Lease) renew(ctx context.Context, session Session) error {
+func (l *Lease) renew(ctx context.Context) error {
 	for {
-		if wait := l.untilHeartbeat(); wait > 0 {
-			if !session.Idle(ctx, wait) {
-				return errClosed
-			}
+		next, open := l.idle(ctx)
+		if !open {
+			return errClosed
 		}
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := l.heartbeat(ctx, session); err != nil {
+		if next != nil {
+			if err := next(ctx); err != nil {
+				return err
+			}
+		}
+		if err := l.heartbeat(ctx); err != nil {
 			return err
 		}
 	}
 }
 
-func (l *Lease) heartbeat(ctx context.Context, session Session) error {
+// idle watches the connection until a heartbeat is due, or until there is a request, which it returns.
+func (l *Lease) idle(ctx context.Context) (_ request, open bool) {
+	wait := l.untilHeartbeat()
+	if wait <= 0 {
+		return nil, true
+	}
+	ctx, wake := context.WithCancel(ctx)
+	received := make(chan request, 1)
+	go func() {
+		defer close(received)
+		select {
+		case r := <-l.requests:
+			received <- r
+			wake()
+		case <-ctx.Done():
+		}
+	}()
+	open = l.session.Idle(ctx, wait)
+	wake()
+	return <-received, open
+}
+
+// submit waits until the lease's goroutine has taken r, the lease has ended or ctx ends.
+func (l *Lease) submit(ctx context.Context, r request) {
+	select {
+	case l.requests <- r:
+	case <-l.done:
+	case <-ctx.Done():
+	}
+}
+
+// limitRoundTrip counts the timeout from when the next heartbeat is due, so that an early one does not end the lease
+// sooner.
+func (l *Lease) limitRoundTrip(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, max(l.untilHeartbeat(), 0)+QueryTimeout)
+}
+
+func (l *Lease) heartbeat(ctx context.Context) error {
 	sent := time.Now()
-	// The timeout counts from when the heartbeat is due, so that an early one does not end the lease sooner.
-	ctx, cancel := context.WithTimeout(ctx, max(l.untilHeartbeat(), 0)+QueryTimeout)
+	ctx, cancel := l.limitRoundTrip(ctx)
 	defer cancel()
-	if err := session.Heartbeat(ctx); err != nil {
+	if err := l.session.Heartbeat(ctx); err != nil {
 		return fmt.Errorf("a heartbeat failed after %s: %w", time.Since(sent).Round(time.Second), err)
 	}
 	l.renewed.Store(sent)

@@ -15,6 +15,8 @@ import (
 )
 
 type fakeSession struct {
+	lease.Signaler // nil, because most tests use no signal
+
 	holders   []string // results of successive TryLock calls; the lock is granted after the last
 	lockErr   error
 	heartbeat func(context.Context) error
@@ -50,7 +52,7 @@ func (s *fakeSession) Close() { s.closed.Store(true) }
 
 func acquire(t *testing.T, s *fakeSession, waiting func(string)) *lease.Lease {
 	t.Helper()
-	l, err := lease.Acquire(t.Context(), s, waiting)
+	l, err := lease.Acquire(t.Context(), s, waiting, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +84,7 @@ func TestFailedAcquireClosesSession(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(errStop)
 	for name, s := range map[string]*fakeSession{"query fails": {lockErr: errStop}, "canceled while waiting": {holders: []string{"a"}}} {
-		if _, err := lease.Acquire(ctx, s, nil); !errors.Is(err, errStop) || !s.closed.Load() {
+		if _, err := lease.Acquire(ctx, s, nil, nil); !errors.Is(err, errStop) || !s.closed.Load() {
 			t.Errorf("%s: err = %v, closed = %t", name, err, s.closed.Load())
 		}
 	}

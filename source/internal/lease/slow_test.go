@@ -33,7 +33,7 @@ func TestResponsesWithinTheTimeoutKeepTheLeaseValid(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l, err := lease.Acquire(t.Context(), session, nil)
+				l, err := lease.Acquire(t.Context(), session, nil, nil)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -60,7 +60,7 @@ func TestEarlyHeartbeatMayWaitUntilTheLeaseExpires(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			stallEnds := time.Now().Add(stall)
 			answer := func(ctx context.Context) error { return retry.Sleep(ctx, time.Until(stallEnds)) }
-			l, err := lease.Acquire(t.Context(), &eagerSession{fakeSession{heartbeat: answer}}, nil)
+			l, err := lease.Acquire(t.Context(), &eagerSession{fakeSession{heartbeat: answer}}, nil, nil)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -27,18 +27,18 @@ func (s *pollingSession) TryLock(context.Context) (holder string, sent time.Time
 	return holder, time.Now(), nil
 }
 
-func (s *pollingSession) AwaitFree(ctx context.Context, _ time.Duration) error {
-	return lease.Poll(ctx, func(context.Context) (bool, error) {
+func (s *pollingSession) Watch(context.Context) func(context.Context) (bool, error) {
+	return func(context.Context) (bool, error) {
 		s.polls++
 		return !time.Now().Before(s.freeAt), s.pollErr
-	})
+	}
 }
 
 func TestStandbyNoticesAFreeLockBetweenAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for held := 59 * time.Second; held < time.Minute; held += 37 * time.Millisecond {
 			s := &pollingSession{freeAt: time.Now().Add(held)}
-			l, err := lease.Acquire(t.Context(), s, nil)
+			l, err := lease.Acquire(t.Context(), s, nil, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -56,7 +56,7 @@ func TestStandbyNoticesAFreeLockBetweenAttempts(t *testing.T) {
 func TestFailedPollClosesSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &pollingSession{freeAt: time.Now().Add(time.Hour), pollErr: errors.New("connection reset")}
-		if _, err := lease.Acquire(t.Context(), s, nil); !errors.Is(err, s.pollErr) || !s.closed.Load() {
+		if _, err := lease.Acquire(t.Context(), s, nil, nil); !errors.Is(err, s.pollErr) || !s.closed.Load() {
 			t.Errorf("err = %v, closed = %t", err, s.closed.Load())
 		}
 	})

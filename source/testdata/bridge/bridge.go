@@ -7,6 +7,9 @@ import (
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 )
 
+// Lease is that of package lease.
+type Lease = lease.Lease
+
 // The types of package snapshot.
 type (
 	SnapshotConfig   = snapshot.Config

@@ -60,6 +60,7 @@ func Check(h *History) []Violation {
 	c.checkDuplicates()
 	c.checkPublisher()
 	c.checkProgress()
+	c.checkLockout()
 	return c.violations
 }
 
@@ -349,5 +350,31 @@ func (c *checker) checkProgress() {
 	}
 	if !caughtUp {
 		c.fail(Progress, "the connector did not catch up after the faults had ended")
+	}
+}
+
+// maxLockout is the "about a minute" in which a standby replaces an instance that cannot reach Kafka.
+const maxLockout = time.Minute
+
+// checkLockout asserts that events are published if some instance could publish them for long enough.
+func (c *checker) checkLockout() {
+	type period struct{ from, until time.Duration }
+	able := map[string]period{} // by process, since anything was last written
+	for i := range c.Events {
+		switch e := &c.Events[i]; e.Kind {
+		case Record, Letter:
+			clear(able)
+		case CouldPublish:
+			p, known := able[e.Process]
+			if !known || e.At-p.until > time.Second {
+				p.from = e.At
+			}
+			p.until = e.At
+			able[e.Process] = p
+			if p.until-p.from > maxLockout {
+				c.fail(Progress, "%s could have published since %v, but nothing was published until %v", e.Process, p.from, e.At)
+				return
+			}
+		}
 	}
 }

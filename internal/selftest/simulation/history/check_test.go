@@ -21,6 +21,11 @@ func parse(script string) *History {
 			h.ExactlyOnce = true
 		case "later":
 			start += leaseValidity
+		case "wait": // for two thirds of maxLockout, in which the process could publish
+			for range 40 {
+				start += time.Second
+				h.Events = append(h.Events, Event{At: start, Kind: CouldPublish, Process: process})
+			}
 		case "b":
 			process = word
 		default:
@@ -80,6 +85,9 @@ func TestCheck(t *testing.T) {
 		{"renewed lease", "c1 later N r1 F C", ""},
 		{"expired lease", "c1 later r1 N F C", OnePublisher},
 		{"never caught up", "c1 r1 C F", Progress},
+		{"standby that is locked out", "c1 F wait wait N r1 C", Progress},
+		{"progress between two waits", "c1 c2 F wait N r1 wait N r2 C", ""},
+		{"no instance could publish for long enough", "c1 F wait b wait N r1 C", ""},
 		{"stop after log loss", "L S F C", ""},
 		{"stop without log loss", "S F C", Progress},
 		{"unexpected failure", "U F C", Progress},

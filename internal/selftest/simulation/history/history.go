@@ -13,22 +13,23 @@ type Kind string
 
 // The kinds of events, with the fields that each one sets.
 const (
-	Commit      Kind = "commit"        // the application committed a row: ID, Topic, Key, Value, MidTx
-	Record      Kind = "record"        // consumers can see an event: ID, Process, Sent, Left, Late, Topic, Key, Value
-	Letter      Kind = "letter"        // a dead letter became visible: ID, Process, Sent, Left, Late
-	Purge       Kind = "purge"         // a row was deleted: ID
-	Excuse      Kind = "excuse"        // a setting or the operator allows a row to stay unpublished: ID
-	Repeat      Kind = "repeat"        // the operator has a row published again, although it may be a duplicate: ID
-	Interrupt   Kind = "interrupt"     // a documented cause of duplicates struck Process
-	LogLoss     Kind = "log loss"      // the database discarded log that the connector needed
-	Renew       Kind = "lease renewed" // the database granted or extended the lease of Process
-	SplitBrain  Kind = "split brain"   // two instances may both trust their lease
-	Recovery    Kind = "recovery"      // a recovery accepted the records that Kafka holds as delivered
-	LostStop    Kind = "lost stop"     // Process stopped because it found its position unusable
-	FaultsEnded Kind = "faults end"    // no fault is injected after this
-	CaughtUp    Kind = "caught up"     // the saved position is at the last row and no dead letter waits
-	Note        Kind = "note"          // context for the reader; the checker ignores it
-	Unexpected  Kind = "UNEXPECTED:"   // Process ended with an error that no fault explains
+	Commit       Kind = "commit"        // the application committed a row: ID, Topic, Key, Value, MidTx
+	Record       Kind = "record"        // consumers can see an event: ID, Process, Sent, Left, Late, Topic, Key, Value
+	Letter       Kind = "letter"        // a dead letter became visible: ID, Process, Sent, Left, Late
+	Purge        Kind = "purge"         // a row was deleted: ID
+	Excuse       Kind = "excuse"        // a setting or the operator allows a row to stay unpublished: ID
+	Repeat       Kind = "repeat"        // the operator has a row published again, although it may be a duplicate: ID
+	Interrupt    Kind = "interrupt"     // a documented cause of duplicates struck Process
+	LogLoss      Kind = "log loss"      // the database discarded log that the connector needed
+	Renew        Kind = "lease renewed" // the database granted or extended the lease of Process
+	SplitBrain   Kind = "split brain"   // two instances may both trust their lease
+	Recovery     Kind = "recovery"      // a recovery accepted the records that Kafka holds as delivered
+	LostStop     Kind = "lost stop"     // Process stopped because it found its position unusable
+	FaultsEnded  Kind = "faults end"    // no fault is injected after this
+	CaughtUp     Kind = "caught up"     // the saved position is at the last row and no dead letter waits
+	CouldPublish Kind = "could publish" // rows wait, Process reaches all servers, and no operator is needed; once a second
+	Note         Kind = "note"          // context for the reader; the checker ignores it
+	Unexpected   Kind = "UNEXPECTED:"   // Process ended with an error that no fault explains
 )
 
 // Event is one step of a History.

@@ -13,7 +13,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -43,7 +43,7 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (so
 		s.primary = s.client.Server.Identity
 	}
 
-	s.lease, err = acquireLease(ctx, s.newLockSession(q), waiting)
+	s.lease, err = acquireLease(ctx, s.newLockSession(q), waiting, s.offer)
 	if err != nil {
 		s.client.Pinned = ""
 		return nil, err
@@ -100,6 +100,7 @@ type lockSession struct {
 	log     *zap.Logger
 	locks   leaseLocks
 	labels  []string // further locks, which are no part of the lease; see HeldLabels
+	lockOf  func(label string) string
 
 	// These serve only to acquire the lease.
 	client    *client.Client
@@ -124,6 +125,7 @@ func (s *Streamer) newLockSession(q *client.Session) *lockSession {
 		log:       s.log,
 		locks:     newLeaseLocks(s.name, s.client.Database(), s.tables.Configured),
 		labels:    s.labelLocks,
+		lockOf:    s.lockOf,
 		client:    s.client,
 		onStandby: s.snapshots.CloseView, // a standby must not keep a snapshot's transaction open
 		unchecked: s.tables.Named,
@@ -134,7 +136,7 @@ func (s *Streamer) newLockSession(q *client.Session) *lockSession {
 }
 
 // acquireLease waits for the locks on lock.session, which it owns from then on.
-func acquireLease(ctx context.Context, lock *lockSession, waiting func(holder string)) (*heldLease, error) {
+func acquireLease(ctx context.Context, lock *lockSession, waiting func(holder string), offer func() capability.Signal) (*heldLease, error) {
 	// The server ends the session, and so frees the locks, if the holder stops sending heartbeats.
 	setTimeout := fmt.Sprintf("SET wait_timeout = %d", int(lease.IdleTimeout.Seconds()))
 	queryCtx, cancel := context.WithTimeout(ctx, client.ConnectTimeout)
@@ -152,7 +154,7 @@ func acquireLease(ctx context.Context, lock *lockSession, waiting func(holder st
 	lock.identity = server.Identity
 	lock.galera = server.Cluster.GaleraUUID != ""
 	lock.wasWritable.Store(!server.ReadOnly)
-	held, err := lease.Acquire(ctx, lock, waiting)
+	held, err := lease.Acquire(ctx, lock, waiting, offer)
 	if err != nil {
 		return nil, err
 	}
@@ -208,19 +210,19 @@ func (l *lockSession) prepareSessions() {
 	l.session.PrepareSessions(sessionsForOpen)
 }
 
-// AwaitFree implements lease.Watcher. It polls, because a GET_LOCK that waits would show up as load in the server's
-// monitoring, and in its slow query log. It also returns when the holder has changed.
-func (l *lockSession) AwaitFree(ctx context.Context, d time.Duration) error {
+// Watch implements lease.Watcher. It polls, because a GET_LOCK that waits would show up as load in the server's
+// monitoring, and in its slow query log. The poll also ends when the holder has changed.
+func (l *lockSession) Watch(context.Context) func(context.Context) (bool, error) {
 	if l.blocker == "" {
-		return retry.Sleep(ctx, d)
+		return nil
 	}
-	return lease.Poll(ctx, func(ctx context.Context) (bool, error) {
+	return func(ctx context.Context) (bool, error) {
 		connection, err := l.session.QueryValue(ctx, "SELECT IS_USED_LOCK(?)", l.blocker)
 		if err != nil {
 			return false, fmt.Errorf("try the lease: %w", err)
 		}
 		return connection == "" || connection != l.holder.connection, nil
-	})
+	}
 }
 
 // standBy fails if the server's binlog filters exclude a table, because this instance could then not take over. The
@@ -262,12 +264,16 @@ func (l *lockSession) tryLock(ctx context.Context) (holder string, sent time.Tim
 
 	// Another instance holds the lease, so give back any lock that was granted. Even if none was, this query keeps a
 	// standby's session from timing out.
-	locks := l.locks.all()
-	slices.Reverse(locks)
 	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
 	defer cancel()
-	_, err = l.session.Query(ctx, selectForEach("RELEASE_LOCK(%s)", locks))
-	return holder, sent, err
+	return holder, sent, l.release(ctx, l.locks.all()...)
+}
+
+// release releases those of the locks that the session has, the last one first.
+func (l *lockSession) release(ctx context.Context, locks ...string) error {
+	slices.Reverse(locks)
+	_, err := l.session.Query(ctx, selectForEach("RELEASE_LOCK(%s)", locks))
+	return err
 }
 
 // lockHere takes the locks on this node. It stops at the first one that it cannot have, and names its holder.
@@ -366,7 +372,7 @@ func (l *lockSession) Idle(ctx context.Context, d time.Duration) bool {
 	if !l.galera {
 		d = min(d, demotionInterval)
 	}
-	return l.session.Watch(ctx, d) && ctx.Err() == nil
+	return l.session.Watch(ctx, d)
 }
 
 func (l *lockSession) Heartbeat(ctx context.Context) error {

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
@@ -100,36 +99,6 @@ func (l leaseLocks) holderOf(ctx context.Context, q *client.Session, name string
 	return id, marked != "", err
 }
 
-// HeldLabels implements capability.HeldLabels with user locks. In a multi-primary cluster, it sees only those of an
-// instance on the same node.
-func (s *Streamer) HeldLabels(ctx context.Context, labels []string) (held []string, _ error) {
-	q, err := s.client.Connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer q.Disconnect()
-	free, err := q.Query(ctx, selectForEach("IS_FREE_LOCK(%s)", s.locksOf(labels)))
-	if err != nil {
-		return nil, fmt.Errorf("compare the settings with the active instance's: %w", err)
-	}
-	for i, label := range labels {
-		if free.Text(0, i) == "0" {
-			held = append(held, label)
-		}
-	}
-	return held, nil
-}
-
-// locksOf returns the names of the labels' locks. They are server-wide, so each depends on the connector and its database.
-func (s *Streamer) locksOf(labels []string) []string {
-	names := make([]string, len(labels))
-	for i, label := range labels {
-		hash := sha256.Sum256([]byte(s.name + "\x00" + s.client.Database() + "\x00" + label))
-		names[i] = fmt.Sprintf("outboxd/label/%x", hash[:16])
-	}
-	return names
-}
-
 // selectForEach returns a query with a column for each lock. call is a format for the lock's quoted name.
 func selectForEach(call string, locks []string) string {
 	columns := make([]string, len(locks))
@@ -137,18 +106,4 @@ func selectForEach(call string, locks []string) string {
 		columns[i] = fmt.Sprintf(call, sqltext.QuoteString([]byte(name)))
 	}
 	return "SELECT " + strings.Join(columns, ", ")
-}
-
-// lockLabels takes the labels' locks on a session that has just acquired the lease.
-func lockLabels(ctx context.Context, q *client.Session, locks []string) error {
-	if len(locks) == 0 {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
-	defer cancel()
-	// The server may still be releasing the locks of the previous holder, so each is worth a short wait.
-	if _, err := q.Query(ctx, selectForEach("GET_LOCK(%s, 1)", locks)); err != nil {
-		return fmt.Errorf("label the lease: %w", err)
-	}
-	return nil
 }

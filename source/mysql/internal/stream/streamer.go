@@ -36,10 +36,11 @@ type Streamer struct {
 	validator *resume.Validator
 	capture   captureSource
 
-	lease      *heldLease       // the most recent one, or nil
-	primary    string           // the identity of the last server that Acquire has found writable
-	labelLocks []string         // the user locks that accompany the lease; see HeldLabels
-	retention  retentionTracker // used while no stream is open
+	lease      *heldLease               // the most recent one, or nil
+	primary    string                   // the identity of the last server that Acquire has found writable
+	labelLocks []string                 // the user locks that accompany the lease; see HeldLabels
+	offer      func() capability.Signal // as in capability.StreamOptions
+	retention  retentionTracker         // used while no stream is open
 
 	standstill atomic.Pointer[capability.Standstill] // see replicaWatch; it outlasts a stream
 }
@@ -98,6 +99,7 @@ func (s *Streamer) Capture() capability.Capture { return s.capture }
 // SetOptions applies to the leases and streams from now on.
 func (s *Streamer) SetOptions(o capability.StreamOptions) {
 	s.labelLocks = s.locksOf(o.Labels)
+	s.offer = o.Offer
 	s.reader.Decoding.Updates = o.Updates
 	s.awaited = o.Awaited
 }

@@ -10,7 +10,6 @@ import (
 	"regexp"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"go.uber.org/zap"
 
@@ -44,6 +43,7 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*l
 	s.stopKeeping = s.dialer.Kept.Keep()
 	locker := &leaseSession{
 		db:          db,
+		name:        s.cfg.Name,
 		key:         lockKey(s.cfg.Name),
 		labelKeys:   s.labelKeys,
 		signature:   signature(),
@@ -52,7 +52,7 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*l
 		onClose:     s.stopKeeping,
 	}
 	server := serverOf(db) // the lease's goroutine owns db once it is granted
-	held, err := lease.Acquire(ctx, locker, waiting)
+	held, err := lease.Acquire(ctx, locker, waiting, s.offer)
 	if err != nil {
 		return nil, err
 	}
@@ -148,13 +148,14 @@ func (s *Streamer) AcquireUnchecked(ctx context.Context, waiting func(holder str
 		return nil, err
 	}
 	s.dialer.PinHost(db)
-	return lease.Acquire(ctx, &leaseSession{db: db, key: lockKey(s.cfg.Name), onContended: func() {}}, waiting)
+	return lease.Acquire(ctx, &leaseSession{db: db, name: s.cfg.Name, key: lockKey(s.cfg.Name), onContended: func() {}}, waiting, nil)
 }
 
 // leaseSession implements lease.Session with an advisory lock. The slot is a second guard, because it allows only one
 // reader.
 type leaseSession struct {
 	db          *catalog.Conn
+	name        string // of the connector
 	key         int64
 	labelKeys   []int64
 	signature   string // ends each statement
@@ -185,14 +186,14 @@ func (l *leaseSession) TryLock(ctx context.Context) (holder string, sent time.Ti
 	return holder, l.sent, nil
 }
 
-// AwaitFree implements lease.Watcher. It avoids the blocking pg_advisory_lock, which would hold a snapshot and so delay
+// Watch implements lease.Watcher. It avoids the blocking pg_advisory_lock, which would hold a snapshot and so delay
 // vacuum, and whose timeout the server would log as an error.
-func (l *leaseSession) AwaitFree(ctx context.Context, _ time.Duration) error {
+func (l *leaseSession) Watch(ctx context.Context) func(context.Context) (bool, error) {
 	if l.prepare != nil {
 		l.prepare(ctx)
 		l.prepare = nil
 	}
-	return lease.Poll(ctx, l.lock)
+	return l.lock
 }
 
 // lock takes the lock together with the labels, unless the session has it already.
@@ -213,7 +214,7 @@ func (l *leaseSession) Idle(ctx context.Context, d time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	err := l.db.PgConn().WaitForNotification(ctx)
-	return err == nil || pgconn.Timeout(err)
+	return err == nil || pgconn.Timeout(err) || errors.Is(err, context.Canceled)
 }
 
 func (l *leaseSession) Heartbeat(ctx context.Context) error {
@@ -272,30 +273,4 @@ func signature() string {
 		return ""
 	}
 	return fmt.Sprintf(" /* outboxd, process %d on %s */", os.Getpid(), notInAName.ReplaceAllString(host, "_"))
-}
-
-// HeldLabels implements capability.HeldLabels with shared advisory locks.
-func (s *Streamer) HeldLabels(ctx context.Context, labels []string) ([]string, error) {
-	db, err := s.dialer.Borrow(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer db.Close()
-	// pg_locks shows a 64-bit key in two halves, classid and objid, with objsubid = 1.
-	rows, _ := db.Query(ctx, `
-		SELECT label FROM unnest($1::text[], $2::bigint[]) wanted(label, key)
-		WHERE key IN (SELECT classid::bigint << 32 | objid::bigint FROM pg_locks
-		              WHERE locktype = 'advisory' AND granted AND objsubid = 1
-		                AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))`,
-		labels, s.keysOf(labels)) // CollectRows returns the error
-	held, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	return held, client.Wrap(err, "compare the settings with the active instance's")
-}
-
-func (s *Streamer) keysOf(labels []string) []int64 {
-	keys := make([]int64, len(labels))
-	for i, label := range labels {
-		keys[i] = lockKey(s.cfg.Name + "\x00" + label)
-	}
-	return keys
 }

@@ -33,10 +33,11 @@ type Streamer struct {
 	bypasses  *bypass.Watch
 	log       *zap.Logger
 
-	labelKeys []int64           // the advisory locks that accompany each lease
-	capture   captureSource     // says whether a position covers every configured table
-	retention *retentionTracker // measures the WAL that the slot retains while no stream is open
-	starts    *follow.Starts    // reports of rows that a start left unpublished, until the engine takes them
+	labelKeys []int64                  // the advisory locks that accompany each lease
+	offer     func() capability.Signal // as in capability.StreamOptions
+	capture   captureSource            // says whether a position covers every configured table
+	retention *retentionTracker        // measures the WAL that the slot retains while no stream is open
+	starts    *follow.Starts           // reports of rows that a start left unpublished, until the engine takes them
 
 	lease       *heldLease // the result of the last Acquire, or nil
 	stopKeeping func()     // ends the reuse of a session that Acquire has begun
@@ -107,8 +108,11 @@ func (s *Streamer) TakeStarts() []source.TableStart {
 // Capture returns the capability that tells which tables a position captures.
 func (s *Streamer) Capture() capability.Capture { return s.capture }
 
-// SetLabels gives labels to the leases that Acquire returns.
-func (s *Streamer) SetLabels(labels []string) { s.labelKeys = s.keysOf(labels) }
+// SetOptions applies to the leases from now on.
+func (s *Streamer) SetOptions(o capability.StreamOptions) {
+	s.labelKeys = keysOf(s.cfg.Name, o.Labels...)
+	s.offer = o.Offer
+}
 
 // Tenants returns the capability that reports on tenants, or nil if no pattern is configured.
 func (s *Streamer) Tenants() tenant.Source {

@@ -1,0 +1,29 @@
+package capability
+
+import "context"
+
+// Signal is something that an instance tells the other instances of its connector. It is a lock like a label (see
+// HeldLabels), on the session that holds or awaits the lease, and so ends with that session. The releases up to 0.7.0
+// neither give nor read one. Its text names the lock, and must not change.
+type Signal string
+
+// The signals. A standby gives at most one of the first two, which is its offer.
+const (
+	NoSignal Signal = ""
+	// ReachesKafka is the offer of a standby whose check has neither passed nor found a fault.
+	ReachesKafka Signal = "standby reaches Kafka"
+	// CanPublish is the offer of a standby that reaches Kafka, and whose check has passed.
+	CanPublish Signal = "standby can publish"
+	// GaveWay tells the next holder of the lease why it has become free.
+	GaveWay Signal = "holder gave way"
+)
+
+// SignalingLease is implemented by the leases of the built-in sources.
+type SignalingLease interface {
+	// Signaled reports whether another instance gives one of the signals. It is false if the database does not say.
+	// The first call withdraws the offer that this instance has made as a standby.
+	Signaled(ctx context.Context, signals ...Signal) bool
+	// GiveWay releases the lease, and gives the signal GaveWay. It returns when a standby has had the time to take the
+	// lease, or when ctx ends.
+	GiveWay(ctx context.Context)
+}

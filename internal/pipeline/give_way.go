@@ -1,0 +1,128 @@
+package pipeline
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+)
+
+const (
+	// giveWayAfter is how long an outage and a standby's offer must last together. The two instances notice the beginning
+	// and the end of a general outage up to 15 s apart, and that must not move the lease.
+	giveWayAfter = 30 * time.Second
+	// outageWatchInterval is how often the holder looks for an outage and, during one, for an offer.
+	outageWatchInterval = time.Second
+)
+
+// cutOffError is the cause with which an attempt ends, so that the instance gives way.
+type cutOffError struct{ outage error }
+
+func (e cutOffError) Error() string {
+	return "gave way to a standby, because no broker responds: " + e.outage.Error()
+}
+
+// outageWatch finds out when the holder of the lease should give way. The lease proves only that its holder reaches the
+// database, so without this a holder that is cut off from Kafka would lock out a standby that could publish.
+//
+// There is one for each lease. It runs beside the supervisor, and only interrupts that one's attempt.
+type outageWatch struct {
+	cfg      *Config
+	status   *statusBoard
+	commands *commandQueue
+	lease    capability.SignalingLease
+	ended    <-chan struct{} // the lease's Done
+
+	sessionsWhenGaveWay uint64 // as in supervisor
+}
+
+// startOutageWatch starts the watch of a new lease.
+func (s *supervisor) startOutageWatch(wasStandby bool) {
+	lease, ok := s.lease.(capability.SignalingLease)
+	if !ok || s.cfg.SinkOutage == nil {
+		return
+	}
+	w := outageWatch{
+		cfg:                 s.cfg,
+		status:              s.status,
+		commands:            s.commands,
+		lease:               lease,
+		ended:               s.lease.Done(),
+		sessionsWhenGaveWay: s.sessionsWhenGaveWay,
+	}
+	go w.run(wasStandby)
+}
+
+// run returns when the lease has ended.
+func (w outageWatch) run(wasStandby bool) {
+	ctx := context.Background() // the lease's end interrupts its calls
+	if wasStandby && w.lease.Signaled(ctx, capability.GaveWay) {
+		w.cfg.Log.Info("took over the lease: its previous holder cannot reach Kafka, and has given way")
+	}
+
+	ticker := time.NewTicker(outageWatchInterval)
+	defer ticker.Stop()
+	var since time.Time // from when every look has found both an outage and an offer
+	for {
+		select {
+		case <-ticker.C:
+		case <-w.ended:
+			return
+		}
+		status := w.status.snapshot()
+		outage := w.cfg.SinkOutage(status)
+		if outage == nil || !w.lease.Signaled(ctx, acceptableOffers(status)...) {
+			since = time.Time{}
+			continue
+		}
+		if since.IsZero() {
+			since = time.Now()
+		}
+		w.commands.interruptIf(cutOffError{outage}, func(s Status) bool {
+			nothingToRepeat := s.Sessions == w.sessionsWhenGaveWay
+			return triesToPublish(s.State) && (nothingToRepeat || time.Since(since) >= giveWayAfter)
+		})
+	}
+}
+
+// acceptableOffers returns the offers to which a holder gives way.
+//
+// Before a first start there is no checkpoint, so no standby's check can pass. But once the holder has published, a
+// standby that finds no checkpoint is looking in another file or cluster. It would make a first start of its own, and
+// could pass over the events that are waiting.
+func acceptableOffers(holder Status) []capability.Signal {
+	if holder.Sessions == 0 {
+		return []capability.Signal{capability.CanPublish, capability.ReachesKafka}
+	}
+	return []capability.Signal{capability.CanPublish}
+}
+
+func triesToPublish(s State) bool { return s == Starting || s == Waiting || s == Active }
+
+// giveWay closes the sink and then releases the lease. Only closing discards the data that the sink has written to its
+// connections but not delivered, which could otherwise follow the standby's records.
+func (s *supervisor) giveWay(running context.Context, cause cutOffError) {
+	lease, ok := s.lease.(capability.SignalingLease)
+	if !ok || isLost(s.lease) { // it has gone since the watch decided
+		return
+	}
+	if s.sink != nil {
+		s.abandonSink(running)
+	}
+	if s.commands.pendingControl() != nil { // it has arrived since the watch decided
+		return
+	}
+
+	s.cfg.Log.Warn("giving up the lease: this instance cannot reach Kafka, and a standby can; no events are lost",
+		zap.Error(cause.outage),
+		zap.Stringer("fix", advice.Do("Check OUTBOXD_KAFKA_BROKERS, and that the brokers are reachable from this host.")))
+	s.cfg.Hooks.Restart(string(inSink))
+	s.sessionsWhenGaveWay = s.status.current().Sessions
+	s.status.setCheckpointKnown(false)
+	s.states.enter(Waiting, inSink.wrap(cause))
+	lease.GiveWay(running)
+	s.discardLease(running)
+}

@@ -1,0 +1,70 @@
+package stream
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+)
+
+// Labels and signals are shared advisory locks.
+
+// heldKeys selects the keys of the database's advisory locks. pg_locks shows a 64-bit key in two halves, classid and
+// objid, with objsubid = 1.
+const heldKeys = `SELECT classid::bigint << 32 | objid::bigint FROM pg_locks
+	WHERE locktype = 'advisory' AND granted AND objsubid = 1
+	  AND database = (SELECT oid FROM pg_database WHERE datname = current_database())`
+
+func keysOf[Label ~string](connector string, labels ...Label) []int64 {
+	keys := make([]int64, len(labels))
+	for i, label := range labels {
+		keys[i] = lockKey(connector + "\x00" + string(label))
+	}
+	return keys
+}
+
+// HeldLabels implements capability.HeldLabels.
+func (s *Streamer) HeldLabels(ctx context.Context, labels []string) ([]string, error) {
+	db, err := s.dialer.Borrow(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	rows, _ := db.Query(ctx, `SELECT label FROM unnest($1::text[], $2::bigint[]) wanted(label, key) WHERE key IN (`+heldKeys+`)`,
+		labels, keysOf(s.cfg.Name, labels...)) // CollectRows returns the error
+	held, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	return held, client.Wrap(err, "compare the settings with the active instance's")
+}
+
+// Give implements lease.Signaler.
+func (l *leaseSession) Give(ctx context.Context, s capability.Signal) (granted bool, err error) {
+	err = l.db.QueryRow(ctx, "SELECT pg_try_advisory_lock_shared($1)"+l.signature, keysOf(l.name, s)[0]).Scan(&granted)
+	return granted, err
+}
+
+// Withdraw implements lease.Signaler.
+func (l *leaseSession) Withdraw(ctx context.Context, s capability.Signal) error {
+	return l.unlockShared(ctx, keysOf(l.name, s))
+}
+
+// Signaled implements lease.Signaler.
+func (l *leaseSession) Signaled(ctx context.Context, signals []capability.Signal) (signaled bool, err error) {
+	err = l.db.QueryRow(ctx, "SELECT $1::bigint[] && ARRAY("+heldKeys+")"+l.signature, keysOf(l.name, signals...)).Scan(&signaled)
+	return signaled, err
+}
+
+// Unlock implements lease.Signaler.
+func (l *leaseSession) Unlock(ctx context.Context) error {
+	if err := l.unlockShared(ctx, l.labelKeys); err != nil {
+		return err
+	}
+	_, err := l.db.Exec(ctx, "SELECT pg_advisory_unlock($1)"+l.signature, l.key)
+	return err
+}
+
+func (l *leaseSession) unlockShared(ctx context.Context, keys []int64) error {
+	_, err := l.db.Exec(ctx, "SELECT pg_advisory_unlock_shared(key) FROM unnest($1::bigint[]) key"+l.signature, keys)
+	return err
+}
