@@ -225,4 +225,12 @@ func TestWarmConnectionsServeClientsWithoutARequest(t *testing.T) {
 	if sent := len(broker.History()) - before; sent != 0 {
 		t.Errorf("connecting took %d requests", sent)
 	}
+
+	// Only the bootstrap brokers count, as for a Monitor, and one of them is enough.
+	const closedPort = "127.0.0.1:1"
+	_, err = Cluster{Brokers: []string{closedPort, broker.Addr()}}.warmAll(ctx, nil)
+	require.NoError(t, "with one bootstrap broker down", err)
+	if _, err := (Cluster{Brokers: []string{closedPort}}).warmAll(ctx, advertised); err == nil {
+		t.Error("no error, although no bootstrap broker has responded")
+	}
 }

@@ -186,3 +186,20 @@ func TestSentenceEndsWithTheCommands(t *testing.T) {
 		}
 	}
 }
+
+func TestEventsAreSaidToBeAtRiskOnlyIfThePositionIsUnusable(t *testing.T) {
+	t.Parallel()
+	for positionErr, atRisk := range map[error]bool{
+		errLost: true,
+		pipeline.NoPositionError("there is no checkpoint"):        true,
+		errors.New("connection refused"):                          false,
+		fault.Config(fault.CodeAccessDenied, "", nil, "password"): false,
+	} {
+		for _, state := range []pipeline.State{pipeline.Standby, pipeline.Paused} {
+			in := Instance{Status: pipeline.Status{State: state, PositionErr: positionErr}}
+			text := strings.Join(summary{}.withUncaptured(in).details, " ")
+			expect.Equal(t, "a risk in "+text, strings.Contains(text, uncapturedRisk), atRisk)
+			expect.Equal(t, "a doubt in "+text, strings.Contains(text, "cannot tell"), !atRisk)
+		}
+	}
+}
