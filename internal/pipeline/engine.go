@@ -125,7 +125,7 @@ func (e *Engine) Run(ctx context.Context, stop <-chan struct{}) error {
 func (e *Engine) Status() Status { return e.status.snapshot() }
 
 // Offer implements capability.StreamOptions.Offer.
-func (e *Engine) Offer() capability.Signal { return e.supervisor.inspector.standby.offer() }
+func (e *Engine) Offer() capability.Signal { return e.supervisor.inspector.offer() }
 
 // Parked returns the parked entries, sorted by ID.
 func (e *Engine) Parked() []checkpoint.Parked { return slices.Clone(e.parked.Entries()) }

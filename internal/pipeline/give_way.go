@@ -90,14 +90,14 @@ func (w outageWatch) run(wasStandby bool) {
 
 // acceptableOffers returns the offers to which a holder gives way.
 //
-// Before a first start there is no checkpoint, so no standby's check can pass. But once the holder has published, a
-// standby that finds no checkpoint is looking in another file or cluster. It would make a first start of its own, and
-// could pass over the events that are waiting.
+// Before a first start there is no checkpoint for a standby to read. But once the holder has published, a standby that
+// finds none is looking in another file or cluster. It would make a first start of its own, and could pass over the
+// events that are waiting.
 func acceptableOffers(holder Status) []capability.Signal {
 	if holder.Sessions == 0 {
-		return []capability.Signal{capability.CanPublish, capability.ReachesKafka}
+		return []capability.Signal{capability.CanContinue, capability.ReachesKafka}
 	}
-	return []capability.Signal{capability.CanPublish}
+	return []capability.Signal{capability.CanContinue}
 }
 
 func triesToPublish(s State) bool { return s == Starting || s == Waiting || s == Active }

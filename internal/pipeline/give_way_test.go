@@ -125,7 +125,7 @@ func TestHolderGivesWayOnceOutageAndOfferHaveLasted(t *testing.T) {
 	inBothModes(t, func(t *testing.T, r *rig) {
 		other := r.pair()
 		r.startWithEventInFlight()
-		other.during(29*time.Second, errNoBroker, capability.CanPublish)
+		other.during(29*time.Second, errNoBroker, capability.CanContinue)
 		other.expectGaveWay(t, "after 29 s", false)
 		time.Sleep(15 * time.Second)
 		other.expectGaveWay(t, "after 44 s", true)
@@ -146,25 +146,25 @@ func TestHolderKeepsTheLease(t *testing.T) {
 			other.during(time.Hour, errNoBroker, capability.ReachesKafka)
 		},
 		"while a broker responds": func(_ *rig, other *pairedSource) {
-			other.during(time.Hour, nil, capability.CanPublish)
+			other.during(time.Hour, nil, capability.CanContinue)
 		},
 		"through one general outage after another": func(_ *rig, other *pairedSource) {
 			for range 10 {
-				other.during(15*time.Second, errNoBroker, capability.CanPublish)
+				other.during(15*time.Second, errNoBroker, capability.CanContinue)
 				other.during(time.Minute, errNoBroker, capability.NoSignal)
-				other.during(15*time.Second, errNoBroker, capability.CanPublish)
-				other.during(2*time.Second, nil, capability.CanPublish)
+				other.during(15*time.Second, errNoBroker, capability.CanContinue)
+				other.during(2*time.Second, nil, capability.CanContinue)
 			}
 		},
 		"while a pause is not saved": func(r *rig, other *pairedSource) {
 			r.store.FailSave(errNoBroker)
-			other.during(0, errNoBroker, capability.CanPublish)
+			other.during(0, errNoBroker, capability.CanContinue)
 			expect.Equal(r.t, "paused", r.pause() == nil, false)
 			time.Sleep(time.Hour)
 		},
 		"while paused": func(r *rig, other *pairedSource) {
 			require.NoError(r.t, "pause", r.pause())
-			other.during(time.Hour, errNoBroker, capability.CanPublish)
+			other.during(time.Hour, errNoBroker, capability.CanContinue)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -196,7 +196,7 @@ func TestHolderThatHasGivenWayDoesSoAgainAtOnce(t *testing.T) {
 	inBothModes(t, func(t *testing.T, r *rig) {
 		other := r.pair()
 		r.startWithEventInFlight()
-		other.during(time.Minute, errNoBroker, capability.CanPublish)
+		other.during(time.Minute, errNoBroker, capability.CanContinue)
 		r.source.FreeLease()
 		time.Sleep(3 * time.Second)
 		other.locked(func() { expect.Equal(t, "times that it gave way", len(other.gaveWay), 2) })
@@ -205,7 +205,7 @@ func TestHolderThatHasGivenWayDoesSoAgainAtOnce(t *testing.T) {
 }
 
 func TestHealthyHolderOnlyAsksWhyItHasTakenOver(t *testing.T) {
-	for signal, lines := range map[capability.Signal]int{capability.GaveWay: 1, capability.CanPublish: 0} {
+	for signal, lines := range map[capability.Signal]int{capability.GaveWay: 1, capability.CanContinue: 0} {
 		t.Run(string(signal), func(t *testing.T) {
 			inBothModes(t, func(t *testing.T, r *rig) {
 				other := r.pair()

@@ -120,6 +120,19 @@ func (in *inspector) passedRecently() bool {
 	return time.Since(in.passedAt) < 2*reinspectionInterval
 }
 
+// offer returns what a standby tells the holder of the lease.
+func (in *inspector) offer() capability.Signal {
+	if !in.standby.mayPublish() {
+		return capability.NoSignal
+	}
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.sawCheckpoint {
+		return capability.CanContinue
+	}
+	return capability.ReachesKafka
+}
+
 // run performs a series of inspections after each start, until ctx ends.
 func (in *inspector) run(ctx context.Context) {
 	for {

@@ -11,7 +11,6 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 )
 
@@ -89,17 +88,12 @@ func (c *standbyCheck) noteBrokers(err error) {
 	c.logDoubt()
 }
 
-// offer returns what the standby tells the holder of the lease.
-func (c *standbyCheck) offer() capability.Signal {
+// mayPublish reports whether the standby reaches Kafka, and its check has found no fault. The check need not have passed:
+// it cannot before a first start, and after a slow failure it is not repeated for minutes.
+func (c *standbyCheck) mayPublish() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch {
-	case !c.enabled, !c.reachesKafka, fault.As(c.err) != nil:
-		return capability.NoSignal
-	case c.err != nil:
-		return capability.ReachesKafka
-	}
-	return capability.CanPublish
+	return c.enabled && c.reachesKafka && fault.As(c.err) == nil
 }
 
 // runIfDue is called after each inspection of a series. addsTables says whether a takeover would add a table.

@@ -58,10 +58,18 @@ func (c *scriptedCheck) answer(err error) int {
 
 // startStandby starts an engine beside another instance. A takeover would add the given tables.
 func (r *rig) startStandby(added ...string) *scriptedCheck {
-	check := &scriptedCheck{}
+	return r.startStandbyWith(&scriptedCheck{}, added...)
+}
+
+func (r *rig) startStandbyWith(check *scriptedCheck, added ...string) *scriptedCheck {
 	r.configure = func(c *Config) {
 		c.CheckStandby, c.KeepWarm = check.check, check.keepWarm
 		c.Inspect = func(context.Context) (capability.TableChanges, error) {
+			check.mu.Lock()
+			defer check.mu.Unlock()
+			if errors.Is(check.err, checkpoint.ErrNone) {
+				return capability.TableChanges{}, check.err
+			}
 			return capability.TableChanges{Added: added}, nil
 		}
 	}
@@ -133,9 +141,9 @@ func TestStandbyOffersAndWarns(t *testing.T) {
 		offer              capability.Signal
 		warnings           int
 	}{
-		"healthy":                     {offer: capability.CanPublish},
+		"healthy":                     {offer: capability.CanContinue},
 		"before the first start":      {checkErr: fmt.Errorf("read: %w", checkpoint.ErrNone), offer: capability.ReachesKafka},
-		"without the registry":        {checkErr: errors.New("the registry does not respond"), offer: capability.ReachesKafka, warnings: 1},
+		"without the registry":        {checkErr: errors.New("the registry does not respond"), offer: capability.CanContinue, warnings: 1},
 		"with a fault":                {checkErr: errNoGrant, warnings: 1},
 		"with a wrong port":           {checkErr: errNoBroker, kafkaErr: errNoBroker, warnings: 1},
 		"cut off after it has passed": {kafkaErr: errNoBroker, warnings: 1},
@@ -146,7 +154,7 @@ func TestStandbyOffersAndWarns(t *testing.T) {
 				r := newRig(t)
 				core, log := observer.New(zap.InfoLevel)
 				r.log = zap.New(core)
-				check := r.startStandby()
+				check := r.startStandbyWith(&scriptedCheck{err: c.checkErr})
 				check.kafkaErr.Store(&c.kafkaErr)
 				check.answer(c.checkErr)
 				expect.Equal(t, "offer", r.engine.Offer(), c.offer)
@@ -154,7 +162,7 @@ func TestStandbyOffersAndWarns(t *testing.T) {
 
 				check.kafkaErr.Store(nil)
 				check.answer(nil)
-				expect.Equal(t, "offer after the repair", r.engine.Offer(), capability.CanPublish)
+				expect.Equal(t, "offer after the repair", r.engine.Offer(), capability.CanContinue)
 				expect.Equal(t, "warnings", log.FilterLevelExact(zap.WarnLevel).Len(), c.warnings)
 				expect.Equal(t, "ends of a warning", log.FilterMessage("this standby can take over now").Len(), c.warnings)
 				require.NoError(t, "stop", r.shutDown())

@@ -10,10 +10,10 @@ type Signal string
 // The signals. A standby gives at most one of the first two, which is its offer.
 const (
 	NoSignal Signal = ""
-	// ReachesKafka is the offer of a standby whose check has neither passed nor found a fault.
+	// ReachesKafka is the offer of a standby that reaches Kafka, and whose check has found no fault.
 	ReachesKafka Signal = "standby reaches Kafka"
-	// CanPublish is the offer of a standby that reaches Kafka, and whose check has passed.
-	CanPublish Signal = "standby can publish"
+	// CanContinue is the offer of such a standby once it has read the connector's checkpoint.
+	CanContinue Signal = "standby can continue"
 	// GaveWay tells the next holder of the lease why it has become free.
 	GaveWay Signal = "holder gave way"
 )

@@ -20,7 +20,15 @@ const (
 
 func hostOf(replica int) host { return host(replica + 1) }
 
-func (h host) String() string { return "host-" + strconv.Itoa(int(h)) }
+func (h host) String() string {
+	if h == everyHost {
+		return "every host"
+	}
+	return "host-" + strconv.Itoa(int(h))
+}
+
+// maxOutage is the length of the longest outage that ends by itself. It leaves time for a takeover.
+const maxOutage = 70 * time.Second
 
 // outage is a period in which one host, or every host, cannot reach Kafka.
 type outage struct {
@@ -35,8 +43,8 @@ type outage struct {
 // instance can catch up.
 func (w *world) beginOutage(h host, d *dice) {
 	o := outage{host: h, from: time.Now(), withStore: h != everyHost && (w.ExactlyOnce || d.chance(0.7))}
-	o.until = o.from.Add(d.between(time.Second, pick(d, 25*time.Second, 70*time.Second)))
-	otherIsLasting := slices.ContainsFunc(w.outages, func(o outage) bool { return time.Until(o.until) > patience })
+	o.until = o.from.Add(d.between(time.Second, pick(d, 25*time.Second, maxOutage)))
+	otherIsLasting := slices.ContainsFunc(w.outages, func(o outage) bool { return time.Until(o.until) > maxOutage })
 	if h != everyHost && w.Instances > 1 && !otherIsLasting && d.chance(0.6) {
 		o.until = o.from.Add(2 * patience)
 	}
@@ -44,12 +52,15 @@ func (w *world) beginOutage(h host, d *dice) {
 	w.outages = append(w.outages, o)
 }
 
-// isCutOff reports whether an outage keeps a host from a server at some time.
-func (w *world) isCutOff(h host, from server, at time.Time) bool {
-	return slices.ContainsFunc(w.outages, func(o outage) bool {
+// outageLeft returns for how much longer an outage keeps a host from a server at some time, or 0 if none does.
+func (w *world) outageLeft(h host, from server, at time.Time) (left time.Duration) {
+	for _, o := range w.outages {
 		hitsServer := from == kafkaServer || from == storeServer && o.withStore
-		return hitsServer && (o.host == h || o.host == everyHost) && !at.Before(o.from) && at.Before(o.until)
-	})
+		if hitsServer && (o.host == h || o.host == everyHost) && !at.Before(o.from) {
+			left = max(left, o.until.Sub(at))
+		}
+	}
+	return left
 }
 
 // noteWhoCouldPublish is called every second after the faults have ended. An instance that is paused or held does not
@@ -106,7 +117,7 @@ func (p *process) noteGaveWay() {
 // sinkOutage corresponds to control.BrokerWatch, which notices the beginning and the end of an outage seconds late.
 func (p *process) sinkOutage(lag time.Duration) (err error) {
 	p.w.locked(func() {
-		if p.w.isCutOff(p.host, kafkaServer, time.Now().Add(-lag)) {
+		if p.w.outageLeft(p.host, kafkaServer, time.Now().Add(-lag)) > 0 {
 			err = errUnreachable
 		}
 	})

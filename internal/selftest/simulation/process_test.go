@@ -163,8 +163,8 @@ func (p *process) freeze(d *dice) {
 func (p *process) latency(d *dice, op operation) time.Duration {
 	p.w.mu.Lock()
 	defer p.w.mu.Unlock()
-	if p.w.isCutOff(p.host, op.server, time.Now()) && d.chance(0.05) { // it may arrive after the outage and a takeover
-		return d.between(time.Second, 50*time.Second)
+	if left := p.w.outageLeft(p.host, op.server, time.Now()); left > 0 && left <= maxOutage && d.chance(0.05) {
+		return left + d.between(0, time.Second) // the network keeps it until the outage ends, perhaps after a takeover
 	}
 	if p.suffers(d, p.w.Delay, op) {
 		return d.between(100*time.Millisecond, pick(d, time.Second, 4*time.Second, 12*time.Second))
@@ -185,7 +185,7 @@ func (p *process) fails(d *dice, op operation) bool {
 
 // cannotReach needs the lock.
 func (p *process) cannotReach(s server) bool {
-	return time.Now().Before(p.w.downUntil[s]) || p.w.isCutOff(p.host, s, time.Now())
+	return time.Now().Before(p.w.downUntil[s]) || p.w.outageLeft(p.host, s, time.Now()) > 0
 }
 
 // call sends a request. effect is the server's side and runs under the lock. The process may crash or freeze before
