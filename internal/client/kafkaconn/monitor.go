@@ -19,6 +19,8 @@ const (
 	rejectedLoginDelay = time.Minute
 )
 
+var errNoBroker = errors.New("the server at that port takes no records, so it may be a KRaft controller")
+
 // Outage is a period in which no bootstrap broker has responded.
 type Outage struct {
 	Since time.Time
@@ -86,13 +88,18 @@ func noResponse(err error) bool {
 	if fault.As(err) != nil {
 		return false
 	}
-	return closedByPeer(err) || errors.As(err, new(*net.OpError)) || errors.Is(err, context.DeadlineExceeded)
+	notKafka := errors.Is(err, errNoBroker) || errors.As(err, new(sarama.PacketDecodingError)) // as with a wrong port
+	return notKafka || closedByPeer(err) || errors.As(err, new(*net.OpError)) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // ping returns nil if a broker responds, and otherwise the errors of all of them.
 func (m *Monitor) ping() error {
 	_, err := ask(&m.brokers, m.cluster.Brokers, func(b *sarama.Broker) (*sarama.ApiVersionsResponse, error) {
-		return b.ApiVersions(&sarama.ApiVersionsRequest{})
+		response, err := b.ApiVersions(&sarama.ApiVersionsRequest{})
+		if err == nil && !slices.ContainsFunc(response.ApiKeys, func(k sarama.ApiVersionsResponseKey) bool { return k.ApiKey == apiProduce }) {
+			return nil, errNoBroker
+		}
+		return response, err
 	})
 	return err
 }

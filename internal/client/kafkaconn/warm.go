@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -81,6 +83,9 @@ func (c Cluster) warmAll(ctx context.Context, advertised []string) ([]string, er
 	bootstrap := min(len(c.Brokers), maxWarm)
 	if len(slices.Concat(found[:bootstrap]...)) > 0 {
 		return advertised, nil
+	}
+	if ctx.Err() != nil { // the errors only say that the connections were closed
+		return advertised, fmt.Errorf("no response from %s within %s", strings.Join(c.Brokers, ", "), warmInterval)
 	}
 	return advertised, cmp.Or[error](errors.Join(errs[:bootstrap]...), sarama.ErrBrokerNotAvailable) // one that has just started lists none
 }
