@@ -122,7 +122,12 @@ func (e *Engine) Run(ctx context.Context, stop <-chan struct{}) error {
 }
 
 // Status returns a consistent snapshot of the engine.
-func (e *Engine) Status() Status { return e.status.snapshot() }
+func (e *Engine) Status() Status {
+	s := e.status.snapshot()
+	cmd := e.commands.pendingControl()
+	s.PausePending = cmd != nil && cmd.kind == cmdPause
+	return s
+}
 
 // Offer implements capability.StreamOptions.Offer.
 func (e *Engine) Offer() capability.Signal { return e.supervisor.inspector.offer() }

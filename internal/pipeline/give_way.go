@@ -90,11 +90,11 @@ func (w outageWatch) run(wasStandby bool) {
 
 // acceptableOffers returns the offers to which a holder gives way.
 //
-// Before a first start there is no checkpoint for a standby to read. But once the holder has published, a standby that
+// Before a first start there is no checkpoint for a standby to read. But if the holder knows of one, a standby that
 // finds none is looking in another file or cluster. It would make a first start of its own, and could pass over the
 // events that are waiting.
 func acceptableOffers(holder Status) []capability.Signal {
-	if holder.Sessions == 0 {
+	if holder.Saved == "" {
 		return []capability.Signal{capability.CanContinue, capability.ReachesKafka}
 	}
 	return []capability.Signal{capability.CanContinue}
@@ -104,6 +104,8 @@ func triesToPublish(s State) bool { return s == Starting || s == Waiting || s ==
 
 // giveWay closes the sink and then releases the lease. Only closing discards the data that the sink has written to its
 // connections but not delivered, which could otherwise follow the standby's records.
+//
+// A command that has arrived since the watch decided fails once this instance is a standby.
 func (s *supervisor) giveWay(running context.Context, cause cutOffError) {
 	lease, ok := s.lease.(capability.SignalingLease)
 	if !ok || isLost(s.lease) { // it has gone since the watch decided
@@ -111,9 +113,6 @@ func (s *supervisor) giveWay(running context.Context, cause cutOffError) {
 	}
 	if s.sink != nil {
 		s.abandonSink(running)
-	}
-	if s.commands.pendingControl() != nil { // it has arrived since the watch decided
-		return
 	}
 
 	s.cfg.Log.Warn("giving up the lease: this instance cannot reach Kafka, and a standby can; no events are lost",

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap"
@@ -131,6 +132,7 @@ func TestHolderGivesWayOnceOutageAndOfferHaveLasted(t *testing.T) {
 		other.expectGaveWay(t, "after 44 s", true)
 		expect.Equal(t, "state", r.state(), Standby)
 		expect.Equal(t, "warnings that say why", other.log.FilterMessageSnippet("cannot reach Kafka").FilterLevelExact(zap.WarnLevel).Len(), 1)
+		expect.Equal(t, "warnings about a drain", other.log.FilterMessage(msgUnacknowledged).Len(), 0)
 		expect.Equal(t, "saved position", r.savedPosition(), "fake:1")
 		require.NoError(t, "stop", r.shutDown())
 	})
@@ -161,6 +163,7 @@ func TestHolderKeepsTheLease(t *testing.T) {
 			other.during(0, errNoBroker, capability.CanContinue)
 			expect.Equal(r.t, "paused", r.pause() == nil, false)
 			time.Sleep(time.Hour)
+			expect.Equal(r.t, "the status shows it", r.engine.Status().PausePending, true)
 		},
 		"while paused": func(r *rig, other *pairedSource) {
 			require.NoError(r.t, "pause", r.pause())
@@ -180,9 +183,24 @@ func TestHolderKeepsTheLease(t *testing.T) {
 	}
 }
 
+func TestCancelingAPendingPauseLetsTheHolderGiveWay(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		other := r.pair()
+		r.startWithEventInFlight()
+		r.store.FailSave(errNoBroker)
+		other.during(0, errNoBroker, capability.CanContinue)
+		expect.Equal(t, "paused", r.pause() == nil, false)
+		_ = r.resume() // its retry fails
+		time.Sleep(10 * time.Second)
+		other.expectGaveWay(t, "after the resume", true)
+		require.NoError(t, "stop", r.shutDown())
+	})
+}
+
 func TestHolderWithNothingToRepeatGivesWayAtOnce(t *testing.T) {
 	inBothModes(t, func(t *testing.T, r *rig) {
 		other := r.pair()
+		r.store.FailLoad(errNoBroker)
 		other.during(0, errNoBroker, capability.ReachesKafka)
 		r.start()
 		time.Sleep(2 * time.Second)
@@ -200,6 +218,21 @@ func TestHolderThatHasGivenWayDoesSoAgainAtOnce(t *testing.T) {
 		r.source.FreeLease()
 		time.Sleep(3 * time.Second)
 		other.locked(func() { expect.Equal(t, "times that it gave way", len(other.gaveWay), 2) })
+		require.NoError(t, "stop", r.shutDown())
+	})
+}
+
+func TestHolderThatHasReadACheckpointNeedsAStandbyThatHasToo(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		other := r.pair()
+		other.during(0, errNoBroker, capability.ReachesKafka)
+		r.start()
+		time.Sleep(time.Hour)
+		other.expectGaveWay(t, "to a standby without the checkpoint", false)
+		other.during(2*time.Second, errNoBroker, capability.CanContinue)
+		other.expectGaveWay(t, "to one with it", true)
 		require.NoError(t, "stop", r.shutDown())
 	})
 }

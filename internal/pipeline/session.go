@@ -376,6 +376,9 @@ func (s *session) result(attempt context.Context) error {
 	}
 
 	if fault.As(s.err) != nil {
+		if attempt.Err() != nil && p.failedBatches > 0 { // the fault does not say that the drain was incomplete too
+			s.cfg.Log.Warn(msgUnacknowledged)
+		}
 		return s.err
 	}
 	if attempt.Err() != nil && (p.dirty || p.err != nil) { // a stop has left something unsaved or failed

@@ -28,9 +28,10 @@ type Status struct {
 	// the last attempt has read that under the lease. Otherwise they are empty, or another instance may have changed them.
 	CheckpointKnown bool
 
-	Paused      *checkpoint.Paused  // nil unless paused
-	StoppedAt   *checkpoint.Refused // Held: the event that publishing stopped at, if any
-	NextRetryAt time.Time           // Held: time of the next automatic retry
+	Paused       *checkpoint.Paused  // nil unless paused
+	PausePending bool                // a pause was requested, and is not saved yet
+	StoppedAt    *checkpoint.Refused // Held: the event that publishing stopped at, if any
+	NextRetryAt  time.Time           // Held: time of the next automatic retry
 
 	Recovery   RecoveryProgress // Recovering: the current attempt
 	Recoveries uint64           // finished since the process started

@@ -34,6 +34,8 @@ const (
 // MsgInterrupted is logged for an error that is retried. `outboxd dev` reports those itself.
 const MsgInterrupted = "interrupted, will try again"
 
+const msgUnacknowledged = "some events in flight were not acknowledged; they will be sent again from the settled position"
+
 // Bounds of the delay between retries while held. The second value of each is for tests.
 var (
 	minHeldDelay = timers.Choose(5*time.Second, time.Second)
@@ -152,8 +154,8 @@ func (s *supervisor) runAttempt(ctx, running context.Context) (exit bool, _ erro
 		s.idle(attempt, s.lease.Done()) // until a command, a stop or the loss of the lease
 	case attempt.Err() != nil && !needsOperator:
 		// A control command ended the session, and the next one executes that command. Or the instance gives way below.
-		if f != nil {
-			s.cfg.Log.Warn("some events in flight were not acknowledged; they will be sent again from the settled position", zap.Error(f))
+		if f != nil && !errors.As(f, new(cutOffError)) {
+			s.cfg.Log.Warn(msgUnacknowledged, zap.Error(f))
 		}
 	case errors.Is(err, source.ErrReopen):
 		// This is no failure, so the next session follows at once.
@@ -340,8 +342,11 @@ func (s *supervisor) logAndCount(err error, progressed bool) {
 
 // failResume answers an operator's resume command, if one is waiting, with the error of the retry that it asked for.
 func (s *supervisor) failResume(cause error) {
-	s.commands.complete(cmdResume,
-		wrongState(cause, "the retry failed", advice.Detail("The instance keeps retrying."), seeStatus()))
+	next := advice.Detail("The instance keeps retrying.")
+	if s.status.current().Paused != nil { // a paused instance does not give way
+		next = advice.Do("The connector stays paused. If only this instance has that error, stop it, and resume on the one that takes over.")
+	}
+	s.commands.complete(cmdResume, wrongState(cause, "the retry failed", next, seeStatus()))
 }
 
 // waitToRetry waits for the next retry or until ctx ends. It fails if the wait would exceed StartTimeout.

@@ -93,6 +93,10 @@ func kafkaOutage(in Instance, now time.Time) *summary {
 	if in.State == pipeline.Active && in.CaughtUp && in.UnsavedEvents == 0 {
 		s.headline = "Kafka is unreachable; no events are pending."
 	}
+	if in.PausePending {
+		s.details = append(s.details, "A pause is waiting to be saved, and until then no standby takes over.")
+		s.todo = advice.Join(kafkaFix(o.Err), advice.Run("Or cancel the pause:", "outboxd resume"))
+	}
 	return s
 }
 

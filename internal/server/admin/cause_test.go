@@ -20,6 +20,14 @@ import (
 
 var errRefused = &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 
+func TestOutageNamesAPendingPause(t *testing.T) {
+	t.Parallel()
+	s := kafkaOutage(Instance{KafkaOutage: &Outage{now, errRefused}, Status: pipeline.Status{State: pipeline.Waiting, PausePending: true}}, now)
+	if todo := s.todo.String(); !strings.Contains(todo, "outboxd resume") || strings.Contains(todo, "continues automatically") {
+		t.Errorf("the advice is %q", todo)
+	}
+}
+
 func TestServerIsNamedAsTheCause(t *testing.T) {
 	t.Parallel()
 	brief, long := &Outage{ago(3 * time.Second), errRefused}, &Outage{ago(32 * time.Second), errRefused}

@@ -192,3 +192,22 @@ func TestOutageLeavesTheRoles(t *testing.T) {
 		f.Finish(first.Process, "an outage", 0)
 	})
 }
+
+// A paused instance does not give way, and cannot save a resume.
+func TestPausedInstanceThatIsCutOffAdvisesStoppingIt(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}).WithTopics()
+	f.Env["OUTBOXD_HTTP_TOKEN"] = e2e.CommandToken
+	first, second := startPair(f)
+	f.Env["OUTBOXD_HTTP_ADDR"] = strings.TrimPrefix(first.HTTP, "http://")
+	f.Run(0, "pause", "--yes")
+	first.cutOff(false)
+	f.Commit(5)
+	e2e.PrintedFix(t, f.RunProcess(1, "resume", "--yes"), "stop it, and resume on the one that takes over")
+
+	first.Stop(t)
+	f.WaitState(second.Process, "paused")
+	f.Env["OUTBOXD_HTTP_ADDR"] = strings.TrimPrefix(second.HTTP, "http://")
+	f.Run(0, "resume", "--yes")
+	f.Finish(second.Process, "paused and cut off", 0)
+}
