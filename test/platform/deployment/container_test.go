@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/sandbox"
 )
 
 // The subtests run one at a time, because docker-compose.yml publishes fixed ports.
@@ -17,7 +18,7 @@ func TestContainers(t *testing.T) {
 	t.Run("Dockerfile", func(t *testing.T) {
 		const version = "1.2.3-test"
 		image := e.build(t, version)
-		reported := decode[struct{ Version string }](t, e.cli.run(t, "run", "--rm", "--network", "none", image, "version", "--json"))
+		reported := decode[struct{ Version string }](t, e.cli.Run(t, "run", "--rm", "--network", "none", image, "version", "--json"))
 		if reported.Version != version {
 			t.Errorf("outboxd version reports %s, want %s", reported.Version, version)
 		}
@@ -31,15 +32,15 @@ func TestContainers(t *testing.T) {
 type project struct {
 	*engine
 	name    string
-	compose runner
+	compose sandbox.Runner
 }
 
 func newProject(t *testing.T, e *engine, options ...string) *project {
 	t.Helper()
 	p := &project{engine: e, name: harness.Unique("outboxd-test-")}
-	p.compose = e.compose.with("--project-name", p.name, "--file", inRepository(t, "docker-compose.yml")).with(e.overrides...).with(options...)
-	t.Cleanup(func() { p.compose.run(t, "down", "--volumes", "--remove-orphans", "--timeout", "0") })
-	p.compose.logOnFailure(t, "logs", "--tail", "40")
+	p.compose = e.compose.With("--project-name", p.name, "--file", inRepository(t, "docker-compose.yml")).With(e.overrides...).With(options...)
+	t.Cleanup(func() { p.compose.Run(t, "down", "--volumes", "--remove-orphans", "--timeout", "0") })
+	p.compose.LogOnFailure(t, "logs", "--tail", "40")
 	return p
 }
 
@@ -62,7 +63,7 @@ func instruction(t *testing.T, text string) string {
 func (p *project) follow(t *testing.T, text, more string) string {
 	t.Helper()
 	args := strings.TrimPrefix(instruction(t, text), "docker compose exec")
-	return runner{"sh", "-c", `"$@" exec -T` + args + " " + more, "sh"}.run(t, p.compose...)
+	return sandbox.Runner{"sh", "-c", `"$@" exec -T` + args + " " + more, "sh"}.Run(t, p.compose...)
 }
 
 func (p *project) insertRow(t *testing.T) { t.Helper(); p.follow(t, "INSERT", "") }
@@ -79,7 +80,7 @@ func (p *project) requireRecord(t *testing.T) {
 func (p *project) waitReady(t *testing.T) {
 	t.Helper()
 	command, _, _ := strings.Cut(instruction(t, "/readyz"), "#")
-	p.host.await(t, "outboxd is ready", strings.Fields(command)...)
+	p.host.Await(t, "outboxd is ready", strings.Fields(command)...)
 }
 
 func imageOverride(t *testing.T, e *engine, image string) string {
@@ -89,28 +90,28 @@ func imageOverride(t *testing.T, e *engine, image string) string {
 
 func testComposeFile(t *testing.T, e *engine, image string) {
 	p := newProject(t, e, "--file", imageOverride(t, e, image))
-	p.compose.run(t, "up", "--detach", "--no-build")
+	p.compose.Run(t, "up", "--detach", "--no-build")
 	p.waitReady(t)
 	p.insertRow(t)
 	p.requireRecord(t)
-	if status := p.host.shell(t, instruction(t, "/status")); !strings.Contains(status, `"active"`) {
+	if status := p.host.Shell(t, instruction(t, "/status")); !strings.Contains(status, `"active"`) {
 		t.Errorf("the status is not active: %s", status)
 	}
 	p.waitHealthy(t, p.container("postgres"))
 	p.waitHealthy(t, p.container("kafka"))
-	p.compose.run(t, "stop", "outboxd")
+	p.compose.Run(t, "stop", "outboxd")
 	p.requireCleanExit(t, p.container("outboxd"))
 }
 
 func testDevelopmentFragment(t *testing.T, e *engine, image string) {
 	p := newProject(t, e)
 	fragment := harness.ReadPage(t, "start/development.md").Blocks(t, "Docker Compose", "yaml")[0]
-	dev := e.compose.with("--project-name", p.name, "--file", e.file(t, fragment), "--file", imageOverride(t, e, image))
-	dev.run(t, "up", "--detach") // before the servers, for which it must wait
-	if _, err := e.cli.try("exec", p.container("outboxd"), "/outboxd", "status"); err == nil {
+	dev := e.compose.With("--project-name", p.name, "--file", e.file(t, fragment), "--file", imageOverride(t, e, image))
+	dev.Run(t, "up", "--detach") // before the servers, for which it must wait
+	if _, err := e.cli.Try("exec", p.container("outboxd"), "/outboxd", "status"); err == nil {
 		t.Error("outboxd status succeeds without a database")
 	}
-	p.compose.run(t, "up", "--detach", "--no-build", "postgres", "kafka")
+	p.compose.Run(t, "up", "--detach", "--no-build", "postgres", "kafka")
 	p.waitHealthy(t, p.container("outboxd"))
 	p.insertRow(t)
 	p.requireRecord(t)
@@ -121,25 +122,25 @@ func testConfinedImage(t *testing.T, e *engine) {
 	const memory = 128 << 20
 	image := e.load(t)
 	p := newProject(t, e)
-	p.compose.run(t, "up", "--detach", "--no-build", "postgres", "kafka")
+	p.compose.Run(t, "up", "--detach", "--no-build", "postgres", "kafka")
 	p.waitHealthy(t, p.container("postgres"))
 
 	container := p.name + "-confined"
-	run := e.cli.with("run", "--detach", "--name", container, "--network", p.name+"_default", "--publish", "127.0.0.1:8080:8080",
+	run := e.cli.With("run", "--detach", "--name", container, "--network", p.name+"_default", "--publish", "127.0.0.1:8080:8080",
 		"--read-only", "--cap-drop", "ALL", "--security-opt", "no-new-privileges", "--memory", fmt.Sprint(memory), "--memory-swap", fmt.Sprint(memory))
 	if e.isPodman {
-		run = run.with("--read-only-tmpfs=false")
+		run = run.With("--read-only-tmpfs=false")
 	}
 	type service struct{ Environment map[string]string }
-	config := decode[struct{ Services map[string]service }](t, p.compose.run(t, "config", "--format", "json"))
+	config := decode[struct{ Services map[string]service }](t, p.compose.Run(t, "config", "--format", "json"))
 	for name, value := range config.Services["outboxd"].Environment {
 		if name != "OUTBOXD_HTTP_ADDR" { // the image sets it
-			run = run.with("--env", name+"="+value)
+			run = run.With("--env", name+"="+value)
 		}
 	}
-	t.Cleanup(func() { e.cli.run(t, "rm", "--force", container) })
-	run.run(t, image)
-	runner{"sh", "-c", `"$@" 2>&1`, "sh"}.with(e.cli...).logOnFailure(t, "logs", container)
+	t.Cleanup(func() { e.cli.Run(t, "rm", "--force", container) })
+	run.Run(t, image)
+	sandbox.Runner{"sh", "-c", `"$@" 2>&1`, "sh"}.With(e.cli...).LogOnFailure(t, "logs", container)
 
 	p.waitReady(t)
 	process := fmt.Sprint("/proc/", e.state(t, container).Pid)

@@ -10,14 +10,15 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/sandbox"
 )
 
 // An engine runs containers: the machine's Docker, or podman in a sandbox.
 type engine struct {
-	host       runner // runs a program where the published ports are
-	client     runner // env on the host, with the variables for a client of the Docker API
-	cli        runner
-	compose    runner
+	host       sandbox.Runner // runs a program where the published ports are
+	client     sandbox.Runner // env on the host, with the variables for a client of the Docker API
+	cli        sandbox.Runner
+	compose    sandbox.Runner
 	overrides  []string // Compose's options that follow docker-compose.yml
 	buildFlags []string
 	isPodman   bool
@@ -55,14 +56,14 @@ func probeDocker(t *testing.T) error {
 		return err
 	}
 	base := regexp.MustCompile(`(?m)^FROM (\S+)`).FindStringSubmatch(read(t, inRepository(t, "Dockerfile")))[1]
-	_, err := runner{"docker"}.try("pull", "--quiet", base)
+	_, err := sandbox.Runner{"docker"}.Try("pull", "--quiet", base)
 	return err
 }
 
 func newDocker(t *testing.T) *engine {
 	t.Helper()
-	e := &engine{host: runner{"env"}, client: runner{"env"}, cli: runner{"docker"}, compose: runner{ctl(t, "tool", "compose")}}
-	e.compose.runSlow(t, "--file", inRepository(t, "docker-compose.yml"), "pull", "--quiet", "postgres", "kafka")
+	e := &engine{host: sandbox.Runner{"env"}, client: sandbox.Runner{"env"}, cli: sandbox.Runner{"docker"}, compose: sandbox.Runner{ctl(t, "tool", "compose")}}
+	e.compose.RunSlow(t, "--file", inRepository(t, "docker-compose.yml"), "pull", "--quiet", "postgres", "kafka")
 	return e
 }
 
@@ -72,24 +73,24 @@ func newPodman(t *testing.T) *engine {
 	const socket = "/run/podman.sock"
 	repository, cache := inRepository(t, "."), ctl(t, "cache")
 	standIn := inRepository(t, "test/platform/deployment/testdata/stand-in")
-	runner{"go"}.runSlow(t, "-C", repository, "mod", "download")
+	sandbox.Runner{"go"}.RunSlow(t, "-C", repository, "mod", "download")
 	goEnv := decode[struct{ GOROOT, GOCACHE, GOMODCACHE string }](t, harness.Output(t, "go", "env", "-json"))
 	variables := strings.Split(ctl(t, "tool", "stand-ins"), "\n")
 	compose := ctl(t, "tool", "compose")
 
-	host := newSandbox(t, ctl(t, "tool", "podman"), "private", repository, cache, goEnv.GOROOT, goEnv.GOCACHE, goEnv.GOMODCACHE)
-	host.run(t, standIn+"/prepare")
-	host.spawn(t, "podman", "system", "service", "--time", "0", "unix://"+socket)
-	host.await(t, "podman serves its API", "curl", "-fsS", "--unix-socket", socket, "http://localhost/_ping")
+	host := sandbox.New(t, ctl(t, "tool", "podman"), "private", repository, cache, goEnv.GOROOT, goEnv.GOCACHE, goEnv.GOMODCACHE)
+	host.Run(t, standIn+"/prepare")
+	host.Spawn(t, "podman", "system", "service", "--time", "0", "unix://"+socket)
+	host.Await(t, "podman serves its API", "curl", "-fsS", "--unix-socket", socket, "http://localhost/_ping")
 	// The build reads the machine's Go caches, and writes to overlays.
-	host.write(t, "/go-env/env", "GOPROXY=off\nGOCACHE=/go/cache\nGOMODCACHE=/go/modules\n")
-	host.run(t, "ln", "-s", "/go/root/bin/go", "/usr/bin/go")
-	client := host.with("env", "DOCKER_HOST=unix://"+socket, "STAND_IN_CACHE="+cache).with(variables...)
+	host.Write(t, "/go-env/env", "GOPROXY=off\nGOCACHE=/go/cache\nGOMODCACHE=/go/modules\n")
+	host.Run(t, "ln", "-s", "/go/root/bin/go", "/usr/bin/go")
+	client := host.With("env", "DOCKER_HOST=unix://"+socket, "STAND_IN_CACHE="+cache).With(variables...)
 	return &engine{
 		host:      host,
 		client:    client,
-		cli:       host.with("podman"),
-		compose:   client.with(compose),
+		cli:       host.With("podman"),
+		compose:   client.With(compose),
 		overrides: []string{"--file", standIn + "/compose.yml"},
 		buildFlags: []string{
 			"--from", "stand-in", "--pull-never", "--isolation", "chroot", "--layers=false",
@@ -107,18 +108,18 @@ func newPodman(t *testing.T) *engine {
 func (e *engine) build(t *testing.T, version string) string {
 	t.Helper()
 	image := harness.Unique("outboxd-test-")
-	e.cli.with("build").with(e.buildFlags...).runSlow(t, "--build-arg", "VERSION="+version, "--tag", image, inRepository(t, "."))
-	t.Cleanup(func() { e.cli.run(t, "rmi", image) })
+	e.cli.With("build").With(e.buildFlags...).RunSlow(t, "--build-arg", "VERSION="+version, "--tag", image, inRepository(t, "."))
+	t.Cleanup(func() { e.cli.Run(t, "rmi", image) })
 	return image
 }
 
 // load loads the archive of make image, and returns the name of this machine's image.
 func (e *engine) load(t *testing.T) string {
 	t.Helper()
-	out := e.cli.run(t, "load", "--input", made(t, "image", "bin/image.tar"))
+	out := e.cli.Run(t, "load", "--input", made(t, "image", "bin/image.tar"))
 	var image string
 	for _, m := range regexp.MustCompile(`Loaded image: (\S+)`).FindAllStringSubmatch(out, -1) {
-		t.Cleanup(func() { e.cli.run(t, "rmi", m[1]) })
+		t.Cleanup(func() { e.cli.Run(t, "rmi", m[1]) })
 		if image == "" || strings.HasSuffix(m[1], "-"+runtime.GOARCH) {
 			image = m[1]
 		}
@@ -133,7 +134,7 @@ func (e *engine) load(t *testing.T) string {
 func (e *engine) file(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "compose.yml")
-	e.host.write(t, path, text)
+	e.host.Write(t, path, text)
 	return path
 }
 
@@ -147,14 +148,14 @@ type containerState struct {
 
 func (e *engine) state(t *testing.T, container string) containerState {
 	t.Helper()
-	return decode[[]struct{ State containerState }](t, e.cli.run(t, "inspect", container))[0].State
+	return decode[[]struct{ State containerState }](t, e.cli.Run(t, "inspect", container))[0].State
 }
 
 func (e *engine) waitHealthy(t *testing.T, container string) {
 	t.Helper()
 	harness.Eventually(t, container+" is healthy", func() bool {
 		if e.isPodman { // it leaves the timers to systemd, which the sandbox lacks
-			_, _ = e.cli.try("healthcheck", "run", container)
+			_, _ = e.cli.Try("healthcheck", "run", container)
 		}
 		return e.state(t, container).Health.Status == "healthy"
 	})
@@ -166,7 +167,7 @@ func (e *engine) stop(t *testing.T, container string) {
 	if state := e.state(t, container); state.Status != "running" {
 		t.Fatalf("%s is not running: %+v", container, state)
 	}
-	e.cli.run(t, "stop", "-t", fmt.Sprint(int(harness.Patience.Seconds()/2)), container)
+	e.cli.Run(t, "stop", "-t", fmt.Sprint(int(harness.Patience.Seconds()/2)), container)
 	e.requireCleanExit(t, container)
 }
 

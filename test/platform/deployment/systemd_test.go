@@ -14,12 +14,13 @@ import (
 
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/sandbox"
 )
 
 // A machine is a Debian that systemd-nspawn has booted. It shares the loopback interface with the servers, and has the
 // output of make dist in /dist.
 type machine struct {
-	runner
+	sandbox.Runner
 	version string // of the files in /dist
 }
 
@@ -27,28 +28,28 @@ func boot(t *testing.T, systemd string) *machine {
 	t.Helper()
 	metadata := made(t, "dist", "dist/metadata.json")
 	root, dist := ctl(t, "tool", "machine-"+systemd), filepath.Dir(metadata)
-	host := newSandbox(t, root, "shared", root, dist)
-	host.run(t, "cp", "-R", "--preserve=mode", root, "/machine")
-	host.run(t, "mount", "-t", "cgroup2", "cgroup2", "/sys/fs/cgroup") // hides version 1, if the host has it
-	host.spawn(t, "systemd-nspawn", "--directory=/machine", "--bind-ro="+dist+":/dist", "--register=no", "--keep-unit", "--link-journal=no",
+	host := sandbox.New(t, root, "shared", root, dist)
+	host.Run(t, "cp", "-R", "--preserve=mode", root, "/machine")
+	host.Run(t, "mount", "-t", "cgroup2", "cgroup2", "/sys/fs/cgroup") // hides version 1, if the host has it
+	host.Spawn(t, "systemd-nspawn", "--directory=/machine", "--bind-ro="+dist+":/dist", "--register=no", "--keep-unit", "--link-journal=no",
 		"--resolv-conf=off", "--timezone=off", "--console=pipe", "--boot", "--",
 		"--unit=multi-user.target", "systemd.firstboot=off", "systemd.mask=getty.target", "systemd.mask=timers.target", "systemd.mask=systemd-logind.service")
 	var pid string
 	harness.Eventually(t, "systemd has started", func() bool {
-		pid, _ = host.try("cat", "/sys/fs/cgroup/main/payload/init.scope/cgroup.procs")
+		pid, _ = host.Try("cat", "/sys/fs/cgroup/main/payload/init.scope/cgroup.procs")
 		pid, _, _ = strings.Cut(pid, "\n")
 		return pid != ""
 	})
-	m := &machine{runner: host.with("nsenter", "--target", pid, "--mount", "--pid", "--uts", "--ipc", "--cgroup", "env", "PATH=/usr/local/bin:/usr/sbin:/usr/bin")}
+	m := &machine{Runner: host.With("nsenter", "--target", pid, "--mount", "--pid", "--uts", "--ipc", "--cgroup", "env", "PATH=/usr/local/bin:/usr/sbin:/usr/bin")}
 	m.version = decode[struct{ Version string }](t, read(t, metadata)).Version
-	m.logOnFailure(t, "journalctl", "--lines=80")
-	m.await(t, "the machine has booted", "systemctl", "is-active", "multi-user.target")
-	if got := m.run(t, "systemctl", "show", "--value", "--property=Version"); !strings.HasPrefix(got, systemd) {
+	m.LogOnFailure(t, "journalctl", "--lines=80")
+	m.Await(t, "the machine has booted", "systemctl", "is-active", "multi-user.target")
+	if got := m.Run(t, "systemctl", "show", "--value", "--property=Version"); !strings.HasPrefix(got, systemd) {
 		t.Fatalf("systemd has version %s, want %s", got, systemd)
 	}
 	// systemd forgets how a process ended when it starts the next one, or unloads the unit.
 	for _, unit := range []string{"outboxd", "outboxd@"} {
-		m.write(t, "/run/systemd/system/"+unit+".service.d/exits.conf", "[Service]\nExecStopPost=+:/bin/sh -c 'echo $EXIT_CODE $EXIT_STATUS >>/run/exits-%N'\n")
+		m.Write(t, "/run/systemd/system/"+unit+".service.d/exits.conf", "[Service]\nExecStopPost=+:/bin/sh -c 'echo $EXIT_CODE $EXIT_STATUS >>/run/exits-%N'\n")
 	}
 	return m
 }
@@ -59,25 +60,25 @@ func (m *machine) packagePath() string {
 
 func (m *machine) property(t *testing.T, unit, name string) string {
 	t.Helper()
-	return m.run(t, "systemctl", "show", "--value", "--property="+name, unit)
+	return m.Run(t, "systemctl", "show", "--value", "--property="+name, unit)
 }
 
 // requireExits compares how the unit's processes have ended so far.
 func (m *machine) requireExits(t *testing.T, unit string, want ...string) {
 	t.Helper()
-	if got := m.run(t, "cat", "/run/exits-"+unit); got != strings.Join(want, "\n") {
+	if got := m.Run(t, "cat", "/run/exits-"+unit); got != strings.Join(want, "\n") {
 		t.Fatalf("the processes of %s ended with %q, want %q", unit, got, want)
 	}
 }
 
 func (m *machine) waitActive(t *testing.T, status string) {
 	t.Helper()
-	m.await(t, "the instance is active", "sh", "-c", status+" | grep ' is active since '")
+	m.Await(t, "the instance is active", "sh", "-c", status+" | grep ' is active since '")
 }
 
 func (m *machine) exists(t *testing.T, path string) bool {
 	t.Helper()
-	return m.shell(t, "if [ -e "+path+" ] || [ -L "+path+" ]; then echo yes; fi") == "yes"
+	return m.Shell(t, "if [ -e "+path+" ] || [ -L "+path+" ]; then echo yes; fi") == "yes"
 }
 
 const batch = 10 // events
@@ -149,15 +150,15 @@ func followProductionPage(t *testing.T, m *machine) (*harness.Outbox, harness.Pa
 
 	ca := harness.NewAuthority(t)
 	db.EnableTLS(t, ca, "127.0.0.1", time.Hour)
-	m.write(t, "/etc/outboxd/outboxd.env", page.Blocks(t, "The env file", "ini")[0])
-	m.write(t, "/etc/outboxd/db-ca.pem", read(t, ca.File))
-	m.write(t, "/etc/outboxd/kafka-ca.pem", read(t, harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_SECURE_CERTIFICATES")+"/ca.pem"))
-	m.shell(t, page.Blocks(t, "The env file", "sh")[0])
-	password := m.run(t, "cat", "/etc/outboxd/db-password")
+	m.Write(t, "/etc/outboxd/outboxd.env", page.Blocks(t, "The env file", "ini")[0])
+	m.Write(t, "/etc/outboxd/db-ca.pem", read(t, ca.File))
+	m.Write(t, "/etc/outboxd/kafka-ca.pem", read(t, harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_SECURE_CERTIFICATES")+"/ca.pem"))
+	m.Shell(t, page.Blocks(t, "The env file", "sh")[0])
+	password := m.Run(t, "cat", "/etc/outboxd/db-password")
 	for statement := range strings.Lines(strings.Join(page.Blocks(t, "Postgres", "sql"), "")) {
 		db.Exec(t, strings.ReplaceAll(statement, "DB-PASSWORD", password))
 	}
-	addKafkaUser(t, kafkaUser, m.run(t, "cat", "/etc/outboxd/kafka-password"))
+	addKafkaUser(t, kafkaUser, m.Run(t, "cat", "/etc/outboxd/kafka-password"))
 	return o, page
 }
 
@@ -165,7 +166,7 @@ func followProductionPage(t *testing.T, m *machine) (*harness.Outbox, harness.Pa
 func TestPackageInProduction(t *testing.T) {
 	forEachSystemd(t, func(t *testing.T, m *machine) {
 		const unit, envFile = "outboxd", "/etc/outboxd/outboxd.env"
-		m.run(t, "dpkg", "--install", m.packagePath())
+		m.Run(t, "dpkg", "--install", m.packagePath())
 		if state := m.property(t, unit, "ActiveState") + " " + m.property(t, unit, "UnitFileState"); state != "inactive disabled" {
 			t.Fatalf("after the installation the unit is %s, want inactive disabled", state)
 		}
@@ -175,32 +176,32 @@ func TestPackageInProduction(t *testing.T) {
 
 		t.Log("first start")
 		o.Commit(t, batch)
-		m.write(t, "/etc/systemd/system/outboxd.service.d/override.conf", settings[0]) // as systemctl edit does
-		m.run(t, "systemctl", "daemon-reload")
-		m.shell(t, enable)
+		m.Write(t, "/etc/systemd/system/outboxd.service.d/override.conf", settings[0]) // as systemctl edit does
+		m.Run(t, "systemctl", "daemon-reload")
+		m.Shell(t, enable)
 		m.waitActive(t, status)
 		deliver(t, o)
-		m.shell(t, verify)
+		m.Shell(t, verify)
 		process := "/proc/" + m.property(t, unit, "MainPID")
-		requireUnprivileged(t, m.runner, process)
-		if options := mountOptions(t, m.runner, process, "/etc/outboxd"); !strings.HasPrefix(options, "ro,") {
+		requireUnprivileged(t, m.Runner, process)
+		if options := mountOptions(t, m.Runner, process, "/etc/outboxd"); !strings.HasPrefix(options, "ro,") {
 			t.Errorf("the service has /etc/outboxd mounted with %s, want read-only", options)
 		}
 		edited := regexp.MustCompile("(?m)^OUTBOXD_START=.*\n").ReplaceAllLiteralString(page.Blocks(t, "The env file", "ini")[0], settings[1])
-		m.write(t, envFile, edited)
-		m.run(t, "systemctl", "restart", unit)
+		m.Write(t, envFile, edited)
+		m.Run(t, "systemctl", "restart", unit)
 		m.requireExits(t, unit, "exited 0")
 		m.waitActive(t, status)
 		deliver(t, o)
-		if log := m.run(t, "journalctl", "--identifier", unit); !strings.Contains(log, `"level":"info"`) || regexp.MustCompile(`"level":"(warn|error)"`).MatchString(log) {
+		if log := m.Run(t, "journalctl", "--identifier", unit); !strings.Contains(log, `"level":"info"`) || regexp.MustCompile(`"level":"(warn|error)"`).MatchString(log) {
 			t.Errorf("want a log without warnings in the journal:\n%s", log)
 		}
 
 		t.Log("crash")
-		m.shell(t, verify)                                   // the checkpoint has passed every event, so none is repeated
-		m.run(t, "systemctl", "kill", "--signal=STOP", unit) // so that it dies with rows that it has not published
+		m.Shell(t, verify)                                   // the checkpoint has passed every event, so none is repeated
+		m.Run(t, "systemctl", "kill", "--signal=STOP", unit) // so that it dies with rows that it has not published
 		o.Commit(t, batch)
-		m.run(t, "systemctl", "kill", "--signal=KILL", unit)
+		m.Run(t, "systemctl", "kill", "--signal=KILL", unit)
 		waitDelivered(t, o)
 		m.requireExits(t, unit, "exited 0", "killed KILL")
 		if restarts := m.property(t, unit, "NRestarts"); restarts != "1" {
@@ -208,19 +209,19 @@ func TestPackageInProduction(t *testing.T) {
 		}
 
 		t.Log("upgrade")
-		binary := func() string { return m.run(t, "readlink", "/proc/"+m.property(t, unit, "MainPID")+"/exe") }
-		m.shell(t, "dpkg-deb --raw-extract "+m.packagePath()+` /tmp/later
+		binary := func() string { return m.Run(t, "readlink", "/proc/"+m.property(t, unit, "MainPID")+"/exe") }
+		m.Shell(t, "dpkg-deb --raw-extract "+m.packagePath()+` /tmp/later
 			sed -i 's/^Version: .*/&.1/' /tmp/later/DEBIAN/control
 			dpkg-deb -Znone --build /tmp/later /tmp/later.deb
 			dpkg --install --refuse-downgrade /tmp/later.deb`)
-		if got := m.run(t, "cat", envFile); got != strings.TrimSpace(edited) {
+		if got := m.Run(t, "cat", envFile); got != strings.TrimSpace(edited) {
 			t.Errorf("the upgrade changed the env file to:\n%s", got)
 		}
 		if got := binary(); !strings.HasSuffix(got, " (deleted)") {
 			t.Errorf("after the upgrade the service runs %s, want the replaced binary until the operator restarts it", got)
 		}
 		deliver(t, o)
-		m.run(t, "systemctl", "restart", unit)
+		m.Run(t, "systemctl", "restart", unit)
 		m.waitActive(t, status)
 		if got := binary(); got != "/usr/bin/outboxd" {
 			t.Errorf("after the restart the service runs %s, want the new binary", got)
@@ -228,7 +229,7 @@ func TestPackageInProduction(t *testing.T) {
 		deliver(t, o)
 
 		t.Log("purge")
-		m.run(t, "dpkg", "--purge", "outboxd")
+		m.Run(t, "dpkg", "--purge", "outboxd")
 		m.requireExits(t, unit, "exited 0", "killed KILL", "exited 0", "exited 0")
 		requireTopicsMatch(t, o)
 		if state := m.property(t, unit, "LoadState"); state != "not-found" {
@@ -256,36 +257,36 @@ func configure(t *testing.T, m *machine, dir string, urlFile bool) (o *harness.O
 	o.Env["OUTBOXD_CHECKPOINT"] = "file:checkpoint"
 	o.Env["OUTBOXD_HTTP_ADDR"] = harness.FreeAddr(t)
 	if urlFile {
-		m.write(t, dir+"/source-url", o.Env["OUTBOXD_SOURCE_URL"]+"\n")
+		m.Write(t, dir+"/source-url", o.Env["OUTBOXD_SOURCE_URL"]+"\n")
 		delete(o.Env, "OUTBOXD_SOURCE_URL")
 	}
 	var lines strings.Builder
 	for name, value := range o.Env {
 		fmt.Fprintf(&lines, "%s=%s\n", name, value)
 	}
-	m.write(t, dir+"/outboxd.env", lines.String())
-	m.shell(t, "find "+dir+" -type f -exec chmod 600 {} +")
+	m.Write(t, dir+"/outboxd.env", lines.String())
+	m.Shell(t, "find "+dir+" -type f -exec chmod 600 {} +")
 	return o, "OUTBOXD_HTTP_ADDR=" + o.Env["OUTBOXD_HTTP_ADDR"] + " outboxd status"
 }
 
 func TestTemplateUnitKeepsConnectorsApart(t *testing.T) {
 	forEachSystemd(t, func(t *testing.T, m *machine) {
-		m.run(t, "dpkg", "--install", m.packagePath())
+		m.Run(t, "dpkg", "--install", m.packagePath())
 		outboxes := map[string]*harness.Outbox{}
 		for instance, urlFile := range map[string]bool{"with-url-file": true, "without-url-file": false} {
 			o, status := configure(t, m, "/etc/outboxd/"+instance, urlFile)
-			m.run(t, "systemctl", "enable", "--now", "outboxd@"+instance)
+			m.Run(t, "systemctl", "enable", "--now", "outboxd@"+instance)
 			m.waitActive(t, status)
 			outboxes[instance] = o
 		}
 		for _, o := range outboxes {
 			deliver(t, o)
 		}
-		m.run(t, "dpkg", "--purge", "outboxd")
+		m.Run(t, "dpkg", "--purge", "outboxd")
 		for instance, o := range outboxes {
 			m.requireExits(t, "outboxd@"+instance, "exited 0")
 			requireTopicsMatch(t, o)
-			if m.run(t, "cat", "/var/lib/outboxd-"+instance+"/checkpoint") == "" {
+			if m.Run(t, "cat", "/var/lib/outboxd-"+instance+"/checkpoint") == "" {
 				t.Errorf("the checkpoint of %s is empty", instance)
 			}
 			if m.exists(t, "/etc/systemd/system/multi-user.target.wants/outboxd@"+instance+".service") {
@@ -298,18 +299,18 @@ func TestTemplateUnitKeepsConnectorsApart(t *testing.T) {
 // The archive's unit finds the binary in /usr/local/bin. A drop-in's command gets the URL without the unit's shell.
 func TestArchiveWithItsUnit(t *testing.T) {
 	forEachSystemd(t, func(t *testing.T, m *machine) {
-		m.shell(t, fmt.Sprintf(`cd "$(mktemp -d)"
+		m.Shell(t, fmt.Sprintf(`cd "$(mktemp -d)"
 			tar -xzf /dist/outboxd_%s_linux_%s.tar.gz
 			install -D outboxd /usr/local/bin/outboxd
 			cp deploy/systemd/outboxd.service /etc/systemd/system/`, m.version, runtime.GOARCH))
 		o, _ := configure(t, m, "/etc/outboxd", true)
 		status := strings.TrimSpace(harness.ReadPage(t, "operate/systemd.md").Blocks(t, "Running commands", "sh")[0])
-		m.write(t, "/etc/systemd/system/outboxd.service.d/override.conf", "[Service]\nExecStartPre=/usr/local/bin/outboxd check\n")
-		m.run(t, "systemctl", "daemon-reload")
-		m.run(t, "systemctl", "start", "outboxd")
+		m.Write(t, "/etc/systemd/system/outboxd.service.d/override.conf", "[Service]\nExecStartPre=/usr/local/bin/outboxd check\n")
+		m.Run(t, "systemctl", "daemon-reload")
+		m.Run(t, "systemctl", "start", "outboxd")
 		m.waitActive(t, status)
 		deliver(t, o)
-		m.run(t, "systemctl", "stop", "outboxd")
+		m.Run(t, "systemctl", "stop", "outboxd")
 		m.requireExits(t, "outboxd", "exited 0")
 		requireTopicsMatch(t, o)
 	})
@@ -317,10 +318,10 @@ func TestArchiveWithItsUnit(t *testing.T) {
 
 func TestUnconfiguredUnitFailsWithoutRestarting(t *testing.T) {
 	forEachSystemd(t, func(t *testing.T, m *machine) {
-		m.run(t, "dpkg", "--install", m.packagePath())
-		m.run(t, "systemctl", "start", "outboxd")
-		m.await(t, "the unit has failed", "systemctl", "is-failed", "outboxd")
+		m.Run(t, "dpkg", "--install", m.packagePath())
+		m.Run(t, "systemctl", "start", "outboxd")
+		m.Await(t, "the unit has failed", "systemctl", "is-failed", "outboxd")
 		m.requireExits(t, "outboxd", "exited 2")
-		m.await(t, "the journal names the missing setting", "sh", "-c", "journalctl --identifier outboxd | grep 'OUTBOXD_SOURCE_URL is required'")
+		m.Await(t, "the journal names the missing setting", "sh", "-c", "journalctl --identifier outboxd | grep 'OUTBOXD_SOURCE_URL is required'")
 	})
 }
