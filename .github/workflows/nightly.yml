@@ -39,12 +39,12 @@ jobs:
       name: ${{ matrix.target }}
       command: make ${{ matrix.target }}
       minutes: ${{ matrix.target == 'fuzz' && 90 || 60 }}
-  # This part needs the runner's Docker and cgroups, so it does not run in a container.
+  # This part needs the runner's Docker, cgroups and namespaces, so it does not run in a container.
   test-containers:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     env:
-      OUTBOXD_TEST_ENGINE: docker
+      OUTBOXD_TEST_ENGINE: machine
       OUTBOXD_TEST_DEBIAN_MIRROR: http://deb.debian.org/debian
     steps:
       - uses: actions/checkout@v5

@@ -38,7 +38,7 @@ type project struct {
 func newProject(t *testing.T, e *engine, options ...string) *project {
 	t.Helper()
 	p := &project{engine: e, name: harness.Unique("outboxd-test-")}
-	p.compose = e.compose.With("--project-name", p.name, "--file", inRepository(t, "docker-compose.yml")).With(e.overrides...).With(options...)
+	p.compose = e.compose.With("--project-name", p.name, "--file", inRepository(t, "docker-compose.yml")).With(options...)
 	t.Cleanup(func() { p.compose.Run(t, "down", "--volumes", "--remove-orphans", "--timeout", "0") })
 	p.compose.LogOnFailure(t, "logs", "--tail", "40")
 	return p
@@ -128,9 +128,6 @@ func testConfinedImage(t *testing.T, e *engine) {
 	container := p.name + "-confined"
 	run := e.cli.With("run", "--detach", "--name", container, "--network", p.name+"_default", "--publish", "127.0.0.1:8080:8080",
 		"--read-only", "--cap-drop", "ALL", "--security-opt", "no-new-privileges", "--memory", fmt.Sprint(memory), "--memory-swap", fmt.Sprint(memory))
-	if e.isPodman {
-		run = run.With("--read-only-tmpfs=false")
-	}
 	type service struct{ Environment map[string]string }
 	config := decode[struct{ Services map[string]service }](t, p.compose.Run(t, "config", "--format", "json"))
 	for name, value := range config.Services["outboxd"].Environment {

@@ -13,15 +13,12 @@ import (
 	"github.com/outboxd/outboxd/test/support/sandbox"
 )
 
-// An engine runs containers: the machine's Docker, or podman in a sandbox.
+// An engine is the machine's Docker, or one in a sandbox.
 type engine struct {
-	host       sandbox.Runner // runs a program where the published ports are
-	client     sandbox.Runner // env on the host, with the variables for a client of the Docker API
+	host       sandbox.Runner // runs a program where the engine's socket and the published ports are
 	cli        sandbox.Runner
 	compose    sandbox.Runner
-	overrides  []string // Compose's options that follow docker-compose.yml
-	buildFlags []string
-	isPodman   bool
+	dockerfile string
 }
 
 func newEngine(t *testing.T) *engine {
@@ -32,20 +29,20 @@ func newEngine(t *testing.T) *engine {
 	}
 	choice, reason := os.Getenv("OUTBOXD_TEST_ENGINE"), "OUTBOXD_TEST_ENGINE selects it"
 	if choice == "" {
-		choice = "docker"
+		choice = "machine"
 		if err := probeDocker(t); err != nil {
-			choice, reason = "podman", "Docker is unusable: "+strings.Join(strings.Fields(err.Error()), " ")
+			choice, reason = "sandbox", "the machine's is unusable: "+strings.Join(strings.Fields(err.Error()), " ")
 		}
 	}
 	switch choice {
-	case "docker":
-		note("containers run on Docker, with the real images")
-		return newDocker(t)
-	case "podman":
-		note("containers run on podman, with stand-ins for the images of Go, Postgres and Kafka, because " + reason)
-		return newPodman(t)
+	case "machine":
+		note("containers run on the machine's Docker, with the real images")
+		return useMachineDocker(t)
+	case "sandbox":
+		note("containers run on a Docker in a sandbox, with stand-ins for the images of Go, Postgres and Kafka, because " + reason)
+		return startDocker(t)
 	}
-	t.Fatalf("OUTBOXD_TEST_ENGINE is %q, want docker or podman", choice)
+	t.Fatalf("OUTBOXD_TEST_ENGINE is %q, want machine or sandbox", choice)
 	return nil
 }
 
@@ -60,55 +57,42 @@ func probeDocker(t *testing.T) error {
 	return err
 }
 
-func newDocker(t *testing.T) *engine {
+func engineOn(t *testing.T, host sandbox.Runner) *engine {
 	t.Helper()
-	e := &engine{host: sandbox.Runner{"env"}, client: sandbox.Runner{"env"}, cli: sandbox.Runner{"docker"}, compose: sandbox.Runner{ctl(t, "tool", "compose")}}
+	return &engine{host: host, cli: host.With("docker"), compose: host.With(ctl(t, "tool", "compose")), dockerfile: inRepository(t, "Dockerfile")}
+}
+
+func useMachineDocker(t *testing.T) *engine {
+	t.Helper()
+	e := engineOn(t, sandbox.Runner{"env"})
 	e.compose.RunSlow(t, "--file", inRepository(t, "docker-compose.yml"), "pull", "--quiet", "postgres", "kafka")
 	return e
 }
 
-// newPodman starts podman's Docker API in a sandbox that has no network, so nothing can be pulled.
-func newPodman(t *testing.T) *engine {
+// startDocker starts an engine in a sandbox that has no network, so nothing can be pulled.
+func startDocker(t *testing.T) *engine {
 	t.Helper()
-	const socket = "/run/podman.sock"
-	repository, cache := inRepository(t, "."), ctl(t, "cache")
-	standIn := inRepository(t, "test/platform/deployment/testdata/stand-in")
+	repository, root := inRepository(t, "."), ctl(t, "tool", "docker")
 	sandbox.Runner{"go"}.RunSlow(t, "-C", repository, "mod", "download")
-	goEnv := decode[struct{ GOROOT, GOCACHE, GOMODCACHE string }](t, harness.Output(t, "go", "env", "-json"))
-	variables := strings.Split(ctl(t, "tool", "stand-ins"), "\n")
-	compose := ctl(t, "tool", "compose")
+	goEnv := decode[struct{ GOROOT, GOMODCACHE string }](t, harness.Output(t, "go", "env", "-json"))
+	programs := append(strings.Split(ctl(t, "tool", "stand-ins"), "\n"), "GOROOT="+goEnv.GOROOT, "GOMODCACHE="+goEnv.GOMODCACHE)
 
-	host := sandbox.New(t, ctl(t, "tool", "podman"), "private", repository, cache, goEnv.GOROOT, goEnv.GOCACHE, goEnv.GOMODCACHE)
-	host.Run(t, standIn+"/prepare")
-	host.Spawn(t, "podman", "system", "service", "--time", "0", "unix://"+socket)
-	host.Await(t, "podman serves its API", "curl", "-fsS", "--unix-socket", socket, "http://localhost/_ping")
-	// The build reads the machine's Go caches, and writes to overlays.
-	host.Write(t, "/go-env/env", "GOPROXY=off\nGOCACHE=/go/cache\nGOMODCACHE=/go/modules\n")
-	host.Run(t, "ln", "-s", "/go/root/bin/go", "/usr/bin/go")
-	client := host.With("env", "DOCKER_HOST=unix://"+socket, "STAND_IN_CACHE="+cache).With(variables...)
-	return &engine{
-		host:      host,
-		client:    client,
-		cli:       host.With("podman"),
-		compose:   client.With(compose),
-		overrides: []string{"--file", standIn + "/compose.yml"},
-		buildFlags: []string{
-			"--from", "stand-in", "--pull-never", "--isolation", "chroot", "--layers=false",
-			"--volume", "/usr:/usr:ro",
-			"--volume", "/go-env:/root/.config/go:ro",
-			"--volume", goEnv.GOROOT + ":/go/root:ro",
-			"--volume", goEnv.GOCACHE + ":/go/cache:O",
-			"--volume", goEnv.GOMODCACHE + ":/go/modules:O",
-		},
-		isPodman: true,
-	}
+	host := sandbox.New(t, root, "private", repository, ctl(t, "cache"), goEnv.GOROOT, goEnv.GOMODCACHE)
+	host.Spawn(t, "dockerd")
+	host.Await(t, "Docker serves its API", "docker", "version")
+	host.With("env").With(programs...).RunSlow(t, inRepository(t, "test/platform/deployment/testdata/stand-in/prepare"), repository, root)
+
+	e := engineOn(t, host.With("env", "TESTCONTAINERS_RYUK_DISABLED=true", "TESTCONTAINERS_CHECKS_DISABLE=true")) // they need images
+	// This directive pulls a parser. Without it, Docker uses its own.
+	e.dockerfile = e.file(t, strings.TrimPrefix(read(t, e.dockerfile), "# syntax=docker/dockerfile:1\n"))
+	return e
 }
 
 // build builds the Dockerfile, and returns the image's name.
 func (e *engine) build(t *testing.T, version string) string {
 	t.Helper()
 	image := harness.Unique("outboxd-test-")
-	e.cli.With("build").With(e.buildFlags...).RunSlow(t, "--build-arg", "VERSION="+version, "--tag", image, inRepository(t, "."))
+	e.cli.RunSlow(t, "build", "--file", e.dockerfile, "--build-arg", "VERSION="+version, "--tag", image, inRepository(t, "."))
 	t.Cleanup(func() { e.cli.Run(t, "rmi", image) })
 	return image
 }
@@ -130,10 +114,10 @@ func (e *engine) load(t *testing.T) string {
 	return image
 }
 
-// file returns the path of a new file that Compose can read.
+// file returns the path of a new file that Docker and Compose can read.
 func (e *engine) file(t *testing.T, text string) string {
 	t.Helper()
-	path := filepath.Join(t.TempDir(), "compose.yml")
+	path := filepath.Join(t.TempDir(), "file")
 	e.host.Write(t, path, text)
 	return path
 }
@@ -153,12 +137,7 @@ func (e *engine) state(t *testing.T, container string) containerState {
 
 func (e *engine) waitHealthy(t *testing.T, container string) {
 	t.Helper()
-	harness.Eventually(t, container+" is healthy", func() bool {
-		if e.isPodman { // it leaves the timers to systemd, which the sandbox lacks
-			_, _ = e.cli.Try("healthcheck", "run", container)
-		}
-		return e.state(t, container).Health.Status == "healthy"
-	})
+	harness.Eventually(t, container+" is healthy", func() bool { return e.state(t, container).Health.Status == "healthy" })
 }
 
 // stop sends the image's stop signal to a running container, and requires a clean exit.

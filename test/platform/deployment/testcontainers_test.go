@@ -2,7 +2,6 @@ package deployment
 
 import (
 	"os"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -18,19 +17,10 @@ func testTestcontainers(t *testing.T, e *engine, image string) {
 	classPath := harness.Output(t, inRepository(t, "test/adoption/spring/build"), dir, "testcontainers")
 	local, jdk := sandbox.Runner{"env"}, ctl(t, "tool", "spring")+"/bin"
 	source := dir + "/DepositTest.java"
-	recipe := read(t, source)
-	local.Write(t, source, strings.Replace(recipe, "outboxd:latest", image+":latest", 1))
-	local.Run(t, jdk+"/javac", "-proc:none", "-cp", classPath, "-d", dir, source, "testdata/stand-in/StandIns.java")
+	local.Write(t, source, strings.Replace(read(t, source), "outboxd:latest", image+":latest", 1))
+	local.Run(t, jdk+"/javac", "-proc:none", "-cp", classPath, "-d", dir, source)
 
-	client := e.client
-	if e.isPodman {
-		local.Write(t, dir+"/META-INF/services/org.testcontainers.core.CreateContainerCmdModifier", "StandIns")
-		for _, server := range regexp.MustCompile(`Container\("(.+)"\)`).FindAllStringSubmatch(recipe, -1) {
-			e.cli.Run(t, "tag", "stand-in", server[1])
-		}
-		client = client.With("TESTCONTAINERS_RYUK_DISABLED=true", "TESTCONTAINERS_CHECKS_DISABLE=true") // they need images
-	}
-	out := client.Run(t, jdk+"/java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", classPath,
+	out := e.host.Run(t, jdk+"/java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", classPath,
 		"org.junit.platform.console.ConsoleLauncher", "execute", "--select-class", "com.example.accounts.DepositTest")
 	expect.Contains(t, "JUnit's output", out, "applied event 1", " 1 tests successful")
 }

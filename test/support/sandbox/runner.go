@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -94,8 +95,9 @@ func (r Runner) Write(t *testing.T, path, text string) {
 // Spawn leaves a command running in a sandbox.
 func (r Runner) Spawn(t *testing.T, args ...string) {
 	t.Helper()
-	r.With("sh", "-c", `setsid "$@" </dev/null >>/var/log/spawned 2>&1 &`, "sh").Run(t, args...)
-	r.LogOnFailure(t, "tail", "-n", "40", "/var/log/spawned")
+	log := "/var/log/" + filepath.Base(args[0])
+	r.With("sh", "-c", `setsid "$@" </dev/null >>"$0" 2>&1 &`, log).Run(t, args...)
+	r.LogOnFailure(t, "tail", "-n", "40", log)
 }
 
 func must(t *testing.T, err error) {

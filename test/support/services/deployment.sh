@@ -1,10 +1,16 @@
-# Sourced by ctl: the root file systems of test/platform/deployment, which runs their programs in a sandbox.
+# Sourced by ctl: the root file systems for test/support/sandbox.
 
-# podman_tool: prints the path of a Debian root with podman.
-podman_tool() {
-  local root=$CACHE/podman-4.3
-  cached "$root" system_fetch "$root" bookworm 4.3 podman runc netavark aardvark-dns iptables iproute2 curl ca-certificates
+# docker_tool: prints the path of a Debian root with Docker.
+docker_tool() {
+  local root=$CACHE/docker-26.1
+  cached "$root" engine_fetch "$root" 26.1 docker.io docker-cli docker-buildx curl ca-certificates
   echo "$root"
+}
+
+engine_fetch() { # ROOT SERIES PACKAGE...
+  system_fetch "$1" trixie "${@:2}" runc iptables iproute2
+  ln -s xtables-legacy-multi "$1/usr/sbin/iptables" # as the package's scripts would
+  ln -s xtables-legacy-multi "$1/usr/sbin/ip6tables"
 }
 
 # machine_tool SUITE VERSION: prints the path of a Debian root that systemd-nspawn, which it also contains, can boot.
@@ -24,9 +30,9 @@ system_fetch() {
   echo '127.0.0.1 localhost' >"$1/etc/hosts"
 }
 
-# stand_ins_tool: prints the variables that tell the stand-ins for Compose's images where their programs are.
+# stand_ins_tool: prints the variables that locate the programs for the stand-ins for Compose's images.
 stand_ins_tool() {
   postgres_fetch postgres
   kafka_fetch kafka
-  printf '%s\n' "STAND_IN_POSTGRES=$(postgres_bin postgres)" "STAND_IN_JAVA=$JAVA_ROOT/usr/lib/jvm/bin/java" "STAND_IN_KAFKA=$(kafka_folder kafka)/libs"
+  printf '%s\n' "STAND_IN_POSTGRES=$(dirname "$(postgres_bin postgres)")" "STAND_IN_JAVA=$JAVA_ROOT" "STAND_IN_KAFKA=$(kafka_folder kafka)/libs"
 }
