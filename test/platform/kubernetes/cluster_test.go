@@ -12,26 +12,29 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/sandbox"
 )
 
-// operator is the module whose CRDs validate the PodMonitor and the PrometheusRule.
-const operator = "github.com/prometheus-operator/prometheus-operator@v0.92.1"
-
-// cluster is a control plane on the loopback interface, without nodes.
+// cluster is a control plane on the loopback interface, and one node.
 type cluster struct {
 	tools
 	url, token string
 	client     *http.Client
+	node       sandbox.Runner
+	cordon     sync.Mutex // held while the node is cordoned
 }
 
 func startCluster(t *testing.T) *cluster {
 	t.Helper()
-	c := &cluster{tools: newTools(t), url: "https://" + harness.FreeAddr(t), token: rand.Text()}
+	c := &cluster{tools: newTools(t, "kubernetes"), token: rand.Text()}
+	c.node = prepareNode(t, c.tools)
+	c.url = "https://" + harness.FreeAddr(t)
 	file := func(name string) string { return filepath.Join(c.home, name) }
 
 	etcd, peer := "http://"+harness.FreeAddr(t), "http://"+harness.FreeAddr(t)
@@ -52,6 +55,8 @@ func startCluster(t *testing.T) *cluster {
 	apiserver := c.start(t, "kube-apiserver", "--etcd-servers", etcd,
 		"--bind-address", host, "--secure-port", port, "--advertise-address", host,
 		"--endpoint-reconciler-type", "none", // the default rejects a loopback address
+		"--kubelet-preferred-address-types", "InternalIP",
+		"--disable-admission-plugins", "TaintNodesByCondition", // no controller would remove the taint of a new node
 		"--tls-cert-file", file("cert"), "--tls-private-key-file", file("key"),
 		"--token-auth-file", writeFile(t, file("tokens"), c.token+",admin,admin,system:masters\n"), "--authorization-mode", "RBAC",
 		"--service-account-issuer", c.url, "--service-account-key-file", file("cert"), "--service-account-signing-key-file", file("key"),
@@ -68,9 +73,10 @@ func startCluster(t *testing.T) *cluster {
 
 	c.start(t, "kube-controller-manager", "--kubeconfig", c.kubeconfig(), "--secure-port", "0", "--leader-elect=false",
 		"--controllers", "deployment,replicaset,disruption,serviceaccount,garbagecollector")
+	c.start(t, "kube-scheduler", "--kubeconfig", c.kubeconfig(), "--secure-port", "0", "--leader-elect=false")
+	c.startNode(t)
 
-	crds := parse(t, harness.Output(t, "go", "-C", c.home, "mod", "download", "-json", operator)).text("Dir") + "/example/prometheus-operator-crd/monitoring.coreos.com_"
-	c.run(t, "kubectl", "create", "-f", crds+"podmonitors.yaml", "-f", crds+"prometheusrules.yaml")
+	c.run(t, "kubectl", "create", "-f", c.bin+"/crds")
 	harness.Eventually(t, "the CRDs are served", func() bool {
 		_, body := c.request(t, http.MethodGet, "/apis/monitoring.coreos.com/v1", "")
 		return strings.Contains(body, "PodMonitor") && strings.Contains(body, "PrometheusRule")
@@ -148,11 +154,19 @@ func (c *cluster) newNamespace(t *testing.T) namespace {
 	t.Helper()
 	n := namespace{c, harness.Unique("test-")}
 	c.call(t, http.MethodPost, "/api/v1/namespaces", "metadata: {name: "+n.name+", labels: {pod-security.kubernetes.io/enforce: restricted}}")
+	t.Cleanup(func() {
+		if t.Failed() {
+			events, _ := c.try("kubectl", "get", "pods,events", "-n", n.name)
+			logs, _ := c.try("kubectl", "logs", "-n", n.name, "--selector", "app.kubernetes.io/name", "--prefix", "--tail", "30", "--ignore-errors")
+			t.Log(events, logs)
+		}
+		c.run(t, "kubectl", "delete", "deployments", "--all", "-n", n.name) // makes room on the node
+	})
 	return n
 }
 
 var apiGroups = map[string]string{
-	"pods": "api/v1", "secrets": "api/v1", "configmaps": "api/v1", "serviceaccounts": "api/v1",
+	"pods": "api/v1", "events": "api/v1", "secrets": "api/v1", "configmaps": "api/v1", "serviceaccounts": "api/v1",
 	"deployments": "apis/apps/v1", "replicasets": "apis/apps/v1", "poddisruptionbudgets": "apis/policy/v1", "networkpolicies": "apis/networking.k8s.io/v1",
 	"podmonitors": "apis/monitoring.coreos.com/v1", "prometheusrules": "apis/monitoring.coreos.com/v1",
 }
@@ -215,6 +229,7 @@ func (n namespace) evict(t *testing.T, pod string) bool {
 func TestCluster(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)
+	startServers(t)
 	run := func(name string, test func(*testing.T, namespace)) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -226,7 +241,9 @@ func TestCluster(t *testing.T) {
 	for _, helm := range helms {
 		run("install with "+helm, func(t *testing.T, n namespace) { testInstall(t, n, helm) })
 	}
-	run("rollouts lose nothing", testRolloutsLoseNothing)
+	run("eviction during a stalled upgrade", testEvictionDuringStalledUpgrade)
+	run("drain and upgrade", testDrainAndUpgrade)
+	run("commands in pods", testCommandsInPods)
 	run("held instances", testHeldInstances)
 	run("waiting tenant", testWaitingTenantBlocksNoRollout)
 }

@@ -1,14 +1,13 @@
 package kubernetes
 
 import (
-	"maps"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -30,11 +29,16 @@ func testKustomization(t *testing.T, n namespace) {
 		n.put(t, "secrets", name, "source-url", "postgres://relay@127.0.0.1/"+name)
 		n.put(t, "secrets", name, "http-token", "sixteen-characters")
 	}
-	n.run(t, "kubectl", "apply", "-n", n.name, "--validate=strict", "-k", "../../../deploy/kubernetes")
-	n.run(t, "kubectl", "apply", "-n", n.name, "--validate=strict", "-f", "../../../deploy/kubernetes/podmonitor.yaml")
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS("../../../deploy/kubernetes")); err != nil {
+		t.Fatal(err)
+	}
+	writeFile(t, dir+"/kustomization.yaml", strings.Replace(readFile(t, dir+"/kustomization.yaml"), "newTag: latest", "newTag: v1", 1))
+	n.run(t, "kubectl", "apply", "-n", n.name, "--validate=strict", "-k", dir)
+	n.run(t, "kubectl", "apply", "-n", n.name, "--validate=strict", "-f", dir+"/podmonitor.yaml")
 	for name, settings := range requireConnectors(t, n, 4) {
-		if settings.Name+"-outboxd" != name || settings.HTTPToken == nil {
-			t.Errorf("%s: connector %s; want a matching name and a token for commands", name, settings.Name)
+		if settings["OUTBOXD_NAME"]+"-outboxd" != name || settings["OUTBOXD_HTTP_TOKEN"] == "" {
+			t.Errorf("%s: connector %s; want a matching name and a token for commands", name, settings["OUTBOXD_NAME"])
 		}
 		n.get(t, "deployments", name).named("spec.template.spec.volumes", "secrets").require(t, map[string]string{"secret.secretName": name})
 	}
@@ -57,19 +61,18 @@ func testInstall(t *testing.T, n namespace, helm string) {
 	}
 	settings := requireConnectors(t, n, 5)
 	orders, billing := settings["shop-outboxd-orders"], settings["shop-outboxd-2024"]
-	if orders.Name != "orders" || billing.Name != "2024" {
-		t.Errorf("connector names %q and %q", orders.Name, billing.Name)
+	if orders["OUTBOXD_NAME"] != "orders" || billing["OUTBOXD_NAME"] != "2024" {
+		t.Errorf("connector names %q and %q", orders["OUTBOXD_NAME"], billing["OUTBOXD_NAME"])
 	}
 	pod := n.list(t, "pods", map[string]string{"app.kubernetes.io/component": "orders"})[0]
-	env := n.environment(t, pod, t.TempDir())
 	for name, want := range map[string]string{
 		"OUTBOXD_BUFFER_EVENTS":       "1000000",
 		"OUTBOXD_AUTO_SETUP":          "false",
 		"OUTBOXD_SNAPSHOT_WHERE":      "note <> $$$(OUTBOXD_NAME)$$ AND \"kind\" = '{{ a }}\\'\n",
 		"OUTBOXD_KAFKA_SASL_USERNAME": "relay",
 	} {
-		if env[name] != want {
-			t.Errorf("%s = %q, want %q", name, env[name], want)
+		if orders[name] != want {
+			t.Errorf("%s = %q, want %q", name, orders[name], want)
 		}
 	}
 	pod.require(t, map[string]string{"spec.serviceAccountName": "shop-outboxd", "spec.initContainers.0.restartPolicy": "Always", "metadata.labels.team": "payments"})
@@ -110,12 +113,12 @@ func podNames(pods []object) (names []string) {
 	return names
 }
 
-// requireConnectors checks what the chart and the kustomization have in common, once the pods are admitted. It returns
-// the configuration of each of the two Deployments.
-func requireConnectors(t *testing.T, n namespace, pods int) map[string]*config.Config {
+// requireConnectors checks what the chart and the kustomization have in common, once the pods run. It returns
+// the settings of each of the two Deployments.
+func requireConnectors(t *testing.T, n namespace, pods int) map[string]map[string]string {
 	t.Helper()
 	n.waitPods(t, pods)
-	all := map[string]*config.Config{}
+	all := map[string]map[string]string{}
 	for _, d := range n.list(t, "deployments", nil) {
 		own := n.list(t, "pods", d.fields("spec.selector.matchLabels"))
 		if slices.ContainsFunc(own, func(p object) bool { return !strings.HasPrefix(p.name(), d.name()) }) || len(own) < 2 {
@@ -148,22 +151,12 @@ func requireConnectors(t *testing.T, n namespace, pods int) map[string]*config.C
 			t.Errorf("%s has the image %s", d.name(), image)
 		}
 
-		env := n.environment(t, pod, t.TempDir())
-		if port := container.named("ports", "http").text("containerPort"); env["OUTBOXD_HTTP_ADDR"] != ":"+port {
-			t.Errorf("%s listens on %s, but its port is %s", d.name(), env["OUTBOXD_HTTP_ADDR"], port)
+		settings := n.settings(t, pod.name())
+		if port := container.named("ports", "http").text("containerPort"); settings["OUTBOXD_HTTP_ADDR"] != ":"+port {
+			t.Errorf("%s listens on %s, but its port is %s", d.name(), settings["OUTBOXD_HTTP_ADDR"], port)
 		}
-		var environ []string
-		for _, name := range slices.Sorted(maps.Keys(env)) {
-			environ = append(environ, name+"="+env[name])
-		}
-		settings, warnings, err := config.Load(environ)
-		// The test values have $(NAME) in this variable on purpose.
-		warnings = slices.DeleteFunc(warnings, func(w config.Warning) bool { return w.Name == "OUTBOXD_SNAPSHOT_WHERE" })
-		if err != nil || len(warnings) > 0 {
-			t.Fatalf("%s: %v %v", d.name(), warnings, err)
-		}
-		if settings.DrainTimeout > 30*time.Second {
-			t.Errorf("%s: the drain timeout %v needs a longer grace period", d.name(), settings.DrainTimeout)
+		if drain, err := time.ParseDuration(settings["OUTBOXD_DRAIN_TIMEOUT"]); err != nil || drain > 30*time.Second {
+			t.Errorf("%s: the drain timeout %s needs a longer grace period", d.name(), settings["OUTBOXD_DRAIN_TIMEOUT"])
 		}
 		all[d.name()] = settings
 	}

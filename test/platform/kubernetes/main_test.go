@@ -1,6 +1,6 @@
-// Package kubernetes tests the Helm chart and the kustomization against a real API server, etcd and controller manager.
-// There is no container runtime: node runs a pod's command as a local process. Scheduling and the enforcement of
-// network policies are not tested.
+// Package kubernetes tests the Helm chart and the kustomization. TestCluster installs them on a real cluster of one
+// node, which runs the image of make image. It needs root or sudo, and go test -exec ./isolate. The other tests only
+// render the chart. See docs/development/platforms.md.
 package kubernetes
 
 import (
@@ -19,6 +19,7 @@ import (
 )
 
 const (
+	ctl           = "../../support/services/ctl"
 	chart         = "../../../deploy/helm/outboxd"
 	exampleValues = "../../../deploy/helm/values-example.yaml"
 	fullValues    = "testdata/full.yaml"
@@ -29,12 +30,12 @@ var helms = []string{"helm", "helm3"}
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// tools runs the programs of "ctl tool kubernetes" with an empty home, so that they cannot find the user's clusters.
+// tools runs the programs of "ctl tool NAME" with an empty home, so that they cannot find the user's clusters.
 type tools struct{ bin, home string }
 
-func newTools(t *testing.T) tools {
+func newTools(t *testing.T, name string) tools {
 	t.Helper()
-	return tools{harness.Output(t, "../../support/services/ctl", "tool", "kubernetes"), t.TempDir()}
+	return tools{harness.Output(t, ctl, "tool", name), t.TempDir()}
 }
 
 func (x tools) kubeconfig() string { return filepath.Join(x.home, "kubeconfig") }
@@ -85,11 +86,7 @@ func tempFile(t *testing.T, content string) string {
 
 func writeFile(t *testing.T, path, content string) string {
 	t.Helper()
-	// Like a kubelet, replace the file atomically.
-	if err := os.WriteFile(path+".new", []byte(content), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Rename(path+".new", path); err != nil {
+	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return path
@@ -148,13 +145,6 @@ func (o object) list(path string) (items []object) {
 		items = append(items, object{v})
 	}
 	return items
-}
-
-func (o object) texts(path string) (texts []string) {
-	for _, item := range o.list(path) {
-		texts = append(texts, fmt.Sprint(item.value))
-	}
-	return texts
 }
 
 func (o object) fields(path string) map[string]string {

@@ -2,159 +2,231 @@ package kubernetes
 
 import (
 	"fmt"
-	"maps"
 	"net/http"
-	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/load"
 )
 
-// installOutbox installs a connector for o. Its password is in a Secret of its own.
-func installOutbox(t *testing.T, n namespace, o *harness.Outbox) *node {
+// A release is the chart with one connector, which publishes an outbox.
+type release struct {
+	namespace
+	outbox   *harness.Outbox
+	db       *harness.Postgres
+	replicas int
+}
+
+// install starts the connector's installation. Its password is in a Secret of its own.
+func install(t *testing.T, n namespace, replicas int) release {
 	t.Helper()
-	source, err := url.Parse(o.Env["OUTBOXD_SOURCE_URL"])
-	if err != nil {
-		t.Fatal(err)
-	}
-	password, _ := source.User.Password()
-	source.User = url.User(source.User.Username())
-	n.put(t, "secrets", "db", "password", password)
+	o := harness.NewOutbox(t, "postgres", 3)
+	r := release{n, o, o.DB.(*harness.Postgres), replicas}
+	n.put(t, "secrets", "db", "password", "cdc-pw")
 	n.put(t, "secrets", "admin", "token", "the-first-admin-token")
 	n.run(t, "helm", "install", "shop", chart, "-n", n.name, "-f", tempFile(t, fmt.Sprintf(`
 image: {repository: registry.example/outboxd, tag: v1}
 defaults:
-  minReadySeconds: 0
+  replicas: %d
+  resources: {requests: {cpu: 10m}} # all tests share one node
   env: {OUTBOXD_KAFKA_BROKERS: %q, OUTBOXD_CHECKPOINT: %q}
 connectors:
   - name: %s
-    env: {OUTBOXD_SOURCE_URL: %q}
+    env: {OUTBOXD_SOURCE_URL: "postgres://cdc@%s/%s?sslmode=disable"}
     files:
       OUTBOXD_SOURCE_PASSWORD_FILE: {secret: db, key: password}
       OUTBOXD_HTTP_TOKEN_FILE: {secret: admin, key: token}
-`, o.Env["OUTBOXD_KAFKA_BROKERS"], o.Env["OUTBOXD_CHECKPOINT"], harness.Unique("orders-"), source)))
-	node := &node{namespace: n}
-	node.waitRollout(t)
-	return node
+`, replicas, kafkaAddress, o.Env["OUTBOXD_CHECKPOINT"], n.name, postgresAddress, r.db.Name)))
+	return r
 }
 
-func (n *node) upgrade(t *testing.T, set string) {
+func (r release) upgrade(t *testing.T, set string) {
 	t.Helper()
-	n.run(t, "helm", "upgrade", "shop", chart, "-n", n.name, "--reuse-values", "--set", set)
+	r.run(t, "helm", "upgrade", "shop", chart, "-n", r.name, "--reuse-values", "--set", set)
 }
 
-func (n *node) has(match func(*instance) bool) bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(n.instances)), match)
-}
-
-func testRolloutsLoseNothing(t *testing.T, ns namespace) {
-	o := harness.NewOutbox(t, "postgres", 3)
-	n := installOutbox(t, ns, o)
-	o.Commit(t, 100)
-	o.Tail.WaitEvents(t, 100)
-
-	// A command in the pod uses a rotated token, and the running instance accepts it.
-	n.put(t, "secrets", "admin", "token", "the-second-admin-token")
-	active := n.active
-	n.environment(t, active.pod, active.Dir)
-	if token := readFile(t, active.env["OUTBOXD_HTTP_TOKEN_FILE"]); token != "the-second-admin-token" {
-		t.Fatalf("the mounted token is %q", token)
-	}
-	active.exec(t, "parked", "list")
-	if out := n.standby.exec(t, "list"); !strings.Contains(out, active.env["OUTBOXD_NAME"]) {
-		t.Errorf("list printed:\n%s", out)
-	}
-
-	// A drain can evict the active instance, but not its standby as well.
-	first, second := active.pod.name(), n.standby.pod.name()
-	harness.Eventually(t, "the active instance is evicted", func() bool { return n.evict(t, first) })
-	if n.evict(t, second) {
-		t.Fatal("both instances were evicted")
-	}
-	o.Commit(t, 100)
-	n.waitRollout(t)
-
-	old := n.active
-	n.upgrade(t, "image.tag=v2,defaults.env.OUTBOXD_START=resume")
-	n.until(t, "the old active instance is replaced", func() bool {
-		o.Commit(t, 5)
-		return !n.runs(old)
-	})
-	n.waitRollout(t)
-
-	// Pods that cannot reach Kafka never become ready, so the rollout leaves the working ones alone.
-	working := []*instance{n.active, n.standby}
-	n.upgrade(t, "defaults.env.OUTBOXD_KAFKA_BROKERS="+harness.FreeAddr(t))
-	n.until(t, "a startup probe fails", func() bool {
-		if !n.runs(working[0]) || !n.runs(working[1]) {
-			t.Fatal("a working pod was replaced")
+// waitRollout waits until the Deployment is rolled out and its old pods are gone, and returns the pods by their roles.
+func (r release) waitRollout(t *testing.T) (active pod, standbys []pod) {
+	t.Helper()
+	harness.Eventually(t, "the rollout is complete", func() bool {
+		d, pods, want := r.list(t, "deployments", nil)[0], r.pods(t), fmt.Sprint(r.replicas)
+		if d.text("status.observedGeneration") != d.text("metadata.generation") || len(pods) != r.replicas ||
+			d.text("status.updatedReplicas") != want || d.text("status.availableReplicas") != want {
+			return false
 		}
-		return n.has(func(i *instance) bool { return i.startupFailures > 0 && !slices.Contains(working, i) })
+		found := inState(t, pods, "active")
+		if len(found) != 1 {
+			return false
+		}
+		active, standbys = found[0], inState(t, pods, "standby")
+		return len(standbys) == r.replicas-1
 	})
-	n.run(t, "helm", "rollback", "shop", "-n", n.name)
-	n.waitRollout(t)
-
-	o.Commit(t, 100)
-	o.Finish(t, n.active.Process, "an eviction, an upgrade and a rollback", 0)
+	return active, standbys
 }
 
-func testHeldInstances(t *testing.T, ns namespace) {
-	o := harness.NewOutbox(t, "postgres", 1)
-	n := installOutbox(t, ns, o)
-	n.upgrade(t, "defaults.env.OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=1KiB")
-	n.waitRollout(t)
-
-	const oversized = `INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ($1, 'a', 'created', to_jsonb(repeat('x', 2000)))`
-	if _, err := o.DB.SQL().Exec(oversized, o.Type()); err != nil {
+// startWriter commits events until requireEveryEvent.
+func (r release) startWriter(t *testing.T) *load.Load {
+	t.Helper()
+	config := r.outbox.Load()
+	config.PerSecond = 50
+	writer, err := load.Start(t.Context(), r.db.SQL(), config)
+	if err != nil {
 		t.Fatal(err)
 	}
-	allHeld := func() bool {
-		return len(n.inState("held")) == 2 && !n.has(func(i *instance) bool { return i.ready == "True" }) &&
-			n.list(t, "poddisruptionbudgets", nil)[0].text("status.currentHealthy") == "0"
+	return writer
+}
+
+// waitPublishing waits for events that the writer has yet to commit.
+func (r release) waitPublishing(t *testing.T, writer *load.Load, when string) {
+	t.Helper()
+	want := writer.Committed() + 100
+	harness.Eventually(t, "events are published "+when, func() bool {
+		_, events := r.outbox.Tail.Counts()
+		return events >= want
+	})
+}
+
+// requireEveryEvent stops the writer and then the connector. The topics must have each event once, and in order.
+func (r release) requireEveryEvent(t *testing.T, writer *load.Load) {
+	t.Helper()
+	if _, err := writer.Stop(); err != nil {
+		t.Fatal(err)
 	}
-	n.until(t, "both instances are held and not ready", allHeld)
-	var evicted string
-	for name, i := range n.instances {
-		if evicted = name; !i.probe("livenessProbe") {
-			t.Errorf("%s would be restarted", name)
+	events := r.db.CommittedEvents(t, harness.Plain.Checker())
+	r.outbox.Tail.WaitEvents(t, len(events))
+	r.run(t, "helm", "uninstall", "shop", "-n", r.name)
+	r.waitPods(t, 0)
+	report := checker.Check(events, harness.Records(t, r.outbox.Topics...))
+	t.Log(report.Summary())
+	checker.Require(t, report, 0)
+}
+
+// With one replica, the broken pod is the only standby when the active one is evicted, and so it gets the lease.
+func testEvictionDuringStalledUpgrade(t *testing.T, n namespace) {
+	r := install(t, n, 1)
+	active, _ := r.waitRollout(t)
+	writer := r.startWriter(t)
+
+	r.upgrade(t, "defaults.env.OUTBOXD_KAFKA_BROKERS="+nodeAddress+":1")
+	var broken string
+	harness.Eventually(t, "the new pod is a standby whose startup probe fails", func() bool {
+		standbys := inState(t, r.pods(t), "standby")
+		if len(standbys) == 0 {
+			return false
 		}
+		broken = standbys[0].name()
+		return slices.ContainsFunc(r.list(t, "events", nil), func(e object) bool {
+			return e.text("involvedObject.name") == broken && strings.HasPrefix(e.text("message"), "Startup probe failed")
+		})
+	})
+	r.waitPublishing(t, writer, "beside the broken pod")
+	expect.Equal(t, "the working pod's time of deletion", r.get(t, "pods", active.name()).text("metadata.deletionTimestamp"), "")
+
+	r.cordoned(t, func() { // so that the evicted pod's replacement comes too late for the lease
+		expect.Equal(t, "the evicted instance's exit code", r.evictAndWait(t, active.name()), "0")
+		harness.Eventually(t, "the broken pod has the lease", func() bool {
+			return r.db.Int(t, `SELECT count(*) FROM pg_locks l JOIN pg_database d ON d.oid = l.database
+				WHERE locktype = 'advisory' AND granted AND datname = current_database()`) > 0
+		})
+	})
+	r.waitPublishing(t, writer, "after the eviction, while the upgrade is stalled")
+	expect.Contains(t, "the broken pod's log", r.run(t, "kubectl", "logs", "-n", r.name, broken), "giving up the lease")
+	expect.Equal(t, "the broken pod is ready", r.get(t, "pods", broken).isReady(), false)
+
+	r.run(t, "helm", "rollback", "shop", "-n", r.name)
+	r.waitRollout(t)
+	r.waitPublishing(t, writer, "after the rollback")
+	r.requireEveryEvent(t, writer)
+}
+
+func testDrainAndUpgrade(t *testing.T, n namespace) {
+	r := install(t, n, 2)
+	active, standbys := r.waitRollout(t)
+	writer := r.startWriter(t)
+	r.waitPublishing(t, writer, "after the installation")
+
+	r.cordoned(t, func() {
+		expect.Equal(t, "the evicted instance's exit code", r.evictAndWait(t, active.name()), "0")
+		if r.evict(t, standbys[0].name()) {
+			t.Fatal("both instances were evicted")
+		}
+		r.waitPublishing(t, writer, "by the standby")
+	})
+	r.waitRollout(t)
+
+	r.upgrade(t, "image.tag=v2,defaults.env.OUTBOXD_START=resume")
+	active, _ = r.waitRollout(t)
+	active.require(t, map[string]string{"spec.containers.0.image": "registry.example/outboxd:v2"})
+	r.waitPublishing(t, writer, "after the upgrade")
+	r.requireEveryEvent(t, writer)
+}
+
+// A command in the pod uses a rotated token, and the running instance accepts it.
+func testCommandsInPods(t *testing.T, n namespace) {
+	r := install(t, n, 2)
+	active, standbys := r.waitRollout(t)
+	r.put(t, "secrets", "admin", "token", "the-second-admin-token")
+	r.node.Await(t, "the pod has the new token", "grep", "the-second-admin-token",
+		"/var/lib/kubelet/pods/"+active.text("metadata.uid")+"/volumes/kubernetes.io~projected/files/OUTBOXD_HTTP_TOKEN_FILE")
+	r.exec(t, active.name(), "parked", "list")
+	connectors, _ := r.exec(t, standbys[0].name(), "list")
+	expect.Contains(t, "the output of list", connectors, r.name)
+}
+
+func testHeldInstances(t *testing.T, n namespace) {
+	r := install(t, n, 2)
+	r.upgrade(t, "defaults.env.OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=1KiB")
+	r.waitRollout(t)
+
+	r.db.Exec(t, `INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ($1, 'a', 'created', to_jsonb(repeat('x', 2000)))`, r.outbox.Type())
+	var held []pod
+	allHeld := func() bool {
+		held = inState(t, r.pods(t), "held")
+		return len(held) == 2 && !slices.ContainsFunc(held, pod.isReady) &&
+			r.list(t, "poddisruptionbudgets", nil)[0].text("status.currentHealthy") == "0"
 	}
-	if !n.evict(t, evicted) {
-		t.Error("a held instance blocks a node drain")
+	harness.Eventually(t, "both instances are held and not ready", allHeld)
+	for _, p := range held {
+		code, _ := p.get(p.text("spec.containers.0.livenessProbe.httpGet.path"))
+		expect.Equal(t, "a held instance's answer to the liveness probe", code, http.StatusOK)
 	}
-	n.until(t, "its replacement is held", func() bool { return n.instances[evicted] == nil && allHeld() })
+	expect.Equal(t, "a held instance's exit code, which is that of its error", r.evictAndWait(t, held[0].name()), "4")
+	harness.Eventually(t, "its replacement is held", allHeld)
 
 	// The fix rolls out although no old pod is ready.
-	n.upgrade(t, "defaults.env.OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=1MiB")
-	n.waitRollout(t)
-	o.Tail.WaitRecords(t, 1)
+	r.upgrade(t, "defaults.env.OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=1MiB")
+	r.waitRollout(t)
+	r.outbox.Tail.WaitRecords(t, 1)
 }
 
 // Whichever pod is active reports a tenant that lacks its columns, so no rollout could wait for that to end.
-func testWaitingTenantBlocksNoRollout(t *testing.T, ns namespace) {
-	o := harness.NewOutbox(t, "postgres", 1)
-	n := installOutbox(t, ns, o)
-	n.upgrade(t, "defaults.env.OUTBOXD_TABLES=public.outbox*")
-	n.waitRollout(t)
-	n.active.WaitActive(t)
-	if _, err := o.DB.SQL().Exec("CREATE TABLE outbox_unfinished (id INT PRIMARY KEY)"); err != nil {
-		t.Fatal(err)
-	}
+func testWaitingTenantBlocksNoRollout(t *testing.T, n namespace) {
+	r := install(t, n, 2)
+	r.upgrade(t, "defaults.env.OUTBOXD_TABLES=public.outbox*")
+	r.waitRollout(t)
+	writer := r.startWriter(t)
+	r.waitPublishing(t, writer, "before the tenant exists")
+	r.db.Exec(t, "CREATE TABLE outbox_unfinished (id INT PRIMARY KEY)")
+	oneUnpublishedTable := regexp.MustCompile(`(?m)^outboxd_unpublished_tables\S* 1$`)
 	alerts := func() bool {
-		return n.has(func(i *instance) bool {
-			tables, _ := i.Metric("outboxd_unpublished_tables")
-			code, _ := i.Get("/readyz")
-			return tables == 1 && code == http.StatusServiceUnavailable
+		return slices.ContainsFunc(r.pods(t), func(p pod) bool {
+			_, metrics := p.get("/metrics")
+			code, _ := p.get("/readyz")
+			return oneUnpublishedTable.MatchString(metrics) && code == http.StatusServiceUnavailable
 		})
 	}
-	n.until(t, "the tenant is reported", alerts)
+	harness.Eventually(t, "the tenant is reported", alerts)
 
-	n.upgrade(t, "image.tag=v2")
-	n.waitRollout(t)
-	n.until(t, "a new pod reports the tenant", alerts)
-	n.until(t, "both new pods are ready", func() bool { return !n.has(func(i *instance) bool { return i.ready != "True" }) })
-	o.Commit(t, 10)
-	o.Finish(t, n.active.Process, "an upgrade beside a waiting tenant", 0)
+	r.upgrade(t, "image.tag=v2")
+	r.waitRollout(t)
+	harness.Eventually(t, "a new pod reports the tenant", alerts)
+	harness.Eventually(t, "both new pods are ready", func() bool {
+		return !slices.ContainsFunc(r.pods(t), func(p pod) bool { return !p.isReady() })
+	})
+	r.requireEveryEvent(t, writer)
 }

@@ -21,7 +21,7 @@ func TestChartHasTheSameRules(t *testing.T) {
 	if groups := want.list("groups"); len(groups) != 1 {
 		t.Fatalf("%d groups; the chart renders only the first", len(groups))
 	}
-	got := newTools(t).render(t, "helm", "shop", "-f", exampleValues, "-f", tempFile(t, `prometheusRule: {enabled: true, selector: 'job=~"a$"'}`))["PrometheusRule"][0]
+	got := newTools(t, "helm").render(t, "helm", "shop", "-f", exampleValues, "-f", tempFile(t, `prometheusRule: {enabled: true, selector: 'job=~"a$"'}`))["PrometheusRule"][0]
 	rules := got.list("spec.groups.0.rules")
 	if len(rules) != len(want.list("groups.0.rules")) {
 		t.Fatalf("%d rules", len(rules))
@@ -40,7 +40,7 @@ func TestChartHasTheSameRules(t *testing.T) {
 
 func TestReleasesAlertOnTheirOwnSeries(t *testing.T) {
 	t.Parallel()
-	x, dir := newTools(t), t.TempDir()
+	x, dir := newTools(t, "helm"), t.TempDir()
 	values := tempFile(t, `
 podMonitor: {enabled: true}
 prometheusRule:
@@ -58,5 +58,5 @@ prometheusRule:
 		writeFile(t, filepath.Join(dir, namespace+".yml"), string(spec))
 	}
 	test := writeFile(t, filepath.Join(dir, "test.yml"), readFile(t, "testdata/releases_test.yml"))
-	harness.Output(t, harness.Output(t, "../../support/services/ctl", "tool", "promtool"), "test", "rules", test)
+	harness.Output(t, harness.Output(t, ctl, "tool", "promtool"), "test", "rules", test)
 }

@@ -14,7 +14,7 @@ func eachHelm(t *testing.T, test func(t *testing.T, x tools, helm string)) {
 	for _, helm := range helms {
 		t.Run(helm, func(t *testing.T) {
 			t.Parallel()
-			test(t, newTools(t), helm)
+			test(t, newTools(t, "helm"), helm)
 		})
 	}
 }
@@ -30,7 +30,7 @@ func TestLint(t *testing.T) {
 
 func TestDocumentedValuesRender(t *testing.T) {
 	t.Parallel()
-	x := newTools(t)
+	x := newTools(t, "helm")
 	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(readFile(t, "../../../docs/operate/kubernetes.md"), -1)
 	if len(blocks) == 0 {
 		t.Error("the page has no examples")
@@ -108,7 +108,7 @@ func TestOrdinaryVariablesAreAccepted(t *testing.T) {
 		}
 	}
 	values := tempFile(t, "connectors: [{name: a, env: {"+strings.Join(env, ", ")+"}}]")
-	d := newTools(t).render(t, "helm", "shop", "-f", exampleValues, "-f", values)["Deployment"][0]
+	d := newTools(t, "helm").render(t, "helm", "shop", "-f", exampleValues, "-f", values)["Deployment"][0]
 	if got := len(d.list("spec.template.spec.containers.0.env")); got != len(env)+2 {
 		t.Errorf("%d variables, want %d", got, len(env)+2)
 	}
@@ -118,7 +118,7 @@ func TestLongNamesStayDistinct(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("c", 39)
 	values := tempFile(t, `{defaults: {env: {OUTBOXD_SOURCE_URL: "postgres://db/shop"}}, connectors: [{name: `+long+`1}, {name: `+long+`2}]}`)
-	deployments := newTools(t).render(t, "helm", strings.Repeat("r", 53), "-f", exampleValues, "-f", values)["Deployment"]
+	deployments := newTools(t, "helm").render(t, "helm", strings.Repeat("r", 53), "-f", exampleValues, "-f", values)["Deployment"]
 	a, b := deployments[0], deployments[1]
 	if a.name() == b.name() || len(a.name()) > 63 {
 		t.Errorf("names %s and %s", a.name(), b.name())

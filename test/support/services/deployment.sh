@@ -7,6 +7,13 @@ docker_tool() {
   echo "$root"
 }
 
+# containerd_tool: prints the path of a Debian root with what a kubelet needs.
+containerd_tool() {
+  local root=$CACHE/containerd-1.7
+  cached "$root" engine_fetch "$root" 1.7 containerd containernetworking-plugins catatonit
+  echo "$root"
+}
+
 engine_fetch() { # ROOT SERIES PACKAGE...
   system_fetch "$1" trixie "${@:2}" runc iptables iproute2
   ln -s xtables-legacy-multi "$1/usr/sbin/iptables" # as the package's scripts would

@@ -3,7 +3,7 @@
 . "$here/kubernetes.sh"
 . "$here/deployment.sh"
 
-TOOLS=(cc avro promtool prometheus pgbouncer kubernetes goreleaser compose docker stand-ins machine-252 machine-257 systemd-252 systemd-257 qemu linters actionlint govulncheck deserializers python node java php spring spring-recipes django eventuate modulith symfony consumers-{node,python,python-codecs} orms-{node,python})
+TOOLS=(cc avro promtool prometheus pgbouncer helm kubernetes goreleaser compose docker containerd stand-ins machine-252 machine-257 systemd-252 systemd-257 qemu linters actionlint govulncheck deserializers python node java php spring spring-recipes django eventuate modulith symfony consumers-{node,python,python-codecs} orms-{node,python})
 JAVA_ROOT=$CACHE/java-17.0.18
 
 # A JDK, because some tests run Java source files. kafka-secure needs openssl for its certificates.
@@ -42,6 +42,7 @@ do_tool() {
     root=$CACHE/pgbouncer-1.24
     cached "$root" pgbouncer_fetch "$root"
     echo "$root/run/pgbouncer" ;;
+  helm) helm_tool ;;
   kubernetes) kubernetes_tool ;;
   avro) avro_tool ;;
   goreleaser)
@@ -53,6 +54,7 @@ do_tool() {
     cached "$root" conda_fetch "$root" docker-compose=5.5.1
     echo "$root/run/docker-compose" ;;
   docker) docker_tool ;;
+  containerd) containerd_tool ;;
   stand-ins) stand_ins_tool ;;
   machine-252) machine_tool bookworm 252 ;;
   machine-257) machine_tool trixie 257 ;;
