@@ -3,6 +3,7 @@ package kafkaproxy
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -100,15 +101,19 @@ type rewriter struct {
 	broker      string
 	from, to    []byte // the two addresses, as they appear in responses
 	connections sync.WaitGroup
+	ctx         context.Context // canceled by close
+	cancel      context.CancelFunc
 }
 
 func startRewriter(listener net.Listener, broker, proxy string) *rewriter {
 	r := &rewriter{listener: listener, broker: broker, from: onWire(broker), to: onWire(proxy)}
+	r.ctx, r.cancel = context.WithCancel(context.Background())
 	r.connections.Go(r.accept)
 	return r
 }
 
 func (r *rewriter) close() {
+	r.cancel()
 	_ = r.listener.Close()
 	r.connections.Wait()
 }
@@ -136,6 +141,8 @@ func (r *rewriter) serve(client net.Conn) {
 		return
 	}
 	defer broker.Close()
+	stopWatching := context.AfterFunc(r.ctx, func() { _ = broker.Close() }) // a frozen broker never closes its side
+	defer stopWatching()
 	r.connections.Go(func() {
 		if _, err := io.Copy(broker, client); err != nil {
 			_ = broker.Close()
