@@ -58,7 +58,7 @@ func (r *run) allowLogins(a account, allow bool) {
 
 // writeCredentials stores r.account in the hosts' files. One host has the password in the URL, the other in a file of its own.
 func (r *run) writeCredentials() {
-	for _, h := range []*host{r.resident, r.transient} {
+	for _, h := range r.hosts() {
 		login := r.account.user + ":" + r.account.password
 		if path := h.secrets[passwordFile]; path != "" {
 			login = r.account.user

@@ -73,7 +73,7 @@ type run struct {
 	service string // postgres, mysql or mariadb
 
 	primary, standby harness.Database
-	kafkaProxy       *faultproxy.Proxy
+	kafkaProxy       *faultproxy.Proxy // between the hosts' links and the broker, where it can hold a save of either host
 	writers          writers
 	account          account
 	outbox           *table

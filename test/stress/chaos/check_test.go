@@ -36,9 +36,14 @@ func (r *run) settle() {
 
 // awaitNewRow commits a row, and waits until it is delivered and all instances are healthy.
 func (r *run) awaitNewRow() {
-	key := r.insert(0)
-	row := slices.DeleteFunc(r.newRows(r.outbox), func(e checker.Event) bool { return string(e.Key) != key })
-	r.awaitDelivery("a row committed after the faults is delivered", false, tableRows{r.outbox: row})
+	r.awaitDelivery("a row committed after the faults is delivered", false, r.commitRow(r.outbox))
+}
+
+// commitRow commits one event, and returns it.
+func (r *run) commitRow(tb *table) tableRows {
+	insert, key := tb.insertSQL(0)
+	r.exec(insert)
+	return tableRows{tb: slices.DeleteFunc(r.newRows(tb), func(e checker.Event) bool { return string(e.Key) != key })}
 }
 
 // drain stops the writers, waits until the connectors are idle, and returns the round's rows.
@@ -107,8 +112,9 @@ func (r *run) checkRound(c *connector, rows tableRows) {
 	c.repairs, c.newServer, c.newTable = 0, false, false
 
 	c.mu.Lock()
-	allowed := c.mayDuplicate && c.delivery == atLeastOnce
-	c.mayDuplicate = false
+	onlyUnsaved := c.tookOver && late == 0 // each round ends with all its rows saved
+	allowed := (c.mayDuplicate || onlyUnsaved) && c.delivery == atLeastOnce
+	c.mayDuplicate, c.tookOver = false, false
 	c.mu.Unlock()
 	if !report.OK() || (duplicates > 0 && !allowed) {
 		r.fail("%s: the topics do not match the table (duplicates allowed: %v; %d records of earlier rounds):\n%s", c.name, allowed, late, report)

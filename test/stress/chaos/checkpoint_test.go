@@ -52,7 +52,7 @@ func (r *run) delaySaves(*rand.Rand) func() {
 // delaySavesPastSuccessor lets a killed instance's save arrive after its successor has saved and stopped. No instance
 // is active then, so nothing can hide its effect.
 func (r *run) delaySavesPastSuccessor(*rand.Rand) {
-	r.isolateResident()
+	r.isolate(r.resident)
 	for _, c := range r.connectors() {
 		in, held := c.transient, r.holdSave(c)
 		r.await(in.name+" saves", func() bool { r.observe(); return held.Caught() })
@@ -77,7 +77,7 @@ func (r *run) delaySavesPastSuccessor(*rand.Rand) {
 // moveCheckpointByAccident restarts the only connected instance with a setting that changes where it looks for its
 // checkpoint, and with a start mode that would omit the rows committed meanwhile. It must stop and say how to keep it.
 func (r *run) moveCheckpointByAccident(random *rand.Rand) {
-	r.isolateResident()
+	r.isolate(r.resident)
 	for _, c := range r.permanent {
 		otherDelivery := map[string]string{atLeastOnce: exactlyOnce, exactlyOnce: atLeastOnce}[c.delivery]
 		change := pick(random,

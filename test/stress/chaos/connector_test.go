@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
 	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/kafkaproxy"
 )
 
 const (
@@ -23,10 +24,12 @@ const (
 )
 
 // host stands for a machine. It runs one instance of each connector, and has its own links to the two database servers
-// and its own files with the credentials.
+// and to the broker, and its own files with the credentials.
 type host struct {
 	name    string
-	proxies []*faultproxy.Proxy
+	proxies []*faultproxy.Proxy // to the database servers
+	kafka   *faultproxy.Proxy
+	cutOff  atomic.Bool       // a fault has hit its link to Kafka and not the other host's, so its instances may give way
 	secrets map[string]string // the paths of the files, by variable
 }
 
@@ -38,7 +41,22 @@ func (r *run) newHost(name string) *host {
 	for _, db := range []harness.Database{r.primary, r.standby} {
 		h.proxies = append(h.proxies, newProxy(r.t, harness.FreeAddr(r.t), db.Addr()))
 	}
+	link, err := kafkaproxy.New(r.kafkaProxy.Addr())
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.t.Cleanup(link.Close)
+	h.kafka = link.Proxy
 	return h
+}
+
+func (r *run) hosts() []*host { return []*host{r.resident, r.transient} }
+
+func (r *run) otherHost(h *host) *host {
+	if h == r.resident {
+		return r.transient
+	}
+	return r.resident
 }
 
 // url returns the harness's own account at the host's links.
@@ -69,12 +87,14 @@ type connector struct {
 	mu               sync.Mutex     // guards what the logs report
 	stops            []stop         // not yet observed
 	recoveries       []harness.Line // automatic ones, not yet observed
+	gaveWay          []handover     // not yet observed
 	strayLine        string         // the first line that is not JSON, such as a panic
 	lastHolder       *instance      // the instance that was active last
 	doubt            string         // the warning that rows may have bypassed the log, until the next recovery
 	resumedSnapshots int
 	// mayDuplicate is set if something happened in this round that allows duplicates in at-least-once mode.
 	mayDuplicate bool
+	tookOver     bool // in this round, which allows duplicates only of events that may have been unsaved
 }
 
 func (r *run) newConnector(name, delivery string, aggregateTypes []string, topicSettings map[string]string) *connector {
@@ -126,6 +146,7 @@ type instance struct {
 	process     *harness.Process
 	crashing    atomic.Bool // the process was sent SIGSEGV, so it prints a stack trace
 	established atomic.Bool // the process has been active or a standby
+	wasActive   atomic.Bool // since the process started or last gave way
 	samples     []sample
 }
 
@@ -134,7 +155,7 @@ func (r *run) newInstance(c *connector, h *host, onStop string) *instance {
 		"OUTBOXD_NAME":          c.name,
 		"OUTBOXD_DELIVERY":      c.delivery,
 		"OUTBOXD_TOPIC":         c.name + ".{aggregate_type}",
-		"OUTBOXD_KAFKA_BROKERS": r.kafkaProxy.Addr(),
+		"OUTBOXD_KAFKA_BROKERS": h.kafka.Addr(),
 		"OUTBOXD_ON_STOP":       onStop,
 		"OUTBOXD_HTTP_ADDR":     harness.FreeAddr(r.t),
 		"OUTBOXD_HTTP_TOKEN":    "the-operator's-token",
@@ -159,6 +180,7 @@ func (r *run) start(in *instance, settings ...string) {
 	}
 	in.crashing.Store(false)
 	in.established.Store(false)
+	in.wasActive.Store(false)
 	in.process = harness.Start(r.t, harness.Command{Env: env, OnLine: func(line harness.Line) {
 		r.history.record(in.name, line.Text)
 		in.connector.read(in, line)
@@ -248,9 +270,24 @@ func (c *connector) read(in *instance, line harness.Line) {
 		c.mayDuplicate = true
 	}
 	if line.Msg == "active" {
-		c.mayDuplicate = c.mayDuplicate || (c.lastHolder != nil && c.lastHolder != in)
+		c.tookOver = c.tookOver || (c.lastHolder != nil && c.lastHolder != in)
 		c.lastHolder = in
+		in.wasActive.Store(true)
 	}
+	if strings.HasPrefix(line.Msg, givingWayMessage) {
+		wasActive := in.wasActive.Swap(false)
+		c.gaveWay = append(c.gaveWay, handover{who: in.name, justified: !wasActive || in.host.cutOff.Load()})
+	}
+}
+
+// activeHost returns the host of the instance that was active last, or nil.
+func (c *connector) activeHost() *host {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.lastHolder == nil {
+		return nil
+	}
+	return c.lastHolder.host
 }
 
 // allowDuplicates records a crash or a rejection.

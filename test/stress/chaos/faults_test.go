@@ -31,8 +31,11 @@ func faults() []fault {
 		{name: "stall-database", needs: databaseLinks, disables: databaseLinks, begin: onDatabaseLinks(stall)},
 		{name: "blackhole-database", needs: databaseLinks, disables: databaseLinks, begin: onDatabaseLinks(blackhole)},
 		{name: "cut-kafka", needs: kafkaLinks, disables: kafkaLinks, begin: onKafkaLinks(cut)},
-		{name: "stall-kafka", needs: kafkaLinks, disables: kafkaLinks, begin: onKafkaLinks(stall)},
+		{name: "stall-kafka", needs: kafkaLinks, disables: kafkaLinks, begin: (*run).stallKafka},
 		{name: "blackhole-kafka", needs: kafkaLinks, disables: kafkaLinks, begin: onKafkaLinks(blackhole)},
+		{name: "outage-active", prepare: (*run).cutOffActiveHost},
+		{name: "outage-both", prepare: (*run).cutOffBothHosts},
+		{name: "stalled-upgrade", prepare: (*run).stallUpgrade},
 		{name: "late-save", needs: transientHost | brokerServer, begin: (*run).delaySaves},
 		{name: "late-save-after-stop", prepare: (*run).delaySavesPastSuccessor},
 		{name: "quota", needs: brokerServer | primaryServer, begin: (*run).throttleProducers},
@@ -162,16 +165,52 @@ func pickDirection(random *rand.Rand) (faultproxy.Direction, string) {
 func onKafkaLinks(choose linkFault) func(*run, *rand.Rand) func() {
 	return func(r *run, random *rand.Rand) func() {
 		detail, apply := choose(random)
-		r.detail("%s", detail)
-		apply(r.kafkaProxy)
-		return r.kafkaProxy.Heal
+		hosts := r.pickHosts(random)
+		if len(hosts) == 1 {
+			hosts[0].cutOff.Store(true) // until the end of the round, because a silent connection outlasts the fault
+		}
+		for _, h := range hosts {
+			r.detail("%s host: %s", h.name, detail)
+			apply(h.kafka)
+		}
+		return func() {
+			for _, h := range hosts {
+				h.kafka.Heal()
+			}
+		}
 	}
+}
+
+func (r *run) stallKafka(random *rand.Rand) func() {
+	heal := onKafkaLinks(stall)(r, random)
+	return func() {
+		r.dropOvertakenRequests()
+		heal()
+	}
+}
+
+// dropOvertakenRequests resets the link of a host that is cut off if the other host publishes at least once. A stalled
+// request would otherwise arrive after the successor's records. The guarantees allow that, but the check of the order
+// does not.
+func (r *run) dropOvertakenRequests() {
+	for _, h := range r.hosts() {
+		overtakes := func(c *connector) bool { return c.delivery == atLeastOnce && c.activeHost() == r.otherHost(h) }
+		if h.cutOff.Load() && slices.ContainsFunc(r.connectors(), overtakes) {
+			r.detail("%s host: reset", h.name)
+			h.kafka.Cut()
+		}
+	}
+}
+
+// pickHosts returns one host or both.
+func (r *run) pickHosts(random *rand.Rand) []*host {
+	return pick(random, []*host{r.resident}, []*host{r.transient}, r.hosts())
 }
 
 func onDatabaseLinks(choose linkFault) func(*run, *rand.Rand) func() {
 	return func(r *run, random *rand.Rand) func() {
 		detail, apply := choose(random)
-		for _, h := range pick(random, []*host{r.resident}, []*host{r.transient}, []*host{r.resident, r.transient}) {
+		for _, h := range r.pickHosts(random) {
 			r.detail("%s host: %s", h.name, detail)
 			h.eachLink(apply)
 		}
@@ -190,18 +229,19 @@ func (r *run) eachDatabaseLink(do func(*faultproxy.Proxy)) {
 	r.transient.eachLink(do)
 }
 
-// favorTransient makes the transient host active by disconnecting the resident one. The transient host is restarted
-// often, so it would otherwise be the standby for most faults.
-func (r *run) favorTransient() {
-	r.isolateResident()
-	r.resident.eachLink((*faultproxy.Proxy).Heal)
+// favor makes a host active by disconnecting the other one for a moment.
+func (r *run) favor(h *host) {
+	other := r.otherHost(h)
+	r.isolate(other)
+	other.eachLink((*faultproxy.Proxy).Heal)
 }
 
-// isolateResident leaves the resident host disconnected from the database, and the transient one active.
-func (r *run) isolateResident() {
-	r.history.printf("disconnect the resident host until the transient one is active")
-	r.resident.eachLink(disconnect)
-	for _, in := range r.instancesOn(r.transient) {
+// isolate leaves a host disconnected from the database, and the other one active.
+func (r *run) isolate(h *host) {
+	other := r.otherHost(h)
+	r.history.printf("disconnect the %s host until the %s one is active", h.name, other.name)
+	h.eachLink(disconnect)
+	for _, in := range r.instancesOn(other) {
 		r.awaitActive(in)
 	}
 }

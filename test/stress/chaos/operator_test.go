@@ -32,13 +32,14 @@ func waitUpTo(limit time.Duration, done func() bool) {
 	}
 }
 
-// observe fails the run on a panic, on the exit of a permanent resident instance, or on a stop that no fault justifies.
+// observe fails the run on a panic, on the exit of a permanent resident instance, or on a stop, a recovery or a
+// handover that no fault justifies.
 func (r *run) observe() {
 	for _, c := range r.connectors() {
 		residentRuns := c.resident.process.Running()
 		c.mu.Lock()
-		stops, recoveries, stray := c.stops, c.recoveries, c.strayLine
-		c.stops, c.recoveries = nil, nil
+		stops, recoveries, gaveWay, stray := c.stops, c.recoveries, c.gaveWay, c.strayLine
+		c.stops, c.recoveries, c.gaveWay = nil, nil, nil
 		c.mu.Unlock()
 		if stray != "" {
 			r.fail("unexpected output of %s", stray)
@@ -48,6 +49,9 @@ func (r *run) observe() {
 		}
 		for _, line := range recoveries {
 			r.countRecovery(c, line)
+		}
+		for _, h := range gaveWay {
+			r.countHandover(h)
 		}
 		if !residentRuns && c != r.guest {
 			r.fail("%s has exited", c.resident.name)

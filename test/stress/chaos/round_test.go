@@ -161,8 +161,8 @@ func (r *run) playRound() {
 			in.prepare(r, in.random)
 		}
 	}
-	if r.round.random.IntN(2) == 0 {
-		r.favorTransient()
+	if r.round.random.IntN(2) == 0 { // the transient host is restarted often, so it would be the standby for most faults
+		r.favor(r.transient)
 	}
 	var now time.Duration // is paused while a step runs, so that slow steps do not shorten the other faults
 	for _, s := range r.deck.plan(injections) {
@@ -180,6 +180,9 @@ func (r *run) playRound() {
 	}
 	r.settle()
 	r.eachDatabaseLink((*faultproxy.Proxy).ExpireBlackholed) // their transactions would block the DDL of later rounds
+	for _, h := range r.hosts() {
+		h.cutOff.Store(false)
+	}
 	for _, do := range r.round.last {
 		do()
 	}

@@ -13,7 +13,7 @@ type totals struct {
 	faults, stops                  map[string]int // by kind and by code
 	recoveries, commits, rollbacks int
 	killedRecoveries               int // automatic ones
-	undone, lateSaves              int
+	undone, lateSaves, handovers   int
 	guests                         guestTotals
 	loads                          uint64
 	slowestReturn                  time.Duration // from the end of a round's faults until a new row is delivered
@@ -32,6 +32,7 @@ func (r *run) printSummary() {
 	row("faults", "%s", formatCounts(r.totals.faults))
 	row("stops", "%s", formatCounts(r.totals.stops))
 	row("late saves", "%d", r.totals.lateSaves)
+	row("gave way", "%d", r.totals.handovers)
 	row("recoveries", "%d; the slowest return to delivery took %v", r.totals.recoveries, r.totals.slowestReturn.Round(time.Second))
 	if unattended() {
 		row("  killed", "%d", r.totals.killedRecoveries)

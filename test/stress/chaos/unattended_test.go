@@ -87,7 +87,7 @@ func (r *run) killAndLoseLog(random *rand.Rand) func() {
 // killRecoveries loses the log and kills each connector's instance during its recovery. Then either its next process or
 // the standby must finish.
 func (r *run) killRecoveries(random *rand.Rand) {
-	r.isolateResident()
+	r.isolate(r.resident)
 	r.killOutboxd(random)
 	reconnect := r.leaveGap(random)
 	for _, tb := range r.tables() {
