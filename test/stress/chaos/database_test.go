@@ -19,6 +19,8 @@ func (r *run) createDatabase() {
 	r.primary.CreateOutbox(r.t, harness.Plain)
 	r.outbox = newTable("outbox", "order", "invoice")
 	if pg := r.postgres(); pg != nil {
+		// Without them, a standby of Postgres 18.6 that is rebuilt from a copy panics if vacuum has just truncated a table.
+		r.setPostgres("full_page_writes", "on")
 		r.standby = pg.Standby(r.t)
 		r.setPostgres("synchronized_standby_slots", "standby")
 	} else {
