@@ -228,8 +228,8 @@ func (c *Conn) RequireSelect(ctx context.Context, tables []pgsql.Table) error {
 	return nil
 }
 
-// CanContinue reports whether the role has the privileges to create a publication for t.
-func (c *Conn) CanContinue(ctx context.Context, t pgsql.Table) (ok bool, err error) {
+// CanPublish reports whether the role has the privileges to create a publication for t.
+func (c *Conn) CanPublish(ctx context.Context, t pgsql.Table) (ok bool, err error) {
 	const query = `SELECT has_database_privilege(current_database(), 'CREATE') AND pg_has_role(c.relowner, 'USAGE')
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE n.nspname = $1 AND c.relname = $2`

@@ -203,7 +203,7 @@ func (p Provisioner) checkCreatePrivileges(ctx context.Context) error {
 		return err
 	}
 	for _, t := range p.Tables {
-		ok, err := p.DB.CanContinue(ctx, t)
+		ok, err := p.DB.CanPublish(ctx, t)
 		if err != nil {
 			return err
 		}
