@@ -84,10 +84,11 @@ func (c Cluster) warmAll(ctx context.Context, advertised []string) ([]string, er
 	if len(slices.Concat(found[:bootstrap]...)) > 0 {
 		return advertised, nil
 	}
-	if ctx.Err() != nil { // the errors only say that the connections were closed
+	err := errors.Join(errs[:bootstrap]...)
+	if ctx.Err() != nil && fault.As(err) == nil { // the errors only say that the connections were closed
 		return advertised, fmt.Errorf("no response from %s within %s", strings.Join(c.Brokers, ", "), warmInterval)
 	}
-	return advertised, cmp.Or[error](errors.Join(errs[:bootstrap]...), sarama.ErrBrokerNotAvailable) // one that has just started lists none
+	return advertised, cmp.Or[error](err, sarama.ErrBrokerNotAvailable) // one that has just started lists none
 }
 
 // warm leaves count recently used connections to one broker in the pool, and returns the addresses that it advertises.
