@@ -44,7 +44,7 @@ var (
 	IdleTimeout = Validity + HeartbeatInterval
 )
 
-// watchTime is the longest that a standby polls between two attempts, and so for how long a standby may name a former holder.
+// watchTime is the longest that a standby polls between two attempts, and so for how long it may name a former holder.
 var watchTime = timers.Choose(30*time.Second, time.Second)
 
 const (
