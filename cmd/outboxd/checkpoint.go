@@ -34,7 +34,7 @@ func newCheckpointSetCommand(p *process) *cobra.Command {
 		Use:   "set --to POSITION",
 		Short: "Set the position at which the connector resumes",
 		Long: `Set the position at which the connector resumes. Events committed before it
-will not be published. The connector must be stopped.
+will not be published. Every instance must be stopped.
 
 POSITION is the encoded position that "checkpoint show" prints, or:
 - for Postgres: an LSN, "slot" or "current"

@@ -13,6 +13,8 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
@@ -28,8 +30,11 @@ func newRecoverCommand(p *process) *cobra.Command {
 		Short: "Continue after a lost position, and publish the events that were missed",
 		Long: `Continue after a lost position. It compares the outbox tables and any readable
 log with Kafka, shows the gap, takes a new position, and publishes the missing
-events in order with their original ids. The application can keep writing. The
-connector must be stopped or held. If interrupted, run it again.
+events in order with their original ids. The application can keep writing. Every
+instance must be stopped or held. If interrupted, run it again.
+
+If the position is valid but events may be missing from Kafka, run
+"outboxd verify", which prints the recovery that publishes them.
 
 TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 		Example: `  outboxd recover --dry-run
@@ -91,6 +96,9 @@ func (p *process) recover(ctx context.Context, o recovery.Options) error {
 		return err
 	}
 	text := recoveryHeadline(report, err)
+	if err == nil && !report.Needed && !report.TopicsCompared {
+		text += message.Format(p.addEnvFile(advice.Run("The topics were not compared with the rows. If events may be missing there, run:", "outboxd verify")).Steps)
+	}
 	if !planShown && !fault.Is(err, fault.CodeDecisionNeeded) { // the fix of that fault has the statements
 		text += statementsText(report)
 	}
@@ -188,7 +196,7 @@ func recoveryHeadline(r *recovery.Report, err error) string {
 	case err != nil:
 		return "Not recovered: the connector cannot continue yet. Do not delete outbox rows.\n"
 	case !r.Needed:
-		return "Nothing to recover: `outboxd run` continues without a gap.\n"
+		return "Nothing to recover: `outboxd run` continues without a gap in the log.\n"
 	case r.DryRun:
 		return strings.TrimSuffix(recoverableText(r), "\n") + " This was a dry run: nothing was changed.\n"
 	}
@@ -198,7 +206,8 @@ func recoveryHeadline(r *recovery.Report, err error) string {
 		text += fmt.Sprintf("warning: %s of the gap could not be published, having been deleted during the recovery\n", plural(r.Vanished, "row"))
 	}
 	if r.Parked > 0 {
-		text += fmt.Sprintf("parked: %s; once the connector runs, see `outboxd parked list`\n", plural(r.Parked, "entry"))
+		text += fmt.Sprintf("parked: %s in %s, including any recovered events of their aggregates or topics; start the connector, and follow `outboxd status`\n",
+			plural(r.ParkedEvents, "event"), plural(r.Parked, "entry"))
 	}
 	return text
 }

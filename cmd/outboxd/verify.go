@@ -21,7 +21,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
 )
 
@@ -31,7 +30,10 @@ type verifyOptions struct {
 	since, until, table, out string
 	allowDuplicates          bool
 	wait                     waitFlag
-	giveUp                   advice.Advice // for the report's offers
+
+	// These are for the output.
+	addEnvFile     func(advice.Advice) advice.Advice
+	topicsToCreate []string // they have missing events, and do not exist
 }
 
 func newVerifyCommand(p *process) *cobra.Command {
@@ -121,7 +123,10 @@ func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 	}
 
 	// The report is printed even if the verification has failed. failure then determines the exit code.
-	o.giveUp = p.addEnvFile(evidence.AdviseGivingUp(report.Offers, ""))
+	o.addEnvFile = p.addEnvFile
+	if !p.cfg.Kafka.CreateTopics {
+		o.topicsToCreate = slices.DeleteFunc(slices.Clone(report.MissingTopics), func(topic string) bool { return !found.lacksEvents[topic] })
+	}
 	text, failure := verifyText(report, answers, found.shown(), o)
 	if err := p.printResult(map[string]any{"report": report, "examples": found.shown()}, text); err != nil {
 		return err
@@ -224,13 +229,14 @@ const shownExamples = 20
 type examples struct {
 	differences []compare.Finding // such as a missing or altered record
 	others      []compare.Finding // such as an event that is pending or parked
+	lacksEvents map[string]bool   // by topic
 	path        string            // --out; may be empty
 	out         *json.Encoder     // writes to path
 }
 
 // collect calls run, a comparison that passes its findings to x.add. They replace those of an earlier comparison.
 func (x *examples) collect(run func() (compare.Report, error)) (compare.Report, error) {
-	x.differences, x.others = nil, nil
+	x.differences, x.others, x.lacksEvents = nil, nil, map[string]bool{}
 	if x.path == "" {
 		return run()
 	}
@@ -252,6 +258,14 @@ func (x *examples) shown() []compare.Finding {
 }
 
 func (x *examples) add(e compare.Finding) error {
+	if e.Kind == compare.Missing {
+		x.lacksEvents[e.Topic] = true
+		// The rejection of a deleted topic's events causes duplicates, which must not crowd out the missing events.
+		isDuplicate := func(f compare.Finding) bool { return f.Kind == compare.Duplicate }
+		if i := slices.IndexFunc(x.differences, isDuplicate); i >= 0 && len(x.differences) == shownExamples {
+			x.differences = slices.Delete(x.differences, i, i+1)
+		}
+	}
 	list := &x.others
 	switch e.Kind {
 	case compare.Missing, compare.Undecided, compare.Altered, compare.OutOfOrder, compare.Duplicate, compare.Suspect:

@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
@@ -107,9 +108,8 @@ func caveatsText(r compare.Report, o verifyOptions) string {
 	}
 	if o.Against == "" {
 		count(r.Counts[compare.Expired]-r.Elsewhere, "event", "delivered (expired from Kafka)")
-		const resend = "; to send all events again with today's, run: outboxd replay --where true"
-		count(r.Earlier-r.Elsewhere, "event", "delivered with earlier settings"+resend)
-		count(r.Elsewhere, "event", "delivered with earlier settings to another cluster, topic or key, with no record here"+resend)
+		count(r.Earlier-r.Elsewhere, "event", "delivered with earlier settings")
+		count(r.Elsewhere, "event", "delivered with earlier settings, before a move, with no record here")
 		count(r.Counts[compare.Compacted], "event", "delivered (compacted)")
 		count(r.Counts[compare.Extra], "record", "without a row (purged, deleted or another producer's)")
 	} else {
@@ -123,8 +123,8 @@ func caveatsText(r compare.Report, o verifyOptions) string {
 	}
 	count(r.Counts[compare.Suspect], "record", "in a suspect order, which concurrent transactions could explain")
 	count(r.NoID, "record", "without an id; specify its location with --id")
-	if len(r.OtherSettings) > 0 && r.OtherSettingsHold {
-		fmt.Fprintf(&b, "every row has its record, but %s\n", evidence.OtherSettings)
+	if r.OtherSettings != "" && r.OtherSettingsHold {
+		fmt.Fprintf(&b, "every row has its record, but %s\n", r.OtherSettings)
 	}
 	for _, t := range r.MissingTopics {
 		fmt.Fprintf(&b, "topic %s does not exist\n", t)
@@ -135,10 +135,22 @@ func caveatsText(r compare.Report, o verifyOptions) string {
 	for _, t := range r.OpenTransactions {
 		fmt.Fprintf(&b, "%s ends in an open transaction: records after its start were not read\n", t)
 	}
-	if r.Counts[compare.Missing] == 0 { // otherwise they are in the fix, after the way that loses nothing
-		b.WriteString(message.Format(o.giveUp.Steps))
+	if len(r.Offers) > 0 && r.Counts[compare.Missing] == 0 && !r.NeedsRecovery { // otherwise a recovery comes first, in the fix
+		b.WriteString(message.Format(o.addEnvFile(offersFix(r)).Steps))
 	}
 	return b.String()
+}
+
+// offersFix advises on what can still be given up, although no compared row is missing.
+func offersFix(r compare.Report) (fix advice.Advice) {
+	missing := evidence.MissingOffers(r.Offers)
+	if len(missing) < len(r.Offers) && r.Counts[compare.Undecided] == r.Unverified { // other unknown events need a recovery
+		fix = advice.Run("If consumers lack the events from before the move, as after a wrong topic, this command sends all events again:", "outboxd replay --where true")
+	}
+	if len(missing) > 0 {
+		fix = advice.Join(fix, advice.Do("Other events were missing earlier. They have been sent again, or their rows are gone or were not compared."))
+	}
+	return advice.Join(fix, evidence.AdviseGivingUp(r.Offers, ""))
 }
 
 // findingLabel returns a finding's status or, for a delivered event, what is wrong with its record.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -11,7 +10,6 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
 
@@ -46,17 +44,18 @@ func summarizeReport(r compare.Report, o verifyOptions) (headline string, err er
 	var found string
 	var fix advice.Advice
 	switch {
-	case len(r.OtherSettings) > 0 && !r.OtherSettingsHold:
-		found = strings.Join(append(findings, evidence.OtherSettings+" ("+tenant.Some(r.OtherSettings)+")"), ", ")
-		fix = advice.Join(keepRows, advice.Do("%s", evidence.OtherSettingsFix))
-		if r.NeedsRecovery {
-			fix = advice.Join(fix, advice.Run("If these settings are the new ones, publish the rows that Kafka lacks with:", "outboxd recover"))
+	case r.OtherSettings != "" && !r.OtherSettingsHold:
+		found = strings.Join(append(findings, r.OtherSettings), ", ")
+		fix = advice.Join(keepRows, advice.Do(evidence.OtherSettingsFix))
+		if r.NeedsRecovery { // a start would put new events ahead of the missing ones
+			fix = advice.Join(keepRows, advice.Do("If the connector is not to run with these settings, use its environment instead."),
+				advice.Run("Otherwise stop every instance, and publish the rows that Kafka lacks before you start one:", "outboxd recover"))
 		}
 	case cannotResume:
 		found = strings.Join(append(findings, "the connector cannot resume: "+r.PositionError), ", ")
 		fix = advice.Join(keepRows, checkFix)
 		if r.NeedsRecovery {
-			fix = advice.Join(recoverFix(r), advice.Do("If a setting may be wrong, `outboxd check` shows it."))
+			fix = advice.Join(recoverFix(r, o), advice.Do("If a setting may be wrong, `outboxd check` shows it."))
 		}
 	case len(r.Children) > 0:
 		children := fmt.Sprintf("rows in a child table or foreign partition are not published (%s)", strings.Join(r.Children, ", "))
@@ -66,10 +65,10 @@ func summarizeReport(r compare.Report, o verifyOptions) (headline string, err er
 	case r.AwaitsCensus:
 		found, fix = unsettledText(r), unsettledFix(r)
 	case r.UndecidedTables > 0:
-		found, fix = "a part of the log was passed over, and its events may be lost", recoverFix(r)
+		found, fix = "a part of the log was passed over, and its events may be lost", recoverFix(r, o)
 	case unknown > 0:
 		found = fmt.Sprintf("no differences were found, but the status of %s is unknown", plural(unknown, "event"))
-		fix = unknownFix(r)
+		fix = unknownFix(r, o)
 	case o.wait.on && r.Unsettled():
 		found, fix = unsettledText(r), unsettledFix(r)
 		if r.NotRunning {
@@ -119,9 +118,9 @@ func differenceFix(r compare.Report, o verifyOptions) advice.Advice {
 	case r.AwaitsCensus && r.Counts[compare.Missing] == 0:
 		fix = advice.Join(advice.Detail("Also, %s.", unsettledText(r)), unsettledFix(r))
 	case r.Counts[compare.Missing] > 0 || r.UndecidedTables > 0: // the recovery examines the unknown events too
-		fix = recoverFix(r)
+		fix = recoverFix(r, o)
 	case r.Counts[compare.Undecided] > 0:
-		fix = unknownFix(r)
+		fix = unknownFix(r, o)
 	case r.Unsettled() && o.wait.on:
 		fix = advice.Join(advice.Detail("Also, %s.", unsettledText(r)), unsettledFix(r))
 	case onlyDuplicates && r.Unsettled():
@@ -141,32 +140,35 @@ func differenceFix(r compare.Report, o verifyOptions) advice.Advice {
 }
 
 // recoverFix suggests the recovery that examines every missing and unknown event.
-func recoverFix(r compare.Report) advice.Advice {
+func recoverFix(r compare.Report, o verifyOptions) advice.Advice {
 	command := "outboxd recover"
 	if !r.NeedsRecovery && !r.OldestAbsent.IsZero() { // no lost position or recorded gap tells recover where to look
 		command += " --since " + recovery.SinceFor(r.OldestAbsent).Format(time.DateOnly)
 	}
 	var moved, retired advice.Advice
 	if !r.MovedAt.IsZero() {
-		moved = advice.Run(recovery.MovedText(r.MovedAt)+", stop the connector and run:", "outboxd recover --since "+r.MovedAt.Format(time.RFC3339Nano))
+		moved = advice.Run(recovery.MovedText(r.MovedAt)+", stop every instance and run:", "outboxd recover --since "+r.MovedAt.Format(time.RFC3339Nano))
 	}
-	missing := slices.DeleteFunc(slices.Clone(r.Offers), func(o evidence.Offer) bool { return !o.Missing })
+	missing := evidence.MissingOffers(r.Offers)
 	if retired = evidence.AdviseGivingUp(missing, ""); len(missing) == 0 && len(r.MissingTopics) > 0 {
 		retired = advice.Do("If a topic was deleted on purpose, `outboxd purge --older-than AGE --dry-run` prints the command that deletes its rows.")
 	}
-	publish := advice.Run("To publish the rows that Kafka lacks, stop the connector and run:", command)
+	publish := advice.Run("To publish the rows that Kafka lacks, stop every instance and run:", command)
+	if len(o.topicsToCreate) > 0 {
+		publish = advice.Join(recovery.CreateTopicsFix(o.topicsToCreate), advice.Run("Then run:", command))
+	}
 	if r.Records == 0 { // publishing cannot put an old event behind a newer one
 		return advice.Join(keepRows, publish, moved, retired)
 	}
 	return advice.Join(keepRows, moved, publish, retired)
 }
 
-func unknownFix(r compare.Report) advice.Advice {
+func unknownFix(r compare.Report, o verifyOptions) advice.Advice {
 	if r.WhyLogNotRead != "" { // the log after the checkpoint could not be read
 		return unsettledFix(r)
 	}
 	if r.Unverified != r.Counts[compare.Undecided] { // Unverified counts the rows that are older than the ledger
-		return recoverFix(r)
+		return recoverFix(r, o)
 	}
 
 	tooOld := advice.Join(keepRows,

@@ -308,13 +308,17 @@ tests:
               description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/operate/automatic-recovery.md#after-an-automatic-recovery."
       - {eval_time: 85m, alertname: OutboxdRecovered, exp_alerts: *recovered}
       - {eval_time: 91m, alertname: OutboxdRecovered, exp_alerts: []}
-  - name: missing rows count, and the rows of a move or of a former active instance do not
+  - name: known losses and missing rows count, and the rows of a move or of a former active instance do not
     interval: 1m
     input_series:
       - {series: 'outboxd_active{name="orders",instance="a"}', values: '1x5'}
       - {series: 'outboxd_purge_kept_rows{name="orders",instance="a",table="outbox",reason="missing"}', values: '30x5'}
       - {series: 'outboxd_active{name="invoices",instance="b"}', values: '1x5'}
       - {series: 'outboxd_purge_kept_rows{name="invoices",instance="b",table="outbox",reason="earlier_settings"}', values: '30x5'}
+      - {series: 'outboxd_known_losses{name="orders",instance="a"}', values: '0x5'}
+      - {series: 'outboxd_known_losses{name="invoices",instance="b"}', values: '0x5'}
+      - {series: 'outboxd_active{name="payments",instance="d"}', values: '1x5'}
+      - {series: 'outboxd_known_losses{name="payments",instance="d"}', values: '1x5'}
       - {series: 'outboxd_active{name="invoices",instance="c"}', values: '0x5'}
       - {series: 'outboxd_purge_kept_rows{name="invoices",instance="c",table="outbox",reason="missing"}', values: '30x5'}
     alert_rule_test:
@@ -323,5 +327,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, name: orders}
             exp_annotations:
-              summary: "orders keeps 30 rows whose events are missing from Kafka"
-              description: "Those rows may be the only copy of their events. Run `outboxd verify`, and follow its advice. See docs/operate/purge.md."
+              summary: "Some events of orders are missing from Kafka"
+              description: "Their rows may be the only copy. Run `outboxd verify`, and follow its advice. See docs/operate/troubleshooting.md."
+          - exp_labels: {severity: warning, name: payments}
+            exp_annotations:
+              summary: "Some events of payments are missing from Kafka"
+              description: "Their rows may be the only copy. Run `outboxd verify`, and follow its advice. See docs/operate/troubleshooting.md."

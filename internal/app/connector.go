@@ -25,11 +25,13 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/server/activity"
+	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/internal/server/control"
 	"github.com/outboxd/outboxd/internal/server/metrics"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -67,7 +69,8 @@ type Connector struct {
 	activity *activity.Recorder
 	warnings *kafkaWarnings
 	sampler  *alteration.Sampler // nil if the log shows which rows are altered
-	workers  *workers            // nil unless rows are marked or purged
+	missing  *missingWatch
+	workers  *workers // nil unless rows are marked or purged
 
 	judged bool // the position has passed the last inspection; only for inspect
 }
@@ -89,6 +92,9 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	conn.metrics = metrics.New(c.Name, o.Version, o.Commit, conn.Status, time.Now)
 	conn.metrics.Certificate(p.Cluster().TLS.Expiry) // the method accepts a nil TLS
 	conn.warnings = newKafkaWarnings(func(ctx context.Context) { check.LogKafkaWarnings(ctx, p, log.Named("kafka")) })
+
+	conn.missing = conn.newMissingWatch()
+	conn.metrics.KnownLosses(func() int { return len(conn.missing.current()) })
 
 	o.Log = log
 	o.metrics = conn.metrics
@@ -113,7 +119,10 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		return checkIDs(ctx, p, saved, log.Named("recovery"))
 	}
 	cfg.AdviseFirstStart = o.firstStart.Advise
-	cfg.AwaitChecks = conn.warnings.await
+	cfg.AwaitChecks = func(ctx context.Context) {
+		conn.missing.wake() // the ledger has today's settings by now
+		conn.warnings.await(ctx)
+	}
 	cfg.Hooks = Hooks(conn.metrics, recent)
 	cfg.Route = recent.Watch(cfg.Route)
 	cfg.Published = watcher.Published
@@ -133,7 +142,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	if !c.IgnoresUpdates() && !c.LogShowsUpdates() {
 		conn.sampler = newSampler(p, &cfg, watcher)
 	}
-	conn.workers, err = newWorkers(p, &cfg, recordAltered, conn.metrics, log)
+	conn.workers, err = newWorkers(p, &cfg, recordAltered, conn.missing, conn.metrics, log)
 	if err != nil {
 		return nil, err
 	}
@@ -142,6 +151,19 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		conn.workers.purger.NotePurged = conn.engine.NotePurged
 	}
 	return conn, nil
+}
+
+func (conn *Connector) newMissingWatch() *missingWatch {
+	quiet := wiring.Maintenance{Parts: conn.parts, Log: zap.NewNop()}
+	return &missingWatch{
+		today:    conn.parts.Today(),
+		status:   conn.Status,
+		ledger:   func() *evidence.State { return conn.engine.Ledger() },
+		note:     quiet.LossStore(),
+		withRows: quiet.OffersWithRows,
+		log:      conn.log,
+		woken:    make(chan struct{}, 1),
+	}
 }
 
 // streamOptions returns the options of the engine's source.
@@ -201,7 +223,7 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 		return err
 	}
 
-	shutdown, err := control.Serve(p, conn.version, conn.engine, &conn.brokers, conn.metrics, conn.activity, conn.log, conn.markedElsewhere)
+	shutdown, err := control.Serve(p, conn.version, conn.engine, &conn.brokers, conn.metrics, conn.activity, conn.log, conn.addFindings)
 	if err != nil {
 		return err
 	}
@@ -221,6 +243,9 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 	watchers.Go(func() { conn.warnings.run(watching) })
 	watchers.Go(func() { conn.engine.LogWaits(watching) })
 	watchers.Go(func() { conn.brokers.Run(watching, p, conn.Status) })
+	if p.PublishesToKafka() {
+		watchers.Go(func() { conn.missing.run(watching) })
+	}
 	if conn.sampler != nil {
 		watchers.Go(func() { conn.sampler.Run(watching) })
 	}
@@ -240,12 +265,14 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 	return nil
 }
 
-// markedElsewhere returns what the marker has noticed, if there is one.
-func (conn *Connector) markedElsewhere() time.Time {
-	if conn.workers == nil || conn.workers.marker == nil {
-		return time.Time{}
+// addFindings adds what the accounting has noticed to the status.
+func (conn *Connector) addFindings(in *admin.Instance) {
+	if offers := conn.missing.current(); len(offers) > 0 {
+		in.Missing = new(evidence.Alarm(offers))
 	}
-	return conn.workers.marker.MarkedElsewhere()
+	if conn.workers != nil && conn.workers.marker != nil {
+		in.MarkedElsewhere = conn.workers.marker.MarkedElsewhere()
+	}
 }
 
 // Status returns the engine's status.

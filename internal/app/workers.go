@@ -52,6 +52,7 @@ func newWorkers(
 	p *wiring.Parts,
 	engine *pipeline.Config,
 	recordAltered func(table string, ids [][]byte),
+	missing *missingWatch,
 	meters *metrics.Metrics,
 	log *zap.Logger,
 ) (_ *workers, err error) {
@@ -103,6 +104,7 @@ func newWorkers(
 		}
 		connector, _ := ops.PurgeConnector(w.maintenance(log), prover)
 		connector.Screen.Remember = recordAltered
+		connector.Losses = watchedNote{connector.Losses, missing}
 		w.purger = purge.NewWorker(connector, w.session, *p.Maintenance.PurgeAfter, meters.PurgeHooks(p.Name), log)
 		w.purger.IsTenant = p.IsTenant
 	}

@@ -70,11 +70,14 @@ func (a *Audit) NoteCopy(p *Proof, row Row) {
 	}
 }
 
-// Offers returns what an operator can give up of the rows that have got a verdict.
-func (a *Audit) Offers(p *Proof) []Offer {
-	offers := OffersFor(p.Offers(p.losses()), a.keptFor)
-	for i := range offers {
-		offers[i].Missing = offers[i].Missing || len(OffersFor(offers[i:i+1], a.missingFor)) > 0
+// Offers returns what an operator can give up of the rows that have got a verdict. If those are all rows, it includes the
+// missing events whose rows are gone or have a record again, because only giving them up ends their alarm.
+func (a *Audit) Offers(p *Proof, allRows bool) (offers []Offer) {
+	for _, o := range p.Offers(p.losses()) {
+		if o.hasAny(a.keptFor) || (allRows && o.Missing) {
+			o.Missing = o.Missing || o.hasAny(a.missingFor)
+			offers = append(offers, o)
+		}
 	}
 	return offers
 }

@@ -26,16 +26,16 @@ type Offer struct {
 	Name string
 	// Missing means that the events are known to be missing. Otherwise the move may have been intended.
 	Missing bool
+	Events  string // describes them
 
-	events    string // describes them
 	hasRows   bool
 	keys      []string // of its periods or incidents
 	incidents []*incident
 }
 
-// Offers returns what can be given up, oldest first.
-func (s *State) Offers(l *Losses) []Offer {
-	offers := slices.DeleteFunc(s.earlierPlaceOffers(), func(o Offer) bool {
+// Offers returns what can be given up, oldest first. today only serves to describe that.
+func (s *State) Offers(l *Losses, today Today) []Offer {
+	offers := slices.DeleteFunc(s.earlierPlaceOffers(today), func(o Offer) bool {
 		isOpen := func(key string) bool { return !slices.Contains(l.stored.Periods, key) }
 		return !o.hasRows || !slices.ContainsFunc(o.keys, isOpen)
 	})
@@ -54,14 +54,14 @@ func (s *State) Offers(l *Losses) []Offer {
 			rows += i.Count
 		}
 		o.Name = LossPrefix + hashOfKeys(o.keys)
-		o.events = fmt.Sprintf("the events that topic %q was seen to lack (%d)", topic, rows)
+		o.Events = fmt.Sprintf("the events that topic %q was seen to lack (%d)", topic, rows)
 		offers = append(offers, o)
 	}
 	return offers
 }
 
 // earlierPlaceOffers returns an Offer for each time that the connector has left a place.
-func (s *State) earlierPlaceOffers() (offers []Offer) {
+func (s *State) earlierPlaceOffers(today Today) (offers []Offer) {
 	// The tables that were moved together have the same end. Where that is unknown, or has only whole seconds, they
 	// also have the same number of later moves with that end.
 	type move struct {
@@ -69,7 +69,8 @@ func (s *State) earlierPlaceOffers() (offers []Offer) {
 		later int
 	}
 	moves := map[move]*Offer{}
-	for name, record := range s.ledger.Tables {
+	for _, name := range s.Tables() {
+		record := s.ledger.Tables[name]
 		later := map[int64]int{}
 		var current *Offer
 		var next *earlierPlace
@@ -78,7 +79,7 @@ func (s *State) earlierPlaceOffers() (offers []Offer) {
 				m := move{place.Until.UnixMicro(), later[place.Until.UnixMicro()]}
 				later[m.until]++
 				if moves[m] == nil {
-					moves[m] = &Offer{events: describePlace(place)}
+					moves[m] = &Offer{Events: describePlace(place, today.difference(name, place.Settings, record.Settings))}
 				}
 				current = moves[m]
 			}
@@ -102,25 +103,28 @@ func hashOfKeys(keys []string) string {
 	return ledger.Hash(slices.Compact(slices.Sorted(slices.Values(keys))))
 }
 
-func describePlace(place *earlierPlace) string {
-	events := "the events that went to an earlier cluster, topic or key"
-	if place.Settings.Cluster == ledger.Stdout {
-		events = "the events that were only printed"
-	}
+func describePlace(place *earlierPlace, difference string) string {
 	switch {
 	case !place.Until.IsZero():
-		return events + " until " + place.Until.UTC().Format("2006-01-02 15:04:05 UTC")
+		return "the events that were published with " + difference + " until " + place.Until.UTC().Format("2006-01-02 15:04:05 UTC")
 	case !place.Rows.MaxCreated.IsZero():
-		return events + " and were created by " + place.Rows.MaxCreated.UTC().Format(time.DateTime)
+		return "the events that were published with " + difference + " and created by " + place.Rows.MaxCreated.UTC().Format(time.DateTime)
 	}
-	return events + " before a change of the settings"
+	return "the events that were published with " + difference
+}
+
+// MissingOffers returns those of the offers whose events are known to be missing.
+func MissingOffers(offers []Offer) []Offer {
+	return slices.DeleteFunc(slices.Clone(offers), func(o Offer) bool { return !o.Missing })
 }
 
 // OffersFor returns those of the offers that have one of the keys, as in Objection.KeptFor.
 func OffersFor(offers []Offer, keys map[string]bool) []Offer {
-	return slices.DeleteFunc(slices.Clone(offers), func(o Offer) bool {
-		return !slices.ContainsFunc(o.keys, func(key string) bool { return keys[key] })
-	})
+	return slices.DeleteFunc(slices.Clone(offers), func(o Offer) bool { return !o.hasAny(keys) })
+}
+
+func (o *Offer) hasAny(keys map[string]bool) bool {
+	return slices.ContainsFunc(o.keys, func(key string) bool { return keys[key] })
 }
 
 // Knows reports whether a name is that of one of the offers, or of one that was taken before.
@@ -169,14 +173,31 @@ func (l *Losses) forgetOldest() {
 	})
 }
 
+var verifyFix = advice.Run("This command lists the missing events, and prints the one that publishes them:", "outboxd verify")
+
+func givingUpMissing(events string) string {
+	return "Only if no consumer still needs " + events + ", give them up, which ends the alarm and lets purging delete their rows:"
+}
+
+// Alarm is what an instance's status says about some offers whose events are missing.
+func Alarm(missing []Offer) (alarm advice.Advice) {
+	var giveUps []string
+	for _, o := range missing {
+		alarm = advice.Join(alarm, advice.Detail("Missing from Kafka: %s.", o.Events))
+		giveUps = append(giveUps, "outboxd purge --give-up "+o.Name)
+	}
+	return advice.Join(alarm, advice.Detail("Do not delete outbox rows: they may be the only copy of those events."),
+		verifyFix, advice.Run(givingUpMissing("the events"), giveUps...))
+}
+
 // Advise gives both ways forward for the rows of some offers. flags are added to the command that gives them up.
 func Advise(offers []Offer, flags string) advice.Advice {
 	var publish advice.Advice
-	if slices.ContainsFunc(offers, func(o Offer) bool { return o.Missing }) {
-		publish = advice.Run("To publish the missing events here, first create their topic if it is gone. Then stop the connector and run:", "outboxd recover")
-	}
-	if slices.ContainsFunc(offers, func(o Offer) bool { return !o.Missing }) {
-		publish = advice.Join(publish, advice.Do("If consumers lack earlier events, as after a wrong topic, run `outboxd verify`. It prints the `replay` that sends them here, and shows whether a copy of the topics lacks its end."))
+	switch {
+	case len(MissingOffers(offers)) > 0:
+		publish = verifyFix
+	case len(offers) > 0:
+		publish = advice.Run("If consumers may lack earlier events, as after a wrong topic or on a mirror, this command prints the one that publishes them:", "outboxd verify")
 	}
 	return advice.Join(publish, AdviseGivingUp(offers, flags))
 }
@@ -184,13 +205,19 @@ func Advise(offers []Offer, flags string) advice.Advice {
 // AdviseGivingUp is the second part of Advise.
 func AdviseGivingUp(offers []Offer, flags string) (steps advice.Advice) {
 	for _, o := range offers {
-		text := "Once consumers have read " + o.events + ", let purging delete their rows:"
+		text := "Once consumers have read " + o.Events + ", let purging delete their rows:"
 		if o.Missing {
-			text = "Only if no consumer needs " + o.events + ", let purging delete their rows:"
+			text = givingUpMissing(o.Events)
 		}
 		steps = advice.Join(steps, advice.Run(text, "outboxd purge"+flags+" --give-up "+o.Name))
 	}
 	return steps
+}
+
+// AdviseBeforeMove says what to do if settings move a connector. The order survives a rollback, or a mirror that lacks its
+// end, only if the missing events are published before any new one.
+func AdviseBeforeMove() advice.Advice {
+	return advice.Run("If this rolls back a wrong deploy or fails over to a mirror, stop every instance first. Then run this command with these settings, and follow its advice before you start one:", "outboxd verify")
 }
 
 // MayKeep adds to keys the periods and incidents of which a table may still have rows, given its first ones.

@@ -124,7 +124,7 @@ func (p *Proof) losses() *Losses {
 }
 
 // Offers is State.Offers.
-func (p *Proof) Offers(l *Losses) []Offer { return p.state.Offers(l) }
+func (p *Proof) Offers(l *Losses) []Offer { return p.state.Offers(l, p.today.Today) }
 
 // lookUp returns what the ledger says about a row.
 func (p *Proof) lookUp(row Row) ledger.Match {

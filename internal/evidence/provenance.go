@@ -2,7 +2,9 @@ package evidence
 
 import (
 	"context"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
@@ -17,6 +19,8 @@ type Settings = ledger.Settings
 type Today struct {
 	// Settings returns those of a table, without the cluster.
 	Settings func(*source.Table) Settings
+	// Place names a table's topic and key, for a message. It may be nil.
+	Place func(table string) string
 	// Brokers are the configured addresses, and ClusterID asks them for their cluster's id. They may be empty.
 	Brokers   []string
 	ClusterID func(context.Context) (string, error)
@@ -50,6 +54,41 @@ func (t Today) cluster(ctx context.Context, last ledger.Cluster) ledger.Cluster 
 		return last
 	}
 	return ledger.Cluster{ID: id, Brokers: t.Brokers}
+}
+
+// difference says in what a table's earlier settings differ from those of now, and names today's values. The topic, the
+// key and the id are stored as one hash, so it cannot tell them apart.
+func (t Today) difference(table string, earlier, now Settings) string {
+	var parts []string
+	add := func(what, value string) {
+		if value != "" {
+			what += " (now " + value + ")"
+		}
+		parts = append(parts, what)
+	}
+	switch brokers := strings.Join(t.Brokers, ","); {
+	case !ledger.Differ(earlier.Cluster, now.Cluster):
+	case now.Cluster == ledger.Stdout:
+		add("another sink", "stdout")
+	case earlier.Cluster == ledger.Stdout:
+		add("the stdout sink", brokers)
+	default:
+		add("another cluster", brokers)
+	}
+	if ledger.Differ(earlier.Place, now.Place) {
+		place := ""
+		if t.Place != nil {
+			place = t.Place(table)
+		}
+		add("another topic, key or id", place)
+	}
+	if ledger.Differ(earlier.IDAt, now.IDAt) {
+		add("another location of the id", now.IDAt)
+	}
+	if len(parts) == 0 {
+		return "another format"
+	}
+	return strings.Join(parts, " and ")
 }
 
 // todaysSettings is a Today whose cluster is known. It is not safe for concurrent use.
@@ -113,6 +152,19 @@ func (p *Proof) HasOtherSettings(t *source.Table) bool {
 	return record != nil && record.Current(today).Disagree(today)
 }
 
+// OtherSettings explains HasOtherSettings in a clause, or returns "" if that is false.
+func (p *Proof) OtherSettings(t *source.Table) string {
+	if !p.HasOtherSettings(t) {
+		return ""
+	}
+	name, today := p.today.of(t)
+	return lastRunWith(name, p.today.difference(name, p.state.ledger.Tables[name].Current(today), today))
+}
+
+func lastRunWith(table, difference string) string {
+	return "the connector has last published " + table + " with " + difference
+}
+
 // HasOtherPlace is HasOtherSettings for all but the format.
 func (p *Proof) HasOtherPlace(t *source.Table) bool {
 	name, today := p.today.of(t)
@@ -120,11 +172,14 @@ func (p *Proof) HasOtherPlace(t *source.Table) bool {
 	return record != nil && record.Current(today).OtherPlace(today)
 }
 
-// IsMove reports whether today's settings have another place than the connector's last, for one of the tables.
-func (s *State) IsMove(ctx context.Context, today Today, tables []*source.Table) bool {
+// Move is OtherSettings for the first of the tables to which today's settings give another place, or "" if there is none.
+func (s *State) Move(ctx context.Context, today Today, tables []*source.Table) string {
 	p := &Proof{state: s}
 	p.CompareWith(ctx, today)
-	return slices.ContainsFunc(tables, p.HasOtherPlace)
+	if i := slices.IndexFunc(tables, p.HasOtherPlace); i >= 0 {
+		return p.OtherSettings(tables[i])
+	}
+	return ""
 }
 
 // HadSettings reports whether today's settings for a table are those of an earlier period.
@@ -285,15 +340,22 @@ func (a *Audit) Accepts(p *Proof, row Row, recordAt time.Time, hasEqual bool) (a
 	return accepted, accepted && !v.otherProgram
 }
 
-// TablesWhere returns the sorted names of the listed tables that satisfy a condition, such as Proof.HasOtherSettings.
-func (a *Audit) TablesWhere(condition func(*source.Table) bool) (tables []string) {
-	for name, t := range a.tables {
-		if t.table != nil && condition(t.table) {
-			tables = append(tables, name)
+// FirstTable returns the first by name of the listed tables that satisfy a condition, or nil.
+func (a *Audit) FirstTable(condition func(*source.Table) bool) *source.Table {
+	for _, name := range slices.Sorted(maps.Keys(a.tables)) {
+		if t := a.tables[name].table; t != nil && condition(t) {
+			return t
 		}
 	}
-	slices.Sort(tables)
-	return tables
+	return nil
+}
+
+// OtherSettings is Proof.OtherSettings for the first of the listed tables that has other settings, or "".
+func (a *Audit) OtherSettings(p *Proof) string {
+	if t := a.FirstTable(p.HasOtherSettings); t != nil {
+		return p.OtherSettings(t)
+	}
+	return ""
 }
 
 // MovedAt returns when a release may have moved the connector to today's cluster or topics, or zero. The releases do not
@@ -310,8 +372,5 @@ func (a *Audit) MovedAt(oldestRecord time.Time) time.Time {
 	return at.UTC()
 }
 
-// OtherSettings explains Proof.HasOtherSettings, and OtherSettingsFix says what to do about it.
-const (
-	OtherSettings    = "the connector has last run with another cluster, topic, key or format than this command's"
-	OtherSettingsFix = "Run the command with the connector's environment. If you have changed a setting or a column, restart the connector first."
-)
+// OtherSettingsFix says what to do about Proof.OtherSettings.
+const OtherSettingsFix = "Run the command with the connector's environment. If you have changed a setting or a column, restart the connector first."

@@ -432,6 +432,15 @@ func (r *Recorder) UseSaver(requestSave func()) {
 	}
 }
 
+// Ledger returns a State with a copy of the ledger, and without a tally.
+func (r *Recorder) Ledger() *State {
+	r.mu.Lock()
+	encoded := r.encodedLedger
+	r.mu.Unlock()
+	state, _ := Load(checkpoint.Checkpoint{Ledger: encoded}) // this version has written or read it
+	return state
+}
+
 // Unpublished returns the ledger's known losses. It does not block.
 func (r *Recorder) Unpublished() Unpublished {
 	if u := r.unpublished.Load(); u != nil {
@@ -489,7 +498,7 @@ func (r *Recorder) logNewLosses(before, now Unpublished) {
 	if len(now.Tables) > 0 && !slices.Equal(now.Tables, before.Tables) {
 		r.cfg.Log.Error("not ready: rows reached a table without passing through the log; they are not published, purged or marked",
 			zap.Strings("tables", now.Tables),
-			zap.Stringer("fix", advice.Run("To publish them, stop outboxd and run:", "outboxd recover")))
+			zap.Stringer("fix", advice.Run("To publish them, stop every instance and run:", "outboxd recover")))
 	}
 	if len(now.Children) > 0 && !slices.Equal(now.Children, before.Children) {
 		r.cfg.Log.Error("not ready: rows in a child table or foreign partition are not published",

@@ -48,32 +48,35 @@ func (r *Recorder) recordSettings(ctx context.Context) {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	left := map[string]bool{}
+	left, change := map[string]bool{}, ""
 	for _, t := range tables {
 		if r.changeSettingsLocked(t, listed) {
-			name, _ := r.today.of(t)
-			if record := r.state.ledger.Tables[name]; len(record.Periods) > 0 {
-				left[record.Periods[len(record.Periods)-1].Key(name)] = true
+			name, today := r.today.of(t)
+			if periods := r.state.ledger.Tables[name].Periods; len(periods) > 0 {
+				period := &periods[len(periods)-1]
+				left[period.Key(name)] = true
+				change = lastRunWith(name, r.today.difference(name, period.Settings, today))
 			}
 		}
 	}
 	r.state.ledger.SetCluster(r.today.cluster)
 	r.encodingStale = true
 	if len(left) > 0 {
-		r.logMove(OffersFor(r.state.Offers(&Losses{}), left))
+		r.logMove(change, OffersFor(r.state.Offers(&Losses{}, r.cfg.Today), left))
 	}
 }
 
 // logMove says what becomes of the rows of the place that the connector has just left.
-func (r *Recorder) logMove(offers []Offer) {
+func (r *Recorder) logMove(change string, offers []Offer) {
 	switch {
 	case len(offers) == 0: // nothing was published there
-	case slices.ContainsFunc(offers, func(o Offer) bool { return o.Missing }):
-		r.cfg.Log.Warn("the events since the last change of the sink, cluster, topic or key are missing here; their rows are not purged",
-			zap.Stringer("fix", Advise(offers, "")))
+	case len(MissingOffers(offers)) > 0:
+		r.cfg.Log.Warn("the events since the last change of the settings are missing here; their rows are not purged",
+			zap.String("found", change), zap.Stringer("fix", Advise(offers, "")))
 	default:
-		r.cfg.Log.Warn("the sink, cluster, topic or key has changed; earlier rows are purged only if they have a record here",
-			zap.Stringer("fix", advice.Join(advice.Do("If the change is a mistake, stop the connector, restore the setting, and run `outboxd recover` before you start it again."), Advise(offers, ""))))
+		const mistake = "If the change is a mistake, stop every instance and restore the setting. Then run `outboxd verify`, and follow its advice before you start one."
+		r.cfg.Log.Warn("the place of the events has changed; earlier rows are purged only if they have a record here",
+			zap.String("found", change), zap.Stringer("fix", advice.Join(advice.Do(mistake), Advise(offers, ""))))
 	}
 }
 

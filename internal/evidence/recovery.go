@@ -128,10 +128,8 @@ func (r *Recovery) ChangesSettings(table string) bool {
 	return t != nil && r.Audit.initialProof.HasOtherSettings(t)
 }
 
-// TablesWithOtherSettings returns the sorted names of the tables for which ChangesSettings is true.
-func (r *Recovery) TablesWithOtherSettings() []string {
-	return r.Audit.TablesWhere(r.Audit.initialProof.HasOtherSettings)
-}
+// OtherSettings explains ChangesSettings for the first table for which it is true, or returns "".
+func (r *Recovery) OtherSettings() string { return r.Audit.OtherSettings(r.Audit.initialProof) }
 
 // endsPeriod is ChangesSettings, but is also true if the payload's type has changed.
 func (r *Recovery) endsPeriod(table string) bool {

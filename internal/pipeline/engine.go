@@ -181,6 +181,9 @@ func (e *Engine) Drop(ctx context.Context, id string, onFinish func(n int, err e
 // describes.
 func (e *Engine) Alter(table string, ids [][]byte) { e.status.recorder.Alter(table, ids) }
 
+// Ledger is [evidence.Recorder.Ledger].
+func (e *Engine) Ledger() *evidence.State { return e.status.recorder.Ledger() }
+
 // NotePurged is [evidence.Recorder.NotePurged].
 func (e *Engine) NotePurged(table *source.Table, after, before *source.Candidate) {
 	e.status.recorder.NotePurged(table, after, before)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
@@ -19,6 +20,7 @@ import (
 func Today(c *config.Config, clusterID func(context.Context) (string, error)) evidence.Today {
 	today := evidence.Today{
 		Settings:        func(t *source.Table) evidence.Settings { return settingsOf(c, t) },
+		Place:           func(table string) string { return describePlace(c, table) },
 		Printed:         c.Prints(),
 		UpdatesIntended: c.IgnoresUpdates(),
 	}
@@ -27,6 +29,26 @@ func Today(c *config.Config, clusterID func(context.Context) (string, error)) ev
 		today.ClusterID = clusterID
 	}
 	return today
+}
+
+// describePlace names the settings that decide a table's topic and key.
+func describePlace(c *config.Config, table string) string {
+	name := tenant.Split(table)
+	e, _ := c.EventOf(name.Schema, name.Name)
+	topic, key := "the default topic", "the default key column"
+	if template := cmp.Or(e.Route.Replacement, e.Topic); template != "" {
+		topic = fmt.Sprintf("topic %q", template)
+	}
+	if column := e.Columns.AggregateID; column != "" {
+		key = fmt.Sprintf("key column %q", column)
+	}
+	if e.KeyFormat != "raw" {
+		key += " as " + e.KeyFormat
+	}
+	if column := e.Columns.ID; column != "" {
+		return fmt.Sprintf("%s, %s and id column %q", topic, key, column)
+	}
+	return topic + " and " + key
 }
 
 // settingsOf returns the zero value for a table that cannot be published.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -48,6 +49,28 @@ func (m Maintenance) Open(ctx context.Context) (_ source.Maintenance, err error)
 		noteUser.UseAttachNote(m.loadAttachNote, m.saveAttachNote)
 	}
 	return session, err
+}
+
+// firstRows is how many of a table's rows show whether it still has any of an offer.
+const firstRows = 100
+
+// OffersWithRows returns those of the offers whose rows the tables may still have. It looks only at each table's first
+// rows, which are the oldest unless the key is random.
+func (m Maintenance) OffersWithRows(ctx context.Context, state *evidence.State, losses *evidence.Losses, offers []evidence.Offer) ([]evidence.Offer, error) {
+	session, err := m.Open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer session.Close()
+	keys := map[string]bool{}
+	for _, t := range session.Tables() {
+		page, err := t.Candidates(ctx, source.CandidateQuery{Limit: firstRows})
+		if err != nil {
+			return nil, err
+		}
+		state.MayKeep(losses, t.Table().String(), page.Rows, keys)
+	}
+	return evidence.OffersFor(offers, keys), nil
 }
 
 // newStore returns a store under the current lease. It is opened for one load or save, because notes are seldom used.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
@@ -220,10 +221,11 @@ func (c Config) reject(cause error, m *sink.Message) error {
 }
 
 func (c Config) missingTopicFix(topic string) advice.Advice {
+	text := "Set OUTBOXD_KAFKA_CREATE_TOPICS=true, or create it with:"
 	if c.CreateTopics {
-		return advice.Run("To create it, run:", CreateCommand(c, topic))
+		text = "To create it, run:"
 	}
-	return advice.Run("Set OUTBOXD_KAFKA_CREATE_TOPICS=true, or create it with:", CreateCommand(c, topic))
+	return advice.Join(message.DeletedTopicFix, advice.Run(text, CreateCommand(c, topic)))
 }
 
 func (c Config) timestampFix(m *sink.Message) advice.Advice {

@@ -131,7 +131,7 @@ func requireSameResult(proof Proof, t *table, seen []evidence.Sighting) error {
 }
 
 func otherSettings(t *table) error {
-	return message.Config(fault.CodeConfig, nil, "the rows of "+t.name+" cannot be compared with their records, because "+evidence.OtherSettings,
+	return message.Config(fault.CodeConfig, nil, "the rows of "+t.name+" cannot be compared with their records, because the connector has last run with other settings",
 		noRisk, advice.Do("%s", evidence.OtherSettingsFix))
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
@@ -61,7 +62,7 @@ func connectorOf(w *accountingtest.World) Connector {
 		Bypassed:       w.Tables().Bypassed,
 		Lister:         func(string) (source.Lister, error) { return w, nil },
 		Verify: func(context.Context, verify.Options) (compare.Report, error) {
-			return compare.Report{}, errors.ErrUnsupported // no test has an earlier place
+			return compare.Report{}, errors.ErrUnsupported // no test has a deliberate move
 		},
 	}
 }
@@ -201,4 +202,24 @@ func TestForecastReadsALimitedPartOfALargeTable(t *testing.T) {
 	must(t, err)
 	expect.Equal(t, "unfinished", forecast.Unfinished, true)
 	expect.AtMost(t, "listed rows", listed, probeRows+limit)
+}
+
+// Nothing is published during a recovery, so it must not verify first what it will compare anyway.
+func TestKnownLossIsComparedOnce(t *testing.T) {
+	t.Parallel()
+	w := accountingtest.NewWorld(t)
+	deliverMonth(w)
+	w.Expire()
+	w.Insert(7)
+	w.Deliver()
+	var found evidence.Incidents
+	found.Add(w.Table.String(), "", &source.Candidate{ID: []byte("6")})
+	var losses evidence.Losses
+	losses.Add(&found)
+	must(t, w.Store.SaveLossNote(t.Context(), losses.Encode()))
+
+	rows, err := decide(t, w, Options{Choices: Choices{AllowReorder: true}})
+	must(t, err)
+	expect.Equal(t, "rows to publish", rows, 1)
+	expect.Equal(t, "records read", w.RecordsRead, 1)
 }

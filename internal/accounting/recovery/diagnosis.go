@@ -22,6 +22,7 @@ type diagnosis struct {
 	state         *evidence.State // the checkpoint's evidence of which rows were delivered
 	intent        Intent          // that of an earlier attempt, or a new one with the checkpoint's position and time
 	resumed       bool            // there was an earlier attempt
+	onlySuspected bool            // the position is valid, and only the comparison will show whether rows remain to be published
 	positionFault *fault.Error    // why the position cannot be used; nil if it can, or if there is none
 }
 

@@ -126,6 +126,9 @@ func (r *recoverer) finish(ctx context.Context, lease source.Lease, g *gapSearch
 	}
 	r.result.Position = c.Position
 	r.result.Parked = len(c.Parked)
+	for _, entry := range c.Parked {
+		r.result.ParkedEvents += entry.Events
+	}
 	if err := r.closeGaps(ctx, &c, g); err != nil {
 		return err
 	}

@@ -228,7 +228,7 @@ func (r *recoverer) addLogRows(ctx context.Context, to feed, g *gapSearch) error
 	})
 	switch {
 	case errors.Is(err, source.ErrAdvanced):
-		return fault.Config(fault.CodeLeaseHeld, "Stop that instance, even for a dry run.", nil, "an instance is active")
+		return fault.Config(fault.CodeLeaseHeld, "Stop every instance, even for a dry run.", nil, "an instance is active")
 	case isUnreadableLog(err):
 		return fmt.Errorf("%w: %w", errLogUnreadable, err)
 	}
@@ -246,7 +246,7 @@ func (r *recoverer) takeBypassReport() bool {
 
 // addRecords reads the topics of the rows that were added to the comparison, and adds their records to it. The scope
 // says how far back it reads: only the tail of each partition (shortcutScope), since the oldest row (tableScope), or
-// everything. It sets r.topicsRead, g.trimmed and g.canWiden.
+// everything. It sets r.topicsRead, g.missingTopics, g.trimmed and g.canWiden.
 func (r *recoverer) addRecords(ctx context.Context, to feed, g *gapSearch, within scope) error {
 	var since time.Time
 	if within == tableScope {
@@ -257,6 +257,7 @@ func (r *recoverer) addRecords(ctx context.Context, to feed, g *gapSearch, withi
 	if err != nil {
 		return err
 	}
+	g.missingTopics = missing
 	g.trimmed = slices.ContainsFunc(extents, func(e kafkaconn.Extent) bool { return e.Start > 0 })
 	if within == shortcutScope {
 		g.shortcut.trim(extents) // shortens them in place to their tails

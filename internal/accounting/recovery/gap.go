@@ -38,18 +38,19 @@ type gapSearch struct {
 	needsOwner bool     // only the maintenance user may repair the publication
 
 	// The comparison sets these.
-	plan        *Plan
-	selector    *Selector // decides about each row, and writes to plan
-	logComplete bool      // the log holds every row after the lost position
-	shortcut    *shortcut // nil except in shortcutScope
-	canWiden    bool      // a wider scope would compare more
-	oldAssumed  int64     // the skimmed rows without a record that count as delivered on evidence.Assumption
-	trimmed     bool      // retention has deleted records from one of the topics
-	tables      map[string]*source.Table
-	tablesOf    map[string]map[string]bool // by topic, the tables whose compared rows go there
-	hasTies     bool                       // some rows of a table sort as equal, so their order is unknown
-	movedAt     time.Time                  // see evidence.Audit.MovedAt
-	lastTx      string                     // the last transaction in the log that has rows
+	plan          *Plan
+	selector      *Selector // decides about each row, and writes to plan
+	logComplete   bool      // the log holds every row after the lost position
+	shortcut      *shortcut // nil except in shortcutScope
+	canWiden      bool      // a wider scope would compare more
+	oldAssumed    int64     // the skimmed rows without a record that count as delivered on evidence.Assumption
+	missingTopics []string  // the compared rows' topics that do not exist
+	trimmed       bool      // retention has deleted records from one of the topics
+	tables        map[string]*source.Table
+	tablesOf      map[string]map[string]bool // by topic, the tables whose compared rows go there
+	hasTies       bool                       // some rows of a table sort as equal, so their order is unknown
+	movedAt       time.Time                  // see evidence.Audit.MovedAt
+	lastTx        string                     // the last transaction in the log that has rows
 
 	losses       losses                                     // set by review
 	rewound      rewoundCounters                            // set by review

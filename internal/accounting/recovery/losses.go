@@ -29,13 +29,18 @@ func (r *recoverer) consultLosses(ctx context.Context) {
 }
 
 // causeInKafka is findCause for the rows that were read, but whose events Kafka lacks. Finding those takes a whole
-// comparison, so it makes one only for a move, or if purging has found some.
+// comparison, so it makes one only for a move. If events are known to be missing, the recovery's own comparison will do.
 func (r *recoverer) causeInKafka(ctx context.Context) (string, error) {
 	losses, err := command.LoadLosses(ctx, r.Store)
 	if err != nil {
 		return "", err
 	}
-	if len(r.state.Offers(losses)) == 0 {
+	offers := r.state.Offers(losses, r.Today)
+	if missing := evidence.MissingOffers(offers); len(missing) > 0 {
+		r.onlySuspected = true
+		return "the position is valid, but events are missing from their topics: " + missing[0].Events, nil
+	}
+	if len(offers) == 0 {
 		if moves, err := r.isMove(ctx); err != nil || !moves {
 			return "", err
 		}
@@ -45,6 +50,7 @@ func (r *recoverer) causeInKafka(ctx context.Context) (string, error) {
 		r.log.Warn("cannot look for events that are missing from their topics", zap.Error(err))
 		return "", nil
 	}
+	r.result.TopicsCompared = true
 	if err != nil || report.Counts[compare.Missing] == 0 {
 		return "", err
 	}
@@ -63,7 +69,7 @@ func (r *recoverer) isMove(ctx context.Context) (bool, error) {
 	if err != nil && fault.As(err) == nil {
 		return false, command.DatabaseError(err)
 	}
-	return r.state.IsMove(ctx, r.Today, tables), nil
+	return r.state.Move(ctx, r.Today, tables) != "", nil
 }
 
 // settleLosses removes the incidents from the loss note whose rows are now all in Kafka.

@@ -277,7 +277,7 @@ func (r *recoverer) unattendedObstacles(g *gapSearch) (found obstacles) {
 			rows.ID, rows.Topic)
 	}
 	if rows := g.selector.Earlier; rows.Count > 0 {
-		found.add(verifyFix, "%d rows from before the lost position are not in Kafka, such as %.64q in topic %q: they were passed over, or their topic was replaced", rows.Count, rows.ID, rows.Topic)
+		found.add(verifyFix, "%d rows from before the checkpoint are not in Kafka, such as %.64q in topic %q: their topic was deleted or has lost records, or they were passed over", rows.Count, rows.ID, rows.Topic)
 	}
 	return found
 }

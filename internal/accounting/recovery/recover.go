@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -14,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/command"
@@ -75,6 +77,10 @@ type Report struct {
 	Vanished  int64           `json:"vanished"` // rows that were deleted between the comparison and their turn
 	Parked    int             `json:"parkedEntries"`
 	Position  source.Position `json:"position,omitempty"` // where `outboxd run` continues
+
+	ParkedEvents int `json:"-"` // in those entries
+	// TopicsCompared means that the result of no recovery being needed rests on a comparison with Kafka.
+	TopicsCompared bool `json:"-"`
 
 	begun    bool // the intent is saved
 	finished bool // the saved position is usable
@@ -240,6 +246,12 @@ func (r *recoverer) fillGap(ctx context.Context, lease source.Lease) (*Report, e
 		return nil, err
 	}
 	defer g.plan.Close()
+	if r.onlySuspected && r.positionFault == nil && g.selector.Counts.FromTable == 0 { // the events were replayed, or their rows are gone
+		return &Report{Name: r.cfg.Name, DryRun: r.DryRun, CheckpointAt: r.result.CheckpointAt, TopicsCompared: true}, nil
+	}
+	if err := r.requireTopics(ctx, g); err != nil {
+		return nil, err
+	}
 	if err != nil { // there is a plan, but it was refused; the caller can still show it
 		return r.result, err
 	}
@@ -287,6 +299,33 @@ func (r *recoverer) requireWriteACL(ctx context.Context) error {
 	}
 	return message.Config(fault.CodeGrantMissing, nil, fmt.Sprintf("the ACL to write to topic %q is missing", denied[0]),
 		nothingChanged, r.ACLs.GrantFix("Write", kafkaconn.Topic, denied...))
+}
+
+// requireTopics keeps a command from saving an intent that it cannot finish, which would hold the connector, and from
+// skipping events that it was asked to publish again. It does not refuse if such events would be parked.
+func (r *recoverer) requireTopics(ctx context.Context, g *gapSearch) error {
+	skipsAsUsual := r.cfg.OnReject == "skip" && r.positionFault != nil
+	if r.automatic || r.cfg.MayPark() || skipsAsUsual {
+		return nil
+	}
+	missing := slices.DeleteFunc(slices.Clone(g.missingTopics), func(topic string) bool {
+		return !g.selector.Topics[topic] || (r.cfg.Kafka.CreateTopics && !r.ACLs.CreationDenied(ctx, topic))
+	})
+	if len(missing) == 0 {
+		return nil
+	}
+	losses, _ := command.LoadLosses(ctx, r.Store) // it only adds to the advice
+	return message.Config(fault.CodeSetupNeeded, nil, fmt.Sprintf("topic %q does not exist, so its missing events cannot be published", missing[0]),
+		nothingChanged, rowsAreSafe, CreateTopicsFix(missing),
+		advice.Run("Then run:", r.commandWith(r.Choices)),
+		evidence.AdviseGivingUp(evidence.MissingOffers(r.state.Offers(losses, r.Today)), ""))
+}
+
+// CreateTopicsFix is the step before a recovery to topics that do not exist. A running instance would publish its new
+// events there first.
+func CreateTopicsFix(topics []string) advice.Advice {
+	return advice.Run("To publish the missing events, first stop every instance, and then create their topics:",
+		"outboxd setup --topics "+cmdline.ShellWord(strings.Join(topics, ",")))
 }
 
 // offerSettingsACL returns err, and may change its fix in place. That happens if the recovery has stopped for the

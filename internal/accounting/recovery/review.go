@@ -13,7 +13,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
 
@@ -103,8 +102,8 @@ func (r *recoverer) review(ctx context.Context, g *gapSearch) (err error) {
 // assumption says what the plan takes for granted.
 func (r *recoverer) assumption(g *gapSearch) string {
 	var all []string
-	if tables := g.selector.TablesWithOtherSettings(); len(tables) > 0 {
-		all = append(all, "the connector has last published "+tenant.Some(tables)+" with another cluster, topic, key or format. Unless you have changed those on purpose, use its environment")
+	if change := g.selector.OtherSettings(); change != "" {
+		all = append(all, change+". Unless you have changed that on purpose, use its environment")
 	}
 	if n := g.selector.Assumed + g.oldAssumed; n > 0 {
 		all = append(all, fmt.Sprintf("rows without a record (%d) count as delivered, provided that %s", n, evidence.Assumption))
@@ -183,7 +182,7 @@ func (r *recoverer) chooseCommands(g *gapSearch, f *refusal) {
 		case g.selector.BeforeTakeover > 0 && since.After(unixEpoch):
 			f.next.Since = since
 			f.effects = append(f.effects, "omits the unknown rows before --since, which were in the table before this connector took over")
-		case rows.LeftOut > 0, len(g.selector.TablesWithOtherSettings()) > 0:
+		case rows.LeftOut > 0, g.selector.OtherSettings() != "":
 			// --all-missing would also publish the rows that were left out on purpose, or delivered to an earlier topic.
 			f.next.Since = since
 		default:

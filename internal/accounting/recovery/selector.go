@@ -141,6 +141,8 @@ type Selector struct {
 	WithSameIDRecord compare.Examples
 	// Earlier are the rows to publish that the connector had already read, or passed over, before this recovery.
 	Earlier compare.Examples
+	// Topics has those of the rows to publish.
+	Topics map[string]bool
 	// BeforeTakeover counts the doubtful rows for which evidence.Recovery.PrecedesTakeover is true.
 	BeforeTakeover int64
 	// Earliest is the earliest creation time of any other row that is missing or doubtful, or the epoch if one has none.
@@ -150,7 +152,7 @@ type Selector struct {
 // NewSelector returns a Selector for the audit's rows, which adds its decisions to plan.
 func NewSelector(r Rules, audit *evidence.Audit, plan *Plan) *Selector {
 	r.Evidence.PublishLeftOut = r.AllMissing
-	return &Selector{Recovery: evidence.NewRecovery(audit, r.Evidence), rules: r, plan: plan}
+	return &Selector{Recovery: evidence.NewRecovery(audit, r.Evidence), rules: r, plan: plan, Topics: map[string]bool{}}
 }
 
 // Delivered records that Kafka has a row's event, so that the plan omits the row.
@@ -311,8 +313,9 @@ func (s *Selector) noteAbsent(row *compare.Absence, v evidence.Verdict) {
 	}
 }
 
-// notePublished updates WithSameIDRecord, ReusedIDs and the period in Counts for a row that will be published.
+// notePublished updates Topics, WithSameIDRecord, ReusedIDs and the period in Counts for a row that will be published.
 func (s *Selector) notePublished(row *compare.Absence, found evidence.Finding) {
+	s.Topics[row.Topic] = true
 	isTenant := s.rules.IsTenant != nil && s.rules.IsTenant(row.Table)
 	// Tenants all use the same ids. If no row with this id was ever read from this tenant, the record with the id is
 	// another tenant's.

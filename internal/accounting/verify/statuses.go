@@ -39,6 +39,7 @@ type statuses struct {
 	cfg         *config.Config
 	wait        time.Duration // Options.Wait
 	today       evidence.Today
+	allRows     bool // no option selects some of them
 
 	firstLoadErr error           // why the checkpoint could not be loaded before the listing
 	audit        *evidence.Audit // the listed rows, and the checkpoint from before the listing
@@ -70,7 +71,7 @@ const (
 // newStatuses loads the checkpoint before the rows are listed, so that every row that the checkpoint has counted is
 // visible to the listing.
 func (v *verifier) newStatuses(ctx context.Context) (*statuses, error) {
-	s := &statuses{conn: v.Connector, deadLetters: v.deadLetters, cfg: v.cfg, wait: v.Wait, today: v.Today}
+	s := &statuses{conn: v.Connector, deadLetters: v.deadLetters, cfg: v.cfg, wait: v.Wait, today: v.Today, allRows: v.comparesAllRows()}
 	s.today.Adopted = v.Adopted
 	if settings := s.today.Settings; v.ID != "" { // the operator says where the id is, whatever the settings do
 		s.today.Settings = func(t *source.Table) evidence.Settings {
@@ -271,19 +272,19 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 		r.PositionError = s.resumability.reason
 	}
 	r.NeedsRecovery = s.needsRecovery()
-	if s.losses != nil {
-		r.Offers = s.audit.Offers(s.proof)
+	if s.losses != nil || (s.allRows && s.resumability.state == canResume) { // no verdict needs the note in the second case
+		r.Offers = s.audit.Offers(s.proof, s.allRows)
 		// `outboxd recover` then looks for the missing rows itself, whereas --since would send the earlier places' too.
 		r.NeedsRecovery = r.NeedsRecovery || (r.Counts[compare.Missing] > 0 && len(s.proof.Offers(s.losses)) > 0)
 	}
 	r.MayRecover = s.mayRecover
-	r.OtherSettings = s.audit.TablesWhere(s.proof.HasOtherSettings)
-	if len(r.OtherSettings) > 0 && r.Matched > 0 && r.Counts[compare.Missing] > 0 { // as before the first start on a mirror
+	r.OtherSettings = s.audit.OtherSettings(s.proof)
+	outdated := s.audit.FirstTable(func(t *source.Table) bool { return s.proof.HasOtherSettings(t) && s.proof.HadSettings(t) }) != nil
+	if r.OtherSettings != "" && (r.Matched > 0 || outdated) && r.Counts[compare.Missing] > 0 { // as before a rollback, or on a mirror
 		r.NeedsRecovery = true
 	}
 	hasEveryRow := r.Events > 0 && r.Matched == r.Events && r.Counts[compare.Altered] == 0
-	outdated := func(t *source.Table) bool { return s.proof.HasOtherSettings(t) && s.proof.HadSettings(t) }
-	r.OtherSettingsHold = hasEveryRow && len(s.audit.TablesWhere(outdated)) == 0
+	r.OtherSettingsHold = hasEveryRow && !outdated
 	if s.deadLetters.denied {
 		r.DeniedDeadLetters = s.deadLetters.topic
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
 )
 
 // Run verifies everything that a run needs, without changing anything. It returns an error only if the checks could
@@ -34,7 +35,8 @@ import (
 // The other servers are checked meanwhile. No check changes anything, so they need no order among themselves.
 func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger) ([]preflight.Result, error) {
 	var mappings []preflight.Result // how each table's columns map to a record
-	db, err := newCheckedSource(p, func(r preflight.Result) { mappings = append(mappings, r) }, log)
+	var tables []*source.Table
+	db, err := newCheckedSource(p, func(t *source.Table, r preflight.Result) { tables, mappings = append(tables, t), append(mappings, r) }, log)
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +70,10 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	var newest newestRows
 	var samples []capability.RowSample
 	var holder holderLabels
+	var move []preflight.Result
 	if workingDB != nil {
+		move = checkMove(ctx, p, servers.store().saved, tables)
+		results.add(move...)
 		results.add(checkKeptRows(ctx, wiring.Maintenance{Parts: p, Log: log, Source: db}, store, servers.store().saved)...)
 		newest.rows, newest.err = db.Newest(ctx)
 		if len(newest.rows) > 0 {
@@ -103,7 +108,7 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	})
 	changedTopics := ahead.Start(steps, func() []preflight.Result { return checkChangedTopics(ctx, p, holder, servers.loaded) })
 	var forecast []preflight.Result
-	if p.PublishesToKafka() && !results.anyFailed() {
+	if p.PublishesToKafka() && !results.anyFailed() && move == nil { // after a move, no row would match a record
 		forecast = checkRecovery(unlimited, p, results)
 	}
 	results.add(slices.Concat(existing(), changedTopics(), forecast, records())...)

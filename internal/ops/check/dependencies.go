@@ -20,6 +20,7 @@ const (
 	mysqlReachableCheck  = "mysql.reachable"
 	mysqlFirstStartCheck = "mysql.first_start"
 	mysqlTablesCheck     = "mysql.tables"
+	mappingCheck         = "table.mapping"
 	checkpointCheck      = "checkpoint.place"
 	brokersCheck         = "kafka.reachable"
 	transactionalIDCheck = "kafka.transactional_id"

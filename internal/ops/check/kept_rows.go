@@ -2,9 +2,9 @@ package check
 
 import (
 	"context"
-	"slices"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
@@ -14,8 +14,18 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// firstRows is how many of a table's rows show whether it still has any that are kept.
-const firstRows = 100
+// checkMove warns if the settings would move the connector. tables are those that suit the settings.
+func checkMove(ctx context.Context, p *wiring.Parts, saved checkpoint.Checkpoint, tables []*source.Table) []preflight.Result {
+	state, _ := evidence.Load(saved) // a start discards a ledger that it cannot read
+	move := state.Move(ctx, p.Today(), tables)
+	if move == "" {
+		return nil
+	}
+	return []preflight.Result{finding.Warn(mappingCheck, "a start would change where the events go, because "+move,
+		advice.Do("If that is a mistake, correct the settings: consumers of the earlier topic or key would miss events, or get them out of order."),
+		evidence.AdviseBeforeMove(),
+		advice.Do("After a deliberate move, purging keeps the earlier rows until you give them up, as this command then explains."))}
+}
 
 // checkKeptRows reports the rows that purging keeps until an operator acts, in one result for all tables.
 func checkKeptRows(ctx context.Context, m wiring.Maintenance, store capability.Store, saved checkpoint.Checkpoint) []preflight.Result {
@@ -28,30 +38,22 @@ func checkKeptRows(ctx context.Context, m wiring.Maintenance, store capability.S
 		return []preflight.Result{warningFor(id, err)}
 	}
 	state, _ := evidence.Load(saved) // a start discards a ledger that it cannot read
-	offers := state.Offers(losses)
+	offers := state.Offers(losses, m.Parts.Today())
 	if len(offers) == 0 {
 		return nil
 	}
-
-	// The rows may have been deleted long ago. The oldest are first, unless the key is random.
-	session, err := m.Open(ctx)
-	if err != nil { // checkMaintenance reports it
-		return nil
+	if withRows, err := m.OffersWithRows(ctx, state, losses, offers); err == nil {
+		offers = withRows
+	} else { // as in the status of an instance
+		offers = evidence.MissingOffers(offers)
 	}
-	defer session.Close()
-	keys := map[string]bool{}
-	for _, t := range session.Tables() {
-		page, _ := t.Candidates(ctx, source.CandidateQuery{Limit: firstRows})
-		state.MayKeep(losses, t.Table().String(), page.Rows, keys)
-	}
-	offers = evidence.OffersFor(offers, keys)
 
-	const moved = "rows that went to an earlier cluster, topic or key are purged only if they have a record here"
+	const moved = "rows from before a move are purged only if they have a record here"
 	fix := evidence.Advise(offers, "")
 	switch {
 	case len(offers) == 0:
 		return nil
-	case slices.ContainsFunc(offers, func(o evidence.Offer) bool { return o.Missing }):
+	case len(evidence.MissingOffers(offers)) > 0:
 		return []preflight.Result{finding.Warn(id, "some events are missing from their topic, so their rows are not purged", fix)}
 	case m.Parts.Maintenance.PurgeAfter != nil:
 		return []preflight.Result{finding.Warn(id, moved, fix)}

@@ -73,7 +73,7 @@ func preventsLaterChecks(r preflight.Result) bool {
 }
 
 // newCheckedSource returns a source that reports the mapping of each usable table that it validates.
-func newCheckedSource(p *wiring.Parts, report func(preflight.Result), log *zap.Logger) (wiring.Database, error) {
+func newCheckedSource(p *wiring.Parts, report func(*source.Table, preflight.Result), log *zap.Logger) (wiring.Database, error) {
 	var mapping transform.Mapping // of the table that was validated last
 	validateMapping, err := routing.TableValidator(p.Config, func(m transform.Mapping) { mapping = m })
 	if err != nil {
@@ -83,14 +83,14 @@ func newCheckedSource(p *wiring.Parts, report func(preflight.Result), log *zap.L
 		if err := validateMapping(t); err != nil {
 			return err
 		}
-		report(mappingResult(mapping, routing.UnusedColumns(p.Config, t), routing.ColumnHints(p.Config, t)))
+		report(t, mappingResult(mapping, routing.UnusedColumns(p.Config, t), routing.ColumnHints(p.Config, t)))
 		return nil
 	}
 	return p.NewSource(validate, log)
 }
 
 func mappingResult(m transform.Mapping, unused, hints []string) preflight.Result {
-	r := finding.OK("table.mapping", fmt.Sprintf("%s: id %q, key %q, value %q, topic %s, headers %s",
+	r := finding.OK(mappingCheck, fmt.Sprintf("%s: id %q, key %q, value %q, topic %s, headers %s",
 		m.Table, m.ID, cmp.Or(m.AggregateID, m.ID), m.Payload, m.Topic, cmp.Or(strings.Join(m.Headers, ","), "none")))
 	if m.Filter != "" {
 		r.Found += ", only rows whose " + m.Filter

@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
@@ -138,8 +139,13 @@ func missingTopicResults(ctx context.Context, p *wiring.Parts, name string, load
 		return []preflight.Result{finding.OK(topicCheck, found)}
 	}
 
+	var deleted advice.Advice
+	if saved, _ := load(); saved.Position != "" { // another check reports an error
+		deleted = message.DeletedTopicFix
+	}
 	r := finding.Warn(topicCheck,
 		fmt.Sprintf("topic %q does not exist: its events would wait for it and then be rejected", name),
+		deleted,
 		advice.Run("To create it, run:", "outboxd setup --topics "+cmdline.ShellWord(name)),
 		advice.Run("If outboxd may not create topics, add a Kafka administrator's --command-config and run:",
 			kafka.CreateCommand(p.SinkConfig(), name)))

@@ -47,7 +47,7 @@ func serverCause(in Instance, now time.Time) *summary {
 	case s == nil:
 	case in.unpublished().any(): // the delay loses nothing, but the status must not say so while other rows are missing
 		s.details = append(s.details, sentence("Separately, "+in.unpublished().cause()))
-	default:
+	case in.Missing == nil:
 		s.details = slices.Insert(s.details, 0, nothingLost)
 	}
 	return s

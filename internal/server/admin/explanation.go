@@ -28,7 +28,7 @@ type Explanation struct {
 // lastResort matches the commands, such as `outboxd skip`, that can lose or repeat events if the operator misjudges the
 // situation.
 var lastResort = regexp.MustCompile(
-	`\boutboxd (skip|parked drop|parked release .* --skip|checkpoint (set|delete)|teardown|recover --new-server)\b` +
+	`\boutboxd (skip|parked drop|parked release .* --skip|checkpoint (set|delete)|teardown|recover --new-server|purge --give-up)\b` +
 		`|^SELECT pg_drop_replication_slot|^DROP `)
 
 func isLastResort(step advice.Step) bool {

@@ -30,6 +30,8 @@ type Instance struct {
 	Positions     Positions        // with their text for people, which the engine cannot produce
 	Snapshot      *source.Snapshot // nil unless the initial snapshot is in progress
 	StoppedAtSize int              // the bytes of key, value and headers of the event in StoppedAt; 0 if unknown
+	// Missing describes the published events that Kafka is known to lack, or is nil. They do not affect readiness.
+	Missing *advice.Advice
 	// MarkedElsewhere is when a new row was last found marked by another program, or zero unless that keeps happening.
 	MarkedElsewhere time.Time
 
@@ -146,7 +148,7 @@ func (u unpublished) summary() summary {
 		headline: "Some committed rows are not being published.",
 		details: sentences(u.cause(), "They count as missing, and are neither purged nor marked",
 			"Other rows are still published, so later events of their aggregates overtake them"),
-		todo: advice.Join(keepRows, advice.Run("Stop outboxd and run:", "outboxd recover")),
+		todo: advice.Join(keepRows, advice.Run("Stop every instance and run:", "outboxd recover")),
 	}
 	if len(u.Children) > 0 {
 		s.todo = advice.Join(keepRows, advice.Run("Follow the fix that this command prints:", "outboxd check"))
@@ -167,6 +169,6 @@ func (u unpublished) commands() []Command {
 	}
 	return []Command{
 		{"outboxd verify", "lists the missing rows"},
-		{"outboxd recover", "publishes them while the connector is stopped"},
+		{"outboxd recover", "publishes them while every instance is stopped"},
 	}
 }

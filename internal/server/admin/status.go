@@ -181,7 +181,7 @@ const slowDelivery = 2 * time.Second
 // status builds the response of /status from an instance's state. The limits decide whether it counts as stalled.
 func (l Limits) status(in Instance, now time.Time) Status {
 	ready := l.readiness(in, now)
-	summary := l.summarize(in, now).withLogExpiry(in).withUncaptured(in)
+	summary := l.summarize(in, now).withLogExpiry(in).withUncaptured(in).withMissing(in)
 	s := Status{
 		Headline: summary.headline,
 		Detail:   strings.Join(summary.details, " "),

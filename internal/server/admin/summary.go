@@ -35,6 +35,17 @@ func (s summary) after(first ...string) []string {
 	return slices.Concat(first, []string{s.headline}, s.details)
 }
 
+// before returns the summary's headline and details, followed by the given sentences. It omits that the instance is
+// caught up, which beside a problem reads as if that were over.
+func (s summary) before(last ...string) []string {
+	if s.headline == caughtUp {
+		return last
+	}
+	return append(s.after(), last...)
+}
+
+const caughtUp = "Caught up with the database."
+
 // summarize describes the instance's state. If a server is down or throttling, it names that instead of the symptoms.
 func (l Limits) summarize(in Instance, now time.Time) summary {
 	cause := serverCause(in, now)
@@ -204,16 +215,18 @@ func summarizePublishing(in Instance, now time.Time) summary {
 		return in.unpublished().summary()
 	case in.Standstill != nil:
 		return progress
+	case in.Missing != nil && in.ParkedEvents == 0: // withMissing says which
+		return summary{headline: "Publishing, but some earlier events are missing from Kafka.", details: progress.before()}
 	case in.ParkedEvents > 0:
 		return summary{
 			headline: fmt.Sprintf("Publishing, with %s parked.", plural(in.ParkedEvents, "event")),
-			details:  progress.after(whyParked(in.Parked)...),
+			details:  progress.before(whyParked(in.Parked)...),
 			todo:     in.ParkedFix,
 		}
 	case !in.MarkedElsewhere.IsZero():
 		return summary{
 			headline: "Publishing, but something else marks new rows as sent.",
-			details: progress.after("No event is lost, but if it is a poller, events are published twice and out of order.",
+			details: progress.before("No event is lost, but if it is a poller, events are published twice and out of order.",
 				fmt.Sprintf("The last such row was found %s ago.", now.Sub(in.MarkedElsewhere).Round(time.Second))),
 			todo: advice.Do("Stop the poller, and keep deployments and schedulers from starting it again."),
 		}
@@ -251,7 +264,7 @@ func summarizeProgress(in Instance, now time.Time) summary {
 	case len(in.Uncaptured) > 0:
 		return summary{headline: "Adding tables; the others are being published."}
 	case in.CaughtUp:
-		return summary{headline: "Caught up with the database."}
+		return summary{headline: caughtUp}
 	}
 	lag := in.Lag(now).Round(time.Millisecond)
 	inFlight := plural(in.InFlightEvents, "event")
@@ -281,6 +294,21 @@ func (s summary) withLogExpiry(in Instance) summary {
 		s.todo = advice.Run("", "outboxd resume")
 	}
 	s.todo = advice.Join(s.todo, in.RetentionFix)
+	return s
+}
+
+// withMissing adds to a summary the events that are known to be missing, and what ends that.
+func (s summary) withMissing(in Instance) summary {
+	if in.Missing == nil {
+		return s
+	}
+	s.details = slices.Concat(s.details, in.Missing.Details)
+	given := s.todo.Commands()
+	for _, step := range in.Missing.Steps {
+		if !slices.Contains(given, step.Commands[0]) { // the fix for a missing topic has `outboxd verify` too
+			s.todo.Steps = append(slices.Clip(s.todo.Steps), step)
+		}
+	}
 	return s
 }
 

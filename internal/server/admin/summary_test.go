@@ -33,6 +33,7 @@ const (
 )
 
 func TestSummaryOfEachState(t *testing.T) {
+	missing := advice.Join(advice.Detail("Missing: some."), advice.Run("", "outboxd verify"))
 	t.Parallel()
 	type texts struct{ headline, detail, todo string }
 	const recovers = " Publishing then continues automatically."
@@ -64,7 +65,7 @@ func TestSummaryOfEachState(t *testing.T) {
 			texts{"Publishing the initial snapshot: 1000 of about 3000 rows read.", "Reading public.outbox; the log is read afterwards.", ""}},
 		"parked": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now, ParkedEvents: 9,
 			Parked: []checkpoint.Parked{{Table: "outbox", Event: "7", Reason: "null_key", Since: ago(time.Hour)}}}, ParkedFix: advice.Do("Release it.")},
-			texts{"Publishing, with 9 events parked.", "The cause at 2026-11-30T11:00:00Z: event 7 in outbox has no key. Later events of its aggregate or topic wait behind it. Caught up with the database.", "Release it."}},
+			texts{"Publishing, with 9 events parked.", "The cause at 2026-11-30T11:00:00Z: event 7 in outbox has no key. Later events of its aggregate or topic wait behind it.", "Release it."}},
 		"stopped replica": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now,
 			Standstill: &capability.Standstill{Advice: advice.Join(advice.Advice{Headline: "replication has stopped"}, advice.Do("Start it."))}}},
 			texts{"Replication has stopped.", "", "Start it."}},
@@ -74,8 +75,13 @@ func TestSummaryOfEachState(t *testing.T) {
 				"No events are lost. The checkpoint cannot be saved, and reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved.", "Correct the password." + recovers}},
 		"a poller is running": {Instance{MarkedElsewhere: ago(time.Second), Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now}},
 			texts{"Publishing, but something else marks new rows as sent.",
-				"No event is lost, but if it is a poller, events are published twice and out of order. The last such row was found 1s ago. Caught up with the database.",
+				"No event is lost, but if it is a poller, events are published twice and out of order. The last such row was found 1s ago.",
 				"Stop the poller, and keep deployments and schedulers from starting it again."}},
+		"missing": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now}, Missing: &missing},
+			texts{"Publishing, but some earlier events are missing from Kafka.", "Missing: some.", "Run `outboxd verify`."}},
+		"missing during an outage": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now}, Missing: &missing, KafkaOutage: &Outage{now, errors.New("refused")}},
+			texts{"Kafka is unreachable; no events are pending.", "No broker responds: refused. Missing: some.",
+				"Check that the brokers are running and reachable from this host. Publishing then continues automatically. Run `outboxd verify`."}},
 		"retention limit is near": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUpAt: ago(time.Hour), LastRead: now, Retention: source.Retention{Limit: &source.Limit{Left: 72004, Shrink: 10}}, ParkedEvents: 9}},
 			texts{"In 2h0m0s the database will delete log that outboxd still needs.", "Publishing, 1h0m0s behind, with 0 events in flight.",
 				"Find the cause of the delay."}},

@@ -20,8 +20,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Serve starts the HTTP server, unless OUTBOXD_HTTP_ADDR is off. markedElsewhere returns that field of admin.Instance, and
-// may be nil.
+// Serve starts the HTTP server, unless OUTBOXD_HTTP_ADDR is off. addFindings adds what the accounting has noticed,
+// and may be nil.
 func Serve(
 	p *wiring.Parts,
 	version string,
@@ -30,7 +30,7 @@ func Serve(
 	m *metrics.Metrics,
 	recent *activity.Recorder,
 	log *zap.Logger,
-	markedElsewhere func() time.Time,
+	addFindings func(*admin.Instance),
 ) (shutdown func(), err error) {
 	if p.HTTPAddr == "" {
 		return func() {}, nil
@@ -42,8 +42,8 @@ func Serve(
 	cfg.Instance = func() admin.Instance {
 		in := observed()
 		brokers.addTo(&in)
-		if markedElsewhere != nil {
-			in.MarkedElsewhere = markedElsewhere()
+		if addFindings != nil {
+			addFindings(&in)
 		}
 		return in
 	}

@@ -16,7 +16,8 @@ type gauges struct {
 	now     func() time.Time
 	started time.Time
 	expiry  func() (time.Time, bool) // of the client certificate; may be nil
-	marking func() marking.Stats     // of OUTBOXD_MARK_DELIVERED; may be nil
+	losses  func() int
+	marking func() marking.Stats // of OUTBOXD_MARK_DELIVERED; may be nil
 }
 
 // Describe implements prometheus.Collector. It describes nothing, because the set of gauges varies between scrapes.
@@ -35,6 +36,8 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 				"Time until the Kafka client certificate expires; negative once it has expired.")
 		}
 	}
+	gauge(out, "outboxd_known_losses", float64(g.losses()),
+		"Accidents after which events are known to be missing from Kafka, until they are recovered or given up.")
 	if g.marking != nil {
 		collectMarking(out, g.marking(), s.State)
 	}

@@ -47,7 +47,7 @@ type Metrics struct {
 func New(name, version, commit string, status func() pipeline.Status, now func() time.Time) *Metrics {
 	m := &Metrics{
 		registry: prometheus.NewRegistry(),
-		gauges:   &gauges{status: status, now: now, started: now()},
+		gauges:   &gauges{status: status, now: now, started: now(), losses: func() int { return 0 }},
 		delivered: &deliveredCounter{
 			vec: newCounterVec("outboxd_events_delivered_total",
 				"Events acknowledged by the sink. Topics beyond the first 1000 are counted as other.",
@@ -161,6 +161,9 @@ func (m *Metrics) PurgeHooks(name string) purge.Hooks {
 // Certificate enables the gauge for the client certificate. expiry is called once per scrape and returns false if
 // there is no certificate. Call Certificate once, before Handler.
 func (m *Metrics) Certificate(expiry func() (at time.Time, ok bool)) { m.gauges.expiry = expiry }
+
+// KnownLosses sets the source of outboxd_known_losses. Call it before the first scrape.
+func (m *Metrics) KnownLosses(count func() int) { m.gauges.losses = count }
 
 // Marking enables the series of OUTBOXD_MARK_DELIVERED. stats is called once per scrape. Call Marking before Handler.
 func (m *Metrics) Marking(stats func() marking.Stats) { m.gauges.marking = stats }

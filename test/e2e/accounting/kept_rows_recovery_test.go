@@ -105,7 +105,7 @@ func TestRecoveryBeforeTheNextStartKeepsTheOrder(t *testing.T) {
 			f := withOneTopic(e2e.NewFixture(t, e2e.On(service)).AllowPurge())
 			if accident == "wrong deploy" {
 				f.deliver("a", 8)
-				e2e.RequireText(t, f.withOtherTopic().deliver("a", 2), "run `outboxd recover` before you start", true)
+				e2e.RequireText(t, f.withOtherTopic().deliver("a", 2), "run `outboxd verify`, and follow its advice before you start", true)
 			} else {
 				f.deliver("a", 10)
 				records := harness.Records(t, f.Topics[0])

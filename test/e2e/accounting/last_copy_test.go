@@ -251,10 +251,8 @@ func TestRowsOfADeletedTopicGoOnlyOnceItIsGivenUp(t *testing.T) {
 		f.Paste(giveUp...)
 		f.RequireRows("outbox", e2e.RowCounts{"lost": 2})
 
-		out := f.Run(0, "purge", "--older-than", "1d", "--yes")
-		e2e.RequireText(t, out, "first create their topic", true)
-		f.WithTopics()
-		f.Paste(regexp.MustCompile(`(?m)^  outboxd recover.*$`).FindString(out)[2:])
+		e2e.RequireText(t, e2e.PastedLines(f.Run(0, "purge", "--older-than", "1d", "--yes"))[0], "outboxd verify", true)
+		f.Paste(f.CommandsOf(f.RunProcess(1, "verify"))[:2]...) // they create the topic, and recover
 		f.RequireRecords(2)
 	})
 }

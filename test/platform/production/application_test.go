@@ -33,10 +33,18 @@ type application struct {
 	consumer *harness.Tail
 }
 
-// newApplication fills the table with a week of rows.
+// newApplication is newHistory with a consumer.
 func newApplication(s *site) *application {
 	s.t.Helper()
-	a := &application{site: s, consumer: harness.NewRecordingTail(s.t, checker.Uncommitted, 6, topics...)}
+	a := newHistory(s)
+	a.consumer = harness.NewRecordingTail(s.t, checker.Uncommitted, 6, topics...)
+	return a
+}
+
+// newHistory fills the table with a week of rows.
+func newHistory(s *site) *application {
+	s.t.Helper()
+	a := &application{site: s}
 	a.commit(historyRows)
 	a.lastID = a.number("SELECT max(id) FROM outbox")
 	expect.AtLeast(s.t, "unused ids in the history", a.lastID-historyRows, 1)

@@ -113,11 +113,11 @@ groups:
           summary: "{{ $labels.name }} cannot purge delivered rows"
           description: "Publishing is not affected, but the table grows. The log has the cause. See docs/operate/purge.md."
       - alert: OutboxdRowsMissing
-        expr: sum by (name) (outboxd_purge_kept_rows{reason="missing"} and on (name, instance) outboxd_active == 1) > 0
+        expr: sum by (name) ((outboxd_known_losses or outboxd_purge_kept_rows{reason="missing"}) and on (name, instance) outboxd_active == 1) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.name }} keeps {{ $value }} rows whose events are missing from Kafka"
-          description: "Those rows may be the only copy of their events. Run `outboxd verify`, and follow its advice. See docs/operate/purge.md."
+          summary: "Some events of {{ $labels.name }} are missing from Kafka"
+          description: "Their rows may be the only copy. Run `outboxd verify`, and follow its advice. See docs/operate/troubleshooting.md."
       - alert: OutboxdMarkingFails
         expr: sum by (name) (increase(outboxd_mark_errors_total[10m])) > 0
         for: 30m

@@ -31,7 +31,7 @@ func (s Settings) Known() bool { return s.Place != "" }
 
 // OtherPlace reports whether the records of the two settings are known to be in different places.
 func (s Settings) OtherPlace(o Settings) bool {
-	return differ(s.Cluster, o.Cluster) || differ(s.Place, o.Place) || differ(s.IDAt, o.IDAt)
+	return Differ(s.Cluster, o.Cluster) || Differ(s.Place, o.Place) || Differ(s.IDAt, o.IDAt)
 }
 
 // SamePlace reports whether both settings are known, and have the same place.
@@ -41,19 +41,20 @@ func (s Settings) SamePlace(o Settings) bool {
 
 // OtherValue reports whether the two settings are known to make different values of one row.
 func (s Settings) OtherValue(o Settings) bool {
-	return differ(s.Format, o.Format) || s.OtherPayload(o)
+	return Differ(s.Format, o.Format) || s.OtherPayload(o)
 }
 
 // OtherPayload reports whether the payload's types are known to differ.
-func (s Settings) OtherPayload(o Settings) bool { return differ(s.Payload, o.Payload) }
+func (s Settings) OtherPayload(o Settings) bool { return Differ(s.Payload, o.Payload) }
 
 // Differ reports whether a change from s to o ends a Period.
 func (s Settings) Differ(o Settings) bool { return s.OtherPlace(o) || s.OtherValue(o) }
 
 // Disagree is Differ for what an operator configures, which excludes the payload's type.
-func (s Settings) Disagree(o Settings) bool { return s.OtherPlace(o) || differ(s.Format, o.Format) }
+func (s Settings) Disagree(o Settings) bool { return s.OtherPlace(o) || Differ(s.Format, o.Format) }
 
-func differ(a, b string) bool { return a != b && a != "" && b != "" }
+// Differ reports whether two values of a field of Settings are both known, and differ.
+func Differ(a, b string) bool { return a != b && a != "" && b != "" }
 
 // Cluster is the Kafka cluster that the connector last published to. The JSON form is stored.
 type Cluster struct {

@@ -1,0 +1,259 @@
+package accounting
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/test/e2e"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// These tests are about what status, check, verify and recover say when events are missing from Kafka.
+
+const (
+	lossGauge       = "outboxd_known_losses"
+	missingHeadline = "some earlier events are missing from Kafka"
+)
+
+// rollBack publishes 5 events, and then 7 more to a wrong topic. The next start is the rollback.
+func (f purging) rollBack() {
+	f.T.Helper()
+	f.deliver("a", 5)
+	f.withOtherTopic().deliver("a", 7)
+	f.EnableCommands()
+}
+
+// startAlarmed starts an instance that must report missing events, and returns the commands of its status.
+func (f purging) startAlarmed(settings ...string) (p *harness.Process, verify, giveUp string) {
+	f.T.Helper()
+	p = f.StartActive(settings...)
+	f.WaitMetric(p, lossGauge, 1)
+	f.RequireReady(p)
+	expect.Contains(f.T, "status", f.StatusOnOneLine(), missingHeadline)
+	expect.Lacks(f.T, "status", f.StatusOnOneLine(), "Caught up")
+	_, page := p.Get("/")
+	expect.Contains(f.T, "page", page, missingHeadline)
+	commands := f.StatusCommands()
+	if len(commands) != 2 || commands[0] != "outboxd verify" {
+		f.T.Fatalf("the status advises %q", commands)
+	}
+	return p, commands[0], giveUpIn(f.T, commands[1], 1)[0]
+}
+
+// requireQuiet publishes an event, which gives an alarm time to begin, and requires that there is none.
+func (f purging) requireQuiet(p *harness.Process) {
+	f.T.Helper()
+	before := len(harness.Records(f.T, f.Topics...))
+	f.CommitOld("later", 1)
+	harness.Eventually(f.T, "the status is quiet", func() bool {
+		return len(harness.Records(f.T, f.Topics...)) > before && p.Status()["headline"] == "Caught up with the database."
+	})
+	harness.Never(f.T, "an alarm", func() bool {
+		losses, _ := p.Metric(lossGauge)
+		return losses > 0
+	})
+}
+
+//test:tier nightly=mysql,mariadb
+func TestRolledBackDeployAlarmsUntilItIsRecovered(t *testing.T) {
+	e2e.EachParallel(t, threeDatabases, func(t *testing.T, v e2e.Variant) {
+		f := withOneTopic(e2e.NewFixture(t, v)) // it neither purges nor may delete
+		f.rollBack()
+		p, _, _ := f.startAlarmed()
+		p.Stop(t)
+		p, _, giveUp := f.startAlarmed()
+		standby := f.Start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
+		standby.WaitCode(t, "/readyz", http.StatusOK)
+		expect.Equal(t, "the standby's advice", standby.Status()["todo"], nil)
+
+		findings := f.RunProcess(1, "verify")
+		expect.Contains(t, "the fix", strings.Join(strings.Fields(findings.Log()), " "), "stop every instance")
+		if fixes := f.CommandsOf(findings); !slices.Equal(fixes, []string{"outboxd recover", giveUp}) {
+			t.Fatalf("verify advises %q", fixes)
+		}
+		standby.Stop(t)
+		p.Stop(t)
+		f.Paste("outboxd recover")
+		f.RequireRecords(12)
+		f.Verify(0)
+		f.requireQuiet(f.StartActive())
+	})
+}
+
+func TestEveryAlarmCanBeCleared(t *testing.T) {
+	for name, remedy := range map[string]func(purging){
+		"the events are not needed": nil,
+		"they are replayed":         func(f purging) { f.Paste("outboxd replay --where true") },
+		"their rows are gone":       func(f purging) { f.Exec("DELETE FROM outbox") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")))
+			f.rollBack()
+			p, _, giveUp := f.startAlarmed()
+			if remedy != nil {
+				remedy(f)
+				expect.Equal(t, "what verify prints", giveUpIn(t, f.Run(0, "verify"), 1)[0], giveUp)
+				expect.Contains(t, "status", f.StatusOnOneLine(), missingHeadline, giveUp)
+			}
+			f.Paste(giveUp)
+			f.WaitMetric(p, lossGauge, 0)
+			giveUpIn(t, f.Run(0, "verify"), 0)
+			p.Stop(t)
+			f.requireQuiet(f.StartActive())
+		})
+	}
+}
+
+func TestRollbackWhoseRowsAreGoneRaisesNoAlarm(t *testing.T) {
+	t.Parallel()
+	f := withOneTopic(e2e.NewFixture(t, e2e.On("mysql")))
+	f.rollBack()
+	f.deliver("b", 2)
+	f.Exec("DELETE FROM outbox WHERE aggregate_id = 'a'")
+	before := f.ConnectorState()
+	expect.Prefix(t, "recover", f.Run(0, "recover", "--yes"), "Nothing to recover")
+	expect.Equal(t, "the state after it", f.ConnectorState(), before)
+	f.requireQuiet(f.StartActive())
+}
+
+func TestLossThatPurgingFindsAlarmsUntilItIsGivenUp(t *testing.T) {
+	t.Parallel()
+	f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")).AllowPurge())
+	f.Set("OUTBOXD_CHECKPOINT=kafka:" + harness.NewCheckpointTopic(t))
+	f.deliver("lost", 3)
+	f.recreateTopic()
+	f.EnableCommands()
+	p, _, _ := f.startAlarmed("OUTBOXD_PURGE_AFTER=1s")
+	p.Stop(t)
+	p, _, giveUp := f.startAlarmed("OUTBOXD_PURGE_AFTER=1s")
+	f.Paste(giveUp)
+	f.WaitMetric(p, lossGauge, 0)
+	f.WaitRows(e2e.RowCounts{})
+}
+
+func TestCheckWarnsBeforeAMove(t *testing.T) {
+	t.Parallel()
+	f := withOneTopic(e2e.NewRecoveringFixture(t, e2e.On("postgres")))
+	f.deliver("a", 3)
+	expect.Equal(t, "the fix without a change", f.CheckFix("table.mapping"), "")
+	expect.Equal(t, "the fix for a new format", f.CopyWith("OUTBOXD_PAYLOAD_FORMAT=envelope").CheckFix("table.mapping"), "")
+
+	topic := f.withOtherTopic()
+	for today, changed := range map[string]*e2e.Fixture{
+		`topic, key or id (now topic "` + topic.Topics[0] + `"`: topic.Fixture,
+		`key column "event_type"`:                               f.CopyWith("OUTBOXD_COLUMN_AGGREGATE_ID=event_type"),
+		"another sink (now stdout)":                             f.CopyWith("OUTBOXD_SINK=stdout", "OUTBOXD_ON_LOST_POSITION=stop"),
+	} {
+		output := changed.Run(0, "check")
+		expect.Contains(t, "the warning", changed.Reported("table.mapping"), "WARN a start would change", today)
+		expect.Lacks(t, "check", output, "the application deletes its rows")
+		expect.Lacks(t, "check", output, "another cluster")
+	}
+
+	log := topic.deliver("a", 1)
+	expect.Contains(t, "the log of the move", log, "another topic, key or id (now topic", topic.Topics[0])
+	expect.Lacks(t, "the log of the move", log, "another cluster")
+	expect.Equal(t, "the fix after the move", topic.CheckFix("table.mapping"), "")
+}
+
+func TestDeliberateMoveStaysQuietAndOutOfLaterIncidents(t *testing.T) {
+	t.Parallel()
+	f := withOneTopic(e2e.NewFixture(t, e2e.On("mysql")))
+	f.deliver("earlier", 4)
+	f = f.withOtherTopic()
+	p := f.StartActive()
+	f.requireQuiet(p)
+	p.Stop(t)
+
+	commands := e2e.PastedLines(f.Run(0, "verify", "--env-file", "/dev/null"))
+	if len(commands) != 2 || commands[0] != "outboxd replay --where true --env-file /dev/null" {
+		t.Fatalf("verify advises %q", commands)
+	}
+	for _, step := range []string{"before the give-up", "after it"} {
+		f.recreateTopic()
+		findings := f.RunProcess(1, "verify")
+		expect.Lacks(t, "verify in an incident "+step, findings.Stdout()+findings.Log(), "outboxd replay")
+		f.Paste(f.CommandsOf(findings)[0])
+		f.RequireRecords(1) // and none from before the move
+		f.Paste(commands[1])
+		expect.Lacks(t, "verify after the give-up", f.Run(0, "verify"), "outboxd ")
+	}
+}
+
+func TestRecoverySaysThatItHasNotLookedInTheTopics(t *testing.T) {
+	t.Parallel()
+	f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")))
+	f.deliver("lost", 3)
+	f.recreateTopic()
+	output := f.Run(0, "recover", "--yes")
+	expect.Contains(t, "recover", output, "Nothing to recover", "The topics were not compared")
+	f.Paste(f.CommandsOf(f.RunProcess(1, strings.Fields(e2e.PastedLines(output)[0])[1:]...))...)
+	f.RequireRecords(3)
+}
+
+func TestRecoveryToADeletedTopicChangesNothing(t *testing.T) {
+	for _, policy := range []string{"stop", "skip"} {
+		t.Run(policy, func(t *testing.T) {
+			t.Parallel()
+			f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")).AllowPurge())
+			f.Set("OUTBOXD_ON_REJECT="+policy, "OUTBOXD_REJECT_AFTER=1s")
+			f.deliver("retired", 3)
+			harness.DeleteTopic(t, f.Topics[0])
+			f.purge(e2e.RowCounts{"retired": 3}, e2e.RowCounts{"missing": 3})
+
+			before := f.Run(0, "checkpoint", "show", "--json")
+			refusal := f.RunProcess(2, "recover", "--yes")
+			e2e.RequireExit(t, refusal, 2, "setup_needed", "does not exist")
+			expect.Equal(t, "the checkpoint", f.Run(0, "checkpoint", "show", "--json"), before)
+			fixes := f.CommandsOf(refusal)
+			giveUpIn(t, fixes[2], 1)
+			f.Paste(fixes[:2]...)
+			f.RequireRecords(3)
+			f.Verify(0)
+		})
+	}
+}
+
+// The lost events can only be parked behind the newer ones.
+func TestRecoveryAsksBeforeItParksEventsBehindLaterOnes(t *testing.T) {
+	for name, newer := range map[string]string{"same aggregate": "a", "another aggregate": "b"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")))
+			f.WithDeadLetter()
+			f.Set("OUTBOXD_REJECT_AFTER=1s", "OUTBOXD_ON_LOST_POSITION=recover")
+			f.deliver("a", 20)
+			harness.DeleteTopic(t, f.Topics[0])
+			p := f.StartActive()
+			f.CommitOld(newer, 2)
+			f.WaitMetric(p, "outboxd_parked_events", 2)
+
+			expect.Equal(t, "the first command of the status", f.StatusCommands()[0], "outboxd verify")
+			expect.Lacks(t, "status", f.StatusOnOneLine(), "Caught up")
+			expect.Lacks(t, "check", f.Reported("table.recovery"), "from before the lost position")
+			p.Stop(t)
+			p = f.StartActive() // it knows only the entry's reason
+			expect.Equal(t, "the first command after a restart", f.StatusCommands()[0], "outboxd verify")
+			p.Stop(t)
+
+			fixes := f.CommandsOf(f.RunProcess(1, "verify"))
+			f.Paste(fixes[0]) // creates the topic
+			if newer == "a" {
+				refusal := f.RunProcess(2, append(strings.Fields(fixes[1])[1:], "--yes")...)
+				e2e.RequireExit(t, refusal, 2, "decision_needed", "--allow-reorder")
+				fixes[1] = f.CommandsOf(refusal)[0]
+			}
+			f.Paste(fixes[1])
+			f.StartActive()
+			f.Paste("outboxd parked release --all")
+			f.RequireRecords(22)
+			if newer != "a" {
+				f.Verify(0)
+			}
+		})
+	}
+}
