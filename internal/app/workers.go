@@ -60,7 +60,13 @@ func newWorkers(
 		return nil, nil //nolint:nilnil // documented
 	}
 	w := &workers{parts: p, log: log}
-	w.session = maintenance.NewSession(w.maintenance(log.Named("maintenance")).Open)
+	access := w.maintenance(log.Named("maintenance"))
+	if p.Source.MySQL() { // from one login to the next, the source remembers what the binlog has shown about a replica
+		if access.Source, err = p.NewSource(nil, access.Log); err != nil {
+			return nil, err
+		}
+	}
+	w.session = maintenance.NewSession(access.Open)
 	w.session.Warn = finding.LogTo(log.Named("maintenance"))
 
 	var receiver pipeline.DeliveryReceiver

@@ -25,7 +25,7 @@ type Maintainer struct {
 	Columns  table.Chooser
 	TimeZone func(*source.Table) *time.Location // returns the configured zone of a table's timestamps, or nil
 
-	inserts atomic.Pointer[insertOrigin] // see takesInserts
+	inserts atomic.Pointer[insertOrigin] // see findOrigin
 }
 
 // Open opens a session. If the receiver has a separate maintenance user, reader belongs to the source with the
@@ -75,7 +75,7 @@ func (m *Maintainer) openOn(ctx context.Context, q *client.Session, reader any, 
 	if err != nil {
 		return nil, err
 	}
-	cfg.Doubt, err = catalogOwner.examineReplica(ctx, cfg.Catalog, again)
+	cfg.Doubt, err = catalogOwner.examineReplica(ctx, cfg.Catalog, cfg.Tenants, again)
 	if err != nil {
 		return nil, err
 	}

@@ -3,7 +3,7 @@ package admin
 import (
 	"context"
 	"fmt"
-	"time"
+	"slices"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
@@ -11,8 +11,10 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
 // checkReplica reports whether the binlog gets everything that is written on the server's primary, if it has one.
@@ -53,14 +55,14 @@ var replicaFix = advice.Join(
 	advice.Do("Or keep reading from the replica, and unset OUTBOXD_PURGE_AFTER and OUTBOXD_MARK_DELIVERED."))
 
 // examineReplica fails if q's server is proven to be a replica whose writes do not reach its primary. If it may be one,
-// the result is the doubt. A connection is examined again whenever it rereads the tables, and then only for a proof.
-func (m *Maintainer) examineReplica(ctx context.Context, q *client.Session, again bool) (doubt capability.ReplicaDoubt, _ error) {
+// the result is the doubt. A connection is examined again whenever it rereads the tables, but only if a channel runs.
+func (m *Maintainer) examineReplica(ctx context.Context, q *client.Session, tenants []sqltext.TableName, again bool) (doubt capability.ReplicaDoubt, _ error) {
 	r, err := q.Replication(ctx, m.Tables.Named)
 	if err != nil {
 		return doubt, err
 	}
 	if !r.Running {
-		m.inserts.Store(nil)
+		m.inserts.Store(&insertOrigin{})
 		if !r.Stopped || again {
 			return doubt, nil
 		}
@@ -80,13 +82,23 @@ func (m *Maintainer) examineReplica(ctx context.Context, q *client.Session, agai
 		return doubt, err
 	}
 	if direction == client.OneWay {
-		isPrimary, err := m.takesInserts(ctx, q)
-		if err != nil {
+		origin, err := m.findOrigin(ctx, q, r, slices.Concat(m.Tables.Named, tenants))
+		switch {
+		case err != nil:
 			return doubt, err
-		}
-		if !isPrimary {
+		case origin == client.AnotherServer:
 			return doubt, message.Config(fault.CodeServerSetting, nil,
 				"the server is a replica, so rows are not purged or marked on it", advice.Detail(replicaHarm), replicaFix)
+		case origin == client.UnknownOrigin:
+			const found = "the server may be a replica, because it replicates from another and has had no recent insert into the outbox"
+			fix := advice.Join(advice.Detail(replicaHarm),
+				advice.Do("If it is the outbox's primary, no action is needed: an instance purges and marks after the next insert."), replicaFix)
+			doubt.Warning = new(finding.Warn(prereq.ReplicaCheck, found, fix))
+			doubt.Wait = message.Config(fault.CodeServerSetting, nil, found, fix)
+			if again { // a worker waits only when it logs in
+				return doubt, doubt.Wait
+			}
+			return doubt, nil
 		}
 	}
 	doubt.Warning = new(finding.Warn(prereq.ReplicaCheck,
@@ -95,27 +107,46 @@ func (m *Maintainer) examineReplica(ctx context.Context, q *client.Session, agai
 	return doubt, nil
 }
 
-// insertOrigin is where the outbox's rows were inserted, at one time.
+// insertOrigin is where the outbox's rows are inserted, for as long as a server has the same running channels.
 type insertOrigin struct {
-	server string
-	own    bool
-	at     time.Time
+	server, channels string
+	origin           client.Origin
+	searched         binlog.Coordinates // the binlog was read up to here
+	final            bool               // the server has had an insert of its own while the channels ran
 }
 
-// originLifetime spares a replica a scan of its binlog for each retry of a worker.
-const originLifetime = 10 * time.Minute
+// findOrigin finds out where the application inserts its events, given that q's server replicates from another. The
+// channel may carry other databases, or be left from a migration.
+//
+// An own insert is proof only if it was made while the channel ran. Say that A takes inserts, and then B is promoted
+// and A follows it. Until B's first insert arrives, A's last one is its own. So an own insert that the first search
+// finds is provisional, and each later call reads what the binlog has gained. It does not count at all if the channel
+// is known to be new.
+func (m *Maintainer) findOrigin(ctx context.Context, q *client.Session, r client.Replication, tables []sqltext.TableName) (client.Origin, error) {
+	now := insertOrigin{server: q.Server().Identity, channels: r.RunningChannels()}
+	known := m.inserts.Load()
+	continues := known != nil && known.server == now.server && known.channels == now.channels
+	if continues {
+		now = *known
+	}
+	if now.final {
+		return now.origin, nil
+	}
 
-// takesInserts reports whether the application inserts its events on q's server, although that replicates from another.
-// The channel may carry other databases, or be left from a migration. A true result stands while the channel runs.
-func (m *Maintainer) takesInserts(ctx context.Context, q *client.Session) (bool, error) {
-	server := q.Server().Identity
-	if known := m.inserts.Load(); known != nil && known.server == server && (known.own || time.Since(known.at) < originLifetime) {
-		return known.own, nil
-	}
 	q.Unshare()
-	own, err := m.Client.LastInsertWasOwn(ctx, m.Tables.Named)
-	if err == nil {
-		m.inserts.Store(&insertOrigin{server: server, own: own, at: time.Now()})
+	last, end, err := m.Client.LastInsert(ctx, tables, now.searched)
+	if err != nil {
+		if continues { // the cause may be that the binlog was reset, and has other events at that offset
+			m.inserts.Store(&insertOrigin{})
+		}
+		return client.UnknownOrigin, err
 	}
-	return own, err
+	now.searched = end
+	channelIsNew := known != nil && !continues
+	if last == client.AnotherServer || (last == client.ThisServer && !channelIsNew) {
+		now.origin = last
+		now.final = continues && last == client.ThisServer
+	}
+	m.inserts.Store(&now)
+	return now.origin, nil
 }

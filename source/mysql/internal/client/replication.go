@@ -25,14 +25,17 @@ type Replication struct {
 
 	mariaDB  bool
 	serverID string
-	sources  []string // MySQL: the server_id of each running channel's source
+	sources  []string // channel.source of each running channel
 	logged   string   // MariaDB: gtid_binlog_pos
 }
+
+// RunningChannels returns a text that changes when a channel starts or stops, and on MySQL when it gets another source.
+func (r Replication) RunningChannels() string { return strings.Join(r.sources, ",") }
 
 // channel is a server's connection to one source.
 type channel struct {
 	running bool
-	source  string            // its server_id; MySQL only
+	source  string            // its server_id. MariaDB shows only how many sources there are.
 	filters map[string]string // by the names in filterVariables
 }
 
@@ -131,7 +134,7 @@ func (q *Session) mariaDBChannels(ctx context.Context) ([]channel, error) {
 	applying, _ := strconv.Atoi(status["slaves_running"])
 	switch {
 	case status["slave_running"] == "ON", applying > 0 && period == 0:
-		return []channel{{running: true}}, nil
+		return []channel{{running: true, source: strconv.Itoa(applying)}}, nil
 	case period > 0, status["applied"] != "":
 		return []channel{{}}, nil
 	}
