@@ -50,12 +50,13 @@ func (c *rewoundCounters) add(t *numberedTable, published int64) {
 	c.found = append(c.found, fmt.Sprintf(
 		"%s has published ids up to %d, but may have gone back to %d: consumers that deduplicate would ignore new events with the ids in between",
 		t.name, published, t.Reached))
-	if t.Raise == nil {
+	if t.Raise != nil {
+		c.statements = append(c.statements, t.Raise(published)+";")
+	}
+	if t.Raise == nil || t.rowAhead > 0 {
 		c.otherSteps = advice.Join(c.otherSteps,
 			advice.Do("If the application takes the ids of %s from a counter in the database, first raise that above %d.", t.name, published))
-		return
 	}
-	c.statements = append(c.statements, t.Raise(published)+";")
 }
 
 // A numberedTable is a table with integer ids.
@@ -67,6 +68,10 @@ type numberedTable struct {
 	// readUnsaved sets these.
 	unsaved []unsavedRecord // sorted by id
 	shared  bool            // some of those may be another producer's
+
+	// rowAhead is the highest published id that has a row although the counter has not reached it, or 0. The
+	// application then draws its ids elsewhere, unless the rows were copied without their counter. findRowsAhead sets it.
+	rowAhead int64
 }
 
 // passed returns the highest id that the table is known to have had on this server or before the checkpoint.
@@ -120,17 +125,20 @@ func (r *recoverer) findRewoundCounters(ctx context.Context, g *gapSearch) (rewo
 			return rewound, err
 		}
 	}
+	if err := r.findRowsAhead(ctx, tables); err != nil {
+		return rewound, err
+	}
 
 	var doubted rewoundCounters
 	for _, t := range tables {
-		var published int64
-		if mayHaveLostRows {
-			published = t.saved
+		published, undone := int64(0), t.highestWithoutRow()
+		if mayHaveLostRows { // rows that were copied without their counter must not vouch for it
+			published, undone = t.saved, t.highestUndone()
 		}
 		if t.shared {
-			doubted.add(t, t.highestUndone())
+			doubted.add(t, undone)
 		} else {
-			published = max(published, t.highestUndone())
+			published = max(published, undone)
 		}
 		rewound.add(t, published)
 	}
@@ -207,6 +215,9 @@ func (r *recoverer) checkIDs(ctx context.Context) error {
 	if errors.Is(logErr, source.ErrAdvanced) { // an instance has passed this check, and is publishing
 		return nil
 	}
+	if err := r.findRowsAhead(ctx, tables); err != nil {
+		return err
+	}
 
 	var rewound, doubted rewoundCounters
 	var reused []string
@@ -218,9 +229,9 @@ func (r *recoverer) checkIDs(ctx context.Context) error {
 		// A hidden counter is known only by the rows that the table has kept.
 		counterUnknown := t.Hidden && (t.Reached < max(t.saved, 1) || logErr != nil)
 		if t.shared || counterUnknown {
-			doubted.add(t, t.highestUndone())
+			doubted.add(t, t.highestWithoutRow())
 		} else {
-			rewound.add(t, t.highestUndone())
+			rewound.add(t, t.highestWithoutRow())
 		}
 	}
 	doubted.warn(r.log)

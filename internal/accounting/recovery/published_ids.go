@@ -56,6 +56,31 @@ func (t *numberedTable) highestUndone() int64 {
 	return 0
 }
 
+// highestWithoutRow is highestUndone, but 0 if the table still has that record's row.
+func (t *numberedTable) highestWithoutRow() int64 {
+	if id := t.highestUndone(); id > t.rowAhead {
+		return id
+	}
+	return 0
+}
+
+// findRowsAhead sets rowAhead in the tables whose counter is behind a published id. It reads no other table.
+func (r *recoverer) findRowsAhead(ctx context.Context, tables []*numberedTable) error {
+	for _, t := range tables {
+		published := max(t.saved, t.highestUndone())
+		if t.Hidden || published <= t.Reached {
+			continue
+		}
+		err := r.eachEventBetween(ctx, t, max(t.saved, t.Reached+1), published, func(event *compare.Event) {
+			t.rowAhead = max(t.rowAhead, compare.NumberOf(event.ID))
+		})
+		if err != nil {
+			return command.DatabaseError(err)
+		}
+	}
+	return nil
+}
+
 // reusedIDs counts the ids of unsaved records that now belong to other rows, and returns the lowest.
 func (t *numberedTable) reusedIDs() (n int, lowest int64) {
 	var previous int64
@@ -79,7 +104,7 @@ func (r *recoverer) readUnsaved(ctx context.Context, tables []*numberedTable, ta
 	if len(tables) == 0 || collector.CheckIDLocation() != nil {
 		return nil //nolint:nilerr // consumers cannot deduplicate by an id that the records lack
 	}
-	owners, err := r.findTopics(ctx, collector, tables, tablesOf)
+	owners, err := r.findTopics(ctx, tables, tablesOf)
 	if err != nil {
 		return err
 	}
@@ -119,12 +144,7 @@ func (r *recoverer) readUnsaved(ctx context.Context, tables []*numberedTable, ta
 //
 // The topics are those of the rows around the checkpoint. Only if the tables have none are they all that the settings
 // allow, which other connectors may use too.
-func (r *recoverer) findTopics(
-	ctx context.Context,
-	collector *collect.Collector,
-	tables []*numberedTable,
-	tablesOf map[string]map[string]bool,
-) (map[string]*numberedTable, error) {
+func (r *recoverer) findTopics(ctx context.Context, tables []*numberedTable, tablesOf map[string]map[string]bool) (map[string]*numberedTable, error) {
 	owners := map[string]*numberedTable{}
 	highestFirst := slices.SortedStableFunc(slices.Values(tables), func(a, b *numberedTable) int { return cmp.Compare(b.passed(), a.passed()) })
 	for i, t := range highestFirst {
@@ -136,7 +156,11 @@ func (r *recoverer) findTopics(
 		if i >= sampledTables || t.passed() == 0 {
 			continue
 		}
-		if err := r.eachRecentTopic(ctx, collector, t, func(topic string) { owners[topic] = cmp.Or(owners[topic], t) }); err != nil {
+		last := cmp.Or(t.saved, t.Reached)
+		from := max(0, min(last, t.Reached)-maxIDJump)
+		to := last + min(maxIDJump, max(0, t.Reached-last)) // within the range of the column
+		err := r.eachEventBetween(ctx, t, from, to, func(event *compare.Event) { owners[event.Topic] = cmp.Or(owners[event.Topic], t) })
+		if err != nil {
 			return nil, command.DatabaseError(err)
 		}
 	}
@@ -156,20 +180,23 @@ func (r *recoverer) findTopics(
 	return owners, command.BrokersError(err)
 }
 
-// eachRecentTopic visits the topic of each row of t whose id is near the checkpoint's.
-func (r *recoverer) eachRecentTopic(ctx context.Context, collector *collect.Collector, t *numberedTable, visit func(topic string)) error {
+// eachEventBetween visits the event of each row of t whose id is within the bounds.
+func (r *recoverer) eachEventBetween(ctx context.Context, t *numberedTable, from, to int64, visit func(*compare.Event)) error {
+	collector, err := collect.New(r.cfg, r.Kafka, "", nil)
+	if err != nil {
+		return err
+	}
 	db, err := r.Lister(t.name)
 	if err != nil {
 		return err
 	}
-	last := cmp.Or(t.saved, t.Reached)
-	recent := source.Listing{
-		FromID:    strconv.FormatInt(max(0, min(last, t.Reached)-maxIDJump), 10),
-		ToID:      strconv.FormatInt(last+min(maxIDJump, max(0, t.Reached-last)), 10), // within the range of the column
+	listing := source.Listing{
+		FromID:    strconv.FormatInt(from, 10),
+		ToID:      strconv.FormatInt(to, 10),
 		Columns:   routing.IDColumns(r.cfg),
 		Transient: true,
 	}
-	return db.List(ctx, recent, func(rows []source.Listed) error {
+	return db.List(ctx, listing, func(rows []source.Listed) error {
 		for i := range rows {
 			if !collector.Selects(&rows[i].Row) {
 				continue
@@ -178,7 +205,7 @@ func (r *recoverer) eachRecentTopic(ctx context.Context, collector *collect.Coll
 			if err != nil {
 				return err
 			}
-			visit(event.Topic)
+			visit(&event)
 		}
 		return nil
 	})
