@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/config/preset"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/finding"
@@ -73,6 +74,7 @@ func (p *Parts) NewStreamSource(validate func(*source.Table) error, o capability
 	if err != nil {
 		return nil, err
 	}
+	o.HostIDs = p.hasHostIDs
 	db.Capabilities().Init(p.user.account, p.user.session, o)
 	return db, nil
 }
@@ -119,7 +121,7 @@ func (p *Parts) NewTemporarySource(validate func(*source.Table) error, log *zap.
 		return nil, err
 	}
 	db := temporary.(Database) // both embed their usual source
-	db.Capabilities().Init(p.user.account, p.user.session, capability.StreamOptions{})
+	db.Capabilities().Init(p.user.account, p.user.session, capability.StreamOptions{HostIDs: p.hasHostIDs})
 	return db, nil
 }
 
@@ -239,6 +241,11 @@ func (p *Parts) aggregateColumns(t *source.Table) ([]string, bool) {
 func (p *Parts) timestampColumn(t *source.Table) string {
 	mapping, _ := routing.Describe(p.Config, t) // validation reports an unusable table
 	return mapping.TimestampColumn
+}
+
+func (p *Parts) hasHostIDs(t *source.Table) bool {
+	event, _ := p.EventOf(t.Schema, t.Name)
+	return preset.Named(event.Preset).HostIDs
 }
 
 func (p *Parts) timeZone(t *source.Table) *time.Location {

@@ -270,6 +270,8 @@ func (s *Source) Capabilities() capability.Source {
 			s.client.UseAccount(account)
 			s.client.ShareSession(session)
 			s.streamer.SetOptions(o)
+			s.snapshots.SetHostIDs(o.HostIDs)
+			s.checker.Inspector.Snapshot.HostIDs = o.HostIDs
 		},
 		ConnectionLimit: func(context.Context) (capability.ConnectionLimit, error) {
 			return s.client.Server.ConnectionLimit(), nil

@@ -330,6 +330,7 @@ func (s *Source) Capabilities() capability.Source {
 			s.dialer.Kept = cmp.Or(session, s.dialer.Kept)
 			s.dialer.Awaited = o.Awaited
 			s.streamer.SetOptions(o)
+			s.snapshots.SetHostIDs(o.HostIDs)
 		},
 		ConnectionLimit:  s.dialer.ConnectionLimit,
 		ReuseConnections: s.dialer.Kept.Keep,

@@ -1,6 +1,6 @@
 // Package preset holds the event settings for the outbox tables of common frameworks, and recognizes those tables.
 //
-// A preset is only data: every value is one that a user could set. To add a framework, add an entry to All, a case to
+// A preset is only data: every setting is one that a user could set. To add a framework, add an entry to All, a case to
 // test/e2e/records/preset_test.go and a section to docs/events/frameworks.md.
 package preset
 
@@ -26,6 +26,8 @@ type Preset struct {
 	// RouteDefaults are like Settings, but apply only if the user has set some OUTBOXD_TOPIC_ROUTE_ variable. They
 	// supply the remaining ones.
 	RouteDefaults map[string]string
+	// HostIDs means that the framework's integer ids begin with the number of a host, and not with a time.
+	HostIDs bool
 }
 
 // All returns the presets, sorted by name.
@@ -48,6 +50,7 @@ func All() []Preset {
 			Name:      "cap",
 			Framework: "DotNetCore.CAP",
 			Columns:   []string{"Id", "Name", "Content", "Retries", "Added", "StatusName"},
+			HostIDs:   true,
 			Settings: map[string]string{
 				"COLUMN_AGGREGATE_ID": "Content:$.Headers['cap-kafka-key']|nonempty",
 				"ON_NULL_KEY":         "id",

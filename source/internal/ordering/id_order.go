@@ -26,11 +26,16 @@ const (
 	IDsPooled
 	// IDsDisputed contradict the creation times, and nothing shows which is right.
 	IDsDisputed
+	// IDsTied come from several hosts, which have written rows with the same creation time.
+	IDsTied
 )
 
 // minTimeBasedID is higher than any id that comes from a counter. Ids from there on, such as Snowflake ids, begin
 // with a time, and ExamineIDs ignores them.
 const minTimeBasedID = 1 << 40
+
+// idsPerHost is the size of a host's range under TableInfo.HostIDs. CAP has 41 bits for a time and 12 for a counter.
+const idsPerHost = 1 << 53
 
 // ExamineIDs finds the IDOrder of an integer key that the database does not generate, by querying the table's rows.
 // from is the table as a FROM item. where is a WHERE clause that selects the rows to be sorted, or "". query runs a
@@ -44,6 +49,12 @@ func (t TableInfo) ExamineIDs(from, where string, query func(sql string) ([][2]s
 	rowsAreIndependent := aggregateKnown && len(aggregate) == 0 // each is its own aggregate, so any order will do
 	if !dated || rowsAreIndependent {
 		return IDsInOrder, nil
+	}
+
+	if t.HostIDs {
+		if order, err := descents.examineHosts(aggregate, where); err != nil || order != IDsInOrder {
+			return order, err
+		}
 	}
 
 	// Without a descent inside an aggregate, ids and times give the same order.
@@ -71,6 +82,26 @@ func (t TableInfo) ExamineIDs(from, where string, query func(sql string) ([][2]s
 		return IDsInOrder, nil
 	}
 	return IDsDisputed, nil
+}
+
+// examineHosts is ExamineIDs for TableInfo.HostIDs. Each host has one large pool, so the ids are in order only if the
+// hosts have written one after another, and from the lowest number up.
+func (s *descentSearch) examineHosts(aggregate []string, where string) (IDOrder, error) {
+	differ := func(a, b string) string {
+		return fmt.Sprintf("%[1]s - %[1]s %% %[3]d <> %[2]s - %[2]s %% %[3]d", a, b, int64(idsPerHost))
+	}
+	ties, err := s.query(fmt.Sprintf("SELECT MIN(%[1]s), MAX(%[1]s) FROM %[2]s%[3]s GROUP BY %[4]s HAVING %[5]s LIMIT 1",
+		s.id, s.from, where, strings.Join(append(slices.Clone(aggregate), s.created), ", "), differ("MIN("+s.id+")", "MAX("+s.id+")")))
+	if err != nil || len(ties) > 0 {
+		return IDsTied, err
+	}
+	betweenHosts := *s
+	betweenHosts.only = differ("id", "prior_id")
+	conflicts, err := betweenHosts.find(aggregate, where, 1)
+	if len(conflicts) > 0 {
+		return IDsPooled, err
+	}
+	return IDsInOrder, err
 }
 
 // ExamineIncrement is ExamineIDs for a key from a sequence whose increment is greater than 1.
@@ -162,13 +193,14 @@ func (t TableInfo) descentSearch(from string, query func(sql string) ([][2]strin
 	if len(times) == 0 {
 		return nil, false
 	}
-	return &descentSearch{from: from, id: key.Expr, created: times[0].Expr, query: query}, true
+	return &descentSearch{from: from, id: key.Expr, created: times[0].Expr, query: query, only: fmt.Sprint("id < ", int64(minTimeBasedID))}, true
 }
 
 // descentSearch has the SQL for a table, its integer key and its creation time.
 type descentSearch struct {
 	from, id, created string
 	query             func(sql string) ([][2]string, error)
+	only              string // an SQL condition on id and prior_id, which selects the descents that matter
 	excused           string // SQL conditions that omit the repeated hours which were met so far
 }
 
@@ -215,8 +247,8 @@ func (s *descentSearch) sql(partition []string, where string, limit int) string 
 				%[4]s AS keyed
 			FROM %[5]s%[6]s
 		) pairs
-		WHERE keyed AND created < prior_created AND id < %[7]d%[8]s LIMIT %[9]d`,
-		s.id, s.created, window, keyed, s.from, where, int64(minTimeBasedID), s.excused, limit)
+		WHERE keyed AND created < prior_created AND %[7]s%[8]s LIMIT %[9]d`,
+		s.id, s.created, window, keyed, s.from, where, s.only, s.excused, limit)
 }
 
 // allBeginBlocks reports whether every descent looks like the first id of a reserved block. Concurrent transactions and

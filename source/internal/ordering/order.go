@@ -75,6 +75,9 @@ func Choose(t TableInfo, orderBy, quotes string) (Order, error) {
 	if t.IDs == IDsDisputed {
 		return Order{}, t.conflictError()
 	}
+	if t.IDs == IDsTied {
+		return Order{}, UnknownError(t.Name, "its ids begin with the number of a host, and rows of different hosts have the same "+t.creationColumns()[0].Name)
+	}
 	if key, ok := t.IntegerKey(); ok && t.IDs == IDsInOrder {
 		by := appendKey([]string{key.Expr}, t.Key)
 		return Order{By: by, Decisive: len(by), Key: t.idKey(key)}, nil

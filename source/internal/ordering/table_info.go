@@ -48,6 +48,8 @@ type TableInfo struct {
 	Timestamp string
 	// IDs says whether the integer key, if there is one, can be sorted by.
 	IDs IDOrder
+	// HostIDs means that each id begins with the number of the host that has drawn it, as CAP's do.
+	HostIDs bool
 	// Skimmed means that a recovery has dealt with the table's old rows, so that only the recent ones are sorted.
 	Skimmed bool
 }

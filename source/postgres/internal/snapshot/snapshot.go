@@ -46,6 +46,7 @@ type Config struct {
 	OrderBy   string
 	Aggregate func(*source.Table) (columns []string, known bool)
 	Timestamp func(*source.Table) string
+	HostIDs   func(*source.Table) bool // as in capability.StreamOptions
 
 	BestEffort bool // neither an unknown commit order nor a lost row is an error, as for `outboxd dev`
 }
@@ -72,6 +73,12 @@ type view struct {
 // New returns a Snapshotter that reports with leftOut the rows that it does not publish.
 func New(cfg Config, leftOut leftout.Describer, log *zap.Logger) *Snapshotter {
 	return &Snapshotter{configured: cfg, cfg: cfg, leftOut: leftOut, log: log}
+}
+
+// SetHostIDs sets Config.HostIDs. It must precede any other call.
+func (s *Snapshotter) SetHostIDs(hostIDs func(*source.Table) bool) {
+	s.configured.HostIDs = hostIDs
+	s.cfg = s.configured
 }
 
 // Progress returns where the snapshots' streams report their progress. It may be used from any goroutine.
