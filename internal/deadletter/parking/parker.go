@@ -150,7 +150,11 @@ func (p *Parker) checkLimits(e *Entry, refusal *sink.Refusal) error {
 
 // logOpened tells the operator about a new entry, and how to get its events published.
 func (p *Parker) logOpened(e *Entry) {
-	p.cfg.Logger.Warn("parked a rejected event; later events of its aggregate are parked too",
+	text := "parked a rejected event; later events of its aggregate are parked too"
+	if e.isKeyless() {
+		text = "parked a rejected event that has no usable topic or key; later events do not wait for it"
+	}
+	p.cfg.Logger.Warn(text,
 		zap.String("entry", e.ID),
 		zap.String("table", e.Table),
 		zap.String("id", e.Event),

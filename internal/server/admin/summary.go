@@ -248,7 +248,11 @@ func whyParked(entries []checkpoint.Parked) []string {
 	if len(entries) > 1 {
 		others = fmt.Sprintf("That is the oldest of %d entries, which may have other causes", len(entries))
 	}
-	return sentences(rejected, "Later events of its aggregate or topic wait behind it", others)
+	later := "Later events of its aggregate or topic wait behind it"
+	if !e.Whole && e.Key == nil {
+		later = "Later events do not wait for it, because it has no usable topic or key"
+	}
+	return sentences(rejected, later, others)
 }
 
 func summarizeProgress(in Instance, now time.Time) summary {

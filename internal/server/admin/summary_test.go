@@ -65,7 +65,7 @@ func TestSummaryOfEachState(t *testing.T) {
 			texts{"Publishing the initial snapshot: 1000 of about 3000 rows read.", "Reading public.outbox; the log is read afterwards.", ""}},
 		"parked": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now, ParkedEvents: 9,
 			Parked: []checkpoint.Parked{{Table: "outbox", Event: "7", Reason: "null_key", Since: ago(time.Hour)}}}, ParkedFix: advice.Do("Release it.")},
-			texts{"Publishing, with 9 events parked.", "The cause at 2026-11-30T11:00:00Z: event 7 in outbox has no key. Later events of its aggregate or topic wait behind it.", "Release it."}},
+			texts{"Publishing, with 9 events parked.", "The cause at 2026-11-30T11:00:00Z: event 7 in outbox has no key. Later events do not wait for it, because it has no usable topic or key.", "Release it."}},
 		"stopped replica": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now,
 			Standstill: &capability.Standstill{Advice: advice.Join(advice.Advice{Headline: "replication has stopped"}, advice.Do("Start it."))}}},
 			texts{"Replication has stopped.", "", "Start it."}},
