@@ -10,3 +10,8 @@ func TestSummariesAgreeWithListings(t *testing.T) {
 	t.Parallel()
 	sourcesuite.SummariesAgreeWithListings(t, backend)
 }
+
+func TestSkimmedListingRecognizesPooledIDs(t *testing.T) {
+	t.Parallel()
+	sourcesuite.SkimmedListingRecognizesPooledIDs(t, backend)
+}

@@ -76,6 +76,19 @@ func SummariesAgreeWithListings(t *testing.T, backend Backend) {
 	expect.AtMost(t, "the estimate", rows, 2*n)
 }
 
+// SkimmedListingRecognizesPooledIDs lists recent rows of which no two have one aggregate. Their ids alone would order
+// them, but a recovery must also sort them against the rows that it has skimmed.
+func SkimmedListingRecognizesPooledIDs(t *testing.T, backend Backend) {
+	d := backend(t, "id BIGINT PRIMARY KEY, aggregate_id INT, created_at TIMESTAMP(6) NULL")
+	ids := []int{1, 51, 2, 101, 151, 102, 152}
+	Fill(t, d.SQL, "INSERT INTO outbox VALUES ", len(ids), func(i int) string { return fmt.Sprintf("(%d, %d, '2026-01-01 00:00:0%[2]d')", ids[i-1], i) })
+	s := d.New(t, Options{Columns: EventColumns, Aggregate: Aggregate})
+
+	recent := keyrange.Selection{Column: "id", Ranges: []keyrange.Range{{First: 100, Last: math.MaxInt64}}}
+	listed := skim(t, s, func(*source.Table, capability.Scan) (keyrange.Selection, error) { return recent, nil })
+	expect.Equal(t, "the order after skimming", fmt.Sprint(listed), "[101 151 102 152]")
+}
+
 type capable interface{ Capabilities() capability.Source }
 
 // skim returns the ids of an ordered listing.
