@@ -44,8 +44,14 @@ var accountingBugs = []bug{
 		"(objection.Waivable && boundary.includes(&rows[i]))", "boundary.includes(&rows[i])"},
 	{"the name of one loss gives up the next", "internal/evidence/offers.go",
 		"LossPrefix + hashOfKeys(o.keys)", "LossPrefix + hashOfKeys([]string{topic})"},
+	{"a row that may be altered is no longer kept for its loss", "internal/evidence/objection.go",
+		`o.Reason != "" && !o.Waivable`, `o.Reason != ""`},
+	{"one row with a record ends its period's loss", "internal/evidence/recovery_losses.go",
+		"hasRecord && (soFar || !anyBefore)", "hasRecord || (soFar && anyBefore)"},
 
 	// These reorder a recovery.
+	{"the last row that may precede skimmed ones passes for safe", "internal/evidence/skim_order.go",
+		"row.Rank <= s.order.unsafeUpTo", "row.Rank < s.order.unsafeUpTo"},
 	{"a single overtaken event needs no decision", "internal/accounting/recovery/review.go",
 		"late.Count > 0", "late.Count > 1"},
 	{"a pair that agrees with the sort key erases a dispute", "internal/accounting/compare/gap_order.go",
@@ -60,4 +66,6 @@ var accountingBugs = []bug{
 		"if !inPartition(event.partitionHash, partition.Partition, len(partitions)) {", "if partition.Start == 0 && !inPartition(event.partitionHash, partition.Partition, len(partitions)) {"},
 	{"a deploy that was rolled back counts as a move", "internal/evidence/places.go",
 		"period.Settings.Cluster == ledger.Stdout || isDetour(periods, i, now)", "period.Settings.Cluster == ledger.Stdout"},
+	{"retention explains a row that went to a mistaken topic", "internal/evidence/audit_losses.go",
+		"place.lost || (unexplained && followsCopy(", "unexplained && (place.lost || followsCopy("},
 }
