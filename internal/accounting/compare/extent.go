@@ -155,14 +155,11 @@ func (a *absentEvent) createdAfter(stamp int64) bool {
 }
 
 // followsCommit reports whether the event's time shows that it was committed after a record's transaction.
-func (a *absentEvent) followsCommit(stamp int64, wholeSeconds bool) bool {
-	switch {
-	case a.columnTime: // the transaction may have stayed open
-		stamp += hour
-	case wholeSeconds: // as MariaDB logs them
-		stamp += second
+func (a *absentEvent) followsCommit(stamp int64) bool {
+	if a.columnTime { // the transaction may have stayed open
+		return a.createdAfter(stamp + hour)
 	}
-	return a.createdAfter(stamp)
+	return a.createdAfter(stamp + second) // MariaDB logs whole seconds, and a column may round its time up to one
 }
 
 // followsLeadingRecords reports whether the event was published after the first records of a partition. Retention
@@ -184,7 +181,7 @@ func (a *absentEvent) followsLeadingRecords(partition *extent, count int) bool {
 	clockIsAhead := slices.ContainsFunc(partition.leading, func(r leadingRecord) bool { return r.created > r.At+second })
 
 	keys, commits := map[[keyHashSize]byte]bool{}, map[int64]bool{}
-	sameKey, haveRows, wholeSeconds := false, true, true
+	sameKey, haveRows := false, true
 	var latest int64
 	for i, r := range partition.leading {
 		if !a.sortsAfter(&r, number) || !inPartition(r.partitionHash, partition.Partition, count) {
@@ -193,7 +190,6 @@ func (a *absentEvent) followsLeadingRecords(partition *extent, count int) bool {
 		keys[r.key], commits[r.At] = true, true
 		sameKey = sameKey || string(r.key[:]) == string(a.key)
 		haveRows = haveRows && r.table == a.table
-		wholeSeconds = wholeSeconds && r.At%second == 0
 		latest = max(latest, r.At)
 		all := i+1 == firstRecords
 		if !sameKey && !all && len(keys) < manyKeys {
@@ -202,7 +198,7 @@ func (a *absentEvent) followsLeadingRecords(partition *extent, count int) bool {
 
 		// Without their rows, a wrong time zone would go unnoticed, so the ids must confirm it.
 		trustsClock := !clockIsAhead && (haveRows || a.hasInstant || (all && number != NoNumber))
-		if trustsClock && a.followsCommit(latest, wholeSeconds) {
+		if trustsClock && a.followsCommit(latest) {
 			return true
 		}
 		// The count includes the rows that were left out, so a clear contradiction by the clock outweighs it.
@@ -232,7 +228,7 @@ func (a *absentEvent) mayBeCompacted(partitions []extent, isGuess bool) bool {
 		}
 		first, number := e.afterHole, NumberOf(a.id)
 		sortsAfter := number > first.Number || (number == NoNumber && a.hasInstant)
-		followsHoles := e.records > 0 && e.last.Offset == e.End-1 && sortsAfter && a.followsCommit(first.At, first.At%second == 0)
+		followsHoles := e.records > 0 && e.last.Offset == e.End-1 && sortsAfter && a.followsCommit(first.At)
 		return !isGuess || !followsHoles
 	})
 }

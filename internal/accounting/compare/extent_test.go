@@ -104,6 +104,14 @@ var (
 	older change = func(h *history) { h.absent().created = noon.Add(-time.Second) }
 )
 
+// rounded commits the records within half a second, and rounds the times of their rows up. The absent row's is later by some time.
+func rounded(later time.Duration) []change {
+	return []change{textIDs, func(h *history) {
+		h.each(func(r *historyRow) { r.created, r.committed = noon.Add(time.Second), noon.Add(700*time.Millisecond) })
+		h.absent().created = h.absent().created.Add(later)
+	}}
+}
+
 func TestRetentionRemovesAPrefix(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -139,6 +147,8 @@ func TestRetentionRemovesAPrefix(t *testing.T) {
 			h.partitions = 2
 			h.rows[7].hash = 1
 		}}, false},
+		"a creation time that is rounded up": {200, rounded(0), false},
+		"lost, with rounded times":           {200, rounded(2 * time.Second), true},
 		"an overlap within MariaDB's second": {200, []change{func(h *history) {
 			h.each(func(r *historyRow) { r.created, r.committed = noon.Add(time.Duration(r.id)*time.Millisecond/2), noon })
 		}}, false},
