@@ -329,6 +329,9 @@ func (c *Comparison) searchPartitions(event *absentEvent, partitions []extent) p
 			search.byRetention = max(search.byRetention, event.againstLogStart(partition, len(partitions)))
 		}
 	}
+	if topicTrimmed && event.mayHaveMoved(partitions) {
+		search.byRetention = event.againstEveryLogStart(partitions)
+	}
 	return search
 }
 

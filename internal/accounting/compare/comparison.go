@@ -299,6 +299,7 @@ func (c *Comparison) progress(step string) spill.Progress {
 func (c *Comparison) join(step string, visit func(*group) error) error {
 	first := !c.joined
 	c.joined = true
+	defer c.noteMovedKeys()
 	c.mayLackTombstones = c.opts.MayLackTombstones != nil && c.opts.MayLackTombstones()
 	return c.joins.EachShard(c.progress(step), func(each spill.Entries) error {
 		groups, err := c.readGroups(each)

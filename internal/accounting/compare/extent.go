@@ -62,6 +62,7 @@ type extent struct {
 	leading         []leadingRecord // its first events
 	afterHole, last Sighting        // the last record that follows an empty offset, and the last of all
 	absent          int64           // the rows without a record whose ids are below that of last
+	keysMoved       bool            // the same for all partitions of a topic; see noteMovedKeys
 }
 
 type leadingRecord struct {
@@ -119,6 +120,44 @@ func (e *extent) noteRow(offset int64, row *expected) {
 // inPartition reports whether a hash can select a partition, in a topic with count of them. An unknown one selects any.
 func inPartition(hash int64, partition int32, count int) bool {
 	return hash < 0 || int64(partition) == hash%int64(count)
+}
+
+// noteMovedKeys finds the topics in which a leading record's key belongs in another partition today, as after the topic
+// has got more. It must follow noteRows.
+func (c *Comparison) noteMovedKeys() {
+	for _, partitions := range c.extents {
+		moved := slices.ContainsFunc(partitions, func(e extent) bool {
+			return slices.ContainsFunc(e.leading, func(r leadingRecord) bool { return !inPartition(r.partitionHash, e.Partition, len(partitions)) })
+		})
+		for i := range partitions {
+			partitions[i].keysMoved = moved
+		}
+	}
+}
+
+// mayHaveMoved reports whether the event may have gone to another partition than it would today. That of a pinned event,
+// whose hash is the partition's number, never changes.
+func (a *absentEvent) mayHaveMoved(partitions []extent) bool {
+	return len(partitions) > 0 && partitions[0].keysMoved && a.partitionHash >= int64(len(partitions))
+}
+
+// againstEveryLogStart is againstLogStart for an event that may have moved.
+//
+// Say that its key belongs in partition 1 today, which begins on Monday, and that partition 2 begins on Thursday. An event
+// from Wednesday may have been deleted from partition 2. That is ruled out if it follows the first records of partition 1
+// and those all belong there, because the keys had then moved already.
+func (a *absentEvent) againstEveryLogStart(partitions []extent) evidence.Record {
+	record := evidence.Absent
+	for i := range partitions {
+		switch p := &partitions[i]; {
+		case p.Partial:
+		case inPartition(a.partitionHash, p.Partition, len(partitions)) && a.followsLeadingRecords(p, len(partitions)):
+			return evidence.Absent
+		case p.Start > 0:
+			record = max(record, a.againstLogStart(p, len(partitions)))
+		}
+	}
+	return record
 }
 
 // againstLogStart says whether retention can explain the absence, in a topic of count partitions from which records have
@@ -192,7 +231,7 @@ func (a *absentEvent) followsLeadingRecords(partition *extent, count int) bool {
 		haveRows = haveRows && r.table == a.table
 		latest = max(latest, r.At)
 		all := i+1 == firstRecords
-		if !sameKey && !all && len(keys) < manyKeys {
+		if !sameKey && len(keys) < manyKeys && (!all || partition.keysMoved) { // a few keys may all have kept their partition
 			continue
 		}
 
@@ -223,7 +262,8 @@ func (a *absentEvent) sortsAfter(r *leadingRecord, number int64) bool {
 func (a *absentEvent) mayBeCompacted(partitions []extent, isGuess bool) bool {
 	return slices.ContainsFunc(partitions, func(e extent) bool {
 		hasEmptyOffsets := e.records < e.End-e.Start
-		if e.Cleanup == NotCompacting || !hasEmptyOffsets || !inPartition(a.partitionHash, e.Partition, len(partitions)) {
+		mayBeHere := inPartition(a.partitionHash, e.Partition, len(partitions)) || a.mayHaveMoved(partitions)
+		if e.Cleanup == NotCompacting || !hasEmptyOffsets || !mayBeHere {
 			return false
 		}
 		first, number := e.afterHole, NumberOf(a.id)
