@@ -37,8 +37,6 @@ const (
 // A Search directs FindRecords.
 type Search struct {
 	Audit *evidence.Audit // has the rows
-	// Since is as for Topics.Extents, and limits Everywhere.
-	Since time.Time
 	// Newest, unless it is zero, is a time from which all records are read.
 	Newest time.Time
 	// NeedsRecord reports whether to look further for a row's record.
@@ -51,11 +49,11 @@ type Search struct {
 // the search only while some row needs its record. It returns how far it has looked. Where it looks affects only its
 // cost, because it ends Everywhere.
 func (c *Collector) FindRecords(ctx context.Context, comparison *compare.Comparison, o Search) (Reach, error) {
-	extents, missing, err := c.topics.Extents(ctx, c.Topics(), o.Since)
+	extents, missing, err := c.topics.Extents(ctx, c.Topics(), time.Time{})
 	if err != nil {
 		return Everywhere, err
 	}
-	s := &search{Collector: c, Search: o, comparison: comparison, partitions: map[partition]*partitionSearch{}, offsets: map[int64]map[partition]int64{}}
+	s := &search{Collector: c, Search: o, comparison: comparison, extents: extents, partitions: map[partition]*partitionSearch{}, offsets: map[int64]map[partition]int64{}}
 	var offsets int64
 	for _, e := range extents {
 		offsets += e.Records()
@@ -106,10 +104,6 @@ func contains(ranges []keyrange.Range, offset int64) bool {
 
 // searchRanges takes the steps before Everywhere. ended means that no row needs its record any more.
 func (s *search) searchRanges(ctx context.Context) (reach Reach, ended bool, err error) {
-	s.extents, _, err = s.topics.Extents(ctx, s.Topics(), time.Time{})
-	if err != nil {
-		return reach, false, err
-	}
 	described := s.withCleanup(ctx, s.extents)
 	for i, e := range s.extents {
 		s.partitions[partition{e.Topic, e.Partition}] = &partitionSearch{Extent: e}
@@ -183,6 +177,9 @@ func (s *search) wantTimes(ctx context.Context, margin time.Duration) error {
 		}
 	}
 	for _, r := range periods {
+		if !s.Newest.IsZero() && time.Unix(r.First, 0).Add(-margin).After(s.Newest) { // these are wanted already
+			break
+		}
 		if err := s.wantPeriod(ctx, time.Unix(r.First, 0).Add(-margin), time.Unix(r.Last+1, 0).Add(margin)); err != nil {
 			return err
 		}

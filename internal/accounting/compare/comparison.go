@@ -29,6 +29,8 @@ type Options struct {
 	ReportExtra bool
 	// EventsReadAt, unless it is zero, is when the reading of the events began. A later record is not extra.
 	EventsReadAt time.Time
+	// RowsSince, unless it is zero, means that the rows from before that time are not among the events.
+	RowsSince time.Time
 	// OtherRelay means that the events are another relay's records. The relays may cover different periods, so entries
 	// outside their common range are not discrepancies.
 	OtherRelay bool
@@ -258,7 +260,7 @@ func (c *Comparison) SetExtents(all []Extent, missing []string) {
 	clear(c.extents)
 	c.report.OpenTransactions = nil
 	for _, e := range all {
-		read := extent{Extent: e}
+		read := extent{Extent: e, rowsSince: micros(c.opts.RowsSince)}
 		for i := range e.Sightings {
 			read.note(&e.Sightings[i])
 		}

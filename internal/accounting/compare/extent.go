@@ -63,6 +63,7 @@ type extent struct {
 	afterHole, last Sighting        // the last record that follows an empty offset, and the last of all
 	absent          int64           // the rows without a record whose ids are below that of last
 	keysMoved       bool            // the same for all partitions of a topic; see noteMovedKeys
+	rowsSince       int64           // Options.RowsSince
 }
 
 type leadingRecord struct {
@@ -218,6 +219,8 @@ func (a *absentEvent) followsLeadingRecords(partition *extent, count int) bool {
 		return false
 	}
 	clockIsAhead := slices.ContainsFunc(partition.leading, func(r leadingRecord) bool { return r.created > r.At+second })
+	// Had the event's record expired, later rows would begin the partition, and clockIsAhead would have seen them.
+	precedesRows := partition.rowsSince != 0 && partition.leading[0].At+hour < partition.rowsSince
 
 	keys, commits := map[[keyHashSize]byte]bool{}, map[int64]bool{}
 	sameKey, haveRows := false, true
@@ -236,7 +239,7 @@ func (a *absentEvent) followsLeadingRecords(partition *extent, count int) bool {
 		}
 
 		// Without their rows, a wrong time zone would go unnoticed, so the ids must confirm it.
-		trustsClock := !clockIsAhead && (haveRows || a.hasInstant || (all && number != NoNumber))
+		trustsClock := !clockIsAhead && (haveRows || precedesRows || a.hasInstant || (all && number != NoNumber))
 		if trustsClock && a.followsCommit(latest) {
 			return true
 		}

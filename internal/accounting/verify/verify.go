@@ -82,6 +82,7 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 		IsTenant:    v.cfg.IsTenant,
 
 		EventsReadAt: time.Now(),
+		RowsSince:    v.Since,
 	}
 	if v.Answers != nil && v.FromID != "" && v.ToID != "" {
 		v.inquiry = &inquiry{verifier: v}
@@ -137,32 +138,24 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 
 // addRecords adds the records that the listed rows may have.
 func (v *verifier) addRecords(ctx context.Context, rowStatuses *statuses, comparison *compare.Comparison) error {
-	if v.Until.IsZero() && v.FromID == "" && v.ToID == "" { // nearly all of them are needed
-		extents, missing, err := v.Kafka.Extents(ctx, v.Topics(), v.recordsSince())
+	if v.comparesAllRows() {
+		extents, missing, err := v.Kafka.Extents(ctx, v.Topics(), time.Time{})
 		if err != nil {
 			return err
 		}
 		return v.AddRecords(ctx, extents, missing, comparison)
 	}
-	search := collect.Search{Audit: rowStatuses.audit, Since: v.recordsSince(), NeedsRecord: rowStatuses.needsRecord}
+	search := collect.Search{Audit: rowStatuses.audit, NeedsRecord: rowStatuses.needsRecord}
 	if rowStatuses.proof.PendingEvents > 0 { // they may have been published since the checkpoint
 		search.Newest = rowStatuses.proof.LastCommit()
 	}
+	if v.Until.IsZero() && v.FromID == "" && v.ToID == "" {
+		// The search only begins there. A row's time may be in another zone than assumed, and a broker's search by time
+		// finds nothing if it comes to a segment that compaction has emptied.
+		search.Newest = v.Since
+	}
 	_, err := v.FindRecords(ctx, comparison, search)
 	return err
-}
-
-// recordsSince returns the earliest timestamp of a record that the listed rows can have, or zero.
-func (v *verifier) recordsSince() time.Time {
-	since := v.Since
-	if since.IsZero() {
-		return since
-	}
-	// A timestamp column can predate the row's creation.
-	if oldest := v.Oldest(); !oldest.IsZero() && oldest.Before(since) {
-		since = oldest
-	}
-	return since.Add(-time.Hour) // allow for clock skew
 }
 
 func (v *verifier) comparesAllRows() bool {
