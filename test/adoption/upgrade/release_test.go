@@ -24,6 +24,7 @@ var (
 	withAlteredRowsOnly = []string{"0.5.0"} // no periods
 	withPeriods         = since("0.6.0")
 	withLossNote        = since("0.7.0")
+	withFalseLosses     = []string{"0.7.0"} // it stores expired records as lost after a topic has got more partitions
 	withoutColumnLists  = []string{"0.1.0", "0.2.0"}
 )
 
