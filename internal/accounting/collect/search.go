@@ -53,7 +53,10 @@ func (c *Collector) FindRecords(ctx context.Context, comparison *compare.Compari
 	if err != nil {
 		return Everywhere, err
 	}
-	s := &search{Collector: c, Search: o, comparison: comparison, extents: extents, partitions: map[partition]*partitionSearch{}, offsets: map[int64]map[partition]int64{}}
+	s := &search{
+		Collector: c, Search: o, comparison: comparison, extents: extents,
+		partitions: map[partition]*partitionSearch{}, offsets: map[int64]map[partition]int64{},
+	}
 	var offsets int64
 	for _, e := range extents {
 		offsets += e.Records()

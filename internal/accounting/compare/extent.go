@@ -123,8 +123,8 @@ func inPartition(hash int64, partition int32, count int) bool {
 	return hash < 0 || int64(partition) == hash%int64(count)
 }
 
-// noteMovedKeys finds the topics in which a leading record's key belongs in another partition today, as after the topic
-// has got more. It must follow noteRows.
+// noteMovedKeys finds the topics in which a leading record's key belongs in another partition today, as after the
+// topic has got more. It must follow noteRows.
 func (c *Comparison) noteMovedKeys() {
 	for _, partitions := range c.extents {
 		moved := slices.ContainsFunc(partitions, func(e extent) bool {
@@ -136,17 +136,17 @@ func (c *Comparison) noteMovedKeys() {
 	}
 }
 
-// mayHaveMoved reports whether the event may have gone to another partition than it would today. That of a pinned event,
-// whose hash is the partition's number, never changes.
+// mayHaveMoved reports whether the event may have gone to another partition than it would today. That of a pinned
+// event, whose hash is the partition's number, never changes.
 func (a *absentEvent) mayHaveMoved(partitions []extent) bool {
 	return len(partitions) > 0 && partitions[0].keysMoved && a.partitionHash >= int64(len(partitions))
 }
 
 // againstEveryLogStart is againstLogStart for an event that may have moved.
 //
-// Say that its key belongs in partition 1 today, which begins on Monday, and that partition 2 begins on Thursday. An event
-// from Wednesday may have been deleted from partition 2. That is ruled out if it follows the first records of partition 1
-// and those all belong there, because the keys had then moved already.
+// Say that its key belongs in partition 1 today, which begins on Monday, and that partition 2 begins on Thursday. An
+// event from Wednesday may have been deleted from partition 2. That is ruled out if it follows the first records of
+// partition 1 and those all belong there, because the keys had then moved already.
 func (a *absentEvent) againstEveryLogStart(partitions []extent) evidence.Record {
 	record := evidence.Absent
 	for i := range partitions {

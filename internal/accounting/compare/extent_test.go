@@ -104,7 +104,8 @@ var (
 	older change = func(h *history) { h.absent().created = noon.Add(-time.Second) }
 )
 
-// rounded commits the records within half a second, and rounds the times of their rows up. The absent row's is later by some time.
+// rounded commits the records within half a second, and rounds the times of their rows up. The absent row's is
+// later by some time.
 func rounded(later time.Duration) []change {
 	return []change{textIDs, func(h *history) {
 		h.each(func(r *historyRow) { r.created, r.committed = noon.Add(time.Second), noon.Add(700*time.Millisecond) })
