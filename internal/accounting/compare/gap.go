@@ -30,8 +30,8 @@ type Absence struct {
 type Selector interface {
 	// Delivered is called for each row that has a record, before the other methods.
 	Delivered(evidence.Row) error
-	// WasDelivered reports whether a row was delivered although its record is gone. It changes nothing.
-	WasDelivered(Absence) bool
+	// WasSent reports whether a row was delivered although its record is gone, or is parked. It changes nothing.
+	WasSent(Absence) (delivered, parked bool)
 	// Absent is called once for each row without a record.
 	Absent(Absence) (Choice, error)
 }

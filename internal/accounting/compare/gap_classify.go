@@ -43,6 +43,7 @@ func (last ranks) raise(s series, rank int64) {
 type shardState struct {
 	replaced map[topicKey]bool // the keys whose older records compaction had a reason to remove
 	last     ranks
+	parked   ranks // an event that is published now would be parked behind these
 
 	// Conflicts are collected twice, because an operator may decide to publish the doubtful rows too.
 	published    *conflictFinder // for the rows that the Selector publishes
@@ -57,7 +58,7 @@ func (f *gapFinder) classifyShard(each spill.Entries) error {
 	if err != nil {
 		return err
 	}
-	last, delivered, err := f.readDelivered(each, replaced)
+	last, parked, delivered, err := f.readDelivered(each, replaced)
 	if err != nil {
 		return err
 	}
@@ -66,6 +67,7 @@ func (f *gapFinder) classifyShard(each spill.Entries) error {
 	shard := &shardState{
 		replaced:     replaced,
 		last:         last,
+		parked:       parked,
 		published:    f.newConflictFinder(&f.gap.Conflicts),
 		withDoubtful: f.newConflictFinder(&f.gap.WithDoubtful),
 	}
@@ -103,7 +105,8 @@ func (f *gapFinder) classifyAbsent(event *absentEvent, shard *shardState) error 
 		return nil
 	}
 
-	overtaken = overtaken || overtakenByRecovery(event, key, shard.last) || f.mayBeOvertakenWithoutTrace(event, &row)
+	overtaken = overtaken || f.isOvertaken(event, key, shard.parked) ||
+		overtakenByRecovery(event, key, shard.last) || f.mayBeOvertakenWithoutTrace(event, &row)
 	shard.withDoubtful.add(event, key, overtaken)
 	if choice == Publish {
 		shard.published.add(event, key, overtaken)
@@ -136,11 +139,12 @@ func overtakenByRecovery(event *absentEvent, key topicKey, last ranks) bool {
 	return event.inLog && last[series{key, movedSeries}] > event.rank
 }
 
-// readDelivered returns the highest delivered rank of each series in a shard, and where Kafka has the delivered rows.
-func (f *gapFinder) readDelivered(each spill.Entries, replaced map[topicKey]bool) (ranks, *recordLocations, error) {
-	last := ranks{}
-	delivered := &recordLocations{bySeries: map[series][]recordLocation{}}
-	err := each(func(b []byte) error {
+// readDelivered returns the highest delivered and parked ranks of each series in a shard, and where Kafka has the
+// delivered rows.
+func (f *gapFinder) readDelivered(each spill.Entries, replaced map[topicKey]bool) (last, parked ranks, delivered *recordLocations, err error) {
+	last, parked = ranks{}, ranks{}
+	delivered = &recordLocations{bySeries: map[series][]recordLocation{}}
+	err = each(func(b []byte) error {
 		e := entry{b}
 		if e.readInt() != isEvent { // not an absent row
 			noteSuccessor(&e, last, delivered)
@@ -150,12 +154,18 @@ func (f *gapFinder) readDelivered(each spill.Entries, replaced map[topicKey]bool
 		// An absent row may have been delivered, and its record removed since. It counts, as consumers have seen it.
 		event := readAbsent(&e)
 		key := topicKey{event.topic, string(event.key)}
-		if len(event.key) > 0 && f.WasDelivered(f.absenceOf(&event, replaced[key])) {
+		if len(event.key) == 0 {
+			return nil
+		}
+		switch wasDelivered, isParked := f.WasSent(f.absenceOf(&event, replaced[key])); {
+		case wasDelivered:
 			last.raise(seriesOf(key, event.table, event.inLog), event.rank)
+		case isParked:
+			parked.raise(seriesOf(key, event.table, event.inLog), event.rank)
 		}
 		return nil
 	})
-	return last, delivered, err
+	return last, parked, delivered, err
 }
 
 // noteSuccessor adds the entry of a possible successor to last and delivered. It reads the fields that follow the

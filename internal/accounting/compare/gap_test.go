@@ -159,8 +159,8 @@ func (s recordingSelector) Delivered(o evidence.Row) error {
 	return nil
 }
 
-func (recordingSelector) WasDelivered(a Absence) bool {
-	return a.Record == evidence.MayBeGone && a.At.Before(noon)
+func (recordingSelector) WasSent(a Absence) (wasDelivered, isParked bool) {
+	return a.Record == evidence.MayBeGone && a.At.Before(noon), false
 }
 
 func (s recordingSelector) Absent(a Absence) (Choice, error) {

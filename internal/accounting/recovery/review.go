@@ -220,7 +220,7 @@ func (r *recoverer) reviewOrder(g *gapSearch, rows *compare.Conflicts, f *refusa
 	}
 	if late := rows.Overtaken; late.Count > 0 {
 		f.add(fault.CodeDecisionNeeded, fmt.Sprintf(
-			"later events of the same key were, or may have been, delivered for %d missing events, such as %.64q in topic %q",
+			"later events of the same key were, or may have been, delivered or parked for %d missing events, such as %.64q in topic %q",
 			late.Count, late.ID, late.Topic))
 		f.effects = append(f.effects, "publishes missing events after later ones, which on a compacted topic they then replace")
 		flags.AllowReorder = true

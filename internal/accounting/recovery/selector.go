@@ -163,10 +163,10 @@ func (s *Selector) Delivered(row evidence.Row) error {
 	return s.plan.Add(row.Table, row.ID, Omit)
 }
 
-// WasDelivered implements compare.Selector.
-func (s *Selector) WasDelivered(row compare.Absence) bool {
+// WasSent implements compare.Selector.
+func (s *Selector) WasSent(row compare.Absence) (wasDelivered, isParked bool) {
 	o := s.choose(&row, s.Examine(row.Row, row.Record).Verdict)
-	return o == delivered || o == compacted
+	return o == delivered || o == compacted, o == parked
 }
 
 // Absent decides about a row that Kafka lacks.

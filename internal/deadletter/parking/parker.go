@@ -168,14 +168,14 @@ func (p *Parker) logOpened(e *Entry) {
 func (p *Parker) Fix(e *checkpoint.Parked) advice.Advice {
 	fix := p.registry.fixOf(e.ID)
 	if len(fix.Steps) == 0 && e.Reason == sink.ReasonUnknownTopic {
-		fix = advice.Run("", "outboxd setup --topics "+cmdline.ShellWord(e.Topic))
+		fix = advice.Join(message.DeletedTopicFix, advice.Run("To create it, run:", "outboxd setup --topics "+cmdline.ShellWord(e.Topic)))
 	}
 	release := ReleaseCommand(e.ID)
 	switch {
 	case p.awaitsTopic(e) && p.cfg.Policy == Skip:
-		return advice.Join(advice.Do("Create the topic within OUTBOXD_REJECT_AFTER, and the events are released automatically."), fix)
+		return advice.Join(fix, advice.Do("If the topic is created within OUTBOXD_REJECT_AFTER, the events are released automatically."))
 	case p.awaitsTopic(e):
-		return advice.Join(advice.Do("Create the topic and the events are released automatically."), fix)
+		return advice.Join(fix, advice.Do("Once the topic exists, the events are released automatically."))
 	case len(fix.Steps) == 0: // the event was parked before this instance loaded the checkpoint
 		return advice.Join(advice.Run("Fix the cause. This command says how:", "outboxd help "+cmdline.ShellWord(e.Reason)),
 			advice.Run("Then release the events. If one is still rejected, that prints the exact fix:", release))

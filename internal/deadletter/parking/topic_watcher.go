@@ -98,8 +98,8 @@ func (w *topicWatcher) check(ctx context.Context, entry checkpoint.Parked) {
 	if refusal := asRefusal(err); refusal != nil {
 		cause := message.Refused(refusal, fmt.Sprintf("event %q in %s was rejected", entry.Event, entry.Table),
 			advice.Detail("%d events stay parked as %q.", entry.Events, entry.ID),
-			advice.Do("Create the topic and restart; the events are then released automatically."),
 			fixOf(refusal),
+			advice.Do("Once the topic exists, restart outboxd; the events are then released automatically."),
 			advice.Run("Or drop them while outboxd runs:", dropCommand(entry.ID)))
 		w.applyPolicy(ctx, entry, cause)
 	}

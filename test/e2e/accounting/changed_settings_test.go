@@ -62,7 +62,7 @@ func TestRowsOfAnEarlierTopicStayDelivered(t *testing.T) {
 
 		out := f.Run(0, "verify", "--wait")
 		e2e.RequireText(t, out, "30 events "+earlierLine, true)
-		e2e.RequireText(t, oldSettings.RunProcess(1, "verify").Log(), "with the connector's environment", true)
+		e2e.RequireText(t, oldSettings.RunProcess(1, "verify").Log(), "use its environment instead", true)
 		oldSettings.RunProcess(2, "purge", "--older-than", "1d", "--from-id", "1", "--yes")
 		p.Stop(t)
 		f.RequirePurge(2, e2e.RowCounts{"earlier_settings": 30}, "--dry-run")

@@ -177,7 +177,7 @@ func (g gap) asProblem() tenant.Problem {
 		Table: tenant.Format(g.table),
 		Found: g.cause + ", so its events may be missing from Kafka",
 		Fix: advice.Join(
-			advice.Do("Do not delete its rows. Stop outboxd."),
+			advice.Do("Do not delete its rows. Stop every instance."),
 			fixes.AsOwner(g.repair...),
 			advice.Run("To publish the missing rows, run:", "outboxd recover")),
 	}
