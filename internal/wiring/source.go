@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -243,9 +244,10 @@ func (p *Parts) timestampColumn(t *source.Table) string {
 	return mapping.TimestampColumn
 }
 
-func (p *Parts) hasHostIDs(t *source.Table) bool {
+func (p *Parts) hasHostIDs(t *source.Table) (hostIDs, headerKeys bool) {
 	event, _ := p.EventOf(t.Schema, t.Name)
-	return preset.Named(event.Preset).HostIDs
+	framework := preset.Named(event.Preset)
+	return framework.HostIDs, strings.EqualFold(event.Columns.AggregateID, framework.Settings["COLUMN_AGGREGATE_ID"])
 }
 
 func (p *Parts) timeZone(t *source.Table) *time.Location {

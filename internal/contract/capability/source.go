@@ -108,9 +108,9 @@ type StreamOptions struct {
 	// Awaited makes the streams report their position every second while it returns true, even without outbox rows. It is
 	// called often, and must not block.
 	Awaited func() bool
-	// HostIDs reports whether a table's ids begin with the number of a host, which a snapshot must not sort by. Package
-	// wiring sets it.
-	HostIDs func(*source.Table) bool
+	// HostIDs reports whether a table's ids begin with the number of a host, which a snapshot must not sort by, and
+	// whether only CAP's header gives a row a key. Package wiring sets it.
+	HostIDs func(*source.Table) (hostIDs, headerKeys bool)
 }
 
 // Standstill describes a log that has stopped growing although the application may be writing, as on a stopped replica.

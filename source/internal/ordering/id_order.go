@@ -52,7 +52,7 @@ func (t TableInfo) ExamineIDs(from, where string, query func(sql string) ([][2]s
 	}
 
 	if t.HostIDs {
-		if order, err := descents.examineHosts(aggregate, where); err != nil || order != IDsInOrder {
+		if order, err := descents.examineHosts(aggregate, t.withKeys(where)); err != nil || order != IDsInOrder {
 			return order, err
 		}
 	}
@@ -82,6 +82,19 @@ func (t TableInfo) ExamineIDs(from, where string, query func(sql string) ([][2]s
 		return IDsInOrder, nil
 	}
 	return IDsDisputed, nil
+}
+
+// withKeys narrows a WHERE clause under HeaderKeys. Most users of CAP set no keys, and their events need no order.
+func (t TableInfo) withKeys(where string) string {
+	content := slices.IndexFunc(t.Columns, func(c Column) bool { return strings.EqualFold(c.Name, "Content") })
+	if !t.HeaderKeys || content < 0 {
+		return where
+	}
+	hasKey := "CONCAT(" + t.Columns[content].Expr + ") LIKE '%cap-kafka-key%'"
+	if where == "" {
+		return " WHERE " + hasKey
+	}
+	return where + " AND " + hasKey
 }
 
 // examineHosts is ExamineIDs for TableInfo.HostIDs. Each host has one large pool, so the ids are in order only if the

@@ -50,6 +50,8 @@ type TableInfo struct {
 	IDs IDOrder
 	// HostIDs means that each id begins with the number of the host that has drawn it, as CAP's do.
 	HostIDs bool
+	// HeaderKeys means that only the rows whose Content has the header cap-kafka-key share a key with any other.
+	HeaderKeys bool
 	// Skimmed means that a recovery has dealt with the table's old rows, so that only the recent ones are sorted.
 	Skimmed bool
 }

@@ -73,3 +73,13 @@ func TestSnapshotAsksForOrderIfCAPHostsTie(t *testing.T) {
 	f.RequireRecords(0)
 	requireSnapshotInOrder(f, len(rows), "OUTBOXD_SNAPSHOT_ORDER_BY=JSON_EXTRACT(Content, '$.Value') + 0")
 }
+
+//test:tier nightly=postgres,mariadb
+func TestSnapshotOfCAPEventsWithoutKeysNeedsNoOrder(t *testing.T) {
+	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
+		f := newCAPFixture(t, v, []capRow{{700, 0}, {3, 0}, {700, 0}, {3, 0}})
+		f.Exec(frameworkFixture{Fixture: f}.sql(`UPDATE published SET "Content" = `) + `'{"Headers":{},"Value":0}'`)
+		f.StartActive()
+		f.Tail.WaitRecords(t, 4)
+	})
+}

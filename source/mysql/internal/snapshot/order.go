@@ -151,7 +151,9 @@ func (cfg Config) tableInfo(server *client.Server, t sqltext.TableName, schema t
 		Columns:   sortColumns(schema.columns),
 		Key:       sortColumns(schema.key),
 		Aggregate: ordering.QuotedAggregate(cfg.Aggregate, described, sqltext.QuoteName),
-		HostIDs:   cfg.HostIDs != nil && cfg.HostIDs(described),
+	}
+	if cfg.HostIDs != nil {
+		info.HostIDs, info.HeaderKeys = cfg.HostIDs(described)
 	}
 	if cfg.Timestamp != nil {
 		info.Timestamp = cfg.Timestamp(described)

@@ -29,7 +29,7 @@ type Config struct {
 	OrderBy   string
 	Aggregate func(*source.Table) (columns []string, known bool)
 	Timestamp func(*source.Table) string
-	HostIDs   func(*source.Table) bool // as in capability.StreamOptions
+	HostIDs   func(*source.Table) (hostIDs, headerKeys bool) // as in capability.StreamOptions
 
 	BestEffort bool // neither an unknown commit order nor a lost row is an error, as in `outboxd dev`
 }
@@ -62,7 +62,9 @@ func New(cfg Config, tables *session.Tables, reader replconn.Reader, columns tab
 }
 
 // SetHostIDs sets Config.HostIDs. It must precede any other call.
-func (s *Snapshotter) SetHostIDs(hostIDs func(*source.Table) bool) { s.cfg.HostIDs = hostIDs }
+func (s *Snapshotter) SetHostIDs(hostIDs func(*source.Table) (hostIDs, headerKeys bool)) {
+	s.cfg.HostIDs = hostIDs
+}
 
 // ForTables returns a snapshotter for other tables. It has a separate client, so another goroutine can use it.
 func (s *Snapshotter) ForTables(tables []sqltext.TableName) *Snapshotter {

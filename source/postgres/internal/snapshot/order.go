@@ -124,7 +124,9 @@ func (c Config) TableInfo(ctx context.Context, db *catalog.Conn, t pgsql.Table) 
 		Columns:   sortColumns(columns),
 		Key:       sortColumns(key),
 		Aggregate: ordering.QuotedAggregate(c.Aggregate, table, pgsql.Quote),
-		HostIDs:   c.HostIDs != nil && c.HostIDs(table),
+	}
+	if c.HostIDs != nil {
+		info.HostIDs, info.HeaderKeys = c.HostIDs(table)
 	}
 	if c.Timestamp != nil {
 		info.Timestamp = c.Timestamp(table)

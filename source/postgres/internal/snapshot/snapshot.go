@@ -46,7 +46,7 @@ type Config struct {
 	OrderBy   string
 	Aggregate func(*source.Table) (columns []string, known bool)
 	Timestamp func(*source.Table) string
-	HostIDs   func(*source.Table) bool // as in capability.StreamOptions
+	HostIDs   func(*source.Table) (hostIDs, headerKeys bool) // as in capability.StreamOptions
 
 	BestEffort bool // neither an unknown commit order nor a lost row is an error, as for `outboxd dev`
 }
@@ -76,7 +76,7 @@ func New(cfg Config, leftOut leftout.Describer, log *zap.Logger) *Snapshotter {
 }
 
 // SetHostIDs sets Config.HostIDs. It must precede any other call.
-func (s *Snapshotter) SetHostIDs(hostIDs func(*source.Table) bool) {
+func (s *Snapshotter) SetHostIDs(hostIDs func(*source.Table) (hostIDs, headerKeys bool)) {
 	s.configured.HostIDs = hostIDs
 	s.cfg = s.configured
 }
