@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/base/expect"
@@ -96,6 +97,28 @@ func TestConsentCoversNoLaterAccident(t *testing.T) {
 	expectRows(t, db, 3, 4, 5, 6)
 	expectKept(t, got.Kept, Counts{Missing: 2})
 	expect.Equal(t, "the later loss has the same name", got.Offers[0].Name == name, false)
+}
+
+// Too many rows were updated to list them, which a boundary may waive. It must not waive the loss with it.
+func TestBoundaryDeletesNoLostRowThatMayBeAltered(t *testing.T) {
+	t.Parallel()
+	db := newPublishedDB(t, 2)
+	db.rows[1].record, db.rows[2].created = evidence.Absent, time.Now()
+	db.mustPurge()
+
+	const ledger = `{"tables":{"outbox":{"recorded":true,"exclusions":[{"kind":"unverified","reason":"a published column was updated","rows":{"partial":true,"max_id":2}}]}}}`
+	state, err := evidence.Load(checkpoint.Checkpoint{Ledger: ledger})
+	require.NoError(t, "load the ledger", err)
+	db.Proof, _ = evidence.WithoutLog(t.Context(), checkpoint.Checkpoint{}, state, nil, nil, evidence.BeforePosition)
+	db.change(1, 2, expire)
+	got, err := db.run(Options{})
+	require.NoError(t, "purge", err)
+	expectKept(t, got.Kept, Counts{Missing: 1, Unverified: 1})
+
+	got, err = db.run(Options{Boundary: Boundary{FromID: "1"}})
+	require.NoError(t, "purge with a boundary", err)
+	expectKept(t, got.Kept, Counts{Missing: 1})
+	expectRows(t, db, 1)
 }
 
 func TestGivingUpDeletesNoParkedOrPendingRow(t *testing.T) {
