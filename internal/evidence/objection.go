@@ -1,6 +1,7 @@
 package evidence
 
 import (
+	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
@@ -33,30 +34,56 @@ func (p *Proof) IgnoresAbsence(t *source.Table, row *source.Candidate, _ string)
 	return v.elsewhere || v.altered == source.Member
 }
 
-// ObjectionTo returns the objection to purging or marking a row, given what Kafka shows about it.
+// ObjectionTo returns the objection to purging or marking a row, given what Kafka shows about it. Only the findings that
+// it names can let a row go. Any other keeps it.
 func (p *Proof) ObjectionTo(t *source.Table, row *source.Candidate, seen Sighting) Objection {
-	record := seen.Record
-	if record == Present { // if it was updated, that was undone, or the row was replayed
+	if seen.Record == Present { // if it was updated, that was undone, or the row was replayed
 		return Objection{}
 	}
-	name, traits, _ := p.keyCensus.CandidateTraits(t, row)
 	v := p.provenanceOf(t, row.ID, row.Created, time.Time{})
-	foreign := v.foreign && p.keyCensus.Find(name, row.ID, traits) != tally.Read
+	mayGo := false
+	switch seen.Record {
+	case MayBeGone, Superseded:
+		mayGo = true // the checkpoint shows the delivery, and Kafka may remove what it was given
+	case Overdue:
+		mayGo = true // only the creation time speaks against that, and it may be in another zone
+	case Hidden:
+		mayGo = true // the record was acknowledged, and another producer's transaction can stay open for long
+	case NotSearched:
+		mayGo = true // purging and marking need no right to read the topics or the payloads
+	case Absent, NoTopic:
+		mayGo = v.elsewhere // its record is not expected here
+	case Differs:
+		mayGo = v.otherValue || p.isForeign(t, row, v) || p.today.UpdatesIntended // its record is not expected to be equal
+	}
 
 	switch {
-	case record == OnlyReference:
-		return Objection{Reason: ReasonMissing}
-	case (record == Absent || record == NoTopic) && !v.elsewhere:
-		givenUp := p.state.ledger.Lookup(name, row.ID, row.Created).Accepted // in a recovery
-		return Objection{Reason: ReasonMissing, Waivable: givenUp, Lost: !givenUp}
-	case v.altered == source.Member:
-		return Objection{Reason: ReasonAltered, Waivable: v.maybeListedWrongly}
-	case record == Differs && !v.otherValue && !foreign && !p.today.UpdatesIntended:
+	case mayGo, seen.Record == Differs && v.altered == source.Member:
+		return v.alteration()
+	case seen.Record == Differs:
 		return Objection{Reason: ReasonAltered, Waivable: v.maybeListedWrongly, Updated: !p.HasOtherSettings(t)}
-	case v.altered == source.MaybeMember: // as when too many rows were altered to list them
+	case seen.Record == Absent || seen.Record == NoTopic:
+		givenUp := p.state.ledger.Lookup(p.placesOf(t).name, row.ID, row.Created).Accepted // in a recovery
+		return Objection{Reason: ReasonMissing, Waivable: givenUp, Lost: !givenUp}
+	}
+	return Objection{Reason: ReasonMissing}
+}
+
+// isForeign reports whether another program may have published a row that the connector is not known to have read.
+func (p *Proof) isForeign(t *source.Table, row *source.Candidate, v provenance) bool {
+	name, traits, _ := p.keyCensus.CandidateTraits(t, row)
+	return v.foreign && p.keyCensus.Find(name, row.ID, traits) != tally.Read
+}
+
+// alteration returns the objection of the ledger, which remembers an update after the record that showed it is gone.
+func (v provenance) alteration() Objection {
+	switch v.altered {
+	case source.NotMember:
+		return Objection{}
+	case source.MaybeMember: // as when too many rows were altered to list them
 		return Objection{Reason: ReasonUnverified, Waivable: true}
 	}
-	return Objection{}
+	return Objection{Reason: ReasonAltered, Waivable: v.maybeListedWrongly}
 }
 
 // keeping is what the periods and the loss note say about a candidate, in case it has no record.
@@ -105,7 +132,8 @@ func (p *Proof) PurgingIgnoresAbsence(l *Losses, t *source.Table, row *source.Ca
 // ObjectionToPurging is ObjectionTo, but asks for more proof, because deleting is final. A row without a record may go
 // only if it was published to today's place and was never seen to be missing, or if an operator has given it up.
 func (p *Proof) ObjectionToPurging(l *Losses, t *source.Table, row *source.Candidate, seen Sighting) Objection {
-	if seen.Record == Present || seen.Record == Differs || seen.Record == OnlyReference {
+	lacksRecord := []Record{Absent, NoTopic, Overdue, MayBeGone, Superseded, Hidden, NotSearched}
+	if !slices.Contains(lacksRecord, seen.Record) { // the periods and the loss note excuse nothing else
 		return p.ObjectionTo(t, row, seen)
 	}
 	k := p.keepingOf(l, t, row, seen.Location.Topic)

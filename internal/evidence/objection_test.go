@@ -185,3 +185,13 @@ func TestObjectionToEachRecord(t *testing.T) {
 		expect.Equal(t, "purging, given: "+c.facts, strings.Join(purging, " "), c.purging)
 	}
 }
+
+func TestUnknownFindingKeepsItsRow(t *testing.T) {
+	t.Parallel()
+	seen := Sighting{Record: slices.Max(everyRecord) + 1, Location: Location{Topic: "a"}}
+	for _, c := range objectionTable {
+		p, l := situationOf(t, c.facts)
+		expect.Equal(t, "marking, given: "+c.facts, abbreviate(p.ObjectionTo(publishedTable, fifthRow, seen)), "M")
+		expect.Equal(t, "purging, given: "+c.facts, abbreviate(p.ObjectionToPurging(l, publishedTable, fifthRow, seen)), "M")
+	}
+}
