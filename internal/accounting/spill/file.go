@@ -15,9 +15,16 @@ import (
 // integer id takes two thirds of that.
 const BytesPerRow = 300
 
+// Memory, in place of a directory, keeps all contents in memory, so the caller must bound them. No directory can have
+// this name.
+const Memory = "\x00"
+
 // NewDir creates a directory in parent, or in the system's temporary directory if parent is empty.
 // The caller removes it.
 func NewDir(parent, prefix string) (string, error) {
+	if parent == Memory {
+		return Memory, nil
+	}
 	dir, err := os.MkdirTemp(parent, prefix)
 	if err != nil {
 		return "", fileError{"create a temporary directory", err}
@@ -48,7 +55,7 @@ func (f *File) Size() int64 { return f.size }
 // Append adds p at the end. It is buffered, so a later call may be the one to report its failure.
 func (f *File) Append(p []byte) error {
 	f.size += int64(len(p))
-	if limit := cmp.Or(f.BufferSize, defaultBuffer); len(f.buffer)+len(p) > limit {
+	if limit := cmp.Or(f.BufferSize, defaultBuffer); len(f.buffer)+len(p) > limit && f.Dir != Memory {
 		if err := f.write(); err != nil {
 			return err
 		}
