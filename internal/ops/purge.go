@@ -11,7 +11,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/accounting/purge"
-	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
@@ -128,7 +127,7 @@ func explainPurgeError(ctx context.Context, o PurgeOptions, err error) error {
 	if fault.As(err) != nil {
 		return err
 	}
-	err = command.Unreachable(spill.Explain(err, ""), "the purge did not finish",
+	err = command.Unreachable(err, "the purge did not finish",
 		"Fix the cause, or check that the database and the brokers are reachable. Then run the command again.")
 	if f := fault.As(err); f != nil {
 		message.Add(f, assurance)

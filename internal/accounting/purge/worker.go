@@ -12,7 +12,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
-	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
@@ -374,7 +373,7 @@ func (w *Worker) reportFailure(err error, previous string) (cause string) {
 	w.hooks.Failed()
 	cause = fault.CodeUnexpected
 	fix := advice.Do("If the database or a broker is unreachable, purging continues when it is back.")
-	if f := fault.As(spill.Explain(err, "")); f != nil {
+	if f := fault.As(err); f != nil {
 		cause = f.Code
 		fix = message.Fix(f)
 	}

@@ -58,6 +58,8 @@ type recordSearch struct {
 	pending []*wanted // may include some that are done
 	topics  map[string]*topicSearch
 	missing []string // the topics that do not exist
+	// payloadBytes counts the payloads that the comparison holds until their records have named a schema.
+	payloadBytes int
 
 	anyLocated bool
 	delay      time.Duration // from the creation of the last located event to its record's timestamp

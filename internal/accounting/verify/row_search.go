@@ -5,11 +5,13 @@ import (
 	"context"
 	"fmt"
 	"hash/maphash"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/contract/capability"
@@ -31,8 +33,11 @@ const (
 	markerDelay = 500 * time.Millisecond
 	// readTimeout ends the reading of rows when the server has stopped responding.
 	readTimeout = 5 * time.Minute
-	// rowsPerSearch limits the memory for a backlog.
-	rowsPerSearch = 50_000
+	// rowsPerSearch and payloadsPerSearch, which is in bytes, limit the memory for a backlog.
+	rowsPerSearch     = 25_000
+	payloadsPerSearch = 8 << 20
+	// maxRowsPerRead is what a source reads in one statement.
+	maxRowsPerRead = 1000
 	// manyRows is how many optional rows a Thorough search must fail to find before it becomes a short one.
 	manyRows = 10_000
 	// maxKeptRows limits the memory for rows whose search is not repeated.
@@ -51,6 +56,10 @@ type rowSearch struct {
 	locations []evidence.Location
 	events    []*wanted      // each row's event in its last comparison; nil if it has none
 	numbers   map[int]uint32 // by row, the payloads that may refer to large objects
+	encode    compare.EncodeFunc
+
+	rowsPerRead int // see addRows
+	inVain      int // see noteSearchInVain
 }
 
 // isThorough is Thorough, unless that would read whole topics again and again for a week of rows that are kept anyway.
@@ -61,24 +70,31 @@ func (s *rowSearch) run(ctx context.Context) error {
 	for i := range all {
 		all[i] = i
 	}
-	if len(all) <= rowsPerSearch || s.rows[0].Created.IsZero() { // without times, each part might read the whole topic
-		return s.settle(ctx, all)
-	}
 	slices.SortStableFunc(all, func(a, b int) int { return s.rows[a].Created.Compare(s.rows[b].Created) })
-	for part := range slices.Chunk(all, rowsPerSearch) {
-		if err := s.settle(ctx, part); err != nil {
-			return err
+	size := rowsPerSearch
+	if len(all) > size && s.rows[0].Created.IsZero() { // each part might read the whole topic, so the caller's window is the limit
+		size = len(all)
+	}
+	s.encode = s.topics.EncodeFunc(ctx)
+	for part := range slices.Chunk(all, size) {
+		for len(part) > 0 {
+			postponed, err := s.compare(ctx, part, payloadsPerSearch, s.findRecords)
+			if err != nil {
+				return err
+			}
+			if err := s.settle(ctx, part); err != nil {
+				return err
+			}
+			clear(s.events)
+			part = postponed
 		}
-		clear(s.events)
 	}
 	return nil
 }
 
-// settle finds the results of some rows. Those that would be kept, or are still undecided, get a second search.
+// settle completes the results of the rows that have just been compared. Those that would be kept, or are still
+// undecided, get a second search.
 func (s *rowSearch) settle(ctx context.Context, rows []int) error {
-	if err := s.compare(ctx, rows, s.findRecords); err != nil {
-		return err
-	}
 	var again []int
 	kept := map[int]keptRow{}
 	for _, i := range rows {
@@ -98,13 +114,13 @@ func (s *rowSearch) settle(ctx context.Context, rows []int) error {
 			again, kept[i] = append(again, i), keptRow{record: record, offset: w.offset}
 		}
 	}
-	if slices.Contains(s.records, evidence.Hidden) {
+	if slices.ContainsFunc(again, func(i int) bool { return s.records[i] == evidence.Hidden }) {
 		if err := retry.Sleep(ctx, markerDelay); err != nil {
 			return err
 		}
 	}
-	err := s.compare(ctx, again, func(ctx context.Context, search *recordSearch) error { return s.findOthers(ctx, search, kept) })
-	if err != nil {
+	findOthers := func(ctx context.Context, search *recordSearch) error { return s.findOthers(ctx, search, kept) }
+	if _, err := s.compare(ctx, again, math.MaxInt, findOthers); err != nil { // their payloads have just fitted
 		return err
 	}
 
@@ -129,18 +145,17 @@ func (s *rowSearch) settle(ctx context.Context, rows []int) error {
 
 // noteSearchInVain sets searchedInVain if none of many optional rows has a record, and clears it if one has.
 func (s *rowSearch) noteSearchInVain(rows []int) {
-	absent := 0
 	for _, i := range rows {
 		switch {
 		case !s.optional[i]:
 		case s.records[i] == evidence.Present:
-			s.state.searchedInVain = false
+			s.state.searchedInVain, s.inVain = false, 0
 			return
 		default:
-			absent++
+			s.inVain++
 		}
 	}
-	s.state.searchedInVain = s.state.searchedInVain || absent >= manyRows
+	s.state.searchedInVain = s.state.searchedInVain || s.inVain >= manyRows
 }
 
 func (s *rowSearch) isKept(row int) bool {
@@ -328,18 +343,19 @@ func (s *rowSearch) begin(ctx context.Context, search *recordSearch) error {
 	return search.begin(ctx, func(e kafkaconn.Extent) *partitionMemory { return s.memory.of(e, settings) })
 }
 
-// compare compares some rows with the records that find adds, and updates s.records.
-func (s *rowSearch) compare(ctx context.Context, rows []int, find func(context.Context, *recordSearch) error) error {
+// compare compares some rows with the records that find adds, and updates s.records. It returns the rows for whose
+// payloads there was no room.
+func (s *rowSearch) compare(ctx context.Context, rows []int, room int, find func(context.Context, *recordSearch) error) (postponed []int, _ error) {
 	if len(rows) == 0 {
-		return nil
+		return nil, nil
 	}
 	collector, err := collect.New(s.cfg, s.topics, "", nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	comparison, err := compare.New(compare.Options{Excerpts: true, Encode: s.topics.EncodeFunc(ctx), MayLackTombstones: collector.PublishesTombstones})
+	comparison, err := compare.New(compare.Options{Dir: spill.Memory, Excerpts: true, Encode: s.encode, MayLackTombstones: collector.PublishesTombstones})
 	if err != nil {
-		return fmt.Errorf("%w: %w", errNoTemporaryFiles, err)
+		return nil, err
 	}
 	defer comparison.Close()
 	search := &recordSearch{
@@ -350,52 +366,66 @@ func (s *rowSearch) compare(ctx context.Context, rows []int, find func(context.C
 		events:     map[eventHash]*wanted{},
 		topics:     map[string]*topicSearch{},
 	}
-	if err := s.addRows(ctx, rows, search); err != nil {
-		return err
+	if postponed, err = s.addRows(ctx, rows, room, search); err != nil {
+		return nil, err
 	}
 	if err := find(ctx, search); err != nil {
-		return err
+		return nil, err
 	}
 	search.finish()
 	_, err = comparison.Compare(s)
-	return err
+	return postponed, err
 }
 
-// addRows reads rows and adds their events. An event's rank is the index of its row.
-func (s *rowSearch) addRows(ctx context.Context, indexes []int, search *recordSearch) error {
+// addRows reads rows and adds their events, until their payloads fill the room. It returns the other rows. An event's
+// rank is the index of its row.
+//
+// A statement cannot be stopped, so the rest of its rows are read in vain. If payloads are large, the next statements
+// therefore ask for only as many rows as have fitted.
+func (s *rowSearch) addRows(ctx context.Context, indexes []int, room int, search *recordSearch) (postponed []int, _ error) {
 	reader, ok := s.table.(capability.RowReader)
 	if !ok {
-		return fmt.Errorf("the values of %s cannot be read", s.table.Table())
+		return nil, fmt.Errorf("the values of %s cannot be read", s.table.Table())
 	}
 	names, err := routing.MappedColumns(s.cfg, s.table.Table())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	columns := make([]int, len(names))
 	for i, name := range names {
 		columns[i] = s.table.Table().Column(name)
 	}
-	rows := s.rows // only a part of them is in another order
-	if len(indexes) < len(s.rows) {
-		rows = make([]source.Candidate, len(indexes))
-		for i, index := range indexes {
-			rows[i] = s.rows[index]
-		}
-	}
 
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	var eventErr error // kept apart from the errors of the query
-	err = reader.ReadRows(ctx, rows, names, func(i int, row *source.Row) error {
-		if eventErr == nil {
-			eventErr = s.addRow(indexes[i], row, columns, search)
+	read := 0
+	for batch := range slices.Chunk(indexes, s.rowsPerRead) {
+		rows := make([]source.Candidate, len(batch))
+		for i, index := range batch {
+			rows[i] = s.rows[index]
 		}
-		return nil
-	})
-	if err != nil {
-		return fmt.Errorf("%w: %w", errRowsUnreadable, err)
+		var eventErr error // kept apart from the errors of the query
+		err = reader.ReadRows(ctx, rows, names, func(i int, row *source.Row) error {
+			if search.payloadBytes >= room {
+				postponed = append(postponed, batch[i])
+			} else if eventErr == nil {
+				eventErr = s.addRow(batch[i], row, columns, search)
+			}
+			return nil
+		})
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", errRowsUnreadable, err)
+		}
+		if eventErr != nil {
+			return nil, eventErr
+		}
+		read += len(batch)
+		if search.payloadBytes >= room {
+			s.rowsPerRead = min(read-len(postponed), maxRowsPerRead)
+			break
+		}
 	}
-	return eventErr
+	return append(postponed, indexes[read:]...), nil
 }
 
 func (s *rowSearch) addRow(index int, row *source.Row, published []int, search *recordSearch) error {
@@ -415,6 +445,9 @@ func (s *rowSearch) addRow(index int, row *source.Row, published []int, search *
 	w := search.want(index, &event)
 	w.value = maphash.Bytes(s.memory.seed, event.Value)
 	s.events[index] = w
+	if event.NeedsSchema {
+		search.payloadBytes += len(event.Key) + len(event.Value)
+	}
 	return search.comparison.AddEvent(&event)
 }
 

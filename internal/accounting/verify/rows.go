@@ -17,9 +17,6 @@ import (
 // settingsLifetime is how long a missing ACL or a topic's cleanup policy is assumed to stay as it is.
 const settingsLifetime = 10 * time.Minute
 
-// errNoTemporaryFiles marks a failure to begin a comparison, as on a read-only file system.
-var errNoTemporaryFiles = errors.New("a comparison needs a writable directory at /tmp or in TMPDIR")
-
 // errColumnHidden marks a published column that the user who purges and marks rows may not read.
 var errColumnHidden = errors.New("the database user may not read a published column")
 
@@ -31,6 +28,8 @@ var errRowsUnreadable = errors.New("compare rows with their records")
 // The topics may hold a week of records, and the rows a few seconds of them. So it follows the topics as a slow consumer
 // would, and usually fetches each record once, shortly before its row's turn. It looks elsewhere only for the rows that
 // it has not found there; see rowSearch.findRecords.
+//
+// It compares in memory, a part of the rows at a time, so neither a read-only container nor a full disk stops it.
 //
 // It is not safe for concurrent use.
 type RowComparer struct {
@@ -130,6 +129,7 @@ func (c *RowComparer) newSearch(table source.MaintainedTable, rows []source.Cand
 		locations:   make([]evidence.Location, len(rows)),
 		events:      make([]*wanted, len(rows)),
 		numbers:     map[int]uint32{},
+		rowsPerRead: maxRowsPerRead,
 	}
 }
 
@@ -142,7 +142,7 @@ func (s *rowSearch) runUnlessRuledOut(ctx context.Context) error {
 	switch {
 	case errors.Is(err, errRowsUnreadable):
 		return err
-	case errors.Is(err, errNoTemporaryFiles) || errors.Is(err, errColumnHidden) || fault.ExitCode(err) == fault.ExitConfig:
+	case errors.Is(err, errColumnHidden) || fault.ExitCode(err) == fault.ExitConfig:
 		s.obstacles[name] = err
 		return s.findReferences(ctx)
 	case err != nil:

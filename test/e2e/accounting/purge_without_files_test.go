@@ -1,0 +1,74 @@
+package accounting
+
+import (
+	"fmt"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/sr"
+	"github.com/twmb/franz-go/pkg/sr/srfake"
+
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
+	"github.com/outboxd/outboxd/test/e2e"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// removeTempDir makes the connector run as in a read-only container.
+func removeTempDir(f *e2e.Fixture) { f.Env["TMPDIR"] = filepath.Join(f.Dir, "absent") }
+
+func TestRowsOfARecreatedTopicStayWithoutATemporaryDirectory(t *testing.T) {
+	eachPurging(t, "postgres mysql", "mysql", func(_ *testing.T, f purging) {
+		removeTempDir(f.Fixture)
+		f.deliver("lost", 30)
+		f.recreateTopic()
+		f.deliver("later", 2)
+		f.purge(e2e.RowCounts{"lost": 30}, e2e.RowCounts{"missing": 30})
+	})
+}
+
+// The rows belong to one aggregate, and are more than one part holds. Avro's payloads alone exceed the budget.
+//
+//test:tier nightly
+func TestBacklogIsComparedWithinTheMemoryBudget(t *testing.T) {
+	const rows, budget = 60_000, 128 << 20
+	for format, payloadBytes := range map[string]int{"json": 100, "avro": 2500} {
+		t.Run(format, func(t *testing.T) {
+			t.Parallel()
+			f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")))
+			if format == "avro" {
+				registry := srfake.New()
+				t.Cleanup(registry.Close)
+				_, _, err := registry.RegisterSchema(f.Topics[0]+"-value", sr.Schema{Schema: `{"type":"record","name":"R","fields":[{"name":"fill","type":"string"}]}`})
+				require.NoError(t, "register the schema", err)
+				f.Set("OUTBOXD_PAYLOAD_FORMAT=avro", "OUTBOXD_SCHEMA_REGISTRY_URL="+registry.URL())
+			}
+			p := f.StartActive()
+			f.Exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at)
+				SELECT '%s', 'busy', 'made', jsonb_build_object('fill', n || repeat('x', %d)), '%s' FROM generate_series(1, %d) n`, f.Types[0], payloadBytes, e2e.PurgeOld, rows))
+			harness.Eventually(t, "the events are published", func() bool { return harness.Retained(t, f.Topics[0]) == rows })
+			p.Stop(t)
+			f.Exec(`UPDATE outbox SET payload = '{"fill": "second"}' WHERE id % 20000 = 0`)
+			removeTempDir(f.Fixture)
+
+			p = harness.Start(t, f.CommandWithArgs("purge", "--older-than", "1d", "--dry-run"))
+			var peak int64
+			for memory := int64(1); memory > 0; memory = harness.PeakMemory(p.PID()) { // it is 0 after the exit
+				peak = memory
+				time.Sleep(10 * time.Millisecond)
+			}
+			expect.Equal(t, "exit code", p.Wait(t), 0)
+			expect.Contains(t, "the output", p.Stdout(), "would keep 3 old rows")
+			expect.AtMost(t, "peak RSS of the command", peak, budget)
+
+			p = f.StartActive("OUTBOXD_PURGE_AFTER=1d")
+			f.WaitRows(e2e.RowCounts{"busy": 3})
+			t.Logf("peak RSS: the command %d MiB, the instance %d MiB", peak>>20, p.PeakMemory(t)>>20)
+			expect.AtMost(t, "peak RSS of the instance", p.PeakMemory(t), budget)
+			failures, _ := p.Metric("outboxd_purge_errors_total")
+			expect.Equal(t, "failed passes", failures, 0)
+			p.Stop(t)
+		})
+	}
+}
