@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/purge"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/source"
@@ -116,7 +117,7 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 	}
 
 	if !o.DryRun {
-		if err := p.requireConfirmation("purge", o.question(p.cfg.Name)); err != nil {
+		if err := p.confirmPurge(ctx, &o); err != nil {
 			return err
 		}
 		p.enableAuditLog()
@@ -150,6 +151,20 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 		text = givenUpText(o)
 	}
 	return cmp.Or(err, p.printResult(summary, text))
+}
+
+// confirmPurge shows what the operator should know, and then asks. With --yes, the purge itself shows the same.
+func (p *process) confirmPurge(ctx context.Context, o *purgeOptions) error {
+	if p.yes || !p.stdinTerminal {
+		return p.requireConfirmation("purge", "")
+	}
+	if !o.OnlyGiveUp {
+		for _, warning := range ops.PurgeWarnings(ctx, p.parts, o.Table, p.log) {
+			finding.Log(p.log, warning)
+			o.Warned = true
+		}
+	}
+	return p.prompt(o.question(p.cfg.Name))
 }
 
 // question asks for the operator's confirmation.

@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
@@ -22,6 +23,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -30,6 +32,7 @@ type PurgeOptions struct {
 	purge.Options
 	Table  *config.Table // the only table to purge, or nil for all
 	Reason string        // for the audit log
+	Warned bool          // the operator has seen some PurgeWarnings
 }
 
 // Purge deletes the old rows that are proven delivered. It does not take the lease, so the connector may keep running.
@@ -67,13 +70,10 @@ func Purge(ctx context.Context, p *wiring.Parts, o PurgeOptions, log *zap.Logger
 	}
 	connector, comparer := PurgeConnector(wiring.Maintenance{Parts: p, Log: log}, prover)
 	comparer.Thorough = true
-	results, err := purge.Run(ctx, connector, o.Options)
-	for _, r := range results {
-		if obstacle := comparer.Obstacle(r.Table); obstacle != nil {
-			log.Info("the rows were not compared with their records, so only the checkpoint shows their delivery",
-				zap.String("table", r.Table), zap.NamedError("reason", obstacle))
-		}
+	if o.Warned {
+		comparer.RuledOut = nil
 	}
+	results, err := purge.Run(ctx, connector, o.Options)
 	if err == nil && o.Table != nil && len(selection.tables) == 0 {
 		err = fault.Config(fault.CodeTableMissing, "Correct the name.", nil,
 			"--table %s matches no usable table", o.Table)
@@ -89,6 +89,7 @@ func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connec
 	p := m.Parts
 	comparer := verify.NewRowComparer(p.Config, p.Topics())
 	comparer.LargeObjects = p.FindLargeObjects(finding.LogTo(m.Log))
+	comparer.RuledOut = func(cause *fault.Error) { finding.Log(m.Log, uncompared(cause.Found, message.Fix(cause))) }
 	connector := purge.Connector{
 		Open: m.Open,
 		Warn: finding.LogTo(m.Log),
@@ -108,6 +109,55 @@ func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connec
 		}
 	}
 	return connector, comparer
+}
+
+// uncompared returns the warning that purging cannot compare rows with their records. It purges them all the same,
+// because it has never needed the right to read.
+func uncompared(cause string, fix advice.Advice) preflight.Result {
+	return finding.Warn("table.purge", "purging deletes rows that were not compared with their records, even if Kafka has lost those: "+cause, fix)
+}
+
+// PurgeColumnWarnings returns a warning if purging may not read a table's published columns. Its Deleter must have
+// been called.
+func PurgeColumnWarnings(ctx context.Context, c *config.Config, t source.MaintainedTable) []preflight.Result {
+	denial := fault.As(verify.CheckColumns(ctx, c, t))
+	if denial == nil || denial.Code != fault.CodeGrantMissing || !c.PublishesToKafka() {
+		return nil
+	}
+	return []preflight.Result{uncompared(denial.Found, message.Fix(denial))}
+}
+
+// PurgeACLWarnings returns a warning for the event topics that purging may not read.
+func PurgeACLWarnings(ctx context.Context, p *wiring.Parts) (warnings []preflight.Result) {
+	if !p.PublishesToKafka() {
+		return nil
+	}
+	shortfalls, _ := routing.EventShortfalls(ctx, p.Config, p.Cluster(), "Read") // whatever needs the brokers next reports that
+	for _, s := range shortfalls {
+		warnings = append(warnings, uncompared(s.String(), p.Cluster().GrantFix("Read", kafkaconn.Topic, s.Names...)))
+	}
+	return warnings
+}
+
+// PurgeWarnings returns the warnings that an operator should see before confirming a purge of one table, or of all if
+// that is nil. It leaves every error to Purge.
+func PurgeWarnings(ctx context.Context, p *wiring.Parts, only *config.Table, log *zap.Logger) (warnings []preflight.Result) {
+	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(p.Config))
+	defer cancel()
+	session, err := wiring.Maintenance{Parts: p, Log: log}.Open(ctx)
+	if err != nil {
+		return nil
+	}
+	defer session.Close()
+	for _, t := range session.Tables() {
+		if only != nil && !namesTable(*only, t.Table(), p.Source.MySQL()) {
+			continue
+		}
+		if _, err := t.Deleter(ctx, ""); err == nil {
+			warnings = append(warnings, PurgeColumnWarnings(ctx, p.Config, t)...)
+		}
+	}
+	return append(warnings, PurgeACLWarnings(ctx, p)...)
 }
 
 // explainPurgeError rewords an interruption or a temporary error, to assure the operator that only the intended rows

@@ -213,6 +213,19 @@ func (t *SharedTable) ReadRows(ctx context.Context, rows []source.Candidate, col
 	return t.Do(ctx, func(ctx context.Context) error { return reader.ReadRows(ctx, rows, columns, visit) })
 }
 
+// CheckReadable implements capability.ColumnChecker.
+func (t *SharedTable) CheckReadable(ctx context.Context, columns []string) (denial error) {
+	checker, ok := t.MaintainedTable.(capability.ColumnChecker)
+	if !ok {
+		return nil
+	}
+	err := t.Do(ctx, func(ctx context.Context) error {
+		denial = checker.CheckReadable(ctx, columns)
+		return nil // no statement has failed
+	})
+	return errors.Join(err, denial)
+}
+
 // ReadRange implements capability.RangeReader.
 func (t *SharedTable) ReadRange(ctx context.Context, r capability.ColumnRange, limit int) (rows []source.Candidate, ok bool, err error) {
 	reader, ok := t.MaintainedTable.(capability.RangeReader)

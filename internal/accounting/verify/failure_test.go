@@ -46,11 +46,11 @@ func TestComparisonThatFailsIsAnError(t *testing.T) {
 			c := configtest.Load(t)
 			registry := func() *schemaregistry.Client { return &schemaregistry.Client{} }
 			comparer := NewRowComparer(c, collect.NewTopics(kafka.Config{Brokers: c.Kafka.Brokers}, registry, nil)) // its broker refuses connections
+			comparer.RuledOut = func(cause *fault.Error) { t.Errorf("later rows are not compared: %v", cause) }
 			records, err := comparer.Compare(t.Context(), table, []source.Candidate{{ID: []byte("1")}}, nil)
 			if err == nil {
 				t.Errorf("got the records %v and no error", records)
 			}
-			expect.NoError(t, "reason not to compare later rows", comparer.Obstacle(accountingtest.Outbox.String()))
 		})
 	}
 }

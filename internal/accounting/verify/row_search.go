@@ -66,6 +66,9 @@ type rowSearch struct {
 func (s *rowSearch) isThorough() bool { return s.Thorough && !s.state.searchedInVain }
 
 func (s *rowSearch) run(ctx context.Context) error {
+	if err := CheckColumns(ctx, s.cfg, s.table); err != nil {
+		return err
+	}
 	all := make([]int, len(s.rows))
 	for i := range all {
 		all[i] = i
@@ -391,10 +394,6 @@ func (s *rowSearch) addRows(ctx context.Context, indexes []int, room int, search
 	if err != nil {
 		return nil, err
 	}
-	columns := make([]int, len(names))
-	for i, name := range names {
-		columns[i] = s.table.Table().Column(name)
-	}
 
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
@@ -409,7 +408,7 @@ func (s *rowSearch) addRows(ctx context.Context, indexes []int, room int, search
 			if search.payloadBytes >= room {
 				postponed = append(postponed, batch[i])
 			} else if eventErr == nil {
-				eventErr = s.addRow(batch[i], row, columns, search)
+				eventErr = s.addRow(batch[i], row, search)
 			}
 			return nil
 		})
@@ -428,12 +427,7 @@ func (s *rowSearch) addRows(ctx context.Context, indexes []int, room int, search
 	return append(postponed, indexes[read:]...), nil
 }
 
-func (s *rowSearch) addRow(index int, row *source.Row, published []int, search *recordSearch) error {
-	for _, column := range published {
-		if row.Values[column].State == source.Absent {
-			return fmt.Errorf("%w: %s", errColumnHidden, row.Table.Columns[column].Name)
-		}
-	}
+func (s *rowSearch) addRow(index int, row *source.Row, search *recordSearch) error {
 	s.noteNumber(index, row)
 	created := s.rows[index].Created
 	row.Tx.CommitAt = created

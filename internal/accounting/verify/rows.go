@@ -10,15 +10,14 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
 
 // settingsLifetime is how long a missing ACL or a topic's cleanup policy is assumed to stay as it is.
 const settingsLifetime = 10 * time.Minute
-
-// errColumnHidden marks a published column that the user who purges and marks rows may not read.
-var errColumnHidden = errors.New("the database user may not read a published column")
 
 // errRowsUnreadable distinguishes the database's errors from Kafka's.
 var errRowsUnreadable = errors.New("compare rows with their records")
@@ -37,15 +36,18 @@ type RowComparer struct {
 	Thorough bool
 	// LargeObjects, if set, gives the result evidence.OnlyReference to the rows that it recognizes.
 	LargeObjects LargeObjects
+	// RuledOut, if set, receives each fault that rules out a comparison, once.
+	RuledOut func(*fault.Error)
 
 	cfg    *config.Config
 	topics collect.Topics
 	memory *recordMemory
 	tables map[string]*tableState
+	causes map[string]bool // that RuledOut has received
 
-	expires   time.Time        // of the following
-	obstacles map[string]error // by table
-	cleanups  map[string]compare.Cleanup
+	expires  time.Time       // of the following
+	ruledOut map[string]bool // by table
+	cleanups map[string]compare.Cleanup
 }
 
 // tableState is what earlier calls have learned about a table.
@@ -80,11 +82,17 @@ type keptRow struct {
 // NewRowComparer returns a RowComparer. It does not connect.
 func NewRowComparer(c *config.Config, topics collect.Topics) *RowComparer {
 	memory := &recordMemory{seed: maphash.MakeSeed(), partitions: map[memoryKey]*partitionMemory{}}
-	return &RowComparer{cfg: c, topics: topics, memory: memory, tables: map[string]*tableState{}}
+	return &RowComparer{cfg: c, topics: topics, memory: memory, tables: map[string]*tableState{}, causes: map[string]bool{}}
 }
 
-// Obstacle returns why the rows of a table could not be compared, or nil.
-func (c *RowComparer) Obstacle(table string) error { return c.obstacles[table] }
+// CheckColumns returns a fault if a RowComparer could not read the published columns of a table.
+func CheckColumns(ctx context.Context, c *config.Config, table source.MaintainedTable) error {
+	names, err := routing.MappedColumns(c, table.Table())
+	if checker, ok := table.(capability.ColumnChecker); ok && err == nil {
+		return checker.CheckReadable(ctx, names)
+	}
+	return err
+}
 
 // hasOneTable reports whether the connector's event ids all come from one table.
 func (c *RowComparer) hasOneTable() bool {
@@ -108,7 +116,7 @@ func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable,
 func (c *RowComparer) newSearch(table source.MaintainedTable, rows []source.Candidate, optional func(int, string) bool) *rowSearch {
 	if time.Now().After(c.expires) {
 		c.expires = time.Now().Add(settingsLifetime)
-		c.obstacles = map[string]error{}
+		c.ruledOut = map[string]bool{}
 		c.cleanups = map[string]compare.Cleanup{}
 	}
 	name := table.Table().String()
@@ -135,15 +143,19 @@ func (c *RowComparer) newSearch(table source.MaintainedTable, rows []source.Cand
 
 func (s *rowSearch) runUnlessRuledOut(ctx context.Context) error {
 	name := s.table.Table().String()
-	if !s.cfg.PublishesToKafka() || s.obstacles[name] != nil {
+	if !s.cfg.PublishesToKafka() || s.ruledOut[name] {
 		return s.findReferences(ctx)
 	}
 	err := s.run(ctx)
 	switch {
 	case errors.Is(err, errRowsUnreadable):
 		return err
-	case errors.Is(err, errColumnHidden) || fault.ExitCode(err) == fault.ExitConfig:
-		s.obstacles[name] = err
+	case fault.ExitCode(err) == fault.ExitConfig:
+		s.ruledOut[name] = true
+		if cause := fault.As(err); s.RuledOut != nil && !s.causes[cause.Found] {
+			s.causes[cause.Found] = true
+			s.RuledOut(cause)
+		}
 		return s.findReferences(ctx)
 	case err != nil:
 		return err

@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config/configtest"
@@ -467,6 +468,15 @@ func TestMissingACLRulesOutTheComparison(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
 	o.err = fault.Config(fault.CodeGrantMissing, "Grant it.", nil, "the topic may not be read")
-	o.expect("the row", 0, evidence.NotSearched)
-	expect.ErrorIs(t, o.comparer.Obstacle(plainTable.String()), o.err)
+	var causes []error
+	o.comparer.RuledOut = func(cause *fault.Error) { causes = append(causes, cause) }
+	for range 2 {
+		o.expect("the row", 0, evidence.NotSearched)
+		o.comparer.expires = time.Time{}
+	}
+	require.Equal(t, "reported causes", len(causes), 1)
+	expect.ErrorIs(t, causes[0], o.err)
+
+	o.err = nil
+	o.expect("the row, once the ACL is granted", 0, absent)
 }

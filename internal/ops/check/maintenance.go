@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -51,7 +52,7 @@ func checkMaintenance(ctx context.Context, p *wiring.Parts, db wiring.Database, 
 	var tables []*source.Table
 	for _, t := range session.Tables() {
 		tables = append(tables, t.Table())
-		results = append(results, checkPurge(ctx, settings, t))
+		results = append(results, checkPurge(ctx, p.Config, t)...)
 		if settings.MarkDelivered != "" {
 			results = append(results, checkMarking(ctx, p.Config, t))
 		}
@@ -86,20 +87,48 @@ func checkSpotChecks(ctx context.Context, c *config.Config, db wiring.Database, 
 	return results
 }
 
-// checkPurge reports whether t can be purged. How serious an obstacle is depends on the settings.
-func checkPurge(ctx context.Context, settings config.Maintenance, t source.MaintainedTable) preflight.Result {
+// checkPurge reports whether t can be purged, and whether its rows would be compared first.
+func checkPurge(ctx context.Context, c *config.Config, t source.MaintainedTable) []preflight.Result {
 	const id = "table.purge"
-	createIndex, err := probePurge(ctx, settings, t)
-	switch {
-	case err == nil && createIndex != "":
+	createIndex, err := probePurge(ctx, c.Maintenance, t)
+	if err != nil {
+		return []preflight.Result{purgeObstacle(c.Maintenance, t, err)}
+	}
+	results := ops.PurgeColumnWarnings(ctx, c, t)
+	if len(results) > 0 && !intendsPurging(c.Maintenance) {
+		results[0] = finding.Caveat(id, results[0].Found, finding.Fix(results[0]))
+	}
+	if createIndex != "" {
 		found := fmt.Sprintf("no index orders the rows of %s by age, so each pass of OUTBOXD_PURGE_AFTER reads the whole table", t.Table())
-		return finding.Warn(id, found, advice.SQL("", createIndex))
-	case err == nil:
-		return finding.OK(id, fmt.Sprintf("%s can be purged", t.Table()))
+		results = append(results, finding.Warn(id, found, advice.SQL("", createIndex)))
+	}
+	if len(results) == 0 {
+		return []preflight.Result{finding.OK(id, fmt.Sprintf("%s can be purged", t.Table()))}
+	}
+	return results
+}
+
+// intendsPurging reports whether rows are purged. A maintenance login that no worker uses is probably meant for
+// `outboxd purge`.
+func intendsPurging(settings config.Maintenance) bool {
+	return settings.PurgeAfter != nil || (settings.Login.URL != "" && settings.MarkDelivered == "")
+}
+
+// checkPurgeACLs tests whether purging may read the event topics.
+func checkPurgeACLs(ctx context.Context, p *wiring.Parts) []preflight.Result {
+	if !intendsPurging(p.Maintenance) {
+		return nil
+	}
+	return ops.PurgeACLWarnings(ctx, p)
+}
+
+// purgeObstacle describes the error that a purge of t would get. How serious that is depends on the settings.
+func purgeObstacle(settings config.Maintenance, t source.MaintainedTable, err error) preflight.Result {
+	const id = "table.purge"
+	switch {
 	case settings.PurgeAfter != nil:
 		return preflight.Failed(id, err)
-	case settings.Login.URL != "" && settings.MarkDelivered == "":
-		// No worker uses the maintenance login, so it is probably meant for `outboxd purge`.
+	case intendsPurging(settings):
 		return warningFor(id, err)
 	case fault.Is(err, fault.CodeGrantMissing):
 		return finding.Caveat(id, fmt.Sprintf("%s: purging is off, and the user may not purge", t.Table()), message.Fix(fault.As(err)))

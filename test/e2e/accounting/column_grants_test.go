@@ -8,9 +8,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
+
+const uncompared = "were not compared with their records"
 
 // withMaintenanceUser makes a new user without privileges on the outbox purge and mark its rows.
 func withMaintenanceUser(f *e2e.Fixture) (user string) {
@@ -71,10 +74,50 @@ func TestMarksAndPurgesWithoutReadingThePayload(t *testing.T) {
 			t.Errorf("marking caused %d warnings\n%s", n, p.Log())
 		}
 
-		if log := f.RunProcess(0, "purge", "--older-than", "1d", "--yes").Log(); !strings.Contains(log, "were not compared") {
-			t.Errorf("purge does not say that it compared nothing:\n%s", log)
-		}
+		expect.Equal(t, "warnings of purge", e2e.CountWarnings(f.RunProcess(0, "purge", "--older-than", "1d", "--yes"), uncompared), 1)
 		f.RequireRows("outbox", e2e.RowCounts{})
+	})
+}
+
+// The user may purge, but may not read the payload. The printed grant makes the row of a lost record stay.
+//
+//test:tier nightly=mysql,mariadb
+func TestPurgingWarnsOfAColumnThatItMayNotRead(t *testing.T) {
+	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
+		f := withOneTopic(e2e.NewFixture(t, v))
+		f.Exec("ALTER TABLE outbox ADD card_number varchar(19)")
+		user := withMaintenanceUser(f.Fixture)
+		columns := "id, created_at, event_type"
+		if f.IsPostgres() {
+			columns += ", tableoid, ctid, xmin, xmax"
+		}
+		f.Exec("GRANT SELECT (" + columns + "), UPDATE (event_type), DELETE ON outbox TO " + user)
+
+		p := f.StartActive("OUTBOXD_PURGE_AFTER=1s")
+		for range 2 {
+			f.CommitOld("uncompared", 2)
+			f.WaitRows(e2e.RowCounts{})
+		}
+		p.Stop(t)
+		expect.Equal(t, "warnings of the instance", e2e.CountWarnings(p, uncompared), 1)
+		logged, _ := p.WaitLog(t, uncompared, 0)
+		grant := harness.CommandsIn(fmt.Sprint(logged.Fields["fix"]))
+		warning := f.Problem("table.purge")
+		expect.Contains(t, "the warning of check", warning.Found, "purging deletes rows that were not compared")
+		expect.Equal(t, "the grant of check", fmt.Sprint(warning.Commands), fmt.Sprint(grant))
+
+		f.deliver("lost", 3)
+		f.recreateTopic()
+		question, _, _ := strings.Cut(answerInTerminal(f.Fixture, "no", "purge", "--older-than", "1d"), "[yes/no]")
+		expect.Contains(t, "what purge shows before it asks", question, uncompared)
+		expect.Contains(t, "what purge shows before it asks", question, "GRANT SELECT")
+
+		f.Paste(grant...)
+		expect.Equal(t, "an unpublished column is revealed", mayRead(f.Fixture, user, "card_number"), false)
+		expect.Lacks(t, "check after the grant", f.Reported("table.purge"), uncompared)
+		expect.Lacks(t, "purge after the grant", answerInTerminal(f.Fixture, "yes", "purge", "--older-than", "1d"), uncompared)
+		f.RequireRows("outbox", e2e.RowCounts{"lost": 3})
+		f.RequirePurge(0, e2e.RowCounts{"missing": 3})
 	})
 }
 

@@ -1,0 +1,22 @@
+package maintenance
+
+import (
+	"context"
+
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/internal/maintain"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
+)
+
+var _ capability.ColumnChecker = (*maintained)(nil)
+
+// CheckReadable implements capability.ColumnChecker.
+func (t *maintained) CheckReadable(_ context.Context, columns []string) error {
+	hidden := t.hidden.Among(columns)
+	if len(hidden) == 0 {
+		return nil
+	}
+	grants := t.grants(t.hidden.Select(table.QuoteNames(hidden)))
+	return maintain.GrantError(pgsql.Quote(t.db.Role()), "read the published columns of", t.name.String(), grants, nil)
+}
