@@ -331,11 +331,11 @@ func (s *setup) listACLs(topics []string) {
 	if byName {
 		s.add("-- the event topics' names have no fixed beginning, so ACLs cover only those in --topics; name each one there before its first event")
 	}
-	if s.parts.RecoversAutomatically() { // the commands above already grant Read on the event topics
+	if s.readsEvents() { // the commands above already grant Read on the event topics
 		s.add("-- these ACLs also cover verify, recover, replay, purge and teardown")
 		return
 	}
-	s.add("-- these ACLs also cover replay, purge and teardown")
+	s.add("-- these ACLs also cover replay, purge and teardown, but purge compares rows with their records only with the next")
 	for _, command := range s.parts.Cluster().GrantAll("Read", events...) {
 		s.add("-- further ACL for verify and recover: %s", command)
 	}
@@ -369,9 +369,14 @@ func (s *setup) aclCommands(events []string) (commands []string) {
 	return append(commands, conn.GrantAll(operations, internal...)...)
 }
 
+// readsEvents reports whether `outboxd run` compares rows with their records.
+func (s *setup) readsEvents() bool {
+	return s.parts.RecoversAutomatically() || s.parts.Maintenance.PurgeAfter != nil
+}
+
 func (s *setup) eventOperations() string {
 	operations := "Write DescribeConfigs"
-	if s.parts.RecoversAutomatically() {
+	if s.readsEvents() {
 		operations = "Read " + operations
 	}
 	if s.parts.Kafka.CreateTopics {

@@ -61,7 +61,7 @@ func startServerChecks(ctx context.Context, steps *ahead.Group, p *wiring.Parts,
 		if !s.kafkaWorks() {
 			return nil
 		}
-		return checkEventACLs(ctx, p)
+		return append(checkEventACLs(ctx, p), checkPurgeACLs(ctx, p)...)
 	})
 	return s
 }
