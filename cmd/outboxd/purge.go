@@ -289,7 +289,7 @@ func purgeText(results []*purge.TableResult, o purge.Options) string {
 		fmt.Fprintf(&b, ", %s %s\n", kept, plural(r.Kept.Total(), "old row"))
 		for _, reason := range slices.Sorted(maps.Keys(r.Kept)) {
 			fmt.Fprintf(&b, "  %d %s: %s\n", r.Kept[reason], statusOfReason(reason), keptReasons[reason])
-			if fix := purge.KeptFixes[reason]; fix != "" && (reason != purge.Missing || len(r.Offers) == 0) {
+			if fix := r.Fix(reason); fix != "" {
 				fmt.Fprintf(&b, "    %s\n", fix)
 			}
 		}

@@ -17,6 +17,8 @@ type Objection struct {
 	Updated bool
 	// Lost means that the row is missing, and that the loss note should remember that.
 	Lost bool
+	// Intended means that the row was updated on purpose, and waits only for its record to expire. Nobody needs to act.
+	Intended bool
 	// KeptFor is the key of the period or incident that an operator can give up, or "". See OffersFor.
 	KeptFor string
 }
@@ -25,6 +27,9 @@ type Objection struct {
 type Sighting struct {
 	Record   Record
 	Location Location
+	// KeyUpdated means that a record has the row's id and another key, that updates are intended, and that no other table
+	// of the connector has such ids. Another connector's table still may, so it does not let the row go.
+	KeyUpdated bool
 }
 
 // IgnoresAbsence reports whether ObjectionTo is the same for a row whether or not it lacks a record. A search for that
@@ -64,6 +69,9 @@ func (p *Proof) ObjectionTo(t *source.Table, row *source.Candidate, seen Sightin
 		return Objection{Reason: ReasonAltered, Waivable: v.maybeListedWrongly, Updated: !p.HasOtherSettings(t)}
 	case seen.Record == Absent || seen.Record == NoTopic:
 		givenUp := p.state.ledger.Lookup(p.placesOf(t).name, row.ID, row.Created).Accepted // in a recovery
+		if seen.KeyUpdated {                                                               // as by an erasure request; a recovery would publish the row under its new key
+			return Objection{Reason: ReasonAltered, Waivable: givenUp, Intended: true}
+		}
 		return Objection{Reason: ReasonMissing, Waivable: givenUp, Lost: !givenUp}
 	}
 	return Objection{Reason: ReasonMissing}

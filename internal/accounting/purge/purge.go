@@ -118,8 +118,8 @@ func (c Counts) add(other Counts) {
 	}
 }
 
-// KeptFixes says what to do about the kept rows that need an operator.
-var KeptFixes = map[Reason]string{
+// keptFixes says what to do about the kept rows that need an operator.
+var keptFixes = map[Reason]string{
 	Reason(evidence.ReasonAltered): "`outboxd verify` lists those whose records Kafka still has, and `outboxd replay --id ID` publishes one as it is now. If the updates are intended, set OUTBOXD_ON_UPDATE=ignore.",
 	Missing:                        "They may be the only copy of their events. Run `outboxd verify`, unless a warning has named the cause.",
 	Unverified:                     "Run `outboxd verify` first. With --since TIME or --from-id ID, `outboxd purge` deletes those after the first start and any gap. If updates are the cause, and are intended, set OUTBOXD_ON_UPDATE=ignore.",

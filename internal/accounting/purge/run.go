@@ -57,6 +57,19 @@ type TableResult struct {
 	Waiver string `json:"-"`
 	// Offers can give up the rows that are missing, or that went to an earlier place.
 	Offers []evidence.Offer `json:"-"`
+
+	alteredOnPurpose bool
+}
+
+// Fix says what to do about the rows that were kept for a reason, unless Offers does. It may be "".
+func (r *TableResult) Fix(reason Reason) string {
+	switch {
+	case reason == Missing && len(r.Offers) > 0:
+		return ""
+	case reason == Reason(evidence.ReasonAltered) && r.alteredOnPurpose:
+		return "Their records have another key. The rows are purged once those have expired, or you can delete them with SQL."
+	}
+	return keptFixes[reason]
 }
 
 // PartitionResult says whether a partition was dropped, and if not, why.
@@ -425,6 +438,7 @@ func (r *run) deletable(ctx context.Context, t *target, window *provenWindow, ke
 		boundary = Boundary{}
 	}
 	delivered = t.sift(delivered, objections, boundary, kept)
+	t.result.alteredOnPurpose = t.alteredOnPurpose
 	t.result.Waiver = r.connector.waiverCommand(t.table, r.OlderThan)
 	if len(t.keptFor) > 0 {
 		t.result.Offers = evidence.OffersFor(window.proof.Offers(&r.keeper.losses), t.keptFor)

@@ -23,6 +23,8 @@ type table struct {
 	deleter source.Deleter
 	waiver  Boundary        // would include the rows that were kept for a waivable objection
 	keptFor map[string]bool // as in evidence.Objection
+	// alteredOnPurpose is evidence.Objection.Intended. With that setting, it holds for all rows that are kept as altered.
+	alteredOnPurpose bool
 }
 
 func newTable(m source.MaintainedTable) *table {
@@ -104,6 +106,7 @@ func (t *table) sift(rows []source.Candidate, objections []evidence.Objection, b
 			continue
 		}
 		kept[Reason(objection.Reason)]++
+		t.alteredOnPurpose = t.alteredOnPurpose || objection.Intended
 		if objection.Waivable {
 			t.waiver.widen(&rows[i])
 		}

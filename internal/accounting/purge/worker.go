@@ -400,11 +400,11 @@ func (w *Worker) warn(t *table, kept Counts, proof Proof) {
 	if command := w.connector.waiverCommand(t, w.age); command != "" {
 		waiver = advice.Run(WaiverText, command)
 	}
-	hasOffers := len(t.keptFor) > 0
+	needsNoWarning := map[Reason]bool{Reason(evidence.ReasonAltered): t.alteredOnPurpose, Missing: len(t.keptFor) > 0}
 	w.warnOfOffers(t, proof)
 	for _, reason := range []Reason{Reason(evidence.ReasonAltered), Missing, Unverified} {
-		if kept[reason] > 0 && (reason != Missing || !hasOffers) {
-			once("some rows are not purged, because "+keptWarnings[reason], zap.Stringer("fix", advice.Join(advice.Do("%s", KeptFixes[reason]), waiver)))
+		if kept[reason] > 0 && !needsNoWarning[reason] {
+			once("some rows are not purged, because "+keptWarnings[reason], zap.Stringer("fix", advice.Join(advice.Do("%s", keptFixes[reason]), waiver)))
 		}
 	}
 }

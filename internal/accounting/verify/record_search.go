@@ -71,6 +71,14 @@ type topicSearch struct {
 	offsets    int64 // of all partitions
 	cleanup    compare.Cleanup
 	keys       map[uint64]bool // the hashes of the events' keys for which no record has been seen
+	// otherKeys has the hash of each event's id. The value locates a record with that id and another key, or is nil.
+	otherKeys map[uint64]*recordAt
+}
+
+// recordAt locates a record in a topic.
+type recordAt struct {
+	partition int32
+	offset    int64
 }
 
 type partitionSearch struct {
@@ -117,7 +125,7 @@ func (p *partitionSearch) isSearched() bool { return p.searched.firstGap(p.whole
 func (s *recordSearch) want(row int, event *compare.Event) *wanted {
 	t := s.topics[event.Topic]
 	if t == nil {
-		t = &topicSearch{name: event.Topic, keys: map[uint64]bool{}}
+		t = &topicSearch{name: event.Topic, keys: map[uint64]bool{}, otherKeys: map[uint64]*recordAt{}}
 		s.topics[event.Topic] = t
 	}
 	hash := s.memory.hash(event.ID, event.Key)
@@ -133,7 +141,7 @@ func (s *recordSearch) want(row int, event *compare.Event) *wanted {
 		undated:       event.Origin.Created.IsZero(),
 		offset:        -1,
 	}
-	t.keys[hash.key] = true
+	t.keys[hash.key], t.otherKeys[hash.id] = true, nil
 	s.events[hash] = w
 	s.pending = append(s.pending, w)
 	return w
@@ -222,6 +230,9 @@ func (s *recordSearch) offer(p *partitionSearch, e entry) error {
 			p.memory.next = p.lastLocation + 1
 			s.anyLocated, s.delay = true, time.UnixMicro(e.At).Sub(w.created)
 		}
+	}
+	if _, isWanted := p.topic.otherKeys[e.id]; id == nil && isWanted && !e.Replay {
+		p.topic.otherKeys[e.id] = &recordAt{p.Partition, e.Offset}
 	}
 	if id == nil && !p.topic.keys[e.key] {
 		return nil

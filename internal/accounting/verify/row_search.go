@@ -54,8 +54,9 @@ type rowSearch struct {
 	optional  []bool                           // its results
 	records   []evidence.Record                // the result for each row
 	locations []evidence.Location
-	events    []*wanted      // each row's event in its last comparison; nil if it has none
-	numbers   map[int]uint32 // by row, the payloads that may refer to large objects
+	events    []*wanted         // each row's event in its last comparison; nil if it has none
+	numbers   map[int]uint32    // by row, the payloads that may refer to large objects
+	otherKeys map[int]*recordAt // by row, the records that give the result evidence.Sighting.KeyUpdated
 	encode    compare.EncodeFunc
 
 	rowsPerRead int // see addRows
@@ -105,6 +106,9 @@ func (s *rowSearch) settle(ctx context.Context, rows []int) error {
 		if w == nil || s.records[i] == evidence.Present {
 			continue
 		}
+		if other := w.topic.otherKeys[w.id]; other != nil && s.hasOneTable() && s.cfg.IgnoresUpdates() {
+			s.otherKeys[i] = other
+		}
 		if w.excused {
 			s.records[i] = w.excuse
 		} else if s.records[i] == evidence.MayBeGone && w.outOfOrder {
@@ -132,6 +136,7 @@ func (s *rowSearch) settle(ctx context.Context, rows []int) error {
 		if first, ok := kept[i]; ok && s.records[i] != evidence.Present {
 			s.records[i] = first.record
 		}
+		s.followOtherKey(i)
 		switch {
 		case w == nil:
 		case len(w.topic.partitions) == 0 && !w.excused:
@@ -139,11 +144,27 @@ func (s *rowSearch) settle(ctx context.Context, rows []int) error {
 		case !s.isKept(i):
 			delete(s.state.kept, w.contents())
 		case len(s.state.kept) < maxKeptRows:
-			s.state.kept[w.contents()] = keptRow{record: s.records[i], offset: w.offset}
+			s.state.kept[w.contents()] = keptRow{record: s.records[i], offset: w.offset, otherKey: s.otherKeys[i]}
 		}
 	}
 	s.noteSearchInVain(rows)
 	return nil
+}
+
+// followOtherKey updates the result of a row whose record with another key has gone since an earlier call. If that has
+// expired, the row must not be held against the partition of its new key, which may reach back further.
+func (s *rowSearch) followOtherKey(row int) {
+	other, w := s.otherKeys[row], s.events[row]
+	if other == nil || s.records[row] != evidence.Absent || w.excused { // an excused row has had no second search
+		return
+	}
+	partitions := w.topic.partitions
+	switch {
+	case int(other.partition) >= len(partitions) || other.offset >= partitions[other.partition].End: // the topic has lost it
+		delete(s.otherKeys, row)
+	case other.offset < partitions[other.partition].Start:
+		s.records[row] = evidence.MayBeGone
+	}
 }
 
 // noteSearchInVain sets searchedInVain if none of many optional rows has a record, and clears it if one has.
@@ -175,6 +196,7 @@ func (s *rowSearch) findRecords(ctx context.Context, search *recordSearch) error
 		if earlier, ok := s.state.kept[w.contents()]; ok {
 			w.excuseAs(earlier.record)
 			w.offset = earlier.offset
+			w.topic.otherKeys[w.id] = earlier.otherKey
 		}
 	}
 	around := func(r reach, before, after time.Duration) error {
@@ -251,22 +273,13 @@ func (s *rowSearch) excuseKeptRows(search *recordSearch) {
 	if s.isThorough() {
 		return
 	}
-	for _, name := range search.pendingTopics() {
-		t := search.topics[name]
-		ids := map[uint64]bool{}
-		for _, p := range t.partitions {
-			for _, e := range p.memory.entries {
-				ids[e.id] = ids[e.id] || !e.Replay
-			}
-		}
-		for _, w := range search.pending {
-			switch {
-			case w.topic != t:
-			case ids[w.id] && s.hasOneTable() && t.cleanup == compare.NotCompacting && !w.predatesLog():
-				w.excuseAs(evidence.Absent)
-			case s.optional[w.row]:
-				w.excuseAs(evidence.NotSearched)
-			}
+	for _, w := range search.pending {
+		switch t := w.topic; {
+		case w.done:
+		case t.otherKeys[w.id] != nil && s.hasOneTable() && t.cleanup == compare.NotCompacting && !w.predatesLog():
+			w.excuseAs(evidence.Absent)
+		case s.optional[w.row]:
+			w.excuseAs(evidence.NotSearched)
 		}
 	}
 }

@@ -75,8 +75,9 @@ type contents struct {
 
 // keptRow is what the topics showed about a row.
 type keptRow struct {
-	record evidence.Record
-	offset int64 // of the record that differs, or -1
+	record   evidence.Record
+	offset   int64     // of the record that differs, or -1
+	otherKey *recordAt // see rowSearch.otherKeys
 }
 
 // NewRowComparer returns a RowComparer. It does not connect.
@@ -108,7 +109,7 @@ func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable,
 	}
 	seen := make([]evidence.Sighting, len(rows))
 	for i := range seen {
-		seen[i] = evidence.Sighting{Record: s.records[i], Location: s.locations[i]}
+		seen[i] = evidence.Sighting{Record: s.records[i], Location: s.locations[i], KeyUpdated: s.otherKeys[i] != nil}
 	}
 	return seen, nil
 }
@@ -137,6 +138,7 @@ func (c *RowComparer) newSearch(table source.MaintainedTable, rows []source.Cand
 		locations:   make([]evidence.Location, len(rows)),
 		events:      make([]*wanted, len(rows)),
 		numbers:     map[int]uint32{},
+		otherKeys:   map[int]*recordAt{},
 		rowsPerRead: maxRowsPerRead,
 	}
 }

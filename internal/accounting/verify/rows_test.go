@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sort"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -139,7 +140,15 @@ func (o *outbox) ReadRows(_ context.Context, rows []source.Candidate, _ []string
 }
 
 // compare compares the rows from first to before end, of which the ledger lists some as altered.
-func (o *outbox) compare(first, end int, inLedger ...int) []evidence.Record {
+func (o *outbox) compare(first, end int, inLedger ...int) (records []evidence.Record) {
+	o.t.Helper()
+	for _, s := range o.sight(first, end, inLedger...) {
+		records = append(records, s.Record)
+	}
+	return records
+}
+
+func (o *outbox) sight(first, end int, inLedger ...int) []evidence.Sighting {
 	o.t.Helper()
 	var rows []source.Candidate
 	var altered []bool
@@ -151,11 +160,7 @@ func (o *outbox) compare(first, end int, inLedger ...int) []evidence.Record {
 	if err != nil {
 		o.t.Fatal(err)
 	}
-	var records []evidence.Record
-	for _, s := range seen {
-		records = append(records, s.Record)
-	}
-	return records
+	return seen
 }
 
 // expect compares rows from first on, and checks the results.
@@ -479,4 +484,67 @@ func TestMissingACLRulesOutTheComparison(t *testing.T) {
 
 	o.err = nil
 	o.expect("the row, once the ACL is granted", 0, absent)
+}
+
+// otherKeys returns the rows from first to before end that have the result Absent, by whether their keys were updated.
+func (o *outbox) otherKeys(first, end int) string {
+	o.t.Helper()
+	var updated, lost []int
+	for i, s := range o.sight(first, end) {
+		if s.Record == absent && s.KeyUpdated {
+			updated = append(updated, first+i)
+		} else if s.Record == absent {
+			lost = append(lost, first+i)
+		}
+	}
+	return fmt.Sprint("updated ", updated, ", lost ", lost)
+}
+
+func TestUpdatedKeyIsToldFromALostRecord(t *testing.T) {
+	t.Parallel()
+	const intended = "OUTBOXD_ON_UPDATE=ignore"
+	for settings, want := range map[string]string{
+		intended:                         "updated [3001], lost [3002 3003]",
+		"":                               "updated [], lost [3001 3002 3003]",
+		intended + " OUTBOXD_TABLES=a,b": "updated [], lost [3001 3002 3003]",
+	} {
+		for _, thorough := range []bool{false, true} {
+			t.Run(fmt.Sprint(settings, "/", thorough), func(t *testing.T) {
+				t.Parallel()
+				o := newOutbox(t, strings.Fields(settings)...)
+				o.comparer.Thorough = thorough
+				o.publish(0, smallTopic, createdAt, 3002, 3003)
+				o.keys[3001], o.keys[3002] = "erased", "erased"
+				expect.Equal(t, "the first pass", o.otherKeys(3000, 3005), want)
+				o.comparer.memory.forget()
+				expect.Equal(t, "the next sweep", o.otherKeys(3000, 3005), want)
+			})
+		}
+	}
+}
+
+func TestUpdatedKeyLastsAsLongAsItsRecord(t *testing.T) {
+	t.Parallel()
+	erased := func(t *testing.T) *outbox {
+		t.Parallel()
+		o := newOutbox(t, "OUTBOXD_ON_UPDATE=ignore")
+		o.publish(0, smallTopic, createdAt)
+		for row := range 7 { // so that some of them now have another partition
+			o.keys[3000+row] = "erased"
+		}
+		require.Equal(t, "at first", o.otherKeys(3000, 3007), "updated [3000 3001 3002 3003 3004 3005 3006], lost []")
+		return o
+	}
+	t.Run("retention, in one partition at a time", func(t *testing.T) {
+		o := erased(t)
+		for row := 3000; row < 3007; row++ {
+			o.partitionOf(row).start = o.partitionOf(row).end - 10
+			o.expect("a row whose record has expired", row, gone)
+		}
+	})
+	t.Run("a recreated topic", func(t *testing.T) {
+		o := erased(t)
+		o.partitions = [3]fakePartition{}
+		expect.Equal(t, "after the loss", o.otherKeys(3000, 3002), "updated [], lost [3000 3001]")
+	})
 }
