@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/accounting/purge"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/finding"
@@ -125,6 +126,8 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 	bar := p.newProgress()
 	o.Reason = p.reason
 	o.Progress = func(step string, rows int64) { bar.update(step, rows, 0) } // the total is unknown
+	var bounds advice.Advice
+	o.OnGiveUp = func(offer evidence.Offer) { bounds = advice.Join(bounds, offer.Bounds()) }
 	results, err := ops.Purge(ctx, p.parts, o.PurgeOptions, p.log)
 	bar.finish()
 
@@ -150,7 +153,10 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 	if o.OnlyGiveUp {
 		text = givenUpText(o)
 	}
-	return cmp.Or(err, p.printResult(summary, text))
+	if p.json && len(bounds.Steps) > 0 {
+		p.log.Warn("the consent covers more rows than were found missing", zap.Stringer("bounds", bounds))
+	}
+	return cmp.Or(err, p.printResult(summary, text+message.Format(bounds.Steps)))
 }
 
 // confirmPurge shows what the operator should know, and then asks. With --yes, the purge itself shows the same.
@@ -164,14 +170,22 @@ func (p *process) confirmPurge(ctx context.Context, o *purgeOptions) error {
 			o.Warned = true
 		}
 	}
-	return p.prompt(o.question(p.cfg.Name))
+	var bounds advice.Advice
+	if len(o.GiveUp) > 0 {
+		trial := ops.PurgeOptions{Table: o.Table, Warned: o.Warned, Options: purge.Options{GiveUp: o.GiveUp, OnlyGiveUp: true, DryRun: true}}
+		trial.OnGiveUp = func(offer evidence.Offer) { bounds = advice.Join(bounds, offer.Bounds()) }
+		if _, err := ops.Purge(ctx, p.parts, trial, p.log); err != nil {
+			return err
+		}
+	}
+	return p.prompt(message.Format(bounds.Steps) + o.question(p.cfg.Name))
 }
 
 // question asks for the operator's confirmation.
 func (o purgeOptions) question(connector string) string {
 	givenUp := strings.Join(o.GiveUp, " and ")
 	if o.OnlyGiveUp {
-		return fmt.Sprintf("Let purging delete the rows of %s, although %q has no records of them?", givenUp, connector)
+		return fmt.Sprintf("This command deletes nothing itself. Give up %s, so that any later purge may delete those rows although %q has no records of them?", givenUp, connector)
 	}
 	which := "has delivered"
 	if o.IncludeLeftOut {
@@ -201,7 +215,7 @@ func givenUpText(o purgeOptions) string {
 	if o.DryRun {
 		return "Dry run: would give up " + names + ".\n"
 	}
-	return "Gave up " + names + ". Purging deletes those rows once they are old enough.\n"
+	return "Gave up " + names + ". Nothing was deleted; purging deletes those rows once they are old enough.\n"
 }
 
 // offersOf returns each offer once, although it may have rows of several tables.

@@ -7,8 +7,10 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
 )
@@ -200,6 +202,28 @@ func (i *incident) has(row Row) bool {
 	hasLowerID := isInteger && i.Rows.MaxID != nil && n < i.MinID
 	isOlder := !row.Created.IsZero() && row.Created.Before(i.MinCreated)
 	return !hasLowerID && !isOlder && cmp.Or(row.Location.Topic, i.Topic) == i.Topic
+}
+
+// Bounds says which rows the consent to an offer covers, if some of them are too many to list. Otherwise it is empty.
+func (o Offer) Bounds() (steps advice.Advice) {
+	for _, i := range o.incidents {
+		if !i.Rows.Partial {
+			continue
+		}
+		var bounds []string
+		if i.Rows.MaxID != nil {
+			bounds = append(bounds, fmt.Sprintf("an id from %d to %d", i.MinID, *i.Rows.MaxID))
+		}
+		if !i.Rows.MaxCreated.IsZero() {
+			bounds = append(bounds, "a creation time from "+i.MinCreated.Format(time.DateTime)+" to "+i.Rows.MaxCreated.Format(time.DateTime))
+		}
+		text := fmt.Sprintf("Giving up %s covers every row of %s that belongs in topic %q and has %s, even if Kafka loses its record later.", o.Name, i.Table, i.Topic, strings.Join(bounds, " and "))
+		if len(bounds) == 0 { // see excuses
+			text = fmt.Sprintf("Giving up %s covers every row of %s that belongs in topic %q, but only in a purge that has both --give-up and --older-than.", o.Name, i.Table, i.Topic)
+		}
+		steps = advice.Join(steps, advice.Do("The missing rows are too many to list. %s", text))
+	}
+	return steps
 }
 
 // incidentOf returns a row's incident, or nil. One that is not given up comes first.

@@ -38,8 +38,9 @@ type PurgeOptions struct {
 // Purge deletes the old rows that are proven delivered. It does not take the lease, so the connector may keep running.
 // After an error, the results say what was deleted until then.
 func Purge(ctx context.Context, p *wiring.Parts, o PurgeOptions, log *zap.Logger) ([]*purge.TableResult, error) {
-	if err := p.RefuseFilter("outboxd purge"); err != nil {
-		return nil, err
+	filterErr := p.RefuseFilter("outboxd purge")
+	if filterErr != nil && !o.OnlyGiveUp {
+		return nil, filterErr
 	}
 	prover, err := p.NewCommandProver(log)
 	if err != nil {
@@ -69,12 +70,15 @@ func Purge(ctx context.Context, p *wiring.Parts, o PurgeOptions, log *zap.Logger
 			zap.String("reason", o.Reason))
 	}
 	connector, comparer := PurgeConnector(wiring.Maintenance{Parts: p, Log: log}, prover)
+	if filterErr != nil { // a survey would find the omitted rows missing
+		connector.Open = func(context.Context) (source.Maintenance, error) { return nil, filterErr }
+	}
 	comparer.Thorough = true
 	if o.Warned {
 		comparer.RuledOut = nil
 	}
 	results, err := purge.Run(ctx, connector, o.Options)
-	if err == nil && o.Table != nil && len(selection.tables) == 0 {
+	if err == nil && o.Table != nil && len(selection.tables) == 0 && !o.OnlyGiveUp {
 		err = fault.Config(fault.CodeTableMissing, "Correct the name.", nil,
 			"--table %s matches no usable table", o.Table)
 	}
@@ -96,9 +100,10 @@ func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connec
 		Prove: func(ctx context.Context, listed ...evidence.Candidates) (purge.Proof, error) {
 			return prover.Prove(ctx, listed...)
 		},
-		Screen:   maintenance.Screen{Compare: comparer.Compare},
-		Announce: m.SavePurgeNote,
-		Losses:   m.LossStore(),
+		StoredState: prover.StoredState,
+		Screen:      maintenance.Screen{Compare: comparer.Compare},
+		Announce:    m.SavePurgeNote,
+		Losses:      m.LossStore(),
 	}
 	if len(p.Tables) > 1 || p.HasPatterns() {
 		connector.TableFlag = func(t *source.Table) string {

@@ -12,8 +12,28 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 )
 
-// giveUp stores the operator's consent to Options.GiveUp, so that it holds for the rows that are still young too.
-func (r *run) giveUp(ctx context.Context) error {
+// offerFunc is evidence.State.Offers.
+type offerFunc func(*evidence.Losses) []evidence.Offer
+
+// onlyGiveUp stores the consent without purging. It must work wherever an offer can be shown, as on a replica or for a
+// table that cannot be purged, so it opens a session only to look for a loss that is not stored.
+func (r *run) onlyGiveUp(ctx context.Context) error {
+	state, err := r.connector.StoredState(ctx)
+	if err != nil {
+		return err
+	}
+	return r.giveUp(ctx, state.Offers, func(ctx context.Context) error {
+		session, err := r.open(ctx)
+		if err != nil {
+			return err
+		}
+		defer session.Close()
+		return r.keeper.survey(ctx)
+	})
+}
+
+// giveUpFirst stores the consent before a purge.
+func (r *run) giveUpFirst(ctx context.Context) error {
 	proof, err := r.connector.Prove(ctx)
 	if err != nil {
 		return err
@@ -23,34 +43,48 @@ func (r *run) giveUp(ctx context.Context) error {
 			return otherSettings(t.table)
 		}
 	}
+	return r.giveUp(ctx, proof.Offers, r.keeper.survey)
+}
 
+// giveUp stores the operator's consent to Options.GiveUp, so that it holds for the rows that are still young too.
+func (r *run) giveUp(ctx context.Context, offersOf offerFunc, survey func(context.Context) error) error {
 	k := r.keeper
 	if err := k.load(ctx); err != nil {
 		return err
 	}
-	isUnknown := func(name string) bool { return !k.losses.Knows(proof.Offers(&k.losses), name) }
-	// A dry run prints the name of a loss without remembering it.
+	isUnknown := func(name string) bool { return !k.losses.Knows(offersOf(&k.losses), name) }
+	// A dry run prints the name of a loss without remembering it. Where no purge can run, the name is probably outdated.
+	var obstacle error
 	if slices.ContainsFunc(r.GiveUp, func(name string) bool { return strings.HasPrefix(name, evidence.LossPrefix) && isUnknown(name) }) {
-		if err := k.survey(ctx); err != nil {
-			return err
+		if obstacle = survey(ctx); obstacle != nil && fault.ExitCode(obstacle) != fault.ExitConfig {
+			return obstacle
 		}
 	}
 	if i := slices.IndexFunc(r.GiveUp, isUnknown); i >= 0 {
-		return unknownName(r.GiveUp[i], proof.Offers(&k.losses))
+		return unknownName(r.GiveUp[i], offersOf(&k.losses), fault.As(obstacle))
 	}
 	return k.update(ctx, func() (changed bool) {
-		offers := proof.Offers(&k.losses)
-		for _, name := range r.GiveUp {
-			changed = k.losses.GiveUp(offers, name) || changed
+		offers := offersOf(&k.losses)
+		for _, offer := range offers {
+			if slices.Contains(r.GiveUp, offer.Name) {
+				changed = k.losses.GiveUp(offers, offer.Name) || changed
+				if r.OnGiveUp != nil {
+					r.OnGiveUp(offer)
+				}
+			}
 		}
 		return changed
 	})
 }
 
-func unknownName(name string, offers []evidence.Offer) error {
+// unknownName lists the names that can be given up. obstacle, unless it is nil, has prevented a survey.
+func unknownName(name string, offers []evidence.Offer, obstacle *fault.Error) error {
 	fix := advice.Do("Remove the flag: nothing is waiting to be given up.")
 	if len(offers) > 0 {
 		fix = advice.Join(advice.Detail("A name changes when more rows are found missing."), evidence.Advise(offers, ""))
+	}
+	if obstacle != nil {
+		fix = advice.Join(advice.Detail("The tables were not searched for a loss that only a dry run has seen: %s.", message.Parts(obstacle).Headline), fix)
 	}
 	return message.Config(fault.CodeConfig, nil, fmt.Sprintf("--give-up %.64q names none of the rows that are kept", name),
 		advice.Detail("Nothing was deleted."), noRisk, fix)

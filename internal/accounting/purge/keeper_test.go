@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source"
 )
 
 // newPublishedDB returns a table of old rows that all have their records.
@@ -97,6 +98,60 @@ func TestConsentCoversNoLaterAccident(t *testing.T) {
 	expectRows(t, db, 3, 4, 5, 6)
 	expectKept(t, got.Kept, Counts{Missing: 2})
 	expect.Equal(t, "the later loss has the same name", got.Offers[0].Name == name, false)
+}
+
+// Every other row is of another topic, so the loss is too much for a list. A later loss of row 5 is within its bounds.
+func TestConsentCoversThePrintedBounds(t *testing.T) {
+	t.Parallel()
+	const rows = 4000
+	db := newPublishedDB(t, rows)
+	created := time.Date(2020, 1, 2, 3, 0, 0, 0, time.UTC)
+	for id, row := range db.rows {
+		row.created = created.Add(time.Duration(id) * time.Second)
+		if id%2 == 0 {
+			row.topic = "invoices"
+		} else {
+			lose(row)
+		}
+	}
+	lostLater := []int{1, 5, 6, rows - 1}
+	for _, id := range lostLater {
+		db.rows[id].record, db.rows[id].locks = evidence.Present, 1 // so that the first purge leaves the row
+	}
+	name := db.mustPurge().Offers[0].Name
+	var bounds string
+	_, err := db.run(Options{GiveUp: []string{name}, OnlyGiveUp: true, OnGiveUp: func(o evidence.Offer) { bounds = o.Bounds().String() }})
+	require.NoError(t, "give up", err)
+	expect.Contains(t, "the bounds", bounds, `topic "orders" and has an id from 3 to 3997 and a creation time from 2020-01-02 03:00:03 to 2020-01-02 04:06:37`)
+
+	for _, id := range lostLater {
+		lose(db.rows[id])
+	}
+	got := db.mustPurge()
+	expectRows(t, db, 1, 6, rows-1)
+	expect.Equal(t, "the bounds of a listed loss", got.Offers[0].Bounds().String(), "")
+}
+
+func TestGivingUpAStoredLossNeedsNoDatabase(t *testing.T) {
+	t.Parallel()
+	db := newPublishedDB(t, 2)
+	db.change(1, 2, lose)
+	name := db.mustPurge().Offers[0].Name
+	c := db.connector()
+	c.Prove = func(context.Context, ...evidence.Candidates) (Proof, error) { return nil, errReset }
+	c.Open = func(context.Context) (source.Maintenance, error) {
+		return nil, fault.Config(fault.CodeServerSetting, "Use the primary.", nil, "the server is read-only")
+	}
+
+	_, err := Run(t.Context(), c, Options{GiveUp: []string{name + "0"}, OnlyGiveUp: true})
+	require.Equal(t, "an outdated name is refused", fault.Is(err, fault.CodeConfig), true)
+	expect.Contains(t, "the fix", fault.As(err).Fix, "--give-up "+name)
+	expect.Contains(t, "the refusal", fault.As(err).Found, "the server is read-only")
+
+	_, err = Run(t.Context(), c, Options{GiveUp: []string{name}, OnlyGiveUp: true})
+	require.NoError(t, "give up", err)
+	expectRows(t, db, 1, 2)
+	expect.Equal(t, "rows that the next purge deletes", db.mustPurge().Deleted, 2)
 }
 
 // Too many rows were updated to list them, which a boundary may waive. It must not waive the loss with it.

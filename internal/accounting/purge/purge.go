@@ -41,6 +41,8 @@ type Connector struct {
 	Open func(ctx context.Context) (source.Maintenance, error)
 	// Prove is evidence.Prover.Prove.
 	Prove func(ctx context.Context, listed ...evidence.Candidates) (Proof, error)
+	// StoredState is evidence.Prover.StoredState. A Worker does not use it.
+	StoredState func(ctx context.Context) (*evidence.State, error)
 	// Screen compares delivered rows with their records.
 	Screen maintenance.Screen
 	Losses LossStore

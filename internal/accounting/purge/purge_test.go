@@ -77,10 +77,11 @@ func newFakeDB(t *testing.T, statuses ...evidence.Reason) *fakeDB {
 
 func (db *fakeDB) connector() Connector {
 	return Connector{
-		Open:     func(context.Context) (source.Maintenance, error) { db.logins++; return db, nil },
-		Announce: func(context.Context, time.Time) error { db.announced = true; return nil },
-		Screen:   maintenance.Screen{Compare: db.compare},
-		Losses:   db,
+		Open:        func(context.Context) (source.Maintenance, error) { db.logins++; return db, nil },
+		Announce:    func(context.Context, time.Time) error { db.announced = true; return nil },
+		Screen:      maintenance.Screen{Compare: db.compare},
+		Losses:      db,
+		StoredState: func(context.Context) (*evidence.State, error) { return &evidence.State{}, nil },
 		Prove: func(context.Context, ...evidence.Candidates) (Proof, error) {
 			db.proofs++
 			for _, row := range db.rows {

@@ -34,6 +34,7 @@ type Options struct {
 	// GiveUp has the names of some evidence.Offer. With OnlyGiveUp, nothing is deleted.
 	GiveUp     []string
 	OnlyGiveUp bool
+	OnGiveUp   func(evidence.Offer) // if not nil, receives each offer that was not given up before
 
 	// LoadClocks, if not nil, looks up the time zone of each table's creation time.
 	LoadClocks func(context.Context) (map[string]creation.Clock, error)
@@ -96,21 +97,18 @@ func Changed(results []*TableResult) bool {
 
 // Run purges the selected tables once. After an error, the results say what was done until then.
 func Run(ctx context.Context, c Connector, o Options) ([]*TableResult, error) {
-	session, err := c.Open(ctx)
+	r := &run{Options: o, connector: c}
+	r.keeper = &keeper{connector: c, dryRun: o.DryRun, tables: r.selected}
+	if o.OnlyGiveUp {
+		return nil, r.onlyGiveUp(ctx)
+	}
+	session, err := r.open(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer session.Close()
-	if warning := capability.ReplicaDoubtOf(session).Warning; warning != nil {
-		c.Warn(*warning)
-	}
-	r := &run{Options: o, connector: c}
-	r.keeper = &keeper{connector: c, dryRun: o.DryRun, tables: r.selected}
-	if err := r.prepare(ctx, session); err != nil {
-		return nil, err
-	}
 	if len(o.GiveUp) > 0 {
-		if err := r.giveUp(ctx); err != nil || o.OnlyGiveUp {
+		if err := r.giveUpFirst(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -158,6 +156,22 @@ type target struct {
 type provenWindow struct {
 	source.CandidatePage
 	proof Proof
+}
+
+// open opens the session, and prepares its tables.
+func (r *run) open(ctx context.Context) (source.Maintenance, error) {
+	session, err := r.connector.Open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if warning := capability.ReplicaDoubtOf(session).Warning; warning != nil {
+		r.connector.Warn(*warning)
+	}
+	if err := r.prepare(ctx, session); err != nil {
+		session.Close()
+		return nil, err
+	}
+	return session, nil
 }
 
 // prepare selects the tables and checks the privileges for all of them.
