@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/accounting/purge"
+	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
@@ -123,6 +124,7 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 		}
 		p.enableAuditLog()
 	}
+	app.TuneMemory(p.cfg, p.log) // it compares in memory, often in the connector's container
 	bar := p.newProgress()
 	o.Reason = p.reason
 	o.Progress = func(step string, rows int64) { bar.update(step, rows, 0) } // the total is unknown

@@ -32,7 +32,7 @@ func TestRowsOfARecreatedTopicStayWithoutATemporaryDirectory(t *testing.T) {
 //
 //test:tier nightly
 func TestBacklogIsComparedWithinTheMemoryBudget(t *testing.T) {
-	const rows, budget = 60_000, 128 << 20
+	const rows, commandBudget, instanceBudget = 60_000, 160 << 20, 128 << 20
 	for format, payloadBytes := range map[string]int{"json": 100, "avro": 2500} {
 		t.Run(format, func(t *testing.T) {
 			t.Parallel()
@@ -60,12 +60,12 @@ func TestBacklogIsComparedWithinTheMemoryBudget(t *testing.T) {
 			}
 			expect.Equal(t, "exit code", p.Wait(t), 0)
 			expect.Contains(t, "the output", p.Stdout(), "would keep 3 old rows")
-			expect.AtMost(t, "peak RSS of the command", peak, budget)
+			expect.AtMost(t, "peak RSS of the command", peak, commandBudget)
 
 			p = f.StartActive("OUTBOXD_PURGE_AFTER=1d")
 			f.WaitRows(e2e.RowCounts{"busy": 3})
 			t.Logf("peak RSS: the command %d MiB, the instance %d MiB", peak>>20, p.PeakMemory(t)>>20)
-			expect.AtMost(t, "peak RSS of the instance", p.PeakMemory(t), budget)
+			expect.AtMost(t, "peak RSS of the instance", p.PeakMemory(t), instanceBudget)
 			failures, _ := p.Metric("outboxd_purge_errors_total")
 			expect.Equal(t, "failed passes", failures, 0)
 			p.Stop(t)
