@@ -37,7 +37,7 @@ var engineBugs = []bug{
 var accountingBugs = []bug{
 	// These delete an undelivered row.
 	{"the rows of a deleted topic are purged", "internal/evidence/objection.go",
-		"(record == Absent || record == NoTopic) && !v.elsewhere", "record == Absent && !v.elsewhere"},
+		"mayGo = v.elsewhere", "mayGo = v.elsewhere || seen.Record == NoTopic"},
 	{"the search for a loss ends after its first window", "internal/accounting/purge/keeper.go",
 		"if err := k.surveyRows(", "page.Done = true; if err := k.surveyRows("},
 	{"a boundary waives every objection", "internal/accounting/purge/table.go",
