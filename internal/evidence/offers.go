@@ -2,6 +2,7 @@ package evidence
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -209,7 +210,7 @@ func AdviseGivingUp(offers []Offer, flags string) (steps advice.Advice) {
 		if o.Missing {
 			text = givingUpMissing(o.Events)
 		}
-		steps = advice.Join(steps, advice.Run(text, "outboxd purge"+flags+" --give-up "+o.Name))
+		steps = advice.Join(steps, o.Bounds(), advice.Run(text, "outboxd purge"+flags+" --give-up "+o.Name))
 	}
 	return steps
 }
@@ -242,4 +243,14 @@ func (s *State) MayKeep(l *Losses, table string, first []source.Candidate, keys 
 			keys[i.key()] = true
 		}
 	}
+}
+
+// StoredOffers returns State.Offers for the stored checkpoint. That proves nothing about any row, so it needs no database.
+func (p *Prover) StoredOffers(ctx context.Context) (func(*Losses) []Offer, error) {
+	saved, err := p.load(ctx)
+	if err != nil {
+		return nil, err
+	}
+	state, err := Load(saved)
+	return func(l *Losses) []Offer { return state.Offers(l, p.cfg.Today) }, err
 }

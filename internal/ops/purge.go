@@ -100,10 +100,10 @@ func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connec
 		Prove: func(ctx context.Context, listed ...evidence.Candidates) (purge.Proof, error) {
 			return prover.Prove(ctx, listed...)
 		},
-		StoredState: prover.StoredState,
-		Screen:      maintenance.Screen{Compare: comparer.Compare},
-		Announce:    m.SavePurgeNote,
-		Losses:      m.LossStore(),
+		StoredOffers: prover.StoredOffers,
+		Screen:       maintenance.Screen{Compare: comparer.Compare},
+		Announce:     m.SavePurgeNote,
+		Losses:       m.LossStore(),
 	}
 	if len(p.Tables) > 1 || p.HasPatterns() {
 		connector.TableFlag = func(t *source.Table) string {

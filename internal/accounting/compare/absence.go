@@ -321,7 +321,7 @@ func (c *Comparison) searchPartitions(event *absentEvent, partitions []extent) p
 		if partition.Open {
 			search.hidden = true
 		}
-		if (partition.Partial && c.opts.Excerpts) || (partition.Scattered && !event.mayPrecedeHead(partition, len(partitions))) {
+		if partition.Partial || (partition.Scattered && !event.mayPrecedeHead(partition, len(partitions))) {
 			search.partlyRead = true
 		}
 		if topicTrimmed && !partition.Partial {

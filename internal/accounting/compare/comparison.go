@@ -34,8 +34,6 @@ type Options struct {
 	// OtherRelay means that the events are another relay's records. The relays may cover different periods, so entries
 	// outside their common range are not discrepancies.
 	OtherRelay bool
-	// Excerpts means that a partition's older records may not have been added, although an event's may be among them.
-	Excerpts bool
 	// OnlyBytes compares JSON byte for byte too, which is several times as fast. The result holds only if the report's
 	// BytesDiffer is false.
 	OnlyBytes bool

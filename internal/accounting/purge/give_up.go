@@ -12,17 +12,14 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 )
 
-// offerFunc is evidence.State.Offers.
-type offerFunc func(*evidence.Losses) []evidence.Offer
-
 // onlyGiveUp stores the consent without purging. It must work wherever an offer can be shown, as on a replica or for a
 // table that cannot be purged, so it opens a session only to look for a loss that is not stored.
 func (r *run) onlyGiveUp(ctx context.Context) error {
-	state, err := r.connector.StoredState(ctx)
+	offersOf, err := r.connector.StoredOffers(ctx)
 	if err != nil {
 		return err
 	}
-	return r.giveUp(ctx, state.Offers, func(ctx context.Context) error {
+	return r.giveUp(ctx, offersOf, func(ctx context.Context) error {
 		session, err := r.open(ctx)
 		if err != nil {
 			return err
@@ -40,14 +37,14 @@ func (r *run) giveUpFirst(ctx context.Context) error {
 	}
 	for _, t := range r.tables {
 		if proof.HasOtherPlace(t.Table()) {
-			return otherSettings(t.table)
+			return otherSettings(proof, t.table)
 		}
 	}
 	return r.giveUp(ctx, proof.Offers, r.keeper.survey)
 }
 
 // giveUp stores the operator's consent to Options.GiveUp, so that it holds for the rows that are still young too.
-func (r *run) giveUp(ctx context.Context, offersOf offerFunc, survey func(context.Context) error) error {
+func (r *run) giveUp(ctx context.Context, offersOf func(*evidence.Losses) []evidence.Offer, survey func(context.Context) error) error {
 	k := r.keeper
 	if err := k.load(ctx); err != nil {
 		return err

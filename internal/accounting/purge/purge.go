@@ -41,8 +41,8 @@ type Connector struct {
 	Open func(ctx context.Context) (source.Maintenance, error)
 	// Prove is evidence.Prover.Prove.
 	Prove func(ctx context.Context, listed ...evidence.Candidates) (Proof, error)
-	// StoredState is evidence.Prover.StoredState. A Worker does not use it.
-	StoredState func(ctx context.Context) (*evidence.State, error)
+	// StoredOffers is evidence.Prover.StoredOffers. A Worker does not use it.
+	StoredOffers func(ctx context.Context) (func(*evidence.Losses) []evidence.Offer, error)
 	// Screen compares delivered rows with their records.
 	Screen maintenance.Screen
 	Losses LossStore
@@ -64,6 +64,7 @@ type Proof interface {
 	NoteCopy(*evidence.Losses, *source.Table, *source.Candidate, evidence.Sighting) bool
 	Offers(*evidence.Losses) []evidence.Offer
 	HasOtherSettings(*source.Table) bool
+	OtherSettings(*source.Table) string
 	HasOtherPlace(*source.Table) bool
 	HadSettings(*source.Table) bool
 	Covers(table string) bool

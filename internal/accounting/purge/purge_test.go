@@ -77,11 +77,11 @@ func newFakeDB(t *testing.T, statuses ...evidence.Reason) *fakeDB {
 
 func (db *fakeDB) connector() Connector {
 	return Connector{
-		Open:        func(context.Context) (source.Maintenance, error) { db.logins++; return db, nil },
-		Announce:    func(context.Context, time.Time) error { db.announced = true; return nil },
-		Screen:      maintenance.Screen{Compare: db.compare},
-		Losses:      db,
-		StoredState: func(context.Context) (*evidence.State, error) { return &evidence.State{}, nil },
+		Open:         func(context.Context) (source.Maintenance, error) { db.logins++; return db, nil },
+		Announce:     func(context.Context, time.Time) error { db.announced = true; return nil },
+		Screen:       maintenance.Screen{Compare: db.compare},
+		Losses:       db,
+		StoredOffers: func(context.Context) (func(*evidence.Losses) []evidence.Offer, error) { return db.Offers, nil },
 		Prove: func(context.Context, ...evidence.Candidates) (Proof, error) {
 			db.proofs++
 			for _, row := range db.rows {
@@ -126,6 +126,7 @@ func (db *fakeDB) SaveLossNote(_ context.Context, text string) error {
 
 func (db *fakeDB) HasOtherPlace(*source.Table) bool                        { return db.otherPlace }
 func (db *fakeDB) HadSettings(*source.Table) bool                          { return db.hadSettings }
+func (db *fakeDB) OtherSettings(*source.Table) string                      { return "the settings differ" }
 func (db *fakeDB) HasOtherSettings(*source.Table) bool                     { return db.otherSettings }
 func (db *fakeDB) Covers(string) bool                                      { return true }
 func (db *fakeDB) Recorded(string) bool                                    { return !db.unrecorded }

@@ -127,14 +127,14 @@ func requireSameResult(proof Proof, t *table, seen []evidence.Sighting) error {
 		case s.Location.Topic == "": // Kafka was not read
 		case s.Record == evidence.Present && !isOutdated:
 		case otherPlace || s.Record == evidence.Differs || s.Record == evidence.Absent || s.Record == evidence.NoTopic:
-			return otherSettings(t)
+			return otherSettings(proof, t)
 		}
 	}
 	return nil
 }
 
-func otherSettings(t *table) error {
-	return message.Config(fault.CodeConfig, nil, "the rows of "+t.name+" cannot be compared with their records, because the connector has last run with other settings",
+func otherSettings(proof Proof, t *table) error {
+	return message.Config(fault.CodeConfig, nil, "the rows of "+t.name+" cannot be compared with their records, because "+proof.OtherSettings(t.Table()),
 		noRisk, advice.Do("%s", evidence.OtherSettingsFix))
 }
 

@@ -433,6 +433,6 @@ func (w *Worker) warnOfOffers(t *table, proof Proof) {
 var keptWarnings = map[Reason]string{
 	Reason(evidence.ReasonAltered): "Kafka does not have them as they are now",
 	Missing:                        "Kafka has no record with their payloads",
-	Earlier:                        "they went to an earlier cluster, topic or key, and have no record here",
+	Earlier:                        "they were published before a move, and have no record here",
 	Unverified:                     "they are older than the checkpoint's ledger, or a recovery or many updates left them in doubt",
 }

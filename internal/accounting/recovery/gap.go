@@ -305,7 +305,6 @@ func (r *recoverer) planRows(ctx context.Context, g *gapSearch, within scope) er
 		Dir:      r.Dir,
 		Progress: r.comparisonProgress,
 		Encode:   r.Kafka.EncodeFunc(ctx),
-		Excerpts: within != fullScope, // only a part of Kafka's records is read
 		IsTenant: r.cfg.IsTenant,
 		Accepts:  g.selector.Accepts,
 		MayLackTombstones: func() bool {

@@ -369,7 +369,7 @@ func (s *rowSearch) compare(ctx context.Context, rows []int, room int, find func
 	if err != nil {
 		return nil, err
 	}
-	comparison, err := compare.New(compare.Options{Dir: spill.Memory, Excerpts: true, Encode: s.encode, MayLackTombstones: collector.PublishesTombstones})
+	comparison, err := compare.New(compare.Options{Dir: spill.Memory, Encode: s.encode, MayLackTombstones: collector.PublishesTombstones})
 	if err != nil {
 		return nil, err
 	}

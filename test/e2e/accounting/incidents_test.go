@@ -191,7 +191,8 @@ func TestRecoverySaysThatItHasNotLookedInTheTopics(t *testing.T) {
 	f.recreateTopic()
 	output := f.Run(0, "recover", "--yes")
 	expect.Contains(t, "recover", output, "Nothing to recover", "The topics were not compared")
-	f.Paste(f.CommandsOf(f.RunProcess(1, strings.Fields(e2e.PastedLines(output)[0])[1:]...))...)
+	expect.Equal(t, "its commands", strings.Join(e2e.PastedLines(output), ";"), "outboxd verify")
+	f.Paste(f.CommandsOf(f.RunProcess(1, "verify"))...)
 	f.RequireRecords(3)
 }
 
@@ -210,6 +211,9 @@ func TestRecoveryToADeletedTopicChangesNothing(t *testing.T) {
 			e2e.RequireExit(t, refusal, 2, "setup_needed", "does not exist")
 			expect.Equal(t, "the checkpoint", f.Run(0, "checkpoint", "show", "--json"), before)
 			fixes := f.CommandsOf(refusal)
+			if len(fixes) != 3 {
+				t.Fatalf("recover advises %q", fixes)
+			}
 			giveUpIn(t, fixes[2], 1)
 			f.Paste(fixes[:2]...)
 			f.RequireRecords(3)
@@ -241,6 +245,9 @@ func TestRecoveryAsksBeforeItParksEventsBehindLaterOnes(t *testing.T) {
 			p.Stop(t)
 
 			fixes := f.CommandsOf(f.RunProcess(1, "verify"))
+			if len(fixes) != 2 {
+				t.Fatalf("verify advises %q", fixes)
+			}
 			f.Paste(fixes[0]) // creates the topic
 			if newer == "a" {
 				refusal := f.RunProcess(2, append(strings.Fields(fixes[1])[1:], "--yes")...)
