@@ -61,7 +61,7 @@ func (p *process) skipInCheckpoint(ctx context.Context, id string) error {
 		held := *fault.As(err)
 		message.SetFix(&held,
 			advice.Do("Send the command to the running instance: set its OUTBOXD_HTTP_ADDR, and the same OUTBOXD_HTTP_TOKEN for both."),
-			advice.Do("Or stop it first."))
+			advice.Do("Or stop every instance first."))
 		return &held
 	}
 	if err != nil {

@@ -16,6 +16,8 @@ var everyRecord = []Record{Present, Differs, Absent, NoTopic, OnlyReference, Ove
 
 // objectionTable has the objections to marking and to purging a row, for each of everyRecord. An objection is "-" for
 // none, or the initial of its reason and those of Waivable, Updated, Lost and KeptFor. situationOf explains the facts.
+//
+//nolint:dupword // neighboring columns often agree
 var objectionTable = []struct{ facts, marking, purging string }{
 	{"", "- Au Ml Ml M - - - - -", "- Au Ml Ml M - - - - -"},
 	{"altered", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},

@@ -15,8 +15,8 @@ import (
 // integer id takes two thirds of that.
 const BytesPerRow = 300
 
-// Memory, in place of a directory, keeps all contents in memory, so the caller must bound them. No directory can have
-// this name.
+// Memory takes the place of a directory, and keeps all contents in memory, so the caller must bound them. No directory
+// can have this name.
 const Memory = "\x00"
 
 // NewDir creates a directory in parent, or in the system's temporary directory if parent is empty.

@@ -238,7 +238,7 @@ func TestRecoveryAsksBeforeItParksEventsBehindLaterOnes(t *testing.T) {
 
 			expect.Equal(t, "the first command of the status", f.StatusCommands()[0], "outboxd verify")
 			expect.Lacks(t, "status", f.StatusOnOneLine(), "Caught up")
-			expect.Lacks(t, "check", f.Reported("table.recovery"), "from before the lost position")
+			expect.Contains(t, "check", f.Reported("table.recovery"), "20 rows from before the checkpoint are not in Kafka")
 			p.Stop(t)
 			p = f.StartActive() // it knows only the entry's reason
 			expect.Equal(t, "the first command after a restart", f.StatusCommands()[0], "outboxd verify")

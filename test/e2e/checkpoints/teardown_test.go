@@ -29,7 +29,7 @@ func TestTeardown(t *testing.T) {
 		p := f.StartActive()
 		f.Commit(20)
 		f.WaitDelivered()
-		e2e.RequireExit(t, f.RunProcess(2, "teardown", "--yes", "--abandon"), 2, "lease_held")
+		e2e.RequireExit(t, f.RunProcess(2, "teardown", "--yes", "--abandon"), 2, "lease_held", "Stop every instance")
 		f.Run(0, "teardown", "--dry-run", "--abandon")
 		f.CommitOversized()
 		harness.Eventually(t, "the event is parked", func() bool { return len(f.ParkedList()) == 1 })

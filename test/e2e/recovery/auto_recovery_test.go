@@ -254,7 +254,7 @@ func TestAutoRecoveryLeavesOtherRepairsToAnOperator(t *testing.T) {
 		f.CommitEvent("passed over", 1)
 		f.Run(0, "checkpoint", "set", "--to", f.QueryString("SELECT pg_current_wal_flush_lsn()::text"), "--yes")
 		f.LosePosition()
-		requireRecoveryStops(f, "from before the lost position")
+		requireRecoveryStops(f, "from before the checkpoint are not in Kafka")
 		f.RecoverJSON(0, nil)
 
 		// A row of the gap is deleted while an open transaction delays the new slot. A restart must not hide that.
