@@ -17,7 +17,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/source"
@@ -167,10 +166,7 @@ func (p *process) confirmPurge(ctx context.Context, o *purgeOptions) error {
 		return p.requireConfirmation("purge", "")
 	}
 	if !o.OnlyGiveUp {
-		for _, warning := range ops.PurgeWarnings(ctx, p.parts, o.Table, p.log) {
-			finding.Log(p.log, warning)
-			o.Warned = true
-		}
+		o.Warned = ops.WarnBeforePurge(ctx, p.parts, o.Table, p.log)
 	}
 	var bounds advice.Advice
 	if len(o.GiveUp) > 0 {

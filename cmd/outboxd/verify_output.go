@@ -147,6 +147,11 @@ func offersFix(r compare.Report) (fix advice.Advice) {
 	if len(missing) < len(r.Offers) && r.Counts[compare.Undecided] == r.Unverified { // other unknown events need a recovery
 		fix = advice.Run("If consumers lack the events from before the move, as after a wrong topic, this command sends all events again:", "outboxd replay --where true")
 	}
+	if slices.ContainsFunc(missing, func(o evidence.Offer) bool { return o.Parked }) { // a consent now would let purging delete them
+		return advice.Join(
+			advice.Run("Some events were parked on their way to an earlier topic, and a release sends them there. First release them, as this command explains:", "outboxd status"),
+			advice.Run("Then run this command again, which prints the one that publishes them here:", "outboxd verify"))
+	}
 	if len(missing) > 0 {
 		fix = advice.Join(fix, advice.Do("Other events were missing earlier. They have been sent again, or their rows are gone or were not compared."))
 	}

@@ -119,10 +119,8 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		return checkIDs(ctx, p, saved, log.Named("recovery"))
 	}
 	cfg.AdviseFirstStart = o.firstStart.Advise
-	cfg.AwaitChecks = func(ctx context.Context) {
-		conn.missing.wake() // the ledger has today's settings by now
-		conn.warnings.await(ctx)
-	}
+	cfg.AwaitChecks = conn.warnings.await
+	cfg.LedgerReady = conn.missing.wake
 	cfg.Hooks = Hooks(conn.metrics, recent)
 	cfg.Route = recent.Watch(cfg.Route)
 	cfg.Published = watcher.Published

@@ -42,8 +42,8 @@ type Audit struct {
 	tables       map[string]*auditedTable
 
 	copies copyEnds
-	// These have the keys of the periods and incidents that have a row without a record, or a missing one.
-	keptFor, missingFor map[string]bool
+	// These have the keys of the periods and incidents that have a row without a record, a missing one, or a parked one.
+	keptFor, missingFor, parkedFor map[string]bool
 
 	// These describe the rows that were read, but that Kafka lacks.
 	oldestVanished time.Time // by creation time
@@ -76,6 +76,7 @@ func NewAudit(p *Proof, cleanup Cleanup) *Audit {
 		copies:       copyEnds{},
 		keptFor:      map[string]bool{},
 		missingFor:   map[string]bool{},
+		parkedFor:    map[string]bool{},
 	}
 	if age := cleanup.PurgeAfter; age != nil && *age > 0 {
 		a.census.SetPurgeCutoff(time.Now().Add(-*age))
@@ -168,6 +169,9 @@ func (a *Audit) decide(row Row, e rowEvidence) Verdict {
 	if key := e.Loss.keptFor; key != "" && (v.Status == Delivered || v.Status == Missing) {
 		a.keptFor[key] = true
 		a.missingFor[key] = a.missingFor[key] || v.Status == Missing
+	}
+	if key := e.Loss.keptFor; key != "" && v.Status == Parked {
+		a.parkedFor[key] = true
 	}
 	if v.Reason == ReasonVanished {
 		a.oldestVanished = earliest(a.oldestVanished, row.Created)

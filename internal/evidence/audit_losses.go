@@ -76,6 +76,7 @@ func (a *Audit) Offers(p *Proof, allRows bool) (offers []Offer) {
 	for _, o := range p.Offers(p.losses()) {
 		if o.hasAny(a.keptFor) || (allRows && o.Missing) {
 			o.Missing = o.Missing || o.hasAny(a.missingFor)
+			o.Parked = o.hasAny(a.parkedFor)
 			offers = append(offers, o)
 		}
 	}

@@ -27,7 +27,9 @@ type Offer struct {
 	Name string
 	// Missing means that the events are known to be missing. Otherwise the move may have been intended.
 	Missing bool
-	Events  string // describes them
+	// Parked means that an Audit has found some of them parked. Their release sends them to the earlier place.
+	Parked bool
+	Events string // describes them
 
 	hasRows   bool
 	keys      []string // of its periods or incidents

@@ -17,6 +17,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
@@ -32,7 +33,7 @@ type PurgeOptions struct {
 	purge.Options
 	Table  *config.Table // the only table to purge, or nil for all
 	Reason string        // for the audit log
-	Warned bool          // the operator has seen some PurgeWarnings
+	Warned bool          // the result of WarnBeforePurge
 }
 
 // Purge deletes the old rows that are proven delivered. It does not take the lease, so the connector may keep running.
@@ -93,7 +94,14 @@ func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connec
 	p := m.Parts
 	comparer := verify.NewRowComparer(p.Config, p.Topics())
 	comparer.LargeObjects = p.FindLargeObjects(finding.LogTo(m.Log))
-	comparer.RuledOut = func(cause *fault.Error) { finding.Log(m.Log, uncompared(cause.Found, message.Fix(cause))) }
+	comparer.RuledOut = func(cause *fault.Error) {
+		warning := uncompared(cause.Found, message.Fix(cause))
+		if cause.Code == fault.CodeConfig { // the user has chosen a format that cannot be compared, such as one without ids
+			m.Log.Info(warning.Found)
+			return
+		}
+		finding.Log(m.Log, warning)
+	}
 	connector := purge.Connector{
 		Open: m.Open,
 		Warn: finding.LogTo(m.Log),
@@ -144,16 +152,20 @@ func PurgeACLWarnings(ctx context.Context, p *wiring.Parts) (warnings []prefligh
 	return warnings
 }
 
-// PurgeWarnings returns the warnings that an operator should see before confirming a purge of one table, or of all if
-// that is nil. It leaves every error to Purge.
-func PurgeWarnings(ctx context.Context, p *wiring.Parts, only *config.Table, log *zap.Logger) (warnings []preflight.Result) {
+// WarnBeforePurge logs what an operator should see before confirming a purge of one table, or of all if that is nil. It
+// reports whether it has warned of rows that cannot be compared, and leaves every error to Purge.
+func WarnBeforePurge(ctx context.Context, p *wiring.Parts, only *config.Table, log *zap.Logger) bool {
 	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(p.Config))
 	defer cancel()
 	session, err := wiring.Maintenance{Parts: p, Log: log}.Open(ctx)
 	if err != nil {
-		return nil
+		return false
 	}
 	defer session.Close()
+	var warnings []preflight.Result
+	if warning := capability.ReplicaDoubtOf(session).Warning; warning != nil {
+		finding.Log(log, *warning)
+	}
 	for _, t := range session.Tables() {
 		if only != nil && !namesTable(*only, t.Table(), p.Source.MySQL()) {
 			continue
@@ -162,7 +174,11 @@ func PurgeWarnings(ctx context.Context, p *wiring.Parts, only *config.Table, log
 			warnings = append(warnings, PurgeColumnWarnings(ctx, p.Config, t)...)
 		}
 	}
-	return append(warnings, PurgeACLWarnings(ctx, p)...)
+	warnings = append(warnings, PurgeACLWarnings(ctx, p)...)
+	for _, warning := range warnings {
+		finding.Log(log, warning)
+	}
+	return len(warnings) > 0
 }
 
 // explainPurgeError rewords an interruption or a temporary error, to assure the operator that only the intended rows

@@ -61,6 +61,7 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 		closeAndLog(ctx, stream, s.cfg.Log, "close stream")
 		return nil, inCheckpoint.wrap(err)
 	}
+	s.ledgerReady()
 	if s.cfg.AwaitChecks != nil {
 		s.cfg.AwaitChecks(attempt)
 	}
@@ -325,7 +326,14 @@ func (s *supervisor) loadCheckpoint(ctx context.Context) error {
 	s.checkpointLoaded = true
 	s.status.setCheckpointKnown(true)
 	s.otherHeldLease = false
+	s.ledgerReady()
 	return nil
+}
+
+func (s *supervisor) ledgerReady() {
+	if s.cfg.LedgerReady != nil {
+		s.cfg.LedgerReady()
+	}
 }
 
 // resumeOrBegin resumes from the stored checkpoint, or performs a first start if no position is stored.

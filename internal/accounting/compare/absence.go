@@ -203,7 +203,7 @@ func (c *Comparison) explainAndCount(event *absentEvent, keyReplaced bool) Findi
 		c.report.Earlier++
 		c.report.Elsewhere++
 		finding.Kind, finding.Detail = Expired, "it was published with earlier settings"
-	case event.sameIDRecordIsOwn(record, verdict):
+	case event.sameIDRecordIsOwn(record, verdict, c.opts.KeysMayChange):
 		c.report.Matched++
 		finding.Kind = Altered
 		finding.Detail = difference(event.sameIDRecord.sameKey)
@@ -232,7 +232,7 @@ var kindOfStatus = map[evidence.Status]Kind{
 
 // sameIDRecordIsOwn reports whether the same-id record is taken for the event's own record, with other contents. That
 // requires that the row was, or may have been, published.
-func (a *absentEvent) sameIDRecordIsOwn(record evidence.Record, verdict evidence.Verdict) bool {
+func (a *absentEvent) sameIDRecordIsOwn(record evidence.Record, verdict evidence.Verdict, keysMayChange bool) bool {
 	if !a.sameIDRecord.exists || verdict.Elsewhere {
 		return false
 	}
@@ -245,7 +245,8 @@ func (a *absentEvent) sameIDRecordIsOwn(record evidence.Record, verdict evidence
 	case evidence.Delivered, evidence.Unknown:
 		return true
 	}
-	return verdict.Reason == evidence.ReasonVanished // the connector has read the row
+	// The connector has read the row, or the tally may doubt that only because the row's key was overwritten.
+	return verdict.Reason == evidence.ReasonVanished || (keysMayChange && verdict.Reason == evidence.ReasonNeverRead)
 }
 
 // noteAbsent updates the fields from which verify chooses the command that it suggests.

@@ -29,6 +29,8 @@ type Options struct {
 	ReportExtra bool
 	// EventsReadAt, unless it is zero, is when the reading of the events began. A later record is not extra.
 	EventsReadAt time.Time
+	// KeysMayChange means that the application updates rows on purpose, and that all ids come from one table.
+	KeysMayChange bool
 	// RowsSince, unless it is zero, means that the rows from before that time are not among the events.
 	RowsSince time.Time
 	// OtherRelay means that the events are another relay's records. The relays may cover different periods, so entries

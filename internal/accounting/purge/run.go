@@ -68,7 +68,7 @@ func (r *TableResult) Fix(reason Reason) string {
 	case reason == Missing && len(r.Offers) > 0:
 		return ""
 	case reason == Reason(evidence.ReasonAltered) && r.alteredOnPurpose:
-		return "Their records have another key. The rows are purged once those have expired, or you can delete them with SQL."
+		return "Records have their ids, but other keys, and the rows are purged once those have expired. Unless you have overwritten the keys, the records are another producer's, and the rows may be the only copy of their events."
 	}
 	return keptFixes[reason]
 }

@@ -22,7 +22,7 @@ type diagnosis struct {
 	state         *evidence.State // the checkpoint's evidence of which rows were delivered
 	intent        Intent          // that of an earlier attempt, or a new one with the checkpoint's position and time
 	resumed       bool            // there was an earlier attempt
-	onlySuspected bool            // the position is valid, and only the comparison will show whether rows remain to be published
+	knownMissing  bool            // events were missing, although the position is valid
 	positionFault *fault.Error    // why the position cannot be used; nil if it can, or if there is none
 }
 
@@ -59,6 +59,9 @@ func (d *diagnosis) lostPositionSavedAt() time.Time { return d.intent.SavedAt }
 // hasSkippedLog reports whether the checkpoint records that the connector moved past a part of the log without reading
 // it, and no recovery has examined that part.
 func (d *diagnosis) hasSkippedLog() bool { return d.state.HasGaps(d.state.Tables()) }
+
+// isOnlySuspected reports whether a recovery is needed only if the comparison finds a row to publish.
+func (d *diagnosis) isOnlySuspected() bool { return d.knownMissing && d.positionFault == nil }
 
 // needsAutomaticRecovery reports whether an automatic recovery has work to do: the position is unusable, or an earlier
 // attempt is unfinished. It leaves any other cause, such as a part of the log that was skipped, to `outboxd recover`.

@@ -37,7 +37,7 @@ func (r *recoverer) causeInKafka(ctx context.Context) (string, error) {
 	}
 	offers := r.state.Offers(losses, r.Today)
 	if missing := evidence.MissingOffers(offers); len(missing) > 0 {
-		r.onlySuspected = true
+		r.knownMissing = true
 		return "the position is valid, but events are missing from their topics: " + missing[0].Events, nil
 	}
 	if len(offers) == 0 {
@@ -45,6 +45,11 @@ func (r *recoverer) causeInKafka(ctx context.Context) (string, error) {
 			return "", err
 		}
 	}
+	return r.causeByVerifying(ctx)
+}
+
+// causeByVerifying is findCause by a whole comparison, which needs no lease.
+func (r *recoverer) causeByVerifying(ctx context.Context) (string, error) {
 	report, err := r.Verify(ctx, verify.Options{Adopted: true, Dir: r.Dir, Progress: r.Progress})
 	if fault.ExitCode(err) == fault.ExitConfig { // a valid position alone needs no right to read the topics
 		r.log.Warn("cannot look for events that are missing from their topics", zap.Error(err))

@@ -134,7 +134,7 @@ func newRecoverer(c *config.Config, conn Connector, o Options, log *zap.Logger) 
 func (r *recoverer) sortKey(table string) sortkey.Key { return r.Capabilities.SortKeys.Get(table) }
 
 // run takes the lease, if a recovery is needed and this is not a dry run, and then recovers.
-func (r *recoverer) run(ctx context.Context) (*Report, error) {
+func (r *recoverer) run(ctx context.Context) (result *Report, err error) {
 	if r.diagnosesWithoutLease(ctx) {
 		if err := r.diagnoseWithIDs(ctx); err != nil {
 			return nil, command.DatabaseError(err)
@@ -144,9 +144,22 @@ func (r *recoverer) run(ctx context.Context) (*Report, error) {
 		}
 	}
 	if r.DryRun {
-		return r.fillGap(ctx, nil)
+		result, err = r.fillGap(ctx, nil)
+	} else {
+		result, err = r.runUnderLease(ctx)
 	}
-	return r.runUnderLease(ctx)
+	// It takes neither the lease nor any privilege to find that nothing is left to publish.
+	if r.isOnlySuspected() && (fault.Is(err, fault.CodeLeaseHeld) || fault.Is(err, fault.CodeGrantMissing)) {
+		if cause, verifyErr := r.causeByVerifying(ctx); cause == "" && verifyErr == nil {
+			return r.notNeeded(), nil
+		}
+	}
+	return result, err
+}
+
+// notNeeded is the result if a suspicion has turned out to be groundless.
+func (r *recoverer) notNeeded() *Report {
+	return &Report{Name: r.cfg.Name, DryRun: r.DryRun, CheckpointAt: r.result.CheckpointAt, TopicsCompared: r.result.TopicsCompared}
 }
 
 // runUnderLease acquires the lease, recovers for as long as it holds the lease, and releases it.
@@ -246,8 +259,9 @@ func (r *recoverer) fillGap(ctx context.Context, lease source.Lease) (*Report, e
 		return nil, err
 	}
 	defer g.plan.Close()
-	if r.onlySuspected && r.positionFault == nil && g.selector.Counts.FromTable == 0 { // the events were replayed, or their rows are gone
-		return &Report{Name: r.cfg.Name, DryRun: r.DryRun, CheckpointAt: r.result.CheckpointAt, TopicsCompared: true}, nil
+	if r.isOnlySuspected() && g.selector.Counts.FromTable == 0 { // the events were replayed, or their rows are gone
+		r.result.TopicsCompared = true
+		return r.notNeeded(), nil
 	}
 	if err := r.requireTopics(ctx, g); err != nil {
 		return nil, err
@@ -302,10 +316,11 @@ func (r *recoverer) requireWriteACL(ctx context.Context) error {
 }
 
 // requireTopics keeps a command from saving an intent that it cannot finish, which would hold the connector, and from
-// skipping events that it was asked to publish again. It does not refuse if such events would be parked.
+// skipping events that it was asked to publish again. It does not refuse if such events would be parked. A dry run only
+// reports the topic.
 func (r *recoverer) requireTopics(ctx context.Context, g *gapSearch) error {
-	skipsAsUsual := r.cfg.OnReject == "skip" && r.positionFault != nil
-	if r.automatic || r.cfg.MayPark() || skipsAsUsual {
+	cannotRun := r.positionFault != nil || r.resumed || !r.stored.Saved
+	if r.automatic || r.cfg.MayPark() || (cannotRun && r.cfg.OnReject == "skip") {
 		return nil
 	}
 	missing := slices.DeleteFunc(slices.Clone(g.missingTopics), func(topic string) bool {
@@ -314,11 +329,20 @@ func (r *recoverer) requireTopics(ctx context.Context, g *gapSearch) error {
 	if len(missing) == 0 {
 		return nil
 	}
+	found := fmt.Sprintf("topic %q does not exist, so its missing events cannot be published", missing[0])
+	if r.DryRun {
+		r.result.Doubts = append(r.result.Doubts, found)
+		return nil
+	}
+
 	losses, _ := command.LoadLosses(ctx, r.Store) // it only adds to the advice
-	return message.Config(fault.CodeSetupNeeded, nil, fmt.Sprintf("topic %q does not exist, so its missing events cannot be published", missing[0]),
-		nothingChanged, rowsAreSafe, CreateTopicsFix(missing),
-		advice.Run("Then run:", r.commandWith(r.Choices)),
-		evidence.AdviseGivingUp(evidence.MissingOffers(r.state.Offers(losses, r.Today)), ""))
+	without := evidence.AdviseGivingUp(evidence.MissingOffers(r.state.Offers(losses, r.Today)), "")
+	if cannotRun { // one event with a senseless topic must not keep the connector down
+		without = advice.Join(without, advice.Run("To continue without those events, and without any other that is rejected, run:",
+			"OUTBOXD_ON_REJECT=skip "+r.commandWith(r.Choices)))
+	}
+	return message.Config(fault.CodeSetupNeeded, nil, found, nothingChanged, rowsAreSafe,
+		CreateTopicsFix(missing), advice.Run("Then run:", r.commandWith(r.Choices)), without)
 }
 
 // CreateTopicsFix is the step before a recovery to topics that do not exist. A running instance would publish its new

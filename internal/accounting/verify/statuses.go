@@ -280,9 +280,10 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 	r.MayRecover = s.mayRecover
 	r.OtherSettings = s.audit.OtherSettings(s.proof)
 	outdated := s.audit.FirstTable(func(t *source.Table) bool { return s.proof.HasOtherSettings(t) && s.proof.HadSettings(t) }) != nil
-	if r.OtherSettings != "" && (r.Matched > 0 || outdated) && r.Counts[compare.Missing] > 0 { // as before a rollback, or on a mirror
-		r.NeedsRecovery = true
-	}
+	onMirror := r.OtherSettings != "" && r.Matched > 0 && r.Counts[compare.Missing] > 0
+	// The records of a deploy with a wrong key make their rows look altered.
+	rollsBack := outdated && s.audit.FirstTable(s.proof.HasOtherPlace) != nil && r.Counts[compare.Missing]+r.Counts[compare.Altered] > 0
+	r.NeedsRecovery = r.NeedsRecovery || onMirror || rollsBack
 	hasEveryRow := r.Events > 0 && r.Matched == r.Events && r.Counts[compare.Altered] == 0
 	r.OtherSettingsHold = hasEveryRow && !outdated
 	if s.deadLetters.denied {

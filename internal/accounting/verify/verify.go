@@ -81,8 +81,9 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 		Encode:      v.Kafka.EncodeFunc(ctx),
 		IsTenant:    v.cfg.IsTenant,
 
-		EventsReadAt: time.Now(),
-		RowsSince:    v.Since,
+		EventsReadAt:  time.Now(),
+		KeysMayChange: keysMayChange(v.cfg),
+		RowsSince:     v.Since,
 	}
 	if v.Answers != nil && v.FromID != "" && v.ToID != "" {
 		v.inquiry = &inquiry{verifier: v}

@@ -112,6 +112,9 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 		forecast = checkRecovery(unlimited, p, results)
 	}
 	results.add(slices.Concat(existing(), changedTopics(), forecast, records())...)
+	if servers.store().saved.Position != "" && move == nil {
+		suspectDeletion(results)
+	}
 	results.addPoller(polled())
 
 	if p.HasPatterns() { // a pattern may match thousands of tables, so only the first results of each kind are kept

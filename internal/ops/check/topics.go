@@ -139,13 +139,8 @@ func missingTopicResults(ctx context.Context, p *wiring.Parts, name string, load
 		return []preflight.Result{finding.OK(topicCheck, found)}
 	}
 
-	var deleted advice.Advice
-	if saved, _ := load(); saved.Position != "" { // another check reports an error
-		deleted = message.DeletedTopicFix
-	}
 	r := finding.Warn(topicCheck,
 		fmt.Sprintf("topic %q does not exist: its events would wait for it and then be rejected", name),
-		deleted,
 		advice.Run("To create it, run:", "outboxd setup --topics "+cmdline.ShellWord(name)),
 		advice.Run("If outboxd may not create topics, add a Kafka administrator's --command-config and run:",
 			kafka.CreateCommand(p.SinkConfig(), name)))
@@ -153,6 +148,16 @@ func missingTopicResults(ctx context.Context, p *wiring.Parts, name string, load
 		r.Status = preflight.Fail
 	}
 	return []preflight.Result{finding.WithSubject(name, r)}
+}
+
+// suspectDeletion adds to the results for missing topics that they may have been deleted. It is for a connector that has
+// already run with these settings.
+func suspectDeletion(results []preflight.Result) {
+	for i, r := range results {
+		if r.ID == topicCheck && finding.Subject(r) != "" {
+			results[i] = withFix(r, message.DeletedTopicFix, finding.Fix(r))
+		}
+	}
 }
 
 // stopsAtMissingTopic reports whether the next start is certain to stop at a missing topic. That the topic of a table's

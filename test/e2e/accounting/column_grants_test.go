@@ -108,14 +108,14 @@ func TestPurgingWarnsOfAColumnThatItMayNotRead(t *testing.T) {
 
 		f.deliver("lost", 3)
 		f.recreateTopic()
-		question, _, _ := strings.Cut(answerInTerminal(f.Fixture, "no", "purge", "--older-than", "1d"), "[yes/no]")
+		question, _, _ := strings.Cut(f.AnswerInTerminal("no", "purge", "--older-than", "1d"), "[yes/no]")
 		expect.Contains(t, "what purge shows before it asks", question, uncompared)
 		expect.Contains(t, "what purge shows before it asks", question, "GRANT SELECT")
 
 		f.Paste(grant...)
 		expect.Equal(t, "an unpublished column is revealed", mayRead(f.Fixture, user, "card_number"), false)
 		expect.Lacks(t, "check after the grant", f.Reported("table.purge"), uncompared)
-		expect.Lacks(t, "purge after the grant", answerInTerminal(f.Fixture, "yes", "purge", "--older-than", "1d"), uncompared)
+		expect.Lacks(t, "purge after the grant", f.AnswerInTerminal("yes", "purge", "--older-than", "1d"), uncompared)
 		f.RequireRows("outbox", e2e.RowCounts{"lost": 3})
 		f.RequirePurge(0, e2e.RowCounts{"missing": 3})
 	})

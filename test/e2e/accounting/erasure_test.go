@@ -24,6 +24,7 @@ func TestErasedKeyIsNoLoss(t *testing.T) {
 			expect.Lacks(t, "the output of purging", output, advice)
 		}
 		expect.Equal(t, "the problem that check finds", f.Problem("table.purge").Found, "")
+		f.Verify(1).RequireCounts(t, "once only those rows remain", map[string]int{"altered": 5, "extra": 3})
 
 		f.retain()
 		f.purge(e2e.RowCounts{}, e2e.RowCounts{})

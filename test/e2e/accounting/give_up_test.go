@@ -59,7 +59,7 @@ func TestGivingUpWorksOnAReadOnlyServer(t *testing.T) {
 		f.Exec("SET GLOBAL read_only = ON")
 		t.Cleanup(func() { _, _ = f.DB.SQL().Exec("SET GLOBAL read_only = OFF") })
 
-		question := answerInTerminal(f.Fixture, "no", strings.Fields(command)[1:]...)
+		question := f.AnswerInTerminal("no", strings.Fields(command)[1:]...)
 		expect.Contains(t, "the question", question, "deletes nothing itself")
 		f.Verify(1)
 		f.requireGivesUp(command)
@@ -82,7 +82,7 @@ func TestGivingUpPrintsTheBoundsOfALargeLoss(t *testing.T) {
 	args := strings.Fields(giveUpIn(t, f.Run(0, "purge", "--older-than", "1d", "--dry-run"), 1)[0])[1:]
 	const bounds = "an id from 2 to 2200 and a creation time from " + e2e.PurgeOld + " to " + e2e.PurgeOld
 	onOneLine := func(text string) string { return strings.Join(strings.Fields(text), " ") }
-	question, _, _ := strings.Cut(answerInTerminal(f.Fixture, "no", args...), "[yes/no]")
+	question, _, _ := strings.Cut(f.AnswerInTerminal("no", args...), "[yes/no]")
 	expect.Contains(t, "the question", onOneLine(question), bounds)
 	f.RequireRows("outbox", e2e.RowCounts{"lost": rows})
 	expect.Contains(t, "the result", onOneLine(f.Run(0, append(args, "--yes")...)), bounds)

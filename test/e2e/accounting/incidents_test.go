@@ -94,7 +94,13 @@ func TestEveryAlarmCanBeCleared(t *testing.T) {
 			f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")))
 			f.rollBack()
 			p, _, giveUp := f.startAlarmed()
-			if remedy != nil {
+			if remedy == nil { // it outlasts a restart in a pause
+				f.Run(0, "pause", "--yes")
+				p.Stop(t)
+				p = f.Start()
+				f.WaitMetric(p, lossGauge, 1)
+				f.Run(0, "resume", "--yes")
+			} else {
 				remedy(f)
 				expect.Equal(t, "what verify prints", giveUpIn(t, f.Run(0, "verify"), 1)[0], giveUp)
 				expect.Contains(t, "status", f.StatusOnOneLine(), missingHeadline, giveUp)
@@ -118,6 +124,66 @@ func TestRollbackWhoseRowsAreGoneRaisesNoAlarm(t *testing.T) {
 	expect.Prefix(t, "recover", f.Run(0, "recover", "--yes"), "Nothing to recover")
 	expect.Equal(t, "the state after it", f.ConnectorState(), before)
 	f.requireQuiet(f.StartActive())
+	expect.Prefix(t, "recover beside an instance", f.Run(0, "recover", "--yes"), "Nothing to recover")
+}
+
+func TestEventsParkedForAWrongTopicAreNotGivenUp(t *testing.T) {
+	t.Parallel()
+	f := withOneTopic(e2e.NewFixture(t, e2e.On("mysql")))
+	f.WithDeadLetter()
+	f.deliver("a", 2)
+	typo := harness.Unique("typo-")
+	harness.DeleteTopicsLater(t, typo)
+	p := f.StartActive("OUTBOXD_TOPIC="+typo, "OUTBOXD_REJECT_AFTER=1s")
+	f.CommitOld("a", 7)
+	f.WaitMetric(p, "outboxd_parked_events", 7)
+	p.Stop(t)
+
+	p = f.StartActive()
+	f.WaitMetric(p, lossGauge, 1)
+	expect.Equal(t, "the commands of verify", strings.Join(e2e.PastedLines(f.Run(0, "verify")), ";"), "outboxd status;outboxd verify")
+	f.Paste(f.StatusCommands()[1:3]...) // they create the topic, and release the events
+	p.Stop(t)
+	f.Paste(f.CommandsOf(f.RunProcess(1, "verify"))[0])
+	f.RequireRecords(9)
+	f.Verify(0)
+}
+
+func TestVerifyBeforeTheRollbackOfAWrongKeyKeepsTheOrder(t *testing.T) {
+	t.Parallel()
+	f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")))
+	f.deliver("a", 5)
+	purging{Fixture: f.CopyWith("OUTBOXD_COLUMN_AGGREGATE_ID=event_type")}.deliver("a", 7)
+	expect.Equal(t, "the commands of verify", strings.Join(f.CommandsOf(f.RunProcess(1, "verify")), ";"), "outboxd recover")
+	advised := f.CommandsOf(f.RunProcess(2, "recover", "--yes"))[0] // consumers may ignore ids that they have seen
+	expect.Lacks(t, "the advised recovery", advised, "--allow-reorder")
+	f.Paste(advised)
+	f.RequireRecords(19)
+	f.requireQuiet(f.StartActive())
+}
+
+func TestRecoveryGetsPastAnEventWithASenselessTopic(t *testing.T) {
+	t.Parallel()
+	f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")))
+	f.Set("OUTBOXD_REJECT_AFTER=1s")
+	f.deliver("a", 1)
+	f.CommitOld("a", 2)
+	f.Exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('" + harness.Unique("junk-") + "', 'b', 'made', '{}')")
+	f.LosePosition()
+	expect.Contains(t, "a dry run", f.Run(0, "recover", "--dry-run"), "does not exist")
+	fixes := f.CommandsOf(f.RunProcess(2, "recover", "--yes"))
+	f.PasteShell(fixes[len(fixes)-1])
+	expect.Contains(t, "verify", f.Run(0, "verify", "--allow-repeats"), "3 events delivered", "1 excluded")
+}
+
+func TestPurgingWithoutIDsInTheRecordsDoesNotWarn(t *testing.T) {
+	t.Parallel()
+	f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")).AllowPurge())
+	p := f.StartActive("OUTBOXD_HEADERS=none", "OUTBOXD_PURGE_AFTER=1s")
+	f.CommitOld("a", 2)
+	f.WaitRows(e2e.RowCounts{})
+	p.Stop(t)
+	expect.Equal(t, "warnings", e2e.CountWarnings(p, uncompared), 0)
 }
 
 func TestLossThatPurgingFindsAlarmsUntilItIsGivenUp(t *testing.T) {
@@ -238,6 +304,7 @@ func TestRecoveryAsksBeforeItParksEventsBehindLaterOnes(t *testing.T) {
 
 			expect.Equal(t, "the first command of the status", f.StatusCommands()[0], "outboxd verify")
 			expect.Lacks(t, "status", f.StatusOnOneLine(), "Caught up")
+			expect.Equal(t, "the first command of check", f.Problem("kafka.topic").Commands[0], "outboxd verify")
 			expect.Contains(t, "check", f.Reported("table.recovery"), "20 rows from before the checkpoint are not in Kafka")
 			p.Stop(t)
 			p = f.StartActive() // it knows only the entry's reason

@@ -158,6 +158,7 @@ func TestIdleServerWithChannelWaitsForAnInsert(t *testing.T) {
 			}
 			expect.Equal(t, "the check of an idle server", f.Problem("mysql.replica").Status, preflight.Warn)
 			e2e.RequireText(t, f.RunProcess(0, "purge", "--older-than", "1d", "--dry-run").Log(), mayBeReplica, true)
+			e2e.RequireText(t, f.AnswerInTerminal("no", "purge", "--older-than", "1d"), mayBeReplica, true)
 			p := f.StartActive()
 			p.WaitLog(t, mayBeReplica, 0)
 			return p

@@ -1,4 +1,4 @@
-package accounting
+package e2e
 
 import (
 	"fmt"
@@ -9,12 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// answerInTerminal runs a command whose input is a terminal on which an answer was typed. It returns all output.
-func answerInTerminal(f *e2e.Fixture, answer string, args ...string) string {
+// AnswerInTerminal runs a command whose input is a terminal on which an answer was typed. It returns all output.
+func (f *Fixture) AnswerInTerminal(answer string, args ...string) string {
 	f.T.Helper()
 	keyboard, terminal := openTerminal(f.T)
 	_, err := fmt.Fprintln(keyboard, answer)
