@@ -144,13 +144,13 @@ func caveatsText(r compare.Report, o verifyOptions) string {
 // offersFix advises on what can still be given up, although no compared row is missing.
 func offersFix(r compare.Report) (fix advice.Advice) {
 	missing := evidence.MissingOffers(r.Offers)
-	if len(missing) < len(r.Offers) && r.Counts[compare.Undecided] == r.Unverified { // other unknown events need a recovery
-		fix = advice.Run("If consumers lack the events from before the move, as after a wrong topic, this command sends all events again:", "outboxd replay --where true")
-	}
 	if slices.ContainsFunc(missing, func(o evidence.Offer) bool { return o.Parked }) { // a consent now would let purging delete them
 		return advice.Join(
 			advice.Run("Some events were parked on their way to an earlier topic, and a release sends them there. First release them, as this command explains:", "outboxd status"),
 			advice.Run("Then run this command again, which prints the one that publishes them here:", "outboxd verify"))
+	}
+	if len(missing) < len(r.Offers) && r.Counts[compare.Undecided] == r.Unverified { // other unknown events need a recovery
+		fix = advice.Run("If consumers lack the events from before the move, as after a wrong topic, this command sends all events again:", "outboxd replay --where true")
 	}
 	if len(missing) > 0 {
 		fix = advice.Join(fix, advice.Do("Other events were missing earlier. They have been sent again, or their rows are gone or were not compared."))

@@ -226,3 +226,17 @@ func TestVerifyNamesTheFlagsForOneEvent(t *testing.T) {
 	expect.Equal(t, "exit code", code, 2)
 	expect.Contains(t, "the error", stderr, "outboxd verify --from-id 'order 42' --to-id 'order 42'", "header:NAME")
 }
+
+func TestDuplicatesDoNotCrowdOutMissingEvents(t *testing.T) {
+	var found examples
+	_, err := found.collect(func() (compare.Report, error) {
+		for range shownExamples {
+			_ = found.add(compare.Finding{Kind: compare.Duplicate}) // only a file can fail
+		}
+		return compare.Report{}, found.add(compare.Finding{Kind: compare.Missing})
+	})
+	expect.NoError(t, "collect", err)
+	shown := found.shown()
+	expect.Equal(t, "examples", len(shown), shownExamples)
+	expect.Equal(t, "the last example", shown[len(shown)-1].Kind, compare.Missing)
+}

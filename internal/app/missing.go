@@ -60,12 +60,15 @@ func (w *missingWatch) run(ctx context.Context) {
 	w.hasRows = map[string]bool{}
 	for {
 		var again <-chan time.Time
-		if len(w.current()) > 0 {
+		if offers := w.missing.Load(); offers != nil && len(*offers) > 0 {
 			again = time.After(giveUpInterval)
 		}
 		select {
 		case <-w.woken:
 		case <-again:
+			if w.current() == nil { // it is a standby for now
+				continue
+			}
 		case <-ctx.Done():
 			return
 		}

@@ -2,6 +2,7 @@ package app
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -33,9 +34,11 @@ func (s *noteStore) SaveLossNote(_ context.Context, text string) error {
 
 func TestMissingWatchReadsTheNoteOnlyDuringAnAlarm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store, state := &noteStore{}, pipeline.Active
+		store := &noteStore{}
+		var state atomic.Value
+		state.Store(pipeline.Active)
 		w := &missingWatch{
-			status: func() pipeline.Status { return pipeline.Status{State: state} },
+			status: func() pipeline.Status { return pipeline.Status{State: state.Load().(pipeline.State)} },
 			ledger: func() *evidence.State { return &evidence.State{} },
 			note:   store,
 			log:    zap.NewNop(),
@@ -61,9 +64,10 @@ func TestMissingWatchReadsTheNoteOnlyDuringAnAlarm(t *testing.T) {
 		offers := w.current()
 		expect.Equal(t, "alarms", len(offers), 1)
 
-		state = pipeline.Standby
+		state.Store(pipeline.Standby)
+		expect.Equal(t, "loads of a standby", loadsInADay(), 0)
 		expect.Equal(t, "alarms of a standby", len(w.current()), 0)
-		state = pipeline.Active
+		state.Store(pipeline.Active)
 
 		losses.GiveUp(w.ledger().Offers(&losses, w.today), offers[0].Name)
 		store.text = losses.Encode()
