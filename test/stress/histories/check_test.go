@@ -104,7 +104,7 @@ func (c *connector) audit() {
 	for _, e := range slices.Concat(purged, marked) {
 		switch {
 		case !e.altered():
-		case e.otherForm:
+		case e.mayHaveOtherForm():
 			c.excuse(updateHidden, e)
 		case !e.inKafka():
 			c.excuse(updateOutlived, e)

@@ -117,6 +117,8 @@ func (c *connector) evidentLosses(events []*event) []*event {
 			c.excuse(copyWithoutRows, e)
 		case c.world.ids == uuidIDs && c.world.created == noTime:
 			c.excuse(copyWithoutKeys, e)
+		case c.tooManyToList() && c.world.pastCommits && !c.world.timestamps && e.age > 0: // the records got the current time
+			c.excuse(copyOfLateRecords, e)
 		default:
 			return true
 		}

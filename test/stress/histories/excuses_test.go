@@ -43,6 +43,7 @@ var (
 	looksLikeMove     = listedAs("kept but verified: it looks like a move", "The first topic is wrong")
 	copyWithoutRows   = listedAs("kept but verified: a copy without rows", "A mirror or a copy lacks the last records, and the rows of the copied ones")
 	copyWithoutKeys   = listedAs("kept but verified: a copy without keys", "A mirror or a copy lacks the last records, and the table has neither")
+	copyOfLateRecords = listedAs("kept but verified: a copy of late records", "A mirror or a copy lacks the last records, and the copied ones do not have their commit times")
 	updateHidden      = listedAs("purged or marked: updated, in another form", "A row is updated, and its record has another form")
 	updateOutlived    = listedAs("purged or marked: updated, and no record", "A row is updated, and its record expires")
 
@@ -54,6 +55,8 @@ var (
 	successorsGone          = statedIn("operate/recovery.md", "reordered: after events without row or record", "only while that event's row or record exists")
 	repeatAllowed           = statedIn("operate/recovery.md", "repeated: the operator allowed it", "Consumers may see duplicates")
 	newPayload              = statedIn("operate/recovery.md", "repeated: its payload was updated", "published as it is now, including any updates")
+
+	oneMillisecond = statedIn("operate/verify.md", "out of order: one millisecond, and one update", "committed in the same millisecond")
 
 	reusedID           = listedAs("repeated: another event has its id", "Another event has the row's id")
 	cameBack           = listedAs("repeated: the connector came back", "You move the connector back")

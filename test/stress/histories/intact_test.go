@@ -36,7 +36,7 @@ func (c *connector) unprovable(e *event) *excuse {
 		return amongImported
 	case c.tampered:
 		return historyReplaced
-	case deletedAndLost:
+	case deletedAndLost, e.exposedToGap && slices.ContainsFunc(c.events, deleted):
 		return countSpoiled
 	case c.world.ids == uuidIDs && c.world.created == noTime && (e.movedInLoss || (e.exposedToLoss && len(e.retained) == 0)):
 		return noKeys
@@ -96,7 +96,7 @@ func (c *connector) excuseUnprovable(rows []*event) []*event {
 
 // checkVerifyPasses judges the last verify, before which the operator has followed the advice of an earlier one.
 func (c *connector) checkVerifyPasses(last result) {
-	if last.exit == 0 || !c.intact() || c.hasUpdatedPayload() || !c.inOrder() || len(c.kafka.open) > 0 || c.relayRecordLooksAltered() {
+	if last.exit == 0 || c.takenForOneTransaction(last) != nil || !c.intact() || c.hasUpdatedPayload() || !c.inOrder() || len(c.kafka.open) > 0 || c.relayRecordLooksAltered() {
 		return
 	}
 	rows := filter(c.events, func(e *event) bool { return e.inTable && e.delivered() })

@@ -40,7 +40,13 @@ func (e *event) altered() bool { return e.delivered() && e.publishedVersion < e.
 
 // evidentlyAltered reports whether verify would call the row altered.
 func (e *event) evidentlyAltered() bool {
-	return e.altered() && e.inKafka() && !e.otherForm && len(e.owner.kafka.open) == 0
+	return e.altered() && e.inKafka() && !e.mayHaveOtherForm() && len(e.owner.kafka.open) == 0
+}
+
+// mayHaveOtherForm adds to otherForm the rows that were in the table at an import. Once other rows are purged and the log
+// is lost, nothing shows that outboxd has published such a row itself.
+func (e *event) mayHaveOtherForm() bool {
+	return e.otherForm || (e.unverified && e.exposedToLoss && e.owner.purged)
 }
 
 // nextPayload counts an update of e, and returns the SQL for its payload.

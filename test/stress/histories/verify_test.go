@@ -2,6 +2,7 @@ package histories
 
 import (
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -115,7 +116,36 @@ func (c *connector) judgeRefusal(refusal result) {
 		c.excuse(copyLooksTruncated, e)
 		return
 	}
+	if e := c.takenForOneTransaction(refusal); e != nil {
+		c.excuse(oneMillisecond, e)
+		return
+	}
 	c.violate(verifyRefuses, "everything is delivered or excluded, but: %s", refusal.found)
+}
+
+var onlyOutOfOrder = regexp.MustCompile(`^differences: \d+ out of order$`)
+
+// takenForOneTransaction returns an event that explains why verify has found nothing but a wrong order, or nil. It follows
+// one with a higher id whose record has the same timestamp, and an update may have given both rows one transaction id.
+func (c *connector) takenForOneTransaction(refusal result) (found *event) {
+	if c.world.database != postgres || !onlyOutOfOrder.MatchString(refusal.found) {
+		return nil
+	}
+	var events []*event
+	stamps := map[*event]int64{}
+	for _, name := range c.kafka.topicNames(c.destination) {
+		for _, r := range c.kafka.find(c.destination.cluster, name).retained {
+			events, stamps[r.event] = append(events, r.event), r.Timestamp.UnixMilli()
+		}
+	}
+	eachPair(events, func(a, b *event) {
+		first, _ := strconv.ParseInt(a.id, 10, 64)
+		second, _ := strconv.ParseInt(b.id, 10, 64)
+		if a.n < b.n && first > second && stamps[a] == stamps[b] && a.rewritten && b.rewritten {
+			found = b
+		}
+	})
+	return found
 }
 
 // outlivedByLowerID returns a deleted row that was followed by a row with a lower id, or nil.
