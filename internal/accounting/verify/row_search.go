@@ -267,8 +267,8 @@ func (s *rowSearch) excuseExpired(search *recordSearch) {
 	}
 }
 
-// excuseKeptRows spares the wide searches for the rows that are optional, or that are shown to be altered by a record that
-// has their id and another key.
+// excuseKeptRows spares the wide searches for the rows that are optional, or that will be kept as altered because a record
+// has their id and another key. That record may be another connector's, so it must not make a row count as lost.
 func (s *rowSearch) excuseKeptRows(search *recordSearch) {
 	if s.isThorough() {
 		return
@@ -276,7 +276,7 @@ func (s *rowSearch) excuseKeptRows(search *recordSearch) {
 	for _, w := range search.pending {
 		switch t := w.topic; {
 		case w.done:
-		case t.otherKeys[w.id] != nil && hasOneTable(s.cfg) && t.cleanup == compare.NotCompacting && !w.predatesLog():
+		case t.otherKeys[w.id] != nil && keysMayChange(s.cfg) && t.cleanup == compare.NotCompacting && !w.predatesLog():
 			w.excuseAs(evidence.Absent)
 		case s.optional[w.row]:
 			w.excuseAs(evidence.NotSearched)

@@ -281,7 +281,7 @@ func TestAlteredRowCostsAFewRecords(t *testing.T) {
 	for name, stamp := range stamps {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			o := newOutbox(t)
+			o := newOutbox(t, "OUTBOXD_ON_UPDATE=ignore") // or else row 2 would count as lost, which takes a full search
 			o.publish(0, largeTopic, stamp)
 			o.payloads[1], o.keys[2] = "second", "another"
 			for _, pass := range []string{"the first pass", "the next sweep"} {
@@ -419,6 +419,28 @@ func TestRecordOfAnotherRowDoesNotEndTheSearch(t *testing.T) {
 	}
 	o.publish(0, 100, createdAt)
 	o.expect("the row", 0, present)
+}
+
+// Two connectors share a topic, and their tables have the same ids. The search meets the other's record first.
+func TestRecordOfAnotherConnectorIsNoLoss(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{smallTopic, largeTopic} {
+		t.Run(strconv.Itoa(size), func(t *testing.T) {
+			t.Parallel()
+			o := newOutbox(t)
+			stamp := stamps["a snapshot"]
+			for _, row := range []int{3000, 3001} {
+				o.produce(row, stamp(row), "the other connector's")
+				p := o.partitionOf(row)
+				p.records[len(p.records)-1].Key = []byte("the other connector's")
+			}
+			o.publish(0, size, stamp, 3001)
+			o.expect("a delivered row and a lost one", 3000, present, absent)
+			o.fetched = 0
+			o.expect("the next sweep", 3001, absent)
+			o.expectFetched("the next sweep", 2*slack)
+		})
+	}
 }
 
 func TestForgetsARecreatedTopic(t *testing.T) {
