@@ -94,11 +94,12 @@ func (c *connector) audit() {
 			marked = append(marked, e)
 		}
 	}
+	c.excuseTakenForRead()
 	if wrong := c.confirm(purged, func(e *event) bool { return !e.delivered() && !e.purgeable }); len(wrong) > 0 {
 		c.violate(purgedUndelivered, "outboxd deleted %s", describe(wrong))
 	}
 	c.checkConsumerHas(purged)
-	if wrong := c.confirm(marked, func(e *event) bool { return !e.delivered() }); len(wrong) > 0 {
+	if wrong := c.confirm(marked, func(e *event) bool { return !e.delivered() && e.excluded != byBlindTally }); len(wrong) > 0 {
 		c.violate(markedUndelivered, "outboxd marked %s", describe(wrong))
 	}
 	for _, e := range slices.Concat(purged, marked) {
@@ -120,6 +121,7 @@ func (c *connector) audit() {
 
 // checkNothingLost requires that the operator's repairs have delivered every event.
 func (c *connector) checkNothingLost() {
+	c.excuseTakenForRead()
 	lost := c.confirm(c.events, func(e *event) bool { return e.owed() && !e.recovered }) // checkRecovered reports those
 	if len(lost) > 0 {
 		c.violate(neverDelivered, "the operator followed all advice, but Kafka lacks %s", describe(lost))
@@ -142,6 +144,9 @@ func (h *history) checkRecords() {
 				return
 			case b.unseen && (a.passedOver || a.bypassed || a.rescued):
 				h.excuse(successorsGone, a)
+				return
+			case a.rescued && b.version > 0 && c.swapped:
+				h.excuse(successorUnrecognized, a)
 				return
 			case a.earlier && b.earlier: // the manual promises only the order of the sort key
 				h.excuse(snapshotOrder, a)

@@ -36,6 +36,8 @@ var (
 	deletedUnread     = listedAs("lost: deleted, and in no log", "The log is lost, and the application deletes the unread rows")
 	amongLeftOut      = listedAs("lost: in no log, and taken for left out", "A session with `sql_log_bin=0` inserts rows into a table whose left-out rows")
 	hiddenByMove      = listedAs("lost: in no log, and hidden by a move", "Rows have bypassed the log")
+	uncounted         = listedAs("lost: in no log, and not shown by the tally", "A session with `sql_log_bin=0` inserts rows that the tally misses")
+	passedOverTwin    = listedAs("lost: passed over, with an id from before a restore", "After a restore, new rows get ids")
 	undoneByRestore   = listedAs("lost: undone by a restore", "A restore or a failover undoes a transaction")
 	wrongTopicInUse   = listedAs("lost: the wrong topic is still in use", "The connector publishes to a wrong topic")
 	hiddenByRetention = listedAs("lost: retention hid it before any purge", "Kafka loses records, and retention then")
@@ -53,6 +55,7 @@ var (
 	nothingContradictsIDs   = statedIn("reference/snapshots.md", "reordered: only the ids show an order", "A later event can then have a lower id")
 	nothingContradictsTimes = statedIn("guarantees.md", "reordered: by now(), after updates", "only a commit time proves that it is right")
 	successorsGone          = statedIn("operate/recovery.md", "reordered: after events without row or record", "only while that event's row or record exists")
+	successorUnrecognized   = statedIn("operate/recovery.md", "reordered: after an updated row of a swapped table", "its row was updated and the table was swapped")
 	repeatAllowed           = statedIn("operate/recovery.md", "repeated: the operator allowed it", "Consumers may see duplicates")
 	newPayload              = statedIn("operate/recovery.md", "repeated: its payload was updated", "published as it is now, including any updates")
 

@@ -38,7 +38,7 @@ func (c *connector) unprovable(e *event) *excuse {
 		return historyReplaced
 	case deletedAndLost, e.exposedToGap && slices.ContainsFunc(c.events, deleted):
 		return countSpoiled
-	case c.world.ids == uuidIDs && c.world.created == noTime && (e.movedInLoss || (e.exposedToLoss && len(e.retained) == 0)):
+	case c.world.ids == uuidIDs && c.world.created == noTime && (e.movedInLoss || (e.exposedToLoss && (len(e.retained) == 0 || c.leftOutUnknown()))):
 		return noKeys
 	case (e.exposedToLoss || e.exposedToGap) && c.looksTruncated(e):
 		return idsFellBack

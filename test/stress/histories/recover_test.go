@@ -129,6 +129,7 @@ func (c *connector) onlySingleDeletions() bool {
 // checkRecovered requires, of a connector that has caught up, the rows that a successful recover had to publish.
 func (c *connector) checkRecovered() {
 	c.excuseHiddenByMove()
+	c.excuseTakenForRead()
 	lacking := c.confirm(c.events, func(e *event) bool { return e.recovered && e.owed() && !e.parked })
 	if len(lacking) > 0 {
 		c.violate(recoverAbandons, "recover succeeded and gave nothing up, but Kafka lacks %s", describe(lacking))

@@ -112,7 +112,10 @@ func (c *connector) lossesShownTo(age time.Duration) (shown []*event) {
 	erased := filter(c.events, func(e *event) bool { return e.inTable && e.settled && e.erased() })
 	for _, aggregateType := range c.kafka.types {
 		rows := filter(erased, func(e *event) bool { return e.aggregateType == aggregateType })
-		anyOld := slices.ContainsFunc(rows, func(e *event) bool { return e.age >= age && !e.leftOut && e.writtenOff == nil })
+		anyOld := slices.ContainsFunc(rows, func(e *event) bool {
+			keptAnyway := e.leftOut || e.unverified || e.altered() || (e.exposedToGap && c.gapOpen) // so it is not looked for in Kafka
+			return e.age >= age && !keptAnyway && e.writtenOff == nil
+		})
 		if anyOld && !c.kafka.trimmed(c.topicOf(rows[0])) {
 			shown = append(shown, rows...)
 		}

@@ -166,6 +166,7 @@ func (c *connector) outlivedByLowerID() *event {
 // unaccounted returns the events that are neither delivered, excluded nor parked.
 func (c *connector) unaccounted(events []*event) []*event {
 	c.excuseHiddenByMove()
+	c.excuseTakenForRead()
 	return c.confirm(events, func(e *event) bool { return e.owed() && !e.parked })
 }
 
@@ -175,6 +176,31 @@ func (c *connector) excuseHiddenByMove() {
 		if e.traceless && e.owed() && e.missedBy != c.destination && c.world.start == startRelay && c.world.idsMayMislead() {
 			e.exclude("a move")
 			c.excuse(hiddenByMove, e)
+		}
+	}
+}
+
+const byBlindTally = "the tally"
+
+// excuseTakenForRead excuses the unread rows that the tally cannot show, once retention has trimmed their topic, so that
+// Kafka cannot show them either.
+func (c *connector) excuseTakenForRead() {
+	anyDeleted := slices.ContainsFunc(c.events, func(e *event) bool { return e.delivered() && !e.inTable })
+	for _, e := range filter(c.events, func(e *event) bool { return e.committed && !e.delivered() && e.excluded == "" }) {
+		hadItsID := func(other *event) bool {
+			return other.undone && other.delivered() && other.table == e.table && other.id == e.id
+		}
+		var why *excuse
+		switch {
+		case e.traceless && ((anyDeleted && c.world.ids == uuidIDs) || c.world.start == startRelay): // no history lasts an hour
+			why = uncounted
+		case e.passedOver && slices.ContainsFunc(c.events, hadItsID):
+			why = passedOverTwin
+		}
+		if why != nil && c.kafka.trimmed(c.topicOf(e)) {
+			e.exclude(byBlindTally)
+			e.purgeable = true
+			c.excuse(why, e)
 		}
 	}
 }
