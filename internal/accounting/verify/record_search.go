@@ -99,16 +99,19 @@ type partitionSearch struct {
 // describeBeginnings drops the events that are done, and describes the partitions of the others.
 func (s *recordSearch) describeBeginnings() {
 	for _, p := range s.countWanted(ownPartition) {
-		// Concurrent transactions blur the order of the ids. Only a small topic is cheap enough to search because of that.
-		blur := int64(fewOffsets)
-		if p.topic.offsets <= firstRecords {
-			blur = 0
-		}
+		// Concurrent transactions and pooled ids blur the order. Only a small topic is cheap enough to search because of that.
+		small := p.topic.offsets <= firstRecords
 		p.begins, p.leadingID = 0, compare.NoNumber
 		for offset := p.Start; offset < p.Start+leadingOffsets; offset++ {
 			e, ok := p.memory.entries[offset]
 			p.begins = max(p.begins, e.At)
-			if ok && !e.Replay && (p.leadingID == compare.NoNumber || offset < p.Start+blur) {
+			switch {
+			case !ok || e.Replay || e.Number == compare.NoNumber:
+			case p.leadingID == compare.NoNumber:
+				p.leadingID = e.Number
+			case small:
+				p.leadingID = min(p.leadingID, e.Number)
+			case offset < p.Start+fewOffsets:
 				p.leadingID = max(p.leadingID, e.Number)
 			}
 		}

@@ -393,6 +393,19 @@ func TestBackdatedRowsAreNotTakenForExpired(t *testing.T) {
 	}
 }
 
+// Two writers have their own blocks of ids, and the rows' times are behind UTC. The partition begins with a higher id.
+func TestPooledIDIsNotTakenForExpired(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	const expired, high, low = 0, 700, 7 // rows with one key
+	for _, row := range []int{expired, high, low, high + 7, high + 14, high + 21, high + 28, low + 7, high + 35} {
+		o.produce(row, stamps["another zone"](0), "first")
+	}
+	o.expire(1)
+	o.payloads[low+7] = "second"
+	o.expect("an updated row", low+7, differs)
+}
+
 func TestCompactedTopic(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{smallTopic, largeTopic} {
