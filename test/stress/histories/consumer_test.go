@@ -86,6 +86,11 @@ func (e *event) expiredBeforeFailback() bool {
 	return e.cutFrom != (destination{}) && e.places[0] == e.owner.destination && !e.erased()
 }
 
+// cutFromEarlierCopy reports whether a copy lacked the event, and the connector has moved on from there.
+func (e *event) cutFromEarlierCopy() bool {
+	return e.cutFrom != (destination{}) && e.cutFrom != e.owner.destination
+}
+
 // topicOf returns the topic to which the connector would publish an event now.
 func (c *connector) topicOf(e *event) *topic {
 	return c.kafka.find(c.destination.cluster, c.destination.prefix+e.aggregateType)
@@ -107,7 +112,7 @@ func (c *connector) evidentLosses(events []*event) []*event {
 			c.excuse(wrongTopicInUse, e)
 		case e.erased() && c.retentionHides(e):
 			c.excuse(hiddenByRetention, e)
-		case e.erased() && !e.onlyReplayedHere(), c.cameBackAfter(e):
+		case e.erased() && !e.onlyReplayedHere(), c.cameBackAfter(e) && !e.cutFromEarlierCopy():
 			return true
 		case e.expiredBeforeFailback():
 			c.excuse(failback, e)
@@ -115,7 +120,7 @@ func (c *connector) evidentLosses(events []*event) []*event {
 			c.excuse(looksLikeMove, e)
 		case !slices.ContainsFunc(c.topicOf(e).copiedEvents(), showsCopy):
 			c.excuse(copyWithoutRows, e)
-		case c.world.ids == uuidIDs && c.world.created == noTime:
+		case (c.world.ids == uuidIDs || c.world.idsMayMislead()) && c.world.created == noTime:
 			c.excuse(copyWithoutKeys, e)
 		case c.tooManyToList() && c.world.pastCommits && !c.world.timestamps && e.age > 0: // the records got the current time
 			c.excuse(copyOfLateRecords, e)

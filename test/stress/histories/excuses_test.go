@@ -44,7 +44,7 @@ var (
 	failback          = listedAs("lost: expired before a failback", "The connector fails over to a mirror")
 	looksLikeMove     = listedAs("kept but verified: it looks like a move", "The first topic is wrong")
 	copyWithoutRows   = listedAs("kept but verified: a copy without rows", "A mirror or a copy lacks the last records, and the rows of the copied ones")
-	copyWithoutKeys   = listedAs("kept but verified: a copy without keys", "A mirror or a copy lacks the last records, and the table has neither")
+	copyWithoutKeys   = listedAs("kept but verified: a copy without keys", "A mirror or a copy lacks the last records, and the table has no creation time")
 	copyOfLateRecords = listedAs("kept but verified: a copy of late records", "A mirror or a copy lacks the last records, and the copied ones do not have their commit times")
 	updateHidden      = listedAs("purged or marked: updated, in another form", "A row is updated, and its record has another form")
 	updateOutlived    = listedAs("purged or marked: updated, and no record", "A row is updated, and its record expires")

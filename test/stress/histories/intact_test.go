@@ -52,7 +52,7 @@ func (c *connector) unprovable(e *event) *excuse {
 func (c *connector) looksTruncated(e *event) bool {
 	undated := c.world.created == noTime
 	kept := e.needsConsent() && c.world.ids != uuidIDs
-	return c.purged && ((undated && c.world.idsMayMislead()) || (kept && (undated || c.tooManyToList() || e.exposedToGap)))
+	return c.purged && (((undated || e.exposedToGap) && c.world.idsMayMislead()) || (kept && (undated || c.tooManyToList() || e.exposedToGap)))
 }
 
 var unknownRows = regexp.MustCompile(`Reason: (\d+) rows are unknown`)

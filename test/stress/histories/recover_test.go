@@ -111,7 +111,7 @@ func (c *connector) evidenceOfDeletions() *event {
 		sameTopic := func(other *event) bool { return other.inTable && other.aggregateType == e.aggregateType }
 		// Old rows that were deleted before later ones are a sign of a clean-up by age, which leaves the gap's rows alone.
 		outlives := func(other *event) bool { return other.inTable && other.delivered() && other.n > e.n }
-		byAge := c.world.backdated && slices.ContainsFunc(c.events, outlives)
+		byAge := (c.world.backdated || e.beforeImport) && slices.ContainsFunc(c.events, outlives)
 		if e.deletedByApp && e.inKafka() && !byAge && slices.ContainsFunc(c.events, sameTopic) {
 			return e
 		}

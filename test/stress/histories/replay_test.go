@@ -39,7 +39,7 @@ func (c *connector) replayStep(r *rand.Rand) {
 		}
 	})
 	oversized := slices.ContainsFunc(selected, func(e *event) bool { return e.oversized })
-	if !healthy || oversized || !c.orderKnown(selected) {
+	if !healthy || oversized || c.leftOutUnknown() || !c.orderKnown(selected) {
 		return
 	}
 	omitted := filter(selected, func(e *event) bool { return e.delivered() && e.inTable && !slices.Contains(replayed, e) })
