@@ -71,7 +71,7 @@ func (f *eventTopic) commitKeys(prefix string, n int, created time.Time) {
 func (f *eventTopic) commitHourly(n int, first time.Time, hours int) {
 	f.T.Helper()
 	f.Exec(fmt.Sprintf(`DO $$ DECLARE at timestamptz; BEGIN
-		PERFORM pg_replication_origin_create('past'), pg_replication_origin_session_setup('past');
+		PERFORM pg_replication_origin_create(current_database()), pg_replication_origin_session_setup(current_database());
 		FOR hour IN 0..%d LOOP
 			at := timestamptz '%s' + hour * interval '1 hour';
 			PERFORM pg_replication_origin_xact_setup('0/1', at);
@@ -79,7 +79,7 @@ func (f *eventTopic) commitHourly(n int, first time.Time, hours int) {
 				SELECT '%s', 'key-' || n, 'made', '{}', at FROM generate_series(1, %d) n;
 			COMMIT;
 		END LOOP;
-		PERFORM pg_replication_origin_session_reset(), pg_replication_origin_drop('past');
+		PERFORM pg_replication_origin_session_reset(), pg_replication_origin_drop(current_database());
 	END $$`, hours-1, first.Format(time.RFC3339Nano), f.Types[0], n))
 }
 
