@@ -1,10 +1,12 @@
 package maintain
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/expect"
 )
 
 var testColumns = []Column{
@@ -24,6 +26,7 @@ func TestParseAssignment(t *testing.T) {
 		{Postgres, "sent_at = coalesce(sent_at, now()), n = n + 1", "<sent_at> = (coalesce(sent_at, now())), <n> = (n + 1)", "(<sent_at> IS NULL)"},
 		{Postgres, "status = TRUE, n = NULL, updated_at = DEFAULT", "<status> = (TRUE), <n> = (NULL), <updated_at> = DEFAULT", "(<status> IS DISTINCT FROM (TRUE))"},
 		{MySQL, "`STATUS` = \"done\", sent_at = now(3), updated_at = now()", `<status> = ("done"), <sent_at> = (now(3)), <updated_at> = (now())`, `(NOT (<status> <=> ("done")) OR <sent_at> IS NULL)`},
+		{Postgres, `"status" = $v$a', $$); --$v$, n = $$1$$`, "<status> = ($v$a', $$); --$v$), <n> = ($$1$$)", "(<status> IS DISTINCT FROM ($v$a', $$); --$v$) OR <n> IS DISTINCT FROM ($$1$$))"},
 		{MySQL, "n = -1.5", "<n> = (-1.5)", "(NOT (<n> <=> (-1.5)))"},
 	} {
 		a, err := c.dialect.ParseAssignment(c.sql, "t", testColumns)
@@ -48,7 +51,8 @@ func TestParseAssignmentRejects(t *testing.T) {
 		"n = 1 /*! , id = 2 */":       "comment",
 		"n = 1), id = (2":             "unbalanced",
 		"n = (1":                      "unbalanced",
-		"status = $$a$$":              `"$"`,
+		"status = $1":                 `"$"`,
+		"status = a$v$, id = b$v$":    `"$"`,
 		`status = 'a\', id = 1'`:      "backslash",
 		"status = 'a":                 "unclosed",
 		"n = 1, n = 2":                "twice",
@@ -65,6 +69,13 @@ func TestParseAssignmentRejects(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestDollarQuotesAreOnlyForPostgres(t *testing.T) {
+	_, err := MySQL.ParseAssignment("status = $v$a$v$", "t", testColumns)
+	expect.Contains(t, "on MySQL", fmt.Sprint(err), `"$"`)
+	_, err = Postgres.ParseAssignment("status = $v$a$V$", "t", testColumns)
+	expect.Contains(t, "with another tag at the end", fmt.Sprint(err), "unclosed")
 }
 
 func TestParseTableName(t *testing.T) {

@@ -2,6 +2,7 @@ package maintain
 
 import (
 	"errors"
+	"regexp"
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/base/advice"
@@ -69,6 +70,11 @@ func lowerASCII(r rune) rune {
 	return r
 }
 
+// dollarQuote matches the start of a Postgres string such as $v$sent$v$.
+var dollarQuote = regexp.MustCompile(`^\$([A-Za-z_]\w*)?\$`)
+
+var errUnclosedQuote = errors.New("has an unclosed quote")
+
 // lex is just enough to examine what an operator writes: a SET clause or a table's name. It knows neither comments nor
 // backslash escapes.
 func (d Dialect) lex(sql string) (tokens []token, err error) {
@@ -85,6 +91,14 @@ func (d Dialect) lex(sql string) (tokens []token, err error) {
 		case c == '"', c == '`' && d == MySQL:
 			t.kind = quotedName
 			t.value, t.end, err = unquote(sql, i)
+		case c == '$' && d == Postgres && (i == 0 || !isWordByte(sql[i-1])): // after a word, $ continues the name
+			if quote := dollarQuote.FindString(sql[i:]); quote != "" {
+				value, rest, closed := strings.Cut(sql[i+len(quote):], quote)
+				if !closed {
+					return nil, errUnclosedQuote
+				}
+				t.kind, t.value, t.end = text, value, len(sql)-len(rest)
+			}
 		case isWordByte(c):
 			for t.end < len(sql) && isWordByte(sql[t.end]) {
 				t.end++
@@ -117,7 +131,7 @@ func unquote(sql string, start int) (value string, end int, err error) {
 		}
 		return strings.ReplaceAll(sql[start+1:i], quote+quote, quote), i + 1, nil
 	}
-	return "", 0, errors.New("has an unclosed quote")
+	return "", 0, errUnclosedQuote
 }
 
 // Mentions reports whether an SQL expression may refer to a column.
