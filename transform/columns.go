@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -283,7 +284,8 @@ func (p *plan) warnOfUnusedEventType() {
 		return
 	}
 	if found := columnsNamed(p.stored, role.conventional, similarNames); len(found) == 1 {
-		p.warn("Column %q of table %s is not published. To use it as the event type, set %s=%[1]s; to leave it out, set that variable to none.", p.columnName(found[0]), p.name, role.variable)
+		p.warn("Column %q of table %s is not published. To use it as the event type, set %s; to leave it out, set that variable to none.",
+			p.columnName(found[0]), p.name, cmdline.Setting(role.variable, p.columnName(found[0])))
 	}
 }
 
@@ -296,7 +298,7 @@ func (p *plan) warnOfBinaryUUIDs() {
 		rawByDefault := role.configured == "" && format.isRaw()
 		if rawByDefault && column >= 0 && p.table.Columns[column].Type == "binary(16)" {
 			columns = append(columns, p.columnName(column))
-			settings = append(settings, fmt.Sprintf("%s='%s|uuid'", role.variable, p.columnName(column)))
+			settings = append(settings, cmdline.Setting(role.variable, p.columnName(column)+"|uuid"))
 		}
 	}
 	add(p.id, p.rules.idRole(), cfg.HeaderFormat)

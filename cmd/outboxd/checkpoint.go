@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/ops"
 )
@@ -165,7 +166,7 @@ func (p *process) copyCheckpoint(ctx context.Context, origin, destination string
 		outcome = "copied"
 	}
 	if store != p.cfg.Checkpoint.String() {
-		outcome += "; set OUTBOXD_CHECKPOINT=" + store + " for the next start"
+		outcome += "; set " + cmdline.Setting("OUTBOXD_CHECKPOINT", store) + " for the next start"
 	}
 	next := fmt.Sprintf("%s. The checkpoint in %s is kept and will become stale.\n", outcome, from.Checkpoint)
 	return p.printResult(checkpointJSON(c, store), checkpointText(c, store)+next)

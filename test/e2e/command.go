@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -96,6 +97,9 @@ func PrintedFix(t *testing.T, p *harness.Process, pattern string) string {
 	found := regexp.MustCompile(pattern).FindString(fix)
 	if found == "" {
 		t.Fatalf("no %s in %q", pattern, fix)
+	}
+	if strings.HasPrefix(pattern, "OUTBOXD_") { // a setting is returned as outboxd would get it
+		return configtest.Pasted(t, found, "OUTBOXD_POSTGRES_MESSAGE_PREFIX=any")[0] // a prefix allows OUTBOXD_TABLES=none
 	}
 	return found
 }

@@ -20,10 +20,24 @@ func ShellWord(s string) string {
 	return ShellQuote(s)
 }
 
+// Setting returns NAME=value in a form that a shell and an env file read alike. An env file has no escapes, so there is
+// no such form for a value that has both a single quote and something that is special between double quotes. That
+// value is written for a shell.
+func Setting(name, value string) string {
+	if strings.Contains(value, "'") && !strings.ContainsAny(value, "\"$`\\!") && isPrintable(value) {
+		return name + `="` + value + `"`
+	}
+	return name + "=" + ShellWord(value)
+}
+
+func isPrintable(s string) bool {
+	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) })
+}
+
 // ShellQuote returns s as one quoted shell word, for a command that an error message suggests. Text that a
 // terminal would not show faithfully is written as $'\ooo', so that it survives copy and paste.
 func ShellQuote(s string) string {
-	if utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) {
+	if isPrintable(s) {
 		return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 	}
 	var b strings.Builder

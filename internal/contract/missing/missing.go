@@ -58,11 +58,7 @@ func SuggestTable(err error, columns []Column, defaultSchema string, configured 
 
 	suggestion := advice.Do("The columns of an outbox were found in %s. To publish such a table, name it in OUTBOXD_TABLES.", strings.Join(names, ", "))
 	if len(names) == 1 && configured == 1 {
-		value := names[0]
-		if strings.Contains(value, `"`) {
-			value = cmdline.ShellQuote(value)
-		}
-		suggestion = advice.Do("Table %s has the columns of an outbox. If that is the one, set OUTBOXD_TABLES=%s.", names[0], value)
+		suggestion = advice.Do("Table %s has the columns of an outbox. If that is the one, set %s.", names[0], cmdline.Setting("OUTBOXD_TABLES", names[0]))
 	}
 	f := *fault.As(err)
 	message.Set(&f, advice.Join(suggestion, message.Parts(&f)))

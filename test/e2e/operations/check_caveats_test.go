@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -36,7 +37,7 @@ func TestCheckPrintsCaveatsOfChecksThatPass(t *testing.T) {
 		}
 
 		f.Paste(alter)
-		f.Set(setting)
+		f.Set(configtest.Pasted(t, setting)...)
 		f.DeliverAndStop(20)
 		if out := f.Run(0, "check"); !isOnlyNamed(out, "table.recovery") {
 			t.Errorf("after the fix, table.recovery still has a caveat:\n%s", out)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -169,11 +170,11 @@ func TestAdviceNamesAnExistingCounter(t *testing.T) {
 	addCounter(s.Fixture)
 	s.deliverHistory()
 	advice, _ := forecast(s.Fixture)
-	setting := regexp.MustCompile(`Set OUTBOXD_SNAPSHOT_ORDER_BY='(\S+)',`).FindStringSubmatch(advice)
-	if setting == nil {
+	setting := regexp.MustCompile(`Set OUTBOXD_SNAPSHOT_ORDER_BY=\S+,`).FindString(advice)
+	if setting == "" {
 		t.Fatalf("check does not name the column:\n%s", advice)
 	}
-	s.Env["OUTBOXD_SNAPSHOT_ORDER_BY"] = setting[1]
+	s.Set(configtest.Pasted(t, setting)...)
 	s.requireForecastHolds(true)
 }
 

@@ -71,7 +71,7 @@ func (o *OwnerCheck) findConflict(ctx context.Context, pos position.Position) er
 	if pos.Database != database {
 		return o.rejectOtherDatabase(ctx, db, database, pos)
 	}
-	oldPrefix := "OUTBOXD_POSTGRES_MESSAGE_PREFIX=" + cmdline.ShellWord(pos.MessagePrefix)
+	oldPrefix := cmdline.Setting("OUTBOXD_POSTGRES_MESSAGE_PREFIX", pos.MessagePrefix)
 	if pos.MessagePrefix != "" && prefix != "" && pos.MessagePrefix != prefix {
 		return message.Position(fault.CodeForeign, nil,
 			fmt.Sprintf("the checkpoint of connector %q belongs to the messages with prefix %q, but the settings name %q", o.Name, pos.MessagePrefix, prefix),

@@ -306,7 +306,7 @@ func rejectMisnamedPublication(ctx context.Context, db *catalog.Conn, state serv
 	return message.Config(fault.CodeConfig, nil,
 		fmt.Sprintf("the checkpoint belongs to publication %q, but the settings name %q", name, db.Publication),
 		advice.Detail("Nothing was changed."),
-		advice.Do("Set OUTBOXD_POSTGRES_PUBLICATION=%s.", cmdline.ShellQuote(name)))
+		advice.Do("Set %s.", cmdline.Setting("OUTBOXD_POSTGRES_PUBLICATION", name)))
 }
 
 // planFromSlot proposes a position in a readable slot. It returns an empty plan if the slot or the publication is not

@@ -152,7 +152,7 @@ func (p Provisioner) RejectSlotWithoutPublication(ctx context.Context, slot *cat
 	if other != "" {
 		return message.Position(fault.CodePublicationLost, nil,
 			fmt.Sprintf("slot %q exists and publication %q does not, but publication %q does", p.DB.Slot, p.DB.Publication, other),
-			advice.Do("If the slot belongs with that publication, set OUTBOXD_POSTGRES_PUBLICATION=%s to continue without loss.", cmdline.ShellQuote(other)),
+			advice.Do("If the slot belongs with that publication, set %s to continue without loss.", cmdline.Setting("OUTBOXD_POSTGRES_PUBLICATION", other)),
 			fixes.Recover("Otherwise check OUTBOXD_POSTGRES_SLOT, and if that is correct, run"))
 	}
 	return message.Position(fault.CodePublicationLost, nil,

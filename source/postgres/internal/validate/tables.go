@@ -117,11 +117,11 @@ func explainPublicationMismatch(ctx context.Context, db *catalog.Conn, pos posit
 		return message.Config(fault.CodeConfig, nil,
 			fmt.Sprintf("the checkpoint belongs to publication %q, but the settings name %q", name, db.Publication),
 			advice.Risk("Nothing is lost."),
-			advice.Do("Set OUTBOXD_POSTGRES_PUBLICATION=%s.", cmdline.ShellQuote(name)))
+			advice.Do("Set %s.", cmdline.Setting("OUTBOXD_POSTGRES_PUBLICATION", name)))
 	case storedExists:
 		return message.Position(fault.CodePublicationLost, nil,
 			fmt.Sprintf("the checkpoint's publication was altered and is called %q, but the settings name %q", name, db.Publication),
-			advice.Do("Set OUTBOXD_POSTGRES_PUBLICATION=%s.", cmdline.ShellQuote(name)),
+			advice.Do("Set %s.", cmdline.Setting("OUTBOXD_POSTGRES_PUBLICATION", name)),
 			fixes.Recover("Then run"))
 	case configuredExists:
 		return message.Position(fault.CodePublicationLost, nil,

@@ -78,7 +78,7 @@ func TestTables(t *testing.T) {
 			lost("for a while, so its events may be missing")},
 
 		{"loses nothing by a renamed publication", func(s *scene) { s.publication.name = "new" },
-			outcome{code: fault.CodeConfig, found: "Nothing is lost", fix: "OUTBOXD_POSTGRES_PUBLICATION='new'"}},
+			outcome{code: fault.CodeConfig, found: "Nothing is lost", fix: "OUTBOXD_POSTGRES_PUBLICATION=new."}},
 		{"loses nothing by a renamed publication without a fingerprint", func(s *scene) { s.publication.name, s.pos.Fingerprint = "new", "" },
 			outcome{code: fault.CodeConfig, found: "Nothing is lost"}},
 		{"refuses a renamed and altered publication", func(s *scene) { s.publication.name, s.publication.version = "new", "701" },
