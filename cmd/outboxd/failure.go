@@ -44,6 +44,10 @@ func (p *process) reportFailure(cmd *cobra.Command, err error) {
 		f = message.Failure(fault.CodeUnexpected, nil, err.Error(), fix)
 	}
 	_, isUsage := errors.AsType[usageFault](err)
+	if p.envFile != "" {
+		f = new(*f)
+		message.Set(f, p.addEnvFile(message.Parts(f)))
+	}
 
 	if !p.console {
 		fix := f.Fix
@@ -58,9 +62,7 @@ func (p *process) reportFailure(cmd *cobra.Command, err error) {
 
 	text := message.Of(f).Brief("Invalid command line")
 	if !isUsage {
-		pastable := *f
-		message.Set(&pastable, p.addEnvFile(message.Parts(f)))
-		text = failureText(cmd, &pastable)
+		text = failureText(cmd, f)
 	}
 	_, _ = io.WriteString(escaped(p.stderr), text) // if stderr fails, there is nowhere to report that
 }

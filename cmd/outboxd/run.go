@@ -6,7 +6,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 )
 
@@ -55,5 +58,9 @@ func (p *process) runConnector(cmd *cobra.Command, _ []string) error {
 	defer cancelAbort()
 	ctx, cancel := p.untilSignal(cmd.Context())
 	defer cancel()
-	return connector.Run(ctx)
+	err = connector.Run(ctx)
+	if fault.ExitCode(err) == fault.ExitConfig && connector.Status().EventsRead == 0 { // a start ends at its first problem
+		message.Add(fault.As(err), advice.Run("To find further problems before the next start, run:", "outboxd check"))
+	}
+	return err
 }

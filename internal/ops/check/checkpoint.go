@@ -297,8 +297,9 @@ func withinHalfTheTime(ctx context.Context, check func(context.Context) []prefli
 		return results
 	}
 
-	// Take the first failure to be the timeout, and replace it and what follows with a warning.
-	i := slices.IndexFunc(results, failed)
+	// Take the first failure to be the timeout, and replace it and what follows with a warning. A refusal of existing rows
+	// stands: only the examination that adds to its advice can have been cut short.
+	i := slices.IndexFunc(results, func(r preflight.Result) bool { return failed(r) && !fault.Is(r.Err, fault.CodeStartChoice) })
 	if i < 0 {
 		return results
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/preflight"
@@ -28,6 +29,19 @@ func TestTableThatIsTooLargeToExamineIsOnlyAWarning(t *testing.T) {
 		if ctx.Err() != nil {
 			t.Error("no time is left for the other checks")
 		}
+	})
+}
+
+func TestRefusalOfExistingRowsOutlastsATimeout(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		results := withinHalfTheTime(ctx, func(ctx context.Context) []preflight.Result {
+			<-ctx.Done()
+			return []preflight.Result{preflight.Failed("pg.first_start", fault.Config(fault.CodeStartChoice, "", nil, "it has rows"))}
+		})
+		expect.Equal(t, "status", results[0].Status, preflight.Fail)
 	})
 }
 

@@ -11,6 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source/internal/clause"
@@ -45,6 +47,7 @@ type Order struct {
 	Key sortkey.Key
 
 	customTime string // the name of the timestamp column that a Custom order starts with, or ""
+	byCounter  string // the setting that would sort by a counter outside the key instead, or ""
 }
 
 // UseClock gives o.Key the clock of the table's creation time, which is the named column.
@@ -96,6 +99,7 @@ func Choose(t TableInfo, orderBy, quotes string) (Order, error) {
 		if t.IDs == IDsPooled {
 			return o.withPooledIDs(), nil
 		}
+		o.byCounter = t.counterOutsideKey()
 		return o, nil
 	}
 
@@ -103,7 +107,7 @@ func Choose(t TableInfo, orderBy, quotes string) (Order, error) {
 	if !aggregateKnown {
 		return Order{}, UnknownError(t.Name, "it has no integer key in commit order and no creation time (a timestamp or number column with a usual name, or in OUTBOXD_COLUMN_TIMESTAMP), and its aggregate IDs are JSON members")
 	}
-	return Order{By: appendKey(nil, t.Key), Unique: aggregate}, nil
+	return Order{By: appendKey(nil, t.Key), Unique: aggregate, byCounter: t.counterOutsideKey()}, nil
 }
 
 // withPooledIDs returns an order by creation time in which the ids decide between rows with the same time.
@@ -225,6 +229,16 @@ func UnknownError(table, reason string) error {
 	return fault.Config(fault.CodeSnapshotOrder,
 		"Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order (the key is appended automatically), or set OUTBOXD_START=now to skip the existing rows.", nil,
 		"the rows of table %s cannot be published in order: %s", table, reason)
+}
+
+// TieError is UnknownError for rows that are equal in o.Unique. It names a counter only under a condition, because one
+// that was added later has numbered the rows as the server found them.
+func (o Order) TieError(table string) error {
+	err := UnknownError(table, "it has no integer key in commit order, and some rows have the same "+strings.Join(o.Unique, ", "))
+	if f := fault.As(err); o.byCounter != "" {
+		message.SetFix(f, advice.Do("Set %s, a column that the database numbers, unless it was added after these rows. Otherwise:", o.byCounter), message.Fix(f))
+	}
+	return err
 }
 
 // appendKey appends the key columns that by lacks, which makes the order total.

@@ -224,11 +224,26 @@ func (t TableInfo) OrderFix(key sortkey.Key, statement string) advice.Advice {
 	return advice.Join(advice.Do("Make sure that the application locks the aggregate before it inserts the event."), t.counterFix(statement))
 }
 
+// counterSetting returns the setting that sorts by a column which the database numbers, or "" if there is none.
+func (t TableInfo) counterSetting() string {
+	i := slices.IndexFunc(t.Columns, func(c Column) bool { return c.Basis == sortkey.Counter })
+	if i < 0 {
+		return ""
+	}
+	return cmdline.Setting("OUTBOXD_SNAPSHOT_ORDER_BY", t.Columns[i].Expr)
+}
+
+// counterOutsideKey is counterSetting without the key's columns, whose ids have been examined already.
+func (t TableInfo) counterOutsideKey() string {
+	t.Columns = slices.DeleteFunc(slices.Clone(t.Columns), func(c Column) bool { return slices.Contains(t.Key, c) })
+	return t.counterSetting()
+}
+
 func (t TableInfo) counterFix(statement string) advice.Advice {
 	everyTable := advice.Do("The setting applies to every table of the connector, so each needs the column, future tenants too.")
-	if i := slices.IndexFunc(t.Columns, func(c Column) bool { return c.Basis == sortkey.Counter }); i >= 0 {
+	if setting := t.counterSetting(); setting != "" {
 		return advice.Join(
-			advice.Do("Set OUTBOXD_SNAPSHOT_ORDER_BY=%s, a column that the database numbers.", cmdline.ShellQuote(t.Columns[i].Expr)),
+			advice.Do("Set %s, a column that the database numbers.", setting),
 			everyTable)
 	}
 	return advice.Join(

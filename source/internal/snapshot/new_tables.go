@@ -50,7 +50,8 @@ func ChooseStart(
 		return "", message.Config(fault.CodeStartChoice, nil,
 			fmt.Sprintf("table %s is new in OUTBOXD_TABLES and already has rows", table),
 			advice.Do("Set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them. Either applies only to the new tables."),
-			advice.Do("Or remove the table from OUTBOXD_TABLES."))
+			message.ThenResume,
+			advice.Do("If the table was not meant to be published, remove it from OUTBOXD_TABLES."))
 	}
 
 	err = chooseOrders()
@@ -58,6 +59,24 @@ func ChooseStart(
 		return source.StartAuto, nil //nolint:nilerr // the fault says that there is no usable order
 	}
 	return source.StartSnapshot, err
+}
+
+// AddOutlook adds to a refusal of existing rows what OUTBOXD_START=snapshot would make of them, which trySnapshot finds
+// out. That may read a whole table, so it is only for a check. Any other err is left alone.
+func AddOutlook(err error, trySnapshot func() error) {
+	if !fault.Is(err, fault.CodeStartChoice) {
+		return
+	}
+	refusal := fault.As(err)
+	switch obstacle := trySnapshot(); {
+	case obstacle == nil:
+		message.Add(refusal, advice.Detail("A snapshot can sort them without a further setting."))
+	case fault.As(obstacle) == nil:
+		message.Add(refusal, advice.Detail("Whether a snapshot of them needs a sort order is unknown, because they could not all be examined."))
+	default:
+		f := fault.As(obstacle)
+		message.Add(refusal, advice.Detail("A snapshot needs more, because %s.", f.Found), advice.Do("For a snapshot, also do this:"), message.Fix(f))
+	}
 }
 
 // DescribeFirstStart is what `outboxd check` says of tables that suit source.StartAuto or source.StartSnapshot.

@@ -129,6 +129,7 @@ func TestStartupErrorsOnMySQL(t *testing.T) {
 			without("no SELECT privilege", "SELECT ON "+account+".*", "GRANT SELECT", "outbox"),
 			without("no replication privilege", "REPLICATION SLAVE ON *.*", "GRANT REPLICATION SLAVE ON *.* TO", "test_"),
 			without("no privilege to read the binlog position", monitor+" ON *.*", "GRANT "+monitor+" ON *.* TO"),
+			without("neither privilege", "REPLICATION SLAVE, "+monitor+" ON *.*", "GRANT REPLICATION SLAVE, "+monitor+" ON *.* TO"),
 			{name: "missing CA file", prepare: func(f *e2e.Fixture) {
 				f.Env["OUTBOXD_SOURCE_URL"] += "?ssl-mode=VERIFY_CA&ssl-ca=absent.pem"
 			}, texts: []string{"config_invalid", "absent.pem"}},

@@ -22,7 +22,8 @@ func TestExistingRowsNeedStartChoice(t *testing.T) {
 	e2e.EachParallel(t, e2e.BothSources(1), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		f.Commit(50)
-		e2e.RequireExit(t, f.Start(), 2, "start_choice_needed", "OUTBOXD_START=snapshot", "OUTBOXD_START=now")
+		e2e.RequireExit(t, f.Start(), 2, "start_choice_needed", "OUTBOXD_START=snapshot", "OUTBOXD_START=now", "ready, set OUTBOXD_START=resume")
+		e2e.RequireText(t, f.Run(2, "check"), "A snapshot needs more", true) // these rows have random ids and no time
 		before := f.CommittedEvents()
 		p := f.StartActive("OUTBOXD_START=now")
 		f.Commit(50)

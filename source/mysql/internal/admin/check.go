@@ -33,8 +33,7 @@ type Checker struct {
 	New       source.Start // what happens to the existing rows of an added table
 }
 
-// Check tests the server and the tables. It stops at the first requirement that fails, because later checks depend on
-// it.
+// Check tests the server and the tables. It stops at a requirement that fails if later checks depend on it.
 func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	var all preflight.Results
 	// add records one requirement. found is the text for a success. A failure without a fix gets one if it is known.
@@ -62,6 +61,9 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	q.PrepareSessions(2) // CheckReplication uses one up, and so does the validation that usually follows a check
 	err = c.Inspector.RequireNamedTables(ctx, q)
 	if !add("mysql.tables", "the outbox tables exist and are usable", err) {
+		if err := c.Client.CheckReplication(ctx, nil); fault.Is(err, fault.CodeGrantMissing) { // it needs no table
+			add("mysql.replication", "", err)
+		}
 		return all
 	}
 	locksErr := prereq.RequireLocks(ctx, q) // while the other session logs in
@@ -140,6 +142,7 @@ func (c *Checker) CheckFirst(ctx context.Context, first source.First) []prefligh
 		return fail(prereq.NothingToResumeError())
 	case source.StartAuto:
 		err := mysnapshot.RequireEmpty(ctx, q, c.Tables.Names, "")
+		snapshot.AddOutlook(err, func() error { return c.Snapshots.RequireStartable(ctx, q) })
 		all.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), err)
 	case source.StartSnapshot:
 		all.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), c.Snapshots.RequireStartable(ctx, q))
@@ -224,8 +227,10 @@ func (c *Checker) requireAddable(ctx context.Context, q *client.Session, added [
 			return err
 		}
 	}
-	mode, err := c.Snapshots.ForTables(added).ChooseStart(ctx, c.New)
+	snapshots := c.Snapshots.ForTables(added)
+	mode, err := snapshots.ChooseStart(ctx, c.New)
 	if err != nil {
+		snapshot.AddOutlook(err, func() error { return snapshots.RequireStartable(ctx, q) })
 		return err
 	}
 	if mode != source.StartSnapshot {

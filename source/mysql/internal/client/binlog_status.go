@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -102,10 +103,12 @@ func (c *Client) CheckReplication(ctx context.Context, tables []sqltext.TableNam
 		return err
 	}
 	defer q.Disconnect()
-	if err := q.register(c.serverID); err != nil {
-		return err
+	statusErr := q.RequireLogged(ctx, tables...)
+	err = q.register(c.serverID)
+	if fault.Is(err, fault.CodeGrantMissing) && fault.Is(statusErr, fault.CodeGrantMissing) {
+		return q.Server().privilegeError(err, replicaPrivilege, q.Server().monitorPrivilege())
 	}
-	return q.RequireLogged(ctx, tables...)
+	return cmp.Or(err, statusErr)
 }
 
 // RequireLogged returns a fault if the server's binlog filters exclude one of the tables.

@@ -167,7 +167,7 @@ func (q *Session) register(serverID uint32) error {
 		_, err = q.ReadOKPacket()
 	}
 	if err != nil {
-		return q.Server().privilegeError(Explain(fmt.Errorf("register as a replica: %w", err)), "REPLICATION SLAVE")
+		return q.Server().privilegeError(Explain(fmt.Errorf("register as a replica: %w", err)), replicaPrivilege)
 	}
 	return nil
 }

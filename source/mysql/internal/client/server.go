@@ -371,6 +371,9 @@ func (v *Server) QuotedAccount() string {
 	return quote(user) + "@" + quote(host)
 }
 
+// replicaPrivilege is the privilege for reading the binlog.
+const replicaPrivilege = "REPLICATION SLAVE"
+
 // monitorPrivilege returns the privilege for querying the binlog's files and status.
 func (v *Server) monitorPrivilege() string {
 	if v.MariaDB {
@@ -379,12 +382,12 @@ func (v *Server) monitorPrivilege() string {
 	return "REPLICATION CLIENT"
 }
 
-// privilegeError returns a fault that names a global privilege if err says that access was denied, and otherwise err.
-func (v *Server) privilegeError(err error, privilege string) error {
+// privilegeError returns a fault that names global privileges if err says that access was denied, and otherwise err.
+func (v *Server) privilegeError(err error, privileges ...string) error {
 	switch ErrorCode(err) {
 	case mysql.ER_SPECIFIC_ACCESS_DENIED_ERROR, mysql.ER_ACCESS_DENIED_ERROR, mysql.ER_TABLEACCESS_DENIED_ERROR:
-		return message.Config(fault.CodeGrantMissing, ServerCause(err), fmt.Sprintf("the user lacks the %s privilege", privilege),
-			advice.SQL("", fmt.Sprintf("GRANT %s ON *.* TO %s", privilege, v.QuotedAccount())))
+		return message.Config(fault.CodeGrantMissing, ServerCause(err), fmt.Sprintf("the user lacks the %s privilege", strings.Join(privileges, " privilege and the ")),
+			advice.SQL("", fmt.Sprintf("GRANT %s ON *.* TO %s", strings.Join(privileges, ", "), v.QuotedAccount())))
 	}
 	return err
 }

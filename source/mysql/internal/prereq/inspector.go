@@ -253,5 +253,6 @@ func NothingToResumeError() error {
 		advice.Do("If outboxd replaces Debezium, keep that setting: any other value would lose or repeat events. Stop the connector, and repeat your `outboxd import-debezium` command with --apply, which saves its offset as the checkpoint."),
 		position.FixCheckName,
 		advice.Do("For any other first start, set OUTBOXD_START to auto, now or snapshot."),
-		position.FixRecover("Otherwise restore the checkpoint with `outboxd checkpoint copy`, or run"))
+		message.ThenResume,
+		position.FixRecover("If this is not the first start, restore the checkpoint with `outboxd checkpoint copy`, or run"))
 }

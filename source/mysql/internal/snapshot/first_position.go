@@ -169,8 +169,9 @@ func RequireEmpty(ctx context.Context, q *client.Session, tables []sqltext.Table
 		if result.RowNumber() > 0 {
 			return message.Config(fault.CodeStartChoice, nil, fmt.Sprintf("table %s already has rows, and this is the first start", t),
 				position.FixCheckName,
+				position.FixRecover("If its checkpoint was lost, run"),
 				advice.Do("On a first start, set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them."),
-				position.FixRecover("If the checkpoint was lost, run"))
+				message.ThenResume)
 		}
 	}
 	return nil

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 
 	"go.uber.org/zap"
 
@@ -275,8 +274,7 @@ func (p planner) rejectTiedRows(ctx context.Context, q *client.Session, plan tab
 		return err
 	}
 	if tied {
-		return ordering.UnknownError(plan.name.String(),
-			"it has no integer key in commit order, and some of its rows are equal in "+strings.Join(order.Unique, ", "))
+		return order.TieError(plan.name.String())
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
@@ -62,6 +63,9 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	tableWarnings, err := c.Inspector.LoadAndCheckTables(ctx, db)
 	results.Add("pg.tables", "they exist and have the required columns", err)
 	if err != nil {
+		if err := c.Inspector.CheckReplication(ctx); fault.Is(err, fault.CodeGrantMissing) { // it needs no table
+			results.Add("pg.replication", "", err)
+		}
 		return results
 	}
 	results = append(results, c.checkTenants(ctx, db)...)
@@ -274,6 +278,10 @@ func (c *Checker) CheckFirst(ctx context.Context, first source.First) []prefligh
 		return results
 	}
 	_, err = c.Snapshots.PlanFirstStart(ctx, db, c.Tables.All(), first)
+	snapshot.AddOutlook(err, func() error {
+		_, err := c.Snapshots.PlanFirstStart(ctx, db, c.Tables.All(), source.First{Mode: source.StartSnapshot, ExactlyOnce: first.ExactlyOnce})
+		return err
+	})
 	results.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), err)
 	return results
 }
@@ -367,6 +375,10 @@ func (c *Checker) requireAddable(ctx context.Context, db *catalog.Conn, added []
 		}
 	}
 	_, err := c.Snapshots.PlanAddedTables(ctx, db, added, c.Config.New)
+	snapshot.AddOutlook(err, func() error {
+		_, err := c.Snapshots.PlanAddedTables(ctx, db, added, source.StartSnapshot)
+		return err
+	})
 	return err
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -132,7 +133,8 @@ func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (advice.Advice
 		prepare, err := c.prepareChild(ctx, child)
 		return advice.Join(prepare,
 			advice.Do("Add %s to OUTBOXD_TABLES and restart with OUTBOXD_START=snapshot, which publishes its rows.", t),
-			advice.SQL("Or, if they are not events:", child.disinheritSQL()),
+			message.ThenResume,
+			advice.SQL("Or, if its rows are not events:", child.disinheritSQL()),
 			thenRecover), err
 	}
 

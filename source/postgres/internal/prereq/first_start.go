@@ -41,7 +41,8 @@ func (in *Inspector) InspectFirstStart(ctx context.Context, db *catalog.Conn, fi
 			fixes.CheckNames,
 			advice.Do("If they are, and outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints."),
 			advice.Do("For any other first start, set OUTBOXD_START to auto, now or snapshot."),
-			fixes.Recover("Otherwise run"))
+			message.ThenResume,
+			fixes.Recover("If this is not the first start, run"))
 	}
 	return nil, rejectRenamedTable(ctx, db, in.tables.All(), in.cfg.Name)
 }

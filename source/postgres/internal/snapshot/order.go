@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5/pgtype"
 	"go.uber.org/zap"
@@ -174,7 +173,7 @@ func sortColumns(columns []catalog.Column) []ordering.Column {
 // verifyOrder checks the order's assumptions against the rows in from. It also detects an invalid c.Where.
 func (c Config) verifyOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table, from string, o ordering.Order) error {
 	query := "SELECT FROM " + from + clause.Where(c.Where)
-	violation := "" // what it means if the query returns a row
+	var violation error // what it means if the query returns a row
 	switch {
 	case o.Custom: // the operator chose the order
 		keyword := " AND"
@@ -182,14 +181,14 @@ func (c Config) verifyOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table
 			keyword = " WHERE"
 		}
 		query += keyword + " " + clause.AnyIsNull(o.By)
-		violation = "an expression of OUTBOXD_SNAPSHOT_ORDER_BY is NULL in some rows"
+		violation = ordering.UnknownError(t.String(), "an expression of OUTBOXD_SNAPSHOT_ORDER_BY is NULL in some rows")
 	case len(o.Unique) > 0:
 		query += clause.Ties(o.Unique)
-		violation = "it has no integer key in commit order, and some rows have the same " + strings.Join(o.Unique, ", ")
+		violation = o.TieError(t.String())
 	}
 	found, err := c.exists(ctx, db, t, query)
-	if found && violation != "" {
-		return ordering.UnknownError(t.String(), violation)
+	if found && violation != nil {
+		return violation
 	}
 	return err
 }

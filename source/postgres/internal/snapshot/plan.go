@@ -154,5 +154,6 @@ func RequireEmpty(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) e
 	return message.Config(fault.CodeStartChoice, nil,
 		fmt.Sprintf("table %s already has rows, and this is the first start", table),
 		advice.Do("If this connector has run before, check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS."),
-		advice.Do("Otherwise set OUTBOXD_START=snapshot to publish the existing rows first, set OUTBOXD_START=now to skip them, or empty the table."))
+		advice.Do("Otherwise set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them."),
+		message.ThenResume)
 }
