@@ -113,6 +113,10 @@ func (c *Config) WithEvent(schema, name string, values map[string]string) (*Conf
 			}
 		}
 	}
+	for _, o := range c.TableOverrides { // a table keeps its alias, and with it the names of its variables
+		o.Event = changed.Event
+		changed.TableOverrides = append(changed.TableOverrides, o)
+	}
 	return &changed, nil
 }
 

@@ -40,6 +40,14 @@ func TableValidator(c *config.Config, report func(transform.Mapping)) (func(*sou
 	}, nil
 }
 
+// Warning returns the warning that TableValidator reports for t, or "".
+func Warning(c *config.Config, t *source.Table) (warning string) {
+	if validate, err := TableValidator(c, func(m transform.Mapping) { warning = m.Warning }); err == nil {
+		_ = validate(t) // an unusable table has no warning
+	}
+	return warning
+}
+
 // suggestPreset suggests a preset if table t looks like the outbox of its framework.
 //
 // mapping and mappingErr are the results of Router.Describe, and suggestPreset modifies them. If the table is unusable,

@@ -152,6 +152,7 @@ func TestSuggestsSettingsForUnusedColumns(t *testing.T) {
 		{"outbox id aggregateId eventType payload", "", "OUTBOXD_COLUMN_EVENT_TYPE=eventType"},
 		{"outbox id destination_topic headers payload", "", "OUTBOXD_TOPIC='{column:destination_topic}' OUTBOXD_COLUMN_HEADERS=headers"},
 		{"outbox id PartitionKey payload", "", "OUTBOXD_COLUMN_AGGREGATE_ID=PartitionKey"},
+		{"outbox id key partition_key payload", "", ""},
 		{"outbox id traceparent payload", "", "OUTBOXD_COLUMN_PLACEMENT=traceparent:header"},
 		{"outbox id scheduled_at payload", "", "OUTBOXD_COLUMN_PLACEMENT=scheduled_at:header"},
 		{
@@ -176,10 +177,15 @@ func TestSuggestsSettingsForUnusedColumns(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s with %q: %q, want %q", c.table, c.env, got, c.want)
 		}
-		if left := suggestions(c.env + " " + strings.ReplaceAll(got, "'", "")); left != "" {
+		if left := suggestions(c.env + " " + strings.Join(configtest.Pasted(t, got, strings.Fields(c.env)...), " ")); left != "" {
 			t.Errorf("%s with %q still suggests %q", c.table, got, left)
 		}
 	}
+}
+
+func TestListsSeveralColumnsThatMayBeTheKey(t *testing.T) {
+	t.Parallel()
+	expect.Contains(t, "warning", mappingWarning(t, "outbox id key partition_key payload", ""), "named like a key: partition_key, key.", "out of order")
 }
 
 func TestBinaryUUIDsGetOneFix(t *testing.T) {
@@ -194,7 +200,7 @@ func TestBinaryUUIDsGetOneFix(t *testing.T) {
 			row.Values = append(row.Values, source.Value{State: source.Present, Data: []byte(bytes)})
 		}
 		publish := func(settings, want string) (warning string) {
-			router, err := NewRouter(configtest.Load(t, strings.Fields(strings.ReplaceAll(settings, "'", ""))...))
+			router, err := NewRouter(configtest.Load(t, configtest.Pasted(t, settings)...))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -248,18 +254,24 @@ func TestHintsFollowTheFormOfAName(t *testing.T) {
 	for column, want := range map[string]string{
 		"record_type":        `To use column "record_type" as the event type, set OUTBOXD_COLUMN_EVENT_TYPE=record_type.`,
 		"PayloadType":        `To use column "PayloadType" as the event type, set OUTBOXD_COLUMN_EVENT_TYPE=PayloadType.`,
-		"routing_key":        `To use column "routing_key" as the key, set OUTBOXD_COLUMN_AGGREGATE_ID=routing_key.`,
+		"Record Type":        `To use column "Record Type" as the event type, set OUTBOXD_COLUMN_EVENT_TYPE='Record Type'.`,
+		"sender's kind":      `To use column "sender's kind" as the event type, set OUTBOXD_COLUMN_EVENT_TYPE="sender's kind".`,
+		"$queue":             `To use column "$queue" as the topic, set OUTBOXD_TOPIC='{column:$queue}'.`,
+		"routing_key":        "",
+		"outboxable_type":    "",
+		"content_type":       "",
+		"MimeType":           "",
 		"tracingspancontext": `To send column "tracingspancontext" as the trace context, set OUTBOXD_COLUMN_TRACE=tracingspancontext and OUTBOXD_HEADERS=id,traceparent.`,
 		"retry_count":        "",
 	} {
-		table := &source.Table{Schema: "public", Name: "outbox", Columns: []source.Column{{Name: "id"}, {Name: "payload"}, {Name: column}}}
+		table := &source.Table{Schema: "public", Name: "outbox", Columns: []source.Column{{Name: "id"}, {Name: "payload"}, {Name: "outboxable_id"}, {Name: column}}}
 		hints := strings.Join(ColumnHints(configtest.Load(t), table), " ")
 		expect.Equal(t, column, hints, want)
 
 		validate, err := TableValidator(configtest.Load(t), func(m transform.Mapping) { expect.Lacks(t, "warning", m.Warning, "not published") })
 		expect.Equal(t, column+": error", errors.Join(err, validate(table)), nil)
 
-		applied := configtest.Load(t, regexp.MustCompile(`OUTBOXD_\w+=[\w,]+`).FindAllString(hints, -1)...)
+		applied := configtest.Load(t, configtest.Pasted(t, hints)...)
 		expect.Equal(t, column+" is unused with the hint's settings", slices.Contains(UnusedColumns(applied, table), column), want == "")
 	}
 }

@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -17,33 +18,42 @@ import (
 // likelyRole is a part of a Kafka record, such as its key, with the column names that outbox tables often use for it.
 // outboxd selects none of these names by default, so it can only suggest the setting that would.
 type likelyRole struct {
-	purpose string   // completes "to use it …"
-	setting string   // without its prefix, such as OUTBOXD_; %s is the column
-	names   []string // in lower case and without underscores, the most specific first
+	purpose  string   // completes "to use it …"
+	variable string   // without its prefix, such as OUTBOXD_
+	value    string   // %s is the column; "" means the column itself
+	names    []string // in lower case and without underscores, the most specific first
 	// besideData are names that are too general, unless the payload's column is "data".
 	besideData []string
-	// form matches the other names that may mean it, in the same spelling; see ColumnHints.
+	// form matches the other names that may mean it, in the same spelling; see ColumnHints. It may be nil.
 	form *regexp.Regexp
 	// isOpen reports whether the role is still vacant: neither a setting nor a default has given it a column.
 	isOpen func(e *config.Event, m *transform.Mapping) bool
+}
+
+// keyVariable selects the record's key. A wrong guess at that costs the order of events, and silences the warning about
+// it. So only the usual names count, and none of them is preferred to another.
+const keyVariable = "COLUMN_AGGREGATE_ID"
+
+func (r likelyRole) setting(prefix, column string) string {
+	return cmdline.Setting(prefix+r.variable, fmt.Sprintf(cmp.Or(r.value, "%s"), column))
 }
 
 // likelyRoles returns the roles for a table whose variables begin with prefix.
 func likelyRoles(c *config.Config, prefix string) []likelyRole {
 	return []likelyRole{
 		{
-			purpose: "as the topic",
-			setting: "TOPIC='{column:%s}'",
-			form:    regexp.MustCompile(`(topic|destination|channel|queue)(name)?$`),
-			names:   []string{"topic", "topicname", "kafkatopic", "destinationtopic", "targettopic", "destination"},
+			purpose:  "as the topic",
+			variable: "TOPIC",
+			value:    "{column:%s}",
+			form:     regexp.MustCompile(`(topic|destination|channel|queue)(name)?$`),
+			names:    []string{"topic", "topicname", "kafkatopic", "destinationtopic", "targettopic", "destination"},
 			isOpen: func(e *config.Event, _ *transform.Mapping) bool {
 				return e.Topic == "outbox.event.{aggregate_type}" && e.Route.Regex == ""
 			},
 		},
 		{
-			purpose: "as the key",
-			setting: "COLUMN_AGGREGATE_ID=%s",
-			form:    regexp.MustCompile(`key$`),
+			purpose:  "as the key",
+			variable: keyVariable,
 			names: []string{
 				"partitionkey", "messagekey", "kafkakey", "eventkey", "orderingkey", "key",
 				"aggregateidentifier", "entityid",
@@ -54,7 +64,7 @@ func likelyRoles(c *config.Config, prefix string) []likelyRole {
 		},
 		{
 			purpose:    "as the event type",
-			setting:    "COLUMN_EVENT_TYPE=%s",
+			variable:   "COLUMN_EVENT_TYPE",
 			names:      []string{"eventname", "eventkind", "messagetype", "messagekind", "messagename", "typename", "commandtype", "commandname"},
 			besideData: []string{"name"},
 			form:       regexp.MustCompile(`(type|kind|class)(name)?$`),
@@ -63,10 +73,10 @@ func likelyRoles(c *config.Config, prefix string) []likelyRole {
 			},
 		},
 		{
-			purpose: "for headers, if it holds them as JSON",
-			setting: "COLUMN_HEADERS=%s",
-			form:    regexp.MustCompile(`(headers|metadata)(json)?$`),
-			names:   []string{"headers", "kafkaheaders", "messageheaders", "eventheaders", "metadata"},
+			purpose:  "for headers, if it holds them as JSON",
+			variable: "COLUMN_HEADERS",
+			form:     regexp.MustCompile(`(headers|metadata)(json)?$`),
+			names:    []string{"headers", "kafkaheaders", "messageheaders", "eventheaders", "metadata"},
 			isOpen: func(e *config.Event, _ *transform.Mapping) bool {
 				// A config.Event does not tell "none" from an unset variable.
 				declined := slices.ContainsFunc(c.Values(), func(v config.Value) bool {
@@ -94,7 +104,7 @@ func suggestColumns(c *config.Config, router *transform.Router, t *source.Table,
 	}
 
 	unused := func(names ...string) string {
-		if column := columnNamed(t, names); !slices.Contains(used, column) {
+		if column := cmp.Or(columnsNamed(t, names)...); !slices.Contains(used, column) {
 			return column
 		}
 		return ""
@@ -106,10 +116,18 @@ func suggestColumns(c *config.Config, router *transform.Router, t *source.Table,
 		if strings.EqualFold(mapping.Payload, "data") {
 			names = slices.Concat(names, role.besideData)
 		}
-		if column := unused(names...); column != "" && role.isOpen(event, mapping) {
-			sentences = append(sentences, fmt.Sprintf("Column %q of table %s is not published; to use it %s, set %s.",
-				column, t, role.purpose, prefix+fmt.Sprintf(role.setting, column)))
+		column := unused(names...)
+		if column == "" || !role.isOpen(event, mapping) {
+			continue
 		}
+		sentence := fmt.Sprintf("Column %q of table %s is not published; to use it %s, set %s.", column, t, role.purpose, role.setting(prefix, column))
+		if role.variable == keyVariable {
+			if all := columnsNamed(t, names); len(all) > 1 {
+				sentence = fmt.Sprintf("Several columns of table %s are named like a key: %s.", t, strings.Join(all, ", "))
+			}
+			sentence += " If another program has published this table, keep its key."
+		}
+		sentences = append(sentences, sentence)
 	}
 
 	var headers []string // one setting must list them all
@@ -124,8 +142,8 @@ func suggestColumns(c *config.Config, router *transform.Router, t *source.Table,
 		}
 	}
 	if len(headers) > 0 {
-		sentences = append(sentences, fmt.Sprintf("To send %s in the record's headers, set %sCOLUMN_PLACEMENT=%s.",
-			strings.Join(headers, " and "), prefix, placementWith(event, headers)))
+		sentences = append(sentences, fmt.Sprintf("To send %s in the record's headers, set %s.",
+			strings.Join(headers, " and "), cmdline.Setting(prefix+"COLUMN_PLACEMENT", placementWith(event, headers))))
 	}
 	if len(sentences) == 0 {
 		return
@@ -154,19 +172,19 @@ func placementWith(e *config.Event, headers []string) string {
 	for _, column := range headers {
 		entries = append(entries, column+":header")
 	}
-	return cmdline.ShellWord(strings.Join(entries, ","))
+	return strings.Join(entries, ",")
 }
 
-// columnNamed returns the table's column that has the earliest of names, apart from case and underscores, or "".
-func columnNamed(t *source.Table, names []string) string {
+// columnsNamed returns the table's columns that have the names, apart from case and underscores, in the order of those.
+func columnsNamed(t *source.Table, names []string) (columns []string) {
 	for _, name := range names {
 		for _, column := range t.Columns {
-			if strings.EqualFold(strings.ReplaceAll(column.Name, "_", ""), name) {
-				return column.Name
+			if creation.Fold(column.Name) == name {
+				columns = append(columns, column.Name)
 			}
 		}
 	}
-	return ""
+	return columns
 }
 
 // ColumnHints returns a sentence for each unused column of t whose name ends like that of a part which its records
@@ -178,24 +196,36 @@ func ColumnHints(c *config.Config, t *source.Table) (hints []string) {
 		return nil
 	}
 	roles := slices.DeleteFunc(likelyRoles(c, prefix), func(role likelyRole) bool {
-		isSuggested := columnNamed(t, role.names) != ""
-		return isSuggested || !role.isOpen(event, &mapping)
+		isSuggested := len(columnsNamed(t, role.names)) > 0
+		return isSuggested || role.form == nil || !role.isOpen(event, &mapping)
 	})
 	for _, column := range UnusedColumns(c, t) {
 		name := creation.Fold(column)
+		if isOtherType(t, name) {
+			continue
+		}
 		if i := slices.IndexFunc(roles, func(role likelyRole) bool { return role.form.MatchString(name) }); i >= 0 {
-			setting := prefix + fmt.Sprintf(roles[i].setting, column)
-			hints = append(hints, fmt.Sprintf("To use column %q %s, set %s.", column, roles[i].purpose, setting))
+			hints = append(hints, fmt.Sprintf("To use column %q %s, set %s.", column, roles[i].purpose, roles[i].setting(prefix, column)))
 		} else if traceForm.MatchString(name) && name != "traceparent" && t.Columns[t.Column(column)].Kind != source.JSON {
 			headers := strings.Join(append(headerEntries(event, &mapping), "traceparent"), ",")
-			hints = append(hints, fmt.Sprintf("To send column %q as the trace context, set %[2]sCOLUMN_TRACE=%[3]s and %[2]sHEADERS=%[4]s.",
-				column, prefix, cmdline.ShellWord(column), cmdline.ShellWord(headers)))
+			hints = append(hints, fmt.Sprintf("To send column %q as the trace context, set %s and %s.",
+				column, cmdline.Setting(prefix+"COLUMN_TRACE", column), cmdline.Setting(prefix+"HEADERS", headers)))
 		}
 	}
 	return hints
 }
 
-var traceForm = regexp.MustCompile(`(trac(e|ing)|span)(context|parent)$`)
+var (
+	traceForm   = regexp.MustCompile(`(trac(e|ing)|span)(context|parent)$`)
+	contentForm = regexp.MustCompile(`(content|mime|media)type$`)
+)
+
+// isOtherType reports whether a folded name is that of a type, but not the event's: the payload's format, or the class
+// of the row that another column refers to, as in outboxable_type and outboxable_id.
+func isOtherType(t *source.Table, name string) bool {
+	owner, isType := strings.CutSuffix(name, "type")
+	return contentForm.MatchString(name) || isType && len(columnsNamed(t, []string{owner + "id"})) > 0
+}
 
 // headerEntries returns the entries of OUTBOXD_HEADERS that are in effect for a table.
 func headerEntries(e *config.Event, m *transform.Mapping) (entries []string) {

@@ -34,9 +34,8 @@ import (
 // This goroutine makes all calls to the database, one at a time, so that a user with a low connection limit suffices.
 // The other servers are checked meanwhile. No check changes anything, so they need no order among themselves.
 func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger) ([]preflight.Result, error) {
-	var mappings []preflight.Result // how each table's columns map to a record
 	var tables []*source.Table
-	db, err := newCheckedSource(p, func(t *source.Table, r preflight.Result) { tables, mappings = append(tables, t), append(mappings, r) }, log)
+	db, err := newCheckedSource(p, func(t *source.Table) { tables = append(tables, t) }, log)
 	if err != nil {
 		return nil, err
 	}
@@ -53,11 +52,13 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	// The database.
 	disconnect := db.Capabilities().ReuseConnections()
 	defer disconnect()
-	results := checkSource(ctx, p, db, servers.loaded) // fills mappings
+	results := checkSource(ctx, p, db, servers.loaded) // fills tables
 	if p.RecoversAutomatically() {                     // checkRecovery reports whether that would work
 		results = slices.DeleteFunc(results, func(r preflight.Result) bool { return errors.Is(r.Err, capability.ErrFailoverLosesPosition) })
 	}
-	results.add(mappings...)
+	for _, t := range tables {
+		results = append(results, mappingResult(p.Config, p.Config, t))
+	}
 	var workingDB wiring.Database // nil if the database has failed its checks
 	if !slices.ContainsFunc(results, preventsLaterChecks) {
 		workingDB = db
@@ -115,7 +116,7 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	if servers.store().saved.Position != "" && move == nil {
 		suspectDeletion(results)
 	}
-	results.addPoller(polled())
+	results.addPoller(p.Config, tables, polled())
 
 	if p.HasPatterns() { // a pattern may match thousands of tables, so only the first results of each kind are kept
 		return condense(results.shown(), len(p.Tables)), nil

@@ -18,18 +18,27 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/transform"
 )
 
-func TestMappingResult(t *testing.T) {
+func TestMeasuredKeyReplacesTheGuess(t *testing.T) {
 	t.Parallel()
-	r := mappingResult(transform.Mapping{Table: "public.o", ID: "id", Payload: "p", Topic: "t", Warning: "no key"}, []string{"a", "b"}, nil)
-	expect.Equal(t, "status", r.Status, preflight.Warn)
-	expect.Equal(t, "finding", r.Found, `public.o: id "id", key "id", value "p", topic t, headers none; not published: a, b`)
-	expect.Equal(t, "number of fixes", len(r.Fix), 1)
+	table := &source.Table{Schema: "public", Name: "outbox", Columns: []source.Column{{Name: "id"}, {Name: "payload"}, {Name: "ref"}, {Name: "partition_key"}}}
+	c := configtest.Load(t, "OUTBOXD_TOPIC=t")
+	results := report{mappingResult(c, c, table)}
+	const found = `public.outbox: id "id", key "id", value "payload", topic t, headers id; not published: ref, partition_key`
+	expect.Equal(t, "status", results[0].Status, preflight.Warn)
+	expect.Equal(t, "finding", results[0].Found, found)
+	expect.Contains(t, "fix", results[0].Fix[0], "OUTBOXD_COLUMN_AGGREGATE_ID=partition_key")
+
+	settled := configtest.Load(t, "OUTBOXD_TOPIC=t", "OUTBOXD_COLUMN_AGGREGATE_ID=ref")
+	results.addPoller(c, []*source.Table{table}, poller.Report{Settled: map[string]*config.Config{"public.outbox": settled}})
+	expect.Equal(t, "results", len(results), 1)
+	expect.Equal(t, "finding after a comparison", results[0].Found, found)
+	expect.Equal(t, "fixes after a comparison", len(results[0].Fix), 0)
 }
 
 func save(t *testing.T, c *config.Config, pos source.Position) {

@@ -132,7 +132,7 @@ func sampleResults(c *config.Config, own []string, samples []kafkaconn.KeySample
 		case !found:
 			results = append(results, unknownPartitioner(s, configured, isOwn && !rowsNamePartition(c)))
 		case actual != configured:
-			results = append(results, otherPartitioner(s, configured, actual, isOwn))
+			results = append(results, otherPartitioner(s, configured, actual, isOwn, movedBy(actual, own, samples)))
 		default:
 			explained = append(explained, s.Topic)
 		}
@@ -153,12 +153,27 @@ func sampleResults(c *config.Config, own []string, samples []kafkaconn.KeySample
 	return append(results, finding.Caveat(partitionerCheckID, found))
 }
 
-// otherPartitioner warns that a topic's records were partitioned with actual instead of configured.
-func otherPartitioner(s kafkaconn.KeySample, configured, actual partitioner.Partitioner, isOwn bool) preflight.Result {
+// movedBy returns one of the connector's own topics whose records fit a known partitioner, but not p, or "".
+func movedBy(p partitioner.Partitioner, own []string, samples []kafkaconn.KeySample) string {
+	for _, s := range samples {
+		if actual, found := s.Identify(p); found && actual != p && s.Keys() >= partitioner.MinKeys && slices.Contains(own, s.Topic) {
+			return s.Topic
+		}
+	}
+	return ""
+}
+
+// otherPartitioner warns that a topic's records were partitioned with actual instead of configured. conflict is a topic
+// whose keys actual would move, or "".
+func otherPartitioner(s kafkaconn.KeySample, configured, actual partitioner.Partitioner, isOwn bool, conflict string) preflight.Result {
 	r := finding.Warn(partitionerCheckID,
-		fmt.Sprintf("topic %q has records that were partitioned with %s: %s", s.Topic, actual, movedKeys(s, configured)),
-		advice.Do("Set OUTBOXD_KAFKA_PARTITIONER=%s to keep those keys on their partitions.", actual),
-		advice.Do("If outboxd has already published, stop it and let the consumers catch up first."))
+		fmt.Sprintf("topic %q has records that were partitioned with %s: %s", s.Topic, actual, movedKeys(s, configured)))
+	if conflict != "" {
+		finding.Advise(&r, advice.Do("That partitioner would move the keys of topic %q. Let the consumers catch up before outboxd replaces the producer.", conflict))
+	} else {
+		finding.Advise(&r, advice.Do("Set OUTBOXD_KAFKA_PARTITIONER=%s to keep those keys on their partitions.", actual),
+			advice.Do("If outboxd has already published, stop it and let the consumers catch up first."))
+	}
 	if !isOwn {
 		finding.Advise(&r, advice.Do("Change nothing if this connector does not publish to that topic."))
 	}

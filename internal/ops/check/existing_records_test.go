@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
@@ -72,6 +73,24 @@ func TestUnexplainedKeysAreAWarningOnlyIfOutboxdMovesThem(t *testing.T) {
 	}
 }
 
+func TestPartitionerIsNotAdvisedIfItMovesTheKeysOfAnOwnTopic(t *testing.T) {
+	t.Parallel()
+	sample := func(topic string, p partitioner.Partitioner) kafkaconn.KeySample {
+		s := kafkaconn.KeySample{Topic: topic, Sample: partitioner.NewSample(6)}
+		for i := range 60 {
+			s.Add(fmt.Append(nil, i), p.Partition(fmt.Append(nil, i), 6))
+		}
+		return s
+	}
+	c := configWith(t, "")
+	samples := []kafkaconn.KeySample{sample("orders", partitioner.CRC32), sample("invoices", partitioner.Named(c.Kafka.Partitioner))}
+	for own, want := range map[string]string{"orders": "[OUTBOXD_KAFKA_PARTITIONER=crc32]", "orders invoices": "[]", "invoices": "[]"} {
+		r := sampleResults(c, strings.Fields(own), samples, 2)[0]
+		expect.Equal(t, own+": status", r.Status, preflight.Warn)
+		expect.Equal(t, own+": settings", fmt.Sprint(configtest.Pasted(t, finding.Fix(r).String())), want)
+	}
+}
+
 func TestCodecIsFlaggedIfItIsNewToTheTopic(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ name, ours, existing, advised string }{
@@ -100,7 +119,7 @@ func TestCodecIsFlaggedIfItIsNewToTheTopic(t *testing.T) {
 			continue
 		}
 		expect.Equal(t, c.name+": fix", results[0].Fix[0], "Set OUTBOXD_KAFKA_COMPRESSION="+c.advised+".")
-		fixed := configWith(t, "KAFKA_COMPRESSION="+c.advised)
+		fixed := configtest.Load(t, configtest.Pasted(t, results[0].Fix[0])...)
 		expect.Equal(t, c.name+": warnings after the fix", len(compareCodecs(wiring.New(fixed), samples)), 0)
 	}
 }

@@ -45,8 +45,13 @@ func recentRows(samples []capability.RowSample) (rows []source.Row) {
 }
 
 // addPoller adds what was found about a poller. If the first start would refuse the existing rows, the poller's settings
-// become the fix of that failure.
-func (all *report) addPoller(found poller.Report) {
+// become the fix of that failure. What a comparison of records has measured replaces the guesses from columns' names.
+func (all *report) addPoller(c *config.Config, tables []*source.Table, found poller.Report) {
+	for _, t := range tables {
+		if settled := found.Settled[t.String()]; settled != nil {
+			all.add(mappingResult(c, settled, t))
+		}
+	}
 	for i, r := range *all {
 		if (r.ID == pgFirstStartCheck || r.ID == mysqlFirstStartCheck) && found.Advise(r.Err) {
 			(*all)[i] = preflight.Failed(r.ID, r.Err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -72,10 +73,9 @@ func preventsLaterChecks(r preflight.Result) bool {
 	return r.Status == preflight.Fail && r.ID != publicationCheck
 }
 
-// newCheckedSource returns a source that reports the mapping of each usable table that it validates.
-func newCheckedSource(p *wiring.Parts, report func(*source.Table, preflight.Result), log *zap.Logger) (wiring.Database, error) {
-	var mapping transform.Mapping // of the table that was validated last
-	validateMapping, err := routing.TableValidator(p.Config, func(m transform.Mapping) { mapping = m })
+// newCheckedSource returns a source that reports each usable table that it validates.
+func newCheckedSource(p *wiring.Parts, report func(*source.Table), log *zap.Logger) (wiring.Database, error) {
+	validateMapping, err := routing.TableValidator(p.Config, func(transform.Mapping) {})
 	if err != nil {
 		return nil, err
 	}
@@ -83,27 +83,30 @@ func newCheckedSource(p *wiring.Parts, report func(*source.Table, preflight.Resu
 		if err := validateMapping(t); err != nil {
 			return err
 		}
-		report(t, mappingResult(mapping, routing.UnusedColumns(p.Config, t), routing.ColumnHints(p.Config, t)))
+		report(t)
 		return nil
 	}
 	return p.NewSource(validate, log)
 }
 
-func mappingResult(m transform.Mapping, unused, hints []string) preflight.Result {
+// mappingResult describes how the columns of a usable table map to a record under c. It has the warning and the hints
+// that remain under settled.
+func mappingResult(c, settled *config.Config, t *source.Table) preflight.Result {
+	m, _ := routing.Describe(c, t) // it is usable
 	r := finding.OK(mappingCheck, fmt.Sprintf("%s: id %q, key %q, value %q, topic %s, headers %s",
 		m.Table, m.ID, cmp.Or(m.AggregateID, m.ID), m.Payload, m.Topic, cmp.Or(strings.Join(m.Headers, ","), "none")))
 	if m.Filter != "" {
 		r.Found += ", only rows whose " + m.Filter
 	}
-	if len(unused) > 0 {
+	if unused := routing.UnusedColumns(c, t); len(unused) > 0 {
 		r.Found += "; not published: " + strings.Join(unused, ", ")
 	}
-	if m.Warning != "" {
+	if warning := routing.Warning(settled, t); warning != "" {
 		r.Status = preflight.Warn
-		finding.Advise(&r, advice.Do("%s", m.Warning))
+		finding.Advise(&r, advice.Do("%s", warning))
 	}
-	for _, hint := range hints {
+	for _, hint := range routing.ColumnHints(settled, t) {
 		finding.Advise(&r, advice.Do("%s", hint))
 	}
-	return r
+	return finding.WithSubject(t.String(), r)
 }

@@ -43,7 +43,7 @@ import (
 func Standby(ctx context.Context, p *wiring.Parts) error {
 	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(p.Config))
 	defer cancel()
-	db, err := newCheckedSource(p, func(*source.Table, preflight.Result) {}, zap.NewNop())
+	db, err := newCheckedSource(p, func(*source.Table) {}, zap.NewNop())
 	if err != nil {
 		return err
 	}

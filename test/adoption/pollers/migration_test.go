@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -110,7 +111,11 @@ func (s *site) followCheck(t *testing.T, env settings) (report string, ready boo
 	for range 5 {
 		before := maps.Clone(env)
 		report, ready = check(t, env)
+		if strings.Count(report, "OUTBOXD_COLUMN_AGGREGATE_ID=") > 1 {
+			t.Error("check advises two keys")
+		}
 		for _, m := range printedSetting.FindAllStringSubmatch(report, -1) {
+			configtest.Pasted(t, m[0], "OUTBOXD_START=snapshot")
 			env[m[1]+m[3]] = m[2] + m[4]
 		}
 		if m := clearedColumn.FindStringSubmatch(report); m != nil && strings.Contains(s.selection, m[1]) {

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/preset"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -41,9 +42,8 @@ type comparison struct {
 // sameFunc reports whether a part of outboxd's record equals that of a pair.
 type sameFunc func(ours *sink.Message, e *event) bool
 
-// compare returns how outboxd's records would differ from those of the pairs. missing is the number of sent
-// rows whose records were not found.
-func compare(c *config.Config, pairs []*event, marks []mark, missing int, showPayload bool) []preflight.Result {
+// compare finds how outboxd's records would differ from those of the pairs.
+func compare(c *config.Config, pairs []*event, marks []mark, showPayload bool) *comparison {
 	t := pairs[0].row.Table
 	for _, e := range pairs {
 		e.members = members([]byte(e.payload))
@@ -55,33 +55,56 @@ func compare(c *config.Config, pairs []*event, marks []mark, missing int, showPa
 	}
 	comp.compareValues(showPayload)
 	comp.compareHeaders()
-	if missing > 0 {
-		comp.differences = append(comp.differences, fmt.Sprintf("%d marked rows have no record with their payload in outboxd's topics", missing))
-		comp.unsolved = append(comp.unsolved, whyMissing)
-	}
+	return comp
+}
 
-	if len(comp.differences) == 0 {
-		found := fmt.Sprintf("consumers would get the same records as from the poller, for %d recent rows of %s", len(pairs), t)
-		r := finding.OK(recordCheck, strings.Join(append([]string{found}, comp.remarks...), "; "))
-		return []preflight.Result{r}
+// noteMissing adds the number of sent rows whose records were not found.
+func (c *comparison) noteMissing(missing int) {
+	if missing > 0 {
+		c.differences = append(c.differences, fmt.Sprintf("%d marked rows have no record with their payload in outboxd's topics", missing))
+		c.unsolved = append(c.unsolved, whyMissing)
+	}
+}
+
+func (c *comparison) result() preflight.Result {
+	t := c.table
+	if len(c.differences) == 0 {
+		found := fmt.Sprintf("consumers would get the same records as from the poller, for %d recent rows of %s", len(c.pairs), t)
+		return finding.OK(recordCheck, strings.Join(append([]string{found}, c.remarks...), "; "))
 	}
 	r := finding.Warn(recordCheck, fmt.Sprintf("the records of %s would differ from the poller's: %s",
-		t, strings.Join(slices.Concat(comp.differences, comp.remarks), "; ")))
-	event, prefix := c.EventOf(t.Schema, t.Name)
-	if fitting, found := preset.Match(t); found && event.Preset == "" && len(comp.unsolved) > 0 {
+		t, strings.Join(slices.Concat(c.differences, c.remarks), "; ")))
+	event, prefix := c.config.EventOf(t.Schema, t.Name)
+	if fitting, found := preset.Match(t); found && event.Preset == "" && len(c.unsolved) > 0 {
 		finding.Advise(&r, advice.Run(fmt.Sprintf("The table looks like the outbox of %s, so set this and check again:", fitting.Framework),
 			lines(prefix, []setting{{"PRESET", fitting.Name}})...))
-		return []preflight.Result{r}
+		return r
 	}
-	if settings := append(lines(prefix, comp.changes), lines(config.Prefix, comp.kafkaChanges)...); len(settings) > 0 {
+	finding.Advise(&r, c.unsolved...)
+	if settings := append(lines(prefix, c.changes), lines(config.Prefix, c.kafkaChanges)...); len(settings) > 0 {
 		text := "To make them equal, set:"
-		if len(comp.unsolved) > 0 {
+		if len(c.unsolved) > 0 {
 			text = "To make the other parts equal, set:"
 		}
-		comp.unsolved = append(comp.unsolved, advice.Run(text, settings...))
+		finding.Advise(&r, advice.Run(text, settings...))
 	}
-	finding.Advise(&r, comp.unsolved...)
-	return []preflight.Result{r}
+	return r
+}
+
+// settled returns the table's entry in Report.Settled.
+func (c *comparison) settled() *config.Config {
+	var declined []setting
+	if _, found := preset.Match(c.table); found {
+		declined = append(declined, setting{"PRESET", config.None})
+	}
+	if mapping, _ := routing.Describe(c.config, c.table); mapping.AggregateID == "" && c.hasKeys() {
+		declined = append(declined, setting{"COLUMN_AGGREGATE_ID", config.None})
+	}
+	settled, err := configWith(c.config, c.table, append(declined, c.changes...))
+	if err != nil {
+		return c.config
+	}
+	return settled
 }
 
 // with returns the changes so far, and more.
@@ -140,8 +163,12 @@ func placement(f field, place, name string) string {
 	return strings.TrimSuffix(f.name+":"+place+":"+name, ":"+f.name)
 }
 
+func (c *comparison) hasKeys() bool {
+	return slices.ContainsFunc(c.pairs, func(e *event) bool { return e.record.Key != nil })
+}
+
 func (c *comparison) compareKeys() {
-	if !slices.ContainsFunc(c.pairs, func(e *event) bool { return e.record.Key != nil }) {
+	if !c.hasKeys() {
 		c.remarks = append(c.remarks, "its records have no key, and outboxd's have one")
 		return
 	}
@@ -149,7 +176,8 @@ func (c *comparison) compareKeys() {
 	if c.try(same) {
 		return
 	}
-	for _, f := range c.origins("key", func(e *event) string { return string(e.record.Key) }) {
+	key := func(e *event) string { return string(e.record.Key) }
+	for _, f := range c.origins("key", key) {
 		changes := []setting{{"COLUMN_AGGREGATE_ID", f.String()}}
 		if slices.ContainsFunc(c.pairs, func(e *event) bool { return e.record.Key == nil }) {
 			changes = append(changes, setting{"ON_NULL_KEY", "null"})
@@ -161,6 +189,17 @@ func (c *comparison) compareKeys() {
 	}
 	if c.try(same, setting{"KEY_FORMAT", "connect-json"}) {
 		c.differences = append(c.differences, "its key is in JSON")
+		return
+	}
+
+	if fitting := c.fitting(key); len(fitting) > 0 && !c.varies(key) {
+		var names []string
+		for _, f := range fitting {
+			names = append(names, f.String())
+		}
+		_, prefix := c.config.EventOf(c.table.Schema, c.table.Name)
+		c.differences = append(c.differences, "its key is not outboxd's, and is the same in all sampled records, which fits "+abridged(names))
+		c.unsolved = append(c.unsolved, advice.Do("Equal keys do not show where they come from. Set %sCOLUMN_AGGREGATE_ID to the column that the poller uses.", prefix))
 		return
 	}
 

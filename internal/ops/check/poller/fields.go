@@ -63,18 +63,28 @@ func fieldsOf(t *source.Table, pairs []*event, marks []mark) (fields []field) {
 	return fields
 }
 
+// fitting returns the fields that equal a part of the poller's record in every pair.
+func (c *comparison) fitting(theirs func(*event) string) []field {
+	return slices.DeleteFunc(slices.Clone(c.fields), func(f field) bool {
+		return slices.ContainsFunc(c.pairs, func(e *event) bool { return f.text(e) != theirs(e) })
+	})
+}
+
+func (c *comparison) varies(theirs func(*event) string) bool {
+	return slices.ContainsFunc(c.pairs, func(e *event) bool { return theirs(e) != theirs(c.pairs[0]) })
+}
+
 // origins returns the fields from which a part of the poller's records can have been copied, the likeliest first. theirs
 // returns that part of a pair's record.
 //
 // A constant equals every constant column by chance, as a version of 1 does the number of attempts. So unless the
 // values vary, the field's name must resemble that of the part.
 func (c *comparison) origins(part string, theirs func(*event) string) []field {
-	varies := slices.ContainsFunc(c.pairs, func(e *event) bool { return theirs(e) != theirs(c.pairs[0]) })
+	varies := c.varies(theirs)
 	var similar, others []field
-	for _, f := range c.fields {
+	for _, f := range c.fitting(theirs) {
 		a, b := creation.Fold(f.name), creation.Fold(strings.ReplaceAll(strings.TrimPrefix(strings.ToLower(part), "x-"), "-", ""))
 		switch {
-		case slices.ContainsFunc(c.pairs, func(e *event) bool { return f.text(e) != theirs(e) }):
 		case a == b:
 			similar = slices.Insert(similar, 0, f)
 		case strings.HasSuffix(a, b) || strings.HasSuffix(b, a):

@@ -67,11 +67,7 @@ type route func(*source.Row) (_ sink.Message, ok bool)
 // newRoute returns the route for the rows of t, with some of its settings changed.
 func newRoute(c *config.Config, t *source.Table, changes []setting) route {
 	invalid := func(*source.Row) (sink.Message, bool) { return sink.Message{}, false }
-	values := map[string]string{}
-	for _, s := range changes {
-		values[config.Prefix+s.name] = s.value
-	}
-	changed, err := c.WithEvent(t.Schema, t.Name, values)
+	changed, err := configWith(c, t, changes)
 	if err != nil {
 		return invalid
 	}
@@ -89,6 +85,15 @@ func newRoute(c *config.Config, t *source.Table, changes []setting) route {
 		}
 		return messages[0], true
 	}
+}
+
+// configWith returns the configuration of t with some changes. Of two for one variable, the later applies.
+func configWith(c *config.Config, t *source.Table, changes []setting) (*config.Config, error) {
+	values := map[string]string{}
+	for _, s := range changes {
+		values[config.Prefix+s.name] = s.value
+	}
+	return c.WithEvent(t.Schema, t.Name, values)
 }
 
 // findRecords looks for the events' records at the end of their topics. A record is that of a row if its value is the

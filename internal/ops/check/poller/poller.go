@@ -60,6 +60,9 @@ type Report struct {
 	Start *preflight.Result
 	// Records compares the poller's records with outboxd's.
 	Records []preflight.Result
+	// Settled has a configuration for each table whose records were compared, by its name. In it, the comparison's
+	// settings are applied and the guesses that it has overruled are declined, so its hints contradict no result.
+	Settled map[string]*config.Config
 }
 
 // Results returns all of the report.
@@ -82,8 +85,10 @@ func (r Report) Advise(err error) bool {
 	return true
 }
 
-// MayHave reports whether a column of t is named like a poller's mark.
-func MayHave(c *config.Config, t *source.Table) bool { return len(markColumns(c, t)) > 0 }
+// MayHave reports whether a column of t is named like a poller's mark, or the operator has a condition for unsent rows.
+func MayHave(c *config.Config, t *source.Table) bool {
+	return len(markColumns(c, t)) > 0 || (c.Snapshot.Where != "" && c.PublishesToKafka())
+}
 
 // SortBy returns the argument of capability.SampleRows. Only a poller's table needs its newest rows, since only their
 // records are near the end of the topics.
@@ -104,16 +109,20 @@ func creationColumn(c *config.Config, t *source.Table) string {
 
 // Examine looks for a poller in the samples of a connector that has yet to make its first start.
 func Examine(ctx context.Context, c *config.Config, samples []capability.RowSample, servers Servers, showPayload bool) (report Report) {
+	report.Settled = map[string]*config.Config{}
 	var tables []polled
 	for _, s := range samples {
 		marks := candidates(c, s)
-		if len(marks) == 0 {
+		if len(marks) == 0 && (c.Snapshot.Where == "" || !MayHave(c, s.Table())) {
 			continue
 		}
 		events := eventsOf(c, s)
 		err := findRecords(ctx, events, servers)
 		t := polled{table: s.Table(), rows: slices.Concat(s.Recent, s.Oldest), events: events, verdict: weigh(marks, events), readErr: err}
-		if len(t.confirmed)+len(t.possible) == 0 {
+		if t.hasMark() || c.Snapshot.Where != "" {
+			report.compareRecords(c, t, marks, showPayload)
+		}
+		if !t.hasMark() {
 			continue
 		}
 		if len(t.confirmed) > 0 && c.Snapshot.Where == "" && c.Maintenance.MarkDelivered == "" {
@@ -123,7 +132,6 @@ func Examine(ctx context.Context, c *config.Config, samples []capability.RowSamp
 			}
 		}
 		tables = append(tables, t)
-		report.Records = append(report.Records, t.compareRecords(c, marks, showPayload)...)
 	}
 	if len(tables) > 0 && (c.Snapshot.Where == "" || c.Start == "now") {
 		report.Start = new(startResult(c, tables, len(samples)))
@@ -146,25 +154,36 @@ func (t polled) hasUnusedTopics() bool {
 	return t.readErr == nil && !slices.ContainsFunc(t.events, func(e *event) bool { return e.Used })
 }
 
-// compareRecords compares the poller's records with outboxd's. If it cannot, it says so, unless startResult will.
-func (t polled) compareRecords(c *config.Config, marks []mark, showPayload bool) []preflight.Result {
+func (t polled) hasMark() bool { return len(t.confirmed)+len(t.possible) > 0 }
+
+// compareRecords adds the comparison of the poller's records with outboxd's. If there can be none, it says so, unless
+// startResult will, or nothing shows that the table has a poller.
+func (r *Report) compareRecords(c *config.Config, t polled, marks []mark, showPayload bool) {
 	pairs := distinctPairs(t.events)
 	switch {
 	case c.UsesRegistry():
 	case len(pairs) > 0:
-		likeliest := slices.Concat(t.confirmed, t.possible)[0]
-		return compare(c, pairs, marks, likeliest.missing(t.events), showPayload)
-	case c.Snapshot.Where != "" && t.readErr != nil:
-		found := fmt.Sprintf("the records of %s were not compared with a poller's, because the topics could not be read", t.table)
-		return []preflight.Result{finding.Caveat(recordCheck, found)}
-	case c.Snapshot.Where != "":
-		found := fmt.Sprintf("the records of %s were not compared with a poller's, because none of its recent rows was found in the topics", t.table)
-		if t.hasUnusedTopics() {
-			return []preflight.Result{finding.Caveat(recordCheck, found)}
+		comp := compare(c, pairs, marks, showPayload)
+		if t.hasMark() {
+			comp.noteMissing(slices.Concat(t.confirmed, t.possible)[0].missing(t.events))
 		}
-		return []preflight.Result{finding.Warn(recordCheck, found, whyMissing, seePage("#the-value"))}
+		r.Records = append(r.Records, comp.result())
+		r.Settled[t.table.String()] = comp.settled()
+	case c.Snapshot.Where != "" && t.hasMark():
+		r.Records = append(r.Records, t.notCompared())
 	}
-	return nil
+}
+
+func (t polled) notCompared() preflight.Result {
+	found := fmt.Sprintf("the records of %s were not compared with a poller's, because ", t.table)
+	if t.readErr != nil {
+		return finding.Caveat(recordCheck, found+"the topics could not be read")
+	}
+	found += "none of its recent rows was found in the topics"
+	if t.hasUnusedTopics() {
+		return finding.Caveat(recordCheck, found)
+	}
+	return finding.Warn(recordCheck, found, whyMissing, seePage("#the-value"))
 }
 
 // startResult warns of what the first start would do with the rows of tables, which are some of all that were sampled.
@@ -211,6 +230,9 @@ func startResult(c *config.Config, tables []polled, sampled int) preflight.Resul
 		finding.Advise(&r, advice.Do("The condition selects the rows with any other status, even failed ones. The sampled rows have %s.", strings.Join(others, ", ")))
 	}
 	finding.Advise(&r, advice.Do("Stop the poller before you start outboxd; see %s", cmdline.Manual(page)))
+	if c.Start != "snapshot" {
+		finding.Advise(&r, message.ThenResume)
+	}
 	return r
 }
 
@@ -264,15 +286,9 @@ func seePage(section string) advice.Advice { return advice.Do("See %s", cmdline.
 // setting is a variable, without its prefix, and its value.
 type setting struct{ name, value string }
 
-// lines returns the settings in a form that an env file and a shell read alike. An env file has no escapes, so a value
-// with a single quote must have nothing that is special between double quotes.
 func lines(prefix string, settings []setting) (all []string) {
 	for _, s := range settings {
-		value := cmdline.ShellWord(s.value)
-		if strings.Contains(s.value, "'") {
-			value = `"` + s.value + `"`
-		}
-		all = append(all, prefix+s.name+"="+value)
+		all = append(all, cmdline.Setting(prefix+s.name, s.value))
 	}
 	return all
 }

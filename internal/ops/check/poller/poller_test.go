@@ -1,6 +1,7 @@
 package poller
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
@@ -72,6 +74,7 @@ func payload(id int) string { return fmt.Sprintf(`{"secret": "s%d", "order_id": 
 // team is a table, and the topic that its poller writes.
 type team struct {
 	env        []string
+	keyColumn  string // by default, aggregate_id
 	columns    []column
 	payload    func(id int) string
 	inTopic    func(id int) bool // by default, the first sentRows
@@ -88,7 +91,7 @@ func (tm team) examine(t *testing.T, showPayload bool, env ...string) Report {
 	}
 	columns := append([]column{
 		{Column: source.Column{Name: "id", Type: "int8", Kind: source.Number}, value: strconv.Itoa},
-		{Column: source.Column{Name: "aggregate_id", Type: "text"}, value: order},
+		{Column: source.Column{Name: cmp.Or(tm.keyColumn, "aggregate_id"), Type: "text"}, value: order},
 		{Column: source.Column{Name: "payload", Type: "jsonb", Kind: source.JSON}, value: tm.payload},
 		text("aggregate_type", "order", "order"), text("event_type", "Placed", "Placed"), number("attempts", "1", "1"),
 		byState("created_at", "timestamp", source.Time, created, created),
@@ -130,18 +133,14 @@ func (tm team) examine(t *testing.T, showPayload bool, env ...string) Report {
 	return Examine(t.Context(), c, []capability.RowSample{sample}, Servers{read, tryMark}, showPayload)
 }
 
-// printed returns the settings in some results, as an env file reads them.
+// printed returns the settings in some results, as an env file and a shell read them.
 func printed(t *testing.T, results ...preflight.Result) []string {
 	t.Helper()
 	var file []string
 	for _, r := range results {
 		file = append(file, finding.Fix(r).Commands()...)
 	}
-	settings, _, err := config.ParseEnvFile(strings.NewReader(strings.Join(file, "\n")))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return settings
+	return configtest.Pasted(t, strings.Join(file, "\n"), "OUTBOXD_START=snapshot")
 }
 
 func TestRecognizesTheMark(t *testing.T) {
@@ -287,6 +286,64 @@ func TestOnlyShowsWhatNoSettingMakesEqual(t *testing.T) {
 		expect.Equal(t, want+": settings", fmt.Sprint(printed(t, r)), "[]")
 		expect.Lacks(t, want, fmt.Sprint(r), "s257")
 	}
+}
+
+// hintsAfter returns the warning about the columns that remains after a comparison.
+func hintsAfter(report Report, columns ...string) string {
+	table := &source.Table{Schema: "public", Name: "outbox"}
+	for _, name := range append(columns, "id", "payload") {
+		table.Columns = append(table.Columns, source.Column{Name: name, Type: "text"})
+	}
+	return routing.Warning(report.Settled["public.outbox"], table)
+}
+
+func TestComparedKeyOverrulesTheNames(t *testing.T) {
+	t.Parallel()
+	tm := team{keyColumn: "key", columns: []column{text("partition_key", "", ""), sentAt("sent_at")}}
+	report := tm.examine(t, false)
+	expect.Equal(t, "settings", fmt.Sprint(printed(t, report.Records...)), "[OUTBOXD_COLUMN_AGGREGATE_ID=key]")
+	expect.Equal(t, "hints", hintsAfter(report, "key", "partition_key"), "")
+	expect.Contains(t, "hints on a delay", hintsAfter(report, "key", "scheduled_at"), "does not delay an event")
+
+	tm.env = []string{"OUTBOXD_TABLES=a=outbox"}
+	expect.Contains(t, "hints with an alias", hintsAfter(tm.examine(t, false), "key", "headers"), "OUTBOXD_TABLE_A_COLUMN_HEADERS=headers")
+
+	tm.record = func(id int, r *kafkaconn.Record) { r.Key = fmt.Append(nil, id) }
+	expect.Equal(t, "hints if the key is the id", hintsAfter(tm.examine(t, false), "partition_key"), "")
+	tm.record = func(_ int, r *kafkaconn.Record) { r.Key = nil }
+	expect.Contains(t, "hints if the poller sends no key", hintsAfter(tm.examine(t, false), "partition_key"), "=partition_key")
+}
+
+func TestConditionIsEnoughToCompare(t *testing.T) {
+	t.Parallel()
+	tm := team{keyColumn: "key", columns: []column{text("partition_key", "", ""), sentAt("gone_at")}}
+	expect.Equal(t, "results without a condition", len(tm.examine(t, false).Results()), 0)
+
+	tm.env = []string{"OUTBOXD_SNAPSHOT_WHERE=gone_at IS NULL", "OUTBOXD_COLUMN_AGGREGATE_ID=partition_key"}
+	settings := printed(t, tm.examine(t, false).Results()...)
+	expect.Equal(t, "settings", fmt.Sprint(settings), "[OUTBOXD_COLUMN_AGGREGATE_ID=key]")
+	after := tm.examine(t, false, settings...).Results()
+	if len(after) != 1 || after[0].Status != preflight.OK {
+		t.Errorf("with those settings: %+v, want one result that passes", after)
+	}
+	expect.Equal(t, "results without pairs", len(tm.examine(t, false, "OUTBOXD_TOPIC=other").Results()), 0)
+}
+
+func TestEqualKeysNameTheColumnsThatFit(t *testing.T) {
+	t.Parallel()
+	tm := team{columns: []column{text("tenant", "acme", "acme"), text("brand", "acme", "acme"), sentAt("sent_at")},
+		record: func(_ int, r *kafkaconn.Record) { r.Key = []byte("acme") }}
+	r := tm.examine(t, false).Records[0]
+	expect.Contains(t, "found", r.Found, "the same in all sampled records, which fits tenant, brand")
+	expect.Equal(t, "settings", fmt.Sprint(printed(t, r)), "[]")
+	expect.Contains(t, "with one of them", tm.examine(t, false, "OUTBOXD_COLUMN_AGGREGATE_ID=tenant").Records[0].Found, "the same records")
+}
+
+func TestAdviceToStartWithASnapshotSaysWhenToResume(t *testing.T) {
+	t.Parallel()
+	start := team{columns: []column{sentAt("sent_at")}}.examine(t, false, "OUTBOXD_START=auto").Start
+	expect.Contains(t, "fix", finding.Fix(*start).String(), "says ready, set OUTBOXD_START=resume")
+	expect.Lacks(t, "lines to paste", fmt.Sprint(printed(t, *start)), "resume")
 }
 
 func TestRecordsOfAnEarlierSwitchAreNoDifference(t *testing.T) {
