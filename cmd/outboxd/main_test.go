@@ -300,6 +300,25 @@ func (s *signalOnWrite) Write(b []byte) (int, error) {
 	return s.Buffer.Write(b)
 }
 
+// `kubectl exec` without -i has a stdin that looks like a terminal, and ends at once.
+func TestUnansweredPromptNamesTheFlag(t *testing.T) {
+	t.Parallel()
+	environ := env(t, "OUTBOXD_HTTP_TOKEN="+token)
+	_, _, stderr := runWithInput(t, new(""), environ, "pause")
+	expect.Contains(t, "stderr", stderr, "not confirmed", "--yes")
+	_, _, stderr = runWithInput(t, new(""), environ, "pause", "--yes")
+	expect.Lacks(t, "stderr with the flag", stderr, "not confirmed")
+}
+
+func TestDryRunWarnsOfATopicThatKafkaCannotHave(t *testing.T) {
+	t.Parallel()
+	code, _, stderr := run(t, env(t), "setup", "--dry-run", "--topics", "outbox.event.Billing::Invoice")
+	expect.Equal(t, "exit code", code, 0)
+	expect.Contains(t, "stderr", stderr, "Kafka cannot have this topic", "|classname")
+	_, _, stderr = run(t, env(t), "setup", "--dry-run", "--topics", "outbox.event.Invoice")
+	expect.Equal(t, "stderr for a valid name", stderr, "")
+}
+
 func TestSignalDeclinesThePrompt(t *testing.T) {
 	t.Parallel()
 	environ := env(t, "OUTBOXD_HTTP_TOKEN="+token)

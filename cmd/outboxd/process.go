@@ -219,6 +219,6 @@ func (p *process) prompt(question string) error {
 		return fmt.Errorf("read answer: %w", err)
 	case <-p.stop:
 	}
-	return fault.Config(fault.CodeConfig, "To proceed, run the command again and answer yes.", nil,
+	return fault.Config(fault.CodeConfig, "To proceed, run the command again and answer yes, or pass --yes.", nil,
 		"not confirmed, nothing was done")
 }

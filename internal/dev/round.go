@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/control"
 	"github.com/outboxd/outboxd/internal/server/metrics"
@@ -74,7 +75,9 @@ func newRound(p *wiring.Parts, o Options, deadline time.Time, progress *progress
 	cfg.Hooks = count
 	cfg.Hooks.Delivered = func(table, topic string, n int) {
 		count.Delivered(table, topic, n)
-		r.topics.delivered(topic)
+		if r.topics.delivered(topic) {
+			ops.WarnOfTopicName(topic, o.Log)
+		}
 	}
 	cfg.Hooks.Rejected = func(reason string) {
 		count.Rejected(reason)

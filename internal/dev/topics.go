@@ -26,13 +26,15 @@ type topicWatch struct {
 	ids map[string]string // Kafka's topic IDs, by name; "" until the first check after a delivery
 }
 
-// delivered adds a topic to the watch.
-func (w *topicWatch) delivered(topic string) {
+// delivered adds a topic to the watch, and reports whether it is new.
+func (w *topicWatch) delivered(topic string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if _, known := w.ids[topic]; !known {
+	_, known := w.ids[topic]
+	if !known {
 		w.ids[topic] = ""
 	}
+	return !known
 }
 
 // run returns an error when a topic is gone or replaced, and nil when ctx ends.

@@ -25,6 +25,7 @@ import (
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 )
@@ -71,6 +72,14 @@ func Setup(ctx context.Context, p *wiring.Parts, o SetupOptions, log *zap.Logger
 	defer cancel()
 	err = s.apply(ctx, o)
 	return s.lines, err
+}
+
+// WarnOfTopicName warns if Kafka cannot have a topic. It is for a command that does not ask the brokers.
+func WarnOfTopicName(name string, log *zap.Logger) {
+	if refusal := kafka.Validate(kafka.Config{}, &sink.Message{Topic: name}); refusal != nil {
+		log.Warn("Kafka cannot have this topic, so its events would be rejected",
+			zap.String("topic", name), zap.String("found", refusal.Detail), zap.String("fix", refusal.Fix))
+	}
 }
 
 // setup is one run of the command.
@@ -278,6 +287,7 @@ func (s *setup) dryRun(o SetupOptions) {
 		s.add("-- then %s in %s", s.describeStart(source.Start(o.Start)), s.parts.Checkpoint)
 	}
 	for _, t := range o.Topics {
+		WarnOfTopicName(t, s.log)
 		s.add("-- topic %q: %s", t, kafka.CreateCommand(s.parts.SinkConfig(), t))
 	}
 	if conn := s.parts.Cluster(); conn.TLS != nil || conn.SASL != nil {

@@ -38,7 +38,7 @@ func topicFix(name string) string {
 	if !likeClassName {
 		return topicNameFix
 	}
-	return "If the name contains a class name, remove its namespace with |classname: OUTBOXD_TOPIC='outbox.event.{column:aggregate_type|classname}', which is what OUTBOXD_PRESET=laravel sets. " + topicNameFix
+	return "If the name contains a class name, remove its namespace by adding |classname to its column. For a column aggregate_type, set OUTBOXD_TOPIC='outbox.event.{column:aggregate_type|classname}'. Otherwise: " + topicNameFix
 }
 
 // A timestamp outside this range, in milliseconds, is a mistake in the row or is rejected by every broker. Any two

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -121,6 +122,26 @@ func TestDevPrintsEventsWithOnlyTheURL(t *testing.T) {
 			t.Errorf("left on the server: %s", left)
 		}
 	})
+}
+
+func TestDevWarnsOfATopicThatKafkaCannotHave(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("postgres"))
+	f.Env = map[string]string{"OUTBOXD_SOURCE_URL": f.DB.URL("cdc"), "OUTBOXD_LOG_LEVEL": "info"}
+	f.Types[0] = "Billing::Invoice"
+	f.CommitEvent("a", 1)
+	f.CommitEvent("b", 1)
+	p := startPublishingDev(f)
+	stopAndReadKeys(t, p, 2)
+	if n := e2e.CountWarnings(p, "Kafka cannot have this topic"); n != 1 {
+		t.Errorf("%d warnings of the topic, want 1", n)
+	}
+
+	f.Set(configtest.Pasted(t, p.Log())...)
+	p = startPublishingDev(f)
+	stopAndReadKeys(t, p, 2)
+	requireNoWarnings(t, p)
+	e2e.RequireText(t, p.Stdout(), `"topic":"outbox.event.Invoice"`, true)
 }
 
 // The connector starts after dev, which then ends without disturbing it.
