@@ -1,7 +1,7 @@
 # A local trial with Postgres, Kafka and outboxd:
 #
 #   docker compose up -d --build
-#   curl -fsS --retry 60 --retry-all-errors http://127.0.0.1:8080/readyz   # wait: the first start needs an empty table
+#   curl -fsS --retry 60 --retry-delay 1 --retry-all-errors http://127.0.0.1:8080/readyz   # wait: the first start needs an empty table
 #   docker compose exec postgres psql -U postgres shop -c \
 #     "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('order', '1', 'OrderPlaced', '{\"total\": 42}')"
 #   docker compose exec kafka /opt/kafka/bin/kafka-console-consumer.sh --bootstrap-server kafka:9092 \

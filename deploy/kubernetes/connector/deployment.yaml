@@ -31,6 +31,7 @@ spec:
         - name: outboxd
           image: outboxd
           args: [run]
+          terminationMessagePolicy: FallbackToLogsOnError # `kubectl describe` then shows why outboxd has exited
           envFrom:
             - configMapRef: {name: outboxd}
           env:

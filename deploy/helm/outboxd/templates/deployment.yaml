@@ -60,6 +60,7 @@ spec:
           imagePullPolicy: {{ .pullPolicy }}
           {{- end }}
           args: [run]
+          terminationMessagePolicy: FallbackToLogsOnError # `kubectl describe` then shows why outboxd has exited
           env:
             - name: OUTBOXD_NAME
               value: {{ .name | quote }}
