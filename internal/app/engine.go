@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -134,7 +135,7 @@ func newEngineRouter(p *wiring.Parts, o Options) (routing.EncodingRouter, *pipel
 
 // newEngineSource returns a source that logs the mapping of each table that it validates, and adds it to mappings.
 func newEngineSource(p *wiring.Parts, o Options, mappings *routing.Mappings) (wiring.Database, error) {
-	validateColumns, err := routing.TableValidator(p.Config, logMapping(o.Log))
+	validateColumns, err := routing.PolledTableValidator(p.Config, poller.MayHave, logMapping(o.Log))
 	if err != nil {
 		return nil, err
 	}

@@ -21,6 +21,12 @@ import (
 // TableValidator returns a function that validates an outbox table against the column mapping and passes the
 // resulting mapping to report.
 func TableValidator(c *config.Config, report func(transform.Mapping)) (func(*source.Table) error, error) {
+	return PolledTableValidator(c, func(*config.Config, *source.Table) bool { return false }, report)
+}
+
+// PolledTableValidator is TableValidator for a start, which reports a mapping before it has compared a poller's records.
+// It suggests no key for a table that may have a poller, because the comparison may find another.
+func PolledTableValidator(c *config.Config, mayHavePoller func(*config.Config, *source.Table) bool, report func(transform.Mapping)) (func(*source.Table) error, error) {
 	router, err := NewRouter(c) // not shared: the engine's router runs on another goroutine
 	if err != nil {
 		return nil, err
@@ -34,7 +40,7 @@ func TableValidator(c *config.Config, report func(transform.Mapping)) (func(*sou
 		if err != nil {
 			return err
 		}
-		suggestColumns(c, router, t, &mapping)
+		suggestColumns(c, router, t, &mapping, mayHavePoller)
 		report(mapping)
 		return nil
 	}, nil

@@ -10,7 +10,10 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/internal/contract/missing"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
@@ -188,6 +191,24 @@ func TestListsSeveralColumnsThatMayBeTheKey(t *testing.T) {
 	expect.Contains(t, "warning", mappingWarning(t, "outbox id key partition_key payload", ""), "named like a key: partition_key, key.", "out of order")
 }
 
+func TestStartSuggestsNoKeyBesideAPoller(t *testing.T) {
+	t.Parallel()
+	var warning string
+	validate, err := PolledTableValidator(configtest.Load(t), func(*config.Config, *source.Table) bool { return true },
+		func(m transform.Mapping) { warning = m.Warning })
+	expect.Equal(t, "error", errors.Join(err, validate(textTable("outbox id partition_key payload"))), nil)
+	expect.Contains(t, "warning", warning, "named like a key: partition_key.", "out of order")
+	expect.Lacks(t, "warning", warning, "=partition_key")
+}
+
+func TestTypeBesideTheEventsOwnIDIsNotPolymorphic(t *testing.T) {
+	t.Parallel()
+	c := configtest.Load(t, "OUTBOXD_COLUMN_ID=msg_id")
+	hints := ColumnHints(c, textTable("outbox msg_id msg_type domain_event_id domain_event_type owner_id owner_type payload"))
+	expect.Equal(t, "settings", fmt.Sprint(configtest.Pasted(t, strings.Join(hints, " "))),
+		"[OUTBOXD_COLUMN_EVENT_TYPE=msg_type OUTBOXD_COLUMN_EVENT_TYPE=domain_event_type]")
+}
+
 func TestBinaryUUIDsGetOneFix(t *testing.T) {
 	t.Parallel()
 	const bytes, text = "0123456789abcdef", "30313233-3435-3637-3839-616263646566"
@@ -273,5 +294,16 @@ func TestHintsFollowTheFormOfAName(t *testing.T) {
 
 		applied := configtest.Load(t, configtest.Pasted(t, hints)...)
 		expect.Equal(t, column+" is unused with the hint's settings", slices.Contains(UnusedColumns(applied, table), column), want == "")
+	}
+}
+
+func TestSuggestedSettingNamesTheTable(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"shop_outbox", "Order Outbox", `a"b, $outbox`, "outbox.*"} {
+		err := missing.SuggestTable(fault.Config(fault.CodeTableMissing, "", nil, "absent"), []missing.Column{{Schema: "public", Table: name, Name: "payload"}}, "public", 1)
+		tables := configtest.Load(t, configtest.Pasted(t, fault.As(err).Fix)...).Tables
+		if len(tables) != 1 || tables[0].IsPattern() || !tables[0].Matches(tenant.Name{Schema: "public", Name: name}) {
+			t.Errorf("%s: the setting selects %v", name, tables)
+		}
 	}
 }

@@ -93,7 +93,7 @@ func likelyRoles(c *config.Config, prefix string) []likelyRole {
 //
 // Nothing is suggested if the operator has chosen a preset, even "none". Nor is anything suggested if a preset fits the
 // table, because suggestPreset handles that case.
-func suggestColumns(c *config.Config, router *transform.Router, t *source.Table, mapping *transform.Mapping) {
+func suggestColumns(c *config.Config, router *transform.Router, t *source.Table, mapping *transform.Mapping, mayHavePoller func(*config.Config, *source.Table) bool) {
 	event, prefix := c.EventOf(t.Schema, t.Name)
 	if _, isFramework := preset.Match(t); isFramework || event.Preset != "" {
 		return
@@ -121,11 +121,8 @@ func suggestColumns(c *config.Config, router *transform.Router, t *source.Table,
 			continue
 		}
 		sentence := fmt.Sprintf("Column %q of table %s is not published; to use it %s, set %s.", column, t, role.purpose, role.setting(prefix, column))
-		if role.variable == keyVariable {
-			if all := columnsNamed(t, names); len(all) > 1 {
-				sentence = fmt.Sprintf("Several columns of table %s are named like a key: %s.", t, strings.Join(all, ", "))
-			}
-			sentence += " If another program has published this table, keep its key."
+		if all := columnsNamed(t, names); role.variable == keyVariable && (len(all) > 1 || mayHavePoller(c, t)) {
+			sentence = fmt.Sprintf("These columns of table %s are named like a key: %s. If a poller has published it, keep the poller's key.", t, strings.Join(all, ", "))
 		}
 		sentences = append(sentences, sentence)
 	}
@@ -201,7 +198,7 @@ func ColumnHints(c *config.Config, t *source.Table) (hints []string) {
 	})
 	for _, column := range UnusedColumns(c, t) {
 		name := creation.Fold(column)
-		if isOtherType(t, name) {
+		if isOtherType(t, name, mapping.ID) {
 			continue
 		}
 		if i := slices.IndexFunc(roles, func(role likelyRole) bool { return role.form.MatchString(name) }); i >= 0 {
@@ -221,10 +218,11 @@ var (
 )
 
 // isOtherType reports whether a folded name is that of a type, but not the event's: the payload's format, or the class
-// of the row that another column refers to, as in outboxable_type and outboxable_id.
-func isOtherType(t *source.Table, name string) bool {
+// of the row that another column refers to, as in outboxable_type and outboxable_id. id is the column of the event's id.
+func isOtherType(t *source.Table, name, id string) bool {
 	owner, isType := strings.CutSuffix(name, "type")
-	return contentForm.MatchString(name) || isType && len(columnsNamed(t, []string{owner + "id"})) > 0
+	isEvent := owner+"id" == creation.Fold(id) || strings.HasSuffix(owner, "event") || strings.HasSuffix(owner, "message")
+	return contentForm.MatchString(name) || isType && !isEvent && len(columnsNamed(t, []string{owner + "id"})) > 0
 }
 
 // headerEntries returns the entries of OUTBOXD_HEADERS that are in effect for a table.

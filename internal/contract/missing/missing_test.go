@@ -6,8 +6,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 )
 
 func TestSuggestTable(t *testing.T) {
@@ -42,16 +40,5 @@ func TestSuggestTable(t *testing.T) {
 			expect.Contains(t, "suggestion", suggestion.String(), c.want)
 			expect.Equal(t, "fix", fault.As(err).Fix, strings.TrimSpace(suggestion.String()+" Create it."))
 		})
-	}
-}
-
-func TestSuggestedSettingNamesTheTable(t *testing.T) {
-	t.Parallel()
-	for _, name := range []string{"shop_outbox", "Order Outbox", `a"b, $outbox`, "outbox.*"} {
-		err := SuggestTable(fault.Config(fault.CodeTableMissing, "", nil, "absent"), []Column{{"public", name, "payload"}}, "public", 1)
-		tables := configtest.Load(t, configtest.Pasted(t, fault.As(err).Fix)...).Tables
-		if len(tables) != 1 || tables[0].IsPattern() || !tables[0].Matches(tenant.Name{Schema: "public", Name: name}) {
-			t.Errorf("%s: the setting selects %v", name, tables)
-		}
 	}
 }

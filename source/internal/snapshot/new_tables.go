@@ -62,7 +62,8 @@ func ChooseStart(
 }
 
 // AddOutlook adds to a refusal of existing rows what OUTBOXD_START=snapshot would make of them, which trySnapshot finds
-// out. That may read a whole table, so it is only for a check. Any other err is left alone.
+// out. Any other err is left alone. It may read a whole table, so it is not for added tables, whose check a standby
+// repeats for as long as it fails.
 func AddOutlook(err error, trySnapshot func() error) {
 	if !fault.Is(err, fault.CodeStartChoice) {
 		return
@@ -70,12 +71,12 @@ func AddOutlook(err error, trySnapshot func() error) {
 	refusal := fault.As(err)
 	switch obstacle := trySnapshot(); {
 	case obstacle == nil:
-		message.Add(refusal, advice.Detail("A snapshot can sort them without a further setting."))
+		message.Add(refusal, advice.Detail("With the present key and columns, a snapshot needs no sort order."))
 	case fault.As(obstacle) == nil:
 		message.Add(refusal, advice.Detail("Whether a snapshot of them needs a sort order is unknown, because they could not all be examined."))
 	default:
 		f := fault.As(obstacle)
-		message.Add(refusal, advice.Detail("A snapshot needs more, because %s.", f.Found), advice.Do("For a snapshot, also do this:"), message.Fix(f))
+		message.Add(refusal, advice.Detail("A snapshot of them all needs more, because %s.", f.Found), advice.Do("For a snapshot, also do this:"), message.Fix(f))
 	}
 }
 

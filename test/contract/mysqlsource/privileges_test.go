@@ -61,7 +61,7 @@ func TestLeastPrivilege(t *testing.T) {
 			client = "BINLOG MONITOR"
 		}
 		equal(t, granted, "GRANT SELECT ON `"+d.name+"`.`outbox` TO "+account,
-			"GRANT REPLICATION SLAVE ON *.* TO "+account, "GRANT "+client+" ON *.* TO "+account)
+			"GRANT REPLICATION SLAVE, "+client+" ON *.* TO "+account)
 		for _, r := range s.Check(t.Context()) {
 			if r.Status == preflight.Fail {
 				t.Errorf("check: %+v", r)

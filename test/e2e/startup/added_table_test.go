@@ -27,7 +27,6 @@ func TestAddedTableNeedsStartChoice(t *testing.T) {
 		const both = "OUTBOXD_TABLES=outbox,more"
 		e2e.RequireExit(t, f.Start(both), 2, "start_choice_needed", "more")
 		e2e.RequireExit(t, f.Start(both, "OUTBOXD_START=resume"), 2, "start_choice_needed", "more", "ready, set OUTBOXD_START=resume")
-		e2e.RequireText(t, f.CopyWith(both).Run(2, "check"), "A snapshot can sort them without a further setting", true)
 		p = f.Start(both, "OUTBOXD_START=snapshot")
 		f.Commit(100)
 		n.Commit(100)

@@ -23,7 +23,8 @@ func TestExistingRowsNeedStartChoice(t *testing.T) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		f.Commit(50)
 		e2e.RequireExit(t, f.Start(), 2, "start_choice_needed", "OUTBOXD_START=snapshot", "OUTBOXD_START=now", "ready, set OUTBOXD_START=resume")
-		e2e.RequireText(t, f.Run(2, "check"), "A snapshot needs more", true) // these rows have random ids and no time
+		e2e.RequireText(t, f.Run(2, "check"), "A snapshot of them all needs more", true) // these rows have random ids and no time
+		e2e.RequireText(t, f.CopyWith("OUTBOXD_SNAPSHOT_ORDER_BY=id").Run(2, "check"), "a snapshot needs no sort order", true)
 		before := f.CommittedEvents()
 		p := f.StartActive("OUTBOXD_START=now")
 		f.Commit(50)

@@ -16,7 +16,8 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-const existingRows = 60
+// existingRows is more than check samples. In their middle is one further row, with a topic of its own.
+const existingRows = 2500
 
 // newcomer has never opened the manual. All that they know is that this is the first start, and that the existing rows
 // should be published.
@@ -51,8 +52,9 @@ func newNewcomer(t *testing.T, v e2e.Variant) *newcomer {
 	}
 	var rows []string
 	for i := range existingRows {
-		rows = append(rows, fmt.Sprintf("(md5('%d'), '%s', 'a%d', '%[1]d', '2026-01-01')", i, f.Types[i%2], i%6))
+		rows = append(rows, fmt.Sprintf("(md5('%d'), '%s', 'a%d', '%[1]d', '2026-01-01')", i, f.Types[0], i%6))
 	}
+	rows = slices.Insert(rows, existingRows/2, fmt.Sprintf("('80', '%s', 'rare', 'once', '2026-01-01')", f.Types[1]))
 	f.Exec("INSERT INTO " + table + " (id, aggregate_type, aggregate_id, payload, created_at) VALUES " + strings.Join(rows, ", "))
 
 	n := &newcomer{Fixture: f, envFile: filepath.Join(f.Dir, "outboxd.env")}
@@ -114,9 +116,9 @@ func TestSecondStartPublishes(t *testing.T) {
 		}
 		e2e.RequireText(t, reports, "Once `outboxd status` says ready, set OUTBOXD_START=resume.", true)
 
-		tail := harness.NewTail(t, n.Topics...)
 		second := harness.Start(t, n.CommandWithArgs("run", "--env-file", n.envFile))
-		tail.WaitRecords(t, existingRows)
+		harness.Eventually(t, "the rare topic exists", func() bool { return harness.TopicExists(t, n.Topics[1]) })
+		harness.NewTail(t, n.Topics...).WaitRecords(t, existingRows+1)
 		harness.Eventually(t, "outboxd is ready", func() bool { return e2e.IsReady(second, "/readyz") })
 		second.Stop(t)
 		n.requireRowsInOrder()
@@ -133,7 +135,7 @@ func TestSecondStartPublishes(t *testing.T) {
 
 // requireRowsInOrder requires one record for each existing row, in order within its aggregate.
 func (n *newcomer) requireRowsInOrder() {
-	got, want := map[string]string{}, map[string]string{}
+	got, want := map[string]string{}, map[string]string{"rare": " once"}
 	for _, r := range harness.Records(n.T, n.Topics...) {
 		got[string(r.Key)] += " " + string(r.Value)
 	}

@@ -77,7 +77,8 @@ func (c *comparison) result() preflight.Result {
 	event, prefix := c.config.EventOf(t.Schema, t.Name)
 	if fitting, found := preset.Match(t); found && event.Preset == "" && len(c.unsolved) > 0 {
 		finding.Advise(&r, advice.Run(fmt.Sprintf("The table looks like the outbox of %s, so set this and check again:", fitting.Framework),
-			lines(prefix, []setting{{"PRESET", fitting.Name}})...))
+			lines(prefix, []setting{{"PRESET", fitting.Name}})...), advice.Do("If the records still differ:"))
+		finding.Advise(&r, c.unsolved...)
 		return r
 	}
 	finding.Advise(&r, c.unsolved...)

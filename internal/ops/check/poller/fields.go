@@ -47,7 +47,7 @@ func scalar(value any) string {
 func fieldsOf(t *source.Table, pairs []*event, marks []mark) (fields []field) {
 	for i, c := range t.Columns {
 		isMark := slices.ContainsFunc(marks, func(m mark) bool { return m.index == i })
-		if !isMark && plainName.MatchString(c.Name) {
+		if !isMark && !strings.Contains(c.Name, "'") { // a setting can have any other name in single quotes
 			fields = append(fields, field{name: c.Name, column: i})
 		}
 	}

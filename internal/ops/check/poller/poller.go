@@ -80,8 +80,11 @@ func (r Report) Advise(err error) bool {
 		return false
 	}
 	refusal := fault.As(err)
-	message.SetFix(refusal, advice.Do("%s", message.Sentence(r.Start.Found)), finding.Fix(*r.Start).Fix(),
-		advice.Do("The rest applies only if the table has no poller."), message.Fix(refusal))
+	own := slices.DeleteFunc(slices.Clone(finding.Fix(*r.Start).Steps), func(step advice.Step) bool {
+		return step.Text == message.ThenResume.String() // the refusal has it too
+	})
+	message.SetFix(refusal, advice.Do("%s", message.Sentence(r.Start.Found)), advice.Advice{Steps: own},
+		advice.Do("The choice of OUTBOXD_START below is only for a table without a poller."), message.Fix(refusal))
 	return true
 }
 

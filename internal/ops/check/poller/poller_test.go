@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
@@ -246,6 +247,7 @@ func TestPrintedSettingsMakeTheRecordsEqual(t *testing.T) {
 			record: wrap(`{"eventId": ID, "type": "Placed", "payload": QUOTED}`)},
 		"KAFKA_PARTITIONER=crc32":               {partitions: 4, record: inCRC32},
 		"PAYLOAD_FORMAT=raw":                    {env: []string{"OUTBOXD_PAYLOAD_FORMAT=envelope"}},
+		"COLUMN_AGGREGATE_ID=Order Key":         {keyColumn: "Order Key"},
 		"COLUMN_AGGREGATE_ID=id":                {record: func(id int, r *kafkaconn.Record) { r.Key = fmt.Append(nil, id) }},
 		"COLUMN_AGGREGATE_ID=$.secret":          {record: func(id int, r *kafkaconn.Record) { r.Key = fmt.Append(nil, "s", id) }},
 		"COLUMN_PLACEMENT=id:header:x-event-id": {record: header("x-event-id", strconv.Itoa)},
@@ -344,6 +346,10 @@ func TestAdviceToStartWithASnapshotSaysWhenToResume(t *testing.T) {
 	start := team{columns: []column{sentAt("sent_at")}}.examine(t, false, "OUTBOXD_START=auto").Start
 	expect.Contains(t, "fix", finding.Fix(*start).String(), "says ready, set OUTBOXD_START=resume")
 	expect.Lacks(t, "lines to paste", fmt.Sprint(printed(t, *start)), "resume")
+
+	refusal := message.Config(fault.CodeStartChoice, nil, "it has rows", message.ThenResume)
+	Report{Start: start}.Advise(refusal)
+	expect.Equal(t, "mentions in a refusal", strings.Count(refusal.Fix, "=resume"), 1)
 }
 
 func TestRecordsOfAnEarlierSwitchAreNoDifference(t *testing.T) {

@@ -227,10 +227,8 @@ func (c *Checker) requireAddable(ctx context.Context, q *client.Session, added [
 			return err
 		}
 	}
-	snapshots := c.Snapshots.ForTables(added)
-	mode, err := snapshots.ChooseStart(ctx, c.New)
+	mode, err := c.Snapshots.ForTables(added).ChooseStart(ctx, c.New)
 	if err != nil {
-		snapshot.AddOutlook(err, func() error { return snapshots.RequireStartable(ctx, q) })
 		return err
 	}
 	if mode != source.StartSnapshot {

@@ -375,10 +375,6 @@ func (c *Checker) requireAddable(ctx context.Context, db *catalog.Conn, added []
 		}
 	}
 	_, err := c.Snapshots.PlanAddedTables(ctx, db, added, c.Config.New)
-	snapshot.AddOutlook(err, func() error {
-		_, err := c.Snapshots.PlanAddedTables(ctx, db, added, source.StartSnapshot)
-		return err
-	})
 	return err
 }
 
