@@ -10,7 +10,6 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -28,8 +27,8 @@ func TestMistypedSettings(t *testing.T) {
 		mistype func(*postgres.Config)
 		want    string
 	}{
-		"publication":         {func(c *postgres.Config) { c.Publication = "typo" }, "OUTBOXD_POSTGRES_PUBLICATION=" + cmdline.ShellQuote(d.slot)},
-		"another publication": {func(c *postgres.Config) { c.Publication = "theirs" }, "OUTBOXD_POSTGRES_PUBLICATION=" + cmdline.ShellQuote(d.slot)},
+		"publication":         {func(c *postgres.Config) { c.Publication = "typo" }, "OUTBOXD_POSTGRES_PUBLICATION=" + d.slot},
+		"another publication": {func(c *postgres.Config) { c.Publication = "theirs" }, "OUTBOXD_POSTGRES_PUBLICATION=" + d.slot},
 		"slot":                {func(c *postgres.Config) { c.Slot = "typo" }, "OUTBOXD_POSTGRES_SLOT=" + d.slot},
 		"database":            {func(c *postgres.Config) { c.URL = other.URL("cdc") }, d.Name},
 		"host":                {func(c *postgres.Config) { c.URL = otherServer.URL("cdc") }, "OUTBOXD_SOURCE_URL"},
