@@ -18,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
@@ -39,6 +40,24 @@ func TestMeasuredKeyReplacesTheGuess(t *testing.T) {
 	expect.Equal(t, "results", len(results), 1)
 	expect.Equal(t, "finding after a comparison", results[0].Found, found)
 	expect.Equal(t, "fixes after a comparison", len(results[0].Fix), 0)
+}
+
+// Later, a missing topic may have been deleted, and creating it would let new events overtake the lost ones.
+func TestOnlyAKnownFirstStartIsToldToCreateEveryTopic(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		position source.Position
+		err      error
+		want     bool
+	}{
+		"no checkpoint": {"", checkpoint.ErrNone, true},
+		"a position":    {"pg1?lsn=1", nil, false},
+		"unreadable":    {"", context.DeadlineExceeded, false},
+	} {
+		load := func() (checkpoint.Checkpoint, error) { return checkpoint.Checkpoint{Position: c.position}, c.err }
+		r := missingTopicResults(t.Context(), wiring.New(configtest.Load(t)), "outbox.event.order", load)[0]
+		expect.Equal(t, name, strings.Contains(finding.Fix(r).String(), "OUTBOXD_KAFKA_CREATE_TOPICS"), c.want)
+	}
 }
 
 func save(t *testing.T, c *config.Config, pos source.Position) {

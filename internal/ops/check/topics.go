@@ -144,7 +144,9 @@ func missingTopicResults(ctx context.Context, p *wiring.Parts, name string, load
 		advice.Run("To create it, run:", "outboxd setup --topics "+cmdline.ShellWord(name)),
 		advice.Run("If outboxd may not create topics, add a Kafka administrator's --command-config and run:",
 			kafka.CreateCommand(p.SinkConfig(), name)))
-	if saved, _ := load(); saved.Intent() && !slices.Contains(configuredTopics(p.Config).own, name) { // a row has named it
+	saved, err := load()
+	isFirstStart := errors.Is(err, checkpoint.ErrNone) || (err == nil && saved.Intent())
+	if isFirstStart && !slices.Contains(configuredTopics(p.Config).own, name) { // a row has named it
 		finding.Advise(&r, advice.Do("check sees only the topics of recent rows. Create those of older rows too, or set OUTBOXD_KAFKA_CREATE_TOPICS=true."))
 	}
 	if stopsAtMissingTopic(p.Config, load) {

@@ -95,7 +95,8 @@ func (c *comparison) result() preflight.Result {
 // settled returns the table's entry in Report.Settled.
 func (c *comparison) settled() *config.Config {
 	var declined []setting
-	if _, found := preset.Match(c.table); found {
+	event, _ := c.config.EventOf(c.table.Schema, c.table.Name)
+	if _, found := preset.Match(c.table); found && event.Preset == "" {
 		declined = append(declined, setting{"PRESET", config.None})
 	}
 	if mapping, _ := routing.Describe(c.config, c.table); mapping.AggregateID == "" && c.hasKeys() {

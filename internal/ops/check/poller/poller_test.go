@@ -316,6 +316,18 @@ func TestComparedKeyOverrulesTheNames(t *testing.T) {
 	expect.Contains(t, "hints if the poller sends no key", hintsAfter(tm.examine(t, false), "partition_key"), "=partition_key")
 }
 
+func TestComparisonDeclinesOnlyAPresetThatIsNotChosen(t *testing.T) {
+	t.Parallel()
+	table := &source.Table{Schema: "public", Name: "outbox"}
+	for name := range strings.FieldsSeq("id destination headers payload published message_partition creation_time") {
+		table.Columns = append(table.Columns, source.Column{Name: name, Type: "text"})
+	}
+	for chosen, want := range map[string]string{"": "none", "eventuate": "eventuate"} {
+		comp := comparison{config: configtest.Load(t, "OUTBOXD_PRESET="+chosen), table: table}
+		expect.Equal(t, "preset after "+chosen, comp.settled().Event.Preset, want)
+	}
+}
+
 func TestConditionIsEnoughToCompare(t *testing.T) {
 	t.Parallel()
 	tm := team{keyColumn: "key", columns: []column{text("partition_key", "", ""), sentAt("gone_at")}}
