@@ -3,6 +3,7 @@ package evidence
 import (
 	"time"
 
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
 )
@@ -27,7 +28,7 @@ func (a *Audit) lossOf(p *Proof, t *source.Table, row Row, elsewhere, unexplaine
 	if i := note.incidentOf(row); i != nil {
 		var readBy time.Time
 		if !i.Rows.MaxCreated.IsZero() {
-			readBy = i.Rows.MaxCreated.Add(zoneMargin)
+			readBy = i.Rows.MaxCreated.Add(creation.ZoneMargin)
 		}
 		l = loss{isKnown: true, isOpen: !i.GivenUp, isGivenUp: i.GivenUp, ifNotReused: a.findKept(p, &i.Rows, row, readBy)}
 		if l.isOpen {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 )
@@ -17,9 +18,6 @@ const MaxErased = 10
 const (
 	// minKept is how long rows must have stayed for their deletion to count as a clean-up by age.
 	minKept = 10 * time.Minute
-	// zoneMargin exceeds the difference between any two time zones. A creation time without a zone is read as UTC, so
-	// it is compared with other times only within this margin.
-	zoneMargin = 27 * time.Hour
 )
 
 // Cleanup says what outboxd itself may have deleted by purging, which takes only delivered rows. The zero value is
@@ -45,7 +43,7 @@ func (c Cleanup) purgedUntil() time.Time {
 // purged by outboxd. To be purged, the row must have been committed before the purge, and have been old enough: today's
 // purge of week-old rows does not explain why yesterday's row is gone.
 func (c Cleanup) accountsForNewestRow(s tally.Summary) bool {
-	tooYoung := !c.Purged.Cutoff.IsZero() && s.NewestCreated.After(c.Purged.Cutoff.Add(zoneMargin))
+	tooYoung := !c.Purged.Cutoff.IsZero() && s.NewestCreated.After(c.Purged.Cutoff.Add(creation.ZoneMargin))
 	committedAfterPurge := s.NewestDeleted.After(c.purgedUntil()) // NewestDeleted is zero if the row is still there
 	return !committedAfterPurge && !tooYoung
 }
@@ -230,7 +228,7 @@ func (a *Audit) OrphansMatterSince(app Application) (since time.Time, matter boo
 		// An old row that is still there shows that rows stay for long, so the search can begin at that row. Otherwise
 		// it goes back to the last purge, because only the older records can show how long rows stay.
 		from := a.cleanup.Purged.At
-		keptFrom := e.oldestKept.Add(-zoneMargin)
+		keptFrom := e.oldestKept.Add(-creation.ZoneMargin)
 		if isOld(e.oldestKept, app) && keptFrom.After(from) {
 			from = keptFrom
 		}
@@ -313,7 +311,7 @@ func deletedRowTime(s tally.Summary) time.Time {
 	if s.NewestCreated.IsZero() {
 		return s.NewestDeleted
 	}
-	return earliest(s.NewestDeleted, s.NewestCreated.Add(zoneMargin))
+	return earliest(s.NewestDeleted, s.NewestCreated.Add(creation.ZoneMargin))
 }
 
 func countEntriesInUse(entries map[string]*entryRows) (n int) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
@@ -366,7 +367,7 @@ func (a *Audit) MovedAt(oldestRecord time.Time) time.Time {
 	if at.IsZero() {
 		at = a.initialProof.state.LastCommit().Truncate(time.Millisecond).Add(time.Millisecond)
 	}
-	if a.lostForCertain || a.oldestVanished.IsZero() || a.oldestVanished.After(at.Add(zoneMargin)) {
+	if a.lostForCertain || a.oldestVanished.IsZero() || a.oldestVanished.After(at.Add(creation.ZoneMargin)) {
 		return time.Time{}
 	}
 	return at.UTC()

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/accounting/spill"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
 
@@ -258,7 +259,7 @@ func (r *Report) noteAbsent(kind Kind, verdict evidence.Verdict, event *expected
 	// --since goes by the creation time, but that may be in an unknown zone. The commit time stands in for it, unless it
 	// is so much later that the row must have been backdated or rewritten.
 	atMicros := event.at
-	if created := event.createdAt(); created != 0 && atMicros-created > clockMargin {
+	if created := event.createdAt(); created != 0 && atMicros-created > creation.ZoneMargin.Microseconds() {
 		atMicros = created
 	}
 	at := time.UnixMicro(atMicros).UTC() // the epoch if the event has no time

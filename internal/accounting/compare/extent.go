@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
 
@@ -18,9 +19,7 @@ const (
 	// So many transactions are taken to be more than were open at one time.
 	manyCommits = 60
 
-	// clockMargin exceeds the difference between any two time zones.
-	clockMargin = int64(27 * time.Hour / time.Microsecond)
-	hour        = int64(time.Hour / time.Microsecond)
+	hour = int64(time.Hour / time.Microsecond)
 )
 
 // NoNumber is the NumberOf an id that is no integer, or a negative one.
@@ -170,7 +169,7 @@ func (a *absentEvent) againstEveryLogStart(partitions []extent) evidence.Record 
 func (a *absentEvent) againstLogStart(partition *extent, count int) evidence.Record {
 	newerThanStart := partition.records > 0 && a.createdAfter(partition.begins)
 	// Timestamps that come from a column need not rise within a partition, so they never give certainty.
-	newerInEveryZone := newerThanStart && a.stamp-clockMargin > partition.begins && !a.columnTime
+	newerInEveryZone := newerThanStart && a.stamp-creation.ZoneMargin.Microseconds() > partition.begins && !a.columnTime
 	switch {
 	case newerInEveryZone, a.followsLeadingRecords(partition, count):
 		return evidence.Absent

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/accounting/spill"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
@@ -289,7 +290,7 @@ func (a *absentEvent) earliestCreation() int64 {
 	if a.hasInstant {
 		return a.createdAt() - second // MariaDB's commit times are whole seconds
 	}
-	return a.createdAt() - clockMargin
+	return a.createdAt() - creation.ZoneMargin.Microseconds()
 }
 
 // idsMayBePooled reports whether a later event of a row's table can have a lower id. The delivered rows reveal that by

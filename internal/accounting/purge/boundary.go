@@ -55,8 +55,7 @@ func (b *Boundary) widen(row *source.Candidate) {
 		}
 		return
 	}
-	const zoneMargin = 27 * time.Hour // exceeds the difference between any two time zones
-	if since := row.Created.Add(-zoneMargin).Truncate(time.Hour); b.Since.IsZero() || since.Before(b.Since) {
+	if since := row.Created.Add(-creation.ZoneMargin).Truncate(time.Hour); b.Since.IsZero() || since.Before(b.Since) {
 		b.Since = since
 	}
 }

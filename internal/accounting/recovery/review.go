@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
@@ -308,11 +309,8 @@ var unixEpoch = time.Unix(0, 0).UTC()
 
 // SinceFor returns a value for --since that includes a row created at t, in whatever time zone it was written.
 func SinceFor(t time.Time) time.Time {
-	const (
-		day        = 24 * time.Hour
-		zoneMargin = 27 * time.Hour // exceeds the difference between any two time zones
-	)
-	if since := t.Add(-zoneMargin).UTC().Truncate(day); since.After(unixEpoch) {
+	const day = 24 * time.Hour
+	if since := t.Add(-creation.ZoneMargin).UTC().Truncate(day); since.After(unixEpoch) {
 		return since
 	}
 	return unixEpoch

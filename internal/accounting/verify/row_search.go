@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
@@ -24,7 +25,6 @@ const (
 	// The margins are how far from the rows' creation times the successive searches look.
 	narrowMargin = 5 * time.Second
 	wideMargin   = 5 * time.Minute
-	zoneMargin   = 27 * time.Hour
 	// firstRecords is how many offsets of a topic are searched before times alone may excuse the absence of a record.
 	firstRecords = 50_000
 	// lastRecords is how many of a partition's new offsets are searched for a replay, at most.
@@ -216,7 +216,7 @@ func (s *rowSearch) findRecords(ctx context.Context, search *recordSearch) error
 			return around(anyPartition, wideMargin, wideMargin)
 		},
 		func() error { return s.excuseRemoved(ctx, search) },
-		func() error { return around(anyPartition, zoneMargin, zoneMargin) },
+		func() error { return around(anyPartition, creation.ZoneMargin, creation.ZoneMargin) },
 		func() error { return search.read(ctx, anyPartition, (*partitionSearch).whole) },
 	} {
 		if err := step(); err != nil {

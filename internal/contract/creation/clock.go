@@ -13,6 +13,11 @@ const (
 	eastmost = 14 * time.Hour
 )
 
+// ZoneMargin exceeds the difference between any two time zones, by an hour. A creation time without a zone is read as
+// UTC, so it is compared with other times only within this margin. Two times that are further apart are in that order
+// in every zone. Of closer ones, either may be the earlier.
+const ZoneMargin = eastmost - westmost + time.Hour
+
 // Clock converts between instants and the values of a creation time column. A value is the column's wall time read as
 // UTC, as in source.Listed.Made and source.Candidate.Created: in a column that is written in +02:00, the instant
 // 12:00Z has the value 14:00Z. The zero Clock is that of a column that holds instants.

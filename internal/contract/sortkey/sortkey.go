@@ -121,8 +121,6 @@ const (
 	commitSkew = int64(100 * time.Millisecond / time.Microsecond)
 	// maxLockWait is how long a transaction is assumed to wait for another one that has locked its aggregate.
 	maxLockWait = int64(time.Minute / time.Microsecond)
-	// zoneMargin exceeds the difference between any two time zones.
-	zoneMargin = int64(27 * time.Hour / time.Microsecond)
 )
 
 // SameTransaction reports whether one transaction wrote both rows. Each of its savepoints has an id of its own, but
@@ -133,7 +131,9 @@ func SameTransaction(a, b Row) bool {
 
 // isLate reports whether the row was committed long after its creation time. Either the application has backdated it,
 // or it was copied or updated.
-func (r Row) isLate() bool { return r.Created != 0 && r.Committed-r.Created > zoneMargin }
+func (r Row) isLate() bool {
+	return r.Created != 0 && r.Committed-r.Created > creation.ZoneMargin.Microseconds()
+}
 
 // wasRewritten reports whether the key sorts a row by a later write than its insert. Its record has the commit time of
 // the insert, so a clearly later commit time in the table must be that of an update or a copy.

@@ -3,6 +3,8 @@ package sortkey
 import (
 	"math"
 	"testing"
+
+	"github.com/outboxd/outboxd/internal/contract/creation"
 )
 
 func TestTrust(t *testing.T) {
@@ -79,9 +81,9 @@ func TestTransactionIDsWrapAround(t *testing.T) {
 
 func TestCommitTimesAndCreationTimesDisagree(t *testing.T) {
 	t.Parallel()
-	const now = 10 * zoneMargin
+	now := 10 * creation.ZoneMargin.Microseconds()
 	first := Row{Rank: 1, Created: now, Committed: now}
-	backdated := Row{Rank: 2, Created: now - 2*zoneMargin, Committed: now + 1}
+	backdated := Row{Rank: 2, Created: now - 2*creation.ZoneMargin.Microseconds(), Committed: now + 1}
 	for name, c := range map[string]struct {
 		key    Key
 		second Row

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/ordering"
@@ -86,7 +87,7 @@ func (l *tableList) correctCounter(ctx context.Context) error {
 
 	// A row that was committed long after its creation may have been copied, and a marked one was updated.
 	const xminTime = "pg_xact_commit_timestamp(xmin)"
-	ofInsert := []string{fmt.Sprintf("(%s < %s - interval '27 hours') IS NOT TRUE", l.outbox.CreatedSQL(), xminTime)}
+	ofInsert := []string{fmt.Sprintf("(%s < %s - interval '%g hours') IS NOT TRUE", l.outbox.CreatedSQL(), xminTime, creation.ZoneMargin.Hours())}
 	if h.anyMarked || wereReset {
 		ofInsert = append(ofInsert, h.unmarked...)
 	}
