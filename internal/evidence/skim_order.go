@@ -65,19 +65,6 @@ func (r *Recovery) NoteLogRow(row Row) {
 	}
 }
 
-// notePublishedAfterSkim notes a row that the recovery publishes. Those of the log follow all the others.
-func (r *Recovery) notePublishedAfterSkim(row Row) {
-	s := r.skimming[row.Table]
-	if s == nil || !s.scanned || row.InLog {
-		return
-	}
-	spot := s.LocateBy(row.ID, row.Traits)
-	s.toPublish.add(&spot)
-	if row.Rank <= s.order.unsafeUpTo {
-		r.SkimOnlyBefore(row)
-	}
-}
-
 // skimmedOrder has the highest value among a table's skimmed rows, for each column by which the table may be sorted. The
 // source chooses among those only afterwards.
 type skimmedOrder struct {

@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -9,8 +10,11 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
@@ -68,4 +72,27 @@ type Letters interface {
 	ReadableEvents(ctx context.Context, visit func(table string, id []byte)) error
 	// EventsUntil visits the events of the letters that were written no later than until.
 	EventsUntil(ctx context.Context, until time.Time, visit func(table string, id []byte)) error
+}
+
+// sortKey returns what the database sorts a table's rows by.
+func (r *recoverer) sortKey(table string) sortkey.Key { return r.Capabilities.SortKeys.Get(table) }
+
+// entryOf returns a table's entry: the pattern that it matches, or else its own name.
+func (r *recoverer) entryOf(table string) string {
+	i := slices.IndexFunc(r.cfg.Tables, func(t config.Table) bool {
+		return t.IsPattern() && t.Matches(tenant.Split(table))
+	})
+	if i < 0 {
+		return table
+	}
+	return r.cfg.Tables[i].String()
+}
+
+// takeBypassReport reports whether a scan of the log has met a change that can add rows without logging them, such as a
+// RENAME TABLE that swaps in a filled table. Each call covers only the scans since the previous call.
+func (r *recoverer) takeBypassReport() bool {
+	reports := r.DB.Starts() // the source returns each report only once
+	return slices.ContainsFunc(reports, func(s source.TableStart) bool {
+		return evidence.Started(s).MayHaveBypassedLog()
+	})
 }

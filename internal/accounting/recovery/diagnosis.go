@@ -4,13 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 )
@@ -205,33 +207,14 @@ func (r *recoverer) findCause(ctx context.Context) (string, error) {
 	return r.causeDespiteValidPosition(ctx)
 }
 
-// causeDespiteValidPosition is findCause for a position that can be used. Rows may be missing all the same, because
-// they never entered the log, or because the connector moved past a part of it.
-func (r *recoverer) causeDespiteValidPosition(ctx context.Context) (string, error) {
-	tables, err := r.DB.Covered(ctx, r.intent.Latest())
-	if err != nil {
-		return "", err
-	}
-	// Rows can bypass the log, as with a table swap. tryPosition may just have met such a change in the log, or the
-	// checkpoint may record that such rows are unpublished.
-	bypassReported := r.takeBypassReport()
-	switch {
-	case bypassReported, r.state.Unpublished().Any():
-		return "the position is valid, but the log may not have every row", nil
-	case r.state.HasGaps(tables):
-		return "the position is valid, but a part of the log was passed over", nil
-	case r.requestsEarlierRows():
-		return "the position is valid; comparing on request", nil
-	case r.automatic: // an automatic recovery repairs only a lost position
-		return "", nil
-	}
-
-	bypassed, err := r.Bypassed(ctx, r.stored.Checkpoint) // late, because it reads the tables
-	if err != nil {
-		return "", err
-	}
-	if len(bypassed) == 0 {
-		return r.causeInKafka(ctx)
-	}
-	return "the position is valid, but rows reached " + tenant.Some(bypassed) + " without passing through the log", nil
+// consultLosses lets `outboxd recover` publish the events that went to a mistaken place, or that purging has found
+// missing. An automatic recovery leaves them to an operator, and their rows stay.
+func (r *recoverer) consultLosses(ctx context.Context) {
+	r.state.Consult(sync.OnceValue(func() *evidence.Losses {
+		losses, err := command.LoadLosses(ctx, r.Store)
+		if err != nil { // that must not keep the connector from publishing
+			r.log.Warn("the rows that purging has found missing are unknown, and may stay unpublished", zap.Error(err))
+		}
+		return losses
+	}), !r.automatic && !r.forecasting)
 }

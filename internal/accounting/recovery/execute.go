@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -204,20 +203,28 @@ func (r *recoverer) closeGaps(ctx context.Context, c *checkpoint.Checkpoint, g *
 	return nil
 }
 
-// auditReason returns the operator's reason, followed by the choices that the recovery rests on.
-func (r *recoverer) auditReason() string {
-	var parts []string
-	addIf := func(set bool, text string) {
-		if set {
-			parts = append(parts, text)
-		}
+// streakNow returns the update that stores r.streak in the checkpoint, with now as the time of its last recovery.
+// Only an automatic recovery sets r.streak, so `outboxd recover` stores a count of zero, which ends the streak.
+func (r *recoverer) streakNow() evidence.StreakUpdated {
+	return evidence.StreakUpdated{Recoveries: r.streak.Recoveries, Last: time.Now()}
+}
+
+// leaveToOperator changes the saved Intent so that only `outboxd recover` resumes it, and returns cause with any error
+// of its own. It is called after errRowsVanished. Another automatic attempt would not see the deleted rows, so it would
+// succeed and hide their loss.
+func (r *recoverer) leaveToOperator(ctx context.Context, cause error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), command.LoadTimeout) // also during a stop
+	defer cancel()
+	c, err := command.LoadCheckpoint(ctx, r.Store, r.cfg)
+	if err != nil {
+		return errors.Join(cause, err)
 	}
-	addIf(r.Reason != "", r.Reason)
-	addIf(r.automatic, "OUTBOXD_ON_LOST_POSITION=recover: "+r.result.Cause)
-	addIf(r.AcceptGapReason != "", "accepted a gap: "+r.AcceptGapReason)
-	addIf(!r.Since.IsZero(), "--since "+r.Since.UTC().Format(time.RFC3339))
-	addIf(r.AllMissing, "--all-missing")
-	addIf(r.AllowReorder, "--allow-reorder")
-	addIf(r.NewServer, "--new-server")
-	return strings.Join(parts, "; ")
+	intent, err := ParseIntent(c.Position)
+	if err != nil {
+		return errors.Join(cause, err)
+	}
+	intent.Automatic = false
+	c.Position = intent.Position()
+	c.SavedAt = time.Now().UTC()
+	return errors.Join(cause, r.Store.Save(ctx, c))
 }

@@ -14,12 +14,10 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/keyrange"
-	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
@@ -235,15 +233,6 @@ func (r *recoverer) addLogRows(ctx context.Context, to feed, g *gapSearch) error
 	return command.DatabaseError(err)
 }
 
-// takeBypassReport reports whether a scan of the log has met a change that can add rows without logging them, such as a
-// RENAME TABLE that swaps in a filled table. Each call covers only the scans since the previous call.
-func (r *recoverer) takeBypassReport() bool {
-	reports := r.DB.Starts() // the source returns each report only once
-	return slices.ContainsFunc(reports, func(s source.TableStart) bool {
-		return evidence.Started(s).MayHaveBypassedLog()
-	})
-}
-
 // addRecords reads the topics of the rows that were added to the comparison, and adds their records to it. The scope
 // says how far back it reads: only the tail of each partition (shortcutScope), since the oldest row (tableScope), or
 // everything. It sets r.topicsRead, g.missingTopics, g.trimmed and g.canWiden.
@@ -266,49 +255,102 @@ func (r *recoverer) addRecords(ctx context.Context, to feed, g *gapSearch, withi
 	return to.collector.AddRecords(ctx, extents, missing, to.comparison)
 }
 
-// stableTimeout exceeds Kafka's default transaction timeout.
-const stableTimeout = 90 * time.Second
-
-// stableExtents waits until the topics' current records are readable, and returns their extents and the topics that do
-// not exist.
-//
-// Suppose that a partition ends at offset 100, and another producer has a transaction open since 90. Only the records
-// before 90, the stable offset, can be read. Events at 91 to 99 would look missing, and be published twice. So the
-// stable offset must first reach 100. It need not reach the current end, which a busy producer keeps moving.
-func stableExtents(ctx context.Context, cluster collect.Topics, topics []string, since time.Time) ([]kafkaconn.Extent, []string, error) {
-	type partition struct {
-		topic  string
-		number int32
+// planRows compares the rows with Kafka and fills the plan of g.
+func (r *recoverer) planRows(ctx context.Context, g *gapSearch, within scope) error {
+	collector, err := collect.New(r.cfg, r.Kafka, "", r.Progress) // the records have their id where outboxd puts it
+	if err != nil {
+		return err
 	}
-	firstEnds := map[partition]int64{} // each partition's end offset when it was first seen
-	began := time.Now()
-	for {
-		extents, missing, err := cluster.Extents(ctx, topics, since)
-		if err != nil {
-			return nil, nil, err
-		}
-		blocked := "" // a partition that is not yet readable up to its first end
-		for i := range extents {
-			e := &extents[i]
-			p := partition{e.Topic, e.Partition}
-			if _, seen := firstEnds[p]; !seen {
-				firstEnds[p] = e.End
-			}
-			e.End = e.Stable // a transaction that began later hides nothing of interest
-			if e.Stable < firstEnds[p] {
-				blocked = fmt.Sprintf("%s/%d", e.Topic, e.Partition)
-			}
-		}
-		if blocked == "" {
-			return extents, missing, nil
-		}
-
-		if time.Since(began) > stableTimeout {
-			return nil, nil, message.Failure(fault.CodeWrongState, nil, "an open Kafka transaction hides the end of partition "+blocked,
-				nothingChanged, advice.Do("Try again when it has ended."))
-		}
-		if err := retry.Sleep(ctx, command.PollInterval); err != nil {
-			return nil, nil, err
-		}
+	comparison, err := compare.New(compare.Options{
+		Dir:      r.Dir,
+		Progress: r.comparisonProgress,
+		Encode:   r.Kafka.EncodeFunc(ctx),
+		IsTenant: r.cfg.IsTenant,
+		Accepts:  g.selector.Accepts,
+		MayLackTombstones: func() bool {
+			return collector.PublishesTombstones() && g.audit.AnyDeleted(func(string) bool { return true })
+		},
+	})
+	if err != nil {
+		return err
 	}
+	defer comparison.Close()
+	to := feed{collector: collector, comparison: comparison}
+
+	if err := r.addRows(ctx, to, g, within); err != nil {
+		return err
+	}
+	r.reportStep(StepRecords)
+	if err := r.addRecords(ctx, to, g, within); err != nil {
+		return command.BrokersError(err)
+	}
+	if err := g.selectRows(comparison, r.gapOptions(g)); err != nil {
+		return err
+	}
+
+	// Rows from the tables are published before those from the log. But if the log has holes, it may hold rows 1 and 3
+	// and lack row 2. Only the table has all three in order, so select again, and prefer the table to the log.
+	rows := g.selector.Counts
+	usesBoth := rows.FromTable > 0 && rows.FromLog > 0
+	if !g.intent.Holes || !usesBoth {
+		return nil
+	}
+	if err := g.resetPlan(r.Dir); err != nil {
+		return err
+	}
+	options := r.gapOptions(g)
+	options.PreferTable = true
+	return g.selectRows(comparison, options)
+}
+
+// comparisonProgress is compare.Options.Progress. The status of an automatic recovery has only the steps of this package.
+func (r *recoverer) comparisonProgress(step string, done, total int64) {
+	if r.automatic {
+		step = StepRecords
+	}
+	r.Progress(step, done, total)
+}
+
+// gapOptions returns the options for selecting rows with the current selector of g.
+func (r *recoverer) gapOptions(g *gapSearch) compare.GapOptions {
+	overrun := r.mayHavePublishedPastGap(g)
+
+	// Kafka may have a record with id 7 whose row is gone (an extra record), and lack row 5 of the same key. Publishing
+	// 5 would then be out of order, unless the record is known to precede the gap or to be another connector's. That is
+	// known if there is no overrun and the checkpoint has a tally. Otherwise the ids decide which came first.
+	extraMayBeLater := overrun || r.stored.Checkpoint.Tally == ""
+
+	readUntil := r.state.LastCommit()
+	if r.resumed { // the state's last commit is then that of the rows that the first attempt has published
+		readUntil = r.intent.SavedAt
+	}
+	return compare.GapOptions{
+		Selector:          g.selector,
+		Overrun:           overrun,
+		RankExtra:         extraMayBeLater,
+		OtherHistory:      r.hasOtherHistory(g),
+		WasPublished:      g.selector.WasPublished,
+		LacksLaterRows:    g.selector.LacksLaterRows,
+		RanksCanRepeat:    g.hasTies,
+		ObserveOrder:      r.forecasting,
+		SortKey:           r.sortKey,
+		FollowsCheckpoint: g.selector.FollowsCheckpoint,
+		ReadUntil:         readUntil,
+		TenantRowsDeleted: g.audit.AnyDeleted(r.cfg.IsTenant),
+	}
+}
+
+// recordsSince returns the time from which tableScope reads, or zero for all records. oldest is the earliest timestamp
+// that a row's record can have.
+func (r *recoverer) recordsSince(g *gapSearch, oldest time.Time) time.Time {
+	// If the application deletes its rows, some of the gap may be gone from the table. An orphan is a sign of such
+	// deletions. Orphans can be older than every row, so the search may begin earlier.
+	if since, matter := g.audit.OrphansMatterSince(r.describeApplication()); matter && since.Before(oldest) {
+		oldest = since
+	}
+	const clockSkew = time.Minute
+	if since := oldest.Add(-clockSkew); since.After(unixEpoch) {
+		return since
+	}
+	return time.Time{}
 }

@@ -171,25 +171,6 @@ func CheckIDs(ctx context.Context, c *config.Config, conn Connector, saved check
 	return r.checkIDs(ctx)
 }
 
-// diagnoseWithIDs is diagnose, but also rejects a position that CheckIDs keeps an instance from starting at.
-func (r *recoverer) diagnoseWithIDs(ctx context.Context) error {
-	if err := r.diagnose(ctx); err != nil {
-		return err
-	}
-	if r.automatic || r.resumed || r.positionFault != nil || !r.Capabilities.ServerChanged(r.intent.Lost) {
-		return nil //nolint:nilerr // positionFault is what the recovery repairs
-	}
-	err := r.checkIDs(ctx)
-	if fault.Is(err, fault.CodeDiverged) {
-		r.positionFault = fault.As(err)
-		r.result.Cause = r.positionFault.Error()
-		r.result.Needed = true
-	} else if err != nil {
-		WarnOfUncheckedIDs(r.log, err)
-	}
-	return nil
-}
-
 // checkIDs implements CheckIDs.
 //
 // Say that the checkpoint is after id 3, and Kafka has 4 to 60 too. After a clean promotion the log has those rows,

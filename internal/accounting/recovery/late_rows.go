@@ -100,22 +100,3 @@ func notAmong(column string, ids *summary.IDs) string {
 	}
 	return strings.Join(append(terms, fmt.Sprintf("%s > %d", column, previous)), " OR ")
 }
-
-// A horizon is a moment in the history of Postgres tables, expressed as a transaction id.
-type horizon struct {
-	xid       uint32   // every earlier transaction had ended
-	relations []uint32 // the OIDs of the tables and their partitions
-}
-
-// condition returns SQL that is true at least for the rows that were written or attached since the horizon.
-func (h *horizon) condition() string {
-	oids := make([]string, len(h.relations))
-	for i, oid := range h.relations {
-		oids[i] = strconv.FormatUint(uint64(oid), 10)
-	}
-	// The first term selects the rows that are no older than the horizon; its subquery is evaluated once. A horizon
-	// that has become too old to compare has a negative age, which is replaced by the highest, to select every row.
-	// The second term selects the rows of partitions that were attached since, whose xmin may be of any age.
-	const format = "age(xmin) <= (SELECT CASE WHEN a < 0 THEN 2147483647 ELSE a END FROM age('%d'::xid) a) OR tableoid <> ALL ('{%s}'::oid[])"
-	return fmt.Sprintf(format, h.xid, strings.Join(oids, ","))
-}

@@ -11,8 +11,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
@@ -167,32 +165,6 @@ func (r *recoverer) tableOnlyLosses(g *gapSearch) (found obstacles) {
 		found.add(noFix, "logical messages are not stored in a table, so those of the gap are gone")
 	}
 	return found
-}
-
-// describeApplication says how the user's application writes the tables, which helps to tell whether it deletes rows.
-// The tables must have been listed.
-func (r *recoverer) describeApplication() evidence.Application {
-	return evidence.Application{
-		SavedAt: r.intent.SavedAt,
-		Entries: len(r.cfg.Tables),
-		EntryOf: r.entryOf,
-		IDsInOrder: func(table string) bool {
-			// A table whose ids come from pools, and so are out of order, is sorted by a time instead.
-			basis := r.sortKey(table).Basis
-			return basis != sortkey.Time && basis != sortkey.TransactionStart
-		},
-	}
-}
-
-// entryOf returns a table's entry: the pattern that it matches, or else its own name.
-func (r *recoverer) entryOf(table string) string {
-	i := slices.IndexFunc(r.cfg.Tables, func(t config.Table) bool {
-		return t.IsPattern() && t.Matches(tenant.Split(table))
-	})
-	if i < 0 {
-		return table
-	}
-	return r.cfg.Tables[i].String()
 }
 
 // findDeletions returns the deletionObstacles that the rows of dropped events do not explain. Only the letters name such

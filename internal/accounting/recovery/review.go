@@ -12,7 +12,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
@@ -302,35 +301,4 @@ func (r *recoverer) risk(g *gapSearch) advice.Advice {
 	}
 	savedAt := r.intent.SavedAt.UTC().Format("2006-01-02 15:04 UTC")
 	return advice.Risk("Events that were not published by %s may be lost.", savedAt)
-}
-
-// unixEpoch is the value of --since that selects every row, even in a table without a creation time.
-var unixEpoch = time.Unix(0, 0).UTC()
-
-// SinceFor returns a value for --since that includes a row created at t, in whatever time zone it was written.
-func SinceFor(t time.Time) time.Time {
-	const day = 24 * time.Hour
-	if since := t.Add(-creation.ZoneMargin).UTC().Truncate(day); since.After(unixEpoch) {
-		return since
-	}
-	return unixEpoch
-}
-
-// commandWith returns the command line that repeats this recovery with other choices.
-func (r *recoverer) commandWith(c Choices) string {
-	words := []string{"outboxd", "recover"}
-	add := func(set bool, flag ...string) {
-		if set {
-			words = append(words, flag...)
-		}
-	}
-	add(c.NewServer, "--new-server")
-	add(!c.Since.IsZero(), "--since", c.Since.UTC().Format(time.RFC3339Nano))
-	add(c.AllMissing, "--all-missing")
-	add(c.AcceptGapReason != "", "--accept-gap", cmdline.ShellQuote(c.AcceptGapReason))
-	add(c.AllowReorder, "--allow-reorder")
-	add(r.Reason != "", "--reason", cmdline.ShellQuote(r.Reason))
-	add(r.Dir != "", "--temp-dir", cmdline.ShellQuote(r.Dir))
-	add(r.Yes, "--yes")
-	return strings.Join(words, " ")
 }

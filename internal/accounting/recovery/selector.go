@@ -9,25 +9,6 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 )
 
-// Choices are an operator's answers to the questions that a recovery may raise.
-type Choices struct {
-	// Since, if not zero, is a time before the lost part of the log. The doubtful rows created from then on are
-	// published.
-	Since time.Time
-	// AllMissing publishes all doubtful rows, and those that were left out at the start or by an earlier recovery.
-	AllMissing bool
-	// AcceptGapReason is the operator's reason for proceeding although events may be lost, or "".
-	AcceptGapReason string
-	AllowReorder    bool
-	NewServer       bool // the checkpoint is another server's because the database was moved
-}
-
-// requestsEarlierRows reports whether the operator asks for rows that may precede the lost position.
-func (c *Choices) requestsEarlierRows() bool { return c.AllMissing || !c.Since.IsZero() }
-
-// omitsOlderRows reports whether Since is set, and is later than the Unix epoch, which selects every row.
-func (c *Choices) omitsOlderRows() bool { return c.Since.After(unixEpoch) }
-
 // Rules are the inputs of a Selector.
 type Rules struct {
 	Choices

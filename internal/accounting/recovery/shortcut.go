@@ -2,10 +2,15 @@ package recovery
 
 import (
 	"context"
+	"fmt"
+	"strconv"
+	"strings"
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/contract/keyrange"
+	"github.com/outboxd/outboxd/source"
 )
 
 const (
@@ -87,4 +92,29 @@ func (s *shortcut) trim(extents []kafkaconn.Extent) {
 		tailLength := tailFactor*events[e.Topic][e.Partition] + s.margin
 		extents[i] = e.From(e.Stable - tailLength)
 	}
+}
+
+// A sample selects some rows, by recent unless that is the zero value.
+type sample struct {
+	source.Listing
+	recent keyrange.Selection
+}
+
+// A horizon is a moment in the history of Postgres tables, expressed as a transaction id.
+type horizon struct {
+	xid       uint32   // every earlier transaction had ended
+	relations []uint32 // the OIDs of the tables and their partitions
+}
+
+// condition returns SQL that is true at least for the rows that were written or attached since the horizon.
+func (h *horizon) condition() string {
+	oids := make([]string, len(h.relations))
+	for i, oid := range h.relations {
+		oids[i] = strconv.FormatUint(uint64(oid), 10)
+	}
+	// The first term selects the rows that are no older than the horizon; its subquery is evaluated once. A horizon
+	// that has become too old to compare has a negative age, which is replaced by the highest, to select every row.
+	// The second term selects the rows of partitions that were attached since, whose xmin may be of any age.
+	const format = "age(xmin) <= (SELECT CASE WHEN a < 0 THEN 2147483647 ELSE a END FROM age('%d'::xid) a) OR tableoid <> ALL ('{%s}'::oid[])"
+	return fmt.Sprintf(format, h.xid, strings.Join(oids, ","))
 }

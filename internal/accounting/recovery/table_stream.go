@@ -353,3 +353,6 @@ func fingerprint(table string, id []byte) string {
 	_, _ = h.Write(id)
 	return strconv.FormatUint(h.Sum64(), 36)
 }
+
+// errRowsVanished ends the publishing of an automatic recovery before its last batch.
+var errRowsVanished = errors.New("missing rows were deleted before they could be published")

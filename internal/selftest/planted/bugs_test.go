@@ -50,7 +50,7 @@ var accountingBugs = []bug{
 		"hasRecord && (soFar || !anyBefore)", "hasRecord || (soFar && anyBefore)"},
 
 	// These reorder a recovery.
-	{"the last row that may precede skimmed ones passes for safe", "internal/evidence/skim_order.go",
+	{"the last row that may precede skimmed ones passes for safe", "internal/evidence/skim_publish.go",
 		"row.Rank <= s.order.unsafeUpTo", "row.Rank < s.order.unsafeUpTo"},
 	{"a single overtaken event needs no decision", "internal/accounting/recovery/review.go",
 		"late.Count > 0", "late.Count > 1"},

@@ -3,7 +3,6 @@ package recovery
 import (
 	"context"
 	"fmt"
-	"sync"
 
 	"go.uber.org/zap"
 
@@ -11,22 +10,11 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
-
-// consultLosses lets `outboxd recover` publish the events that went to a mistaken place, or that purging has found
-// missing. An automatic recovery leaves them to an operator, and their rows stay.
-func (r *recoverer) consultLosses(ctx context.Context) {
-	r.state.Consult(sync.OnceValue(func() *evidence.Losses {
-		losses, err := command.LoadLosses(ctx, r.Store)
-		if err != nil { // that must not keep the connector from publishing
-			r.log.Warn("the rows that purging has found missing are unknown, and may stay unpublished", zap.Error(err))
-		}
-		return losses
-	}), !r.automatic && !r.forecasting)
-}
 
 // causeInKafka is findCause for the rows that were read, but whose events Kafka lacks. Finding those takes a whole
 // comparison, so it makes one only for a move. If events are known to be missing, the recovery's own comparison will do.
@@ -77,14 +65,52 @@ func (r *recoverer) isMove(ctx context.Context) (bool, error) {
 	return r.state.Move(ctx, r.Today, tables) != "", nil
 }
 
-// settleLosses removes the incidents from the loss note whose rows are now all in Kafka.
-func (r *recoverer) settleLosses(ctx context.Context, g *gapSearch) error {
-	if r.automatic {
-		return nil
+// causeDespiteValidPosition is findCause for a position that can be used. Rows may be missing all the same, because
+// they never entered the log, or because the connector moved past a part of it.
+func (r *recoverer) causeDespiteValidPosition(ctx context.Context) (string, error) {
+	tables, err := r.DB.Covered(ctx, r.intent.Latest())
+	if err != nil {
+		return "", err
 	}
-	losses, _ := command.LoadLosses(ctx, r.Store) // after an error, the rows only stay
-	if !losses.Settle(g.selector.Recovery) {
-		return nil
+	// Rows can bypass the log, as with a table swap. tryPosition may just have met such a change in the log, or the
+	// checkpoint may record that such rows are unpublished.
+	bypassReported := r.takeBypassReport()
+	switch {
+	case bypassReported, r.state.Unpublished().Any():
+		return "the position is valid, but the log may not have every row", nil
+	case r.state.HasGaps(tables):
+		return "the position is valid, but a part of the log was passed over", nil
+	case r.requestsEarlierRows():
+		return "the position is valid; comparing on request", nil
+	case r.automatic: // an automatic recovery repairs only a lost position
+		return "", nil
 	}
-	return command.Unreachable(r.Store.SaveLossNote(ctx, losses.Encode()), "the note of missing rows could not be saved", command.BrokersFix)
+
+	bypassed, err := r.Bypassed(ctx, r.stored.Checkpoint) // late, because it reads the tables
+	if err != nil {
+		return "", err
+	}
+	if len(bypassed) == 0 {
+		return r.causeInKafka(ctx)
+	}
+	return "the position is valid, but rows reached " + tenant.Some(bypassed) + " without passing through the log", nil
+}
+
+// diagnoseWithIDs is diagnose, but also rejects a position that CheckIDs keeps an instance from starting at.
+func (r *recoverer) diagnoseWithIDs(ctx context.Context) error {
+	if err := r.diagnose(ctx); err != nil {
+		return err
+	}
+	if r.automatic || r.resumed || r.positionFault != nil || !r.Capabilities.ServerChanged(r.intent.Lost) {
+		return nil //nolint:nilerr // positionFault is what the recovery repairs
+	}
+	err := r.checkIDs(ctx)
+	if fault.Is(err, fault.CodeDiverged) {
+		r.positionFault = fault.As(err)
+		r.result.Cause = r.positionFault.Error()
+		r.result.Needed = true
+	} else if err != nil {
+		WarnOfUncheckedIDs(r.log, err)
+	}
+	return nil
 }

@@ -6,90 +6,18 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/accounting/collect"
-	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
-)
-
-// Options holds the options of Run.
-type Options struct {
-	Choices
-	Yes    bool // no confirmation is needed, so a suggested command does not ask for one either
-	DryRun bool
-	Reason string // for the audit log
-	Dir    string // for temporary files; by default the system's
-
-	// Confirm is called with the plan before anything is changed. An error ends the recovery.
-	Confirm  func(*Report) error
-	Progress func(what string, done, total int64)
-	// Publish runs an engine on the source until the saved position is no longer an intent. It passes the number of
-	// delivered events to progress.
-	Publish func(ctx context.Context, from source.Source, store capability.Store, progress func(delivered int64)) error
-
-	automatic  bool            // set by RunAutomatic
-	recentRows int64           // as in evidence.RecoveryRules
-	failedAt   source.Position // with automatic, the saved position that the engine could not use
-}
-
-// The steps of a recovery, which Options.Progress receives as its first argument. The steps that have nothing to count,
-// such as the diagnosis, are reported only by an automatic recovery.
-const (
-	StepDiagnosis = "diagnosis"
-	StepRows      = "rows"
-	StepLogRows   = "rows in the log"
-	StepRecords   = collect.Records
-	StepSlot      = "slot"
-	StepPublished = "published"
-)
-
-// Report describes a recovery: first its plan, and then its result too.
-type Report struct {
-	Name   string `json:"name"`
-	DryRun bool   `json:"dryRun"`
-	Needed bool   `json:"needed"` // false if the connector can continue without a gap
-	Cause  string `json:"cause,omitempty"`
-
-	CheckpointAt time.Time        `json:"checkpointSavedAt,omitzero"`
-	Rows         Counts           `json:"rows"`
-	Overtaken    compare.Examples `json:"overtaken"`            // rows whose key already has a later event in Kafka
-	Doubts       []string         `json:"doubts,omitempty"`     // why the gap may not be filled completely
-	Changes      []string         `json:"changes,omitempty"`    // to objects on the server
-	Assumption   string           `json:"assumption,omitempty"` // what the plan takes for granted
-	Statements   []string         `json:"-"`                    // for the operator to run first; they raise id counters
-
-	Published int64           `json:"published"`
-	Vanished  int64           `json:"vanished"` // rows that were deleted between the comparison and their turn
-	Parked    int             `json:"parkedEntries"`
-	Position  source.Position `json:"position,omitempty"` // where `outboxd run` continues
-
-	ParkedEvents int `json:"-"` // in those entries
-	// TopicsCompared means that the result of no recovery being needed rests on a comparison with Kafka.
-	TopicsCompared bool `json:"-"`
-
-	begun    bool // the intent is saved
-	finished bool // the saved position is usable
-}
-
-// Advice that several of the recovery's faults share.
-var (
-	nothingChanged = advice.Detail("Nothing was changed.")
-	rowsAreSafe    = advice.Risk("Nothing is lost while the table keeps its rows.")
 )
 
 // Run replaces an unusable position and publishes the rows that Kafka lacks. The result is nil if it failed before
@@ -130,9 +58,6 @@ func newRecoverer(c *config.Config, conn Connector, o Options, log *zap.Logger) 
 	return &recoverer{Options: o, Connector: conn, cfg: c, log: log, result: &Report{Name: c.Name, DryRun: o.DryRun}}
 }
 
-// sortKey returns what the database sorts a table's rows by.
-func (r *recoverer) sortKey(table string) sortkey.Key { return r.Capabilities.SortKeys.Get(table) }
-
 // run takes the lease, if a recovery is needed and this is not a dry run, and then recovers.
 func (r *recoverer) run(ctx context.Context) (result *Report, err error) {
 	if r.diagnosesWithoutLease(ctx) {
@@ -160,46 +85,6 @@ func (r *recoverer) run(ctx context.Context) (result *Report, err error) {
 // notNeeded is the result if a suspicion has turned out to be groundless.
 func (r *recoverer) notNeeded() *Report {
 	return &Report{Name: r.cfg.Name, DryRun: r.DryRun, CheckpointAt: r.result.CheckpointAt, TopicsCompared: r.result.TopicsCompared}
-}
-
-// runUnderLease acquires the lease, recovers for as long as it holds the lease, and releases it.
-func (r *recoverer) runUnderLease(ctx context.Context) (_ *Report, err error) {
-	patience := command.LeasePatience
-	if r.automatic {
-		patience = handoverPatience
-	}
-	lease, err := command.AcquireLease(ctx, r.DB, patience)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, command.ReleaseLease(ctx, lease)) }()
-
-	r.Store = r.Store.Under(lease)
-
-	// The recovery's queries have no time limit, so only the lease's heartbeat notices a server that has gone silent.
-	// The loss of the lease therefore cancels them.
-	leased, cancel := context.WithCancel(ctx)
-	defer cancel()
-	go func() {
-		select {
-		case <-lease.Done():
-			cancel()
-		case <-leased.Done():
-		}
-	}()
-
-	result, err := r.runLeased(leased, lease)
-	if err == nil {
-		return result, nil
-	}
-	// If the lease was lost, that has probably caused the error, and is reported instead. An error about lost events is
-	// kept, though, because Interrupted tells the operator that nothing is lost.
-	leaseLost := leased.Err() != nil && ctx.Err() == nil
-	reportsLoss := errors.Is(err, errRowsVanished) || fault.Is(err, fault.CodeVerifyDiffers)
-	if leaseLost && !reportsLoss {
-		return result, Interrupted(fence.Lost(lease))
-	}
-	return result, err
 }
 
 // diagnosesWithoutLease reports whether to find out if a recovery is needed before asking for the lease. A healthy
@@ -282,39 +167,6 @@ func (r *recoverer) fillGap(ctx context.Context, lease source.Lease) (*Report, e
 	return r.result, r.execute(ctx, lease, g)
 }
 
-// warnOfOrphansAfterCheckpoint warns if an orphan is newer than the lost position.
-func (r *recoverer) warnOfOrphansAfterCheckpoint(orphans evidence.Orphans) {
-	if orphans.Newest.After(r.diagnosis.lostPositionSavedAt()) {
-		r.log.Warn("some records that are newer than the checkpoint have no row: a failover undid their transactions, or they are another producer's",
-			zap.String("fix", "They stay in Kafka. `outboxd verify --out FILE` lists them with the kind \"extra\"."))
-	}
-}
-
-// deniedTopics returns those of the compared topics on which an operation is known to be denied.
-func (r *recoverer) deniedTopics(ctx context.Context, operation string) []string {
-	if len(r.topicsRead) == 0 {
-		return nil
-	}
-	// After an error nothing is known to be denied. The next request to Kafka reports the failure.
-	permissions, _ := r.ACLs.Permissions(ctx, r.topicsRead...)
-	allowed := func(topic string) bool { return len(permissions[topic].Missing(operation)) == 0 }
-	return slices.DeleteFunc(slices.Clone(r.topicsRead), allowed)
-}
-
-// requireWriteACL keeps a user who may only read from beginning a recovery, whose events would all be rejected.
-// If only some topics are denied, OUTBOXD_ON_REJECT applies as usual.
-func (r *recoverer) requireWriteACL(ctx context.Context) error {
-	if r.result.Rows.FromTable+r.result.Rows.FromLog == 0 {
-		return nil
-	}
-	denied := r.deniedTopics(ctx, "Write")
-	if len(denied) == 0 || len(denied) < len(r.topicsRead) {
-		return nil
-	}
-	return message.Config(fault.CodeGrantMissing, nil, fmt.Sprintf("the ACL to write to topic %q is missing", denied[0]),
-		nothingChanged, r.ACLs.GrantFix("Write", kafkaconn.Topic, denied...))
-}
-
 // requireTopics keeps a command from saving an intent that it cannot finish, which would hold the connector, and from
 // skipping events that it was asked to publish again. It does not refuse if such events would be parked. A dry run only
 // reports the topic.
@@ -352,22 +204,14 @@ func CreateTopicsFix(topics []string) advice.Advice {
 		"outboxd setup --topics "+cmdline.ShellWord(strings.Join(topics, ",")))
 }
 
-// offerSettingsACL returns err, and may change its fix in place. That happens if the recovery has stopped for the
-// operator's decision, and some rows lack a record that compaction may have removed. If the DescribeConfigs ACL is
-// missing, granting it may rule out compaction, so the fix then suggests that first.
-func (r *recoverer) offerSettingsACL(ctx context.Context, err error) error {
-	if !fault.Is(err, fault.CodeDecisionNeeded) || r.result.Rows.Expired == 0 {
-		return err
+// settleLosses removes the incidents from the loss note whose rows are now all in Kafka.
+func (r *recoverer) settleLosses(ctx context.Context, g *gapSearch) error {
+	if r.automatic {
+		return nil
 	}
-	denied := r.deniedTopics(ctx, "DescribeConfigs")
-	if len(denied) == 0 {
-		return err
+	losses, _ := command.LoadLosses(ctx, r.Store) // after an error, the rows only stay
+	if !losses.Settle(g.selector.Recovery) {
+		return nil
 	}
-	decision := fault.As(err)
-	message.SetFix(decision,
-		advice.Detail("outboxd may not read the topics' settings, which can rule out compaction."),
-		r.ACLs.GrantFix("DescribeConfigs", kafkaconn.Topic, denied...),
-		advice.Do("Then try again."),
-		message.Fix(decision))
-	return err
+	return command.Unreachable(r.Store.SaveLossNote(ctx, losses.Encode()), "the note of missing rows could not be saved", command.BrokersFix)
 }

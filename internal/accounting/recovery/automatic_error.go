@@ -1,0 +1,94 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/spill"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/config"
+)
+
+// AutomaticError turns recoveryErr, at which an automatic recovery has failed, into the error for the engine. lost is
+// the engine's original fault. begun says whether this attempt may have changed something.
+func AutomaticError(c *config.Config, lost *fault.Error, recoveryErr error, begun bool) error {
+	// stopped returns the original fault, extended by why it was not repaired.
+	stopped := func(reason string, parts ...advice.Advice) error {
+		original := message.Parts(lost)
+		f := message.Position(lost.Code, nil, original.Headline, advice.Advice{Details: original.Details},
+			advice.Detail("The automatic recovery has stopped: %s.", reason), advice.Join(parts...))
+		begunEarlier := lost.Code == fault.CodeUnfinished
+		if (begun || begunEarlier) && !c.Source.MySQL() {
+			message.Add(f, advice.Detail("Slot %q may have been created again, and then retains WAL until the recovery is finished.", c.Postgres.Slot))
+		}
+		return f
+	}
+
+	// Trouble with a file or with disk space needs an operator, even if the error is not a fault.
+	if failure := spill.Failure(recoveryErr, ""); failure != nil {
+		why := message.Of(failure)
+		return stopped(why.Headline, rowsAreSafe, advice.Advice{Details: why.Details}, why.Fix())
+	}
+	if pathErr, ok := errors.AsType[*fs.PathError](recoveryErr); ok { // recoveryErr may blame the server that was being read
+		return stopped(pathErr.Error(),
+			advice.Do("Make sure that the directory is writable and has room. TMPDIR selects the one for temporary files."))
+	}
+	if isOutOfSpace(recoveryErr) {
+		reason := recoveryErr
+		if f := fault.As(recoveryErr); f != nil && f.Code == fault.CodeNotReached && f.Err != nil { // the database did respond
+			reason = f.Err
+		}
+		fix := advice.Do("Give the database more temporary space.")
+		if strings.Contains(reason.Error(), "temp_file_limit") {
+			fix = advice.Do("Raise temp_file_limit for outboxd's role.")
+		}
+		return stopped(reason.Error(), rowsAreSafe, fix)
+	}
+
+	recoveryFault := fault.As(recoveryErr)
+	if recoveryFault == nil || isTemporary(recoveryFault) {
+		// Only the text is kept. The engine must retry, and would stop if it found a fault inside the error.
+		return fmt.Errorf("recover the lost position: %s", recoveryErr.Error())
+	}
+	// A rejected event, or another problem with the position, is a reason to stop in its own right. It keeps its error
+	// code and exit code, which stopped would replace.
+	if recoveryFault.Exit == fault.ExitRefused || recoveryFault.Exit == fault.ExitPosition {
+		return recoveryFault
+	}
+	why := message.Of(recoveryFault)
+	return stopped(why.Headline, why.Advice)
+}
+
+// isTemporary reports whether another attempt may succeed without an operator.
+func isTemporary(f *fault.Error) bool {
+	switch f.Code {
+	case fault.CodeNotReached, fault.CodeWrongState, fault.CodeDrainIncomplete:
+		return true
+	case fault.CodeAccessDenied: // the credentials may be in the middle of a rotation
+		return true
+	case fault.CodePositionLost: // lost again during the recovery; the next attempt repairs that, up to maxStreak times
+		return true
+	case fault.CodeUnfinished:
+		// An attempt that was merely cut short has ExitFailure (see func Interrupted), and can be repeated. One that
+		// stopped because missing rows were deleted has ExitPosition, and needs an operator.
+		return f.Exit == fault.ExitFailure
+	}
+	return false
+}
+
+// isOutOfSpace reports whether the database lacked room for sorting. A retry would fill its disk again.
+func isOutOfSpace(err error) bool {
+	codes := []string{
+		"SQLSTATE 53100", // Postgres: disk_full
+		"SQLSTATE 53400", // Postgres: configuration_limit_exceeded, as for temp_file_limit
+		"ERROR 3 (",      // MySQL: error writing a file
+		"ERROR 1021 ",    // MySQL: disk full
+		"ERROR 1114 ",    // MySQL: the table is full
+	}
+	return slices.ContainsFunc(codes, func(code string) bool { return strings.Contains(err.Error(), code) })
+}

@@ -1,0 +1,112 @@
+package recovery
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/accounting/collect"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Options holds the options of Run.
+type Options struct {
+	Choices
+	Yes    bool // no confirmation is needed, so a suggested command does not ask for one either
+	DryRun bool
+	Reason string // for the audit log
+	Dir    string // for temporary files; by default the system's
+
+	// Confirm is called with the plan before anything is changed. An error ends the recovery.
+	Confirm  func(*Report) error
+	Progress func(what string, done, total int64)
+	// Publish runs an engine on the source until the saved position is no longer an intent. It passes the number of
+	// delivered events to progress.
+	Publish func(ctx context.Context, from source.Source, store capability.Store, progress func(delivered int64)) error
+
+	automatic  bool            // set by RunAutomatic
+	recentRows int64           // as in evidence.RecoveryRules
+	failedAt   source.Position // with automatic, the saved position that the engine could not use
+}
+
+// The steps of a recovery, which Options.Progress receives as its first argument. The steps that have nothing to count,
+// such as the diagnosis, are reported only by an automatic recovery.
+const (
+	StepDiagnosis = "diagnosis"
+	StepRows      = "rows"
+	StepLogRows   = "rows in the log"
+	StepRecords   = collect.Records
+	StepSlot      = "slot"
+	StepPublished = "published"
+)
+
+// Choices are an operator's answers to the questions that a recovery may raise.
+type Choices struct {
+	// Since, if not zero, is a time before the lost part of the log. The doubtful rows created from then on are
+	// published.
+	Since time.Time
+	// AllMissing publishes all doubtful rows, and those that were left out at the start or by an earlier recovery.
+	AllMissing bool
+	// AcceptGapReason is the operator's reason for proceeding although events may be lost, or "".
+	AcceptGapReason string
+	AllowReorder    bool
+	NewServer       bool // the checkpoint is another server's because the database was moved
+}
+
+// requestsEarlierRows reports whether the operator asks for rows that may precede the lost position.
+func (c *Choices) requestsEarlierRows() bool { return c.AllMissing || !c.Since.IsZero() }
+
+// omitsOlderRows reports whether Since is set, and is later than the Unix epoch, which selects every row.
+func (c *Choices) omitsOlderRows() bool { return c.Since.After(unixEpoch) }
+
+// unixEpoch is the value of --since that selects every row, even in a table without a creation time.
+var unixEpoch = time.Unix(0, 0).UTC()
+
+// SinceFor returns a value for --since that includes a row created at t, in whatever time zone it was written.
+func SinceFor(t time.Time) time.Time {
+	const day = 24 * time.Hour
+	if since := t.Add(-creation.ZoneMargin).UTC().Truncate(day); since.After(unixEpoch) {
+		return since
+	}
+	return unixEpoch
+}
+
+// commandWith returns the command line that repeats this recovery with other choices.
+func (r *recoverer) commandWith(c Choices) string {
+	words := []string{"outboxd", "recover"}
+	add := func(set bool, flag ...string) {
+		if set {
+			words = append(words, flag...)
+		}
+	}
+	add(c.NewServer, "--new-server")
+	add(!c.Since.IsZero(), "--since", c.Since.UTC().Format(time.RFC3339Nano))
+	add(c.AllMissing, "--all-missing")
+	add(c.AcceptGapReason != "", "--accept-gap", cmdline.ShellQuote(c.AcceptGapReason))
+	add(c.AllowReorder, "--allow-reorder")
+	add(r.Reason != "", "--reason", cmdline.ShellQuote(r.Reason))
+	add(r.Dir != "", "--temp-dir", cmdline.ShellQuote(r.Dir))
+	add(r.Yes, "--yes")
+	return strings.Join(words, " ")
+}
+
+// auditReason returns the operator's reason, followed by the choices that the recovery rests on.
+func (r *recoverer) auditReason() string {
+	var parts []string
+	addIf := func(set bool, text string) {
+		if set {
+			parts = append(parts, text)
+		}
+	}
+	addIf(r.Reason != "", r.Reason)
+	addIf(r.automatic, "OUTBOXD_ON_LOST_POSITION=recover: "+r.result.Cause)
+	addIf(r.AcceptGapReason != "", "accepted a gap: "+r.AcceptGapReason)
+	addIf(!r.Since.IsZero(), "--since "+r.Since.UTC().Format(time.RFC3339))
+	addIf(r.AllMissing, "--all-missing")
+	addIf(r.AllowReorder, "--allow-reorder")
+	addIf(r.NewServer, "--new-server")
+	return strings.Join(parts, "; ")
+}
