@@ -27,7 +27,7 @@ type RecoveryRules struct {
 	Superseded RowIDs
 
 	// These are needed only for Skim.
-	SkimLimits *SkimLimits
+	SkimLimits SkimLimits
 	SortKey    func(table string) sortkey.Key
 	OrderBy    string // OUTBOXD_SNAPSHOT_ORDER_BY
 	RecentRows int64  // replaces the constant, unless it is 0
@@ -51,7 +51,9 @@ type Recovery struct {
 	newTally *tally.Rebuilder // the rows that count as read without being published again
 	skipped  Dropped          // the events to record as Skipped
 	tables   map[string]*recoveredTable
-	skimming map[string]*tableSkim // by table: the old rows that need no search in Kafka; see Skim
+
+	skimming      map[string]*tableSkim // by table: the old rows that need no search in Kafka; see Skim
+	skimmedTooFar bool                  // see ErrSkimmedTooFar
 }
 
 // recoveredTable is what a Recovery has learned about one table.
@@ -99,13 +101,43 @@ func (r *Recovery) ensureTable(name string) *recoveredTable {
 	return r.tables[name]
 }
 
+// AddRow is Audit.AddRow, for a listing that is in order.
+func (r *Recovery) AddRow(row *Row, listed *source.Listed) {
+	r.Audit.AddRow(row, &listed.Row)
+	s := r.skimming[row.Table]
+	if s == nil {
+		return
+	}
+	s.awaited--
+	if s.isWithheld(*row) {
+		s.noteKnown(*row)
+	}
+	if s.rows > 0 && r.mayPrecedeSkimmed(s, *row, listed) {
+		s.order.unsafeUpTo = row.Rank
+	}
+}
+
+// AddLogRow is Audit.AddLogRow. A row of the log was not read, so it is a mistake to have skimmed it.
+func (r *Recovery) AddLogRow(row *Row, logged *source.Row) {
+	r.Audit.AddLogRow(row, logged)
+	s := r.skimming[row.Table]
+	if s == nil || s.rows == 0 {
+		return
+	}
+	if spot := s.LocateBy(row.ID, row.Traits); s.treatmentOf(&spot, s.proof.lookUp(*row)) != compared {
+		r.skimOnlyBefore(*row)
+	}
+}
+
 // Found notes that Kafka has a row's record.
 func (r *Recovery) Found(row Row) {
 	r.Audit.Found(row)
 	r.Audit.NoteCopy(r.Audit.initialProof, row)
 	r.notePlace(row, true)
 	r.noteDelivered(row)
-	r.noteFoundAfterSkim(row)
+	if s := r.skimming[row.Table]; s != nil && !row.InLog && !s.isWithheld(row) { // AddRow has noted a withheld one
+		s.noteKnown(row)
+	}
 	t := r.ensureTable(row.Table)
 	isLast := !t.anyDelivered || row.Rank > t.lastDelivered
 	if !row.InLog && isLast { // the ranks of rows from the log are not comparable with those from the table
@@ -198,7 +230,7 @@ func (f Finding) IDReused() bool {
 // repeatedly, but it may add the row's table to those whose exclusions Result rewrites.
 func (r *Recovery) Examine(row Row, record Record) Finding {
 	facts := r.Audit.evidence(r.Audit.initialProof, row, record)
-	if facts.Tally == tally.Surplus && record == NotSearched && r.isUnreadAfterSkim(row) {
+	if s := r.skimming[row.Table]; s != nil && facts.Tally == tally.Surplus && record == NotSearched && s.isUnread(row) {
 		facts.Tally = tally.NeverRead
 	}
 	followsCheckpoint := row.InLog || facts.Tally == tally.NeverRead

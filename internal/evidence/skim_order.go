@@ -13,19 +13,15 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// SkimLimits keeps the next attempt of a recovery from skimming the rows that follow a missing one. The zero value has
-// no limit.
-type SkimLimits struct {
-	byTable map[string]skimLimit
-	// Lowered is set whenever a missing row may precede skimmed ones.
-	Lowered bool
-}
+// SkimLimits keeps the next attempt of a recovery from skimming the rows that follow a missing one. The attempts share
+// one, which begins empty. Its keys are the tables.
+type SkimLimits map[string]skimLimit
 
 // A skimLimit excludes the rows from a key on, and those from a creation time on.
 type skimLimit struct{ key, created int64 }
 
-func (l *SkimLimits) of(table string) skimLimit {
-	if limit, ok := l.byTable[table]; ok {
+func (l SkimLimits) of(table string) skimLimit {
+	if limit, ok := l[table]; ok {
 		return limit
 	}
 	return skimLimit{key: math.MaxInt64, created: math.MaxInt64}
@@ -35,8 +31,8 @@ func (l skimLimit) excludes(spot *tally.Spot) bool {
 	return spot.Key >= l.key || spot.Traits.Created >= l.created
 }
 
-// SkimOnlyBefore lowers the SkimLimits to a row.
-func (r *Recovery) SkimOnlyBefore(row Row) {
+// skimOnlyBefore lowers the SkimLimits to a missing row.
+func (r *Recovery) skimOnlyBefore(row Row) {
 	limits, sortKey := r.Rules.SkimLimits, r.Rules.SortKey(row.Table)
 	limit := limits.of(row.Table)
 	byTime := sortKey.ByCreation || sortKey.Basis == sortkey.Time || sortKey.Basis == sortkey.TransactionStart
@@ -46,23 +42,8 @@ func (r *Recovery) SkimOnlyBefore(row Row) {
 	if byTime || (sortKey.Basis == sortkey.AssignedID && row.Traits.Created != 0) {
 		limit.created = min(limit.created, row.Traits.Created)
 	}
-	if limits.byTable == nil {
-		limits.byTable = map[string]skimLimit{}
-	}
-	limits.byTable[row.Table], limits.Lowered = limit, true
-}
-
-// NoteLogRow must be called for each row of the log, after Audit.AddLogRow. Such a row was not read, so it must not have
-// been skimmed.
-func (r *Recovery) NoteLogRow(row Row) {
-	s := r.skimming[row.Table]
-	if s == nil || s.skimmed == 0 {
-		return
-	}
-	spot := s.LocateBy(row.ID, row.Traits)
-	if wasRead, leftOut := s.classify(&spot, s.proof.lookUp(row)); wasRead || leftOut {
-		r.SkimOnlyBefore(row)
-	}
+	limits[row.Table] = limit
+	r.skimmedTooFar = true
 }
 
 // skimmedOrder has the highest value among a table's skimmed rows, for each column by which the table may be sorted. The

@@ -43,7 +43,7 @@ func TestMissingRowThatMayPrecedeSkimmedOnesLowersTheLimits(t *testing.T) {
 		require.NoError(t, "load", err)
 		p, err := WithoutLog(t.Context(), saved, state, counted, nil, PositionLost)
 		require.NoError(t, "make a proof", err)
-		audit, limits := NewAudit(p, Cleanup{}), &SkimLimits{}
+		audit, limits := NewAudit(p, Cleanup{}), SkimLimits{}
 		audit.AddTable(table)
 		recovery := NewRecovery(audit, RecoveryRules{
 			SkimLimits: limits, RecentRows: 2, OrderBy: "version",
@@ -60,9 +60,8 @@ func TestMissingRowThatMayPrecedeSkimmedOnesLowersTheLimits(t *testing.T) {
 		require.Equal(t, "skimmed rows", recovery.SkimmedRows(), 8)
 
 		row := Row{Table: table.String(), ID: []byte("11"), Rank: 1} // it sorts before the rows 9 and 10
-		audit.AddRow(&row, &missing)
-		recovery.NoteListed(row, &source.Listed{Row: missing, Rank: row.Rank})
+		recovery.AddRow(&row, &source.Listed{Row: missing, Rank: row.Rank})
 		recovery.Settle(row, recovery.Examine(row, Absent), Published)
-		expect.Equal(t, fmt.Sprint("the limits are lowered for version ", version), limits.Lowered, wantLowered)
+		expect.Equal(t, fmt.Sprint("the limits are lowered for version ", version), len(limits) > 0, wantLowered)
 	}
 }

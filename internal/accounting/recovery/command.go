@@ -55,7 +55,7 @@ type recoverer struct {
 }
 
 func newRecoverer(c *config.Config, conn Connector, o Options, log *zap.Logger) *recoverer {
-	return &recoverer{Options: o, Connector: conn, cfg: c, log: log, result: &Report{Name: c.Name, DryRun: o.DryRun}}
+	return &recoverer{Options: o, Connector: conn, cfg: c, log: log, skimLimits: evidence.SkimLimits{}, result: &Report{Name: c.Name, DryRun: o.DryRun}}
 }
 
 // run takes the lease, if a recovery is needed and this is not a dry run, and then recovers.

@@ -12,16 +12,9 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// confirmSkimmed compares the skimmed rows that the tally cannot confirm with the records of their time.
-//
-// Say that 900 rows were read among the ids 1 to 1000, and that purging has left 500. The count cannot show whether one
-// of those has bypassed the log, but its lack of a record does. If retention has removed the records of that time, the
-// row counts as delivered, as it would in a comparison of all rows.
-func (r *recoverer) confirmSkimmed(ctx context.Context, g *gapSearch) error {
-	unconfirmed := g.selector.Unconfirmed()
-	if len(unconfirmed) == 0 {
-		return r.requireNoOldRowMissing()
-	}
+// searchUnconfirmed compares the skimmed rows that the tally cannot confirm with the records of their time. If retention
+// has removed those, a row counts as delivered, as it would in a comparison of all rows.
+func (r *recoverer) searchUnconfirmed(ctx context.Context, g *gapSearch, unconfirmed *evidence.Unconfirmed) error {
 	collector, err := collect.New(r.cfg, r.Kafka, "", r.Progress)
 	if err != nil {
 		return err
@@ -31,56 +24,47 @@ func (r *recoverer) confirmSkimmed(ctx context.Context, g *gapSearch) error {
 		return err
 	}
 	defer comparison.Close()
-	if err := r.addUnconfirmed(ctx, feed{collector, comparison}, g, unconfirmed); err != nil {
+	if err := r.addUnconfirmed(ctx, feed{collector, comparison}, unconfirmed); err != nil {
 		return err
 	}
 
-	anySurplus := false
-	for _, rows := range unconfirmed {
-		anySurplus = anySurplus || rows.Surplus
-	}
 	_, err = collector.FindRecords(ctx, comparison, collect.Search{
 		Audit:       g.audit,
 		NeedsRecord: func(row compare.Absence, _ collect.Reach) bool { return !isAccountedFor(g.selector.examineOld(row)) },
-		GivesUp:     func() bool { return anySurplus || collector.AnyCompacting() }, // the rest would hardly have them all
+		GivesUp:     func() bool { return unconfirmed.Surplus || collector.AnyCompacting() }, // the rest would hardly have them all
 	})
 	if err != nil {
 		return command.BrokersError(err)
 	}
-	err = comparison.EachAbsent(func(row compare.Absence) {
+	return comparison.EachAbsent(func(row compare.Absence) {
 		if verdict := g.selector.examineOld(row); !isAccountedFor(verdict) {
-			g.selector.SkimOnlyBefore(row.Row)
+			unconfirmed.NoteMissing(row.Row)
 		} else if verdict.Assumed {
 			g.oldAssumed++
 		}
 	})
-	if err != nil {
-		return err
-	}
-	return r.requireNoOldRowMissing()
 }
 
 // addUnconfirmed lists the rows again, unsorted, and adds them to a comparison.
-func (r *recoverer) addUnconfirmed(ctx context.Context, to feed, g *gapSearch, unconfirmed map[string]evidence.Unconfirmed) error {
-	var lacking int64
-	for _, rows := range unconfirmed {
+func (r *recoverer) addUnconfirmed(ctx context.Context, to feed, unconfirmed *evidence.Unconfirmed) error {
+	for _, rows := range unconfirmed.Tables {
 		if rows.Column == "" { // no index could find them
-			return errNarrowScope
+			return evidence.ErrCannotSkim
 		}
-		lacking += rows.Rows
 	}
 	skim := selecting(func(table string) keyrange.Selection {
-		if rows, ok := unconfirmed[table]; ok {
-			return rows.Selection
+		if rows, ok := unconfirmed.Tables[table]; ok {
+			return rows
 		}
 		return keyrange.None
 	})
+	lacking := unconfirmed.Rows
 	listing := source.Listing{Transient: true, Columns: routing.IDColumns(r.cfg)}
 	err := r.Capabilities.ListSkimming(ctx, listing, skim, func(rows []source.Listed) error {
 		name := rows[0].Table.String()
 		for i := range rows {
 			to.collector.CountProgress(StepRows, collect.UnknownTotal)
-			traits, ok := g.selector.UnconfirmedTraits(name, &rows[i])
+			traits, ok := unconfirmed.TraitsOf(name, &rows[i])
 			if !ok || !to.collector.Selects(&rows[i].Row) {
 				continue
 			}
@@ -97,7 +81,7 @@ func (r *recoverer) addUnconfirmed(ctx context.Context, to feed, g *gapSearch, u
 		return nil
 	})
 	if err == nil && lacking != 0 { // they have changed since they were skimmed
-		return errNarrowScope
+		return evidence.ErrCannotSkim
 	}
 	return command.DatabaseError(err)
 }

@@ -31,14 +31,13 @@ func (r *recoverer) planGap(ctx context.Context) (*gapSearch, error) {
 	// The scope is tried again once for each reason. It ends with fullScope at the latest, which is never too narrow.
 	var triedFromOldRow, triedLongerTest bool
 	for {
-		r.skimLimits.Lowered = false
 		g, err := r.findGap(ctx, within)
-		if !triedFromOldRow && errors.Is(err, errOldRowMissing) {
+		if !triedFromOldRow && errors.Is(err, evidence.ErrSkimmedTooFar) {
 			r.log.Info(comparingMore, zap.Error(err))
 			triedFromOldRow = true
 			continue
 		}
-		if errors.Is(err, errNarrowScope) || errors.Is(err, errOldRowMissing) {
+		if errors.Is(err, evidence.ErrCannotSkim) || errors.Is(err, evidence.ErrSkimmedTooFar) {
 			widen(err)
 			continue
 		}

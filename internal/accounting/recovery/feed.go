@@ -18,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/keyrange"
+	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 )
@@ -30,7 +31,7 @@ type feed struct {
 
 // addRows adds the rows of the tables, and then those of the readable log, to a comparison. In shortcutScope, the rows
 // that the checkpoint shows to be delivered are skimmed instead; see evidence.Recovery.Skim. If that turns out to be
-// unsafe, it returns errNarrowScope, and the comparison must be repeated in a wider scope.
+// unsafe, it returns evidence.ErrCannotSkim, and the comparison must be repeated in a wider scope.
 func (r *recoverer) addRows(ctx context.Context, to feed, g *gapSearch, within scope) error {
 	if within == shortcutScope {
 		shortcut, err := r.newShortcut(ctx)
@@ -71,18 +72,15 @@ func (r *recoverer) requireSafeShortcut(g *gapSearch) error {
 	_, orphansMatter := g.audit.OrphansMatterSince(r.describeApplication())
 	// If the log has holes, a missing row need not be among the newest.
 	if (orphansMatter && !g.audit.OrphansPrecedePurge()) || g.intent.Holes {
-		return errNarrowScope
+		return evidence.ErrCannotSkim
 	}
 	// Without keys, one missing row makes a real recovery compare all rows. A forecast must see what that would see.
 	for name := range g.tables {
 		if r.forecasting && g.audit.LacksKeys(name) && !r.sortKey(name).ByCommit {
-			return errNarrowScope
+			return evidence.ErrCannotSkim
 		}
 	}
-	if !g.selector.SkimHolds() {
-		return errNarrowScope
-	}
-	return r.requireNoOldRowMissing()
+	return g.selector.CheckSkim()
 }
 
 // addTableRows lists the tables in snapshot order, and adds their rows.
@@ -174,8 +172,7 @@ func (g *gapSearch) addTableRow(to feed, row *source.Listed) error {
 	if err != nil {
 		return err
 	}
-	g.audit.AddRow(&event.Origin, &row.Row)
-	g.selector.NoteListed(event.Origin, row)
+	g.selector.AddRow(&event.Origin, row)
 	return g.addEvent(to, &event)
 }
 
@@ -215,8 +212,7 @@ func (r *recoverer) addLogRows(ctx context.Context, to feed, g *gapSearch) error
 			if err != nil {
 				return err
 			}
-			g.audit.AddLogRow(&event.Origin, &row)
-			g.selector.NoteLogRow(event.Origin)
+			g.selector.AddLogRow(&event.Origin, &row)
 			if err := g.addEvent(to, &event); err != nil {
 				return err
 			}

@@ -32,12 +32,11 @@ func (r *recoverer) findLateRows(ctx context.Context, g *gapSearch, src *Source,
 		if action, err := g.plan.Lookup(table, id); err != nil || action != Unknown || logged.Contains(table, id) {
 			return err
 		}
-		switch g.selector.WasSkimmedBefore(table, row) {
+		switch g.selector.AddIfLate(table, row) {
 		case source.MaybeMember:
 			return Interrupted(errOldRowWritten)
-		case source.NotMember:
+		case source.Member:
 			late.Add(table, id)
-			g.selector.NoteLateRow(table, row)
 		default:
 		}
 		return nil

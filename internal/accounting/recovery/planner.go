@@ -49,7 +49,7 @@ func (r *recoverer) compare(ctx context.Context, within scope, useLog bool) (*ga
 	}
 	err = r.planRows(ctx, g, within)
 	if err == nil && r.skims(g) {
-		err = r.confirmSkimmed(ctx, g)
+		err = g.selector.ConfirmSkim(func(rows *evidence.Unconfirmed) error { return r.searchUnconfirmed(ctx, g, rows) })
 	}
 	if err != nil {
 		g.plan.Close()
@@ -120,7 +120,7 @@ func (r *recoverer) newGapSearch(ctx context.Context) (*gapSearch, error) {
 			Filtered:       r.cfg.Snapshot.Where != "",
 			OldDeadLetters: evidence.RowIDs{},
 			Superseded:     evidence.RowIDs{},
-			SkimLimits:     &r.skimLimits,
+			SkimLimits:     r.skimLimits,
 			SortKey:        r.sortKey,
 			OrderBy:        r.cfg.Snapshot.OrderBy,
 			RecentRows:     r.recentRows,

@@ -1,9 +1,5 @@
 package recovery
 
-import (
-	"errors"
-)
-
 // A scope is how much a recovery compares. Comparing all rows with all records is slow, and nothing is published
 // meanwhile.
 //
@@ -22,19 +18,6 @@ const (
 	tableScope                 // all rows, and the records since the oldest of them
 	fullScope                  // all rows and all records
 )
-
-// errNarrowScope means that the comparison must be repeated in a wider scope.
-var errNarrowScope = errors.New("the checkpoint does not account for the earlier rows")
-
-// errOldRowMissing means that it must be repeated with the rows that follow a missing one.
-var errOldRowMissing = errors.New("an earlier row may be missing")
-
-func (r *recoverer) requireNoOldRowMissing() error {
-	if r.skimLimits.Lowered {
-		return errOldRowMissing
-	}
-	return nil
-}
 
 // narrowestScope returns the scope to try first.
 func (r *recoverer) narrowestScope() scope {
