@@ -143,7 +143,7 @@ func checkIDs(ctx context.Context, p *wiring.Parts, saved checkpoint.Checkpoint,
 		if err := recovery.ReachKafka(ctx, p.Topics()); err != nil {
 			return err
 		}
-		recovery.WarnOfUncheckedIDs(log, err)
+		recovery.WarnUnchecked(log, err)
 		return nil
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
@@ -59,14 +60,18 @@ func PredictRecovery(ctx context.Context, p *wiring.Parts, o recovery.ForecastOp
 	return recovery.Predict(ctx, p.Config, conn, o)
 }
 
-// CheckIDs is recovery.CheckIDs for `outboxd check` and for a start.
+// CheckIDs is recovery.Checker.CheckPosition for `outboxd check` and for a start.
 func CheckIDs(ctx context.Context, p *wiring.Parts, saved checkpoint.Checkpoint, log *zap.Logger) error {
 	conn, err := recoveryConnector(p, zap.NewNop())
 	if err != nil {
 		return err
 	}
 	defer conn.Store.Close() //nolint:errcheck // it was not used
-	return recovery.CheckIDs(ctx, p.Config, conn, saved, log)
+	state, err := evidence.Load(saved)
+	if err != nil {
+		return err
+	}
+	return conn.IDChecker(p.Config, state, log).CheckPosition(ctx, saved.Position)
 }
 
 // automaticLabel marks the lease of an automatic recovery. The checkpoint cannot show that one is running: it is unchanged

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
@@ -95,4 +97,15 @@ func (r *recoverer) takeBypassReport() bool {
 	return slices.ContainsFunc(reports, func(s source.TableStart) bool {
 		return evidence.Started(s).MayHaveBypassedLog()
 	})
+}
+
+// IDChecker returns the check for reused ids, for a checkpoint's state.
+func (c *Connector) IDChecker(cfg *config.Config, state *evidence.State, log *zap.Logger) *Checker {
+	return &Checker{Config: cfg, Log: log, State: state, DB: c.DB, Counters: c.Capabilities.IDCounters, Lister: c.Lister, Kafka: c.Kafka}
+}
+
+func (r *recoverer) idChecker() *Checker {
+	checker := r.IDChecker(r.cfg, r.state, r.log)
+	checker.Patient = !r.automatic
+	return checker
 }

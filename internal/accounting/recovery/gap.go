@@ -43,7 +43,7 @@ type gapSearch struct {
 	lastTx        string                     // the last transaction in the log that has rows
 
 	losses       losses                                     // set by review
-	rewound      rewoundCounters                            // set by review
+	rewound      Rewound                                    // set by review
 	orderByEntry map[compare.Sorting]compare.DeliveredOrder // cached by deliveredOrder
 }
 

@@ -104,13 +104,13 @@ func (r *recoverer) diagnoseWithIDs(ctx context.Context) error {
 	if r.automatic || r.resumed || r.positionFault != nil || !r.Capabilities.ServerChanged(r.intent.Lost) {
 		return nil //nolint:nilerr // positionFault is what the recovery repairs
 	}
-	err := r.checkIDs(ctx)
+	err := r.idChecker().CheckPosition(ctx, r.intent.Lost)
 	if fault.Is(err, fault.CodeDiverged) {
 		r.positionFault = fault.As(err)
 		r.result.Cause = r.positionFault.Error()
 		r.result.Needed = true
 	} else if err != nil {
-		WarnOfUncheckedIDs(r.log, err)
+		WarnUnchecked(r.log, err)
 	}
 	return nil
 }

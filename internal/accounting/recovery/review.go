@@ -61,9 +61,16 @@ func (r *recoverer) review(ctx context.Context, g *gapSearch) (err error) {
 	if err != nil {
 		return err
 	}
-	g.rewound, err = r.findRewoundCounters(ctx, g)
-	if err != nil {
-		return err
+	if !r.forecasting {
+		g.rewound, err = r.idChecker().FindRewound(ctx, Findings{
+			Tables:          g.tables,
+			TablesOf:        g.tablesOf,
+			MayHaveLostRows: r.hasOtherHistory(g) || len(g.losses.obstacles) > 0,
+			OtherServer:     r.hasOtherHistory(g) || r.Capabilities.ServerChanged(r.intent.Lost),
+		})
+		if err != nil {
+			return err
+		}
 	}
 	rows := g.selector.Counts
 	r.result.Rows = rows
@@ -87,8 +94,8 @@ func (r *recoverer) review(ctx context.Context, g *gapSearch) (err error) {
 		r.reviewUnattended(g, f)
 	}
 	// These need no flag: the statements settle them, and whether those were run may be hidden from this user.
-	r.result.Doubts = append(r.result.Doubts, g.rewound.found...)
-	r.result.Statements = g.rewound.statements
+	r.result.Doubts = append(r.result.Doubts, g.rewound.Found...)
+	r.result.Statements = g.rewound.Statements
 	if !f.hasReasons() {
 		return nil
 	}
@@ -241,8 +248,8 @@ func (r *recoverer) reviewUnattended(g *gapSearch, f *refusal) {
 	for _, o := range r.unattendedObstacles(g) {
 		f.add(fault.CodeDecisionNeeded, o.Found)
 	}
-	if len(g.rewound.found) > 0 {
-		f.add(fault.CodeDecisionNeeded, g.rewound.found...)
+	if len(g.rewound.Found) > 0 {
+		f.add(fault.CodeDecisionNeeded, g.rewound.Found...)
 	}
 	// An untested sort key has not been shown to be the commit order, although nothing refutes it.
 	if trust, why := r.leastTrusted(g, &g.Conflicts); trust == sortkey.Untested {
@@ -254,7 +261,7 @@ func (r *recoverer) reviewUnattended(g *gapSearch, f *refusal) {
 
 // fixOf suggests how to proceed. The command that publishes the most comes first.
 func (r *recoverer) fixOf(g *gapSearch, f *refusal) advice.Advice {
-	fix := []advice.Advice{g.rewound.fix()} // first, because the application may be writing already
+	fix := []advice.Advice{g.rewound.Fix()} // first, because the application may be writing already
 	environment := ""
 	if f.orderBy != "" {
 		environment = "OUTBOXD_SNAPSHOT_ORDER_BY=" + cmdline.ShellQuote(f.orderBy) + " "

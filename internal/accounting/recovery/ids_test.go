@@ -16,9 +16,10 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -33,13 +34,25 @@ func (s sharedTopic) ReadRetained(ctx context.Context, extents []kafkaconn.Exten
 		record := kafkaconn.Record{Topic: extents[0].Topic, Key: []byte("another"), Timestamp: time.Now().Add(-30 * time.Minute)}
 		record.Headers = []kafkaconn.Header{{Name: "id", Value: []byte(strconv.Itoa(id))}}
 		if i < len(s.old) {
-			record.Timestamp = time.Now().Add(-day)
+			record.Timestamp = time.Now().Add(-24 * time.Hour)
 		}
 		if err := visit(&record); err != nil {
 			return err
 		}
 	}
 	return s.World.ReadRetained(ctx, extents, visit, expired)
+}
+
+// forkedLog gives the rows after the checkpoint another payload than their ids have had before.
+type forkedLog struct{ *accountingtest.World }
+
+func (l forkedLog) Unread(ctx context.Context, from source.Position, end string, take func([]source.Row) error) error {
+	return l.World.Unread(ctx, from, end, func(rows []source.Row) error {
+		for _, row := range rows {
+			row.Values[row.Table.Column("payload")].Data = []byte("after the promotion")
+		}
+		return take(rows)
+	})
 }
 
 // unreadableLog has no room for a second reader.
@@ -93,7 +106,7 @@ func TestCheckIDs(t *testing.T) {
 			former.Insert(1, 2, 3)
 			former.Deliver()
 			saved, err := former.Store.Load(t.Context())
-			must(t, err)
+			require.NoError(t, "load the checkpoint", err)
 			former.Insert(4, 5, 6)
 			former.Deliver()
 			if c.undone {
@@ -107,23 +120,25 @@ func TestCheckIDs(t *testing.T) {
 				promoted.Delete(idsFrom(1, 6)...)
 			}
 
-			conn := connectorOf(promoted)
-			conn.DB = restoredServer{World: promoted, logged: []int64{4, 5, 6, 7}}
-			if !c.undone {
-				conn.DB = promoted
+			state, err := evidence.Load(saved)
+			require.NoError(t, "load the checkpoint", err)
+			core, warnings := observer.New(zap.WarnLevel)
+			checker := Checker{
+				Config: promoted.Config, Log: zap.New(core), State: state, DB: promoted,
+				Kafka:  sharedTopic{World: former, old: c.old, recent: c.recent},
+				Lister: func(string) (source.Lister, error) { return promoted, nil },
+				Counters: func(context.Context, []capability.IDColumn) ([]capability.IDCounter, error) {
+					return []capability.IDCounter{c.counter}, nil
+				},
+			}
+			if c.undone {
+				checker.DB = forkedLog{promoted}
 			}
 			if c.noScan {
-				conn.DB = unreadableLog{promoted}
+				checker.DB = unreadableLog{promoted}
 			}
-			conn.Kafka = sharedTopic{World: former, old: c.old, recent: c.recent}
-			conn.Capabilities.IDCounters = func(context.Context, []capability.IDColumn) ([]capability.IDCounter, error) {
-				return []capability.IDCounter{c.counter}, nil
-			}
-			core, warnings := observer.New(zap.WarnLevel)
-			r := newRecoverer(promoted.Config, conn, Options{automatic: true}, zap.New(core))
-			must(t, r.resetDiagnosis(command.StoreContents{Checkpoint: saved, Saved: true}))
 
-			err = r.checkIDs(t.Context())
+			err = checker.CheckPosition(t.Context(), saved.Position)
 			stopped := fault.Is(err, fault.CodeDiverged)
 			if stopped != (c.stops != "") || !strings.Contains(fmt.Sprint(err), c.stops) {
 				t.Errorf("error = %v, want a stop with %q", err, c.stops)

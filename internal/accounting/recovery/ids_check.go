@@ -1,0 +1,199 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/collect"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Checker compares the id counters with the published ids. It changes nothing.
+type Checker struct {
+	Config *config.Config
+	Log    *zap.Logger
+	State  *evidence.State // of the checkpoint
+	DB     interface {
+		source.Lister
+		source.LogScanner
+	}
+	Counters capability.ReadIDCounters
+	Lister   func(table string) (source.Lister, error) // returns a database that has only one of the tables
+	Kafka    collect.Topics
+
+	// Patient permits reading whole topics if the checkpoint has no tally to say where the unsaved records begin.
+	Patient bool
+}
+
+// CheckPosition is for a position that is valid on another server than the one on which it was saved. It returns a fault
+// with the code diverged if that server lacks events that were published after the position, and new rows get their
+// ids. Any other error means that it cannot tell.
+func (c *Checker) CheckPosition(ctx context.Context, at source.Position) error {
+	if !c.Config.PublishesToKafka() || c.Config.Delivery == config.ExactlyOnce { // the latter commits no event without its checkpoint
+		return nil
+	}
+	definitions := map[string]*source.Table{}
+	noRows := source.Listing{Where: "1 = 0", Columns: collect.Columns(c.Config, func(t *source.Table) { definitions[t.String()] = t })}
+	if err := c.DB.List(ctx, noRows, func([]source.Listed) error { return nil }); err != nil {
+		return err
+	}
+	tables, err := c.readCounters(ctx, definitions)
+	if err != nil {
+		return err
+	}
+	if err := c.readUnsaved(ctx, tables, nil); err != nil {
+		return err
+	}
+	logErr := c.matchWithLog(ctx, tables, at)
+	if errors.Is(logErr, source.ErrAdvanced) { // an instance has passed this check, and is publishing
+		return nil
+	}
+	if err := c.findRowsAhead(ctx, tables); err != nil {
+		return err
+	}
+
+	var rewound, doubted Rewound
+	var reused []string
+	for _, t := range tables {
+		if n, first := t.reusedIDs(); n > 0 {
+			reused = append(reused, fmt.Sprintf(
+				"%d new rows of %s have the id of a different event in Kafka, such as %d, so consumers that deduplicate will ignore them", n, t.name, first))
+		}
+		// A hidden counter is known only by the rows that the table has kept.
+		counterUnknown := t.Hidden && (t.Reached < max(t.saved, 1) || logErr != nil)
+		if t.shared || counterUnknown {
+			doubted.add(t, t.highestWithoutRow())
+		} else {
+			rewound.add(t, t.highestWithoutRow())
+		}
+	}
+	doubted.warn(c.Log)
+	if len(reused)+len(rewound.Found) == 0 {
+		if logErr != nil { // a fault of the scan must not pass for this function's
+			return errors.New("read the log: " + logErr.Error())
+		}
+		return nil
+	}
+
+	var reasons, relayLog advice.Advice
+	for _, found := range slices.Concat(reused, rewound.Found) {
+		reasons = advice.Join(reasons, advice.Detail("Reason: %s.", found))
+	}
+	if c.Config.Source.MySQL() {
+		relayLog = advice.Do("If this server is still applying its relay log (SHOW REPLICA STATUS), wait and start again.")
+	}
+	return message.Position(fault.CodeDiverged, nil, "the server has changed, and lacks events that were published after the checkpoint", reasons,
+		advice.Risk("Those events stay in Kafka. Consumers may discard new events that get their ids."),
+		relayLog, rewound.Fix(), advice.Run("To continue on this server, run:", "outboxd recover"))
+}
+
+// Findings are what a recovery has learned from comparing the tables with Kafka.
+type Findings struct {
+	Tables   map[string]*source.Table
+	TablesOf map[string]map[string]bool // by topic, the tables whose rows go there
+
+	MayHaveLostRows bool // events are, or may be, missing from the database
+	OtherServer     bool // the server is not the checkpoint's, or has another history
+}
+
+// FindRewound returns the counters that an operator must raise before a recovery.
+//
+// A published id above the counter does not show by itself that the database has gone back. A purge also leaves a table
+// without its highest id, which matters if the user may not read the counter, and another producer also writes records
+// that have no row. So the saved ids count only with MayHaveLostRows, and the unsaved records only with OtherServer.
+func (c *Checker) FindRewound(ctx context.Context, found Findings) (rewound Rewound, _ error) {
+	if !found.MayHaveLostRows && !found.OtherServer {
+		return rewound, nil
+	}
+	tables, err := c.readCounters(ctx, found.Tables)
+	if err != nil {
+		return rewound, err
+	}
+	if found.OtherServer {
+		err := c.readUnsaved(ctx, tables, found.TablesOf)
+		if fault.Is(err, fault.CodeGrantMissing) { // for a topic that the recovery does not need otherwise
+			WarnUnchecked(c.Log, err)
+		} else if err != nil {
+			return rewound, err
+		}
+	}
+	if err := c.findRowsAhead(ctx, tables); err != nil {
+		return rewound, err
+	}
+
+	var doubted Rewound
+	for _, t := range tables {
+		published, undone := int64(0), t.highestWithoutRow()
+		if found.MayHaveLostRows { // rows that were copied without their counter must not vouch for it
+			published, undone = t.saved, t.highestUndone()
+		}
+		if t.shared {
+			doubted.add(t, undone)
+		} else {
+			published = max(published, undone)
+		}
+		rewound.add(t, published)
+	}
+	doubted.warn(c.Log)
+	return rewound, nil
+}
+
+// WarnUnchecked logs an error that has kept the ids from being compared with the published ones.
+func WarnUnchecked(log *zap.Logger, err error) {
+	log.Warn("the server has changed, and it is unknown whether its ids have gone back", zap.Error(err),
+		zap.String("fix", "If the failover may have lost commits, raise the table's id counter above the highest id in Kafka."))
+}
+
+// Rewound describes the counters that may be behind the published ids.
+type Rewound struct {
+	Found      []string // a clause for each table
+	Statements []string // that raise the counters
+	otherSteps advice.Advice
+}
+
+// RaiseCounters introduces Rewound.Statements. MySQL's sets the counter, and so would lower one that has moved on since,
+// if its rows were deleted.
+const RaiseCounters = "First, so that new rows do not get the ids of published events, run this once as the table's owner, before the application writes again:"
+
+// Fix returns the steps that raise the counters.
+func (r *Rewound) Fix() advice.Advice {
+	if len(r.Statements) == 0 {
+		return r.otherSteps
+	}
+	return advice.Join(advice.SQL(RaiseCounters, r.Statements...), r.otherSteps)
+}
+
+// add adds a table if its counter is behind the id published.
+func (r *Rewound) add(t *numberedTable, published int64) {
+	if published <= t.Reached {
+		return
+	}
+	r.Found = append(r.Found, fmt.Sprintf(
+		"%s has published ids up to %d, but may have gone back to %d: consumers that deduplicate would ignore new events with the ids in between",
+		t.name, published, t.Reached))
+	if t.Raise != nil {
+		r.Statements = append(r.Statements, t.Raise(published)+";")
+	}
+	if t.Raise == nil || t.rowAhead > 0 {
+		r.otherSteps = advice.Join(r.otherSteps,
+			advice.Do("If the application takes the ids of %s from a counter in the database, first raise that above %d.", t.name, published))
+	}
+}
+
+// warn logs counters that are behind some records, where that may have a harmless cause.
+func (r *Rewound) warn(log *zap.Logger) {
+	if len(r.Found) > 0 {
+		log.Warn("the server has changed, and Kafka has higher ids than the table: a failover undid their events, unless they are another producer's or their rows were deleted",
+			zap.Strings("found", r.Found), zap.Stringer("fix", r.Fix()))
+	}
+}
