@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
+	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/base/advice"
@@ -179,7 +180,7 @@ func statementsText(r *recovery.Report) string {
 	if len(r.Statements) == 0 {
 		return ""
 	}
-	return recovery.RaiseCounters + "\n  " + strings.Join(r.Statements, "\n  ") + "\n"
+	return reusedids.RaiseCounters + "\n  " + strings.Join(r.Statements, "\n  ") + "\n"
 }
 
 func recoverableText(r *recovery.Report) string {

@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
+	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
@@ -143,7 +144,7 @@ func checkIDs(ctx context.Context, p *wiring.Parts, saved checkpoint.Checkpoint,
 		if err := recovery.ReachKafka(ctx, p.Topics()); err != nil {
 			return err
 		}
-		recovery.WarnUnchecked(log, err)
+		reusedids.WarnUnchecked(log, err)
 		return nil
 	}
 }

@@ -60,7 +60,7 @@ func PredictRecovery(ctx context.Context, p *wiring.Parts, o recovery.ForecastOp
 	return recovery.Predict(ctx, p.Config, conn, o)
 }
 
-// CheckIDs is recovery.Checker.CheckPosition for `outboxd check` and for a start.
+// CheckIDs is reusedids.Checker.CheckPosition for `outboxd check` and for a start.
 func CheckIDs(ctx context.Context, p *wiring.Parts, saved checkpoint.Checkpoint, log *zap.Logger) error {
 	conn, err := recoveryConnector(p, zap.NewNop())
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
@@ -100,11 +101,11 @@ func (r *recoverer) takeBypassReport() bool {
 }
 
 // IDChecker returns the check for reused ids, for a checkpoint's state.
-func (c *Connector) IDChecker(cfg *config.Config, state *evidence.State, log *zap.Logger) *Checker {
-	return &Checker{Config: cfg, Log: log, State: state, DB: c.DB, Counters: c.Capabilities.IDCounters, Lister: c.Lister, Kafka: c.Kafka}
+func (c *Connector) IDChecker(cfg *config.Config, state *evidence.State, log *zap.Logger) *reusedids.Checker {
+	return &reusedids.Checker{Config: cfg, Log: log, State: state, DB: c.DB, Counters: c.Capabilities.IDCounters, Lister: c.Lister, Kafka: c.Kafka}
 }
 
-func (r *recoverer) idChecker() *Checker {
+func (r *recoverer) idChecker() *reusedids.Checker {
 	checker := r.IDChecker(r.cfg, r.state, r.log)
 	checker.Patient = !r.automatic
 	return checker

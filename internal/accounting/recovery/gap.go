@@ -5,6 +5,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
@@ -43,7 +44,7 @@ type gapSearch struct {
 	lastTx        string                     // the last transaction in the log that has rows
 
 	losses       losses                                     // set by review
-	rewound      Rewound                                    // set by review
+	rewound      reusedids.Rewound                          // set by review
 	orderByEntry map[compare.Sorting]compare.DeliveredOrder // cached by deliveredOrder
 }
 

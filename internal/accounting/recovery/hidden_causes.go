@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
@@ -110,7 +111,7 @@ func (r *recoverer) diagnoseWithIDs(ctx context.Context) error {
 		r.result.Cause = r.positionFault.Error()
 		r.result.Needed = true
 	} else if err != nil {
-		WarnUnchecked(r.log, err)
+		reusedids.WarnUnchecked(r.log, err)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
@@ -62,7 +63,7 @@ func (r *recoverer) review(ctx context.Context, g *gapSearch) (err error) {
 		return err
 	}
 	if !r.forecasting {
-		g.rewound, err = r.idChecker().FindRewound(ctx, Findings{
+		g.rewound, err = r.idChecker().FindRewound(ctx, reusedids.Findings{
 			Tables:          g.tables,
 			TablesOf:        g.tablesOf,
 			MayHaveLostRows: r.hasOtherHistory(g) || len(g.losses.obstacles) > 0,
