@@ -288,6 +288,11 @@ func (s *Source) Capabilities() capability.Source {
 		Standstill:      s.streamer.Standstill,
 		GrantUnreadable: s.checker.GrantUnreadable,
 		ServerChanged:   func(at source.Position) bool { return position.ServerChanged(at, &s.client.Server) },
+		SpaceFix:        client.SpaceFix,
+		PlanRestart: func(ctx context.Context, lost source.Position, useLog bool) (capability.Restart, error) {
+			plan, err := s.PlanRestart(ctx, lost, useLog)
+			return capability.Restart{Restart: plan}, err
+		},
 
 		ListSkimming: s.rows.ListSkimming,
 		ListFirst:    s.rows.ListFirst,

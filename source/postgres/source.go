@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/postgres/internal/admin"
 	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/leftout"
 	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
 	"github.com/outboxd/outboxd/source/postgres/internal/provision"
@@ -274,7 +275,8 @@ func (s *Source) Behind(ctx context.Context, lsn uint64) (int64, error) {
 // PlanRestart implements source.Restarter. It reads the log from the position that it proposes, because the catalog
 // does not show whether a slot can decode it. If Restart would be refused, the plan is returned with that fault.
 func (s *Source) PlanRestart(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
-	return s.restarter.Plan(ctx, lost, useLog)
+	plan, err := s.restarter.Plan(ctx, lost, useLog)
+	return plan.Restart, err
 }
 
 // Restart implements source.Restarter, even if Config.AutoSetup is false. It repairs the publication before it drops
@@ -344,6 +346,8 @@ func (s *Source) Capabilities() capability.Source {
 		Horizon:     s.Horizon,
 
 		ServerChanged: s.positions.ServerChanged,
+		PlanRestart:   s.restarter.Plan,
+		SpaceFix:      client.SpaceFix,
 
 		ListSkimming: s.reader.ListSkimming,
 		ListFirst:    s.reader.ListFirst,

@@ -12,19 +12,12 @@ import (
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
-const (
-	// A streak is a series of automatic recoveries between which the connector never ran for stableTime. After
-	// maxStreak of them, the next loss needs an operator.
-	maxStreak  = 5
-	stableTime = 5 * time.Minute
-	// handoverPatience is how long an automatic recovery waits for the lease. A standby usually takes it first, only
-	// to find the position lost too. If that took longer, the two would change roles again and again.
-	handoverPatience = 10 * time.Second
-)
+// handoverPatience is how long an automatic recovery waits for the lease. A standby usually takes it first, only to find
+// the position lost too. If that took longer, the two would change roles again and again.
+const handoverPatience = 10 * time.Second
 
 // errCheckpointChanged ends an automatic recovery if someone else has saved a checkpoint since the engine failed.
 var errCheckpointChanged = errors.New("the checkpoint has changed")
@@ -37,24 +30,82 @@ var errCheckpointChanged = errors.New("the checkpoint has changed")
 // The error is as for pipeline.Recoverer: a *fault.Error needs an operator, and any other is temporary. If both results
 // are nil, the work has passed to another instance or to an operator.
 func RunAutomatic(ctx context.Context, c *config.Config, conn Connector, saved source.Position, lost *fault.Error, o Options, log *zap.Logger) (*Report, error) {
-	o.automatic = true
-	o.failedAt = saved
-	// Instead of asking an operator, go ahead if Kafka responds. While it is down, a new slot would only retain WAL.
-	o.Confirm = func(*Report) error { return ReachKafka(ctx, conn.Kafka) }
-
-	result, err := Run(ctx, c, conn, o, log)
-	if result != nil && result.finished {
-		return result, nil
-	}
-
-	if err == nil { // the diagnosis finds nothing wrong with the position, yet the engine cannot use it
+	a := &automaticRun{job: &job{Connector: conn, Options: o, mode: automaticMode, cfg: c, log: log}, failedAt: saved}
+	err := a.underLease(ctx, handoverPatience, a.recover)
+	switch {
+	case a.executor.finished:
+		return a.executor.report, nil
+	case err == nil: // the diagnosis finds nothing wrong with the position, yet the engine cannot use it
 		return nil, lost
-	}
-	if errors.Is(err, errCheckpointChanged) || fault.Is(err, fault.CodeLeaseHeld) { // someone has taken over
+	case errors.Is(err, errCheckpointChanged), fault.Is(err, fault.CodeLeaseHeld): // someone has taken over
 		return nil, nil //nolint:nilnil // documented
 	}
+	if fix := conn.Capabilities.SpaceFix(err); fix != "" {
+		err = spaceError{err, fix}
+	}
+	return nil, AutomaticError(c, lost, err, a.executor.begun)
+}
 
-	return nil, AutomaticError(c, lost, err, result != nil && result.begun)
+// automaticRun is one call of RunAutomatic.
+type automaticRun struct {
+	*job
+	failedAt source.Position // the saved position that the engine could not use
+	executor executor        // zero until the plan is carried out
+}
+
+// recover takes the steps. It leaves every cause but an unusable position or an unfinished attempt to `outboxd recover`.
+func (a *automaticRun) recover(ctx context.Context, lease source.Lease) error {
+	stored, err := command.InspectStore(ctx, a.Store, a.cfg)
+	if err != nil {
+		return command.DatabaseError(err)
+	}
+	d, err := diagnose(ctx, a.job, stored)
+	if err != nil {
+		return command.DatabaseError(err)
+	}
+	if !stored.Saved || stored.Checkpoint.Position != a.failedAt || stored.Checkpoint.Paused != nil {
+		return errCheckpointChanged // the engine then loads it again
+	}
+	if err := requireRepairable(d.positionFault); err != nil {
+		return err
+	}
+	streak := nextStreak(d.state.Streak(), d)
+	if err := requireShortStreak(streak); err != nil {
+		return err
+	}
+	if d.positionFault == nil && !d.resumed {
+		return nil
+	}
+
+	a.log.Info("the position is lost; looking for the missed events", zap.String("cause", d.cause))
+	if err := omitWaitingTenants(ctx, a.job, d); err != nil {
+		return err
+	}
+	plan, refusal := decide(ctx, newPlanner(a.job, d))
+	if plan == nil {
+		return refusal
+	}
+	g := plan.gap
+	defer g.plan.Close()
+	if refusal != nil {
+		return offerSettingsACL(ctx, a.ACLs, g, refusal)
+	}
+	if err := requireWriteACL(ctx, a.ACLs, g); err != nil {
+		return err
+	}
+	if err := ReachKafka(ctx, a.Kafka); err != nil { // while it is down, a new slot would only retain WAL
+		return err
+	}
+
+	if !d.resumed && g.Orphans.Newest.After(d.intent.SavedAt) {
+		a.log.Warn("some records that are newer than the checkpoint have no row: a failover undid their transactions, or they are another producer's",
+			zap.String("fix", "They stay in Kafka. `outboxd verify --out FILE` lists them with the kind \"extra\"."))
+	}
+	a.executor = executor{
+		job: a.job, gap: g, lease: lease, report: plan.report(),
+		reason: "OUTBOXD_ON_LOST_POSITION=recover: " + d.cause, recoveries: streak.Recoveries,
+	}
+	return a.executor.execute(ctx)
 }
 
 // ReachKafka returns an error unless a broker responds.
@@ -63,19 +114,6 @@ func ReachKafka(ctx context.Context, cluster collect.Topics) error {
 	defer cancel()
 	_, err := cluster.Topics(ctx)
 	return err
-}
-
-// checkAutomaticAllowed returns an error unless the diagnosis lets the recovery proceed without an operator.
-//
-// The error is errCheckpointChanged if the checkpoint no longer has the position at which the engine failed, or if an
-// operator has paused the connector. The engine then loads the checkpoint again.
-func (r *recoverer) checkAutomaticAllowed() error {
-	stored := r.diagnosis.stored
-	unchanged := stored.Saved && stored.Checkpoint.Position == r.failedAt
-	if !unchanged || stored.Checkpoint.Paused != nil {
-		return errCheckpointChanged
-	}
-	return requireRepairable(r.diagnosis.positionFault)
 }
 
 // requireRepairable returns an error if positionFault, the reason why the position is unusable, is a matter for an
@@ -92,12 +130,4 @@ func requireRepairable(positionFault *fault.Error) error {
 		return message.Config(fault.CodeDecisionNeeded, nil, "the checkpoint may be another server's", message.Fix(positionFault))
 	}
 	return nil
-}
-
-// warnOfOrphansAfterCheckpoint warns if an orphan is newer than the lost position.
-func (r *recoverer) warnOfOrphansAfterCheckpoint(orphans evidence.Orphans) {
-	if orphans.Newest.After(r.diagnosis.lostPositionSavedAt()) {
-		r.log.Warn("some records that are newer than the checkpoint have no row: a failover undid their transactions, or they are another producer's",
-			zap.String("fix", "They stay in Kafka. `outboxd verify --out FILE` lists them with the kind \"extra\"."))
-	}
 }

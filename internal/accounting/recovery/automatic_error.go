@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"slices"
-	"strings"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
@@ -38,16 +36,12 @@ func AutomaticError(c *config.Config, lost *fault.Error, recoveryErr error, begu
 		return stopped(pathErr.Error(),
 			advice.Do("Make sure that the directory is writable and has room. TMPDIR selects the one for temporary files."))
 	}
-	if isOutOfSpace(recoveryErr) {
-		reason := recoveryErr
-		if f := fault.As(recoveryErr); f != nil && f.Code == fault.CodeNotReached && f.Err != nil { // the database did respond
+	if full, ok := errors.AsType[spaceError](recoveryErr); ok {
+		reason := full.error
+		if f := fault.As(reason); f != nil && f.Code == fault.CodeNotReached && f.Err != nil { // the database did respond
 			reason = f.Err
 		}
-		fix := advice.Do("Give the database more temporary space.")
-		if strings.Contains(reason.Error(), "temp_file_limit") {
-			fix = advice.Do("Raise temp_file_limit for outboxd's role.")
-		}
-		return stopped(reason.Error(), rowsAreSafe, fix)
+		return stopped(reason.Error(), rowsAreSafe, advice.Do("%s", full.fix))
 	}
 
 	recoveryFault := fault.As(recoveryErr)
@@ -81,14 +75,8 @@ func isTemporary(f *fault.Error) bool {
 	return false
 }
 
-// isOutOfSpace reports whether the database lacked room for sorting. A retry would fill its disk again.
-func isOutOfSpace(err error) bool {
-	codes := []string{
-		"SQLSTATE 53100", // Postgres: disk_full
-		"SQLSTATE 53400", // Postgres: configuration_limit_exceeded, as for temp_file_limit
-		"ERROR 3 (",      // MySQL: error writing a file
-		"ERROR 1021 ",    // MySQL: disk full
-		"ERROR 1114 ",    // MySQL: the table is full
-	}
-	return slices.ContainsFunc(codes, func(code string) bool { return strings.Contains(err.Error(), code) })
+// spaceError wraps the error of a database that lacked room for sorting. A retry would fill its disk again.
+type spaceError struct {
+	error
+	fix string
 }

@@ -20,181 +20,179 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Run replaces an unusable position and publishes the rows that Kafka lacks. The result is nil if it failed before
-// it had a plan.
-func Run(ctx context.Context, c *config.Config, conn Connector, o Options, log *zap.Logger) (*Report, error) {
-	r := newRecoverer(c, conn, o, log)
-	r.Confirm = func(plan *Report) error {
-		if err := r.requireWriteACL(ctx); err != nil {
-			return err
-		}
-		return o.Confirm(plan)
-	}
-	result, err := r.run(ctx)
-	// If an ACL for reading the topics' settings could avoid the error, it is added to the error's fix.
-	return result, r.offerSettingsACL(ctx, err)
-}
-
-// recoverer is the state of one call of Run. It also serves a forecast.
-type recoverer struct {
-	Options
-	Connector
-	cfg    *config.Config
-	log    *zap.Logger
-	result *Report
-	streak evidence.Streak // the automatic recoveries in close succession, with this one; zero for a manual one
-
-	topicsRead []string            // by the last comparison
-	skimLimits evidence.SkimLimits // for the next one
-
-	// These are for a forecast.
-	forecasting bool
-	sample      *sample // the only rows to compare, or nil
-
-	diagnosis
-}
-
-func newRecoverer(c *config.Config, conn Connector, o Options, log *zap.Logger) *recoverer {
-	return &recoverer{Options: o, Connector: conn, cfg: c, log: log, skimLimits: evidence.SkimLimits{}, result: &Report{Name: c.Name, DryRun: o.DryRun}}
-}
-
-// run takes the lease, if a recovery is needed and this is not a dry run, and then recovers.
-func (r *recoverer) run(ctx context.Context) (result *Report, err error) {
-	if r.diagnosesWithoutLease(ctx) {
-		if err := r.diagnoseWithIDs(ctx); err != nil {
+// Run is `outboxd recover`. It replaces an unusable position, and publishes the rows that Kafka lacks. The result is nil
+// if it failed before it had a plan.
+func Run(ctx context.Context, cfg *config.Config, conn Connector, o Options, log *zap.Logger) (*Report, error) {
+	c := &commandRun{job: &job{Connector: conn, Options: o, mode: commandMode, cfg: cfg, log: log}}
+	if c.canDiagnoseWithoutLease(ctx) { // a healthy instance is then not disturbed
+		if err := c.diagnose(ctx); err != nil {
 			return nil, command.DatabaseError(err)
 		}
-		if !r.result.Needed {
-			return r.result, nil
+		if c.diagnosis.cause == "" {
+			return c.notNeeded(), nil
 		}
 	}
-	if r.DryRun {
-		result, err = r.fillGap(ctx, nil)
+
+	var err error
+	if o.DryRun {
+		err = c.fillGap(ctx, nil)
 	} else {
-		result, err = r.runUnderLease(ctx)
+		err = c.underLease(ctx, command.LeasePatience, c.diagnoseAndFill)
 	}
 	// It takes neither the lease nor any privilege to find that nothing is left to publish.
-	if r.isOnlySuspected() && (fault.Is(err, fault.CodeLeaseHeld) || fault.Is(err, fault.CodeGrantMissing)) {
-		if cause, verifyErr := r.causeByVerifying(ctx); cause == "" && verifyErr == nil {
-			return r.notNeeded(), nil
+	if c.isOnlySuspected() && (fault.Is(err, fault.CodeLeaseHeld) || fault.Is(err, fault.CodeGrantMissing)) {
+		if cause, verifyErr := c.causeByVerifying(ctx); cause == "" && verifyErr == nil {
+			return c.notNeeded(), nil
 		}
 	}
-	return result, err
+	return c.report, err
 }
 
-// notNeeded is the result if a suspicion has turned out to be groundless.
-func (r *recoverer) notNeeded() *Report {
-	return &Report{Name: r.cfg.Name, DryRun: r.DryRun, CheckpointAt: r.result.CheckpointAt, TopicsCompared: r.result.TopicsCompared}
+// commandRun is one call of Run.
+type commandRun struct {
+	*job
+	diagnosis      *diagnosis
+	knownMissing   bool // its cause is that events were missing, although the position is valid
+	topicsCompared bool // as in Report
+	report         *Report
 }
 
-// diagnosesWithoutLease reports whether to find out if a recovery is needed before asking for the lease. A healthy
-// instance is then not disturbed.
-func (r *recoverer) diagnosesWithoutLease(ctx context.Context) bool {
-	if r.automatic {
-		return false
-	}
-	// With exactly-once delivery, an open Kafka transaction can hide the checkpoint (ErrOpen). Only the holder of the
-	// lease may end that transaction, so the diagnosis must then wait for the lease. A dry run never takes the lease.
-	_, err := command.LoadCommitted(ctx, r.Store)
-	return r.DryRun || !errors.Is(err, checkpoint.ErrOpen)
+// canDiagnoseWithoutLease reports whether the checkpoint can be read yet. With exactly-once delivery, an open Kafka
+// transaction can hide it, and only the holder of the lease may end that transaction. A dry run never takes the lease.
+func (c *commandRun) canDiagnoseWithoutLease(ctx context.Context) bool {
+	_, err := command.LoadCommitted(ctx, c.Store)
+	return c.DryRun || !errors.Is(err, checkpoint.ErrOpen)
 }
 
-// runLeased diagnoses and, if necessary, recovers. The caller holds the lease.
-func (r *recoverer) runLeased(ctx context.Context, lease source.Lease) (*Report, error) {
-	r.reportStep(StepDiagnosis)
-	if err := r.Fence(ctx); err != nil { // ends an earlier producer's transaction, so that what Kafka shows is final
-		return nil, err
+// diagnose sets c.diagnosis. It keeps one from before the lease if the checkpoint has not changed since.
+func (c *commandRun) diagnose(ctx context.Context) error {
+	stored, err := command.InspectStore(ctx, c.Store, c.cfg)
+	if err != nil {
+		return err
 	}
-	if err := r.diagnoseWithIDs(ctx); err != nil {
-		return nil, command.DatabaseError(err)
-	}
-	if r.automatic {
-		if err := r.checkAutomaticAllowed(); err != nil {
-			return nil, err
+	if d := c.diagnosis; d == nil || !stored.Checkpoint.Equal(d.stored.Checkpoint) || stored.Damage != d.stored.Damage {
+		c.knownMissing = false
+		if c.diagnosis, err = diagnose(ctx, c.job, stored); err != nil {
+			return err
 		}
-		r.streak = nextStreak(r.state.Streak(), &r.diagnosis)
-		if err := requireShortStreak(r.streak); err != nil {
-			return nil, err
+		if c.diagnosis.cause == "" && !stored.Checkpoint.Intent() {
+			if c.diagnosis.cause, err = c.findHiddenCause(ctx); err != nil {
+				return err
+			}
 		}
-		r.result.Needed = r.diagnosis.needsAutomaticRecovery()
 	}
-	if !r.result.Needed {
-		return r.result, nil
-	}
-	if r.automatic {
-		r.log.Info("the position is lost; looking for the missed events", zap.String("cause", r.result.Cause))
-	}
-	return r.fillGap(ctx, lease)
+	c.checkIDs(ctx)
+	return nil
 }
 
-// reportStep reports the start of a step, if the recovery is automatic.
-func (r *recoverer) reportStep(step string) {
-	if r.automatic {
-		r.Progress(step, 0, 0)
+// isOnlySuspected reports whether a recovery is needed only if the comparison finds a row to publish.
+func (c *commandRun) isOnlySuspected() bool {
+	return c.knownMissing && c.diagnosis.positionFault == nil
+}
+
+func (c *commandRun) notNeeded() *Report {
+	return &Report{Name: c.cfg.Name, DryRun: c.DryRun, CheckpointAt: c.diagnosis.intent.SavedAt, TopicsCompared: c.topicsCompared}
+}
+
+func (c *commandRun) diagnoseAndFill(ctx context.Context, lease source.Lease) error {
+	if err := c.diagnose(ctx); err != nil {
+		return command.DatabaseError(err)
 	}
+	if c.diagnosis.cause == "" {
+		c.report = c.notNeeded()
+		return nil
+	}
+	return c.fillGap(ctx, lease)
 }
 
 // fillGap plans the recovery and carries it out. In a dry run it only plans, and lease is nil.
-func (r *recoverer) fillGap(ctx context.Context, lease source.Lease) (*Report, error) {
-	if err := r.omitWaitingTenants(ctx); err != nil {
-		return nil, err
+func (c *commandRun) fillGap(ctx context.Context, lease source.Lease) error {
+	if err := omitWaitingTenants(ctx, c.job, c.diagnosis); err != nil {
+		return err
 	}
-	g, err := r.planGap(ctx)
-	if g == nil {
-		return nil, err
+	plan, refusal := decide(ctx, newPlanner(c.job, c.diagnosis))
+	if plan == nil {
+		return refusal
 	}
+	g := plan.gap
 	defer g.plan.Close()
-	if r.isOnlySuspected() && g.selector.Counts.FromTable == 0 { // the events were replayed, or their rows are gone
-		r.result.TopicsCompared = true
-		return r.notNeeded(), nil
-	}
-	if err := r.requireTopics(ctx, g); err != nil {
-		return nil, err
-	}
-	if err != nil { // there is a plan, but it was refused; the caller can still show it
-		return r.result, err
-	}
-	if r.DryRun {
-		return r.result, nil
-	}
-	if err := r.Confirm(r.result); err != nil {
-		return nil, err
+	if c.isOnlySuspected() && g.selector.Counts.FromTable == 0 { // the events were replayed, or their rows are gone
+		c.topicsCompared = true
+		c.report = c.notNeeded()
+		return nil
 	}
 
-	if r.automatic && !r.resumed {
-		r.warnOfOrphansAfterCheckpoint(g.Orphans)
+	report := plan.report()
+	if err := c.requireTopics(ctx, g, report); err != nil {
+		return err
 	}
-	return r.result, r.execute(ctx, lease, g)
+	if refusal != nil || c.DryRun {
+		c.report = report
+		return offerSettingsACL(ctx, c.ACLs, g, refusal)
+	}
+	if err := requireWriteACL(ctx, c.ACLs, g); err != nil {
+		return err
+	}
+	if err := c.Confirm(report); err != nil {
+		return err
+	}
+
+	c.report = report
+	e := &executor{job: c.job, gap: g, lease: lease, report: report, reason: c.auditReason()}
+	if err := e.execute(ctx); err != nil {
+		return err
+	}
+	if err := c.settleLosses(ctx, g); err != nil {
+		return err
+	}
+	if report.Vanished == 0 || c.AcceptGapReason != "" {
+		return nil
+	}
+	return message.Failure(fault.CodeVerifyDiffers, nil,
+		fmt.Sprintf("the recovery finished, but %d of the missing rows were deleted before they could be published", report.Vanished),
+		advice.Risk("Those events are not in Kafka."),
+		advice.Do("Insert them again from a backup or from the application's data."),
+		advice.Do("The connector continues from the new position when you start it."))
 }
 
-// requireTopics keeps a command from saving an intent that it cannot finish, which would hold the connector, and from
+// settleLosses removes the incidents from the loss note whose rows are now all in Kafka.
+func (c *commandRun) settleLosses(ctx context.Context, g *gap) error {
+	losses, _ := command.LoadLosses(ctx, c.Store) // after an error, the rows only stay
+	if !losses.Settle(g.selector.Recovery) {
+		return nil
+	}
+	return command.Unreachable(c.Store.SaveLossNote(ctx, losses.Encode()), "the note of missing rows could not be saved", command.BrokersFix)
+}
+
+// requireTopics keeps the command from saving an intent that it cannot finish, which would hold the connector, and from
 // skipping events that it was asked to publish again. It does not refuse if such events would be parked. A dry run only
 // reports the topic.
-func (r *recoverer) requireTopics(ctx context.Context, g *gapSearch) error {
-	cannotRun := r.positionFault != nil || r.resumed || !r.stored.Saved
-	if r.automatic || r.cfg.MayPark() || (cannotRun && r.cfg.OnReject == "skip") {
+func (c *commandRun) requireTopics(ctx context.Context, g *gap, report *Report) error {
+	d := c.diagnosis
+	cannotRun := d.positionFault != nil || d.resumed || !d.stored.Saved
+	if c.cfg.MayPark() || (cannotRun && c.cfg.OnReject == "skip") {
 		return nil
 	}
 	missing := slices.DeleteFunc(slices.Clone(g.missingTopics), func(topic string) bool {
-		return !g.selector.Topics[topic] || (r.cfg.Kafka.CreateTopics && !r.ACLs.CreationDenied(ctx, topic))
+		return !g.selector.Topics[topic] || (c.cfg.Kafka.CreateTopics && !c.ACLs.CreationDenied(ctx, topic))
 	})
 	if len(missing) == 0 {
 		return nil
 	}
 	found := fmt.Sprintf("topic %q does not exist, so its missing events cannot be published", missing[0])
-	if r.DryRun {
-		r.result.Doubts = append(r.result.Doubts, found)
+	if c.DryRun {
+		report.Doubts = append(report.Doubts, found)
 		return nil
 	}
 
-	losses, _ := command.LoadLosses(ctx, r.Store) // it only adds to the advice
-	without := evidence.AdviseGivingUp(evidence.MissingOffers(r.state.Offers(losses, r.Today)), "")
+	losses, _ := command.LoadLosses(ctx, c.Store) // it only adds to the advice
+	without := evidence.AdviseGivingUp(evidence.MissingOffers(d.state.Offers(losses, c.Today)), "")
 	if cannotRun { // one event with a senseless topic must not keep the connector down
 		without = advice.Join(without, advice.Run("To continue without those events, and without any other that is rejected, run:",
-			"OUTBOXD_ON_REJECT=skip "+r.commandWith(r.Choices)))
+			"OUTBOXD_ON_REJECT=skip "+c.commandWith(c.Choices)))
 	}
 	return message.Config(fault.CodeSetupNeeded, nil, found, nothingChanged, rowsAreSafe,
-		CreateTopicsFix(missing), advice.Run("Then run:", r.commandWith(r.Choices)), without)
+		CreateTopicsFix(missing), advice.Run("Then run:", c.commandWith(c.Choices)), without)
 }
 
 // CreateTopicsFix is the step before a recovery to topics that do not exist. A running instance would publish its new
@@ -202,16 +200,4 @@ func (r *recoverer) requireTopics(ctx context.Context, g *gapSearch) error {
 func CreateTopicsFix(topics []string) advice.Advice {
 	return advice.Run("To publish the missing events, first stop every instance, and then create their topics:",
 		"outboxd setup --topics "+cmdline.ShellWord(strings.Join(topics, ",")))
-}
-
-// settleLosses removes the incidents from the loss note whose rows are now all in Kafka.
-func (r *recoverer) settleLosses(ctx context.Context, g *gapSearch) error {
-	if r.automatic {
-		return nil
-	}
-	losses, _ := command.LoadLosses(ctx, r.Store) // after an error, the rows only stay
-	if !losses.Settle(g.selector.Recovery) {
-		return nil
-	}
-	return command.Unreachable(r.Store.SaveLossNote(ctx, losses.Encode()), "the note of missing rows could not be saved", command.BrokersFix)
 }

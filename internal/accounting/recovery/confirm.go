@@ -14,17 +14,17 @@ import (
 
 // searchUnconfirmed compares the skimmed rows that the tally cannot confirm with the records of their time. If retention
 // has removed those, a row counts as delivered, as it would in a comparison of all rows.
-func (r *recoverer) searchUnconfirmed(ctx context.Context, g *gapSearch, unconfirmed *evidence.Unconfirmed) error {
-	collector, err := collect.New(r.cfg, r.Kafka, "", r.Progress)
+func searchUnconfirmed(ctx context.Context, j *job, g *gap, unconfirmed *evidence.Unconfirmed) error {
+	collector, err := collect.New(j.cfg, j.Kafka, "", j.Progress)
 	if err != nil {
 		return err
 	}
-	comparison, err := compare.New(compare.Options{Dir: r.Dir, Encode: r.Kafka.EncodeFunc(ctx), Accepts: g.selector.Accepts})
+	comparison, err := compare.New(compare.Options{Dir: j.Dir, Encode: j.Kafka.EncodeFunc(ctx), Accepts: g.selector.Accepts})
 	if err != nil {
 		return err
 	}
 	defer comparison.Close()
-	if err := r.addUnconfirmed(ctx, feed{collector, comparison}, unconfirmed); err != nil {
+	if err := addUnconfirmed(ctx, j, collector, comparison, unconfirmed); err != nil {
 		return err
 	}
 
@@ -46,7 +46,7 @@ func (r *recoverer) searchUnconfirmed(ctx context.Context, g *gapSearch, unconfi
 }
 
 // addUnconfirmed lists the rows again, unsorted, and adds them to a comparison.
-func (r *recoverer) addUnconfirmed(ctx context.Context, to feed, unconfirmed *evidence.Unconfirmed) error {
+func addUnconfirmed(ctx context.Context, j *job, collector *collect.Collector, comparison *compare.Comparison, unconfirmed *evidence.Unconfirmed) error {
 	for _, rows := range unconfirmed.Tables {
 		if rows.Column == "" { // no index could find them
 			return evidence.ErrCannotSkim
@@ -59,22 +59,22 @@ func (r *recoverer) addUnconfirmed(ctx context.Context, to feed, unconfirmed *ev
 		return keyrange.None
 	})
 	lacking := unconfirmed.Rows
-	listing := source.Listing{Transient: true, Columns: routing.IDColumns(r.cfg)}
-	err := r.Capabilities.ListSkimming(ctx, listing, skim, func(rows []source.Listed) error {
+	listing := source.Listing{Transient: true, Columns: routing.IDColumns(j.cfg)}
+	err := j.Capabilities.ListSkimming(ctx, listing, skim, func(rows []source.Listed) error {
 		name := rows[0].Table.String()
 		for i := range rows {
-			to.collector.CountProgress(StepRows, collect.UnknownTotal)
+			collector.CountProgress(StepRows, collect.UnknownTotal)
 			traits, ok := unconfirmed.TraitsOf(name, &rows[i])
-			if !ok || !to.collector.Selects(&rows[i].Row) {
+			if !ok || !collector.Selects(&rows[i].Row) {
 				continue
 			}
-			event, err := to.collector.CollectRow(&rows[i])
+			event, err := collector.CollectRow(&rows[i])
 			if err != nil {
 				return err
 			}
 			event.Origin.Traits = traits
 			lacking--
-			if err := to.comparison.AddEvent(&event); err != nil {
+			if err := comparison.AddEvent(&event); err != nil {
 				return err
 			}
 		}

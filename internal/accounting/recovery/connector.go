@@ -2,7 +2,6 @@ package recovery
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -16,8 +15,6 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
@@ -77,36 +74,7 @@ type Letters interface {
 	EventsUntil(ctx context.Context, until time.Time, visit func(table string, id []byte)) error
 }
 
-// sortKey returns what the database sorts a table's rows by.
-func (r *recoverer) sortKey(table string) sortkey.Key { return r.Capabilities.SortKeys.Get(table) }
-
-// entryOf returns a table's entry: the pattern that it matches, or else its own name.
-func (r *recoverer) entryOf(table string) string {
-	i := slices.IndexFunc(r.cfg.Tables, func(t config.Table) bool {
-		return t.IsPattern() && t.Matches(tenant.Split(table))
-	})
-	if i < 0 {
-		return table
-	}
-	return r.cfg.Tables[i].String()
-}
-
-// takeBypassReport reports whether a scan of the log has met a change that can add rows without logging them, such as a
-// RENAME TABLE that swaps in a filled table. Each call covers only the scans since the previous call.
-func (r *recoverer) takeBypassReport() bool {
-	reports := r.DB.Starts() // the source returns each report only once
-	return slices.ContainsFunc(reports, func(s source.TableStart) bool {
-		return evidence.Started(s).MayHaveBypassedLog()
-	})
-}
-
 // IDChecker returns the check for reused ids, for a checkpoint's state.
 func (c *Connector) IDChecker(cfg *config.Config, state *evidence.State, log *zap.Logger) *reusedids.Checker {
 	return &reusedids.Checker{Config: cfg, Log: log, State: state, DB: c.DB, Counters: c.Capabilities.IDCounters, Lister: c.Lister, Kafka: c.Kafka}
-}
-
-func (r *recoverer) idChecker() *reusedids.Checker {
-	checker := r.IDChecker(r.cfg, r.state, r.log)
-	checker.Patient = !r.automatic
-	return checker
 }

@@ -27,7 +27,7 @@ type work struct {
 }
 
 // estimateWork derives the work from the checkpoint and from each table's estimated rows.
-func (f *forecaster) estimateWork(g *gapSearch, estimates map[string]int64) (w work) {
+func (f *forecaster) estimateWork(g *gap, estimates map[string]int64) (w work) {
 	var most int64
 	for _, name := range slices.Sorted(maps.Keys(g.tables)) {
 		t := f.workFor(g, name, estimates[name])
@@ -45,18 +45,18 @@ var (
 	purgeContinuously = advice.Do("To shorten it, let OUTBOXD_PURGE_AFTER delete the old rows.")
 )
 
-func (f *forecaster) workFor(g *gapSearch, table string, rows int64) work {
+func (f *forecaster) workFor(g *gap, table string, rows int64) work {
 	all := func(why string, fix advice.Advice) work { return work{all: rows, compared: rows, why: why, fix: fix} }
 	switch rules := &g.rules.Evidence; {
 	case f.cfg.HasPatterns():
 		return all("OUTBOXD_TABLES has a pattern", keepFewerRows)
-	case !f.state.CountsAllRows() || f.hasSkippedLog():
+	case !f.diagnosis.state.CountsAllRows() || f.diagnosis.hasSkippedLog():
 		return all("the checkpoint has not counted all the rows that were read", advice.Do("That ends with the next recovery."))
 	case g.audit.LacksKeys(table):
 		return all(table+" has neither an integer id nor a creation time", keepFewerRows)
 	case !rules.MayFollowSkimmed(g.tables[table], routing.CountedColumns(f.cfg)(g.tables[table]).ID):
 		return all("OUTBOXD_SNAPSHOT_ORDER_BY begins with neither the id, the creation time nor a counter of "+table, keepFewerRows)
-	case !f.isPurged(g) && 2*rows < f.state.RowsRead(table): // the estimate is too rough to show fewer deletions
+	case !f.isPurged(g) && 2*rows < f.diagnosis.state.RowsRead(table): // the estimate is too rough to show fewer deletions
 		return all("something other than outboxd deletes rows of "+table, purgeContinuously)
 	}
 
@@ -64,7 +64,7 @@ func (f *forecaster) workFor(g *gapSearch, table string, rows int64) work {
 	if !f.isPurged(g) {
 		return w
 	}
-	span, uneven := f.state.WidestSpan(table, rows)
+	span, uneven := f.diagnosis.state.WidestSpan(table, rows)
 	w.compared = min(rows, w.compared+span)
 	w.why, w.fix = "the checkpoint counts that many rows of "+table+" as one range, which purging leaves incomplete", keepFewerRows
 	switch {
@@ -76,16 +76,16 @@ func (f *forecaster) workFor(g *gapSearch, table string, rows int64) work {
 	return w
 }
 
-func (f *forecaster) isPurged(g *gapSearch) bool {
+func (f *forecaster) isPurged(g *gap) bool {
 	return f.cfg.Maintenance.PurgeAfter != nil || g.audit.WasPurged()
 }
 
 // addCost reports a recovery that would be slow, or would not fit in the temporary directory.
-func (f *forecaster) addCost(ctx context.Context, g *gapSearch, w work) {
+func (f *forecaster) addCost(ctx context.Context, g *gap, w work) {
 	if w.all >= slowRows && w.compared < w.all && f.isPurged(g) {
 		isCompacted := func(topic string) bool { return f.Kafka.Cleanup(ctx, topic) == compare.Compacting }
-		if i := slices.IndexFunc(f.topicsRead, isCompacted); i >= 0 {
-			w.compared, w.why, w.fix = w.all, fmt.Sprintf("topic %q is compacted", f.topicsRead[i]), keepFewerRows
+		if i := slices.IndexFunc(f.topics, isCompacted); i >= 0 {
+			w.compared, w.why, w.fix = w.all, fmt.Sprintf("topic %q is compacted", f.topics[i]), keepFewerRows
 		}
 	}
 

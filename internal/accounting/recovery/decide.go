@@ -19,21 +19,21 @@ var errOrderTestTooShort = errors.New("the order of a long gap must be tested on
 
 const comparingMore = "comparing more rows and records"
 
-// planGap finds the gap in the narrowest scope that suffices, and reviews whether publishing it needs an operator's
-// decision. If the review fails, it returns the gap together with the error. The caller closes the gap's plan.
-func (r *recoverer) planGap(ctx context.Context) (*gapSearch, error) {
-	r.consultLosses(ctx)
-	within := r.narrowestScope()
+// decide takes the second and third steps: it finds the gap in the narrowest scope that suffices, and reviews it. If the
+// review fails, it returns the review together with the error. The caller closes the gap's plan.
+func decide(ctx context.Context, p *planner) (*review, error) {
+	p.consultLosses(ctx)
+	within := p.narrowestScope()
 	widen := func(reason error) {
-		r.log.Info(comparingMore, zap.Error(reason))
+		p.log.Info(comparingMore, zap.Error(reason))
 		within++
 	}
 	// The scope is tried again once for each reason. It ends with fullScope at the latest, which is never too narrow.
 	var triedFromOldRow, triedLongerTest bool
 	for {
-		g, err := r.findGap(ctx, within)
+		g, err := p.findGap(ctx, within)
 		if !triedFromOldRow && errors.Is(err, evidence.ErrSkimmedTooFar) {
-			r.log.Info(comparingMore, zap.Error(err))
+			p.log.Info(comparingMore, zap.Error(err))
 			triedFromOldRow = true
 			continue
 		}
@@ -44,16 +44,17 @@ func (r *recoverer) planGap(ctx context.Context) (*gapSearch, error) {
 		if err != nil {
 			return nil, err
 		}
-		if rows := rowsPerUnprovenPair * g.Unproven; !triedLongerTest && g.selector.SkimmedRows() > 0 && rows > cmp.Or(r.recentRows, evidence.RecentRows) {
-			r.log.Info(comparingMore, zap.Error(errOrderTestTooShort))
-			r.recentRows, triedLongerTest = rows, true
+		if rows := rowsPerUnprovenPair * g.Unproven; !triedLongerTest && g.selector.SkimmedRows() > 0 && rows > cmp.Or(p.recentRows, evidence.RecentRows) {
+			p.log.Info(comparingMore, zap.Error(errOrderTestTooShort))
+			p.recentRows, triedLongerTest = rows, true
 			g.plan.Close()
 			continue
 		}
 
-		err = r.review(ctx, g)
+		reviewed := newReview(p.job, g)
+		err = reviewed.run(ctx)
 		if !g.canWiden || !leavesDoubt(g, err) {
-			return g, err
+			return reviewed, err
 		}
 		g.plan.Close()
 		widen(err)
@@ -61,7 +62,7 @@ func (r *recoverer) planGap(ctx context.Context) (*gapSearch, error) {
 }
 
 // leavesDoubt reports whether a comparison is inconclusive. reviewErr is the result of its review.
-func leavesDoubt(g *gapSearch, reviewErr error) bool {
+func leavesDoubt(g *gap, reviewErr error) bool {
 	refused := fault.ExitCode(reviewErr) == fault.ExitConfig // as when the review asks for an operator's decision
 	// Such rows count as delivered without proof, on assumptions such as that no transaction stayed open for an hour.
 	assumesDelivery := g.selector.Assumed > 0

@@ -18,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -44,12 +45,15 @@ func connectorOf(w *accountingtest.World) Connector {
 	keys.Set(w.Table.String(), w.Key)
 	return Connector{
 		DB: w, Mappings: &routing.Mappings{}, Store: w.Store, Kafka: w, Letters: noLetters{}, Today: routing.Today(w.Config, nil),
+		ACLs: kafkaconn.Cluster{Brokers: []string{"no address"}}, // so nothing is known to be denied
 		Capabilities: capability.Source{
 			SortKeys: keys,
 			IDCounters: func(_ context.Context, columns []capability.IDColumn) ([]capability.IDCounter, error) {
 				return slices.Repeat([]capability.IDCounter{{Reached: math.MaxInt64}}, len(columns)), nil // it never goes back
 			},
 			ServerChanged: func(source.Position) bool { return false },
+			PlanRestart:   planRestartOf(w),
+			SpaceFix:      func(error) string { return "" },
 			ListFirst: func(ctx context.Context, columns func(*source.Table) (string, string, error), limit int, take func([]source.Listed) error) error {
 				return w.List(ctx, source.Listing{Columns: columns}, func(rows []source.Listed) error { return take(rows[:min(len(rows), limit)]) })
 			},
@@ -67,25 +71,45 @@ func connectorOf(w *accountingtest.World) Connector {
 	}
 }
 
+func planRestartOf(db source.Restarter) func(context.Context, source.Position, bool) (capability.Restart, error) {
+	return func(ctx context.Context, lost source.Position, useLog bool) (capability.Restart, error) {
+		plan, err := db.PlanRestart(ctx, lost, useLog)
+		return capability.Restart{Restart: plan}, err
+	}
+}
+
+func noProgress(string, int64, int64) {}
+
+func automaticJob(w *accountingtest.World) *job {
+	return &job{Connector: connectorOf(w), Options: Options{Progress: noProgress}, mode: automaticMode, cfg: w.Config, log: zap.NewNop()}
+}
+
 var errPlanned = errors.New("the plan needs no further decision")
 
-// decide runs a recovery up to its confirmation, and returns the number of rows that it would publish.
-func decide(t *testing.T, w *accountingtest.World, o Options) (rows int64, err error) {
+// planCommand runs `outboxd recover` up to its confirmation, and returns the number of rows that it would publish.
+func planCommand(t *testing.T, w *accountingtest.World, choices Choices) (rows int64, err error) {
 	t.Helper()
-	saved, err := w.Store.Load(t.Context())
-	must(t, err)
-	o.failedAt = saved.Position
-	o.Dir = t.TempDir()
-	o.Progress = func(string, int64, int64) {}
-	o.Confirm = func(r *Report) error {
-		rows = r.Rows.FromTable + r.Rows.FromLog
+	confirm := func(r *Report) error {
+		rows = r.Rows.toPublish()
 		return errPlanned
 	}
-	_, err = newRecoverer(w.Config, connectorOf(w), o, zap.NewNop()).run(t.Context())
+	_, err = Run(t.Context(), w.Config, connectorOf(w), Options{Choices: choices, Dir: t.TempDir(), Progress: noProgress, Confirm: confirm}, zap.NewNop())
 	if errors.Is(err, errPlanned) {
 		err = nil
 	}
 	return rows, err
+}
+
+// planAutomatic is planCommand for an automatic recovery. It ends at the new slot, which a World cannot create.
+func planAutomatic(t *testing.T, w *accountingtest.World) (rows int64, err error) {
+	t.Helper()
+	saved, err := w.Store.Load(t.Context())
+	must(t, err)
+	a := &automaticRun{job: automaticJob(w), failedAt: saved.Position}
+	if err = a.underLease(t.Context(), handoverPatience, a.recover); !errors.Is(err, errors.ErrUnsupported) {
+		return 0, err
+	}
+	return a.executor.report.Rows.toPublish(), nil
 }
 
 // deliverMonth delivers the ids 1 to 6, two each from 30, 2 and 0 days ago.
@@ -130,7 +154,7 @@ func TestForecastAndAutomaticRecoveryAgree(t *testing.T) {
 
 			w.Insert(11, 12)
 			w.LoseLog()
-			rows, err := decide(t, w, Options{automatic: true})
+			rows, err := planAutomatic(t, w)
 			if c.stops == "" {
 				must(t, err)
 				expect.Equal(t, "published rows", rows, 2)
@@ -156,7 +180,7 @@ func TestOneRefusalNamesEveryFlag(t *testing.T) {
 	w.Delete(6)
 	w.Insert(11, 12)
 	w.LoseLog()
-	_, err := decide(t, w, Options{})
+	_, err := planCommand(t, w, Choices{})
 	refusal := fault.As(err)
 	if refusal == nil {
 		t.Fatalf("error = %v, want a fault", err)
@@ -164,7 +188,7 @@ func TestOneRefusalNamesEveryFlag(t *testing.T) {
 	if want := "`outboxd recover --accept-gap '" + acceptedLoss + "' --allow-reorder "; !strings.Contains(refusal.Fix, want) {
 		t.Fatalf("%s: %q does not suggest %s", refusal.Found, refusal.Fix, want)
 	}
-	rows, err := decide(t, w, Options{Choices: Choices{AcceptGapReason: acceptedLoss, AllowReorder: true}})
+	rows, err := planCommand(t, w, Choices{AcceptGapReason: acceptedLoss, AllowReorder: true})
 	must(t, err)
 	expect.Equal(t, "rows that the suggested command publishes", rows, 2)
 }
@@ -174,7 +198,7 @@ func TestValidPositionIsRecoveredOnlyIfRowsBypassedTheLog(t *testing.T) {
 	w := accountingtest.NewWorld(t)
 	deliverMonth(w)
 	for want := range int64(2) {
-		rows, err := decide(t, w, Options{})
+		rows, err := planCommand(t, w, Choices{})
 		must(t, err)
 		expect.Equal(t, "published rows", rows, want)
 		w.InsertUnlogged(7)
@@ -218,7 +242,7 @@ func TestKnownLossIsComparedOnce(t *testing.T) {
 	losses.Add(&found)
 	must(t, w.Store.SaveLossNote(t.Context(), losses.Encode()))
 
-	rows, err := decide(t, w, Options{Choices: Choices{AllowReorder: true}})
+	rows, err := planCommand(t, w, Choices{AllowReorder: true})
 	must(t, err)
 	expect.Equal(t, "rows to publish", rows, 1)
 	expect.Equal(t, "records read", w.RecordsRead, 1)

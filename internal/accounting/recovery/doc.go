@@ -15,13 +15,15 @@
 //
 // # Steps
 //
-//  1. diagnose decides whether a recovery is needed, and why.
-//  2. planGap compares the rows with Kafka, reading as little as its scope permits.
-//  3. review refuses a plan that needs a decision, such as accepting a loss. A dry run ends here.
-//  4. execute saves the intent, replaces the position and publishes. It needs the lease.
+// Each step has a type, and is given the result of the one before.
 //
-// [Run] is `outboxd recover`. [RunAutomatic] takes the same steps without an operator, and [Predict] forecasts whether
-// it could.
+//  1. A diagnoser decides whether a recovery is needed, and why. The result is a diagnosis.
+//  2. A planner finds the gap. It lets a comparer compare the rows with Kafka, reading as little as a scope permits.
+//  3. A review refuses a gap that needs a decision, such as accepting a loss. A dry run ends here.
+//  4. An executor saves the intent, replaces the position and publishes. It needs the lease.
+//
+// [Run] is `outboxd recover`. [RunAutomatic] takes the same steps without an operator, and [Predict] takes the second
+// and third to forecast whether it could. Each of the three chooses a mode, which is all that the steps know of it.
 //
 // # Terms
 //

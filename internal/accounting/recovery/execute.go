@@ -8,10 +8,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -19,203 +16,192 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// execute carries out a confirmed plan. This is the only part of a recovery that changes anything:
+// An executor takes the last step, which is the only one that changes anything.
+type executor struct {
+	*job
+	gap        *gap
+	lease      source.Lease
+	report     *Report // receives the result
+	reason     string  // for the audit log
+	recoveries int64   // the length of the streak with this one; `outboxd recover` ends a streak by storing 0
+
+	begun    bool // the intent is saved
+	finished bool // the saved position is usable
+}
+
+// execute carries out a confirmed plan:
 //
 //  1. It saves the intent in place of the checkpoint's position. After a crash at any later point, no engine mistakes
 //     the checkpoint for a usable one, and the next attempt compares again.
 //  2. If none of the old log is left, it replaces the slot, and adds the new slot's position to the intent.
 //  3. It publishes the missing events through an ordinary engine, which ends by saving a usable position.
 //  4. It closes the ledger's gaps.
-func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gapSearch) error {
-	intent := g.intent
-	intent.Automatic = r.automatic
-	before := r.stored.String()
-	c := r.intentCheckpoint(intent, g)
-	if err := r.save(ctx, lease, c); err != nil {
+func (e *executor) execute(ctx context.Context) error {
+	g := e.gap
+	g.intent.Automatic = !e.mode.confirmed
+	before := g.diagnosis.stored.String()
+	c := e.intentCheckpoint()
+	if err := e.save(ctx, c); err != nil {
 		return err
 	}
-	r.result.begun = true
+	e.begun = true
 
-	total := g.selector.Counts.FromTable + g.selector.Counts.FromLog
-	after := fmt.Sprintf("a new position and %d missing events", total)
-	command.Audit(r.log, "recover", r.cfg.Name+" in "+r.cfg.Checkpoint.String(), before, after, r.auditReason())
+	after := fmt.Sprintf("a new position and %d missing events", g.selector.Counts.toPublish())
+	command.Audit(e.log, "recover", e.cfg.Name+" in "+e.cfg.Checkpoint.String(), before, after, e.reason)
 
-	src, err := r.newSource(lease, g)
+	src, err := e.newSource()
 	if err != nil {
 		return err
 	}
 	if src.Replaced {
-		r.reportStep(StepSlot)
-		intent.Start, err = r.restart(ctx, g.needsOwner)
-		if err != nil {
+		if err := e.replaceLog(ctx, c, src); err != nil {
 			return err
-		}
-		c.Position = intent.Position()
-		if err := r.save(ctx, lease, c); err != nil {
-			return err
-		}
-		if src.skim != nil {
-			if src.late, err = r.findLateRows(ctx, g, src, intent.Start); err != nil {
-				return err
-			}
-		}
-		// Two rows that tie in their table's sort order might be published in the wrong order. The comparison has
-		// checked the rows that it saw, but more may have been committed before the new slot existed.
-		if g.hasTies {
-			if err := src.CheckOrder(ctx, intent.Start); err != nil {
-				return err
-			}
 		}
 	}
-
-	if err := r.publishMissing(ctx, src, total); err != nil {
+	if err := e.publishMissing(ctx, src); err != nil {
 		return err
 	}
-	r.result.finished = true
-	r.result.Vanished = max(0, g.selector.Counts.FromTable-src.Planned()) // deleted since the comparison
-	return r.finish(ctx, lease, g)
+	e.finished = true
+	e.report.Vanished = max(0, g.selector.Counts.FromTable-src.Planned()) // deleted since the comparison
+	return e.finish(ctx)
 }
 
-// publishMissing runs an engine on src until it ends, and reports its progress towards total events.
-func (r *recoverer) publishMissing(ctx context.Context, src *Source, total int64) error {
-	err := r.Publish(ctx, src, r.Store, func(delivered int64) {
-		r.result.Published = delivered
-		r.Progress(StepPublished, delivered, max(total, delivered))
+// replaceLog replaces the objects on the server, such as the slot, and adds the new position to the intent in c. It then
+// prepares src for the rows that were committed after the comparison, but before that position.
+func (e *executor) replaceLog(ctx context.Context, c checkpoint.Checkpoint, src *Source) (err error) {
+	e.reportStep(StepSlot)
+	if e.gap.needsOwner {
+		if err := e.RepairPublication(ctx); err != nil {
+			return command.DatabaseError(err)
+		}
+	}
+	intent := e.gap.intent
+	if intent.Start, err = e.DB.Restart(ctx); err != nil {
+		return command.DatabaseError(err)
+	}
+	c.Position = intent.Position()
+	if err := e.save(ctx, c); err != nil {
+		return err
+	}
+
+	if src.skim != nil {
+		if src.late, err = findLateRows(ctx, e.cfg, e.gap, src, intent.Start); err != nil {
+			return err
+		}
+	}
+	// Two rows that tie in their table's sort order might be published in the wrong order. The comparison has checked
+	// only the rows that it saw.
+	if e.gap.hasTies {
+		return src.CheckOrder(ctx, intent.Start)
+	}
+	return nil
+}
+
+// publishMissing runs an engine on src until it ends, and reports its progress.
+func (e *executor) publishMissing(ctx context.Context, src *Source) error {
+	err := e.Publish(ctx, src, e.Store, func(delivered int64) {
+		e.report.Published = delivered
+		e.Progress(StepPublished, delivered, max(e.gap.selector.Counts.toPublish(), delivered))
 	})
 	// The application has deleted missing rows since the comparison. Only an operator may accept that loss.
 	if errors.Is(err, errRowsVanished) {
-		return r.leaveToOperator(ctx, err)
+		return e.leaveToOperator(ctx, err)
 	}
 	return err
 }
 
-// intentCheckpoint returns the checkpoint with which publishing begins. It also updates r.state, and writes that to the
-// checkpoint.
-func (r *recoverer) intentCheckpoint(intent Intent, g *gapSearch) checkpoint.Checkpoint {
-	c := r.stored.Checkpoint
-	c.Name = r.cfg.Name
-	c.Position = intent.Position()
+// intentCheckpoint returns the checkpoint with which publishing begins. It has what the comparison has found.
+func (e *executor) intentCheckpoint() checkpoint.Checkpoint {
+	g, state := e.gap, e.gap.diagnosis.state
+	c := g.diagnosis.stored.Checkpoint
+	c.Name = e.cfg.Name
+	c.Position = g.intent.Position()
 	// These two describe progress from the old position.
 	c.Done = checkpoint.Done{}
 	c.Refused = nil
-	r.state.Apply(
-		g.selector.Result(cmp.Or(r.AcceptGapReason, r.Reason)), // what the comparison has found
-		evidence.Remapped{Tables: r.Mappings.Current(), AnyParked: len(c.Parked) > 0},
-		r.streakNow(), // the number of automatic recoveries in a row
+	state.Apply(
+		g.selector.Result(cmp.Or(e.AcceptGapReason, e.Reason)),
+		evidence.Remapped{Tables: e.Mappings.Current(), AnyParked: len(c.Parked) > 0},
+		e.streakNow(),
 	)
-	r.state.SaveTo(&c, r.Store)
+	state.SaveTo(&c, e.Store)
 	return c
 }
 
 // save saves c with the current time, provided that the lease is still held.
-func (r *recoverer) save(ctx context.Context, lease source.Lease, c checkpoint.Checkpoint) error {
-	if !lease.Valid() {
-		return Interrupted(fence.Lost(lease))
+func (e *executor) save(ctx context.Context, c checkpoint.Checkpoint) error {
+	if !e.lease.Valid() {
+		return Interrupted(fence.Lost(e.lease))
 	}
 	c.SavedAt = time.Now().UTC()
-	return command.Unreachable(r.Store.Save(ctx, c), "the checkpoint could not be saved", command.BrokersFix)
+	return command.Unreachable(e.Store.Save(ctx, c), "the checkpoint could not be saved", command.BrokersFix)
 }
 
 // finish records that the gaps are closed, once the engine has saved a usable position. A crash before that is
 // harmless: the next recovery examines the gaps, and finds nothing missing.
-func (r *recoverer) finish(ctx context.Context, lease source.Lease, g *gapSearch) error {
-	c, err := command.LoadCheckpoint(ctx, r.Store, r.cfg)
+func (e *executor) finish(ctx context.Context) error {
+	c, err := command.LoadCheckpoint(ctx, e.Store, e.cfg)
 	if err != nil {
 		return err
 	}
-	r.result.Position = c.Position
-	r.result.Parked = len(c.Parked)
+	e.report.Position = c.Position
+	e.report.Parked = len(c.Parked)
 	for _, entry := range c.Parked {
-		r.result.ParkedEvents += entry.Events
+		e.report.ParkedEvents += entry.Events
 	}
-	if err := r.closeGaps(ctx, &c, g); err != nil {
+	state, err := evidence.Load(c)
+	if err != nil {
 		return err
 	}
-	if err := r.save(ctx, lease, c); err != nil {
+	tables, err := e.DB.Covered(ctx, c.Position)
+	if err != nil {
 		return err
 	}
-	if err := r.settleLosses(ctx, g); err != nil {
-		return err
-	}
+	state.Apply(evidence.GapsClosed{Tables: tables}, e.gap.selector.Finished(), e.streakNow())
+	state.SaveTo(&c, e.Store)
+	return e.save(ctx, c)
+}
 
-	if r.result.Vanished == 0 || r.AcceptGapReason != "" {
-		return nil
-	}
-	return message.Failure(fault.CodeVerifyDiffers, nil,
-		fmt.Sprintf("the recovery finished, but %d of the missing rows were deleted before they could be published", r.result.Vanished),
-		advice.Risk("Those events are not in Kafka."),
-		advice.Do("Insert them again from a backup or from the application's data."),
-		advice.Do("The connector continues from the new position when you start it."))
+func (e *executor) streakNow() evidence.StreakUpdated {
+	return evidence.StreakUpdated{Recoveries: e.recoveries, Last: time.Now()}
 }
 
 // newSource returns the source that yields the planned rows to the engine.
-func (r *recoverer) newSource(lease source.Lease, g *gapSearch) (*Source, error) {
-	router, err := routing.NewRouter(r.cfg)
+func (e *executor) newSource() (*Source, error) {
+	g := e.gap
+	router, err := routing.NewRouter(e.cfg)
 	if err != nil {
 		return nil, err
 	}
 	replaced := g.noLogLeft()
 	src := &Source{
-		DB:         r.DB,
-		Lease:      lease,
+		DB:         e.DB,
+		Lease:      e.lease,
 		Plan:       g.plan,
-		Columns:    collect.Columns(r.cfg, func(*source.Table) {}),
+		Columns:    collect.Columns(e.cfg, func(*source.Table) {}),
 		Route:      router.Route,
 		Selects:    router.Selects,
 		ReadTables: replaced || g.selector.Counts.FromTable > 0,
 		Replaced:   replaced,
 		LastTx:     g.lastTx,
-		addColumns: r.AddColumns,
+		addColumns: e.AddColumns,
 	}
-	if r.automatic { // with fewer rows than planned, the stream fails with errRowsVanished
+	if g.intent.Automatic { // with fewer rows than planned, the stream fails with errRowsVanished
 		src.required = g.selector.Counts.FromTable
 	}
 	if g.selector.SkimmedRows() > 0 {
-		src.listSkimming, src.skim = r.Capabilities.ListSkimming, selecting(g.selector.RowsToPublish)
+		src.listSkimming, src.skim = e.Capabilities.ListSkimming, selecting(g.selector.RowsToPublish)
 	}
 	return src, nil
-}
-
-// restart replaces the objects on the server, such as the slot, and returns the new position. needsOwner means that the
-// publication must be repaired first, which only the maintenance user may do.
-func (r *recoverer) restart(ctx context.Context, needsOwner bool) (source.Position, error) {
-	if needsOwner {
-		if err := r.RepairPublication(ctx); err != nil {
-			return "", command.DatabaseError(err)
-		}
-	}
-	at, err := r.DB.Restart(ctx)
-	return at, command.DatabaseError(err)
-}
-
-// closeGaps updates the evidence in c after the recovery.
-func (r *recoverer) closeGaps(ctx context.Context, c *checkpoint.Checkpoint, g *gapSearch) error {
-	state, err := evidence.Load(*c)
-	if err != nil {
-		return err
-	}
-	tables, err := r.DB.Covered(ctx, c.Position)
-	if err != nil {
-		return err
-	}
-	state.Apply(evidence.GapsClosed{Tables: tables}, g.selector.Finished(), r.streakNow())
-	state.SaveTo(c, r.Store)
-	return nil
-}
-
-// streakNow returns the update that stores r.streak in the checkpoint, with now as the time of its last recovery.
-// Only an automatic recovery sets r.streak, so `outboxd recover` stores a count of zero, which ends the streak.
-func (r *recoverer) streakNow() evidence.StreakUpdated {
-	return evidence.StreakUpdated{Recoveries: r.streak.Recoveries, Last: time.Now()}
 }
 
 // leaveToOperator changes the saved Intent so that only `outboxd recover` resumes it, and returns cause with any error
 // of its own. It is called after errRowsVanished. Another automatic attempt would not see the deleted rows, so it would
 // succeed and hide their loss.
-func (r *recoverer) leaveToOperator(ctx context.Context, cause error) error {
+func (e *executor) leaveToOperator(ctx context.Context, cause error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), command.LoadTimeout) // also during a stop
 	defer cancel()
-	c, err := command.LoadCheckpoint(ctx, r.Store, r.cfg)
+	c, err := command.LoadCheckpoint(ctx, e.Store, e.cfg)
 	if err != nil {
 		return errors.Join(cause, err)
 	}
@@ -226,5 +212,5 @@ func (r *recoverer) leaveToOperator(ctx context.Context, cause error) error {
 	intent.Automatic = false
 	c.Position = intent.Position()
 	c.SavedAt = time.Now().UTC()
-	return errors.Join(cause, r.Store.Save(ctx, c))
+	return errors.Join(cause, e.Store.Save(ctx, c))
 }

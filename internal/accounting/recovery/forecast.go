@@ -64,9 +64,8 @@ func Predict(ctx context.Context, c *config.Config, conn Connector, o ForecastOp
 }
 
 func predict(ctx context.Context, c *config.Config, conn Connector, o ForecastOptions) (Forecast, error) {
-	r := newRecoverer(c, conn, Options{automatic: true, Progress: func(string, int64, int64) {}}, zap.NewNop())
-	r.forecasting = true
-	f := forecaster{recoverer: r, limits: o}
+	quiet := Options{Progress: func(string, int64, int64) {}}
+	f := forecaster{job: &job{Connector: conn, Options: quiet, mode: forecastMode, cfg: c, log: zap.NewNop()}, limits: o}
 	err := f.run(ctx)
 
 	// A fault in the configuration would stop a real recovery too.
@@ -94,8 +93,12 @@ func aclObstacles(ctx context.Context, c *config.Config, cluster kafkaconn.Clust
 
 // forecaster is one call of Predict.
 type forecaster struct {
-	*recoverer
-	limits     ForecastOptions
+	*job
+	limits    ForecastOptions
+	diagnosis *diagnosis
+	planner   *planner
+	topics    []string // of the last comparison
+
 	found      obstacles
 	slow       Obstacle
 	unfinished bool // the scan or the dry run has reached its limit
@@ -113,7 +116,7 @@ func (f *forecaster) run(ctx context.Context) error {
 	if err := f.load(ctx); err != nil {
 		return err
 	}
-	if err := f.omitWaitingTenants(ctx); err != nil {
+	if err := omitWaitingTenants(ctx, f.job, f.diagnosis); err != nil {
 		return err
 	}
 	scanned, err := f.scan(ctx, probeRows)
@@ -133,7 +136,7 @@ func (f *forecaster) run(ctx context.Context) error {
 		return err
 	}
 	limit := int64(f.limits.ScanBytes / (scanned.bytes/probeRows + rowOverhead))
-	work := f.estimateWork(scanned.gapSearch, estimates)
+	work := f.estimateWork(scanned.gap, estimates)
 	// Statistics that show few rows may be outdated.
 	surelySmall := work.all >= firstScanRows && work.all <= limit && work.compared < work.all && f.limits.DryRunTime > 0
 	if !surelySmall && work.all <= limit {
@@ -142,7 +145,7 @@ func (f *forecaster) run(ctx context.Context) error {
 		}
 	}
 	err = f.examine(ctx, scanned, scanned.all || surelySmall)
-	f.addCost(ctx, scanned.gapSearch, work)
+	f.addCost(ctx, scanned.gap, work)
 	return err
 }
 
@@ -150,7 +153,7 @@ func (f *forecaster) run(ctx context.Context) error {
 func (f *forecaster) examine(ctx context.Context, scanned scanResult, small bool) error {
 	f.unfinished = !small
 	// A connector that has yet to finish its first start has no position to lose.
-	examinable := !f.stored.Checkpoint.Intent() && small
+	examinable := !f.diagnosis.stored.Checkpoint.Intent() && small
 	if examinable && f.limits.DryRunTime > 0 {
 		if err := f.dryRun(ctx); err != nil {
 			return err
@@ -162,7 +165,7 @@ func (f *forecaster) examine(ctx context.Context, scanned scanResult, small bool
 
 	// Without a whole dry run, the scan has to reveal deleted rows, and the sample has to test the order.
 	if examinable && scanned.all {
-		if err := f.addDeletionObstacles(ctx, scanned.gapSearch); err != nil {
+		if err := f.addDeletionObstacles(ctx, scanned.gap); err != nil {
 			return err
 		}
 	}
@@ -183,10 +186,10 @@ func requireTempDir() error {
 }
 
 // addDeletionObstacles adds the signs of deleted rows that the scan alone reveals, without a comparison with Kafka.
-func (f *forecaster) addDeletionObstacles(ctx context.Context, g *gapSearch) error {
-	app := f.describeApplication()
+func (f *forecaster) addDeletionObstacles(ctx context.Context, g *gap) error {
+	app := f.describeApplication(g.intent.SavedAt)
 	app.IDsInOrder = func(string) bool { return false } // only a sorted listing shows that
-	deletions, err := f.findDeletions(ctx, g, app)
+	deletions, err := newReview(f.job, g).findDeletions(ctx, app)
 	f.found = append(f.found, deletions.obstacles...)
 	return err
 }
@@ -206,15 +209,16 @@ func (f *forecaster) load(ctx context.Context) error {
 	if err != nil && !errors.Is(err, checkpoint.ErrNone) {
 		return err
 	}
-	if err := f.resetDiagnosis(command.StoreContents{Checkpoint: saved, Saved: true}); err != nil {
+	if f.diagnosis, err = newDiagnosis(command.StoreContents{Checkpoint: saved, Saved: true}); err != nil {
 		return err
 	}
+	f.planner = newPlanner(f.job, f.diagnosis)
 
-	if nextStreak(f.state.Streak(), &f.diagnosis).Recoveries > maxStreak {
+	if nextStreak(f.diagnosis.state.Streak(), f.diagnosis).Recoveries > maxStreak {
 		f.found.add(advice.Do("Find what keeps dropping the slot or removing the log."),
 			"the position was lost %d times in quick succession, so the next loss needs `outboxd recover`", maxStreak)
 	}
-	if f.hasSkippedLog() {
+	if f.diagnosis.hasSkippedLog() {
 		f.found.add(advice.Run("Stop every instance and run:", "outboxd recover"), "an earlier gap has not been examined")
 	}
 
@@ -228,34 +232,30 @@ func (f *forecaster) load(ctx context.Context) error {
 func (f *forecaster) dryRun(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, f.limits.DryRunTime)
 	defer cancel()
-	g, err := f.planGap(limited)
-	if g == nil { // the comparison itself failed
+	plan, err := decide(limited, f.planner)
+	if plan == nil { // the comparison itself failed
 		f.unfinished = limited.Err() != nil && ctx.Err() == nil
 		if f.unfinished {
 			return nil
 		}
 		return err
 	}
-	defer g.plan.Close()
+	defer plan.gap.plan.Close()
+	f.topics = plan.gap.topics
 	// With a result, err says that the recovery would refuse to go on. It is dropped, and its reasons are listed here.
-	f.found = slices.Concat(
-		f.found,
-		g.losses.obstacles,
-		doubtfulRows(g.selector.Counts),
-		f.unattendedObstacles(g),
-		f.orderForecast(g),
-	)
+	f.found = slices.Concat(f.found, plan.losses.obstacles, doubtfulRows(plan.gap.selector.Counts), plan.unattendedObstacles(), plan.order.forecast())
 	return nil
 }
 
 // compareSample tests the sort keys against the records of some rows.
 func (f *forecaster) compareSample(ctx context.Context, rows sample) error {
-	f.sample = &rows
-	g, err := f.compare(ctx, shortcutScope, withoutLog)
+	f.planner.sample = &rows
+	g, err := f.planner.compare(ctx, shortcutScope, withoutLog)
 	if err != nil {
 		return err
 	}
 	defer g.plan.Close()
-	f.found = append(f.found, f.orderForecast(g)...)
+	f.topics = g.topics
+	f.found = append(f.found, newOrderTest(f.job, g).forecast()...)
 	return nil
 }

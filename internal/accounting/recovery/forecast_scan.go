@@ -24,7 +24,7 @@ const (
 
 // scanResult describes the rows that a scan has read. Its audit looks for signs of deleted rows.
 type scanResult struct {
-	*gapSearch
+	*gap
 	all    bool                // the tables have no other rows
 	bytes  int                 // of their values
 	latest map[string][]string // by table: the ids of the last sampleRows rows
@@ -48,11 +48,11 @@ func (f *forecaster) scan(ctx context.Context, limit int) (s scanResult, _ error
 	if err != nil {
 		return s, err
 	}
-	g, err := f.newGapSearch(ctx)
+	g, err := f.planner.newGap(ctx)
 	if err != nil {
 		return s, err
 	}
-	s = scanResult{gapSearch: g, latest: map[string][]string{}}
+	s = scanResult{gap: g, latest: map[string][]string{}}
 	ids := idReader{source: &Source{Columns: routing.IDColumns(f.cfg), Route: router.Route}}
 	listed := 0
 	err = f.Capabilities.ListFirst(ctx, g.columns, limit, func(rows []source.Listed) error {
@@ -92,7 +92,7 @@ const (
 // sampleOf returns recent rows that the server can find by an index.
 func (f *forecaster) sampleOf(s scanResult) (rows sample) {
 	// An unfinished scan has not reached the newest rows. In a single table, a range of its keys selects them.
-	if t := f.soleTable(s.gapSearch); t != nil && !s.all {
+	if t := s.soleTable(f.cfg); t != nil && !s.all {
 		if rows.recent = s.audit.RecentRows(t, maxSample); rows.recent.Column != "" {
 			return rows
 		}

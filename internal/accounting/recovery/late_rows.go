@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
@@ -21,9 +22,9 @@ var errOldRowWritten = errors.New("an old row was written while the position was
 //
 // That is impossible for a row that was written since, has an old creation time, and has no integer id: it may be a
 // backdated insert or an update. The attempt then ends, and the next one counts that row like the others.
-func (r *recoverer) findLateRows(ctx context.Context, g *gapSearch, src *Source, start source.Position) (evidence.RowIDs, error) {
+func findLateRows(ctx context.Context, cfg *config.Config, g *gap, src *Source, start source.Position) (evidence.RowIDs, error) {
 	late, ids := evidence.RowIDs{}, idReader{source: src}
-	listing := source.Listing{Where: r.writtenSinceListing(g), Columns: src.Columns}
+	listing := source.Listing{Where: writtenSinceListing(cfg, g), Columns: src.Columns}
 	err := src.eachEvent(ctx, listing, nil, start, func(row *source.Listed, logged evidence.RowIDs) error {
 		table, id, err := ids.read(&row.Row)
 		if err != nil {
@@ -45,18 +46,18 @@ func (r *recoverer) findLateRows(ctx context.Context, g *gapSearch, src *Source,
 }
 
 // writtenSinceListing returns a condition for at least the rows that the comparison has not seen, or "" for all rows.
-func (r *recoverer) writtenSinceListing(g *gapSearch) string {
+func writtenSinceListing(cfg *config.Config, g *gap) string {
 	if g.shortcut.horizon == nil {
 		return ""
 	}
 	condition := g.shortcut.horizon.condition()
-	t := r.soleTable(g)
+	t := g.soleTable(cfg)
 	if t == nil {
 		return condition
 	}
 	// No index serves that condition, so Postgres would read the whole table again. One on integer ids can find the rows
 	// that were not skimmed.
-	id := `"` + strings.ReplaceAll(routing.CountedColumns(r.cfg)(t).ID, `"`, `""`) + `"`
+	id := `"` + strings.ReplaceAll(routing.CountedColumns(cfg)(t).ID, `"`, `""`) + `"`
 	if others := notAmong(id, g.selector.SkimmedIDs(t.String())); others != "" {
 		return fmt.Sprintf("(%s) AND (%s)", others, condition)
 	}

@@ -20,12 +20,12 @@ type forgottenLetters map[letterID]bool
 type letterID struct{ table, id string }
 
 // readForgottenLetters reads the dead-letter topic if the checkpoint store is empty. Otherwise it returns an empty set.
-func (r *recoverer) readForgottenLetters(ctx context.Context) (forgottenLetters, error) {
+func readForgottenLetters(ctx context.Context, letters Letters, d *diagnosis) (forgottenLetters, error) {
 	forgotten := forgottenLetters{}
-	if !r.stored.Empty() {
+	if !d.stored.Empty() {
 		return forgotten, nil
 	}
-	err := r.Letters.ReadableEvents(ctx, func(table string, id []byte) {
+	err := letters.ReadableEvents(ctx, func(table string, id []byte) {
 		forgotten[letterID{table, string(id)}] = true
 	})
 	return forgotten, err
@@ -53,15 +53,15 @@ func (f forgottenLetters) doubt(topic string) string {
 //
 // The ledger normally records a dropped event. But a table may have been published before the checkpoint had a ledger.
 // An event's letter is then the only sign that it must stay unpublished.
-func (r *recoverer) readOldLetters(ctx context.Context, oldDeadLetters evidence.RowIDs) error {
-	tables := r.state.Tables()
-	lacksDrops := func(table string) bool { return !r.state.RecordsDrops(table) }
+func readOldLetters(ctx context.Context, letters Letters, d *diagnosis, oldDeadLetters evidence.RowIDs) error {
+	tables := d.state.Tables()
+	lacksDrops := func(table string) bool { return !d.state.RecordsDrops(table) }
 	allRecorded := len(tables) > 0 && !slices.ContainsFunc(tables, lacksDrops)
-	if r.intent.SavedAt.IsZero() || allRecorded {
+	if d.intent.SavedAt.IsZero() || allRecorded {
 		return nil
 	}
 	// A letter from after the checkpoint cannot have been dropped, because that decision would have been saved.
-	return r.Letters.EventsUntil(ctx, r.intent.SavedAt, func(table string, id []byte) {
+	return letters.EventsUntil(ctx, d.intent.SavedAt, func(table string, id []byte) {
 		if lacksDrops(table) {
 			oldDeadLetters.Add(table, id)
 		}

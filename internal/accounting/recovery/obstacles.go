@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
@@ -69,16 +68,17 @@ type losses struct {
 }
 
 // findLosses lists the losses of a gap, once its rows have been compared with Kafka.
-func (r *recoverer) findLosses(ctx context.Context, g *gapSearch) (found losses, err error) {
+func (r *review) findLosses(ctx context.Context) (found losses, err error) {
+	g := r.gap
 	if g.needsTables() { // deleted rows matter only if the log may lack their events
-		found, err = r.findDeletions(ctx, g, r.describeApplication())
+		found, err = r.findDeletions(ctx, r.describeApplication(g.intent.SavedAt))
 		if err != nil {
 			return found, err
 		}
 	}
-	found.obstacles = slices.Concat(r.checkpointLosses(g), idReuseLosses(g), r.tableOnlyLosses(g), found.obstacles)
-	if len(g.forgotten) > 0 { // events in the dead-letter topic that have neither a row nor a checkpoint any more
-		found.add(noFix, "%s", g.forgotten.doubt(r.cfg.DeadLetterTopic))
+	found.obstacles = slices.Concat(r.checkpointLosses(), idReuseLosses(g), r.tableOnlyLosses(), found.obstacles)
+	if len(g.rules.forgotten) > 0 { // events in the dead-letter topic that have neither a row nor a checkpoint any more
+		found.add(noFix, "%s", g.rules.forgotten.doubt(r.cfg.DeadLetterTopic))
 		found.rowsKnownGone = true
 	}
 
@@ -89,7 +89,7 @@ func (r *recoverer) findLosses(ctx context.Context, g *gapSearch) (found losses,
 
 	// The checkpoint may be missing because the brokers are the wrong ones. With --all-missing that is intended: it is
 	// how a new cluster is filled.
-	if r.stored.Empty() && !r.AllMissing {
+	if g.diagnosis.stored.Empty() && !r.AllMissing {
 		err := r.CheckCluster(ctx)
 		switch {
 		case fault.Is(err, fault.CodePositionLost):
@@ -103,11 +103,11 @@ func (r *recoverer) findLosses(ctx context.Context, g *gapSearch) (found losses,
 
 // findSnapshotLoss describes the rows that an unfinished snapshot has lost, or returns "". They are the table's oldest,
 // so a clean-up by age, which spares the events of any other gap, deletes them first.
-func (r *recoverer) findSnapshotLoss(ctx context.Context) string {
-	if r.forecasting || r.Capabilities.SnapshotLoss == nil {
+func (r *review) findSnapshotLoss(ctx context.Context) string {
+	if r.mode.rehearsal || r.Capabilities.SnapshotLoss == nil {
 		return ""
 	}
-	loss, err := r.Capabilities.SnapshotLoss(ctx, r.intent.Lost)
+	loss, err := r.Capabilities.SnapshotLoss(ctx, r.gap.intent.Lost)
 	if err != nil { // a migration may have dropped a column of the snapshot's order, which must not prevent the recovery
 		return fmt.Sprintf("the rows that the snapshot had yet to publish cannot be counted, so some may be gone: %v", err)
 	}
@@ -115,12 +115,13 @@ func (r *recoverer) findSnapshotLoss(ctx context.Context) string {
 }
 
 // checkpointLosses reports a checkpoint that is unreadable or missing, and so cannot tell where the gap begins.
-func (r *recoverer) checkpointLosses(g *gapSearch) (found obstacles) {
-	positionUnreadable := r.positionFault != nil && r.positionFault.Code == fault.CodeCheckpointUnreadable
-	if r.stored.Damage == "unreadable" || positionUnreadable {
+func (r *review) checkpointLosses() (found obstacles) {
+	g := r.gap
+	positionUnreadable := g.diagnosis.positionFault != nil && g.diagnosis.positionFault.Code == fault.CodeCheckpointUnreadable
+	if g.diagnosis.stored.Damage == "unreadable" || positionUnreadable {
 		found.add(noFix, "the checkpoint cannot be read; if a newer outboxd wrote it, run that version instead")
 	}
-	if r.stored.Empty() && !g.logComplete { // no checkpoint, and the log may not have every undelivered row
+	if g.diagnosis.stored.Empty() && !g.logComplete { // no checkpoint, and the log may not have every undelivered row
 		found.add(noFix, "no checkpoint was found; if the connector has run before, first check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS")
 	}
 	return found
@@ -133,7 +134,7 @@ func (r *recoverer) checkpointLosses(g *gapSearch) (found obstacles) {
 // record could be another connector's. But the server may have another history, as after a failover that undid
 // transactions, and may have given their ids to new rows. Every such row then counts (selector.WithSameIDRecord), and
 // so does every record without a row.
-func idReuseLosses(g *gapSearch) (found obstacles) {
+func idReuseLosses(g *gap) (found obstacles) {
 	otherHistory := g.intent.ReusedIDs
 	reused := g.selector.ReusedIDs
 	if otherHistory {
@@ -152,14 +153,15 @@ func idReuseLosses(g *gapSearch) (found obstacles) {
 
 // tableOnlyLosses applies if some events of the gap can come only from the tables, because the log may lack them. It
 // reports the events that no table has either: those of a dropped table, and logical messages.
-func (r *recoverer) tableOnlyLosses(g *gapSearch) (found obstacles) {
+func (r *review) tableOnlyLosses() (found obstacles) {
+	g := r.gap
 	if !g.needsTables() {
 		return nil
 	}
-	if len(r.vanished) > 0 {
+	if len(g.vanished) > 0 {
 		found.add(advice.Do("Let the connector run until it has noticed that."),
 			"dropped or renamed since the checkpoint: %s; the events that a dropped table received in the gap are gone",
-			tenant.Some(r.vanished))
+			tenant.Some(g.vanished))
 	}
 	if r.cfg.Postgres.MessagePrefix != "" {
 		found.add(noFix, "logical messages are not stored in a table, so those of the gap are gone")
@@ -169,12 +171,13 @@ func (r *recoverer) tableOnlyLosses(g *gapSearch) (found obstacles) {
 
 // findDeletions returns the deletionObstacles that the rows of dropped events do not explain. Only the letters name such
 // an event if its id is not an integer, and they are read only if that may remove an obstacle.
-func (r *recoverer) findDeletions(ctx context.Context, g *gapSearch, app evidence.Application) (losses, error) {
+func (r *review) findDeletions(ctx context.Context, app evidence.Application) (losses, error) {
+	g := r.gap
 	found := deletionObstacles(g.audit, app, &g.Gap)
 	if len(found.obstacles) == 0 || !g.audit.AnySkipped() {
 		return found, nil
 	}
-	if err := r.Letters.EventsUntil(ctx, r.intent.SavedAt, g.audit.NameSkipped); err != nil {
+	if err := r.Letters.EventsUntil(ctx, g.intent.SavedAt, g.audit.NameSkipped); err != nil {
 		return found, command.BrokersError(err)
 	}
 	return deletionObstacles(g.audit, app, &g.Gap), nil
@@ -231,12 +234,10 @@ func doubtfulRows(rows Counts) (found obstacles) {
 
 // unattendedObstacles lists what stops only an automatic recovery. `outboxd recover` needs no flag for these, because
 // an operator confirms its plan.
-func (r *recoverer) unattendedObstacles(g *gapSearch) (found obstacles) {
-	for _, change := range g.changes { // the planned changes to the slot and the publication, in words
-		isSlot := strings.HasPrefix(change, "drop slot ") || strings.HasPrefix(change, "create slot ")
-		if !isSlot {
-			found.add(noFix, "the publication needs a repair too: %s", change)
-		}
+func (r *review) unattendedObstacles() (found obstacles) {
+	g := r.gap
+	for _, repair := range g.restart.Repairs {
+		found.add(noFix, "the publication needs a repair too: %s", repair)
 	}
 	if rows := g.selector.WithSameIDRecord; rows.Count > 0 {
 		found.add(advice.Do("Use ids that are unique within a topic."),

@@ -26,10 +26,6 @@ type Options struct {
 	// Publish runs an engine on the source until the saved position is no longer an intent. It passes the number of
 	// delivered events to progress.
 	Publish func(ctx context.Context, from source.Source, store capability.Store, progress func(delivered int64)) error
-
-	automatic  bool            // set by RunAutomatic
-	recentRows int64           // as in evidence.RecoveryRules
-	failedAt   source.Position // with automatic, the saved position that the engine could not use
 }
 
 // The steps of a recovery, which Options.Progress receives as its first argument. The steps that have nothing to count,
@@ -75,7 +71,7 @@ func SinceFor(t time.Time) time.Time {
 }
 
 // commandWith returns the command line that repeats this recovery with other choices.
-func (r *recoverer) commandWith(c Choices) string {
+func (o *Options) commandWith(c Choices) string {
 	words := []string{"outboxd", "recover"}
 	add := func(set bool, flag ...string) {
 		if set {
@@ -87,26 +83,25 @@ func (r *recoverer) commandWith(c Choices) string {
 	add(c.AllMissing, "--all-missing")
 	add(c.AcceptGapReason != "", "--accept-gap", cmdline.ShellQuote(c.AcceptGapReason))
 	add(c.AllowReorder, "--allow-reorder")
-	add(r.Reason != "", "--reason", cmdline.ShellQuote(r.Reason))
-	add(r.Dir != "", "--temp-dir", cmdline.ShellQuote(r.Dir))
-	add(r.Yes, "--yes")
+	add(o.Reason != "", "--reason", cmdline.ShellQuote(o.Reason))
+	add(o.Dir != "", "--temp-dir", cmdline.ShellQuote(o.Dir))
+	add(o.Yes, "--yes")
 	return strings.Join(words, " ")
 }
 
 // auditReason returns the operator's reason, followed by the choices that the recovery rests on.
-func (r *recoverer) auditReason() string {
+func (o *Options) auditReason() string {
 	var parts []string
 	addIf := func(set bool, text string) {
 		if set {
 			parts = append(parts, text)
 		}
 	}
-	addIf(r.Reason != "", r.Reason)
-	addIf(r.automatic, "OUTBOXD_ON_LOST_POSITION=recover: "+r.result.Cause)
-	addIf(r.AcceptGapReason != "", "accepted a gap: "+r.AcceptGapReason)
-	addIf(!r.Since.IsZero(), "--since "+r.Since.UTC().Format(time.RFC3339))
-	addIf(r.AllMissing, "--all-missing")
-	addIf(r.AllowReorder, "--allow-reorder")
-	addIf(r.NewServer, "--new-server")
+	addIf(o.Reason != "", o.Reason)
+	addIf(o.AcceptGapReason != "", "accepted a gap: "+o.AcceptGapReason)
+	addIf(!o.Since.IsZero(), "--since "+o.Since.UTC().Format(time.RFC3339))
+	addIf(o.AllMissing, "--all-missing")
+	addIf(o.AllowReorder, "--allow-reorder")
+	addIf(o.NewServer, "--new-server")
 	return strings.Join(parts, "; ")
 }

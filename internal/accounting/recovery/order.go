@@ -9,26 +9,25 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/routing"
+	"github.com/outboxd/outboxd/source"
 )
 
-// deliveredOrder returns how well Kafka's order agrees with a Sorting. It computes all answers on its first call, and
-// keeps them in g.
-func (r *recoverer) deliveredOrder(g *gapSearch, wanted compare.Sorting) compare.DeliveredOrder {
-	if g.orderByEntry == nil {
-		g.orderByEntry = r.sumOrdersByEntry(g)
-	}
-	wanted.Table = r.entryOf(wanted.Table)
-	return g.orderByEntry[wanted]
+// An orderTest holds the tables' sort keys against the order in which Kafka has the delivered rows.
+type orderTest struct {
+	*job
+	gap *gap
+	// byEntry adds up the observations for each entry. The tenants of a pattern are written by one application, so what
+	// one of them shows holds for all.
+	byEntry map[compare.Sorting]compare.DeliveredOrder
 }
 
-// sumOrdersByEntry adds up the observations for each entry. The tenants of a pattern are written by one application, so
-// what one of them shows holds for all.
-func (r *recoverer) sumOrdersByEntry(g *gapSearch) map[compare.Sorting]compare.DeliveredOrder {
+func newOrderTest(j *job, g *gap) orderTest {
 	sums := map[compare.Sorting]compare.DeliveredOrder{}
 	for sorting, seen := range g.Delivered {
-		sorting.Table = r.entryOf(sorting.Table)
+		sorting.Table = j.entryOf(sorting.Table)
 		sum := sums[sorting]
 		sum.Agreeing += seen.Agreeing
 		sum.Contradicted = sum.Contradicted || seen.Contradicted
@@ -36,7 +35,13 @@ func (r *recoverer) sumOrdersByEntry(g *gapSearch) map[compare.Sorting]compare.D
 		sum.Tied = sum.Tied || seen.Tied
 		sums[sorting] = sum
 	}
-	return sums
+	return orderTest{job: j, gap: g, byEntry: sums}
+}
+
+// delivered returns how well Kafka's order agrees with a Sorting.
+func (o orderTest) delivered(wanted compare.Sorting) compare.DeliveredOrder {
+	wanted.Table = o.entryOf(wanted.Table)
+	return o.byEntry[wanted]
 }
 
 // leastTrusted rates each Sorting that decides the order of two rows to publish, which are the keys of rows.Needed. It
@@ -45,13 +50,13 @@ func (r *recoverer) sumOrdersByEntry(g *gapSearch) map[compare.Sorting]compare.D
 // A table does not record the commit order, so a recovery relies on its sort key. The evidence for that is the
 // delivered rows, which Kafka has in commit order. If it has rows 1, 2 and 3 of an aggregate in that order, they agree
 // with sorting by id. If it has 1, 3 and 2, they may contradict it.
-func (r *recoverer) leastTrusted(g *gapSearch, rows *compare.Conflicts) (least sortkey.Trust, why string) {
+func (o orderTest) leastTrusted(rows *compare.Conflicts) (least sortkey.Trust, why string) {
 	least = sortkey.Proven
 	byTable := func(a, b compare.Sorting) int { return cmp.Compare(a.Table, b.Table) }
 	for _, sorting := range slices.SortedFunc(maps.Keys(rows.Needed), byTable) {
-		seen := r.deliveredOrder(g, sorting).Observed
+		seen := o.delivered(sorting).Observed
 		seen.Dispute = rows.Needed[sorting] // whether the rows to publish themselves speak against the key
-		if trust, reason := r.sortKey(sorting.Table).Trust(sorting.ByCommit, seen); trust < least {
+		if trust, reason := o.sortKey(sorting.Table).Trust(sorting.ByCommit, seen); trust < least {
 			least = trust
 			why = fmt.Sprintf("the order of the missing events of %s is unknown: %s", sorting.Table, reason)
 		}
@@ -59,19 +64,20 @@ func (r *recoverer) leastTrusted(g *gapSearch, rows *compare.Conflicts) (least s
 	return least, why
 }
 
-// orderForecast lists the tables whose order would stop a future recovery. It names at most one table for each entry of
+// forecast lists the tables whose order would stop a future recovery. It names at most one table for each entry of
 // OUTBOXD_TABLES.
-func (r *recoverer) orderForecast(g *gapSearch) (found obstacles) {
+func (o orderTest) forecast() (found obstacles) {
+	g := o.gap
 	recordsRemoved := g.trimmed || g.selector.Counts.Compacted > 0
 	reported := map[string]bool{}
 	for _, name := range slices.Sorted(maps.Keys(g.tables)) {
-		entry := r.entryOf(name)
+		entry := o.entryOf(name)
 		if reported[entry] {
 			continue
 		}
-		key := r.sortKey(name)
+		key := o.sortKey(name)
 		byCommit := key.ByCommit || key.HasCommitTimes
-		why := whyUnordered(key, byCommit, r.deliveredOrder(g, compare.Sorting{Table: name, ByCommit: byCommit}))
+		why := whyUnordered(key, byCommit, o.delivered(compare.Sorting{Table: name, ByCommit: byCommit}))
 		switch {
 		case why != "":
 			found.add(key.Fix, "the rows of %s cannot be put in order: %s. That stops a recovery if two events of one aggregate are missing", name, why)
@@ -111,14 +117,14 @@ var plainName = regexp.MustCompile(`^[a-z_][a-z0-9_]*$`)
 
 // arbitraryOrder returns a value for OUTBOXD_SNAPSHOT_ORDER_BY that keeps the known order and breaks ties by the id.
 // It is the current value, if any, followed by the columns of the creation time and the id.
-func (r *recoverer) arbitraryOrder(g *gapSearch) string {
+func arbitraryOrder(cfg *config.Config, tables map[string]*source.Table) string {
 	quote := `"`
-	if r.cfg.Source.MySQL() {
+	if cfg.Source.MySQL() {
 		quote = "`"
 	}
 	var orders []string // the distinct lists of columns
-	for _, t := range g.tables {
-		columns := routing.CountedColumns(r.cfg)(t)
+	for _, t := range tables {
+		columns := routing.CountedColumns(cfg)(t)
 		by := slices.DeleteFunc([]string{columns.Created, columns.ID}, func(name string) bool { return name == "" })
 		for i, name := range by {
 			if !plainName.MatchString(name) {
@@ -137,7 +143,7 @@ func (r *recoverer) arbitraryOrder(g *gapSearch) string {
 	if len(orders) == 1 {
 		order = orders[0]
 	}
-	if current := r.cfg.Snapshot.OrderBy; current != "" {
+	if current := cfg.Snapshot.OrderBy; current != "" {
 		return current + ", " + order
 	}
 	return order

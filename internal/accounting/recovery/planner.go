@@ -3,6 +3,7 @@ package recovery
 import (
 	"context"
 	"errors"
+	"sync"
 
 	"go.uber.org/zap"
 
@@ -14,6 +15,31 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
+// A planner takes the second step. It keeps what one comparison has taught for the next.
+type planner struct {
+	*job
+	diagnosis  *diagnosis
+	skimLimits evidence.SkimLimits
+	recentRows int64   // as in evidence.RecoveryRules
+	sample     *sample // the only rows to compare, or nil
+}
+
+func newPlanner(j *job, d *diagnosis) *planner {
+	return &planner{job: j, diagnosis: d, skimLimits: evidence.SkimLimits{}}
+}
+
+// consultLosses lets the plan include the events that went to a mistaken place, or that purging has found missing.
+// Unless the mode repairs those, it only keeps their rows from passing for delivered.
+func (p *planner) consultLosses(ctx context.Context) {
+	p.diagnosis.state.Consult(sync.OnceValue(func() *evidence.Losses {
+		losses, err := command.LoadLosses(ctx, p.Store)
+		if err != nil { // that must not keep the connector from publishing
+			p.log.Warn("the rows that purging has found missing are unknown, and may stay unpublished", zap.Error(err))
+		}
+		return losses
+	}), p.mode.repairsEarlier)
+}
+
 // errLogUnreadable wraps the fault of a log that turned out to be unreadable after the planned position.
 var errLogUnreadable = errors.New("the remaining log cannot be read")
 
@@ -24,169 +50,173 @@ const withoutLog = false
 // read. The caller closes the result's plan.
 //
 // Say that Kafka has the rows up to 100, and the binlog with 101 to 120 has been purged. planPosition learns from the
-// source that the log can continue at row 121, which goes into the intent. planRows then compares the tables and that
+// source that the log can continue at row 121, which goes into the intent. A comparer then compares the tables and that
 // log with Kafka, and notes in the plan that 101 to 120 must come from the table. Nothing is published yet.
-func (r *recoverer) findGap(ctx context.Context, within scope) (*gapSearch, error) {
+func (p *planner) findGap(ctx context.Context, within scope) (*gap, error) {
 	// If the checkpoint comes from another server, this server's log is normally of no use. But a promoted MariaDB
 	// replica counts as another server, although its binlog continues the checkpoint's.
-	useLog := !command.IsForeign(r.positionFault) || r.cfg.Source.MySQL()
-	g, err := r.compare(ctx, within, useLog)
+	useLog := !command.IsForeign(p.diagnosis.positionFault) || p.cfg.Source.MySQL()
+	g, err := p.compare(ctx, within, useLog)
 	if errors.Is(err, errLogUnreadable) {
-		r.log.Info("using only the tables", zap.Error(err))
-		return r.compare(ctx, within, withoutLog)
+		p.log.Info("using only the tables", zap.Error(err))
+		return p.compare(ctx, within, withoutLog)
 	}
 	return g, err
 }
 
 // compare is one attempt of findGap. useLog permits reading what is left of the log.
-func (r *recoverer) compare(ctx context.Context, within scope, useLog bool) (*gapSearch, error) {
-	g, err := r.planPosition(ctx, useLog)
+func (p *planner) compare(ctx context.Context, within scope, useLog bool) (*gap, error) {
+	g, err := p.planPosition(ctx, useLog)
 	if err != nil {
 		return nil, err
 	}
-	if err := g.resetPlan(r.Dir); err != nil {
+	if err := g.resetPlan(p.Dir); err != nil {
 		return nil, err
 	}
-	err = r.planRows(ctx, g, within)
-	if err == nil && r.skims(g) {
-		err = g.selector.ConfirmSkim(func(rows *evidence.Unconfirmed) error { return r.searchUnconfirmed(ctx, g, rows) })
-	}
-	if err != nil {
+	c := &comparer{job: p.job, gap: g, within: within, sample: p.sample}
+	if err := c.run(ctx); err != nil {
 		g.plan.Close()
 		return nil, err
 	}
 	// --all-missing and --since select rows from before the lost position. If this attempt is interrupted, the next one
 	// must not conclude from a complete log that those were delivered.
-	if r.requestsEarlierRows() {
+	if p.requestsEarlierRows() {
 		g.intent.Complete = false
 	}
 	return g, nil
 }
 
-// planPosition asks the source where the log can continue, and returns a search without rows. It changes nothing.
-func (r *recoverer) planPosition(ctx context.Context, useLog bool) (*gapSearch, error) {
-	if r.forecasting { // a forecast assumes that no log will be left
-		return r.newGapSearch(ctx)
+// planPosition asks the source where the log can continue, and returns a gap without rows. It changes nothing.
+func (p *planner) planPosition(ctx context.Context, useLog bool) (*gap, error) {
+	if p.mode.rehearsal {
+		return p.newGap(ctx)
 	}
-	restart, err := r.DB.PlanRestart(ctx, r.intent.Latest(), useLog)
+	restart, err := p.Capabilities.PlanRestart(ctx, p.diagnosis.intent.Latest(), useLog)
 	// If the source's user may not make the changes, the user of OUTBOXD_MAINTENANCE_URL is to make them. It then
 	// suffices that this user can connect.
 	changesDenied := fault.Is(err, fault.CodeGrantMissing) && len(restart.Changes) > 0
-	needsOwner := changesDenied && r.cfg.Maintenance.Login.URL != ""
+	needsOwner := changesDenied && p.cfg.Maintenance.Login.URL != ""
 	if needsOwner {
-		err = r.ReachOwner(ctx)
+		err = p.ReachOwner(ctx)
 	}
 	if err != nil {
 		return nil, command.DatabaseError(err)
 	}
 
-	g, err := r.newGapSearch(ctx)
+	g, err := p.newGap(ctx)
 	if err != nil {
 		return nil, err
 	}
-	g.changes = restart.Changes
+	g.restart = restart
 	g.needsOwner = needsOwner
-	g.intent = r.continueIntent(g.intent, restart)
+	g.intent = p.diagnosis.continueIntent(restart.Restart)
 	return g, nil
 }
 
-// continueIntent returns intent with the source's answer added. An interrupted attempt may have replaced the position,
+// continueIntent returns the intent with the source's answer added. An interrupted attempt may have replaced the position,
 // which now looks intact to the source. So a defect that the intent already records is never cleared.
-func (r *recoverer) continueIntent(intent Intent, restart source.Restart) Intent {
+func (d *diagnosis) continueIntent(restart source.Restart) Intent {
+	intent := d.intent
 	intent.Start = restart.From
 	intent.Holes = intent.Holes || restart.Holes
-	incompleteEarlier := r.resumed && !intent.Complete
+	incompleteEarlier := d.resumed && !intent.Complete
 	intent.Complete = restart.Complete && !incompleteEarlier
 
 	// If the checkpoint's own server has another history now, as after a restore, its ids may repeat published ones.
-	diverged := r.positionFault != nil && r.positionFault.Code == fault.CodeDiverged
-	if diverged && !command.IsForeign(r.positionFault) {
+	diverged := d.positionFault != nil && d.positionFault.Code == fault.CodeDiverged
+	if diverged && !command.IsForeign(d.positionFault) {
 		intent.ReusedIDs = true
 	}
 	return intent
 }
 
-// newGapSearch gathers what must be known before the first row is compared. Not every row that Kafka lacks is to be
-// published: it may be parked, or an operator may have dropped it. Such facts go into the search's audit and rules. The
+// newGap gathers what must be known before the first row is compared. Not every row that Kafka lacks is to be
+// published: it may be parked, or an operator may have dropped it. Such facts go into the gap's audit and rules. The
 // result has no rows and no plan yet.
-func (r *recoverer) newGapSearch(ctx context.Context) (*gapSearch, error) {
-	g := &gapSearch{intent: r.intent, logSkippedEarlier: r.hasSkippedLog(), tables: map[string]*source.Table{}}
-	g.tablesOf = map[string]map[string]bool{}
+func (p *planner) newGap(ctx context.Context) (*gap, error) {
+	g := &gap{
+		diagnosis: p.diagnosis, intent: p.diagnosis.intent, logSkippedEarlier: p.diagnosis.hasSkippedLog(),
+		tables: map[string]*source.Table{}, tablesOf: map[string]map[string]bool{},
+	}
 	g.rules = Rules{
-		Choices:   r.Choices,
-		OnRequest: r.positionFault == nil && !g.logSkippedEarlier,
-		IsTenant:  r.cfg.IsTenant,
+		Choices:   p.Choices,
+		OnRequest: p.diagnosis.positionFault == nil && !g.logSkippedEarlier,
+		IsTenant:  p.cfg.IsTenant,
 		Evidence: evidence.RecoveryRules{
-			Filtered:       r.cfg.Snapshot.Where != "",
+			Filtered:       p.cfg.Snapshot.Where != "",
 			OldDeadLetters: evidence.RowIDs{},
 			Superseded:     evidence.RowIDs{},
-			SkimLimits:     r.skimLimits,
-			SortKey:        r.sortKey,
-			OrderBy:        r.cfg.Snapshot.OrderBy,
-			RecentRows:     r.recentRows,
+			SkimLimits:     p.skimLimits,
+			SortKey:        p.sortKey,
+			OrderBy:        p.cfg.Snapshot.OrderBy,
+			RecentRows:     p.recentRows,
 		},
 	}
-	if err := r.surveyTenants(ctx); err != nil {
+	tenants, err := compareTenants(ctx, p.job, p.diagnosis)
+	if err != nil {
 		return nil, command.DatabaseError(err)
 	}
-	if r.omitsOlderRows() { // creation times must then be compared with --since
-		clocks, err := r.CreationClocks(ctx)
+	g.vanished = tenants.vanished
+	for _, name := range tenants.certainlyNew() { // none of their rows was left out, so all are published
+		p.diagnosis.state.Apply(evidence.Started{Table: name})
+	}
+	if p.omitsOlderRows() { // creation times must then be compared with --since
+		clocks, err := p.CreationClocks(ctx)
 		if err != nil {
 			return nil, command.DatabaseError(err)
 		}
 		g.rules.Clocks = clocks
 	}
-	if err := r.readKafkaState(ctx, g); err != nil {
+	if err := p.readKafkaState(ctx, g); err != nil {
 		return nil, command.BrokersError(err)
 	}
 
 	// The audit can compare a row's commit time with the last commit that the connector has read. After an unfinished
 	// recovery that would mislead, because the checkpoint then has the time of the recovery as its last commit.
-	if !r.resumed {
-		g.audit.ByCommit = func(row evidence.Row) bool { return r.sortKey(row.Table).IsByCommit(row.Rank) }
+	if !p.diagnosis.resumed {
+		g.audit.ByCommit = func(row evidence.Row) bool { return p.sortKey(row.Table).IsByCommit(row.Rank) }
 	}
 	// The callback runs later, for each table whose rows are listed.
-	g.columns = collect.Columns(r.cfg, func(t *source.Table) {
+	g.columns = collect.Columns(p.cfg, func(t *source.Table) {
 		g.audit.AddTable(t)
 		g.tables[t.String()] = t
 	})
 	return g, nil
 }
 
-// readKafkaState reads the letters, and the checkpoint store's note of the last purge. From these it sets g.audit,
-// g.forgotten and the sets of letters in g.rules. It also updates the parked events in r.stored.
-func (r *recoverer) readKafkaState(ctx context.Context, g *gapSearch) (err error) {
-	saved := &r.stored.Checkpoint
+// readKafkaState reads the letters, and the checkpoint store's note of the last purge. From these it sets g.audit and
+// the sets of letters in g.rules. It also updates the parked events in the diagnosis.
+func (p *planner) readKafkaState(ctx context.Context, g *gap) (err error) {
+	saved := &p.diagnosis.stored.Checkpoint
 	// Events may have been parked after the last save, so add them to the checkpoint's entries. The recovery saves the
 	// result with its own first checkpoint.
-	saved.Parked, err = r.Letters.Extend(ctx, saved.Parked)
+	saved.Parked, err = p.Letters.Extend(ctx, saved.Parked)
 	if err != nil {
 		return err
 	}
 	// After a crash, a key's letters may read 1 2 3 1, because the resending was cut short. Publishing those would end
 	// with an old state, so 2 and 3 (the superseded events) must be parked again.
-	if err := r.Letters.Superseded(ctx, saved.Parked, g.rules.Evidence.Superseded.Add); err != nil {
+	if err := p.Letters.Superseded(ctx, saved.Parked, g.rules.Evidence.Superseded.Add); err != nil {
 		return err
 	}
 
 	// The audit starts from a proof: what the checkpoint and the letters say about the rows. The log is not consulted.
-	counted := routing.CountedColumns(r.cfg)
-	proof, err := evidence.WithoutLog(ctx, *saved, r.state, counted, r.Letters, evidence.PositionLost)
+	counted := routing.CountedColumns(p.cfg)
+	proof, err := evidence.WithoutLog(ctx, *saved, p.diagnosis.state, counted, p.Letters, evidence.PositionLost)
 	if err != nil {
 		return err
 	}
-	proof.CompareWith(ctx, r.Today)
-	purged, err := r.Store.LoadPurgeNote(ctx)
+	proof.CompareWith(ctx, p.Today)
+	purged, err := p.Store.LoadPurgeNote(ctx)
 	if err != nil {
 		return err
 	}
-	g.audit = evidence.NewAudit(proof, evidence.Cleanup{PurgeAfter: r.cfg.Maintenance.PurgeAfter, Purged: purged})
+	g.audit = evidence.NewAudit(proof, evidence.Cleanup{PurgeAfter: p.cfg.Maintenance.PurgeAfter, Purged: purged})
 
 	// If the checkpoint is gone, so is its list of parked events. Only the dead-letter topic still has them.
-	g.forgotten, err = r.readForgottenLetters(ctx)
+	g.rules.forgotten, err = readForgottenLetters(ctx, p.Letters, p.diagnosis)
 	if err != nil {
 		return err
 	}
-	g.rules.forgotten = g.forgotten
-	return r.readOldLetters(ctx, g.rules.Evidence.OldDeadLetters)
+	return readOldLetters(ctx, p.Letters, p.diagnosis, g.rules.Evidence.OldDeadLetters)
 }

@@ -31,9 +31,6 @@ type Report struct {
 	ParkedEvents int `json:"-"` // in those entries
 	// TopicsCompared means that the result of no recovery being needed rests on a comparison with Kafka.
 	TopicsCompared bool `json:"-"`
-
-	begun    bool // the intent is saved
-	finished bool // the saved position is usable
 }
 
 // Advice that several of the recovery's faults share.

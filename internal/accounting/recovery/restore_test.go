@@ -64,15 +64,16 @@ func (s restoredServer) plan(t *testing.T) (*Report, error) {
 	t.Helper()
 	conn := connectorOf(s.World)
 	conn.DB = s
+	conn.Capabilities.PlanRestart = planRestartOf(s)
 	conn.Capabilities.ListSkimming = func(ctx context.Context, what source.Listing, _ capability.Skimmer, take func([]source.Listed) error) error {
 		return s.List(ctx, what, take)
 	}
-	return newRecoverer(s.Config, conn, Options{
+	return Run(t.Context(), s.Config, conn, Options{
 		Choices:  Choices{AcceptGapReason: "restored", NewServer: s.code == fault.CodeForeign},
 		Dir:      t.TempDir(),
-		Progress: func(string, int64, int64) {},
+		Progress: noProgress,
 		Confirm:  func(*Report) error { return errPlanned },
-	}, zap.NewNop()).run(t.Context())
+	}, zap.NewNop())
 }
 
 // Each process of the application has a pool of ids, so event 67 precedes event 20, whose row is gone.

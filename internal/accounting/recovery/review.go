@@ -54,49 +54,59 @@ func (f *refusal) offerGivingUp(flags Choices, reason, introduction string) {
 	f.insteadText = introduction
 }
 
-// review completes the plan in the result, and decides whether the recovery may go ahead. If events may be lost,
-// duplicated or reordered, the operator must agree with a flag of `outboxd recover`. Without that flag, review fails
-// with a message that has the complete command line.
-func (r *recoverer) review(ctx context.Context, g *gapSearch) (err error) {
-	g.losses, err = r.findLosses(ctx, g)
-	if err != nil {
+// A review takes the third step, and is its result.
+type review struct {
+	*job
+	gap   *gap
+	order orderTest
+
+	losses  losses
+	rewound reusedids.Rewound
+}
+
+func newReview(j *job, g *gap) *review { return &review{job: j, gap: g, order: newOrderTest(j, g)} }
+
+// report describes the plan.
+func (r *review) report() *Report {
+	g := r.gap
+	return &Report{
+		Name: r.cfg.Name, DryRun: r.DryRun, Needed: true, Cause: g.diagnosis.cause, CheckpointAt: g.intent.SavedAt,
+		Rows: g.selector.Counts, Overtaken: g.Overtaken, Changes: g.restart.Changes, Assumption: r.assumption(),
+		// Rewound counters need no flag: the statements settle them, and whether those were run may be hidden from this user.
+		Doubts: append(r.doubts(), r.rewound.Found...), Statements: r.rewound.Statements,
+	}
+}
+
+// doubts says why the gap may not be filled completely.
+func (r *review) doubts() []string {
+	return slices.Concat(r.losses.obstacles, doubtfulRows(r.gap.selector.Counts)).texts()
+}
+
+// run decides whether the recovery may go ahead. If events may be lost, duplicated or reordered, the operator must
+// agree with a flag of `outboxd recover`. Without that flag, it fails with a message that has the complete command line.
+func (r *review) run(ctx context.Context) (err error) {
+	g := r.gap
+	if r.losses, err = r.findLosses(ctx); err != nil {
 		return err
 	}
-	if !r.forecasting {
-		g.rewound, err = r.idChecker().FindRewound(ctx, reusedids.Findings{
-			Tables:          g.tables,
-			TablesOf:        g.tablesOf,
-			MayHaveLostRows: r.hasOtherHistory(g) || len(g.losses.obstacles) > 0,
-			OtherServer:     r.hasOtherHistory(g) || r.Capabilities.ServerChanged(r.intent.Lost),
-		})
-		if err != nil {
-			return err
-		}
+	if r.rewound, err = r.findRewound(ctx); err != nil {
+		return err
 	}
-	rows := g.selector.Counts
-	r.result.Rows = rows
-	r.result.Overtaken = g.Overtaken
-	r.result.Changes = g.changes
-	r.result.Doubts = slices.Concat(g.losses.obstacles, doubtfulRows(rows)).texts()
-	r.result.Assumption = r.assumption(g)
 
 	f := &refusal{next: r.Choices}
-	r.reviewCompleteness(g, f)
+	r.reviewCompleteness(f)
 	if f.instead == nil { // there is only one command
-		r.reviewOrder(g, &g.Conflicts, f, &f.next)
+		r.reviewOrder(&g.Conflicts, f, &f.next)
 	} else {
 		// The suggested command also publishes the doubtful rows, and the alternative does not, so they may need
 		// different flags. Only the reasons of the suggested one are shown.
 		notShown := &refusal{}
-		r.reviewOrder(g, &g.WithDoubtful, f, &f.next)
-		r.reviewOrder(g, &g.Conflicts, notShown, f.instead)
+		r.reviewOrder(&g.WithDoubtful, f, &f.next)
+		r.reviewOrder(&g.Conflicts, notShown, f.instead)
 	}
-	if r.automatic {
-		r.reviewUnattended(g, f)
+	if !r.mode.confirmed {
+		r.reviewUnattended(f)
 	}
-	// These need no flag: the statements settle them, and whether those were run may be hidden from this user.
-	r.result.Doubts = append(r.result.Doubts, g.rewound.Found...)
-	r.result.Statements = g.rewound.Statements
 	if !f.hasReasons() {
 		return nil
 	}
@@ -104,11 +114,28 @@ func (r *recoverer) review(ctx context.Context, g *gapSearch) (err error) {
 	for _, found := range f.found {
 		reasons = advice.Join(reasons, advice.Detail("Reason: %s.", found))
 	}
-	return message.Config(f.code, nil, "the recovery needs a decision", reasons, nothingChanged, r.risk(g), r.fixOf(g, f))
+	return message.Config(f.code, nil, "the recovery needs a decision", reasons, nothingChanged, r.risk(), r.fixOf(f))
+}
+
+// findRewound returns the id counters that the database has taken back.
+func (r *review) findRewound(ctx context.Context) (reusedids.Rewound, error) {
+	if r.mode.rehearsal {
+		return reusedids.Rewound{}, nil
+	}
+	g := r.gap
+	checker := r.IDChecker(r.cfg, g.diagnosis.state, r.log)
+	checker.Patient = r.mode.confirmed
+	return checker.FindRewound(ctx, reusedids.Findings{
+		Tables:          g.tables,
+		TablesOf:        g.tablesOf,
+		MayHaveLostRows: g.hasOtherHistory() || len(r.losses.obstacles) > 0,
+		OtherServer:     g.hasOtherHistory() || r.Capabilities.ServerChanged(g.intent.Lost),
+	})
 }
 
 // assumption says what the plan takes for granted.
-func (r *recoverer) assumption(g *gapSearch) string {
+func (r *review) assumption() string {
+	g := r.gap
 	var all []string
 	if change := g.selector.OtherSettings(); change != "" {
 		all = append(all, change+". Unless you have changed that on purpose, use its environment")
@@ -116,13 +143,13 @@ func (r *recoverer) assumption(g *gapSearch) string {
 	if n := g.selector.Assumed + g.oldAssumed; n > 0 {
 		all = append(all, fmt.Sprintf("rows without a record (%d) count as delivered, provided that %s", n, evidence.Assumption))
 	}
-	if g.losses.cleanedByAge {
+	if r.losses.cleanedByAge {
 		all = append(all, "rows have been deleted, oldest first; none of the gap is gone, provided that only their age decides that")
 	}
-	if n := g.losses.erased; n > 0 {
+	if n := r.losses.erased; n > 0 {
 		all = append(all, fmt.Sprintf("some delivered rows (%d) have been deleted; none of the gap is gone, provided that those were single cases", n))
 	}
-	if trust, why := r.leastTrusted(g, &g.Conflicts); trust == sortkey.Untested {
+	if trust, why := r.order.leastTrusted(&g.Conflicts); trust == sortkey.Untested {
 		all = append(all, why+"; they are published by that time")
 	}
 	return strings.Join(all, "; ")
@@ -136,24 +163,24 @@ const acceptedLoss = "publish what the table still has"
 //   - Lost events have no row any more, so no command can publish them.
 //   - Doubtful rows have no record in Kafka, but retention may have removed it, or they were left out on purpose.
 //   - Rows that are missing before --since were never published, but that flag excludes them.
-func (r *recoverer) reviewCompleteness(g *gapSearch, f *refusal) {
+func (r *review) reviewCompleteness(f *refusal) {
 	if r.AcceptGapReason != "" { // the operator has accepted all three
 		return
 	}
-	rows := g.selector.Counts
-	mayBeLost := len(g.losses.obstacles) > 0
-	lossNeedsConsent := mayBeLost && !r.sinceRulesOutLoss(g)
+	rows := r.gap.selector.Counts
+	mayBeLost := len(r.losses.obstacles) > 0
+	lossNeedsConsent := mayBeLost && !r.sinceRulesOutLoss()
 	if lossNeedsConsent || rows.Doubtful() > 0 {
-		f.add(fault.CodeDecisionNeeded, r.result.Doubts...)
+		f.add(fault.CodeDecisionNeeded, r.doubts()...)
 		if mayBeLost {
 			f.next.AcceptGapReason = acceptedLoss
 		}
 	}
-	r.chooseCommands(g, f)
+	r.chooseCommands(f)
 	if rows.MissingBeforeSince > 0 {
 		f.add(fault.CodeDecisionNeeded,
 			fmt.Sprintf("%d missing rows that were created before --since were never published", rows.MissingBeforeSince))
-		f.next.Since = SinceFor(g.selector.Earliest)
+		f.next.Since = SinceFor(r.gap.selector.Earliest)
 	}
 }
 
@@ -161,18 +188,19 @@ func (r *recoverer) reviewCompleteness(g *gapSearch, f *refusal) {
 //
 // With --since, the operator states when the gap began. That answers a suspicion, but not the knowledge that rows are
 // gone. Together with --new-server it answers both, because it then means that the old server was drained.
-func (r *recoverer) sinceRulesOutLoss(g *gapSearch) bool {
+func (r *review) sinceRulesOutLoss() bool {
 	if r.Since.IsZero() {
 		return false
 	}
-	return r.NewServer || !g.losses.rowsKnownGone
+	return r.NewServer || !r.losses.rowsKnownGone
 }
 
 // chooseCommands makes the suggested command include the doubtful rows, and says what it does. If some rows are
 // doubtful or missing before --since, it offers the alternative.
-func (r *recoverer) chooseCommands(g *gapSearch, f *refusal) {
+func (r *review) chooseCommands(f *refusal) {
+	g := r.gap
 	rows := g.selector.Counts
-	missing := rows.FromTable + rows.FromLog
+	missing := rows.toPublish()
 	switch {
 	case rows.Doubtful() > 0:
 		f.effects = append(f.effects, fmt.Sprintf(
@@ -216,10 +244,10 @@ var orderFix = advice.Do("So that later recoveries need no operator, then apply 
 
 // reviewOrder adds the decisions about order to f. rows has the ordering conflicts among the rows that one command
 // would publish, and flags has that command's flags, in which reviewOrder sets --allow-reorder if it is needed.
-func (r *recoverer) reviewOrder(g *gapSearch, rows *compare.Conflicts, f *refusal, flags *Choices) {
+func (r *review) reviewOrder(rows *compare.Conflicts, f *refusal, flags *Choices) {
 	if tied := rows.Ambiguous; tied.Count > 0 {
 		f.add(fault.CodeSnapshotOrder, describeTie(tied.Topic, tied.ID))
-		f.orderBy = r.arbitraryOrder(g)
+		f.orderBy = arbitraryOrder(r.cfg, r.gap.tables)
 		f.effects = append(f.effects, "publishes the events whose order is unknown in an arbitrary order")
 		flags.AllowReorder = true // that order will contradict the delivered events
 	}
@@ -235,7 +263,7 @@ func (r *recoverer) reviewOrder(g *gapSearch, rows *compare.Conflicts, f *refusa
 	}
 	// A table's rows are published in the order of a sort key. It is refuted if there is evidence that this is not the
 	// commit order.
-	if trust, why := r.leastTrusted(g, rows); trust == sortkey.Refuted {
+	if trust, why := r.order.leastTrusted(rows); trust == sortkey.Refuted {
 		f.add(fault.CodeDecisionNeeded, why)
 		f.effects = append(f.effects, "publishes the events by their sort key anyway, which may reorder some")
 		f.afterwards = orderFix
@@ -245,15 +273,15 @@ func (r *recoverer) reviewOrder(g *gapSearch, rows *compare.Conflicts, f *refusa
 
 // reviewUnattended adds what stops only an automatic recovery. `outboxd recover` needs no flag for it, because an
 // operator confirms the plan.
-func (r *recoverer) reviewUnattended(g *gapSearch, f *refusal) {
-	for _, o := range r.unattendedObstacles(g) {
+func (r *review) reviewUnattended(f *refusal) {
+	for _, o := range r.unattendedObstacles() {
 		f.add(fault.CodeDecisionNeeded, o.Found)
 	}
-	if len(g.rewound.Found) > 0 {
-		f.add(fault.CodeDecisionNeeded, g.rewound.Found...)
+	if len(r.rewound.Found) > 0 {
+		f.add(fault.CodeDecisionNeeded, r.rewound.Found...)
 	}
 	// An untested sort key has not been shown to be the commit order, although nothing refutes it.
-	if trust, why := r.leastTrusted(g, &g.Conflicts); trust == sortkey.Untested {
+	if trust, why := r.order.leastTrusted(&r.gap.Conflicts); trust == sortkey.Untested {
 		f.add(fault.CodeDecisionNeeded, why)
 		f.effects = append(f.effects, "publishes the events by their creation time, which may reorder some")
 		f.afterwards = orderFix
@@ -261,8 +289,9 @@ func (r *recoverer) reviewUnattended(g *gapSearch, f *refusal) {
 }
 
 // fixOf suggests how to proceed. The command that publishes the most comes first.
-func (r *recoverer) fixOf(g *gapSearch, f *refusal) advice.Advice {
-	fix := []advice.Advice{g.rewound.Fix()} // first, because the application may be writing already
+func (r *review) fixOf(f *refusal) advice.Advice {
+	g := r.gap
+	fix := []advice.Advice{r.rewound.Fix()} // first, because the application may be writing already
 	environment := ""
 	if f.orderBy != "" {
 		environment = "OUTBOXD_SNAPSHOT_ORDER_BY=" + cmdline.ShellQuote(f.orderBy) + " "
@@ -300,13 +329,13 @@ func MovedText(at time.Time) string {
 }
 
 // risk says whether the gap may hold events that no recovery can publish.
-func (r *recoverer) risk(g *gapSearch) advice.Advice {
+func (r *review) risk() advice.Advice {
 	switch {
-	case len(g.losses.obstacles) == 0:
+	case len(r.losses.obstacles) == 0:
 		return rowsAreSafe
-	case r.intent.SavedAt.IsZero():
+	case r.gap.intent.SavedAt.IsZero():
 		return advice.Risk("Events that were not yet published may be lost.")
 	}
-	savedAt := r.intent.SavedAt.UTC().Format("2006-01-02 15:04 UTC")
+	savedAt := r.gap.intent.SavedAt.UTC().Format("2006-01-02 15:04 UTC")
 	return advice.Risk("Events that were not published by %s may be lost.", savedAt)
 }

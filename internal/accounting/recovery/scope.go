@@ -20,28 +20,25 @@ const (
 )
 
 // narrowestScope returns the scope to try first.
-func (r *recoverer) narrowestScope() scope {
-	if !r.automatic { // `outboxd recover` also repairs earlier losses
-		return fullScope
-	}
-	if !r.tallyCoversEarlierRows() {
+func (p *planner) narrowestScope() scope {
+	if p.mode.repairsEarlier || !p.tallyCoversEarlierRows() {
 		return fullScope
 	}
 	// Two tenants can have equal rows, so a record may belong to either. Deciding that takes both rows, and
 	// shortcutScope might compare only one of them.
-	if r.cfg.HasPatterns() {
+	if p.cfg.HasPatterns() {
 		return tableScope
 	}
 	return shortcutScope
 }
 
 // tallyCoversEarlierRows reports whether the tally can stand in for comparing the rows from before the log was lost.
-func (r *recoverer) tallyCoversEarlierRows() bool {
+func (p *planner) tallyCoversEarlierRows() bool {
 	// The checkpoint may be inside a transaction. The tally does not count the delivered rows of that one, which
 	// exactly-once delivery must not repeat.
-	if r.stored.Checkpoint.Done.Rows > 0 {
+	if p.diagnosis.stored.Checkpoint.Done.Rows > 0 {
 		return false
 	}
 	// It also lacks rows if it began later than the connector, or if a part of the log was never read.
-	return r.state.CountsAllRows() && !r.hasSkippedLog()
+	return p.diagnosis.state.CountsAllRows() && !p.diagnosis.hasSkippedLog()
 }

@@ -49,6 +49,8 @@ type Counts struct {
 // Doubtful returns the number of rows whose status is unknown, and about which --since has not decided.
 func (c *Counts) Doubtful() int64 { return c.Expired + c.Unrecorded }
 
+func (c *Counts) toPublish() int64 { return c.FromTable + c.FromLog }
+
 // An outcome is what a recovery does with a row that has no record. Each has a field in Counts.
 type outcome int
 

@@ -163,7 +163,7 @@ func TestSuggestedCommandSendsNoOldRowAgain(t *testing.T) {
 				return s
 			}
 			var f refusal
-			(&recoverer{}).chooseCommands(&gapSearch{selector: selectWith(Choices{})}, &f)
+			(&review{job: &job{}, gap: &gap{selector: selectWith(Choices{})}}).chooseCommands(&f)
 			expect.Equal(t, "rows of the suggested command", selectWith(f.next).Counts.FromTable, 1)
 			expect.Equal(t, "rows of --all-missing", selectWith(Choices{AllMissing: true}).Counts.FromTable, 2)
 		})

@@ -1,14 +1,12 @@
 package recovery
 
 import (
-	"context"
 	"fmt"
 	"strconv"
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/source"
 )
@@ -40,24 +38,6 @@ type shortcut struct {
 type tail struct {
 	hashes   []uint32 // each event's compare.Event.PartitionHash
 	anywhere int64    // the number of other events, which may be in any partition
-}
-
-// newShortcut returns an empty shortcut. Call it before the first listing, so that the horizon also precedes the rows
-// that are committed during that listing.
-func (r *recoverer) newShortcut(ctx context.Context) (*shortcut, error) {
-	s := &shortcut{tails: map[string]*tail{}, margin: tailMargin}
-	if r.sample != nil {
-		s.margin = sampleMargin
-	}
-	if r.Capabilities.Horizon == nil || r.forecasting { // a forecast has no second listing
-		return s, nil
-	}
-	xid, relations, err := r.Capabilities.Horizon(ctx)
-	if err != nil {
-		return nil, command.DatabaseError(err)
-	}
-	s.horizon = &horizon{xid: xid, relations: relations}
-	return s, nil
 }
 
 // noteCompared adds an event of the comparison to the tail of its topic.

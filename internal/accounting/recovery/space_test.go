@@ -3,6 +3,7 @@
 package recovery
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -16,8 +17,11 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source"
 )
 
 var errSlotGone = fault.Position(fault.CodePositionLost, "", nil, "the slot is gone")
@@ -56,20 +60,13 @@ func TestFullTemporaryDirectoryIsExplained(t *testing.T) {
 		w.Insert(id)
 	}
 	w.LoseLog()
-	saved, err := w.Store.Load(t.Context())
-	must(t, err)
-	plan := func() error {
-		o := Options{automatic: true, failedAt: saved.Position, Progress: func(string, int64, int64) {}, Confirm: func(*Report) error { return errPlanned }}
-		_, err := newRecoverer(w.Config, connectorOf(w), o, zap.NewNop()).run(t.Context())
-		return err
-	}
 
 	full, roomy := t.TempDir(), t.TempDir()
 	var usual syscall.Rlimit
 	must(t, syscall.Getrlimit(syscall.RLIMIT_FSIZE, &usual))
 	must(t, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: 100, Max: usual.Max}))
 	t.Setenv("TMPDIR", full)
-	err = plan()
+	_, err := planAutomatic(t, w)
 	must(t, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &usual))
 	err = command.DatabaseError(err) // as if a listing had returned it
 	if strings.Contains(fmt.Sprint(err), command.DatabaseUnreachable) {
@@ -80,14 +77,30 @@ func TestFullTemporaryDirectoryIsExplained(t *testing.T) {
 	requireSays(t, spill.Explain(err, ""), want...)
 
 	t.Setenv("TMPDIR", roomy)
-	if err := plan(); !errors.Is(err, errPlanned) {
-		t.Errorf("after the fix: %v", err)
+	if rows, err := planAutomatic(t, w); err != nil || rows != 489 {
+		t.Errorf("after the fix, it plans %d rows: %v", rows, err)
 	}
 }
 
 func TestServersTemporaryLimitIsNamed(t *testing.T) {
 	t.Parallel()
-	err := errors.New(`ERROR: temporary file size exceeds "temp_file_limit" (20480kB) (SQLSTATE 53400)`)
-	err = command.DatabaseError(err)
-	requireSays(t, AutomaticError(accountingtest.NewWorld(t).Config, errSlotGone, err, false), "Raise temp_file_limit")
+	w := accountingtest.NewWorld(t)
+	deliverMonth(w)
+	w.LoseLog()
+	saved, err := w.Store.Load(t.Context())
+	must(t, err)
+	tooLarge := errors.New("temporary file size exceeds the limit")
+	conn := connectorOf(w)
+	conn.Capabilities.ListSkimming = func(context.Context, source.Listing, capability.Skimmer, func([]source.Listed) error) error {
+		return tooLarge
+	}
+	conn.Capabilities.SpaceFix = func(err error) string {
+		if errors.Is(err, tooLarge) {
+			return "Raise temp_file_limit."
+		}
+		return ""
+	}
+	_, err = RunAutomatic(t.Context(), w.Config, conn, saved.Position, errSlotGone, Options{Progress: noProgress}, zap.NewNop())
+	requireSays(t, err, tooLarge.Error(), "Raise temp_file_limit")
+	expect.Equal(t, "code", fault.As(err).Code, fault.CodePositionLost)
 }

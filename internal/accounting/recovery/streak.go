@@ -2,11 +2,19 @@ package recovery
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/evidence"
+)
+
+// A streak is a series of automatic recoveries between which the connector never ran for stableTime. After maxStreak of
+// them, the next loss needs an operator.
+const (
+	maxStreak  = 5
+	stableTime = 5 * time.Minute
 )
 
 // requireShortStreak returns a fault if the position keeps getting lost, which a further recovery would not cure.
@@ -33,7 +41,7 @@ func nextStreak(s evidence.Streak, d *diagnosis) evidence.Streak {
 		return s
 	}
 
-	if d.lostPositionSavedAt().Sub(s.Last) >= stableTime {
+	if d.intent.SavedAt.Sub(s.Last) >= stableTime {
 		s.Recoveries = 0
 	}
 	s.Recoveries++

@@ -8,80 +8,87 @@ import (
 
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
-	"github.com/outboxd/outboxd/internal/evidence"
 )
 
-// omitWaitingTenants leaves out of the recovery the new tenants that cannot be published yet. None of their rows has
-// been read, so the lost log has taken nothing from them: the connector publishes them from the table once it can.
+// tenantChanges says how the database's tenants differ from those of the lost position.
 //
-// It is called once for each attempt, so that a tenant which is repaired meanwhile is left out of every step alike.
-func (r *recoverer) omitWaitingTenants(ctx context.Context) error {
-	omitter, ok := r.Capabilities.Tenants.(tenant.Omitter)
+// Say that the position has the tenants a and b. If the database has a, b and c, then c is new, and all its rows must be
+// published. If it has only a and c, then c may be b under another name, and some of its rows may be in Kafka already.
+type tenantChanges struct {
+	added    []string
+	vanished []string
+}
+
+// certainlyNew returns the added tenants, unless any of them could be a vanished one that was renamed.
+func (c tenantChanges) certainlyNew() []string {
+	if len(c.vanished) > 0 {
+		return nil
+	}
+	return c.added
+}
+
+// compareTenants returns the changes since the lost position. There are none if OUTBOXD_TABLES has no pattern.
+func compareTenants(ctx context.Context, j *job, d *diagnosis) (changes tenantChanges, _ error) {
+	tenants := j.Capabilities.Tenants
+	if tenants == nil {
+		return changes, nil
+	}
+	current, err := tenants.Tables(ctx, d.intent.Lost)
+	if err != nil {
+		return changes, err
+	}
+	positionLacks := tenants.Unlisted(d.intent.Lost)
+	for _, name := range current {
+		if positionLacks(name) {
+			changes.added = append(changes.added, name)
+		}
+	}
+	// The ledger also remembers tenants that were dropped long ago, but the position does not.
+	for _, name := range d.state.Tables() {
+		existedAtLoss := j.cfg.IsTenant(name) && d.state.Recorded(name) && !positionLacks(name)
+		if existedAtLoss && !slices.Contains(current, name) {
+			changes.vanished = append(changes.vanished, name)
+		}
+	}
+	return changes, nil
+}
+
+// omitWaitingTenants keeps a new tenant that cannot be published yet, as for lack of a grant, from blocking the recovery
+// of the others. It makes the source ignore that tenant in all later steps, even if it is repaired meanwhile.
+//
+// That loses nothing. None of the tenant's rows has been read, and the connector publishes them all from the table once
+// it can. But that holds only if the tenant is certainly new; see tenantChanges.
+func omitWaitingTenants(ctx context.Context, j *job, d *diagnosis) error {
+	omitter, ok := j.Capabilities.Tenants.(tenant.Omitter)
 	if !ok {
 		return nil
 	}
-	waiting, err := omitter.FindWaiting(ctx, r.intent.Lost)
+	waiting, err := omitter.FindWaiting(ctx, d.intent.Lost)
 	if err != nil {
 		return command.DatabaseError(err)
 	}
-	waiting = slices.DeleteFunc(waiting, r.addsToPublication)
+	if j.mode.confirmed { // the recovery repairs the publication, which is all that some of them wait for
+		hasOwner := j.cfg.Maintenance.Login.URL != ""
+		waiting = slices.DeleteFunc(waiting, func(w tenant.Waiting) bool { return w.Unpublished && (w.Addable || hasOwner) })
+	}
 	if len(waiting) == 0 {
 		return nil
 	}
+
+	// A waiting tenant can make the listing of the tenants fail. So they are omitted first, and restored if that was wrong.
 	var names []string
 	for _, w := range waiting {
 		names = append(names, w.Table)
 	}
 	omitter.Omit(names)
-
-	// If a tenant has vanished, a waiting one may be that tenant under another name, and must be compared with Kafka.
-	current, err := r.Capabilities.Tenants.Tables(ctx, r.intent.Lost)
-	if err != nil || len(r.vanishedTenants(current)) > 0 {
+	if changes, err := compareTenants(ctx, j, d); err != nil || len(changes.vanished) > 0 {
 		omitter.Omit(nil)
 		return command.DatabaseError(err)
 	}
 
 	for _, w := range waiting {
-		r.log.Warn("a new tenant cannot be published yet, so the recovery leaves it waiting; keep its rows",
+		j.log.Warn("a new tenant cannot be published yet, so the recovery leaves it waiting; keep its rows",
 			zap.String("table", w.Table), zap.String("cause", w.Found), zap.Stringer("fix", w.Fix))
 	}
 	return nil
-}
-
-// addsToPublication reports whether the recovery ends a tenant's wait itself. Only `outboxd recover` repairs the
-// publication.
-func (r *recoverer) addsToPublication(w tenant.Waiting) bool {
-	return w.Unpublished && !r.automatic && (w.Addable || r.cfg.Maintenance.Login.URL != "")
-}
-
-// surveyTenants compares the tenants in the database with those at the lost position, and sets r.vanished.
-//
-// All rows of a new tenant must be published, so it is recorded as having started with no rows left out. But if tenant
-// a has vanished and b is new, b may be a under another name, with rows that were already published. No start is
-// recorded then, and the rows of b stay in doubt.
-func (r *recoverer) surveyTenants(ctx context.Context) error {
-	if r.Capabilities.Tenants == nil {
-		return nil
-	}
-	current, err := r.Capabilities.Tenants.Tables(ctx, r.intent.Lost)
-	if err != nil {
-		return err
-	}
-	r.vanished = r.vanishedTenants(current)
-	isNew := r.Capabilities.Tenants.Unlisted(r.intent.Lost)
-	for _, name := range current {
-		if isNew(name) && len(r.vanished) == 0 {
-			r.state.Apply(evidence.Started{Table: name})
-		}
-	}
-	return nil
-}
-
-// vanishedTenants returns the tenants of the lost position that are not among the current tables.
-func (r *recoverer) vanishedTenants(current []string) []string {
-	isNew := r.Capabilities.Tenants.Unlisted(r.intent.Lost)
-	return slices.DeleteFunc(r.state.Tables(), func(name string) bool {
-		existedAtLoss := r.state.Recorded(name) && r.cfg.IsTenant(name) && !isNew(name)
-		return !existedAtLoss || slices.Contains(current, name)
-	})
 }

@@ -9,11 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -54,29 +53,43 @@ func (w *week) addGap(events int) {
 	}
 }
 
+// planner diagnoses the connector, as an automatic recovery does.
+func (w *week) planner(t *testing.T) *planner {
+	t.Helper()
+	j := automaticJob(w.World)
+	stored, err := command.InspectStore(t.Context(), w.Store, w.Config)
+	must(t, err)
+	d, err := diagnose(t.Context(), j, stored)
+	must(t, err)
+	p := newPlanner(j, d)
+	p.recentRows = w.recentRows
+	return p
+}
+
 // plan returns what an automatic recovery would publish, or the reasons for which it would stop. With whole, it compares all
 // rows and records.
 func (w *week) plan(t *testing.T, whole bool) string {
 	t.Helper()
-	r := newRecoverer(w.Config, connectorOf(w.World), Options{automatic: true, recentRows: w.recentRows, Progress: func(string, int64, int64) {}}, zap.NewNop())
-	must(t, r.diagnose(t.Context()))
+	p := w.planner(t)
 	w.RowsListed, w.RecordsRead = 0, 0
-	var g *gapSearch
+	var reviewed *review
 	var err error
 	if whole {
-		r.consultLosses(t.Context())
-		g, err = r.findGap(t.Context(), fullScope)
-		must(t, err)
-		err = r.review(t.Context(), g)
+		p.consultLosses(t.Context())
+		g, findErr := p.findGap(t.Context(), fullScope)
+		must(t, findErr)
+		reviewed = newReview(p.job, g)
+		err = reviewed.run(t.Context())
 	} else {
-		g, err = r.planGap(t.Context())
+		reviewed, err = decide(t.Context(), p)
 	}
-	if g == nil {
+	if reviewed == nil {
 		t.Fatal(err)
 	}
+	g := reviewed.gap
 	defer g.plan.Close()
 	if fault.Is(err, fault.CodeDecisionNeeded) {
-		return fmt.Sprintf("stops: overtaken %d, doubtful %d, losses %d", g.Overtaken.Count, g.selector.Counts.Doubtful(), len(g.losses.obstacles))
+		return fmt.Sprintf("stops: overtaken %d, doubtful %d, losses %d", g.Overtaken.Count, g.selector.Counts.Doubtful(), len(reviewed.losses.obstacles))
 	}
 	must(t, err)
 	published := slices.DeleteFunc(slices.Clone(w.added), func(id string) bool {
@@ -214,15 +227,15 @@ func TestRecoveredTallyHasTheSkimmedRows(t *testing.T) {
 	t.Parallel()
 	for _, shape := range accountingtest.Shapes {
 		w := newWeek(t, accountingtest.Week{Shape: shape, Events: 3000}, 500, purging)
-		r := newRecoverer(w.Config, connectorOf(w.World), Options{automatic: true, recentRows: 100, Progress: func(string, int64, int64) {}}, zap.NewNop())
-		must(t, r.diagnose(t.Context()))
-		g, err := r.planGap(t.Context())
+		w.recentRows = 100
+		reviewed, err := decide(t.Context(), w.planner(t))
 		must(t, err)
+		g := reviewed.gap
 		g.plan.Close()
 		expect.AtLeast(t, "skimmed rows", g.selector.SkimmedRows(), 2000)
-		saved := r.stored.Checkpoint
-		r.state.Apply(g.selector.Result(""))
-		r.state.SaveTo(&saved, w.Store)
+		saved := g.diagnosis.stored.Checkpoint
+		g.diagnosis.state.Apply(g.selector.Result(""))
+		g.diagnosis.state.SaveTo(&saved, w.Store)
 		must(t, w.Store.Save(t.Context(), saved))
 		state, err := evidence.Load(saved)
 		must(t, err)

@@ -50,6 +50,10 @@ type Source struct {
 	Reread Reread
 	// SampleRows lets the checks before a first start try more rows than the newest.
 	SampleRows SampleRows
+	// PlanRestart is source.Restarter.PlanRestart, with the publication's repairs told apart.
+	PlanRestart func(ctx context.Context, lost source.Position, useLog bool) (Restart, error)
+	// SpaceFix says what to do if err means that the server lacked temporary space. Otherwise it returns "".
+	SpaceFix func(err error) string
 	// IDCounters lets a recovery find out whether new rows would get the ids of published ones.
 	IDCounters ReadIDCounters
 	// ServerChanged reports whether the source's last validation has reached another server than the one on which a
@@ -95,6 +99,12 @@ type Source struct {
 	// Horizon is postgres.Source.Horizon, whose transaction id lets a recovery skip the rows of older transactions.
 	// It is nil on MySQL, whose rows do not name their transaction.
 	Horizon func(ctx context.Context) (xid uint32, relations []uint32, err error)
+}
+
+// Restart is the result of Source.PlanRestart.
+type Restart struct {
+	source.Restart
+	Repairs []string // those of the Changes that concern the publication, and not the slot
 }
 
 // StreamOptions are the options of a source that takes the lease and reads the log. Each may be nil.

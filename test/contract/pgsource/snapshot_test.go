@@ -432,6 +432,28 @@ func TestSnapshotWritesNoTemporaryFiles(t *testing.T) {
 	r.Close()
 }
 
+func TestSortBeyondTheTemporaryLimitHasAFix(t *testing.T) {
+	t.Parallel()
+	d := keyed(t)
+	d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT repeat(md5(i::text), 25) FROM generate_series(1, 5000) i`)
+	d.Exec(t, `ALTER DATABASE `+d.Name+` SET work_mem = '1MB'; ALTER DATABASE `+d.Name+` SET temp_file_limit = 0`)
+	config := d.config()
+	config.Snapshot.OrderBy = "aggregate_id"
+	list := func() (fix string, err error) {
+		s := newSource(t, config)
+		all := source.Listing{Ordered: true, Columns: func(*source.Table) (string, string, error) { return "id", "", nil }}
+		err = s.List(t.Context(), all, func([]source.Listed) error { return nil })
+		return s.Capabilities().SpaceFix(err), err
+	}
+	if fix, err := list(); !strings.Contains(fix, "Raise temp_file_limit") {
+		t.Fatalf("the fix for %v is %q, want it to name temp_file_limit", err, fix)
+	}
+	d.Exec(t, `ALTER DATABASE `+d.Name+` SET temp_file_limit = '100MB'`)
+	if _, err := list(); err != nil {
+		t.Errorf("after the fix: %v", err)
+	}
+}
+
 // exceptInCount returns a filter whose condition takes effect only once the rows are read.
 func exceptInCount(condition string) string {
 	return "CASE WHEN current_query() LIKE 'SELECT count%' THEN true ELSE " + condition + " END"

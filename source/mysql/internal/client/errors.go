@@ -21,6 +21,7 @@ import (
 
 // Error numbers for which the library has no name.
 const (
+	codeErrorWritingFile           = 3
 	codeSecureTransportRequired    = 3159
 	codeMySQLAccountLocked         = 3118
 	codeMariaDBAccountLocked       = 4151
@@ -203,6 +204,15 @@ func ErrorCode(err error) uint16 {
 		return my.Code
 	}
 	return 0
+}
+
+// SpaceFix is capability.Source.SpaceFix.
+func SpaceFix(err error) string {
+	switch ErrorCode(err) {
+	case codeErrorWritingFile, mysql.ER_DISK_FULL, mysql.ER_RECORD_FILE_FULL:
+		return "Give the database more temporary space."
+	}
+	return ""
 }
 
 // fromServer reports whether err is the server's answer to a statement, rather than a failure of the connection.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pglogrepl"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
@@ -50,35 +52,36 @@ type Restarter struct {
 //   - The slot is gone or invalidated. From is "", and Changes lists what Restart would do to get a new slot.
 //
 // Holes is set if rows may be missing elsewhere too, as when a table was outside the publication for a while.
-func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
+func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool) (plan capability.Restart, _ error) {
 	db, err := r.Dialer.Connect(ctx, nil)
 	if err != nil {
-		return source.Restart{}, err
+		return plan, err
 	}
 	defer db.Close()
 	state, err := r.inspectRestart(ctx, db)
 	if err != nil {
-		return source.Restart{}, err
+		return plan, err
 	}
 
 	if useLog {
 		if err := rejectMisnamedPublication(ctx, db, state, lost); err != nil {
-			return source.Restart{}, err
+			return plan, err
 		}
 	}
 	if useLog && state.canStream(r.Tables.All()) {
-		plan, err := r.tryExistingSlot(ctx, db, state, lost)
-		if err != nil || keepsSlot(plan) {
+		plan.Restart, err = r.tryExistingSlot(ctx, db, state, lost)
+		if err != nil || keepsSlot(plan.Restart) {
 			return plan, err
 		}
 	}
 
 	// The existing slot cannot be used.
 	if err := r.Inspector.CheckReplication(ctx); err != nil {
-		return source.Restart{}, err
+		return plan, err
 	}
 	p := r.Provision.On(db)
-	plan := source.Restart{Changes: restartChanges(p, state), Holes: hasInterruptedTenant(lost)}
+	plan = describeRestart(p, state)
+	plan.Holes = hasInterruptedTenant(lost)
 	return plan, checkRestart(ctx, p, state)
 }
 
@@ -229,16 +232,18 @@ func (r *Restarter) rejectChildrenWithRows(ctx context.Context, db *catalog.Conn
 	return prereq.ChildrenError(problems, advice.Detail("Nothing was changed."), steps)
 }
 
-// restartChanges describes what Restart does.
-func restartChanges(p provision.Provisioner, state serverObjects) []string {
-	changes := []string{fmt.Sprintf("create publication %q", p.DB.Publication)}
+// describeRestart returns a plan with the changes that Restart makes.
+func describeRestart(p provision.Provisioner, state serverObjects) (plan capability.Restart) {
+	plan.Repairs = []string{fmt.Sprintf("create publication %q", p.DB.Publication)}
 	if state.pub != nil {
-		changes = state.pub.Repairs(p.Tables)
+		plan.Repairs = state.pub.Repairs(p.Tables)
 	}
+	plan.Changes = slices.Clone(plan.Repairs)
 	if state.slot != nil {
-		changes = append(changes, fmt.Sprintf("drop slot %q", p.DB.Slot))
+		plan.Changes = append(plan.Changes, fmt.Sprintf("drop slot %q", p.DB.Slot))
 	}
-	return append(changes, fmt.Sprintf("create slot %q", p.DB.Slot))
+	plan.Changes = append(plan.Changes, fmt.Sprintf("create slot %q", p.DB.Slot))
+	return plan
 }
 
 // checkRestart returns the fault that Restart would otherwise meet halfway. Privileges are checked last, because a

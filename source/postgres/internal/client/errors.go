@@ -220,6 +220,7 @@ const (
 	protocolViolation          = "08P01"
 	syntaxError                = "42601"
 	undefinedObject            = "42704"
+	diskFull                   = "53100"
 	tooManyConnections         = "53300"
 	configurationLimitExceeded = "53400"
 )
@@ -235,6 +236,18 @@ func PermissionDenied(err error) bool { return HasCode(err, insufficientPrivileg
 
 // NoFreeSlot reports whether a slot could not be created because max_replication_slots is exhausted.
 func NoFreeSlot(err error) bool { return HasCode(err, configurationLimitExceeded) }
+
+// SpaceFix is capability.Source.SpaceFix.
+func SpaceFix(err error) string {
+	exceedsLimit := HasCode(err, configurationLimitExceeded)
+	switch {
+	case exceedsLimit && strings.Contains(err.Error(), "temp_file_limit"):
+		return "Raise temp_file_limit for outboxd's role."
+	case exceedsLimit, HasCode(err, diskFull):
+		return "Give the database more temporary space."
+	}
+	return ""
+}
 
 // NoFreeWalsender reports whether a connection failed because max_wal_senders is exhausted.
 func NoFreeWalsender(err error) bool {

@@ -23,60 +23,145 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A feed is a comparison together with the collector that converts rows and records for it.
-type feed struct {
-	collector  *collect.Collector
+// A comparer fills a gap, by feeding rows and records to a comparison.
+type comparer struct {
+	*job
+	gap    *gap
+	within scope
+	sample *sample // the only rows to compare, or nil
+
+	collector  *collect.Collector // converts the rows and records
 	comparison *compare.Comparison
+}
+
+func (c *comparer) run(ctx context.Context) error {
+	if err := c.compareRows(ctx); err != nil || !c.skims() {
+		return err
+	}
+	return c.gap.selector.ConfirmSkim(func(rows *evidence.Unconfirmed) error { return searchUnconfirmed(ctx, c.job, c.gap, rows) })
+}
+
+// compareRows compares the rows with Kafka, and fills the plan.
+func (c *comparer) compareRows(ctx context.Context) error {
+	g := c.gap
+	collector, err := collect.New(c.cfg, c.Kafka, "", c.Progress) // the records have their id where outboxd puts it
+	if err != nil {
+		return err
+	}
+	comparison, err := compare.New(compare.Options{
+		Dir:      c.Dir,
+		Progress: c.comparisonProgress,
+		Encode:   c.Kafka.EncodeFunc(ctx),
+		IsTenant: c.cfg.IsTenant,
+		Accepts:  g.selector.Accepts,
+		MayLackTombstones: func() bool {
+			return collector.PublishesTombstones() && g.audit.AnyDeleted(func(string) bool { return true })
+		},
+	})
+	if err != nil {
+		return err
+	}
+	defer comparison.Close()
+	c.collector, c.comparison = collector, comparison
+
+	if err := c.addRows(ctx); err != nil {
+		return err
+	}
+	c.reportStep(StepRecords)
+	if err := c.addRecords(ctx); err != nil {
+		return command.BrokersError(err)
+	}
+	if err := g.selectRows(comparison, c.gapOptions()); err != nil {
+		return err
+	}
+
+	// Rows from the tables are published before those from the log. But if the log has holes, it may hold rows 1 and 3
+	// and lack row 2. Only the table has all three in order, so select again, and prefer the table to the log.
+	rows := g.selector.Counts
+	usesBoth := rows.FromTable > 0 && rows.FromLog > 0
+	if !g.intent.Holes || !usesBoth {
+		return nil
+	}
+	if err := g.resetPlan(c.Dir); err != nil {
+		return err
+	}
+	options := c.gapOptions()
+	options.PreferTable = true
+	return g.selectRows(comparison, options)
+}
+
+// comparisonProgress is compare.Options.Progress. An instance's status has only the steps of this package.
+func (c *comparer) comparisonProgress(step string, done, total int64) {
+	if c.mode.reportsSteps {
+		step = StepRecords
+	}
+	c.Progress(step, done, total)
 }
 
 // addRows adds the rows of the tables, and then those of the readable log, to a comparison. In shortcutScope, the rows
 // that the checkpoint shows to be delivered are skimmed instead; see evidence.Recovery.Skim. If that turns out to be
 // unsafe, it returns evidence.ErrCannotSkim, and the comparison must be repeated in a wider scope.
-func (r *recoverer) addRows(ctx context.Context, to feed, g *gapSearch, within scope) error {
-	if within == shortcutScope {
-		shortcut, err := r.newShortcut(ctx)
-		if err != nil {
+func (c *comparer) addRows(ctx context.Context) error {
+	g := c.gap
+	if c.within == shortcutScope {
+		if err := c.beginShortcut(ctx); err != nil {
 			return err
 		}
-		g.shortcut = shortcut
 	}
-	r.reportStep(StepRows)
-	if err := r.addTableRows(ctx, to, g); err != nil {
+	c.reportStep(StepRows)
+	if err := c.addTableRows(ctx); err != nil {
 		return err
 	}
-	if err := r.addLogRows(ctx, to, g); err != nil {
+	if err := c.addLogRows(ctx); err != nil {
 		return err
 	}
 
-	rowsMayHaveBypassedLog := r.takeBypassReport()
+	rowsMayHaveBypassedLog := c.takeBypassReport()
 	if rowsMayHaveBypassedLog {
 		g.intent.Complete = false // reading the log from intent.Start does not yield every undelivered row
 		g.intent.Holes = true     // and the absent rows may lie between those that it does yield
 	}
 	g.setLogComplete(g.intent.Complete)
 
-	if r.skims(g) {
-		return r.requireSafeShortcut(g)
+	if c.skims() {
+		return c.requireSafeShortcut()
 	}
 	return nil
 }
 
+// beginShortcut gives the gap an empty shortcut. It precedes the first listing, so that the horizon also precedes the
+// rows that are committed during that listing.
+func (c *comparer) beginShortcut(ctx context.Context) error {
+	s := &shortcut{tails: map[string]*tail{}, margin: tailMargin}
+	c.gap.shortcut = s
+	if c.sample != nil {
+		s.margin = sampleMargin
+	}
+	if c.Capabilities.Horizon == nil || c.mode.rehearsal { // the horizon is for executing the plan
+		return nil
+	}
+	xid, relations, err := c.Capabilities.Horizon(ctx)
+	s.horizon = &horizon{xid: xid, relations: relations}
+	return command.DatabaseError(err)
+}
+
 // skims reports whether rows are skimmed. None are if only a sample of the rows is listed, as a forecast may do.
-func (r *recoverer) skims(g *gapSearch) bool { return g.shortcut != nil && r.sample == nil }
+func (c *comparer) skims() bool { return c.within == shortcutScope && c.sample == nil }
 
 // requireSafeShortcut returns an error, after the last row, unless it suffices to compare the rows that were not skimmed
 // with the last records of each partition.
-func (r *recoverer) requireSafeShortcut(g *gapSearch) error {
+func (c *comparer) requireSafeShortcut() error {
+	g := c.gap
 	// An application that deletes its rows may have deleted unpublished ones, which no recovery can publish. The sign
 	// of such an application is an orphan, and finding one may take the older records.
-	_, orphansMatter := g.audit.OrphansMatterSince(r.describeApplication())
+	_, orphansMatter := g.audit.OrphansMatterSince(c.describeApplication(g.intent.SavedAt))
 	// If the log has holes, a missing row need not be among the newest.
 	if (orphansMatter && !g.audit.OrphansPrecedePurge()) || g.intent.Holes {
 		return evidence.ErrCannotSkim
 	}
 	// Without keys, one missing row makes a real recovery compare all rows. A forecast must see what that would see.
 	for name := range g.tables {
-		if r.forecasting && g.audit.LacksKeys(name) && !r.sortKey(name).ByCommit {
+		if c.mode.rehearsal && g.audit.LacksKeys(name) && !c.sortKey(name).ByCommit {
 			return evidence.ErrCannotSkim
 		}
 	}
@@ -84,10 +169,11 @@ func (r *recoverer) requireSafeShortcut(g *gapSearch) error {
 }
 
 // addTableRows lists the tables in snapshot order, and adds their rows.
-func (r *recoverer) addTableRows(ctx context.Context, to feed, g *gapSearch) error {
+func (c *comparer) addTableRows(ctx context.Context) error {
+	g := c.gap
 	var listing source.Listing
-	if r.sample != nil {
-		listing = r.sample.Listing
+	if c.sample != nil {
+		listing = c.sample.Listing
 	}
 	listing.Ordered = true
 	listing.Transient = true
@@ -96,13 +182,13 @@ func (r *recoverer) addTableRows(ctx context.Context, to feed, g *gapSearch) err
 	var previous source.Listed
 	anyCreationTime := false
 	var listed int64
-	err := r.Capabilities.ListSkimming(ctx, listing, r.skimmer(to, g), func(rows []source.Listed) error {
+	err := c.Capabilities.ListSkimming(ctx, listing, c.skimmer(), func(rows []source.Listed) error {
 		listed += int64(len(rows))
 		defer g.audit.Detach(rows[0].Table) // the listing reuses the memory of rows
 		name := rows[0].Table.String()
 		for i := range rows {
 			row := &rows[i]
-			if !to.collector.Selects(&row.Row) || g.selector.WasSkimmed(name, row) {
+			if !c.collector.Selects(&row.Row) || g.selector.WasSkimmed(name, row) {
 				continue
 			}
 			// Rows of equal rank may have been committed in either order, which a later step must check if they belong
@@ -112,9 +198,9 @@ func (r *recoverer) addTableRows(ctx context.Context, to feed, g *gapSearch) err
 			}
 			anyCreationTime = anyCreationTime || !row.Made.IsZero()
 			previous = *row
-			to.collector.CountProgress(StepRows, collect.UnknownTotal)
+			c.collector.CountProgress(StepRows, collect.UnknownTotal)
 
-			if err := g.addTableRow(to, row); err != nil {
+			if err := c.addTableRow(row); err != nil {
 				return err
 			}
 		}
@@ -123,12 +209,12 @@ func (r *recoverer) addTableRows(ctx context.Context, to feed, g *gapSearch) err
 	if err != nil {
 		return command.DatabaseError(err)
 	}
-	if r.automatic {
-		r.log.Info("read the tables", zap.Int64("listed", listed), zap.Int64("summarized", g.selector.SkimmedRows()))
+	if c.mode.reportsSteps {
+		c.log.Info("read the tables", zap.Int64("listed", listed), zap.Int64("summarized", g.selector.SkimmedRows()))
 	}
 
 	rowsLackTimes := previous.Table != nil && !anyCreationTime
-	if rowsLackTimes && r.omitsOlderRows() {
+	if rowsLackTimes && c.omitsOlderRows() {
 		return message.Config(fault.CodeConfig, nil, "--since needs a creation time, which the outbox rows do not have", nothingChanged,
 			advice.Do("Omit --since, pass `--since 1970-01-01` to select every row, or name the column in OUTBOXD_COLUMN_TIMESTAMP."))
 	}
@@ -136,27 +222,27 @@ func (r *recoverer) addTableRows(ctx context.Context, to feed, g *gapSearch) err
 }
 
 // skimmer returns the function that selects the rows to list, or nil if that is all of them.
-func (r *recoverer) skimmer(to feed, g *gapSearch) capability.Skimmer {
-	if r.sample != nil && r.sample.recent.Column != "" {
-		return selecting(func(string) keyrange.Selection { return r.sample.recent })
+func (c *comparer) skimmer() capability.Skimmer {
+	if c.sample != nil && c.sample.recent.Column != "" {
+		return selecting(func(string) keyrange.Selection { return c.sample.recent })
 	}
-	if !r.skims(g) {
+	if !c.skims() {
 		return nil
 	}
 	return func(t *source.Table, scan capability.Scan) (_ keyrange.Selection, err error) {
 		var filter []string
-		if r.cfg.Filters() { // only its values show whether a row is an event
-			if filter, err = routing.MappedColumns(r.cfg, t); err != nil {
+		if c.cfg.Filters() { // only its values show whether a row is an event
+			if filter, err = routing.MappedColumns(c.cfg, t); err != nil {
 				return keyrange.Selection{}, err
 			}
 		}
 		counting := func(columns []int, take func(*source.Listed) error) error {
 			return scan(columns, func(row *source.Listed) error {
-				to.collector.CountProgress(StepRows, collect.UnknownTotal)
+				c.collector.CountProgress(StepRows, collect.UnknownTotal)
 				return take(row)
 			})
 		}
-		return g.selector.Skim(t, counting, filter, to.collector.Selects)
+		return c.gap.selector.Skim(t, counting, filter, c.collector.Selects)
 	}
 }
 
@@ -167,16 +253,17 @@ func selecting(of func(table string) keyrange.Selection) capability.Skimmer {
 
 // addTableRow adds a row of a table. A row that cannot be turned into a record is added too; the engine handles its
 // rejection when the row is published.
-func (g *gapSearch) addTableRow(to feed, row *source.Listed) error {
-	event, err := to.collector.CollectRow(row)
+func (c *comparer) addTableRow(row *source.Listed) error {
+	event, err := c.collector.CollectRow(row)
 	if err != nil {
 		return err
 	}
-	g.selector.AddRow(&event.Origin, row)
-	return g.addEvent(to, &event)
+	c.gap.selector.AddRow(&event.Origin, row)
+	return c.addEvent(&event)
 }
 
-func (g *gapSearch) addEvent(to feed, event *compare.Event) error {
+func (c *comparer) addEvent(event *compare.Event) error {
+	g := c.gap
 	if g.shortcut != nil {
 		g.shortcut.noteCompared(event)
 	}
@@ -184,39 +271,40 @@ func (g *gapSearch) addEvent(to feed, event *compare.Event) error {
 		g.tablesOf[event.Topic] = map[string]bool{}
 	}
 	g.tablesOf[event.Topic][event.Origin.Table] = true
-	return to.comparison.AddEvent(event)
+	return c.comparison.AddEvent(event)
 }
 
 // addLogRows adds the rows of the log after the new position. It must follow addTableRows: the log end is then taken
 // after the listing, so every listed row that was committed after the position is found in the log too.
-func (r *recoverer) addLogRows(ctx context.Context, to feed, g *gapSearch) error {
+func (c *comparer) addLogRows(ctx context.Context) error {
+	g := c.gap
 	if g.noLogLeft() {
 		return nil
 	}
-	logEnd, err := r.DB.Mark(ctx)
+	logEnd, err := c.DB.Mark(ctx)
 	if err != nil {
 		return command.DatabaseError(err)
 	}
-	r.takeBypassReport() // discard the reports of earlier scans
+	c.takeBypassReport() // discard the reports of earlier scans
 
 	var rank int64
 	// Unread scans the log between the two points without consuming it.
-	err = r.DB.Unread(ctx, g.intent.Start, logEnd, func(rows []source.Row) error {
+	err = c.DB.Unread(ctx, g.intent.Start, logEnd, func(rows []source.Row) error {
 		for _, row := range rows {
 			g.lastTx = row.Tx.ID
-			if !to.collector.Selects(&row) {
+			if !c.collector.Selects(&row) {
 				continue
 			}
 			rank++
-			event, err := to.collector.CollectRow(&source.Listed{Row: row, Made: row.Tx.CommitAt, Rank: rank})
+			event, err := c.collector.CollectRow(&source.Listed{Row: row, Made: row.Tx.CommitAt, Rank: rank})
 			if err != nil {
 				return err
 			}
 			g.selector.AddLogRow(&event.Origin, &row)
-			if err := g.addEvent(to, &event); err != nil {
+			if err := c.addEvent(&event); err != nil {
 				return err
 			}
-			to.collector.CountProgress(StepLogRows, collect.UnknownTotal)
+			c.collector.CountProgress(StepLogRows, collect.UnknownTotal)
 		}
 		return nil
 	})
@@ -231,117 +319,64 @@ func (r *recoverer) addLogRows(ctx context.Context, to feed, g *gapSearch) error
 
 // addRecords reads the topics of the rows that were added to the comparison, and adds their records to it. The scope
 // says how far back it reads: only the tail of each partition (shortcutScope), since the oldest row (tableScope), or
-// everything. It sets r.topicsRead, g.missingTopics, g.trimmed and g.canWiden.
-func (r *recoverer) addRecords(ctx context.Context, to feed, g *gapSearch, within scope) error {
+// everything. It sets g.topics, g.missingTopics, g.trimmed and g.canWiden.
+func (c *comparer) addRecords(ctx context.Context) error {
+	g := c.gap
 	var since time.Time
-	if within == tableScope {
-		since = r.recordsSince(g, to.collector.Oldest())
+	if c.within == tableScope {
+		since = c.recordsSince(c.collector.Oldest())
 	}
-	r.topicsRead = to.collector.Topics()
-	extents, missing, err := stableExtents(ctx, r.Kafka, r.topicsRead, since)
+	g.topics = c.collector.Topics()
+	extents, missing, err := stableExtents(ctx, c.Kafka, g.topics, since)
 	if err != nil {
 		return err
 	}
 	g.missingTopics = missing
 	g.trimmed = slices.ContainsFunc(extents, func(e kafkaconn.Extent) bool { return e.Start > 0 })
-	if within == shortcutScope {
+	if c.within == shortcutScope {
 		g.shortcut.trim(extents) // shortens them in place to their tails
 	}
-	g.canWiden = within == shortcutScope || slices.ContainsFunc(extents, kafkaconn.Extent.SkipsOlder)
-	return to.collector.AddRecords(ctx, extents, missing, to.comparison)
-}
-
-// planRows compares the rows with Kafka and fills the plan of g.
-func (r *recoverer) planRows(ctx context.Context, g *gapSearch, within scope) error {
-	collector, err := collect.New(r.cfg, r.Kafka, "", r.Progress) // the records have their id where outboxd puts it
-	if err != nil {
-		return err
-	}
-	comparison, err := compare.New(compare.Options{
-		Dir:      r.Dir,
-		Progress: r.comparisonProgress,
-		Encode:   r.Kafka.EncodeFunc(ctx),
-		IsTenant: r.cfg.IsTenant,
-		Accepts:  g.selector.Accepts,
-		MayLackTombstones: func() bool {
-			return collector.PublishesTombstones() && g.audit.AnyDeleted(func(string) bool { return true })
-		},
-	})
-	if err != nil {
-		return err
-	}
-	defer comparison.Close()
-	to := feed{collector: collector, comparison: comparison}
-
-	if err := r.addRows(ctx, to, g, within); err != nil {
-		return err
-	}
-	r.reportStep(StepRecords)
-	if err := r.addRecords(ctx, to, g, within); err != nil {
-		return command.BrokersError(err)
-	}
-	if err := g.selectRows(comparison, r.gapOptions(g)); err != nil {
-		return err
-	}
-
-	// Rows from the tables are published before those from the log. But if the log has holes, it may hold rows 1 and 3
-	// and lack row 2. Only the table has all three in order, so select again, and prefer the table to the log.
-	rows := g.selector.Counts
-	usesBoth := rows.FromTable > 0 && rows.FromLog > 0
-	if !g.intent.Holes || !usesBoth {
-		return nil
-	}
-	if err := g.resetPlan(r.Dir); err != nil {
-		return err
-	}
-	options := r.gapOptions(g)
-	options.PreferTable = true
-	return g.selectRows(comparison, options)
-}
-
-// comparisonProgress is compare.Options.Progress. The status of an automatic recovery has only the steps of this package.
-func (r *recoverer) comparisonProgress(step string, done, total int64) {
-	if r.automatic {
-		step = StepRecords
-	}
-	r.Progress(step, done, total)
+	g.canWiden = c.within == shortcutScope || slices.ContainsFunc(extents, kafkaconn.Extent.SkipsOlder)
+	return c.collector.AddRecords(ctx, extents, missing, c.comparison)
 }
 
 // gapOptions returns the options for selecting rows with the current selector of g.
-func (r *recoverer) gapOptions(g *gapSearch) compare.GapOptions {
-	overrun := r.mayHavePublishedPastGap(g)
+func (c *comparer) gapOptions() compare.GapOptions {
+	g := c.gap
+	overrun := g.mayHavePublishedPastGap()
 
 	// Kafka may have a record with id 7 whose row is gone (an extra record), and lack row 5 of the same key. Publishing
 	// 5 would then be out of order, unless the record is known to precede the gap or to be another connector's. That is
 	// known if there is no overrun and the checkpoint has a tally. Otherwise the ids decide which came first.
-	extraMayBeLater := overrun || r.stored.Checkpoint.Tally == ""
+	extraMayBeLater := overrun || g.diagnosis.stored.Checkpoint.Tally == ""
 
-	readUntil := r.state.LastCommit()
-	if r.resumed { // the state's last commit is then that of the rows that the first attempt has published
-		readUntil = r.intent.SavedAt
+	readUntil := g.diagnosis.state.LastCommit()
+	if g.diagnosis.resumed { // the state's last commit is then that of the rows that the first attempt has published
+		readUntil = g.diagnosis.intent.SavedAt
 	}
 	return compare.GapOptions{
 		Selector:          g.selector,
 		Overrun:           overrun,
 		RankExtra:         extraMayBeLater,
-		OtherHistory:      r.hasOtherHistory(g),
+		OtherHistory:      g.hasOtherHistory(),
 		WasPublished:      g.selector.WasPublished,
 		LacksLaterRows:    g.selector.LacksLaterRows,
 		RanksCanRepeat:    g.hasTies,
-		ObserveOrder:      r.forecasting,
-		SortKey:           r.sortKey,
+		ObserveOrder:      c.mode.rehearsal,
+		SortKey:           c.sortKey,
 		FollowsCheckpoint: g.selector.FollowsCheckpoint,
 		ReadUntil:         readUntil,
-		TenantRowsDeleted: g.audit.AnyDeleted(r.cfg.IsTenant),
+		TenantRowsDeleted: g.audit.AnyDeleted(c.cfg.IsTenant),
 	}
 }
 
 // recordsSince returns the time from which tableScope reads, or zero for all records. oldest is the earliest timestamp
 // that a row's record can have.
-func (r *recoverer) recordsSince(g *gapSearch, oldest time.Time) time.Time {
+func (c *comparer) recordsSince(oldest time.Time) time.Time {
+	g := c.gap
 	// If the application deletes its rows, some of the gap may be gone from the table. An orphan is a sign of such
 	// deletions. Orphans can be older than every row, so the search may begin earlier.
-	if since, matter := g.audit.OrphansMatterSince(r.describeApplication()); matter && since.Before(oldest) {
+	if since, matter := g.audit.OrphansMatterSince(c.describeApplication(g.intent.SavedAt)); matter && since.Before(oldest) {
 		oldest = since
 	}
 	const clockSkew = time.Minute
