@@ -119,6 +119,10 @@ func (c *Config) IgnoresUpdates() bool {
 	return c.OnUpdate == "ignore" && !c.Maintenance.derivedOnUpdate
 }
 
+// KeysMayChange reports whether a record with a row's id and another key may be that row's, from before an intended
+// update. With several tables, it could as well be another table's.
+func (c *Config) KeysMayChange() bool { return c.HasOneTable() && c.IgnoresUpdates() }
+
 // checkMaintenanceURL reports a maintenance URL that names another database than the source URL.
 func (l *loader) checkMaintenanceURL() {
 	source := l.c.Source

@@ -36,6 +36,9 @@ func (t Table) Matches(table tenant.Name) bool { return tenant.Matches(t.name(),
 // HasPatterns reports whether OUTBOXD_TABLES has a pattern, so that only the database can list all the tables.
 func (c *Config) HasPatterns() bool { return slices.ContainsFunc(c.Tables, Table.IsPattern) }
 
+// HasOneTable reports whether all event ids come from one table.
+func (c *Config) HasOneTable() bool { return len(c.Tables) == 1 && !c.HasPatterns() }
+
 // IsTenant reports whether a table, in the form of source.Table.String, is a tenant.
 func (c *Config) IsTenant(table string) bool {
 	return slices.ContainsFunc(c.Tables, func(t Table) bool { return t.IsPattern() && t.Matches(tenant.Split(table)) })

@@ -106,7 +106,7 @@ func (s *rowSearch) settle(ctx context.Context, rows []int) error {
 		if w == nil || s.records[i] == evidence.Present {
 			continue
 		}
-		if other := w.topic.otherKeys[w.id]; other != nil && keysMayChange(s.cfg) {
+		if other := w.topic.otherKeys[w.id]; other != nil && s.cfg.KeysMayChange() {
 			s.otherKeys[i] = other
 		}
 		if w.excused {
@@ -276,7 +276,7 @@ func (s *rowSearch) excuseKeptRows(search *recordSearch) {
 	for _, w := range search.pending {
 		switch t := w.topic; {
 		case w.done:
-		case t.otherKeys[w.id] != nil && keysMayChange(s.cfg) && t.cleanup == compare.NotCompacting && !w.predatesLog():
+		case t.otherKeys[w.id] != nil && s.cfg.KeysMayChange() && t.cleanup == compare.NotCompacting && !w.predatesLog():
 			w.excuseAs(evidence.Absent)
 		case s.optional[w.row]:
 			w.excuseAs(evidence.NotSearched)
@@ -330,7 +330,7 @@ func (s *rowSearch) findOthers(ctx context.Context, search *recordSearch, kept m
 	}
 	// The record that differs may be another row's: an earlier one with the same id, or one of another table.
 	err := s.begin(ctx, search)
-	if err == nil && !hasOneTable(s.cfg) {
+	if err == nil && !s.cfg.HasOneTable() {
 		err = search.readAround(ctx, ownPartition, s.state.delay, narrowMargin, narrowMargin)
 	}
 	if err == nil {

@@ -95,12 +95,6 @@ func CheckColumns(ctx context.Context, c *config.Config, table source.Maintained
 	return err
 }
 
-// hasOneTable reports whether the connector's event ids all come from one table.
-func hasOneTable(c *config.Config) bool { return len(c.Tables) == 1 && !c.Tables[0].IsPattern() }
-
-// keysMayChange is compare.Options.KeysMayChange.
-func keysMayChange(c *config.Config) bool { return hasOneTable(c) && c.IgnoresUpdates() }
-
 // Compare implements maintenance.CompareFunc. Purging and marking need no right to read the event topics or the
 // payloads. So wherever the set-up rules out a comparison, the result is evidence.NotSearched rather than an error.
 func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable, rows []source.Candidate, optional func(row int, topic string) bool) ([]evidence.Sighting, error) {
@@ -126,7 +120,7 @@ func (c *RowComparer) newSearch(table source.MaintainedTable, rows []source.Cand
 		c.memory.forget()
 	}
 	if c.tables[name] == nil {
-		c.tables[name] = &tableState{idsRise: hasOneTable(c.cfg), kept: map[contents]keptRow{}, ends: map[partition]int64{}}
+		c.tables[name] = &tableState{idsRise: c.cfg.HasOneTable(), kept: map[contents]keptRow{}, ends: map[partition]int64{}}
 	}
 	return &rowSearch{
 		RowComparer: c,

@@ -82,7 +82,7 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 		IsTenant:    v.cfg.IsTenant,
 
 		EventsReadAt:  time.Now(),
-		KeysMayChange: keysMayChange(v.cfg),
+		KeysMayChange: v.cfg.KeysMayChange(),
 		RowsSince:     v.Since,
 	}
 	if v.Answers != nil && v.FromID != "" && v.ToID != "" {
