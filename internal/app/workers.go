@@ -8,10 +8,10 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/accounting/lookup"
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/accounting/marking"
 	"github.com/outboxd/outboxd/internal/accounting/purge"
-	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/contract/finding"
@@ -78,7 +78,7 @@ func newWorkers(
 			Log:        log,
 			Session:    w.session,
 			Mapped:     engine.Published,
-			Screen:     maintenance.Screen{Compare: verify.NewRowComparer(p.Config, p.Topics()).Compare, Remember: recordAltered},
+			Screen:     maintenance.Screen{Compare: lookup.NewRowComparer(p.Config, p.Topics()).Compare, Remember: recordAltered},
 		})
 		receiver = w.marker
 		engine.OpenSink = w.validateBefore(engine.OpenSink)

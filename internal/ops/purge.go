@@ -9,9 +9,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/lookup"
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/accounting/purge"
-	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
@@ -90,9 +90,9 @@ func Purge(ctx context.Context, p *wiring.Parts, o PurgeOptions, log *zap.Logger
 }
 
 // PurgeConnector returns what Purge and OUTBOXD_PURGE_AFTER use, and the comparer in its Screen. It does not connect.
-func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connector, *verify.RowComparer) {
+func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connector, *lookup.RowComparer) {
 	p := m.Parts
-	comparer := verify.NewRowComparer(p.Config, p.Topics())
+	comparer := lookup.NewRowComparer(p.Config, p.Topics())
 	comparer.LargeObjects = p.FindLargeObjects(finding.LogTo(m.Log))
 	comparer.RuledOut = func(cause *fault.Error) {
 		warning := uncompared(cause.Found, message.Fix(cause))
@@ -133,7 +133,7 @@ func uncompared(cause string, fix advice.Advice) preflight.Result {
 // PurgeColumnWarnings returns a warning if purging may not read a table's published columns. Its Deleter must have
 // been called.
 func PurgeColumnWarnings(ctx context.Context, c *config.Config, t source.MaintainedTable) []preflight.Result {
-	denial := fault.As(verify.CheckColumns(ctx, c, t))
+	denial := fault.As(lookup.CheckColumns(ctx, c, t))
 	if denial == nil || denial.Code != fault.CodeGrantMissing || !c.PublishesToKafka() {
 		return nil
 	}

@@ -1,6 +1,5 @@
 // Package verify is `outboxd verify`. [Run] compares the connector's Kafka topics with the outbox tables, or with the
-// topics of another relay such as Debezium. A [RowComparer] does the same for the rows that are about to be purged or
-// marked.
+// topics of another relay such as Debezium.
 //
 // Package collect reads the rows and records, and package compare matches them. A row without a record need not be
 // lost: it may be pending, parked or skipped. Kafka cannot tell which, so package evidence answers that from the
