@@ -4,11 +4,11 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
-	"container/heap"
 	"encoding/binary"
 	"errors"
 	"io"
 	"slices"
+	"sort"
 )
 
 // maxSortEntries is the number of entries sorted in memory. Larger inputs use an external merge sort.
@@ -84,81 +84,49 @@ func (r *sortedRuns) add(run []sortEntry) error {
 	return nil
 }
 
-// merge calls visit for the entries of all runs, in sorted order.
-func (r *sortedRuns) merge(by SortKey, visit func(entry []byte) error) error {
-	heads, err := r.open(by)
-	if err != nil {
-		return err
-	}
-	heap.Init(&heads)
-	for len(heads) > 0 {
-		lowest := heads[0]
-		if err := visit(lowest.first.entry); err != nil {
-			return err
-		}
-		err := lowest.next()
-		switch {
-		case errors.Is(err, io.EOF):
-			heap.Pop(&heads)
-		case err != nil:
-			return err
-		default:
-			heap.Fix(&heads, 0)
-		}
-	}
-	return nil
+// runHead is a run that is being merged, and its next entry.
+type runHead struct {
+	sortEntry
+	rest *bufio.Reader
 }
 
-// open reads the first entry of each run.
-func (r *sortedRuns) open(by SortKey) (runHeads, error) {
-	var heads runHeads
+// merge calls visit for the entries of all runs, in sorted order.
+func (r *sortedRuns) merge(by SortKey, visit func(entry []byte) error) error {
+	var heads []*runHead // in ascending order
+	advance := func(run *bufio.Reader) error {
+		b, err := readEntry(run)
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		next := newSortEntry(b, by)
+		i := sort.Search(len(heads), func(i int) bool { return heads[i].compare(next) > 0 })
+		heads = slices.Insert(heads, i, &runHead{next, run})
+		return nil
+	}
+
 	from := int64(0)
 	for _, end := range r.ends {
 		run, err := r.file.Section(from, end)
 		if err != nil {
-			return nil, err
+			return err
+		}
+		if err := advance(bufio.NewReaderSize(run, fileBuffer)); err != nil {
+			return err
 		}
 		from = end
-
-		head := &runHead{r: bufio.NewReaderSize(run, fileBuffer), by: by}
-		err = head.next()
-		if errors.Is(err, io.EOF) { // the last run may be empty
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		heads = append(heads, head)
 	}
-	return heads, nil
-}
-
-// runHead is a run being merged and its next entry.
-type runHead struct {
-	r     *bufio.Reader
-	by    SortKey
-	first sortEntry
-}
-
-// next reads the run's next entry into h.first. It returns io.EOF after the last.
-func (h *runHead) next() error {
-	b, err := readEntry(h.r)
-	if err != nil {
-		return err
+	for len(heads) > 0 {
+		lowest := heads[0]
+		heads = slices.Delete(heads, 0, 1)
+		if err := visit(lowest.entry); err != nil {
+			return err
+		}
+		if err := advance(lowest.rest); err != nil {
+			return err
+		}
 	}
-	h.first = newSortEntry(b, h.by)
 	return nil
-}
-
-// runHeads is a heap.Interface with the lowest next entry on top.
-type runHeads []*runHead
-
-func (h runHeads) Len() int           { return len(h) }
-func (h runHeads) Less(i, j int) bool { return h[i].first.compare(h[j].first) < 0 }
-func (h runHeads) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
-func (h *runHeads) Push(x any)        { *h = append(*h, x.(*runHead)) }
-func (h *runHeads) Pop() any {
-	last := (*h)[len(*h)-1]
-	*h = (*h)[:len(*h)-1]
-	return last
 }
