@@ -78,7 +78,8 @@ func newWorkers(
 			Log:        log,
 			Session:    w.session,
 			Mapped:     engine.Published,
-			Screen:     maintenance.Screen{Compare: lookup.NewRowComparer(p.Config, p.Topics()).Compare, Remember: recordAltered},
+			Compare:    lookup.NewRowComparer(p.Config, p.Topics()).Compare,
+			Remember:   recordAltered,
 		})
 		receiver = w.marker
 		engine.OpenSink = w.validateBefore(engine.OpenSink)
@@ -109,10 +110,10 @@ func newWorkers(
 			return nil, err
 		}
 		connector, _ := ops.PurgeConnector(w.maintenance(log), prover)
-		connector.Screen.Remember = recordAltered
 		connector.Losses = watchedNote{connector.Losses, missing}
 		w.purger = purge.NewWorker(connector, w.session, *p.Maintenance.PurgeAfter, meters.PurgeHooks(p.Name), log)
 		w.purger.IsTenant = p.IsTenant
+		w.purger.Remember = recordAltered
 	}
 	return w, nil
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/lookup"
-	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/accounting/purge"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
@@ -89,7 +88,7 @@ func Purge(ctx context.Context, p *wiring.Parts, o PurgeOptions, log *zap.Logger
 	return results, explainPurgeError(ctx, o, err)
 }
 
-// PurgeConnector returns what Purge and OUTBOXD_PURGE_AFTER use, and the comparer in its Screen. It does not connect.
+// PurgeConnector returns what Purge and OUTBOXD_PURGE_AFTER use, and the comparer behind its Compare. It does not connect.
 func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connector, *lookup.RowComparer) {
 	p := m.Parts
 	comparer := lookup.NewRowComparer(p.Config, p.Topics())
@@ -109,7 +108,7 @@ func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connec
 			return prover.Prove(ctx, listed...)
 		},
 		StoredOffers: prover.StoredOffers,
-		Screen:       maintenance.Screen{Compare: comparer.Compare},
+		Compare:      comparer.Compare,
 		Announce:     m.SavePurgeNote,
 		Losses:       m.LossStore(),
 	}

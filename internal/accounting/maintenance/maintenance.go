@@ -1,6 +1,6 @@
 // Package maintenance has what purging and marking share: one database [Session], a last
-// comparison of delivered rows with Kafka ([Screen]), and a loop that retries after every failure, because a failing
-// worker must not make the process stop publishing.
+// comparison of delivered rows with Kafka ([CompareFunc]), and a loop that retries after every failure, because a
+// failing worker must not make the process stop publishing.
 package maintenance
 
 import (

@@ -184,9 +184,17 @@ func (s *sweeper) screen(
 	if err != nil {
 		return nil, err
 	}
-	objections, err := s.worker.cfg.Screen.Objections(ctx, proof, t.SharedTable, delivered)
-	for i, objection := range objections {
+	seen, err := s.worker.cfg.Compare.Look(ctx, proof.IgnoresAbsence, t.SharedTable, delivered)
+	if err != nil {
+		return nil, err
+	}
+	var updated [][]byte
+	for i := range delivered {
 		candidate := &delivered[i]
+		objection := proof.ObjectionTo(t.Table(), candidate, seen[i])
+		if objection.Updated {
+			updated = append(updated, candidate.ID)
+		}
 		if objection.Reason != "" {
 			counts[objection.Reason]++
 		} else if content, unchanged := contents[candidate.Key]; unchanged {
@@ -196,7 +204,10 @@ func (s *sweeper) screen(
 			s.changed[string(candidate.ID)] = true
 		}
 	}
-	return rows, err
+	if len(updated) > 0 && s.worker.cfg.Remember != nil {
+		s.worker.cfg.Remember(t.Name, updated)
+	}
+	return rows, nil
 }
 
 // prove returns a proof that covers the rows' table. While the table is being added or its snapshot is unfinished, no

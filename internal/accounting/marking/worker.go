@@ -40,8 +40,9 @@ type Config struct {
 	Session *maintenance.Session
 	// Mapped returns the columns of a table that records depend on.
 	Mapped func(*source.Table) ([]string, error)
-	// Screen compares the rows of a sweep with their records.
-	Screen maintenance.Screen
+	// Compare compares the rows of a sweep with their records. It and Remember may be nil.
+	Compare  maintenance.CompareFunc
+	Remember maintenance.RememberFunc
 	// IsTenant may be nil.
 	IsTenant func(table string) bool
 	Log      *zap.Logger

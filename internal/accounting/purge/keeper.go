@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 )
@@ -61,31 +60,16 @@ func (k *keeper) update(ctx context.Context, change func() bool) error {
 	return k.connector.Losses.SaveLossNote(ctx, k.losses.Encode())
 }
 
-// objector implements maintenance.Objector for purging.
-type objector struct {
-	proof  Proof
-	losses *evidence.Losses
-}
-
-func (o objector) IgnoresAbsence(t *source.Table, row *source.Candidate, topic string) bool {
-	return o.proof.PurgingIgnoresAbsence(o.losses, t, row, topic)
-}
-
-func (o objector) ObjectionTo(t *source.Table, row *source.Candidate, seen evidence.Sighting) evidence.Objection {
-	return o.proof.ObjectionToPurging(o.losses, t, row, seen)
-}
-
 // objections returns the objection to deleting each of a table's delivered rows. Whatever must outlast those rows or
 // their records is in the note by then.
-func (k *keeper) objections(ctx context.Context, screen maintenance.Screen, proof Proof, t *table, rows []source.Candidate) ([]evidence.Objection, error) {
-	rules := objector{proof, &k.losses}
+func (k *keeper) objections(ctx context.Context, proof Proof, t *table, rows []source.Candidate) ([]evidence.Objection, error) {
 	isCurrent := len(rows) > 0 && !k.losses.IsEmpty() // it decides how far to search
 	if isCurrent {
 		if err := k.load(ctx); err != nil {
 			return nil, err
 		}
 	}
-	seen, err := t.look(ctx, screen, rules.IgnoresAbsence, rows)
+	seen, err := k.look(ctx, proof, t, rows, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +88,7 @@ func (k *keeper) objections(ctx context.Context, screen maintenance.Screen, proo
 	if err := k.noteCopies(ctx, proof, t, rows, seen); err != nil {
 		return nil, err
 	}
-	objections := screen.Object(rules, t.Table(), rows, seen)
+	objections := k.object(proof, t, rows, seen)
 	if !slices.ContainsFunc(objections, isLost) {
 		return objections, nil
 	}
@@ -113,7 +97,7 @@ func (k *keeper) objections(ctx context.Context, screen maintenance.Screen, proo
 		return nil, fmt.Errorf("look for other missing rows: %w", err)
 	}
 	var overlooked evidence.Incidents // as when the topic has changed during the survey
-	for i, o := range screen.Object(rules, t.Table(), rows, seen) {
+	for i, o := range k.object(proof, t, rows, seen) {
 		if o.Lost {
 			overlooked.Add(t.name, seen[i].Location.Topic, &rows[i])
 		}
@@ -121,7 +105,28 @@ func (k *keeper) objections(ctx context.Context, screen maintenance.Screen, proo
 	if err := k.remember(ctx, &overlooked); err != nil {
 		return nil, err
 	}
-	return screen.Object(rules, t.Table(), rows, seen), nil
+	return k.object(proof, t, rows, seen), nil
+}
+
+// look returns what Kafka shows about some rows. A short search will do for the topics in lacksMany.
+func (k *keeper) look(ctx context.Context, proof Proof, t *table, rows []source.Candidate, lacksMany map[string]bool) (seen []evidence.Sighting, err error) {
+	optional := func(table *source.Table, row *source.Candidate, topic string) bool {
+		return lacksMany[topic] || proof.PurgingIgnoresAbsence(&k.losses, table, row, topic)
+	}
+	err = t.retryLocks(ctx, func() (err error) {
+		seen, err = k.connector.Compare.Look(ctx, optional, t.MaintainedTable, rows)
+		return err
+	})
+	return seen, err
+}
+
+// object returns the objection to each row, as the note is now.
+func (k *keeper) object(proof Proof, t *table, rows []source.Candidate, seen []evidence.Sighting) []evidence.Objection {
+	objections := make([]evidence.Objection, len(rows))
+	for i := range rows {
+		objections[i] = proof.ObjectionToPurging(&k.losses, t.Table(), &rows[i], seen[i])
+	}
+	return objections
 }
 
 func isLost(o evidence.Objection) bool { return o.Lost }
@@ -188,11 +193,8 @@ func (k *keeper) surveyRows(ctx context.Context, t *table, rows []source.Candida
 	})
 
 	// To be sure of an absence takes the whole topic. Once a topic lacks many rows, a short search has to do.
-	rules := objector{proof, &k.losses}
 	lacksMany := found.TopicsWithMany(t.name)
-	seen, err := t.look(ctx, k.connector.Screen, func(table *source.Table, row *source.Candidate, topic string) bool {
-		return lacksMany[topic] || rules.IgnoresAbsence(table, row, topic)
-	}, rows)
+	seen, err := k.look(ctx, proof, t, rows, lacksMany)
 	if err != nil {
 		return err
 	}
@@ -201,7 +203,7 @@ func (k *keeper) surveyRows(ctx context.Context, t *table, rows []source.Candida
 		if (s.Record == evidence.NotSearched && lacksMany[topic]) || (s.Record == evidence.Overdue && found.Has(t.name, topic)) {
 			s.Record = evidence.Absent
 		}
-		if rules.ObjectionTo(t.Table(), &rows[i], s).Lost {
+		if proof.ObjectionToPurging(&k.losses, t.Table(), &rows[i], s).Lost {
 			found.Add(t.name, topic, &rows[i])
 		}
 	}

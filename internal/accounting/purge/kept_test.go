@@ -24,7 +24,7 @@ var failingSteps = map[string]func(*Connector){
 		c.Prove = func(context.Context, ...evidence.Candidates) (Proof, error) { return nil, errReset }
 	},
 	"comparison": func(c *Connector) {
-		c.Screen.Compare = func(_ context.Context, _ source.MaintainedTable, rows []source.Candidate, _ func(int, string) bool) ([]evidence.Sighting, error) {
+		c.Compare = func(_ context.Context, _ source.MaintainedTable, rows []source.Candidate, _ func(int, string) bool) ([]evidence.Sighting, error) {
 			return make([]evidence.Sighting, len(rows)), errReset
 		}
 	},

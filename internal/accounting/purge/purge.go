@@ -43,9 +43,9 @@ type Connector struct {
 	Prove func(ctx context.Context, listed ...evidence.Candidates) (Proof, error)
 	// StoredOffers is evidence.Prover.StoredOffers. A Worker does not use it.
 	StoredOffers func(ctx context.Context) (func(*evidence.Losses) []evidence.Offer, error)
-	// Screen compares delivered rows with their records.
-	Screen maintenance.Screen
-	Losses LossStore
+	// Compare compares delivered rows with their records.
+	Compare maintenance.CompareFunc
+	Losses  LossStore
 	// Warn receives the warning of a server that may be a replica.
 	Warn func(preflight.Result)
 	// TableFlag returns the value of --table for a table. It is nil if the connector has only one.

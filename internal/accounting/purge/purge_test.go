@@ -79,7 +79,7 @@ func (db *fakeDB) connector() Connector {
 	return Connector{
 		Open:         func(context.Context) (source.Maintenance, error) { db.logins++; return db, nil },
 		Announce:     func(context.Context, time.Time) error { db.announced = true; return nil },
-		Screen:       maintenance.Screen{Compare: db.compare},
+		Compare:      db.compare,
 		Losses:       db,
 		StoredOffers: func(context.Context) (func(*evidence.Losses) []evidence.Offer, error) { return db.Offers, nil },
 		Prove: func(context.Context, ...evidence.Candidates) (Proof, error) {

@@ -443,7 +443,7 @@ func (r *run) deletable(ctx context.Context, t *target, window *provenWindow, ke
 			kept[reason]++
 		}
 	}
-	objections, err := r.keeper.objections(ctx, r.connector.Screen, window.proof, t.table, delivered)
+	objections, err := r.keeper.objections(ctx, window.proof, t.table, delivered)
 	if err != nil {
 		return nil, err
 	}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
@@ -85,15 +84,6 @@ func (t *table) readWindow(ctx context.Context, query *source.CandidateQuery, go
 		}
 		query.After = page.Next
 	}
-}
-
-// look returns what Kafka shows about some rows.
-func (t *table) look(ctx context.Context, screen maintenance.Screen, optional maintenance.IgnoresAbsence, rows []source.Candidate) (seen []evidence.Sighting, err error) {
-	err = t.retryLocks(ctx, func() (err error) {
-		seen, err = screen.Look(ctx, optional, t.MaintainedTable, rows)
-		return err
-	})
-	return seen, err
 }
 
 // sift returns the rows to which there is no objection, or one that the boundary waives. It counts the others in kept,

@@ -49,6 +49,7 @@ type Worker struct {
 	IsTenant func(table string) bool
 	// NotePurged is evidence.Recorder.NotePurged. It may be nil.
 	NotePurged func(table *source.Table, after, before *source.Candidate)
+	Remember   maintenance.RememberFunc // may be nil
 
 	connector Connector
 	age       time.Duration
@@ -241,20 +242,23 @@ func (w *Worker) deletable(ctx context.Context, win window, proof Proof) (rows [
 			rows = append(rows, row)
 		}
 	}
-	// The session's definition of the table may be minutes old. If the payload's type has changed since, rows look updated.
-	var updated [][]byte
-	screen := w.connector.Screen
-	screen.Remember = func(_ string, ids [][]byte) { updated = ids }
-	objections, err := w.keeper.objections(ctx, screen, proof, t, rows)
+	objections, err := w.keeper.objections(ctx, proof, t, rows)
 	if err != nil {
 		return nil, nil, err
 	}
+	var updated [][]byte
+	for i, objection := range objections {
+		if objection.Updated {
+			updated = append(updated, rows[i].ID)
+		}
+	}
 	rows = t.sift(rows, objections, Boundary{}, kept)
-	if len(updated) > 0 && w.connector.Screen.Remember != nil {
+	if len(updated) > 0 && w.Remember != nil {
+		// The session's definition of the table may be minutes old. If the payload's type has changed since, rows look updated.
 		if err := w.requireCurrent(ctx, t); err != nil {
 			return nil, nil, err
 		}
-		w.connector.Screen.Remember(t.name, updated)
+		w.Remember(t.name, updated)
 	}
 	if len(kept) > 0 {
 		w.warn(t, kept, proof)
