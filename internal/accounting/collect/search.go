@@ -28,8 +28,9 @@ const (
 	// smallTopics is the number of offsets up to which reading all is as cheap as a search.
 	smallTopics = 20_000
 
-	narrowMargin = 5 * time.Second
-	wideMargin   = 5 * time.Minute
+	// NarrowMargin and WideMargin are how far from the rows' times the successive searches look.
+	NarrowMargin = 5 * time.Second
+	WideMargin   = 5 * time.Minute
 	// offsetMargin is added to both ends of each range of offsets, for concurrent transactions and resends.
 	offsetMargin = 200
 )
@@ -55,7 +56,7 @@ func (c *Collector) FindRecords(ctx context.Context, comparison *compare.Compari
 	}
 	s := &search{
 		Collector: c, Search: o, comparison: comparison, extents: extents,
-		partitions: map[partition]*partitionSearch{}, offsets: map[int64]map[partition]int64{},
+		partitions: map[kafkaconn.PartitionID]*partitionSearch{}, offsets: map[int64]map[kafkaconn.PartitionID]int64{},
 	}
 	var offsets int64
 	for _, e := range extents {
@@ -72,7 +73,7 @@ func (c *Collector) FindRecords(ctx context.Context, comparison *compare.Compari
 
 	comparison.SetExtents(c.withCleanup(ctx, extents), missing)
 	return Everywhere, c.read(ctx, extents, comparison, func(r *kafkaconn.Record) error {
-		if p := s.partitions[partition{r.Topic, r.Partition}]; p != nil && contains(p.added, r.Offset) {
+		if p := s.partitions[r.PartitionID()]; p != nil && contains(p.added, r.Offset) {
 			comparison.Describe(c.ParseRecord(r))
 			return nil
 		}
@@ -86,13 +87,8 @@ type search struct {
 	Search
 	comparison *compare.Comparison
 	extents    []kafkaconn.Extent
-	partitions map[partition]*partitionSearch
-	offsets    map[int64]map[partition]int64 // caches offsetsAt, by Unix milliseconds
-}
-
-type partition struct {
-	topic  string
-	number int32
+	partitions map[kafkaconn.PartitionID]*partitionSearch
+	offsets    map[int64]map[kafkaconn.PartitionID]int64 // caches offsetsAt, by Unix milliseconds
 }
 
 type partitionSearch struct {
@@ -109,7 +105,7 @@ func contains(ranges []keyrange.Range, offset int64) bool {
 func (s *search) searchRanges(ctx context.Context) (reach Reach, ended bool, err error) {
 	described := s.withCleanup(ctx, s.extents)
 	for i, e := range s.extents {
-		s.partitions[partition{e.Topic, e.Partition}] = &partitionSearch{Extent: e}
+		s.partitions[e.PartitionID()] = &partitionSearch{Extent: e}
 		described[i].Scattered = true
 	}
 	s.comparison.SetExtents(described, nil)
@@ -146,11 +142,11 @@ func (s *search) want(ctx context.Context, reach Reach, shares []evidence.Share)
 	switch reach {
 	case NearTimes:
 		if !s.Newest.IsZero() {
-			if err := s.wantPeriod(ctx, s.Newest.Add(-narrowMargin), time.Now().Add(time.Hour)); err != nil {
+			if err := s.wantPeriod(ctx, s.Newest.Add(-NarrowMargin), time.Now().Add(time.Hour)); err != nil {
 				return err
 			}
 		}
-		return s.wantTimes(ctx, narrowMargin)
+		return s.wantTimes(ctx, NarrowMargin)
 	case NearEstimate:
 		for _, p := range s.partitions {
 			if p.Start > 0 { // it shows whether retention explains an absence
@@ -159,7 +155,7 @@ func (s *search) want(ctx context.Context, reach Reach, shares []evidence.Share)
 		}
 		return s.wantShares(ctx, shares, 0.002)
 	case Widely:
-		if err := s.wantTimes(ctx, wideMargin); err != nil {
+		if err := s.wantTimes(ctx, WideMargin); err != nil {
 			return err
 		}
 		return s.wantShares(ctx, shares, 0.03)
@@ -173,7 +169,7 @@ func (s *search) wantTimes(ctx context.Context, margin time.Duration) error {
 	// Each period costs two requests, so those that are close to each other are joined.
 	var periods []keyrange.Range
 	for _, r := range s.times.Ranges() {
-		if n := len(periods); n > 0 && r.First-periods[n-1].Last < int64(wideMargin.Seconds()) {
+		if n := len(periods); n > 0 && r.First-periods[n-1].Last < int64(WideMargin.Seconds()) {
 			periods[n-1].Last = r.Last
 		} else {
 			periods = append(periods, r)
@@ -231,17 +227,14 @@ func (s *search) eachRange(ctx context.Context, since, until time.Time, visit fu
 	return nil
 }
 
-func (s *search) offsetsAt(ctx context.Context, at time.Time) (map[partition]int64, error) {
-	millis := max(1, at.UnixMilli()) // Kafka gives negative ones other meanings
+func (s *search) offsetsAt(ctx context.Context, at time.Time) (map[kafkaconn.PartitionID]int64, error) {
+	millis := at.UnixMilli()
 	if s.offsets[millis] == nil {
-		extents, _, err := s.topics.Extents(ctx, s.Topics(), time.UnixMilli(millis))
+		offsets, err := OffsetsAt(ctx, s.topics, s.Topics(), at)
 		if err != nil {
 			return nil, err
 		}
-		s.offsets[millis] = map[partition]int64{}
-		for _, e := range extents {
-			s.offsets[millis][partition{e.Topic, e.Partition}] = e.Stable - e.Records()
-		}
+		s.offsets[millis] = offsets
 	}
 	return s.offsets[millis], nil
 }
@@ -264,12 +257,12 @@ func (p *partitionSearch) want(from, to int64) {
 // addWanted adds the wanted records that the comparison lacks.
 func (s *search) addWanted(ctx context.Context) error {
 	// A fetch also returns the rest of a batch, so each read has only one range of a partition.
-	var reads []map[partition]keyrange.Range
+	var reads []map[kafkaconn.PartitionID]keyrange.Range
 	for name, p := range s.partitions {
 		wanted := slices.Clone(p.wanted.Ranges())
 		for i, r := range without(wanted, p.added) {
 			if i == len(reads) {
-				reads = append(reads, map[partition]keyrange.Range{})
+				reads = append(reads, map[kafkaconn.PartitionID]keyrange.Range{})
 			}
 			reads[i][name] = r
 		}
@@ -279,12 +272,12 @@ func (s *search) addWanted(ctx context.Context) error {
 	for _, ranges := range reads {
 		var extents []kafkaconn.Extent
 		for _, e := range s.extents {
-			if r, ok := ranges[partition{e.Topic, e.Partition}]; ok {
+			if r, ok := ranges[e.PartitionID()]; ok {
 				extents = append(extents, e.From(r.First).Until(r.Last+1))
 			}
 		}
 		err := s.read(ctx, extents, s.comparison, func(r *kafkaconn.Record) error {
-			if r.Offset > ranges[partition{r.Topic, r.Partition}].Last {
+			if r.Offset > ranges[r.PartitionID()].Last {
 				return nil
 			}
 			return s.comparison.AddRecord(s.ParseRecord(r))

@@ -31,6 +31,16 @@ func NewTopics(sink kafka.Config, registry func() *schemaregistry.Client, resour
 	return cluster{kafkaconn.Cluster{Brokers: sink.Brokers, Security: sink.Security}, sink, registry, resources}
 }
 
+// OffsetsAt returns the offset of each partition's first record that is not older than at, or else its end.
+func OffsetsAt(ctx context.Context, brokers Topics, topics []string, at time.Time) (map[kafkaconn.PartitionID]int64, error) {
+	extents, _, err := brokers.Extents(ctx, topics, time.UnixMilli(max(1, at.UnixMilli()))) // Kafka gives negative ones other meanings
+	offsets := map[kafkaconn.PartitionID]int64{}
+	for _, e := range extents {
+		offsets[e.PartitionID()] = e.Stable - e.Records()
+	}
+	return offsets, err
+}
+
 // cluster implements Topics.
 type cluster struct {
 	kafkaconn.Cluster

@@ -35,13 +35,8 @@ type recordMemory struct {
 
 // memoryKey includes a table's settings, because they say where a record has its id.
 type memoryKey struct {
-	partition
-	settings *config.Event
-}
-
-type partition struct {
-	topic  string
-	number int32
+	partition kafkaconn.PartitionID
+	settings  *config.Event
 }
 
 type partitionMemory struct {
@@ -66,7 +61,7 @@ func (m *recordMemory) hash(id, key []byte) eventHash {
 
 // of returns the memory of a partition whose offsets have just been listed.
 func (m *recordMemory) of(e kafkaconn.Extent, settings *config.Event) *partitionMemory {
-	key := memoryKey{partition{e.Topic, e.Partition}, settings}
+	key := memoryKey{e.PartitionID(), settings}
 	p := m.partitions[key]
 	if p == nil || e.End < p.end || e.Start < p.start { // the topic was recreated, or has lost records
 		p = &partitionMemory{entries: map[int64]entry{}}

@@ -118,8 +118,6 @@ func (s *recordSearch) describeBeginnings() {
 	}
 }
 
-func (p *partitionSearch) name() partition { return partition{p.Topic, p.Partition} }
-
 func (p *partitionSearch) whole() span { return span{p.Start, p.Stable} }
 
 func (p *partitionSearch) isSearched() bool { return p.searched.firstGap(p.whole()).isEmpty() }
@@ -321,40 +319,30 @@ func (s *recordSearch) readAround(ctx context.Context, r reach, delay, before, a
 	}
 	byCreation := func(a, b *wanted) int { return a.created.Compare(b.created) }
 	oldest, newest := slices.MinFunc(s.pending, byCreation).created, slices.MaxFunc(s.pending, byCreation).created
-	from, err := s.offsetsAt(ctx, topics, oldest.Add(delay-before).Truncate(time.Second)) // as MariaDB's commit times are
+	from, err := collect.OffsetsAt(ctx, s.kafka, topics, oldest.Add(delay-before).Truncate(time.Second)) // as MariaDB's commit times are
 	if err != nil {
 		return err
 	}
-	to, err := s.offsetsAt(ctx, topics, newest.Add(delay+after))
+	to, err := collect.OffsetsAt(ctx, s.kafka, topics, newest.Add(delay+after))
 	if err != nil {
 		return err
 	}
-	return s.read(ctx, r, func(p *partitionSearch) span { return span{from[p.name()], to[p.name()]} })
-}
-
-// offsetsAt returns the offset of each partition's first record that is not older than at.
-func (s *recordSearch) offsetsAt(ctx context.Context, topics []string, at time.Time) (map[partition]int64, error) {
-	extents, _, err := s.kafka.Extents(ctx, topics, time.UnixMilli(max(1, at.UnixMilli()))) // Kafka gives negative ones other meanings
-	offsets := map[partition]int64{}
-	for _, e := range extents {
-		offsets[partition{e.Topic, e.Partition}] = e.Stable - e.Records()
-	}
-	return offsets, err
+	return s.read(ctx, r, func(p *partitionSearch) span { return span{from[p.PartitionID()], to[p.PartitionID()]} })
 }
 
 // fetch searches a span of some partitions, and the records that arrive with it.
 func (s *recordSearch) fetch(ctx context.Context, steps map[*partitionSearch]span) error {
 	var extents []kafkaconn.Extent
-	partitions := map[partition]*partitionSearch{}
+	partitions := map[kafkaconn.PartitionID]*partitionSearch{}
 	for p, step := range steps {
 		extents = append(extents, p.From(step.from).Until(step.to))
-		partitions[p.name()] = p
+		partitions[p.PartitionID()] = p
 	}
 	slices.SortFunc(extents, func(a, b kafkaconn.Extent) int { return cmp.Compare(a.Topic, b.Topic) })
 
 	resets, trustedUntil := s.memory.resets, time.Now().Add(trustedFor).Unix()
 	visit := func(r *kafkaconn.Record) error {
-		p := partitions[partition{r.Topic, r.Partition}]
+		p := partitions[r.PartitionID()]
 		steps[p] = steps[p].including(r.Offset)
 		if !p.searched.contains(r.Offset) {
 			p.records++
@@ -365,7 +353,7 @@ func (s *recordSearch) fetch(ctx context.Context, steps map[*partitionSearch]spa
 		return s.offer(p, e)
 	}
 	err := s.kafka.ReadRetained(ctx, extents, visit, func(e kafkaconn.Extent) {
-		p := partitions[partition{e.Topic, e.Partition}]
+		p := partitions[e.PartitionID()]
 		p.Start, p.moved = e.Start, true
 	})
 	if err != nil {

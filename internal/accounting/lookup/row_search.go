@@ -22,9 +22,6 @@ import (
 )
 
 const (
-	// The margins are how far from the rows' creation times the successive searches look.
-	narrowMargin = 5 * time.Second
-	wideMargin   = 5 * time.Minute
 	// firstRecords is how many offsets of a topic are searched before times alone may excuse the absence of a record.
 	firstRecords = 50_000
 	// lastRecords is how many of a partition's new offsets are searched for a replay, at most.
@@ -204,16 +201,16 @@ func (s *rowSearch) findRecords(ctx context.Context, search *recordSearch) error
 	}
 	for _, step := range []func() error{
 		func() error { return s.begin(ctx, search) },
-		func() error { return around(ownPartition, 0, narrowMargin) },
+		func() error { return around(ownPartition, 0, collect.NarrowMargin) },
 		func() error { return search.read(ctx, ownPartition, firstOffsets) },
-		func() error { return around(anyPartition, narrowMargin, narrowMargin) },
+		func() error { return around(anyPartition, collect.NarrowMargin, collect.NarrowMargin) },
 		func() error {
 			s.excuseExpired(search)
 			return search.read(ctx, ownPartition, lastOffsets)
 		},
 		func() error {
 			s.excuseKeptRows(search)
-			return around(anyPartition, wideMargin, wideMargin)
+			return around(anyPartition, collect.WideMargin, collect.WideMargin)
 		},
 		func() error { return s.excuseRemoved(ctx, search) },
 		func() error { return around(anyPartition, creation.ZoneMargin, creation.ZoneMargin) },
@@ -325,13 +322,13 @@ func (s *rowSearch) findOthers(ctx context.Context, search *recordSearch, kept m
 		if s.isThorough() {
 			return p.whole()
 		}
-		end := cmp.Or(s.state.ends[p.name()], p.Stable)
+		end := cmp.Or(s.state.ends[p.PartitionID()], p.Stable)
 		return span{min(p.Stable-fewOffsets, max(end, p.Stable-lastRecords)), p.Stable}
 	}
 	// The record that differs may be another row's: an earlier one with the same id, or one of another table.
 	err := s.begin(ctx, search)
 	if err == nil && !s.cfg.HasOneTable() {
-		err = search.readAround(ctx, ownPartition, s.state.delay, narrowMargin, narrowMargin)
+		err = search.readAround(ctx, ownPartition, s.state.delay, collect.NarrowMargin, collect.NarrowMargin)
 	}
 	if err == nil {
 		err = search.read(ctx, ownPartition, newest)
@@ -340,7 +337,7 @@ func (s *rowSearch) findOthers(ctx context.Context, search *recordSearch, kept m
 		return err
 	}
 	for _, p := range search.countWanted(ownPartition) {
-		s.state.ends[p.name()] = p.Stable
+		s.state.ends[p.PartitionID()] = p.Stable
 	}
 	for _, w := range search.pending {
 		_, w.done = kept[w.row]

@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -64,7 +65,7 @@ type tableState struct {
 	// kept has the altered and missing rows. Every sweep asks about them again.
 	kept map[contents]keptRow
 	// ends has the end of each partition at the last search for their replays.
-	ends map[partition]int64
+	ends map[kafkaconn.PartitionID]int64
 }
 
 // contents identifies a row as it is now.
@@ -120,7 +121,7 @@ func (c *RowComparer) newSearch(table source.MaintainedTable, rows []source.Cand
 		c.memory.forget()
 	}
 	if c.tables[name] == nil {
-		c.tables[name] = &tableState{idsRise: c.cfg.HasOneTable(), kept: map[contents]keptRow{}, ends: map[partition]int64{}}
+		c.tables[name] = &tableState{idsRise: c.cfg.HasOneTable(), kept: map[contents]keptRow{}, ends: map[kafkaconn.PartitionID]int64{}}
 	}
 	return &rowSearch{
 		RowComparer: c,

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
@@ -418,7 +419,7 @@ func TestCompactedTopic(t *testing.T) {
 			o.expect("the first pass", 3000, gone, differs)
 			o.fetched = 0
 			o.expect("the next pass", 3002, gone, gone, present)
-			o.expectFetched("the next pass", 2*int(wideMargin.Seconds())+slack)
+			o.expectFetched("the next pass", 2*int(collect.WideMargin.Seconds())+slack)
 		})
 	}
 }

@@ -70,6 +70,18 @@ type Extent struct {
 	until     int64 // unless 0, Read fetches nothing for the offsets from here on
 }
 
+// A PartitionID identifies a partition.
+type PartitionID struct {
+	Topic  string
+	Number int32
+}
+
+// PartitionID returns the record's partition.
+func (r *Record) PartitionID() PartitionID { return PartitionID{r.Topic, r.Partition} }
+
+// PartitionID returns the extent's partition.
+func (e Extent) PartitionID() PartitionID { return PartitionID{e.Topic, e.Partition} }
+
 // From returns the extent with reading starting no earlier than offset.
 func (e Extent) From(offset int64) Extent {
 	e.from = max(e.from, offset)
