@@ -17,156 +17,178 @@ type Reach int
 
 // The reaches.
 const (
-	NearTimes    Reach = iota // at the rows' own times
-	NearEstimate              // where the tally suggests, and at the beginning of each partition
-	Widely                    // the same with wider margins
+	NearTimes    Reach = iota // within NarrowMargin of the rows' own times
+	NearEstimate              // where the tally suggests, and at the head of each partition that retention has shortened
+	Widely                    // within WideMargin of the rows' times, and further around the tally's suggestion
 	AllCommits                // at all the times at which the tally allows that the rows were committed
 	Everywhere
 )
 
+// These numbers are choices that trade requests against records, and none affects a result. A record within a margin is
+// found at that reach. One beyond it is found at a later reach, after more has been read.
 const (
-	// smallTopics is the number of offsets up to which reading all is as cheap as a search.
+	// smallTopics is the number of offsets, of all topics together, up to which they are simply read. Above it, the
+	// records that a search spares outweigh its own cost: two requests for each period, and a join after each reach.
 	smallTopics = 20_000
 
-	// NarrowMargin and WideMargin are how far from the rows' times the successive searches look.
+	// NarrowMargin is how far from its row's time a record is looked for at first. It allows for an ordinary transaction.
 	NarrowMargin = 5 * time.Second
-	WideMargin   = 5 * time.Minute
-	// offsetMargin is added to both ends of each range of offsets, for concurrent transactions and resends.
+	// WideMargin is the same for a second attempt. It allows for a long transaction, or a clock that is wrong.
+	WideMargin = 5 * time.Minute
+
+	// The tally's estimate assumes that rows are spread evenly over their ids and over the partitions. These fractions
+	// of the estimate's period are added to both its ends, at NearEstimate and at Widely. For a snapshot of a million
+	// rows, that is 2,000 and 30,000 records.
+	narrowShare = 0.002
+	wideShare   = 0.03
+
+	// offsetMargin is added to both ends of each range of offsets, because concurrent transactions and resends put a
+	// record among somewhat older or newer ones. Every range costs that many more records at each end.
 	offsetMargin = 200
 )
 
 // A Search directs FindRecords.
 type Search struct {
-	Audit *evidence.Audit // has the rows
+	// Audit has the rows, and the tally that suggests when they were published.
+	Audit *evidence.Audit
 	// Newest, unless it is zero, is a time from which all records are read.
 	Newest time.Time
-	// NeedsRecord reports whether to look further for a row's record.
+	// NeedsRecord is asked after each reach about each row that still has no record. It reports whether to look further.
 	NeedsRecord func(compare.Absence, Reach) bool
-	// GivesUp, if not nil, is asked before the search goes Everywhere.
+	// GivesUp, if not nil, is asked before a search of large topics goes Everywhere.
 	GivesUp func() bool
 }
 
-// FindRecords is AddRecords for rows that are a small part of a table. It reads the records near their times, and widens
-// the search only while some row needs its record. It returns how far it has looked. Where it looks affects only its
-// cost, because it ends Everywhere.
+// FindRecords is AddRecords for rows that are a small part of a table. It reads where their records are most likely, and
+// widens the search only while some row needs its record. It returns how far it has looked.
+//
+// Say that a topic has a week of records, and that the rows are those from Tuesday, 10:00 to 11:00:
+//
+//   - If they were published from the log, their records have those times. NearTimes finds them all.
+//   - If a snapshot published them on Friday, their records have Friday's time, like all others of the snapshot. The
+//     tally knows that the rows are those from 30% to 31% of the snapshot, so NearEstimate reads that share of it.
+//   - If retention has deleted their records, NearEstimate also shows that the topic now begins with later rows.
+//   - If one record is lost, no reach finds it, and the search goes Everywhere.
+//
+// A wrong guess therefore costs time, but never makes a record look lost. Purging and marking have a search of their
+// own; package lookup says why.
 func (c *Collector) FindRecords(ctx context.Context, comparison *compare.Comparison, o Search) (Reach, error) {
 	extents, missing, err := c.topics.Extents(ctx, c.Topics(), time.Time{})
 	if err != nil {
 		return Everywhere, err
 	}
-	s := &search{
-		Collector: c, Search: o, comparison: comparison, extents: extents,
-		partitions: map[kafkaconn.PartitionID]*partitionSearch{}, offsets: map[int64]map[kafkaconn.PartitionID]int64{},
-	}
 	var offsets int64
 	for _, e := range extents {
 		offsets += e.Records()
 	}
-	if offsets > smallTopics && len(missing) == 0 {
-		if reach, ended, err := s.searchRanges(ctx); ended || err != nil {
-			return reach, err
-		}
-		if o.GivesUp != nil && o.GivesUp() {
-			return AllCommits, nil
-		}
+	if offsets <= smallTopics || len(missing) > 0 {
+		return Everywhere, c.AddRecords(ctx, extents, missing, comparison)
 	}
 
-	comparison.SetExtents(c.withCleanup(ctx, extents), missing)
-	return Everywhere, c.read(ctx, extents, comparison, func(r *kafkaconn.Record) error {
-		if p := s.partitions[r.PartitionID()]; p != nil && contains(p.added, r.Offset) {
-			comparison.Describe(c.ParseRecord(r))
-			return nil
-		}
-		return comparison.AddRecord(c.ParseRecord(r))
-	})
+	s := &search{
+		Collector:  c,
+		Search:     o,
+		comparison: comparison,
+		extents:    extents,
+		partitions: map[kafkaconn.PartitionID]*partitionSearch{},
+		offsets:    map[int64]map[kafkaconn.PartitionID]int64{},
+	}
+	reach, done, err := s.widen(ctx)
+	if done || err != nil {
+		return reach, err
+	}
+	if o.GivesUp != nil && o.GivesUp() {
+		return AllCommits, nil
+	}
+	return Everywhere, s.addRest(ctx)
 }
 
-// search is one call of FindRecords.
+// search is one call of FindRecords. At each reach it selects some offsets, and adds the records there to the comparison.
 type search struct {
 	*Collector
 	Search
 	comparison *compare.Comparison
-	extents    []kafkaconn.Extent
+	extents    []kafkaconn.Extent // the whole partitions, as they were when the search began
 	partitions map[kafkaconn.PartitionID]*partitionSearch
-	offsets    map[int64]map[kafkaconn.PartitionID]int64 // caches offsetsAt, by Unix milliseconds
+	offsets    map[int64]map[kafkaconn.PartitionID]int64 // caches OffsetsAt, by Unix milliseconds
 }
 
+// partitionSearch is the progress of a search in one partition.
 type partitionSearch struct {
 	kafkaconn.Extent
-	wanted keyrange.Set     // offsets
-	added  []keyrange.Range // those of them that the comparison has
+	selected keyrange.Set     // the offsets of all reaches so far
+	added    []keyrange.Range // those of them whose records the comparison has
 }
 
-func contains(ranges []keyrange.Range, offset int64) bool {
-	return slices.ContainsFunc(ranges, func(r keyrange.Range) bool { return r.First <= offset && offset <= r.Last })
-}
-
-// searchRanges takes the steps before Everywhere. ended means that no row needs its record any more.
-func (s *search) searchRanges(ctx context.Context) (reach Reach, ended bool, err error) {
+// widen goes through the reaches before Everywhere. done means that no row needs its record any more.
+func (s *search) widen(ctx context.Context) (reach Reach, done bool, _ error) {
 	described := s.withCleanup(ctx, s.extents)
 	for i, e := range s.extents {
 		s.partitions[e.PartitionID()] = &partitionSearch{Extent: e}
-		described[i].Scattered = true
+		described[i].Scattered = true // so the comparison knows that an absent record may only be unread
 	}
 	s.comparison.SetExtents(described, nil)
 
-	var shares []evidence.Share
+	var shares []evidence.Share // the tally's estimates for the rows that need their records
 	for reach = NearTimes; reach < Everywhere; reach++ {
-		if err := s.want(ctx, reach, shares); err != nil {
+		if err := s.selectReach(ctx, reach, shares); err != nil {
 			return reach, false, err
 		}
-		if err := s.addWanted(ctx); err != nil {
+		if err := s.addSelected(ctx); err != nil {
 			return reach, false, err
 		}
 
-		locator, needed := s.Audit.NewLocator(), false
+		locator := s.Audit.NewLocator()
+		done = true
 		err := s.comparison.EachAbsent(func(row compare.Absence) {
 			if s.NeedsRecord(row, reach) {
-				needed = true
+				done = false
 				locator.Add(row.Row)
 			}
 		})
-		if err != nil || !needed {
-			return reach, true, err
+		if done || err != nil {
+			return reach, done, err
 		}
-		var ok bool
-		if shares, ok = locator.Shares(); !ok {
+		var knowsAll bool
+		shares, knowsAll = locator.Shares()
+		if !knowsAll { // some row's record may be anywhere
 			break
 		}
 	}
 	return reach, false, nil
 }
 
-// want adds the offsets of a reach to those that are wanted. shares are those of the rows that need their records.
-func (s *search) want(ctx context.Context, reach Reach, shares []evidence.Share) error {
+// selectReach selects the offsets that a reach adds to those before it.
+func (s *search) selectReach(ctx context.Context, reach Reach, shares []evidence.Share) error {
 	switch reach {
 	case NearTimes:
 		if !s.Newest.IsZero() {
-			if err := s.wantPeriod(ctx, s.Newest.Add(-NarrowMargin), time.Now().Add(time.Hour)); err != nil {
+			end := time.Now().Add(time.Hour) // the database's clock may be ahead of ours
+			if err := s.selectPeriod(ctx, s.Newest.Add(-NarrowMargin), end); err != nil {
 				return err
 			}
 		}
-		return s.wantTimes(ctx, NarrowMargin)
+		return s.selectRowTimes(ctx, NarrowMargin)
 	case NearEstimate:
 		for _, p := range s.partitions {
-			if p.Start > 0 { // it shows whether retention explains an absence
-				p.want(p.Start, p.Start+1)
+			if p.Start > 0 { // its first records show whether retention explains an absence
+				p.selectOffsets(p.Start, p.Start+1)
 			}
 		}
-		return s.wantShares(ctx, shares, 0.002)
+		return s.selectShares(ctx, shares, narrowShare)
 	case Widely:
-		if err := s.wantTimes(ctx, WideMargin); err != nil {
+		if err := s.selectRowTimes(ctx, WideMargin); err != nil {
 			return err
 		}
-		return s.wantShares(ctx, shares, 0.03)
+		return s.selectShares(ctx, shares, wideShare)
 	default:
-		return s.wantShares(ctx, shares, 1)
+		return s.selectShares(ctx, shares, 1) // their whole periods
 	}
 }
 
-// wantTimes wants the records whose timestamps are within a margin of those that the rows suggest.
-func (s *search) wantTimes(ctx context.Context, margin time.Duration) error {
-	// Each period costs two requests, so those that are close to each other are joined.
+// selectRowTimes selects the records whose timestamps are within a margin of those that the rows suggest.
+func (s *search) selectRowTimes(ctx context.Context, margin time.Duration) error {
+	// Each period costs two requests, so those that are less than WideMargin apart are joined. They are in Unix seconds.
 	var periods []keyrange.Range
 	for _, r := range s.times.Ranges() {
 		if n := len(periods); n > 0 && r.First-periods[n-1].Last < int64(WideMargin.Seconds()) {
@@ -176,97 +198,105 @@ func (s *search) wantTimes(ctx context.Context, margin time.Duration) error {
 		}
 	}
 	for _, r := range periods {
-		if !s.Newest.IsZero() && time.Unix(r.First, 0).Add(-margin).After(s.Newest) { // these are wanted already
+		since := time.Unix(r.First, 0).Add(-margin)
+		until := time.Unix(r.Last+1, 0).Add(margin)
+		if !s.Newest.IsZero() && since.After(s.Newest) { // this period and the later ones are selected already
 			break
 		}
-		if err := s.wantPeriod(ctx, time.Unix(r.First, 0).Add(-margin), time.Unix(r.Last+1, 0).Add(margin)); err != nil {
+		if err := s.selectPeriod(ctx, since, until); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *search) wantPeriod(ctx context.Context, since, until time.Time) error {
-	return s.eachRange(ctx, since, until, (*partitionSearch).want)
+// selectPeriod selects the records whose timestamps are in a period.
+func (s *search) selectPeriod(ctx context.Context, since, until time.Time) error {
+	from, to, err := s.offsetsBetween(ctx, since, until)
+	if err != nil {
+		return err
+	}
+	for id, p := range s.partitions {
+		p.selectOffsets(from[id], to[id])
+	}
+	return nil
 }
 
-// wantShares wants the same share of each partition's records. margin is a fraction of those in the share's period.
-func (s *search) wantShares(ctx context.Context, shares []evidence.Share, margin float64) error {
+// selectShares selects the records where the tally expects some rows. margin is a fraction of a share's period.
+//
+// Say that the rows are those from 0.30 to 0.31 of all that were committed in a period, and that a partition has the
+// offsets 1000 to 11,000 for that period. With a margin of 0.03, the offsets from 3700 to 4400 are selected.
+func (s *search) selectShares(ctx context.Context, shares []evidence.Share, margin float64) error {
 	for _, share := range shares {
-		// Kafka keeps whole milliseconds.
-		err := s.eachRange(ctx, share.Since.Add(time.Millisecond), share.Until.Add(time.Millisecond), func(p *partitionSearch, from, to int64) {
-			if to == p.Start { // retention has deleted them all
-				return
-			}
-			if from == p.Start && share.Since.IsZero() { // it may have deleted some, and the first rows usually begin a topic
-				from = 0
-			}
-			offsets := float64(to - from)
-			p.want(from+int64(offsets*max(0, share.From-margin)), from+int64(math.Ceil(offsets*min(1, share.To+margin))))
-		})
+		// A share's period excludes its beginning and includes its end. Kafka's timestamps are whole milliseconds.
+		from, to, err := s.offsetsBetween(ctx, share.Since.Add(time.Millisecond), share.Until.Add(time.Millisecond))
 		if err != nil {
 			return err
 		}
-	}
-	return nil
-}
-
-// eachRange visits each partition with the offsets at which a period begins and ends.
-func (s *search) eachRange(ctx context.Context, since, until time.Time, visit func(p *partitionSearch, from, to int64)) error {
-	from, err := s.offsetsAt(ctx, since)
-	if err != nil {
-		return err
-	}
-	to, err := s.offsetsAt(ctx, until)
-	if err != nil {
-		return err
-	}
-	for name, p := range s.partitions {
-		visit(p, from[name], to[name])
-	}
-	return nil
-}
-
-func (s *search) offsetsAt(ctx context.Context, at time.Time) (map[kafkaconn.PartitionID]int64, error) {
-	millis := at.UnixMilli()
-	if s.offsets[millis] == nil {
-		offsets, err := OffsetsAt(ctx, s.topics, s.Topics(), at)
-		if err != nil {
-			return nil, err
+		low, high := max(0, share.From-margin), min(1, share.To+margin)
+		for id, p := range s.partitions {
+			first, end := from[id], to[id]
+			if end == p.Start { // retention has deleted the whole period
+				continue
+			}
+			// The fractions also count the records that retention has deleted. A table's first period has usually begun
+			// with the topic, at offset 0.
+			if first == p.Start && share.Since.IsZero() {
+				first = 0
+			}
+			size := float64(end - first)
+			p.selectOffsets(first+int64(size*low), first+int64(math.Ceil(size*high)))
 		}
-		s.offsets[millis] = offsets
 	}
-	return s.offsets[millis], nil
+	return nil
 }
 
-// want wants the offsets from one to before another, with a margin. It wants all of the partition's head or none, as
-// compare.Extent requires.
-func (p *partitionSearch) want(from, to int64) {
+// offsetsBetween returns the offsets at which a period begins and ends in each partition.
+func (s *search) offsetsBetween(ctx context.Context, since, until time.Time) (from, to map[kafkaconn.PartitionID]int64, err error) {
+	for _, at := range []time.Time{since, until} {
+		if s.offsets[at.UnixMilli()] != nil {
+			continue
+		}
+		s.offsets[at.UnixMilli()], err = OffsetsAt(ctx, s.topics, s.Topics(), at)
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+	return s.offsets[since.UnixMilli()], s.offsets[until.UnixMilli()], nil
+}
+
+// selectOffsets selects the offsets from one to before another, with offsetMargin.
+//
+// A partition's head is its first compare.HeadOffsets. The comparison learns from it how far back retention reaches, and
+// needs it in order. So the head is selected as a whole or not at all.
+func (p *partitionSearch) selectOffsets(from, to int64) {
 	from, to = from-offsetMargin, to+offsetMargin
 	if to <= p.Start {
 		return
 	}
-	if head := p.Start + compare.HeadOffsets; from < head {
-		from, to = p.Start, max(to, head)
+	if headEnd := p.Start + compare.HeadOffsets; from < headEnd {
+		from, to = p.Start, max(to, headEnd)
 	}
 	if to = min(to, p.Stable); from < to {
-		p.wanted.AddRange(from, to-1)
+		p.selected.AddRange(from, to-1)
 	}
 }
 
-// addWanted adds the wanted records that the comparison lacks.
-func (s *search) addWanted(ctx context.Context) error {
-	// A fetch also returns the rest of a batch, so each read has only one range of a partition.
+// addSelected adds the selected records that the comparison lacks. No record may be added twice, because it would look
+// like a duplicate.
+func (s *search) addSelected(ctx context.Context) error {
+	// A fetch also returns the rest of a batch, which must be told from the records of the next range. So the first read
+	// has the first new range of each partition, the second read has the second, and so on.
 	var reads []map[kafkaconn.PartitionID]keyrange.Range
-	for name, p := range s.partitions {
-		wanted := slices.Clone(p.wanted.Ranges())
-		for i, r := range without(wanted, p.added) {
+	for id, p := range s.partitions {
+		selected := slices.Clone(p.selected.Ranges())
+		for i, r := range without(selected, p.added) {
 			if i == len(reads) {
 				reads = append(reads, map[kafkaconn.PartitionID]keyrange.Range{})
 			}
-			reads[i][name] = r
+			reads[i][id] = r
 		}
-		p.added = wanted
+		p.added = selected
 	}
 
 	for _, ranges := range reads {
@@ -289,7 +319,22 @@ func (s *search) addWanted(ctx context.Context) error {
 	return nil
 }
 
-// without returns the offsets of all that are not in some. Both are in order, and each range of some is within one of all.
+// addRest is the reach Everywhere. To explain an absence, the comparison must see each partition from beginning to end.
+// So the records that it has already are read again, but only described to it.
+func (s *search) addRest(ctx context.Context) error {
+	s.comparison.SetExtents(s.withCleanup(ctx, s.extents), nil)
+	return s.read(ctx, s.extents, s.comparison, func(r *kafkaconn.Record) error {
+		hasRecord := func(added keyrange.Range) bool { return added.First <= r.Offset && r.Offset <= added.Last }
+		if slices.ContainsFunc(s.partitions[r.PartitionID()].added, hasRecord) {
+			s.comparison.Describe(s.ParseRecord(r))
+			return nil
+		}
+		return s.comparison.AddRecord(s.ParseRecord(r))
+	})
+}
+
+// without returns the offsets of all that are not in some: 1–9 without 4–5 is 1–3 and 6–9. Both are in order, and each
+// range of some is within one of all.
 func without(all, some []keyrange.Range) (rest []keyrange.Range) {
 	for _, r := range all {
 		for ; len(some) > 0 && some[0].Last <= r.Last; some = some[1:] {
