@@ -24,8 +24,8 @@ const (
 	Everywhere
 )
 
-// These numbers are choices that trade requests against records, and none affects a result. A record within a margin is
-// found at that reach. One beyond it is found at a later reach, after more has been read.
+// These numbers are choices that trade requests against records. A record within a margin is found at that reach. One
+// beyond it is found at a later reach, after more has been read.
 const (
 	// smallTopics is the number of offsets, of all topics together, up to which they are simply read. Above it, the
 	// records that a search spares outweigh its own cost: two requests for each period, and a join after each reach.

@@ -11,13 +11,17 @@ import (
 )
 
 const (
-	// The entries take about 15 MB, and have room for a search of the first records and for what follows it.
+	// maxEntries has room for a search of the first records and for as much that follows it, which takes about 15 MB. One
+	// more entry makes the memory forget.
 	maxEntries = 2 * firstRecords
-	// maxLasting is how many replays and leading records of a partition outlast its other entries.
+	// maxLasting is how many replays and leading records of a partition outlast its other entries. It is a choice that
+	// leaves most of the room to those. A replay beyond it is forgotten, and its row stays until it is read again.
 	maxLasting = 10_000
-	// trustedFor is how long an entry stands for its record. An older one only shows where to look.
+	// trustedFor is how long an entry stands for its record. An older one only shows where to fetch it again. It is a
+	// choice between fetching a large batch once for all its rows, and noticing that Kafka has since lost a record.
 	trustedFor = 10 * time.Minute
-	// entryLifetime bounds the effect of a topic that was recreated, and had outgrown the old one by the next search.
+	// entryLifetime is the time after which the memory forgets although it is not full. It bounds the effect of a topic
+	// that was recreated, and had outgrown the old one by the next search. A day makes the rereading negligible.
 	entryLifetime = 24 * time.Hour
 )
 

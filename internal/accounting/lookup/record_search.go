@@ -14,10 +14,11 @@ import (
 )
 
 const (
-	// fewOffsets is how many offsets are tried beyond the number of wanted records, and at a partition's ends.
+	// fewOffsets is how many offsets are tried beyond the number of wanted records, and at a partition's ends. It is a
+	// choice that allows for a marker or a neighbor out of order. A record that is further away costs more fetches.
 	fewOffsets = 4
-	// leadingOffsets is how many of a partition's first offsets show how far back retention reaches. Half of them may be
-	// the markers of transactions.
+	// leadingOffsets is how many of a partition's first offsets show how far back retention reaches. Package compare goes
+	// by the first 100 records, and each may be followed by a transaction's marker. Later offsets say nothing about it.
 	leadingOffsets = 200
 )
 
@@ -242,16 +243,16 @@ func (s *recordSearch) offer(p *partitionSearch, e entry) error {
 	return s.comparison.AddSighting(p.Topic, p.Partition, id, &e.Sighting, "")
 }
 
-// reach says in which partitions to search for an event.
-type reach bool
+// scope says in which partitions to search for an event.
+type scope bool
 
 const (
-	ownPartition reach = false
-	anyPartition reach = true // its topic may have had fewer, or another partitioner
+	ownPartition scope = false
+	anyPartition scope = true // its topic may have had fewer, or another partitioner
 )
 
 // countWanted sets each partition's number of wanted records, and returns those that are to be searched.
-func (s *recordSearch) countWanted(r reach) (partitions []*partitionSearch) {
+func (s *recordSearch) countWanted(in scope) (partitions []*partitionSearch) {
 	for _, topic := range s.pendingTopics() {
 		partitions = append(partitions, s.topics[topic].partitions...)
 	}
@@ -266,15 +267,15 @@ func (s *recordSearch) countWanted(r reach) (partitions []*partitionSearch) {
 			}
 		}
 	}
-	return slices.DeleteFunc(partitions, func(p *partitionSearch) bool { return p.wanted == 0 && r == ownPartition })
+	return slices.DeleteFunc(partitions, func(p *partitionSearch) bool { return p.wanted == 0 && in == ownPartition })
 }
 
 // read searches a span of each partition, until no event is pending there. It begins after the last located record if
 // that is in the span. The first step has room only for the wanted records, and each later one for twice as many others.
-func (s *recordSearch) read(ctx context.Context, r reach, within func(*partitionSearch) span) error {
+func (s *recordSearch) read(ctx context.Context, in scope, within func(*partitionSearch) span) error {
 	for others := int64(0); ; others = min(max(fewOffsets, 2*others), 1<<32) {
 		steps := map[*partitionSearch]span{}
-		for _, p := range s.countWanted(r) {
+		for _, p := range s.countWanted(in) {
 			all := within(p)
 			all = span{max(all.from, p.Start), min(all.to, p.Stable)}
 			step := p.searched.firstGap(span{max(all.from, p.memory.next), all.to})
@@ -312,7 +313,7 @@ func (s *recordSearch) readOn(ctx context.Context) error {
 }
 
 // readAround searches the records whose timestamps are within some margins of the events' creation times plus delay.
-func (s *recordSearch) readAround(ctx context.Context, r reach, delay, before, after time.Duration) error {
+func (s *recordSearch) readAround(ctx context.Context, in scope, delay, before, after time.Duration) error {
 	topics := s.pendingTopics()
 	if len(topics) == 0 {
 		return nil
@@ -327,7 +328,7 @@ func (s *recordSearch) readAround(ctx context.Context, r reach, delay, before, a
 	if err != nil {
 		return err
 	}
-	return s.read(ctx, r, func(p *partitionSearch) span { return span{from[p.PartitionID()], to[p.PartitionID()]} })
+	return s.read(ctx, in, func(p *partitionSearch) span { return span{from[p.PartitionID()], to[p.PartitionID()]} })
 }
 
 // fetch searches a span of some partitions, and the records that arrive with it.

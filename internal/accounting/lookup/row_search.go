@@ -21,23 +21,33 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
+// These numbers are choices, except where a comment names their source.
 const (
-	// firstRecords is how many offsets of a topic are searched before times alone may excuse the absence of a record.
+	// firstRecords is how many offsets of a topic are searched before times alone may excuse the absence of a record. A
+	// topic with no more is searched to its end. In a larger one, a row that is older than the first records is then taken
+	// to have expired, or else nearly every such row would cost the whole topic. It is what a process reads once for them.
 	firstRecords = 50_000
-	// lastRecords is how many of a partition's new offsets are searched for a replay, at most.
+	// lastRecords is how many of a partition's new offsets are searched for a replay, at most. Every sweep pays that for
+	// its kept rows. A replay that is further from the end is found later, and its row is kept until then; see findOthers.
 	lastRecords = 1000
-	// markerDelay is the time that the brokers get to write the markers of a transaction that has just committed.
+	// manyRows is how many optional rows a Thorough search must fail to find before it becomes a short one. Fewer may be
+	// single rows whose replays are worth a whole topic. So many suggest a move, after which none has a record here.
+	manyRows = 10_000
+
+	// markerDelay is the time that the brokers get to write the markers of a transaction that has just committed. If it is
+	// still open after that, a record that it may hide gets the result evidence.Hidden.
 	markerDelay = 500 * time.Millisecond
-	// readTimeout ends the reading of rows when the server has stopped responding.
+	// readTimeout fails the call when the server has stopped responding. It equals the limit of a maintenance.Session.
 	readTimeout = 5 * time.Minute
-	// rowsPerSearch and payloadsPerSearch, which is in bytes, limit the memory for a backlog.
+
+	// rowsPerSearch and payloadsPerSearch, which is in bytes, keep a backlog within 48 MiB of heap, which a test asserts.
+	// The rows beyond either wait for the next part. Only the payloads that need a schema are held, and so counted.
 	rowsPerSearch     = 25_000
 	payloadsPerSearch = 8 << 20
-	// maxRowsPerRead is what a source reads in one statement.
+	// maxRowsPerRead is what a source reads in one statement (maintain.RowsPerRead). More rows take further statements.
 	maxRowsPerRead = 1000
-	// manyRows is how many optional rows a Thorough search must fail to find before it becomes a short one.
-	manyRows = 10_000
-	// maxKeptRows limits the memory for rows whose search is not repeated.
+	// maxKeptRows is how many altered and missing rows of a table are remembered, in a few megabytes. Those are not
+	// searched for again. Any others are, in every sweep.
 	maxKeptRows = 100_000
 )
 
@@ -184,10 +194,8 @@ func (s *rowSearch) isKept(row int) bool {
 	return record == evidence.Absent || record == evidence.Differs || (record != evidence.Present && s.optional[row])
 }
 
-// findRecords looks for each row's own record, from the likeliest place to the whole topic.
-//
-// A timestamp only suggests where a record is: a row may be backdated, have a time in another zone, or have been part of
-// a snapshot. So a row leaves the search early only if it will be kept anyway, or if Kafka may have removed its record.
+// findRecords looks for each row's own record, from the likeliest place to the whole topic. A row's time may mislead: the
+// row may be backdated, have a time in another zone, or have been part of a snapshot.
 func (s *rowSearch) findRecords(ctx context.Context, search *recordSearch) error {
 	for _, w := range search.pending {
 		if earlier, ok := s.state.kept[w.contents()]; ok {
@@ -196,13 +204,13 @@ func (s *rowSearch) findRecords(ctx context.Context, search *recordSearch) error
 			w.topic.otherKeys[w.id] = earlier.otherKey
 		}
 	}
-	around := func(r reach, before, after time.Duration) error {
-		return search.readAround(ctx, r, s.state.delay, before, after)
+	around := func(in scope, before, after time.Duration) error {
+		return search.readAround(ctx, in, s.state.delay, before, after)
 	}
 	for _, step := range []func() error{
-		func() error { return s.begin(ctx, search) },
+		func() error { return s.begin(ctx, search) }, // the memory, and where the last call has stopped
 		func() error { return around(ownPartition, 0, collect.NarrowMargin) },
-		func() error { return search.read(ctx, ownPartition, firstOffsets) },
+		func() error { return search.read(ctx, ownPartition, firstOffsets) }, // the oldest rows have the oldest records
 		func() error { return around(anyPartition, collect.NarrowMargin, collect.NarrowMargin) },
 		func() error {
 			s.excuseExpired(search)

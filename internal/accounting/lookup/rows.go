@@ -17,21 +17,15 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// settingsLifetime is how long a missing ACL or a topic's cleanup policy is assumed to stay as it is.
+// settingsLifetime is how long a missing ACL or a topic's cleanup policy is assumed to stay as it is. It is a choice:
+// until then a pass spares the requests, and a new grant or policy goes unnoticed.
 const settingsLifetime = 10 * time.Minute
 
 // errRowsUnreadable distinguishes the database's errors from Kafka's.
 var errRowsUnreadable = errors.New("compare rows with their records")
 
-// RowComparer compares the rows that are about to be purged or marked with their records, by the rules of Run.
-//
-// The topics may hold a week of records, and the rows a few seconds of them. So it follows the topics as a slow consumer
-// would, and usually fetches each record once, shortly before its row's turn. It looks elsewhere only for the rows that
-// it has not found there; see rowSearch.findRecords.
-//
-// It compares in memory, a part of the rows at a time, so neither a read-only container nor a full disk stops it.
-//
-// It is not safe for concurrent use.
+// RowComparer compares the rows that are about to be purged or marked with their records. It is not safe for concurrent
+// use.
 type RowComparer struct {
 	// Thorough makes it search an altered row's whole partition for a replay. That is too much for a periodic job.
 	Thorough bool
