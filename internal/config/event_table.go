@@ -120,14 +120,21 @@ func (c *Config) WithEvent(schema, name string, values map[string]string) (*Conf
 	return &changed, nil
 }
 
-// IDLocation returns where a record has its event's id, as header:NAME or json:$.path, or "" if it has none.
-func (e *Event) IDLocation() string {
+// HeaderAlias returns the name that an entry of OUTBOXD_HEADERS has in a record, or "" if there is no such entry.
+func (e *Event) HeaderAlias(name string) string {
 	for _, h := range e.Headers {
-		if h.Name == "id" {
-			return "header:" + h.Alias
+		if h.Name == name {
+			return h.Alias
 		}
 	}
-	switch {
+	return ""
+}
+
+// IDLocation returns where a record has its event's id, as header:NAME or json:$.path, or "" if it has none.
+func (e *Event) IDLocation() string {
+	switch alias := e.HeaderAlias("id"); {
+	case alias != "":
+		return "header:" + alias
 	case len(e.Headers) == 0: // the default headers
 		return "header:id"
 	case e.PayloadFormat == "cloudevents":

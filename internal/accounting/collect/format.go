@@ -1,6 +1,7 @@
 package collect
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -43,7 +44,7 @@ func (c *Collector) CheckIDLocation() error {
 func newRecordFormat(e *config.Event, where string) *recordFormat {
 	f := &recordFormat{
 		settings:    e,
-		position:    compare.Header("position"),
+		position:    compare.Header(cmp.Or(e.HeaderAlias("position"), "position")),
 		needsSchema: e.UsesRegistry(),
 		columnTime:  e.Columns.Timestamp != "",
 	}
@@ -52,11 +53,6 @@ func newRecordFormat(e *config.Event, where string) *recordFormat {
 		f.timeField = "occurredAt"
 	case "cloudevents-json":
 		f.timeField = "time"
-	}
-	for _, h := range e.Headers {
-		if h.Name == "position" {
-			f.position = compare.Header(h.Alias)
-		}
 	}
 	f.id, f.idErr = locateID(*e, where)
 	return f

@@ -62,12 +62,13 @@ func (r *rowRouter) route(listed *source.Listed) (routedRow, error) {
 		if err != nil {
 			return routedRow{}, err
 		}
+		settings, _ := r.cfg.EventOf(listed.Table.Schema, listed.Table.Name)
 		r.table = &tableInfo{
 			Table:          listed.Table,
 			name:           listed.Table.String(),
 			idColumn:       listed.Table.Column(mapping.RowID),
 			keyedByID:      mapping.AggregateID == "",
-			positionHeader: positionHeader(r.cfg, listed.Table),
+			positionHeader: settings.HeaderAlias("position"),
 		}
 	}
 
@@ -93,15 +94,4 @@ func routeOne(router *transform.Router, row source.Row) (sink.Message, error) {
 		return *refusal.Message, err
 	}
 	return sink.Message{}, err
-}
-
-// positionHeader returns the name of the header that holds the log position in a table's records, or "".
-func positionHeader(c *config.Config, t *source.Table) string {
-	event, _ := c.EventOf(t.Schema, t.Name)
-	for _, h := range event.Headers {
-		if h.Name == "position" {
-			return h.Alias
-		}
-	}
-	return ""
 }
