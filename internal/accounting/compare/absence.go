@@ -161,12 +161,9 @@ func (c *Comparison) reportExtra(e *entry) error {
 
 // otherRelayFinding returns the finding for an absent event that is really a record of the other relay.
 func (c *Comparison) otherRelayFinding(event *absentEvent) Finding {
-	// AddRecordAsEvent has stored the record's partition in partitionHash, and its offset in position.
-	offset, _ := parsePosition(event.position)
-	partition := spanKey{eventSide, event.topic, event.partitionHash}
-
+	partition, offset := offsetInRelay(&event.expected)
 	finding := Finding{Topic: c.names[event.topic], ID: printable(event.id), Partition: -1, Offset: -1}
-	finding.Kind = c.classifyBySpan(Missing, partition, int64(offset.low), event.at)
+	finding.Kind = c.classifyBySpan(Missing, partition, offset, event.at)
 	return finding
 }
 

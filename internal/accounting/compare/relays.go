@@ -33,8 +33,7 @@ func (c *Comparison) ExpireEvents(topic string, partition int32, start int64) {
 // noteCommon extends the common range to an event that both relays have. It leaves out one that has expired since it
 // was read, because the records after it may have expired before they were read.
 func (c *Comparison) noteCommon(topic int64, event *expected, record *observed) {
-	partition, offset, hasOffset := offsetInRelay(event)
-	ofEvent := spanKey{eventSide, topic, partition}
+	ofEvent, offset := offsetInRelay(event)
 	ofRecord := spanKey{recordSide, topic, record.partition}
 	if offset < c.starts[ofEvent] || record.offset < c.starts[ofRecord] {
 		return
@@ -42,20 +41,15 @@ func (c *Comparison) noteCommon(topic int64, event *expected, record *observed) 
 	if event.at != 0 {
 		c.extendTimeRange(time.UnixMicro(event.at))
 	}
-	if hasOffset {
-		c.extendSpan(ofEvent, offset)
-	}
+	c.extendSpan(ofEvent, offset)
 	c.extendSpan(ofRecord, record.offset)
 }
 
 // offsetInRelay returns the partition and offset of a record that was added as an event. An event has no fields for
 // them, so AddRecordAsEvent has stored the partition in partitionHash, and the offset in an imitated log position.
-func offsetInRelay(event *expected) (partition, offset int64, ok bool) {
-	parsed, ok := parsePosition(event.position)
-	if !ok {
-		return 0, 0, false
-	}
-	return event.partitionHash, int64(parsed.low), true
+func offsetInRelay(event *expected) (_ spanKey, offset int64) {
+	imitated, _ := parsePosition(event.position)
+	return spanKey{eventSide, event.topicIndex, event.partitionHash}, int64(imitated.low)
 }
 
 // extendTimeRange makes c.oldest to c.newest, the times of the common events of all partitions, include at.
