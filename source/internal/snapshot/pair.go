@@ -12,7 +12,7 @@ import (
 // Each of the two lists its own tables.
 type Pair struct{ Known, New source.Position }
 
-// pairVersion follows the kind of source in an encoded pair, as in postgres3?known=…&new=….
+// pairVersion follows the kind of source in an encoded pair, as in pg3?known=…&new=….
 const pairVersion = "3?"
 
 // Position encodes the pair.
