@@ -96,11 +96,8 @@ func Refused(fix string, cause error, found string, args ...any) *Error {
 
 // As returns the *Error in err's chain, or nil.
 func As(err error) *Error {
-	var e *Error
-	if errors.As(err, &e) {
-		return e
-	}
-	return nil
+	e, _ := errors.AsType[*Error](err)
+	return e
 }
 
 // Is reports whether err's chain holds an *Error with that code.

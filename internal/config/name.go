@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"strings"
@@ -30,9 +31,7 @@ func deriveName(database, defaultSchema string, t Table) string {
 		return name
 	}
 
-	if name == "" {
-		name = "outboxd"
-	}
+	name = cmp.Or(name, "outboxd")
 	sum := sha256.Sum256([]byte(strings.Join(parts, "\x00")))
 	suffix := "-" + hex.EncodeToString(sum[:4])
 	name = name[:min(len(name), maxName-len(suffix))]

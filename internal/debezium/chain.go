@@ -115,12 +115,7 @@ func (tr *translator) applyStep(chain []step, s step, r *route) {
 
 // routesLater reports whether a router after s receives the records.
 func (tr *translator) routesLater(chain []step, s step, r route) bool {
-	for _, later := range chain[slices.Index(chain, s):] {
-		if later.isRouter() && tr.applies(later, r) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(chain[slices.Index(chain, s):], func(later step) bool { return later.isRouter() && tr.applies(later, r) })
 }
 
 // withoutStep returns the flag that removes a step from the chain.

@@ -60,9 +60,7 @@ func newRecordFormat(e *config.Event, where string) *recordFormat {
 
 // locateID parses where, which is as for newRecordFormat.
 func locateID(e config.Event, where string) (compare.ID, error) {
-	if where == "" {
-		where = e.IDLocation()
-	}
+	where = cmp.Or(where, e.IDLocation())
 	if where == "" {
 		const fix = "Specify where records carry the id: --id header:NAME or --id json:$.path."
 		return compare.ID{}, fault.Config(fault.CodeConfig, fix, nil, "OUTBOXD_HEADERS has no id header, so rows cannot be matched to records")

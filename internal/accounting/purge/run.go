@@ -1,6 +1,7 @@
 package purge
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -307,9 +308,7 @@ func (r *run) forEachWindow(ctx context.Context, t *target, partition string, ke
 			return err
 		}
 		if len(window.Rows) > 0 {
-			if obstacle := window.proof.Obstacle(t.name); obstacle != "" {
-				t.result.Note = obstacle
-			}
+			t.result.Note = cmp.Or(window.proof.Obstacle(t.name), t.result.Note)
 			rows, err := r.deletable(ctx, t, window, kept)
 			if err != nil {
 				return err

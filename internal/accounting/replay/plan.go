@@ -1,6 +1,7 @@
 package replay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -286,9 +287,7 @@ func (p *plan) add(ctx context.Context, row *routedRow, key sortkey.Key) error {
 
 // adapt turns the message that the connector would publish into that of a replay.
 func (p *plan) adapt(m *sink.Message, table *tableInfo) {
-	if p.ToTopic != "" {
-		m.Topic = p.ToTopic
-	}
+	m.Topic = cmp.Or(p.ToTopic, m.Topic)
 	// A table does not record log positions, and a wrong one would mislead a consumer.
 	if table.positionHeader != "" {
 		i := slices.IndexFunc(m.Headers, func(h sink.Header) bool { return h.Name == table.positionHeader })

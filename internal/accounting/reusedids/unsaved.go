@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/routing"
 )
 
@@ -145,10 +146,5 @@ func (c *Checker) readsWholeTopics() bool { return c.Patient && !c.hasTally() }
 
 // hasColumnTimes reports whether the application chooses the timestamps of some records.
 func (c *Checker) hasColumnTimes() bool {
-	for _, e := range routing.EventSettings(c.Config) {
-		if e.Columns.Timestamp != "" {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(routing.EventSettings(c.Config), func(e config.Event) bool { return e.Columns.Timestamp != "" })
 }

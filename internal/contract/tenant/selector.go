@@ -4,6 +4,7 @@
 package tenant
 
 import (
+	"cmp"
 	"net/url"
 	"slices"
 	"strings"
@@ -70,9 +71,7 @@ func (s *Selector) HasSchema(schema string) bool {
 func (s *Selector) Like() (patterns []Name) {
 	like := strings.NewReplacer(Wildcard, "%", "%", "!%", "_", "!_", "!", "!!")
 	for _, p := range s.patterns {
-		if p.Schema == "" {
-			p.Schema = Wildcard
-		}
+		p.Schema = cmp.Or(p.Schema, Wildcard)
 		patterns = append(patterns, s.fold(Name{like.Replace(p.Schema), like.Replace(p.Name)}))
 	}
 	return patterns

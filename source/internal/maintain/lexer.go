@@ -3,6 +3,7 @@ package maintain
 import (
 	"errors"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/base/advice"
@@ -36,12 +37,7 @@ func (t token) isSymbol(s string) bool { return t.kind == symbol && t.value == s
 func (t token) isName() bool           { return t.kind == word || t.kind == quotedName }
 
 func (t token) isWord(words ...string) bool {
-	for _, w := range words {
-		if t.kind == word && strings.EqualFold(t.value, w) {
-			return true
-		}
-	}
-	return false
+	return t.kind == word && slices.ContainsFunc(words, func(w string) bool { return strings.EqualFold(t.value, w) })
 }
 
 // isPartOfCast reports whether t can occur in ::schema.type.

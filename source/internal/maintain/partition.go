@@ -1,6 +1,7 @@
 package maintain
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -85,9 +86,7 @@ func StillHolding(before, now []Holder) []Holder {
 // InUseFault returns the error for a table that could not be locked. by names the sessions that use the table, and is
 // empty if none is known.
 func InUseFault(table, by string, parts ...advice.Advice) error {
-	if by == "" {
-		by = "another session"
-	}
+	by = cmp.Or(by, "another session")
 	return message.Failure(fault.CodeNotReached, source.ErrLockTimeout, fmt.Sprintf("table %s is in use by %s", table, by), parts...)
 }
 

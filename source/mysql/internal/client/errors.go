@@ -199,8 +199,7 @@ func messageContains(err error, phrases ...string) bool {
 
 // ErrorCode returns the server's error number in err, or 0.
 func ErrorCode(err error) uint16 {
-	var my *mysql.MyError
-	if errors.As(err, &my) {
+	if my, ok := errors.AsType[*mysql.MyError](err); ok {
 		return my.Code
 	}
 	return 0

@@ -15,6 +15,7 @@
 package position
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -140,10 +141,7 @@ func (p Position) CheckCommitTime(found time.Time) error {
 	if found.Equal(p.LastCommit) {
 		return nil
 	}
-	name := p.LastGTID
-	if name == "" {
-		name = fmt.Sprintf("%s:%d", p.File, p.LastOffset)
-	}
+	name := cmp.Or(p.LastGTID, fmt.Sprintf("%s:%d", p.File, p.LastOffset))
 	return message.Position(fault.CodeDiverged, nil,
 		fmt.Sprintf("the last transaction before the checkpoint (%s) was committed at %s, but on this server at %s",
 			name, p.LastCommit.Format(time.RFC3339Nano), found.Format(time.RFC3339Nano)),
