@@ -238,11 +238,7 @@ func sumPurge(results []*purge.TableResult) (total purgeTotal) {
 	for _, r := range results {
 		total.deleted += r.Deleted
 		total.kept += r.Kept.Total()
-		for _, partition := range r.Partitions {
-			if partition.Dropped {
-				total.dropped++
-			}
-		}
+		total.dropped += len(r.DroppedPartitions())
 	}
 	return total
 }

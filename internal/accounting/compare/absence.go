@@ -91,10 +91,7 @@ func (c *Comparison) addExtra(unmatched *spill.Set, g *group, records []observed
 		if c.followsReading(record.at) {
 			continue
 		}
-		e := entry{}
-		e.int(isRecord)
-		e.int(g.topic)
-		e.bytes(g.id)
+		e := c.newEntry(isRecord, c.names[g.topic], g.id)
 		e.int(record.partition)
 		e.int(record.offset)
 		e.int(record.at)

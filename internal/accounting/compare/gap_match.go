@@ -143,13 +143,9 @@ func (f *gapFinder) addUndoneRecords(g *group, rows []candidate, unmatched []obs
 // addExtraRecords counts the group's records without a row. Such a record may have overtaken an absent row too, so it
 // goes to the file of its key.
 func (f *gapFinder) addExtraRecords(g *group, extra []observed) error {
-	if len(extra) == 0 {
-		return nil
-	}
-	topic := f.names[g.topic]
 	for i := range extra {
 		record := &extra[i]
-		f.gap.Extra.Add(topic, g.id)
+		f.gap.Extra.Add(f.names[g.topic], g.id)
 		f.orphans.addOrphan(g.topic, record)
 		if err := f.addRanked(g, record.key, record.at, origin{table: noTable}, noLocation); err != nil {
 			return err

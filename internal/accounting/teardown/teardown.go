@@ -219,7 +219,7 @@ func (t *teardown) findObjects(ctx context.Context, r *Report) (slot *postgres.L
 			return nil, command.DatabaseError(err)
 		}
 	}
-	if t.hasCheckpoint() {
+	if !t.stored.Empty() {
 		r.Objects = append(r.Objects, Object{Kind: "checkpoint", Name: c.Checkpoint.String(), remove: t.Store.Delete})
 	}
 	return slot, nil
@@ -269,15 +269,13 @@ func (t *teardown) findPostgresObjects(ctx context.Context, r *Report) (*postgre
 	return slotToDrop, nil
 }
 
-func (t *teardown) hasCheckpoint() bool { return t.stored.Saved || t.stored.Damage != "" }
-
 // apply removes the objects.
 //
 // It first replaces the checkpoint's position by an intent, which says that a teardown has begun, and deletes the
 // checkpoint last. If it is killed in between, `run` refuses to start. Without a checkpoint no intent is needed, since
 // there is no position that a start could wrongly trust.
 func (t *teardown) apply(ctx context.Context, r *Report) error {
-	if t.hasCheckpoint() && !r.Resumed {
+	if !t.stored.Empty() && !r.Resumed {
 		old := t.stored.Checkpoint
 		intent := checkpoint.Checkpoint{
 			Name:     t.cfg.Name,
@@ -310,7 +308,7 @@ func (t *teardown) apply(ctx context.Context, r *Report) error {
 		}
 		object.Removed = true
 	}
-	if t.hasCheckpoint() { // without one, the operator was not told of parked events
+	if !t.stored.Empty() { // without one, the operator was not told of parked events
 		t.NoteDeletion(ctx, t.log)
 	}
 	return nil
