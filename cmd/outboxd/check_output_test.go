@@ -8,6 +8,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 )
@@ -57,7 +58,7 @@ func TestOnlyATerminalOmitsTheAuditLine(t *testing.T) {
 	} {
 		var log strings.Builder
 		p := &process{environ: env(t, "OUTBOXD_LOG_FORMAT="+c.format), stderr: &log, stderrTerminal: c.terminal}
-		require.NoError(t, "load", p.loadConfig())
+		require.NoError(t, "load", p.loadConfig(config.Load))
 		p.enableAuditLog()
 		command.Audit(p.log, "setup", "slot", "absent", "created", "")
 		p.log.Warn("still shown")

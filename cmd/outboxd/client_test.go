@@ -12,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/config"
 )
 
 const token = "the-command-token-1"
@@ -20,7 +21,7 @@ func newTestClient(t *testing.T, url string, more ...string) client {
 	t.Helper()
 	p := &process{environ: env(t, append(more, "OUTBOXD_HTTP_ADDR="+strings.TrimPrefix(url, "http://"))...)}
 	p.stderr = new(strings.Builder)
-	if err := p.loadConfig(); err != nil {
+	if err := p.loadConfig(config.Load); err != nil {
 		t.Fatal(err)
 	}
 	return client{p.cfg}

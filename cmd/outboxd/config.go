@@ -24,7 +24,7 @@ configuration is printed too, followed by its errors.`,
 			if markdown {
 				return p.print(config.Markdown())
 			}
-			loadErr := p.loadConfig()
+			loadErr := p.loadConfig(config.Load)
 			if p.cfg == nil { // the env file is unusable
 				return loadErr
 			}

@@ -39,7 +39,7 @@ func (p *process) dev(cmd *cobra.Command, _ []string) error {
 		cfg, ignored, warnings, err = config.LoadDevelopment(environ, envFile...)
 		return cfg, warnings, err
 	}
-	if err := p.loadConfigWith(load); err != nil {
+	if err := p.loadConfig(load); err != nil {
 		return err
 	}
 	app.TuneMemory(p.cfg, p.log)

@@ -81,7 +81,7 @@ func (p *process) withInstance(run commandFunc) func(*cobra.Command, []string) e
 
 func (p *process) withLoader(load configLoader, run commandFunc) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, _ []string) error {
-		if err := p.loadConfigWith(load); err != nil {
+		if err := p.loadConfig(load); err != nil {
 			return err
 		}
 		defer p.parts.Cluster().ReuseConnections()()
@@ -113,14 +113,12 @@ func (p *process) readEnvFile() (vars []string, err error) {
 	return vars, err
 }
 
-// loadConfig reads the configuration and applies its log settings.
-// After an error, p.cfg is nil or suitable only for display.
-func (p *process) loadConfig() error { return p.loadConfigWith(config.Load) }
-
 // A configLoader is config.Load or one of its variants for commands that need fewer settings.
 type configLoader func(environ []string, envFile ...string) (*config.Config, []config.Warning, error)
 
-func (p *process) loadConfigWith(load configLoader) error {
+// loadConfig reads the configuration and applies its log settings.
+// After an error, p.cfg is nil or suitable only for display.
+func (p *process) loadConfig(load configLoader) error {
 	defaults, err := p.readEnvFile()
 	if err != nil {
 		return err

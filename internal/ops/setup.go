@@ -217,7 +217,7 @@ func (s *setup) begin(ctx context.Context, store capability.Store, mode source.S
 		return fmt.Errorf("create the first position: %w", err)
 	}
 
-	first := firstCheckpoint(s.parts.Name, pos, s.connector, s.mappings, store)
+	first := s.firstCheckpoint(pos, store)
 	if err := store.Save(ctx, first); err != nil {
 		return fmt.Errorf("save the first position: %w", err)
 	}
@@ -240,20 +240,14 @@ func (s *setup) checkCarryover(ctx context.Context, saved checkpoint.Checkpoint)
 // firstCheckpoint returns the checkpoint for pos, the first position, which the source has just created. Its ledger has
 // the rows that the start leaves out. If that entry needs sealing (see recordInLedger), the connector does it when it
 // starts.
-func firstCheckpoint(
-	name string,
-	pos source.Position,
-	db source.StartReporter,
-	mappings *routing.Mappings,
-	s checkpoint.Store,
-) checkpoint.Checkpoint {
+func (s *setup) firstCheckpoint(pos source.Position, store checkpoint.Store) checkpoint.Checkpoint {
 	var state evidence.State
-	for _, start := range db.Starts() {
+	for _, start := range s.connector.Starts() {
 		state.Apply(evidence.Started(start))
 	}
-	state.Apply(evidence.Remapped{Tables: mappings.Current()})
-	first := checkpoint.Checkpoint{Name: name, Position: pos, SavedAt: time.Now().UTC()}
-	state.SaveTo(&first, s)
+	state.Apply(evidence.Remapped{Tables: s.mappings.Current()})
+	first := checkpoint.Checkpoint{Name: s.parts.Name, Position: pos, SavedAt: time.Now().UTC()}
+	state.SaveTo(&first, store)
 	return first
 }
 
