@@ -13,12 +13,12 @@ import (
 
 // IDCounters implements capability.ReadIDCounters.
 func (r *Reader) IDCounters(ctx context.Context, columns []capability.IDColumn) (counters []capability.IDCounter, _ error) {
-	q, err := r.client.Refresh(ctx)
+	q, err := r.Client.Refresh(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer q.Disconnect()
-	if !r.client.Server.MariaDB { // MySQL would show a counter that is up to a day old
+	if !r.Client.Server.MariaDB { // MySQL would show a counter that is up to a day old
 		if _, err := q.Query(ctx, "SET information_schema_stats_expiry = 0"); err != nil {
 			return nil, fmt.Errorf("read the id counters: %w", err)
 		}

@@ -40,26 +40,26 @@ func (r *Reader) list(ctx context.Context, what source.Listing, skim capability.
 	if !sqltext.Balanced(what.Where) {
 		return fault.Config(fault.CodeConfig, fixWhere, nil, "the condition has unbalanced parentheses")
 	}
-	q, err := r.client.Refresh(ctx)
+	q, err := r.Client.Refresh(ctx)
 	if err != nil {
 		return err
 	}
-	tables, err := r.tables.Current(ctx, q)
+	tables, err := r.Tables.Current(ctx, q)
 	q.Disconnect()
 	if err != nil {
 		return err
 	}
 
-	v, err := mysnapshot.OpenView(ctx, r.client, tables...)
+	v, err := mysnapshot.OpenView(ctx, r.Client, tables...)
 	if err != nil {
 		return err
 	}
 	defer v.Disconnect()
-	r.listedServer = r.client.Server.Identity // LogEnd checks later that it has reached the same server
+	r.listedServer = r.Client.Server.Identity // LogEnd checks later that it has reached the same server
 	if what.Where != "" {
 		// Subqueries in the condition may name tables without a database. A failure is ignored, because the user may
 		// have no privileges in the URL's database.
-		_, _ = v.Query(ctx, "USE "+sqltext.QuoteName(r.client.Database()))
+		_, _ = v.Query(ctx, "USE "+sqltext.QuoteName(r.Client.Database()))
 	}
 
 	for _, t := range tables {
@@ -90,7 +90,7 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 		return err
 	}
 	// An id that does not fit the column is an error only if it cannot be meant for another table.
-	onlyTable := len(l.reader.tables.Names) == 1
+	onlyTable := len(l.reader.Tables.Names) == 1
 	ids, err := table.NewIDFilter(t, l.what.IDs, onlyTable)
 	if err != nil {
 		return err
@@ -117,7 +117,7 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 		}
 	}
 	explain := func(err error) error { return l.explain(err, ordering.Order{}) }
-	info, err := l.reader.order.ListingInfo(ctx, l.view, l.name, where, l.skim != nil && where != "", explain)
+	info, err := l.reader.Order.ListingInfo(ctx, l.view, l.name, where, l.skim != nil && where != "", explain)
 	if err != nil {
 		return err
 	}

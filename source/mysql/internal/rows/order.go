@@ -21,7 +21,7 @@ import (
 // OUTBOXD_SNAPSHOT_ORDER_BY names a counter, the rows that may be older than it are treated as tied, which means that
 // their order is unknown.
 func (l tableLister) chooseOrder(ctx context.Context, info ordering.TableInfo) (ordering.Order, error) {
-	order, err := ordering.ForListing(info, l.reader.order.OrderBy, mysnapshot.SQLQuotes)
+	order, err := ordering.ForListing(info, l.reader.Order.OrderBy, mysnapshot.SQLQuotes)
 	if err != nil {
 		return order, err
 	}

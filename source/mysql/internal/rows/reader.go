@@ -25,13 +25,7 @@ import (
 
 // Reader reads rows from the tables, or from a range of the binlog.
 type Reader struct {
-	client    *client.Client
-	tables    *session.Tables
-	reader    replconn.Reader
-	validator *resume.Validator // validates the position at which a scan of the binlog starts
-	order     mysnapshot.Config
-	columns   table.Chooser
-	log       *zap.Logger
+	Parts
 
 	sortKeys sortkey.Keys // the order of each table's last ordered listing
 	clocks   listing.Clocks
@@ -45,7 +39,7 @@ type Parts struct {
 	Client    *client.Client
 	Tables    *session.Tables
 	Binlog    replconn.Reader
-	Validator *resume.Validator
+	Validator *resume.Validator                  // validates the position at which a scan of the binlog starts
 	Order     mysnapshot.Config                  // an ordered listing sorts as a snapshot would
 	Columns   table.Chooser                      // names a table's id and creation time columns; may be nil
 	TimeZone  func(*source.Table) *time.Location // returns the configured zone of a table's timestamps, or nil
@@ -54,16 +48,7 @@ type Parts struct {
 
 // NewReader returns a Reader without connecting.
 func NewReader(p Parts) *Reader {
-	return &Reader{
-		client:    p.Client,
-		tables:    p.Tables,
-		reader:    p.Binlog,
-		validator: p.Validator,
-		order:     p.Order,
-		columns:   p.Columns,
-		clocks:    listing.Clocks{Configured: p.TimeZone, Log: p.Log},
-		log:       p.Log,
-	}
+	return &Reader{Parts: p, clocks: listing.Clocks{Configured: p.TimeZone, Log: p.Log}}
 }
 
 // SortKeys returns the order of each table's last ordered listing.
@@ -71,7 +56,7 @@ func (r *Reader) SortKeys() *sortkey.Keys { return &r.sortKeys }
 
 // LogEnd returns the current end of the binlog, which follows every row that List has seen.
 func (r *Reader) LogEnd(ctx context.Context) (string, error) {
-	q, err := r.client.Refresh(ctx)
+	q, err := r.Client.Refresh(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -79,7 +64,7 @@ func (r *Reader) LogEnd(ctx context.Context) (string, error) {
 
 	listedServer := r.listedServer
 	r.listedServer = ""
-	if listedServer != "" && listedServer != r.client.Server.Identity { // this server may not have the listed rows yet
+	if listedServer != "" && listedServer != r.Client.Server.Identity { // this server may not have the listed rows yet
 		return "", errServerChanged
 	}
 	end, err := position.ReadLogEnd(ctx, q)
@@ -117,23 +102,23 @@ func (r *Reader) CoveredTables(ctx context.Context, pos source.Position) ([]stri
 	if err != nil {
 		return nil, err
 	}
-	if r.client.Server.Identity == "" { // not connected yet, and the server decides how names are spelled
-		q, err := r.client.Refresh(ctx)
+	if r.Client.Server.Identity == "" { // not connected yet, and the server decides how names are spelled
+		q, err := r.Client.Refresh(ctx)
 		if err != nil {
 			return nil, err
 		}
 		q.Disconnect()
 	}
 	if at.Tables == "" { // a position without a list stands for the current tables
-		if err := r.tables.Refresh(ctx); err != nil {
+		if err := r.Tables.Refresh(ctx); err != nil {
 			return nil, err
 		}
 	}
 
 	var covered []string
-	for _, t := range r.tables.Listed(at) {
-		t = r.client.Server.BinlogName(t)
-		isTable := func(c snapshot.Table) bool { return r.client.Server.BinlogName(session.CursorName(c)) == t }
+	for _, t := range r.Tables.Listed(at) {
+		t = r.Client.Server.BinlogName(t)
+		isTable := func(c snapshot.Table) bool { return r.Client.Server.BinlogName(session.CursorName(c)) == t }
 		if at.Snapshot == nil || !slices.ContainsFunc(at.Snapshot.Tables, isTable) {
 			covered = append(covered, session.PublicName(t))
 		}
@@ -143,7 +128,7 @@ func (r *Reader) CoveredTables(ctx context.Context, pos source.Position) ([]stri
 
 // Definition implements capability.Source.Definition.
 func (r *Reader) Definition(ctx context.Context, name tenant.Name) (*source.Table, error) {
-	q, err := r.client.Refresh(ctx)
+	q, err := r.Client.Refresh(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -152,7 +137,7 @@ func (r *Reader) Definition(ctx context.Context, name tenant.Name) (*source.Tabl
 	if err != nil {
 		return nil, err
 	}
-	return r.client.Server.SourceTable(sqltext.TableName(name), columns), nil
+	return r.Client.Server.SourceTable(sqltext.TableName(name), columns), nil
 }
 
 // errServerChanged is retried: the next attempt uses the new server throughout.

@@ -17,7 +17,7 @@ import (
 
 // Reread implements capability.Reread.
 func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) ([]source.Row, error) {
-	q, err := r.client.Connect(ctx)
+	q, err := r.Client.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ import (
 // NewestRows returns the newest row of each table that has one.
 func (r *Reader) NewestRows(ctx context.Context) (rows []source.Row, err error) {
 	err = r.sample(ctx, func(tables []sqltext.TableName, open sampleOpener) error {
-		rows, err = listing.Newest(tables, len(r.tables.Named), open)
+		rows, err = listing.Newest(tables, len(r.Tables.Named), open)
 		return err
 	})
 	return rows, err
@@ -35,12 +35,12 @@ func (r *Reader) SampleRows(ctx context.Context, sortBy func(*source.Table) stri
 type sampleOpener = func(sqltext.TableName) (listing.Sampled, error)
 
 func (r *Reader) sample(ctx context.Context, read func([]sqltext.TableName, sampleOpener) error) error {
-	q, err := r.client.Connect(ctx)
+	q, err := r.Client.Connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer q.Disconnect()
-	tables, err := r.tables.Current(ctx, q)
+	tables, err := r.Tables.Current(ctx, q)
 	if err != nil {
 		return err
 	}

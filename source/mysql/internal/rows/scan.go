@@ -18,12 +18,12 @@ import (
 // far, or a pending row would pass for a delivered one.
 func (r *Reader) ScanLog(ctx context.Context, from source.Position, logEnd string, take func([]source.Row) error) error {
 	if pair, adding := snapshot.ParsePair(from); adding {
-		if err := r.validator.ValidateCheckpoint(ctx, from); err != nil {
+		if err := r.Validator.ValidateCheckpoint(ctx, from); err != nil {
 			return err
 		}
 		from = pair.Known
 	}
-	if err := r.tables.Refresh(ctx); err != nil {
+	if err := r.Tables.Refresh(ctx); err != nil {
 		return err
 	}
 	err := r.readToLogEnd(ctx, from, logEnd, take)
@@ -88,11 +88,11 @@ func (r *Reader) readToLogEnd(
 
 // scanStart validates from, and returns the start of a dump that has all transactions after it.
 func (r *Reader) scanStart(ctx context.Context, from source.Position) (position.Start, error) {
-	start, err := r.validator.Validate(ctx, from)
+	start, err := r.Validator.Validate(ctx, from)
 	if err != nil {
 		return start, err
 	}
-	start.At, err = r.validator.FollowRenames(ctx, start)
+	start.At, err = r.Validator.FollowRenames(ctx, start)
 	if err != nil {
 		return start, err
 	}
@@ -108,11 +108,11 @@ func (r *Reader) scanStart(ctx context.Context, from source.Position) (position.
 // scanReader returns a reader for the tables that at covers, including tenants. The reader also reports the tables that
 // may have received rows without row events, as by a change in statement format.
 func (r *Reader) scanReader(at position.Position) replconn.Reader {
-	reader := r.reader.ForTables(r.tables.Listed(at))
+	reader := r.Binlog.ForTables(r.Tables.Listed(at))
 	reader.ReportsUnlogged = true
 	reader.Decoding.Tenants = txn.TenantConfig{
-		Selector: r.tables.Selector(),
-		Observer: scanObserver{Roster: r.tables.Roster, unlogged: r.reader.Unlogged},
+		Selector: r.Tables.Selector(),
+		Observer: scanObserver{Roster: r.Tables.Roster, unlogged: r.Binlog.Unlogged},
 	}
 	return reader
 }
@@ -123,14 +123,14 @@ func (r *Reader) locateLogEnd(ctx context.Context, text string) (position.LogEnd
 	if err != nil {
 		return logEnd, binlog.Coordinates{}, err
 	}
-	end, ok := logEnd.Coordinates(&r.client.Server)
+	end, ok := logEnd.Coordinates(&r.Client.Server)
 	if ok {
 		return logEnd, end, nil
 	}
 
 	// Either the user lacks the privilege to read coordinates, or they are another server's. Checking the privileges,
 	// which needs no tables, tells the two apart.
-	if err := r.client.CheckReplication(ctx, nil); err != nil {
+	if err := r.Client.CheckReplication(ctx, nil); err != nil {
 		return logEnd, end, err
 	}
 	return logEnd, end, errServerChanged

@@ -37,12 +37,12 @@ func (l tableLister) skimRows(ctx context.Context, t table.Outbox, clock creatio
 
 // EstimateRows implements capability.EstimateRows. MySQL's figures may be a day old.
 func (r *Reader) EstimateRows(ctx context.Context) (map[string]int64, error) {
-	q, err := r.client.Connect(ctx)
+	q, err := r.Client.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer q.Disconnect()
-	tables, err := r.tables.Current(ctx, q)
+	tables, err := r.Tables.Current(ctx, q)
 	if err != nil {
 		return nil, err
 	}

@@ -19,16 +19,16 @@ func (r *Reader) SnapshotLoss(ctx context.Context, pos source.Position) (string,
 	if loss := at.Snapshot.Loss(); loss != "" {
 		return loss, nil
 	}
-	cursor := at.Snapshot.Without(func(t snapshot.Table) bool { return !slices.Contains(r.tables.Names, session.CursorName(t)) })
+	cursor := at.Snapshot.Without(func(t snapshot.Table) bool { return !slices.Contains(r.Tables.Names, session.CursorName(t)) })
 	if cursor == nil {
 		return "", nil
 	}
 
-	q, err := r.client.Connect(ctx)
+	q, err := r.Client.Connect(ctx)
 	if err != nil {
 		return "", err
 	}
 	defer q.Disconnect()
-	cursor, err = cursor.Recount(ctx, r.order.Counter(q))
+	cursor, err = cursor.Recount(ctx, r.Order.Counter(q))
 	return cursor.Loss(), err
 }

@@ -32,7 +32,7 @@ type tableAdder struct {
 }
 
 func (s *Streamer) adder() tableAdder {
-	return tableAdder{snapshots: s.snapshots, tables: s.tables, log: s.log, openLog: s.openLog}
+	return tableAdder{snapshots: s.Snapshots, tables: s.Tables, log: s.Log, openLog: s.openLog}
 }
 
 // openListed streams, from the binlog, the tables that the position in from lists. adding are the tables that a

@@ -13,14 +13,14 @@ func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Positi
 	if first.Mode == source.StartResume {
 		return "", prereq.NothingToResumeError()
 	}
-	defer s.client.ReuseSessions()()
+	defer s.Client.ReuseSessions()()
 	if err := s.requireLogged(ctx); err != nil {
 		return "", err
 	}
-	if err := s.inspector.RequireUsableTenants(ctx); err != nil {
+	if err := s.Inspector.RequireUsableTenants(ctx); err != nil {
 		return "", err
 	}
-	at, err := s.snapshots.FirstPosition(ctx, first.Mode)
+	at, err := s.Snapshots.FirstPosition(ctx, first.Mode)
 	if err != nil {
 		return "", err
 	}
@@ -29,10 +29,10 @@ func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Positi
 
 // requireLogged returns a fault if the server's binlog filters exclude a table that is configured by name.
 func (s *Streamer) requireLogged(ctx context.Context) error {
-	q, err := s.client.Connect(ctx)
+	q, err := s.Client.Connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer q.Disconnect()
-	return q.RequireLogged(ctx, s.tables.Named...)
+	return q.RequireLogged(ctx, s.Tables.Named...)
 }

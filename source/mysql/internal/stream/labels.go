@@ -14,7 +14,7 @@ import (
 // lockOf returns the name of the user lock of a label or a signal. Such names are server-wide, so it depends on the
 // connector and its database.
 func (s *Streamer) lockOf(label string) string {
-	hash := sha256.Sum256([]byte(s.name + "\x00" + s.client.Database() + "\x00" + label))
+	hash := sha256.Sum256([]byte(s.Name + "\x00" + s.Client.Database() + "\x00" + label))
 	return fmt.Sprintf("outboxd/label/%x", hash[:16])
 }
 
@@ -29,7 +29,7 @@ func (s *Streamer) locksOf(labels []string) []string {
 // HeldLabels implements capability.HeldLabels with user locks. In a multi-primary cluster, it sees only those of an
 // instance on the same node.
 func (s *Streamer) HeldLabels(ctx context.Context, labels []string) (held []string, _ error) {
-	q, err := s.client.Connect(ctx)
+	q, err := s.Client.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}

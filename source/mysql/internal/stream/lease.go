@@ -23,29 +23,29 @@ import (
 // Acquire waits for the lease. While the lease is held, the client is pinned to the address that granted it.
 func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
 	s.lease.endSpareSessions() // they may be on a former primary
-	s.client.Pinned = ""
+	s.Client.Pinned = ""
 	s.lease = nil
-	q, err := s.client.Connect(ctx)
+	q, err := s.Client.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s.client.Pinned = q.Addr
+	s.Client.Pinned = q.Addr
 
 	checkCtx, cancel := context.WithTimeout(ctx, lease.CheckTimeout)
 	defer cancel()
-	if err := s.inspector.RequireStartable(checkCtx, q); err != nil {
+	if err := s.Inspector.RequireStartable(checkCtx, q); err != nil {
 		q.Disconnect()
-		s.client.Pinned = ""
+		s.Client.Pinned = ""
 		return nil, err
 	}
 
-	if !s.client.Server.ReadOnly {
-		s.primary = s.client.Server.Identity
+	if !s.Client.Server.ReadOnly {
+		s.primary = s.Client.Server.Identity
 	}
 
 	s.lease, err = acquireLease(ctx, s.newLockSession(q), waiting, s.offer)
 	if err != nil {
-		s.client.Pinned = ""
+		s.Client.Pinned = ""
 		return nil, err
 	}
 	return s.lease, nil
@@ -53,7 +53,7 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (so
 
 // isOnFormerPrimary reports whether the server is read-only, but was writable when this instance used it before.
 func (s *Streamer) isOnFormerPrimary() bool {
-	return s.client.Server.ReadOnly && s.client.Server.Identity == s.primary
+	return s.Client.Server.ReadOnly && s.Client.Server.Identity == s.primary
 }
 
 // YieldToConnector calls that method of the lease that Acquire has returned.
@@ -64,7 +64,7 @@ func (s *Streamer) YieldToConnector(reject func(context.Context) error) {
 // LeaseHolder returns the id of the connection to q's server that holds the lease of a connector with the same URL and
 // tables, or "". Any goroutine may call it.
 func (s *Streamer) LeaseHolder(ctx context.Context, q *client.Session, connector string) (string, error) {
-	return newLeaseLocks(connector, s.client.Database(), s.tables.Configured).holder(ctx, q)
+	return newLeaseLocks(connector, s.Client.Database(), s.Tables.Configured).holder(ctx, q)
 }
 
 // heldLease consists of user locks (GET_LOCK) on one server. Package lease has the polling and the heartbeats, and
@@ -122,13 +122,13 @@ type lockSession struct {
 func (s *Streamer) newLockSession(q *client.Session) *lockSession {
 	return &lockSession{
 		session:   q,
-		log:       s.log,
-		locks:     newLeaseLocks(s.name, s.client.Database(), s.tables.Configured),
+		log:       s.Log,
+		locks:     newLeaseLocks(s.Name, s.Client.Database(), s.Tables.Configured),
 		labels:    s.labelLocks,
 		lockOf:    s.lockOf,
-		client:    s.client,
-		onStandby: s.snapshots.CloseView, // a standby must not keep a snapshot's transaction open
-		unchecked: s.tables.Named,
+		client:    s.Client,
+		onStandby: s.Snapshots.CloseView, // a standby must not keep a snapshot's transaction open
+		unchecked: s.Tables.Named,
 
 		formerPrimary: s.isOnFormerPrimary(),
 		stopReuse:     func() {},

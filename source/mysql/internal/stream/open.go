@@ -26,8 +26,8 @@ import (
 //
 // Either stream then asks to be reopened. If the position has an unfinished snapshot, that is completed first.
 func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Stream, error) {
-	defer s.client.ReuseSessions()() // the session that has validated the position becomes the dump
-	if err := s.tables.Refresh(ctx); err != nil {
+	defer s.Client.ReuseSessions()() // the session that has validated the position becomes the dump
+	if err := s.Tables.Refresh(ctx); err != nil {
 		return nil, err
 	}
 	if pair, adding := snapshot.ParsePair(from); adding {
@@ -42,24 +42,24 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 	if err != nil {
 		return nil, err
 	}
-	if s.tables.CanConvertToGTIDs(start.At) {
-		finding.Log(s.log, prereq.FileCheckpointWarning())
+	if s.Tables.CanConvertToGTIDs(start.At) {
+		finding.Log(s.Log, prereq.FileCheckpointWarning())
 	}
 
 	// Take the tables that are no longer configured, and the dropped tenants, out of the position.
-	_, removed := s.tables.Diff(start.At)
-	start.At, err = s.tables.PruneDroppedTenants(ctx, s.pruneTables(start.At))
+	_, removed := s.Tables.Diff(start.At)
+	start.At, err = s.Tables.PruneDroppedTenants(ctx, s.pruneTables(start.At))
 	if err != nil {
 		return nil, err
 	}
 	inSnapshot := start.At.Snapshot != nil
 	if !inSnapshot { // another process may have finished a snapshot that this one began
-		s.snapshots.Progress.Store(nil)
+		s.Snapshots.Progress.Store(nil)
 	}
 	s.capture.noteUncaptured(start.At)
 
 	// If the list of tables must change, return a stream that does that.
-	known, added := s.tables.Partition(start.At)
+	known, added := s.Tables.Partition(start.At)
 	if len(added) == 0 && len(removed) > 0 && !inSnapshot {
 		// Have the shorter list saved at once. Until it is, standbys and commands conclude from the checkpoint that the
 		// removed tables are still being published.
@@ -73,7 +73,7 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 		return tenantStream, nil
 	}
 	if len(added) > 0 && !inSnapshot {
-		return s.adder().start(ctx, start, added, s.addedStart)
+		return s.adder().start(ctx, start, added, s.New)
 	}
 
 	addsLater := len(added) > 0 // after the snapshot
@@ -90,7 +90,7 @@ func (s *Streamer) streamKnownTables(
 	known []sqltext.TableName,
 	addsLater bool,
 ) (source.Stream, error) {
-	view, err := s.snapshots.EnsureView(ctx, start)
+	view, err := s.Snapshots.EnsureView(ctx, start)
 	if err != nil {
 		return nil, mysnapshot.WithSnapshotFix(from, err)
 	}
@@ -103,7 +103,7 @@ func (s *Streamer) streamKnownTables(
 	if view == nil { // there is no unfinished snapshot
 		return logStream, nil
 	}
-	return s.snapshots.Stream(ctx, start.At, view, mysnapshot.After{Log: logStream, Reopen: addsLater}), nil
+	return s.Snapshots.Stream(ctx, start.At, view, mysnapshot.After{Log: logStream, Reopen: addsLater}), nil
 }
 
 // logOptions says what a stream of the binlog reads.
@@ -117,8 +117,8 @@ type logOptions struct {
 // openLog streams the binlog from a validated start. ctx limits only the opening.
 func (s *Streamer) openLog(ctx context.Context, from position.Start, opts logOptions) (source.Stream, error) {
 	watch := s.watchTenants(opts.elsewhere)
-	c := s.client.Clone()
-	reader := s.reader.ForTables(opts.tables)
+	c := s.Client.Clone()
+	reader := s.Reader.ForTables(opts.tables)
 	reader.Client = c
 	reader.Decoding.Delivered = opts.delivered
 	if watch != nil {
@@ -136,17 +136,17 @@ func (s *Streamer) openLog(ctx context.Context, from position.Start, opts logOpt
 	}
 
 	// The producer reads the dump into batches. The monitor queries the server over a connection of its own.
-	p := &producer{client: c, dump: d, tenants: watch, adding: opts.adding, idleInterval: s.idleInterval, awaited: s.awaited}
-	if s.waitForVisibility {
-		p.gate = newVisibilityGate(c, d.Decoder, s.log)
+	p := &producer{client: c, dump: d, tenants: watch, adding: opts.adding, idleInterval: s.IdleInterval, awaited: s.awaited}
+	if s.WaitForVisibility {
+		p.gate = newVisibilityGate(c, d.Decoder, s.Log)
 	}
 	m := &monitor{
 		client:       c.Clone(),
 		lease:        s.lease,
 		clock:        &p.clock,
 		reached:      &p.reached,
-		replica:      replicaWatch{tables: s.tables.Named, lastWriter: &p.lastWriter, standstill: &s.standstill, log: s.log},
-		log:          s.log,
+		replica:      replicaWatch{tables: s.Tables.Named, lastWriter: &p.lastWriter, standstill: &s.standstill, log: s.Log},
+		log:          s.Log,
 		awaitsMove:   s.isOnFormerPrimary(),
 		firstConfirm: make(chan struct{}),
 	}
@@ -169,7 +169,7 @@ func (s *Streamer) openPair(ctx context.Context, pair snapshot.Pair) (source.Str
 	if added.At.Tables == position.NoTables { // they were all removed again
 		return s.Open(ctx, known.At.Encode())
 	}
-	added.At, err = s.tables.PruneDroppedTenants(ctx, added.At)
+	added.At, err = s.Tables.PruneDroppedTenants(ctx, added.At)
 	if err != nil {
 		return nil, err
 	}
@@ -188,12 +188,12 @@ func (s *Streamer) openForTenants(
 	added []sqltext.TableName,
 ) (source.Stream, error) {
 	at := start.At
-	selector := s.tables.Selector()
+	selector := s.Tables.Selector()
 	switch {
 	case selector == nil: // there is no pattern
 		return nil, nil
-	case s.tables.IncludesTenant(added): // a new pattern already has tenants, which the caller adds
-		return nil, s.inspector.RequireUsableTenants(ctx)
+	case s.Tables.IncludesTenant(added): // a new pattern already has tenants, which the caller adds
+		return nil, s.Inspector.RequireUsableTenants(ctx)
 	case at.Patterns != selector.Encode(): // the patterns have changed but add no tenant, so only save them
 		at.Patterns = selector.Encode()
 		return follow.MoveTo(at.Encode()), nil
@@ -204,7 +204,7 @@ func (s *Streamer) openForTenants(
 	// Add those of the waiting tenants that can start now.
 	waiting := position.DecodeNames(at.Waiting, selector)
 	started := position.DecodeNames(at.Tables, selector)
-	ready, err := s.inspector.Examiner().ExamineWaiting(ctx, waiting, len(started))
+	ready, err := s.Inspector.Examiner().ExamineWaiting(ctx, waiting, len(started))
 	if err != nil {
 		return nil, err
 	}
@@ -216,9 +216,9 @@ func (s *Streamer) openForTenants(
 
 // pruneTables returns at without the tables that are no longer configured, and warns about them.
 func (s *Streamer) pruneTables(at position.Position) position.Position {
-	at, removed := s.tables.Prune(at)
+	at, removed := s.Tables.Prune(at)
 	for _, name := range removed {
-		s.log.Warn(snapshot.MsgTableRemoved, zap.String("table", name), zap.Stringer("place", at.Coordinates()))
+		s.Log.Warn(snapshot.MsgTableRemoved, zap.String("table", name), zap.Stringer("place", at.Coordinates()))
 	}
 	return at
 }

@@ -21,24 +21,15 @@ import (
 
 // Streamer holds the lease, and opens streams.
 type Streamer struct {
-	name              string
-	addedStart        source.Start // what happens to the existing rows of an added table
-	idleInterval      time.Duration
-	awaited           func() bool // as in capability.StreamOptions
-	waitForVisibility bool
-	log               *zap.Logger
+	Parts
 
-	client    *client.Client
-	tables    *session.Tables
-	reader    replconn.Reader
-	snapshots *mysnapshot.Snapshotter
-	inspector *prereq.Inspector
 	validator *resume.Validator
 	capture   captureSource
 
 	lease      *heldLease               // the most recent one, or nil
 	primary    string                   // the identity of the last server that Acquire has found writable
 	labelLocks []string                 // the user locks that accompany the lease; see HeldLabels
+	awaited    func() bool              // as in capability.StreamOptions
 	offer      func() capability.Signal // as in capability.StreamOptions
 	retention  retentionTracker         // used while no stream is open
 
@@ -48,7 +39,7 @@ type Streamer struct {
 // Parts has a Streamer's settings, which the public mysql.Config documents, and the parts that it uses.
 type Parts struct {
 	Name              string
-	New               source.Start
+	New               source.Start // what happens to the existing rows of an added table
 	IdleInterval      time.Duration
 	WaitForVisibility bool
 	Log               *zap.Logger
@@ -62,25 +53,14 @@ type Parts struct {
 
 // New returns a Streamer without connecting.
 func New(p Parts) *Streamer {
-	s := &Streamer{
-		name:              p.Name,
-		addedStart:        p.New,
-		idleInterval:      cmp.Or(p.IdleInterval, idleInterval),
-		waitForVisibility: p.WaitForVisibility,
-		log:               p.Log,
-		client:            p.Client,
-		tables:            p.Tables,
-		reader:            p.Reader,
-		snapshots:         p.Snapshots,
-		inspector:         p.Inspector,
-		capture:           captureSource{CaptureTracker: follow.NewCaptureTracker(contentsOf), tables: p.Tables},
-	}
+	p.IdleInterval = cmp.Or(p.IdleInterval, idleInterval)
+	s := &Streamer{Parts: p, capture: captureSource{CaptureTracker: follow.NewCaptureTracker(contentsOf), tables: p.Tables}}
 	s.validator = &resume.Validator{
 		Client:     p.Client,
 		Tables:     p.Tables,
 		Reader:     p.Reader,
 		Log:        p.Log,
-		CheckLease: func() error { return s.lease.cancelIfUnfit(s.client) },
+		CheckLease: func() error { return s.lease.cancelIfUnfit(s.Client) },
 	}
 	return s
 }
@@ -100,16 +80,16 @@ func (s *Streamer) Capture() capability.Capture { return s.capture }
 func (s *Streamer) SetOptions(o capability.StreamOptions) {
 	s.labelLocks = s.locksOf(o.Labels)
 	s.offer = o.Offer
-	s.reader.Decoding.Updates = o.Updates
+	s.Reader.Decoding.Updates = o.Updates
 	s.awaited = o.Awaited
 }
 
 // ExpectResets sets txn.Config.ExpectsResets for the streams that are opened from now on.
-func (s *Streamer) ExpectResets() { s.reader.Decoding.ExpectsResets = true }
+func (s *Streamer) ExpectResets() { s.Reader.Decoding.ExpectsResets = true }
 
 // Retention measures how much binlog follows a position, and how long the server will keep it.
 func (s *Streamer) Retention(ctx context.Context, from source.Position) (source.Retention, error) {
-	q, err := s.client.Connect(ctx)
+	q, err := s.Client.Connect(ctx)
 	if err != nil {
 		return source.Retention{}, err
 	}
@@ -119,5 +99,5 @@ func (s *Streamer) Retention(ctx context.Context, from source.Position) (source.
 
 // TakeStarts removes and returns the queued reports: of tables' starts, and of rows that may have bypassed the binlog.
 func (s *Streamer) TakeStarts() []source.TableStart {
-	return append(s.snapshots.Starts.Take(), s.reader.Unlogged.Take()...)
+	return append(s.Snapshots.Starts.Take(), s.Reader.Unlogged.Take()...)
 }

@@ -50,17 +50,17 @@ type tenantWatch struct {
 
 // watchTenants returns nil without patterns. adding are the tables that another stream reads.
 func (s *Streamer) watchTenants(adding []sqltext.TableName) *tenantWatch {
-	if s.tables.Tenants == nil {
+	if s.Tables.Tenants == nil {
 		return nil
 	}
 	return &tenantWatch{
-		examiner: s.inspector.Examiner(),
-		roster:   s.tables.Roster,
-		selector: s.tables.Selector(),
+		examiner: s.Inspector.Examiner(),
+		roster:   s.Tables.Roster,
+		selector: s.Tables.Selector(),
 		adding:   adding,
-		starts:   s.snapshots.Starts,
+		starts:   s.Snapshots.Starts,
 		capture:  s.capture.CaptureTracker,
-		log:      s.log,
+		log:      s.Log,
 	}
 }
 
