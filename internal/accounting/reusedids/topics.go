@@ -87,16 +87,12 @@ func (c *Checker) topicEnds(ctx context.Context, topics []string) ([]kafkaconn.E
 	} else if later, _, err = c.Kafka.Extents(ctx, topics, since); err != nil {
 		return nil, err
 	}
-	type partition struct {
-		topic  string
-		number int32
-	}
-	unsaved := map[partition]int64{}
+	unsaved := map[kafkaconn.PartitionID]int64{}
 	for _, e := range later {
-		unsaved[partition{e.Topic, e.Partition}] = min(e.Records(), mostUnsaved)
+		unsaved[e.PartitionID()] = min(e.Records(), mostUnsaved)
 	}
 	for i, e := range extents {
-		extents[i] = e.From(e.Stable - unsaved[partition{e.Topic, e.Partition}] - earlierRecords)
+		extents[i] = e.From(e.Stable - unsaved[e.PartitionID()] - earlierRecords)
 	}
 	return extents, nil
 }
