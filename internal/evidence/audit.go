@@ -135,10 +135,15 @@ func (a *Audit) LacksKeys(table string) bool { return a.census.LacksKeys(table) 
 // Detach copies what the audit keeps of a table's rows, so that their memory can be reused.
 func (a *Audit) Detach(t *source.Table) { a.census.Detach(t) }
 
-// Found notes that Kafka has a row's record. The row then no longer counts as left out.
-func (a *Audit) Found(row Row) {
-	if t := a.ensureTable(row.Table); t.leftOut > 0 && a.initialProof.lookUp(row).LeftOutAtStart {
+// Found notes that Kafka has a row's record. The row then no longer counts as left out, and may show that its topic is
+// a copy; see copyEnds.
+func (a *Audit) Found(p *Proof, row Row) {
+	t := a.ensureTable(row.Table)
+	if t.leftOut > 0 && a.initialProof.lookUp(row).LeftOutAtStart {
 		t.leftOut--
+	}
+	if t.table != nil {
+		a.copies.add(p.placesOf(t.table), row)
 	}
 }
 
@@ -236,20 +241,17 @@ func (a *Audit) WasPassedOver(p *Proof, row Row) bool {
 	return e.Side == BeforePosition && e.Ledger.InGap && e.Tally == tally.NeverRead
 }
 
-// VerdictForDeleted returns one status for all events of a table whose rows have been deleted. Proof.VerdictForDeleted
-// doubts them after a gap, which may have had rows that are gone now. An audit can do better if the table still has
-// every row that was read: the application evidently deletes no rows there. Any rows of a gap then still exist and get
-// their own verdicts, so the result is Delivered.
-func (a *Audit) VerdictForDeleted(p *Proof, table string, since time.Time) Verdict {
-	keepsItsRows := a.census.Summary(table).Intact && a.ensureTable(table).notLeftOut > 0
-	if keepsItsRows {
-		return Verdict{Status: Delivered}
+// TablesInDoubt returns the covered tables that may have had unpublished rows which no listing can show. Such a table
+// has a gap that was recorded at or after since, and rows may have been deleted from it.
+//
+// If a table still has every row that was read, the application evidently deletes no rows there. Any rows of a gap then
+// still exist, and get their own verdicts.
+func (a *Audit) TablesInDoubt(p *Proof, since time.Time) (tables []string) {
+	for _, table := range p.covered {
+		keepsItsRows := a.census.Summary(table).Intact && a.ensureTable(table).notLeftOut > 0
+		if !keepsItsRows && p.verdictForDeleted(table, since).Status != Delivered {
+			tables = append(tables, table)
+		}
 	}
-	return p.VerdictForDeleted(table, since)
-}
-
-// MayHaveLostDeletedRows reports whether a covered table may have had unpublished rows that no listing can show: it has
-// a gap that was recorded at or after since, and rows may have been deleted from it.
-func (a *Audit) MayHaveLostDeletedRows(p *Proof, table string, since time.Time) bool {
-	return a.VerdictForDeleted(p, table, since).Status != Delivered
+	return tables
 }

@@ -64,13 +64,6 @@ func (a *Audit) findKept(p *Proof, rows *source.RowSet, row Row, readBy time.Tim
 	return tally.Inconclusive
 }
 
-// NoteCopy must be called for each row that has a record, before the first verdict.
-func (a *Audit) NoteCopy(p *Proof, row Row) {
-	if t := a.ensureTable(row.Table).table; t != nil {
-		a.copies.add(p.placesOf(t), row)
-	}
-}
-
 // Offers returns what an operator can give up of the rows that have got a verdict. If those are all rows, it includes the
 // missing events whose rows are gone or have a record again, because only giving them up ends their alarm.
 func (a *Audit) Offers(p *Proof, allRows bool) (offers []Offer) {

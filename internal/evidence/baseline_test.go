@@ -72,7 +72,7 @@ func TestBaselineClearsOnlyRowsThatPrecedeIt(t *testing.T) {
 				tables.DB = suspiciousWorld{listedWorld: holding(c.upgraded, c.pending)}
 			}
 			at := savedAt(0)
-			baseline, err := tables.Baseline(t.Context(), at)
+			baseline, err := tables.baseline(t.Context(), at)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -81,7 +81,7 @@ func TestBaselineClearsOnlyRowsThatPrecedeIt(t *testing.T) {
 			at.Tally = counter.Encode(at.Ledger)
 
 			tables.DB = holding(c.present, nil)
-			unaccounted, err := tables.Unaccounted(t.Context(), at)
+			unaccounted, err := tables.unaccounted(t.Context(), at)
 			if err != nil {
 				t.Fatal(err)
 			}

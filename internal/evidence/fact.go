@@ -1,6 +1,7 @@
 package evidence
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -65,13 +66,20 @@ type Gap struct {
 
 func (f Gap) applyTo(s *State) { s.ledger.AddGap(f.Reason, f.Tables...) }
 
-// SkippedLogEntry is the Gap that an operator makes by skipping a source.SkippableError.
+// SkippedLogEntry is the Gap that an operator makes by skipping a source.SkippableError. Its transaction may have
+// rows of any table.
 type SkippedLogEntry struct {
 	Entry *checkpoint.Refused
 	Why   string
 }
 
-func (f SkippedLogEntry) applyTo(s *State) { s.ledger.SkipLogEntry(f.Entry, f.Why) }
+func (f SkippedLogEntry) applyTo(s *State) {
+	gap := Gap{Reason: "skipped log entry " + f.Entry.ID + ": " + cmp.Or(f.Why, f.Entry.Reason)}
+	if f.Entry.Table != "" {
+		gap.Tables = []string{f.Entry.Table}
+	}
+	gap.applyTo(s)
+}
 
 // Remapped gives each table's current Mapping: the column that identifies its rows, and whether a row filter is in use.
 // After a change, the unpublished rows may no longer be identifiable, as when row 7 was skipped and the ids now come

@@ -175,7 +175,7 @@ func TestCopyThatLacksItsEnd(t *testing.T) {
 			if c.purged {
 				p.NoteCopy(&l, publishedTable, &source.Candidate{ID: row.ID}, Sighting{Record: Present, Location: row.Location})
 			} else {
-				audit.NoteCopy(p, row)
+				audit.Found(p, row)
 			}
 		}
 		missing := 0

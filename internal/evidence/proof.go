@@ -177,10 +177,10 @@ func (p *Proof) sideOf(table string, id []byte) CommitSide {
 	return BeforePosition
 }
 
-// VerdictForDeleted returns one status for all events of a table whose rows have been deleted, and so cannot be
+// verdictForDeleted returns one status for all events of a table whose rows have been deleted, and so cannot be
 // examined. It concerns the events up to the checkpoint. They are in doubt if the ledger has recorded, at or after
 // since, that a part of the log was skipped.
-func (p *Proof) VerdictForDeleted(table string, since time.Time) Verdict {
+func (p *Proof) verdictForDeleted(table string, since time.Time) Verdict {
 	inGap := p.state.ledger.HasGapSince(table, since)
 	return decide(rowEvidence{Side: p.sideOfDeleted(table), Ledger: ledger.Match{InGap: inGap}})
 }
@@ -212,8 +212,8 @@ func (p *Proof) VerdictForID(table string, id []byte) Verdict {
 }
 
 // HasUnexaminedGap reports whether a covered table has a gap, of any age, that no recovery has examined yet.
-func (p *Proof) HasUnexaminedGap(table string) bool {
-	return p.VerdictForDeleted(table, time.Time{}).Reason == ReasonGap
+func (p *Proof) HasUnexaminedGap() bool {
+	return slices.ContainsFunc(p.covered, func(table string) bool { return p.verdictForDeleted(table, time.Time{}).Reason == ReasonGap })
 }
 
 // InLog reports whether a row is, or may be, one of the PendingEvents.
@@ -223,9 +223,6 @@ func (p *Proof) InLog(table string, id []byte) bool {
 
 // LastCommit returns the commit time of the last row before the checkpoint.
 func (p *Proof) LastCommit() time.Time { return p.state.LastCommit() }
-
-// Covered returns the tables for which Covers is true.
-func (p *Proof) Covered() []string { return p.covered }
 
 // MayHaveBypassedLog reports whether some table may have received rows after the checkpoint that are not in the log.
 func (p *Proof) MayHaveBypassedLog() bool { return len(p.bypassSuspects) > 0 }

@@ -1,6 +1,7 @@
 package evidence
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -153,43 +154,44 @@ func (p *Proof) HasOtherSettings(t *source.Table) bool {
 	return record != nil && record.Current(today).Disagree(today)
 }
 
-// OtherSettings explains HasOtherSettings in a clause, or returns "" if that is false.
-func (p *Proof) OtherSettings(t *source.Table) string {
+// A Mismatch describes how today's settings differ from those with which the connector has last run. It is the zero
+// value if they do not.
+type Mismatch struct {
+	Found      string // a clause that names the table and the difference
+	OtherPlace bool   // more than the format differs
+	Outdated   bool   // today's settings are those of an earlier period
+}
+
+// OtherSettings explains HasOtherSettings.
+func (p *Proof) OtherSettings(t *source.Table) Mismatch {
 	if !p.HasOtherSettings(t) {
-		return ""
+		return Mismatch{}
 	}
 	name, today := p.today.of(t)
-	return lastRunWith(name, p.today.difference(name, p.state.ledger.Tables[name].Current(today), today))
+	record := p.state.ledger.Tables[name]
+	last := record.Current(today)
+	hadTodaysSettings := func(period ledger.Period) bool { return period.Settings.Known() && !period.Settings.Disagree(today) }
+	return Mismatch{
+		Found:      lastRunWith(name, p.today.difference(name, last, today)),
+		OtherPlace: last.OtherPlace(today),
+		Outdated:   slices.ContainsFunc(record.Periods, hadTodaysSettings),
+	}
 }
 
 func lastRunWith(table, difference string) string {
 	return "the connector has last published " + table + " with " + difference
 }
 
-// HasOtherPlace is HasOtherSettings for all but the format.
-func (p *Proof) HasOtherPlace(t *source.Table) bool {
-	name, today := p.today.of(t)
-	record := p.state.ledger.Tables[name]
-	return record != nil && record.Current(today).OtherPlace(today)
-}
-
-// Move is OtherSettings for the first of the tables to which today's settings give another place, or "" if there is none.
+// Move is Mismatch.Found for the first of the tables to which today's settings give another place, or "" if there is none.
 func (s *State) Move(ctx context.Context, today Today, tables []*source.Table) string {
 	p := &Proof{state: s}
 	p.CompareWith(ctx, today)
-	if i := slices.IndexFunc(tables, p.HasOtherPlace); i >= 0 {
-		return p.OtherSettings(tables[i])
+	for _, t := range tables {
+		if mismatch := p.OtherSettings(t); mismatch.OtherPlace {
+			return mismatch.Found
+		}
 	}
 	return ""
-}
-
-// HadSettings reports whether today's settings for a table are those of an earlier period.
-func (p *Proof) HadSettings(t *source.Table) bool {
-	name, today := p.today.of(t)
-	record := p.state.ledger.Tables[name]
-	return record != nil && slices.ContainsFunc(record.Periods, func(period ledger.Period) bool {
-		return period.Settings.Known() && !period.Settings.Disagree(today)
-	})
 }
 
 // provenance says how a row was published, compared with today. It is the rule by which every command decides what
@@ -341,22 +343,18 @@ func (a *Audit) Accepts(p *Proof, row Row, recordAt time.Time, hasEqual bool) (a
 	return accepted, accepted && !v.otherProgram
 }
 
-// FirstTable returns the first by name of the listed tables that satisfy a condition, or nil.
-func (a *Audit) FirstTable(condition func(*source.Table) bool) *source.Table {
+// OtherSettings is Proof.OtherSettings for all listed tables. Found is that of the first by name, and each flag is set
+// if it is for any table.
+func (a *Audit) OtherSettings(p *Proof) (all Mismatch) {
 	for _, name := range slices.Sorted(maps.Keys(a.tables)) {
-		if t := a.tables[name].table; t != nil && condition(t) {
-			return t
+		if t := a.tables[name].table; t != nil {
+			own := p.OtherSettings(t)
+			all.Found = cmp.Or(all.Found, own.Found)
+			all.OtherPlace = all.OtherPlace || own.OtherPlace
+			all.Outdated = all.Outdated || own.Outdated
 		}
 	}
-	return nil
-}
-
-// OtherSettings is Proof.OtherSettings for the first of the listed tables that has other settings, or "".
-func (a *Audit) OtherSettings(p *Proof) string {
-	if t := a.FirstTable(p.HasOtherSettings); t != nil {
-		return p.OtherSettings(t)
-	}
-	return ""
+	return all
 }
 
 // MovedAt returns when a release may have moved the connector to today's cluster or topics, or zero. The releases do not

@@ -80,7 +80,7 @@ type Recorder struct {
 	reportCount    int // the number ever taken; it shows whether one arrived while mu was not held
 
 	unsavedAltered ledger.Ledger // what Alter has recorded since the last save
-	requestSave    func()        // nil until UseSaver is called
+	requestSave    func()        // nil until Attach is called
 
 	// These summarize encodedLedger.
 	anyGap         bool
@@ -268,7 +268,7 @@ func (r *Recorder) findWitnesses(ctx context.Context) {
 			ids[name] = highest[name]
 		}
 		limited, cancel := context.WithTimeout(ctx, witnessTimeout)
-		found, err := r.cfg.Tables.Witnesses(limited, ids)
+		found, err := r.cfg.Tables.witnesses(limited, ids)
 		cancel()
 		if err != nil {
 			r.cfg.Log.Debug("cannot read a row that was left out", zap.Strings("tables", names), zap.Error(err))
@@ -421,8 +421,11 @@ func (r *Recorder) reviewAltered() {
 	}
 }
 
-// UseSaver sets the function with which Alter asks for a save. It calls that at once if such a save is still due.
-func (r *Recorder) UseSaver(requestSave func()) {
+// Attach is called for each new stream, before its reader starts. The Recorder then calls requestSave, from any
+// goroutine, when the state has changed although the position has not. It may wait briefly for a baseline; see
+// countBaseline.
+func (r *Recorder) Attach(ctx context.Context, requestSave func()) {
+	r.countBaseline(ctx, requestSave)
 	r.mu.Lock()
 	r.requestSave = requestSave
 	unsaved := len(r.unsavedAltered.Tables)

@@ -42,14 +42,14 @@ func (c *baselineCount) stop() {
 	}
 }
 
-// CountBaseline keeps an upgraded connector from suspecting the rows that it has published before the upgrade. One that
+// countBaseline keeps an upgraded connector from suspecting the rows that it has published before the upgrade. One that
 // is upgraded from 0.2.0 has read, say, rows 1 to 1000 without counting them, and its tally begins with row 1001. The
 // earlier rows would look as if they had bypassed the log.
 //
 // It starts to count the baseline if the checkpoint has no tally, and waits for up to baselineWait. It calls changed,
 // from another goroutine, once the tally has the result. Only the engine's supervisor goroutine may call it, before the
 // reader starts.
-func (r *Recorder) CountBaseline(ctx context.Context, changed func()) {
+func (r *Recorder) countBaseline(ctx context.Context, changed func()) {
 	at := checkpoint.Checkpoint{Position: r.tally.latest()}
 	generation, needed := r.tally.needsBaseline(at.Position)
 	if r.cfg.Tables == nil || !needed {
@@ -91,7 +91,7 @@ func (r *Recorder) startBaselineCount(ctx context.Context, at checkpoint.Checkpo
 	go func() {
 		defer close(count.done)
 		defer cancel()
-		baseline, err := r.cfg.Tables.Baseline(counting, at)
+		baseline, err := r.cfg.Tables.baseline(counting, at)
 		if err != nil {
 			r.cfg.Log.Info("could not count the rows that precede the tally; publishing is not affected", zap.Error(err))
 			return

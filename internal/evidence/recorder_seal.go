@@ -60,7 +60,7 @@ func (r *Recorder) NarrowGaps(ctx context.Context) {
 	reportsBefore := r.reportCount
 	r.mu.Unlock()
 
-	// Unaccounted is the census itself: it returns the rows that the tally does not account for. It takes the ledger
+	// unaccounted is the census itself: it returns the rows that the tally does not account for. It takes the ledger
 	// and the tally in the form of a checkpoint, so make one, which is never stored.
 	at := checkpoint.Checkpoint{Position: r.tally.latest()}
 	r.SaveTo(&at)
@@ -68,7 +68,7 @@ func (r *Recorder) NarrowGaps(ctx context.Context) {
 	began := time.Now()
 	limited, cancel := context.WithTimeout(ctx, tableQueryTimeout)
 	defer cancel()
-	unaccounted, err := r.cfg.Tables.Unaccounted(limited, at)
+	unaccounted, err := r.cfg.Tables.unaccounted(limited, at)
 	if ctx.Err() != nil {
 		return
 	}

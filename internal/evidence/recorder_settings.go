@@ -89,7 +89,7 @@ func (r *Recorder) listPublished(ctx context.Context) map[string]source.RowSet {
 	}
 	at := checkpoint.Checkpoint{Position: r.tally.latest()}
 	r.SaveTo(&at)
-	listed, err := r.cfg.Tables.Published(ctx, at)
+	listed, err := r.cfg.Tables.published(ctx, at)
 	if err != nil {
 		r.cfg.Log.Debug("cannot list the rows that were published with the earlier settings", zap.Error(err))
 	}
@@ -165,9 +165,9 @@ func (r *Recorder) recordVersion(ctx context.Context, t *source.Table) {
 
 var errTooManyRows = errors.New("the tables have too many rows")
 
-// Published lists, for each table that a checkpoint covers, the rows that it shows to have been published. It fails if
+// published lists, for each table that a checkpoint covers, the rows that it shows to have been published. It fails if
 // the tables have more than maxListedRows.
-func (ts Tables) Published(ctx context.Context, at checkpoint.Checkpoint) (map[string]source.RowSet, error) {
+func (ts Tables) published(ctx context.Context, at checkpoint.Checkpoint) (map[string]source.RowSet, error) {
 	state, err := Load(at)
 	if err != nil {
 		return nil, err

@@ -131,8 +131,7 @@ func (r *Recovery) AddLogRow(row *Row, logged *source.Row) {
 
 // Found notes that Kafka has a row's record.
 func (r *Recovery) Found(row Row) {
-	r.Audit.Found(row)
-	r.Audit.NoteCopy(r.Audit.initialProof, row)
+	r.Audit.Found(r.Audit.initialProof, row)
 	r.notePlace(row, true)
 	r.noteDelivered(row)
 	if s := r.skimming[row.Table]; s != nil && !row.InLog && !s.isWithheld(row) { // AddRow has noted a withheld one
@@ -161,7 +160,7 @@ func (r *Recovery) ChangesSettings(table string) bool {
 }
 
 // OtherSettings explains ChangesSettings for the first table for which it is true, or returns "".
-func (r *Recovery) OtherSettings() string { return r.Audit.OtherSettings(r.Audit.initialProof) }
+func (r *Recovery) OtherSettings() string { return r.Audit.OtherSettings(r.Audit.initialProof).Found }
 
 // endsPeriod is ChangesSettings, but is also true if the payload's type has changed.
 func (r *Recovery) endsPeriod(table string) bool {

@@ -32,8 +32,8 @@ type Tables struct {
 	Only func(tables []string) (source.Lister, error)
 }
 
-// Witnesses returns, for each table in ids, the row with that id as a witness. It omits a table that lacks the row.
-func (ts Tables) Witnesses(ctx context.Context, ids map[string]int64) (_ map[string]tally.Witness, err error) {
+// witnesses returns, for each table in ids, the row with that id as a witness. It omits a table that lacks the row.
+func (ts Tables) witnesses(ctx context.Context, ids map[string]int64) (_ map[string]tally.Witness, err error) {
 	var db source.Lister = ts.DB
 	if ts.Only != nil {
 		db, err = ts.Only(slices.Collect(maps.Keys(ids)))
@@ -64,14 +64,14 @@ func (ts Tables) Witnesses(ctx context.Context, ids map[string]int64) (_ map[str
 	return found, err
 }
 
-// Unaccounted returns the rows that precede a checkpoint's position, but that its tally does not account for. They may
+// unaccounted returns the rows that precede a checkpoint's position, but that its tally does not account for. They may
 // have bypassed the log, as with sql_log_bin=0. There is a set for each table that the position covers. It may include
 // other rows: if 90 rows of a span were read and the table has 91, the set has all 91.
 //
 // It lists each table, and looks for one of three explanations for every row: it was read, it is pending in the log, or
 // it has an exclusion. If rows 1 to 100 were read, and the table also has a row 101 that is neither pending nor
 // excluded, that row has bypassed the log.
-func (ts Tables) Unaccounted(ctx context.Context, at checkpoint.Checkpoint) (map[string]ledger.Unaccounted, error) {
+func (ts Tables) unaccounted(ctx context.Context, at checkpoint.Checkpoint) (map[string]ledger.Unaccounted, error) {
 	state, err := Load(at)
 	if err != nil {
 		return nil, err
@@ -106,7 +106,7 @@ func (ts Tables) Unaccounted(ctx context.Context, at checkpoint.Checkpoint) (map
 // It returns neither tables nor an error after a fault, such as a missing privilege, or if a running instance has
 // meanwhile advanced past the position.
 func (ts Tables) Bypassed(ctx context.Context, at checkpoint.Checkpoint) (tables []string, _ error) {
-	unaccounted, err := ts.Unaccounted(ctx, at)
+	unaccounted, err := ts.unaccounted(ctx, at)
 	if fault.As(err) != nil || errors.Is(err, source.ErrAdvanced) {
 		return nil, nil //nolint:nilerr // as documented
 	}
@@ -118,11 +118,11 @@ func (ts Tables) Bypassed(ctx context.Context, at checkpoint.Checkpoint) (tables
 	return tables, err
 }
 
-// Baseline counts the rows that precede at.Position. If a table has the rows 1 to 1000, and the log after the position
+// baseline counts the rows that precede at.Position. If a table has the rows 1 to 1000, and the log after the position
 // has 991 to 1000, it counts 1 to 990.
 //
 // The checkpoint must not hold an unsealed gap.
-func (ts Tables) Baseline(ctx context.Context, at checkpoint.Checkpoint) (tally.Baseline, error) {
+func (ts Tables) baseline(ctx context.Context, at checkpoint.Checkpoint) (tally.Baseline, error) {
 	state, err := Load(at)
 	if err != nil {
 		return tally.Baseline{}, err

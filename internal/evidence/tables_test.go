@@ -59,7 +59,7 @@ func TestPublishedReadsTheLogOnlyIfTheRowsFit(t *testing.T) {
 				return id < c.events
 			},
 		}
-		_, err := tables.Published(t.Context(), savedAt(0))
+		_, err := tables.published(t.Context(), savedAt(0))
 		name := fmt.Sprintf("%d events in %d rows", c.events, c.rows)
 		expect.Equal(t, name+": listed", err == nil, c.fits)
 		expect.Equal(t, name+": the log was read", slices.Contains(db.calls, "unread"), c.fits)
@@ -125,7 +125,7 @@ func TestUnaccountedIsCertainOnlyOfUnexplainedRows(t *testing.T) {
 			DB: db, Counted: columns, Selects: func(*source.Row) bool { return true },
 			Columns: func(*source.Table) (id, created string, err error) { return "id", "", nil },
 		}
-		unaccounted, err := tables.Unaccounted(t.Context(), at)
+		unaccounted, err := tables.unaccounted(t.Context(), at)
 		if err != nil {
 			t.Fatal(err)
 		}

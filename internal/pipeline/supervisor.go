@@ -208,9 +208,7 @@ func (s *supervisor) runSession(ctx, attempt context.Context) (progressed bool, 
 
 	start := s.checkpoints.settled
 	session := s.newSession(stream)
-	// If the checkpoint has no tally yet, as after an upgrade, it needs a baseline.
-	s.checkpoints.recorder.CountBaseline(attempt, session.tracker.noteChange)
-	s.checkpoints.recorder.UseSaver(session.tracker.noteChange)
+	s.checkpoints.recorder.Attach(attempt, session.tracker.noteChange)
 	s.streamOpened = true
 	s.startupComplete = true
 	s.expectFirstStart = false

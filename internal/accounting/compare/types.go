@@ -171,7 +171,7 @@ type Report struct {
 	Earlier, Elsewhere int64 `json:"-"`
 	// Offers can give up those events, and the missing ones that purging keeps.
 	Offers []evidence.Offer `json:"-"`
-	// OtherSettings is the result of evidence.Audit.OtherSettings.
+	// OtherSettings is the evidence.Mismatch.Found of all tables.
 	OtherSettings string `json:"-"`
 	// OtherSettingsHold means that those are no outdated ones, and that every row has its record under them all the
 	// same, as in a mirror or in a topic that a recovery has filled.

@@ -36,7 +36,7 @@ func (r *run) giveUpFirst(ctx context.Context) error {
 		return err
 	}
 	for _, t := range r.tables {
-		if proof.HasOtherPlace(t.Table()) {
+		if proof.OtherSettings(t.Table()).OtherPlace {
 			return otherSettings(proof, t.table)
 		}
 	}

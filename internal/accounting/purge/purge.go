@@ -64,9 +64,7 @@ type Proof interface {
 	NoteCopy(*evidence.Losses, *source.Table, *source.Candidate, evidence.Sighting) bool
 	Offers(*evidence.Losses) []evidence.Offer
 	HasOtherSettings(*source.Table) bool
-	OtherSettings(*source.Table) string
-	HasOtherPlace(*source.Table) bool
-	HadSettings(*source.Table) bool
+	OtherSettings(*source.Table) evidence.Mismatch
 	Covers(table string) bool
 	Recorded(table string) bool
 	Obstacle(table string) string

@@ -124,9 +124,6 @@ func (db *fakeDB) SaveLossNote(_ context.Context, text string) error {
 	return db.noteErr
 }
 
-func (db *fakeDB) HasOtherPlace(*source.Table) bool                        { return db.otherPlace }
-func (db *fakeDB) HadSettings(*source.Table) bool                          { return db.hadSettings }
-func (db *fakeDB) OtherSettings(*source.Table) string                      { return "the settings differ" }
 func (db *fakeDB) HasOtherSettings(*source.Table) bool                     { return db.otherSettings }
 func (db *fakeDB) Covers(string) bool                                      { return true }
 func (db *fakeDB) Recorded(string) bool                                    { return !db.unrecorded }
@@ -136,6 +133,10 @@ func (db *fakeDB) Tables() []source.MaintainedTable                        { ret
 func (db *fakeDB) Close()                                                  {}
 func (db *fakeDB) Table() *source.Table                                    { return &source.Table{Name: "outbox"} }
 func (db *fakeDB) Deleter(context.Context, string) (source.Deleter, error) { return db, nil }
+
+func (db *fakeDB) OtherSettings(*source.Table) evidence.Mismatch {
+	return evidence.Mismatch{Found: "the settings differ", OtherPlace: db.otherPlace, Outdated: db.hadSettings}
+}
 
 func (db *fakeDB) Reopen(context.Context) (source.Maintenance, error) { return db, nil }
 func (db *fakeDB) Survives(err error) bool                            { return errors.Is(err, errRefused) }

@@ -110,13 +110,13 @@ func (t *table) sift(rows []source.Candidate, objections []evidence.Objection, b
 // requireSameResult refuses a purge with other settings than the connector's, unless they make no difference to these
 // rows. A record in the connector's earlier topic, or an expired one in a mistaken topic, shows nothing.
 func requireSameResult(proof Proof, t *table, seen []evidence.Sighting) error {
-	otherPlace := proof.HasOtherPlace(t.Table())
-	isOutdated := otherPlace && proof.HadSettings(t.Table())
+	mismatch := proof.OtherSettings(t.Table())
+	isOutdated := mismatch.OtherPlace && mismatch.Outdated
 	for _, s := range seen {
 		switch {
 		case s.Location.Topic == "": // Kafka was not read
 		case s.Record == evidence.Present && !isOutdated:
-		case otherPlace || s.Record == evidence.Differs || s.Record == evidence.Absent || s.Record == evidence.NoTopic:
+		case mismatch.OtherPlace || s.Record == evidence.Differs || s.Record == evidence.Absent || s.Record == evidence.NoTopic:
 			return otherSettings(proof, t)
 		}
 	}
@@ -124,7 +124,7 @@ func requireSameResult(proof Proof, t *table, seen []evidence.Sighting) error {
 }
 
 func otherSettings(proof Proof, t *table) error {
-	return message.Config(fault.CodeConfig, nil, "the rows of "+t.name+" cannot be compared with their records, because "+proof.OtherSettings(t.Table()),
+	return message.Config(fault.CodeConfig, nil, "the rows of "+t.name+" cannot be compared with their records, because "+proof.OtherSettings(t.Table()).Found,
 		noRisk, advice.Do("%s", evidence.OtherSettingsFix))
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -138,7 +137,7 @@ func (t *teardown) whyCountIncomplete(proof *evidence.Proof) string {
 		return "the log may lack rows of a table, and `outboxd recover` has not examined it"
 	case proof.MayHaveBypassedLog(): // the log after the checkpoint shows a change such as a table swap
 		return "rows may have reached a table without being logged; start the connector once, and it looks for them"
-	case slices.ContainsFunc(proof.Covered(), proof.HasUnexaminedGap): // as after an operator set the position forward
+	case proof.HasUnexaminedGap(): // as after an operator set the position forward
 		return "a part of the log was passed over, and `outboxd recover` has not examined it"
 	}
 	return ""

@@ -217,8 +217,7 @@ func isLostLog(err error) bool {
 
 // Found implements compare.Statuses.
 func (s *statuses) Found(row evidence.Row) {
-	s.audit.Found(row)
-	s.audit.NoteCopy(s.proof, row)
+	s.audit.Found(s.proof, row)
 	s.countInLog(row)
 }
 
@@ -278,14 +277,14 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 		r.NeedsRecovery = r.NeedsRecovery || (r.Counts[compare.Missing] > 0 && len(s.proof.Offers(s.losses)) > 0)
 	}
 	r.MayRecover = s.mayRecover
-	r.OtherSettings = s.audit.OtherSettings(s.proof)
-	outdated := s.audit.FirstTable(func(t *source.Table) bool { return s.proof.HasOtherSettings(t) && s.proof.HadSettings(t) }) != nil
+	mismatch := s.audit.OtherSettings(s.proof)
+	r.OtherSettings = mismatch.Found
 	onMirror := r.OtherSettings != "" && r.Matched > 0 && r.Counts[compare.Missing] > 0
 	// The records of a deploy with a wrong key make their rows look altered.
-	rollsBack := outdated && s.audit.FirstTable(s.proof.HasOtherPlace) != nil && r.Counts[compare.Missing]+r.Counts[compare.Altered] > 0
+	rollsBack := mismatch.Outdated && mismatch.OtherPlace && r.Counts[compare.Missing]+r.Counts[compare.Altered] > 0
 	r.NeedsRecovery = r.NeedsRecovery || onMirror || rollsBack
 	hasEveryRow := r.Events > 0 && r.Matched == r.Events && r.Counts[compare.Altered] == 0
-	r.OtherSettingsHold = hasEveryRow && !outdated
+	r.OtherSettingsHold = hasEveryRow && !mismatch.Outdated
 	if s.deadLetters.denied {
 		r.DeniedDeadLetters = s.deadLetters.topic
 	}
@@ -328,10 +327,7 @@ func (s *statuses) reportUndecidedTables(r *compare.Report, since time.Time, exa
 	}
 	// Say that an operator moved the position past row 7, which the application has since deleted. The comparison has
 	// not seen that row, so the table as a whole is reported as undecided.
-	for _, table := range s.proof.Covered() {
-		if !s.audit.MayHaveLostDeletedRows(s.proof, table, since) {
-			continue
-		}
+	for _, table := range s.audit.TablesInDoubt(s.proof, since) {
 		r.UndecidedTables++
 		const detail = "a part of the log was passed over, and the rows of its events may have been deleted"
 		if err := addUndecided(table, detail); err != nil {
@@ -351,5 +347,5 @@ func (s *statuses) reportUndecidedTables(r *compare.Report, since time.Time, exa
 // needsRecovery reports whether some rows may never be published without `outboxd recover`: either the log after the
 // position is lost, or the connector has moved past a part of the log without reading it.
 func (s *statuses) needsRecovery() bool {
-	return s.resumability.state == logLost || slices.ContainsFunc(s.proof.Covered(), s.proof.HasUnexaminedGap)
+	return s.resumability.state == logLost || s.proof.HasUnexaminedGap()
 }

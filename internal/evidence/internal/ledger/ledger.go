@@ -20,14 +20,12 @@
 package ledger
 
 import (
-	"cmp"
 	"maps"
 	"reflect"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -319,15 +317,6 @@ func (l *Ledger) AddGap(reason string, tables ...string) {
 	for _, name := range slices.Concat(tables, l.RecordedTables()) {
 		l.Exclude(name, Gap, reason, unknownRows())
 	}
-}
-
-// SkipLogEntry records that an operator skipped a source.SkippableError. Its transaction may have rows of any table.
-func (l *Ledger) SkipLogEntry(entry *checkpoint.Refused, why string) {
-	reason := "skipped log entry " + entry.ID + ": " + cmp.Or(why, entry.Reason)
-	if entry.Table != "" {
-		l.Exclude(entry.Table, Gap, reason, unknownRows())
-	}
-	l.AddGap(reason)
 }
 
 // RecordedTables returns the sorted names of the tables whose exclusions account for all their earlier rows.
