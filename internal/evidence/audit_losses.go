@@ -63,16 +63,3 @@ func (a *Audit) findKept(p *Proof, rows *source.RowSet, row Row, readBy time.Tim
 	}
 	return tally.Inconclusive
 }
-
-// Offers returns what an operator can give up of the rows that have got a verdict. If those are all rows, it includes the
-// missing events whose rows are gone or have a record again, because only giving them up ends their alarm.
-func (a *Audit) Offers(p *Proof, allRows bool) (offers []Offer) {
-	for _, o := range p.Offers(p.losses()) {
-		if o.hasAny(a.keptFor) || (allRows && o.Missing) {
-			o.Missing = o.Missing || o.hasAny(a.missingFor)
-			o.Parked = o.hasAny(a.parkedFor)
-			offers = append(offers, o)
-		}
-	}
-	return offers
-}

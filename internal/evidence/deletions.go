@@ -380,3 +380,6 @@ func earliest(a, b time.Time) time.Time {
 	}
 	return a
 }
+
+// WasPurged reports whether outboxd has ever purged rows.
+func (a *Audit) WasPurged() bool { return !a.cleanup.Purged.At.IsZero() }

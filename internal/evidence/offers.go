@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/advice"
@@ -130,52 +131,6 @@ func (o *Offer) hasAny(keys map[string]bool) bool {
 	return slices.ContainsFunc(o.keys, func(key string) bool { return keys[key] })
 }
 
-// Knows reports whether a name is that of one of the offers, or of one that was taken before.
-func (l *Losses) Knows(offers []Offer, name string) bool {
-	return slices.Contains(l.stored.Names, name) || slices.ContainsFunc(offers, func(o Offer) bool { return o.Name == name })
-}
-
-// GiveUp takes the offer with a name, and reports whether there is one.
-func (l *Losses) GiveUp(offers []Offer, name string) bool {
-	at := slices.IndexFunc(offers, func(o Offer) bool { return o.Name == name })
-	if at < 0 {
-		return false
-	}
-	offer := offers[at]
-	if l.onlyNow == nil {
-		l.onlyNow = map[string]bool{}
-	}
-	for _, key := range offer.keys {
-		l.onlyNow[key] = true
-		if offer.incidents == nil && !slices.Contains(l.stored.Periods, key) {
-			l.stored.Periods = append(l.stored.Periods, key)
-		}
-	}
-	for _, i := range offer.incidents {
-		i.GivenUp = true
-	}
-	l.stored.Names = append(l.stored.Names, name)
-	l.forgetOldest()
-	return true
-}
-
-// forgetOldest limits each table's incidents that were given up. The names stay, because a scheduled job may have one.
-func (l *Losses) forgetOldest() {
-	givenUp := map[string]int{} // by table
-	for _, i := range l.stored.Incidents {
-		if i.GivenUp {
-			givenUp[i.Table]++
-		}
-	}
-	l.stored.Incidents = slices.DeleteFunc(l.stored.Incidents, func(i *incident) bool {
-		if !i.GivenUp {
-			return false
-		}
-		givenUp[i.Table]--
-		return givenUp[i.Table] >= maxGivenUp
-	})
-}
-
 var verifyFix = advice.Run("This command lists the missing events, and prints the one that publishes them:", "outboxd verify")
 
 func givingUpMissing(events string) string {
@@ -255,4 +210,26 @@ func (p *Prover) StoredOffers(ctx context.Context) (func(*Losses) []Offer, error
 	}
 	state, err := Load(saved)
 	return func(l *Losses) []Offer { return state.Offers(l, p.cfg.Today) }, err
+}
+
+// Bounds says which rows the consent to an offer covers, if some of them are too many to list. Otherwise it is empty.
+func (o Offer) Bounds() (steps advice.Advice) {
+	for _, i := range o.incidents {
+		if !i.Rows.Partial {
+			continue
+		}
+		var bounds []string
+		if i.Rows.MaxID != nil {
+			bounds = append(bounds, fmt.Sprintf("an id from %d to %d", i.MinID, *i.Rows.MaxID))
+		}
+		if !i.Rows.MaxCreated.IsZero() {
+			bounds = append(bounds, "a creation time from "+i.MinCreated.Format(time.DateTime)+" to "+i.Rows.MaxCreated.Format(time.DateTime))
+		}
+		text := fmt.Sprintf("Giving up %s covers every row of %s that belongs in topic %q and has %s, even if Kafka loses its record later.", o.Name, i.Table, i.Topic, strings.Join(bounds, " and "))
+		if len(bounds) == 0 { // see excuses
+			text = fmt.Sprintf("Giving up %s covers every row of %s that belongs in topic %q, but only in a purge that has both --give-up and --older-than.", o.Name, i.Table, i.Topic)
+		}
+		steps = advice.Join(steps, advice.Do("The missing rows are too many to list. %s", text))
+	}
+	return steps
 }

@@ -1,16 +1,12 @@
 package evidence
 
 import (
-	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
-	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -287,88 +283,6 @@ func (p *Proof) provenanceOf(t *source.Table, id []byte, created, recordAt time.
 		}
 	}
 	return v
-}
-
-// applyProvenance withdraws what Kafka cannot show about a row, and adds what the periods and the loss note show.
-func (a *Audit) applyProvenance(p *Proof, row Row, e *rowEvidence) {
-	t := a.ensureTable(row.Table).table
-	v := p.provenanceOf(t, row.ID, row.Created, time.Time{})
-	unexplained := e.Record == Absent || e.Record == Overdue
-	wasPublished := !row.InLog && e.Side != AfterPosition && !e.wasNeverRead()
-	if wasPublished && (unexplained || e.Record == MayBeGone || e.Record == Superseded) {
-		e.Loss = a.lossOf(p, t, row, v.elsewhere, unexplained)
-	}
-	switch {
-	case e.Loss.isOpen && p.state.reportsLosses:
-		e.Record = Absent
-	case unexplained && (v.elsewhere || e.Loss.isKnown):
-		e.Record = MayBeGone
-		e.Elsewhere = true
-		e.Altered = v.altered == source.Member
-	}
-	e.Unrecorded = v.unrecorded && !e.Loss.isKnown
-	if e.Tally == tally.MaybeReused && e.Loss.ifNotReused != tally.Inconclusive && !e.Ledger.InGap {
-		e.Tally = e.Loss.ifNotReused
-	}
-	if v.listed && !e.Ledger.InGap && !e.mayBeAnotherRow() {
-		e.Tally = tally.Read
-	}
-}
-
-// mayBeAnotherRow reports whether the tally denies, or doubts, that this is the row that was read with its id.
-func (e *rowEvidence) mayBeAnotherRow() bool {
-	return e.Tally == tally.NeverRead || e.Tally == tally.Reused || e.Tally == tally.MaybeReused
-}
-
-// Accepts reports whether a record with a row's id and key is that row's although the values differ. recordAt is the
-// record's timestamp, and hasEqual means that the row also has an equal record. earlier means that the reason is a change
-// of the connector's settings.
-func (a *Audit) Accepts(p *Proof, row Row, recordAt time.Time, hasEqual bool) (accepted, earlier bool) {
-	v := p.provenanceOf(a.ensureTable(row.Table).table, row.ID, row.Created, recordAt)
-	if v.altered == source.Member {
-		return false, false
-	}
-
-	// After a TRUNCATE or a restore, a row that was lost with the log may have the id and key of a published one.
-	e := a.evidence(p, row, NotSearched)
-	switch {
-	case v.foreign && hasEqual: // both relays have published it, as they do the last transaction before a cutover
-		return true, false
-	case v.foreign && e.Tally != tally.Read:
-		mayBeNewRow := row.Created.IsZero() && a.census.IDsMayBeReused(row.Table)
-		return e.passedWithoutGap() || !mayBeNewRow, false
-	case v.otherValue:
-		accepted = e.passedWithoutGap() || !e.mayBeAnotherRow()
-	}
-	return accepted, accepted && !v.otherProgram
-}
-
-// OtherSettings is Proof.OtherSettings for all listed tables. Found is that of the first by name, and each flag is set
-// if it is for any table.
-func (a *Audit) OtherSettings(p *Proof) (all Mismatch) {
-	for _, name := range slices.Sorted(maps.Keys(a.tables)) {
-		if t := a.tables[name].table; t != nil {
-			own := p.OtherSettings(t)
-			all.Found = cmp.Or(all.Found, own.Found)
-			all.OtherPlace = all.OtherPlace || own.OtherPlace
-			all.Outdated = all.Outdated || own.Outdated
-		}
-	}
-	return all
-}
-
-// MovedAt returns when a release may have moved the connector to today's cluster or topics, or zero. The releases do not
-// record that, so it looks like the loss of the oldest records. oldestRecord is the timestamp of the oldest that the
-// topics have, or zero. Call it after the last verdict.
-func (a *Audit) MovedAt(oldestRecord time.Time) time.Time {
-	at := oldestRecord
-	if at.IsZero() {
-		at = a.initialProof.state.LastCommit().Truncate(time.Millisecond).Add(time.Millisecond)
-	}
-	if a.lostForCertain || a.oldestVanished.IsZero() || a.oldestVanished.After(at.Add(creation.ZoneMargin)) {
-		return time.Time{}
-	}
-	return at.UTC()
 }
 
 // OtherSettingsFix says what to do about Proof.OtherSettings.

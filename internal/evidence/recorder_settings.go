@@ -1,10 +1,8 @@
 package evidence
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"maps"
 	"slices"
 
 	"go.uber.org/zap"
@@ -164,84 +162,3 @@ func (r *Recorder) recordVersion(ctx context.Context, t *source.Table) {
 }
 
 var errTooManyRows = errors.New("the tables have too many rows")
-
-// published lists, for each table that a checkpoint covers, the rows that it shows to have been published. It fails if
-// the tables have more than maxListedRows.
-func (ts Tables) published(ctx context.Context, at checkpoint.Checkpoint) (map[string]source.RowSet, error) {
-	state, err := Load(at)
-	if err != nil {
-		return nil, err
-	}
-	if err := ts.refuseTooManyRows(ctx); err != nil {
-		return nil, err
-	}
-	proof := ts.proofOf(at, state)
-	audit := NewAudit(proof, Cleanup{})
-	var all []Row
-	err = ts.scanLogAndList(ctx, proof, func(rows []source.Listed) error {
-		table := rows[0].Table
-		idName, _, err := ts.Columns(table)
-		if err != nil {
-			return err
-		}
-		id := table.Column(idName)
-		if id < 0 {
-			proof.pending.noteIncomplete(table.String(), "no column identifies its rows")
-			return nil
-		}
-		if len(all)+len(rows) > maxListedRows {
-			return errTooManyRows
-		}
-		for i := range rows {
-			if ts.Selects(&rows[i].Row) {
-				row := Row{Table: table.String(), ID: bytes.Clone(rows[i].Values[id].Data), Created: rows[i].Made}
-				audit.AddRow(&row, &rows[i].Row)
-				all = append(all, row)
-			}
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	covered, err := ts.DB.Covered(ctx, at.Position)
-	if err != nil {
-		return nil, err
-	}
-	slices.Sort(covered)
-	proof.covered, proof.validated = covered, true // the engine has opened a stream at the position
-
-	published := map[string]source.RowSet{}
-	for _, name := range covered {
-		published[name] = source.RowSet{}
-	}
-	for _, row := range all {
-		if rows := published[row.Table]; audit.VerdictFor(proof, row, NotSearched).Status == Delivered {
-			rows.Add(row.ID, row.Created)
-			published[row.Table] = rows
-		}
-	}
-	maps.DeleteFunc(published, func(name string, _ source.RowSet) bool { return proof.pending.isIncomplete(name) })
-	return published, nil
-}
-
-// refuseTooManyRows fails if the tables begin with more than maxListedRows events. It is cheap, whereas a listing first
-// reads the whole backlog from the log.
-func (ts Tables) refuseTooManyRows(ctx context.Context) error {
-	if ts.First == nil {
-		return nil
-	}
-	events := 0
-	err := ts.First(ctx, ts.Columns, maxListedRows+1, func(rows []source.Listed) error {
-		for i := range rows {
-			if ts.Selects(&rows[i].Row) {
-				events++
-			}
-		}
-		return nil
-	})
-	if events > maxListedRows {
-		return errTooManyRows
-	}
-	return err
-}

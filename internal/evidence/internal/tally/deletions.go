@@ -1,6 +1,9 @@
 package tally
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // survivors describes the rows of a table that were read and are still there.
 type survivors struct {
@@ -193,4 +196,29 @@ func (c *Census) newestDeletedEarly(name string, summary Summary) bool {
 		created = read.witness.Created
 	}
 	return created > createdOfTime(c.cutoff)
+}
+
+// LacksLaterRows reports whether rows were deleted that may have been read after a row. Its arguments are those of Find.
+func (c *Census) LacksLaterRows(name string, id []byte, traits Traits) bool {
+	t := c.tables[name]
+	if t == nil {
+		return false
+	}
+	r, ok := t.rowOf(id, traits)
+	if !ok || t.totalsMatch() {
+		return false
+	}
+	own, _ := t.search(r.key)
+	return slices.ContainsFunc(t.groups[min(own, len(t.groups)):], func(g group) bool { return g.count < g.read.count })
+}
+
+// LacksRowsAfter reports whether a table lacks a row that was read, and that may have been committed after t.
+func (c *Census) LacksRowsAfter(name string, t time.Time) bool {
+	table := c.tables[name]
+	if table == nil || table.table == nil || !table.hasKeys() || table.partial || table.restarted {
+		return true
+	}
+	return slices.ContainsFunc(table.groups, func(g group) bool {
+		return !g.matches() && g.count <= g.read.count && g.read.lastCommit > t.UnixMicro()
+	})
 }

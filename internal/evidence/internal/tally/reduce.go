@@ -184,3 +184,15 @@ func (t *Tally) WidestSpan(name string, rows int64) (widest int64, uneven bool) 
 	}
 	return widest, widest > 4*rows/wideSpans
 }
+
+// compact finishes a table whose rows were added in any order.
+func (t *table) compact(limit budget) {
+	for i := range t.spans {
+		s := &t.spans[i]
+		s.exact = t.integerIDs && s.count == s.high-s.low+1 // it has as many rows as ids
+	}
+	for i := len(t.spans) - 2; i >= 0; i-- { // backwards, because a join removes span i+1
+		t.joinIfAdjacent(i)
+	}
+	t.reduce(limit)
+}

@@ -76,3 +76,11 @@ func (t *Tally) attachSequence(second *table) {
 		first.bySequence = second
 	}
 }
+
+// numbered returns the tally whose keys may be integers: t.bySequence if there is one, and otherwise t.
+func (t *table) numbered() *table {
+	if t.bySequence != nil {
+		return t.bySequence
+	}
+	return t
+}

@@ -65,32 +65,6 @@ func total(spans []span) (all span) {
 	return all
 }
 
-// clone returns a copy of t that can be changed.
-func (t *table) clone() *table {
-	c := *t
-	c.shared = false
-	c.spans = append(make([]span, 0, len(t.spans)+1), t.spans...)
-	if t.bySequence != nil {
-		c.bySequence = t.bySequence.clone()
-	}
-	return &c
-}
-
-// rekeyed returns the tally with which a table goes on after its id column or creation time column has changed. It may
-// modify and return t, which must not be shared.
-func (t *table) rekeyed(keys keying) *table {
-	spansStayValid := t.integerIDs && keys.integerIDs && t.idColumn == keys.idColumn
-	if !spansStayValid { // start over; the new tally is partial, because it lacks the rows read so far
-		return &table{name: t.name, keying: keys, partial: true}
-	}
-
-	// Only the creation time column has changed, so forget the two times that came from the old one.
-	t.keying = keys
-	t.newestCreated = 0
-	t.witness.Created = 0
-	return t
-}
-
 // add counts a row whose transaction committed at the given time. It may leave some more spans than limit allows,
 // so call reduce after the last row.
 func (t *table) add(r row, commit int64, limit budget) {
@@ -125,45 +99,6 @@ func (t *table) add(r row, commit int64, limit budget) {
 	}
 }
 
-// isNew reports whether a row may be newer than every row that was read, rather than one of them that is read again.
-func (t *table) isNew(r row, commit int64) bool {
-	// MariaDB's commit times are whole seconds, so an equal one may belong to a later transaction.
-	sameWholeSecond := commit == t.lastCommit && commit%microsPerSecond == 0
-	mayBeLaterCommit := commit > t.lastCommit || sameWholeSecond
-	return mayBeLaterCommit || t.isNewerThanAllRead(r)
-}
-
-// isNewerThanAllRead reports whether a row was created after every row that was read.
-func (t *table) isNewerThanAllRead(r row) bool {
-	return t.newestCreated != 0 && r.created > t.newestCreated
-}
-
-// restart discards the spans, of which there must be at least one, and remembers the highest id that they had.
-func (t *table) restart() {
-	high := t.spans[len(t.spans)-1].high
-	if t.restarted {
-		high = max(high, t.highBeforeRestart)
-	}
-	t.restarted = true
-	t.highBeforeRestart = high
-	t.spans = nil
-	t.witness = Witness{}
-}
-
-// raiseFloor updates the floor of a partial tally for a row that is being added.
-func (t *table) raiseFloor(key, commit int64) {
-	switch {
-	case t.firstCommit == 0:
-		t.firstCommit = commit
-		t.floor = key
-	case commit-t.firstCommit < SettlingTime.Microseconds():
-		t.floor = max(t.floor, key)
-	}
-	if key <= t.floor {
-		t.floorCommit = max(t.floorCommit, commit)
-	}
-}
-
 // search returns the index of the span that holds key, or else of the first span above it.
 func (t *table) search(key int64) (i int, inside bool) {
 	if n := len(t.spans); n == 0 || key > t.spans[n-1].high {
@@ -195,18 +130,6 @@ func (t *table) joinIfAdjacent(i int) {
 	}
 }
 
-// compact finishes a table whose rows were added in any order.
-func (t *table) compact(limit budget) {
-	for i := range t.spans {
-		s := &t.spans[i]
-		s.exact = t.integerIDs && s.count == s.high-s.low+1 // it has as many rows as ids
-	}
-	for i := len(t.spans) - 2; i >= 0; i-- { // backwards, because a join removes span i+1
-		t.joinIfAdjacent(i)
-	}
-	t.reduce(limit)
-}
-
 // merge replaces span i and the next one with a span that is not exact.
 func (t *table) merge(i int) {
 	a := t.spans[i]
@@ -220,20 +143,6 @@ func (t *table) merge(i int) {
 	}
 	t.spans = slices.Delete(t.spans, i+1, i+2)
 }
-
-// numbered returns the tally whose keys may be integers: t.bySequence if there is one, and otherwise t.
-func (t *table) numbered() *table {
-	if t.bySequence != nil {
-		return t.bySequence
-	}
-	return t
-}
-
-// mayPredateTally reports whether a row with this key may have been read before the tally began.
-func (t *table) mayPredateTally(key int64) bool { return t.partial && key <= t.floor }
-
-// mayPredateRestart reports whether an id may have been read before the spans were restarted.
-func (t *table) mayPredateRestart(id int64) bool { return t.restarted && id <= t.highBeforeRestart }
 
 // settled reports whether the table's last commit is at least SettlingTime after the given one.
 func (t *table) settled(lastCommit int64) bool {

@@ -37,9 +37,7 @@
 package tally
 
 import (
-	"maps"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/outboxd/outboxd/source"
@@ -169,60 +167,28 @@ func (t *Tally) writable(l *layout) *table {
 	return current
 }
 
-// Restart discards a table's spans of integer keys, because other rows may have those keys now, as after TRUNCATE.
-// Spans of creation times are kept.
-func (t *Tally) Restart(name string) {
-	i := t.indexOf(name)
-	if i < 0 {
-		return
+// clone returns a copy of t that can be changed.
+func (t *table) clone() *table {
+	c := *t
+	c.shared = false
+	c.spans = append(make([]span, 0, len(t.spans)+1), t.spans...)
+	if t.bySequence != nil {
+		c.bySequence = t.bySequence.clone()
 	}
-	changed := t.tables[i].clone()
-	// A table whose ids are not integers may have a second tally, keyed by a sequence column. If so, restart that one.
-	numbered := changed.numbered()
-	if numbered.integerIDs && len(numbered.spans) > 0 {
-		numbered.restart()
-	}
-	t.tables = slices.Clone(t.tables)
-	t.tables[i] = changed
+	return &c
 }
 
-// LeftOut describes the rows that a table already had when the connector started on it, and that were not published, as
-// with OUTBOXD_START=now. Package ledger records which rows those are. LeftOut adds what is needed to notice that other
-// rows have taken their ids: their number, and a witness.
-//
-// If the start left out the rows 1 to 100, Rows is 100 and row 100 becomes the witness.
-type LeftOut struct {
-	Rows    int64   // not positive if unknown
-	Witness Witness // one of them, if their ids are integers
-}
-
-// Add counts more rows. It clears the witness, which must be chosen again.
-func (l *LeftOut) Add(rows source.RowSet) {
-	// A Partial set does not list all its ids. It has a Count only if the source has counted its rows.
-	uncounted := rows.Partial && rows.Count == 0
-	switch {
-	case l.Rows < 0, uncounted: // once a part is unknown, so is the total
-		l.Rows = -1
-	case rows.Partial:
-		l.Rows += rows.Count
-	default:
-		l.Rows += rows.IDs.Len()
+// rekeyed returns the tally with which a table goes on after its id column or creation time column has changed. It may
+// modify and return t, which must not be shared.
+func (t *table) rekeyed(keys keying) *table {
+	spansStayValid := t.integerIDs && keys.integerIDs && t.idColumn == keys.idColumn
+	if !spansStayValid { // start over; the new tally is partial, because it lacks the rows read so far
+		return &table{name: t.name, keying: keys, partial: true}
 	}
-	l.Witness = Witness{}
-}
 
-// CountText returns the number of rows for a message.
-func (l LeftOut) CountText() string {
-	if l.Rows <= 0 {
-		return "too many to count"
-	}
-	return strconv.FormatInt(l.Rows, 10)
-}
-
-// SetLeftOut returns a copy of all in which a table has the given rows.
-func SetLeftOut(all map[string]LeftOut, table string, rows LeftOut) map[string]LeftOut {
-	changed := map[string]LeftOut{}
-	maps.Copy(changed, all)
-	changed[table] = rows
-	return changed
+	// Only the creation time column has changed, so forget the two times that came from the old one.
+	t.keying = keys
+	t.newestCreated = 0
+	t.witness.Created = 0
+	return t
 }

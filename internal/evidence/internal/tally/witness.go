@@ -75,3 +75,10 @@ func presenceOf(w, now Witness) presence {
 	}
 	return replaced
 }
+
+// IDsHaveGoneOn reports whether a table lacks its witness, but has a higher id than any that was read. Had the ids started
+// over, they would have passed the witness's on their way.
+func (c *Census) IDsHaveGoneOn(name string) bool {
+	t := c.tables[name]
+	return t != nil && t.table != nil && t.witnessPresence == absent && t.highestID > c.tally.HighestID(name)
+}

@@ -210,3 +210,13 @@ func peersInOrderSQL(neverRewritten bool) string {
 	// that moves the rows.
 	return fmt.Sprintf("count(*) OVER peers = 1 OR (%t AND ((%s) OR (%s)))", neverRewritten, onePage, ontoNextPage)
 }
+
+// statisticsWereReset reports whether the statistics show far fewer inserts than the table has rows, as after a crash
+// or a failover. They also lag by some seconds, so only more than twice as many rows are taken for a reset.
+func (l *tableList) statisticsWereReset(ctx context.Context, h headers, from string) (bool, error) {
+	rows, err := l.compareRows(ctx, "true", 2*h.inserts)
+	if err != nil || rows != uncertain {
+		return rows == farMore, err
+	}
+	return session.ReturnsRow(ctx, l.db, fmt.Sprintf("SELECT FROM %s OFFSET %d LIMIT 1", from, 2*h.inserts))
+}

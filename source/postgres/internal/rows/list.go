@@ -404,3 +404,16 @@ func requireValidIDs(ids []string, lists []*tableList) error {
 	}
 	return nil
 }
+
+// firstRow returns the first row of a query as text, with "" for NULL, or nil if there is none. It uses the extended
+// protocol, so the operator's SQL cannot add a second statement.
+func (l *tableList) firstRow(ctx context.Context, query string) (row []string, _ error) {
+	result := l.db.PgConn().ExecParams(ctx, query, nil, nil, nil, nil).Read()
+	if result.Err != nil || len(result.Rows) == 0 {
+		return nil, result.Err
+	}
+	for _, value := range result.Rows[0] {
+		row = append(row, string(value))
+	}
+	return row, nil
+}
