@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"sort"
@@ -15,7 +16,7 @@ import (
 )
 
 // IDSet is a compact set of event ids. An id is the value of a row's id column. Integers are kept as ranges and other
-// ids as 64-bit hashes, so the ids cannot be listed. A binary id equals its text form 0x…. The zero value is empty.
+// ids as 64-bit hashes, which cannot be listed. A binary id equals its text form 0x…. The zero value is empty.
 type IDSet struct {
 	ranges []idRange // sorted, neither overlapping nor adjacent
 	hashes map[uint64]struct{}
@@ -111,6 +112,17 @@ func (s *IDSet) Contains(id []byte) bool {
 	}
 	_, ok := s.hashes[hashID(id)]
 	return ok
+}
+
+// Ranges yields the first and the last of each run of consecutive integer ids, in ascending order.
+func (s *IDSet) Ranges() iter.Seq2[int64, int64] {
+	return func(yield func(first, last int64) bool) {
+		for _, r := range s.ranges {
+			if !yield(r.first, r.last) {
+				return
+			}
+		}
+	}
 }
 
 // Len returns the number of ids.

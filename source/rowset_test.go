@@ -6,6 +6,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"reflect"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -141,5 +142,20 @@ func TestRowSetFormatIsStable(t *testing.T) {
 	}
 	if text, _ := json.Marshal(want); string(text) != stored {
 		t.Errorf("encoded as %s", text)
+	}
+}
+
+func TestIDSetRanges(t *testing.T) {
+	t.Parallel()
+	var s IDSet
+	for _, id := range []string{"7", "1", "a", "3", "-4", "2", "007"} {
+		s.Add([]byte(id))
+	}
+	var got [][2]int64
+	for first, last := range s.Ranges() {
+		got = append(got, [2]int64{first, last})
+	}
+	if want := [][2]int64{{-4, -4}, {1, 3}, {7, 7}}; !slices.Equal(got, want) {
+		t.Errorf("the ranges are %v, want %v", got, want)
 	}
 }
