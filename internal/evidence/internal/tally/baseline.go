@@ -51,8 +51,7 @@ func (c *BaselineCounter) Add(listed *source.Row) {
 	t := c.tally.writable(columns)
 	t.add(r, commit.UnixMicro(), rebuildSpans)
 
-	// The witness is the row with the highest id.
-	if columns.integerIDs && (r.key >= t.witness.ID || !t.witness.isSet()) {
+	if t.takesAsWitness(r.key, false) {
 		t.witness = columns.witnessOf(listed, r.key)
 	}
 }
@@ -135,7 +134,7 @@ func (t *table) mergeOverlaps() (idsAreUnique bool) {
 			i++
 			continue
 		}
-		t.merge(i) // i stays, because the merged span may overlap the next one too
+		t.merge(i, i+1) // i stays, because the merged span may overlap the next one too
 		merged := t.spans[i]
 		moreRowsThanIDs := t.integerIDs && merged.count > merged.high-merged.low+1
 		if moreRowsThanIDs {

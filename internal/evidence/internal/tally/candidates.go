@@ -70,7 +70,7 @@ func (c *Census) IsUpToLastSpan(name string, id []byte, traits Traits) bool {
 	if !ok || len(t.spans) == 0 {
 		return false
 	}
-	return r.key <= t.spans[len(t.spans)-1].high
+	return r.key <= t.highestKey()
 }
 
 // A Run has the keys of adjacent spans, from Low to High.

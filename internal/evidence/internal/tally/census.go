@@ -53,7 +53,7 @@ type tableCensus struct {
 	*table
 	layout *layout // where the first row has its id, creation time and sequence number
 
-	keysAreSequence    bool // the embedded tally is the one whose keys are sequence numbers; see addBySequence
+	keysAreSequence    bool // the embedded tally is the one whose keys are sequence numbers; see addToBoth
 	beganWithConnector bool // the table's tally began with the connector's first row
 
 	whole  group   // all counted rows, to compare with the total of the spans
@@ -64,7 +64,7 @@ type tableCensus struct {
 	skips      skips
 	withheld   map[uint64]bool // the hashes of the rows with that standing
 	newestFrom int64           // the lowest key of the newest rows that were read
-	counted    *Gone           // nil until gone is called
+	cachedGone *Gone           // nil until gone is called
 
 	// highest is the row with the highest integer id or sequence number, which is highestID. A Rebuilder makes it the
 	// witness of the new tally.
@@ -130,7 +130,7 @@ func (t *Tally) comparableTable(l *layout) *table {
 	}
 	i := t.indexOf(l.name)
 	if i < 0 {
-		return &table{keying: l.keying, partial: t.Partial} // nothing was counted for it
+		return emptyTable(l.name, l.keying, t.Partial) // nothing was counted for it
 	}
 	counted := t.tables[i]
 	sameIDs := counted.idColumn == l.idColumn && counted.integerIDs == l.integerIDs
@@ -199,7 +199,7 @@ func (c *Census) count(t *tableCensus, r row, traits Traits, standing Standing) 
 	if standing == Uncounted {
 		return traits, false
 	}
-	t.counted = nil
+	t.cachedGone = nil
 	if standing == Withheld {
 		t.withheld[r.hash] = true
 	}
@@ -231,7 +231,7 @@ func (c *Census) addToGroup(t *tableCensus, g *group, r row, traits Traits, stan
 // and how many rows are left up to the witness.
 func (t *tableCensus) noteRowInSpan(r row, standing Standing) {
 	// If writers reserve ids in blocks, the row that was read last need not have the highest id, so check the time too.
-	hasHighestKey := r.key == t.spans[len(t.spans)-1].high
+	hasHighestKey := r.key == t.highestKey()
 	hasNewestTime := r.created != 0 && r.created == t.newestCreated
 	if hasHighestKey || hasNewestTime {
 		t.newestPresent = true

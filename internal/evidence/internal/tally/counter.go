@@ -6,9 +6,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Counter records in a tally which rows the connector has read, so that a row which it never read can be found later.
-//
-// After the rows with the ids 1, 2, 3 and 5, their table has the spans 1 to 3 and 5 to 5, and row 5 is its witness.
+// Counter adds the rows of a stream to a tally. After the rows with the ids 1, 2, 3 and 5, their table has the spans
+// 1-3 and 5-5, and row 5 is its witness.
 //
 // A Counter is not safe for concurrent use.
 type Counter struct {
@@ -25,56 +24,52 @@ func NewCounter(t Tally, columns ColumnsFunc) *Counter {
 	return &Counter{Tally: t.Copy(), layouts: layouts{columns: columns}}
 }
 
-// Add counts rows, in runs that belong to one table. It does not allocate for each row.
+// Add counts rows of any tables. It does not allocate for each row.
 func (c *Counter) Add(rows []source.Row) {
 	for len(rows) > 0 {
 		n := 1
 		for n < len(rows) && rows[n].Table == rows[0].Table {
 			n++
 		}
-		c.addOfTable(c.layouts.of(rows[0].Table), rows[:n])
+		c.addOfOneTable(rows[:n])
 		rows = rows[n:]
 	}
 }
 
-// addOfTable counts rows of one table, and makes the one with the highest number the table's witness.
+// addOfOneTable counts rows, and makes the one with the highest number their table's witness; see table.numbered.
 //
-// A row's number is the value of its sequence column, such as an auto-increment column beside a UUID id. A table with
-// such a column is counted twice, by id and by sequence. In any other table the number is the id, and there is a
-// witness only if that is an integer.
-func (c *Counter) addOfTable(l *layout, rows []source.Row) {
+// Of the rows 1 to 1000, each becomes the witness in turn. Hashing the content of each would be wasted, so the witness
+// has only its number until the last row is counted.
+func (c *Counter) addOfOneTable(rows []source.Row) {
+	const notHashedYet = 1 // any Content but 0, which means that there is no witness
+	l := c.layouts.of(rows[0].Table)
 	t := c.writable(l)
 	limit := c.spanLimit()
-	var witness *source.Row // the new one; its content is hashed only once, after the loop
-	var numbered *table     // holds the witness: the count by sequence column if there is one, and otherwise t
+
+	var witnessRow *source.Row
 	for i := range rows {
-		r, ok := l.rowOf(l.idOf(&rows[i]), l.createdOf(&rows[i]))
-		if !ok { // the row has no usable id
+		r, hasID := l.rowOf(l.idOf(&rows[i]), l.createdOf(&rows[i]))
+		if !hasID {
 			continue
 		}
-		commit := rows[i].Tx.CommitAt.UnixMicro()
 		sequence := l.sequenceOf(&rows[i])
-		t.addBySequence(l, r, sequence, commit, limit)
-		t.add(r, commit, limit)
+		t.addToBoth(l, r, sequence, rows[i].Tx.CommitAt.UnixMicro(), limit)
 
-		numbered = t.numbered() // addBySequence may have begun or dropped the second count
-		number := cmp.Or(sequence, r.key)
-		if numbered.integerIDs && c.replacesWitness(numbered.witness, number) {
-			witness = &rows[i]
-			// Later rows are compared with this number. Content is a placeholder, because 0 would mean no witness.
-			numbered.witness = Witness{ID: number, Content: 1}
+		if number := cmp.Or(sequence, r.key); t.numbered().takesAsWitness(number, c.HoldWitness) {
+			t.numbered().witness = Witness{ID: number, Content: notHashedYet}
+			witnessRow = &rows[i]
 		}
 	}
-	if witness != nil && numbered.integerIDs {
-		numbered.witness = l.witnessOf(witness, numbered.witness.ID)
+
+	numbered := t.numbered()
+	if witnessRow != nil && numbered.integerIDs { // a later row without a number may have ended the second tally
+		numbered.witness = l.witnessOf(witnessRow, numbered.witness.ID)
 	}
-	t.numbered().reduce(limit)
+	numbered.reduce(limit)
 }
 
-// replacesWitness reports whether the row with this number becomes the witness in place of current.
-func (c *Counter) replacesWitness(current Witness, number int64) bool {
-	if !current.isSet() {
-		return true
-	}
-	return number >= current.ID && !c.HoldWitness
+// takesAsWitness reports whether the row with this number becomes the witness. hold is Counter.HoldWitness.
+func (t *table) takesAsWitness(number int64, hold bool) bool {
+	supersedes := number >= t.witness.ID && !hold
+	return t.integerIDs && (supersedes || !t.witness.isSet())
 }

@@ -114,7 +114,7 @@ func (t *tableCensus) isIntact() bool {
 
 // newestIsGone reports whether the table lacks the newest row that was read and not skipped.
 func (t *tableCensus) newestIsGone() bool {
-	if t.gone().skippedAtEnd {
+	if t.gone().onlySkipsAtEnd {
 		return false
 	}
 	if !t.newestPresent || t.witnessPresence == replaced {

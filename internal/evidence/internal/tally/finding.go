@@ -180,8 +180,8 @@ func (c *Census) committedLater(t *tableCensus, traits Traits) bool {
 // skipped and the table ends at 99, an operator has deleted just that row.
 func (t *tableCensus) mayBeEmptied() bool {
 	goneBeforeOlderRows := t.witnessPresence == absent && t.rowsUpToWitness > 0
-	if goneBeforeOlderRows && t.gone().skippedAtEnd {
-		return t.witness.ID != t.spans[len(t.spans)-1].high
+	if goneBeforeOlderRows && t.gone().onlySkipsAtEnd {
+		return t.witness.ID != t.highestKey()
 	}
 	return t.witnessPresence == replaced || goneBeforeOlderRows
 }

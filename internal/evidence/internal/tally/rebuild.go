@@ -14,7 +14,7 @@ type Rebuilder struct {
 // Rebuild returns a Rebuilder without rows.
 func (c *Census) Rebuild() *Rebuilder {
 	// All rows get the same commit time, as if one transaction had written them. MariaDB's commit times are whole
-	// seconds, so table.isNew assumes that such a time may stand for several transactions. An odd number of
+	// seconds, so table.mayBeNew assumes that such a time may stand for several transactions. An odd number of
 	// microseconds avoids that.
 	now := time.Now().UnixMicro() | 1
 	return &Rebuilder{census: c, tally: Tally{LeftOut: c.tally.LeftOut}, now: now}
@@ -27,9 +27,7 @@ func (b *Rebuilder) Add(name string, id []byte, traits Traits) {
 		return
 	}
 	if r, ok := t.layout.rowOf(id, traits.Created); ok {
-		counted := b.tally.writable(t.layout)
-		counted.addBySequence(t.layout, r, traits.Sequence, b.now, rebuildSpans)
-		counted.add(r, b.now, rebuildSpans)
+		b.tally.writable(t.layout).addToBoth(t.layout, r, traits.Sequence, b.now, rebuildSpans)
 	}
 }
 

@@ -72,7 +72,7 @@ func (t *table) reduceNarrow(limit budget) {
 		return
 	}
 
-	top := float64(t.spans[len(t.spans)-1].high)
+	top := float64(t.highestKey())
 	ratioOf := func(i int) float64 {
 		if narrow(i)+narrow(i+1) == 0 {
 			return math.Inf(1)
@@ -93,7 +93,7 @@ func (t *table) reduceNarrow(limit budget) {
 		}
 		i := first + best
 		excess -= narrow(i) + narrow(i+1)
-		t.merge(i)
+		t.merge(i, i+1)
 		excess += narrow(i)
 
 		ratios = slices.Delete(ratios, best, best+1)
@@ -120,14 +120,7 @@ func (t *table) reduceWide(limit budget) {
 		if wide <= limit.wide {
 			return
 		}
-		t.mergeAll(from, to)
-	}
-}
-
-// mergeAll merges the spans from first to last.
-func (t *table) mergeAll(first, last int) {
-	for range last - first {
-		t.merge(first)
+		t.merge(from, to)
 	}
 }
 
@@ -160,7 +153,7 @@ func (c *Counter) MergePurged(table *source.Table, after, before *source.Candida
 	}
 	if first >= 0 && first < last && len(spans) > narrowSpans {
 		merged := c.tables[index].clone()
-		merged.mergeAll(first, last)
+		merged.merge(first, last)
 		c.tables[index] = merged
 	}
 }

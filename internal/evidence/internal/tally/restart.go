@@ -2,8 +2,18 @@ package tally
 
 import "slices"
 
-// isNew reports whether a row may be newer than every row that was read, rather than one of them that is read again.
-func (t *table) isNew(r row, commit int64) bool {
+// restarts describes the rows that were read before a table's spans were discarded.
+//
+// The ids 1 to 100 are read, the table is truncated, and a later transaction inserts id 1 again. The span 1-100 would
+// pass off the next 99 new rows as read, so the spans begin again. Of the ids up to 100, the tally then knows only that
+// they may have been read for earlier rows.
+type restarts struct {
+	restarted         bool
+	highBeforeRestart int64
+}
+
+// mayBeNew reports whether a row may be newer than every row that was read, rather than one of them that is read again.
+func (t *table) mayBeNew(r row, commit int64) bool {
 	// MariaDB's commit times are whole seconds, so an equal one may belong to a later transaction.
 	sameWholeSecond := commit == t.lastCommit && commit%microsPerSecond == 0
 	mayBeLaterCommit := commit > t.lastCommit || sameWholeSecond
@@ -17,18 +27,17 @@ func (t *table) isNewerThanAllRead(r row) bool {
 
 // restart discards the spans, of which there must be at least one, and remembers the highest id that they had.
 func (t *table) restart() {
-	high := t.spans[len(t.spans)-1].high
+	high := t.highestKey()
 	if t.restarted {
 		high = max(high, t.highBeforeRestart)
 	}
-	t.restarted = true
-	t.highBeforeRestart = high
+	t.restarts = restarts{restarted: true, highBeforeRestart: high}
 	t.spans = nil
 	t.witness = Witness{}
 }
 
 // mayPredateRestart reports whether an id may have been read before the spans were restarted.
-func (t *table) mayPredateRestart(id int64) bool { return t.restarted && id <= t.highBeforeRestart }
+func (r *restarts) mayPredateRestart(id int64) bool { return r.restarted && id <= r.highBeforeRestart }
 
 // Restart discards a table's spans of integer keys, because other rows may have those keys now, as after TRUNCATE.
 // Spans of creation times are kept.
@@ -38,7 +47,6 @@ func (t *Tally) Restart(name string) {
 		return
 	}
 	changed := t.tables[i].clone()
-	// A table whose ids are not integers may have a second tally, keyed by a sequence column. If so, restart that one.
 	numbered := changed.numbered()
 	if numbered.integerIDs && len(numbered.spans) > 0 {
 		numbered.restart()

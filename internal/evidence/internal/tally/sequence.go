@@ -17,25 +17,24 @@ func (l *layout) sequenceOf(r *source.Row) int64 {
 	return n
 }
 
-// addBySequence counts a row in t.bySequence, the second tally; t itself is the first. sequence is the row's result of
-// sequenceOf, and commit its commit time. limit is passed on to add.
+// addToBoth counts a row in t, the first tally, and in t.bySequence, the second. sequence is the row's result of
+// sequenceOf. The other arguments are those of add.
 //
 // In a table without keys, such as Debezium's, every row has the key 0, and the one span cannot show which row is
 // missing. If the table has an auto-increment column, its sequence column, a second tally counts the same rows by that.
 // Where the first tally says only "100 rows were read", the second says "the rows numbered 1 to 100".
-//
-// Call it before adding the row to t, because a new second tally begins with the rows of t.
-func (t *table) addBySequence(l *layout, r row, sequence, commit int64, limit budget) {
-	if l.sequence < 0 || sequence <= 0 {
-		t.bySequence = nil // the row has no number, and a second tally is of no use unless it has every row
-		return
+func (t *table) addToBoth(l *layout, r row, sequence, commit int64, limit budget) {
+	switch {
+	case l.sequence < 0 || sequence <= 0: // the row has no number, and a second tally is of no use unless it has every row
+		t.bySequence = nil
+	case t.bySequence == nil || t.bySequence.idColumn != l.sequenceColumn:
+		t.bySequence = t.beginSequence(l.sequenceColumn, sequence) // with the rows of t, which must not have r yet
 	}
-	if t.bySequence == nil || t.bySequence.idColumn != l.sequenceColumn {
-		t.bySequence = t.beginSequence(l.sequenceColumn, sequence)
+	// restarted means that a number was read twice, so the column does not identify rows.
+	if second := t.bySequence; second != nil && !second.restarted {
+		second.add(row{key: sequence, hash: r.hash}, commit, limit)
 	}
-	if !t.bySequence.restarted { // restarted means that a number was read twice, so the column does not identify rows
-		t.bySequence.add(row{key: sequence, hash: r.hash}, commit, limit)
-	}
+	t.add(r, commit, limit)
 }
 
 // beginSequence returns a second tally that begins at the row numbered first.
@@ -44,7 +43,7 @@ func (t *table) addBySequence(l *layout, r row, sequence, commit int64, limit bu
 // 100. One of them may really be number 102, if its transaction committed before that of 101. The tally is therefore
 // made partial, which means that a number near its beginning may have been read although it is in no span.
 func (t *table) beginSequence(column string, first int64) *table {
-	second := &table{name: t.name, keying: keying{idColumn: column, integerIDs: true}, partial: t.partial}
+	second := emptyTable(t.name, keying{idColumn: column, integerIDs: true}, t.partial)
 	if earlier := total(t.spans); earlier.count > 0 {
 		second.partial = true
 		second.spans = []span{{high: first - 1, count: earlier.count, sum: earlier.sum, lastCommit: t.lastCommit}}
@@ -77,7 +76,8 @@ func (t *Tally) attachSequence(second *table) {
 	}
 }
 
-// numbered returns the tally whose keys may be integers: t.bySequence if there is one, and otherwise t.
+// numbered returns the tally that has the rows' numbers as its keys, and so the witness. A row's number is the value of
+// its sequence column if there is a second tally, and otherwise its id. If the result lacks integerIDs, it has neither.
 func (t *table) numbered() *table {
 	if t.bySequence != nil {
 		return t.bySequence

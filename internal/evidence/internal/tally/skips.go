@@ -2,11 +2,9 @@ package tally
 
 import (
 	"bytes"
-	"encoding/base64"
-	"encoding/binary"
+	"cmp"
 	"encoding/hex"
 	"slices"
-	"sort"
 
 	"github.com/outboxd/outboxd/source"
 )
@@ -21,7 +19,9 @@ type skips struct {
 // integer, and not the tally's hash, so such an id counts only once NameSkipped has given it.
 func (c *Census) AddSkipped(name string, ids source.IDSet) {
 	s := c.skipped[name]
-	s.ranges = append(s.ranges, integerRanges(ids)...)
+	for first, last := range ids.Ranges() {
+		s.ranges = append(s.ranges, [2]int64{first, last})
+	}
 	c.setSkips(name, s)
 }
 
@@ -35,40 +35,25 @@ func (c *Census) NameSkipped(name string, id []byte) {
 func (c *Census) setSkips(name string, s skips) {
 	c.skipped[name] = s
 	if t := c.tables[name]; t != nil {
-		t.skips, t.counted = s, nil
+		t.skips, t.cachedGone = s, nil
 	}
 }
 
-// integerRanges lists the integers of a set, which shows them only in its stored form; see source.IDSet.MarshalText.
-func integerRanges(ids source.IDSet) (ranges [][2]int64) {
-	text, _ := ids.MarshalText() // it cannot fail
-	stored, _ := base64.RawStdEncoding.AppendDecode(nil, text)
-	next := func() int64 {
-		n, size := binary.Varint(stored)
-		stored = stored[size:]
-		return n
-	}
-	var last int64
-	for range next() {
-		first := last + next()
-		last = first + next()
-		ranges = append(ranges, [2]int64{first, last})
-	}
-	return ranges
-}
+// deletedSkips are skipped rows that a table lacks. Those with integer ids are sorted. Others have no key, and are in the
+// order of skips.named.
+type deletedSkips []row
 
-// deletedSkips returns the skipped rows that the table lacks. Integer ids are sorted. Other rows have no key, and are in
-// the order of skips.named.
-func (t *tableCensus) deletedSkips() (deleted []row) {
+// deletedSkips returns those of the table. A skipped row that still exists was added to the census as Withheld.
+func (t *tableCensus) deletedSkips() (deleted deletedSkips) {
 	if t.layout.integerIDs {
 		for _, r := range t.skips.ranges {
-			for id := max(r[0], t.spans[0].low); id <= min(r[1], t.spans[len(t.spans)-1].high); id++ {
+			for id := max(r[0], t.spans[0].low); id <= min(r[1], t.highestKey()); id++ {
 				if skipped := integerRow(id, 0); !t.withheld[skipped.hash] {
 					deleted = append(deleted, skipped)
 				}
 			}
 		}
-		sort.Slice(deleted, func(i, j int) bool { return deleted[i].key < deleted[j].key })
+		slices.SortFunc(deleted, func(a, b row) int { return cmp.Compare(a.key, b.key) })
 		return slices.Compact(deleted)
 	}
 
@@ -86,17 +71,33 @@ func (t *tableCensus) deletedSkips() (deleted []row) {
 	return deleted
 }
 
-// addUpTo reports whether the last rows, or any of the last few, have the count and the sum of want.
-func addUpTo(rows []row, want span) bool {
-	if want.count > int64(len(rows)) {
-		return false
+// deductFrom returns how many of the rows that some spans lack were not skipped. allWithin means that all of d lie
+// within the keys of those spans.
+//
+// If a span lacks 5 rows, and 2 were skipped in it, the result is 3. If it lacks only 2, they may still be other rows:
+// a recovery counts only the rows that exist, so the span need not have counted the skipped ones. The result is then 0
+// only if the hashes add up too.
+func (d deletedSkips) deductFrom(lacking span, allWithin bool) int64 {
+	switch skipped := int64(len(d)); {
+	case lacking.count == 0:
+		return 0
+	case lacking.count <= skipped && d.addUpTo(lacking):
+		return 0
+	case lacking.count > skipped && allWithin:
+		return lacking.count - skipped
 	}
+	return lacking.count
+}
+
+// addUpTo reports whether the last rows, or any of the last maxSubset, have the count and the sum of want. d must have
+// at least that many.
+func (d deletedSkips) addUpTo(want span) bool {
 	var sum uint64
-	for _, r := range rows[len(rows)-int(want.count):] {
+	for _, r := range d[len(d)-int(want.count):] {
 		sum += r.hash
 	}
 	var last []uint64
-	for _, r := range rows[max(0, len(rows)-maxSubset):] {
+	for _, r := range d[max(0, len(d)-maxSubset):] {
 		last = append(last, r.hash)
 	}
 	return sum == want.sum || findSubset(last, int(want.count), want.sum) != nil

@@ -43,13 +43,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-const (
-	// timeGrain is how wide, in microseconds, a span of creation times may grow before a row begins a new span.
-	timeGrain = 1000
-	// SettlingTime is how long a span must have received no row before it is assumed to receive no more.
-	SettlingTime = time.Hour
-)
-
 // Tally holds the tallies of a connector's tables. The zero value is that of a connector that has read nothing.
 type Tally struct {
 	// Partial means that the connector read rows before the tally began, as under an earlier release.
@@ -152,7 +145,7 @@ func (t *Tally) writable(l *layout) *table {
 	}
 	i := l.index
 	if i < 0 {
-		t.tables = append(t.tables, &table{name: name, keying: keys, partial: t.Partial})
+		t.tables = append(t.tables, emptyTable(name, keys, t.Partial))
 		return t.tables[len(t.tables)-1]
 	}
 
@@ -183,7 +176,7 @@ func (t *table) clone() *table {
 func (t *table) rekeyed(keys keying) *table {
 	spansStayValid := t.integerIDs && keys.integerIDs && t.idColumn == keys.idColumn
 	if !spansStayValid { // start over; the new tally is partial, because it lacks the rows read so far
-		return &table{name: t.name, keying: keys, partial: true}
+		return emptyTable(t.name, keys, true)
 	}
 
 	// Only the creation time column has changed, so forget the two times that came from the old one.
