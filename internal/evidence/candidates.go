@@ -275,8 +275,7 @@ func (p *Proof) countSpans(ctx context.Context, table source.MaintainedTable, ro
 // readRun visits each row of a run once. It gives up if no index serves, or if a whole page has the same key.
 func (p *Proof) readRun(ctx context.Context, reader capability.RangeReader, t *source.Table, run tally.Run, visit func(*source.Candidate)) (complete bool, _ error) {
 	keyOf := func(row *source.Candidate) int64 {
-		name, traits, _ := p.keyCensus.CandidateTraits(t, row)
-		key, _ := p.keyCensus.Key(name, row.ID, traits)
+		key, _ := p.keyCensus.CandidateKey(t, row)
 		return key
 	}
 	for {

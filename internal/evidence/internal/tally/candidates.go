@@ -34,6 +34,15 @@ func (c *Census) CandidateTraits(table *source.Table, row *source.Candidate) (na
 	return l.name, Traits{Created: row.Created.UnixNano() / int64(unit)}, true
 }
 
+// CandidateKey is Key for a candidate.
+func (c *Census) CandidateKey(table *source.Table, row *source.Candidate) (key int64, ok bool) {
+	name, traits, ok := c.CandidateTraits(table, row)
+	if !ok {
+		return 0, false
+	}
+	return c.Key(name, row.ID, traits)
+}
+
 // AddCandidate counts a candidate as one of the rows that its table has now.
 func (c *Census) AddCandidate(table *source.Table, row *source.Candidate, standing Standing) {
 	if name, traits, ok := c.CandidateTraits(table, row); ok {
@@ -50,8 +59,7 @@ func (c *Census) AddCandidate(table *source.Table, row *source.Candidate, standi
 // NeedsCount reports whether the rows of its span, or else of the table, must be added to the census to tell whether
 // a row was read.
 func (c *Census) NeedsCount(name string, id []byte, traits Traits) bool {
-	t := c.tables[name]
-	r, ok := t.rowOf(id, traits)
+	t, r, ok := c.locate(name, id, traits)
 	if !ok {
 		return false
 	}
@@ -65,8 +73,7 @@ func (c *Census) NeedsCount(name string, id []byte, traits Traits) bool {
 
 // IsUpToLastSpan reports whether a row's key is at most the highest key that the tally has counted.
 func (c *Census) IsUpToLastSpan(name string, id []byte, traits Traits) bool {
-	t := c.tables[name]
-	r, ok := t.rowOf(id, traits)
+	t, r, ok := c.locate(name, id, traits)
 	if !ok || len(t.spans) == 0 {
 		return false
 	}
@@ -113,8 +120,7 @@ func (c *Census) RunsOf(name string, keys []int64, fill int64) (runs []Run, ok b
 
 // IsInRuns reports whether a row's key is in one of the spans that make up runs.
 func (c *Census) IsInRuns(name string, id []byte, traits Traits, runs []Run) bool {
-	t := c.tables[name]
-	r, ok := t.rowOf(id, traits)
+	t, r, ok := c.locate(name, id, traits)
 	if !ok {
 		return false
 	}
@@ -143,12 +149,7 @@ func (c *Census) ValuesOf(name string, run Run) (column, first, last string, ok 
 // HasSurplus reports whether some span of a table has rows that the tally does not explain.
 func (c *Census) HasSurplus(name string) bool {
 	t := c.tables[name]
-	for i := range t.groups {
-		if t.hasSurplus(&t.groups[i]) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(t.groups, func(g group) bool { return t.hasSurplus(&g) })
 }
 
 // BeforeSurplus returns the part of runs that precedes a table's first span with a surplus.
@@ -195,8 +196,7 @@ func (t *tableCensus) hasSurplus(g *group) bool {
 //
 // It can tell less than Find, which also uses the order in which the rows were added (Traits.Ordinal).
 func (c *Census) FindCandidate(name string, id []byte, traits Traits) Finding {
-	t := c.tables[name]
-	r, ok := t.rowOf(id, traits)
+	t, r, ok := c.locate(name, id, traits)
 	if !ok {
 		return Inconclusive
 	}

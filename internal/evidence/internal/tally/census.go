@@ -128,11 +128,10 @@ func (t *Tally) comparableTable(l *layout) *table {
 	if l.id < 0 {
 		return nil
 	}
-	i := t.indexOf(l.name)
-	if i < 0 {
+	counted := t.tableNamed(l.name)
+	if counted == nil {
 		return emptyTable(l.name, l.keying, t.Partial) // nothing was counted for it
 	}
-	counted := t.tables[i]
 	sameIDs := counted.idColumn == l.idColumn && counted.integerIDs == l.integerIDs
 	sameTimes := counted.createdColumn == "" || counted.createdColumn == l.createdColumn
 	sameKeys := counted.integerIDs || sameTimes // the times are the keys only if the ids are not integers
@@ -140,6 +139,14 @@ func (t *Tally) comparableTable(l *layout) *table {
 		return counted
 	}
 	return nil
+}
+
+// locate returns a table's census, and its rowOf for a row.
+func (c *Census) locate(name string, id []byte, traits Traits) (t *tableCensus, r row, ok bool) {
+	if t = c.tables[name]; t != nil {
+		r, ok = t.rowOf(id, traits)
+	}
+	return t, r, ok
 }
 
 // rowOf returns the key and hash under which the tally would have counted a row, or false if it could not have.
@@ -210,13 +217,7 @@ func (c *Census) count(t *tableCensus, r row, traits Traits, standing Standing) 
 		return traits, false
 	}
 
-	c.addToGroup(t, &t.groups[i], r, traits, standing)
-	t.noteRowInSpan(r, standing)
-	return traits, true
-}
-
-// addToGroup counts a row in g, the group of its span.
-func (c *Census) addToGroup(t *tableCensus, g *group, r row, traits Traits, standing Standing) {
+	g := &t.groups[i]
 	g.add(r, traits.Ordinal, standing)
 	if c.committedLater(t, traits) {
 		g.committedLater++
@@ -225,6 +226,8 @@ func (c *Census) addToGroup(t *tableCensus, g *group, r row, traits Traits, stan
 		g.newest++
 	}
 	t.noteAge(g, r, standing, c.cutoff)
+	t.noteRowInSpan(r, standing)
+	return traits, true
 }
 
 // noteRowInSpan records two signs of which rows have been deleted: whether the row that was read last still exists,
@@ -236,7 +239,7 @@ func (t *tableCensus) noteRowInSpan(r row, standing Standing) {
 	if hasHighestKey || hasNewestTime {
 		t.newestPresent = true
 	}
-	upToWitness := r.key <= t.table.witness.ID || !t.table.witness.isSet()
+	upToWitness := r.key <= t.witness.ID || !t.witness.isSet()
 	if standing == Ordinary && upToWitness {
 		t.rowsUpToWitness++
 	}
@@ -245,13 +248,13 @@ func (t *tableCensus) noteRowInSpan(r row, standing Standing) {
 // observeWitnesses compares a row with the tally's witness and with leftOut, if they have its id. It also keeps the row
 // in t.highest if that id is the highest so far.
 func (t *tableCensus) observeWitnesses(l *layout, listed *source.Row, id int64, leftOut Witness) {
-	if t.table != nil && t.table.witness.has(id) {
+	if t.table != nil && t.witness.has(id) {
 		now := l.witnessOf(listed, id)
-		t.witnessPresence = presenceOf(t.table.witness, now)
-		t.sameContent = now.Content == t.table.witness.Content
+		t.witnessPresence = t.witness.presenceIn(now)
+		t.sameContent = now.Content == t.witness.Content
 	}
 	if leftOut.has(id) {
-		t.leftOutPresence = presenceOf(leftOut, l.witnessOf(listed, id))
+		t.leftOutPresence = leftOut.presenceIn(l.witnessOf(listed, id))
 	}
 	if t.highest.Table == nil || id > t.highestID {
 		t.highest = *listed

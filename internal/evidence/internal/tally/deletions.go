@@ -65,10 +65,7 @@ func (c *Census) Summary(name string) Summary {
 	leftOut := c.tally.LeftOut[name]
 	t := c.tables[name]
 	if t == nil { // it was not listed
-		t = &tableCensus{layout: &layout{}}
-		if i := c.tally.indexOf(name); i >= 0 {
-			t.table = c.tally.tables[i]
-		}
+		t = &tableCensus{layout: &layout{}, table: c.tally.tableNamed(name)}
 	}
 	s := Summary{LeftOutRows: leftOut.Rows, LeftOutReplaced: leftOut.Witness.isSet() && t.leftOutPresence != present}
 	if t.table == nil { // the tally has nothing to compare the table with
@@ -190,7 +187,7 @@ func (c *Census) newestDeletedEarly(name string, summary Summary) bool {
 	if !summary.NewestDeleted.After(c.cutoff.Add(minYouth)) { // also if the row is not gone
 		return false
 	}
-	read := c.tally.tables[c.tally.indexOf(name)]
+	read := c.tally.tableNamed(name)
 	created := read.newestCreated
 	if read.integerIDs { // the newest row is then the one with the highest id, which is the witness
 		created = read.witness.Created
@@ -200,11 +197,7 @@ func (c *Census) newestDeletedEarly(name string, summary Summary) bool {
 
 // LacksLaterRows reports whether rows were deleted that may have been read after a row. Its arguments are those of Find.
 func (c *Census) LacksLaterRows(name string, id []byte, traits Traits) bool {
-	t := c.tables[name]
-	if t == nil {
-		return false
-	}
-	r, ok := t.rowOf(id, traits)
+	t, r, ok := c.locate(name, id, traits)
 	if !ok || t.totalsMatch() {
 		return false
 	}

@@ -96,12 +96,8 @@ func (t *Tally) storedTables() []*table {
 // table.floor. The floor rises at first. Once the table's newest commit is SettlingTime after the last one with a key
 // up to the floor, the floor alone classifies those rows as [Earlier].
 func (t *Tally) baselineIsObsolete(name string) bool {
-	i := t.indexOf(name)
-	if i < 0 { // no row of the table has been read, so it has no floor yet
-		return false
-	}
-	own := t.tables[i]
-	return own.settled(own.floorCommit)
+	own := t.tableNamed(name) // nil if no row of the table has been read, so that it has no floor yet
+	return own != nil && own.settled(own.floorCommit)
 }
 
 // buffers holds Encode's buffers for reuse. While the connector works off a backlog, it encodes its tally many times a

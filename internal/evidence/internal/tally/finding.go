@@ -38,11 +38,7 @@ const (
 //	row 50, and the table has 91 rows in the span    Surplus, unless the hashes show which one was not read
 //	row 50, and the table has 60 rows in the span    Settled, if the span has had no commit for SettlingTime
 func (c *Census) Find(name string, id []byte, traits Traits) Finding {
-	t := c.tables[name]
-	if t == nil {
-		return Inconclusive
-	}
-	r, ok := t.rowOf(id, traits)
+	t, r, ok := c.locate(name, id, traits)
 	if !ok {
 		return Inconclusive
 	}
@@ -93,8 +89,10 @@ func (t *tableCensus) find(r row, traits Traits) Finding {
 
 	case known: // and not read
 		return NeverRead
+	case !traits.counted():
+		return Inconclusive
 	}
-	return t.unidentified(&t.groups[i], traits)
+	return t.explainMismatch(&t.groups[i])
 }
 
 // identify reports whether a row is among those that the tally has counted. known is false if that cannot be
@@ -189,15 +187,7 @@ func (t *tableCensus) mayBeEmptied() bool {
 // idsMayBeReused is mayBeEmptied for a table whose keys are ids, and false for any other.
 func (t *tableCensus) idsMayBeReused() bool { return t.integerIDs && t.mayBeEmptied() }
 
-// unidentified returns the finding for a row of a span whose rows differ from those that were read.
-func (t *tableCensus) unidentified(g *group, traits Traits) Finding {
-	if !traits.counted() {
-		return Inconclusive
-	}
-	return t.explainMismatch(g)
-}
-
-// explainMismatch returns the finding for the counted rows of such a span.
+// explainMismatch returns the finding for the counted rows of a span whose rows differ from those that were read.
 func (t *tableCensus) explainMismatch(g *group) Finding {
 	// g.read is the span. If the table has fewer rows in it than were read, some were deleted, and the counts prove
 	// nothing. Nor do they if the table may have rows there that the tally could not count.
@@ -215,8 +205,7 @@ func (t *tableCensus) explainMismatch(g *group) Finding {
 // Unchanged reports whether a finding for a row also holds for a later tally. It does if the later tally has no span
 // with the row's key, or if that span has gained no rows. The result is false if the tallies cannot be compared.
 func (c *Census) Unchanged(later *Tally, name string, id []byte, traits Traits) bool {
-	t := c.tables[name]
-	r, ok := t.rowOf(id, traits)
+	t, r, ok := c.locate(name, id, traits)
 	laterTable := later.comparableTable(t.layout) // nil if it counts the table by other columns
 	if laterTable != nil && t.keysAreSequence {
 		laterTable = laterTable.usableSequence(t.idColumn)

@@ -125,8 +125,7 @@ func IsSpan(group int) bool { return group >= 0 }
 // Whether a row was read is known only once the whole table has been counted. A caller that cannot keep every row until
 // then, for Find, notes each row's group instead, and afterwards asks Accounted once for each group.
 func (c *Census) Group(name string, id []byte, traits Traits) int {
-	t := c.tables[name]
-	r, ok := t.rowOf(id, traits)
+	t, r, ok := c.locate(name, id, traits)
 	if !ok { // the row has no usable id
 		return outsideSpans
 	}
@@ -197,7 +196,7 @@ func (c *Census) LacksKeys(name string) bool {
 
 // Key returns a row's key, if the tally has one for it.
 func (c *Census) Key(name string, id []byte, traits Traits) (key int64, ok bool) {
-	r, ok := c.tables[name].rowOf(id, traits)
+	_, r, ok := c.locate(name, id, traits)
 	return r.key, ok
 }
 

@@ -128,17 +128,10 @@ func (t *table) reduceWide(limit budget) {
 // the spans between two of a table's rows. If after is nil, they begin with the first span.
 func (c *Counter) MergePurged(table *source.Table, after, before *source.Candidate) {
 	census := NewCensus(c.Tally, c.layouts.columns)
-	keyOf := func(row *source.Candidate) (int64, bool) {
-		name, traits, ok := census.CandidateTraits(table, row)
-		if !ok {
-			return 0, false
-		}
-		return census.Key(name, row.ID, traits)
-	}
-	high, ok := keyOf(before)
+	high, ok := census.CandidateKey(table, before)
 	low := int64(math.MinInt64)
 	if ok && after != nil {
-		low, ok = keyOf(after)
+		low, ok = census.CandidateKey(table, after)
 	}
 	index := c.indexOf(table.String())
 	if !ok || index < 0 {
@@ -161,12 +154,12 @@ func (c *Counter) MergePurged(table *source.Table, after, before *source.Candida
 // WidestSpan returns the most rows that a table may have in one span with holes, given about how many it has in all. uneven
 // means that this is far more than today's budget allows.
 func (t *Tally) WidestSpan(name string, rows int64) (widest int64, uneven bool) {
-	index := t.indexOf(name)
-	if index < 0 {
+	read := t.tableNamed(name)
+	if read == nil {
 		return 0, false
 	}
 	remaining := rows
-	for i, s := range slices.Backward(t.tables[index].numbered().spans) {
+	for i, s := range slices.Backward(read.numbered().spans) {
 		if i == 0 { // its rows may all be purged, and must not count because the estimate is too high
 			remaining -= rows / 3
 		}

@@ -66,12 +66,8 @@ func (t *table) usableSequence(column string) *table {
 // attachSequence gives a loaded second tally back to its table, if both count the same rows. One that has restarted is
 // attached in any case, as a reminder that the column's values repeat.
 func (t *Tally) attachSequence(second *table) {
-	i := t.indexOf(second.name)
-	if i < 0 {
-		return
-	}
-	first := t.tables[i]
-	if second.restarted || total(second.spans) == total(first.spans) {
+	first := t.tableNamed(second.name)
+	if first != nil && (second.restarted || total(second.spans) == total(first.spans)) {
 		first.bySequence = second
 	}
 }

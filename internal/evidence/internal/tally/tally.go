@@ -88,13 +88,12 @@ func (t *Tally) LastCommit() time.Time {
 
 // HighestID returns the highest integer id that was read from a table, or 0.
 func (t *Tally) HighestID(name string) (id int64) {
-	i := t.indexOf(name)
-	if i < 0 || !t.tables[i].integerIDs {
+	read := t.tableNamed(name)
+	if read == nil || !read.integerIDs {
 		return 0
 	}
-	read := t.tables[i]
-	if n := len(read.spans); n > 0 {
-		id = read.spans[n-1].high
+	if len(read.spans) > 0 {
+		id = read.highestKey()
 	}
 	return max(id, read.highBeforeRestart)
 }
@@ -102,11 +101,10 @@ func (t *Tally) HighestID(name string) (id int64) {
 // Bounds returns a set without a list that has every row that was read from a table, and their number as its Count. It
 // is unbounded if the table has no keys, or if all its rows may be older than the tally.
 func (t *Tally) Bounds(name string) source.RowSet {
-	i := t.indexOf(name)
-	if i < 0 {
+	read := t.tableNamed(name)
+	if read == nil {
 		return source.RowSet{Partial: t.Partial}
 	}
-	read := t.tables[i]
 	rows := source.RowSet{Partial: true, Count: total(read.spans).count}
 	if read.integerIDs {
 		rows.MaxID = new(t.HighestID(name))
@@ -115,7 +113,8 @@ func (t *Tally) Bounds(name string) source.RowSet {
 	// microseconds and in nanoseconds.
 	isTimestamp := 1e16 < read.newestCreated && read.newestCreated < 1e18
 	rows.MaxCreated = (&layout{createdIsNumber: !isTimestamp}).timeOf(read.newestCreated)
-	if time.Until(rows.MaxCreated) > 15*time.Hour { // it is ahead in every zone, so it would include later rows
+	// No zone is more than 14 hours ahead of UTC. A time beyond that is in the future, so it would include later rows.
+	if time.Until(rows.MaxCreated) > 15*time.Hour {
 		rows.MaxCreated = time.Time{}
 	}
 	return rows
@@ -133,30 +132,34 @@ func (t *Tally) indexOf(name string) int {
 	return slices.IndexFunc(t.tables, func(table *table) bool { return table.name == name })
 }
 
+// tableNamed returns the tally of a table, or nil.
+func (t *Tally) tableNamed(name string) *table {
+	if i := t.indexOf(name); i >= 0 {
+		return t.tables[i]
+	}
+	return nil
+}
+
 // writable returns the tally of a table, ready for rows to be added. l gives the table's name, and the columns that its
 // keys come from. writable creates the tally if there is none, and clones it if a Copy shares it.
 func (t *Tally) writable(l *layout) *table {
-	name := l.name
-	keys := l.keying
-
 	// l.index caches the result of indexOf from one call to the next.
-	if l.index < 0 || l.index >= len(t.tables) || t.tables[l.index].name != name {
-		l.index = t.indexOf(name)
+	if l.index < 0 || l.index >= len(t.tables) || t.tables[l.index].name != l.name {
+		l.index = t.indexOf(l.name)
 	}
-	i := l.index
-	if i < 0 {
-		t.tables = append(t.tables, emptyTable(name, keys, t.Partial))
+	if l.index < 0 {
+		t.tables = append(t.tables, emptyTable(l.name, l.keying, t.Partial))
 		return t.tables[len(t.tables)-1]
 	}
 
-	current := t.tables[i]
+	current := t.tables[l.index]
 	if current.shared {
 		current = current.clone()
 	}
-	if current.keying != keys {
-		current = current.rekeyed(keys)
+	if current.keying != l.keying {
+		current = current.rekeyed(l.keying)
 	}
-	t.tables[i] = current
+	t.tables[l.index] = current
 	return current
 }
 

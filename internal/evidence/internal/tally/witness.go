@@ -46,19 +46,6 @@ func WitnessOf(r *source.Row, columns ColumnsFunc) Witness {
 	return Witness{}
 }
 
-// isRow reports whether now, the row that has the witness's id today, is the witness itself.
-func (w Witness) isRow(now Witness) bool {
-	// Two rows may well be created in the same second, but hardly in the same fraction of one. Such a precise time
-	// identifies the row by itself, even if the application has changed its contents after all.
-	timeIsPrecise := w.Created%microsPerSecond != 0
-	if timeIsPrecise && now.Created == w.Created {
-		return true
-	}
-	// Otherwise the contents decide. But a table that is filled again may get the same contents, at a later time.
-	createdLater := w.Created != 0 && now.Created > w.Created
-	return now.Content == w.Content && !createdLater
-}
-
 // presence says what a table has under the id of a witness.
 type presence int
 
@@ -68,9 +55,14 @@ const (
 	replaced                 // another row
 )
 
-// presenceOf compares a witness with the row that has its id now.
-func presenceOf(w, now Witness) presence {
-	if w.isRow(now) {
+// presenceIn compares a witness with now, the row that has its id today.
+func (w Witness) presenceIn(now Witness) presence {
+	// Two rows may well be created in the same second, but hardly in the same fraction of one. Such a precise time
+	// identifies the row by itself, even if the application has changed its contents after all.
+	hasSamePreciseTime := w.Created%microsPerSecond != 0 && now.Created == w.Created
+	// Otherwise the contents decide. But a table that is filled again may get the same contents, at a later time.
+	createdLater := w.Created != 0 && now.Created > w.Created
+	if hasSamePreciseTime || (now.Content == w.Content && !createdLater) {
 		return present
 	}
 	return replaced
