@@ -10,15 +10,46 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Traits is what an Audit needs to find a row again. It is opaque to the caller, who passes it back in a Row.
-type Traits = tally.Traits
+// An Audit gives verdicts on rows that have been compared with Kafka. A Proof takes every row before the position for
+// read, unless the checkpoint lists it as an exception. An Audit tests that with a census, and so finds the rows that
+// bypassed the log, or were in a part of it that was skipped.
+//
+// Say that the tally has the span "ids 1 to 100: 100 rows", and that the table has the rows 1 to 102:
+//
+//  1. NewAudit takes a proof of that checkpoint, and AddRow adds the 102 rows to the census.
+//  2. The caller makes a second proof, because rows may have committed during the listing. Its log has row 102.
+//  3. Kafka has the records of 51 to 100, which the caller passes to Found.
+//  4. VerdictFor gives the others their status. The rows 1 to 50 were read and have expired, so they are Delivered. Row
+//     102 is Pending. Row 101 is in neither the tally nor the log, so it is Missing.
+//
+// The methods that take a proof expect that second one, or the first if the connector is not running. A census is
+// complete only with all rows, so add them before asking for a verdict. An Audit is not safe for concurrent use.
+type Audit struct {
+	// ByCommit, if not nil, reports whether a row's Tx.CommitAt is the commit time of its insert.
+	ByCommit func(Row) bool
 
-// Row identifies a row that was added to an Audit.
+	initialProof *Proof // of the checkpoint whose tally the census is compared with
+	census       *tally.Census
+	tables       map[string]*auditedTable
+	cleanup      Cleanup
+
+	copies copyEnds     // what the rows with a record have shown
+	noted  verdictNotes // what the others have shown
+}
+
+// auditedTable has what the census does not count: how many of a table's rows the ledger takes for left out.
+type auditedTable struct {
+	table      *source.Table // nil if only the log has its rows
+	leftOut    int64         // less those that were found in Kafka
+	notLeftOut int64
+}
+
+// Row identifies a row to an Audit.
 type Row struct {
 	Table   string
 	ID      []byte    // the raw value of its id column
 	Created time.Time // as source.Listed.Made
-	Traits  Traits
+	Traits  Traits    // set by AddRow or AddLogRow
 	// Rank orders the rows of a table, as source.Listed.Rank does. If InLog is set, it orders the rows of the log.
 	Rank  int64
 	InLog bool
@@ -26,57 +57,18 @@ type Row struct {
 	Location Location // set by a comparison with Kafka
 }
 
-// Audit finds rows that the connector never read, although its position has passed them. That happens if rows reach a
-// table without being logged, or if a part of the log was skipped. A Proof alone assumes that the position accounts for
-// each row that the checkpoint does not list as an exception. An Audit tests that by taking a census. If the tally has
-// 90 rows with ids from 1 to 100 and the census has 91, one of them was not read.
-//
-// Add all rows before asking for a verdict. It is not safe for concurrent use.
-type Audit struct {
-	// ByCommit, if not nil, reports whether a row's Tx.CommitAt is the commit time of its insert.
-	ByCommit func(Row) bool
+// Traits is what an Audit needs to find a row in its census again. It is opaque to the caller.
+type Traits = tally.Traits
 
-	initialProof *Proof // of the checkpoint that is audited
-	census       *tally.Census
-	cleanup      Cleanup
-	tables       map[string]*auditedTable
-
-	copies copyEnds
-	// These have the keys of the periods and incidents that have a row without a record, a missing one, or a parked one.
-	keptFor, missingFor, parkedFor map[string]bool
-
-	// These describe the rows that were read, but that Kafka lacks.
-	oldestVanished time.Time // by creation time
-	lostForCertain bool      // one of them has recorded settings, so no move explains it
-}
-
-// auditedTable counts the rows of one table.
-type auditedTable struct {
-	table      *source.Table // nil if only the log has its rows
-	leftOut    int64         // the rows that the ledger takes for left out, less those that were found in Kafka
-	notLeftOut int64         // the rows that the ledger does not take for left out
-}
-
-func (t *auditedTable) count(match ledger.Match) {
-	if match.LeftOutAtStart {
-		t.leftOut++
-	} else {
-		t.notLeftOut++
-	}
-}
-
-// NewAudit returns an audit without rows, for the checkpoint of p. The methods that return verdicts take a proof again,
-// which may be p or a later one.
+// NewAudit returns an audit without rows, for the checkpoint of p.
 func NewAudit(p *Proof, cleanup Cleanup) *Audit {
 	a := &Audit{
 		initialProof: p,
 		census:       tally.NewCensus(p.state.tally, p.counted),
-		cleanup:      cleanup,
 		tables:       map[string]*auditedTable{},
+		cleanup:      cleanup,
 		copies:       copyEnds{},
-		keptFor:      map[string]bool{},
-		missingFor:   map[string]bool{},
-		parkedFor:    map[string]bool{},
+		noted:        verdictNotes{kept: map[string]bool{}, missing: map[string]bool{}, parked: map[string]bool{}},
 	}
 	if age := cleanup.PurgeAfter; age != nil && *age > 0 {
 		a.census.SetPurgeCutoff(time.Now().Add(-*age))
@@ -85,20 +77,14 @@ func NewAudit(p *Proof, cleanup Cleanup) *Audit {
 	return a
 }
 
-func (a *Audit) ensureTable(name string) *auditedTable {
-	if a.tables[name] == nil {
-		a.tables[name] = &auditedTable{}
-	}
-	return a.tables[name]
-}
-
 // AddTable adds a table, which may have no rows.
 func (a *Audit) AddTable(t *source.Table) {
 	a.census.Include(t)
 	a.ensureTable(t.String()).table = t
 }
 
-// AddRow adds a row of a table, and sets its Traits. listed is the same row with its values.
+// AddRow adds a row of a table to the census, and sets its Traits. listed is the same row with its values. The census
+// refers to those of one row until Detach is called.
 func (a *Audit) AddRow(row *Row, listed *source.Row) {
 	match := a.initialProof.lookUp(*row)
 	a.ensureTable(row.Table).count(match)
@@ -107,10 +93,25 @@ func (a *Audit) AddRow(row *Row, listed *source.Row) {
 	row.Traits = a.census.Add(listed, standing, hasCommitTime)
 }
 
-// AddLogRow sets the Traits of a row that comes from the log.
+// AddLogRow is AddRow for a row that comes from the log. It follows the position, so the census does not count it.
 func (a *Audit) AddLogRow(row *Row, logged *source.Row) {
 	row.InLog = true
 	row.Traits = a.census.Traits(logged)
+}
+
+// Detach copies what the audit keeps of a table's rows, so that their memory can be reused.
+func (a *Audit) Detach(t *source.Table) { a.census.Detach(t) }
+
+// Found notes that Kafka has a row's record. The row then no longer counts as left out, and may show that its topic is
+// a copy; see copyEnds.
+func (a *Audit) Found(p *Proof, row Row) {
+	t := a.ensureTable(row.Table)
+	if t.leftOut > 0 && a.initialProof.lookUp(row).LeftOutAtStart {
+		t.leftOut--
+	}
+	if t.table != nil {
+		a.copies.add(p.placesOf(t.table), row)
+	}
 }
 
 // RecentRows selects about the given number of the newest rows that were read from a table, and all later ones. It
@@ -129,17 +130,17 @@ func (a *Audit) RecentRows(t *source.Table, rows int64) keyrange.Selection {
 // or counter divides them into ranges.
 func (a *Audit) LacksKeys(table string) bool { return a.census.LacksKeys(table) }
 
-// Detach copies what the audit keeps of a table's rows, so that their memory can be reused.
-func (a *Audit) Detach(t *source.Table) { a.census.Detach(t) }
-
-// Found notes that Kafka has a row's record. The row then no longer counts as left out, and may show that its topic is
-// a copy; see copyEnds.
-func (a *Audit) Found(p *Proof, row Row) {
-	t := a.ensureTable(row.Table)
-	if t.leftOut > 0 && a.initialProof.lookUp(row).LeftOutAtStart {
-		t.leftOut--
+func (a *Audit) ensureTable(name string) *auditedTable {
+	if a.tables[name] == nil {
+		a.tables[name] = &auditedTable{}
 	}
-	if t.table != nil {
-		a.copies.add(p.placesOf(t.table), row)
+	return a.tables[name]
+}
+
+func (t *auditedTable) count(match ledger.Match) {
+	if match.LeftOutAtStart {
+		t.leftOut++
+	} else {
+		t.notLeftOut++
 	}
 }

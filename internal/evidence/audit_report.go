@@ -9,13 +9,40 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/creation"
 )
 
+// verdictNotes collects what an Audit's verdicts show about the connector as a whole.
+type verdictNotes struct {
+	// These have the keys of the periods and incidents for which a row without a record is kept, is missing, or is parked.
+	kept, missing, parked map[string]bool
+
+	// These describe the rows that were read, but that Kafka lacks.
+	oldestVanished time.Time // by creation time
+	lostForCertain bool      // one of them has recorded settings, so no move explains it
+}
+
+func (n *verdictNotes) add(row Row, e *rowEvidence, v Verdict) {
+	if key := e.Loss.keptFor; key != "" {
+		switch v.Status {
+		case Delivered:
+			n.kept[key] = true
+		case Missing:
+			n.kept[key], n.missing[key] = true, true
+		case Parked:
+			n.parked[key] = true
+		}
+	}
+	if v.Reason == ReasonVanished {
+		n.oldestVanished = earliest(n.oldestVanished, row.Created)
+		n.lostForCertain = n.lostForCertain || !e.Unrecorded
+	}
+}
+
 // Offers returns what an operator can give up of the rows that have got a verdict. If those are all rows, it includes the
 // missing events whose rows are gone or have a record again, because only giving them up ends their alarm.
 func (a *Audit) Offers(p *Proof, allRows bool) (offers []Offer) {
 	for _, o := range p.Offers(p.losses()) {
-		if o.hasAny(a.keptFor) || (allRows && o.Missing) {
-			o.Missing = o.Missing || o.hasAny(a.missingFor)
-			o.Parked = o.hasAny(a.parkedFor)
+		if o.hasAny(a.noted.kept) || (allRows && o.Missing) {
+			o.Missing = o.Missing || o.hasAny(a.noted.missing)
+			o.Parked = o.hasAny(a.noted.parked)
 			offers = append(offers, o)
 		}
 	}
@@ -24,13 +51,13 @@ func (a *Audit) Offers(p *Proof, allRows bool) (offers []Offer) {
 
 // MovedAt returns when a release may have moved the connector to today's cluster or topics, or zero. The releases do not
 // record that, so it looks like the loss of the oldest records. oldestRecord is the timestamp of the oldest that the
-// topics have, or zero. Call it after the last verdict.
+// topics have, or zero. It goes by the verdicts that have been given.
 func (a *Audit) MovedAt(oldestRecord time.Time) time.Time {
 	at := oldestRecord
 	if at.IsZero() {
 		at = a.initialProof.state.LastCommit().Truncate(time.Millisecond).Add(time.Millisecond)
 	}
-	if a.lostForCertain || a.oldestVanished.IsZero() || a.oldestVanished.After(at.Add(creation.ZoneMargin)) {
+	if a.noted.lostForCertain || a.noted.oldestVanished.IsZero() || a.noted.oldestVanished.After(at.Add(creation.ZoneMargin)) {
 		return time.Time{}
 	}
 	return at.UTC()

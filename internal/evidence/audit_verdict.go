@@ -8,17 +8,18 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// VerdictFor returns the status of a row without a record. The checkpoint of p is the audit's or a later one.
+// VerdictFor returns the status of a row without a record, and notes it for Offers and MovedAt.
 func (a *Audit) VerdictFor(p *Proof, row Row, record Record) Verdict {
 	e := a.evidence(p, row, record)
 	v := a.decide(row, e)
-	if v.GivenUp && e.Loss.isKnown {
+	if v.GivenUp && e.Loss.isKnown { // consumers may lack it, so it is not reported as delivered
 		return Verdict{Status: Excluded, Reason: ReasonMissing}
 	}
 	return v
 }
 
-// IsDelivered reports whether VerdictFor would find a row delivered. Unlike that, it notes nothing for a report.
+// IsDelivered reports whether the function decide finds a row delivered. Unlike VerdictFor it notes nothing, so it may be
+// asked while the search for the record is still going on.
 func (a *Audit) IsDelivered(p *Proof, row Row, record Record) bool {
 	return decide(a.evidence(p, row, record)).Status == Delivered
 }
@@ -32,64 +33,50 @@ func (a *Audit) WasPassedOver(p *Proof, row Row) bool {
 	return e.Side == BeforePosition && e.Ledger.InGap && e.Tally == tally.NeverRead
 }
 
-// decide returns the verdict on a row, with what its provenance adds.
+// decide adds to the function of that name where the row went and whether it was given up. It notes the result.
 func (a *Audit) decide(row Row, e rowEvidence) Verdict {
 	v := decide(e)
-	v.Earlier = v.Status == Delivered && e.Elsewhere
+	v.Elsewhere = e.Loss.elsewhere
+	if v.Status == Delivered {
+		v.Earlier, v.GivenUp = e.Elsewhere, e.Loss.isGivenUp
+	}
 	if v.Earlier && e.Altered {
 		v.Reason = ReasonAltered
 	}
-	v.GivenUp = v.Status == Delivered && e.Loss.isGivenUp
-	v.Elsewhere = e.Loss.elsewhere
-	if key := e.Loss.keptFor; key != "" && (v.Status == Delivered || v.Status == Missing) {
-		a.keptFor[key] = true
-		a.missingFor[key] = a.missingFor[key] || v.Status == Missing
-	}
-	if key := e.Loss.keptFor; key != "" && v.Status == Parked {
-		a.parkedFor[key] = true
-	}
-	if v.Reason == ReasonVanished {
-		a.oldestVanished = earliest(a.oldestVanished, row.Created)
-		a.lostForCertain = a.lostForCertain || !e.Unrecorded
-	}
+	a.noted.add(row, &e, v)
 	return v
 }
 
-// evidence adds the record and the tally's finding to the evidence of p.
+// evidence returns all that is known about a row. To what p knows, it adds what Kafka and the census show. It then
+// corrects those two for a row that was published with earlier settings, or that the loss note has.
 func (a *Audit) evidence(p *Proof, row Row, record Record) rowEvidence {
 	e := p.evidence(row)
 	e.Record = record
-	finding := a.census.Find(row.Table, row.ID, row.Traits)
-	e.Tally = a.recheckNotRead(p, row, finding)
+	e.Tally = a.findInTally(p, row)
+	e.LeftOutInDoubt = e.Ledger.LeftOutAtStart && a.isLeftOutInDoubt(row.Table, e.Ledger)
 	a.applyProvenance(p, row, &e)
-	if e.Ledger.LeftOutAtStart {
-		e.LeftOutInDoubt = a.isLeftOutInDoubt(row.Table, e.Ledger)
-	}
 	return e
 }
 
-// recheckNotRead rechecks a finding that a row was not read. It returns Inconclusive instead if the row may just be
-// newer than the audit's checkpoint. Other findings are returned as they are.
+// findInTally returns what the census shows about a row, or Inconclusive if the row may just be newer than the tally.
 //
 // The audit loads its checkpoint, row 7 commits, and the listing includes row 7. The tally then lacks that row, but
-// only because the tally predates it. p was made after the listing, so it has row 7 in its tally or in its log.
-func (a *Audit) recheckNotRead(p *Proof, row Row, found tally.Finding) tally.Finding {
-	var later *tally.Tally
+// only because the tally predates it. p was made after the listing, so it has row 7 in its tally or in its log. A finding
+// that a row was not read therefore holds only if the later tally has gained no rows there.
+func (a *Audit) findInTally(p *Proof, row Row) tally.Finding {
+	found := a.census.Find(row.Table, row.ID, row.Traits)
+	holds := true
 	switch found {
 	case tally.NeverRead, tally.Reused:
-		if p.Checkpoint.Tally == a.initialProof.Checkpoint.Tally {
-			return found
-		}
-		later = &p.state.tally
+		isSameTally := p.Checkpoint.Tally == a.initialProof.Checkpoint.Tally
+		holds = isSameTally || a.census.Unchanged(&p.state.tally, row.Table, row.ID, row.Traits)
 	case tally.Surplus: // some row of its span was not read, and that may be one that is still pending in the log
-		later = &p.eventualTally
-	default:
-		return found
+		holds = a.census.Unchanged(&p.eventualTally, row.Table, row.ID, row.Traits)
 	}
-	if a.census.Unchanged(later, row.Table, row.ID, row.Traits) {
-		return found
+	if !holds {
+		return tally.Inconclusive
 	}
-	return tally.Inconclusive
+	return found
 }
 
 // isLeftOutInDoubt reports whether a row that the ledger takes for left out may really have been written later. The
@@ -102,28 +89,33 @@ func (a *Audit) isLeftOutInDoubt(table string, match ledger.Match) bool {
 	return summary.LeftOutReplaced || mayBeLaterRow
 }
 
-// applyProvenance withdraws what Kafka cannot show about a row, and adds what the periods and the loss note show.
+// applyProvenance corrects e.Record and e.Tally by what the ledger's periods and the loss note say about a row.
 func (a *Audit) applyProvenance(p *Proof, row Row, e *rowEvidence) {
 	t := a.ensureTable(row.Table).table
 	v := p.provenanceOf(t, row.ID, row.Created, time.Time{})
-	unexplained := e.Record == Absent || e.Record == Overdue
+	unexplained := e.Record == Absent || e.Record == Overdue // by retention or compaction
 	wasPublished := !row.InLog && e.Side != AfterPosition && !e.wasNeverRead()
 	if wasPublished && (unexplained || e.Record == MayBeGone || e.Record == Superseded) {
 		e.Loss = a.lossOf(p, t, row, v.elsewhere, unexplained)
 	}
+	e.Unrecorded = v.unrecorded && !e.Loss.isKnown
+
 	switch {
-	case e.Loss.isOpen && p.state.reportsLosses:
+	case e.Loss.isOpen && p.state.reportsLosses: // it is missing, even if its record could have expired by now
 		e.Record = Absent
-	case unexplained && (v.elsewhere || e.Loss.isKnown):
+	case unexplained && (v.elsewhere || e.Loss.isKnown): // its record is not expected here, so the checkpoint decides
 		e.Record = MayBeGone
 		e.Elsewhere = true
 		e.Altered = v.altered == source.Member
 	}
-	e.Unrecorded = v.unrecorded && !e.Loss.isKnown
-	if e.Tally == tally.MaybeReused && e.Loss.ifNotReused != tally.Inconclusive && !e.Ledger.InGap {
+
+	if e.Ledger.InGap { // it may be another row than the one that a period or an incident has
+		return
+	}
+	if e.Tally == tally.MaybeReused && e.Loss.ifNotReused != tally.Inconclusive {
 		e.Tally = e.Loss.ifNotReused
 	}
-	if v.listed && !e.Ledger.InGap && !e.mayBeAnotherRow() {
+	if v.listed && !e.mayBeAnotherRow() {
 		e.Tally = tally.Read
 	}
 }

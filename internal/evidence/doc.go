@@ -4,7 +4,8 @@
 //   - A [Fact] changes the state: a table has started, an event was skipped, a part of the log was passed over.
 //   - A [Verdict] is a row's status. One function, decide, gives it to every command.
 //
-// The state has two parts, the ledger and the tally, which are private to this package.
+// The state has two parts, the ledger and the tally, which are private to this package. A third kind of evidence, the
+// loss note, is stored beside the checkpoint.
 //
 // # The ledger
 //
@@ -43,6 +44,15 @@
 // A census also reveals rows that "bypassed" the log, such as those of a table that was swapped in. A witness shows
 // that an id has been used again, as after TRUNCATE. A baseline stands in for the rows that were in the tables before
 // the tally began.
+//
+// # The loss note
+//
+// The ledger and the tally show that a row was published, but not that Kafka has kept its record. Once retention has
+// passed, a record that was lost looks like one that has expired. So purging writes down the rows that it finds missing
+// while it can still tell. Those of one table and topic are an "incident", and the note, [Losses], has them.
+//
+// Purging keeps the rows of an incident, and those that went to an earlier cluster or topic, until a recovery publishes
+// them or an operator "gives them up". An [Offer] is the name under which that is done. The note has that consent too.
 //
 // # Verdicts
 //

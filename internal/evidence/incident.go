@@ -2,13 +2,18 @@ package evidence
 
 import (
 	"cmp"
-	"encoding/json"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
 )
+
+// maxListedLosses is how many ranges of ids an incident lists if it has bounds to fall back on. The list is exact, but
+// takes about 8 bytes a range in the note. Beyond it, the incident applies to every row within its bounds, which keeps
+// more rows, and makes the consent to it cover more. The number is a choice between the two.
+const maxListedLosses = 1000
 
 // An incident has rows of one table whose records a topic was seen to lack. The JSON form is stored.
 type incident struct {
@@ -21,35 +26,42 @@ type incident struct {
 	Count      int64     `json:"count"`
 	GivenUp    bool      `json:"given_up,omitempty"`
 
-	hash string // caches key
+	cachedKey string
 }
 
 // key identifies an incident by its rows, so that consent to it covers no row that is added later.
 func (i *incident) key() string {
-	if i.hash == "" {
-		rows, _ := json.Marshal(i.Rows)
-		i.hash = ledger.Hash(i.Table, i.Topic, string(rows), i.MinID, i.MinCreated.UnixMicro(), i.Count)
+	if i.cachedKey == "" {
+		i.cachedKey = ledger.Hash(i.Table, i.Topic, toJSON(i.Rows), i.MinID, i.MinCreated.UnixMicro(), i.Count)
 	}
-	return i.hash
+	return i.cachedKey
 }
 
-// has reports whether a row may belong to the incident. Within bounds, only its topic tells it from the rows of others.
+// has reports whether a row may belong to the incident. If that has only the bounds "ids 200 to 900", it has each of those
+// rows unless the row is known to belong in another topic.
 func (i *incident) has(row Row) bool {
 	if i.Table != row.Table {
 		return false
 	}
-	rows := ledger.Period{Rows: i.Rows}
-	if membership := rows.Contains(row.ID, row.Created); membership != source.MaybeMember {
+	if membership := ledger.Contains(&i.Rows, row.ID, row.Created); membership != source.MaybeMember {
 		return membership == source.Member
 	}
 	n, isInteger := integerID(row.ID)
 	hasLowerID := isInteger && i.Rows.MaxID != nil && n < i.MinID
 	isOlder := !row.Created.IsZero() && row.Created.Before(i.MinCreated)
-	return !hasLowerID && !isOlder && cmp.Or(row.Location.Topic, i.Topic) == i.Topic
+	hasOtherTopic := row.Location.Topic != "" && row.Location.Topic != i.Topic
+	return !hasLowerID && !isOlder && !hasOtherTopic
 }
 
-// lowerBounds makes the lower bounds cover rows that are about to be added.
-func (i *incident) lowerBounds(id int64, created time.Time) {
+// absorb adds the rows of another incident.
+func (i *incident) absorb(other *incident) {
+	i.extendDownTo(other.MinID, other.MinCreated)
+	i.Rows = i.Rows.Union(other.Rows)
+	i.Count += other.Count
+}
+
+// extendDownTo makes the lower bounds cover rows that are about to be added.
+func (i *incident) extendDownTo(id int64, created time.Time) {
 	if i.Count == 0 || id < i.MinID {
 		i.MinID = id
 	}
@@ -58,35 +70,47 @@ func (i *incident) lowerBounds(id int64, created time.Time) {
 	}
 }
 
-func (i *incident) forgetList() { i.Rows, i.hash = ledger.BoundsOf(&i.Rows), "" }
-
-// Incidents collects the rows that one look at the tables finds missing. The zero value has none.
-type Incidents struct {
-	byTopic map[[2]string]*incident // by table and topic
+// isTooLongToList applies maxListedLosses. Without bounds the incident would have every row of its table, so it then
+// lists as many as a RowSet can.
+func (i *incident) isTooLongToList() bool {
+	if ledger.HasBound(&i.Rows) {
+		return i.Rows.IDs.Size() > maxListedLosses
+	}
+	return i.Rows.IDs.Size() > source.MaxRowSetSize
 }
+
+// forgetList reduces the rows to their bounds.
+func (i *incident) forgetList() { i.Rows, i.cachedKey = ledger.BoundsOf(&i.Rows), "" }
+
+// Incidents collects the rows that one look at the tables finds missing, for Losses.Add. The zero value has none.
+type Incidents struct {
+	byTopic map[tableTopic]*incident
+}
+
+type tableTopic struct{ table, topic string }
 
 // Add adds a row.
 func (s *Incidents) Add(table, topic string, row *source.Candidate) {
 	if s.byTopic == nil {
-		s.byTopic = map[[2]string]*incident{}
+		s.byTopic = map[tableTopic]*incident{}
 	}
-	i := s.byTopic[[2]string{table, topic}]
+	i := s.byTopic[tableTopic{table, topic}]
 	if i == nil {
 		i = &incident{Table: table, Topic: topic}
-		s.byTopic[[2]string{table, topic}] = i
+		s.byTopic[tableTopic{table, topic}] = i
 	}
 	created := row.Created.UTC()
-	if !isStorable(created) {
+	if !ledger.IsStorable(created) {
 		created = time.Time{}
 	}
 	n, _ := integerID(row.ID)
-	i.lowerBounds(n, created)
+	i.extendDownTo(n, created)
 	i.Rows.Add(row.ID, created)
 	i.Count++
 }
 
 // Has reports whether a row of a table and topic was added.
-func (s *Incidents) Has(table, topic string) bool { return s.byTopic[[2]string{table, topic}] != nil }
+func (s *Incidents) Has(table, topic string) bool { return s.byTopic[tableTopic{table, topic}] != nil }
 
 // IsEmpty reports whether no row was added.
 func (s *Incidents) IsEmpty() bool { return len(s.byTopic) == 0 }
@@ -102,6 +126,15 @@ func (s *Incidents) TopicsWithMany(table string) map[string]bool {
 	return topics
 }
 
+// sorted returns copies of the incidents, by table and topic.
+func (s *Incidents) sorted() (all []incident) {
+	for _, i := range s.byTopic {
+		all = append(all, *i)
+	}
+	slices.SortFunc(all, func(a, b incident) int { return cmp.Or(cmp.Compare(a.Table, b.Table), cmp.Compare(a.Topic, b.Topic)) })
+	return all
+}
+
 func integerID(id []byte) (int64, bool) {
 	if len(id) > len("-9223372036854775808") { // spares a UUID the cost of an error
 		return 0, false
@@ -109,6 +142,3 @@ func integerID(id []byte) (int64, bool) {
 	n, err := strconv.ParseInt(string(id), 10, 64)
 	return n, err == nil
 }
-
-// isStorable reports whether JSON can hold a time, which is not true of all that a database can.
-func isStorable(t time.Time) bool { return 0 <= t.Year() && t.Year() <= 9999 }

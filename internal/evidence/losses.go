@@ -4,34 +4,32 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
 )
 
-const (
-	// maxListedLosses limits the list of an incident's rows, in ranges of ids. Beyond it, the incident has only bounds.
-	maxListedLosses = 1000
-	// maxLossBytes is the size of the note beyond which it gives up precision.
-	maxLossBytes = 256 << 10
-	// maxGivenUp limits each table's incidents that were given up. Forgetting one only keeps rows.
-	maxGivenUp = 16
-)
-
-// Losses is the loss note: what purging has found missing, and what an operator has given up.
+// Losses is the loss note: what purging has found missing, and what an operator has given up. Once retention has passed,
+// a lost record looks like an expired one, so only this note keeps its row.
 //
-// Once retention has passed, a lost record looks like an expired one, so only this note keeps its row. It is stored
-// beside the checkpoint, because `outboxd purge` has no lease. No release reads it.
+//  1. A topic is recreated, and purging finds that the rows 1 to 500 have no record. Add stores them as an incident.
+//  2. A week later, retention would explain that. But incidentOf still finds the rows, so they are kept.
+//  3. An operator runs `outboxd purge --give-up` with the name of the incident's Offer. GiveUp records that, and the rows
+//     may be deleted. Had a recovery published them instead, Settle would have removed the incident.
 //
-// The zero value is empty. It is not safe for concurrent use.
+// The rows of an earlier place are kept and given up in the same way. The ledger has their period, so the note has only
+// the consent.
+//
+// The note is stored beside the checkpoint, because `outboxd purge` has no lease. The zero value is empty. It is not
+// safe for concurrent use.
 type Losses struct {
 	stored storedLosses
-	// onlyNow has the keys of what this process has given up. See excuses.
-	onlyNow map[string]bool
+	// givenUpHere has the keys of the periods and incidents that this process has given up; see consentHolds.
+	givenUpHere map[string]bool
 }
 
+// storedLosses is the JSON form of the note.
 type storedLosses struct {
 	Incidents []*incident `json:"incidents,omitempty"`
 	Periods   []string    `json:"periods,omitempty"` // the keys of those that were given up
@@ -50,44 +48,27 @@ func ParseLosses(text string) (*Losses, error) {
 	return l, nil
 }
 
-// Replace takes the contents of a note that was loaded later.
+// Replace takes the contents of a note that was loaded later. It remembers what this process has given up.
 func (l *Losses) Replace(later *Losses) { l.stored = later.stored }
 
 // IsEmpty reports whether the note changes nothing for any row.
 func (l *Losses) IsEmpty() bool { return len(l.stored.Incidents) == 0 && len(l.stored.Periods) == 0 }
 
-// Encode returns the stored form. It may first give up precision; see shrink.
-func (l *Losses) Encode() string {
-	l.shrink()
-	return l.marshal()
-}
-
-func (l *Losses) marshal() string {
-	text, _ := json.Marshal(l.stored) // cannot fail for times within range
-	return string(text)
-}
-
 // Decisions returns a value that changes whenever a kept row may have become deletable.
-func (l *Losses) Decisions() string {
-	text, _ := json.Marshal(l.stored.Incidents)
-	return ledger.Hash(string(text), l.stored.Periods)
-}
+func (l *Losses) Decisions() string { return ledger.Hash(toJSON(l.stored.Incidents), l.stored.Periods) }
 
-// Add remembers missing rows. A table and a topic have at most one incident that is not given up.
+// Add remembers missing rows. A table and a topic have at most one open incident, which is one that is not given up. So
+// the rows join that, if there is one.
 func (l *Losses) Add(found *Incidents) {
-	for _, key := range slices.SortedFunc(maps.Keys(found.byTopic), func(a, b [2]string) int { return slices.Compare(a[:], b[:]) }) {
-		added := *found.byTopic[key]
+	for _, added := range found.sorted() {
 		at := slices.IndexFunc(l.stored.Incidents, func(i *incident) bool {
 			return !i.GivenUp && i.Table == added.Table && i.Topic == added.Topic
 		})
 		if at >= 0 {
-			open := l.stored.Incidents[at]
-			added.lowerBounds(open.MinID, open.MinCreated)
-			added.Rows = added.Rows.Union(open.Rows)
-			added.Count += open.Count
+			added.absorb(l.stored.Incidents[at])
 			l.stored.Incidents = slices.Delete(l.stored.Incidents, at, at+1)
 		}
-		if size := added.Rows.IDs.Size(); size > source.MaxRowSetSize || (size > maxListedLosses && ledger.HasBound(&added.Rows)) {
+		if added.isTooLongToList() {
 			added.forgetList()
 		}
 		l.stored.Incidents = append(l.stored.Incidents, &added)
@@ -95,44 +76,20 @@ func (l *Losses) Add(found *Incidents) {
 	l.shrink()
 }
 
-// shrink keeps the note within maxLossBytes, if it can. No step lets a row go.
-func (l *Losses) shrink() {
-	if len(l.marshal()) > maxLossBytes {
-		l.stored.Copies = nil
-	}
-	if len(l.marshal()) > maxLossBytes {
-		l.stored.Incidents = slices.DeleteFunc(l.stored.Incidents, func(i *incident) bool { return i.GivenUp && !i.Rows.IDs.IsZero() })
-		for _, i := range l.stored.Incidents {
-			i.forgetList()
-		}
-	}
-}
-
-// incidentOf returns a row's incident, or nil. One that is not given up comes first.
-func (l *Losses) incidentOf(row Row) (found *incident) {
+// incidentOf returns a row's open incident, or else one that was given up, or else nil.
+func (l *Losses) incidentOf(row Row) (givenUp *incident) {
 	for _, i := range l.stored.Incidents {
-		switch {
-		case !i.has(row):
-		case !i.GivenUp:
+		if !i.has(row) {
+			continue
+		}
+		if !i.GivenUp {
 			return i
-		case !i.Rows.Unbounded() || l.onlyNow[i.key()]: // see excuses
-			found = i
+		}
+		if l.consentHolds(i.key(), &i.Rows) {
+			givenUp = i
 		}
 	}
-	return found
-}
-
-// isGivenUp reports whether an operator has given up a period.
-func (l *Losses) isGivenUp(place *earlierPlace) bool {
-	return slices.Contains(l.stored.Periods, place.key)
-}
-
-// excuses reports whether a period's rows may be deleted even if Kafka should have them.
-//
-// A table may have neither integer ids nor creation times, and too many rows to list. Any row may then be among those
-// that were given up, even a future one. Such consent holds only for the purge that gives it.
-func (l *Losses) excuses(place *earlierPlace) bool {
-	return l.isGivenUp(place) && (!place.Rows.Unbounded() || l.onlyNow[place.key])
+	return givenUp
 }
 
 // Knows reports whether a name is that of one of the offers, or of one that was taken before.
@@ -147,12 +104,13 @@ func (l *Losses) GiveUp(offers []Offer, name string) bool {
 		return false
 	}
 	offer := offers[at]
-	if l.onlyNow == nil {
-		l.onlyNow = map[string]bool{}
+	if l.givenUpHere == nil {
+		l.givenUpHere = map[string]bool{}
 	}
+	isMove := offer.incidents == nil
 	for _, key := range offer.keys {
-		l.onlyNow[key] = true
-		if offer.incidents == nil && !slices.Contains(l.stored.Periods, key) {
+		l.givenUpHere[key] = true
+		if isMove && !l.isGivenUp(key) {
 			l.stored.Periods = append(l.stored.Periods, key)
 		}
 	}
@@ -164,19 +122,61 @@ func (l *Losses) GiveUp(offers []Offer, name string) bool {
 	return true
 }
 
-// forgetOldest limits each table's incidents that were given up. The names stay, because a scheduled job may have one.
+// isGivenUp reports whether an operator has given up the period with a key.
+func (l *Losses) isGivenUp(key string) bool { return slices.Contains(l.stored.Periods, key) }
+
+// consentHolds reports whether a period or an incident that was given up lets its rows be deleted, even if Kafka should
+// have them.
+//
+// A table may have neither integer ids nor creation times, and too many rows to list. Any row may then be among those
+// that were given up, even a future one. Such consent holds only for the purge that gives it.
+func (l *Losses) consentHolds(key string, rows *source.RowSet) bool {
+	return !rows.Unbounded() || l.givenUpHere[key]
+}
+
+// maxGivenUp is how many of a table's incidents are remembered after they were given up. It only keeps the note from
+// growing forever, so any number would do. The remaining rows of an older one can be found missing, and kept, again.
+const maxGivenUp = 16
+
+// forgetOldest applies maxGivenUp. The names stay, because a scheduled job may have one.
 func (l *Losses) forgetOldest() {
-	givenUp := map[string]int{} // by table
-	for _, i := range l.stored.Incidents {
-		if i.GivenUp {
-			givenUp[i.Table]++
+	later := map[string]int{} // by table
+	for at, i := range slices.Backward(l.stored.Incidents) {
+		if !i.GivenUp {
+			continue
+		}
+		if later[i.Table] >= maxGivenUp {
+			l.stored.Incidents = slices.Delete(l.stored.Incidents, at, at+1)
+		}
+		later[i.Table]++
+	}
+}
+
+// maxLossBytes is a quarter of Kafka's default limit for a record, of which the note takes one. Up to that size it is
+// stored as it is, and beyond that it gives up precision.
+const maxLossBytes = 256 << 10
+
+// Encode returns the stored form. It may first give up precision; see shrink.
+func (l *Losses) Encode() string {
+	l.shrink()
+	return toJSON(l.stored)
+}
+
+// shrink keeps the note within maxLossBytes, if it can. No step lets a row go. An incident that has only bounds has more
+// rows than before, so one that was given up is dropped instead: nobody has consented to the further rows.
+func (l *Losses) shrink() {
+	if len(toJSON(l.stored)) > maxLossBytes {
+		l.stored.Copies = nil
+	}
+	if len(toJSON(l.stored)) > maxLossBytes {
+		l.stored.Incidents = slices.DeleteFunc(l.stored.Incidents, func(i *incident) bool { return i.GivenUp && !i.Rows.IDs.IsZero() })
+		for _, i := range l.stored.Incidents {
+			i.forgetList()
 		}
 	}
-	l.stored.Incidents = slices.DeleteFunc(l.stored.Incidents, func(i *incident) bool {
-		if !i.GivenUp {
-			return false
-		}
-		givenUp[i.Table]--
-		return givenUp[i.Table] >= maxGivenUp
-	})
+}
+
+func toJSON(v any) string {
+	text, _ := json.Marshal(v) // cannot fail for times within range; see ledger.IsStorable
+	return string(text)
 }

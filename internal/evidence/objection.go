@@ -113,18 +113,18 @@ func (p *Proof) keepingOf(l *Losses, t *source.Table, candidate *source.Candidat
 	}
 
 	own, later := places.find(row.ID, row.Created)
-	if own != nil && !l.isGivenUp(own) {
+	if own != nil && !l.isGivenUp(own.key) {
 		k.Objection, k.excused = Objection{Reason: ReasonEarlier, KeptFor: own.key}, true
 		if own.lost && !own.Rows.Unbounded() {
 			k.Reason = ReasonMissing
 		}
 		return k
 	}
-	if own != nil && l.excuses(own) {
+	if own != nil && l.consentHolds(own.key, &own.Rows) {
 		k.excused, k.givenUp = true, true
 	}
 	for _, place := range later {
-		if place != nil && place.hasRows && !l.isGivenUp(place) {
+		if place != nil && place.hasRows && !l.isGivenUp(place.key) {
 			k.Objection = Objection{Reason: ReasonEarlier, KeptFor: place.key}
 			break
 		}
@@ -164,7 +164,7 @@ func (p *Proof) ObjectionToPurging(l *Losses, t *source.Table, row *source.Candi
 // changed the note. Without it, nothing would show later that the copy lacks its end.
 func (p *Proof) NoteCopy(l *Losses, t *source.Table, row *source.Candidate, seen Sighting) bool {
 	places := p.placesOf(t)
-	if own, _ := places.find(row.ID, row.Created); own == nil || l.isGivenUp(own) {
+	if own, _ := places.find(row.ID, row.Created); own == nil || l.isGivenUp(own.key) {
 		return false
 	}
 	if l.stored.Copies == nil {

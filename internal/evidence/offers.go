@@ -40,7 +40,7 @@ type Offer struct {
 // Offers returns what can be given up, oldest first. today only serves to describe that.
 func (s *State) Offers(l *Losses, today Today) []Offer {
 	offers := slices.DeleteFunc(s.earlierPlaceOffers(today), func(o Offer) bool {
-		isOpen := func(key string) bool { return !slices.Contains(l.stored.Periods, key) }
+		isOpen := func(key string) bool { return !l.isGivenUp(key) }
 		return !o.hasRows || !slices.ContainsFunc(o.keys, isOpen)
 	})
 
@@ -182,11 +182,12 @@ func AdviseBeforeMove() advice.Advice {
 func (s *State) MayKeep(l *Losses, table string, first []source.Candidate, keys map[string]bool) {
 	// The kept rows need not be the first, but then an earlier one is within their upper bounds.
 	reaches := func(rows source.RowSet) bool {
-		period := ledger.Period{Rows: rows}
 		if ledger.HasBound(&rows) {
-			period.Rows = ledger.BoundsOf(&rows)
+			rows = ledger.BoundsOf(&rows)
 		}
-		return slices.ContainsFunc(first, func(row source.Candidate) bool { return period.Contains(row.ID, row.Created) != source.NotMember })
+		return slices.ContainsFunc(first, func(row source.Candidate) bool {
+			return ledger.Contains(&rows, row.ID, row.Created) != source.NotMember
+		})
 	}
 	if record := s.ledger.Tables[table]; record != nil {
 		for i := range record.Periods {
@@ -226,7 +227,7 @@ func (o Offer) Bounds() (steps advice.Advice) {
 			bounds = append(bounds, "a creation time from "+i.MinCreated.Format(time.DateTime)+" to "+i.Rows.MaxCreated.Format(time.DateTime))
 		}
 		text := fmt.Sprintf("Giving up %s covers every row of %s that belongs in topic %q and has %s, even if Kafka loses its record later.", o.Name, i.Table, i.Topic, strings.Join(bounds, " and "))
-		if len(bounds) == 0 { // see excuses
+		if len(bounds) == 0 { // see Losses.consentHolds
 			text = fmt.Sprintf("Giving up %s covers every row of %s that belongs in topic %q, but only in a purge that has both --give-up and --older-than.", o.Name, i.Table, i.Topic)
 		}
 		steps = advice.Join(steps, advice.Do("The missing rows are too many to list. %s", text))

@@ -91,7 +91,7 @@ func (t *tablePlaces) find(id []byte, created time.Time) (own *earlierPlace, lat
 	// may have those.
 	var isUnverified, isAccepted bool
 	for _, e := range t.record.Exclusions {
-		if rows := (ledger.Period{Rows: e.Rows}); e.Kind == ledger.Unverified && !e.Rows.Unbounded() && rows.Contains(id, created) != source.NotMember {
+		if e.Kind == ledger.Unverified && !e.Rows.Unbounded() && ledger.Contains(&e.Rows, id, created) != source.NotMember {
 			isUnverified, isAccepted = true, e.Accepted
 		}
 	}
@@ -168,7 +168,7 @@ func (c copyEnds) add(places *tablePlaces, row Row) bool {
 		}
 		end.IDs[row.Table], changed = n, true
 	}
-	if row.Created.After(end.Created) && isStorable(row.Created) {
+	if row.Created.After(end.Created) && ledger.IsStorable(row.Created) {
 		end.Created, changed = row.Created.UTC(), true
 	}
 	if changed {

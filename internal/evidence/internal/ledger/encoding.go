@@ -90,12 +90,15 @@ func (l *Ledger) shrinkAndEncode(limit int) string {
 	return string(text)
 }
 
-// normalizeTimes converts the time bounds to UTC. It removes a bound outside the years 0 to 9999, which a database
-// allows but json.Marshal does not. That is safe, because a set without its bound only excludes more rows.
+// IsStorable reports whether a time is within the years 0 to 9999. A database allows others, but json.Marshal does not.
+func IsStorable(t time.Time) bool { return 0 <= t.Year() && t.Year() <= 9999 }
+
+// normalizeTimes converts the time bounds to UTC, and removes those that cannot be stored. That is safe, because a set
+// without its bound only excludes more rows.
 func (t *Table) normalizeTimes() {
 	normalize := func(rows *source.RowSet) {
 		rows.MaxCreated = rows.MaxCreated.UTC()
-		if year := rows.MaxCreated.Year(); year < 0 || year > 9999 {
+		if !IsStorable(rows.MaxCreated) {
 			rows.MaxCreated = time.Time{}
 		}
 	}

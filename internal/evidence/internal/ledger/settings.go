@@ -127,12 +127,18 @@ func (t *Table) anyUnverified() bool {
 	return slices.ContainsFunc(t.Exclusions, func(e Exclusion) bool { return e.Kind == Unverified })
 }
 
-// Contains reports whether a row belongs to the period or to an earlier one. created is as for Ledger.Lookup.
-func (p *Period) Contains(id []byte, created time.Time) source.Membership {
-	if !p.Rows.MaxCreated.IsZero() && created.After(p.Rows.MaxCreated) { // it may have reused an id
+// Contains is source.RowSet.Contains, except that a row which is newer than all of a set is not in it, even if its id is
+// listed: it may have reused that id. created is as for Ledger.Lookup.
+func Contains(rows *source.RowSet, id []byte, created time.Time) source.Membership {
+	if !rows.MaxCreated.IsZero() && created.After(rows.MaxCreated) {
 		return source.NotMember
 	}
-	return p.Rows.Contains(id, created)
+	return rows.Contains(id, created)
+}
+
+// Contains reports whether a row belongs to the period or to an earlier one.
+func (p *Period) Contains(id []byte, created time.Time) source.Membership {
+	return Contains(&p.Rows, id, created)
 }
 
 // Current returns the connector's settings, as a process with today's settings must see them. A recovery may have been
