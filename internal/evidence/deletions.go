@@ -15,10 +15,8 @@ import (
 // than for the application's habit.
 const MaxErased = 10
 
-const (
-	// minKept is how long rows must have stayed for their deletion to count as a clean-up by age.
-	minKept = 10 * time.Minute
-)
+// minKept is how long rows must have stayed for their deletion to count as a clean-up by age.
+const minKept = 10 * time.Minute
 
 // Cleanup says what outboxd itself may have deleted by purging, which takes only delivered rows. The zero value is
 // nothing.
@@ -370,12 +368,7 @@ func isOld(t time.Time, app Application) bool { return !t.IsZero() && app.SavedA
 
 // earliest returns the earlier of two times, where zero means unknown.
 func earliest(a, b time.Time) time.Time {
-	switch {
-	case a.IsZero():
-		return b
-	case b.IsZero():
-		return a
-	case b.Before(a):
+	if a.IsZero() || (!b.IsZero() && b.Before(a)) {
 		return b
 	}
 	return a

@@ -19,26 +19,21 @@ var reasonTooMany = fmt.Sprintf("there are more than %d such events", maxIDs)
 // If it cannot list all events of a table, any row of that table is a possible member. Say that it has the event with
 // id 7 and an event whose id is unknown. Row 7 is then a source.Member, and every other row a source.MaybeMember.
 type eventSet struct {
-	ids               map[string]*source.IDSet
+	ids               RowIDs
 	incompleteReasons map[string]string // by table
 }
 
 func (s *eventSet) add(table string, id []byte) {
-	ids := s.ids[table]
-	switch {
-	case s.incompleteReasons[table] == reasonTooMany:
-		return
-	case ids == nil:
-		if s.ids == nil {
-			s.ids = map[string]*source.IDSet{}
-		}
-		ids = &source.IDSet{}
-		s.ids[table] = ids
-	case ids.Size() >= maxIDs:
-		s.noteIncomplete(table, reasonTooMany)
-		return
+	if s.ids == nil {
+		s.ids = RowIDs{}
 	}
-	ids.Add(id)
+	switch ids := s.ids[table]; {
+	case s.incompleteReasons[table] == reasonTooMany:
+	case ids != nil && ids.Size() >= maxIDs:
+		s.noteIncomplete(table, reasonTooMany)
+	default:
+		s.ids.Add(table, id)
+	}
 }
 
 // noteIncomplete records that the set lacks some events of a table, which makes each of its rows a possible member.
@@ -62,7 +57,7 @@ func (s *eventSet) isIncomplete(table string) bool { return s.whyIncomplete(tabl
 
 func (s *eventSet) contains(table string, id []byte) source.Membership {
 	switch {
-	case s.ids[table] != nil && s.ids[table].Contains(id):
+	case s.ids.Contains(table, id):
 		return source.Member
 	case s.isIncomplete(table):
 		return source.MaybeMember

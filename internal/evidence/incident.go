@@ -32,7 +32,7 @@ type incident struct {
 // key identifies an incident by its rows, so that consent to it covers no row that is added later.
 func (i *incident) key() string {
 	if i.cachedKey == "" {
-		i.cachedKey = ledger.Hash(i.Table, i.Topic, toJSON(i.Rows), i.MinID, i.MinCreated.UnixMicro(), i.Count)
+		i.cachedKey = ledger.Hash(i.Table, i.Topic, ledger.JSON(i.Rows), i.MinID, i.MinCreated.UnixMicro(), i.Count)
 	}
 	return i.cachedKey
 }

@@ -55,7 +55,9 @@ func (l *Losses) Replace(later *Losses) { l.stored = later.stored }
 func (l *Losses) IsEmpty() bool { return len(l.stored.Incidents) == 0 && len(l.stored.Periods) == 0 }
 
 // Decisions returns a value that changes whenever a kept row may have become deletable.
-func (l *Losses) Decisions() string { return ledger.Hash(toJSON(l.stored.Incidents), l.stored.Periods) }
+func (l *Losses) Decisions() string {
+	return ledger.Hash(ledger.JSON(l.stored.Incidents), l.stored.Periods)
+}
 
 // Add remembers missing rows. A table and a topic have at most one open incident, which is one that is not given up. So
 // the rows join that, if there is one.
@@ -159,24 +161,19 @@ const maxLossBytes = 256 << 10
 // Encode returns the stored form. It may first give up precision; see shrink.
 func (l *Losses) Encode() string {
 	l.shrink()
-	return toJSON(l.stored)
+	return ledger.JSON(l.stored)
 }
 
 // shrink keeps the note within maxLossBytes, if it can. No step lets a row go. An incident that has only bounds has more
 // rows than before, so one that was given up is dropped instead: nobody has consented to the further rows.
 func (l *Losses) shrink() {
-	if len(toJSON(l.stored)) > maxLossBytes {
+	if len(ledger.JSON(l.stored)) > maxLossBytes {
 		l.stored.Copies = nil
 	}
-	if len(toJSON(l.stored)) > maxLossBytes {
+	if len(ledger.JSON(l.stored)) > maxLossBytes {
 		l.stored.Incidents = slices.DeleteFunc(l.stored.Incidents, func(i *incident) bool { return i.GivenUp && !i.Rows.IDs.IsZero() })
 		for _, i := range l.stored.Incidents {
 			i.forgetList()
 		}
 	}
-}
-
-func toJSON(v any) string {
-	text, _ := json.Marshal(v) // cannot fail for times within range; see ledger.IsStorable
-	return string(text)
 }

@@ -54,8 +54,8 @@ type Proof struct {
 	assumedSide CommitSide // of every row, if validated is false
 
 	covered        []string // the tables whose rows the checkpoint accounts for, sorted; see Covers
-	tenants        tenantCoverage
-	uncovered      []string // with someTenantUncovered, the tables that are not covered
+	tenantsListed  bool     // there are patterns, and a command has listed their tables
+	uncovered      []string // those of them that are not covered
 	bypassSuspects []string // tables that may have received rows after Checkpoint which the log does not contain
 	children       []string // child tables and foreign partitions that have rows now
 	pending        eventSet // the events in the log after Checkpoint
@@ -66,15 +66,6 @@ type Proof struct {
 	counts    map[string]*rowCount // by table: its current rows, counted for comparison with the tally
 	countTime time.Duration
 }
-
-// tenantCoverage says whether Proof.Covers is true for the tenants.
-type tenantCoverage int
-
-const (
-	tenantsNotListed tenantCoverage = iota // for example, because there are no patterns
-	allTenantsCovered
-	someTenantUncovered
-)
 
 // newProof returns a proof that knows nothing yet of the log or of parked events. It changes state: it adds the events
 // in saved.Skipped, because a checkpoint that version 0.1.0 saved has no other record of them.
@@ -156,7 +147,7 @@ func (p *Proof) standing(table string, id []byte, match ledger.Match) tally.Stan
 // evidence returns what the ledger, the parked events and the log show about a row.
 func (p *Proof) evidence(row Row) rowEvidence {
 	e := rowEvidence{
-		Side:   p.sideOf(row.Table, row.ID),
+		Side:   p.sideOf(row.Table, p.InLog(row.Table, row.ID)),
 		Parked: p.parked.contains(row.Table, row.ID),
 		Ledger: p.lookUp(row),
 	}
@@ -166,12 +157,12 @@ func (p *Proof) evidence(row Row) rowEvidence {
 	return e
 }
 
-// sideOf returns on which side of the position a row was committed.
-func (p *Proof) sideOf(table string, id []byte) CommitSide {
+// sideOf returns on which side of the position an event was committed. inLog is the result of InLog.
+func (p *Proof) sideOf(table string, inLog bool) CommitSide {
 	switch {
 	case !p.validated:
 		return p.assumedSide
-	case !p.Covers(table), p.InLog(table, id):
+	case inLog, !p.Covers(table):
 		return AfterPosition
 	}
 	return BeforePosition
@@ -182,18 +173,7 @@ func (p *Proof) sideOf(table string, id []byte) CommitSide {
 // since, that a part of the log was skipped.
 func (p *Proof) verdictForDeleted(table string, since time.Time) Verdict {
 	inGap := p.state.ledger.HasGapSince(table, since)
-	return decide(rowEvidence{Side: p.sideOfDeleted(table), Ledger: ledger.Match{InGap: inGap}})
-}
-
-// sideOfDeleted is sideOf for the events up to the checkpoint, whose ids are unknown.
-func (p *Proof) sideOfDeleted(table string) CommitSide {
-	switch {
-	case !p.validated:
-		return p.assumedSide
-	case !p.Covers(table):
-		return AfterPosition
-	}
-	return BeforePosition
+	return decide(rowEvidence{Side: p.sideOf(table, false), Ledger: ledger.Match{InGap: inGap}})
 }
 
 // VerdictForID returns the status of an event whose row is not in the table. Nothing shows that such an event ever
@@ -251,8 +231,8 @@ func (p *Proof) Covers(table string) bool {
 
 // CoversAll reports whether every table is covered, given the number of entries in OUTBOXD_TABLES.
 func (p *Proof) CoversAll(configured int) bool {
-	if p.tenants != tenantsNotListed {
-		return p.tenants == allTenantsCovered
+	if p.tenantsListed {
+		return len(p.uncovered) == 0
 	}
 	return len(p.covered) >= configured
 }

@@ -301,7 +301,7 @@ func (p *Prover) scanUnlessPassed(ctx context.Context, proof *Proof, logEnd stri
 }
 
 // findCoverage sets proof.covered to the tables whose rows the checkpoint accounts for. That excludes, for example, a
-// table whose snapshot is unfinished. For a command, it also sets proof.tenants to whether every tenant is covered.
+// table whose snapshot is unfinished. For a command, it also finds the tenants that are not covered.
 func (p *Prover) findCoverage(ctx context.Context, proof *Proof) error {
 	at := proof.Checkpoint.Position
 	covered, err := p.cfg.Log.Covered(ctx, at)
@@ -320,10 +320,7 @@ func (p *Prover) findCoverage(ctx context.Context, proof *Proof) error {
 	}
 	// The scan has noted the tables that may have received rows without logging them. The list above may omit those.
 	tenants = append(tenants, proof.bypassSuspects...)
-	proof.tenants = allTenantsCovered
+	proof.tenantsListed = true
 	proof.uncovered = slices.DeleteFunc(tenants, proof.Covers)
-	if len(proof.uncovered) > 0 {
-		proof.tenants = someTenantUncovered
-	}
 	return nil
 }

@@ -74,7 +74,7 @@ func (r *Recorder) NarrowGaps(ctx context.Context) {
 	}
 	if err != nil {
 		if limited.Err() == nil { // a census that has timed out would only do so again
-			if scheduled := r.retryCensus(time.Since(began)); scheduled {
+			if r.retryCensus(time.Since(began)) {
 				r.cfg.Log.Warn("cannot find the rows that a gap holds; will retry", zap.Error(err))
 				return
 			}
@@ -82,40 +82,28 @@ func (r *Recorder) NarrowGaps(ctx context.Context) {
 		r.cfg.Log.Warn("cannot find the rows that a gap holds; all existing rows are kept until `outboxd recover` has examined them", zap.Error(err))
 	}
 
-	gaveUp := r.finishCensus(census{
-		began:         began,
-		reportsBefore: reportsBefore,
-		unaccounted:   unaccounted,
-		succeeded:     err == nil,
-	})
+	gaveUp := r.finishCensus(began, reportsBefore, unaccounted, err)
 	r.warnOfDoubtfulRows(unaccounted)
 	if gaveUp {
 		r.Seal(ctx) // limits the gaps to all existing rows instead
 	}
 }
 
-// census is one attempt of NarrowGaps.
-type census struct {
-	began         time.Time
-	reportsBefore int // Recorder.reportCount when it began
-	unaccounted   map[string]ledger.Unaccounted
-	succeeded     bool
-}
-
-// finishCensus narrows the gaps and schedules the next census. It reports whether it has given up on some gap.
-func (r *Recorder) finishCensus(c census) (gaveUp bool) {
+// finishCensus narrows the gaps and schedules the next census. reportsBefore is r.reportCount when this one began, and
+// unaccounted and err are its results. It reports whether it has given up on some gap.
+func (r *Recorder) finishCensus(began time.Time, reportsBefore int, unaccounted map[string]ledger.Unaccounted, err error) (gaveUp bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.censusErrors = 0
 	r.takeReportsLocked()
 
-	upToDate := r.reportCount == c.reportsBefore // no gap has appeared since the census began
-	if upToDate && c.succeeded {
-		r.state.ledger.SealGaps(c.unaccounted)
-		r.restartReplacedTallies(c.unaccounted)
+	upToDate := r.reportCount == reportsBefore // no gap has appeared since the census began
+	if upToDate && err == nil {
+		r.state.ledger.SealGaps(unaccounted)
+		r.restartReplacedTallies(unaccounted)
 		r.encodeLedgerLocked()
 	}
-	if took := time.Since(c.began); took > quickCensus {
+	if took := time.Since(began); took > quickCensus {
 		r.nextCensus = time.Now().Add(censusRestFactor * took)
 	}
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 
@@ -84,8 +85,11 @@ func (ts Tables) unaccounted(ctx context.Context, at checkpoint.Checkpoint) (map
 
 	proof := ts.proofOf(at, state)
 	audit := NewAudit(proof, Cleanup{})
-	groups := map[string]map[int]*rowGroup{} // by table and tally.Census.Group
-	err = ts.scanLogAndList(ctx, proof, func(rows []source.Listed) error { return ts.addToGroups(audit, rows, groups) })
+	groups := rowGroups{}
+	err = ts.scanLogAndList(ctx, proof, math.MaxInt, func(row Row, listed *source.Row) {
+		audit.AddRow(&row, listed)
+		groups.add(audit, row)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -137,43 +141,22 @@ func (ts Tables) baseline(ctx context.Context, at checkpoint.Checkpoint) (tally.
 		return tally.Baseline{}, nil
 	}
 
-	// The callback runs once proof has the log after the position, and gets the rows of one table in each call.
 	proof := ts.proofOf(at, state)
 	counter := tally.NewBaselineCounter(ts.Counted)
-	err = ts.scanLogAndList(ctx, proof, func(rows []source.Listed) error {
-		table := rows[0].Table
-		name := table.String()
-		idName, _, err := ts.Columns(table)
-		if err != nil {
-			return err
+	err = ts.scanLogAndList(ctx, proof, math.MaxInt, func(row Row, listed *source.Row) {
+		// If the log shows a table swap or the like, counting the table would accept the very rows that bypassed the log.
+		if !slices.Contains(started, row.Table) || slices.Contains(proof.bypassSuspects, row.Table) {
+			return
 		}
-		idColumn := table.Column(idName)
-		if idColumn < 0 || !slices.Contains(started, name) {
-			return nil
+		// The baseline has the rows that the tally could have counted, had it existed from the connector's start.
+		if proof.standing(row.Table, row.ID, proof.lookUp(row)) != tally.Uncounted {
+			counter.Add(listed)
 		}
-		// The log shows a table swap or the like. Counting this table would accept the very rows that bypassed the log.
-		if slices.Contains(proof.bypassSuspects, name) {
-			return nil
-		}
-
-		for i := range rows {
-			row := &rows[i]
-			if ts.belongsInBaseline(proof, name, row, row.Values[idColumn].Data) {
-				counter.Add(&row.Row)
-			}
-		}
-		return nil
 	})
 	if err != nil {
 		return tally.Baseline{}, err
 	}
 	return counter.Baseline(), nil
-}
-
-// belongsInBaseline reports whether the tally could have counted a row, had it existed from the connector's start.
-func (ts Tables) belongsInBaseline(proof *Proof, table string, row *source.Listed, id []byte) bool {
-	match := proof.state.ledger.Lookup(table, id, row.Made)
-	return ts.Selects(&row.Row) && proof.standing(table, id, match) != tally.Uncounted
 }
 
 // proofOf returns a Proof that does not know the pending rows yet. scanLogAndList adds them.
@@ -183,9 +166,10 @@ func (ts Tables) proofOf(at checkpoint.Checkpoint, state *State) *Proof {
 	return p
 }
 
-// scanLogAndList passes the tables' rows to take. Before the first call of take, it reads the pending events into p.
-func (ts Tables) scanLogAndList(ctx context.Context, p *Proof, take func([]source.Listed) error) error {
-	scanned := false
+// scanLogAndList passes each row of the tables that is an event to take. Before the first call of take, it reads the
+// pending events into p. It fails if a batch of rows could take the number of events beyond limit.
+func (ts Tables) scanLogAndList(ctx context.Context, p *Proof, limit int, take func(Row, *source.Row)) error {
+	scanned, events := false, 0
 	return ts.DB.List(ctx, source.Listing{Columns: ts.Columns}, func(rows []source.Listed) error {
 		// The listing's snapshot of the tables is fixed by now. So if the log is read up to its current end, every
 		// listed row that follows the position is found there.
@@ -199,7 +183,27 @@ func (ts Tables) scanLogAndList(ctx context.Context, p *Proof, take func([]sourc
 			}
 			scanned = true
 		}
-		return take(rows)
+
+		table, name := rows[0].Table, rows[0].Table.String()
+		idName, _, err := ts.Columns(table)
+		if err != nil {
+			return err
+		}
+		idColumn := table.Column(idName)
+		if idColumn < 0 { // any of the rows may then be pending
+			p.pending.noteIncomplete(name, "no column identifies its rows")
+			return nil
+		}
+		if events+len(rows) > limit {
+			return errTooManyRows
+		}
+		for i := range rows {
+			if row := &rows[i]; ts.Selects(&row.Row) {
+				events++
+				take(Row{Table: name, ID: row.Values[idColumn].Data, Created: row.Made}, &row.Row)
+			}
+		}
+		return nil
 	})
 }
 
@@ -215,52 +219,34 @@ type rowGroup struct {
 	anyExcluded    bool // an exclusion other than a skip applies to some row
 }
 
-// addToGroups adds rows of one table to the audit and, unless they follow the position, to their groups.
-func (ts Tables) addToGroups(audit *Audit, rows []source.Listed, groups map[string]map[int]*rowGroup) error {
-	table := rows[0].Table
-	idColumn, _, err := ts.Columns(table)
-	if err != nil {
-		return err
-	}
-	name := table.String()
-	column := table.Column(idColumn)
-	if groups[name] == nil {
-		groups[name] = map[int]*rowGroup{}
-	}
-	if column < 0 {
-		// Without an id column, any of the rows may be pending.
-		audit.initialProof.pending.noteIncomplete(name, "no column identifies its rows")
-		return nil
-	}
-	for i := range rows {
-		if !ts.Selects(&rows[i].Row) {
-			continue
-		}
-		row := Row{Table: name, ID: rows[i].Values[column].Data, Created: rows[i].Made}
-		audit.AddRow(&row, &rows[i].Row)
-		if audit.initialProof.InLog(name, row.ID) {
-			continue
-		}
+// rowGroups has the groups by table and number.
+type rowGroups map[string]map[int]*rowGroup
 
-		group := audit.census.Group(name, row.ID, row.Traits)
-		match := audit.initialProof.lookUp(row)
-		if isUnpublishedOnPurpose(match) {
-			group = onPurposeGroup
-		}
-		g := groups[name][group]
-		if g == nil {
-			g = &rowGroup{}
-			groups[name][group] = g
-		}
-		g.rows.Add(row.ID, row.Created)
-		switch {
-		case !match.HasExclusion():
-			g.lastUnexcluded = &row
-		case match.Kind != ledger.Skipped: // a skipped row was read
-			g.anyExcluded = true
-		}
+// add adds a row of the audit to its group, unless it follows the position.
+func (groups rowGroups) add(audit *Audit, row Row) {
+	if audit.initialProof.InLog(row.Table, row.ID) {
+		return
 	}
-	return nil
+	group := audit.census.Group(row.Table, row.ID, row.Traits)
+	match := audit.initialProof.lookUp(row)
+	if isUnpublishedOnPurpose(match) {
+		group = onPurposeGroup
+	}
+	if groups[row.Table] == nil {
+		groups[row.Table] = map[int]*rowGroup{}
+	}
+	g := groups[row.Table][group]
+	if g == nil {
+		g = &rowGroup{}
+		groups[row.Table][group] = g
+	}
+	g.rows.Add(row.ID, row.Created)
+	switch {
+	case !match.HasExclusion():
+		g.lastUnexcluded = &row
+	case match.Kind != ledger.Skipped: // a skipped row was read
+		g.anyExcluded = true
+	}
 }
 
 // isUnpublishedOnPurpose reports whether a row was deliberately left unpublished: by the table's start, as with
@@ -322,28 +308,10 @@ func (ts Tables) published(ctx context.Context, at checkpoint.Checkpoint) (map[s
 	proof := ts.proofOf(at, state)
 	audit := NewAudit(proof, Cleanup{})
 	var all []Row
-	err = ts.scanLogAndList(ctx, proof, func(rows []source.Listed) error {
-		table := rows[0].Table
-		idName, _, err := ts.Columns(table)
-		if err != nil {
-			return err
-		}
-		id := table.Column(idName)
-		if id < 0 {
-			proof.pending.noteIncomplete(table.String(), "no column identifies its rows")
-			return nil
-		}
-		if len(all)+len(rows) > maxListedRows {
-			return errTooManyRows
-		}
-		for i := range rows {
-			if ts.Selects(&rows[i].Row) {
-				row := Row{Table: table.String(), ID: bytes.Clone(rows[i].Values[id].Data), Created: rows[i].Made}
-				audit.AddRow(&row, &rows[i].Row)
-				all = append(all, row)
-			}
-		}
-		return nil
+	err = ts.scanLogAndList(ctx, proof, maxListedRows, func(row Row, listed *source.Row) {
+		row.ID = bytes.Clone(row.ID)
+		audit.AddRow(&row, listed)
+		all = append(all, row)
 	})
 	if err != nil {
 		return nil, err

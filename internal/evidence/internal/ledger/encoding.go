@@ -70,7 +70,7 @@ func (l *Ledger) shrinkAndEncode(limit int) string {
 		}
 	}
 
-	text := marshal(l.stored())
+	text := JSON(l.stored())
 	for len(text) > limit {
 		reduced := l.widenAltered()
 		if !reduced {
@@ -85,9 +85,9 @@ func (l *Ledger) shrinkAndEncode(limit int) string {
 		if !reduced {
 			break
 		}
-		text = marshal(l.stored())
+		text = JSON(l.stored())
 	}
-	return string(text)
+	return text
 }
 
 // IsStorable reports whether a time is within the years 0 to 9999. A database allows others, but json.Marshal does not.
@@ -111,9 +111,10 @@ func (t *Table) normalizeTimes() {
 	}
 }
 
-func marshal(v any) []byte {
-	text, _ := json.Marshal(v) // cannot fail for strings, numbers and times within range
-	return text
+// JSON encodes strings, numbers and times, which cannot fail if the times are storable; see IsStorable.
+func JSON(v any) string {
+	text, _ := json.Marshal(v)
+	return string(text)
 }
 
 // widen reduces the largest sets to their bounds until about excess bytes are saved. It reports whether it changed any.
@@ -130,7 +131,7 @@ func (l *Ledger) widen(excess int) bool {
 			if rows.IDs.IsZero() && rows.Except.IsZero() {
 				continue
 			}
-			size := len(marshal(source.RowSet{IDs: rows.IDs, Except: rows.Except}))
+			size := len(JSON(source.RowSet{IDs: rows.IDs, Except: rows.Except}))
 			c := candidate{rows: rows, bytes: size, weight: size}
 			// Prefer a set that has a highest id or creation time. Without either, the widened set would be the whole
 			// table, future rows included, until it is sealed.

@@ -116,6 +116,17 @@ func (l *Ledger) EnsureTable(name string) *Table {
 	return l.Tables[name]
 }
 
+// tablesWith returns the sorted names of the tables that have such an exclusion.
+func (l *Ledger) tablesWith(matches func(Exclusion) bool) (names []string) {
+	for name, t := range l.Tables {
+		if slices.ContainsFunc(t.Exclusions, matches) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
 // Match is what the ledger says about a row. The zero value means that no exclusion applies.
 type Match struct {
 	// These describe the strongest exclusion that applies; see Match.strength.
@@ -251,8 +262,7 @@ func (l *Ledger) CloseGaps(tables []string) {
 		t.Recorded = true
 		t.Exclusions = slices.DeleteFunc(t.Exclusions, Exclusion.isOpenGap)
 	}
-	for _, name := range l.Unpublished().Children {
-		t := l.Tables[name]
+	for _, t := range l.Tables {
 		t.Exclusions = slices.DeleteFunc(t.Exclusions, Exclusion.isChild)
 	}
 }

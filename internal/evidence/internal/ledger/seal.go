@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/outboxd/outboxd/source"
@@ -11,21 +10,10 @@ import (
 func (e Exclusion) needsSeal() bool { return e.Rows.Unbounded() && !e.awaitsComparison() }
 
 // Unsealed returns the sorted names of the tables with an exclusion for Seal to limit.
-func (l *Ledger) Unsealed() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.Tables)), func(name string) bool {
-		return !slices.ContainsFunc(l.Tables[name].Exclusions, Exclusion.needsSeal)
-	})
-}
+func (l *Ledger) Unsealed() []string { return l.tablesWith(Exclusion.needsSeal) }
 
 // HasUnsealedGaps reports whether a gap applies even to future rows.
-func (l *Ledger) HasUnsealedGaps() bool {
-	for _, t := range l.Tables {
-		if slices.ContainsFunc(t.Exclusions, Exclusion.isUnsealedGap) {
-			return true
-		}
-	}
-	return false
-}
+func (l *Ledger) HasUnsealedGaps() bool { return len(l.tablesWith(Exclusion.isUnsealedGap)) > 0 }
 
 func (e Exclusion) isUnsealedGap() bool { return e.isOpenGap() && e.Rows.Unbounded() }
 

@@ -52,7 +52,7 @@ func (l *Ledger) stored() *Ledger {
 	first := slices.IndexFunc(names, func(name string) bool { return l.Tables[name].Settings.Known() || l.Tables[name].Periods != nil })
 	if first >= 0 {
 		host := stored.Tables[names[first]]
-		host.Exclusions = append(host.Exclusions, Exclusion{Kind: settingsKind, Reason: string(marshal(l.note(host.Settings)))})
+		host.Exclusions = append(host.Exclusions, Exclusion{Kind: settingsKind, Reason: JSON(l.note(host.Settings))})
 	}
 	return stored
 }

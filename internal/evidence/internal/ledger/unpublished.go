@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/outboxd/outboxd/source"
@@ -51,17 +50,8 @@ type Unpublished struct {
 func (u Unpublished) Any() bool { return len(u.Tables)+len(u.Children) > 0 }
 
 // Unpublished returns the known losses, in order of name.
-func (l *Ledger) Unpublished() (u Unpublished) {
-	for _, name := range slices.Sorted(maps.Keys(l.Tables)) {
-		exclusions := l.Tables[name].Exclusions
-		if slices.ContainsFunc(exclusions, Exclusion.isConfirmedBypass) {
-			u.Tables = append(u.Tables, name)
-		}
-		if slices.ContainsFunc(exclusions, Exclusion.isChild) {
-			u.Children = append(u.Children, name)
-		}
-	}
-	return u
+func (l *Ledger) Unpublished() Unpublished {
+	return Unpublished{Tables: l.tablesWith(Exclusion.isConfirmedBypass), Children: l.tablesWith(Exclusion.isChild)}
 }
 
 // isSuspected reports whether e is a gap in which no loss is confirmed. Like the two methods below, it considers only
@@ -97,14 +87,7 @@ func (e Exclusion) awaitsComparison() bool {
 }
 
 // AwaitsComparison reports whether some table has such a gap.
-func (l *Ledger) AwaitsComparison() bool {
-	for _, t := range l.Tables {
-		if slices.ContainsFunc(t.Exclusions, Exclusion.awaitsComparison) {
-			return true
-		}
-	}
-	return false
-}
+func (l *Ledger) AwaitsComparison() bool { return len(l.tablesWith(Exclusion.awaitsComparison)) > 0 }
 
 // GiveUpComparison gives unexaminedReason to the gaps that still await SealGaps, so that Ledger.Seal may limit them.
 func (l *Ledger) GiveUpComparison() {

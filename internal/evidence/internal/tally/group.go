@@ -72,19 +72,12 @@ func (g *group) identify(r row, ordinal int64) (read, known bool) {
 
 // findInSubset is like identify, but uses only search 2. The first call performs that search.
 func (g *group) findInSubset(r row) (read, known bool) {
-	if !g.searched {
-		g.subset = g.searchSubset()
-		g.searched = true
+	canSearch := g.read.count < g.count && g.count <= maxSubset // there are rows to leave out, but not too many to try
+	if !g.searched && canSearch {
+		g.subset = findSubset(g.hashes, int(g.read.count), g.read.sum)
 	}
+	g.searched = true
 	return slices.Contains(g.subset, r.hash), g.subset != nil
-}
-
-// searchSubset returns the hashes of the rows that were read, or nil if search 2 cannot find them.
-func (g *group) searchSubset() []uint64 {
-	if g.count <= g.read.count || g.count > maxSubset { // no rows to leave out, or too many to try
-		return nil
-	}
-	return findSubset(g.hashes, int(g.read.count), g.read.sum)
 }
 
 // findSubset returns a subset of hashes that has count elements and the given sum, or nil if there is none.
