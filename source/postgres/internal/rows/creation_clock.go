@@ -21,17 +21,17 @@ import (
 
 // CreationZones returns, by table, the zones that the creation times may be in. They are for converting time bounds.
 func (r *Reader) CreationZones(ctx context.Context) (map[string][]*time.Location, error) {
-	db, err := r.dialer.ConnectForReading(ctx)
+	db, err := r.Dialer.ConnectForReading(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer db.Close()
-	tables, err := r.tables.Resolve(ctx, db)
+	tables, err := r.Tables.Resolve(ctx, db)
 	if err != nil {
 		return nil, err
 	}
 	isTenant := func(name pgsql.Table) bool { return db.Tenants.Has(name) }
-	describe := func(name pgsql.Table) (table.Outbox, error) { return table.Describe(ctx, db, name, r.cfg.Columns) }
+	describe := func(name pgsql.Table) (table.Outbox, error) { return table.Describe(ctx, db, name, r.Config.Columns) }
 	return listing.Zones(tables, isTenant, describe, func(name pgsql.Table, t table.Outbox) (creation.Clock, error) {
 		clock, err := r.creationClock(ctx, db, t, true)
 		return clock, client.Wrap(err, "find the time zone of the rows of %s", name)
@@ -43,7 +43,7 @@ func (r *Reader) creationClock(ctx context.Context, db *catalog.Conn, t table.Ou
 	if !strings.HasSuffix(t.Created.Type, "without time zone") {
 		return creation.Clock{}, nil
 	}
-	return r.clocks.Of(ctx, t.Table, t.Created.Name, timeColumn{db: db, dialer: r.dialer, outbox: t}, hasTimeBounds)
+	return r.clocks.Of(ctx, t.Table, t.Created.Name, timeColumn{db: db, dialer: r.Dialer, outbox: t}, hasTimeBounds)
 }
 
 // timeColumn implements listing.TimeColumn.

@@ -12,7 +12,7 @@ import (
 
 // IDCounters implements capability.ReadIDCounters.
 func (r *Reader) IDCounters(ctx context.Context, columns []capability.IDColumn) (counters []capability.IDCounter, _ error) {
-	db, err := r.dialer.ConnectForReading(ctx)
+	db, err := r.Dialer.ConnectForReading(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -8,7 +8,7 @@ import (
 
 // CountLargeObjects implements capability.Source.CountLargeObjects. A repeated number counts once.
 func (r *Reader) CountLargeObjects(ctx context.Context, numbers []uint32) (n int, _ error) {
-	db, err := r.dialer.Borrow(ctx)
+	db, err := r.Dialer.Borrow(ctx)
 	if err != nil {
 		return 0, err
 	}

@@ -10,12 +10,12 @@ import (
 
 // CurrentRows describes the rows that each table has now, as one transaction sees them.
 func (r *Reader) CurrentRows(ctx context.Context) (map[string]source.RowSet, error) {
-	db, err := r.dialer.Connect(ctx, nil)
+	db, err := r.Dialer.Connect(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer db.Close()
-	tables, err := r.tables.Resolve(ctx, db)
+	tables, err := r.Tables.Resolve(ctx, db)
 	if err != nil {
 		return nil, err
 	}
@@ -27,7 +27,7 @@ func (r *Reader) CurrentRows(ctx context.Context) (map[string]source.RowSet, err
 	}
 	sets := make(map[string]source.RowSet, len(tables))
 	for _, t := range tables {
-		sets[session.EventTableName(t)], err = r.leftOut.All(ctx, db, t)
+		sets[session.EventTableName(t)], err = r.LeftOut.All(ctx, db, t)
 		if err != nil {
 			return nil, err
 		}

@@ -45,12 +45,12 @@ func (r *Reader) ListFirst(ctx context.Context, columns table.Chooser, limit int
 }
 
 func (r *Reader) list(ctx context.Context, listing source.Listing, skim capability.Skimmer, limit *int, emit func([]source.Listed) error) error {
-	db, err := r.dialer.ConnectForReading(ctx)
+	db, err := r.Dialer.ConnectForReading(ctx)
 	if err != nil {
 		return err
 	}
 	defer db.Close()
-	tables, err := r.tables.Resolve(ctx, db)
+	tables, err := r.Tables.Resolve(ctx, db)
 	if err != nil {
 		return err
 	}
@@ -155,12 +155,12 @@ func (l *tableList) prepare(ctx context.Context, r *Reader) (err error) {
 		return err
 	}
 	l.where = l.condition(l.committed)
-	if strings.ContainsRune(l.where+r.order.OrderBy, 0) {
+	if strings.ContainsRune(l.where+r.Order.OrderBy, 0) {
 		return l.invalidSelectionError(errors.New("a value contains a NUL byte"))
 	}
 	l.from = from
 	if l.limit == nil && l.skim == nil { // skimRows chooses the order of the rows that it selects
-		l.from, err = l.chooseOrder(ctx, r.order, from, l.where) // sets l.order, and may add a join
+		l.from, err = l.chooseOrder(ctx, r.Order, from, l.where) // sets l.order, and may add a join
 		if err != nil {
 			return err
 		}

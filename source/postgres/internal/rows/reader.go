@@ -42,16 +42,7 @@ import (
 
 // Reader reads the tables and the log of one source.
 type Reader struct {
-	cfg       *session.Config
-	order     pgsnapshot.Config
-	dialer    *session.Dialer
-	tables    *session.Tables
-	positions *resume.Positions
-	leftOut   leftout.Describer
-	bypasses  *bypass.Watch
-	admit     Admitter
-	log       *zap.Logger
-
+	Parts
 	sortKeys sortkey.Keys
 	clocks   listing.Clocks
 }
@@ -75,18 +66,7 @@ type Admitter func(ctx context.Context, d session.Dialer, db *catalog.Conn, pos 
 
 // NewReader returns a Reader. It does not connect.
 func NewReader(p Parts) *Reader {
-	return &Reader{
-		cfg:       p.Config,
-		order:     p.Order,
-		dialer:    p.Dialer,
-		tables:    p.Tables,
-		positions: p.Positions,
-		leftOut:   p.LeftOut,
-		bypasses:  p.Bypasses,
-		admit:     p.Admit,
-		log:       p.Log,
-		clocks:    listing.Clocks{Configured: p.Config.ConfiguredZone, Log: p.Log},
-	}
+	return &Reader{Parts: p, clocks: listing.Clocks{Configured: p.Config.ConfiguredZone, Log: p.Log}}
 }
 
 // SortKeys returns the record of the order in which each table was listed.
@@ -94,7 +74,7 @@ func (r *Reader) SortKeys() *sortkey.Keys { return &r.sortKeys }
 
 // LogEnd returns an LSN that follows every commit that is visible now.
 func (r *Reader) LogEnd(ctx context.Context) (string, error) {
-	db, err := r.dialer.Borrow(ctx)
+	db, err := r.Dialer.Borrow(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -137,12 +117,12 @@ func parseLogEnd(logEnd string) (pglogrepl.LSN, error) {
 // Horizon returns the ID before which every transaction has ended, and the OIDs of the outbox tables and their
 // partitions.
 func (r *Reader) Horizon(ctx context.Context) (xid uint32, relations []uint32, err error) {
-	db, err := r.dialer.Connect(ctx, nil)
+	db, err := r.Dialer.Connect(ctx, nil)
 	if err != nil {
 		return 0, nil, err
 	}
 	defer db.Close()
-	tables, err := r.tables.Resolve(ctx, db)
+	tables, err := r.Tables.Resolve(ctx, db)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -160,7 +140,7 @@ func (r *Reader) Horizon(ctx context.Context) (xid uint32, relations []uint32, e
 
 // Definition implements capability.Source.Definition.
 func (r *Reader) Definition(ctx context.Context, name tenant.Name) (*source.Table, error) {
-	db, err := r.dialer.Borrow(ctx)
+	db, err := r.Dialer.Borrow(ctx)
 	if err != nil {
 		return nil, err
 	}

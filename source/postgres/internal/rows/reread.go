@@ -43,7 +43,7 @@ const rereadSettings = "SET LOCAL enable_seqscan = off; SET LOCAL lock_timeout =
 
 // Reread implements capability.Reread.
 func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) (rows []source.Row, _ error) {
-	db, err := r.dialer.Borrow(ctx)
+	db, err := r.Dialer.Borrow(ctx)
 	if err != nil {
 		return nil, err
 	}

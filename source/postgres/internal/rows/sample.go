@@ -19,7 +19,7 @@ import (
 // NewestRows returns the newest row of each table that has one.
 func (r *Reader) NewestRows(ctx context.Context) (rows []source.Row, err error) {
 	err = r.sample(ctx, func(tables []pgsql.Table, open sampleOpener) error {
-		rows, err = listing.Newest(tables, len(r.tables.Configured()), open)
+		rows, err = listing.Newest(tables, len(r.Tables.Configured()), open)
 		return err
 	})
 	return rows, err
@@ -37,12 +37,12 @@ func (r *Reader) SampleRows(ctx context.Context, sortBy func(*source.Table) stri
 type sampleOpener = func(pgsql.Table) (listing.Sampled, error)
 
 func (r *Reader) sample(ctx context.Context, read func([]pgsql.Table, sampleOpener) error) error {
-	db, err := r.dialer.Connect(ctx, map[string]string{"statement_timeout": listing.SampleTimeout.String()})
+	db, err := r.Dialer.Connect(ctx, map[string]string{"statement_timeout": listing.SampleTimeout.String()})
 	if err != nil {
 		return err
 	}
 	defer db.Close()
-	tables, err := r.tables.Resolve(ctx, db)
+	tables, err := r.Tables.Resolve(ctx, db)
 	if err != nil {
 		return err
 	}

@@ -25,17 +25,17 @@ import (
 
 // CoveredTables returns the tables that a position covers, except for those whose snapshot is unfinished.
 func (r *Reader) CoveredTables(ctx context.Context, at source.Position) ([]string, error) {
-	db, err := r.dialer.Borrow(ctx)
+	db, err := r.Dialer.Borrow(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer db.Close()
-	pos, err := r.positions.Load(ctx, db, at)
+	pos, err := r.Positions.Load(ctx, db, at)
 	if err != nil {
 		return nil, err
 	}
 	var covered []string
-	for _, t := range pos.Tables(r.tables.All()) {
+	for _, t := range pos.Tables(r.Tables.All()) {
 		isThisTable := func(remaining snapshot.Table) bool { return session.TableOf(remaining) == t }
 		inSnapshot := pos.Snapshot != nil && slices.ContainsFunc(pos.Snapshot.Tables, isThisTable)
 		if !inSnapshot {
@@ -72,20 +72,20 @@ func (r *Reader) ScanLog(ctx context.Context, from source.Position, logEnd strin
 
 // openScan validates from and starts a stream that confirms nothing. It returns nil if from is at or after end.
 func (r *Reader) openScan(ctx context.Context, from source.Position, end pglogrepl.LSN) (*replconn.Stream, error) {
-	d := r.dialer.ForScan()
+	d := r.Dialer.ForScan()
 	c, err := d.ConnectBoth(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
 
-	pos, err := r.positions.ValidateOn(ctx, c, from)
+	pos, err := r.Positions.ValidateOn(ctx, c, from)
 	// pos is valid in spite of an interruption, so a stream would go on, and so does a scan. Source.Judge reports the
 	// interruption.
 	if err := tenant.ExceptInterruption(err); err != nil {
 		return nil, err
 	}
-	if err := r.bypasses.QueueForScan(ctx, c.DB, pos, pos.Tables(r.tables.All())); err != nil {
+	if err := r.Bypasses.QueueForScan(ctx, c.DB, pos, pos.Tables(r.Tables.All())); err != nil {
 		return nil, err
 	}
 	if pos.LSN >= end {
@@ -95,11 +95,11 @@ func (r *Reader) openScan(ctx context.Context, from source.Position, end pglogre
 	if err := requestFlush(ctx, c.DB, end); err != nil {
 		return nil, err
 	}
-	baseTypes, notNull, err := c.DB.DecodingInfo(ctx, r.tables.All())
+	baseTypes, notNull, err := c.DB.DecodingInfo(ctx, r.Tables.All())
 	if err != nil {
 		return nil, err
 	}
-	admit, err := r.admit(ctx, d, c.DB, pos)
+	admit, err := r.Admit(ctx, d, c.DB, pos)
 	if err != nil {
 		return nil, err
 	}
@@ -116,11 +116,11 @@ func (r *Reader) openScan(ctx context.Context, from source.Position, end pglogre
 		Until:  end,
 		Decoder: pgoutput.Config{
 			Start:          pos.WithSnapshot(nil),
-			Tables:         pos.Tables(r.tables.All()),
+			Tables:         pos.Tables(r.Tables.All()),
 			MessagePrefix:  c.DB.MessagePrefix,
 			OnUpdate:       source.UpdateIgnore,
 			BaseTypes:      baseTypes,
-			LookupBaseType: d.BaseTypeLookup(r.log),
+			LookupBaseType: d.BaseTypeLookup(r.Log),
 			NotNull:        notNull,
 			Admit:          admit,
 			Logger:         zap.NewNop(),

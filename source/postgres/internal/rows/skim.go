@@ -26,7 +26,7 @@ func (l *tableList) skimRows(ctx context.Context, r *Reader) error {
 	l.where = clause.Where(selection.Condition(pgsql.Quote, table.TimeLiteral))
 	l.skimmed = l.where != ""
 	if l.listing.Ordered {
-		l.from, err = l.chooseOrder(ctx, r.order, l.from, l.where)
+		l.from, err = l.chooseOrder(ctx, r.Order, l.from, l.where)
 	}
 	return err
 }
@@ -56,12 +56,12 @@ func (l *tableList) scan(ctx context.Context, columns []int, take func(*source.L
 // EstimateRows implements capability.EstimateRows. Like the planner, it assumes that the blocks which were added since
 // the last ANALYZE are as full as the others. Before the first, it relies on the counts of inserts and deletes.
 func (r *Reader) EstimateRows(ctx context.Context) (map[string]int64, error) {
-	db, err := r.dialer.Borrow(ctx)
+	db, err := r.Dialer.Borrow(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer db.Close()
-	tables, err := r.tables.Resolve(ctx, db)
+	tables, err := r.Tables.Resolve(ctx, db)
 	if err != nil {
 		return nil, err
 	}

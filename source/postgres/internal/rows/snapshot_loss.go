@@ -19,16 +19,16 @@ func (r *Reader) SnapshotLoss(ctx context.Context, at source.Position) (string, 
 	if loss := pos.Snapshot.Loss(); loss != "" {
 		return loss, nil
 	}
-	cursor := pos.Snapshot.Without(func(t snapshot.Table) bool { return !slices.Contains(r.tables.All(), session.TableOf(t)) })
+	cursor := pos.Snapshot.Without(func(t snapshot.Table) bool { return !slices.Contains(r.Tables.All(), session.TableOf(t)) })
 	if cursor == nil {
 		return "", nil
 	}
 
-	db, err := r.dialer.ConnectForReading(ctx)
+	db, err := r.Dialer.ConnectForReading(ctx)
 	if err != nil {
 		return "", err
 	}
 	defer db.Close()
-	cursor, err = cursor.Recount(ctx, r.order.Counter(db))
+	cursor, err = cursor.Recount(ctx, r.Order.Counter(db))
 	return cursor.Loss(), err
 }

@@ -23,20 +23,20 @@ import (
 // already, or they are left out. Left-out rows are reported through TakeStarts, so that they are never taken for
 // delivered.
 func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Position, error) {
-	c, err := s.dialer.BorrowBoth(ctx)
+	c, err := s.Dialer.BorrowBoth(ctx)
 	if err != nil {
 		return "", err
 	}
 	defer c.Close()
-	if err := s.inspector.RequireStandbyPrivilege(ctx, c.DB); err != nil {
+	if err := s.Inspector.RequireStandbyPrivilege(ctx, c.DB); err != nil {
 		return "", err
 	}
-	slot, err := s.inspector.InspectFirstStart(ctx, c.DB, first, c.Repl.Identity.Database)
+	slot, err := s.Inspector.InspectFirstStart(ctx, c.DB, first, c.Repl.Identity.Database)
 	if err != nil {
 		return "", err
 	}
 
-	p := s.provision.On(c.DB)
+	p := s.Provision.On(c.DB)
 	if slot != nil {
 		if !s.replacesSlot(slot, first) {
 			return s.beginWithExistingSlot(ctx, c.DB, c.Repl.Identity, slot, first)
@@ -46,7 +46,7 @@ func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Positi
 		}
 	}
 
-	plan, err := s.snapshots.PlanFirstStart(ctx, c.DB, s.tables.All(), first)
+	plan, err := s.Snapshots.PlanFirstStart(ctx, c.DB, s.Tables.All(), first)
 	if err != nil {
 		return "", err
 	}
@@ -63,7 +63,7 @@ func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Positi
 			return err
 		}
 		pos.LSN = created.Start
-		pos.Snapshot, starts, err = plan.Apply(ctx, *s.dialer, c.DB, created)
+		pos.Snapshot, starts, err = plan.Apply(ctx, *s.Dialer, c.DB, created)
 		return err
 	})
 	if err != nil {
@@ -106,7 +106,7 @@ func (s *Streamer) beginWithExistingSlot(
 	slot *catalog.Slot,
 	first source.First,
 ) (source.Position, error) {
-	p := s.provision.On(db)
+	p := s.Provision.On(db)
 	if slot.Confirmed == 0 && !slot.Invalidated {
 		if err := p.EndStaleWalsender(ctx, slot); err != nil {
 			return "", err
@@ -138,13 +138,13 @@ func (s *Streamer) beginWithExistingSlot(
 	if first.Mode == source.StartSnapshot {
 		return s.resumeFirstSnapshot(ctx, db, pos, first)
 	}
-	if s.inspector.ExaminesRowsWithSlot(first) {
-		if err := pgsnapshot.RequireEmpty(ctx, db, s.tables.All()); err != nil {
+	if s.Inspector.ExaminesRowsWithSlot(first) {
+		if err := pgsnapshot.RequireEmpty(ctx, db, s.Tables.All()); err != nil {
 			return "", err
 		}
 	}
 	// Report to the engine that each table has started, and whether it may have earlier rows.
-	starts, err := leftout.AdoptedStarts(ctx, db, s.tables.All())
+	starts, err := leftout.AdoptedStarts(ctx, db, s.Tables.All())
 	if err != nil {
 		return "", err
 	}
@@ -153,7 +153,7 @@ func (s *Streamer) beginWithExistingSlot(
 	if first.Intended {
 		level = zap.InfoLevel // an interrupted first start has left the slot
 	}
-	s.log.Log(level, "no checkpoint: resuming from the slot's confirmed position", zap.String("slot", db.Slot),
+	s.Log.Log(level, "no checkpoint: resuming from the slot's confirmed position", zap.String("slot", db.Slot),
 		zap.Stringer("lsn", pos.LSN))
 	return pos.Encode(), nil
 }
@@ -164,27 +164,27 @@ func (s *Streamer) beginWithExistingSlot(
 // take its place. This function uses one only to plan the snapshot. Open then takes another, and skips its late rows.
 // Keeping the slot loses nothing, even if it was not created by that first start.
 func (s *Streamer) resumeFirstSnapshot(ctx context.Context, db *catalog.Conn, pos position.Position, first source.First) (source.Position, error) {
-	plan, err := s.snapshots.PlanFirstStart(ctx, db, s.tables.All(), first)
+	plan, err := s.Snapshots.PlanFirstStart(ctx, db, s.Tables.All(), first)
 	if err != nil {
 		return "", err
 	}
 	var starts []source.TableStart
-	pos.Snapshot, starts, err = plan.Apply(ctx, *s.dialer, db, replconn.CreatedSlot{Start: pos.LSN})
+	pos.Snapshot, starts, err = plan.Apply(ctx, *s.Dialer, db, replconn.CreatedSlot{Start: pos.LSN})
 	if err != nil {
 		return "", err
 	}
 	// The view that Apply has opened is newer than the slot, so Open must not read it as if it were the slot's.
-	defer s.snapshots.CloseView()
+	defer s.Snapshots.CloseView()
 	if pos.Snapshot != nil {
-		if err := s.provision.On(db).FreeSlotAfterScan(ctx); err != nil { // an earlier attempt may have scanned
+		if err := s.Provision.On(db).FreeSlotAfterScan(ctx); err != nil { // an earlier attempt may have scanned
 			return "", err
 		}
-		pos.Snapshot, err = s.snapshots.WithoutLateRows(ctx, *s.dialer, db, pos)
+		pos.Snapshot, err = s.Snapshots.WithoutLateRows(ctx, *s.Dialer, db, pos)
 		if err != nil {
 			return "", err
 		}
 	}
 	s.starts.Add(starts...)
-	s.log.Info("continuing an interrupted first start", zap.String("slot", db.Slot), zap.Stringer("lsn", pos.LSN))
+	s.Log.Info("continuing an interrupted first start", zap.String("slot", db.Slot), zap.Stringer("lsn", pos.LSN))
 	return pos.Encode(), nil
 }

@@ -18,7 +18,7 @@ type gates struct {
 	log    *zap.Logger
 }
 
-func (s *Streamer) gates() gates { return gates{cfg: s.cfg, dialer: *s.dialer, log: s.log} }
+func (s *Streamer) gates() gates { return gates{cfg: s.Config, dialer: *s.Dialer, log: s.Log} }
 
 // AwaitSlotStart waits until the rows in a new slot's snapshot would pass the gates.
 func (s *Streamer) AwaitSlotStart(ctx context.Context, slot replconn.CreatedSlot) error {

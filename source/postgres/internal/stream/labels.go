@@ -27,13 +27,13 @@ func keysOf[Label ~string](connector string, labels ...Label) []int64 {
 
 // HeldLabels implements capability.HeldLabels.
 func (s *Streamer) HeldLabels(ctx context.Context, labels []string) ([]string, error) {
-	db, err := s.dialer.Borrow(ctx)
+	db, err := s.Dialer.Borrow(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer db.Close()
 	rows, _ := db.Query(ctx, `SELECT label FROM unnest($1::text[], $2::bigint[]) wanted(label, key) WHERE key IN (`+heldKeys+`)`,
-		labels, keysOf(s.cfg.Name, labels...)) // CollectRows returns the error
+		labels, keysOf(s.Config.Name, labels...)) // CollectRows returns the error
 	held, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	return held, client.Wrap(err, "compare the settings with the active instance's")
 }

@@ -26,28 +26,28 @@ import (
 // it waits.
 func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*lease.Lease, error) {
 	s.lease = nil
-	s.dialer.Client.PinnedAddr = "" // undo PinHost: another host may be the primary by now
+	s.Dialer.Client.PinnedAddr = "" // undo PinHost: another host may be the primary by now
 	checking, cancel := context.WithTimeout(ctx, lease.CheckTimeout)
 	defer cancel()
-	db, err := s.dialer.ConnectForLease(checking)
+	db, err := s.Dialer.ConnectForLease(checking)
 	if err != nil {
 		return nil, err
 	}
-	s.dialer.PinHost(db)
-	warnings, err := s.inspector.CheckStreaming(checking, db)
+	s.Dialer.PinHost(db)
+	warnings, err := s.Inspector.CheckStreaming(checking, db)
 	if err != nil {
 		db.Close()
 		return nil, err
 	}
 
-	s.stopKeeping = s.dialer.Kept.Keep()
+	s.stopKeeping = s.Dialer.Kept.Keep()
 	locker := &leaseSession{
 		db:          db,
-		name:        s.cfg.Name,
-		key:         lockKey(s.cfg.Name),
+		name:        s.Config.Name,
+		key:         lockKey(s.Config.Name),
 		labelKeys:   s.labelKeys,
 		signature:   signature(),
-		onContended: s.snapshots.CloseView, // a standby must not keep a snapshot's transaction, which blocks vacuum
+		onContended: s.Snapshots.CloseView, // a standby must not keep a snapshot's transaction, which blocks vacuum
 		prepare:     s.openIdleSession,
 		onClose:     s.stopKeeping,
 	}
@@ -56,15 +56,15 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*l
 	if err != nil {
 		return nil, err
 	}
-	s.lease = &heldLease{Lease: held, server: server, log: s.log}
+	s.lease = &heldLease{Lease: held, server: server, log: s.Log}
 	if locker.stoodBy {
 		if err := s.requireAddress(ctx); err != nil {
 			return nil, errors.Join(err, held.Release(ctx))
 		}
 	}
-	s.bypasses.LeaseAcquired()
+	s.Bypasses.LeaseAcquired()
 	for _, w := range warnings {
-		s.inspector.Warnings.Log(s.log, w)
+		s.Inspector.Warnings.Log(s.Log, w)
 	}
 	return held, nil
 }
@@ -75,7 +75,7 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*l
 func (s *Streamer) requireAddress(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
 	defer cancel()
-	db, err := s.lease.login(ctx, *s.dialer)
+	db, err := s.lease.login(ctx, *s.Dialer)
 	if err == nil {
 		db.Close()
 	}
@@ -135,7 +135,7 @@ func (l *heldLease) giveUp(reason error) error {
 func (s *Streamer) openIdleSession(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
 	defer cancel()
-	if db, err := s.dialer.Borrow(ctx); err == nil {
+	if db, err := s.Dialer.Borrow(ctx); err == nil {
 		db.Close()
 	}
 }
@@ -143,12 +143,12 @@ func (s *Streamer) openIdleSession(ctx context.Context) {
 // AcquireUnchecked is like Acquire, but does not check the prerequisites for streaming. It is for a command that must
 // work without the outbox tables.
 func (s *Streamer) AcquireUnchecked(ctx context.Context, waiting func(holder string)) (*lease.Lease, error) {
-	db, err := s.dialer.ConnectForLease(ctx)
+	db, err := s.Dialer.ConnectForLease(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s.dialer.PinHost(db)
-	return lease.Acquire(ctx, &leaseSession{db: db, name: s.cfg.Name, key: lockKey(s.cfg.Name), onContended: func() {}}, waiting, nil)
+	s.Dialer.PinHost(db)
+	return lease.Acquire(ctx, &leaseSession{db: db, name: s.Config.Name, key: lockKey(s.Config.Name), onContended: func() {}}, waiting, nil)
 }
 
 // leaseSession implements lease.Session with an advisory lock. The slot is a second guard, because it allows only one

@@ -37,7 +37,7 @@ import (
 //
 // The stream that only yields a position is follow.MoveTo. The engine saves that position, and calls Open again.
 func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Stream, error) {
-	c, err := s.dialer.BorrowBoth(ctx)
+	c, err := s.Dialer.BorrowBoth(ctx)
 	s.stopKeeping() // the stream's monitor opens the next one
 	if err != nil {
 		return nil, err
@@ -49,17 +49,17 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 	o := opener{
 		lease:       s.lease,
 		Conns:       c,
-		cfg:         s.cfg,
-		log:         s.log,
-		dialer:      *s.dialer,
-		tables:      s.tables.All(),
-		inspector:   s.inspector,
+		cfg:         s.Config,
+		log:         s.Log,
+		dialer:      *s.Dialer,
+		tables:      s.Tables.All(),
+		inspector:   s.Inspector,
 		gates:       s.gates(),
-		validator:   s.positions.Validator(c),
-		provisioner: s.provision.On(c.DB),
-		snapshots:   s.snapshots,
-		bypasses:    s.bypasses,
-		leftOut:     s.leftOut,
+		validator:   s.Positions.Validator(c),
+		provisioner: s.Provision.On(c.DB),
+		snapshots:   s.Snapshots,
+		bypasses:    s.Bypasses,
+		leftOut:     s.LeftOut,
 		starts:      s.starts,
 		capture:     s.capture,
 	}

@@ -21,17 +21,7 @@ import (
 
 // Streamer is the part of a source that the engine publishes from. Its state outlives a stream.
 type Streamer struct {
-	cfg       *session.Config
-	dialer    *session.Dialer
-	tables    *session.Tables
-	inspector *prereq.Inspector
-	positions *resume.Positions
-	provision provision.Factory
-	snapshots *pgsnapshot.Snapshotter
-	leftOut   leftout.Describer
-	roster    *follow.Roster
-	bypasses  *bypass.Watch
-	log       *zap.Logger
+	Parts
 
 	labelKeys []int64                  // the advisory locks that accompany each lease
 	offer     func() capability.Signal // as in capability.StreamOptions
@@ -65,17 +55,7 @@ type Parts struct {
 // New returns a Streamer. It does not connect.
 func New(p Parts) *Streamer {
 	return &Streamer{
-		cfg:       p.Config,
-		dialer:    p.Dialer,
-		tables:    p.Tables,
-		inspector: p.Inspector,
-		positions: p.Positions,
-		provision: p.Provision,
-		snapshots: p.Snapshots,
-		leftOut:   p.LeftOut,
-		roster:    p.Roster,
-		bypasses:  p.Bypasses,
-		log:       p.Log,
+		Parts:     p,
 		capture:   captureSource{follow.NewCaptureTracker(contentsOf), p.Tables, p.Dialer.Objects.Tenants},
 		retention: &retentionTracker{walEnd: p.Positions.WALEnd()},
 		starts:    &follow.Starts{},
@@ -86,12 +66,12 @@ func New(p Parts) *Streamer {
 
 // Validate returns an error if a stream could not continue from a position. It needs no lease.
 func (s *Streamer) Validate(ctx context.Context, from source.Position) error {
-	return s.positions.Validate(ctx, from)
+	return s.Positions.Validate(ctx, from)
 }
 
 // Retention measures the WAL that the slot retains.
 func (s *Streamer) Retention(ctx context.Context) (source.Retention, error) {
-	db, err := s.dialer.Borrow(ctx)
+	db, err := s.Dialer.Borrow(ctx)
 	if err != nil {
 		return source.Retention{}, err
 	}
@@ -102,7 +82,7 @@ func (s *Streamer) Retention(ctx context.Context) (source.Retention, error) {
 // TakeStarts removes and returns the pending reports: first those of the rows that were left out, and then those of
 // bypassed rows.
 func (s *Streamer) TakeStarts() []source.TableStart {
-	return append(s.starts.Take(), s.bypasses.Take()...)
+	return append(s.starts.Take(), s.Bypasses.Take()...)
 }
 
 // Capture returns the capability that tells which tables a position captures.
@@ -110,14 +90,14 @@ func (s *Streamer) Capture() capability.Capture { return s.capture }
 
 // SetOptions applies to the leases from now on.
 func (s *Streamer) SetOptions(o capability.StreamOptions) {
-	s.labelKeys = keysOf(s.cfg.Name, o.Labels...)
+	s.labelKeys = keysOf(s.Config.Name, o.Labels...)
 	s.offer = o.Offer
 }
 
 // Tenants returns the capability that reports on tenants, or nil if no pattern is configured.
 func (s *Streamer) Tenants() tenant.Source {
-	if s.dialer.Objects.Tenants == nil {
+	if s.Dialer.Objects.Tenants == nil {
 		return nil
 	}
-	return tenantSource{Roster: s.roster, dialer: s.dialer, tables: s.tables, examiner: s.inspector.Examiner(), columns: s.leftOut.Columns}
+	return tenantSource{Roster: s.Roster, dialer: s.Dialer, tables: s.Tables, examiner: s.Inspector.Examiner(), columns: s.LeftOut.Columns}
 }

@@ -48,11 +48,11 @@ type tenantCheck struct {
 
 func (s *Streamer) newTenantWatch() *tenantWatch {
 	return &tenantWatch{
-		examiner:  s.inspector.Examiner(),
-		roster:    s.roster,
-		autoSetup: s.cfg.AutoSetup,
-		log:       s.log,
-		dialer:    *s.dialer,
+		examiner:  s.Inspector.Examiner(),
+		roster:    s.Roster,
+		autoSetup: s.Config.AutoSetup,
+		log:       s.Log,
+		dialer:    *s.Dialer,
 	}
 }
 
