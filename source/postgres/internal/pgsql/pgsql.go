@@ -40,14 +40,17 @@ func Set(tables []Table) map[Table]bool {
 	return set
 }
 
-// Join returns the quoted names of tables, separated by sep.
-func Join(tables []Table, sep string) string {
+// Names returns the quoted names of tables.
+func Names(tables []Table) []string {
 	names := make([]string, len(tables))
 	for i, t := range tables {
 		names[i] = t.String()
 	}
-	return strings.Join(names, sep)
+	return names
 }
+
+// Join returns the quoted names of tables, separated by sep.
+func Join(tables []Table, sep string) string { return strings.Join(Names(tables), sep) }
 
 // Quote quotes an identifier.
 func Quote(name string) string { return pgx.Identifier{name}.Sanitize() }

@@ -26,12 +26,12 @@ func insertCommitSQL(unmarkedConditions []string) string {
 }
 
 // orderByCommitTime is the rest of refineByHeaders for a server that records commit times.
-func (l *tableList) orderByCommitTime(ctx context.Context, info ordering.TableInfo, h headers, from, where string) (string, error) {
+func (l *tableList) orderByCommitTime(ctx context.Context, h headers) error {
 	// Statistics that were reset lack the updates from before the reset.
-	wereReset, err := l.statisticsWereReset(ctx, h, from)
+	wereReset, err := l.statisticsWereReset(ctx, h)
 	l.order.Key.MayHideUpdates = wereReset
 	if err != nil {
-		return from, err
+		return err
 	}
 
 	// A marked row has the commit time of its update, which must not be used. But if no row can have been updated, a
@@ -41,16 +41,16 @@ func (l *tableList) orderByCommitTime(ctx context.Context, info ordering.TableIn
 		unmarkedConditions = h.unmarked
 	}
 	commitTime := insertCommitSQL(unmarkedConditions)
-	statement, err := l.statementSQL(ctx, info, commitTime, from, where)
+	statement, err := l.statementSQL(ctx, commitTime)
 	if err != nil {
-		return from, err
+		return err
 	}
 	leading := []string{commitTime, statement}
 
-	from, err = l.breakTies(ctx, info, h, leading, from, where)
+	err = l.breakTies(ctx, h, leading)
 	l.order.By = slices.Concat(leading, l.order.By)
 	l.order.Decisive += len(leading)
-	return from, err
+	return err
 }
 
 // statementSQL returns an expression that orders the rows of one transaction by the statement that inserted them, so
@@ -59,15 +59,15 @@ func (l *tableList) orderByCommitTime(ctx context.Context, info ordering.TableIn
 // The expression is 0 for the rows of the table's oldest transaction, which may have restored them in any order. It is
 // 0 for all rows if cmin may be that of an update: if updates may be hidden, or if any selected row has the xmax that an
 // aborted update or delete leaves.
-func (l *tableList) statementSQL(ctx context.Context, info ordering.TableInfo, commitTime, from, where string) (string, error) {
+func (l *tableList) statementSQL(ctx context.Context, commitTime string) (string, error) {
 	row, err := l.firstRow(ctx, fmt.Sprintf("SELECT coalesce(min(%s), '%s'), bool_or(xmax::text <> '0' AND %s > '%[2]s') FROM %[4]s%[5]s",
-		insertCommitSQL(nil), noCommitTime, commitTime, from, where))
+		insertCommitSQL(nil), noCommitTime, commitTime, l.from, l.where))
 	if err != nil {
 		return "", err
 	}
 	oldest, anyXmax := row[0], row[1] == "t"
-	if where != "" && oldest != noCommitTime {
-		anyOlder, err := l.hasCommitBefore(ctx, info, oldest, from)
+	if l.where != "" && oldest != noCommitTime {
+		anyOlder, err := l.hasCommitBefore(ctx, oldest)
 		if err != nil {
 			return "", err
 		}
@@ -86,13 +86,13 @@ func (l *tableList) statementSQL(ctx context.Context, info ordering.TableInfo, c
 //
 // Once purged rows have been replaced, a scan may meet the old rows last. So it first tries the lowest keys, which are
 // either the oldest rows or a random sample.
-func (l *tableList) hasCommitBefore(ctx context.Context, info ordering.TableInfo, commitTime, from string) (bool, error) {
+func (l *tableList) hasCommitBefore(ctx context.Context, commitTime string) (bool, error) {
 	var byKey ordering.Order
-	for _, c := range info.Key {
+	for _, c := range l.info.Key {
 		byKey.By = append(byKey.By, c.Expr)
 	}
 	return session.ReturnsRow(ctx, l.db, fmt.Sprintf(`
 		SELECT WHERE EXISTS (SELECT FROM (SELECT xmin FROM %[1]s%[2]s LIMIT 1000) lowest WHERE %[3]s < %[4]s)
 		          OR EXISTS (SELECT FROM %[1]s WHERE %[3]s < %[4]s)`,
-		from, byKey.Clause(), insertCommitSQL(nil), pgsql.Literal(commitTime)))
+		l.from, byKey.Clause(), insertCommitSQL(nil), pgsql.Literal(commitTime)))
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source/internal/clause"
-	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
@@ -23,13 +22,13 @@ func (l *tableList) correctCounter(ctx context.Context) error {
 	if !l.byCounter || !l.tracksCommits {
 		return nil
 	}
-	h, err := l.examineHeaders(ctx, l.info, l.from, l.where)
+	h, err := l.examineHeaders(ctx)
 	if err != nil {
 		return err
 	}
 	wereReset := false
 	if h.reliable {
-		wereReset, err = l.statisticsWereReset(ctx, h, l.from)
+		wereReset, err = l.statisticsWereReset(ctx, h)
 		if err != nil {
 			return err
 		}
@@ -91,8 +90,8 @@ func (l *tableList) correctCounter(ctx context.Context) error {
 // treatBackfilledRowsAsTied handles an order by a counter column that was added to a table with rows. If there were
 // 100, ALTER TABLE numbered them 1 to 100 as they were stored, which says nothing about their commits. l.order is then
 // changed to treat the numbers up to 100 as equal.
-func (l *tableList) treatBackfilledRowsAsTied(ctx context.Context, info ordering.TableInfo, from string) error {
-	counter, ok := info.CustomCounter(l.order)
+func (l *tableList) treatBackfilledRowsAsTied(ctx context.Context) error {
+	counter, ok := l.info.CustomCounter(l.order)
 	if !ok {
 		return nil
 	}
@@ -115,7 +114,7 @@ func (l *tableList) treatBackfilledRowsAsTied(ctx context.Context, info ordering
 	}
 
 	var last *int64
-	query := fmt.Sprintf("SELECT max(%s)::bigint FROM %s WHERE xmin = $1::text::xid", pgsql.Quote(counter.Name), from)
+	query := fmt.Sprintf("SELECT max(%s)::bigint FROM %s WHERE xmin = $1::text::xid", pgsql.Quote(counter.Name), l.from)
 	if err := l.db.QueryRow(ctx, query, *alterXID).Scan(&last); err != nil {
 		return err
 	}

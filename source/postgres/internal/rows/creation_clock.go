@@ -21,15 +21,11 @@ import (
 
 // CreationZones returns, by table, the zones that the creation times may be in. They are for converting time bounds.
 func (r *Reader) CreationZones(ctx context.Context) (map[string][]*time.Location, error) {
-	db, err := r.Dialer.ConnectForReading(ctx)
+	db, tables, err := r.open(ctx, r.Dialer.ConnectForReading)
 	if err != nil {
 		return nil, err
 	}
 	defer db.Close()
-	tables, err := r.Tables.Resolve(ctx, db)
-	if err != nil {
-		return nil, err
-	}
 	isTenant := func(name pgsql.Table) bool { return db.Tenants.Has(name) }
 	describe := func(name pgsql.Table) (table.Outbox, error) { return table.Describe(ctx, db, name, r.Config.Columns) }
 	return listing.Zones(tables, isTenant, describe, func(name pgsql.Table, t table.Outbox) (creation.Clock, error) {

@@ -51,16 +51,15 @@ type headers struct {
 	anyMarked bool     // the server has counted an update
 }
 
-// examineHeaders compares the server's statistics with the table's rows. Here and below, from is the SQL for the table
-// in a FROM clause, and where is the listing's WHERE clause.
-func (l *tableList) examineHeaders(ctx context.Context, info ordering.TableInfo, from, where string) (h headers, err error) {
+// examineHeaders compares the server's statistics with the table's rows.
+func (l *tableList) examineHeaders(ctx context.Context) (h headers, err error) {
 	h.statistics, err = l.readStatistics(ctx)
 	if err != nil || !h.counted { // without the number of updates, no header is reliable
 		return h, err
 	}
-	h.unmarked = unmarkedSQL(info, slices.Concat(l.order.By, []string{l.outbox.CreatedSQL()}))
+	h.unmarked = unmarkedSQL(l.info, slices.Concat(l.order.By, []string{l.outbox.CreatedSQL()}))
 	h.anyMarked = h.updates > 0
-	h.reliable, err = l.marksExplain(ctx, h, from, where)
+	h.reliable, err = l.marksExplain(ctx, h)
 	return h, err
 }
 
@@ -68,25 +67,24 @@ func (l *tableList) examineHeaders(ctx context.Context, info ordering.TableInfo,
 // transaction often tie in every column that could order them, such as created_at. Their headers can break the tie:
 // cmin orders the statements, and within a page, one statement's rows are stored in order.
 //
-// leading has the sort expressions that the caller will put before l.order, and where selects the rows to list.
-// breakTies returns the FROM item for the listing. That is from itself if there are no ties, and otherwise the table
-// joined with a query that numbers the tied rows. The order (created_at, id) then becomes (created_at, that number,
-// id).
-func (l *tableList) breakTies(ctx context.Context, info ordering.TableInfo, h headers, leading []string, from, where string) (string, error) {
+// leading has the sort expressions that the caller will put before l.order. If there are ties, l.from becomes the
+// table joined with a query that numbers the tied rows. The order (created_at, id) then becomes (created_at, that
+// number, id).
+func (l *tableList) breakTies(ctx context.Context, h headers, leading []string) error {
 	if l.order.Key.Unique {
-		return from, nil
+		return nil
 	}
-	aggregate, _ := info.Aggregate()
+	aggregate, _ := l.info.Aggregate()
 	// The first Decisive expressions of the order reflect the commit order. The others only make the order repeatable.
 	times := l.order.By[:l.order.Decisive]
-	tied, err := l.findTies(ctx, info, h, slices.Concat(aggregate, leading, times), times, from, where)
+	tied, err := l.findTies(ctx, h, slices.Concat(aggregate, leading, times), times)
 	if err != nil || tied == nil {
-		return from, err
+		return err
 	}
 
 	rows, err := l.db.OwnRows(ctx, l.name)
 	if err != nil {
-		return from, err
+		return err
 	}
 	// The savepoints of a transaction have their own ids, like unrelated transactions. Only their commit time, if the
 	// order begins with it, shows that they belong together. They share the transaction's count of statements.
@@ -94,9 +92,9 @@ func (l *tableList) breakTies(ctx context.Context, info ordering.TableInfo, h he
 	if l.order.Key.ByCommit {
 		transaction = fmt.Sprintf("coalesce(nullif(%s, '%s')::text, xmin::text)", leading[0], noCommitTime)
 	}
-	numbered := insertOrderQuery(from, transaction, h, tied)
+	numbered := insertOrderQuery(l.from, transaction, h, tied)
 	// A join hides system columns, so the subquery selects them by name.
-	join := fmt.Sprintf("(SELECT *, xmin, cmin, tableoid, ctid FROM %s%s) %s LEFT JOIN (%s) outboxd_inserted ON outboxd_relation = tableoid AND outboxd_tid = ctid",
+	l.from = fmt.Sprintf("(SELECT *, xmin, cmin, tableoid, ctid FROM %s%s) %s LEFT JOIN (%s) outboxd_inserted ON outboxd_relation = tableoid AND outboxd_tid = ctid",
 		rows.From, clause.Where(rows.Filter), pgsql.Quote(l.name.Name), numbered)
 	l.order.By = slices.Insert(slices.Clone(l.order.By), l.order.Decisive, "coalesce(outboxd_number, 1)")
 	l.order.Decisive++
@@ -106,7 +104,7 @@ func (l *tableList) breakTies(ctx context.Context, info ordering.TableInfo, h he
 		l.order.By = append(l.order.By, "tableoid", "ctid")
 	}
 	l.hasJoin = true
-	return join, nil
+	return nil
 }
 
 // unmarkedSQL returns the conditions that an unmarked row meets: IS NULL for each nullable timestamp column, such as
@@ -125,13 +123,13 @@ func unmarkedSQL(info ordering.TableInfo, times []string) (conditions []string) 
 //
 // One update can make the difference, so only a count of the whole table can confirm that. The count is spared if it
 // would fall far short, as it does once marked rows are purged, or if a selection has no unmarked row that it could help.
-func (l *tableList) marksExplain(ctx context.Context, h headers, from, where string) (bool, error) {
+func (l *tableList) marksExplain(ctx context.Context, h headers) (bool, error) {
 	if h.updates == 0 || len(h.unmarked) == 0 {
 		return h.updates == 0, nil
 	}
 	isUnmarked := strings.Join(h.unmarked, " AND ")
-	if where != "" && !l.skimmed && h.updates > sampleRows {
-		anyUnmarked, err := session.ReturnsRow(ctx, l.db, "SELECT FROM "+from+where+" HAVING bool_or("+isUnmarked+")")
+	if l.where != "" && !l.skimmed && h.updates > sampleRows {
+		anyUnmarked, err := session.ReturnsRow(ctx, l.db, "SELECT FROM "+l.from+l.where+" HAVING bool_or("+isUnmarked+")")
 		if err != nil || !anyUnmarked {
 			return false, err
 		}
@@ -142,7 +140,7 @@ func (l *tableList) marksExplain(ctx context.Context, h headers, from, where str
 		return false, err
 	}
 	// The query returns a row if at least as many rows are marked as there were updates.
-	return session.ReturnsRow(ctx, l.db, fmt.Sprintf("SELECT FROM %s WHERE %s OFFSET %d LIMIT 1", from, isMarked, h.updates-1))
+	return session.ReturnsRow(ctx, l.db, fmt.Sprintf("SELECT FROM %s WHERE %s OFFSET %d LIMIT 1", l.from, isMarked, h.updates-1))
 }
 
 // insertOrderQuery returns a query that groups the rows by the expressions in tied.by, and numbers each group's rows in
@@ -213,10 +211,10 @@ func peersInOrderSQL(neverRewritten bool) string {
 
 // statisticsWereReset reports whether the statistics show far fewer inserts than the table has rows, as after a crash
 // or a failover. They also lag by some seconds, so only more than twice as many rows are taken for a reset.
-func (l *tableList) statisticsWereReset(ctx context.Context, h headers, from string) (bool, error) {
+func (l *tableList) statisticsWereReset(ctx context.Context, h headers) (bool, error) {
 	rows, err := l.compareRows(ctx, "true", 2*h.inserts)
 	if err != nil || rows != uncertain {
 		return rows == farMore, err
 	}
-	return session.ReturnsRow(ctx, l.db, fmt.Sprintf("SELECT FROM %s OFFSET %d LIMIT 1", from, 2*h.inserts))
+	return session.ReturnsRow(ctx, l.db, fmt.Sprintf("SELECT FROM %s OFFSET %d LIMIT 1", l.from, 2*h.inserts))
 }

@@ -10,15 +10,11 @@ import (
 
 // CurrentRows describes the rows that each table has now, as one transaction sees them.
 func (r *Reader) CurrentRows(ctx context.Context) (map[string]source.RowSet, error) {
-	db, err := r.Dialer.Connect(ctx, nil)
+	db, tables, err := r.open(ctx, r.connectWith(nil))
 	if err != nil {
 		return nil, err
 	}
 	defer db.Close()
-	tables, err := r.Tables.Resolve(ctx, db)
-	if err != nil {
-		return nil, err
-	}
 	if err := db.AwaitCommits(ctx, tables); err != nil {
 		return nil, err
 	}

@@ -45,15 +45,11 @@ func (r *Reader) ListFirst(ctx context.Context, columns table.Chooser, limit int
 }
 
 func (r *Reader) list(ctx context.Context, listing source.Listing, skim capability.Skimmer, limit *int, emit func([]source.Listed) error) error {
-	db, err := r.Dialer.ConnectForReading(ctx)
+	db, tables, err := r.open(ctx, r.Dialer.ConnectForReading)
 	if err != nil {
 		return err
 	}
 	defer db.Close()
-	tables, err := r.Tables.Resolve(ctx, db)
-	if err != nil {
-		return err
-	}
 	if _, err := session.QueryText(ctx, db, session.BeginView); err != nil {
 		return client.Wrap(err, "begin a transaction")
 	}
@@ -144,24 +140,22 @@ func (l *tableList) prepare(ctx context.Context, r *Reader) (err error) {
 		return l.explain(err)
 	}
 
-	from, err := l.db.PublishedRows(ctx, l.name, session.WithSystemColumns)
+	l.from, err = l.db.PublishedRows(ctx, l.name, session.WithSystemColumns)
 	if err != nil {
 		return err
 	}
-	if err := l.checkWhere(ctx, from); err != nil {
+	if err := l.checkWhere(ctx); err != nil {
 		return err
 	}
-	if err := l.requireUsableUntil(ctx, from); err != nil {
+	if err := l.requireUsableUntil(ctx); err != nil {
 		return err
 	}
 	l.where = l.condition(l.committed)
 	if strings.ContainsRune(l.where+r.Order.OrderBy, 0) {
 		return l.invalidSelectionError(errors.New("a value contains a NUL byte"))
 	}
-	l.from = from
 	if l.limit == nil && l.skim == nil { // skimRows chooses the order of the rows that it selects
-		l.from, err = l.chooseOrder(ctx, r.Order, from, l.where) // sets l.order, and may add a join
-		if err != nil {
+		if err := l.chooseOrder(ctx, r.Order); err != nil {
 			return err
 		}
 	}
@@ -196,11 +190,11 @@ func (l *tableList) commitTimeSQL() (string, error) {
 
 // checkWhere ensures that the operator's condition is a single expression. The query puts it in parentheses, so one
 // such as `true) OR (true` would override the other bounds. The server therefore parses it here without parentheses.
-func (l *tableList) checkWhere(ctx context.Context, from string) error {
+func (l *tableList) checkWhere(ctx context.Context) error {
 	if l.listing.Where == "" || strings.ContainsRune(l.listing.Where, 0) { // prepare reports a NUL byte
 		return nil
 	}
-	statement, err := l.db.PgConn().Prepare(ctx, "", "SELECT FROM "+from+" WHERE "+l.listing.Where, nil)
+	statement, err := l.db.PgConn().Prepare(ctx, "", "SELECT FROM "+l.from+" WHERE "+l.listing.Where, nil)
 	if err == nil && len(statement.ParamOIDs) > 0 {
 		return l.invalidSelectionError(errors.New("the condition has a parameter"))
 	}
@@ -358,7 +352,7 @@ func (l *tableList) periodSQL(committed string) string {
 // requireUsableUntil fails if only commit times can select the rows before listing.Until, and those may have been
 // replaced by later ones. The listing would then omit rows without a sign. With listing.Since, it merely includes some
 // older rows.
-func (l *tableList) requireUsableUntil(ctx context.Context, from string) error {
+func (l *tableList) requireUsableUntil(ctx context.Context) error {
 	if l.listing.Until.IsZero() || l.outbox.HasCreated() {
 		return nil
 	}
@@ -370,7 +364,7 @@ func (l *tableList) requireUsableUntil(ctx context.Context, from string) error {
 	const query = `SELECT FROM %[1]s HAVING max(pg_xact_commit_timestamp(xmin)) >= %[2]s
 		AND (%[3]t OR (%[4]t AND min(pg_xact_commit_timestamp(xmin)) >= %[2]s))`
 	mayOmitRows, err := session.ReturnsRow(ctx, l.db,
-		fmt.Sprintf(query, from, table.TimeLiteral(l.listing.Until), stats.updates > 0, !stats.neverRewritten))
+		fmt.Sprintf(query, l.from, table.TimeLiteral(l.listing.Until), stats.updates > 0, !stats.neverRewritten))
 	if err != nil || !mayOmitRows {
 		return l.explain(err)
 	}

@@ -20,54 +20,49 @@ import (
 // With track_commit_timestamp, the server knows when a row's xmin committed. That takes precedence over a weak order,
 // and over a counter (see correctCounter).
 //
-// from is the table's FROM item, and where is the listing's WHERE clause. chooseOrder returns the FROM item for the
-// listing, with a join if the order needs one.
-func (l *tableList) chooseOrder(ctx context.Context, cfg pgsnapshot.Config, from, where string) (_ string, err error) {
-	info, err := cfg.TableInfo(ctx, l.db, l.name)
+// It examines the rows in l.from and l.where, and adds a join to l.from if the order needs one.
+func (l *tableList) chooseOrder(ctx context.Context, cfg pgsnapshot.Config) (err error) {
+	l.info, err = cfg.TableInfo(ctx, l.db, l.name)
 	if err != nil {
-		return "", err
+		return err
 	}
-	info.Skimmed = l.skimmed
-	info.IDs, err = cfg.IDOrder(ctx, l.db, l.name, info, from, where)
+	l.info.Skimmed = l.skimmed
+	l.info.IDs, err = cfg.IDOrder(ctx, l.db, l.name, l.info, l.from, l.where)
 	if err != nil {
-		return "", l.explain(err)
+		return l.explain(err)
 	}
 	if !l.listing.Ordered {
-		l.rankByTime = l.outbox.HasCreated() && info.OrderedByTime(l.outbox.Created.Name)
-		return from, nil
+		l.rankByTime = l.outbox.HasCreated() && l.info.OrderedByTime(l.outbox.Created.Name)
+		return nil
 	}
-	l.order, err = ordering.ForListing(info, cfg.OrderBy, pgsnapshot.SQLQuotes)
+	l.order, err = ordering.ForListing(l.info, cfg.OrderBy, pgsnapshot.SQLQuotes)
 	if err != nil {
-		return "", err
+		return err
 	}
 
 	l.order.UseClock(l.outbox.Created.Name, l.clock)
-	l.order.Key.Fix = info.OrderFix(l.order.Key, l.addCounterSQL()) // refineByHeaders may know a simpler one
-	aggregate, known := info.Aggregate()
+	addCounter := fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s bigint GENERATED ALWAYS AS IDENTITY", l.name, ordering.AddedCounter)
+	l.order.Key.Fix = l.info.OrderFix(l.order.Key, addCounter) // refineByHeaders may know a simpler one
+	aggregate, known := l.info.Aggregate()
 	rowsAreIndependent := known && len(aggregate) == 0 // each is its own aggregate, so any order will do
 	switch {
 	case l.order.Custom:
-		err = l.treatBackfilledRowsAsTied(ctx, info, from)
+		err = l.treatBackfilledRowsAsTied(ctx)
 	case !rowsAreIndependent && l.order.Key.Basis != sortkey.Counter:
-		from, err = l.refineByHeaders(ctx, info, from, where)
+		err = l.refineByHeaders(ctx)
 	}
-	l.info = info
 	l.byCounter = !rowsAreIndependent && l.order.Key.Basis == sortkey.Counter
-	return from, l.explain(err)
+	return l.explain(err)
 }
 
 // refineByHeaders improves a weak l.order with the rows' headers, if those can be trusted. The order (created_at, id)
-// becomes at best (commit time, statement, created_at, order of insertion, id). It returns the FROM item, as
-// chooseOrder does.
-func (l *tableList) refineByHeaders(ctx context.Context, info ordering.TableInfo, from, where string) (string, error) {
-	h, err := l.examineHeaders(ctx, info, from, where)
-	if err != nil {
-		return from, err
+// becomes at best (commit time, statement, created_at, order of insertion, id).
+func (l *tableList) refineByHeaders(ctx context.Context) error {
+	h, err := l.examineHeaders(ctx)
+	if err != nil || !h.reliable {
+		return err
 	}
 	key := &l.order.Key // tells the commands how far they can rely on the order
-	if !h.reliable {
-		return from, nil
-	}
 	// Commit times would not help for long if rows are marked. Once a marked row is deleted, the statistics show more
 	// updates than there are marked rows, and the headers are no longer trusted.
 	if !h.anyMarked && !l.tracksCommits {
@@ -79,11 +74,7 @@ func (l *tableList) refineByHeaders(ctx context.Context, info ordering.TableInfo
 	key.Unmarked = !h.anyMarked    // every row is unmarked
 	key.ByCommit = l.tracksCommits // the order begins with the commit time
 	if !l.tracksCommits {
-		return l.breakTies(ctx, info, h, nil, from, where)
+		return l.breakTies(ctx, h, nil)
 	}
-	return l.orderByCommitTime(ctx, info, h, from, where)
-}
-
-func (l *tableList) addCounterSQL() string {
-	return fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s bigint GENERATED ALWAYS AS IDENTITY", l.name, ordering.AddedCounter)
+	return l.orderByCommitTime(ctx, h)
 }

@@ -72,6 +72,28 @@ func NewReader(p Parts) *Reader {
 // SortKeys returns the record of the order in which each table was listed.
 func (r *Reader) SortKeys() *sortkey.Keys { return &r.sortKeys }
 
+// A connectFunc opens a session, as session.Dialer.Borrow does.
+type connectFunc = func(context.Context) (*catalog.Conn, error)
+
+// connectWith returns session.Dialer.Connect for the given parameters.
+func (r *Reader) connectWith(params map[string]string) connectFunc {
+	return func(ctx context.Context) (*catalog.Conn, error) { return r.Dialer.Connect(ctx, params) }
+}
+
+// open returns a session, which the caller must close, and the tables as they are now.
+func (r *Reader) open(ctx context.Context, connect connectFunc) (*catalog.Conn, []pgsql.Table, error) {
+	db, err := connect(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	tables, err := r.Tables.Resolve(ctx, db)
+	if err != nil {
+		db.Close()
+		return nil, nil, err
+	}
+	return db, tables, nil
+}
+
 // LogEnd returns an LSN that follows every commit that is visible now.
 func (r *Reader) LogEnd(ctx context.Context) (string, error) {
 	db, err := r.Dialer.Borrow(ctx)
@@ -117,24 +139,16 @@ func parseLogEnd(logEnd string) (pglogrepl.LSN, error) {
 // Horizon returns the ID before which every transaction has ended, and the OIDs of the outbox tables and their
 // partitions.
 func (r *Reader) Horizon(ctx context.Context) (xid uint32, relations []uint32, err error) {
-	db, err := r.Dialer.Connect(ctx, nil)
+	db, tables, err := r.open(ctx, r.connectWith(nil))
 	if err != nil {
 		return 0, nil, err
 	}
 	defer db.Close()
-	tables, err := r.Tables.Resolve(ctx, db)
-	if err != nil {
-		return 0, nil, err
-	}
-	names := make([]string, len(tables))
-	for i, t := range tables {
-		names[i] = t.String()
-	}
 	err = db.QueryRow(ctx, `
 		SELECT pg_snapshot_xmin(pg_current_snapshot())::xid,
 			ARRAY(SELECT coalesce(p.relid, t::regclass)::oid
 			      FROM unnest($1::text[]) t LEFT JOIN pg_partition_tree(t::regclass) p ON true)`,
-		names).Scan(&xid, &relations)
+		pgsql.Names(tables)).Scan(&xid, &relations)
 	return xid, relations, client.Wrap(err, "find the oldest open transaction")
 }
 

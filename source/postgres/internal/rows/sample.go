@@ -37,15 +37,11 @@ func (r *Reader) SampleRows(ctx context.Context, sortBy func(*source.Table) stri
 type sampleOpener = func(pgsql.Table) (listing.Sampled, error)
 
 func (r *Reader) sample(ctx context.Context, read func([]pgsql.Table, sampleOpener) error) error {
-	db, err := r.Dialer.Connect(ctx, map[string]string{"statement_timeout": listing.SampleTimeout.String()})
+	db, tables, err := r.open(ctx, r.connectWith(map[string]string{"statement_timeout": listing.SampleTimeout.String()}))
 	if err != nil {
 		return err
 	}
 	defer db.Close()
-	tables, err := r.Tables.Resolve(ctx, db)
-	if err != nil {
-		return err
-	}
 	return read(tables, func(t pgsql.Table) (listing.Sampled, error) { return openSampled(ctx, db, t) })
 }
 

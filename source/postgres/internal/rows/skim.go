@@ -26,9 +26,9 @@ func (l *tableList) skimRows(ctx context.Context, r *Reader) error {
 	l.where = clause.Where(selection.Condition(pgsql.Quote, table.TimeLiteral))
 	l.skimmed = l.where != ""
 	if l.listing.Ordered {
-		l.from, err = l.chooseOrder(ctx, r.Order, l.from, l.where)
+		return l.chooseOrder(ctx, r.Order)
 	}
-	return err
+	return nil
 }
 
 // scan implements capability.Scan. After an error the session is unusable, as after one of read.
@@ -56,19 +56,11 @@ func (l *tableList) scan(ctx context.Context, columns []int, take func(*source.L
 // EstimateRows implements capability.EstimateRows. Like the planner, it assumes that the blocks which were added since
 // the last ANALYZE are as full as the others. Before the first, it relies on the counts of inserts and deletes.
 func (r *Reader) EstimateRows(ctx context.Context) (map[string]int64, error) {
-	db, err := r.Dialer.Borrow(ctx)
+	db, tables, err := r.open(ctx, r.Dialer.Borrow)
 	if err != nil {
 		return nil, err
 	}
 	defer db.Close()
-	tables, err := r.Tables.Resolve(ctx, db)
-	if err != nil {
-		return nil, err
-	}
-	names := make([]string, len(tables))
-	for i, t := range tables {
-		names[i] = t.String()
-	}
 	var rows []int64
 	err = db.QueryRow(ctx, `
 		SELECT ARRAY(
@@ -78,7 +70,7 @@ func (r *Reader) EstimateRows(ctx context.Context) (map[string]int64, error) {
 			FROM unnest($1::text[]) WITH ORDINALITY t (name, n)
 			LEFT JOIN pg_partition_tree(t.name::regclass) p ON p.isleaf
 			LEFT JOIN pg_class c ON c.oid = coalesce(p.relid, t.name::regclass)
-			GROUP BY n ORDER BY n)`, names).Scan(&rows)
+			GROUP BY n ORDER BY n)`, pgsql.Names(tables)).Scan(&rows)
 	estimates := map[string]int64{}
 	for i, n := range rows {
 		estimates[session.EventTableName(tables[i])] = n

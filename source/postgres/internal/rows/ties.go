@@ -28,14 +28,14 @@ type ties struct {
 	related string
 }
 
-// findTies returns nil if no rows in where are equal in all the expressions of by. times are those of them that are
+// findTies returns nil if no rows in l.where are equal in all the expressions of by. times are those of them that are
 // creation times.
-func (l *tableList) findTies(ctx context.Context, info ordering.TableInfo, h headers, by, times []string, from, where string) (*ties, error) {
+func (l *tableList) findTies(ctx context.Context, h headers, by, times []string) (*ties, error) {
 	t := &ties{by: by, related: "true"}
 	if len(by) == 0 {
 		return t, nil
 	}
-	groups := " FROM " + from + where + clause.Ties(by)
+	groups := " FROM " + l.from + l.where + clause.Ties(by)
 	if len(times) == 0 {
 		anyTies, err := session.ReturnsRow(ctx, l.db, "SELECT"+groups+" LIMIT 1")
 		if !anyTies {
@@ -48,8 +48,8 @@ func (l *tableList) findTies(ctx context.Context, info ordering.TableInfo, h hea
 	isTied := fmt.Sprintf("%s IN (SELECT %[1]s%s)", t.created, groups)
 	t.tiedRows = clause.Where(isTied)
 	// An index serves only the column itself, not the expression that replaces its NULLs.
-	i := slices.IndexFunc(info.Columns, func(c ordering.Column) bool { return c.Expr == t.created })
-	column := pgsql.Quote(info.Columns[i].Name)
+	i := slices.IndexFunc(l.info.Columns, func(c ordering.Column) bool { return c.Expr == t.created })
+	column := pgsql.Quote(l.info.Columns[i].Name)
 	row, err := l.firstRow(ctx, fmt.Sprintf(`
 		SELECT min(created), max(created), sum(dated) = sum(size), sum(size)
 		FROM (SELECT min(%[1]s) AS created, count(%[1]s) AS dated, count(*) AS size%[2]s) ties HAVING count(*) > 0`,
@@ -57,14 +57,14 @@ func (l *tableList) findTies(ctx context.Context, info ordering.TableInfo, h hea
 	if err != nil || row == nil {
 		return nil, err
 	}
-	if allDated := row[2] == "t"; where == "" || !allDated {
+	if allDated := row[2] == "t"; l.where == "" || !allDated {
 		return t, nil
 	}
 
-	span := timeSpan{from: from, column: column, first: pgsql.Literal(row[0]), last: pgsql.Literal(row[1])}
+	span := timeSpan{from: l.from, column: column, first: pgsql.Literal(row[0]), last: pgsql.Literal(row[1])}
 	t.tiedRows = clause.Where(span.condition() + " AND " + isTied)
 	scattered, err := session.ReturnsRow(ctx, l.db,
-		fmt.Sprintf("SELECT FROM %s WHERE %s OFFSET %s + %d LIMIT 1", from, span.condition(), row[3], maxSpannedRows))
+		fmt.Sprintf("SELECT FROM %s WHERE %s OFFSET %s + %d LIMIT 1", l.from, span.condition(), row[3], maxSpannedRows))
 	if err != nil || scattered {
 		return t, err
 	}
@@ -109,7 +109,7 @@ func (l *tableList) relatedRows(ctx context.Context, h headers, span timeSpan, c
 		return wholeTable, nil
 	}
 	if anyNewest {
-		wereReset, err := l.statisticsWereReset(ctx, h, span.from)
+		wereReset, err := l.statisticsWereReset(ctx, h)
 		if err != nil || wereReset {
 			return wholeTable, err
 		}
