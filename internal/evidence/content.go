@@ -3,6 +3,7 @@ package evidence
 import (
 	"hash/maphash"
 
+	"github.com/outboxd/outboxd/internal/evidence/internal/versions"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -28,29 +29,25 @@ var contentSeed = maphash.MakeSeed()
 // Hasher computes the Content of rows. It is not safe for concurrent use.
 type Hasher struct {
 	published PublishedFunc
-	last      *hashedColumns
-	byName    map[[2]string]*hashedColumns // by schema and table name
+	columns   versions.Cache[hashedColumns]
 }
 
 // hashedColumns locates the published columns in one version of a table.
 type hashedColumns struct {
-	table   *source.Table
 	indexes []int
 	names   uint64
 	types   uint64
 }
 
 // NewHasher returns a Hasher. If published is nil, every Content is unknown.
-func NewHasher(published PublishedFunc) *Hasher {
-	return &Hasher{published: published, byName: map[[2]string]*hashedColumns{}}
-}
+func NewHasher(published PublishedFunc) *Hasher { return &Hasher{published: published} }
 
 // Content returns the hash of a row. It allocates only for the first row of a table's version.
 func (h *Hasher) Content(row *source.Row) Content {
 	if h.published == nil {
 		return Content{}
 	}
-	columns := h.columnsOf(row.Table)
+	columns := h.columns.Of(row.Table, h.locate)
 	c := Content{names: columns.names, types: columns.types}
 	for _, i := range columns.indexes {
 		value := row.Values[i]
@@ -62,25 +59,15 @@ func (h *Hasher) Content(row *source.Row) Content {
 	return c
 }
 
-func (h *Hasher) columnsOf(t *source.Table) *hashedColumns {
-	if h.last != nil && h.last.table == t {
-		return h.last
-	}
-	name := [2]string{t.Schema, t.Name}
-	h.last = h.byName[name]
-	if h.last != nil && h.last.table == t {
-		return h.last
-	}
-	h.last = &hashedColumns{table: t}
-	h.byName[name] = h.last
+func (h *Hasher) locate(t *source.Table) (columns hashedColumns) {
 	names, _ := h.published(t) // validation reports an unusable table
 	for _, column := range names {
 		i := t.Column(column)
-		h.last.indexes = append(h.last.indexes, i)
-		h.last.names = extendHash(h.last.names, maphash.String(contentSeed, column))
-		h.last.types = extendHash(h.last.types, maphash.String(contentSeed, TypeOf(t.Columns[i])))
+		columns.indexes = append(columns.indexes, i)
+		columns.names = extendHash(columns.names, maphash.String(contentSeed, column))
+		columns.types = extendHash(columns.types, maphash.String(contentSeed, TypeOf(t.Columns[i])))
 	}
-	return h.last
+	return columns
 }
 
 // extendHash combines hashes so that their order matters.

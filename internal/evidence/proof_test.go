@@ -43,7 +43,7 @@ func offset(p source.Position) int {
 func savedAt(n int) checkpoint.Checkpoint {
 	var l ledger.Ledger
 	l.EnsureTable("outbox").Recorded, l.EnsureTable("other").Recorded = true, true
-	return checkpoint.Checkpoint{Position: position(n), Ledger: l.Encode()}
+	return checkpoint.Checkpoint{Position: position(n), Ledger: l.EncodeFor(nil)}
 }
 
 func (w *world) Load(context.Context) (checkpoint.Checkpoint, error) {
@@ -139,7 +139,7 @@ func TestStatusOfEveryKindOfRow(t *testing.T) {
 		table.Exclusions = append(table.Exclusions, e)
 	}
 	w := &world{end: 9, deadLetters: []string{"6"}, extra: []source.Row{{Table: messages}}, loads: []checkpoint.Checkpoint{{
-		Position: position(8), Ledger: l.Encode(),
+		Position: position(8), Ledger: l.EncodeFor(nil),
 		Parked:  []checkpoint.Parked{{ID: "a", Events: 1, Last: 1}},
 		Skipped: []checkpoint.Skipped{{Table: "outbox", ID: "7"}, {Table: "unrecorded", ID: "2"}},
 	}}}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/internal/evidence/internal/versions"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -93,12 +94,10 @@ func (t Today) difference(table string, earlier, now Settings) string {
 type todaysSettings struct {
 	Today
 	cluster  ledger.Cluster
-	last     *tableVersion
-	versions map[[2]string]*tableVersion // by schema and table name
+	versions versions.Cache[tableVersion]
 }
 
 type tableVersion struct {
-	table    *source.Table
 	name     string
 	settings Settings     // without the cluster
 	recorded bool         // for a Recorder: the ledger has been compared with it
@@ -107,22 +106,13 @@ type tableVersion struct {
 
 // version returns the settings of one version of a table. It allocates only the first time.
 func (s *todaysSettings) version(t *source.Table) *tableVersion {
-	if s.last != nil && s.last.table == t {
-		return s.last
-	}
-	key := [2]string{t.Schema, t.Name}
-	s.last = s.versions[key]
-	if s.last == nil || s.last.table != t {
-		s.last = &tableVersion{table: t, name: t.String()}
+	return s.versions.Of(t, func(t *source.Table) tableVersion {
+		v := tableVersion{name: t.String()}
 		if s.Settings != nil {
-			s.last.settings = s.Settings(t)
+			v.settings = s.Settings(t)
 		}
-		if s.versions == nil {
-			s.versions = map[[2]string]*tableVersion{}
-		}
-		s.versions[key] = s.last
-	}
-	return s.last
+		return v
+	})
 }
 
 // of returns a table's name and today's settings for it.

@@ -264,7 +264,10 @@ func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, logEn
 	proof.columns = p.cfg.Columns
 
 	// The scan comes first because a running instance soon releases the log at the position.
-	scanErr := p.scanUnlessPassed(ctx, proof, logEnd)
+	passed, scanErr := p.cfg.Log.Passed(saved.Position, logEnd)
+	if scanErr == nil && !passed {
+		scanErr = proof.scanPending(ctx, p.cfg.Log, logEnd)
+	}
 	if errors.Is(scanErr, source.ErrAdvanced) {
 		return nil, scanErr
 	}
@@ -286,18 +289,6 @@ func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, logEn
 	}
 	proof.CompareWith(ctx, p.cfg.Today)
 	return proof, nil
-}
-
-// scanUnlessPassed adds the pending events to a proof whose checkpoint precedes logEnd.
-func (p *Prover) scanUnlessPassed(ctx context.Context, proof *Proof, logEnd string) error {
-	passed, err := p.cfg.Log.Passed(proof.Checkpoint.Position, logEnd)
-	if err != nil {
-		return err
-	}
-	if passed {
-		return nil
-	}
-	return proof.scanPending(ctx, p.cfg.Log, logEnd)
 }
 
 // findCoverage sets proof.covered to the tables whose rows the checkpoint accounts for. That excludes, for example, a

@@ -134,7 +134,9 @@ func (s *State) ExcludedAs(table string, id []byte) Reason {
 }
 
 // HasGaps reports whether the log may have lacked rows of one of the tables, and no recovery has examined that yet.
-func (s *State) HasGaps(tables []string) bool { return s.ledger.HasGaps(tables) }
+func (s *State) HasGaps(tables []string) bool {
+	return slices.ContainsFunc(tables, func(name string) bool { return s.ledger.HasGapSince(name, time.Time{}) })
+}
 
 // Unpublished returns the known losses: the outbox tables with rows that bypassed the log, and their child tables and
 // foreign partitions that have rows.

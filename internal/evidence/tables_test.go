@@ -115,7 +115,7 @@ func TestUnaccountedIsCertainOnlyOfUnexplainedRows(t *testing.T) {
 		counter := tally.NewCounter(tally.Tally{Partial: c.partial}, columns)
 		counter.Add(rowsOf(c.read))
 		at, read := savedAt(0), counter.Copy()
-		at.Ledger = l.Encode()
+		at.Ledger = l.EncodeFor(nil)
 		at.Tally = read.Encode(at.Ledger)
 		db := listedWorld{world: &world{}}
 		for _, row := range rowsOf(c.present) {
@@ -131,7 +131,7 @@ func TestUnaccountedIsCertainOnlyOfUnexplainedRows(t *testing.T) {
 		}
 		l.SealGaps(unaccounted)
 		if got := l.Unpublished().Any(); got != c.certain {
-			t.Errorf("%s: unpublished = %v, want %v: %s", name, got, c.certain, l.Encode())
+			t.Errorf("%s: unpublished = %v, want %v: %s", name, got, c.certain, l.EncodeFor(nil))
 		}
 	}
 }

@@ -50,12 +50,7 @@ func (k *tallyKeeper) makePartial() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.generation++
-	for i := range k.points {
-		k.points[i].tally = tally.Tally{Partial: true}
-	}
-	if k.counter != nil {
-		k.counter.Tally = tally.Tally{Partial: true}
-	}
+	k.changeAllLocked(func(t *tally.Tally) { *t = tally.Tally{Partial: true} })
 }
 
 // needsBaseline reports whether a partial tally begins at pos, and has no baseline yet. generation is for setBaseline.
@@ -70,13 +65,19 @@ func (k *tallyKeeper) needsBaseline(pos source.Position) (generation int, needed
 func (k *tallyKeeper) setBaseline(generation int, b tally.Baseline) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if generation != k.generation {
-		return
+	if generation == k.generation {
+		k.changeAllLocked(func(t *tally.Tally) { t.Baseline = b })
 	}
+}
+
+// changeAllLocked applies a change to the tally at every point, and to the running count.
+func (k *tallyKeeper) changeAllLocked(change func(*tally.Tally)) {
 	for i := range k.points {
-		k.points[i].tally.Baseline = b
+		change(&k.points[i].tally)
 	}
-	k.counter.Baseline = b
+	if k.counter != nil {
+		change(&k.counter.Tally)
+	}
 }
 
 // indexLocked returns the index of the last point at pos, or -1.
@@ -169,12 +170,7 @@ func (k *tallyKeeper) forgetTables(at source.Position, gone func(table string) b
 func (k *tallyKeeper) restart(table string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for i := range k.points {
-		k.points[i].tally.Restart(table)
-	}
-	if k.counter != nil {
-		k.counter.Restart(table)
-	}
+	k.changeAllLocked(func(t *tally.Tally) { t.Restart(table) })
 }
 
 // mergePurged is tally.Counter.MergePurged. It applies to the positions that have yet to be read.

@@ -15,7 +15,7 @@ func TestAlteredRowsAreStoredAsUnverifiedButExcludeNothing(t *testing.T) {
 	var l Ledger
 	l.Start(source.TableStart{Table: "outbox"})
 	l.Alter("outbox", [][]byte{[]byte("7")})
-	text := l.Encode()
+	text := l.EncodeFor(nil)
 	expect.Equal(t, "earlier releases see an exclusion", strings.Contains(text, `"kind":"unverified"`), true)
 
 	loaded, err := Parse(text)
@@ -25,7 +25,7 @@ func TestAlteredRowsAreStoredAsUnverifiedButExcludeNothing(t *testing.T) {
 	expect.Equal(t, "row 7 is altered", loaded.LookupAltered("outbox", []byte("7"), time.Time{}), source.Member)
 	expect.Equal(t, "row 6 is altered", loaded.LookupAltered("outbox", []byte("6"), time.Time{}), source.NotMember)
 	expect.Equal(t, "row 7's exclusion", loaded.Lookup("outbox", []byte("7"), time.Time{}), Match{})
-	expect.Equal(t, "encoded again", loaded.Encode(), text)
+	expect.Equal(t, "encoded again", loaded.EncodeFor(nil), text)
 }
 
 func TestManyAlteredRowsPutOnlyTheRowsThatWereReadInDoubt(t *testing.T) {
@@ -43,7 +43,7 @@ func TestManyAlteredRowsPutOnlyTheRowsThatWereReadInDoubt(t *testing.T) {
 		l.Alter("text", [][]byte{fmt.Append(nil, "id", i)})
 	}
 	l.BoundAltered(read)
-	expect.Equal(t, "the ledger is small", len(l.Encode()) < 1000, true)
+	expect.Equal(t, "the ledger is small", len(l.EncodeFor(nil)) < 1000, true)
 	expect.Equal(t, "the first serial id", l.LookupAltered("serial", []byte("0"), now), source.MaybeMember)
 	expect.Equal(t, "an id after the altered ones", l.LookupAltered("serial", fmt.Append(nil, 3*maxAltered), now), source.NotMember)
 	expect.Equal(t, "the first text id", l.LookupAltered("text", []byte("id0"), now), source.MaybeMember)

@@ -38,22 +38,20 @@ func Parse(text string) (*Ledger, error) {
 	return l, nil
 }
 
-// Encode returns the JSON for checkpoint.Checkpoint.Ledger.
+// EncodeFor returns the JSON for checkpoint.Checkpoint.Ledger. store may be nil.
 //
-// A checkpoint has limited room, so a ledger that exceeds MaxBytes first gives up precision, in two ways:
+// A checkpoint has limited room, so a ledger that exceeds MaxBytes, or the limit of a store that is a
+// checkpoint.LedgerLimiter, first gives up precision, in two ways:
 //
 //   - Widening replaces a list of ids, such as 3, 7 and 90, with its bound: every id up to 90.
 //   - Merging joins two exclusions that mean the same into one.
 //
 // Either may exclude further rows, which is safe. No row ever leaves an exclusion.
-func (l *Ledger) Encode() string { return l.shrinkAndEncode(MaxBytes) }
-
-// EncodeFor is Encode, but also respects the limit of a store that is a checkpoint.LedgerLimiter.
 func (l *Ledger) EncodeFor(store checkpoint.Store) string {
 	if s, ok := store.(checkpoint.LedgerLimiter); ok {
 		return l.shrinkAndEncode(min(MaxBytes, cmp.Or(s.LedgerLimit(), MaxBytes)))
 	}
-	return l.Encode()
+	return l.shrinkAndEncode(MaxBytes)
 }
 
 // shrinkAndEncode returns the encoded ledger, which it first reduces to limit bytes if that is possible.

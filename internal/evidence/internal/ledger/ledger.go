@@ -224,12 +224,7 @@ func (m Match) strength() int {
 	return listedInDecision
 }
 
-// HasGaps reports whether one of the tables has a gap that no recovery has examined.
-func (l *Ledger) HasGaps(tables []string) bool {
-	return slices.ContainsFunc(tables, func(name string) bool { return l.HasGapSince(name, time.Time{}) })
-}
-
-// HasGapSince is HasGaps for one table and the gaps that were recorded at or after since.
+// HasGapSince reports whether a table has a gap that was recorded at or after since, and that no recovery has examined.
 func (l *Ledger) HasGapSince(table string, since time.Time) bool {
 	t := l.Tables[table]
 	if t == nil {

@@ -69,9 +69,9 @@ func TestFormatIsStable(t *testing.T) {
 		"public.older": {Exclusions: []Exclusion{{Kind: Gap, At: noon, Rows: unknownRows()}}},
 	}}
 	got := reload(t, string(stored))
-	text := want.Encode()
+	text := want.EncodeFor(nil)
 	if !reflect.DeepEqual(got, want) {
-		t.Fatalf("the stored ledger is read as\n%s\nwant\n%s", got.Encode(), text)
+		t.Fatalf("the stored ledger is read as\n%s\nwant\n%s", got.EncodeFor(nil), text)
 	}
 	if text != strings.TrimSpace(string(stored)) {
 		t.Fatalf("the stored format has changed; encoded as\n%s", text)
@@ -89,7 +89,7 @@ func TestUnrecordedTableIsUnverified(t *testing.T) {
 		l.AddGap("")
 		expectMatch(t, l, noon, map[string]Match{"1": {Kind: Unverified}})
 		l.Skip(table, []byte("2"))
-		expectMatch(t, reload(t, l.Encode()), noon, map[string]Match{"1": {Kind: Unverified}, "2": {Kind: Skipped, Listed: true}})
+		expectMatch(t, reload(t, l.EncodeFor(nil)), noon, map[string]Match{"1": {Kind: Unverified}, "2": {Kind: Skipped, Listed: true}})
 	}
 }
 
@@ -135,17 +135,17 @@ func TestSeal(t *testing.T) {
 			c.record(l)
 			l.Seal(nil)
 			l.Seal(map[string]source.RowSet{table: unknownRows()})
-			l = reload(t, l.Encode())
+			l = reload(t, l.EncodeFor(nil))
 			if got := l.Unsealed(); !slices.Equal(got, []string{table}) {
-				t.Fatalf("unsealed tables: got %v, want %s: %s", got, table, l.Encode())
+				t.Fatalf("unsealed tables: got %v, want %s: %s", got, table, l.EncodeFor(nil))
 			}
 			if l.Lookup(table, []byte("999"), noon).Kind == "" {
-				t.Fatalf("a later row is not excluded before sealing: %s", l.Encode())
+				t.Fatalf("a later row is not excluded before sealing: %s", l.EncodeFor(nil))
 			}
 			if l.Seal(map[string]source.RowSet{table: c.current}); len(l.Unsealed()) > 0 {
-				t.Errorf("not sealed: %s", l.Encode())
+				t.Errorf("not sealed: %s", l.EncodeFor(nil))
 			}
-			expectMatch(t, reload(t, l.Encode()), noon, c.want)
+			expectMatch(t, reload(t, l.EncodeFor(nil)), noon, c.want)
 		})
 	}
 }
@@ -166,7 +166,7 @@ func TestManySkipsStayBoundedAndExcluded(t *testing.T) {
 			for i := range c.n {
 				l.Skip(table, c.id(i))
 			}
-			text := l.Encode()
+			text := l.EncodeFor(nil)
 			l = reload(t, text)
 			if len(text) > MaxBytes {
 				t.Errorf("the ledger has %d bytes, want at most %d", len(text), MaxBytes)
@@ -180,10 +180,10 @@ func TestManySkipsStayBoundedAndExcluded(t *testing.T) {
 				}
 			}
 			l.Skip(table, c.id(c.n))
-			further := l.Encode()
+			further := l.EncodeFor(nil)
 			expect.Equal(t, "a further skip changed the ledger", further != text, !c.laterCovered)
 			l.Skip(table, c.id(c.n))
-			expect.Equal(t, "repeating it changed the ledger", l.Encode() != further, false)
+			expect.Equal(t, "repeating it changed the ledger", l.EncodeFor(nil) != further, false)
 			l.Seal(map[string]source.RowSet{table: {Partial: true, MaxCreated: noon}})
 			if m := l.Lookup(table, c.id(c.n+1), noon.Add(time.Second)); m.Kind != "" {
 				t.Errorf("a later row is excluded: %+v", m)
@@ -202,7 +202,7 @@ func TestExclusionsAreMerged(t *testing.T) {
 		all[len(all)-1].Accepted = i%2 == 0
 		want[id], want[fmt.Sprint(2*i+1)] = Match{Kind: kind, Listed: true, Accepted: i%2 == 0}, Match{}
 	}
-	if l = reload(t, l.Encode()); len(l.Tables[table].Exclusions) != maxExclusions {
+	if l = reload(t, l.EncodeFor(nil)); len(l.Tables[table].Exclusions) != maxExclusions {
 		t.Errorf("%d exclusions", len(l.Tables[table].Exclusions))
 	}
 	expectMatch(t, l, noon, want)
@@ -248,7 +248,7 @@ func TestTimeBeyondJSONDoesNotLoseLedger(t *testing.T) {
 	t.Parallel()
 	l := started()
 	l.Exclude(table, LeftOut, strings.Repeat("ü", 1000), rows(noon.AddDate(10_000, 0, 0), "1"))
-	expectMatch(t, reload(t, l.Encode()), noon, map[string]Match{"1": {Kind: LeftOut, Listed: true}, "2": {}})
+	expectMatch(t, reload(t, l.EncodeFor(nil)), noon, map[string]Match{"1": {Kind: LeftOut, Listed: true}, "2": {}})
 }
 
 func TestDecisionIsNotAboutAYoungerRowWithTheSameID(t *testing.T) {
@@ -270,14 +270,14 @@ func TestSuspectedGapIsNarrowedOrRemoved(t *testing.T) {
 		l.Start(source.TableStart{Table: table})
 		l.Start(source.TableStart{Table: table, Unknown: true, Supplement: true})
 		if !l.HasUnsealedGaps() {
-			t.Fatalf("the gap is sealed already: %s", l.Encode())
+			t.Fatalf("the gap is sealed already: %s", l.EncodeFor(nil))
 		}
 		if !l.Lookup(table, []byte("1"), noon).InGap {
-			t.Fatalf("the gap does not apply to row 1: %s", l.Encode())
+			t.Fatalf("the gap does not apply to row 1: %s", l.EncodeFor(nil))
 		}
 		l.SealGaps(map[string]Unaccounted{table: {Rows: unaccounted}})
 		expect.Equal(t, "row 1 is in a gap", l.Lookup(table, []byte("1"), noon).InGap, false)
 		expect.Equal(t, "row 2 is in a gap", l.Lookup(table, []byte("2"), noon).InGap, !unaccounted.Empty())
-		expect.Equal(t, "a gap remains", l.HasGaps([]string{table}), !unaccounted.Empty())
+		expect.Equal(t, "a gap remains", l.HasGapSince(table, time.Time{}), !unaccounted.Empty())
 	}
 }

@@ -13,7 +13,7 @@ func TestMappingFormatIsStable(t *testing.T) {
 	const stored = `{"tables":{"t":{"recorded":true,"row_id":"seq","filtered":true}}}`
 	l := reload(t, stored)
 	expect.Equal(t, "mapping", l.EnsureTable("t").Mapping, Mapping{RowID: "seq", Filtered: true})
-	expect.Equal(t, "encoded ledger", l.Encode(), stored)
+	expect.Equal(t, "encoded ledger", l.EncodeFor(nil), stored)
 }
 
 func TestRemapExcludesRowsThatCannotBeIdentified(t *testing.T) {
@@ -39,7 +39,7 @@ func TestRemapExcludesRowsThatCannotBeIdentified(t *testing.T) {
 			if c.record != nil {
 				c.record(l)
 			}
-			l, err := Parse(l.Encode())
+			l, err := Parse(l.EncodeFor(nil))
 			if err != nil {
 				t.Fatal(err)
 			}

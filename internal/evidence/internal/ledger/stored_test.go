@@ -20,7 +20,7 @@ func TestStoredSettings(t *testing.T) {
 	expect.Equal(t, "settings of c", l.Tables["c"].Settings, Settings{})
 	expect.Equal(t, "periods of a", len(l.Tables["a"].Periods), 1)
 	expect.Equal(t, "exclusions of a", len(l.Tables["a"].Exclusions), 0)
-	expect.Equal(t, "encoded again", l.Encode(), text)
+	expect.Equal(t, "encoded again", l.EncodeFor(nil), text)
 }
 
 func TestTenantsShareTheirSettings(t *testing.T) {
@@ -29,11 +29,11 @@ func TestTenantsShareTheirSettings(t *testing.T) {
 	for i := range 1000 {
 		l.Start(source.TableStart{Table: fmt.Sprint("shop_", i, ".outbox")})
 	}
-	without := len(l.Encode())
+	without := len(l.EncodeFor(nil))
 	for _, table := range l.Tables {
 		table.Settings = Settings{Cluster: "c", Place: "p", Format: "f"}
 	}
-	expect.Equal(t, "the settings take under 300 bytes", len(l.Encode())-without < 300, true)
+	expect.Equal(t, "the settings take under 300 bytes", len(l.EncodeFor(nil))-without < 300, true)
 }
 
 func TestPeriodsGiveWayBeforeExclusions(t *testing.T) {

@@ -20,7 +20,7 @@ func TestKnownLossLastsUntilARecovery(t *testing.T) {
 		l.SealGaps(map[string]Unaccounted{table: {Rows: rows(noon, strconv.Itoa(i)), Certain: i == 0}})
 	}
 	l.Start(source.TableStart{Table: "added"})
-	l, err := Parse(l.Encode())
+	l, err := Parse(l.EncodeFor(nil))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,10 +28,10 @@ func TestKnownLossLastsUntilARecovery(t *testing.T) {
 		t.Errorf("unpublished: %+v, want %+v", got, want)
 	}
 	if l.HasUnsealedGaps() {
-		t.Errorf("a gap needs a census: %s", l.Encode())
+		t.Errorf("a gap needs a census: %s", l.EncodeFor(nil))
 	}
 	l.CloseGaps([]string{table})
 	if l.Unpublished().Any() {
-		t.Errorf("after a recovery: %s", l.Encode())
+		t.Errorf("after a recovery: %s", l.EncodeFor(nil))
 	}
 }

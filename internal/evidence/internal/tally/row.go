@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/evidence/internal/versions"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -89,28 +90,15 @@ func newLayout(t *source.Table, columns Columns) layout {
 	return l
 }
 
-// layouts caches the layout of each table. A source.Table is immutable, so a different pointer means another version.
+// layouts caches the layout of each table.
 type layouts struct {
 	columns ColumnsFunc
-	last    *layout               // the previous result, which saves the map lookup
-	byName  map[[2]string]*layout // by schema and table name
+	cache   versions.Cache[layout]
 }
 
 // of returns the layout of a version of a table.
 func (s *layouts) of(t *source.Table) *layout {
-	if s.last != nil && s.last.table == t {
-		return s.last
-	}
-	name := [2]string{t.Schema, t.Name}
-	s.last = s.byName[name]
-	if s.last == nil || s.last.table != t {
-		if s.byName == nil {
-			s.byName = map[[2]string]*layout{}
-		}
-		s.last = new(newLayout(t, s.columns(t)))
-		s.byName[name] = s.last
-	}
-	return s.last
+	return s.cache.Of(t, func(t *source.Table) layout { return newLayout(t, s.columns(t)) })
 }
 
 func (l *layout) idOf(r *source.Row) []byte {
