@@ -102,7 +102,10 @@ func (w *Watch) Poll(
 		if err != nil {
 			return Round{}, err
 		}
-		w.warnOfRewrittenTables(rewritten)
+		for _, b := range rewritten {
+			w.log.Warn("a table was rewritten, probably by a change of its columns; if it was unlogged meanwhile, the rows that it no longer has are lost",
+				zap.String("table", b.report.Table))
+		}
 		found = append(found, rewritten...)
 	}
 
@@ -187,13 +190,6 @@ func (w *Watch) WarnOfDefaultPartitions(ctx context.Context, db *catalog.Conn, t
 		finding.Log(w.log, prereq.DefaultPartitionWarning(p))
 	}
 	return err
-}
-
-func (w *Watch) warnOfRewrittenTables(rewritten []bypass) {
-	for _, b := range rewritten {
-		w.log.Warn("a table was rewritten, probably by a change of its columns; if it was unlogged meanwhile, the rows that it no longer has are lost",
-			zap.String("table", b.report.Table))
-	}
 }
 
 // warnOfChildren warns of unpublished children that are still empty, at most once an hour for each.

@@ -142,7 +142,7 @@ func (c *Conn) probe(ctx context.Context, condition string) (answer, error) {
 
 	_, fromServer := errors.AsType[*pgconn.PgError](err)
 	switch {
-	case client.HasCode(err, "55P03"), client.HasCode(err, "42P01"): // lock_not_available; undefined_table, after DDL
+	case client.HasCode(err, "55P03", "42P01"): // lock_not_available; undefined_table, after DDL
 		return no, err
 	case ctx.Err() != nil:
 		return no, err

@@ -63,7 +63,7 @@ func (c *Conn) attributes(ctx context.Context, t pgsql.Table) ([]attribute, map[
 		JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE n.nspname = $1 AND c.relname = $2 AND a.attnum > 0 AND NOT a.attisdropped
 		ORDER BY a.attnum`
-	columns, err := collect[attribute](ctx, c, query, t.Schema, t.Name, c.Publication)
+	columns, err := Collect[attribute](ctx, c, query, t.Schema, t.Name, c.Publication)
 	if err != nil {
 		return nil, nil, client.Wrap(err, "read the columns of %s", t)
 	}
@@ -178,7 +178,7 @@ func (c *Conn) BaseTypes(ctx context.Context, oids []uint32) (map[uint32]uint32,
 		return bases, nil
 	}
 
-	pairs, err := collect[struct{ Type, Base uint32 }](ctx, c, `
+	pairs, err := Collect[struct{ Type, Base uint32 }](ctx, c, `
 		WITH RECURSIVE chain(typ, base, next) AS (
 			SELECT oid, oid AS base, typbasetype FROM pg_type WHERE oid = ANY($1::oid[])
 			UNION ALL
@@ -206,7 +206,7 @@ func (c *Conn) DecodingInfo(ctx context.Context, tables []pgsql.Table) (baseType
 		JOIN pg_attribute a ON a.attrelid = c.oid
 		WHERE a.attnum > 0 AND NOT a.attisdropped`
 	schemas, names := unzip(tables)
-	columns, err := collect[column](ctx, c, query, schemas, names)
+	columns, err := Collect[column](ctx, c, query, schemas, names)
 	if err != nil {
 		return nil, nil, client.Wrap(err, "read the columns of the outbox tables")
 	}
@@ -275,7 +275,7 @@ func (c *Conn) ColumnsAndKey(ctx context.Context, t pgsql.Table) (columns, key [
 		LEFT JOIN LATERAL (` + keyIndex + `) k ON true
 		WHERE n.nspname = $1 AND c.relname = $2 AND a.attnum > 0 AND NOT a.attisdropped
 		ORDER BY a.attnum`
-	columns, err = collect[Column](ctx, c, query, t.Schema, t.Name)
+	columns, err = Collect[Column](ctx, c, query, t.Schema, t.Name)
 	if err != nil {
 		return nil, nil, client.Wrap(err, "read the key of %s", t)
 	}
@@ -320,7 +320,7 @@ func (c *Conn) SequenceOf(ctx context.Context, t pgsql.Table, column string) (s 
 		JOIN pg_namespace sn ON sn.oid = sc.relnamespace
 		ORDER BY preference
 		LIMIT 1`
-	sequences, err := collect[Sequence](ctx, c, query, t.Schema, t.Name, column)
+	sequences, err := Collect[Sequence](ctx, c, query, t.Schema, t.Name, column)
 	if err != nil || len(sequences) == 0 {
 		return Sequence{}, false, err
 	}

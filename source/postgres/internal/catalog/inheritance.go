@@ -89,7 +89,7 @@ func (c *Conn) UnpublishedChildren(ctx context.Context, tables, configured []pgs
 		  AND (NOT c.relispartition OR c.relkind = 'f' OR c.relkind = 'r' AND c.relpersistence = 'u')
 		ORDER BY 2, 3`
 	schemas, names := unzip(tables)
-	children, err := collect[ChildTable](ctx, c, query, schemas, names)
+	children, err := Collect[ChildTable](ctx, c, query, schemas, names)
 	if err != nil {
 		return nil, client.Wrap(err, "list the child tables of the outbox tables")
 	}

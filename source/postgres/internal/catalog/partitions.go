@@ -82,7 +82,7 @@ func (c *Conn) Attachments(ctx context.Context, tables []pgsql.Table) ([]Attachm
 		      WHERE u.attrelid = c.oid AND u.attnum > 0 AND u.xmin = a.xmin AND u.cmin = a.cmin))
 		ORDER BY 1`
 	schemas, names := unzip(tables)
-	found, err := collect[Attachment](ctx, c, query, schemas, names, c.Publication)
+	found, err := Collect[Attachment](ctx, c, query, schemas, names, c.Publication)
 	return found, client.Wrap(err, "list the attached partitions of the outbox tables")
 }
 
@@ -150,7 +150,7 @@ func (c *Conn) FilledDefaultPartitions(ctx context.Context, tables []pgsql.Table
 		WHERE EXISTS (SELECT FROM pg_inherits WHERE inhparent = p.partrelid AND inhrelid <> c.oid)
 		ORDER BY 2, 3`
 	schemas, names := unzip(tables)
-	defaults, err := collect[Partition](ctx, c, query, schemas, names)
+	defaults, err := Collect[Partition](ctx, c, query, schemas, names)
 	if err != nil {
 		return nil, client.Wrap(err, "list the default partitions of the outbox tables")
 	}

@@ -102,7 +102,7 @@ func (c *Conn) readPublication(ctx context.Context, tables []pgsql.Table, listsA
 			FROM pg_publication_rel r JOIN pg_class c ON c.oid = r.prrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 			WHERE r.prpubid = $1
 			ORDER BY 1, 2`
-		p.Excluded, err = collect[pgsql.Table](ctx, c, excludedQuery, p.OID)
+		p.Excluded, err = Collect[pgsql.Table](ctx, c, excludedQuery, p.OID)
 		if err != nil {
 			return nil, err
 		}

@@ -72,8 +72,8 @@ func isLongArray(arg any) bool {
 	return false
 }
 
-// collect runs a query and scans each row into the exported fields of a T, by position.
-func collect[T any](ctx context.Context, c *Conn, query string, args ...any) ([]T, error) {
+// Collect runs a query and scans each row into the exported fields of a T, by position.
+func Collect[T any](ctx context.Context, c *Conn, query string, args ...any) ([]T, error) {
 	rows, _ := c.Query(ctx, query, args...) // CollectRows returns the error
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[T])
 }
@@ -96,7 +96,7 @@ func intoRow(dest ...any) func(pgx.Rows) error {
 	}
 }
 
-// intoSlice returns a request's read function that scans like collect.
+// intoSlice returns a request's read function that scans like Collect.
 func intoSlice[T any](dest *[]T) func(pgx.Rows) error {
 	return func(rows pgx.Rows) (err error) {
 		*dest, err = pgx.CollectRows(rows, pgx.RowToStructByPos[T])

@@ -19,7 +19,7 @@ func (c *Conn) SuggestTable(ctx context.Context, err error, configured []pgsql.T
 		FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE lower(a.attname) ~ $1 AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND NOT c.relispartition
 		ORDER BY 1, 2`
-	columns, lookupErr := collect[missing.Column](ctx, c, query, missing.ColumnPattern)
+	columns, lookupErr := Collect[missing.Column](ctx, c, query, missing.ColumnPattern)
 	if lookupErr != nil {
 		return err
 	}

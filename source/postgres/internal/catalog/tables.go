@@ -49,7 +49,7 @@ func (c *Conn) resolveTable(ctx context.Context, t pgsql.Table, connector string
 		  AND c.relkind IN ('r', 'p', 'v', 'm', 'f')
 		  AND n.nspname NOT IN ('pg_catalog', 'information_schema') AND c.relpersistence <> 't'
 		ORDER BY 1`
-	matches, err := collect[match](ctx, c, query, t.Name, t.Schema)
+	matches, err := Collect[match](ctx, c, query, t.Name, t.Schema)
 	if err != nil {
 		return name, false, client.Wrap(err, "look up table %s", t)
 	}
@@ -103,7 +103,7 @@ func (c *Conn) FindTables(ctx context.Context, tables []pgsql.Table, known posit
 		  AND c.relkind IN ('r', 'p')
 		ORDER BY c.oid`
 	schemas, names := unzip(tables)
-	relations, err := collect[relation](ctx, c, query, schemas, names, slices.Collect(maps.Keys(known)))
+	relations, err := Collect[relation](ctx, c, query, schemas, names, slices.Collect(maps.Keys(known)))
 	if err != nil {
 		return nil, client.Wrap(err, "look up the outbox tables")
 	}

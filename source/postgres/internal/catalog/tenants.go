@@ -36,7 +36,7 @@ func (c *Conn) ListTenants(ctx context.Context) (TenantOIDs, error) {
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE n.nspname LIKE $1 ESCAPE '!' AND c.relname LIKE $2 ESCAPE '!' AND ` + isOwnTable
 	for _, like := range c.Tenants.Like() {
-		tables, err := collect[table](ctx, c, query, like.Schema, like.Name)
+		tables, err := Collect[table](ctx, c, query, like.Schema, like.Name)
 		if err != nil {
 			return nil, client.Wrap(err, "list the tables that match OUTBOXD_TABLES")
 		}
@@ -55,7 +55,7 @@ func (c *Conn) CurrentName(ctx context.Context, oid uint32) (pgsql.Table, error)
 	const query = `SELECT n.nspname::text, c.relname::text
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE c.oid = $1 AND ` + isOwnTable
-	found, err := collect[pgsql.Table](ctx, c, query, oid)
+	found, err := Collect[pgsql.Table](ctx, c, query, oid)
 	if err != nil || len(found) == 0 {
 		return pgsql.Table{}, client.Wrap(err, "look up a table")
 	}
@@ -118,7 +118,7 @@ func (c *Conn) RejectDetached(ctx context.Context, t pgsql.Table) error {
 	const query = `SELECT n.nspname::text, c.relname::text
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE n.nspname = $1 AND c.relkind = 'p' AND starts_with($2, c.relname || '_')`
-	parents, err := collect[pgsql.Table](ctx, c, query, t.Schema, t.Name)
+	parents, err := Collect[pgsql.Table](ctx, c, query, t.Schema, t.Name)
 	if err != nil {
 		return client.Wrap(err, "look for the parent of %s", t)
 	}
@@ -143,6 +143,6 @@ func (c *Conn) Namesakes(ctx context.Context, tables []pgsql.Table) ([]pgsql.Tab
 		  AND (c.relname, ` + columns + `) IN (SELECT c.relname, ` + columns + ` FROM ` + namedTables + `)
 		ORDER BY 1, 2`
 	schemas, names := unzip(tables)
-	found, err := collect[pgsql.Table](ctx, c, query, schemas, names)
+	found, err := Collect[pgsql.Table](ctx, c, query, schemas, names)
 	return pgsql.Except(found, tables), client.Wrap(err, "look for other outbox tables")
 }

@@ -40,7 +40,7 @@ func (c *Conn) OldestTransactions(ctx context.Context) ([]OpenTransaction, error
 		) t
 		ORDER BY age DESC
 		LIMIT 5`
-	open, err := collect[OpenTransaction](ctx, c, query)
+	open, err := Collect[OpenTransaction](ctx, c, query)
 	return open, client.Wrap(err, "list open transactions")
 }
 
@@ -62,7 +62,7 @@ func (c *Conn) Blockers(ctx context.Context, pid uint32) ([]Blocker, error) {
 		FROM unnest(pg_blocking_pids($1)) b(pid)
 		LEFT JOIN pg_stat_activity a ON a.pid = b.pid AND b.pid <> 0
 		LEFT JOIN (SELECT * FROM pg_prepared_xacts ORDER BY prepared LIMIT 1) p ON b.pid = 0`
-	return collect[Blocker](ctx, c, query, pid)
+	return Collect[Blocker](ctx, c, query, pid)
 }
 
 // IsRunning reports whether other sessions still see a transaction as running. Its commit may be in the WAL already.

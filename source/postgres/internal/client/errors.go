@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -225,10 +226,10 @@ const (
 	configurationLimitExceeded = "53400"
 )
 
-// HasCode reports whether err is a server error with the given SQLSTATE.
-func HasCode(err error, code string) bool {
+// HasCode reports whether err is a server error with one of the SQLSTATEs. A code of two characters stands for its class.
+func HasCode(err error, codes ...string) bool {
 	pg, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && pg.Code == code
+	return ok && slices.ContainsFunc(codes, func(code string) bool { return strings.HasPrefix(pg.Code, code) })
 }
 
 // PermissionDenied reports whether err is the server's insufficient_privilege error.

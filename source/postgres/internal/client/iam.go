@@ -65,7 +65,7 @@ func (c Client) useIAM(cfg *pgconn.Config) error {
 
 // explainIAM is explainConnect for a connection with a token.
 func explainIAM(c *pgconn.Config, replication bool, cause error) error {
-	rejected := HasCode(cause, invalidAuthorization) || HasCode(cause, invalidPassword)
+	rejected := HasCode(cause, invalidAuthorization, invalidPassword)
 	enableIAM := advice.Join(
 		advice.Do("Enable IAM database authentication on the instance or cluster."),
 		advice.SQL("", "GRANT rds_iam TO "+pgsql.Quote(c.User)),

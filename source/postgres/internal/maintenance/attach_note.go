@@ -211,7 +211,7 @@ func (e *leafExaminer) countLaterRows(ctx context.Context, leaf *relation, attac
 	// The result is NULL if some row is not later. The age of a very old xmin wraps around and becomes negative.
 	countIfAllLater := fmt.Sprintf(`
 		SELECT CASE WHEN NOT EXISTS (SELECT FROM %s WHERE %s AND (age(xmin) < 0 OR age(xmin) >= age('%d'::xid)))
-		            THEN (SELECT count(*) FROM %[1]s WHERE %[2]s) END`, e.fromItem(), inLeaf, attachedBy)
+		            THEN (SELECT count(*) FROM %[1]s WHERE %[2]s) END`, e.from, inLeaf, attachedBy)
 	rows, err := e.query(ctx,
 		fmt.Sprintf("SET LOCAL statement_timeout = %d", timeout),
 		"SET LOCAL enable_seqscan = on",

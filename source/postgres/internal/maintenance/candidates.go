@@ -185,7 +185,7 @@ func (s *scan) readOrdered(ctx context.Context, after string, limit, examine int
 	if s.mayPassOverRows() {
 		order := strings.Join(s.order, ", ")
 		rows, err := s.query(ctx, followIndex,
-			fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY %[1]s LIMIT 1 OFFSET %[4]d", order, s.fromItem(), where, examine-1))
+			fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY %[1]s LIMIT 1 OFFSET %[4]d", order, s.from, where, examine-1))
 		if err != nil {
 			return nil, false, err
 		}
@@ -243,7 +243,7 @@ func (s *scan) search(ctx context.Context, after string, limit, most int) (_ []m
 	// Only the planner knows whether a partial index has all these rows. It is left with bitmap scans, which cannot
 	// follow the key for the sake of its order.
 	const useBitmap = "SET LOCAL enable_indexscan = off"
-	query := fmt.Sprintf("SELECT FROM %s WHERE %s", s.fromItem(), where)
+	query := fmt.Sprintf("SELECT FROM %s WHERE %s", s.from, where)
 	plan, err := s.query(ctx, useBitmap, "EXPLAIN (COSTS OFF) "+query)
 	if err != nil || slices.ContainsFunc(plan, readsWholeRelation) {
 		return nil, false, err
@@ -381,7 +381,7 @@ func (s *scan) read(ctx context.Context, where string, order []string, limit int
 	}
 	columns = append(columns, order...)
 	statement := fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY %s LIMIT %d",
-		strings.Join(columns, ", "), s.fromItem(), where, strings.Join(order, ", "), limit)
+		strings.Join(columns, ", "), s.from, where, strings.Join(order, ", "), limit)
 	rows, err := s.query(ctx, append(settings, statement)...)
 	if err != nil || len(rows) == 0 {
 		return nil, err
@@ -504,7 +504,7 @@ func (t *maintained) readValues(
 ) (err error) {
 	columns = t.hidden.Readable(columns)
 	selected := strings.Join(slices.Concat(leading, table.QuoteNames(columns)), ", ")
-	query := fmt.Sprintf("SELECT %s FROM %s WHERE %s", selected, t.fromItem(), where)
+	query := fmt.Sprintf("SELECT %s FROM %s WHERE %s", selected, t.from, where)
 	builder := maintain.NewRowBuilder(t.Table(), columns, pgoutput.DecodeText)
 
 	result := t.db.PgConn().ExecParams(ctx, query, nil, nil, nil, nil)

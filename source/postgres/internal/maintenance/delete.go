@@ -75,7 +75,7 @@ func (d *deleter) Delete(ctx context.Context, rows []source.Candidate) (deleted 
 // statement returns a query that deletes the rows that satisfy where and archives them. Its result is the number of
 // deleted rows and the number that the archive accepted, which are the same if there is no archive.
 func (d *deleter) statement(where string) string {
-	remove := fmt.Sprintf("DELETE FROM %s WHERE %s", d.fromItem(), where)
+	remove := fmt.Sprintf("DELETE FROM %s WHERE %s", d.from, where)
 	if d.archive == nil {
 		return "WITH deleted AS (" + remove + " RETURNING 1) SELECT count(*), count(*) FROM deleted"
 	}
@@ -93,7 +93,7 @@ func (d *deleter) explainDelete(err error) error {
 	if d.archive == nil {
 		return d.explainWrite(err, "purge", d.Grants())
 	}
-	if inClass(err, "23505", "23502", "23514") { // unique, NOT NULL, and check or partition constraint
+	if client.HasCode(err, "23505", "23502", "23514") { // unique, NOT NULL, and check or partition constraint
 		const fix = "Remove the conflicting row or the constraint from the archive table, then run the command again."
 		return maintain.UnusableArchiveError(d.archive.name.String(), "rejects a row of "+d.name.String(), err, advice.Do(fix))
 	}

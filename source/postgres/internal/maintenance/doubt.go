@@ -183,7 +183,7 @@ func (h *history) inspectAttachment(ctx context.Context, leaf *relation, attache
 	const query = `SELECT EXISTS (SELECT FROM %s WHERE %s AND ctid < '(%d,0)' AND age(xmin) >= age('%d'::xid)),
 		CASE WHEN current_setting('track_commit_timestamp')::bool THEN %s END`
 	commitTime := table.Micros(fmt.Sprintf("pg_xact_commit_timestamp('%d')", attachedBy))
-	rows, err := h.query(ctx, fmt.Sprintf(query, h.fromItem(), inLeaf, probeBlocks, attachedBy, commitTime))
+	rows, err := h.query(ctx, fmt.Sprintf(query, h.from, inLeaf, probeBlocks, attachedBy, commitTime))
 	if err != nil {
 		return attachment{}, err
 	}
@@ -279,7 +279,7 @@ func (h *history) countLeafRows(ctx context.Context, leaf *relation) (int64, err
 	if err != nil {
 		return 0, err
 	}
-	rows, err := h.query(ctx, "SET LOCAL enable_seqscan = on", fmt.Sprintf("SELECT count(*) FROM %s WHERE %s", h.fromItem(), inLeaf))
+	rows, err := h.query(ctx, "SET LOCAL enable_seqscan = on", fmt.Sprintf("SELECT count(*) FROM %s WHERE %s", h.from, inLeaf))
 	if err != nil {
 		return 0, err
 	}

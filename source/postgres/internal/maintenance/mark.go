@@ -2,7 +2,6 @@ package maintenance
 
 import (
 	"context"
-	"encoding/hex"
 	"fmt"
 	"slices"
 	"strings"
@@ -121,7 +120,7 @@ func (m *marker) MarkIf(ctx context.Context, ids [][]byte, accept func(id []byte
 	// Outcome looks up the other rows, to learn whether each exists and is still unmarked.
 	return maintain.Outcome(ids, updated, func(ids [][]byte, found func(id []byte, unmarked bool)) error {
 		query := fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s",
-			m.outbox.IDSQL(), m.assignment.Unmarked, m.fromItem(), m.idCondition(ids))
+			m.outbox.IDSQL(), m.assignment.Unmarked, m.from, m.idCondition(ids))
 		return m.eachID(ctx, query, func(id []byte, row [][]byte) { found(id, string(row[1]) == "t") })
 	})
 }
@@ -142,7 +141,7 @@ func (m *marker) update(where string) string {
 		WHERE %s = ANY (ARRAY(SELECT %[3]s FROM %[1]s WHERE %[4]s AND %[5]s FOR NO KEY UPDATE SKIP LOCKED))
 		  AND %[4]s AND %[5]s
 		RETURNING %[3]s`
-	return fmt.Sprintf(statement, m.fromItem(), m.assignment.Set, m.outbox.IDSQL(), where, m.assignment.Unmarked)
+	return fmt.Sprintf(statement, m.from, m.assignment.Set, m.outbox.IDSQL(), where, m.assignment.Unmarked)
 }
 
 // eachID runs a statement whose first result column is the id, in the application's time zone.
@@ -165,12 +164,8 @@ func (m *marker) eachID(ctx context.Context, statement string, visit func(id []b
 func (m *marker) idCondition(ids [][]byte) string {
 	texts := make([]string, 0, len(ids))
 	for _, id := range ids {
-		switch {
-		case id == nil:
-		case m.outbox.ID.Kind == source.Bytes:
-			texts = append(texts, `\x`+hex.EncodeToString(id))
-		default:
-			texts = append(texts, string(id))
+		if id != nil {
+			texts = append(texts, table.IDText(m.outbox.ID, id))
 		}
 	}
 	return m.outbox.IDSQL() + " = ANY (" + table.ArrayLiteral(texts) + ")"
@@ -178,9 +173,9 @@ func (m *marker) idCondition(ids [][]byte) string {
 
 // explainMark translates the error of a marking statement. It blames the assignment for an invalid value or statement.
 func (m *marker) explainMark(err error) error {
-	invalid := inClass(err, "22", "42", "0A") // data exception, syntax or access error, feature not supported
+	invalid := client.HasCode(err, "22", "42", "0A") // data exception, syntax or access error, feature not supported
 	// These are in class 42 too: an insufficient replica identity, a dropped table and a missing privilege.
-	hasOtherCause := inClass(err, "42P10", "42P01") || client.PermissionDenied(err)
+	hasOtherCause := client.HasCode(err, "42P10", "42P01") || client.PermissionDenied(err)
 	if invalid && !hasOtherCause {
 		return maintain.AssignmentError(m.name.String(), err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -95,7 +96,7 @@ func (t *maintained) partitions(ctx context.Context) ([]partition, error) {
 		JOIN pg_inherits i ON i.inhrelid = c.oid
 		WHERE c.relispartition AND c.oid <> $1
 		ORDER BY c.oid`
-	return collect[partition](ctx, t.session, query, t.oid)
+	return catalog.Collect[partition](ctx, t.db, query, t.oid)
 }
 
 // reasonToKeep says why p must not be dropped, or returns "" if new rows have moved past its range.
@@ -134,7 +135,7 @@ func (t *maintained) reasonToKeep(ctx context.Context, p partition, all []partit
 	}
 
 	// Only a row beyond the range shows that the sequence has passed it.
-	later, err := t.query(ctx, fmt.Sprintf("SELECT FROM %s WHERE %s >= %d LIMIT 1", t.fromItem(), pgsql.Quote(key.Name), upper))
+	later, err := t.query(ctx, fmt.Sprintf("SELECT FROM %s WHERE %s >= %d LIMIT 1", t.from, pgsql.Quote(key.Name), upper))
 	if err != nil {
 		return "", err
 	}
@@ -275,7 +276,7 @@ func (t *maintained) holders(ctx context.Context, p partition) ([]maintain.Holde
 		Transaction, Session, Program, User string
 		Seconds                             int64
 	}
-	locks, err := collect[lock](ctx, t.session, holdersQuery, p.OID, p.Parent)
+	locks, err := catalog.Collect[lock](ctx, t.db, holdersQuery, p.OID, p.Parent)
 	if err != nil {
 		return nil, t.explain(err, "list the locks on", t.Grants())
 	}

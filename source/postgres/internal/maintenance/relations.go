@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
@@ -97,7 +98,7 @@ const relationsQuery = descendants + `
 
 // relations returns the table and its current partitions by OID.
 func (t *maintained) relations(ctx context.Context) (map[uint32]*relation, error) {
-	rows, err := collect[relation](ctx, t.session, relationsQuery, t.oid, t.db.Publication)
+	rows, err := catalog.Collect[relation](ctx, t.db, relationsQuery, t.oid, t.db.Publication)
 	if err != nil {
 		return nil, err
 	}

@@ -18,13 +18,8 @@ package maintenance
 
 import (
 	"context"
-	"errors"
-	"slices"
 	"strings"
 	"time"
-
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capability"
@@ -33,6 +28,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	pgsession "github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
 // Settings returns the startup parameters of a maintenance connection.
@@ -128,11 +124,7 @@ func (s *session) UseAttachNote(load func(context.Context) (string, error), save
 
 // query runs statements, which are one transaction unless one is open, and returns the last one's rows as text.
 func (s *session) query(ctx context.Context, statements ...string) ([][][]byte, error) {
-	results, err := s.db.PgConn().Exec(ctx, strings.Join(statements, "; ")).ReadAll()
-	if err != nil {
-		return nil, err
-	}
-	return results[len(results)-1].Rows, nil
+	return pgsession.QueryText(ctx, s.db, strings.Join(statements, "; "))
 }
 
 // inTransaction commits if work succeeds.
@@ -150,21 +142,9 @@ func (s *session) inTransaction(ctx context.Context, work func() error) error {
 	return err
 }
 
-// collect runs a query and scans each row into the fields of a T, by position.
-func collect[T any](ctx context.Context, s *session, query string, args ...any) ([]T, error) {
-	rows, _ := s.db.Query(ctx, query, args...) // CollectRows returns the error
-	return pgx.CollectRows(rows, pgx.RowToStructByPos[T])
-}
-
 // useDefaultZone returns the statement that gives a transaction the application's time zone.
 func (s *session) useDefaultZone() string {
 	return "SELECT set_config('timezone', " + pgsql.Literal(s.cfg.TimeZone) + ", true)"
-}
-
-// inClass reports whether err is a server error whose SQLSTATE starts with one of the prefixes.
-func inClass(err error, prefixes ...string) bool {
-	pg, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(pg.Code, prefix) })
 }
 
 // timedOut reports whether the server cancelled a statement, as statement_timeout does, while ctx was still live.

@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/maintain"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
@@ -25,6 +26,7 @@ import (
 type maintained struct {
 	*session
 	name        pgsql.Table
+	from        string // the FROM item for the table without its inheritance children
 	outbox      table.Outbox
 	oid         uint32
 	partitioned bool
@@ -46,7 +48,7 @@ func (s *session) loadTable(ctx context.Context, name pgsql.Table) (*maintained,
 	if err != nil {
 		return nil, err
 	}
-	t := &maintained{session: s, name: name, rowFilter: own.Filter}
+	t := &maintained{session: s, name: name, from: own.From, rowFilter: own.Filter}
 
 	const query = `
 		SELECT c.oid, c.relkind = 'p', has_schema_privilege(n.oid, 'USAGE'), row_security_active(c.oid)
@@ -95,14 +97,6 @@ func (t *maintained) column(name string) column {
 		return t.columns[i]
 	}
 	return column{}
-}
-
-// fromItem names the table without its inheritance children.
-func (t *maintained) fromItem() string {
-	if t.partitioned {
-		return t.name.String()
-	}
-	return "ONLY " + t.name.String()
 }
 
 // createIndex returns the statement that indexes a column.
@@ -182,7 +176,7 @@ func (t *maintained) grants(privileges string) (statements []string) {
 // explain translates the error of a statement on t. action is a verb, and grants are the statements that allow it.
 func (t *maintained) explain(err error, action string, grants []string) error {
 	switch {
-	case inClass(err, "55P03", "40P01", "40001"): // lock not available, deadlock, row moved to another partition
+	case client.HasCode(err, "55P03", "40P01", "40001"): // lock not available, deadlock, row moved to another partition
 		return fmt.Errorf("%s %s: %w", action, t.name, source.ErrLockTimeout)
 	case client.PermissionDenied(err):
 		return maintain.GrantError(pgsql.Quote(t.db.Role()), action, t.name.String(), grants, err)
@@ -204,7 +198,7 @@ func (t *maintained) explainWrite(err error, action string, grants []string) err
 
 // lacksReplicaIdentity recognizes that refusal. Its SQLSTATEs have other uses, so the message must match too.
 func lacksReplicaIdentity(err error) bool {
-	if !inClass(err, "55000", "42P10") { // object_not_in_prerequisite_state, invalid_column_reference
+	if !client.HasCode(err, "55000", "42P10") { // object_not_in_prerequisite_state, invalid_column_reference
 		return false
 	}
 	message := err.Error()
@@ -289,5 +283,5 @@ func (s *session) readColumns(ctx context.Context, oid uint32) ([]column, error)
 		FROM pg_attribute a JOIN pg_type y ON y.oid = a.atttypid
 		WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped
 		ORDER BY a.attnum`
-	return collect[column](ctx, s, query, oid)
+	return catalog.Collect[column](ctx, s.db, query, oid)
 }

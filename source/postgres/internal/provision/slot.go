@@ -128,14 +128,11 @@ func (p Provisioner) FreeSlotAfterScan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if slot == nil {
-		return nil
-	}
 	return p.EndStaleWalsender(ctx, slot)
 }
 
 // EndStaleWalsender terminates a walsender left by a previous holder of the lease. The caller holds the lease, so any
-// other session with this connector's name is stale.
+// other session with this connector's name is stale. slot may be nil.
 func (p Provisioner) EndStaleWalsender(ctx context.Context, slot *catalog.Slot) error {
 	if p.DB.Temporary { // a temporary slot belongs to a session of this process, which is not stale
 		return nil

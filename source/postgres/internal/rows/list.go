@@ -278,7 +278,7 @@ func (l *tableList) explain(err error) error {
 	case client.PermissionDenied(err):
 		return message.Config(fault.CodeGrantMissing, err, fmt.Sprintf("role %q may not read %s", l.db.Role(), l.name),
 			fixes.GrantSelect(l.db.Provider(), l.name, l.db.Role(), l.db.ColumnList(l.name)))
-	case hasInput && slices.Contains(badInputClasses, session.SQLStateClass(err)):
+	case hasInput && client.HasCode(err, badInputClasses...):
 		return l.invalidSelectionError(err)
 	}
 	return client.Wrap(err, "read the rows of %s", l.name)

@@ -53,7 +53,7 @@ func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) (row
 		names = append(names, c.Name)
 	}
 	for _, id := range ids {
-		idTexts = append(idTexts, idText(t.Columns[0], id))
+		idTexts = append(idTexts, table.IDText(t.Columns[0], id))
 	}
 	name := pgsql.Table{Schema: t.Schema, Name: t.Name}
 	var partitioned, indexed bool
@@ -86,12 +86,4 @@ func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) (row
 		}
 	}
 	return listing.Rows(t, pgoutput.DecodeText, result.Rows)
-}
-
-// idText returns an id as the server parses it.
-func idText(column source.Column, id []byte) string {
-	if column.Kind == source.Bytes {
-		return fmt.Sprintf(`\x%x`, id)
-	}
-	return string(id)
 }

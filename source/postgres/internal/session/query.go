@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -84,15 +82,6 @@ func ImportSnapshot(ctx context.Context, db *catalog.Conn, exported string) erro
 	}
 	_, err := QueryText(ctx, db, statements)
 	return client.Wrap(err, "import the slot's snapshot")
-}
-
-// SQLStateClass returns the first two characters of a server error's code, or "" for any other error.
-func SQLStateClass(err error) string {
-	var pg *pgconn.PgError
-	if !errors.As(err, &pg) {
-		return ""
-	}
-	return pg.Code[:min(2, len(pg.Code))]
 }
 
 // Values of the last argument of catalog.Conn.PublishedRows, which says whether system columns such as xmin stay

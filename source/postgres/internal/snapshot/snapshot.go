@@ -324,8 +324,7 @@ func estimateRows(ctx context.Context, db *catalog.Conn, c *snapshot.Cursor) (ro
 // explain turns an error from a snapshot query into a fault if privileges or the operator's SQL in c are the likely
 // cause.
 func (c Config) explain(db *catalog.Conn, t pgsql.Table, err error) error {
-	class := session.SQLStateClass(err)
-	syntaxOrData := class == "42" || class == "22"
+	syntaxOrData := client.HasCode(err, "42", "22")
 	hasCustomSQL := c.Where != "" || c.OrderBy != ""
 	switch {
 	case client.PermissionDenied(err):

@@ -67,10 +67,11 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 	var updated source.Position // from with the current tenants, if they have changed
 	if c.DB.Tenants != nil {
 		o.tenants = s.newTenantWatch()
-		updated, err = o.updateTenants(ctx, from)
+		updated, err = tenantUpdater{&o}.update(ctx, from)
 		if err != nil {
 			return nil, err
 		}
+		o.provisioner.Tables = slices.DeleteFunc(slices.Clone(o.tables), o.tenants.isGone)
 	}
 	if err := o.noteUncaptured(ctx, from); err != nil {
 		return nil, err
@@ -155,7 +156,7 @@ func (o *opener) loadRestricted(ctx context.Context, stored source.Position) (po
 }
 
 // validateAndClaim validates pos and frees the slot for this process, which holds the lease. It ignores an
-// interruption, which updateTenants has recorded and reported.
+// interruption, which tenantUpdater has recorded and reported.
 func (o *opener) validateAndClaim(ctx context.Context, pos position.Position) (position.Position, error) {
 	pos, err := o.validator.Position(ctx, pos, pos.Tables(o.tables))
 	if tenant.ExceptInterruption(err) != nil {
@@ -261,30 +262,8 @@ func (o *opener) snapshotTables(pos position.Position) []pgsql.Table {
 	return slices.DeleteFunc(pos.Tables(o.tables), o.tenants.isGone)
 }
 
-// updateTenants returns the position with the tenants as they are now, or "" if from already has them. It also sets
-// o.tables to the tables of the stream, including those to add next.
-func (o *opener) updateTenants(ctx context.Context, from source.Position) (source.Position, error) {
-	u := tenantUpdater{
-		Conns:       o.Conns,
-		tenants:     o.tenants,
-		tables:      o.tables,
-		validator:   o.validator,
-		provisioner: o.provisioner,
-		snapshots:   o.snapshots,
-		starts:      o.starts,
-		log:         o.log,
-	}
-	updated, err := u.update(ctx, from)
-	if err != nil {
-		return "", err
-	}
-	o.tables = u.tables
-	o.provisioner.Tables = slices.DeleteFunc(slices.Clone(o.tables), o.tenants.isGone)
-	return updated, nil
-}
-
 // noteUncaptured tells the capture tracker which tables and tenants are missing from the position being opened. Call it
-// after updateTenants, which lists the tenants.
+// after tenantUpdater.update, which lists the tenants.
 func (o *opener) noteUncaptured(ctx context.Context, from source.Position) error {
 	// Load follows renames, so a renamed table is not new.
 	pos, err := validate.Load(ctx, o.DB, snapshot.KnownPosition(from), o.tables)

@@ -16,34 +16,24 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
-	"github.com/outboxd/outboxd/source/postgres/internal/provision"
 	"github.com/outboxd/outboxd/source/postgres/internal/resume"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
 )
 
-// tenantUpdater brings a position's list of tenants up to date, before a stream is opened. It lives for one call to
-// Open.
+// tenantUpdater brings a position's list of tenants up to date, before a stream is opened. Its tables, which are the
+// opener's, are at first all outbox tables, and in the end those of the stream, including those to add next.
 //
 // A new tenant starts in one of two ways. Suppose that the position is at LSN 100:
 //
 //   - Tenant a was created and published at LSN 120, so the stream will deliver all its rows. It joins: it is simply
 //     entered in the position.
 //   - Tenant b has a row that the stream will not deliver. It becomes an added table, which takes a snapshot.
-type tenantUpdater struct {
-	session.Conns
-	tenants     *tenantWatch
-	tables      []pgsql.Table // at first all outbox tables, and in the end those of the stream
-	validator   validate.Validator
-	provisioner provision.Provisioner
-	snapshots   *pgsnapshot.Snapshotter
-	starts      *follow.Starts
-	log         *zap.Logger
-}
+type tenantUpdater struct{ *opener }
 
 // update returns the position with the tenants as they are now, or "" if from already has them.
-func (u *tenantUpdater) update(ctx context.Context, from source.Position) (source.Position, error) {
+func (u tenantUpdater) update(ctx context.Context, from source.Position) (source.Position, error) {
 	pair, adding := snapshot.ParsePair(from)
 	if !adding {
 		pair.Known = from
@@ -109,7 +99,7 @@ func (u *tenantUpdater) update(ctx context.Context, from source.Position) (sourc
 }
 
 // reportSurvey reports the dropped and the renamed tenants. fingerprint is that of the position before the survey.
-func (u *tenantUpdater) reportSurvey(survey resume.Survey, fingerprint position.Fingerprint) {
+func (u tenantUpdater) reportSurvey(survey resume.Survey, fingerprint position.Fingerprint) {
 	for _, t := range survey.Dropped {
 		u.log.Info(follow.MsgLeft, zap.Stringer("table", t))
 		if fingerprint.IsInterrupted(t) { // the log may lack some of its rows, and now the table is gone too
@@ -124,7 +114,7 @@ func (u *tenantUpdater) reportSurvey(survey resume.Survey, fingerprint position.
 
 // updateAddedTenants updates the position of the tables that are being added, and appends its tenants to u.tables. A
 // dropped table stays in this position, so that its rows in the log are published.
-func (u *tenantUpdater) updateAddedTenants(ctx context.Context, stored source.Position) (position.Position, error) {
+func (u tenantUpdater) updateAddedTenants(ctx context.Context, stored source.Position) (position.Position, error) {
 	added, err := validate.Load(ctx, u.DB, stored, u.tables)
 	if err != nil {
 		return position.Position{}, err
@@ -140,7 +130,7 @@ func (u *tenantUpdater) updateAddedTenants(ctx context.Context, stored source.Po
 }
 
 // pruneGoneTenants removes the tenants that are gone from an unfinished snapshot, and reports their rows as lost.
-func (u *tenantUpdater) pruneGoneTenants(pos position.Position) position.Position {
+func (u tenantUpdater) pruneGoneTenants(pos position.Position) position.Position {
 	return pos.WithSnapshot(pos.Snapshot.Without(func(t snapshot.Table) bool {
 		gone := u.tenants.isGone(session.TableOf(t))
 		if gone {
@@ -152,7 +142,7 @@ func (u *tenantUpdater) pruneGoneTenants(pos position.Position) position.Positio
 
 // startTenants starts the tenants that u.tables lacks. It returns pos with those that join, and appends to u.tables
 // those that are to be added. adding means that other tables are being added already.
-func (u *tenantUpdater) startTenants(ctx context.Context, pos position.Position, neededFrom pglogrepl.LSN, adding bool) (position.Position, error) {
+func (u tenantUpdater) startTenants(ctx context.Context, pos position.Position, neededFrom pglogrepl.LSN, adding bool) (position.Position, error) {
 	for _, t := range u.tables {
 		u.tenants.roster.NoteStarted(t)
 	}
@@ -200,7 +190,7 @@ func (u *tenantUpdater) startTenants(ctx context.Context, pos position.Position,
 //
 //   - A newly configured tenant matches only patterns that pos lacks. OUTBOXD_START decides about its existing rows.
 //   - An appeared tenant matches a pattern that pos already has. All its rows are published.
-func (u *tenantUpdater) splitNewTenants(pos position.Position) (newlyConfigured, appeared []pgsql.Table) {
+func (u tenantUpdater) splitNewTenants(pos position.Position) (newlyConfigured, appeared []pgsql.Table) {
 	oldPatterns := u.DB.Tenants.Within(pos.Patterns)
 	unstarted := pgsql.Except(u.tenants.listed.Names(), u.tables)
 	newlyConfigured = slices.DeleteFunc(slices.Clone(unstarted), func(t pgsql.Table) bool { return oldPatterns.Has(t) })
@@ -208,7 +198,7 @@ func (u *tenantUpdater) splitNewTenants(pos position.Position) (newlyConfigured,
 }
 
 // addNewlyConfigured appends the tenants to u.tables. It fails if there are too many tenants, or if one is unusable.
-func (u *tenantUpdater) addNewlyConfigured(ctx context.Context, tenants []pgsql.Table) error {
+func (u tenantUpdater) addNewlyConfigured(ctx context.Context, tenants []pgsql.Table) error {
 	if err := follow.RequireWithinLimit(len(u.tenants.listed)); err != nil {
 		return err
 	}
@@ -221,7 +211,7 @@ func (u *tenantUpdater) addNewlyConfigured(ctx context.Context, tenants []pgsql.
 }
 
 // join returns pos with more tenants, whose rows are all in the log after it.
-func (u *tenantUpdater) join(ctx context.Context, pos position.Position, tenants []pgsql.Table) (position.Position, error) {
+func (u tenantUpdater) join(ctx context.Context, pos position.Position, tenants []pgsql.Table) (position.Position, error) {
 	pub, err := u.DB.ReadPublication(ctx, tenants)
 	if err != nil {
 		return pos, err
@@ -269,7 +259,7 @@ func (u *tenantUpdater) join(ctx context.Context, pos position.Position, tenants
 //
 // If one of the other tenants is known to have had rows that the stream omits, the roster notes that. Those rows can
 // then be reported as lost if the table is dropped before its snapshot.
-func (u *tenantUpdater) findWhollyInLog(
+func (u tenantUpdater) findWhollyInLog(
 	ctx context.Context,
 	pos position.Position,
 	tenants []pgsql.Table,
@@ -324,7 +314,7 @@ func (u *tenantUpdater) findWhollyInLog(
 
 // awaitUnloggedRows waits, if necessary, for the open transactions that may have written to t before it was added to
 // the publication. It reports whether every row that commits in t from now on will be in the log.
-func (u *tenantUpdater) awaitUnloggedRows(ctx context.Context, t pgsql.Table, history catalog.TenantHistory) (bool, error) {
+func (u tenantUpdater) awaitUnloggedRows(ctx context.Context, t pgsql.Table, history catalog.TenantHistory) (bool, error) {
 	if history.PublishedAtOnce { // no transaction could write to it earlier
 		return true, nil
 	}
@@ -342,7 +332,7 @@ const writerPatience = time.Minute
 // The wait is normally brief, because the tenant can have a snapshot instead. But if the table looks empty, the
 // application may be deleting each row right after inserting it. A snapshot would miss such rows, so awaitWriters then
 // waits longer.
-func (u *tenantUpdater) awaitWriters(ctx context.Context, t pgsql.Table) (ended bool, _ error) {
+func (u tenantUpdater) awaitWriters(ctx context.Context, t pgsql.Table) (ended bool, _ error) {
 	one := []pgsql.Table{t}
 	ended, err := u.DB.AwaitWriters(ctx, one, catalog.LocalCommitTime)
 	if err != nil {
@@ -373,7 +363,7 @@ func (u *tenantUpdater) awaitWriters(ctx context.Context, t pgsql.Table) (ended 
 //  4. Once the cause is repaired, the position is unusable, because the tenant's new rows would overtake the missing
 //     ones.
 //  5. A recovery compares the table with Kafka, and makes a new position.
-func (u *tenantUpdater) findInterruption(ctx context.Context, pos position.Position) (*tenant.Interruption, error) {
+func (u tenantUpdater) findInterruption(ctx context.Context, pos position.Position) (*tenant.Interruption, error) {
 	_, err := u.validator.Position(ctx, pos, pos.Tables(u.tables))
 	// The validator reports an interruption as an error. Here it is the result, and only other errors are returned.
 	return tenant.InterruptionIn(err), tenant.ExceptInterruption(err)

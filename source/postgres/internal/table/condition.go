@@ -123,3 +123,11 @@ func CanHold(column source.Column, id string) bool {
 	}
 	return column.Type != "uuid" || uuidText.MatchString(id)
 }
+
+// IDText returns the value of an id column as the server parses it.
+func IDText(column source.Column, id []byte) string {
+	if column.Kind == source.Bytes {
+		return fmt.Sprintf(`\x%x`, id)
+	}
+	return string(id)
+}

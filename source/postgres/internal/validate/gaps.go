@@ -34,11 +34,6 @@ type gapFinder struct {
 	names  []pgsql.Table // the current names of tables
 }
 
-// find returns the gaps. A table may have several.
-func (f gapFinder) find(traces []catalog.DDLTrace) []gap {
-	return slices.Concat(f.byDDL(traces), f.byExclusion(), f.byAlteration())
-}
-
 // byDDL finds the gaps that DDL on the tables has caused: those that still need a repair, and those that came and went
 // since the position's last validation. The position lists the traces that it has accounted for, so any other is from
 // later DDL.

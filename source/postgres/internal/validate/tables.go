@@ -99,7 +99,8 @@ func findGap(
 	}
 
 	finder := gapFinder{pos: pos, pub: publication, tables: tables, names: names}
-	return validation, publication, finder.faultFor(finder.find(traces), db.Tenants)
+	gaps := slices.Concat(finder.byDDL(traces), finder.byExclusion(), finder.byAlteration()) // a table may have several
+	return validation, publication, finder.faultFor(gaps, db.Tenants)
 }
 
 // explainPublicationMismatch explains why the configured publication is not the one in pos.
