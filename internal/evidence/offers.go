@@ -172,12 +172,6 @@ func AdviseGivingUp(offers []Offer, flags string) (steps advice.Advice) {
 	return steps
 }
 
-// AdviseBeforeMove says what to do if settings move a connector. The order survives a rollback, or a mirror that lacks its
-// end, only if the missing events are published before any new one.
-func AdviseBeforeMove() advice.Advice {
-	return advice.Run("If this rolls back a wrong deploy or fails over to a mirror, stop every instance first. Then run this command with these settings, and follow its advice before you start one:", "outboxd verify")
-}
-
 // MayKeep adds to keys the periods and incidents of which a table may still have rows, given its first ones.
 func (s *State) MayKeep(l *Losses, table string, first []source.Candidate, keys map[string]bool) {
 	// The kept rows need not be the first, but then an earlier one is within their upper bounds.

@@ -337,7 +337,10 @@ func (r *Recorder) Count(ctx context.Context, rows []source.Row, pos source.Posi
 		return
 	}
 	// A table may have been emptied during a gap. Only a witness from before the gap shows that, so it must be kept.
-	holdWitness := r.refreshAnyGap()
+	r.mu.Lock()
+	r.updateLedgerLocked() // updates anyGap
+	holdWitness := r.anyGap
+	r.mu.Unlock()
 	for n := r.untilNewVersion(rows); n < len(rows); n = r.untilNewVersion(rows) {
 		r.tally.count(rows[:n], "", holdWitness)
 		rows = rows[n:]
@@ -347,14 +350,6 @@ func (r *Recorder) Count(ctx context.Context, rows []source.Row, pos source.Posi
 	if r.alteredSinceCount.Load() { // only now does the tally have the rows that were inserted with the updated ones
 		r.reviewAltered()
 	}
-}
-
-// refreshAnyGap brings the ledger up to date, and reports whether it has a gap.
-func (r *Recorder) refreshAnyGap() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.updateLedgerLocked() // updates anyGap
-	return r.anyGap
 }
 
 // Jump records that no row was read between two positions.

@@ -61,7 +61,9 @@ func (r *Recorder) countBaseline(ctx context.Context, changed func()) {
 	r.mu.Lock()
 	r.updateLedgerLocked()
 	at.Ledger = r.encodedLedger
-	usable := r.ledgerSupportsBaselineLocked()
+	// A baseline must not count unpublished rows, so the ledger has to say which those are. It cannot if it has recorded
+	// no table. Nor can it with an unsealed gap, which says that rows may be missing, but not yet which.
+	usable := len(r.state.ledger.RecordedTables()) > 0 && !r.anyUnsealedGap
 	r.mu.Unlock()
 	if !usable {
 		return
@@ -73,13 +75,6 @@ func (r *Recorder) countBaseline(ctx context.Context, changed func()) {
 	waiting, stopWaiting := context.WithTimeout(ctx, baselineWait)
 	defer stopWaiting()
 	_ = r.baseline.wait(waiting) // after a timeout the count goes on; the caller notices a canceled ctx by itself
-}
-
-// ledgerSupportsBaselineLocked reports whether the ledger can say which rows were not published, because a baseline
-// must not count those. It cannot if it has recorded no table. Nor can it with an unsealed gap, which says that rows
-// may be missing, but not yet which.
-func (r *Recorder) ledgerSupportsBaselineLocked() bool {
-	return len(r.state.ledger.RecordedTables()) > 0 && !r.anyUnsealedGap
 }
 
 // startBaselineCount starts the goroutine that counts the rows before at, adds them to the tally, and calls changed.

@@ -107,8 +107,10 @@ func (t *tableCensus) identify(r row, traits Traits, i int, inside bool) (read, 
 		return false, true
 	case t.spans[i].exact && t.groups[i].count <= t.spans[i].count: // every id of the span was read
 		return true, true
+	case traits.counted() && t.groups[i].matchedAt > 0: // as above, for the rows of its span
+		return traits.Ordinal <= t.groups[i].matchedAt, true
 	case traits.counted():
-		return t.groups[i].identify(r, traits.Ordinal)
+		return t.groups[i].findInSubset(r)
 	}
 	return false, false
 }

@@ -62,15 +62,8 @@ func (g *group) add(r row, ordinal int64, standing Standing) {
 // matches reports whether the group has exactly the rows that were read.
 func (g *group) matches() bool { return g.count == g.read.count && g.sum == g.read.sum }
 
-// identify reports whether a row of the group was read. known is false if neither search finds the rows that were read.
-func (g *group) identify(r row, ordinal int64) (read, known bool) {
-	if g.matchedAt > 0 {
-		return ordinal <= g.matchedAt, true
-	}
-	return g.findInSubset(r)
-}
-
-// findInSubset is like identify, but uses only search 2. The first call performs that search.
+// findInSubset reports whether a row of the group was read. known is false if search 2, which the first call performs,
+// does not find the rows that were read.
 func (g *group) findInSubset(r row) (read, known bool) {
 	canSearch := g.read.count < g.count && g.count <= maxSubset // there are rows to leave out, but not too many to try
 	if !g.searched && canSearch {
