@@ -12,10 +12,12 @@ import (
 )
 
 // MaxErased is how many deleted rows are taken for single cases, such as an erasure on a customer's request, rather
-// than for the application's habit.
+// than for the application's habit. Up to it a recovery goes on, and beyond it an operator must accept the gap. It is a
+// judgement: a habit, even one that concerns only a rare type of event, soon exceeds it.
 const MaxErased = 10
 
-// minKept is how long rows must have stayed for their deletion to count as a clean-up by age.
+// minKept is how long rows must have stayed for their deletion to count as a clean-up by age. If they go sooner, a
+// recovery asks, because they would not outlast a gap. The number is a judgement.
 const minKept = 10 * time.Minute
 
 // Cleanup says what outboxd itself may have deleted by purging, which takes only delivered rows. The zero value is

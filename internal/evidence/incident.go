@@ -11,8 +11,8 @@ import (
 )
 
 // maxListedLosses is how many ranges of ids an incident lists if it has bounds to fall back on. The list is exact, but
-// takes about 8 bytes a range in the note. Beyond it, the incident applies to every row within its bounds, which keeps
-// more rows, and makes the consent to it cover more. The number is a choice between the two.
+// each range takes room in the note. Beyond it, the incident applies to every row within its bounds, which keeps
+// more rows, and makes the consent to it cover more. The number is a judgement.
 const maxListedLosses = 1000
 
 // An incident has rows of one table whose records a topic was seen to lack. The JSON form is stored.

@@ -136,8 +136,8 @@ func (l *Losses) consentHolds(key string, rows *source.RowSet) bool {
 	return !rows.Unbounded() || l.givenUpHere[key]
 }
 
-// maxGivenUp is how many of a table's incidents are remembered after they were given up. It only keeps the note from
-// growing forever, so any number would do. The remaining rows of an older one can be found missing, and kept, again.
+// maxGivenUp is how many of a table's incidents are remembered after they were given up. Their rows may be deleted,
+// whereas those that remain of an older one can be found missing, and kept, again. It is a judgement that bounds the note.
 const maxGivenUp = 16
 
 // forgetOldest applies maxGivenUp. The names stay, because a scheduled job may have one.

@@ -36,7 +36,8 @@ func (c *Counter) Add(rows []source.Row) {
 	}
 }
 
-// addOfOneTable counts rows, and makes the one with the highest number their table's witness; see table.numbered.
+// addOfOneTable counts rows, and makes the one with the highest number their table's witness. A row's number is its
+// integer id or, in a table without keys, the value of an auto-increment column; see addToBoth.
 //
 // Of the rows 1 to 1000, each becomes the witness in turn. Hashing the content of each would be wasted, so the witness
 // has only its number until the last row is counted.

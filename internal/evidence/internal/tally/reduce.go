@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// These limit a table's spans, and totalSpans those of all tables, because the tally is part of every save.
+	// These limit a table's spans, and totalSpans those of all tables, because the tally is part of every save. They are
+	// judgements. Beyond them spans are merged, and a census then tells less exactly which rows were read.
 	narrowSpans = 32
 	wideSpans   = 96
 	totalSpans  = 512

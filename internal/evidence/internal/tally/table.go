@@ -74,7 +74,7 @@ func (t *table) add(r row, commit int64, limit budget) {
 		single := span{low: r.key, high: r.key, count: 1, sum: r.hash, lastCommit: commit, exact: t.integerIDs}
 		t.spans = slices.Insert(t.spans, i, single)
 		t.joinIfAdjacent(i)
-		if len(t.spans) > 2*limit.narrow+limit.wide { // merging many at once is faster
+		if len(t.spans) > 2*limit.narrow+limit.wide { // the 2 is a judgement: merging many at once is faster
 			t.reduce(limit)
 		}
 	}
@@ -92,9 +92,9 @@ func (t *table) search(key int64) (i int, inside bool) {
 // highestKey returns the end of the last span. There must be one.
 func (t *table) highestKey() int64 { return t.spans[len(t.spans)-1].high }
 
-// timeGrain is a millisecond. A row that was created less than that after the start of a span extends it, and a later
-// one begins a span. A coarser grain would leave fewer spans to merge, but a row that commits late would more often lie
-// inside one, where its key alone does not show that it was not read.
+// timeGrain is a millisecond, which is a judgement. A row that was created less than that after the start of a span
+// extends it, and a later one begins a span. A coarser grain would leave fewer spans to merge, but a row that commits
+// late would more often lie inside one, where its key alone does not show that it was not read.
 const timeGrain = 1000
 
 // canExtend reports whether s, which is below key, may grow to include it.

@@ -85,7 +85,7 @@ func (l *tableList) statementSQL(ctx context.Context, commitTime string) (string
 // hasCommitBefore reports whether some row of the table has an earlier commit time, or none.
 //
 // Once purged rows have been replaced, a scan may meet the old rows last. So it first tries the lowest keys, which are
-// either the oldest rows or a random sample.
+// either the oldest rows or a random sample. Their number, a judgement, affects only the time: if none is older, it scans.
 func (l *tableList) hasCommitBefore(ctx context.Context, commitTime string) (bool, error) {
 	var byKey ordering.Order
 	for _, c := range l.info.Key {
