@@ -320,9 +320,6 @@ func (c *Conn) SequenceOf(ctx context.Context, t pgsql.Table, column string) (s 
 		JOIN pg_namespace sn ON sn.oid = sc.relnamespace
 		ORDER BY preference
 		LIMIT 1`
-	sequences, err := Collect[Sequence](ctx, c, query, t.Schema, t.Name, column)
-	if err != nil || len(sequences) == 0 {
-		return Sequence{}, false, err
-	}
-	return sequences[0], true, nil
+	s, err = first[Sequence](ctx, c, query, t.Schema, t.Name, column)
+	return s, s.Name != "", err
 }

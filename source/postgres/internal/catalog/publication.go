@@ -254,11 +254,8 @@ func (p *Publication) allTablesExcept(excluded []pgsql.Table) string {
 // PublicationByOID returns a publication's name and its Fingerprint.Version. The name is "" if it does not exist.
 func (c *Conn) PublicationByOID(ctx context.Context, oid uint32) (name, version string, err error) {
 	const query = `SELECT pubname::text, xmin::text FROM pg_publication WHERE oid = $1`
-	err = c.QueryRow(ctx, query, oid).Scan(&name, &version)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return "", "", nil
-	}
-	return name, version, client.Wrap(err, "look up the checkpoint's publication")
+	found, err := first[struct{ Name, Version string }](ctx, c, query, oid)
+	return found.Name, found.Version, client.Wrap(err, "look up the checkpoint's publication")
 }
 
 // PublicationEntry returns the OID of a table's pg_publication_rel row, or "none".
@@ -281,11 +278,8 @@ func (c *Conn) LikelyPublication(ctx context.Context, tables []pgsql.Table) (nam
 		ORDER BY pubname = $1 DESC, 1
 		LIMIT 1`
 	schemas, names := unzip(tables)
-	err = c.QueryRow(ctx, query, c.Slot, schemas, names, TemporaryPublicationPrefix).Scan(&name)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return "", nil
-	}
-	return name, client.Wrap(err, "list the publications")
+	found, err := first[struct{ Name string }](ctx, c, query, c.Slot, schemas, names, TemporaryPublicationPrefix)
+	return found.Name, client.Wrap(err, "list the publications")
 }
 
 // CanAlterPublication reports whether the role owns the publication and the tables that are to be added to it.

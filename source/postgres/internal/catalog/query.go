@@ -78,6 +78,15 @@ func Collect[T any](ctx context.Context, c *Conn, query string, args ...any) ([]
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[T])
 }
 
+// first is Collect for a query that has at most one row. If it has none, the result is the zero value.
+func first[T any](ctx context.Context, c *Conn, query string, args ...any) (row T, _ error) {
+	rows, err := Collect[T](ctx, c, query, args...)
+	if len(rows) > 0 {
+		row = rows[0]
+	}
+	return row, err
+}
+
 // request is a query that changes nothing, and what to do with its result.
 type request struct {
 	what string // the operation, for an error; "" if the caller names it

@@ -179,9 +179,6 @@ func (c *Conn) PermanentSlotFor(ctx context.Context, name string, tables []pgsql
 		                  OR NOT EXISTS (SELECT FROM pg_publication WHERE pubname = s.slot_name))))
 		ORDER BY 1 LIMIT 1`
 	schemas, names := unzip(tables)
-	err = c.QueryRow(ctx, query, name, schemas, names, TemporaryPublicationPrefix).Scan(&slot)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return "", nil
-	}
-	return slot, client.Wrap(err, "look for the slots of other connectors")
+	found, err := first[struct{ Name string }](ctx, c, query, name, schemas, names, TemporaryPublicationPrefix)
+	return found.Name, client.Wrap(err, "look for the slots of other connectors")
 }

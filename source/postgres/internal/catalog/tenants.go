@@ -55,11 +55,8 @@ func (c *Conn) CurrentName(ctx context.Context, oid uint32) (pgsql.Table, error)
 	const query = `SELECT n.nspname::text, c.relname::text
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE c.oid = $1 AND ` + isOwnTable
-	found, err := Collect[pgsql.Table](ctx, c, query, oid)
-	if err != nil || len(found) == 0 {
-		return pgsql.Table{}, client.Wrap(err, "look up a table")
-	}
-	return found[0], nil
+	name, err := first[pgsql.Table](ctx, c, query, oid)
+	return name, client.Wrap(err, "look up a table")
 }
 
 // TenantHistory is what the catalog shows of a table's past.

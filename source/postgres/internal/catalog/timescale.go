@@ -2,10 +2,7 @@ package catalog
 
 import (
 	"context"
-	"errors"
 	"fmt"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
@@ -43,15 +40,12 @@ func (c *Conn) RejectHypertables(ctx context.Context, tables []pgsql.Table) erro
 		FROM _timescaledb_catalog.hypertable
 		WHERE (schema_name, table_name) IN (SELECT * FROM unnest($1::text[], $2::text[]))
 		ORDER BY 1, 2 LIMIT 1`
-	var t pgsql.Table
 	schemas, names := unzip(tables)
-	err = c.QueryRow(ctx, query, schemas, names).Scan(&t.Schema, &t.Name)
+	t, err := first[pgsql.Table](ctx, c, query, schemas, names)
 	switch {
-	case errors.Is(err, pgx.ErrNoRows):
-		return nil
 	case client.PermissionDenied(err): // UnpublishedChildren then finds the chunks
 		return nil
-	case err != nil:
+	case err != nil, t.Name == "":
 		return client.Wrap(err, "look for hypertables")
 	}
 

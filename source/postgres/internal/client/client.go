@@ -183,7 +183,7 @@ func (c Client) connect(ctx context.Context, params map[string]string, dial pgco
 
 func (c Client) open(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 	replication := cfg.RuntimeParams["replication"] != ""
-	if c.Silent != nil && c.PinnedAddr == "" && MultipleHosts(cfg) {
+	if c.Silent != nil && c.PinnedAddr == "" && MultipleHosts(&cfg.Config) {
 		cfg.DialFunc = c.Silent.Dialer(cfg.DialFunc, cfg.ConnectTimeout)
 	}
 	cfg.DialFunc = c.checkedDialer(cfg.DialFunc, replication)

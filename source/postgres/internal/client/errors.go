@@ -110,7 +110,7 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 	}
 
 	switch {
-	case errors.Is(err, errMySQLServer) && !hasOtherServers(c): // with several hosts, another may be right
+	case errors.Is(err, errMySQLServer) && !MultipleHosts(c): // with several hosts, another may be right
 		return message.Config(fault.CodeConfig, nil,
 			fmt.Sprintf("the server at %s is MySQL or MariaDB, but the source URL is for PostgreSQL", net.JoinHostPort(c.Host, fmt.Sprint(c.Port))),
 			advice.Do("Start OUTBOXD_SOURCE_URL with mysql://, or give it PostgreSQL's port, usually 5432."),

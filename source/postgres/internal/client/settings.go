@@ -124,17 +124,14 @@ func requirePrimary(c *pgx.ConnConfig, sourceURL string) error {
 		return fault.Config(fault.CodeConfig, "Use target_session_attrs=primary or read-write.", nil,
 			"the source URL has target_session_attrs=%s, but outboxd must read from the primary", attrs)
 	}
-	if MultipleHosts(c) {
+	if MultipleHosts(&c.Config) {
 		c.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsPrimary
 	}
 	return nil
 }
 
-// MultipleHosts reports whether the URL lists more than one server.
-func MultipleHosts(c *pgx.ConnConfig) bool { return hasOtherServers(&c.Config) }
-
-// hasOtherServers reports whether a fallback has another address. sslmode=prefer adds one with the same address.
-func hasOtherServers(c *pgconn.Config) bool {
+// MultipleHosts reports whether the URL lists more than one server. sslmode=prefer adds a fallback with the same address.
+func MultipleHosts(c *pgconn.Config) bool {
 	return slices.ContainsFunc(c.Fallbacks, func(f *pgconn.FallbackConfig) bool {
 		return f.Host != c.Host || f.Port != c.Port
 	})

@@ -89,11 +89,7 @@ func (p Provider) SetList(name string, values []string) advice.Advice {
 	if p.Managed() {
 		return p.setOnService(name, strings.Join(values, ","), "")
 	}
-	literals := make([]string, len(values))
-	for i, value := range values {
-		literals[i] = pgsql.Literal(value)
-	}
-	return advice.SQL("", fmt.Sprintf("ALTER SYSTEM SET %s = %s", name, strings.Join(literals, ", ")), "SELECT pg_reload_conf()")
+	return advice.SQL("", fmt.Sprintf("ALTER SYSTEM SET %s = %s", name, pgsql.Literals(values)), "SELECT pg_reload_conf()")
 }
 
 // SetAndRestart is Set for a parameter that needs a restart.

@@ -165,7 +165,7 @@ func (t *maintained) MissingAgeIndex() string {
 	if s.ageOrder(anyAge) != nil {
 		return ""
 	}
-	return t.createIndex(t.outbox.Created.Name)
+	return pgsql.CreateIndex(t.name, t.partitioned, t.outbox.Created.Name)
 }
 
 // followIndex precedes a query in the order of an index. With outdated statistics, the planner would rather sort all
@@ -192,10 +192,7 @@ func (s *scan) readOrdered(ctx context.Context, after string, limit, examine int
 		if len(rows) > 0 {
 			end = join(rows[0], "\x00")
 			values := strings.Split(end, "\x00")
-			for i := range values {
-				values[i] = pgsql.Literal(values[i])
-			}
-			where += fmt.Sprintf(" AND %s <= %s AND (%s) <= (%s)", s.order[0], values[0], order, strings.Join(values, ", "))
+			where += fmt.Sprintf(" AND %s <= %s AND (%s) <= (%s)", s.order[0], pgsql.Literal(values[0]), order, pgsql.Literals(values))
 		}
 	}
 

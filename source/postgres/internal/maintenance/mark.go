@@ -45,7 +45,7 @@ func (t *maintained) Marker(ctx context.Context, assignment string, mapped []str
 		return nil, err
 	}
 	if !t.column(t.outbox.ID.Name).Indexed {
-		return nil, maintain.NoIDIndexError(t.name.String(), t.outbox.IDSQL(), t.createIndex(t.outbox.ID.Name))
+		return nil, maintain.NoIDIndexError(t.name.String(), t.outbox.IDSQL(), pgsql.CreateIndex(t.name, t.partitioned, t.outbox.ID.Name))
 	}
 
 	privileges := t.selectPrivilege(parsed.Set) + ", UPDATE (" + strings.Join(parsed.Columns, ", ") + ")"

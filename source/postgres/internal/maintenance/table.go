@@ -99,11 +99,6 @@ func (t *maintained) column(name string) column {
 	return column{}
 }
 
-// createIndex returns the statement that indexes a column.
-func (t *maintained) createIndex(column string) string {
-	return pgsql.CreateIndex(t.name, t.partitioned, column)
-}
-
 // fingerprint is the expression for source.Candidate.Fingerprint: a hash of the id, as a signed number.
 func (t *maintained) fingerprint() string {
 	return `hashtextextended(coalesce(` + t.outbox.IDSQL() + `::text, '') COLLATE "C", 0)`

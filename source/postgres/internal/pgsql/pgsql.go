@@ -57,3 +57,12 @@ func Quote(name string) string { return pgx.Identifier{name}.Sanitize() }
 
 // Literal quotes a string constant. It requires standard_conforming_strings, which every session sets.
 func Literal(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
+
+// Literals quotes string constants, and separates them by commas.
+func Literals(values []string) string {
+	literals := make([]string, len(values))
+	for i, v := range values {
+		literals[i] = Literal(v)
+	}
+	return strings.Join(literals, ", ")
+}

@@ -52,14 +52,7 @@ func (p Provisioner) CreateSlot(ctx context.Context, repl *replconn.Conn, use fu
 
 // DropSlot drops the slot if it exists. The caller must hold the lease.
 func (p Provisioner) DropSlot(ctx context.Context, repl *replconn.Conn) error {
-	slot, err := p.DB.ReadSlot(ctx)
-	if err != nil {
-		return err
-	}
-	if slot == nil {
-		return nil
-	}
-	if err := p.EndStaleWalsender(ctx, slot); err != nil {
+	if slot, err := p.freeSlot(ctx); err != nil || slot == nil {
 		return err
 	}
 	// A slot that was still being created has ended with its walsender.
@@ -93,15 +86,12 @@ func (p Provisioner) CheckSlot(ctx context.Context) (string, error) {
 
 // ClaimSlot prepares the slot for streaming. The caller must hold the lease.
 func (p Provisioner) ClaimSlot(ctx context.Context, repl *replconn.Conn) error {
-	slot, err := p.DB.ReadSlot(ctx)
+	slot, err := p.freeSlot(ctx)
 	if err != nil {
 		return err
 	}
 	if slot == nil {
 		return fmt.Errorf("slot %q was dropped just now", p.DB.Slot)
-	}
-	if err := p.EndStaleWalsender(ctx, slot); err != nil {
-		return err
 	}
 	if p.DB.Failover && !slot.Failover {
 		if err := p.EnableFailover(ctx, repl); err != nil {
@@ -124,11 +114,17 @@ func (p Provisioner) ClaimSlot(ctx context.Context, repl *replconn.Conn) error {
 
 // FreeSlotAfterScan frees the slot after a scan of the WAL, whose walsender may not have exited yet.
 func (p Provisioner) FreeSlotAfterScan(ctx context.Context) error {
+	_, err := p.freeSlot(ctx)
+	return err
+}
+
+// freeSlot ends the slot's stale walsender. It returns the slot as it was before, or nil if it does not exist.
+func (p Provisioner) freeSlot(ctx context.Context) (*catalog.Slot, error) {
 	slot, err := p.DB.ReadSlot(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return p.EndStaleWalsender(ctx, slot)
+	return slot, p.EndStaleWalsender(ctx, slot)
 }
 
 // EndStaleWalsender terminates a walsender left by a previous holder of the lease. The caller holds the lease, so any

@@ -141,7 +141,7 @@ func (d Dialer) rewordForProvider(ctx context.Context, f *fault.Error) {
 
 // PinHost makes later connections go to db's server, if the URL lists several hosts.
 func (d *Dialer) PinHost(db *catalog.Conn) {
-	if client.MultipleHosts(db.Config()) {
+	if client.MultipleHosts(&db.Config().Config) {
 		d.Client.PinnedAddr = db.PgConn().Conn().RemoteAddr().String()
 	}
 }

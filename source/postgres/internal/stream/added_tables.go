@@ -39,13 +39,13 @@ func (o *opener) addTables(ctx context.Context, known position.Position, added [
 	// If a tenant appears under a pattern that the connector already follows, all its rows are published, whatever
 	// OUTBOXD_START and the snapshot filter say. Such tenants are never added together with tables that are new in the
 	// configuration, so the first table speaks for all.
-	start := o.cfg.New
+	start := o.Config.New
 	areNewTenants := o.DB.Tenants.Within(known.Patterns).Has(added[0])
 	if areNewTenants {
 		start = source.StartSnapshot
 	}
-	o.snapshots.SetFiltered(!areNewTenants)
-	plan, err := o.snapshots.PlanAddedTables(ctx, o.DB, added, start)
+	o.Snapshots.SetFiltered(!areNewTenants)
+	plan, err := o.Snapshots.PlanAddedTables(ctx, o.DB, added, start)
 	if err != nil {
 		return nil, err
 	}
@@ -53,27 +53,27 @@ func (o *opener) addTables(ctx context.Context, known position.Position, added [
 	if err := o.provisioner.AddToPublication(ctx, added); err != nil {
 		return nil, err
 	}
-	o.snapshots.CloseView()
+	o.Snapshots.CloseView()
 	wal, err := o.openLog(ctx, known, known.LSN)
 	if err != nil {
 		return nil, err
 	}
-	o.log.Info(snapshot.MsgAddingTables, zap.Stringers("tables", added), zap.String("start", string(plan.Mode)))
+	o.Log.Info(snapshot.MsgAddingTables, zap.Stringers("tables", added), zap.String("start", string(plan.Mode)))
 
 	finder := boundaryFinder{
 		gates:     o.gates,
 		plan:      plan,
 		dialer:    o.dialer,
-		snapshots: o.snapshots,
+		snapshots: o.Snapshots,
 		starts:    o.starts,
-		log:       o.log,
+		log:       o.Log,
 	}
 	retryable := func(err error) bool { return fault.As(err) == nil || client.NoFreeWalsender(err) }
 	find := finder.find
 	if areNewTenants {
 		find = o.tenants.withRosterUpdates(added, find)
 	}
-	boundary := snapshot.RetryBoundary(find, retryable, o.log)
+	boundary := snapshot.RetryBoundary(find, retryable, o.Log)
 	return snapshot.Merge(snapshot.Pair{Known: known.Encode()}, wal, boundary, position.AtOrAfter, noLogEnd), nil
 }
 
@@ -111,7 +111,7 @@ func (o *opener) resumeAddingTables(ctx context.Context, pair snapshot.Pair) (so
 		if err := o.resumeSnapshot(ctx, added, confirmed); err != nil {
 			return nil, err
 		}
-		rows = snapshot.Start(o.snapshots.StreamConfig(ctx, o.DB, added))
+		rows = snapshot.Start(o.Snapshots.StreamConfig(ctx, o.DB, added))
 	}
 	wal, err := o.openLog(ctx, known, confirmed)
 	if err != nil {
@@ -131,7 +131,7 @@ func (o *opener) resumeAddingTables(ctx context.Context, pair snapshot.Pair) (so
 func (o *opener) catchUp(ctx context.Context, known, added position.Position) (source.Stream, error) {
 	addedTables := pgsql.Set(pgsql.Except(session.ListedTables(added), session.ListedTables(known)))
 	all := added.Including(known)
-	o.snapshots.CloseView()
+	o.Snapshots.CloseView()
 	wal, err := o.openLog(ctx, all, all.LSN)
 	if err != nil {
 		return nil, err

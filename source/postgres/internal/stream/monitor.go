@@ -233,9 +233,6 @@ func (m *monitor) checkServer(ctx context.Context, db *catalog.Conn) error {
 
 // checkTenants ends the stream if a tenant has come or gone.
 func (m *monitor) checkTenants(ctx context.Context, db *catalog.Conn) error {
-	if m.tenants == nil {
-		return nil
-	}
 	changed, err := m.tenants.changed(ctx, db)
 	if changed {
 		m.endStream(source.ErrReopen)
@@ -250,14 +247,8 @@ func (m *monitor) checkTables(ctx context.Context, db *catalog.Conn) (_ position
 
 	// A tenant that was just recreated fails the validation, although it only needs a new stream. So look for changed
 	// tenants after validating, and before acting on validationErr.
-	if m.tenants != nil {
-		changed, err := m.tenants.changed(ctx, db)
-		if err != nil {
-			return validation, false, err
-		}
-		if changed {
-			return validation, true, nil
-		}
+	if changed, err := m.tenants.changed(ctx, db); changed || err != nil {
+		return validation, changed, err
 	}
 
 	// An interruption does not stop publishing. It only has to be recorded in the position, which Open does.

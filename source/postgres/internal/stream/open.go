@@ -11,13 +11,10 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
-	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
-	"github.com/outboxd/outboxd/source/postgres/internal/leftout"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
-	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
 	"github.com/outboxd/outboxd/source/postgres/internal/provision"
 	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
@@ -47,21 +44,13 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 		return nil, err
 	}
 	o := opener{
-		lease:       s.lease,
+		Streamer:    s,
 		Conns:       c,
-		cfg:         s.Config,
-		log:         s.Log,
 		dialer:      *s.Dialer,
 		tables:      s.Tables.All(),
-		inspector:   s.Inspector,
 		gates:       s.gates(),
 		validator:   s.Positions.Validator(c),
 		provisioner: s.Provision.On(c.DB),
-		snapshots:   s.Snapshots,
-		bypasses:    s.Bypasses,
-		leftOut:     s.LeftOut,
-		starts:      s.starts,
-		capture:     s.capture,
 	}
 
 	var updated source.Position // from with the current tenants, if they have changed
@@ -88,21 +77,13 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 
 // opener assembles one stream. It lives for one call to Open.
 type opener struct {
+	*Streamer
 	session.Conns
-	lease       *heldLease // may be nil
-	cfg         *session.Config
-	log         *zap.Logger
-	dialer      session.Dialer
-	tables      []pgsql.Table // all configured tables; a position may cover fewer
-	inspector   *prereq.Inspector
+	dialer      session.Dialer // a copy for the stream's goroutines, because Acquire changes the Streamer's
+	tables      []pgsql.Table  // all configured tables; a position may cover fewer
 	gates       gates
 	validator   validate.Validator
 	provisioner provision.Provisioner
-	snapshots   *pgsnapshot.Snapshotter
-	bypasses    *bypass.Watch
-	leftOut     leftout.Describer
-	starts      *follow.Starts
-	capture     captureSource
 	tenants     *tenantWatch // nil without patterns
 	onlyWAL     bool         // no snapshot and no addition of tables is in progress
 }
@@ -127,11 +108,11 @@ func (o *opener) open(ctx context.Context, from source.Position) (source.Stream,
 		return follow.MoveTo(restricted), nil
 	}
 
-	o.snapshots.Progress().Store(nil) // another process may have finished a snapshot that this one began
+	o.Snapshots.Progress().Store(nil) // another process may have finished a snapshot that this one began
 	if len(added) > 0 {
 		return o.addTables(ctx, pos, added)
 	}
-	o.snapshots.CloseView()
+	o.Snapshots.CloseView()
 	o.onlyWAL = true
 	wal, err := o.openLog(ctx, pos.WithSnapshot(nil), pos.LSN)
 	if err != nil {
@@ -150,7 +131,7 @@ func (o *opener) loadRestricted(ctx context.Context, stored source.Position) (po
 	pos.Patterns = o.DB.Tenants.Within(pos.Patterns).Encode() // keep only those that are still configured
 	pos, added, removed := pos.Restrict(o.tables)
 	for _, t := range removed {
-		o.log.Warn(snapshot.MsgTableRemoved, zap.Stringer("table", t), zap.Stringer("lsn", pos.LSN))
+		o.Log.Warn(snapshot.MsgTableRemoved, zap.Stringer("table", t), zap.Stringer("lsn", pos.LSN))
 	}
 	return pos, added, nil
 }
@@ -171,15 +152,15 @@ func (o *opener) openLog(ctx context.Context, pos position.Position, confirmed p
 	if err != nil {
 		return nil, err
 	}
-	if err := o.inspector.RequireVisibility(ctx, o.DB); err != nil {
+	if err := o.Inspector.RequireVisibility(ctx, o.DB); err != nil {
 		return nil, err
 	}
-	if err := o.inspector.RequireStandbyPrivilege(ctx, o.DB); err != nil {
+	if err := o.Inspector.RequireStandbyPrivilege(ctx, o.DB); err != nil {
 		return nil, err
 	}
 
 	visible := o.gates.newVisibilityGate()
-	mon := newMonitor(o.dialer, pos, pos.Tables(o.tables), o.validator.WALEnd, o.bypasses, &o.inspector.Warnings, o.log)
+	mon := newMonitor(o.dialer, pos, pos.Tables(o.tables), o.validator.WALEnd, o.Bypasses, &o.Inspector.Warnings, o.Log)
 	mon.lease = o.lease
 	var admit pgoutput.AdmitFunc
 	if o.tenants != nil { // the configuration has patterns, so further tables can join the stream
@@ -196,12 +177,12 @@ func (o *opener) openLog(ctx context.Context, pos position.Position, confirmed p
 			Tables:         mon.tables,
 			Admit:          admit,
 			MessagePrefix:  o.DB.MessagePrefix,
-			OnUpdate:       o.cfg.OnUpdate,
+			OnUpdate:       o.Config.OnUpdate,
 			BaseTypes:      baseTypes,
-			LookupBaseType: o.dialer.BaseTypeLookup(o.log),
+			LookupBaseType: o.dialer.BaseTypeLookup(o.Log),
 			NotNull:        notNull,
 			Validations:    mon.validations,
-			Logger:         o.log,
+			Logger:         o.Log,
 			XIDs:           visible.queue(),
 		},
 	})
@@ -228,7 +209,7 @@ func (o *opener) streamSnapshot(ctx context.Context, pos position.Position, adde
 	if err != nil {
 		return nil, err
 	}
-	cfg := o.snapshots.StreamConfig(ctx, o.DB, pos)
+	cfg := o.Snapshots.StreamConfig(ctx, o.DB, pos)
 	cfg.Log = wal
 	cfg.LogEnded = wal.Ended()
 	cfg.Reopen = len(added) > 0
@@ -240,7 +221,7 @@ func (o *opener) streamSnapshot(ctx context.Context, pos position.Position, adde
 func (o *opener) resumeSnapshot(ctx context.Context, pos position.Position, confirmed pglogrepl.LSN) error {
 	findLateRows := func(view *catalog.Conn) (*pgsnapshot.LateRows, error) {
 		// Report the rows that the snapshot's filter omits in the newer view, so that they do not count as delivered.
-		omitted, err := o.leftOut.OnResume(ctx, view, pos.Snapshot)
+		omitted, err := o.LeftOut.OnResume(ctx, view, pos.Snapshot)
 		if err != nil {
 			return nil, err
 		}
@@ -251,7 +232,7 @@ func (o *opener) resumeSnapshot(ctx context.Context, pos position.Position, conf
 		}
 		return late, o.provisioner.FreeSlotAfterScan(ctx)
 	}
-	return o.snapshots.Resume(ctx, o.dialer, pos, o.snapshotTables(pos), findLateRows)
+	return o.Snapshots.Resume(ctx, o.dialer, pos, o.snapshotTables(pos), findLateRows)
 }
 
 // snapshotTables returns the configured tables that pos covers and that still have their names.

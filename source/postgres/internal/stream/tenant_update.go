@@ -101,7 +101,7 @@ func (u tenantUpdater) update(ctx context.Context, from source.Position) (source
 // reportSurvey reports the dropped and the renamed tenants. fingerprint is that of the position before the survey.
 func (u tenantUpdater) reportSurvey(survey resume.Survey, fingerprint position.Fingerprint) {
 	for _, t := range survey.Dropped {
-		u.log.Info(follow.MsgLeft, zap.Stringer("table", t))
+		u.Log.Info(follow.MsgLeft, zap.Stringer("table", t))
 		if fingerprint.IsInterrupted(t) { // the log may lack some of its rows, and now the table is gone too
 			u.tenants.roster.ReportLost(t)
 		}
@@ -174,7 +174,7 @@ func (u tenantUpdater) startTenants(ctx context.Context, pos position.Position, 
 
 	// The ready tenants all need a snapshot, for which their rows must have an order.
 	for _, t := range ready {
-		requireOrder := func(ctx context.Context, db *catalog.Conn) error { return u.snapshots.RequireTenantOrder(ctx, db, t) }
+		requireOrder := func(ctx context.Context, db *catalog.Conn) error { return u.Snapshots.RequireTenantOrder(ctx, db, t) }
 		ordered, err := u.tenants.examine(ctx, u.DB, tenantCheck{name: t, run: requireOrder})
 		if err != nil {
 			return pos, err
@@ -235,7 +235,7 @@ func (u tenantUpdater) join(ctx context.Context, pos position.Position, tenants 
 		u.starts.Add(source.TableStart{Table: session.EventTableName(t), Unknown: renamed})
 		delete(followed, oid)
 		u.tenants.roster.NoteStarted(t)
-		u.log.Info(follow.MsgJoined, zap.Stringer("table", t))
+		u.Log.Info(follow.MsgJoined, zap.Stringer("table", t))
 	}
 
 	// Including takes these two fields from its argument, but those of pos must stay.
@@ -348,7 +348,7 @@ func (u tenantUpdater) awaitWriters(ctx context.Context, t pgsql.Table) (ended b
 	if !empty {
 		return false, nil
 	}
-	u.log.Warn("publishing waits for an open transaction that has written to a new table", zap.Stringer("table", t),
+	u.Log.Warn("publishing waits for an open transaction that has written to a new table", zap.Stringer("table", t),
 		zap.Duration("at_most", writerPatience))
 	return u.DB.AwaitWriters(ctx, one, writerPatience)
 }

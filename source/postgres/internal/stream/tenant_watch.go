@@ -64,8 +64,11 @@ func (w *tenantWatch) isGone(t pgsql.Table) bool {
 	return w.dialer.Objects.Tenants.Has(t) && !w.existedAtOpen(t)
 }
 
-// changed reports whether a tenant was created, renamed or dropped since the stream was opened.
+// changed reports whether a tenant was created, renamed or dropped since the stream was opened. w may be nil.
 func (w *tenantWatch) changed(ctx context.Context, db *catalog.Conn) (bool, error) {
+	if w == nil {
+		return false, nil
+	}
 	now, err := db.ListTenants(ctx)
 	if err != nil {
 		return false, err

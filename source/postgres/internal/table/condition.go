@@ -41,18 +41,9 @@ func After(by, values []string) string {
 	return by[0] + " >= " + pgsql.Literal(values[0]) + " AND " + compare(by, " > ", values)
 }
 
-// compare compares expressions with values lexicographically.
+// compare compares expressions with values lexicographically. The literals take the types of the expressions.
 func compare(by []string, operator string, values []string) string {
-	return "(" + strings.Join(by, ", ") + ")" + operator + literalRow(values)
-}
-
-// literalRow returns a row of untyped literals, which take the types of what they are compared with.
-func literalRow(values []string) string {
-	literals := make([]string, len(values))
-	for i, v := range values {
-		literals[i] = pgsql.Literal(v)
-	}
-	return "(" + strings.Join(literals, ", ") + ")"
+	return "(" + strings.Join(by, ", ") + ")" + operator + "(" + pgsql.Literals(values) + ")"
 }
 
 // ArrayLiteral returns an untyped array constant, which takes the type of what it is compared with.
