@@ -1,0 +1,285 @@
+package evidence_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
+	"github.com/outboxd/outboxd/internal/contract/keyrange"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source"
+)
+
+var (
+	byCounter    = sortkey.Key{Basis: sortkey.Counter, Name: `"id"`}
+	byAssignedID = sortkey.Key{Basis: sortkey.AssignedID, Name: `"id"`}
+	byTime       = sortkey.Key{Basis: sortkey.Time, Name: `"created"`}
+)
+
+// A skimPlan is a plan for a recovery that compares only the two newest rows that were read.
+type skimPlan struct {
+	key      sortkey.Key
+	orderBy  string
+	missing  string // the rows without a record
+	inLog    string
+	unlisted string // the rows that are deleted after the scan
+}
+
+// skimming is one attempt of such a recovery.
+type skimming struct {
+	*recovery
+	skimmed     string
+	unconfirmed string // the skimmed rows whose records had to be sought
+	err         error
+}
+
+// skim does what package recovery does.
+func (c *connector) skim(p skimPlan, limits evidence.SkimLimits) *skimming {
+	rules := evidence.RecoveryRules{SkimLimits: limits, RecentRows: 2, OrderBy: p.orderBy, SortKey: func(string) sortkey.Key { return p.key }}
+	s := &skimming{recovery: c.newRecovery(plan{rules: rules})}
+	selection, err := s.Skim(c.table, c.scan, nil, nil)
+	require.NoError(c.t, "skim", err)
+	s.skimmed = c.describe(func(row source.Listed) string { return when(s.WasSkimmed(outbox, &row), "skimmed") })
+	isAmong := func(rows string, row source.Listed) bool { return slices.Contains(numbers(rows), int(row.Rank)) }
+
+	for _, listed := range c.rows {
+		isListed := selects(selection, listed) && !s.WasSkimmed(outbox, &listed) && !isAmong(p.unlisted, listed)
+		if isListed {
+			s.add(listed, false)
+		}
+	}
+	for _, listed := range c.selected(p.inLog) {
+		s.add(listed, true)
+	}
+	for _, row := range s.rows {
+		if slices.Contains(numbers(p.missing), int(row.Rank)) {
+			s.rest = append(s.rest, row)
+		} else {
+			s.Found(row)
+		}
+	}
+	s.settle()
+
+	s.err = s.ConfirmSkim(func(u *evidence.Unconfirmed) error {
+		s.unconfirmed = c.describe(func(listed source.Listed) string {
+			row, ok := c.rowOf(listed), false
+			row.Traits, ok = u.TraitsOf(outbox, &listed)
+			if ok = ok && selects(u.Tables[outbox], listed); ok && isAmong(p.missing, listed) {
+				u.NoteMissing(row)
+			}
+			return when(ok, words("unconfirmed", when(u.Surplus, "surplus")))
+		})
+		return nil
+	})
+	return s
+}
+
+// scan passes the rows in reverse order, with only some of their columns.
+func (c *connector) scan(columns []int, take func(*source.Listed) error) error {
+	for _, row := range slices.Backward(c.rows) {
+		values := make([]source.Value, len(row.Values))
+		for _, i := range columns {
+			values[i] = row.Values[i]
+		}
+		row.Values, row.Rank = values, 0
+		if err := take(&row); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func selects(s keyrange.Selection, row source.Listed) bool {
+	key := row.Rank
+	if s.Times {
+		key = row.Made.UnixMicro()
+	}
+	return s.Column == "" || slices.ContainsFunc(s.Ranges, func(r keyrange.Range) bool { return r.First <= key && key <= r.Last })
+}
+
+// String describes the attempt as in "1-8 skimmed; too far".
+func (s *skimming) String() string {
+	parts := []string{s.skimmed, s.unconfirmed, when(errors.Is(s.err, evidence.ErrCannotSkim), "cannot skim"), when(errors.Is(s.err, evidence.ErrSkimmedTooFar), "too far")}
+	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
+}
+
+func TestWhichRowsAreSkimmed(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name    string
+		shape   shape
+		history history
+		plan    skimPlan
+		want    string
+	}{
+		{name: "all but the newest", history: history{publish("1-10"), insert("11")}, plan: skimPlan{missing: "11"}, want: "1-8 skimmed"},
+		{name: "their keys are times", shape: uuids, history: history{publish("1-10"), insert("11")}, plan: skimPlan{missing: "11"}, want: "1-8 skimmed"},
+		{name: "there are only new ones", history: history{publish("1-2")}},
+		{name: "an old row was never read", history: history{publish("1-3"), bypass("4"), publish("5-10")}, want: "1-3 skimmed, 5-8 skimmed"},
+		{name: "an old id has a younger row", history: history{publish("1-10"), remove("4"), bypass("4")}, want: "1-3 skimmed, 5-8 skimmed"},
+		{name: "an old row was skipped", history: history{publish("1-10"), skip("4")}, want: "1-8 skimmed"},
+		{name: "old rows are unverified", history: history{publish("1-3"), takeOver(""), publish("4-10")}, want: "4-8 skimmed"},
+		{name: "old rows are in a gap", history: history{publish("1-3"), jump, sealAll, publish("4-10")}, want: "4-8 skimmed"},
+		{name: "a gap has held the witness", history: history{publish("1-3"), passOver(""), publish("4-10")}, want: "1-2 skimmed, 4-8 skimmed"},
+		{name: "rows were left out, and the last is their witness", history: history{leaveOut("1-4")}, want: "1-3 skimmed"},
+		{name: "a row within their bounds was read", history: history{leaveOutMany("1 3-4"), publish("2")}, want: "1 skimmed, 3 skimmed"},
+		{name: "the settings have changed", history: history{publish("1-10"), configure("b")}},
+		{name: "the order is by an expression", history: history{publish("1-10")}, plan: skimPlan{orderBy: "lower(id)"}},
+		{name: "the order is by a column", history: history{publish("1-10")}, plan: skimPlan{orderBy: `"id", payload`}, want: "1-8 skimmed"},
+
+		{name: "a selected row is not listed", history: history{publish("1-10"), insert("11")}, plan: skimPlan{unlisted: "11"}, want: "1-8 skimmed; cannot skim"},
+		{name: "any row may be parked", history: history{publish("1-10"), loseLetter}, want: "1-8 skimmed; cannot skim"},
+		{name: "the ids may be reused", shape: untimed, history: history{publish("1-10"), truncate, insert("1-10")}, want: "1-8 skimmed; cannot skim"},
+		{name: "a lost row may be among the left-out ones", history: history{leaveOutMany("1 3-4"), insert("2")}, plan: skimPlan{missing: "1-4"}, want: "1-3 skimmed; cannot skim"},
+		{name: "the log has a skimmed row", history: history{leaveOutMany("1 3-5"), remove("1"), insert("2")}, plan: skimPlan{inLog: "2"}, want: "2-4 skimmed; too far"},
+		{name: "the log has a later row", history: history{publish("1-10"), insert("11")}, plan: skimPlan{inLog: "11", missing: "11"}, want: "1-8 skimmed"},
+	} {
+		scenario(t, tc.name, tc.shape, tc.history, func(t *testing.T, c *connector) {
+			tc.plan.key = byCounter
+			if tc.shape == uuids {
+				tc.plan.key = byTime
+			}
+			expect.Equal(t, "attempt", c.skim(tc.plan, evidence.SkimLimits{}).String(), tc.want)
+		})
+	}
+}
+
+// Whether publishing a missing row reorders depends on the records of the rows that follow it.
+func TestRowsAfterAMissingOneAreNotSkimmed(t *testing.T) {
+	t.Parallel()
+	among := history{publish("1-4"), bypass("5"), publish("6-10")}
+	late := func(age time.Duration) history { return history{publish("1-10"), backdate("11", age)} }
+	for _, tc := range []struct {
+		name          string
+		history       history
+		plan          skimPlan
+		first, second string // attempts
+	}{
+		{"it is among the old rows", among, skimPlan{key: byCounter, missing: "5"}, "1-4 skimmed, 6-8 skimmed; too far", "1-4 skimmed"},
+		{"it precedes them by its time", among, skimPlan{key: byTime, missing: "5"}, "1-4 skimmed, 6-8 skimmed; too far", "1-4 skimmed"},
+		{"no key orders the rows", among, skimPlan{missing: "5"}, "1-4 skimmed, 6-8 skimmed", ""},
+		{"it is the first recent row", history{publish("1-10")}, skimPlan{key: byCounter, missing: "9"}, "1-8 skimmed", ""},
+		{"its time does not matter to a counter", late(time.Hour), skimPlan{key: byCounter, missing: "11"}, "1-8 skimmed", ""},
+		{"its time follows the skimmed ones", late(2 * time.Second), skimPlan{key: byTime, missing: "11"}, "1-8 skimmed", ""},
+		{"its time is that of the last skimmed one", late(3 * time.Second), skimPlan{key: byTime, missing: "11"}, "1-8 skimmed; too far", "1-7 skimmed"},
+		{
+			"its time is that of its transaction's start", late(5 * time.Second),
+			skimPlan{key: sortkey.Key{Basis: sortkey.TransactionStart, Name: `"created"`}, missing: "11"}, "1-8 skimmed; too far", "1-5 skimmed",
+		},
+		{
+			"a custom order begins with its time", late(5 * time.Second),
+			skimPlan{key: sortkey.Key{Basis: sortkey.Custom, ByCreation: true}, orderBy: "created", missing: "11"}, "1-8 skimmed; too far", "1-5 skimmed",
+		},
+		{"its assigned id and its time follow them", late(0), skimPlan{key: byAssignedID, missing: "11"}, "1-8 skimmed", ""},
+		{"its id may come from a pool", late(5 * time.Second), skimPlan{key: byAssignedID, missing: "11"}, "1-8 skimmed; too far", "1-5 skimmed"},
+		{"only its assigned id precedes them", history{publish("1-4 6-10"), insert("5")}, skimPlan{key: byAssignedID, missing: "5"}, "1-4 skimmed, 6-8 skimmed; too far", "1-4 skimmed"},
+		{"its id has fewer digits", history{publish("1-8 10-13"), insert("9")}, skimPlan{key: byCounter, missing: "9"}, "1-8 skimmed, 10-11 skimmed; too far", "1-8 skimmed"},
+	} {
+		scenario(t, tc.name, serial, tc.history, func(t *testing.T, c *connector) {
+			limits := evidence.SkimLimits{}
+			expect.Equal(t, "the first attempt", c.skim(tc.plan, limits).String(), tc.first)
+			if tc.second != "" {
+				expect.Equal(t, "the second attempt", c.skim(tc.plan, limits).String(), tc.second)
+			}
+		})
+	}
+}
+
+// The first span of the tally has holes, so only its count and its sum can confirm its rows.
+func TestSkimmedRowsOfASpanThatDiffersNeedTheirRecords(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name          string
+		history       history
+		missing       string
+		unconfirmed   string // the first such row, and what is known
+		skimmedTooFar bool
+	}{
+		{name: "the span is intact"},
+		{name: "purging is working through it", history: history{remove("2")}, unconfirmed: "4 unconfirmed"},
+		{name: "a row hides behind a purged one", history: history{remove("2"), backdate("5", time.Hour)}, missing: "5", unconfirmed: "4 unconfirmed", skimmedTooFar: true},
+		{name: "it has a surplus", history: history{backdate("5", time.Hour)}, missing: "5", unconfirmed: "2 unconfirmed surplus", skimmedTooFar: true},
+	} {
+		scenario(t, tc.name, serial, append(history{publish(sparse)}, tc.history...), func(t *testing.T, c *connector) {
+			s := c.skim(skimPlan{key: byCounter, missing: tc.missing}, evidence.SkimLimits{})
+			first, rest, _ := strings.Cut(s.unconfirmed, "-")
+			expect.Equal(t, "unconfirmed rows", words(first, strings.TrimLeft(rest, "0123456789")), tc.unconfirmed)
+			expect.Equal(t, "skimmed too far", errors.Is(s.err, evidence.ErrSkimmedTooFar), tc.skimmedTooFar)
+		})
+	}
+}
+
+func TestSkimmedRowsStayDeliveredOrLeftOut(t *testing.T) {
+	t.Parallel()
+	for name, s := range map[string]shape{"ids": serial, "times": uuids} {
+		scenario(t, name, s, history{leaveOut("1-3"), publish("4-10"), insert("11")}, func(t *testing.T, c *connector) {
+			key := map[shape]sortkey.Key{serial: byCounter, uuids: byTime}[s]
+			attempt := c.skim(skimPlan{key: key, missing: "1-3 11"}, evidence.SkimLimits{})
+			require.NoError(t, "skim", attempt.err)
+			toPublish := attempt.RowsToPublish(outbox)
+			expect.Equal(t, "rows to publish", c.describe(func(row source.Listed) string { return when(selects(toPublish, row), "selected") }), "11 selected")
+
+			attempt.finish()
+			c.do(insert("12"))
+			got := c.audit(c.proofWithoutLog(), evidence.Cleanup{}).verdicts("", evidence.MayBeGone)
+			expect.Equal(t, "verdicts", got, "1-3 excluded/left_out at-start, 4-11 delivered, 12 missing/unlogged")
+		})
+	}
+}
+
+func TestRowThatIsCommittedAfterTheScanIsPublished(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name          string
+		shape         shape
+		skimmed, late source.Membership
+	}{
+		{"the skimmed ids are known", serial, source.NotMember, source.Member},
+		{"they are not", uuids, source.MaybeMember, source.Member},
+	} {
+		scenario(t, tc.name, tc.shape, history{publish("1-10")}, func(t *testing.T, c *connector) {
+			s := c.skim(skimPlan{key: byTime}, evidence.SkimLimits{})
+			c.do(insert("11"))
+			expect.Equal(t, "a skimmed row is late", s.AddIfLate(outbox, &c.rows[0]), tc.skimmed)
+			expect.Equal(t, "the new row is late", s.AddIfLate(outbox, &c.rows[10]), tc.late)
+			expect.Equal(t, "it is selected", selects(s.RowsToPublish(outbox), c.rows[10]), true)
+		})
+	}
+}
+
+func TestSkimmedRowsExplainOnlyTheRecordsOfTheirTime(t *testing.T) {
+	t.Parallel()
+	scenario(t, "one span", serial, history{publish("1-10")}, func(t *testing.T, c *connector) {
+		s := c.skim(skimPlan{key: byCounter}, evidence.SkimLimits{})
+		for after, want := range map[time.Duration]int64{0: 0, time.Second: 3} {
+			got := s.WithoutSkimmed(evidence.Orphans{Newest: time.Now().Add(after), AmongKept: 3})
+			expect.Equal(t, fmt.Sprint("orphans until ", after, " after the last commit"), got.AmongKept, want)
+		}
+	})
+}
+
+func TestSkimmingNeedsAnOrderInWhichNewRowsComeLast(t *testing.T) {
+	t.Parallel()
+	table := &source.Table{Name: outbox, Columns: []source.Column{{Name: "id"}, {Name: "created"}, {Name: "version"}}}
+	custom := sortkey.Key{Basis: sortkey.Custom}
+	for _, tc := range []struct {
+		key     sortkey.Key
+		orderBy string
+		want    bool
+	}{
+		{byCounter, "", true},
+		{custom, "id", true},
+		{custom, "version, id", false},
+		{sortkey.Key{Basis: sortkey.Custom, ByCreation: true}, "created", true},
+		{sortkey.Key{Basis: sortkey.Custom, ByCreation: true}, "date(created)", false},
+	} {
+		rules := evidence.RecoveryRules{OrderBy: tc.orderBy, SortKey: func(string) sortkey.Key { return tc.key }}
+		expect.Equal(t, fmt.Sprintf("skimming with the order %q", tc.orderBy), rules.MayFollowSkimmed(table, "id"), tc.want)
+	}
+}
