@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -211,6 +213,12 @@ func TestAuditAfterAMove(t *testing.T) {
 		{name: "a row was pending at the move", history: history{publish("1 3"), insert("2"), moveTo("b"), read}, others: absent, want: "1 delivered earlier elsewhere, 2 missing/vanished, 3 delivered earlier elsewhere"},
 		{name: "the table has no keys", shape: keyless, history: moved(), others: absent, want: "1-5 delivered earlier elsewhere, 6 missing/vanished"},
 		{name: "only the format has changed", history: history{publish("1-2"), changeFormat}, others: absent, want: "1-2 missing/vanished"},
+		{name: "the cluster has changed", history: history{useCluster("x"), restart, publish("1"), useCluster("y"), restart, publish("2")}, others: absent, want: "1 delivered earlier elsewhere, 2 missing/vanished"},
+		{name: "the earlier cluster is unknown", history: history{publish("1"), useCluster("y"), restart}, others: absent, want: "1 missing/vanished"},
+		{name: "a release has published the first rows", history: history{asRelease, publish("1"), moveTo("a"), publish("2"), moveTo("b")}, others: absent, want: "1-2 delivered earlier elsewhere"},
+		{name: "an updated row of a move is parked", history: history{publish("1"), alter("1"), park("1"), moveTo("b")}, others: absent, want: "1 parked/parked elsewhere"},
+		{name: "Kafka was not searched", history: moved(), others: evidence.NotSearched, want: "1-6 delivered"},
+		{name: "a younger row has an earlier row's id", shape: untimed, history: history{publish("1-2"), moveTo("b"), truncate, insert("1-2")}, logLost: true, others: absent, want: "1-2 unknown/no_position elsewhere"},
 		{name: "only the command has another topic", history: history{publish("1-2"), configure("b")}, others: absent, want: "1-2 missing/vanished"},
 		{name: "another program's rows have moved too", history: history{takeOver("1-2"), publish("3"), moveTo("b")}, others: absent, want: "1-2 unknown/unverified elsewhere, 3 delivered earlier elsewhere"},
 		{name: "the period's list replaces a lost tally", history: moved(upgrade), logLost: true, found: "6", others: absent, want: "1-5 delivered earlier elsewhere"},
@@ -220,11 +228,16 @@ func TestAuditAfterAMove(t *testing.T) {
 		{name: "a copy without times lacks its end", shape: untimed, history: moved(), found: "2-3 6", others: absent, want: "1 delivered earlier elsewhere, 4-5 missing/vanished elsewhere"},
 		{name: "a copy lacks a late commit with a low id", history: history{publish("2-3 1"), moveTo("b")}, found: "2-3", others: absent, want: "1 missing/vanished elsewhere"},
 		{name: "a copy has begun late", history: moved(), found: "3-6", others: absent, want: "1-2 delivered earlier elsewhere"},
+		{name: "a copy without times has a hole", shape: untimed, history: moved(), found: "2 5-6", others: absent, want: "1-4 delivered earlier elsewhere"},
+		{name: "a copy without integer ids has a hole", shape: uuids, history: moved(), found: "2 5-6", others: absent, want: "1-4 delivered earlier elsewhere"},
+		{name: "a copy ends with the id 0", shape: untimed, history: history{publish("0-1"), moveTo("b")}, found: "0", others: absent, want: "1 missing/vanished elsewhere"},
+		{name: "a copy without keys shows no end", shape: keyless, history: moved(), found: "2-3 6", others: absent, want: "1-5 delivered earlier elsewhere"},
 		{name: "retention may explain the copy's end", history: moved(), found: "2-3 6", others: expired, want: "1-5 delivered elsewhere"},
 
 		{name: "the connector has come back", history: detour(), others: expired, want: "1-5 delivered, 6 missing/vanished elsewhere, 7 delivered"},
 		{name: "the first topic has lost rows too", history: detour(), found: "6-7", others: absent, want: "1-5 missing/vanished"},
 		{name: "the detour was given up", history: detour(giveUp), found: "1-5 7", others: absent, want: "6 excluded/missing"},
+		{name: "a later move has returned to the detour's topic", history: detour(moveTo("b"), publish("8"), moveTo("c")), found: "1-5 7-8", others: expired, want: "6 delivered elsewhere"},
 	})
 }
 
@@ -238,6 +251,8 @@ func TestAuditFollowsTheLossNote(t *testing.T) {
 		{name: "it was given up and lost again", history: history{publish("1"), lose("1"), giveUp, lose("1")}, others: expired, want: "1 missing/vanished"},
 		{name: "another table has lost the id", history: history{publish("1"), in("other", publish("1"), lose("1"))}, others: expired, want: "1 delivered"},
 		{name: "a younger row has the id", history: history{publish("1"), lose("1"), truncate, publish("1")}, others: expired, want: "1 delivered"},
+		{name: "Kafka was not searched", history: history{publish("1"), lose("1")}, others: evidence.NotSearched, want: "1 delivered"},
+		{name: "the tally knows nothing of it", history: history{publish("1"), lose("1"), giveUp, upgrade}, logLost: true, others: expired, want: "1 unknown/no_position"},
 		{name: "a pending row has the id", shape: untimed, history: history{publish("1"), lose("1"), truncate, insert("1")}, others: evidence.Superseded, want: "1 delivered"},
 		{name: "an unread row has an id that was given up", history: history{bypass("1"), lose("1"), giveUp}, others: expired, want: "1 missing/unlogged"},
 	})
@@ -328,6 +343,12 @@ func TestRecordWithAnotherValue(t *testing.T) {
 		{name: "an equal record excuses nothing else", history: history{publish("1")}, hasEqual: true},
 		{name: "a recovery has found the other program's record", history: history{takeOver("1"), publish("2"), recovered}, want: "1 accepted"},
 		{name: "a lost row may have the other program's id", shape: untimed, history: history{takeOver("1"), publish("2"), truncate, insert("1-2")}, logLost: true},
+		{name: "the payload was converted", history: history{publish("1"), usePayload("jsonb"), restart, publish("2")}, want: "1 earlier"},
+		{name: "the connector has yet to see that", history: history{publish("1"), usePayload("jsonb")}, want: "1 earlier"},
+		{name: "it was converted back to json", history: history{publish("1"), usePayload("jsonb"), restart, publish("2"), usePayload("json"), moveTo("b"), publish("3"), moveTo("a")}, want: "1-2 earlier"},
+		{name: "it was converted back to jsonb", history: history{usePayload("jsonb"), restart, publish("1"), usePayload("json"), restart, publish("2"), usePayload("jsonb"), restart}, want: "2 earlier"},
+		{name: "a move has followed that recovery", history: history{takeOver("1"), publish("2"), recovered, moveTo("b")}, want: "1 accepted"},
+		{name: "an unread row is within the format's bounds", history: history{publish("1 3"), unlistable, changeFormat, backdate("2", time.Hour)}, logLost: true, want: "1 earlier, 3 earlier"},
 		{name: "the position shows that no row was lost", shape: untimed, history: history{takeOver("1"), publish("2"), remove("2"), bypass("2")}, want: "1 accepted"},
 		{name: "its creation time shows that it is old", history: history{takeOver("1"), publish("2-3"), remove("3")}, logLost: true, want: "1 accepted"},
 		{name: "the witness shows that it is old", shape: untimed, history: history{takeOver("1"), publish("2")}, logLost: true, want: "1 accepted"},
@@ -351,11 +372,6 @@ func TestRecordWithAnotherValue(t *testing.T) {
 func TestOnlyAReleaseMayHaveMovedUnnoticed(t *testing.T) {
 	t.Parallel()
 	const zoneMargin = 27 * time.Hour
-	byRelease := func(c *connector) {
-		c.recorder.Reset()
-		c.settings = evidence.Settings{}
-		c.do(apply(evidence.Started{Table: outbox}), func(c *connector) { c.recorder.Begin(c.at()) }, restart)
-	}
 	for _, tc := range []struct {
 		name         string
 		history      history
@@ -363,12 +379,12 @@ func TestOnlyAReleaseMayHaveMovedUnnoticed(t *testing.T) {
 		oldestRecord time.Duration // after the creation of row 1
 		want         bool
 	}{
-		{"the rows precede the oldest record", history{byRelease, publish("1-2"), moveTo("a")}, "", time.Hour, true},
-		{"a time zone may explain that they do not", history{byRelease, publish("1-2"), moveTo("a")}, "", -zoneMargin, true},
-		{"the topic has older records", history{byRelease, publish("1-2"), moveTo("a")}, "", -zoneMargin - time.Second, false},
-		{"no record is missing", history{byRelease, publish("1-2"), moveTo("a")}, "1-2", time.Hour, false},
-		{"a row with known settings is missing too", history{byRelease, publish("2"), moveTo("a"), publish("1")}, "", time.Hour, false},
-		{"purging has seen the loss", history{byRelease, publish("1-2"), moveTo("a"), lose("1")}, "", time.Hour, false},
+		{"the rows precede the oldest record", history{asRelease, publish("1-2"), moveTo("a")}, "", time.Hour, true},
+		{"a time zone may explain that they do not", history{asRelease, publish("1-2"), moveTo("a")}, "", -zoneMargin, true},
+		{"the topic has older records", history{asRelease, publish("1-2"), moveTo("a")}, "", -zoneMargin - time.Second, false},
+		{"no record is missing", history{asRelease, publish("1-2"), moveTo("a")}, "1-2", time.Hour, false},
+		{"a row with known settings is missing too", history{asRelease, publish("2"), moveTo("a"), publish("1")}, "", time.Hour, false},
+		{"purging has seen the loss", history{asRelease, publish("1-2"), moveTo("a"), lose("1")}, "", time.Hour, false},
 	} {
 		scenario(t, tc.name, serial, tc.history, func(t *testing.T, c *connector) {
 			a := c.audit(c.proof(), evidence.Cleanup{})
@@ -376,4 +392,125 @@ func TestOnlyAReleaseMayHaveMovedUnnoticed(t *testing.T) {
 			expect.Equal(t, "a move is possible", !a.MovedAt(a.rows[0].Created.Add(tc.oldestRecord)).IsZero(), tc.want)
 		})
 	}
+}
+
+// Overdue, Superseded and Hidden each show less than a plain absence.
+func TestAuditWeighsWhatKafkaShows(t *testing.T) {
+	t.Parallel()
+	const absent, overdue = evidence.Absent, evidence.Overdue
+	settled := func(more ...step) history {
+		return append(history{publish("1"), upgrade, publish("2"), wait(time.Hour), publish("3")}, more...)
+	}
+	testVerdicts(t, []verdictCase{
+		{name: "an overdue row precedes the position", history: history{publish("1"), upgrade}, others: overdue, want: "1 delivered"},
+		{name: "it is in a gap", history: history{publish("1"), upgrade, jump}, others: overdue, want: "1 missing/gap"},
+		{name: "it is unverified", history: history{takeOver("1")}, others: overdue, want: "1 missing/unverified"},
+		{name: "it may be a surplus", shape: keyless, history: history{bypass("1"), publish("2-30")}, found: "2-30", others: overdue, want: "1 missing/unlogged"},
+		{name: "it is assumed to have been read", history: settled(), logLost: true, found: "2-3", others: overdue, want: "1 delivered assumed"},
+		{name: "such a row is absent", history: settled(), found: "2-3", others: absent, want: "1 missing/vanished"},
+		{name: "a gap ends that assumption", history: settled(jump), others: absent, want: "1 missing/gap, 2-3 missing/vanished"},
+		{name: "an open transaction may hide a record", history: history{publish("1")}, others: evidence.Hidden, want: "1 pending/pending"},
+		{name: "nothing will end that transaction", history: history{publish("1"), insert("2")}, logLost: true, others: evidence.Hidden, want: "1 delivered, 2 missing/unlogged"},
+		{name: "an unread row may have been sent and compacted", history: history{insert("1")}, logLost: true, others: evidence.Superseded, want: "1 unknown/no_position"},
+	})
+}
+
+func TestRowThatMayBeParkedHasNotVanished(t *testing.T) {
+	t.Parallel()
+	scenario(t, "its letter has expired", serial, history{publish("1"), loseLetter}, func(t *testing.T, c *connector) {
+		got := c.audit(c.proof(), evidence.Cleanup{}).verdicts("", evidence.Absent)
+		expect.Lacks(t, "verdict", got, "vanished")
+		expect.Lacks(t, "verdict", got, "delivered")
+	})
+}
+
+func TestAuditOfRowsThatAnExclusionOnlyMayHave(t *testing.T) {
+	t.Parallel()
+	const expired = evidence.MayBeGone
+	widen := rewrite(func(t *ledger.Table) { t.Exclusions[0].Rows = ledger.BoundsOf(&t.Exclusions[0].Rows) })
+	purged := func(last step) history {
+		return history{publish(sparse), wait(time.Hour), publish("201"), remove("2"), last}
+	}
+	testVerdicts(t, []verdictCase{
+		{name: "a read row may have been skipped", history: history{publish("1-3"), skip("2"), widen}, logLost: true, others: expired, want: "1-2 excluded/skipped, 3 delivered"},
+		{name: "a lost row is not taken for skipped", history: history{publish("2"), skip("2"), widen, insert("1")}, logLost: true, others: expired, want: "1 unknown/skipped, 2 excluded/skipped"},
+		{name: "a row may have a left-out id", history: history{leaveOut("1"), truncate, insert("1"), upgrade}, logLost: true, others: expired, want: "1 unknown/no_position"},
+		{name: "a settled row is older than the ledger", history: purged(takeOver("")), found: "6-201", others: expired, want: "4 unknown/unverified"},
+		{name: "that is said of any row", history: purged(apply(evidence.TakenOver{})), found: "6-201", others: expired, want: "4 delivered assumed"},
+		{name: "a row filter may have left out any of them", shape: keyless, history: history{filtered, restart, bypass("1"), publish("2-30"), byID, restart, publish("31")}, found: "1-30", others: expired, want: "31 delivered"},
+	})
+}
+
+func TestMoveOfAReleaseToAnEmptyTopicFollowsTheLastCommit(t *testing.T) {
+	t.Parallel()
+	scenario(t, "one row", serial, history{asRelease, publish("1"), moveTo("a")}, func(t *testing.T, c *connector) {
+		a := c.audit(c.proof(), evidence.Cleanup{})
+		a.verdicts("", evidence.Absent)
+		expect.Equal(t, "the time of the move", a.MovedAt(time.Time{}), time.Now().UTC().Add(time.Millisecond))
+	})
+}
+
+func TestRecentRowsAreTheLastReadOnesAndAllLater(t *testing.T) {
+	t.Parallel()
+	scenario(t, "five were read", serial, history{publish("1-5"), insert("6")}, func(t *testing.T, c *connector) {
+		a := c.audit(c.proof(), evidence.Cleanup{})
+		for rows, want := range map[int64]string{2: "4-6 recent", 5: "1-6 recent"} {
+			recent := a.RecentRows(c.table, rows)
+			expect.Equal(t, "rows", c.describe(func(row source.Listed) string { return when(selects(recent, row), "recent") }), want)
+			expect.Equal(t, "the selection has no ranges", recent.Ranges == nil, rows == 5)
+		}
+	})
+}
+
+func TestLocatorFindsRowsAmongThoseOfTheirCommitTime(t *testing.T) {
+	t.Parallel()
+	for name, s := range map[string]shape{"ids": serial, "no keys": keyless} {
+		scenario(t, name, s, history{publish("1-4")}, func(t *testing.T, c *connector) {
+			a := c.audit(c.proof(), evidence.Cleanup{})
+			locator := a.NewLocator()
+			locator.Add(a.rows[1])
+			locator.Add(a.rows[2])
+			shares, ok := locator.Shares()
+			require.Equal(t, "the shares are known", ok, s == serial)
+			if ok {
+				require.Equal(t, "shares", len(shares), 1)
+				expect.Equal(t, "the fractions", [2]float64{shares[0].From, shares[0].To}, [2]float64{0.25, 0.75})
+			}
+		})
+	}
+}
+
+func TestCommitTimesShowWhichRowsOfATableWithoutKeysWereNotRead(t *testing.T) {
+	t.Parallel()
+	for want, known := range map[string]bool{"missing/unlogged": true, "unknown/no_position": false} {
+		scenario(t, want, keyless, history{publish("1-2"), truncate, insert("3")}, func(t *testing.T, c *connector) {
+			p, row := c.proofWithoutLog(), c.rowOf(c.rows[0])
+			a := evidence.NewAudit(p, evidence.Cleanup{})
+			a.ByCommit = func(evidence.Row) bool { return known }
+			a.AddRow(&row, &c.log[2])
+			expect.Equal(t, "verdict", label(a.VerdictFor(p, row, evidence.MayBeGone)), want)
+		})
+	}
+}
+
+// Only the time of its record tells such a row from a later one.
+func TestAnotherProgramsRecordMayFollowTheTakeoverByAMinute(t *testing.T) {
+	t.Parallel()
+	scenario(t, "the rows have no bounds", keyless, history{bypass("1"), apply(evidence.TakenOver{})}, func(t *testing.T, c *connector) {
+		a := c.audit(c.proof(), evidence.Cleanup{})
+		for after, want := range map[time.Duration]bool{time.Minute: true, time.Minute + time.Millisecond: false} {
+			accepted, _ := a.Accepts(a.proof, a.rows[0], time.Now().Add(after), false)
+			expect.Equal(t, "a record is accepted after "+after.String(), accepted, want)
+		}
+	})
+}
+
+func TestAuditReportsTheOtherSettingsOfAnyTable(t *testing.T) {
+	t.Parallel()
+	scenario(t, "only the first has them", serial, history{publish("1"), moveTo("b"), configure("a"), in("recent")}, func(t *testing.T, c *connector) {
+		p := c.proof()
+		got := c.audit(p, evidence.Cleanup{}).OtherSettings(p)
+		expect.Equal(t, "the place differs", got.OtherPlace, true)
+		expect.Equal(t, "the settings are outdated", got.Outdated, true)
+	})
 }

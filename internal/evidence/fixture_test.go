@@ -25,6 +25,8 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -63,11 +65,17 @@ type connector struct {
 	invalid    error               // what is wrong with the position
 	onList     func() error        // called before the tables are listed
 	onSeal     func() error        // called before the source determines the current rows
+	doubted    []int               // the rows that the source suspects of having bypassed the log
+	listings   int                 // how often purging has counted the table
+	seals      int                 // how often the source has determined the current rows
+	unbounded  bool                // it then finds too many, and no bound
 
 	settings evidence.Settings
 	mapping  evidence.Mapping
-	updates  bool // they are intended
-	printed  bool // the sink is standard output
+	updates  bool   // they are intended
+	printed  bool   // the sink is standard output
+	cluster  string // its id and the address of its broker, or ""
+	noise    []int  // the rows that are no events
 	recorder *evidence.Recorder
 	logged   *observer.ObservedLogs
 	parked   []string // the ids in the dead-letter topic
@@ -126,7 +134,15 @@ func settingsFor(topic string) evidence.Settings {
 }
 
 func (c *connector) today() evidence.Today {
-	return evidence.Today{Settings: func(*source.Table) evidence.Settings { return c.settings }, UpdatesIntended: c.updates, Printed: c.printed}
+	today := evidence.Today{Settings: func(*source.Table) evidence.Settings { return c.settings }, UpdatesIntended: c.updates, Printed: c.printed}
+	if c.cluster != "" {
+		today.Brokers, today.ClusterID = []string{c.cluster}, func(context.Context) (string, error) { return c.cluster, nil }
+	}
+	return today
+}
+
+func (c *connector) isEvent(row *source.Row) bool {
+	return !slices.ContainsFunc(c.noise, func(n int) bool { return string(c.idOf(n)) == string(row.Values[0].Data) })
 }
 
 func (c *connector) counted(*source.Table) evidence.Columns {
@@ -142,7 +158,7 @@ func (c *connector) columns(t *source.Table) (id, created string, _ error) {
 }
 
 func (c *connector) readTables() *evidence.Tables {
-	return &evidence.Tables{DB: database{c: c}, Columns: c.columns, Counted: c.counted, Selects: func(*source.Row) bool { return true }}
+	return &evidence.Tables{DB: database{c: c}, Columns: c.columns, Counted: c.counted, Selects: c.isEvent}
 }
 
 // logger returns a logger whose warnings and errors replace those in c.logged.
@@ -385,12 +401,46 @@ func suspectInLog(c *connector) {
 // unlistable makes every listing of the tables fail, so that a period has only bounds, as that of a large table does.
 func unlistable(c *connector) { c.onList = func() error { return errDenied } }
 
+// uncover makes a table's snapshot unfinished.
+func uncover(table string) step { return func(c *connector) { c.uncovered = table } }
+
 func listable(c *connector) { c.onList = nil }
 
 // configure changes the topic of the commands and of the next start.
 func configure(topic string) step { return func(c *connector) { c.settings.Place = topic } }
 
 func moveTo(topic string) step { return func(c *connector) { c.do(configure(topic), restart) } }
+
+func useCluster(name string) step { return func(c *connector) { c.cluster = name } }
+
+func usePayload(kind string) step { return func(c *connector) { c.settings.Payload = kind } }
+
+// addNoise adds rows that a filter keeps from being events.
+func addNoise(rows string) step {
+	return func(c *connector) {
+		c.noise = append(c.noise, numbers(rows)...)
+		c.write(rows, 0)
+	}
+}
+
+// rewrite changes the table's saved ledger into what only a release, or a lack of room, would have left.
+func rewrite(change func(*ledger.Table)) step {
+	return func(c *connector) {
+		l, err := ledger.Parse(c.saved.Ledger)
+		require.NoError(c.t, "parse the ledger", err)
+		change(l.Tables[outbox])
+		read := tally.Of(c.saved)
+		c.saved.Ledger = l.EncodeFor(nil)
+		c.saved.Tally = read.Encode(c.saved.Ledger)
+		restart(c)
+	}
+}
+
+// asRelease makes the connector record no settings until its topic is configured, like the releases up to 0.5.0.
+func asRelease(c *connector) {
+	c.settings = evidence.Settings{}
+	c.do(rewrite(func(t *ledger.Table) { t.Settings = evidence.Settings{} }))
+}
 
 func changeFormat(c *connector) {
 	c.settings.Format = "envelope"
@@ -588,9 +638,15 @@ func (s stream) CurrentRows(context.Context) (map[string]source.RowSet, error) {
 	current := map[string]source.RowSet{}
 	for _, t := range s.c.tables {
 		current[t.Name] = setOf(s.c.rowsOf(t))
+		if s.c.unbounded {
+			current[t.Name] = source.RowSet{Partial: true}
+		}
 	}
+	s.c.seals++
 	if s.c.onSeal != nil {
-		return current, s.c.onSeal()
+		if err := s.c.onSeal(); err != nil {
+			return nil, err
+		}
 	}
 	return current, nil
 }
@@ -628,7 +684,8 @@ func (d database) Covered(context.Context, source.Position) (names []string, _ e
 	return names, nil
 }
 
-func (d database) List(ctx context.Context, _ source.Listing, take func([]source.Listed) error) error {
+func (d database) List(ctx context.Context, listing source.Listing, take func([]source.Listed) error) error {
+	require.Equal(d.c.t, "the listing names its columns", listing.Columns != nil, true)
 	if d.c.onList != nil {
 		if err := cmp.Or(d.c.onList(), ctx.Err()); err != nil {
 			return err
@@ -665,12 +722,15 @@ func (m maintained) Table() *source.Table { return m.c.table }
 
 func (m maintained) all() (rows []source.Candidate) {
 	for _, row := range m.c.rowsOf(m.c.table) {
-		rows = append(rows, *candidateOf(row))
+		candidate := candidateOf(row)
+		candidate.Doubt = when(slices.Contains(m.c.doubted, int(row.Rank)), source.DoubtAttached)
+		rows = append(rows, *candidate)
 	}
 	return rows
 }
 
 func (m maintained) Candidates(context.Context, source.CandidateQuery) (source.CandidatePage, error) {
+	m.c.listings++
 	if m.c.onList != nil {
 		if err := m.c.onList(); err != nil {
 			return source.CandidatePage{}, err

@@ -3,12 +3,14 @@ package evidence_test
 import (
 	"fmt"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -95,6 +97,11 @@ func TestOffers(t *testing.T) {
 		{"the events were only printed", history{printing(true), publish("1"), printing(false)}, "missing move"},
 		{"two tables have lost rows in a topic", history{loseMany("1"), in("other", loseMany("1"))}, "missing loss"},
 		{"a table has lost rows in two topics", history{loseMany("1"), configure("b"), loseMany("2")}, "missing loss, missing loss"},
+		{"a loss has grown", history{loseMany("1"), loseMany("2")}, "missing loss"},
+		{"only the second of two formats has rows", history{moveTo("b"), publish("1"), changeFormat, publish("2"), moveTo("c")}, "move"},
+		{"only the first of two tables has rows", history{in("first", publish("1")), moveTo("b")}, "move"},
+		{"only the first of two tables has made a detour", history{in("first", publish("1")), moveTo("b"), in("first", publish("2")), in("late", publish("1")), moveTo("a")}, "missing move"},
+		{"two moves have ended in the same second", history{moveTo("b"), insert("1-2"), readOne, moveTo("c"), readOne, moveTo("d")}, "move, move"},
 		{"everything was given up", history{publish("1"), moveTo("b"), loseMany("1"), giveUp, reloadLosses}, ""},
 	} {
 		scenario(t, tc.name, serial, tc.history, func(t *testing.T, c *connector) {
@@ -220,5 +227,106 @@ func TestAlarmLastsWhileItsRowsMayRemain(t *testing.T) {
 			c.state().MayKeep(c.losses, outbox, maintained{c: c}.all()[:1], keys)
 			expect.Equal(t, "alarms", kindsOf(evidence.OffersFor(evidence.MissingOffers(c.offers()), keys)), tc.want)
 		})
+	}
+}
+
+// readOne reads the next event as if the whole log had one commit time.
+func readOne(c *connector) {
+	next := c.log[c.position]
+	next.Tx = c.log[0].Tx
+	c.position++
+	c.recorder.Count(c.t.Context(), []source.Row{next}, c.at())
+}
+
+func TestOfferDescribesTheEventsOfAMove(t *testing.T) {
+	t.Parallel()
+	const moved = "the events that were published with another topic, key or id"
+	forgetEnd := rewrite(func(t *ledger.Table) { t.Periods[0].Until = time.Time{} })
+	for _, tc := range []statusCase{
+		{"its end is known", serial, history{moveTo("b")}, moved + " until 2000-01-01 00:00:01 UTC"},
+		{"only its newest row is", serial, history{moveTo("b"), forgetEnd}, moved + " and created by 2000-01-01 00:00:01"},
+		{"neither is", untimed, history{moveTo("b"), forgetEnd}, moved},
+		{"the events are only printed now", untimed, history{useCluster("x"), restart, func(c *connector) { c.printed = true }, restart, forgetEnd}, "the events that were published with another sink (now stdout)"},
+	} {
+		scenario(t, tc.name, tc.shape, append(history{publish("1")}, tc.history...), func(t *testing.T, c *connector) {
+			offers, err := evidence.New(c.proverConfig()).StoredOffers(t.Context())
+			require.NoError(t, "load the offers", err)
+			expect.Equal(t, "events", offers(c.losses)[0].Events, tc.want)
+		})
+	}
+}
+
+func TestAdviceSaysWhetherEventsAreMissing(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []statusCase{
+		{"there is no offer", serial, nil, ""},
+		{"a move", serial, history{publish("1"), moveTo("b")}, "If consumers may lack earlier events"},
+		{"a loss", serial, history{loseMany("1")}, "This command lists the missing events"},
+	} {
+		scenario(t, tc.name, tc.shape, tc.history, func(t *testing.T, c *connector) {
+			got := evidence.Advise(c.offers(), "").String()
+			expect.Prefix(t, "advice", got, tc.want)
+			expect.Equal(t, "there is advice", got != "", tc.want != "")
+			expect.Lacks(t, "advice", got, "too many to list")
+		})
+	}
+}
+
+func TestAlarmNamesEachLossAndItsCommand(t *testing.T) {
+	t.Parallel()
+	scenario(t, "two topics", serial, history{loseMany("1"), configure("b"), loseMany("2")}, func(t *testing.T, c *connector) {
+		alarm := evidence.Alarm(c.offers())
+		for _, o := range c.offers() {
+			expect.Contains(t, "finding", alarm.Found(), o.Events)
+			expect.Contains(t, "fix", alarm.String(), "outboxd verify", "outboxd purge --give-up "+o.Name)
+		}
+	})
+}
+
+func TestScheduledJobMayKeepANameThatWasTaken(t *testing.T) {
+	t.Parallel()
+	scenario(t, "a loss", serial, history{loseMany("1")}, func(t *testing.T, c *connector) {
+		name, running := c.offers()[0].Name, &evidence.Losses{}
+		c.do(giveUp, reloadLosses)
+		running.Replace(c.losses)
+		expect.Equal(t, "the name is known", running.Knows(nil, name), true)
+	})
+}
+
+func TestIncidentsAreKeptByTableAndTopic(t *testing.T) {
+	t.Parallel()
+	var found evidence.Incidents
+	expect.Equal(t, "there is none at first", found.IsEmpty(), true)
+	found.Add(outbox, "a", &source.Candidate{ID: []byte("1")})
+	expect.Equal(t, "there is none", found.IsEmpty(), false)
+	expect.Equal(t, "the topic has one", found.Has(outbox, "a"), true)
+	expect.Equal(t, "another topic has one", found.Has(outbox, "b"), false)
+	expect.Equal(t, "another table has one", found.Has("other", "a"), false)
+}
+
+func TestRowWithoutAKeyMayBeWithinTheBoundsOfALoss(t *testing.T) {
+	t.Parallel()
+	for name, row := range map[string]*source.Candidate{"no time": {ID: []byte("11")}, "no integer id": {ID: []byte("x"), Created: time.Date(1999, 1, 1, 0, 1, 0, 0, time.UTC)}} {
+		scenario(t, name, serial, history{loseMany("10-2010/2")}, func(t *testing.T, c *connector) {
+			o := c.proof().ObjectionToPurging(c.losses, c.table, row, evidence.Sighting{Record: evidence.MayBeGone})
+			expect.Equal(t, "objection", o.Reason, evidence.ReasonMissing)
+		})
+	}
+}
+
+func TestLargeNoteForgetsConsentsBeforeItWidensThem(t *testing.T) {
+	t.Parallel()
+	h := history{loseMany("1-16000"), giveUp, in("b", loseMany("1-16000"))}
+	scenario(t, "a long list was given up", keyless, h, func(t *testing.T, c *connector) {
+		expect.Equal(t, "the note mentions the table", strings.Contains(c.losses.Encode(), outbox), false)
+	})
+}
+
+func TestDamagedNoteIsEmpty(t *testing.T) {
+	t.Parallel()
+	for text, fails := range map[string]bool{"": false, `{"incidents":[null]}`: false, `{"periods":["a"],"names":1}`: true} {
+		l, err := evidence.ParseLosses(text)
+		expect.Equal(t, "parsing fails for "+text, err != nil, fails)
+		expect.Equal(t, "the note is empty for "+text, l.IsEmpty(), true)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -45,7 +46,7 @@ func TestProofOfACandidate(t *testing.T) {
 	testStatuses(t, []statusCase{
 		{"it is before or after the position", serial, history{publish("1 3"), insert("2")}, "1 delivered, 2 pending/pending, 3 delivered"},
 		{"another table's row with its id is pending", serial, history{publish("1"), in("other", insert("1")), insert("2")}, "1 delivered, 2 pending/pending"},
-		{"its snapshot is unfinished", serial, history{publish("1"), func(c *connector) { c.uncovered = outbox }}, "1 pending/pending"},
+		{"its snapshot is unfinished", serial, history{publish("1"), uncover(outbox)}, "1 pending/pending"},
 		{"the unread log shows a table swap", serial, history{publish("1"), suspectInLog}, "1 unknown/gap"},
 		{"that is another table's", serial, history{publish("1"), in("other", suspectInLog)}, "1 delivered"},
 		{"its tenant is interrupted", serial, history{publish("1"), interrupt(outbox)}, "1 unknown/gap"},
@@ -59,6 +60,9 @@ func TestProofOfACandidate(t *testing.T) {
 		{"there are too many rows for that", keyless, history{publish("1-30"), bypass("31")}, "1-31 unknown/unlogged"},
 		{"the surplus is pending", keyless, history{publish("1-30"), insert("31")}, "1-30 delivered, 31 pending/pending"},
 		{"a gap explains the surplus", keyless, history{insert("1"), jump, sealAll, publish("2-30")}, "1 unknown/gap, 2-30 delivered"},
+		{"the source's doubt explains it", keyless, history{bypass("1"), publish("2-30"), func(c *connector) { c.doubted = []int{1} }}, "1-30 delivered"},
+		{"a left-out row in a gap does not", keyless, history{leaveOut("1"), jump, sealAll, publish("2-30"), bypass("31")}, "1 excluded/left_out at-start, 2-31 unknown/unlogged"},
+		{"a parked row does not", keyless, history{takeOver(""), publish("1-30"), park("1"), bypass("31")}, "1 parked/parked, 2-31 unknown/unlogged"},
 		{"the surplus may precede the tally", keyless, history{publish("1"), upgrade, publish("2-30")}, "1-30 delivered"},
 		{"it precedes the tally", serial, history{publish("1"), upgrade, publish("2")}, "1-2 delivered"},
 		{"it is within the bounds of left-out rows", serial, history{leaveOutMany("1 3"), publish("2 4")}, "1-3 excluded/left_out at-start, 4 delivered"},
@@ -106,6 +110,7 @@ func TestVerdictForAnIDWithoutARow(t *testing.T) {
 		{"it may be parked", serial, history{publish("1"), loseLetter}, "unknown"},
 		{"it was skipped", serial, history{publish("1"), skip("1")}, "excluded/skipped"},
 		{"it was left out", serial, history{leaveOut("1")}, "unknown"},
+		{"it may have been skipped", serial, history{skip("2"), rewrite(func(t *ledger.Table) { t.Exclusions[0].Rows = ledger.BoundsOf(&t.Exclusions[0].Rows) })}, "unknown"},
 	} {
 		scenario(t, tc.name, tc.shape, tc.history, func(t *testing.T, c *connector) {
 			expect.Equal(t, "verdict", label(c.proof().VerdictForID(outbox, []byte("1"))), tc.want)
@@ -224,6 +229,7 @@ func TestLettersAreReadAgainUnlessTheyWereOnlyAdded(t *testing.T) {
 		{"another entry is new", entries{first}, entries{first, {ID: "b", Next: 4, Last: 5, Events: 1}}, []int64{4, 1}},
 		{"another entry was released", entries{first, {ID: "b"}}, entries{first}, []int64{1, 2}},
 		{"it was parked again", entries{first}, entries{{ID: "a", Next: 1, Last: 3, Events: 2, Since: time.Unix(1, 0)}}, []int64{1, 2}},
+		{"an event was released, and one was added", entries{first}, entries{{ID: "a", Next: 2, Last: 5, Events: 3}}, []int64{2, 3}},
 		{"only its end has moved", entries{first}, entries{{ID: "a", Next: 1, Last: 5, Events: 2}}, []int64{1, 2}},
 		{"only its count has grown", entries{first}, entries{{ID: "a", Next: 1, Last: 3, Events: 3}}, []int64{1, 3}},
 		{"its end was unknown", entries{{ID: "a", Next: 1, Events: 1}}, entries{first}, []int64{1, 2}},
@@ -284,6 +290,13 @@ func TestRowsThatPurgingKeeps(t *testing.T) {
 			restart(c)
 		}
 	}
+	listedByRelease := rewrite(func(t *ledger.Table) { t.AlteredByRelease = true })
+	acceptAsUnverified := func(rows string) step {
+		return func(c *connector) {
+			accepted := evidence.Exclusion{Kind: ledger.Unverified, Rows: setOf(c.selected(rows)), Accepted: true}
+			c.do(rewrite(func(t *ledger.Table) { t.Exclusions = append(t.Exclusions, accepted) }))
+		}
+	}
 	alterAny := func(c *connector) { c.recorder.Alter(outbox, [][]byte{nil}) }
 	for _, tc := range []struct {
 		name    string
@@ -306,6 +319,21 @@ func TestRowsThatPurgingKeeps(t *testing.T) {
 		{"a period precedes the tally", serial, history{publish("1"), upgrade, moveTo("b"), publish("2")}, expired, "1 earlier_settings"},
 		{"another program's rows precede a move", serial, history{takeOver("1"), moveTo("b"), publish("2")}, expired, "1 earlier_settings"},
 		{"they precede a detour", serial, history{takeOver("1"), moveTo("b"), publish("2"), moveTo("a")}, expired, "2 missing"},
+		{"they have a list that lacks them", serial, history{takeOver("1"), publish("2"), moveTo("b"), publish("3"), moveTo("a")}, expired, "3 missing"},
+		{"a skipped row is in no period", serial, history{publish("1"), moveTo("b"), publish("2"), skip("2")}, expired, "1 earlier_settings"},
+		{"any row is unverified", serial, history{publish("1"), moveTo("b"), publish("2"), apply(evidence.TakenOver{})}, expired, "1 earlier_settings"},
+		{"a recovery has left a row of a detour", serial, history{publish("1"), moveTo("b"), publish("2"), moveTo("a"), acceptAsUnverified("2")}, expired, "2 missing"},
+		{"it has left a row of no period", serial, history{publish("2"), moveTo("b"), bypass("1"), acceptAsUnverified("1")}, expired, "1-2 earlier_settings"},
+		{"a recovery has left a row that Kafka lacks", serial, history{insert("1"), recoverWith(plan{leave: "1"})}, absent, "1 missing waivable"},
+		{"a release has published the first rows", serial, history{asRelease, publish("1"), moveTo("a"), publish("2"), moveTo("b")}, expired, "1-2 earlier_settings"},
+		{"the command knows no settings", serial, history{publish("1"), moveTo("b"), configure("")}, expired, "1 earlier_settings"},
+		{"the row id has changed after a move", serial, history{publish("1"), moveTo("b"), publish("2"), byPayload, restart, byID, restart}, expired, "1 earlier_settings"},
+		{"a release has listed a row as updated", serial, history{asRelease, publish("1"), alter("1"), listedByRelease, moveTo("a"), publish("2")}, expired, "1 altered waivable"},
+		{"that row's settings are known", serial, history{publish("1-2"), alter("1"), listedByRelease}, expired, "1 altered"},
+		{"a later period has followed", serial, history{asRelease, publish("1"), alter("1"), listedByRelease, moveTo("a"), publish("2"), changeFormat}, expired, "1 altered waivable"},
+		{"it has listed only one row of an earlier format", serial, history{publish("1-2"), alter("1"), listedByRelease, changeFormat}, expired, "1 unverified waivable"},
+		{"a row of a move was updated too", serial, history{publish("1"), alter("1"), moveTo("b")}, expired, "1 altered"},
+		{"a lost row may have been updated", serial, history{publish("1"), lose("1"), alterAny}, expired, "1 missing"},
 		{"the command has an outdated topic", serial, history{publish("1"), moveTo("b"), publish("2"), configure("a")}, expired, "1 earlier_settings"},
 		{"a move was given up", serial, history{publish("1"), moveTo("b"), giveUp, reloadLosses, publish("2")}, absent, "2 missing newly"},
 		{"a later move was not", serial, history{publish("1"), moveTo("b"), giveUp, publish("2"), moveTo("c")}, absent, "2 earlier_settings"},
@@ -350,6 +378,7 @@ func TestSearchIsThoroughUnlessTheAbsenceChangesNothing(t *testing.T) {
 // The rows 1 to 3 went to the earlier topic. Purging finds a record of row 2 and deletes it.
 func TestPurgingRemembersTheEndOfACopy(t *testing.T) {
 	t.Parallel()
+	forgetEnd := rewrite(func(t *ledger.Table) { t.Periods[0].Until = time.Time{} })
 	const copied, notCopied = "1 delivered earlier elsewhere, 3 missing/vanished elsewhere", "1-3 delivered earlier elsewhere"
 	for _, tc := range []struct {
 		name    string
@@ -361,6 +390,7 @@ func TestPurgingRemembersTheEndOfACopy(t *testing.T) {
 		{"its record precedes the period's end", history{unlistable, moveTo("b")}, ago(time.Millisecond), copied},
 		{"its record may follow it", history{unlistable, moveTo("b")}, 0, notCopied},
 		{"the move was given up", history{moveTo("b"), giveUp}, hour, notCopied + " given-up"},
+		{"the period's end is unknown", history{unlistable, moveTo("b"), forgetEnd}, hour, notCopied},
 	} {
 		scenario(t, tc.name, serial, append(history{publish("1-3")}, tc.history...), func(t *testing.T, c *connector) {
 			seen := evidence.Sighting{Record: evidence.Present, Location: evidence.Location{Topic: "b", Committed: time.Now().Add(-time.Duration(tc.record))}}
@@ -388,6 +418,13 @@ func TestCommandWithOtherSettings(t *testing.T) {
 		{"another format", history{with(func(s *evidence.Settings) { s.Format = "envelope" })}, evidence.Mismatch{Found: prefix + "another format"}},
 		{"a new topic", history{moveTo("b"), configure("c")}, evidence.Mismatch{Found: prefix + "another topic, key or id", OtherPlace: true}},
 		{"an earlier topic", history{moveTo("b"), configure("a")}, evidence.Mismatch{Found: prefix + "another topic, key or id", OtherPlace: true, Outdated: true}},
+		{"a new topic after a release", history{asRelease, publish("2"), moveTo("b"), configure("c"), usePayload("json")}, evidence.Mismatch{Found: prefix + "another topic, key or id", OtherPlace: true}},
+		{"another cluster", history{useCluster("x"), restart, useCluster("y")}, evidence.Mismatch{Found: prefix + "another cluster (now y)", OtherPlace: true}},
+		{"the cluster of a recovery", history{useCluster("x"), restart, useCluster("y"), recoverWith(plan{})}, evidence.Mismatch{}},
+		{
+			"those of a recovery that another has undone", history{configure("b"), recoverWith(plan{}), configure("a"), recoverWith(plan{}), configure("c")},
+			evidence.Mismatch{Found: prefix + "another topic, key or id", OtherPlace: true},
+		},
 		{"those of a recovery", history{configure("b"), recoverWith(plan{})}, evidence.Mismatch{}},
 		{"those from before a recovery", history{configure("b"), recoverWith(plan{}), configure("a")}, evidence.Mismatch{}},
 		{"those from before two recoveries", history{configure("b"), recoverWith(plan{}), configure("c"), recoverWith(plan{}), configure("a")}, evidence.Mismatch{}},
@@ -402,4 +439,197 @@ func TestCommandWithOtherSettings(t *testing.T) {
 			expect.Equal(t, "move", c.state().Move(t.Context(), c.today(), c.tables), when(tc.want.OtherPlace, tc.want.Found))
 		})
 	}
+}
+
+func TestRowIsACopyWithoutThePeriodsEndOnlyIfItIsOverAnHourOlder(t *testing.T) {
+	t.Parallel()
+	forgetEnd := rewrite(func(t *ledger.Table) { t.Periods[0].Until = time.Time{} })
+	for pause, want := range map[time.Duration]bool{time.Hour - time.Second: false, time.Hour: true} {
+		scenario(t, pause.String(), serial, history{publish("1"), wait(pause), publish("2"), unlistable, moveTo("b"), forgetEnd}, func(t *testing.T, c *connector) {
+			seen := evidence.Sighting{Record: evidence.Present, Location: evidence.Location{Topic: "b", Committed: time.Now()}}
+			expect.Equal(t, "it is noted as a copy", c.proof().NoteCopy(c.losses, c.table, candidateOf(c.rows[0]), seen), want)
+		})
+	}
+}
+
+// Each case proves the rows of the table twice. A count that is slow serves for a thousand times as long as it took.
+func TestCountIsRepeatedUnlessItStillServes(t *testing.T) {
+	t.Parallel()
+	const slow = 51 * time.Millisecond
+	for _, tc := range []struct {
+		name            string
+		shape           shape
+		before, between history
+		took            time.Duration
+		want            int
+	}{
+		{name: "an exact span needs none", shape: serial},
+		{name: "rows that are kept anyway need none", shape: keyless, before: history{park("1-30")}},
+		{name: "it has included the rows", shape: keyless, want: 1},
+		{name: "a quick one lacks a row", shape: keyless, between: history{publish("31")}, took: 50 * time.Millisecond, want: 2},
+		{name: "a slow one does", shape: keyless, between: history{publish("31"), wait(50*time.Second - time.Millisecond)}, took: slow, want: 1},
+		{name: "it has expired", shape: keyless, between: history{publish("31"), wait(50 * time.Second)}, took: slow, want: 2},
+		{name: "the row follows its spans", shape: uuids, between: history{publish("31")}, took: slow, want: 2},
+		{name: "a quick one has found a surplus", shape: keyless, before: history{bypass("31")}, want: 2},
+		{name: "a slow one has", shape: keyless, before: history{bypass("31")}, took: slow, want: 1},
+		{name: "a doubtful row may have hidden a surplus", shape: keyless, before: history{func(c *connector) { c.doubted = []int{1} }}, want: 2},
+	} {
+		scenario(t, tc.name, tc.shape, append(history{publish("1-30")}, tc.before...), func(t *testing.T, c *connector) {
+			prover, table := evidence.New(c.proverConfig()), maintained{c: c}
+			c.do(duringCensus(wait(tc.took)))
+			first, err := prover.Prove(t.Context(), evidence.Candidates{Table: table, Rows: table.all()})
+			require.NoError(t, "prove", err)
+			expect.Equal(t, "the worker must rest", first.CountTime() > 0, tc.took == slow)
+			c.do(tc.between...)
+			_, err = prover.Prove(t.Context(), evidence.Candidates{Table: table, Rows: table.all()})
+			require.NoError(t, "prove again", err)
+			expect.Equal(t, "counts", c.listings, tc.want)
+		})
+	}
+}
+
+// flakyStore fails for some time.
+type flakyStore struct {
+	store
+	until time.Time
+	err   error
+}
+
+func (s flakyStore) Load(ctx context.Context) (checkpoint.Checkpoint, error) {
+	if time.Now().Before(s.until) {
+		return checkpoint.Checkpoint{}, s.err
+	}
+	return s.store.Load(ctx)
+}
+
+func TestStoreIsTriedForFifteenSeconds(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name   string
+		outage time.Duration
+		err    error
+		want   string // a fault's code
+	}{
+		{"it returns in time", 15 * time.Second, errDenied, ""},
+		{"it does not", 15*time.Second + time.Millisecond, errDenied, fault.CodeNotReached},
+		{"it has a fault", time.Second, fault.Config(fault.CodeConfig, "", nil, "wrong"), fault.CodeConfig},
+	} {
+		scenario(t, tc.name, serial, nil, func(t *testing.T, c *connector) {
+			cfg := c.proverConfig()
+			cfg.Store = flakyStore{store{c: c}, time.Now().Add(tc.outage), tc.err}
+			if _, err := evidence.New(cfg).Prove(t.Context()); tc.want == "" {
+				expect.NoError(t, "prove", err)
+			} else {
+				expect.Fault(t, err, tc.want)
+			}
+		})
+	}
+}
+
+func TestCommandWaitsOnlyForACheckpointThatMayMove(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name    string
+		between func(*connector) // two proofs
+		want    time.Duration
+	}{
+		{"it has stood still", func(*connector) {}, 0},
+		{"it has moved since", func(c *connector) { c.do(read, insert("2")) }, time.Second},
+		{"it has passed the log's end", func(c *connector) { c.do(read) }, 0},
+		{"it is paused", func(c *connector) { c.saved.Paused = &checkpoint.Paused{} }, 0},
+	} {
+		scenario(t, tc.name, serial, history{insert("1")}, func(t *testing.T, c *connector) {
+			cfg := c.proverConfig()
+			cfg.Wait = time.Second
+			prover := evidence.New(cfg)
+			waited := func() time.Duration {
+				began := time.Now()
+				_, err := prover.Prove(t.Context())
+				require.NoError(t, "prove", err)
+				return time.Since(began)
+			}
+			expect.Equal(t, "the first wait", waited(), time.Second)
+			tc.between(c)
+			expect.Equal(t, "the second wait", waited(), tc.want)
+		})
+	}
+}
+
+// failingScan is a log whose scans fail. It takes a step before each of them.
+type failingScan struct {
+	database
+	before step
+	err    error
+	scans  *int
+}
+
+func (f failingScan) Unread(context.Context, source.Position, string, func([]source.Row) error) error {
+	*f.scans++
+	f.c.do(f.before)
+	return f.err
+}
+
+func TestScanIsRepeatedOnlyIfThatCanHelp(t *testing.T) {
+	t.Parallel()
+	stay, advance := func(*connector) {}, func(c *connector) { c.position++ }
+	lost := fault.Position(fault.CodePositionLost, "", nil, "lost")
+	noRoom := fault.Config(fault.CodeServerSetting, "", nil, "no room")
+	for _, tc := range []struct {
+		name      string
+		before    step
+		err       error
+		longWait  time.Duration
+		scans     int
+		wantError string
+	}{
+		{"the connector keeps releasing the log", advance, source.ErrAdvanced, 0, 30, source.ErrAdvanced.Error()},
+		{"the position keeps looking lost", advance, lost, 0, 30, "lost"},
+		{"it is lost, and stays", stay, lost, 0, 1, "lost"},
+		{"another instance has released the log", stay, source.ErrAdvanced, 0, 1, "not the connector's current one"},
+		{"a tenant is interrupted too", interrupt(outbox), source.ErrAdvanced, 0, 1, "not the connector's current one"},
+		{"the position is invalid too", func(c *connector) { c.invalid = lost }, source.ErrAdvanced, 0, 1, "lost"},
+		{"the server has no room", stay, noRoom, 0, 1, "no room"},
+		{"it has none after a long wait", stay, noRoom, time.Second, 2, "no room"},
+		{"waiting does not help with another error", advance, errDenied, time.Second, 1, errDenied.Error()},
+	} {
+		scenario(t, tc.name, serial, history{insert("1-40")}, func(t *testing.T, c *connector) {
+			cfg, scans := c.proverConfig(), 0
+			cfg.Log, cfg.LongWait = failingScan{database{c: c}, tc.before, tc.err, &scans}, tc.longWait
+			_, err := evidence.New(cfg).Prove(t.Context())
+			expect.ErrorText(t, err, tc.wantError)
+			expect.Equal(t, "scans", scans, tc.scans)
+		})
+	}
+}
+
+func TestProofExplainsWhyNoRowIsDelivered(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []statusCase{
+		{"rows are delivered", serial, history{publish("1"), insert("2"), park("1")}, ""},
+		{"the snapshot is unfinished", serial, history{uncover(outbox)}, "the connector has not finished"},
+		{"the log lacks the id column", serial, history{insert("1"), useMapping(evidence.Mapping{RowID: "new"})}, "any row may be pending"},
+		{"a letter has expired", serial, history{loseLetter}, "any row may be parked"},
+	} {
+		scenario(t, tc.name, tc.shape, tc.history, func(t *testing.T, c *connector) {
+			got := c.proof().Obstacle(outbox)
+			expect.Prefix(t, "obstacle", got, tc.want)
+			expect.Equal(t, "there is an obstacle", got != "", tc.want != "")
+		})
+	}
+}
+
+func TestProofKeepsTheFaultOfAnInterruptedTenant(t *testing.T) {
+	t.Parallel()
+	scenario(t, "one tenant", serial, history{interrupt("other")}, func(t *testing.T, c *connector) {
+		expect.ErrorIs(t, c.proof().Interruption, c.invalid)
+	})
+}
+
+func TestBoundsOfALossDoNotExcuseAnotherTopic(t *testing.T) {
+	t.Parallel()
+	scenario(t, "they were given up", serial, history{loseMany("10-2010/2"), giveUp}, func(t *testing.T, c *connector) {
+		for topic, want := range map[string]bool{"a": true, "b": false} {
+			expect.Equal(t, "the absence is ignored in topic "+topic, c.proof().PurgingIgnoresAbsence(c.losses, c.table, c.lostRow(11), topic), want)
+		}
+	})
 }

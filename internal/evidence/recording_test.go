@@ -1,6 +1,7 @@
 package evidence_test
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"testing"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -21,6 +23,10 @@ func seal(c *connector)   { c.recorder.Seal(c.t.Context()) }
 func attach(c *connector) {
 	c.recorder.Attach(c.t.Context(), func() {})
 	synctest.Wait()
+}
+
+func failListing(err error) step {
+	return func(c *connector) { c.onList = func() error { return err } }
 }
 
 func unsealable(c *connector) { c.onSeal = func() error { return errDenied } }
@@ -60,6 +66,10 @@ func TestFactsExcludeRows(t *testing.T) {
 	skipEntry := func(table string) step {
 		return apply(evidence.SkippedLogEntry{Entry: &checkpoint.Refused{ID: "entry", Table: table}})
 	}
+	gapInNewTable := func(c *connector) {
+		c.use("new")
+		c.recorder.Apply(evidence.Gap{})
+	}
 	dropLedger := func(ledger string) step {
 		return func(c *connector) {
 			c.saved.Ledger = ledger
@@ -70,6 +80,8 @@ func TestFactsExcludeRows(t *testing.T) {
 		{"an event is dropped", serial, history{publish("1-2"), drop}, "1 excluded/skipped, 2 delivered"},
 		{"an event without an id is skipped", serial, history{publish("1"), apply(evidence.Skipped{Table: outbox})}, "1 unknown/gap"},
 		{"another table's log entry is skipped", serial, history{publish("1"), skipEntry("other")}, "1 unknown/gap"},
+		{"a command has seen that a row filter was removed", serial, history{filtered, restart, publish("1"), apply(evidence.Remapped{Tables: map[string]evidence.Mapping{outbox: {RowID: "id"}}})}, "1 excluded/left_out"},
+		{"a gap follows the report of a new table", serial, history{gapInNewTable, publish("1")}, "1 unknown/gap"},
 		{"another program has published", serial, history{publish("1"), takeOver("2"), publish("3")}, "1-2 unknown/unverified, 3 delivered"},
 		{"release 0.1.0 has dropped the ledger", serial, history{publish("1"), dropLedger(""), publish("2")}, "1 unknown/unverified, 2 delivered"},
 		{"a later version has saved the ledger", serial, history{publish("1"), dropLedger(`{"new":1}`), publish("2")}, "1 unknown/unverified, 2 delivered"},
@@ -121,6 +133,9 @@ func TestCensusNarrowsAGap(t *testing.T) {
 		{"an online schema change", serial, history{publish("1-2"), suspect, narrow}, "1-2 delivered", ""},
 		{"a row has come with the copy", serial, history{publish("1-2"), bypass("3"), suspect, narrow, publish("4")}, "1-2 delivered, 3 missing/gap, 4 delivered", certain},
 		{"a row is pending", serial, history{publish("1"), insert("2"), suspect, narrow, read}, "1-2 delivered", ""},
+		{"a row is no event", serial, history{publish("1"), addNoise("2"), suspect, narrow, remove("2")}, "1 delivered", ""},
+		{"a row has the id of an older left-out one", serial, history{leaveOut("1-2"), remove("1"), bypass("1"), suspect, narrow}, "1 missing/gap, 2 excluded/left_out at-start", certain},
+		{"the left-out rows have no bound", serial, history{apply(evidence.Started{Table: outbox, LeftOut: source.RowSet{Partial: true}}), bypass("1"), suspect, narrow}, "1 excluded/left_out at-start", doubtful},
 		{"rows were left out", serial, history{leaveOut("1"), publish("2"), suspect, narrow}, "1 excluded/left_out at-start, 2 delivered", ""},
 		{"many rows were left out", serial, history{leaveOutMany("1"), publish("2"), suspect, narrow}, "1 excluded/left_out at-start, 2 delivered", ""},
 		{"the left-out rows were replaced", untimed, history{leaveOut("1"), truncate, bypass("1"), suspect, narrow}, "1 excluded/left_out at-start", doubtful},
@@ -135,7 +150,7 @@ func TestCensusNarrowsAGap(t *testing.T) {
 		{"the census fails eight times", serial, history{publish("1"), suspect, unlistable, times(8, narrow), listable, narrow}, "1 delivered", "will retry"},
 		{"it fails nine times", serial, history{publish("1"), suspect, unlistable, times(9, narrow), listable, narrow, publish("2")}, "1 unknown/gap, 2 delivered", "will retry"},
 		{"it times out", serial, history{publish("1"), suspect, timeOut, narrow, listable, publish("2")}, "1 unknown/gap, 2 delivered", "all existing rows are kept"},
-		{"the table is not covered", serial, history{publish("1"), suspect, func(c *connector) { c.uncovered = outbox }, narrow, func(c *connector) { c.uncovered = "" }, publish("2")}, "1 unknown/gap, 2 delivered", ""},
+		{"the table is not covered", serial, history{publish("1"), suspect, uncover(outbox), narrow, uncover(""), publish("2")}, "1 unknown/gap, 2 delivered", ""},
 
 		{"rows precede the tally", serial, history{publish("1"), upgrade, publish("2"), suspect, narrow}, "1 unknown/gap, 2 delivered", doubtful},
 		{"they have settled", serial, history{publish("1"), upgrade, publish("2"), wait(time.Hour), publish("3"), suspect, narrow}, "1-3 delivered", ""},
@@ -143,6 +158,9 @@ func TestCensusNarrowsAGap(t *testing.T) {
 		{"no baseline is counted after the first row", serial, history{publish("1"), upgrade, publish("2"), attach, suspect, narrow}, "1 unknown/gap, 2 delivered", doubtful},
 		{"none is counted during a gap", serial, history{publish("1"), upgrade, bypass("2"), suspect, attach, narrow}, "1-2 unknown/gap", doubtful},
 		{"a failed count is not repeated", serial, history{publish("1"), upgrade, unlistable, attach, listable, attach, suspect, narrow}, "1 unknown/gap", doubtful},
+		{"a baseline omits rows that are no events", serial, history{publish("1"), addNoise("2"), upgrade, attach, func(c *connector) { c.noise = nil }, suspect, narrow}, "1 delivered, 2 unknown/gap", certain},
+		{"it omits a table that is not covered", serial, history{in("other"), publish("1"), upgrade, uncover(outbox), attach, uncover(""), suspect, narrow}, "1 unknown/gap", doubtful},
+		{"it omits left-out rows", keyless, history{leaveOut("1"), publish("2-30"), upgrade, attach, suspect, narrow}, "1 excluded/left_out at-start, 2-30 delivered", ""},
 		{
 			"the tally is withdrawn during the count", serial,
 			history{publish("1"), upgrade, duringCensus(func(c *connector) { c.recorder.Forget() }), attach, suspect, narrow}, "1 unknown/gap", doubtful,
@@ -212,6 +230,9 @@ func TestCommandFindsOnlyCertainBypasses(t *testing.T) {
 		{"every row was read", serial, history{publish("1")}, ""},
 		{"a row was not", serial, history{publish("1"), bypass("2")}, outbox},
 		{"it may precede the tally", serial, history{publish("1"), upgrade}, ""},
+		{"the user may not read the table", serial, history{bypass("1"), failListing(fault.Config(fault.CodeGrantMissing, "", nil, "denied"))}, ""},
+		{"the connector has moved on", serial, history{bypass("1"), failListing(source.ErrAdvanced)}, ""},
+		{"no column identifies the rows", serial, history{bypass("1"), useMapping(evidence.Mapping{RowID: "new"})}, ""},
 	} {
 		scenario(t, tc.name, tc.shape, tc.history, func(t *testing.T, c *connector) {
 			tables, err := c.readTables().Bypassed(t.Context(), c.saved)
@@ -235,6 +256,7 @@ func TestStartWarnsOnlyOfWhatNeedsAnOperator(t *testing.T) {
 		{"the row filter was removed", serial, history{filtered, restart, byID, restart}, "the row filter was removed"},
 		{"a child table has rows", serial, history{apply(child), restart}, "rows in a child table"},
 		{"a table cannot be sealed", serial, history{unsealable, takeOver("1")}, "cannot determine which rows"},
+		{"the query of its rows finds no bound", serial, history{func(c *connector) { c.unbounded = true }, takeOver("1")}, "cannot determine which rows"},
 		{"a table that is not configured cannot be sealed", serial, history{apply(evidence.Gap{Tables: []string{"removed"}}), restart}, ""},
 	} {
 		scenario(t, tc.name, tc.shape, tc.history, func(_ *testing.T, c *connector) { c.expectLogged(tc.want) })
@@ -260,6 +282,7 @@ func TestCheckpointHasOnlyTheRowsBeforeItsPosition(t *testing.T) {
 		{name: "the first batch is acknowledged", position: 1, rows: 1},
 		{name: "that position is saved again", then: history{saving(1)}, position: 1, rows: 1},
 		{name: "a later one is saved", then: history{saving(1)}, position: 2, rows: 2},
+		{name: "a position before the saved one is forgotten", then: history{saving(2)}, position: 1, partial: true},
 		{name: "the position is unknown", position: 9, partial: true},
 		{name: "a new stream has forgotten the later batches", then: history{resuming}, position: 2, partial: true},
 		{name: "it counts on from its position", then: history{resuming, countThird}, position: 3, rows: 2},
@@ -321,10 +344,13 @@ func TestFirstReportAccountsForATableOnlyAfterTheOwnSave(t *testing.T) {
 	for name, ownSave := range map[string]bool{"its own save": true, "another process's save": false} {
 		scenario(t, name, serial, nil, func(t *testing.T, c *connector) {
 			c.use("added")
-			c.recorder.Load(c.saved, ownSave)
-			c.recorder.Load(c.saved, true)
-			c.save()
+			before := c.saved
+			c.recorder.Load(before, ownSave)
+			c.recorder.SaveTo(&c.saved)
 			expect.Equal(t, "the table is recorded", c.state().Recorded("added"), ownSave)
+			c.recorder.Load(before, true)
+			c.save()
+			expect.Equal(t, "the table is recorded after the next load", c.state().Recorded("added"), ownSave)
 		})
 	}
 }
@@ -404,6 +430,228 @@ func TestPeriodListsAtMostAThousandRows(t *testing.T) {
 		{"one more", untimed, history{publish("2-1002")}, "1-1002 earlier_settings"},
 	} {
 		scenario(t, tc.name, tc.shape, append(tc.history, moveTo("b"), publish("1")), func(t *testing.T, c *connector) {
+			expect.Equal(t, "kept rows", c.kept(evidence.MayBeGone), tc.want)
+		})
+	}
+}
+
+func TestKnownLossIsLoggedOnce(t *testing.T) {
+	t.Parallel()
+	child := apply(evidence.Started{Table: "child", Unknown: true, Supplement: true, LeftOut: source.RowSet{Partial: true}})
+	for name, h := range map[string]history{"a bypass": {bypass("1"), suspect, narrow}, "a child table": {child}} {
+		scenario(t, name, serial, h, func(t *testing.T, c *connector) {
+			c.do(skip("9"))
+			expect.Equal(t, "the status has the loss", c.recorder.Ledger().Unpublished().Any(), true)
+			c.do(apply(evidence.GapsClosed{Tables: []string{outbox}}))
+			expect.Equal(t, "warnings and errors", c.logged.Len(), 1)
+		})
+	}
+}
+
+func TestLoadedCheckpointShowsItsLossAtOnce(t *testing.T) {
+	t.Parallel()
+	scenario(t, "a bypass", serial, history{bypass("1"), suspect, narrow}, func(t *testing.T, c *connector) {
+		c.newRecorder()
+		c.recorder.Load(c.saved, false)
+		expect.Equal(t, "a loss is known", c.recorder.Unpublished().Any(), true)
+	})
+}
+
+func TestUnreadableLedgerIsDiscardedWithItsTally(t *testing.T) {
+	t.Parallel()
+	scenario(t, "a later version's", serial, history{publish("1")}, func(t *testing.T, c *connector) {
+		c.saved.Ledger = `{"new":1}`
+		c.recorder.Load(c.saved, false)
+		c.save()
+		c.expectLogged("discarding the checkpoint's ledger")
+		expect.Equal(t, "ledger", c.saved.Ledger, "")
+		expect.Equal(t, "the tally counts all rows", c.state().CountsAllRows(), false)
+	})
+}
+
+func TestResetAndForgettingLeaveNothingUnsaved(t *testing.T) {
+	t.Parallel()
+	for name, forget := range map[string]step{
+		"a reset":              func(c *connector) { c.recorder.Reset() },
+		"a table that is gone": func(c *connector) { c.recorder.ForgetTables(c.at(), func(string) bool { return true }) },
+	} {
+		scenario(t, name, serial, history{publish("1")}, func(t *testing.T, c *connector) {
+			suspect(c)
+			alter("1")(c)
+			forget(c)
+			c.recorder.SaveTo(&c.saved)
+			expect.Equal(t, "rows that were read", c.state().RowsRead(outbox), 0)
+			c.recorder.Load(c.saved, true)
+			c.save()
+			expect.Equal(t, "ledger", c.saved.Ledger, "")
+		})
+	}
+}
+
+func TestSavedReportIsNotAppliedAgain(t *testing.T) {
+	t.Parallel()
+	scenario(t, "a census has refuted it", serial, history{publish("1"), suspect, narrow}, func(t *testing.T, c *connector) {
+		c.recorder.Load(c.saved, true)
+		c.save()
+		expect.Equal(t, "statuses", c.statuses(), "1 delivered")
+	})
+}
+
+// The engine saves only now and then, so each method must take the source's reports by itself.
+func TestReportCountsBeforeTheNextSave(t *testing.T) {
+	t.Parallel()
+	adopted := func(c *connector) { c.reports = append(c.reports, source.TableStart{Table: outbox, Unknown: true}) }
+	atOnce := func(steps ...step) step {
+		return func(c *connector) {
+			for _, s := range steps {
+				s(c)
+			}
+		}
+	}
+	reportDuringCensus := func(c *connector) {
+		c.onList = func() error {
+			atOnce(listable, suspect)(c)
+			return nil
+		}
+	}
+	testStatuses(t, []statusCase{
+		{"a census", serial, history{publish("1"), atOnce(suspect, narrow)}, "1 delivered"},
+		{"the end of a census", serial, history{publish("1"), suspect, reportDuringCensus, narrow}, "1 unknown/gap"},
+		{"a seal", serial, history{publish("1"), atOnce(adopted, seal), publish("2")}, "1 unknown/unverified, 2 delivered"},
+		{"a baseline", serial, history{publish("1"), upgrade, bypass("2"), atOnce(suspect, attach), narrow}, "1-2 unknown/gap"},
+		{"a table that starts during a stream", serial, history{filtered, func(c *connector) { c.use("new") }, publish("1"), byID, restart}, "1 excluded/left_out"},
+	})
+}
+
+func TestStopLeavesTheLedgerToTheNextStart(t *testing.T) {
+	t.Parallel()
+	stopping := func(work func(context.Context, *connector)) step {
+		return func(c *connector) {
+			ctx, cancel := context.WithCancel(c.t.Context())
+			defer cancel()
+			c.onList = func() error { cancel(); return nil }
+			c.onSeal = c.onList
+			work(ctx, c)
+			c.do(listable, sealable)
+			c.expectLogged("")
+		}
+	}
+	for _, tc := range []struct {
+		name   string
+		before history
+		work   func(context.Context, *connector)
+	}{
+		{"a census", history{suspect}, func(ctx context.Context, c *connector) { c.recorder.NarrowGaps(ctx) }},
+		{"a seal", history{apply(evidence.TakenOver{})}, func(ctx context.Context, c *connector) { c.recorder.Seal(ctx) }},
+		{"a move", history{configure("b")}, func(ctx context.Context, c *connector) { c.recorder.Resume(ctx, c.at(), false, false) }},
+	} {
+		scenario(t, tc.name, serial, append(history{publish("1")}, tc.before...), func(t *testing.T, c *connector) {
+			before := c.saved.Ledger
+			c.do(stopping(tc.work))
+			expect.Equal(t, "ledger", c.saved.Ledger, before)
+		})
+	}
+}
+
+func TestTablesAreQueriedOnlyIfThatCanSealSomething(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name    string
+		history history
+	}{
+		{"everything is sealed", history{takeOver("1")}},
+		{"only a table that is not configured is left", history{apply(evidence.Skipped{Table: "removed"}), seal}},
+	} {
+		scenario(t, tc.name, serial, tc.history, func(t *testing.T, c *connector) {
+			c.seals = 0
+			c.do(wait(time.Hour), seal, restart)
+			expect.AtMost(t, "queries", c.seals, len(c.state().Tables())-1) // a start tries an unknown table once
+		})
+	}
+}
+
+func TestPublishingWaitsTwoSecondsForABaseline(t *testing.T) {
+	t.Parallel()
+	for took, want := range map[time.Duration]time.Duration{time.Second: time.Second, 10 * time.Second: 2 * time.Second} {
+		scenario(t, took.String(), serial, history{publish("1"), upgrade}, func(t *testing.T, c *connector) {
+			c.onList = func() error {
+				time.Sleep(took)
+				return nil
+			}
+			began, saves := time.Now(), make(chan struct{}, 1)
+			c.recorder.Attach(t.Context(), func() { saves <- struct{}{} })
+			expect.Equal(t, "the wait", time.Since(began), want)
+			time.Sleep(took)
+			expect.Equal(t, "requests for a save", len(saves), 1)
+			c.save()
+			expect.Equal(t, "the checkpoint has the baseline", c.saved.Tally != "", true)
+		})
+	}
+}
+
+func TestSkippedLogEntryIsAGapOfItsTable(t *testing.T) {
+	t.Parallel()
+	for why, want := range map[string]string{"": "skipped log entry 7: too large", "a test": "skipped log entry 7: a test"} {
+		var state evidence.State
+		state.Apply(evidence.SkippedLogEntry{Entry: &checkpoint.Refused{ID: "7", Table: outbox, Reason: "too large"}, Why: why})
+		require.Equal(t, "the table has a gap", state.HasGaps([]string{outbox}), true)
+		expect.Equal(t, "reason", state.Exclusions(outbox)[0].Reason, want)
+	}
+}
+
+func TestOnlyLeftOutRowsAreCountedAsSuch(t *testing.T) {
+	t.Parallel()
+	var state evidence.State
+	state.Apply(evidence.Started{Table: outbox}, evidence.Started{Table: "child", Unknown: true, Supplement: true, LeftOut: source.RowSet{Partial: true}})
+	expect.Equal(t, "tables with left-out rows", len(state.LeftOutRows()), 0)
+}
+
+func TestStreakIsSaved(t *testing.T) {
+	t.Parallel()
+	scenario(t, "one recovery", serial, nil, func(t *testing.T, c *connector) {
+		state, streak := c.state(), evidence.Streak{Recoveries: 1, Last: time.Unix(1_800_000_000, 0)}
+		state.Apply(evidence.StreakUpdated(streak))
+		state.SaveTo(&c.saved, nil)
+		expect.Equal(t, "streak", c.state().Streak(), streak)
+	})
+}
+
+type smallStore struct {
+	checkpoint.Store
+	limit int
+}
+
+func (s smallStore) LedgerLimit() int { return s.limit }
+
+// The position, the ledger and the tally may take one and a half times the store's limit for the ledger.
+func TestTallyGivesWayInASmallStore(t *testing.T) {
+	t.Parallel()
+	scenario(t, "it has a baseline", serial, history{publish(sparse), upgrade, attach, publish("202-400/2")}, func(t *testing.T, c *connector) {
+		saveIn := func(room int) string {
+			const limit = 1500
+			saved := checkpoint.Checkpoint{Position: source.Position(strings.Repeat("x", limit*3/2-len(c.saved.Ledger)-room))}
+			c.state().SaveTo(&saved, smallStore{limit: limit})
+			return saved.Tally
+		}
+		whole := c.saved.Tally
+		expect.Equal(t, "the tally that just fits", saveIn(len(whole)), whole)
+		shorter := saveIn(len(whole) - 1)
+		require.Equal(t, "the baseline gives way first", shorter != "" && len(shorter) < len(whole), true)
+		expect.Equal(t, "the shorter one that just fits", saveIn(len(shorter)), shorter)
+		expect.Equal(t, "the tally that does not fit", saveIn(len(shorter)-1), "")
+	})
+}
+
+func TestPeriodListsOnlyRowsThatWerePublished(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []statusCase{
+		{"a row is no event", serial, history{publish("1 3"), addNoise("2"), upgrade}, "1 earlier_settings, 3 earlier_settings"},
+		{"a row has bypassed the log", keyless, history{publish("1"), bypass("2")}, "1 earlier_settings"},
+		{"a younger row gets a listed id", serial, history{publish("1"), moveTo("b"), truncate, publish("1")}, ""},
+		{"all rows were deleted", untimed, history{publish("2"), truncate, moveTo("b"), publish("1")}, ""},
+		{"any row may be pending", keyless, history{publish("1"), insert("2"), func(c *connector) { c.log[1].Values = make([]source.Value, 3) }}, "1-2 earlier_settings"},
+	} {
+		scenario(t, tc.name, tc.shape, append(tc.history, moveTo("b")), func(t *testing.T, c *connector) {
 			expect.Equal(t, "kept rows", c.kept(evidence.MayBeGone), tc.want)
 		})
 	}

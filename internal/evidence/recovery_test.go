@@ -1,13 +1,16 @@
 package evidence_test
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -160,6 +163,12 @@ func TestRecoveryExaminesARow(t *testing.T) {
 		{"only the oldest rows can have been left out", serial, history{takeOver("1-4"), upgrade}, plan{found: "3", others: absent}, "1-2 unknown/left_out, 4 missing/unverified"},
 		{"it precedes the last of the delivered rows", serial, history{takeOver("1-3"), upgrade}, plan{found: "1 3", others: absent}, "2 unknown/left_out"},
 		{"no row was delivered", serial, history{takeOver("1-2"), upgrade}, plan{others: absent}, "1-2 unknown/left_out"},
+		{"the delivered row has the rank 0", serial, history{takeOver("0-1"), upgrade}, plan{found: "0", others: absent}, "1 missing/unverified"},
+		{"the log has it, and it has an id that was read", serial, history{publish("1"), truncate, insert("1")}, plan{others: absent, inLog: "1"}, "1 pending/pending reused"},
+		{"the log has a row with the id of a lost one", untimed, history{publish("1"), lose("1")}, plan{others: evidence.Superseded, inLog: "1"}, "1 delivered"},
+		{"the recovery has another cluster", serial, history{useCluster("x"), restart, publish("1"), useCluster("y")}, plan{others: absent}, "1 delivered earlier elsewhere"},
+		{"its topic is a copy that lacks its end", serial, history{publish("1-2"), configure("b")}, plan{found: "1", others: absent}, "2 missing/vanished elsewhere"},
+		{"an old dead letter has an unread row", serial, history{insert("1")}, plan{rules: rules{OldDeadLetters: idsOf("1")}, others: absent}, "1 excluded/skipped never-read"},
 		{"only a row of the log was delivered", serial, history{takeOver("1-2"), upgrade}, plan{found: "1", inLog: "1", others: absent}, "2 unknown/left_out"},
 		{"a filter may have left out any row", serial, history{takeOver("1-2"), upgrade}, plan{rules: rules{Filtered: true}, found: "1", others: absent}, "2 unknown/left_out"},
 		{"nothing else explains its absence", serial, history{takeOver("1-2"), upgrade}, plan{rules: rules{Complete: true}, found: "1", others: absent}, "2 unknown/left_out"},
@@ -279,6 +288,7 @@ func TestRecoverySettlesOnlyWhatHasARecordHere(t *testing.T) {
 		{"one of them is left", detour, plan{others: expired, leave: "2"}, "missing move"},
 		{"a row of the two hours before a detour has no record", boundedDetour(2*time.Hour - time.Second), plan{found: "2", others: expired}, "missing move"},
 		{"only an older row has none", boundedDetour(2 * time.Hour), plan{found: "2", others: expired}, ""},
+		{"a row of the detour is unverified", append(detour[:4:4], takeOver(""), upgrade), plan{found: "1 3", others: expired, leave: "2"}, "missing move"},
 	} {
 		scenario(t, tc.name, serial, tc.history, func(t *testing.T, c *connector) {
 			c.do(recoverWith(tc.plan))
@@ -326,6 +336,7 @@ func TestRecoveryKnowsWhichRowsWerePublishedBefore(t *testing.T) {
 	}{
 		{name: "a row was read, and one was not", history: history{publish("1"), insert("2")}, want: "1 here"},
 		{name: "a row has a reused id", history: history{publish("1"), truncate, insert("1")}},
+		{name: "it is within a period's bounds too", history: history{publish("1"), unlistable, moveTo("b"), rewrite(func(t *ledger.Table) { t.Periods[0].Rows.MaxCreated = time.Time{} }), truncate, insert("1")}},
 		{name: "a row went to an earlier topic", history: history{publish("1"), moveTo("b"), publish("2")}, want: "1 by-then, 2 here"},
 		{name: "an unread row is within that period's bounds", history: history{publish("1"), bypass("2"), publish("3"), unlistable, moveTo("b")}, want: "1 by-then, 3 by-then"},
 		{name: "the recovery has another topic", history: history{publish("1"), upgrade, publish("2"), configure("b")}, want: "2 here"},
@@ -364,4 +375,85 @@ func TestUnverifiedRowPrecedesTheTakeoverOnceALaterOneIsRead(t *testing.T) {
 			expect.Equal(t, "rows", got, tc.want)
 		})
 	}
+}
+
+func TestRecordsMayBeFoundInAnyOrder(t *testing.T) {
+	t.Parallel()
+	scenario(t, "the last row first", serial, history{takeOver("1-3"), upgrade}, func(t *testing.T, c *connector) {
+		r := c.recovery(plan{found: "3"})
+		r.Found(r.rows[0])
+		expect.Equal(t, "finding", label(r.Examine(r.rows[1], evidence.Absent).Verdict), "unknown/left_out")
+	})
+}
+
+func TestRecoveryRecordsWhatItsOperatorHasAccepted(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []statusCase{
+		{"a missing row", serial, history{insert("1")}, "gap accepted recovered"},
+		{"left-out rows", serial, history{leaveOut("2")}, "left_out accepted"},
+		{"left-out rows without a bound", serial, history{bypass("2"), apply(evidence.Started{Table: outbox, LeftOut: source.RowSet{Partial: true}})}, "left_out"},
+		{"a skipped row", serial, history{publish("2"), skip("2")}, "skipped"},
+	} {
+		scenario(t, tc.name, tc.shape, append(tc.history, recoverWith(plan{others: evidence.Absent, leave: "1"})), func(t *testing.T, c *connector) {
+			exclusions := c.state().Exclusions(outbox)
+			require.Equal(t, "exclusions", len(exclusions), 1)
+			e := exclusions[0]
+			expect.Equal(t, "exclusion", words(string(e.Kind), when(e.Accepted, "accepted"), e.Reason), tc.want)
+			expect.Equal(t, "its time", e.At, time.Now().UTC())
+		})
+	}
+}
+
+func TestRecoverySaysWhetherItChangesTheSettings(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []statusCase{
+		{"they are the same", serial, nil, ""},
+		{"only the payload's type differs", serial, history{usePayload("jsonb")}, ""},
+		{"the topic differs", serial, history{configure("b")}, "the connector has last published outbox with another topic, key or id"},
+	} {
+		scenario(t, tc.name, tc.shape, tc.history, func(t *testing.T, c *connector) {
+			r := c.recovery(plan{})
+			expect.Equal(t, "it changes them", r.ChangesSettings(outbox), tc.want != "")
+			expect.Equal(t, "the difference", r.OtherSettings(), tc.want)
+		})
+	}
+}
+
+func TestRecoveryKeepsTheProvenanceOfRows(t *testing.T) {
+	t.Parallel()
+	all := recoverWith(plan{found: "1-2"})
+	for _, tc := range []struct {
+		name    string
+		history history
+		record  evidence.Record
+		want    string // the rows that purging keeps
+	}{
+		{"the connector has read a row before a takeover", history{publish("1"), takeOver("2"), all}, evidence.Differs, "1 altered"},
+		{"another program's rows move later", history{takeOver("1-2"), all, moveTo("b")}, evidence.Absent, "1-2 earlier_settings"},
+		{"the payload was converted before it", history{publish("1"), insert("2"), usePayload("jsonb"), recoverWith(plan{found: "1"})}, evidence.Differs, "2 altered"},
+		{"a later start has the cluster from before it", history{useCluster("x"), restart, publish("1"), insert("2"), useCluster("y"), recoverWith(plan{others: evidence.Absent}), useCluster("x"), restart}, evidence.MayBeGone, "2 missing"},
+	} {
+		scenario(t, tc.name, serial, tc.history, func(t *testing.T, c *connector) {
+			expect.Equal(t, "kept rows", c.kept(tc.record), tc.want)
+		})
+	}
+}
+
+func TestSettlingReportsWhetherTheNoteHasChanged(t *testing.T) {
+	t.Parallel()
+	for leave, want := range map[string]bool{"": true, "1": false} {
+		scenario(t, "leaving "+cmp.Or(leave, "nothing"), serial, history{publish("1"), lose("1")}, func(t *testing.T, c *connector) {
+			r := c.recovery(plan{others: evidence.Absent, leave: leave})
+			r.settle()
+			expect.Equal(t, "it has changed", c.losses.Settle(r.Recovery), want)
+		})
+	}
+}
+
+func TestRowWithoutATimeMayBelongToALaterPlace(t *testing.T) {
+	t.Parallel()
+	h := history{publish("1-2"), unlistable, moveTo("b"), publish("3"), moveTo("a"), func(c *connector) { c.rows[0].Made = time.Time{} }}
+	scenario(t, "it has no record", serial, append(h, recoverWith(plan{found: "2", others: evidence.MayBeGone})), func(t *testing.T, c *connector) {
+		expect.Equal(t, "offers", kindsOf(c.offers()), "missing move")
+	})
 }

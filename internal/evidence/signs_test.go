@@ -1,10 +1,12 @@
 package evidence_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -130,6 +132,9 @@ func TestFewErasedRowsAreNoSign(t *testing.T) {
 		{name: "the first of the newest hundred", history: erasing("101"), orphan: minute, want: "orphans"},
 		{name: "the tally has started over", history: history{publish("1"), truncate, publish("1-200"), remove("11")}, orphan: minute, want: "orphans"},
 		{name: "any number of skipped rows", history: erasing("151-200", skip("151-200")), orphan: minute},
+		{name: "the ten oldest rows, and an intact table", history: erasing("1-10", in("other", publish("1"))), orphan: minute},
+		{name: "the ten oldest rows, and one of another table", history: erasing("1-10", in("other", publish("1-200"), remove("11"))), orphan: minute, want: "orphans"},
+		{name: "a skipped text id that nothing names", shape: uuids, history: erasing("200", skip("200")), orphan: minute, want: "orphans, newest-gone recently"},
 	})
 }
 
@@ -165,6 +170,8 @@ func TestRowsThatWereTooYoungToPurgeAreASign(t *testing.T) {
 		{name: "their ids may be those of old rows", history: week("1-100 201-211"), deleter: pooled},
 		{name: "the newest row is gone", history: week("1-100 400"), deleter: pooled, want: "young-gone"},
 		{name: "all young rows are gone", history: week("1-400"), deleter: purging, want: "young-gone"},
+		{name: "another table has lost them", history: history{publish("1"), in("other", week("1-100 201-211")...)}, deleter: purging, want: "young-gone other"},
+		{name: "a purge has deleted a few old rows", history: history{in("other", publish("1-5"), wait(3*time.Hour), publish("6-200"), remove("1-5")), publish("1-100"), wait(2 * time.Hour), publish("101-400"), remove("1-100 201-210")}, deleter: purging},
 		{name: "the newest row was old enough", history: append(week("1-400"), wait(2*time.Hour-time.Minute)), deleter: purging},
 		{name: "it was over a minute too young", history: append(week("1-400"), wait(2*time.Hour-61*time.Second)), deleter: purging, want: "young-gone"},
 	})
@@ -244,6 +251,7 @@ func TestWhereOrphansMustBeSought(t *testing.T) {
 			deleter: deleter{ownEntries: true}, matter: true, since: 2*hour + zoneMargin,
 		},
 		{name: "the table has no keys", shape: keyless, history: keeping(time.Hour), deleter: deleter{purged: minute}, matter: true, since: minute},
+		{name: "the table has had no row since an upgrade", history: history{upgrade}},
 		{name: "the tally began late", history: history{publish("1"), upgrade, publish("2")}, deleter: deleter{purged: justNow}},
 		{name: "the tally has started over", history: history{publish("1"), truncate, publish("1"), wait(time.Hour)}, deleter: deleter{purged: minute}, matter: true, since: minute},
 	} {
@@ -271,6 +279,52 @@ func TestRecoveryKnowsWhetherLaterRowsAreGone(t *testing.T) {
 		scenario(t, tc.name, serial, tc.history, func(t *testing.T, c *connector) {
 			r := c.recovery(plan{})
 			expect.Equal(t, "rows", describe(r.rows, func(row evidence.Row) string { return when(r.LacksLaterRows(row), "yes") }), tc.want)
+		})
+	}
+}
+
+func TestDeletedRowOfASkippedTextIDIsNoSignOnceItIsNamed(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name    string
+		history history
+		saved   bool // the checkpoint names it, and not a dead letter
+		skipped bool
+	}{
+		{"the checkpoint names it", history{skip("2")}, true, true},
+		{"a dead letter names it", history{skip("2")}, false, true},
+		{"that letter's event was released", history{takeOver("")}, false, false},
+	} {
+		scenario(t, tc.name, uuids, slices.Concat(history{publish("1-2")}, tc.history, history{remove("2")}), func(t *testing.T, c *connector) {
+			if tc.saved {
+				c.saved.Skipped = []checkpoint.Skipped{{Table: outbox, ID: string(c.idOf(2))}}
+			}
+			a, _ := deleter{}.audit(c)
+			if !tc.saved {
+				a.NameSkipped(outbox, c.idOf(2))
+			}
+			expect.Equal(t, "an event was skipped", a.AnySkipped(), tc.skipped)
+			expect.Equal(t, "a row may be deleted", a.AnyDeleted(func(string) bool { return true }), !tc.skipped)
+			expect.Equal(t, "a row of no table may be deleted", a.AnyDeleted(func(string) bool { return false }), false)
+		})
+	}
+}
+
+func TestErasedRowsAreReportedOnlyAsSingleCases(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name, deleted   string
+		amongKept, want int64
+	}{
+		{"the tally shows ten", "1-10", 0, 10},
+		{"Kafka shows more than the tally", "11", 2, 2},
+		{"eleven are a habit", "11-21", 0, 0},
+		{"the newest rows lack one", "199", 1, 0},
+		{"the table is intact", "", 1, 0},
+	} {
+		scenario(t, tc.name, serial, history{publish("1-200"), remove(tc.deleted)}, func(t *testing.T, c *connector) {
+			a, _ := deleter{}.audit(c)
+			expect.Equal(t, "erased rows", a.Erased(evidence.Orphans{AmongKept: tc.amongKept}), tc.want)
 		})
 	}
 }

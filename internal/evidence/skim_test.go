@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -29,6 +30,7 @@ type skimPlan struct {
 	missing  string // the rows without a record
 	inLog    string
 	unlisted string // the rows that are deleted after the scan
+	byCommit bool   // the listing has commit times
 }
 
 // skimming is one attempt of such a recovery.
@@ -43,6 +45,7 @@ type skimming struct {
 func (c *connector) skim(p skimPlan, limits evidence.SkimLimits) *skimming {
 	rules := evidence.RecoveryRules{SkimLimits: limits, RecentRows: 2, OrderBy: p.orderBy, SortKey: func(string) sortkey.Key { return p.key }}
 	s := &skimming{recovery: c.newRecovery(plan{rules: rules})}
+	s.Audit.ByCommit = func(evidence.Row) bool { return p.byCommit }
 	selection, err := s.Skim(c.table, c.scan, nil, nil)
 	require.NoError(c.t, "skim", err)
 	s.skimmed = c.describe(func(row source.Listed) string { return when(s.WasSkimmed(outbox, &row), "skimmed") })
@@ -129,6 +132,11 @@ func TestWhichRowsAreSkimmed(t *testing.T) {
 		{name: "a gap has held the witness", history: history{publish("1-3"), passOver(""), publish("4-10")}, want: "1-2 skimmed, 4-8 skimmed"},
 		{name: "rows were left out, and the last is their witness", history: history{leaveOut("1-4")}, want: "1-3 skimmed"},
 		{name: "a row within their bounds was read", history: history{leaveOutMany("1 3-4"), publish("2")}, want: "1 skimmed, 3 skimmed"},
+		{name: "a listed one lies in a span", history: history{publish("1-2"), func(c *connector) { c.do(apply(evidence.Started{Table: outbox, LeftOut: setOf(c.rows)})) }}, want: "1 skimmed"},
+		{name: "a younger row has a left-out id", history: history{leaveOut("1-4"), remove("2"), insert("2")}, want: "1 skimmed, 3 skimmed"},
+		{name: "an old row may have been skipped", history: history{publish("1-10"), skip("4"), rewrite(func(t *ledger.Table) { t.Exclusions[0].Rows = ledger.BoundsOf(&t.Exclusions[0].Rows) })}, want: "5-8 skimmed"},
+		{name: "a row has no usable id", history: history{publish("1-10"), insert("11"), func(c *connector) { c.rows[10].Values[0].Data = []byte("x") }}, want: "1-8 skimmed"},
+		{name: "the ids have become text", history: history{publish("1-10"), func(c *connector) { c.table.Columns[0].Kind = source.Text }}},
 		{name: "the settings have changed", history: history{publish("1-10"), configure("b")}},
 		{name: "the order is by an expression", history: history{publish("1-10")}, plan: skimPlan{orderBy: "lower(id)"}},
 		{name: "the order is by a column", history: history{publish("1-10")}, plan: skimPlan{orderBy: `"id", payload`}, want: "1-8 skimmed"},
@@ -258,7 +266,8 @@ func TestSkimmedRowsExplainOnlyTheRecordsOfTheirTime(t *testing.T) {
 	scenario(t, "one span", serial, history{publish("1-10")}, func(t *testing.T, c *connector) {
 		s := c.skim(skimPlan{key: byCounter}, evidence.SkimLimits{})
 		for after, want := range map[time.Duration]int64{0: 0, time.Second: 3} {
-			got := s.WithoutSkimmed(evidence.Orphans{Newest: time.Now().Add(after), AmongKept: 3})
+			got := s.WithoutSkimmed(evidence.Orphans{Newest: time.Now().Add(after), AmongKept: 3, OldestKept: time.Unix(1, 0)})
+			expect.Equal(t, "the oldest kept record", got.OldestKept, time.Unix(1, 0))
 			expect.Equal(t, fmt.Sprint("orphans until ", after, " after the last commit"), got.AmongKept, want)
 		}
 	})
@@ -282,4 +291,108 @@ func TestSkimmingNeedsAnOrderInWhichNewRowsComeLast(t *testing.T) {
 		rules := evidence.RecoveryRules{OrderBy: tc.orderBy, SortKey: func(string) sortkey.Key { return tc.key }}
 		expect.Equal(t, fmt.Sprintf("skimming with the order %q", tc.orderBy), rules.MayFollowSkimmed(table, "id"), tc.want)
 	}
+}
+
+// The table is sorted by its payload column. The skimmed rows have one value there, and the missing row another.
+func TestMissingRowMustSortAfterTheSkimmedOnes(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		kind             source.Kind
+		skimmed, missing string
+		follows          bool
+	}{
+		{source.Number, "9", "10", true},
+		{source.Number, "10", "9", false},
+		{source.Number, "10", "9.5", false},
+		{source.Number, "9.5", "10", true},
+		{source.Number, "9.5", "9.50", false},
+		{source.Number, "1", "-20", false},
+		{source.Number, "-20", "1", true},
+		{source.Number, "1", "", false},
+		{source.Text, "9", "10", false},
+		{source.Text, "10", "9", true},
+	} {
+		name := fmt.Sprintf("%q after %q of kind %v", tc.missing, tc.skimmed, tc.kind)
+		scenario(t, name, serial, history{insert("1-11")}, func(t *testing.T, c *connector) {
+			c.table.Columns[2].Kind = tc.kind
+			for _, row := range c.rows {
+				row.Values[2].Data = []byte(tc.skimmed)
+			}
+			c.rows[10].Values[2].Data = []byte(tc.missing)
+			c.log = c.log[:10]
+			c.do(read)
+			s := c.skim(skimPlan{key: sortkey.Key{Basis: sortkey.Custom}, orderBy: "payload", missing: "11"}, evidence.SkimLimits{})
+			expect.Equal(t, "attempt", s.String(), "1-8 skimmed"+when(!tc.follows, "; too far"))
+		})
+	}
+}
+
+func TestCommitTimeDecidesWhetherAMissingRowFollowsTheSkimmedOnes(t *testing.T) {
+	t.Parallel()
+	for age, want := range map[time.Duration]error{time.Second: nil, 2 * time.Second: evidence.ErrSkimmedTooFar} {
+		scenario(t, age.String(), serial, history{publish("1-10"), backdate("11", age)}, func(t *testing.T, c *connector) {
+			expect.Equal(t, "result", c.skim(skimPlan{key: byCounter, missing: "11", byCommit: true}, evidence.SkimLimits{}).err, want)
+		})
+	}
+}
+
+// One span with holes has both skimmed and compared rows, because the recovery's limit divides it.
+func TestComparedRowsCanConfirmTheSkimmedOnesOfTheirSpan(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name    string
+		history history
+		missing string
+		want    string // the finding for row 5, unless Kafka is searched
+	}{
+		{"all read rows have records", nil, "5", "missing/unlogged"},
+		{"one is parked", history{park("6")}, "5-6", "missing/unlogged"},
+		{"one is parked and has a record", history{park("6")}, "5", "missing/unlogged"},
+		{"one has no record", nil, "5-6", "unknown/unlogged"},
+	} {
+		scenario(t, tc.name, serial, append(history{publish("2-2000/2"), backdate("5", time.Hour)}, tc.history...), func(t *testing.T, c *connector) {
+			plan, limits := skimPlan{key: byCounter, missing: tc.missing}, evidence.SkimLimits{}
+			require.Equal(t, "the first attempt", c.skim(plan, limits).err, evidence.ErrSkimmedTooFar)
+			s := c.skim(plan, limits)
+			expect.Equal(t, "skimmed rows", s.skimmed, "2-4 skimmed")
+			expect.Equal(t, "finding", label(s.Examine(s.rest[0], evidence.NotSearched).Verdict), tc.want)
+			expect.Equal(t, "finding after a search", label(s.Examine(s.rest[0], evidence.MayBeGone).Verdict), "unknown/unlogged")
+		})
+	}
+}
+
+func TestSkimOmitsRowsThatAreNoEvents(t *testing.T) {
+	t.Parallel()
+	scenario(t, "one of them is old", serial, history{publish("1-10")}, func(t *testing.T, c *connector) {
+		r := c.newRecovery(plan{rules: evidence.RecoveryRules{RecentRows: 2}})
+		_, err := r.Skim(c.table, c.scan, []string{"payload"}, func(row *source.Row) bool { return string(row.Values[2].Data) != "3" })
+		require.NoError(t, "skim", err)
+		expect.Equal(t, "skimmed rows", r.SkimmedRows(), 7)
+		expect.Equal(t, "an event's id is among them", r.SkimmedIDs(outbox).Contains(2), true)
+		expect.Equal(t, "the other id is", r.SkimmedIDs(outbox).Contains(3), false)
+	})
+}
+
+func TestListingAfterASkimHasTheRowsThatCommitMeanwhile(t *testing.T) {
+	t.Parallel()
+	for rows, want := range map[string]string{"1-10": "9-11 listed", "1-2": "1-11 listed"} {
+		scenario(t, rows, serial, history{publish(rows)}, func(t *testing.T, c *connector) {
+			r := c.newRecovery(plan{rules: evidence.RecoveryRules{RecentRows: 2}})
+			selection, err := r.Skim(c.table, c.scan, nil, nil)
+			require.NoError(t, "skim", err)
+			c.do(insert("11"))
+			expect.Equal(t, "rows", c.describe(func(row source.Listed) string { return when(selects(selection, row), "listed") }), want)
+			expect.Equal(t, "all rows are listed for publishing", r.RowsToPublish(outbox).Column == "", r.SkimmedRows() == 0)
+		})
+	}
+}
+
+func TestSkimmedLeftOutRowsStaySoBesideAReusedID(t *testing.T) {
+	t.Parallel()
+	scenario(t, "one of two", uuids, history{leaveOut("1-2"), remove("2"), insert("2")}, func(t *testing.T, c *connector) {
+		s := c.skim(skimPlan{key: byTime, missing: "1-2"}, evidence.SkimLimits{})
+		require.Equal(t, "attempt", s.String(), "1 skimmed")
+		s.finish()
+		expect.Equal(t, "the row is excluded as", c.state().ExcludedAs(outbox, c.idOf(1)), evidence.ReasonLeftOut)
+	})
 }
