@@ -457,3 +457,12 @@ func TestRowWithoutATimeMayBelongToALaterPlace(t *testing.T) {
 		expect.Equal(t, "offers", kindsOf(c.offers()), "missing move")
 	})
 }
+
+// The first topic's period has only bounds, which include row 2, although that has committed during the wrong deploy.
+func TestRecoveryReleasesNoRowThatItCannotPlace(t *testing.T) {
+	t.Parallel()
+	h := history{publish("1 3"), unlistable, moveTo("b"), publish("2 4"), moveTo("a"), recoverWith(plan{others: evidence.MayBeGone})}
+	scenario(t, "all records have expired", untimed, h, func(t *testing.T, c *connector) {
+		expect.Equal(t, "kept rows", c.kept(evidence.MayBeGone), "1-3 earlier_settings, 4 missing")
+	})
+}

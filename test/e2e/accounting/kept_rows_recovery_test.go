@@ -126,32 +126,6 @@ func TestRecoveryBeforeTheNextStartKeepsTheOrder(t *testing.T) {
 	}
 }
 
-// The first topic has too many rows to list, and its bounds include one that has committed during the wrong deploy.
-func TestRecoveryReleasesNoRowThatItCannotPlace(t *testing.T) {
-	t.Parallel()
-	f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")).AllowPurge())
-	f.StartActive().Stop(t)
-	late := f.InsertUncommitted()
-	p := f.StartActive()
-	f.Exec(f.PurgeInsert("outbox", "before", 1100, time.Now().Add(time.Minute).UTC().Format(time.DateTime), 0))
-	f.Tail.WaitEvents(t, 1100)
-	p.Stop(t)
-
-	wrong := f.withOtherTopic()
-	p = wrong.StartActive()
-	if err := late.Commit(); err != nil {
-		t.Fatal(err)
-	}
-	wrong.CommitOld("misplaced", 2)
-	harness.Eventually(t, "the events are published", func() bool { return len(harness.Records(t, wrong.Topics...)) == 3 })
-	p.Stop(t)
-
-	f.StartActive().Stop(t)
-	f.retain()
-	f.RecoverJSON(0, map[string]int{"fromTable": 2})
-	f.RequirePurge(2, e2e.RowCounts{"earlier_settings": 1101}, "--older-than", "0s")
-}
-
 func TestRecoveryOfLaterRowsGivesUpNoLoss(t *testing.T) {
 	for _, accident := range []string{"wrong deploy", "recreated topic"} {
 		t.Run(accident, func(t *testing.T) {
