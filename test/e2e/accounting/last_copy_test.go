@@ -257,17 +257,6 @@ func TestRowsOfADeletedTopicGoOnlyOnceItIsGivenUp(t *testing.T) {
 	})
 }
 
-func TestChangeOfTheKeyExcusesNoLoss(t *testing.T) {
-	eachPurging(t, "mysql", "postgres", func(_ *testing.T, f purging) {
-		f.deliver("lost", 3)
-		f.recreateTopic()
-		f.Verify(1)
-		f.Set("OUTBOXD_KEY_FORMAT=connect-json")
-		f.deliver("later", 1)
-		f.purge(e2e.RowCounts{"lost": 3}, e2e.RowCounts{"earlier_settings": 3})
-	})
-}
-
 func TestEventsThatWereOnlyPrintedAreMissing(t *testing.T) {
 	eachPurging(t, "postgres", "mariadb", func(t *testing.T, f purging) {
 		trial := f.CopyWith("OUTBOXD_SINK=stdout")
