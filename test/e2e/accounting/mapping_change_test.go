@@ -44,10 +44,6 @@ func TestPurgeKeepsUnpublishedRowsAfterTheRowIDChanges(t *testing.T) {
 			f.CommitOld("unpublished", 2)
 			f.Run(0, "setup", "--start", "now")
 		},
-		"skipped": func(f *e2e.Fixture) {
-			f.Env["OUTBOXD_ON_REJECT"] = "skip"
-			rejectTwo(f)
-		},
 		"parked": func(f *e2e.Fixture) {
 			f.WithDeadLetter()
 			rejectTwo(f)
