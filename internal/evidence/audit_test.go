@@ -215,6 +215,8 @@ func TestAuditAfterAMove(t *testing.T) {
 		{name: "only the format has changed", history: history{publish("1-2"), changeFormat}, others: absent, want: "1-2 missing/vanished"},
 		{name: "the cluster has changed", history: history{useCluster("x"), restart, publish("1"), useCluster("y"), restart, publish("2")}, others: absent, want: "1 delivered earlier elsewhere, 2 missing/vanished"},
 		{name: "the earlier cluster is unknown", history: history{publish("1"), useCluster("y"), restart}, others: absent, want: "1 missing/vanished"},
+		{name: "the cluster was recreated at its address", history: history{useCluster("x"), restart, publish("1"), restart, useCluster("x again"), restart}, others: absent, want: "1 missing/vanished"},
+		{name: "that of a recovery was", history: history{useCluster("x"), restart, useCluster("y"), insert("1"), recoverWith(plan{}), useCluster("y again"), restart}, others: absent, want: "1 missing/vanished"},
 		{name: "a release has published the first rows", history: history{asRelease, publish("1"), moveTo("a"), publish("2"), moveTo("b")}, others: absent, want: "1-2 delivered earlier elsewhere"},
 		{name: "an updated row of a move is parked", history: history{publish("1"), alter("1"), park("1"), moveTo("b")}, others: absent, want: "1 parked/parked elsewhere"},
 		{name: "Kafka was not searched", history: moved(), others: evidence.NotSearched, want: "1-6 delivered"},
@@ -272,12 +274,17 @@ func TestKeptRowIsNotTakenForANewOne(t *testing.T) {
 		{name: "it is in a gap", history: kept(jump), logLost: true, others: evidence.MayBeGone, want: "1 unknown/gap"},
 	})
 
+	manyLost := func(pause time.Duration) history {
+		return history{publish("2-2002/2"), lose("2-2002/2"), giveUp, wait(pause), publish("2004"), remove("4-2004/2")}
+	}
 	bounded := func(pause time.Duration) history {
 		return history{publish("1-3"), unlistable, moveTo("b"), wait(pause), publish("4"), remove("2-4")}
 	}
 	testVerdicts(t, []verdictCase{
 		{name: "its period ended an hour before the last commit", history: bounded(time.Hour - time.Second), logLost: true, others: evidence.MayBeGone, want: "1 delivered assumed elsewhere"},
 		{name: "its period ended later", history: bounded(time.Hour - 2*time.Second), logLost: true, others: evidence.MayBeGone, want: "1 unknown/no_position elsewhere"},
+		{name: "its loss has only bounds, and is older in every zone", history: manyLost(28*time.Hour - time.Second), logLost: true, others: evidence.MayBeGone, want: "2 excluded/missing"},
+		{name: "that loss may be younger", history: manyLost(28*time.Hour - 2*time.Second), logLost: true, others: evidence.MayBeGone, want: "2 unknown/no_position"},
 	})
 }
 
@@ -349,6 +356,8 @@ func TestRecordWithAnotherValue(t *testing.T) {
 		{name: "it was converted back to jsonb", history: history{usePayload("jsonb"), restart, publish("1"), usePayload("json"), restart, publish("2"), usePayload("jsonb"), restart}, want: "2 earlier"},
 		{name: "a move has followed that recovery", history: history{takeOver("1"), publish("2"), recovered, moveTo("b")}, want: "1 accepted"},
 		{name: "an unread row is within the format's bounds", history: history{publish("1 3"), unlistable, changeFormat, backdate("2", time.Hour)}, logLost: true, want: "1 earlier, 3 earlier"},
+		{name: "a younger row has an id within them", history: history{publish("1"), unlistable, changeFormat, rewrite(func(t *ledger.Table) { t.Periods[0].Rows.MaxCreated = time.Time{} }), truncate, insert("1")}, logLost: true},
+		{name: "the connector has yet to see it converted back", history: history{usePayload("text"), restart, publish("1"), usePayload("json"), restart, usePayload("text")}, want: "1 earlier"},
 		{name: "the position shows that no row was lost", shape: untimed, history: history{takeOver("1"), publish("2"), remove("2"), bypass("2")}, want: "1 accepted"},
 		{name: "its creation time shows that it is old", history: history{takeOver("1"), publish("2-3"), remove("3")}, logLost: true, want: "1 accepted"},
 		{name: "the witness shows that it is old", shape: untimed, history: history{takeOver("1"), publish("2")}, logLost: true, want: "1 accepted"},

@@ -74,7 +74,7 @@ type connector struct {
 	mapping  evidence.Mapping
 	updates  bool   // they are intended
 	printed  bool   // the sink is standard output
-	cluster  string // its id and the address of its broker, or ""
+	cluster  string // its id, whose first word is the address of its broker; or ""
 	noise    []int  // the rows that are no events
 	recorder *evidence.Recorder
 	logged   *observer.ObservedLogs
@@ -136,7 +136,7 @@ func settingsFor(topic string) evidence.Settings {
 func (c *connector) today() evidence.Today {
 	today := evidence.Today{Settings: func(*source.Table) evidence.Settings { return c.settings }, UpdatesIntended: c.updates, Printed: c.printed}
 	if c.cluster != "" {
-		today.Brokers, today.ClusterID = []string{c.cluster}, func(context.Context) (string, error) { return c.cluster, nil }
+		today.Brokers, today.ClusterID = strings.Fields(c.cluster)[:1], func(context.Context) (string, error) { return c.cluster, nil }
 	}
 	return today
 }

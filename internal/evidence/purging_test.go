@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
@@ -348,10 +349,19 @@ func TestRowsThatPurgingKeeps(t *testing.T) {
 
 func TestErasedKeyKeepsItsRowWithoutAnAlarm(t *testing.T) {
 	t.Parallel()
-	scenario(t, "one row", serial, history{publish("1")}, func(t *testing.T, c *connector) {
-		got := c.proof().ObjectionToPurging(c.losses, c.table, candidateOf(c.rows[0]), evidence.Sighting{Record: evidence.Absent, KeyUpdated: true})
-		expect.Equal(t, "objection", got, evidence.Objection{Reason: evidence.ReasonAltered, Intended: true})
-	})
+	for _, tc := range []struct {
+		name     string
+		history  history
+		waivable bool
+	}{
+		{"it was published", history{publish("1")}, false},
+		{"a recovery has left it", history{insert("1"), recoverWith(plan{leave: "1"})}, true},
+	} {
+		scenario(t, tc.name, serial, tc.history, func(t *testing.T, c *connector) {
+			got := c.proof().ObjectionToPurging(c.losses, c.table, candidateOf(c.rows[0]), evidence.Sighting{Record: evidence.Absent, KeyUpdated: true})
+			expect.Equal(t, "objection", got, evidence.Objection{Reason: evidence.ReasonAltered, Waivable: tc.waivable, Intended: true})
+		})
+	}
 }
 
 func TestOtherProgramExcusesOnlyItsOwnRecords(t *testing.T) {
@@ -631,5 +641,56 @@ func TestBoundsOfALossDoNotExcuseAnotherTopic(t *testing.T) {
 		for topic, want := range map[string]bool{"a": true, "b": false} {
 			expect.Equal(t, "the absence is ignored in topic "+topic, c.proof().PurgingIgnoresAbsence(c.losses, c.table, c.lostRow(11), topic), want)
 		}
+	})
+}
+
+// indexed is a maintained table whose ranges can be read.
+type indexed struct {
+	maintained
+	read   *[]capability.ColumnRange
+	serves bool
+	err    error
+}
+
+func (i indexed) ReadRange(_ context.Context, r capability.ColumnRange, _ int) ([]source.Candidate, bool, error) {
+	*i.read = append(*i.read, r)
+	return i.all(), i.serves, i.err
+}
+
+func TestTableIsCountedOnlyIfNoIndexServesItsSpans(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name   string
+		serves bool
+		err    error
+		counts int
+	}{
+		{"an index serves", true, nil, 0},
+		{"none does", false, nil, 1},
+		{"the query fails", true, errDenied, 0},
+	} {
+		scenario(t, tc.name, serial, history{publish(sparse)}, func(t *testing.T, c *connector) {
+			var ranges []capability.ColumnRange
+			table := indexed{maintained{c: c}, &ranges, tc.serves, tc.err}
+			_, err := evidence.New(c.proverConfig()).Prove(t.Context(), evidence.Candidates{Table: table, Rows: table.all()[:1]})
+			expect.ErrorIs(t, err, tc.err)
+			expect.Equal(t, "counts of the table", c.listings, tc.counts)
+			require.Equal(t, "queries of a range", len(ranges), 1)
+			expect.Equal(t, "the range", ranges[0], capability.ColumnRange{Column: "id", First: "2", Last: "200"})
+		})
+	}
+}
+
+func TestWorkerDoesNotRestOnAnIntent(t *testing.T) {
+	t.Parallel()
+	scenario(t, "the log is empty", serial, nil, func(t *testing.T, c *connector) {
+		cfg, saves := c.proverConfig(), []checkpoint.Checkpoint{{}, c.saved}
+		cfg.Store, cfg.Next = nil, func(context.Context, checkpoint.Checkpoint) (next checkpoint.Checkpoint, _ error) {
+			next, saves = saves[0], saves[1:]
+			return next, nil
+		}
+		p, err := evidence.New(cfg).Prove(t.Context())
+		require.NoError(t, "prove", err)
+		expect.Equal(t, "position", p.Checkpoint.Position, c.at())
 	})
 }

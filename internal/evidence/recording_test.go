@@ -656,3 +656,23 @@ func TestPeriodListsOnlyRowsThatWerePublished(t *testing.T) {
 		})
 	}
 }
+
+func TestWitnessesAreSoughtOnlyInTheirTablesAndOnce(t *testing.T) {
+	t.Parallel()
+	scenario(t, "the left-out row is gone", serial, history{in("other"), bypass("7")}, func(t *testing.T, c *connector) {
+		c.do(apply(evidence.Started{Table: outbox, LeftOut: setOf(c.rows)}), truncate)
+		var asked []string
+		tables := c.readTables()
+		tables.Only = func(names []string) (source.Lister, error) {
+			asked = append(asked, names...)
+			return tables.DB, nil
+		}
+		recorder := evidence.NewRecorder(evidence.RecorderConfig{Tables: tables, Counted: c.counted, Log: c.logger()})
+		defer recorder.Close()
+		recorder.Load(c.saved, true)
+		for range 2 {
+			recorder.Resume(t.Context(), c.at(), false, false)
+		}
+		expect.Equal(t, "the tables that were read", strings.Join(asked, " "), outbox)
+	})
+}

@@ -466,3 +466,11 @@ func TestRecoveryReleasesNoRowThatItCannotPlace(t *testing.T) {
 		expect.Equal(t, "kept rows", c.kept(evidence.MayBeGone), "1-3 earlier_settings, 4 missing")
 	})
 }
+
+func TestRecoveryKeepsCountingAnExcludedRowThatWasRead(t *testing.T) {
+	t.Parallel()
+	h := history{filtered, restart, publish("1 3"), bypass("2"), byID, restart, recoverWith(plan{rules: evidence.RecoveryRules{Complete: true}, others: evidence.MayBeGone})}
+	scenario(t, "a row filter was removed", serial, h, func(t *testing.T, c *connector) {
+		expect.Equal(t, "rows in the new tally", c.state().RowsRead(outbox), 2)
+	})
+}

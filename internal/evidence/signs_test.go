@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
@@ -116,6 +117,7 @@ func TestCleanUpByAgeIsNoSign(t *testing.T) {
 			deleter: deleter{ownEntries: true}, orphan: hour, oldestKept: hour, want: "orphans",
 		},
 		{name: "another entry keeps all its rows", history: cleanedUp(in("other", publish("1"))), deleter: deleter{ownEntries: true}, orphan: hour, want: "by-age"},
+		{name: "another entry has only young rows", history: cleanedUp(in("other", publish("1"))), deleter: deleter{ownEntries: true}, orphan: minute, want: "by-age"},
 	})
 }
 
@@ -191,6 +193,7 @@ func TestTableWithoutItsNewestRow(t *testing.T) {
 		{name: "a dormant tenant's rows have aged out", history: dormant(2*time.Hour + time.Second), want: "by-age"},
 		{name: "they were as young as half of the kept ones", history: dormant(2 * time.Hour), want: "newest-gone dormant recently"},
 		{name: "the other table has another entry", history: dormant(3 * time.Hour), deleter: deleter{ownEntries: true}, want: "newest-gone dormant recently, no-rows"},
+		{name: "a purge explains the dormant tenant's rows", history: dormant(3 * time.Hour), deleter: deleter{purged: minute}},
 		{name: "the kept rows have no times", shape: untimed, history: dormant(10 * time.Minute), want: "by-age"},
 		{name: "the deleted row has not stayed for ten minutes", shape: untimed, history: dormant(9 * time.Minute), want: "newest-gone dormant recently"},
 	})
@@ -252,14 +255,17 @@ func TestWhereOrphansMustBeSought(t *testing.T) {
 		},
 		{name: "the table has no keys", shape: keyless, history: keeping(time.Hour), deleter: deleter{purged: minute}, matter: true, since: minute},
 		{name: "the table has had no row since an upgrade", history: history{upgrade}},
+		{name: "two tenants have old rows", history: append(keeping(time.Hour), in("other", keeping(time.Hour-21*time.Second)...)), matter: true, since: 2*hour + zoneMargin},
 		{name: "the tally began late", history: history{publish("1"), upgrade, publish("2")}, deleter: deleter{purged: justNow}},
 		{name: "the tally has started over", history: history{publish("1"), truncate, publish("1"), wait(time.Hour)}, deleter: deleter{purged: minute}, matter: true, since: minute},
 	} {
 		scenario(t, tc.name, tc.shape, tc.history, func(t *testing.T, c *connector) {
 			a, app := tc.deleter.audit(c)
-			since, matter := a.OrphansMatterSince(app)
-			expect.Equal(t, "orphans matter", matter, tc.matter)
-			expect.Equal(t, "since", since.UTC(), tc.since.time().UTC())
+			for range 30 { // the tables are visited in any order
+				since, matter := a.OrphansMatterSince(app)
+				require.Equal(t, "orphans matter", matter, tc.matter)
+				require.Equal(t, "since", since.UTC(), tc.since.time().UTC())
+			}
 			expect.Equal(t, "they precede the purge", a.OrphansPrecedePurge(), tc.precedePurge)
 		})
 	}

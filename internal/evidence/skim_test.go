@@ -49,6 +49,8 @@ func (c *connector) skim(p skimPlan, limits evidence.SkimLimits) *skimming {
 	selection, err := s.Skim(c.table, c.scan, nil, nil)
 	require.NoError(c.t, "skim", err)
 	s.skimmed = c.describe(func(row source.Listed) string { return when(s.WasSkimmed(outbox, &row), "skimmed") })
+	skimmed := slices.DeleteFunc(slices.Clone(c.rows), func(row source.Listed) bool { return !s.WasSkimmed(outbox, &row) })
+	expect.Equal(c.t, "the number of skimmed rows", s.SkimmedRows(), int64(len(skimmed)))
 	isAmong := func(rows string, row source.Listed) bool { return slices.Contains(numbers(rows), int(row.Rank)) }
 
 	for _, listed := range c.rows {
@@ -70,14 +72,21 @@ func (c *connector) skim(p skimPlan, limits evidence.SkimLimits) *skimming {
 	s.settle()
 
 	s.err = s.ConfirmSkim(func(u *evidence.Unconfirmed) error {
+		var rows int64
 		s.unconfirmed = c.describe(func(listed source.Listed) string {
 			row, ok := c.rowOf(listed), false
 			row.Traits, ok = u.TraitsOf(outbox, &listed)
-			if ok = ok && selects(u.Tables[outbox], listed); ok && isAmong(p.missing, listed) {
+			expect.Equal(c.t, fmt.Sprint("row ", listed.Rank, " is selected for the search"), selects(u.Tables[outbox], listed), ok)
+			if !ok {
+				return ""
+			}
+			rows++
+			if isAmong(p.missing, listed) {
 				u.NoteMissing(row)
 			}
-			return when(ok, words("unconfirmed", when(u.Surplus, "surplus")))
+			return words("unconfirmed", when(u.Surplus, "surplus"))
 		})
+		expect.Equal(c.t, "the number of unconfirmed rows", u.Rows, rows)
 		return nil
 	})
 	return s
@@ -131,11 +140,11 @@ func TestWhichRowsAreSkimmed(t *testing.T) {
 		{name: "old rows are in a gap", history: history{publish("1-3"), jump, sealAll, publish("4-10")}, want: "4-8 skimmed"},
 		{name: "a gap has held the witness", history: history{publish("1-3"), passOver(""), publish("4-10")}, want: "1-2 skimmed, 4-8 skimmed"},
 		{name: "rows were left out, and the last is their witness", history: history{leaveOut("1-4")}, want: "1-3 skimmed"},
-		{name: "a row within their bounds was read", history: history{leaveOutMany("1 3-4"), publish("2")}, want: "1 skimmed, 3 skimmed"},
+		{name: "a row within their bounds was read", history: history{leaveOutMany("1 3-4"), publish("2 5")}, want: "1 skimmed, 3 skimmed"},
 		{name: "a listed one lies in a span", history: history{publish("1-2"), func(c *connector) { c.do(apply(evidence.Started{Table: outbox, LeftOut: setOf(c.rows)})) }}, want: "1 skimmed"},
 		{name: "a younger row has a left-out id", history: history{leaveOut("1-4"), remove("2"), insert("2")}, want: "1 skimmed, 3 skimmed"},
 		{name: "an old row may have been skipped", history: history{publish("1-10"), skip("4"), rewrite(func(t *ledger.Table) { t.Exclusions[0].Rows = ledger.BoundsOf(&t.Exclusions[0].Rows) })}, want: "5-8 skimmed"},
-		{name: "a row has no usable id", history: history{publish("1-10"), insert("11"), func(c *connector) { c.rows[10].Values[0].Data = []byte("x") }}, want: "1-8 skimmed"},
+		{name: "a row has no usable id", history: history{publish("1-10"), insert("0"), func(c *connector) { c.rows[0].Values[0].Data = []byte("x") }}, want: "1-8 skimmed"},
 		{name: "the ids have become text", history: history{publish("1-10"), func(c *connector) { c.table.Columns[0].Kind = source.Text }}},
 		{name: "the settings have changed", history: history{publish("1-10"), configure("b")}},
 		{name: "the order is by an expression", history: history{publish("1-10")}, plan: skimPlan{orderBy: "lower(id)"}},
@@ -394,5 +403,30 @@ func TestSkimmedLeftOutRowsStaySoBesideAReusedID(t *testing.T) {
 		require.Equal(t, "attempt", s.String(), "1 skimmed")
 		s.finish()
 		expect.Equal(t, "the row is excluded as", c.state().ExcludedAs(outbox, c.idOf(1)), evidence.ReasonLeftOut)
+	})
+}
+
+func TestCounterBesideTextIDsOrdersTheSkimmedRows(t *testing.T) {
+	t.Parallel()
+	scenario(t, "the missing row has the highest number", uuids, history{publish("1-10"), insert("11")}, func(t *testing.T, c *connector) {
+		c.table.Columns[2].Kind = source.Number
+		key := sortkey.Key{Basis: sortkey.Counter, Name: `"payload"`}
+		expect.Equal(t, "attempt", c.skim(skimPlan{key: key, missing: "11"}, evidence.SkimLimits{}).String(), "1-8 skimmed")
+	})
+}
+
+func TestAssignedIDAloneOrdersATableWithoutTimes(t *testing.T) {
+	t.Parallel()
+	scenario(t, "the missing row has the highest id", untimed, history{publish("1-10"), insert("11")}, func(t *testing.T, c *connector) {
+		expect.Equal(t, "attempt", c.skim(skimPlan{key: byAssignedID, missing: "11"}, evidence.SkimLimits{}).String(), "1-8 skimmed")
+	})
+}
+
+func TestLateRowWithAnOldIDIsPublished(t *testing.T) {
+	t.Parallel()
+	scenario(t, "its id lies among the skimmed ones", untimed, history{publish(sparse)}, func(t *testing.T, c *connector) {
+		s := c.skim(skimPlan{key: byCounter}, evidence.SkimLimits{})
+		c.do(insert("3"))
+		expect.Equal(t, "it is late", s.AddIfLate(outbox, &c.rows[1]), source.Member)
 	})
 }

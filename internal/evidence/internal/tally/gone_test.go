@@ -24,6 +24,8 @@ func TestSummarySaysWhichRowsAreGone(t *testing.T) {
 	testCensus(t, "summary", answer, []censusCase{
 		{"no row is gone", read(ids("1-3")), listing{rows: ids("4 1-3")}, "intact kept"},
 		{"the table was not listed", read(ids("1-3")), listing{}, "newest-gone"},
+		{"nothing was read", read(), listing{columns: untimed, rows: texts("1")}, "intact"},
+		{"every row that was read since an upgrade is there", readLate(ids("1")), listing{rows: ids("1")}, "intact kept"},
 		{"nothing was counted since an upgrade", readLate(), listing{rows: ids("1")}, ""},
 		{"the ids have changed", read(ids("1")), listing{rows: texts("1")}, ""},
 		{"rows of two spans are gone", read(ids("1-3 5-7")), listing{rows: ids("3 6-7")}, "kept gone=3"},
@@ -71,6 +73,7 @@ func TestRowsAreGoneAmongTheNewestHundred(t *testing.T) {
 		{"their first is gone", read(ids("1-10 12-106")), listing{rows: ids("5 7-10 12-106")}, ""},
 		{"it was skipped", read(ids("1-10 12-106")), listing{rows: ids("7-10 12-106"), skipped: ids("6")}, "kept"},
 		{"one of a later span is gone", read(ids("1-10 12-106")), listing{rows: ids("1-10 13-106")}, ""},
+		{"an older row of a span with holes is gone", merged(read(ids("1 3 5-104")), 0, 1), listing{rows: ids("3 5-104")}, "kept"},
 		{"a span with holes counts as a whole", merged(read(ids("1 3-200")), 0, 1), listing{rows: ids("3-200")}, ""},
 	})
 }
@@ -97,6 +100,7 @@ func TestYoungRowsThatAreGone(t *testing.T) {
 		{"a span with holes has half of the young rows", holes, listing{rows: ids("7-10 12-15")}, "0 exact"},
 		{"it has more than half", holes, listing{rows: ids("6-10 12-15")}, "0"},
 		{"it lacks none", holes, listing{rows: ids("1 3-10 12-15")}, "0 exact"},
+		{"Unix times make no row young", read(with(1, "1767355200", rowsOf(unixTable(source.Number), "1-200"))), listing{rows: with(1, "1767355200", rowsOf(unixTable(source.Number), "198 200")), cutoff: noon}, "0"},
 		{"the newest row is gone", all, purged("1"), "0 early"},
 		{"it was backdated to the cutoff", read(ids("1"), committed(time.Hour, other(2, 0))), purged("0"), "0"},
 		{"the newest text id is gone", read(rowsOf(named, "1 200")), listing{rows: rowsOf(named, "1"), cutoff: noon}, "0 early"},
