@@ -100,7 +100,7 @@ func TestOffers(t *testing.T) {
 		{"a loss has grown", history{loseMany("1"), loseMany("2")}, "missing loss"},
 		{"only the second of two formats has rows", history{moveTo("b"), publish("1"), changeFormat, publish("2"), moveTo("c")}, "move"},
 		{"only the first of two tables has rows", history{in("first", publish("1")), moveTo("b")}, "move"},
-		{"only the first of two tables has made a detour", history{in("first", publish("1")), moveTo("b"), in("first", publish("2")), in("late", publish("1")), moveTo("a")}, "missing move"},
+		{"only the first of two tables has made a detour", history{in("first", publish("1")), moveTo("b"), in("first", publish("2")), in("recent", publish("1")), moveTo("a")}, "missing move"},
 		{"two moves have ended in the same second", history{moveTo("b"), insert("1-2"), readOne, moveTo("c"), readOne, moveTo("d")}, "move, move"},
 		{"everything was given up", history{publish("1"), moveTo("b"), loseMany("1"), giveUp, reloadLosses}, ""},
 	} {

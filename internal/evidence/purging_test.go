@@ -331,6 +331,7 @@ func TestRowsThatPurgingKeeps(t *testing.T) {
 		{"the row id has changed after a move", serial, history{publish("1"), moveTo("b"), publish("2"), byPayload, restart, byID, restart}, expired, "1 earlier_settings"},
 		{"a release has listed a row as updated", serial, history{asRelease, publish("1"), alter("1"), listedByRelease, moveTo("a"), publish("2")}, expired, "1 altered waivable"},
 		{"that row's settings are known", serial, history{publish("1-2"), alter("1"), listedByRelease}, expired, "1 altered"},
+		{"it has only a bound of such rows, and the record differs", serial, history{asRelease, publish("1"), alterAny, restart, listedByRelease, moveTo("a")}, evidence.Differs, "1 altered waivable"},
 		{"a later period has followed", serial, history{asRelease, publish("1"), alter("1"), listedByRelease, moveTo("a"), publish("2"), changeFormat}, expired, "1 altered waivable"},
 		{"it has listed only one row of an earlier format", serial, history{publish("1-2"), alter("1"), listedByRelease, changeFormat}, expired, "1 unverified waivable"},
 		{"a row of a move was updated too", serial, history{publish("1"), alter("1"), moveTo("b")}, expired, "1 altered"},
@@ -693,4 +694,17 @@ func TestWorkerDoesNotRestOnAnIntent(t *testing.T) {
 		require.NoError(t, "prove", err)
 		expect.Equal(t, "position", p.Checkpoint.Position, c.at())
 	})
+}
+
+func TestCopyEndsWhereEitherTheNoteOrTheTableShows(t *testing.T) {
+	t.Parallel()
+	for name, s := range map[string]shape{"ids": untimed, "times": uuids} {
+		for noted, found := range map[int]string{2: "4", 4: "2"} {
+			scenario(t, name+", and row "+found+" has a record", s, history{publish("1-5"), moveTo("b")}, func(t *testing.T, c *connector) {
+				seen := evidence.Sighting{Record: evidence.Present, Location: evidence.Location{Topic: "b", Committed: time.Now()}}
+				c.proof().NoteCopy(c.losses, c.table, candidateOf(c.rows[noted-1]), seen)
+				expect.Contains(t, "verdicts", c.audit(c.proof(), evidence.Cleanup{}).verdicts(found, evidence.Absent), " delivered earlier elsewhere, 5 missing")
+			})
+		}
+	}
 }

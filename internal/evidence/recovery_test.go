@@ -107,7 +107,9 @@ func (r *recovery) finish() {
 	state.SaveTo(&c.saved, nil)
 
 	// A recovery's engine records no settings.
-	c.recorder = evidence.NewRecorder(evidence.RecorderConfig{Counted: c.counted, Recovering: true, Log: c.logger()})
+	c.recorder = evidence.NewRecorder(evidence.RecorderConfig{
+		Counted: c.counted, Validated: func() []*source.Table { return c.tables }, Today: c.today(), Recovering: true, Log: c.logger(),
+	})
 	c.recorder.Load(c.saved, false)
 	c.resume()
 	if !r.interrupted {
@@ -281,6 +283,7 @@ func TestRecoverySettlesOnlyWhatHasARecordHere(t *testing.T) {
 		{"the first of them has none", moved, plan{found: "2", others: expired}, "move"},
 		{"the last of them has none", moved, plan{found: "1", others: expired}, "move"},
 		{"only a skipped one has none", append(moved[:2:2], skip("1")), plan{found: "2", others: expired}, ""},
+		{"an earlier recovery has left one as unverified", history{takeOver("1"), publish("2"), recoverWith(plan{others: expired, leave: "1"}), moveTo("b")}, plan{found: "2", others: expired}, "move"},
 		{"an automatic recovery finds them", moved, plan{found: "1-2", automatic: true}, "move"},
 		{"the recovery itself moves, and finds all records", history{publish("1-2"), configure("b")}, plan{found: "1-2"}, ""},
 		{"the recovery itself moves, and finds some", history{publish("1-2"), configure("b")}, plan{found: "2", others: absent}, "move"},
@@ -472,5 +475,18 @@ func TestRecoveryKeepsCountingAnExcludedRowThatWasRead(t *testing.T) {
 	h := history{filtered, restart, publish("1 3"), bypass("2"), byID, restart, recoverWith(plan{rules: evidence.RecoveryRules{Complete: true}, others: evidence.MayBeGone})}
 	scenario(t, "a row filter was removed", serial, h, func(t *testing.T, c *connector) {
 		expect.Equal(t, "rows in the new tally", c.state().RowsRead(outbox), 2)
+	})
+}
+
+// The rows are too many to list, so only the time of its record places one in the period.
+func TestPeriodWithoutBoundsEndsWithItsRecovery(t *testing.T) {
+	t.Parallel()
+	h := history{publish("1-16001"), wait(time.Minute), usePayload("text"), recoverWith(plan{others: evidence.MayBeGone})}
+	scenario(t, "the payload was converted", keyless, h, func(t *testing.T, c *connector) {
+		a := c.audit(c.proof(), evidence.Cleanup{})
+		for after, want := range map[time.Duration]bool{0: true, time.Second: false} {
+			accepted, _ := a.Accepts(a.proof, a.rows[0], time.Now().Add(after), false)
+			expect.Equal(t, "another value is accepted after "+after.String(), accepted, want)
+		}
 	})
 }

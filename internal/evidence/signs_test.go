@@ -74,15 +74,17 @@ func testSigns(t *testing.T, cases []signCase) {
 	for _, tc := range cases {
 		scenario(t, tc.name, tc.shape, tc.history, func(t *testing.T, c *connector) {
 			a, app := tc.deleter.audit(c)
-			signs, byAge := a.Deletions(app, evidence.Orphans{Newest: tc.orphan.time(), OldestKept: tc.oldestKept.time(), AmongKept: tc.amongKept})
-			var got []string
-			for _, s := range signs {
-				got = append(got, words(names[s.Sign], when(s.Table != outbox, s.Table), when(s.Recent, "recently")))
+			for range 30 { // the tables are visited in any order
+				signs, byAge := a.Deletions(app, evidence.Orphans{Newest: tc.orphan.time(), OldestKept: tc.oldestKept.time(), AmongKept: tc.amongKept})
+				var got []string
+				for _, s := range signs {
+					got = append(got, words(names[s.Sign], when(s.Table != outbox, s.Table), when(s.Recent, "recently")))
+				}
+				if byAge {
+					got = append(got, "by-age")
+				}
+				require.Equal(t, "signs", strings.Join(got, ", "), tc.want)
 			}
-			if byAge {
-				got = append(got, "by-age")
-			}
-			expect.Equal(t, "signs", strings.Join(got, ", "), tc.want)
 		})
 	}
 }
@@ -109,6 +111,11 @@ func TestCleanUpByAgeIsNoSign(t *testing.T) {
 		{name: "Kafka shows eleven", history: cleanedUp(remove("201-210")), orphan: 2 * minute, amongKept: 11, want: "orphans"},
 		{name: "only the tally shows eleven", history: cleanedUp(remove("201-211")), orphan: 2 * minute, amongKept: 1, want: "orphans"},
 		{name: "an erased row is newer than the tally", history: cleanedUp(wait(time.Minute)), orphan: second, amongKept: 1, want: "orphans"},
+		{
+			name: "most young rows are in one span with holes", history: history{publish("1-400 402 1000000-1000058/2 1000100-1000199"), remove("1-20"), wait(time.Hour)},
+			orphan: hour, amongKept: 1, want: "orphans",
+		},
+		{name: "one of two tenants lacks a new row", history: cleanedUp(in("other", cleanedUp(remove("399"))...)), orphan: hour, amongKept: 1, want: "orphans"},
 		{name: "the job has reached the gap", history: cleanedUp(remove("51-400"), insert("410")), orphan: hour, want: "orphans, newest-gone recently"},
 		{name: "a record shows a kept row of a table without keys", shape: keyless, history: cleanedUp(), orphan: hour, oldestKept: hour, want: "by-age"},
 		{name: "no record shows one", shape: keyless, history: cleanedUp(), orphan: hour, want: "orphans"},

@@ -144,7 +144,7 @@ func TestWhichRowsAreSkimmed(t *testing.T) {
 		{name: "a listed one lies in a span", history: history{publish("1-2"), func(c *connector) { c.do(apply(evidence.Started{Table: outbox, LeftOut: setOf(c.rows)})) }}, want: "1 skimmed"},
 		{name: "a younger row has a left-out id", history: history{leaveOut("1-4"), remove("2"), insert("2")}, want: "1 skimmed, 3 skimmed"},
 		{name: "an old row may have been skipped", history: history{publish("1-10"), skip("4"), rewrite(func(t *ledger.Table) { t.Exclusions[0].Rows = ledger.BoundsOf(&t.Exclusions[0].Rows) })}, want: "5-8 skimmed"},
-		{name: "a row has no usable id", history: history{publish("1-10"), insert("0"), func(c *connector) { c.rows[0].Values[0].Data = []byte("x") }}, want: "1-8 skimmed"},
+		{name: "a row has no usable id", history: history{publish("1-4 6-10"), insert("5"), func(c *connector) { c.rows[4].Values[0].Data = []byte("x") }}, want: "1-4 skimmed, 6-8 skimmed"},
 		{name: "the ids have become text", history: history{publish("1-10"), func(c *connector) { c.table.Columns[0].Kind = source.Text }}},
 		{name: "the settings have changed", history: history{publish("1-10"), configure("b")}},
 		{name: "the order is by an expression", history: history{publish("1-10")}, plan: skimPlan{orderBy: "lower(id)"}},

@@ -23,6 +23,7 @@ func TestFindingInASpanWithHoles(t *testing.T) {
 		{"a row is younger than all that were read", holes(nil), listing{rows: join(other(2, time.Hour), ids("5"))}, "2 never-read, 5 inconclusive"},
 		{"such a row has come after a TRUNCATE", holes(nil), listing{rows: other(2, time.Hour)}, "2 reused"},
 		{"a row was deleted within the hour", holes(ids("3604")), listing{rows: ids("3 5 3604")}, "3-5 inconclusive, 3604 read"},
+		{"an update has given a row a later commit time", holes(nil), listing{rows: committed(time.Hour, ids("3 5")), commitTimes: true}, "3-5 inconclusive"},
 		{"the span has had no commit for an hour", holes(ids("3605")), listing{rows: ids("3 5 3605")}, "3-5 settled, 3605 read"},
 		{"a row is two hours older than the newest", merged(read(ids("1 3-4 7203")), 0, 2), listing{rows: ids("3-4 7203")}, "3 aged, 4-7203 inconclusive"},
 		{"the tally began after such a row", merged(readLate(ids("1 3-4 7203")), 0, 2), listing{rows: ids("3-4 7203")}, "3-4 earlier, 7203 inconclusive"},
@@ -90,7 +91,9 @@ func TestWitnessShowsWhetherIDsWereUsedAgain(t *testing.T) {
 	t.Parallel()
 	const precise = 2*time.Second + time.Microsecond
 	long := strings.Repeat("x", 511)
-	witness := func(at time.Duration, payload string) batch { return join(ids("1"), batch{newRow(numbered, 2, at, payload)}) }
+	witness := func(at time.Duration, payload string) batch {
+		return join(ids("1"), batch{newRow(numbered, 2, at, payload)})
+	}
 	for _, tc := range []struct {
 		name      string
 		then, now batch

@@ -46,6 +46,7 @@ func TestSpanIsExactOnlyIfEveryIDWasRead(t *testing.T) {
 		{"it precedes the first row", read(ids("2 1")), "2 exact"},
 		{"rows are read again", read(committed(time.Millisecond, ids("1-3 2"))), "3 exact"},
 		{"rows border on a span with holes", holes("1 5"), "1 exact, 2, 1 exact"},
+		{"a younger row with an old commit time has an id", read(ids("1-2"), committed(0, other(2, time.Hour))), "1 exact"},
 		{"a row falls into it", holes("3"), "3"},
 		{"two times are under a millisecond apart", apart(999 * time.Microsecond), "2"},
 		{"they are a millisecond apart", apart(time.Millisecond), "1, 1"},
@@ -298,4 +299,28 @@ func TestOnlyARowWithAnIntegerIDIsAWitness(t *testing.T) {
 	for name, rows := range map[string]batch{"a text column": rowsOf(named, "1"), "a fraction": with(0, "1.5", ids("1"))} {
 		expect.Equal(t, "the witness of "+name, WitnessOf(&rows[0], timed), Witness{})
 	}
+}
+
+func TestWideSpansWithTheFewestRowsAreMerged(t *testing.T) {
+	t.Parallel()
+	c := NewCounter(read(ids("1")), timed)
+	c.tables[0].spans = nil
+	for i := range int64(wideSpans + 1) {
+		c.tables[0].spans = append(c.tables[0].spans, span{low: i*100_000 + 1, high: i*100_000 + 99_999, count: 20_000 + i})
+	}
+	c.Add(ids("5"))
+	expect.Equal(t, "spans", len(c.tables[0].spans), wideSpans)
+	expect.Equal(t, "rows of the first", c.tables[0].spans[0].count, 40_002)
+}
+
+func TestLaterRowWithItsIDReplacesTheWitness(t *testing.T) {
+	t.Parallel()
+	tally := count(merged(read(ids("1 3")), 0, 1), timed, other(3, time.Minute))
+	expect.Equal(t, "ids may be reused", listing{rows: other(3, time.Minute)}.census(tally).IDsMayBeReused("outbox"), false)
+}
+
+func TestRowThatHasMovedToAnotherSpanIsNotGone(t *testing.T) {
+	t.Parallel()
+	c := listing{rows: with(1, "2026-01-02 12:00:01", rowsOf(named, "1-2"))}.census(read(rowsOf(named, "1-2")))
+	expect.Equal(t, "later rows are gone", c.LacksLaterRows("outbox", []byte("1"), c.traits[0]), false)
 }
