@@ -603,11 +603,12 @@ func describe(rows []evidence.Row, answer func(evidence.Row) string) string {
 		answers[i] = answer(row)
 	}
 	var runs []string
-	for first, last := 0, 0; first < len(rows); first = last + 1 {
-		last = first
+	for next := 0; next < len(rows); {
+		first, last := next, next
 		for last+1 < len(rows) && answers[last+1] == answers[first] {
 			last++
 		}
+		next = last + 1
 		if answers[first] != "" {
 			runs = append(runs, fmt.Sprint(rows[first].Rank, when(last > first, fmt.Sprint("-", rows[last].Rank)), " ", answers[first]))
 		}

@@ -74,14 +74,15 @@ func (c *connector) skim(p skimPlan, limits evidence.SkimLimits) *skimming {
 	s.err = s.ConfirmSkim(func(u *evidence.Unconfirmed) error {
 		var rows int64
 		s.unconfirmed = c.describe(func(listed source.Listed) string {
-			row, ok := c.rowOf(listed), false
-			row.Traits, ok = u.TraitsOf(outbox, &listed)
+			traits, ok := u.TraitsOf(outbox, &listed)
 			expect.Equal(c.t, fmt.Sprint("row ", listed.Rank, " is selected for the search"), selects(u.Tables[outbox], listed), ok)
 			if !ok {
 				return ""
 			}
 			rows++
 			if isAmong(p.missing, listed) {
+				row := c.rowOf(listed)
+				row.Traits = traits
 				u.NoteMissing(row)
 			}
 			return words("unconfirmed", when(u.Surplus, "surplus"))

@@ -105,11 +105,12 @@ func (c listedCensus) describe(answer func(id []byte, traits Traits) string) str
 	for i, row := range c.rows {
 		ids, answers = append(ids, string(row.Values[0].Data)), append(answers, answer(row.Values[0].Data, c.traits[i]))
 	}
-	for first, last := 0, 0; first < len(ids); first = last + 1 {
-		last = first
+	for next := 0; next < len(ids); {
+		first, last := next, next
 		for last+1 < len(ids) && answers[last+1] == answers[first] {
 			last++
 		}
+		next = last + 1
 		if answers[first] != "" {
 			runs = append(runs, ids[first]+when(last > first, "-"+ids[last])+" "+answers[first])
 		}
