@@ -10,9 +10,9 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// An Audit gives verdicts on rows that have been compared with Kafka. A Proof takes every row before the position for
-// read, unless the checkpoint lists it as an exception. An Audit tests that with a census, and so finds the rows that
-// bypassed the log, or were in a part of it that was skipped.
+// An Audit gives verdicts on rows that have been compared with Kafka. A Proof assumes that every row before the position
+// was read, unless the checkpoint lists it as an exception. An Audit tests that with a census, and so finds the rows
+// that bypassed the log, or were in a part of it that was skipped.
 //
 // Say that the tally has the span "ids 1 to 100: 100 rows", and that the table has the rows 1 to 102:
 //
@@ -33,11 +33,12 @@ type Audit struct {
 	tables       map[string]*auditedTable
 	cleanup      Cleanup
 
-	copies copyEnds     // what the rows with a record have shown
-	noted  verdictNotes // what the others have shown
+	copies copyEnds     // where the records end that a mirror has copied from an earlier place
+	noted  verdictNotes // what the verdicts so far show about the connector as a whole
 }
 
-// auditedTable has what the census does not count: how many of a table's rows the ledger takes for left out.
+// auditedTable counts a table's rows by whether the ledger calls them left out. If it says that of more rows than the
+// start left out, some of them must be newer.
 type auditedTable struct {
 	table      *source.Table // nil if only the log has its rows
 	leftOut    int64         // less those that were found in Kafka
@@ -60,7 +61,7 @@ type Row struct {
 // Traits is what an Audit needs to find a row in its census again. It is opaque to the caller.
 type Traits = tally.Traits
 
-// NewAudit returns an audit without rows, for the checkpoint of p.
+// NewAudit returns an audit without rows, for the checkpoint of p. cleanup says which rows purging may have deleted.
 func NewAudit(p *Proof, cleanup Cleanup) *Audit {
 	a := &Audit{
 		initialProof: p,
@@ -84,7 +85,7 @@ func (a *Audit) AddTable(t *source.Table) {
 }
 
 // AddRow adds a row of a table to the census, and sets its Traits. listed is the same row with its values. The census
-// refers to those of one row until Detach is called.
+// may keep a reference to those values, so call Detach before reusing their memory.
 func (a *Audit) AddRow(row *Row, listed *source.Row) {
 	match := a.initialProof.lookUp(*row)
 	a.ensureTable(row.Table).count(match)
@@ -93,7 +94,7 @@ func (a *Audit) AddRow(row *Row, listed *source.Row) {
 	row.Traits = a.census.Add(listed, standing, hasCommitTime)
 }
 
-// AddLogRow is AddRow for a row that comes from the log. It follows the position, so the census does not count it.
+// AddLogRow is AddRow for a row from the log. Such a row lies after the position, so the census does not count it.
 func (a *Audit) AddLogRow(row *Row, logged *source.Row) {
 	row.InLog = true
 	row.Traits = a.census.Traits(logged)
@@ -102,8 +103,8 @@ func (a *Audit) AddLogRow(row *Row, logged *source.Row) {
 // Detach copies what the audit keeps of a table's rows, so that their memory can be reused.
 func (a *Audit) Detach(t *source.Table) { a.census.Detach(t) }
 
-// Found notes that Kafka has a row's record. The row then no longer counts as left out, and may show that its topic is
-// a copy; see copyEnds.
+// Found notes that Kafka has a row's record. The row then no longer counts as left out. If it was published to an
+// earlier place, the record may be a mirror's copy, and show how far the mirror got.
 func (a *Audit) Found(p *Proof, row Row) {
 	t := a.ensureTable(row.Table)
 	if t.leftOut > 0 && a.initialProof.lookUp(row).LeftOutAtStart {
@@ -115,7 +116,7 @@ func (a *Audit) Found(p *Proof, row Row) {
 }
 
 // RecentRows selects about the given number of the newest rows that were read from a table, and all later ones. It
-// selects all rows if no more than that were read, or if the table has no keys.
+// selects all rows, as the zero Selection does, if no more than that were read, or if the table LacksKeys.
 func (a *Audit) RecentRows(t *source.Table, rows int64) keyrange.Selection {
 	from := a.census.RecentFrom(t, rows)
 	if from == math.MinInt64 {
@@ -127,7 +128,7 @@ func (a *Audit) RecentRows(t *source.Table, rows int64) keyrange.Selection {
 }
 
 // LacksKeys reports whether the checkpoint has only the total of a table's rows, because no integer id, creation time
-// or counter divides them into ranges.
+// or auto-increment column divides them into spans.
 func (a *Audit) LacksKeys(table string) bool { return a.census.LacksKeys(table) }
 
 func (a *Audit) ensureTable(name string) *auditedTable {

@@ -43,7 +43,7 @@ func (a *Audit) lossOf(p *Proof, t *source.Table, row Row, elsewhere, unexplaine
 	if place == nil {
 		return l
 	}
-	l = loss{elsewhere: true, isGivenUp: note.isGivenUp(place.key), ifNotReused: a.findKept(p, &place.Rows, row, place.Until)}
+	l = loss{elsewhere: true, isGivenUp: note.isPeriodGivenUp(place.key), ifNotReused: a.findKept(p, &place.Rows, row, place.Until)}
 	l.isKnown = place.lost || (unexplained && followsCopy(place, row, a.copies, note.stored.Copies))
 	if !l.isGivenUp {
 		l.keptFor, l.isOpen = place.key, l.isKnown

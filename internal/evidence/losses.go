@@ -11,7 +11,7 @@ import (
 )
 
 // Losses is the loss note: what purging has found missing, and what an operator has given up. Once retention has passed,
-// a lost record looks like an expired one, so only this note keeps its row.
+// a lost record looks like an expired one, so only this note stops purging from deleting its row.
 //
 //  1. A topic is recreated, and purging finds that the rows 1 to 500 have no record. Add stores them as an incident.
 //  2. A week later, retention would explain that. But incidentOf still finds the rows, so they are kept.
@@ -19,7 +19,7 @@ import (
 //     may be deleted. Had a recovery published them instead, Settle would have removed the incident.
 //
 // The rows of an earlier place are kept and given up in the same way. The ledger has their period, so the note has only
-// the consent.
+// the consent. Each period and incident is identified by a hash, its key. An Offer is one name for some of those keys.
 //
 // The note is stored beside the checkpoint, because `outboxd purge` has no lease. The zero value is empty. It is not
 // safe for concurrent use.
@@ -33,12 +33,12 @@ type Losses struct {
 type storedLosses struct {
 	Incidents []*incident `json:"incidents,omitempty"`
 	Periods   []string    `json:"periods,omitempty"` // the keys of those that were given up
-	Names     []string    `json:"names,omitempty"`   // of the offers that were taken, oldest first
-	// Copies outlasts the purged rows that have shown a topic to be a copy.
+	Names     []string    `json:"names,omitempty"`   // of the offers that were given up, oldest first
+	// Copies says how far a mirror has copied an earlier place's records. The rows that showed it may have been purged.
 	Copies copyEnds `json:"copies,omitempty"`
 }
 
-// ParseLosses decodes the result of Encode, or "". The result is empty after an error.
+// ParseLosses decodes the result of Encode, or "". With an error, it returns an empty note.
 func ParseLosses(text string) (*Losses, error) {
 	l := &Losses{}
 	if err := json.Unmarshal([]byte(cmp.Or(text, "{}")), &l.stored); err != nil {
@@ -51,7 +51,7 @@ func ParseLosses(text string) (*Losses, error) {
 // Replace takes the contents of a note that was loaded later. It remembers what this process has given up.
 func (l *Losses) Replace(later *Losses) { l.stored = later.stored }
 
-// IsEmpty reports whether the note changes nothing for any row.
+// IsEmpty reports whether the note neither keeps nor gives up any row. Names and Copies alone do neither.
 func (l *Losses) IsEmpty() bool { return len(l.stored.Incidents) == 0 && len(l.stored.Periods) == 0 }
 
 // Decisions returns a value that changes whenever a kept row may have become deletable.
@@ -59,8 +59,8 @@ func (l *Losses) Decisions() string {
 	return ledger.Hash(ledger.JSON(l.stored.Incidents), l.stored.Periods)
 }
 
-// Add remembers missing rows. A table and a topic have at most one open incident, which is one that is not given up. So
-// the rows join that, if there is one.
+// Add remembers missing rows. They join the open (not given up) incident of their table and topic, if there is one. An
+// incident with too many ids keeps only their bounds: "rows 3, 7, ... 9000" becomes "any row from 3 to 9000".
 func (l *Losses) Add(found *Incidents) {
 	for _, added := range found.sorted() {
 		at := slices.IndexFunc(l.stored.Incidents, func(i *incident) bool {
@@ -78,8 +78,9 @@ func (l *Losses) Add(found *Incidents) {
 	l.shrink()
 }
 
-// incidentOf returns a row's open incident, or else one that was given up, or else nil.
-func (l *Losses) incidentOf(row Row) (givenUp *incident) {
+// incidentOf returns a row's open incident, or else a given-up one whose consent still holds, or else nil.
+func (l *Losses) incidentOf(row Row) *incident {
+	var givenUp *incident
 	for _, i := range l.stored.Incidents {
 		if !i.has(row) {
 			continue
@@ -94,12 +95,12 @@ func (l *Losses) incidentOf(row Row) (givenUp *incident) {
 	return givenUp
 }
 
-// Knows reports whether a name is that of one of the offers, or of one that was taken before.
+// Knows reports whether a name is that of one of the offers, or of one that was given up before.
 func (l *Losses) Knows(offers []Offer, name string) bool {
 	return slices.Contains(l.stored.Names, name) || slices.ContainsFunc(offers, func(o Offer) bool { return o.Name == name })
 }
 
-// GiveUp takes the offer with a name, and reports whether there is one.
+// GiveUp records an operator's consent to the offer with a name, and reports whether there is such an offer.
 func (l *Losses) GiveUp(offers []Offer, name string) bool {
 	at := slices.IndexFunc(offers, func(o Offer) bool { return o.Name == name })
 	if at < 0 {
@@ -112,7 +113,7 @@ func (l *Losses) GiveUp(offers []Offer, name string) bool {
 	isMove := offer.incidents == nil
 	for _, key := range offer.keys {
 		l.givenUpHere[key] = true
-		if isMove && !l.isGivenUp(key) {
+		if isMove && !l.isPeriodGivenUp(key) {
 			l.stored.Periods = append(l.stored.Periods, key)
 		}
 	}
@@ -124,48 +125,47 @@ func (l *Losses) GiveUp(offers []Offer, name string) bool {
 	return true
 }
 
-// isGivenUp reports whether an operator has given up the period with a key.
-func (l *Losses) isGivenUp(key string) bool { return slices.Contains(l.stored.Periods, key) }
+func (l *Losses) isPeriodGivenUp(key string) bool { return slices.Contains(l.stored.Periods, key) }
 
-// consentHolds reports whether a period or an incident that was given up lets its rows be deleted, even if Kafka should
-// have them.
+// consentHolds reports whether having given up a period or an incident still excuses its rows for lacking a record.
 //
-// A table may have neither integer ids nor creation times, and too many rows to list. Any row may then be among those
-// that were given up, even a future one. Such consent holds only for the purge that gives it.
+// Consent to "the rows up to id 500" stays valid. But a long list of UUIDs without creation times has no such bound,
+// so its set matches every row, even a future one. Consent to that holds only in the process that gave it.
 func (l *Losses) consentHolds(key string, rows *source.RowSet) bool {
 	return !rows.Unbounded() || l.givenUpHere[key]
 }
 
-// maxGivenUp is how many of a table's incidents are remembered after they were given up. Their rows may be deleted,
-// whereas those that remain of an older one can be found missing, and kept, again. It is a judgement that bounds the note.
+// maxGivenUp is how many given-up incidents the note remembers for each table. It is a judgement that bounds the note.
+// The rows of the newest 16 may be deleted. If an older one still has rows, purging can find them missing again.
 const maxGivenUp = 16
 
-// forgetOldest applies maxGivenUp. The names stay, because a scheduled job may have one.
+// forgetOldest applies maxGivenUp. The names stay, because a scheduled purge may still pass one to --give-up.
 func (l *Losses) forgetOldest() {
-	later := map[string]int{} // by table
+	newerByTable := map[string]int{}
 	for at, i := range slices.Backward(l.stored.Incidents) {
 		if !i.GivenUp {
 			continue
 		}
-		if later[i.Table] >= maxGivenUp {
+		if newerByTable[i.Table] >= maxGivenUp {
 			l.stored.Incidents = slices.Delete(l.stored.Incidents, at, at+1)
 		}
-		later[i.Table]++
+		newerByTable[i.Table]++
 	}
 }
 
-// maxLossBytes is a quarter of Kafka's default limit for a record, of which the note takes one. Up to that size it is
-// stored as it is, and beyond that it gives up precision.
+// maxLossBytes limits the note, which is stored as one record. It is a quarter of Kafka's default limit of 1 MiB, a
+// margin that is a judgement. A note up to this size is stored unchanged, and a larger one loses detail in shrink.
 const maxLossBytes = 256 << 10
 
-// Encode returns the stored form. It may first give up precision; see shrink.
+// Encode returns the stored form. It shrinks the note first, if that is too large.
 func (l *Losses) Encode() string {
 	l.shrink()
 	return ledger.JSON(l.stored)
 }
 
-// shrink keeps the note within maxLossBytes, if it can. No step lets a row go. An incident that has only bounds has more
-// rows than before, so one that was given up is dropped instead: nobody has consented to the further rows.
+// shrink tries to fit the note into maxLossBytes, without making any row deletable. It first drops Copies, whose rows
+// are kept for their period anyway. Then it widens each list of ids to its bounds, so that "3 and 7" also keeps 4 to 6.
+// A given-up list is dropped instead, because nobody has consented to losing 4 to 6.
 func (l *Losses) shrink() {
 	if len(ledger.JSON(l.stored)) > maxLossBytes {
 		l.stored.Copies = nil

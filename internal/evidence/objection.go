@@ -113,7 +113,7 @@ func (p *Proof) keepingOf(l *Losses, t *source.Table, candidate *source.Candidat
 	}
 
 	own, later := places.find(row.ID, row.Created)
-	if own != nil && !l.isGivenUp(own.key) {
+	if own != nil && !l.isPeriodGivenUp(own.key) {
 		k.Objection, k.excused = Objection{Reason: ReasonEarlier, KeptFor: own.key}, true
 		if own.lost && !own.Rows.Unbounded() {
 			k.Reason = ReasonMissing
@@ -124,7 +124,7 @@ func (p *Proof) keepingOf(l *Losses, t *source.Table, candidate *source.Candidat
 		k.excused, k.givenUp = true, true
 	}
 	for _, place := range later {
-		if place != nil && place.hasRows && !l.isGivenUp(place.key) {
+		if place != nil && place.hasRows && !l.isPeriodGivenUp(place.key) {
 			k.Objection = Objection{Reason: ReasonEarlier, KeptFor: place.key}
 			break
 		}
@@ -164,7 +164,7 @@ func (p *Proof) ObjectionToPurging(l *Losses, t *source.Table, row *source.Candi
 // changed the note. Without it, nothing would show later that the copy lacks its end.
 func (p *Proof) NoteCopy(l *Losses, t *source.Table, row *source.Candidate, seen Sighting) bool {
 	places := p.placesOf(t)
-	if own, _ := places.find(row.ID, row.Created); own == nil || l.isGivenUp(own.key) {
+	if own, _ := places.find(row.ID, row.Created); own == nil || l.isPeriodGivenUp(own.key) {
 		return false
 	}
 	if l.stored.Copies == nil {

@@ -40,7 +40,7 @@ type Offer struct {
 // Offers returns what can be given up, oldest first. today only serves to describe that.
 func (s *State) Offers(l *Losses, today Today) []Offer {
 	offers := slices.DeleteFunc(s.earlierPlaceOffers(today), func(o Offer) bool {
-		isOpen := func(key string) bool { return !l.isGivenUp(key) }
+		isOpen := func(key string) bool { return !l.isPeriodGivenUp(key) }
 		return !o.hasRows || !slices.ContainsFunc(o.keys, isOpen)
 	})
 

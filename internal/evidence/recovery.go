@@ -108,7 +108,7 @@ func (r *Recovery) AddRow(row *Row, listed *source.Listed) {
 	if s == nil {
 		return
 	}
-	s.awaited--
+	s.notYetAdded--
 	if s.isWithheld(*row) {
 		s.noteKnown(*row)
 	}

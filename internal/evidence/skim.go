@@ -14,13 +14,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// RecentRows is how many of a table's newest read rows are compared with Kafka anyway. A row that committed late
-// usually lies among them, and their records show whether the table's sort key agrees with the order in Kafka.
-//
-// The number trades time only. Each of these rows delays every recovery, whereas a missing row that is older than them
-// makes that one recovery compare a second time.
-const RecentRows = 20_000
-
 // Skim spares a recovery the search for most of a table's records in Kafka. To skim a row is to count it in the census,
 // and to take the checkpoint's word for what became of it.
 //
@@ -28,12 +21,12 @@ const RecentRows = 20_000
 // the first 980,000 rows, and returns a selection of the other 20,010. The caller lists and compares only those. The
 // selection is made of ranges, so it may have skimmed rows too, which WasSkimmed recognizes.
 //
-// That the skimmed rows were read is an assumption until ConfirmSkim has passed.
+// Rows that were left out at the start are skimmed too. Either kind is only an assumption until ConfirmSkim has passed.
 //
-// If only some rows are events, selects tells them apart by the columns in filter.
+// If only some rows are events, selects reports which, and filter names the columns that it needs.
 func (r *Recovery) Skim(table *source.Table, scan capability.Scan, filter []string, selects func(*source.Row) bool) (keyrange.Selection, error) {
 	s := r.newTableSkim(table)
-	if s == nil || !s.scanned {
+	if s == nil || !s.maySkim {
 		return keyrange.Selection{}, nil // all rows
 	}
 	var columns []int
@@ -46,7 +39,7 @@ func (r *Recovery) Skim(table *source.Table, scan capability.Scan, filter []stri
 	var toList keySet
 	if s.recentFrom != math.MinInt64 {
 		toList.AddRange(min(s.recentFrom, s.limit.key), math.MaxInt64)
-		toList.Ranges() // sorts the set, which then stores no further key within that range
+		toList.Ranges() // saves memory: it sorts the set, after which adding a key in that range stores nothing
 	}
 	err := scan(columns, func(listed *source.Listed) error {
 		if filter != nil && !selects(&listed.Row) {
@@ -56,10 +49,10 @@ func (r *Recovery) Skim(table *source.Table, scan capability.Scan, filter []stri
 		row := Row{Table: s.name, ID: listed.Values[s.idColumn].Data, Created: listed.Made, Rank: listed.Rank}
 		match := s.proof.lookUp(row)
 		if how := s.treatmentOf(&spot, match); how != compared {
-			s.skim(listed, row, &spot, match, how)
+			s.countSkimmed(listed, row, &spot, match, how)
 			return nil
 		}
-		s.awaited++
+		s.notYetAdded++
 		toList.add(&spot)
 		return nil
 	})
@@ -70,7 +63,14 @@ func (r *Recovery) Skim(table *source.Table, scan capability.Scan, filter []stri
 	return s.selection(&toList), err
 }
 
-// tableSkim is the skimming of one table.
+// RecentRows is how many of the newest rows in a table's tally are compared with Kafka; older ones are skimmed. A row
+// that committed late usually lies among them, and their records show whether the sort key agrees with Kafka's order.
+//
+// The number is a judgement, and affects only time. A higher one slows every recovery. With a lower one, a missing row
+// more often lies among the skimmed ones, and the recovery must then make a second attempt that skims fewer.
+const RecentRows = 20_000
+
+// tableSkim decides which rows of one table are skimmed. The embedded tally.Skim counts them by span.
 type tableSkim struct {
 	*tally.Skim
 	audit    *Audit
@@ -79,24 +79,24 @@ type tableSkim struct {
 	idColumn int
 
 	// These decide which rows are skimmed.
-	scanned    bool      // otherwise none is
+	maySkim    bool      // if false, the table is not scanned, and all rows are compared
 	recentFrom int64     // the key at which the RecentRows begin, or math.MinInt64 if the table has no older ones
-	limit      skimLimit // from an earlier attempt
+	limit      skimLimit // where an earlier attempt found a row missing, if it did; no row from there on is skimmed
 
 	// These describe the skimmed rows.
 	rows  int64
 	ids   *summary.Builder // nil unless they are integers
 	order skimmedOrder
-	// leftOutExamples has up to two of the left-out ones, which stand for the others in holds. The key is
-	// ledger.Match.Listed: true for a row that the ledger is known to include, false for one only within its bounds.
+	// leftOutExamples has up to two left-out rows, whose verdicts CheckSkim tests in place of all the others'. Under
+	// true is one that the ledger is known to include, and under false one that is only within its bounds.
 	leftOutExamples map[bool]Row
 
-	// These are about the other rows.
-	awaited   int64  // those that the scan has seen, and AddRow has not
-	toPublish keySet // see RowsToPublish
+	// These describe the rows that are compared.
+	notYetAdded int64  // how many the scan has seen, and AddRow has not; CheckSkim requires 0
+	toPublish   keySet // see RowsToPublish
 }
 
-// newTableSkim registers a table, and decides whether to scan it. It returns nil if the tally does not apply to it.
+// newTableSkim registers a table, even if none of its rows may be skimmed. It returns nil if it has no usable tally.
 func (r *Recovery) newTableSkim(table *source.Table) *tableSkim {
 	proof, name := r.Audit.initialProof, table.String()
 	counted := proof.counted(table)
@@ -109,9 +109,9 @@ func (r *Recovery) newTableSkim(table *source.Table) *tableSkim {
 	s.recentFrom = r.Audit.census.RecentFrom(table, cmp.Or(r.Rules.RecentRows, RecentRows))
 	hasOldRows := s.recentFrom != math.MinInt64
 	hasLeftOutRows := slices.ContainsFunc(proof.state.Exclusions(name), func(e Exclusion) bool { return e.Kind == ledger.LeftOut })
-	// A period that ends must record every row that it has had.
-	s.scanned = (hasOldRows || hasLeftOutRows) && r.Rules.canSkim(table) && !r.endsPeriod(name)
-	if !s.scanned {
+	// If the settings have changed, the ledger must record the rows of the period that ends, so all are compared.
+	s.maySkim = (hasOldRows || hasLeftOutRows) && r.Rules.canSkim(table) && !r.endsPeriod(name)
+	if !s.maySkim {
 		return s
 	}
 	s.limit = r.Rules.SkimLimits.of(name)
@@ -127,14 +127,15 @@ func (r *Recovery) newTableSkim(table *source.Table) *tableSkim {
 type treatment int
 
 const (
-	compared       treatment = iota // it looks for the record
+	compared       treatment = iota // the recovery looks for its record in Kafka
 	skimmedAsRead                   // the row is old, and lies in a span of the tally
 	skimmedLeftOut                  // the ledger says that the row was left out at the start
 )
 
-// treatmentOf returns the treatment of the row at a spot of the tally. match is what the ledger has about it.
+// treatmentOf decides about a row, given where it lies in the tally (spot) and what the ledger has about it (match).
+// The tally cannot count a row without an id, and needs a witness's contents, which the scan does not read.
 func (s *tableSkim) treatmentOf(spot *tally.Spot, match ledger.Match) treatment {
-	if !s.scanned || spot.LacksID || spot.IsWitness || s.limit.excludes(spot) {
+	if !s.maySkim || spot.LacksID || spot.IsWitness || s.limit.excludes(spot) {
 		return compared
 	}
 	inSpan := tally.IsSpan(spot.Group)
@@ -151,8 +152,7 @@ func (s *tableSkim) treatmentOf(spot *tally.Spot, match ledger.Match) treatment 
 	return compared
 }
 
-// skim counts a row of the scan.
-func (s *tableSkim) skim(listed *source.Listed, row Row, spot *tally.Spot, match ledger.Match, how treatment) {
+func (s *tableSkim) countSkimmed(listed *source.Listed, row Row, spot *tally.Spot, match ledger.Match, how treatment) {
 	s.audit.ensureTable(s.name).count(match)
 	row.Traits = s.Count(spot, listed.Tx.CommitAt, s.proof.standing(s.name, row.ID, match))
 	if how == skimmedAsRead {
@@ -168,8 +168,7 @@ func (s *tableSkim) skim(listed *source.Listed, row Row, spot *tally.Spot, match
 	}
 }
 
-// locate returns where a listed row lies in the tally, and its treatment.
-func (s *tableSkim) locate(listed *source.Listed) (tally.Spot, treatment) {
+func (s *tableSkim) classify(listed *source.Listed) (tally.Spot, treatment) {
 	spot := s.Locate(&listed.Row)
 	return spot, s.treatmentOf(&spot, s.proof.lookUp(Row{Table: s.name, ID: spot.ID, Created: listed.Made}))
 }
@@ -180,7 +179,7 @@ func (r *Recovery) WasSkimmed(table string, listed *source.Listed) bool {
 	if s == nil {
 		return false
 	}
-	_, how := s.locate(listed)
+	_, how := s.classify(listed)
 	return how != compared
 }
 
@@ -192,7 +191,7 @@ func (r *Recovery) SkimmedRows() (rows int64) {
 	return rows
 }
 
-// keySet has the keys of some rows.
+// keySet has the tally's keys of some rows: their integer ids, or else their creation times.
 type keySet struct {
 	keyrange.Set
 	anyWithoutKey bool
@@ -203,7 +202,7 @@ func (k *keySet) add(spot *tally.Spot) {
 	k.Add(spot.Key)
 }
 
-// selection selects at least the rows with the keys. That takes all rows if one has no key.
+// selection selects at least the rows in the set. No range can select a row without a key, so it then selects all.
 func (s *tableSkim) selection(keys *keySet) keyrange.Selection {
 	if keys.anyWithoutKey {
 		return keyrange.Selection{}

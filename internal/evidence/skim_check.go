@@ -22,7 +22,7 @@ var (
 // before it reads Kafka. If a row that Skim selected has not been added, the result is ErrCannotSkim.
 func (r *Recovery) CheckSkim() error {
 	for _, s := range r.skimming {
-		if s.scanned && !s.holds() {
+		if s.maySkim && !s.holds() {
 			return ErrCannotSkim
 		}
 	}
@@ -34,7 +34,7 @@ func (r *Recovery) CheckSkim() error {
 
 // holds reports whether the checkpoint can account for the skimmed rows, and all others were added.
 func (s *tableSkim) holds() bool {
-	if s.awaited != 0 || s.proof.parked.isIncomplete(s.name) || (s.rows > 0 && s.audit.census.IDsMayBeReused(s.name)) {
+	if s.notYetAdded != 0 || s.proof.parked.isIncomplete(s.name) || (s.rows > 0 && s.audit.census.IDsMayBeReused(s.name)) {
 		return false
 	}
 	for _, row := range s.leftOutExamples { // the final verdict must be that they stay unpublished
@@ -82,7 +82,7 @@ func (u *Unconfirmed) TraitsOf(table string, listed *source.Listed) (_ Traits, o
 	if s == nil {
 		return Traits{}, false
 	}
-	spot, how := s.locate(listed)
+	spot, how := s.classify(listed)
 	// The scan had no order. So if only the first rows of a span were read, this one must not pass for one of them.
 	spot.Traits.Ordinal = math.MaxInt64
 	return spot.Traits, how == skimmedAsRead && s.IsUnconfirmed(spot.Group)

@@ -10,7 +10,7 @@ import (
 // which they are published most of the skimmed rows.
 func (r *Recovery) RowsToPublish(table string) keyrange.Selection {
 	s := r.skimming[table]
-	if s == nil || !s.scanned {
+	if s == nil || !s.maySkim {
 		return keyrange.Selection{}
 	}
 	return s.selection(&s.toPublish)
@@ -19,7 +19,7 @@ func (r *Recovery) RowsToPublish(table string) keyrange.Selection {
 // notePublishedAfterSkim notes a row that the recovery publishes. Those of the log follow all the others.
 func (r *Recovery) notePublishedAfterSkim(row Row) {
 	s := r.skimming[row.Table]
-	if s == nil || !s.scanned || row.InLog {
+	if s == nil || !s.maySkim || row.InLog {
 		return
 	}
 	spot := s.LocateBy(row.ID, row.Traits)
@@ -36,7 +36,7 @@ func (r *Recovery) AddIfLate(table string, listed *source.Listed) (late source.M
 	if s == nil {
 		return source.Member
 	}
-	spot, how := s.locate(listed)
+	spot, how := s.classify(listed)
 	switch {
 	case s.ids != nil && s.ids.IDs().Contains(spot.Key):
 		return source.NotMember

@@ -36,8 +36,8 @@ func (c *Counter) Add(rows []source.Row) {
 	}
 }
 
-// addOfOneTable counts rows, and makes the one with the highest number their table's witness. A row's number is its
-// integer id or, in a table without keys, the value of an auto-increment column; see addToBoth.
+// addOfOneTable counts rows, and makes the one with the highest number their table's witness. A row's number is the
+// value of its sequence column if the table has a second tally, and otherwise its id. t.numbered() is that tally, or t.
 //
 // Of the rows 1 to 1000, each becomes the witness in turn. Hashing the content of each would be wasted, so the witness
 // has only its number until the last row is counted.
@@ -50,10 +50,10 @@ func (c *Counter) addOfOneTable(rows []source.Row) {
 	var witnessRow *source.Row
 	for i := range rows {
 		r, hasID := l.rowOf(l.idOf(&rows[i]), l.createdOf(&rows[i]))
-		if !hasID {
+		if !hasID { // a census cannot count such a row either
 			continue
 		}
-		sequence := l.sequenceOf(&rows[i])
+		sequence := l.sequenceOf(&rows[i]) // 0 if there is none
 		t.addToBoth(l, r, sequence, rows[i].Tx.CommitAt.UnixMicro(), limit)
 
 		if number := cmp.Or(sequence, r.key); t.numbered().takesAsWitness(number, c.HoldWitness) {
@@ -63,10 +63,10 @@ func (c *Counter) addOfOneTable(rows []source.Row) {
 	}
 
 	numbered := t.numbered()
-	if witnessRow != nil && numbered.integerIDs { // a later row without a number may have ended the second tally
+	if witnessRow != nil && numbered.integerIDs { // false if a later row had no number, which discards the second tally
 		numbered.witness = l.witnessOf(witnessRow, numbered.witness.ID)
 	}
-	numbered.reduce(limit)
+	numbered.reduce(limit) // beside a second tally, t itself has only one span
 }
 
 // takesAsWitness reports whether the row with this number becomes the witness. hold is Counter.HoldWitness.

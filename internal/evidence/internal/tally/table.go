@@ -20,13 +20,13 @@ type span struct {
 //	1, 2   1-2        an id that follows an exact span extends it
 //	4      1-2, 4-4   an id after a hole begins a span, because 3 may commit late or never
 //	3      1-4        an id that fills the hole joins the two
-//	4      1-4        the log is being read again, and the row is already counted
+//	4      1-4        the same row again is not counted twice; a newer row with that id would cause a restart
 //
 // Holes that stay would make ever more spans, so reduce merges some across them.
 type table struct {
-	name string
-	keying
-	spans []span // sorted and disjoint
+	name   string
+	keying        // which column supplies the keys
+	spans  []span // sorted and disjoint
 
 	lastCommit    int64 // of any row
 	newestCreated int64 // the latest creation time of any row, or 0
@@ -34,21 +34,20 @@ type table struct {
 	witness Witness
 
 	// These describe the rows that were read, but that no span counts.
-	lateStart
-	restarts
+	lateStart // those from before the tally began
+	restarts  // those from before the ids were reused
 
-	bySequence *table // the same rows by their sequence column, or nil; see addToBoth
+	bySequence *table // the second tally, which has the same rows by their sequence column, or nil
 
 	shared bool // a copy of the Tally refers to it too, so it must be cloned before a change
 }
 
-// emptyTable returns a tally without rows. partial is as in lateStart.
 func emptyTable(name string, keys keying, partial bool) *table {
 	return &table{name: name, keying: keys, lateStart: lateStart{partial: partial}}
 }
 
-// add counts a row whose transaction committed at the given time. It may leave some more spans than limit allows,
-// so call reduce after the last row.
+// add counts a row whose transaction committed at the given time. Merging many spans at once is faster, so add allows
+// twice the budget of narrow (recent) spans before it merges. The factor is a judgement. Call reduce after the last row.
 func (t *table) add(r row, commit int64, limit budget) {
 	i, inside := t.search(r.key)
 	idWasRead := inside && t.spans[i].exact
@@ -74,7 +73,7 @@ func (t *table) add(r row, commit int64, limit budget) {
 		single := span{low: r.key, high: r.key, count: 1, sum: r.hash, lastCommit: commit, exact: t.integerIDs}
 		t.spans = slices.Insert(t.spans, i, single)
 		t.joinIfAdjacent(i)
-		if len(t.spans) > 2*limit.narrow+limit.wide { // the 2 is a judgement: merging many at once is faster
+		if len(t.spans) > 2*limit.narrow+limit.wide {
 			t.reduce(limit)
 		}
 	}
@@ -92,9 +91,9 @@ func (t *table) search(key int64) (i int, inside bool) {
 // highestKey returns the end of the last span. There must be one.
 func (t *table) highestKey() int64 { return t.spans[len(t.spans)-1].high }
 
-// timeGrain is a millisecond, which is a judgement. A row that was created less than that after the start of a span
-// extends it, and a later one begins a span. A coarser grain would leave fewer spans to merge, but a row that commits
-// late would more often lie inside one, where its key alone does not show that it was not read.
+// timeGrain is in the unit of the creation times, so it is a millisecond for timestamps. A row that was created less
+// than that after the start of a span extends it, and a later one begins a span. It is a judgement: a coarser grain
+// leaves fewer spans to merge, but a late commit then more often falls inside one, where its key does not reveal it.
 const timeGrain = 1000
 
 // canExtend reports whether s, which is below key, may grow to include it.

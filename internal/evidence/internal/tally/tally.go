@@ -19,6 +19,9 @@
 // A [Counter] adds the rows of a stream to a tally. The tally is saved with a position and counts the rows before that
 // position. A [Census] counts the rows that a table has now, and its rows within one span are a group.
 //
+// A table without keys may have an auto-increment column, its sequence column. A second tally then counts the same rows
+// with that column as their key.
+//
 // # Rows that the spans lack
 //
 // A tally is partial if it began later than the connector, as at an upgrade from 0.2.0, so that it lacks some rows that
@@ -29,7 +32,7 @@
 //
 // After TRUNCATE, a new row may have an id that was read. There are three signs of that:
 //
-//   - An id is read twice. The tally then discards its spans, which is called a restart.
+//   - An id is read again, in a row that may be newer. The tally then discards its spans, which is called a restart.
 //   - The row was created after every row that was read.
 //   - The table's [Witness] has changed or is gone.
 //
