@@ -28,7 +28,7 @@ const (
 // beyond it is found at a later reach, after more has been read.
 const (
 	// smallTopics is the number of offsets, of all topics together, up to which they are simply read. Above it, the
-	// records that a search spares outweigh its own cost: two requests for each period, and a join after each reach.
+	// records that a search spares outweigh its own cost: two requests for each period, and a comparison after each reach.
 	smallTopics = 20_000
 
 	// NarrowMargin is how far from its row's time a record is looked for at first. It allows for an ordinary transaction.
@@ -38,7 +38,7 @@ const (
 
 	// The tally's estimate assumes that rows are spread evenly over their ids and over the partitions. These fractions
 	// of the estimate's period are added to both its ends, at NearEstimate and at Widely. For a snapshot of a million
-	// rows, that is 2,000 and 30,000 records.
+	// rows, that is 2,000 and 30,000 records at each end.
 	narrowShare = 0.002
 	wideShare   = 0.03
 
@@ -51,16 +51,16 @@ const (
 type Search struct {
 	// Audit has the rows, and the tally that suggests when they were published.
 	Audit *evidence.Audit
-	// Newest, unless it is zero, is a time from which all records are read.
+	// Newest, unless it is zero, makes the first reach include every record from that time on.
 	Newest time.Time
 	// NeedsRecord is asked after each reach about each row that still has no record. It reports whether to look further.
 	NeedsRecord func(compare.Absence, Reach) bool
-	// GivesUp, if not nil, is asked before a search of large topics goes Everywhere.
+	// GivesUp, if not nil, is asked before a search of large topics goes Everywhere. True ends the search there.
 	GivesUp func() bool
 }
 
 // FindRecords is AddRecords for rows that are a small part of a table. It reads where their records are most likely, and
-// widens the search only while some row needs its record. It returns how far it has looked.
+// widens the search only while some row needs its record.
 //
 // Say that a topic has a week of records, and that the rows are those from Tuesday, 10:00 to 11:00:
 //
@@ -72,35 +72,34 @@ type Search struct {
 //
 // A wrong guess therefore costs time, but never makes a record look lost. Purging and marking have a search of their
 // own; package lookup says why.
-func (c *Collector) FindRecords(ctx context.Context, comparison *compare.Comparison, o Search) (Reach, error) {
+func (c *Collector) FindRecords(ctx context.Context, comparison *compare.Comparison, options Search) error {
 	extents, missing, err := c.topics.Extents(ctx, c.Topics(), time.Time{})
 	if err != nil {
-		return Everywhere, err
+		return err
 	}
 	var offsets int64
 	for _, e := range extents {
 		offsets += e.Records()
 	}
 	if offsets <= smallTopics || len(missing) > 0 {
-		return Everywhere, c.AddRecords(ctx, extents, missing, comparison)
+		return c.AddRecords(ctx, extents, missing, comparison)
 	}
 
 	s := &search{
 		Collector:  c,
-		Search:     o,
+		Search:     options,
 		comparison: comparison,
 		extents:    extents,
 		partitions: map[kafkaconn.PartitionID]*partitionSearch{},
 		offsets:    map[int64]map[kafkaconn.PartitionID]int64{},
 	}
-	reach, done, err := s.widen(ctx)
-	if done || err != nil {
-		return reach, err
+	if done, err := s.widen(ctx); done || err != nil {
+		return err
 	}
-	if o.GivesUp != nil && o.GivesUp() {
-		return AllCommits, nil
+	if s.GivesUp != nil && s.GivesUp() {
+		return nil
 	}
-	return Everywhere, s.addRest(ctx)
+	return s.addRest(ctx)
 }
 
 // search is one call of FindRecords. At each reach it selects some offsets, and adds the records there to the comparison.
@@ -113,7 +112,6 @@ type search struct {
 	offsets    map[int64]map[kafkaconn.PartitionID]int64 // caches OffsetsAt, by Unix milliseconds
 }
 
-// partitionSearch is the progress of a search in one partition.
 type partitionSearch struct {
 	kafkaconn.Extent
 	selected keyrange.Set     // the offsets of all reaches so far
@@ -121,21 +119,21 @@ type partitionSearch struct {
 }
 
 // widen goes through the reaches before Everywhere. done means that no row needs its record any more.
-func (s *search) widen(ctx context.Context) (reach Reach, done bool, _ error) {
-	described := s.withCleanup(ctx, s.extents)
+func (s *search) widen(ctx context.Context) (done bool, _ error) {
+	extents := s.withCleanup(ctx, s.extents)
 	for i, e := range s.extents {
 		s.partitions[e.PartitionID()] = &partitionSearch{Extent: e}
-		described[i].Scattered = true // so the comparison knows that an absent record may only be unread
+		extents[i].Scattered = true // so the comparison knows that an absent record may only be unread
 	}
-	s.comparison.SetExtents(described, nil)
+	s.comparison.SetExtents(extents, nil)
 
 	var shares []evidence.Share // the tally's estimates for the rows that need their records
-	for reach = NearTimes; reach < Everywhere; reach++ {
+	for reach := NearTimes; reach < Everywhere; reach++ {
 		if err := s.selectReach(ctx, reach, shares); err != nil {
-			return reach, false, err
+			return false, err
 		}
 		if err := s.addSelected(ctx); err != nil {
-			return reach, false, err
+			return false, err
 		}
 
 		locator := s.Audit.NewLocator()
@@ -147,23 +145,22 @@ func (s *search) widen(ctx context.Context) (reach Reach, done bool, _ error) {
 			}
 		})
 		if done || err != nil {
-			return reach, done, err
+			return done, err
 		}
 		var knowsAll bool
 		shares, knowsAll = locator.Shares()
-		if !knowsAll { // some row's record may be anywhere
+		if !knowsAll { // the tally has no estimate for some row, so only Everywhere can help
 			break
 		}
 	}
-	return reach, false, nil
+	return false, nil
 }
 
-// selectReach selects the offsets that a reach adds to those before it.
 func (s *search) selectReach(ctx context.Context, reach Reach, shares []evidence.Share) error {
 	switch reach {
 	case NearTimes:
 		if !s.Newest.IsZero() {
-			end := time.Now().Add(time.Hour) // the database's clock may be ahead of ours
+			end := time.Now().Add(time.Hour) // the database's clock may be ahead; if by more, a later reach finds the record
 			if err := s.selectPeriod(ctx, s.Newest.Add(-NarrowMargin), end); err != nil {
 				return err
 			}
@@ -181,12 +178,11 @@ func (s *search) selectReach(ctx context.Context, reach Reach, shares []evidence
 			return err
 		}
 		return s.selectShares(ctx, shares, wideShare)
-	default:
+	default: // AllCommits
 		return s.selectShares(ctx, shares, 1) // their whole periods
 	}
 }
 
-// selectRowTimes selects the records whose timestamps are within a margin of those that the rows suggest.
 func (s *search) selectRowTimes(ctx context.Context, margin time.Duration) error {
 	// Each period costs two requests, so those that are less than WideMargin apart are joined. They are in Unix seconds.
 	var periods []keyrange.Range
@@ -210,7 +206,6 @@ func (s *search) selectRowTimes(ctx context.Context, margin time.Duration) error
 	return nil
 }
 
-// selectPeriod selects the records whose timestamps are in a period.
 func (s *search) selectPeriod(ctx context.Context, since, until time.Time) error {
 	from, to, err := s.offsetsBetween(ctx, since, until)
 	if err != nil {
@@ -251,7 +246,6 @@ func (s *search) selectShares(ctx context.Context, shares []evidence.Share, marg
 	return nil
 }
 
-// offsetsBetween returns the offsets at which a period begins and ends in each partition.
 func (s *search) offsetsBetween(ctx context.Context, since, until time.Time) (from, to map[kafkaconn.PartitionID]int64, err error) {
 	for _, at := range []time.Time{since, until} {
 		if s.offsets[at.UnixMilli()] != nil {
@@ -320,7 +314,7 @@ func (s *search) addSelected(ctx context.Context) error {
 }
 
 // addRest is the reach Everywhere. To explain an absence, the comparison must see each partition from beginning to end.
-// So the records that it has already are read again, but only described to it.
+// So the records that it has already are read again, but passed to Describe, so that they do not count twice.
 func (s *search) addRest(ctx context.Context) error {
 	s.comparison.SetExtents(s.withCleanup(ctx, s.extents), nil)
 	return s.read(ctx, s.extents, s.comparison, func(r *kafkaconn.Record) error {

@@ -28,7 +28,7 @@ func searchUnconfirmed(ctx context.Context, j *job, g *gap, unconfirmed *evidenc
 		return err
 	}
 
-	_, err = collector.FindRecords(ctx, comparison, collect.Search{
+	err = collector.FindRecords(ctx, comparison, collect.Search{
 		Audit:       g.audit,
 		NeedsRecord: func(row compare.Absence, _ collect.Reach) bool { return !isAccountedFor(g.selector.examineOld(row)) },
 		GivesUp:     func() bool { return unconfirmed.Surplus || collector.AnyCompacting() }, // the rest would hardly have them all

@@ -154,8 +154,7 @@ func (v *verifier) addRecords(ctx context.Context, rowStatuses *statuses, compar
 		// finds nothing if it comes to a segment that compaction has emptied.
 		search.Newest = v.Since
 	}
-	_, err := v.FindRecords(ctx, comparison, search)
-	return err
+	return v.FindRecords(ctx, comparison, search)
 }
 
 func (v *verifier) comparesAllRows() bool {
