@@ -118,7 +118,7 @@ func (c *Census) ensureTable(l *layout) *tableCensus {
 		t.groups = append(t.groups, group{read: s})
 	}
 	t.whole.read = total(t.spans)
-	t.newestFrom = newestFrom(t.spans)
+	t.newestFrom = firstOfNewest(t.spans)
 	return t
 }
 

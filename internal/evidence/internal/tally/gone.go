@@ -9,8 +9,9 @@ import (
 // deletes rows, in which case it may have deleted unpublished ones too. Skipped rows do not count, because the manual
 // advises deleting those.
 //
-// The rows 1 to 1000 were read, and row 700 was skipped. Purging has deleted 1 to 400, and the rows from 501 on are too
-// young for it (see ages). Somebody has deleted 600 and 700. Then:
+// A row is young if it was created well after the purge cutoff, or if there is no cutoff. Say that the rows 1 to 1000 were
+// read, and row 700 was skipped. Purging has deleted 1 to 400, and those from 501 on are young. Somebody has deleted 600
+// and 700. Then:
 //
 //	All         401    1 to 400, and 600
 //	Young       1      600
@@ -18,14 +19,14 @@ import (
 type Gone struct {
 	All      int64
 	AllExact bool // the spans count every row that was read, which they do not after a restart
-	// Young counts those that follow a young row, which no clean-up by age would have deleted. YoungExact means that
-	// this number is known for at least the later half of the young rows.
+	// Young counts the gone rows with higher keys than a young row, which no clean-up by age would have deleted.
+	// YoungExact means that Young covers enough of the young rows to be relied on; see amongYoung.
 	Young      int64
 	YoungExact bool
-	// NewestKept means that none of them is among the newestRows that were read last.
+	// NewestKept means that no gone row is among the newestRows.
 	NewestKept bool
 
-	onlySkipsAtEnd bool // rows are gone after the newest one that is left, but they were all skipped
+	onlySkipsAtEnd bool // the table lacks its last rows, but they were all skipped, so that is no sign of a loss
 }
 
 // newestRows is how many of the last rows must all exist for Gone.NewestKept. A deletion among them may be a habit
@@ -33,9 +34,9 @@ type Gone struct {
 // choice: a larger one notices the deletion of rarer types of events, but lets more single erasures stop a recovery.
 const newestRows = 100
 
-// newestFrom returns the key at which the newestRows begin. A span that is not exact cannot be split, and so is
+// firstOfNewest returns the key at which the newestRows begin. A span that is not exact cannot be split, and so is
 // included as a whole.
-func newestFrom(spans []span) (key int64) {
+func firstOfNewest(spans []span) (key int64) {
 	wanted := int64(newestRows)
 	for _, s := range slices.Backward(spans) {
 		if s.exact && s.count > wanted {
@@ -49,7 +50,7 @@ func newestFrom(spans []span) (key int64) {
 	return key
 }
 
-// gone returns the table's Gone. It is computed once, because the verdict on each row may ask for it.
+// gone caches its result, because the verdict on each row may ask for it.
 func (t *tableCensus) gone() Gone {
 	// The counts show nothing if other rows can make up for deleted ones. Without keys, the rows of a gap do that,
 	// because they fall into the one span too. So do the new rows of a table that was emptied.
@@ -71,10 +72,11 @@ type goneCounter struct {
 	skipped deletedSkips
 }
 
-// fromSpan counts them in the span with the given index and in all later ones.
+// fromSpan counts the gone rows in the span with the given index and in all later ones.
 func (c goneCounter) fromSpan(first int) (gone int64) {
 	if !c.layout.integerIDs { // nothing shows the span of a skipped row, so the spans are judged together
-		return c.skipped.deductFrom(deficit(c.groups[first:]), first == 0)
+		wholeTable := first == 0
+		return c.skipped.deductFrom(deficit(c.groups[first:]), wholeTable)
 	}
 	for i := first; i < len(c.groups); i++ {
 		read := c.groups[i].read
@@ -83,27 +85,26 @@ func (c goneCounter) fromSpan(first int) (gone int64) {
 	return gone
 }
 
-// fromID counts them from an id to the end of its span, which is exact. kept is how many of those ids the table has. If
-// it has 7 of the ids 91 to 100, and the deleted row 95 was skipped, the result is 2.
+// fromID counts the gone rows from an id to the end of its span. kept is how many of those ids the table has. If it has 7
+// of the ids 91 to 100, and the deleted row 95 was skipped, the result is 2. For an inexact span, it is an upper bound.
 func (c goneCounter) fromID(id int64, g *group, kept int64) int64 {
 	read := g.read.high - id + 1
 	skipped := int64(len(c.skippedBetween(id, g.read.high)))
 	return max(0, read-kept-skipped)
 }
 
-// amongNewest counts them among the newestRows.
 func (c goneCounter) amongNewest() int64 {
 	i, _ := c.search(c.newestFrom)
-	if g := &c.groups[i]; g.read.low < c.newestFrom { // they begin within the span
+	if g := &c.groups[i]; g.read.low < c.newestFrom { // the newestRows begin within this span
 		return c.fromID(c.newestFrom, g, g.newest) + c.fromSpan(i+1)
 	}
 	return c.fromSpan(i)
 }
 
-// amongYoung returns Gone.Young and Gone.YoungExact.
-//
-// Whatever the spans after the first young row lack was young. That row's own span is the one that a clean-up is
-// working through. If it is exact, its ids show which rows are gone. Otherwise a row that it lacks may have been old.
+// amongYoung counts whatever the spans after the first young row lack. That row's own span is the one that a clean-up is
+// working through. If it is exact, its ids show which rows are gone. Otherwise a row that it lacks may have been old, and
+// the span is not counted. The result then passes for exact if the later spans have at least half of the young rows. Half
+// is a choice: with that many, a habit of deleting would show there too. With fewer, a recovery cannot rule one out.
 func (c goneCounter) amongYoung() (gone int64, exact bool) {
 	first := slices.IndexFunc(c.groups, func(g group) bool { return g.young > 0 })
 	if first < 0 {
@@ -112,7 +113,7 @@ func (c goneCounter) amongYoung() (gone int64, exact bool) {
 	g := &c.groups[first]
 	gone = c.fromSpan(first + 1)
 	if g.read.exact {
-		youngFrom := max(g.highestOld+1, g.lowestYoung)
+		youngFrom := max(g.highestOld+1, g.lowestYoung) // an old row may have a higher id than a young one
 		return gone + c.fromID(youngFrom, g, g.young), true
 	}
 	lacksNothing := g.count >= g.read.count
@@ -120,7 +121,6 @@ func (c goneCounter) amongYoung() (gone int64, exact bool) {
 	return gone, lacksNothing || laterSpansHaveHalf
 }
 
-// hasOnlySkipsAtEnd returns Gone.onlySkipsAtEnd.
 func (c goneCounter) hasOnlySkipsAtEnd() bool {
 	last := len(c.groups) - 1 // the last span that still has a row, or else the first
 	for last > 0 && c.groups[last].count == 0 {

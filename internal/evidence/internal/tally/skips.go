@@ -15,8 +15,8 @@ type skips struct {
 	named  [][]byte   // other ids, in the order in which they were read
 }
 
-// AddSkipped states that events of a table were skipped or dropped. The set has only a hash of an id that is not an
-// integer, and not the tally's hash, so such an id counts only once NameSkipped has given it.
+// AddSkipped states that events of a table were skipped or dropped. It takes only the integer ids of the set. Any other id
+// needs NameSkipped, because the set has only a hash of it, which differs from the tally's.
 func (c *Census) AddSkipped(name string, ids source.IDSet) {
 	s := c.skipped[name]
 	for first, last := range ids.Ranges() {
@@ -43,7 +43,7 @@ func (c *Census) setSkips(name string, s skips) {
 // order of skips.named.
 type deletedSkips []row
 
-// deletedSkips returns those of the table. A skipped row that still exists was added to the census as Withheld.
+// deletedSkips returns the table's skips without t.withheld, which has those whose rows still exist.
 func (t *tableCensus) deletedSkips() (deleted deletedSkips) {
 	if t.layout.integerIDs {
 		for _, r := range t.skips.ranges {
@@ -74,9 +74,9 @@ func (t *tableCensus) deletedSkips() (deleted deletedSkips) {
 // deductFrom returns how many of the rows that some spans lack were not skipped. allWithin means that all of d lie
 // within the keys of those spans.
 //
-// If a span lacks 5 rows, and 2 were skipped in it, the result is 3. If it lacks only 2, they may still be other rows:
-// a recovery counts only the rows that exist, so the span need not have counted the skipped ones. The result is then 0
-// only if the hashes add up too.
+// If a span lacks 5 rows, and 2 were skipped in it, the result is 3. If it lacks only 2, they may still be other rows: a
+// recovery rebuilds the spans from the table, and so without the skipped rows that were deleted before it. The result is
+// then 0 only if the hashes add up too.
 func (d deletedSkips) deductFrom(lacking span, allWithin bool) int64 {
 	switch skipped := int64(len(d)); {
 	case lacking.count == 0:
@@ -89,8 +89,9 @@ func (d deletedSkips) deductFrom(lacking span, allWithin bool) int64 {
 	return lacking.count
 }
 
-// addUpTo reports whether the last rows, or any of the last maxSubset, have the count and the sum of want. d must have
-// at least that many.
+// addUpTo reports whether some of d, which has at least want.count rows, have the count and the sum of want. There are too
+// many subsets to try, so it tries the last want.count rows, and every subset of the last maxSubset. If it misses a
+// match, skipped rows count as gone, which is the safe side.
 func (d deletedSkips) addUpTo(want span) bool {
 	var sum uint64
 	for _, r := range d[len(d)-int(want.count):] {
