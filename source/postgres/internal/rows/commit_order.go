@@ -25,9 +25,7 @@ func insertCommitSQL(unmarkedConditions []string) string {
 		strings.Join(conditions, " AND "), noCommitTime)
 }
 
-// orderByCommitTime is the rest of refineByHeaders for a server that records commit times.
 func (l *tableList) orderByCommitTime(ctx context.Context, h headers) error {
-	// Statistics that were reset lack the updates from before the reset.
 	wereReset, err := l.statisticsWereReset(ctx, h)
 	l.order.Key.MayHideUpdates = wereReset
 	if err != nil {
@@ -49,7 +47,7 @@ func (l *tableList) orderByCommitTime(ctx context.Context, h headers) error {
 
 	err = l.breakTies(ctx, h, leading)
 	l.order.By = slices.Concat(leading, l.order.By)
-	l.order.Decisive += len(leading)
+	l.order.Decisive += len(leading) // rows that differ in these have a known commit order
 	return err
 }
 
@@ -60,13 +58,14 @@ func (l *tableList) orderByCommitTime(ctx context.Context, h headers) error {
 // 0 for all rows if cmin may be that of an update: if updates may be hidden, or if any selected row has the xmax that an
 // aborted update or delete leaves.
 func (l *tableList) statementSQL(ctx context.Context, commitTime string) (string, error) {
-	row, err := l.firstRow(ctx, fmt.Sprintf("SELECT coalesce(min(%s), '%s'), bool_or(xmax::text <> '0' AND %s > '%[2]s') FROM %[4]s%[5]s",
-		insertCommitSQL(nil), noCommitTime, commitTime, l.from, l.where))
+	oldestSQL := fmt.Sprintf("coalesce(min(%s), '%s')", insertCommitSQL(nil), noCommitTime)
+	anyXmaxSQL := fmt.Sprintf("bool_or(xmax::text <> '0' AND %s > '%s')", commitTime, noCommitTime)
+	row, err := l.firstRow(ctx, "SELECT "+oldestSQL+", "+anyXmaxSQL+" FROM "+l.from+l.where)
 	if err != nil {
 		return "", err
 	}
 	oldest, anyXmax := row[0], row[1] == "t"
-	if l.where != "" && oldest != noCommitTime {
+	if l.where != "" && oldest != noCommitTime { // the oldest selected row need not be the table's oldest
 		anyOlder, err := l.hasCommitBefore(ctx, oldest)
 		if err != nil {
 			return "", err
@@ -78,8 +77,8 @@ func (l *tableList) statementSQL(ctx context.Context, commitTime string) (string
 	if oldest != noCommitTime {
 		l.order.Key.OldestCommit = table.ParseTimestamp([]byte(oldest)).UnixMicro()
 	}
-	return fmt.Sprintf("CASE WHEN %t AND %s > %s THEN cmin::text::bigint ELSE 0 END",
-		!anyXmax && !l.order.Key.MayHideUpdates, commitTime, pgsql.Literal(oldest)), nil
+	cminIsOfInsert := !anyXmax && !l.order.Key.MayHideUpdates
+	return fmt.Sprintf("CASE WHEN %t AND %s > %s THEN cmin::text::bigint ELSE 0 END", cminIsOfInsert, commitTime, pgsql.Literal(oldest)), nil
 }
 
 // hasCommitBefore reports whether some row of the table has an earlier commit time, or none.

@@ -12,12 +12,13 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// correctCounter puts the commit time before a counter in l.order, if the two disagree. They do if a transaction draws
-// number 3, and then waits for the aggregate's lock, which the one with number 4 holds.
+// correctCounter puts the commit time before a counter in l.order, if a row was overtaken: it was committed after the next
+// row of its aggregate. That happens if a transaction draws number 3, and then waits for the aggregate's lock, which the
+// one with number 4 holds.
 //
-// It examines only the rows in l.where, so it is called once the old ones are skimmed. If those of each aggregate were
-// committed in the counter's order, that order stays, because an index provides it. It also stays if a commit time may be
-// that of an update. The key then has CommitsInDoubt, so that a command asks before it publishes against those times.
+// Otherwise the counter's order stays, because an index provides it. It also stays if a commit time may be that of an
+// update. The key then has CommitsInDoubt, so that a command asks before it publishes against those times.
+// It examines only the rows in l.where, so it is called once the old ones are skimmed.
 func (l *tableList) correctCounter(ctx context.Context) error {
 	if !l.byCounter || !l.tracksCommits {
 		return nil
@@ -34,36 +35,43 @@ func (l *tableList) correctCounter(ctx context.Context) error {
 		}
 	}
 
-	// A row that was committed long after its creation may have been copied, and a marked one was updated.
+	// l.committed becomes NULL where it may not be the time of the insert. A row whose commit follows its creation by more
+	// than a time zone explains may have been copied, and a marked one was updated.
 	const xminTime = "pg_xact_commit_timestamp(xmin)"
 	ofInsert := []string{fmt.Sprintf("(%s < %s - interval '%g hours') IS NOT TRUE", l.outbox.CreatedSQL(), xminTime, creation.ZoneMargin.Hours())}
 	if h.anyMarked || wereReset {
 		ofInsert = append(ofInsert, h.unmarked...)
 	}
-	committed := fmt.Sprintf("CASE WHEN %s THEN %s END", strings.Join(ofInsert, " AND "), xminTime)
-	l.committed = committed
+	l.committed = fmt.Sprintf("CASE WHEN %s THEN %s END", strings.Join(ofInsert, " AND "), xminTime)
 	if !h.reliable {
 		l.order.Key.CommitsInDoubt = true
 		return nil
 	}
 
-	// The statistics lack the updates from before a reset, and those of the last seconds. An overtaken row may be such an
-	// update if its transaction got its id after the one that overtook it. But it may also have waited for the aggregate,
-	// which the other one had locked before either of them inserted its event.
-	notUpdated := strings.Join(append([]string{fmt.Sprint(!wereReset)}, h.unmarked...), " AND ")
+	// A row is compared with the next of its peers: the rows of its aggregate that have a commit time, in the counter's order.
 	aggregate, _ := l.info.Aggregate()
-	peers := []string{committed + " IS NULL"}
+	peers := []string{l.committed + " IS NULL"}
 	for _, column := range aggregate {
 		peers = append(peers, column+`::text COLLATE "C"`)
 	}
+	window := "PARTITION BY " + strings.Join(peers, ", ") + l.order.Clause()
+	overtaken := fmt.Sprintf("%[1]s > lead(%[1]s) OVER peers", l.committed)
+
+	// The statistics lack the updates from before a reset, and those of the last seconds. An overtaken row may be such an
+	// update if its transaction got its id after the one that overtook it. But it may also have waited for the aggregate,
+	// which the other one had locked before either of them inserted its event. So it is only doubtful.
+	notUpdated := strings.Join(append([]string{fmt.Sprint(!wereReset)}, h.unmarked...), " AND ")
+	doubtful := fmt.Sprintf("NOT (%s) AND age(xmin) < lead(age(xmin)) OVER peers", notUpdated)
+	ofFirstRow := "SELECT " + table.Micros(xminTime) + " FROM " + l.from + l.order.Clause() + " LIMIT 1"
+
 	var anyOvertaken, mayBeUpdated bool
 	var firstCommit int64
 	err = l.db.QueryRow(ctx, fmt.Sprintf(`
-		SELECT count(*) > 0, bool_or(doubtful) IS TRUE, coalesce((SELECT %[1]s FROM %[2]s%[4]s LIMIT 1), 0)
-		FROM (SELECT %[5]s > lead(%[5]s) OVER peers AS overtaken, NOT (%[6]s) AND age(xmin) < lead(age(xmin)) OVER peers AS doubtful
-		      FROM %[2]s%[3]s WINDOW peers AS (PARTITION BY %[7]s%[4]s)) pairs
+		SELECT count(*) > 0, bool_or(doubtful) IS TRUE, coalesce((%s), 0)
+		FROM (SELECT %s AS overtaken, %s AS doubtful
+		      FROM %s WINDOW peers AS (%s)) pairs
 		WHERE overtaken`,
-		table.Micros(xminTime), l.from, l.where, l.order.Clause(), committed, notUpdated, strings.Join(peers, ", "),
+		ofFirstRow, overtaken, doubtful, l.from+l.where, window,
 	)).Scan(&anyOvertaken, &mayBeUpdated, &firstCommit)
 	if err != nil {
 		return err
@@ -75,11 +83,11 @@ func (l *tableList) correctCounter(ctx context.Context) error {
 	}
 
 	l.order.Key.HasCommitTimes = true
-	l.order.Key.OldestCommit = firstCommit // a rewrite or a restore has included the first row
+	l.order.Key.OldestCommit = firstCommit // if the table was rewritten or restored, its first row has the time of that
 	if anyOvertaken {
-		// A row without a commit time keeps its place before all those with higher numbers.
+		// A row without a commit time takes the earliest of the rows with higher numbers, and so stays before them all.
 		descending := strings.Join(clause.Parenthesize(l.order.By), " DESC, ") + " DESC"
-		leading := fmt.Sprintf("coalesce(%[1]s, min(%[1]s) OVER (ORDER BY %[2]s), 'infinity')", committed, descending)
+		leading := fmt.Sprintf("coalesce(%[1]s, min(%[1]s) OVER (ORDER BY %[2]s), 'infinity')", l.committed, descending)
 		l.order.By = slices.Concat([]string{leading}, l.order.By)
 		l.order.Decisive++
 		l.order.Key.MayHideUpdates = wereReset

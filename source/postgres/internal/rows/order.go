@@ -15,10 +15,10 @@ import (
 //
 //  1. The operator's OUTBOXD_SNAPSHOT_ORDER_BY.
 //  2. A counter column, which the database numbers from a sequence.
-//  3. A weaker order, such as by creation time, improved with the rows' headers.
+//  3. Any other order, such as by creation time. It is called weak, and is improved with the rows' headers.
 //
 // With track_commit_timestamp, the server knows when a row's xmin committed. That takes precedence over a weak order,
-// and over a counter (see correctCounter).
+// and over a counter too, but that is left to correctCounter, just before the rows are read.
 //
 // It examines the rows in l.from and l.where, and adds a join to l.from if the order needs one.
 func (l *tableList) chooseOrder(ctx context.Context, cfg pgsnapshot.Config) (err error) {
@@ -63,8 +63,8 @@ func (l *tableList) refineByHeaders(ctx context.Context) error {
 		return err
 	}
 	key := &l.order.Key // tells the commands how far they can rely on the order
-	// Commit times would not help for long if rows are marked. Once a marked row is deleted, the statistics show more
-	// updates than there are marked rows, and the headers are no longer trusted.
+	// Advise commit times only if rows are not marked. Otherwise they would not help for long: once a marked row is
+	// deleted, the statistics show more updates than there are marked rows, and the headers are no longer trusted.
 	if !h.anyMarked && !l.tracksCommits {
 		key.Fix = advice.Join(
 			advice.Do("Have Postgres record commit times, which orders the rows that are written afterwards."),
