@@ -19,7 +19,6 @@ type tenantChanges struct {
 	vanished []string
 }
 
-// certainlyNew returns the added tenants, unless any of them could be a vanished one that was renamed.
 func (c tenantChanges) certainlyNew() []string {
 	if len(c.vanished) > 0 {
 		return nil
@@ -67,7 +66,8 @@ func omitWaitingTenants(ctx context.Context, j *job, d *diagnosis) error {
 	if err != nil {
 		return command.DatabaseError(err)
 	}
-	if j.mode.confirmed { // the recovery repairs the publication, which is all that some of them wait for
+	// If an operator confirms the recovery, it can add a tenant to the publication, which is all that some of them wait for.
+	if j.mode.confirmed {
 		hasOwner := j.cfg.Maintenance.Login.URL != ""
 		waiting = slices.DeleteFunc(waiting, func(w tenant.Waiting) bool { return w.Unpublished && (w.Addable || hasOwner) })
 	}
@@ -75,7 +75,7 @@ func omitWaitingTenants(ctx context.Context, j *job, d *diagnosis) error {
 		return nil
 	}
 
-	// A waiting tenant can make the listing of the tenants fail. So they are omitted first, and restored if that was wrong.
+	// A waiting tenant can make compareTenants fail, so they are omitted before it shows whether they are certainly new.
 	var names []string
 	for _, w := range waiting {
 		names = append(names, w.Table)
@@ -83,7 +83,7 @@ func omitWaitingTenants(ctx context.Context, j *job, d *diagnosis) error {
 	omitter.Omit(names)
 	if changes, err := compareTenants(ctx, j, d); err != nil || len(changes.vanished) > 0 {
 		omitter.Omit(nil)
-		return command.DatabaseError(err)
+		return command.DatabaseError(err) // nil if a tenant has vanished: the recovery goes on, and omits none
 	}
 
 	for _, w := range waiting {

@@ -54,7 +54,7 @@ func (c *Checker) CheckPosition(ctx context.Context, at source.Position) error {
 	if err := c.readUnsaved(ctx, tables, nil); err != nil {
 		return err
 	}
-	logErr := c.matchWithLog(ctx, tables, at)
+	logErr := c.matchWithLog(ctx, tables, at)  // reported last, because the counters may decide without the log
 	if errors.Is(logErr, source.ErrAdvanced) { // an instance has passed this check, and is publishing
 		return nil
 	}
@@ -62,29 +62,33 @@ func (c *Checker) CheckPosition(ctx context.Context, at source.Position) error {
 		return err
 	}
 
-	var rewound, doubted Rewound
+	var rewound, doubted Rewound // the former stop the start, and the latter get a warning
 	var reused []string
 	for _, t := range tables {
 		if n, first := t.reusedIDs(); n > 0 {
 			reused = append(reused, fmt.Sprintf(
 				"%d new rows of %s have the id of a different event in Kafka, such as %d, so consumers that deduplicate will ignore them", n, t.name, first))
 		}
-		// A hidden counter is known only by the rows that the table has kept.
+		// If the counter cannot be read, Reached is the highest id in the table or the log. That says little if the table
+		// is empty or has lost its last saved row, as when rows are deleted, or if the log could not be read.
 		counterUnknown := t.Hidden && (t.Reached < max(t.saved, 1) || logErr != nil)
-		if t.shared || counterUnknown {
+		if t.hasOtherProducer || counterUnknown {
 			doubted.add(t, t.highestWithoutRow())
 		} else {
 			rewound.add(t, t.highestWithoutRow())
 		}
 	}
 	doubted.warn(c.Log)
-	if len(reused)+len(rewound.Found) == 0 {
-		if logErr != nil { // a fault of the scan must not pass for this function's
-			return errors.New("read the log: " + logErr.Error())
-		}
-		return nil
+	if len(reused)+len(rewound.Found) > 0 {
+		return c.divergedError(reused, rewound)
 	}
+	if logErr != nil { // not wrapped, because a fault of the scan must not pass for this function's
+		return errors.New("read the log: " + logErr.Error())
+	}
+	return nil
+}
 
+func (c *Checker) divergedError(reused []string, rewound Rewound) error {
 	var reasons, relayLog advice.Advice
 	for _, found := range slices.Concat(reused, rewound.Found) {
 		reasons = advice.Join(reasons, advice.Detail("Reason: %s.", found))
@@ -133,16 +137,16 @@ func (c *Checker) FindRewound(ctx context.Context, found Findings) (rewound Rewo
 
 	var doubted Rewound
 	for _, t := range tables {
-		published, undone := int64(0), t.highestWithoutRow()
-		if found.MayHaveLostRows { // rows that were copied without their counter must not vouch for it
-			published, undone = t.saved, t.highestUndone()
+		saved, undone := int64(0), t.highestWithoutRow()
+		if found.MayHaveLostRows { // even an id that has a row counts, because a restore may copy rows without their counter
+			saved, undone = t.saved, t.highestUndone()
 		}
-		if t.shared {
+		if t.hasOtherProducer { // only the saved ids are certainly ours
+			rewound.add(t, saved)
 			doubted.add(t, undone)
 		} else {
-			published = max(published, undone)
+			rewound.add(t, max(saved, undone))
 		}
-		rewound.add(t, published)
 	}
 	doubted.warn(c.Log)
 	return rewound, nil
@@ -161,8 +165,8 @@ type Rewound struct {
 	otherSteps advice.Advice
 }
 
-// RaiseCounters introduces Rewound.Statements. MySQL's sets the counter, and so would lower one that has moved on since,
-// if its rows were deleted.
+// RaiseCounters introduces Rewound.Statements. It says "once" because MySQL's statement could lower the counter if it ran
+// again later, after newer rows were deleted.
 const RaiseCounters = "First, so that new rows do not get the ids of published events, run this once as the table's owner, before the application writes again:"
 
 // Fix returns the steps that raise the counters.
@@ -173,7 +177,6 @@ func (r *Rewound) Fix() advice.Advice {
 	return advice.Join(advice.SQL(RaiseCounters, r.Statements...), r.otherSteps)
 }
 
-// add adds a table if its counter is behind the id published.
 func (r *Rewound) add(t *numberedTable, published int64) {
 	if published <= t.Reached {
 		return

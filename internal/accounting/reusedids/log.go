@@ -24,7 +24,7 @@ type soughtRecord struct {
 func (c *Checker) matchWithLog(ctx context.Context, tables []*numberedTable, at source.Position) error {
 	sought := map[int64][]soughtRecord{} // by id
 	for _, t := range tables {
-		if t.shared { // a row may have the id of another producer's record
+		if t.hasOtherProducer { // a row may have the id of another producer's record
 			continue
 		}
 		for i, record := range t.unsaved {
@@ -81,7 +81,7 @@ func (r soughtRecord) matchWith(event *compare.Event, columnTimes bool) {
 		r.inLog = isEqual
 		return
 	}
-	r.table.Reached = max(r.table.Reached, r.id)
+	r.table.Reached = max(r.table.Reached, r.id) // this server has given out the id, whichever row got it
 	// A row that is no newer than the record is its own, even if the settings have changed since.
 	mayBeNewer := columnTimes || event.At.Truncate(time.Millisecond).After(r.at)
 	r.inLog = isEqual || !mayBeNewer

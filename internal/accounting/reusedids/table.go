@@ -15,22 +15,20 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A numberedTable is a table with integer ids.
+// A numberedTable is a table with integer ids. Its counter has passed the id Reached, unless it is Hidden from this user.
 type numberedTable struct {
 	capability.IDCounter
 	name  string
 	saved int64 // the highest id before the checkpoint, or 0
 
-	// readUnsaved sets these.
-	unsaved []unsavedRecord // sorted by id
-	shared  bool            // some of those may be another producer's
+	unsaved          []unsavedRecord // from readUnsaved, sorted by id
+	hasOtherProducer bool            // some of those may be another producer's
 
 	// rowAhead is the highest published id that has a row although the counter has not reached it, or 0. The
 	// application then draws its ids elsewhere, unless the rows were copied without their counter. findRowsAhead sets it.
 	rowAhead int64
 }
 
-// readCounters returns those of the tables that have integer ids, sorted by name.
 func (c *Checker) readCounters(ctx context.Context, tables map[string]*source.Table) (numbered []*numberedTable, _ error) {
 	var columns []capability.IDColumn
 	for _, name := range slices.Sorted(maps.Keys(tables)) {
@@ -102,7 +100,6 @@ func (c *Checker) findRowsAhead(ctx context.Context, tables []*numberedTable) er
 	return nil
 }
 
-// eachEventBetween visits the event of each row of t whose id is within the bounds.
 func (c *Checker) eachEventBetween(ctx context.Context, t *numberedTable, from, to int64, visit func(*compare.Event)) error {
 	collector, err := collect.New(c.Config, c.Kafka, "", nil)
 	if err != nil {

@@ -82,7 +82,7 @@ func (c *Checker) topicEnds(ctx context.Context, topics []string) ([]kafkaconn.E
 	mostUnsaved := int64(c.Config.Checkpoint.MaxEvents) + int64(c.Config.BufferEvents)
 	later := extents // the records that may follow the checkpoint
 	if since := c.lastCommit(); since.IsZero() {
-		// No time shows where they begin, so they are taken to be spread over the partitions.
+		// No time shows where they begin, so they are taken to be spread over the partitions, but at least maxIDJump in each.
 		mostUnsaved = max(maxIDJump, mostUnsaved/int64(len(extents)))
 	} else if later, _, err = c.Kafka.Extents(ctx, topics, since); err != nil {
 		return nil, err

@@ -23,7 +23,6 @@ type unsavedRecord struct {
 	at         time.Time
 	key, value uint64 // hashes
 
-	// matchWithLog sets these.
 	inLog    bool // the log has its row
 	idReused bool // the log has another row of its table with its id
 }
@@ -73,8 +72,8 @@ func (c *Checker) readUnsaved(ctx context.Context, tables []*numberedTable, tabl
 	}
 
 	for t, all := range records {
-		near := t.withinReach(all)
-		t.shared = c.showsOtherProducer(t, near, len(tables) == 1)
+		near := t.nearCounter(all)
+		t.hasOtherProducer = c.showsOtherProducer(t, near, len(tables) == 1)
 		t.unsaved = slices.DeleteFunc(near, func(record unsavedRecord) bool { return record.id <= t.saved })
 	}
 	return nil
@@ -92,11 +91,11 @@ const (
 	maxIDJump = 1000
 )
 
-// withinReach sorts records by id, and returns those whose ids the table's counter can have reached.
+// nearCounter sorts records by id, and returns those whose ids the table's counter can have reached.
 //
 // Say that the highest known id is 60. Of the ids 61, 62, 500 and 9000, it returns 61 and 62: three steps do not lead as
 // far as 500, and 9000 is a jump. With 501 and 502 as well, five steps do, and it returns all but 9000.
-func (t *numberedTable) withinReach(records []unsavedRecord) []unsavedRecord {
+func (t *numberedTable) nearCounter(records []unsavedRecord) []unsavedRecord {
 	slices.SortFunc(records, func(a, b unsavedRecord) int { return cmp.Compare(a.id, b.id) })
 	start := t.highestKnown()
 	previous, steps, reachable := start, int64(0), 0
