@@ -106,22 +106,10 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		TimeZone:  cfg.timeZone,
 		Log:       log,
 	})
-	s.checker = &admin.Checker{
-		Client:    c,
-		Tables:    tables,
-		Inspector: inspector,
-		Validator: validator,
-		Snapshots: snapshots,
-		New:       cfg.New,
-	}
-	s.locator = &admin.Locator{Client: c, Tables: tables, Inspector: inspector, Validator: validator}
-	s.restarter = &admin.Restarter{
-		Client:    c,
-		Tables:    tables,
-		Inspector: inspector,
-		Validator: validator,
-		Snapshots: snapshots,
-	}
+	parts := admin.Parts{Client: c, Tables: tables, Inspector: inspector, Validator: validator, Snapshots: snapshots}
+	s.checker = &admin.Checker{Parts: parts, New: cfg.New}
+	s.locator = &admin.Locator{Parts: parts}
+	s.restarter = &admin.Restarter{Parts: parts}
 	s.maintainer = &admin.Maintainer{Client: c, Tables: tables, Columns: cfg.Columns, TimeZone: cfg.timeZone}
 	s.ownership = admin.OwnerCheck{Validator: validator, Connector: cfg.Name}
 	if tables.Tenants != nil {

@@ -109,31 +109,19 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		Log:       log,
 	})
 
-	s.checker = &admin.Checker{
-		Config:    settings,
-		Dialer:    d,
-		Tables:    tables,
-		Inspector: inspector,
-		Positions: positions,
-		Provision: provisioners,
-		Snapshots: snapshots,
-		Bypasses:  bypasses,
-	}
+	parts := admin.Parts{Dialer: d, Tables: tables, Inspector: inspector, Positions: positions, Provision: provisioners}
+	s.checker = &admin.Checker{Parts: parts, Config: settings, Snapshots: snapshots, Bypasses: bypasses}
 	s.restarter = &admin.Restarter{
-		Dialer:         d,
-		Tables:         tables,
-		Inspector:      inspector,
-		Positions:      positions,
-		Provision:      provisioners,
+		Parts:          parts,
 		Reader:         s.reader,
 		CloseView:      snapshots.CloseView,
 		AwaitSlotStart: s.streamer.AwaitSlotStart,
 	}
-	s.setup = &admin.Setup{Dialer: d, Tables: tables, Inspector: inspector, Provision: provisioners}
-	s.locator = &admin.Locator{Dialer: d, Tables: tables, Positions: positions}
+	s.setup = &admin.Setup{Parts: parts}
+	s.locator = &admin.Locator{Parts: parts}
 	s.maintainer = &admin.Maintainer{Config: settings, Aggregate: cfg.Snapshot.Aggregate, Dialer: d, Tables: tables}
 	s.ownership = &admin.OwnerCheck{Name: cfg.Name, Dialer: d, Tables: tables}
-	s.teardown = &admin.Teardown{Name: cfg.Name, Dialer: d, Tables: tables, Locator: s.locator, Provision: provisioners, Log: log}
+	s.teardown = &admin.Teardown{Parts: parts, Name: cfg.Name, Locator: s.locator, Log: log}
 	return s, nil
 }
 

@@ -23,14 +23,19 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// Checker implements `outboxd check` and `outboxd setup`. It changes nothing.
-type Checker struct {
+// Parts has the parts of a source that a Checker, a Locator and a Restarter work with.
+type Parts struct {
 	Client    *client.Client
 	Tables    *session.Tables
 	Inspector *prereq.Inspector
 	Validator *resume.Validator
 	Snapshots *mysnapshot.Snapshotter
-	New       source.Start // what happens to the existing rows of an added table
+}
+
+// Checker implements `outboxd check` and `outboxd setup`. It changes nothing.
+type Checker struct {
+	Parts
+	New source.Start // what happens to the existing rows of an added table
 }
 
 // Check tests the server and the tables. It stops at a requirement that fails if later checks depend on it.

@@ -12,19 +12,11 @@ import (
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
-	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
-	"github.com/outboxd/outboxd/source/mysql/internal/resume"
-	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 )
 
 // Locator finds the position that `outboxd checkpoint set` stores.
-type Locator struct {
-	Client    *client.Client
-	Tables    *session.Tables
-	Inspector *prereq.Inspector
-	Validator *resume.Validator
-}
+type Locator struct{ Parts }
 
 // Locate converts text, which an operator has typed, into a valid position that can replace stored, the checkpoint's
 // position.

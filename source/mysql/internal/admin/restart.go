@@ -9,10 +9,7 @@ import (
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
-	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
-	"github.com/outboxd/outboxd/source/mysql/internal/resume"
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
-	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
@@ -24,13 +21,7 @@ import (
 //   - If lost turns out to be valid, the recovery continues from it (planFromValid).
 //   - If the files up to 000007 were purged, it continues at 000008, the start of the remainder (findRemainder).
 //   - If no part of the binlog is of use, it continues at the binlog's end (restartAtEnd).
-type Restarter struct {
-	Client    *client.Client
-	Tables    *session.Tables
-	Inspector *prereq.Inspector
-	Validator *resume.Validator
-	Snapshots *mysnapshot.Snapshotter
-}
+type Restarter struct{ Parts }
 
 // Plan returns the position from which a recovery continues. It prefers one in the existing binlog to one at its end.
 func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {

@@ -24,14 +24,19 @@ import (
 	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
 )
 
-// Checker runs the tests of `outboxd check` that concern the server. It changes nothing there, and needs no lease.
-type Checker struct {
-	Config    *session.Config
+// Parts has the parts of a source that most of its commands work with.
+type Parts struct {
 	Dialer    *session.Dialer
 	Tables    *session.Tables
 	Inspector *prereq.Inspector
 	Positions *resume.Positions
 	Provision provision.Factory
+}
+
+// Checker runs the tests of `outboxd check` that concern the server. It changes nothing there, and needs no lease.
+type Checker struct {
+	Parts
+	Config    *session.Config
 	Snapshots *pgsnapshot.Snapshotter
 	Bypasses  *bypass.Watch
 }

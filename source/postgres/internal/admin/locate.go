@@ -23,11 +23,7 @@ import (
 
 // Locator turns what an operator has typed into a position. That holds more than an LSN: it also identifies the server,
 // the publication and the tables.
-type Locator struct {
-	Dialer    *session.Dialer
-	Tables    *session.Tables
-	Positions *resume.Positions
-}
+type Locator struct{ Parts }
 
 // Locate builds and validates the position for text. stored is the checkpoint's position, which may be empty.
 //

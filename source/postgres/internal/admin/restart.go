@@ -30,12 +30,8 @@ import (
 
 // Restarter replaces a lost position, as a part of a recovery.
 type Restarter struct {
-	Dialer    *session.Dialer
-	Tables    *session.Tables
-	Inspector *prereq.Inspector
-	Positions *resume.Positions
-	Provision provision.Factory
-	Reader    *rows.Reader // tests whether the log can be read
+	Parts
+	Reader *rows.Reader // tests whether the log can be read
 
 	// CloseView ends the transaction of an unfinished snapshot, if there is one.
 	CloseView func()

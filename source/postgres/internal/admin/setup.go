@@ -4,18 +4,11 @@ import (
 	"context"
 
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
-	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
-	"github.com/outboxd/outboxd/source/postgres/internal/provision"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
 // Setup is `outboxd setup`.
-type Setup struct {
-	Dialer    *session.Dialer
-	Tables    *session.Tables
-	Inspector *prereq.Inspector
-	Provision provision.Factory
-}
+type Setup struct{ Parts }
 
 // Statements returns the SQL that Run would run on a new server.
 func (s *Setup) Statements() []string {

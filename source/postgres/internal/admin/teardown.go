@@ -28,12 +28,10 @@ import (
 // Teardown removes a connector's slot and publication. It works even if the outbox tables no longer exist. An object
 // can have the configured name and still be another application's, so Inspect says what may be dropped.
 type Teardown struct {
-	Name      string // the connector's
-	Dialer    *session.Dialer
-	Tables    *session.Tables
-	Locator   *Locator
-	Provision provision.Factory
-	Log       *zap.Logger
+	Parts
+	Name    string // the connector's
+	Locator *Locator
+	Log     *zap.Logger
 }
 
 // Leftover is an object that exists under the name of the slot or the publication. postgres.Leftover describes the
