@@ -24,16 +24,7 @@ import (
 //  3. The binlog is read again from 100 to 150, without A's rows (snapshot.CatchUp). Both then share one position.
 //
 // Until then the checkpoint holds both positions, as a snapshot.Pair: Known is that of A, and New is that of B.
-type tableAdder struct {
-	snapshots *mysnapshot.Snapshotter
-	tables    *session.Tables
-	log       *zap.Logger
-	openLog   func(context.Context, position.Start, logOptions) (source.Stream, error)
-}
-
-func (s *Streamer) adder() tableAdder {
-	return tableAdder{snapshots: s.Snapshots, tables: s.Tables, log: s.Log, openLog: s.openLog}
-}
+type tableAdder struct{ *Streamer }
 
 // openListed streams, from the binlog, the tables that the position in from lists. adding are the tables that a
 // snapshot reads meanwhile, or nil. delivered selects the rows to omit, or is nil.
@@ -43,7 +34,7 @@ func (a tableAdder) openListed(
 	adding []sqltext.TableName,
 	delivered *txn.Delivered,
 ) (source.Stream, error) {
-	tables, _ := a.tables.Partition(from.At)
+	tables, _ := a.Tables.Partition(from.At)
 	return a.openLog(ctx, from, logOptions{tables: tables, adding: true, elsewhere: adding, delivered: delivered})
 }
 
@@ -54,7 +45,7 @@ func (a tableAdder) start(
 	tables []sqltext.TableName,
 	configured source.Start,
 ) (source.Stream, error) {
-	added := a.snapshots.ForTables(tables)
+	added := a.Snapshots.ForTables(tables)
 	mode, err := added.ChooseStart(ctx, configured)
 	if err != nil {
 		return nil, err
@@ -71,10 +62,10 @@ func (a tableAdder) startTenants(
 	tenants []sqltext.TableName,
 ) (source.Stream, error) {
 	for _, t := range tenants {
-		a.tables.Roster.NoteStarted(t)
-		a.log.Info(follow.MsgJoined, zap.Stringer("table", t))
+		a.Tables.Roster.NoteStarted(t)
+		a.Log.Info(follow.MsgJoined, zap.Stringer("table", t))
 	}
-	added := a.snapshots.ForTenants(tenants)
+	added := a.Snapshots.ForTenants(tenants)
 	neverRetry := func(error) bool { return false }
 	return a.merge(ctx, from, added, source.StartSnapshot, neverRetry)
 }
@@ -89,12 +80,12 @@ func (a tableAdder) merge(
 	retryable func(error) bool,
 ) (source.Stream, error) {
 	tables := added.Tables()
-	a.snapshots.CloseView() // of any earlier snapshot
+	a.Snapshots.CloseView() // of any earlier snapshot
 	logStream, err := a.openListed(ctx, from, tables, nil)
 	if err != nil {
 		return nil, err
 	}
-	a.log.Info(snapshot.MsgAddingTables, zap.Stringers("tables", tables), zap.String("start", string(mode)))
+	a.Log.Info(snapshot.MsgAddingTables, zap.Stringers("tables", tables), zap.String("start", string(mode)))
 
 	// findStart returns the start position of the added tables, and a stream of their existing rows or nil.
 	findStart := func(ctx context.Context) (source.Position, source.Stream, error) {
@@ -102,18 +93,18 @@ func (a tableAdder) merge(
 		if err != nil {
 			return "", nil, err
 		}
-		a.log.Info(snapshot.MsgTablesAdded,
+		a.Log.Info(snapshot.MsgTablesAdded,
 			zap.Stringers("tables", tables),
 			zap.Stringer("place", at.Coordinates()),
 			zap.Bool("rows_to_publish", at.Snapshot != nil))
-		// a.snapshots outlives this stream, so the next one can continue with the view.
-		view := a.snapshots.AdoptView(added)
+		// a.Snapshots outlives this stream, so the next one can continue with the view.
+		view := a.Snapshots.AdoptView(added)
 		if at.Snapshot == nil { // there are no rows to publish
 			return at.Encode(), nil, nil
 		}
-		return at.Encode(), a.snapshots.Stream(ctx, at, view, mysnapshot.After{}), nil
+		return at.Encode(), a.Snapshots.Stream(ctx, at, view, mysnapshot.After{}), nil
 	}
-	boundary := snapshot.RetryBoundary(findStart, retryable, a.log)
+	boundary := snapshot.RetryBoundary(findStart, retryable, a.Log)
 	pair := snapshot.Pair{Known: from.At.Encode()} // New is empty until findStart has returned
 	// The log end is unknown, so it is "".
 	return snapshot.Merge(pair, logStream, boundary, position.AtOrAfter, ""), nil
@@ -131,17 +122,17 @@ func (a tableAdder) resume(
 		return a.catchUp(ctx, known.At, added)
 	}
 
-	view, err := a.snapshots.EnsureView(ctx, added)
+	view, err := a.Snapshots.EnsureView(ctx, added)
 	if err != nil {
 		return nil, err
 	}
 	// Merge must find out when the stream has caught up. On a busy server that lags or whose clock is off, the stream
 	// may never report that, so Merge also gets the current end of the binlog.
-	end, err := a.tables.CurrentPosition(ctx)
+	end, err := a.Tables.CurrentPosition(ctx)
 	if err != nil {
 		return nil, err
 	}
-	adding, _ := a.tables.Partition(added.At)
+	adding, _ := a.Tables.Partition(added.At)
 	logStream, err := a.openListed(ctx, known, adding, nil)
 	if err != nil {
 		return nil, err
@@ -151,7 +142,7 @@ func (a tableAdder) resume(
 		if view == nil { // no existing rows are left to publish
 			return added.At.Encode(), nil, nil
 		}
-		return added.At.Encode(), a.snapshots.Stream(ctx, added.At, view, mysnapshot.After{}), nil
+		return added.At.Encode(), a.Snapshots.Stream(ctx, added.At, view, mysnapshot.After{}), nil
 	}
 	from := snapshot.Pair{Known: known.At.Encode(), New: added.At.Encode()}
 	return snapshot.Merge(from, logStream, boundary, position.AtOrAfter, end.Encode()), nil
@@ -159,13 +150,13 @@ func (a tableAdder) resume(
 
 // catchUp is step 3. It reads the binlog from the added tables' position up to that of the known tables.
 func (a tableAdder) catchUp(ctx context.Context, known position.Position, added position.Start) (source.Stream, error) {
-	a.snapshots.CloseView()
+	a.Snapshots.CloseView()
 	added.At = added.At.WithTablesOf(known)
 
-	listed, _ := a.tables.Partition(known)
+	listed, _ := a.Tables.Partition(known)
 	isKnown := map[sqltext.TableName]bool{}
 	for _, t := range listed {
-		isKnown[a.tables.Server.BinlogName(t)] = true
+		isKnown[a.Tables.Server.BinlogName(t)] = true
 	}
 	delivered := txn.DeliveredBefore(known, func(t *source.Table) bool { return isKnown[session.NameOf(t)] })
 

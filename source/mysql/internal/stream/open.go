@@ -73,7 +73,7 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 		return tenantStream, nil
 	}
 	if len(added) > 0 && !inSnapshot {
-		return s.adder().start(ctx, start, added, s.New)
+		return tableAdder{s}.start(ctx, start, added, s.New)
 	}
 
 	addsLater := len(added) > 0 // after the snapshot
@@ -174,7 +174,7 @@ func (s *Streamer) openPair(ctx context.Context, pair snapshot.Pair) (source.Str
 		return nil, err
 	}
 	s.capture.noteUncaptured(known.At)
-	return s.adder().resume(ctx, pair, known, added)
+	return tableAdder{s}.resume(ctx, pair, known, added)
 }
 
 // openForTenants returns a stream that saves a new pattern or adds waiting tenants. If neither is due, it returns nil,
@@ -211,7 +211,7 @@ func (s *Streamer) openForTenants(
 	if len(ready) == 0 {
 		return nil, nil
 	}
-	return s.adder().startTenants(ctx, start, ready)
+	return tableAdder{s}.startTenants(ctx, start, ready)
 }
 
 // pruneTables returns at without the tables that are no longer configured, and warns about them.
