@@ -5,7 +5,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -41,7 +40,7 @@ func (r *Restarter) plan(ctx context.Context, lost source.Position, useLog bool)
 		return source.Restart{}, err
 	}
 	if useLog {
-		unusable, err := r.findUnusableTenants(ctx)
+		unusable, err := r.Inspector.FindUnusableTenants(ctx, isEmpty)
 		if err != nil {
 			return source.Restart{}, err
 		}
@@ -173,7 +172,7 @@ func ignoreUnreadableLog(err error) error {
 }
 
 func (r *Restarter) restartAtEnd(ctx context.Context) (source.Position, error) {
-	unusable, err := r.findUnusableTenants(ctx)
+	unusable, err := r.Inspector.FindUnusableTenants(ctx, isEmpty)
 	if err != nil {
 		return "", err
 	}
@@ -190,27 +189,6 @@ func (r *Restarter) restartAtEnd(ctx context.Context) (source.Position, error) {
 		return "", err
 	}
 	return withFreshTenants(at.Encode(), unusable), nil
-}
-
-// findUnusableTenants refreshes the tables, and returns the tenants that cannot be published, as during a migration.
-// It fails unless they are empty, and so have no rows to lose.
-func (r *Restarter) findUnusableTenants(ctx context.Context) ([]sqltext.TableName, error) {
-	if r.Tables.Tenants == nil {
-		return nil, nil
-	}
-	if err := r.Tables.Refresh(ctx); err != nil {
-		return nil, err
-	}
-	q, err := r.Client.Connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer q.Disconnect()
-
-	examiner := r.Inspector.Examiner()
-	examine := func(t sqltext.TableName) error { return examiner.RequireUsable(ctx, q, t) }
-	empty := func(t sqltext.TableName) bool { return isEmpty(ctx, q, t) }
-	return follow.RequireUsableOrEmpty(r.Tables.CatalogTenants(), examine, empty)
 }
 
 // withFreshTenants returns at with the tenants marked as fresh, which means that they count as newly created. If the

@@ -105,21 +105,28 @@ func (in *Inspector) validateTenantColumns(ctx context.Context, q *client.Sessio
 
 // RequireUsableTenants fails unless every tenant in the catalog is usable. A new position must cover them all.
 func (in *Inspector) RequireUsableTenants(ctx context.Context) error {
+	_, err := in.FindUnusableTenants(ctx, func(context.Context, *client.Session, sqltext.TableName) bool { return false })
+	return err
+}
+
+// FindUnusableTenants refreshes the tables, and returns the tenants that cannot be published, as during a migration.
+// It fails unless isEmpty shows that they have no rows to lose.
+func (in *Inspector) FindUnusableTenants(ctx context.Context, isEmpty func(context.Context, *client.Session, sqltext.TableName) bool) ([]sqltext.TableName, error) {
 	if in.Tables.Tenants == nil {
-		return nil
+		return nil, nil
 	}
 	if err := in.Tables.Refresh(ctx); err != nil {
-		return err
+		return nil, err
 	}
 	q, err := in.Client.Connect(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer q.Disconnect()
-
 	examiner := in.Examiner()
 	examine := func(t sqltext.TableName) error { return examiner.RequireUsable(ctx, q, t) }
-	return follow.RequireAll(in.Tables.CatalogTenants(), examine)
+	empty := func(t sqltext.TableName) bool { return isEmpty(ctx, q, t) }
+	return follow.RequireUsableOrEmpty(in.Tables.CatalogTenants(), examine, empty)
 }
 
 // requireVisibility returns a fault if the stream must wait for visibility, but the server cannot prove it.
