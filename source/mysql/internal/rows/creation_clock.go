@@ -16,15 +16,11 @@ import (
 
 // CreationZones returns, by table, the zones that the creation times may be in. They are for converting time bounds.
 func (r *Reader) CreationZones(ctx context.Context) (map[string][]*time.Location, error) {
-	q, err := r.Client.Clone().Connect(ctx)
+	q, tables, err := r.Tables.Connect(ctx, r.Client.Clone().Connect)
 	if err != nil {
 		return nil, err
 	}
 	defer q.Disconnect()
-	tables, err := r.Tables.Current(ctx, q)
-	if err != nil {
-		return nil, err
-	}
 	isTenant := func(name sqltext.TableName) bool { return !slices.Contains(r.Tables.Named, name) }
 	describe := func(name sqltext.TableName) (table.Outbox, error) { return table.Describe(ctx, q, name, r.Columns) }
 	return listing.Zones(tables, isTenant, describe, func(name sqltext.TableName, t table.Outbox) (creation.Clock, error) {

@@ -40,15 +40,11 @@ func (r *Reader) list(ctx context.Context, what source.Listing, skim capability.
 	if !sqltext.Balanced(what.Where) {
 		return fault.Config(fault.CodeConfig, fixWhere, nil, "the condition has unbalanced parentheses")
 	}
-	q, err := r.Client.Refresh(ctx)
+	q, tables, err := r.Tables.Connect(ctx, r.Client.Refresh)
 	if err != nil {
 		return err
 	}
-	tables, err := r.Tables.Current(ctx, q)
 	q.Disconnect()
-	if err != nil {
-		return err
-	}
 
 	v, err := mysnapshot.OpenView(ctx, r.Client, tables...)
 	if err != nil {

@@ -35,15 +35,11 @@ func (r *Reader) SampleRows(ctx context.Context, sortBy func(*source.Table) stri
 type sampleOpener = func(sqltext.TableName) (listing.Sampled, error)
 
 func (r *Reader) sample(ctx context.Context, read func([]sqltext.TableName, sampleOpener) error) error {
-	q, err := r.Client.Connect(ctx)
+	q, tables, err := r.Tables.Connect(ctx, r.Client.Connect)
 	if err != nil {
 		return err
 	}
 	defer q.Disconnect()
-	tables, err := r.Tables.Current(ctx, q)
-	if err != nil {
-		return err
-	}
 	return read(tables, func(t sqltext.TableName) (listing.Sampled, error) { return openSampled(ctx, q, t) })
 }
 

@@ -37,15 +37,11 @@ func (l tableLister) skimRows(ctx context.Context, t table.Outbox, clock creatio
 
 // EstimateRows implements capability.EstimateRows. MySQL's figures may be a day old.
 func (r *Reader) EstimateRows(ctx context.Context) (map[string]int64, error) {
-	q, err := r.Client.Connect(ctx)
+	q, tables, err := r.Tables.Connect(ctx, r.Client.Connect)
 	if err != nil {
 		return nil, err
 	}
 	defer q.Disconnect()
-	tables, err := r.Tables.Current(ctx, q)
-	if err != nil {
-		return nil, err
-	}
 	estimates := map[string]int64{}
 	for _, t := range tables {
 		result, err := q.Query(ctx, "SELECT COALESCE(MAX(TABLE_ROWS), 0) FROM information_schema.TABLES WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?", t.Schema, t.Name)

@@ -66,10 +66,19 @@ func (s *Tables) Only(names []sqltext.TableName, c *client.Client) *Tables {
 	}
 }
 
-// Current returns the named tables, followed by the tenants that the catalog shows to this user.
-func (s *Tables) Current(ctx context.Context, q *client.Session) ([]sqltext.TableName, error) {
+// Connect opens a session with connect, and returns it with the named tables, followed by the tenants that the catalog
+// shows to this user. The caller must disconnect the session.
+func (s *Tables) Connect(ctx context.Context, connect func(context.Context) (*client.Session, error)) (*client.Session, []sqltext.TableName, error) {
+	q, err := connect(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
 	tenants, err := q.ListTenants(ctx, s.Tenants)
-	return slices.Concat(s.Named, Except(tenants, s.omitted)), err
+	if err != nil {
+		q.Disconnect()
+		return nil, nil, err
+	}
+	return q, slices.Concat(s.Named, Except(tenants, s.omitted)), nil
 }
 
 // Refresh lists the tenants again. Without patterns it does nothing.
@@ -77,15 +86,11 @@ func (s *Tables) Refresh(ctx context.Context) error {
 	if s.Tenants == nil {
 		return nil
 	}
-	q, err := s.client.Refresh(ctx)
+	q, tables, err := s.Connect(ctx, s.client.Refresh)
 	if err != nil {
 		return err
 	}
 	defer q.Disconnect()
-	tables, err := s.Current(ctx, q)
-	if err != nil {
-		return err
-	}
 	s.Names = tables
 	return nil
 }
@@ -169,7 +174,7 @@ func (s *Tables) PruneDroppedTenants(ctx context.Context, at position.Position) 
 	return at, lookupErr
 }
 
-// Omit replaces the tenants that Current and Refresh leave out.
+// Omit replaces the tenants that Connect and Refresh leave out.
 func (s *Tables) Omit(tables []string) {
 	s.omitted = nil
 	for _, name := range tables {
