@@ -38,14 +38,17 @@ const (
 	scanBufferSize = 256 << 10
 )
 
-// Scan runs x on a new connection.
+// Scan runs x on a new connection, until its end or until x.OnEvent returns ErrStopScan.
 func (c *Client) Scan(ctx context.Context, x *Scanner) error {
 	q, err := c.Connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = q.Close() }()
-	return q.Scan(ctx, x)
+	if err := q.Scan(ctx, x); !errors.Is(err, ErrStopScan) {
+		return err
+	}
+	return nil
 }
 
 // Scan runs x from x.At to x.End. Afterwards the session can only be closed.
@@ -225,10 +228,8 @@ func (c *Client) ScanFile(ctx context.Context, start binlog.Coordinates, handle 
 func (c *Client) scanRange(ctx context.Context, start, end binlog.Coordinates, handle EventHandler, types ...byte) (binlog.Coordinates, error) {
 	wants := func(eventType byte) bool { return slices.Contains(types, eventType) }
 	scanner := &Scanner{At: start, End: end, OnEvent: handle, Wants: wants}
-	if err := c.Scan(ctx, scanner); !errors.Is(err, ErrStopScan) {
-		return scanner.At, err
-	}
-	return scanner.At, nil
+	err := c.Scan(ctx, scanner)
+	return scanner.At, err
 }
 
 // ReadFile reads a binlog file and discards its events. onRead, if not nil, is called before each read.
@@ -265,7 +266,7 @@ func (c *Client) TransactionEnd(ctx context.Context, start binlog.Coordinates, o
 		end = max(end, scanner.At.Offset) // the scanner is already past e
 		return nil
 	}
-	if err := c.Scan(ctx, scanner); err != nil && !errors.Is(err, ErrStopScan) {
+	if err := c.Scan(ctx, scanner); err != nil {
 		return 0, err
 	}
 	return end, nil

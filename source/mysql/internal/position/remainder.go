@@ -3,7 +3,6 @@ package position
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -234,9 +233,6 @@ func (r Remainder) startsAfter(ctx context.Context, file string, end binlog.Coor
 			return cmp.Or(err, client.ErrStopScan)
 		},
 	})
-	if errors.Is(err, client.ErrStopScan) {
-		return later, nil
-	}
 	return later, err
 }
 
