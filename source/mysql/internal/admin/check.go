@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
@@ -21,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
 // Parts has the parts of a source that a Checker, a Locator and a Restarter work with.
@@ -287,10 +287,7 @@ func (c *Checker) GrantUnreadable(ctx context.Context, at source.Position, purge
 		privileges += ", DELETE"
 	}
 	if columns := maintain.MySQL.AssignedColumns(mark); len(columns) > 0 {
-		for i, name := range columns {
-			columns[i] = sqltext.QuoteName(name)
-		}
-		privileges += ", UPDATE (" + strings.Join(columns, ", ") + ")"
+		privileges += ", UPDATE (" + table.NameList(columns) + ")"
 	}
 	for _, t := range slices.Concat(c.Tables.Named, hidden) {
 		if fault.Is(c.Inspector.RequireReadable(ctx, q, t), fault.CodeGrantMissing) {

@@ -20,7 +20,7 @@ func Coordinates(pos source.Position) (file string, offset uint64, gtids string,
 	case at.Snapshot != nil:
 		err = fault.Config(fault.CodeStartChoice, "Wait for the snapshot to finish.", nil,
 			"the initial snapshot is in progress")
-	case hasUndecidedXA(at):
+	case at.NeedsXAPrepare():
 		const fix = "Run XA COMMIT or XA ROLLBACK for it (XA RECOVER lists it), let outboxd run briefly, and try again."
 		err = fault.Config(fault.CodeWrongState, fix, nil,
 			"the XA transaction prepared at %s:%d has unpublished outbox rows, which another reader would skip",
@@ -31,7 +31,3 @@ func Coordinates(pos source.Position) (file string, offset uint64, gtids string,
 	}
 	return at.File, at.Offset, at.GTIDs, err
 }
-
-// hasUndecidedXA reports whether an XA transaction with outbox rows was prepared before at, and is neither committed
-// nor rolled back there.
-func hasUndecidedXA(at position.Position) bool { return at.XAFile != "" }

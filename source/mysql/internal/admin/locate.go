@@ -93,7 +93,7 @@ func (l *Locator) locateCurrent(ctx context.Context, q *client.Session, stored s
 	switch {
 	case start.At.Snapshot != nil:
 		return "", message.Config(fault.CodeWrongState, nil, "the initial snapshot is in progress", tryLater)
-	case hasUndecidedXA(start.At):
+	case start.At.NeedsXAPrepare():
 		return "", message.Config(fault.CodeWrongState, nil, "an XA transaction with outbox rows is undecided",
 			advice.Do("Commit or roll back the transactions that XA RECOVER lists."), tryLater)
 	}

@@ -154,13 +154,9 @@ func newInsertFinder(tables []sqltext.TableName) *insertFinder {
 	f := &insertFinder{names: map[sqltext.TableName]bool{}, ids: map[uint64]bool{}}
 	f.payloads.NeedsBody = func([]byte) bool { return false }
 	for _, t := range tables {
-		f.names[lowerCase(t.Schema, t.Name)] = true
+		f.names[t.Fold(true)] = true
 	}
 	return f
-}
-
-func lowerCase(schema, name string) sqltext.TableName {
-	return sqltext.TableName{Schema: strings.ToLower(schema), Name: strings.ToLower(name)}
 }
 
 // hasInsert reports whether an event is such an insert, or a compressed transaction that has one.
@@ -168,7 +164,7 @@ func (f *insertFinder) hasInsert(e binlog.Event) (found bool) {
 	switch e.Type {
 	case binlog.EventTableMap:
 		id, schema, name, _, err := binlog.ParseTableName(e.Body)
-		f.ids[id] = err == nil && f.names[lowerCase(string(schema), string(name))]
+		f.ids[id] = err == nil && f.names[sqltext.TableName{Schema: string(schema), Name: string(name)}.Fold(true)]
 	case binlog.EventPayload:
 		_ = f.payloads.ForEach(e, func(inner binlog.Event) error { // it fails where a Scanner has cut a large event
 			found = found || (slices.Contains(insertEvents, inner.Type) && f.hasInsert(inner))

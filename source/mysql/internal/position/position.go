@@ -122,8 +122,8 @@ func (p Position) HasGTIDs() bool { return p.MariaDB || p.ByGTID }
 // informative.
 func (p Position) UsesMySQLGTIDs() bool { return p.ByGTID && !p.MariaDB }
 
-// needsXAPrepare reports whether an undecided XA transaction with outbox rows must be read again, from XAFile.
-func (p Position) needsXAPrepare() bool { return p.XAFile != "" }
+// NeedsXAPrepare reports whether an undecided XA transaction with outbox rows must be read again, from XAFile.
+func (p Position) NeedsXAPrepare() bool { return p.XAFile != "" }
 
 // withoutXAPrepare returns p without XAFile and XAOffset, which do not help to identify the server.
 func (p Position) withoutXAPrepare() Position {
@@ -172,7 +172,7 @@ func AtOrAfter(a, b source.Position) bool {
 		return false
 	}
 	// The rows of an undecided XA transaction precede the position, but have not been delivered.
-	return !later.needsXAPrepare() && later.covers(earlier)
+	return !later.NeedsXAPrepare() && later.covers(earlier)
 }
 
 // covers reports whether every transaction before other is also before p.

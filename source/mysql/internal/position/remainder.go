@@ -61,7 +61,7 @@ func (r Remainder) Find(ctx context.Context, q *client.Session, lost Position, c
 // the binlog that is left.
 func (r Remainder) findAfterPurge(ctx context.Context, q *client.Session, lost, oldest Position, files []client.BinlogFile) (from Position, found bool, err error) {
 	// If only the file with an undecided XA transaction was purged, the position is usable without it.
-	if lost.needsXAPrepare() && !hasFile(files, lost.XAFile) && hasFile(files, lost.File) {
+	if lost.NeedsXAPrepare() && !hasFile(files, lost.XAFile) && hasFile(files, lost.File) {
 		return lost.withoutXAPrepare(), true, nil
 	}
 

@@ -37,7 +37,7 @@ func StartAtOffset(at Position) Start {
 		start.Offset = at.LastOffset
 		start.VerifyLast = true
 	}
-	if at.needsXAPrepare() { // the rows of a prepared XA transaction precede at, but its commit is still to come
+	if at.NeedsXAPrepare() { // the rows of a prepared XA transaction precede at, but its commit is still to come
 		start.File = at.XAFile
 		start.Offset = at.XAOffset
 	}

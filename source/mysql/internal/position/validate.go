@@ -179,7 +179,7 @@ func (v Validator) validateFile(ctx context.Context, q *client.Session, at Posit
 	if err != nil {
 		return err
 	}
-	if at.needsXAPrepare() && !hasFile(files, at.XAFile) {
+	if at.NeedsXAPrepare() && !hasFile(files, at.XAFile) {
 		return message.Position(fault.CodePositionLost, nil,
 			fmt.Sprintf("binlog %s is gone, and it held an undecided XA transaction with outbox rows, prepared at offset %d", at.XAFile, at.XAOffset),
 			advice.Do("If XA RECOVER still lists that transaction, commit it or roll it back."),

@@ -51,7 +51,7 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 	}
 
 	switch {
-	case offsetFits && at.needsXAPrepare():
+	case offsetFits && at.NeedsXAPrepare():
 		return StartAtOffset(at), v.validateFile(ctx, q, at) // this time including the file of the prepare
 	case offsetFits:
 		return StartAtOffset(at), nil
@@ -104,7 +104,7 @@ func (v Validator) skipPurgedFiles(ctx context.Context, q *client.Session, at Po
 	if !at.MariaDB || !v.Client.Server.MariaDB {
 		return at, nil
 	}
-	if at.File == "" || at.needsXAPrepare() { // an undecided XA transaction still needs its file
+	if at.File == "" || at.NeedsXAPrepare() { // an undecided XA transaction still needs its file
 		return at, nil
 	}
 	if at.Galera.node != galeraNode(q).node { // each Galera node has files of its own
