@@ -135,7 +135,7 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 
 // Judge implements source.PositionValidator. It also runs the checks that Open leaves to the stream's first events.
 func (s *Source) Judge(ctx context.Context, from source.Position) error {
-	return s.streamer.Validate(ctx, from)
+	return s.streamer.Validator().ValidateCheckpoint(ctx, from)
 }
 
 // Snapshot implements source.Snapshotter.
@@ -151,7 +151,7 @@ func (s *Source) Kept(ctx context.Context, from source.Position) (source.Retenti
 // List implements source.Lister. All tables are read in one consistent snapshot. Its transaction is read-only and its
 // session accepts one statement at a time, so source.Listing.Where cannot change anything.
 func (s *Source) List(ctx context.Context, what source.Listing, emit func([]source.Listed) error) error {
-	return s.rows.List(ctx, what, emit)
+	return s.rows.ListSkimming(ctx, what, nil, emit)
 }
 
 // Newest implements source.Sampler. The newest row is the last by primary key, which needs no table scan.

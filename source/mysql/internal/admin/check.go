@@ -290,7 +290,7 @@ func (c *Checker) GrantUnreadable(ctx context.Context, at source.Position, purge
 		privileges += ", UPDATE (" + table.NameList(columns) + ")"
 	}
 	for _, t := range slices.Concat(c.Tables.Named, hidden) {
-		if fault.Is(c.Inspector.RequireReadable(ctx, q, t), fault.CodeGrantMissing) {
+		if fault.Is(prereq.RequireReadable(ctx, q, t, c.Inspector.Connector), fault.CodeGrantMissing) {
 			grants = append(grants, fmt.Sprintf("GRANT %s ON %s TO %s;", privileges, t, q.Server().QuotedAccount()))
 		}
 	}

@@ -74,11 +74,6 @@ func (in *Inspector) RequireNamedTables(ctx context.Context, q *client.Session) 
 	return nil
 }
 
-// RequireReadable checks that t exists, and that the user may read it.
-func (in *Inspector) RequireReadable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
-	return requireReadable(ctx, q, t, in.Connector)
-}
-
 // validateTenantColumns passes the tenants' definitions to Validate, which also records how each is mapped.
 func (in *Inspector) validateTenantColumns(ctx context.Context, q *client.Session) error {
 	if err := in.Tables.Refresh(ctx); err != nil {
@@ -177,7 +172,7 @@ func requireTable(
 	connector string,
 	validate func(*source.Table) error,
 ) error {
-	if err := requireReadable(ctx, q, t, connector); err != nil {
+	if err := RequireReadable(ctx, q, t, connector); err != nil {
 		return err
 	}
 	if err := requirePlainTable(ctx, q, t, connector); err != nil {
@@ -199,7 +194,8 @@ func requireTable(
 	return err
 }
 
-func requireReadable(ctx context.Context, q *client.Session, t sqltext.TableName, connector string) error {
+// RequireReadable checks that t exists, and that the user may read it.
+func RequireReadable(ctx context.Context, q *client.Session, t sqltext.TableName, connector string) error {
 	err := q.TouchTable(ctx, t)
 	switch code := client.ErrorCode(err); {
 	case code == mysql.ER_BAD_DB_ERROR:

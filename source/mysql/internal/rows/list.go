@@ -18,12 +18,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// List reads all tables in one view.
-func (r *Reader) List(ctx context.Context, what source.Listing, emit func([]source.Listed) error) error {
-	return r.ListSkimming(ctx, what, nil, emit)
-}
-
-// ListSkimming implements capability.ListSkimming.
+// ListSkimming implements capability.ListSkimming. It reads all tables in one view. skim may be nil.
 func (r *Reader) ListSkimming(ctx context.Context, what source.Listing, skim capability.Skimmer, emit func([]source.Listed) error) error {
 	return r.list(ctx, what, skim, nil, emit)
 }
@@ -76,7 +71,7 @@ type tableLister struct {
 	name   sqltext.TableName
 	what   source.Listing
 	skim   capability.Skimmer // may be nil
-	limit  *int               // how many more rows ListFirst wants; nil for List
+	limit  *int               // how many more rows ListFirst wants; nil for ListSkimming
 }
 
 // list runs a single query, which the server pauses while emit blocks.

@@ -29,7 +29,7 @@ type Reader struct {
 
 	sortKeys sortkey.Keys // the order of each table's last ordered listing
 	clocks   listing.Clocks
-	// listedServer is the identity of the server on which List last read rows. LogEnd checks that it is on the same
+	// listedServer is the identity of the server on which rows were last listed. LogEnd checks that it is on the same
 	// server, and clears the field.
 	listedServer string
 }
@@ -54,7 +54,7 @@ func NewReader(p Parts) *Reader {
 // SortKeys returns the order of each table's last ordered listing.
 func (r *Reader) SortKeys() *sortkey.Keys { return &r.sortKeys }
 
-// LogEnd returns the current end of the binlog, which follows every row that List has seen.
+// LogEnd returns the current end of the binlog, which follows every row that a listing has seen.
 func (r *Reader) LogEnd(ctx context.Context) (string, error) {
 	q, err := r.Client.Refresh(ctx)
 	if err != nil {

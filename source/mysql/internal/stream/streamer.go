@@ -65,11 +65,6 @@ func New(p Parts) *Streamer {
 	return s
 }
 
-// Validate returns an error if Open could not resume at a position.
-func (s *Streamer) Validate(ctx context.Context, from source.Position) error {
-	return s.validator.ValidateCheckpoint(ctx, from)
-}
-
 // Validator returns the validator that Open uses. The commands share it, because it also watches over the lease.
 func (s *Streamer) Validator() *resume.Validator { return s.validator }
 
