@@ -48,6 +48,12 @@ var accountingBugs = []bug{
 		`o.Reason != "" && !o.Waivable`, `o.Reason != ""`},
 	{"one row with a record ends its period's loss", "internal/evidence/recovery_losses.go",
 		"hasRecord && (soFar || !anyBefore)", "hasRecord || (soFar && anyBefore)"},
+	{"an unreadable parked aggregate keeps the rows of only one table", "internal/evidence/parked.go",
+		"!entry.Whole && entry.Key == nil", "!entry.Whole"},
+	{"the first row of a long loss is not kept", "internal/evidence/incident.go",
+		"n < i.MinID", "n <= i.MinID"},
+	{"a census clears a gap that appeared while it ran", "internal/evidence/recorder_seal.go",
+		"upToDate && err == nil", "err == nil"},
 
 	// These reorder a recovery.
 	{"the last row that may precede skimmed ones passes for safe", "internal/evidence/skim_publish.go",
@@ -58,6 +64,16 @@ var accountingBugs = []bug{
 		"c.found.Needed[sorting] |= sortKey.Disputes(", "c.found.Needed[sorting] = sortKey.Disputes("},
 	{"the log is sorted by the key that it should test", "internal/accounting/compare/gap_order.go",
 		"cmp.Compare(a.logRank, b.logRank)", "cmp.Compare(a.Rank, b.Rank)"},
+	{"a pooled id passes for later than the skimmed rows", "internal/evidence/skim_order.go",
+		"!s.order.isFollowedBy(listed, column) || !", "!s.order.isFollowedBy(listed, column) && !"},
+	{"superseded letters are parked again only if the log has them", "internal/evidence/recovery.go",
+		"row.InLog || facts.Tally == tally.NeverRead", "row.InLog"},
+
+	// These make a recovery omit a row.
+	{"an old creation time excuses an overdue record", "internal/evidence/status.go",
+		"e.Tally == tally.Aged && e.Record == MayBeGone", "e.Tally == tally.Aged"},
+	{"a row of the same second passes for the witness", "internal/evidence/internal/tally/witness.go",
+		"w.Created%microsPerSecond != 0 &&", "w.Created != 0 &&"},
 
 	// These pass a verify that should fail.
 	{"compaction explains the last event of a key", "internal/accounting/compare/absence.go",
@@ -68,4 +84,12 @@ var accountingBugs = []bug{
 		"period.Settings.Cluster == ledger.Stdout || isDetour(periods, i, now)", "period.Settings.Cluster == ledger.Stdout"},
 	{"retention explains a row that went to a mistaken topic", "internal/evidence/audit_losses.go",
 		"place.lost || (unexplained && followsCopy(", "unexplained && (place.lost || followsCopy("},
+	{"a census forgets a skipped log whose rows were deleted", "internal/evidence/internal/ledger/unpublished.go",
+		"e.isSuspected() && e.Rows.Empty()", "e.isOpenGap() && e.Rows.Empty()"},
+	{"any record with its id will do for a row that was read after a takeover", "internal/evidence/audit_verdict.go",
+		"case v.foreign && hasEqual:", "case v.foreign:"},
+
+	// This raises an alarm about a healthy connector.
+	{"rows that the filter omits count as having bypassed the log", "internal/evidence/tables.go",
+		"; ts.Selects(&row.Row) {", "; row.Table != nil {"},
 }
