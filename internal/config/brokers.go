@@ -67,9 +67,6 @@ func parseBroker(entry string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if strings.HasPrefix(host, "#") {
-		return "", errors.New("has a comment where a host should be")
-	}
 
 	if port == "" {
 		port = "9092"

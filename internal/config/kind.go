@@ -241,19 +241,9 @@ func timeZone(field func(*Config) **time.Location) kind {
 	}}
 }
 
+// parseDurationAtLeast is cmdline.ParseDuration with a lower limit, and with errors that complete a sentence about a
+// variable.
 func parseDurationAtLeast(s string, lowest time.Duration) (time.Duration, error) {
-	d, err := parseDuration(s)
-	if err != nil {
-		return 0, err
-	}
-	if d < lowest {
-		return 0, errors.New("is too short")
-	}
-	return d, nil
-}
-
-// parseDuration is cmdline.ParseDuration with errors that complete a sentence about a variable.
-func parseDuration(s string) (time.Duration, error) {
 	s = strings.TrimSpace(s)
 	if _, err := strconv.ParseFloat(s, 64); err == nil && s != "0" {
 		return 0, errors.New("is a number without a unit")
@@ -264,6 +254,8 @@ func parseDuration(s string) (time.Duration, error) {
 		return 0, fmt.Errorf("is ambiguous: %w", err)
 	case err != nil:
 		return 0, errors.New("is not a duration")
+	case d < lowest:
+		return 0, errors.New("is too short")
 	}
 	return d, nil
 }

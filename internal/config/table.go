@@ -80,32 +80,14 @@ type identifierRules struct {
 	defaultSchema string // schema of an unqualified table; empty: resolved by the server
 	qualify       bool   // the server does not know defaultSchema, so it is added to the table
 	fold          bool   // unquoted names are lower-cased
-	checkLength   func(name string) error
+	mysql         bool   // the limit on a name's length is MySQL's
 }
 
 func identifierRulesFor(s Source) identifierRules {
 	if s.MySQL() {
-		return identifierRules{
-			defaultSchema: s.Database,
-			checkLength: func(name string) error {
-				if n := utf8.RuneCountInString(name); n > maxMySQLIdentifierRunes {
-					return fmt.Errorf("has a name of %d characters, the limit is %d", n, maxMySQLIdentifierRunes)
-				}
-				return nil
-			},
-		}
+		return identifierRules{defaultSchema: s.Database, mysql: true}
 	}
-	return identifierRules{
-		defaultSchema: s.Schema,
-		qualify:       true,
-		fold:          true,
-		checkLength: func(name string) error {
-			if len(name) > maxPostgresIdentifierBytes {
-				return fmt.Errorf("has a name of %d bytes, the limit is %d", len(name), maxPostgresIdentifierBytes)
-			}
-			return nil
-		},
-	}
+	return identifierRules{defaultSchema: s.Schema, qualify: true, fold: true}
 }
 
 // parseTables parses the value of OUTBOXD_TABLES, such as: orders=sales.outbox, "Billing".outbox, tenant_*.outbox.
@@ -234,8 +216,12 @@ func (rules identifierRules) checkName(name string) error {
 		return errors.New("has an empty name")
 	case strings.ContainsFunc(name, isControlOrInvalid):
 		return errors.New("has a control character or malformed UTF-8 in a name")
+	case rules.mysql && utf8.RuneCountInString(name) > maxMySQLIdentifierRunes:
+		return fmt.Errorf("has a name of %d characters, the limit is %d", utf8.RuneCountInString(name), maxMySQLIdentifierRunes)
+	case !rules.mysql && len(name) > maxPostgresIdentifierBytes:
+		return fmt.Errorf("has a name of %d bytes, the limit is %d", len(name), maxPostgresIdentifierBytes)
 	}
-	return rules.checkLength(name)
+	return nil
 }
 
 func isControlOrInvalid(r rune) bool {
