@@ -21,23 +21,16 @@ type optionReader struct {
 	unresolved map[string]bool // options that are needed but contain a placeholder
 }
 
+// newOptionReader reads the connector's options, then the worker's, and then applies the overrides.
 func newOptionReader(in Input) (*optionReader, error) {
+	connector, err := connectconfig.Read(in.Connector, in.Name)
+	if err != nil {
+		return nil, err
+	}
 	r := &optionReader{
 		notes:      notes{general: map[Note]string{}},
 		used:       map[string]bool{},
 		unresolved: map[string]bool{},
-	}
-	if err := r.load(in); err != nil {
-		return nil, err
-	}
-	return r, nil
-}
-
-// load reads the connector's options, then the worker's, and then applies the overrides.
-func (r *optionReader) load(in Input) error {
-	connector, err := connectconfig.Read(in.Connector, in.Name)
-	if err != nil {
-		return err
 	}
 	r.configuration = configuration{
 		options:    map[string]string{},
@@ -53,11 +46,11 @@ func (r *optionReader) load(in Input) error {
 
 	if in.Worker != nil {
 		if r.server {
-			return errors.New("--worker-config does not apply to Debezium Server, which has no worker")
+			return nil, errors.New("--worker-config does not apply to Debezium Server, which has no worker")
 		}
 		w, err := connectconfig.ReadWorker(in.Worker)
 		if err != nil {
-			return fmt.Errorf("--worker-config: %w", err)
+			return nil, fmt.Errorf("--worker-config: %w", err)
 		}
 		r.add(workerPrefix, w)
 	}
@@ -67,7 +60,7 @@ func (r *optionReader) load(in Input) error {
 		r.override(strings.TrimSpace(s.Name), s.Value)
 	}
 	r.checkSchemasOptions(connector)
-	return nil
+	return r, nil
 }
 
 // add copies the options of c, with prefix before their names, and turns its notes into warnings.
