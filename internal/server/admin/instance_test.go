@@ -58,7 +58,7 @@ func TestUnpublishedRowsAreReportedBesideAnOutage(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	r := Instance{Status: pipeline.Status{State: pipeline.Active, Since: now, CaughtUp: true, Unpublished: evidence.Unpublished{Tables: []string{"shop.outbox"}}}}
-	limits := Limits{}.withDefaults()
+	limits := stallLimits
 	if s := limits.status(r, now); s.Ready || !strings.Contains(s.Blocked, "shop.outbox") || !strings.Contains(s.Todo, "outboxd recover") {
 		t.Errorf("status: %+v", s)
 	}

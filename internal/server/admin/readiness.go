@@ -12,24 +12,18 @@ import (
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
-// defaultStallLimit makes a stall visible within a minute.
-const defaultStallLimit = 45 * time.Second
+// stallLimit makes a stall visible within a minute.
+const stallLimit = 45 * time.Second
 
 // Limits are the times without progress after which an active instance counts as stalled, and so is not ready
-// (invariant I8 in package pipeline). Zero means 45 s.
+// (invariant I8 in package pipeline).
 type Limits struct {
 	Source time.Duration // no data from the source while nothing is in flight
 	Sink   time.Duration // no acknowledgement while events are in flight
 	Save   time.Duration // failing saves while events are unsaved
 }
 
-func (l Limits) withDefaults() Limits {
-	return Limits{
-		Source: cmp.Or(l.Source, defaultStallLimit),
-		Sink:   cmp.Or(l.Sink, defaultStallLimit),
-		Save:   cmp.Or(l.Save, defaultStallLimit),
-	}
-}
+var stallLimits = Limits{Source: stallLimit, Sink: stallLimit, Save: stallLimit}
 
 // The values of readiness.Role.
 const (

@@ -52,7 +52,6 @@ type Config struct {
 	ActionToken func() (string, error)
 	Actions     []Action
 	Metrics     http.Handler // serves /metrics; may be nil
-	Limits      Limits
 	// Hosts are the names that a Host header may contain besides IP addresses and localhost. They have no port, and
 	// case is ignored.
 	Hosts []string
@@ -63,6 +62,7 @@ type Config struct {
 // Server is an HTTP server. Start and Shutdown must not be called concurrently.
 type Server struct {
 	cfg                 Config
+	limits              Limits
 	http                http.Server
 	policy              string // the page's Content-Security-Policy
 	samples             samples
@@ -77,8 +77,7 @@ func New(cfg Config) *Server {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	cfg.Limits = cfg.Limits.withDefaults()
-	s := &Server{cfg: cfg, policy: pagePolicy(), quit: make(chan struct{})}
+	s := &Server{cfg: cfg, limits: stallLimits, policy: pagePolicy(), quit: make(chan struct{})}
 	s.http = http.Server{
 		Handler:           s.Handler(),
 		ReadHeaderTimeout: 5 * time.Second,
@@ -192,9 +191,9 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	var result readiness
 	switch r.URL.Query().Get("for") {
 	case "":
-		result = s.cfg.Limits.readiness(s.cfg.Instance(), s.cfg.Now())
+		result = s.limits.readiness(s.cfg.Instance(), s.cfg.Now())
 	case forRollout:
-		result = s.cfg.Limits.rolloutReadiness(s.cfg.Instance(), s.cfg.Now())
+		result = s.limits.rolloutReadiness(s.cfg.Instance(), s.cfg.Now())
 	default:
 		writeJSON(w, http.StatusBadRequest, errorResponse{"for can only be rollout"})
 		return
@@ -219,7 +218,7 @@ func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, http.StatusOK, s.currentStatus())
 }
 
-func (s *Server) currentStatus() Status { return s.cfg.Limits.status(s.cfg.Instance(), s.cfg.Now()) }
+func (s *Server) currentStatus() Status { return s.limits.status(s.cfg.Instance(), s.cfg.Now()) }
 
 // requireViewToken accepts the view token as a bearer token or as a basic authentication password, for which a
 // browser can prompt.

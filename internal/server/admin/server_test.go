@@ -27,14 +27,15 @@ import (
 )
 
 func newServer(in Instance) *Server {
-	return New(Config{
+	s := New(Config{
 		Instance: func() Instance { return in },
 		Metrics:  http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "metrics here") }),
-		Limits:   limits,
 		Hosts:    []string{"Relay.example"},
 		Now:      func() time.Time { return now },
 		Log:      zap.NewNop(),
 	})
+	s.limits = limits
+	return s
 }
 
 func send(s *Server, method, host, target string) *httptest.ResponseRecorder {
@@ -306,8 +307,8 @@ func TestRequestsAreLimited(t *testing.T) {
 
 func TestDefaultLimits(t *testing.T) {
 	t.Parallel()
-	got := New(Config{Limits: Limits{Sink: time.Second}, Log: zap.NewNop()}).cfg.Limits
-	if want := (Limits{defaultStallLimit, time.Second, defaultStallLimit}); got != want {
+	got := New(Config{Log: zap.NewNop()}).limits
+	if want := (Limits{45 * time.Second, 45 * time.Second, 45 * time.Second}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
