@@ -68,18 +68,12 @@ func New(name, version, commit string, status func() pipeline.Status, now func()
 			Buckets: prometheus.ExponentialBuckets(64, 4, 10), // to 16 MiB
 		}),
 		rejected: newCounterVec("outboxd_events_rejected_total", "Events that could not be published.", "reason"),
-		fallbacks: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "outboxd_schema_fallbacks_total",
-			Help: "Events encoded with an earlier version of their schema, because they do not fit the selected one.",
-		}),
-		duplicates: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "outboxd_possible_repeats_total",
-			Help: "Events sent again that the broker may already have stored and cannot deduplicate.",
-		}),
-		deadLettered: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "outboxd_events_dead_lettered_total",
-			Help: "Events written to the dead-letter topic.",
-		}),
+		fallbacks: newCounter("outboxd_schema_fallbacks_total",
+			"Events encoded with an earlier version of their schema, because they do not fit the selected one."),
+		duplicates: newCounter("outboxd_possible_repeats_total",
+			"Events sent again that the broker may already have stored and cannot deduplicate."),
+		deadLettered: newCounter("outboxd_events_dead_lettered_total",
+			"Events written to the dead-letter topic."),
 	}
 
 	build := prometheus.NewGauge(prometheus.GaugeOpts{
@@ -100,6 +94,10 @@ func New(name, version, commit string, status func() pipeline.Status, now func()
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
 	return m
+}
+
+func newCounter(name, help string) prometheus.Counter {
+	return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 }
 
 func newCounterVec(name, help string, labels ...string) *prometheus.CounterVec {
@@ -129,10 +127,7 @@ func (m *Metrics) PurgeHooks(name string) purge.Hooks {
 		Name: "outboxd_purge_kept_rows",
 		Help: "Rows older than OUTBOXD_PURGE_AFTER that the last complete scan kept.",
 	}, []string{"table", "reason"})
-	failures := prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "outboxd_purge_errors_total",
-		Help: "Purge passes that failed.",
-	})
+	failures := newCounter("outboxd_purge_errors_total", "Purge passes that failed.")
 	succeeded := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "outboxd_purge_last_success_timestamp_seconds",
 		Help: "When a purge pass last succeeded on this instance; 0 if none has.",
