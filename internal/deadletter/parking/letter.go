@@ -55,7 +55,7 @@ func (l *Letter) Event() string {
 }
 
 // IDText returns an event id in the form stored in checkpoints: unchanged if it is valid UTF-8, otherwise in
-// hexadecimal.
+// hexadecimal. The key and headers of a parked event are shown in the same form.
 func IDText(id []byte) string {
 	if utf8.Valid(id) {
 		return string(id)

@@ -167,13 +167,13 @@ func parkedEvent(l *parking.Letter, payload bool) ParkedEvent {
 	}
 
 	out.Topic = m.Topic
-	out.Key = textOrHex(m.Key)
+	out.Key = parking.IDText(m.Key)
 	out.Bytes = m.Size()
 	out.Headers = map[string]string{}
 	for _, h := range m.Headers {
 		out.Headers[h.Name] = ""
 		if payload {
-			out.Headers[h.Name] = textOrHex(h.Value)
+			out.Headers[h.Name] = parking.IDText(h.Value)
 		}
 	}
 	switch {
@@ -184,11 +184,4 @@ func parkedEvent(l *parking.Letter, payload bool) ParkedEvent {
 		out.ValueBase64 = m.Value
 	}
 	return out
-}
-
-func textOrHex(b []byte) string {
-	if utf8.Valid(b) {
-		return string(b)
-	}
-	return fmt.Sprintf("0x%x", b)
 }
