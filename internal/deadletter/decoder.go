@@ -33,7 +33,7 @@ type decoder struct {
 
 // rawLetter is a copy of the records of one letter.
 type rawLetter struct {
-	headers []kafkaconn.Header // of the first record
+	headers []sink.Header // of the first record
 	key     []byte
 	value   []byte
 	parts   int // read so far, if it is split
@@ -41,9 +41,7 @@ type rawLetter struct {
 
 // add processes the next record. It returns errLimitReached when enough letters are complete.
 func (d *decoder) add(r *kafkaconn.Record) error {
-	connector, _ := metadataValue(r.Headers, headerConnector)
-	entry, _ := metadataValue(r.Headers, headerEntry)
-	if string(connector) != d.connector || string(entry) != d.entry {
+	if string(metadataOf(r, headerConnector)) != d.connector || string(metadataOf(r, headerEntry)) != d.entry {
 		return nil
 	}
 
@@ -125,7 +123,7 @@ func endsLetter(r *kafkaconn.Record) bool {
 }
 
 // metadataValue looks up a metadata header. It ignores the event's own headers, which may use the same names.
-func metadataValue(headers []kafkaconn.Header, name string) (value []byte, found bool) {
+func metadataValue(headers []sink.Header, name string) (value []byte, found bool) {
 	for _, h := range headers {
 		if h.Name == name {
 			return h.Value, true
@@ -147,13 +145,7 @@ func newRawLetter(r *kafkaconn.Record) *rawLetter {
 	return &rawLetter{headers: slices.Clone(r.Headers), key: bytes.Clone(r.Key), value: bytes.Clone(r.Value)}
 }
 
-func (r *rawLetter) size() int {
-	n := len(r.key) + len(r.value)
-	for _, h := range r.headers {
-		n += len(h.Name) + len(h.Value)
-	}
-	return n
-}
+func (r *rawLetter) size() int { return len(r.key) + len(r.value) + headersSize(r.headers) }
 
 // splitHeaders separates the metadata from the event's own headers.
 func (r *rawLetter) splitHeaders() (metadata map[string][]byte, own []sink.Header) {
@@ -169,10 +161,7 @@ func (r *rawLetter) splitHeaders() (metadata map[string][]byte, own []sink.Heade
 			break
 		}
 	}
-	for _, h := range rest {
-		own = append(own, sink.Header(h))
-	}
-	return metadata, own
+	return metadata, append(own, rest...)
 }
 
 // decode reverses encode, once the parts have been joined.

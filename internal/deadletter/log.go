@@ -54,8 +54,7 @@ type Config struct {
 
 // Log is a connector's view of the dead-letter topic.
 type Log struct {
-	cfg    Config
-	extent func(ctx context.Context) (kafkaconn.Extent, error) // queryExtent, except in tests
+	cfg Config
 
 	// Used only by the publishing goroutine.
 	validated      bool  // Config.Validate has succeeded
@@ -67,11 +66,7 @@ type Log struct {
 var _ parking.Log = (*Log)(nil)
 
 // New returns a Log. It does not connect.
-func New(cfg Config) *Log {
-	l := &Log{cfg: cfg}
-	l.extent = l.queryExtent
-	return l
-}
+func New(cfg Config) *Log { return &Log{cfg: cfg} }
 
 // Wrap implements parking.Log. It encodes a letter as one or more records.
 func (l *Log) Wrap(ctx context.Context, letter *parking.Letter) ([]sink.Message, error) {
@@ -180,8 +175,8 @@ func (l *Log) waitStable(ctx context.Context, upTo int64) (kafkaconn.Extent, err
 	return extent, nil
 }
 
-// queryExtent returns the offsets of the topic's first partition, which has all letters.
-func (l *Log) queryExtent(ctx context.Context) (kafkaconn.Extent, error) {
+// extent returns the offsets of the topic's first partition, which has all letters.
+func (l *Log) extent(ctx context.Context) (kafkaconn.Extent, error) {
 	extents, _, err := l.cfg.Conn.Extents(ctx, []string{l.cfg.Topic}, time.Time{})
 	switch {
 	case err != nil:

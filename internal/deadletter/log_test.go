@@ -42,7 +42,7 @@ func decodeAll(messages []sink.Message) ([]parking.Letter, error) {
 	for i, m := range messages {
 		r := &kafkaconn.Record{Offset: int64(i), Timestamp: m.Timestamp, Key: m.Key, Value: m.Value}
 		for _, h := range m.Headers {
-			r.Headers = append(r.Headers, kafkaconn.Header(h))
+			r.Headers = append(r.Headers, h)
 		}
 		if err := d.add(r); err != nil {
 			return d.letters, err
@@ -240,19 +240,28 @@ func TestPartsFitTheTopicLimit(t *testing.T) {
 	expect.AtMost(t, "records", len(wrapped), 256)
 }
 
+// changingExtent is a cluster that only reports the offsets of one partition.
+type changingExtent struct {
+	Cluster
+	current func() kafkaconn.Extent
+}
+
+func (c changingExtent) Extents(context.Context, []string, time.Time) ([]kafkaconn.Extent, []string, error) {
+	return []kafkaconn.Extent{c.current()}, nil, nil
+}
+
 // A read waits for the transactions that were open when it began, but not for later ones, and
 // only up to a timeout.
 func TestReadWaitsForOpenTransactions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := newLog(1 << 20)
 		began := time.Now()
-		l.extent = func(context.Context) (kafkaconn.Extent, error) {
+		l := New(Config{Topic: "dead", Conn: changingExtent{current: func() kafkaconn.Extent {
 			if time.Since(began) < 3*time.Second {
-				return kafkaconn.Extent{Start: 0, Stable: 5, End: 9}, nil
+				return kafkaconn.Extent{Start: 0, Stable: 5, End: 9}
 			}
-			return kafkaconn.Extent{Start: 0, Stable: 10, End: 30}, nil
-		}
+			return kafkaconn.Extent{Start: 0, Stable: 10, End: 30}
+		}}})
 		got, err := l.waitStable(t.Context(), 0)
 		expect.NoError(t, "waitStable", err)
 		expect.Equal(t, "Stable", got.Stable, 9)

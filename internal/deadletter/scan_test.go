@@ -57,7 +57,7 @@ func (s *storedTopic) ReadRetained(_ context.Context, extents []kafkaconn.Extent
 	for e, offset := extents[0], extents[0].Stable-extents[0].Records(); offset < e.Stable && err == nil; offset++ {
 		r := kafkaconn.Record{Offset: offset, Key: s.messages[offset].Key, Timestamp: s.messages[offset].Timestamp}
 		for _, h := range s.messages[offset].Headers {
-			r.Headers = append(r.Headers, kafkaconn.Header(h))
+			r.Headers = append(r.Headers, h)
 		}
 		err = visit(&r)
 	}
@@ -127,7 +127,7 @@ func TestEventsAreIdentifiedByTheirHeaders(t *testing.T) {
 		for _, m := range records {
 			r := &kafkaconn.Record{Offset: offset}
 			for _, h := range m.Headers {
-				r.Headers = append(r.Headers, kafkaconn.Header(h))
+				r.Headers = append(r.Headers, h)
 			}
 			offset++
 			if newLog(0).onlyOwn(c.add)(r) != nil {

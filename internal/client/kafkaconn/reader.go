@@ -11,6 +11,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/sink"
 )
 
 const (
@@ -44,10 +45,7 @@ type Record struct {
 }
 
 // Header is a record header. A nil Value is a null header.
-type Header struct {
-	Name  string
-	Value []byte
-}
+type Header = sink.Header
 
 // Header returns the value of the last header with the given name.
 func (r *Record) Header(name string) (value []byte, found bool) {
