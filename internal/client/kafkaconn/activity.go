@@ -24,8 +24,7 @@ const (
 	apiDescribeConfigs = 32 // for a topic
 )
 
-// activity is what the watch knows about one connection, from the start of its dial. Its methods for the connection do
-// nothing on a nil activity.
+// activity is what the watch knows about one connection, from the start of its dial.
 type activity struct {
 	dialer    *dialer
 	address   string
@@ -62,7 +61,7 @@ func newActivity(d *dialer, address string, p purpose) *activity {
 
 // expect notes that a request is being sent.
 func (a *activity) expect(api int16) {
-	if a == nil || a.dialer.unwatched {
+	if a.dialer.unwatched {
 		return
 	}
 	a.mu.Lock()
@@ -91,9 +90,6 @@ func (a *activity) connected(reused bool) {
 
 // received notes that data has arrived. more reports whether further data is expected.
 func (a *activity) received(now time.Time, more bool) {
-	if a == nil {
-		return
-	}
 	a.mu.Lock()
 	a.wait.since = time.Time{}
 	if more {
@@ -114,9 +110,6 @@ func (a *activity) received(now time.Time, more bool) {
 
 // failed notes that the dial or a read has failed with err, and returns the error to report.
 func (a *activity) failed(err error) error {
-	if a == nil {
-		return err
-	}
 	a.mu.Lock()
 	a.wait.since = time.Time{} // nothing more will arrive
 	a.mu.Unlock()

@@ -120,7 +120,7 @@ func (c Cluster) withClient(ctx context.Context, use func(sarama.Client) error) 
 // Responses to earlier requests still arrive. sarama closes a connection after a failed write, so a forbidden write
 // waits for the outstanding responses before it fails.
 func GateWrites(conf *sarama.Config, stopped <-chan struct{}, mayProduce func() bool) {
-	d := conf.Net.Proxy.Dialer.(*dialer)
+	d := dialerOf(conf)
 	d.stopped = stopped
 	d.mayProduce = mayProduce
 }

@@ -118,7 +118,7 @@ func TestBlockedWriteFailsAfterOutstandingResponses(t *testing.T) {
 				near, peer := net.Pipe()
 				d := newDialer(ctx, Cluster{})
 				d.stopped = stopped
-				w := &conn{Conn: near, dialer: d, outstanding: c.outstanding, responses: 10, drained: make(chan struct{}, 1)}
+				w := &conn{Conn: near, dialer: d, activity: unwatchedActivity(), outstanding: c.outstanding, responses: 10, drained: make(chan struct{}, 1)}
 				go func() { _, _ = io.Copy(io.Discard, w) }()
 				var err error
 				returned := false
@@ -161,7 +161,7 @@ func TestProduceIsGatedAtTheSocket(t *testing.T) {
 		}()
 		d := newDialer(t.Context(), Cluster{})
 		d.mayProduce = func() bool { return c.allowed }
-		w := &conn{Conn: near, dialer: d, lastIO: time.Now(), drained: make(chan struct{}, 1)}
+		w := &conn{Conn: near, dialer: d, activity: unwatchedActivity(), lastIO: time.Now(), drained: make(chan struct{}, 1)}
 		_, err := w.Write([]byte{0, 0, 0, 4, 0, c.key, 0, 9})
 		_ = near.Close()
 		if n := <-got; (n > 0) != c.sent || (err == nil) != c.sent {
@@ -217,4 +217,9 @@ func TestValidateRequiresHostAndPort(t *testing.T) {
 			t.Errorf("%q: %v", c.brokers, err)
 		}
 	}
+}
+
+// unwatchedActivity returns an activity that starts no timer and no probe, for a conn that was not dialed.
+func unwatchedActivity() *activity {
+	return &activity{dialer: &dialer{watch: newWatch(nil), unwatched: true}, lifetime: context.Background()}
 }

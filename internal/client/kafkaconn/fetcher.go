@@ -169,7 +169,7 @@ var lastFetchThrottle atomic.Pointer[FetchThrottle]
 // A broker's pause for the request_percentage quota is at most a second, so retries at that pace could keep the client
 // above its quota forever. The sleep therefore doubles each time (250 ms, 500 ms, …), until it exceeds QuotaWindow.
 func (f *Fetcher) throttled(pause time.Duration) {
-	d := f.conf.Net.Proxy.Dialer.(*dialer) // it knows the bootstrap brokers, and when the connection is closed
+	d := dialerOf(f.conf) // it knows the bootstrap brokers, and when the connection is closed
 	delay := f.throttledDelay
 	f.throttledDelay = min(max(minThrottledDelay, 2*delay), QuotaWindow+ShortPause)
 	ends := time.Now().Add(max(pause, delay) + ShortPause)

@@ -78,7 +78,7 @@ func poolOf(c Cluster) *pool {
 
 // DialAnew makes every connection that is opened with conf a new one, which shows that the broker is reachable and
 // accepts the credentials now. conf must come from SaramaConfig, and must not be in use yet.
-func DialAnew(conf *sarama.Config) { conf.Net.Proxy.Dialer.(*dialer).pool = nil }
+func DialAnew(conf *sarama.Config) { dialerOf(conf).pool = nil }
 
 // transport is an authenticated connection that can outlive its user.
 type transport struct {

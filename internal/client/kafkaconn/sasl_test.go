@@ -88,7 +88,7 @@ func TestPooledConnectionToRemoteBrokerIsRenewedOnlyOverTLS(t *testing.T) {
 				return remotePipe{near}, time.Now(), nil
 			})
 			require.NoError(t, "connect", err)
-			c := &conn{Conn: &replaceableConn{conn: pooled}, dialer: d, lastIO: time.Now()}
+			c := &conn{Conn: &replaceableConn{conn: pooled}, dialer: d, activity: unwatchedActivity(), lastIO: time.Now()}
 			if err := c.reauthenticate(); encryption == nil {
 				expect.Fault(t, err, fault.CodeConfig)
 			} else {
@@ -175,7 +175,7 @@ func TestReauthenticationDetectsDroppedConnection(t *testing.T) {
 				newConn := func(idle time.Duration) *conn {
 					near, peer := net.Pipe()
 					go func() { _, _ = io.Copy(io.Discard, peer) }() // accepts requests and never responds
-					c := &conn{Conn: &replaceableConn{conn: near}, dialer: d, lastIO: time.Now().Add(-idle), reauthAt: time.Now(), drained: make(chan struct{}, 1)}
+					c := &conn{Conn: &replaceableConn{conn: near}, dialer: d, activity: unwatchedActivity(), lastIO: time.Now().Add(-idle), reauthAt: time.Now(), drained: make(chan struct{}, 1)}
 					d.conns[c] = struct{}{}
 					return c
 				}
