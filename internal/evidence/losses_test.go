@@ -121,7 +121,7 @@ func TestConsentDoesNotCoverALossThatHasGrown(t *testing.T) {
 			expect.Equal(t, "the name is known at first", c.losses.Knows(c.offers(), name), true)
 			c.do(loseMany(tc.later))
 			expect.Equal(t, "the name is known", c.losses.Knows(c.offers(), name), false)
-			expect.Equal(t, "the name gives it up", c.losses.GiveUp(c.offers(), name), false)
+			require.Equal(t, "the name gives it up", c.losses.GiveUp(c.offers(), name), false)
 			expect.Equal(t, "the decisions have changed", c.losses.Decisions() != decisions, true)
 			expect.Contains(t, "events", c.offers()[0].Events, fmt.Sprintf("(%d)", len(numbers(tc.first))+1))
 		})
