@@ -30,24 +30,24 @@ func (r *Recovery) notePublishedAfterSkim(row Row) {
 }
 
 // AddIfLate takes a row that was not compared, and reports whether it is late: committed after the scan, rather than
-// skimmed. RowsToPublish then selects it. Only integer ids are remembered, so for others the answer can be MaybeMember.
+// skimmed. RowsToPublish then selects it. Without SkimmedIDs, the answer can be MaybeMember.
 func (r *Recovery) AddIfLate(table string, listed *source.Listed) (late source.Membership) {
 	s := r.skimming[table]
 	if s == nil {
 		return source.Member
 	}
 	spot, how := s.classify(listed)
-	switch {
-	case s.ids != nil && s.ids.IDs().Contains(spot.Key):
+	switch ids := r.SkimmedIDs(table); {
+	case ids != nil && ids.Contains(spot.Key):
 		return source.NotMember
-	case s.ids == nil && how != compared && s.rows > 0:
+	case ids == nil && how != compared && s.rows > 0:
 		return source.MaybeMember
 	}
 	s.toPublish.add(&spot)
 	return source.Member
 }
 
-// SkimmedIDs returns the ids of a table's skimmed rows, or nil if they are unknown.
+// SkimmedIDs returns the ids of a table's skimmed rows, or nil unless they are integers that summary.Builder can hold.
 func (r *Recovery) SkimmedIDs(table string) *summary.IDs {
 	if s := r.skimming[table]; s != nil && s.ids != nil {
 		return s.ids.IDs()

@@ -256,12 +256,14 @@ func TestRowThatIsCommittedAfterTheScanIsPublished(t *testing.T) {
 	for _, tc := range []struct {
 		name          string
 		shape         shape
+		tenRows       string
 		skimmed, late source.Membership
 	}{
-		{"the skimmed ids are known", serial, source.NotMember, source.Member},
-		{"they are not", uuids, source.MaybeMember, source.Member},
+		{"the skimmed ids are known", serial, "1-10", source.NotMember, source.Member},
+		{"they are not integers", uuids, "1-10", source.MaybeMember, source.Member},
+		{"they cannot be remembered", serial, "-5--5 2-10", source.MaybeMember, source.Member}, // as with very many sparse ids
 	} {
-		scenario(t, tc.name, tc.shape, history{publish("1-10")}, func(t *testing.T, c *connector) {
+		scenario(t, tc.name, tc.shape, history{publish(tc.tenRows)}, func(t *testing.T, c *connector) {
 			s := c.skim(skimPlan{key: byTime}, evidence.SkimLimits{})
 			c.do(insert("11"))
 			expect.Equal(t, "a skimmed row is late", s.AddIfLate(outbox, &c.rows[0]), tc.skimmed)
