@@ -325,6 +325,7 @@ linters:
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/internal/base/
+            - github.com/outboxd/outboxd/internal/contract/creation$
             - github.com/outboxd/outboxd/internal/contract/sortkey$
             - github.com/outboxd/outboxd/internal/evidence
             - github.com/outboxd/outboxd/internal/accounting/

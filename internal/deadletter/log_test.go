@@ -41,9 +41,7 @@ func decodeAll(messages []sink.Message) ([]parking.Letter, error) {
 	d := decoder{connector: "shop", entry: "orders/42", limit: 500}
 	for i, m := range messages {
 		r := &kafkaconn.Record{Offset: int64(i), Timestamp: m.Timestamp, Key: m.Key, Value: m.Value}
-		for _, h := range m.Headers {
-			r.Headers = append(r.Headers, h)
-		}
+		r.Headers = append(r.Headers, m.Headers...)
 		if err := d.add(r); err != nil {
 			return d.letters, err
 		}

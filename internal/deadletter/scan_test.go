@@ -56,9 +56,7 @@ func (s *storedTopic) Extents(context.Context, []string, time.Time) ([]kafkaconn
 func (s *storedTopic) ReadRetained(_ context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error, _ func(kafkaconn.Extent)) (err error) {
 	for e, offset := extents[0], extents[0].Stable-extents[0].Records(); offset < e.Stable && err == nil; offset++ {
 		r := kafkaconn.Record{Offset: offset, Key: s.messages[offset].Key, Timestamp: s.messages[offset].Timestamp}
-		for _, h := range s.messages[offset].Headers {
-			r.Headers = append(r.Headers, h)
-		}
+		r.Headers = append(r.Headers, s.messages[offset].Headers...)
 		err = visit(&r)
 	}
 	return err
@@ -126,9 +124,7 @@ func TestEventsAreIdentifiedByTheirHeaders(t *testing.T) {
 		}
 		for _, m := range records {
 			r := &kafkaconn.Record{Offset: offset}
-			for _, h := range m.Headers {
-				r.Headers = append(r.Headers, h)
-			}
+			r.Headers = append(r.Headers, m.Headers...)
 			offset++
 			if newLog(0).onlyOwn(c.add)(r) != nil {
 				t.Fatal("add failed")

@@ -146,17 +146,14 @@ func (w *World) Deliver() {
 	messages, err := router.Route(w.log[w.read:], nil)
 	w.must(err)
 	for _, m := range messages {
-		r := kafkaconn.Record{
+		w.records = append(w.records, kafkaconn.Record{
 			Topic:     m.Topic,
 			Offset:    int64(len(w.records)),
 			Timestamp: m.Timestamp,
 			Key:       m.Key,
 			Value:     m.Value,
-		}
-		for _, h := range m.Headers {
-			r.Headers = append(r.Headers, kafkaconn.Header{Name: h.Name, Value: h.Value})
-		}
-		w.records = append(w.records, r)
+			Headers:   append([]kafkaconn.Header(nil), m.Headers...),
+		})
 	}
 	w.read = len(w.log)
 	saved := evidencetest.Saved(position(w.read), routing.CountedColumns(w.Config), w.log, w.facts...)

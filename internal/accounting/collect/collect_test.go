@@ -57,9 +57,7 @@ func TestVerifyMatchesEveryRecordFormat(t *testing.T) {
 				}
 				m := messages[0]
 				r := kafkaconn.Record{Topic: m.Topic, Offset: int64(1 - n), Timestamp: m.Timestamp, Key: m.Key, Value: m.Value}
-				for _, h := range m.Headers {
-					r.Headers = append(r.Headers, kafkaconn.Header{Name: h.Name, Value: h.Value})
-				}
+				r.Headers = append(r.Headers, m.Headers...)
 				records = append(records, r)
 				e, err := v.CollectRow(&source.Listed{Row: row})
 				if err != nil {
