@@ -18,8 +18,9 @@ import (
 //  3. An operator runs `outboxd purge --give-up` with the name of the incident's Offer. GiveUp records that, and the rows
 //     may be deleted. Had a recovery published them instead, Settle would have removed the incident.
 //
-// The rows of an earlier place are kept and given up in the same way. The ledger has their period, so the note has only
-// the consent. Each period and incident is identified by a hash, its key. An Offer is one name for some of those keys.
+// After a move to another topic or cluster, the rows of the earlier place are kept and given up in the same way. The
+// ledger has their period, so the note has only the consent. Each period and incident is identified by a hash, its key.
+// An Offer is one name for the keys of some incidents, or else of some periods.
 //
 // The note is stored beside the checkpoint, because `outboxd purge` has no lease. The zero value is empty. It is not
 // safe for concurrent use.
@@ -34,7 +35,8 @@ type storedLosses struct {
 	Incidents []*incident `json:"incidents,omitempty"`
 	Periods   []string    `json:"periods,omitempty"` // the keys of those that were given up
 	Names     []string    `json:"names,omitempty"`   // of the offers that were given up, oldest first
-	// Copies says how far a mirror has copied an earlier place's records. The rows that showed it may have been purged.
+	// Copies says how far a mirror has copied an earlier place's records, so that the rows after that are known to be
+	// missing. It is stored because the rows that showed it may have been purged.
 	Copies copyEnds `json:"copies,omitempty"`
 }
 
@@ -163,9 +165,9 @@ func (l *Losses) Encode() string {
 	return ledger.JSON(l.stored)
 }
 
-// shrink tries to fit the note into maxLossBytes, without making any row deletable. It first drops Copies, whose rows
-// are kept for their period anyway. Then it widens each list of ids to its bounds, so that "3 and 7" also keeps 4 to 6.
-// A given-up list is dropped instead, because nobody has consented to losing 4 to 6.
+// shrink tries to fit the note into maxLossBytes, without making any row deletable. It first drops Copies: a row of an
+// earlier place is kept without it too. Then it widens each list of ids to its bounds, so that "3 and 7" also keeps 4
+// to 6. A given-up list is dropped instead, because nobody has consented to losing 4 to 6.
 func (l *Losses) shrink() {
 	if len(ledger.JSON(l.stored)) > maxLossBytes {
 		l.stored.Copies = nil

@@ -38,6 +38,7 @@ func (r *Recovery) Skim(table *source.Table, scan capability.Scan, filter []stri
 
 	var toList keySet
 	if s.recentFrom != math.MinInt64 {
+		// Without a limit, s.limit.key is math.MaxInt64.
 		toList.AddRange(min(s.recentFrom, s.limit.key), math.MaxInt64)
 		toList.Ranges() // saves memory: it sorts the set, after which adding a key in that range stores nothing
 	}
@@ -57,7 +58,7 @@ func (r *Recovery) Skim(table *source.Table, scan capability.Scan, filter []stri
 		return nil
 	})
 	s.Finish()
-	if len(s.leftOutExamples) > 0 {
+	if len(s.leftOutExamples) > 0 { // left-out rows still exist, so the ledger must keep their exclusion
 		r.ensureTable(s.name).anyLeftOut = true
 	}
 	return s.selection(&toList), err
@@ -152,6 +153,7 @@ func (s *tableSkim) treatmentOf(spot *tally.Spot, match ledger.Match) treatment 
 	return compared
 }
 
+// countSkimmed adds a row to the audit's totals and to the census, as comparing it would. It then notes what CheckSkim needs.
 func (s *tableSkim) countSkimmed(listed *source.Listed, row Row, spot *tally.Spot, match ledger.Match, how treatment) {
 	s.audit.ensureTable(s.name).count(match)
 	row.Traits = s.Count(spot, listed.Tx.CommitAt, s.proof.standing(s.name, row.ID, match))

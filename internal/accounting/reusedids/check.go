@@ -137,6 +137,7 @@ func (c *Checker) FindRewound(ctx context.Context, found Findings) (rewound Rewo
 
 	var doubted Rewound
 	for _, t := range tables {
+		// Ordinarily, an unsaved record counts only if its row is gone.
 		saved, undone := int64(0), t.highestWithoutRow()
 		if found.MayHaveLostRows { // even an id that has a row counts, because a restore may copy rows without their counter
 			saved, undone = t.saved, t.highestUndone()
@@ -187,7 +188,7 @@ func (r *Rewound) add(t *numberedTable, published int64) {
 	if t.Raise != nil {
 		r.Statements = append(r.Statements, t.Raise(published)+";")
 	}
-	if t.Raise == nil || t.rowAhead > 0 {
+	if t.Raise == nil || t.rowAhead > 0 { // a row above the column's counter suggests that the ids come from another one
 		r.otherSteps = advice.Join(r.otherSteps,
 			advice.Do("If the application takes the ids of %s from a counter in the database, first raise that above %d.", t.name, published))
 	}

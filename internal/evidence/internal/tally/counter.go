@@ -66,7 +66,7 @@ func (c *Counter) addOfOneTable(rows []source.Row) {
 	if witnessRow != nil && numbered.integerIDs { // false if a later row had no number, which discards the second tally
 		numbered.witness = l.witnessOf(witnessRow, numbered.witness.ID)
 	}
-	numbered.reduce(limit) // beside a second tally, t itself has only one span
+	numbered.reduce(limit) // t needs no reducing if it is not numbered, because it then has only one span
 }
 
 // takesAsWitness reports whether the row with this number becomes the witness. hold is Counter.HoldWitness.

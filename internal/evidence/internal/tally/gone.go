@@ -80,7 +80,8 @@ func (c goneCounter) fromSpan(first int) (gone int64) {
 	}
 	for i := first; i < len(c.groups); i++ {
 		read := c.groups[i].read
-		gone += c.skippedBetween(read.low, read.high).deductFrom(deficit(c.groups[i:i+1]), true)
+		const allWithinSpan = true
+		gone += c.skippedBetween(read.low, read.high).deductFrom(deficit(c.groups[i:i+1]), allWithinSpan)
 	}
 	return gone
 }
@@ -121,6 +122,7 @@ func (c goneCounter) amongYoung() (gone int64, exact bool) {
 	return gone, lacksNothing || laterSpansHaveHalf
 }
 
+// hasOnlySkipsAtEnd is true if the rows 1 to 100 were read, the table ends at 98, and 99 and 100 were skipped.
 func (c goneCounter) hasOnlySkipsAtEnd() bool {
 	last := len(c.groups) - 1 // the last span that still has a row, or else the first
 	for last > 0 && c.groups[last].count == 0 {
@@ -132,7 +134,8 @@ func (c goneCounter) hasOnlySkipsAtEnd() bool {
 	if c.fromSpan(last) == 0 {
 		return true
 	}
-	// Older rows of that span may have been purged, so count only from its highest row on.
+	// Older rows of that span may have been purged, so count only from its highest row on. That needs integer keys,
+	// which may be sequence numbers. layout.integerIDs, in contrast, is about the id column, by which skips are known.
 	g := &c.groups[last]
 	return c.integerIDs && g.count > 0 && c.fromID(g.highestKept, g, 1)+c.fromSpan(last+1) == 0
 }
