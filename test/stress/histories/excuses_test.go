@@ -16,7 +16,7 @@ type excuse struct {
 
 var allExcuses []*excuse
 
-// statedIn returns an excuse about order or repeats.
+// statedIn returns an excuse whose limit a page states with the phrase.
 func statedIn(page, name, phrase string) *excuse {
 	x := &excuse{name, page, phrase}
 	allExcuses = append(allExcuses, x)
@@ -25,29 +25,35 @@ func statedIn(page, name, phrase string) *excuse {
 
 const lossesPage = "reference/losses.md"
 
-// listedAs returns an excuse that is a row of losses.md. The row begins with the phrase.
+// listedAs returns an excuse for a lost event, which needs a row of losses.md. The row begins with the phrase.
 func listedAs(name, phrase string) *excuse { return statedIn(lossesPage, name, "\n| "+phrase) }
 
+// falseAlarm returns an excuse for a delivered row that looks lost. The manual has one rule for all of them.
+func falseAlarm(name string) *excuse {
+	return statedIn(lossesPage, name, "a delivered row can look lost")
+}
+
 var (
-	givenUp           = listedAs("lost: given up with --accept-gap", "You skip or drop events")
-	givenUpInPurge    = listedAs("lost: given up with purge --give-up", "You run `purge --give-up`")
-	declaredRead      = listedAs("lost: its move was given up before", "You give up a move while")
-	abandoned         = listedAs("lost: teardown --abandon", "You run `teardown --abandon`")
-	deletedUnread     = listedAs("lost: deleted, and in no log", "The log is lost, and the application deletes the unread rows")
-	amongLeftOut      = listedAs("lost: in no log, and taken for left out", "A session with `sql_log_bin=0` inserts rows into a table whose left-out rows")
-	hiddenByMove      = listedAs("lost: in no log, and hidden by a move", "Rows have bypassed the log")
-	uncounted         = listedAs("lost: in no log, and not shown by the tally", "A session with `sql_log_bin=0` inserts rows that the tally misses")
-	passedOverTwin    = listedAs("lost: passed over, with an id from before a restore", "After a restore, new rows get ids")
+	givenUp           = listedAs("lost: in an accepted gap", "Accept a gap")
+	givenUpInPurge    = listedAs("lost: given up with purge --give-up", "Give up a loss or a move")
+	declaredRead      = listedAs("lost: its move was given up before", "Give up a loss or a move")
+	abandoned         = listedAs("lost: teardown --abandon", "Abandon a connector's events")
+	deletedUnread     = listedAs("lost: deleted, and in no log", "The log is lost, and the unread rows are deleted")
+	amongLeftOut      = listedAs("lost: in no log, and taken for left out", "Rows that have bypassed the log are in a [blind spot]")
+	hiddenByMove      = listedAs("lost: in no log, and hidden by a move", "Rows that have bypassed the log are in a [blind spot]")
+	uncounted         = listedAs("lost: in no log, and not shown by the tally", "Rows that have bypassed the log are in a [blind spot]")
+	passedOverTwin    = listedAs("lost: passed over, with an id from before a restore", "A row that was never published")
 	undoneByRestore   = listedAs("lost: undone by a restore", "A restore or a failover undoes a transaction")
 	wrongTopicInUse   = listedAs("lost: the wrong topic is still in use", "The connector publishes to a wrong topic")
-	hiddenByRetention = listedAs("lost: retention hid it before any purge", "Kafka loses records, and retention then")
-	failback          = listedAs("lost: expired before a failback", "The connector fails over to a mirror")
-	looksLikeMove     = listedAs("kept but verified: it looks like a move", "The first topic is wrong")
-	copyWithoutRows   = listedAs("kept but verified: a copy without rows", "A mirror or a copy lacks the last records, and the rows of the copied ones")
-	copyWithoutKeys   = listedAs("kept but verified: a copy without keys", "A mirror or a copy lacks the last records, and the table has no creation time")
-	copyOfLateRecords = listedAs("kept but verified: a copy of late records", "A mirror or a copy lacks the last records, and the copied ones do not have their commit times")
-	updateHidden      = listedAs("purged or marked: updated, in another form", "A row is updated, and its record has another form")
-	updateOutlived    = listedAs("purged or marked: updated, and no record", "A row is updated, and its record expires")
+	hiddenByRetention = listedAs("lost: retention hid it before any purge", "Kafka loses records, and retention trims")
+	failback          = listedAs("lost: expired before a failback", "The connector fails over to such a mirror")
+
+	looksLikeMove     = statedIn("reference/delivery.md", "kept but verified: it looks like a move", "The very first topic was wrong")
+	copyWithoutRows   = statedIn("reference/delivery.md", "kept but verified: a copy without rows", "The rows of the copied records were deleted")
+	copyWithoutKeys   = statedIn("reference/delivery.md", "kept but verified: a copy without keys", "neither a creation time nor integer ids in commit order")
+	copyOfLateRecords = statedIn("reference/delivery.md", "kept but verified: a copy of late records", "the copied records do not have their commit times")
+	updateHidden      = statedIn("reference/purge.md", "purged or marked: updated, in another form", "The record has another form")
+	updateOutlived    = statedIn("reference/purge.md", "purged or marked: updated, and no record", "- The record has expired.")
 
 	reorderAllowed          = statedIn("operate/recovery.md", "reordered: the operator allowed it", "Publishes the missing event after the later one")
 	snapshotOrder           = statedIn("guarantees.md", "reordered: older than the first start", "Rows that are read from the table have no commit order")
@@ -61,18 +67,18 @@ var (
 
 	oneMillisecond = statedIn("operate/verify.md", "out of order: one millisecond, and one update", "committed in the same millisecond")
 
-	reusedID           = listedAs("repeated: another event has its id", "Another event has the row's id")
-	cameBack           = listedAs("repeated: the connector came back", "You move the connector back")
-	topicRefilled      = listedAs("repeated: its topic was deleted", "The row's topic was deleted")
-	relayRecordGone    = listedAs("unprovable: another relay's, and no record", "Another relay has published the row")
-	amongImported      = listedAs("unprovable: among imported ids, no record", "Pooled or skewed ids mix the row")
-	historyReplaced    = listedAs("unprovable: table or checkpoint replaced", "The checkpoint was deleted")
-	countSpoiled       = listedAs("unprovable: deletions, lost log, no record", "The log is lost after the application has deleted rows")
-	noKeys             = listedAs("unprovable: no key, lost log, no record", "The log is lost, and the table has neither")
-	idsFellBack        = listedAs("unprovable: lower ids after a purge", "The log is lost after purging has deleted the highest id")
-	looksRefilled      = listedAs("unprovable: new payload type, lost log", "The log is lost right after the payload's type has changed")
-	takenForAltered    = listedAs("altered: both relays' event, and a wrong topic", "A cutover has a wrong first topic")
-	copyLooksTruncated = listedAs("undecided: lower ids in a swapped table", "A table is swapped after its highest id")
+	reusedID           = falseAlarm("repeated: another event has its id")
+	cameBack           = falseAlarm("repeated: the connector came back")
+	topicRefilled      = falseAlarm("repeated: its topic was deleted")
+	relayRecordGone    = falseAlarm("unprovable: another relay's, and no record")
+	amongImported      = falseAlarm("unprovable: among imported ids, no record")
+	historyReplaced    = falseAlarm("unprovable: table or checkpoint replaced")
+	countSpoiled       = falseAlarm("unprovable: deletions, lost log, no record")
+	noKeys             = falseAlarm("unprovable: no key, lost log, no record")
+	idsFellBack        = falseAlarm("unprovable: lower ids after a purge")
+	looksRefilled      = falseAlarm("unprovable: new payload type, lost log")
+	takenForAltered    = falseAlarm("altered: both relays' event, and a wrong topic")
+	copyLooksTruncated = falseAlarm("undecided: lower ids in a swapped table")
 )
 
 func TestManualAdmitsEveryExcuse(t *testing.T) {
@@ -86,6 +92,9 @@ func TestManualAdmitsEveryExcuse(t *testing.T) {
 	for _, x := range allExcuses {
 		if !strings.Contains(read(x.page), x.phrase) {
 			t.Errorf("%s does not say %q, on which the excuse %q rests", x.page, x.phrase, x.name)
+		}
+		if strings.HasPrefix(x.name, "lost: ") && (x.page != lossesPage || !strings.HasPrefix(x.phrase, "\n| ")) {
+			t.Errorf("the excuse %q is for a lost event, but is not a row of %s", x.name, lossesPage)
 		}
 		if !strings.Contains(strings.ReplaceAll(read("development/histories.md"), "`", ""), "\n| "+x.name+" |") {
 			t.Errorf("histories.md does not explain the excuse %q", x.name)
