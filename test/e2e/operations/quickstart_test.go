@@ -195,12 +195,14 @@ func (q *quickstart) waitDelivered(p *harness.Process, events float64) {
 // seeEvent follows the first screen of the README on Postgres, and the same steps of the page on the other servers.
 func (q *quickstart) seeEvent() {
 	insert, command, record := q.block(quickstartDev, "sql", 0), q.block(quickstartDev, "sh", 0), q.block(quickstartDev, "json", 0)
-	readme := func(language string) string { return q.local(e2e.CodeBlocks(q.t, "../README.md", "", language)[0]) }
-	if readme("sql") != insert || readme("json") != record {
+	readme := func(language string, n int) string {
+		return q.local(e2e.CodeBlocks(q.t, "../README.md", "", language)[n])
+	}
+	if readme("sql", 0) != insert || readme("json", 0) != record {
 		q.t.Error("the README and the page show different events")
 	}
 	if q.service == "postgres" {
-		command = readme("sh")
+		command = readme("sh", 1) // the first block installs outboxd
 	}
 	printed := q.publishWithDev(command, insert)
 	if recordTime.ReplaceAllString(printed, "") != recordTime.ReplaceAllString(record, "") {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -206,13 +207,12 @@ func pauseSummary(page string) string {
 	return pauseTable(rows) + measuredOn(page, pauseWorkloads...) + referenceNote
 }
 
-// readmePauses returns the few pauses that the README repeats.
-func readmePauses(page string) string {
-	headline := []string{frozenBroker, databaseReturn + ", Postgres", rollingUpdate + ", Postgres", killedInstance + ", Postgres"}
-	rows := readPauses(page)
-	rows = slices.DeleteFunc(rows, func(row pauseRow) bool { return !slices.Contains(headline, row.name) })
-	if len(rows) == 0 {
-		return ""
+// readmeTakeover returns the row of the README's table for the one pause that it repeats, or "" if that is not measured.
+func readmeTakeover(page string) string {
+	for _, row := range readPauses(page) {
+		if row.name == killedInstance+", Postgres" {
+			return fmt.Sprintf("| Longest delay when the active instance is killed, Postgres, s | %s | %s |\n", row.medians[byOutboxd], row.medians[byDebezium])
+		}
 	}
-	return "\n" + pauseTable(rows) + measuredOn(page, pauseWorkloads...) + referenceNote
+	return ""
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestPausesReachEveryPage(t *testing.T) {
+func TestPausesReachBothPages(t *testing.T) {
 	t.Parallel()
 	var samples []Sample
 	for round, reference := range []float64{9.04, 11, 10} {
@@ -25,7 +25,7 @@ func TestPausesReachEveryPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := page + pauseSummary(page) + readmePauses(page)
+	got := page + pauseSummary(page)
 	for _, want := range []string{
 		`|  |  | reference | outboxd | outboxd, exactly once | Debezium |
 |---|---|---|---|---|---|
@@ -36,11 +36,25 @@ func TestPausesReachEveryPage(t *testing.T) {
 
 `,
 		"| A broker freezes | 10 | 9.9 | over 60 | 30 |\n| Kafka is down for a minute |  | 71 |  |  |\n\nMeasured on 2 cores, Z80, 1 GiB.\n" + referenceNote,
-		"| A broker freezes | 10 | 9.9 | over 60 | 30 |\n\nMeasured on 2 cores, Z80, 1 GiB.\n" + referenceNote,
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("missing %q in\n%s", want, got)
 		}
+	}
+}
+
+func TestREADMERepeatsTheTakeover(t *testing.T) {
+	t.Parallel()
+	var samples []Sample
+	for program, pause := range map[string]float64{byOutboxd: 0.5, byExactlyOnce: 0.7, byDebezium: 6} {
+		samples = append(samples, Sample{Workload: instancePauses, Case: killedInstance + ", Postgres", Program: program, Round: 1, Pause: pause})
+	}
+	page, err := updatePage(section(instancePauses, ""), samples)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := readmeTakeover(page), " | 0.5 | 6 |\n"; !strings.HasSuffix(got, want) {
+		t.Errorf("the README's row is %q, want it to end in %q", got, want)
 	}
 }
 

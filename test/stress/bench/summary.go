@@ -63,7 +63,7 @@ func readmeTable(page string) string {
 		}
 		fmt.Fprintf(&b, "| %s | %s | %s |\n", row.title, median(byOutboxd), median(byDebezium))
 	}
-	return b.String() + measuredOn(page, names...) + readmePauses(page)
+	return b.String() + readmeTakeover(page) + measuredOn(page, append(names, instancePauses)...)
 }
 
 func (h headline) ratio(page, column string) spread {
