@@ -79,7 +79,7 @@ type cause struct {
 
 var explanations = map[cause]string{
 	{Excluded, ReasonLeftOut}:    "left out at the first start, or older than a change of the row filter or row id",
-	{Excluded, ReasonGap}:        "given up in a recovery",
+	{Excluded, ReasonGap}:        "in an accepted gap",
 	{Excluded, ReasonUnverified}: "left out by a recovery",
 	{Excluded, ReasonMissing}:    "it was missing, and was given up",
 	{Missing, ReasonGap}:         "it is in a part of the log that was passed over, or never entered the log",

@@ -281,7 +281,7 @@ func (h *rejectionHandler) stop(event checkpoint.Refused, refusal *sink.Refusal,
 		return message.Refused(cause, fmt.Sprintf("row %d of transaction %s in %s was rejected", event.Row, event.Tx, event.Table), fix)
 	}
 	return message.Refused(Rejection{cause}, fmt.Sprintf("event %q in %s was rejected", cmdline.EventID(event.ID), event.Table),
-		fix, advice.Run("To give the event up:", cmdline.SkipCommand(event.ID)), repairFix(refusal))
+		fix, advice.Run("To skip the event, so that it is never published:", cmdline.SkipCommand(event.ID)), repairFix(refusal))
 }
 
 // repairFix follows the step that skips a rejected event.

@@ -226,7 +226,7 @@ func (r *review) chooseCommands(f *refusal) {
 		}
 	case rows.MissingBeforeSince > 0:
 		f.effects = append(f.effects, "publishes the earlier rows too")
-		f.offerGivingUp(r.Choices, "earlier rows are not needed", "To give the earlier rows up for good")
+		f.offerGivingUp(r.Choices, "earlier rows are not needed", "To accept the gap, and leave the earlier rows unpublished for good")
 	case f.hasReasons(): // only a loss has to be accepted
 		f.effects = append(f.effects, remainderEffect(missing))
 	}

@@ -55,7 +55,7 @@ type Connector struct {
 	// These fail if the checkpoint is another connector's, or if a changed setting has left the connector's state in
 	// another store or cluster.
 	CheckStoredOwner, CheckMoved, CheckCluster func(context.Context) error
-	// NoteDeletion tells a later first start that the dead letters were given up.
+	// NoteDeletion tells a later first start that the dead letters were abandoned.
 	NoteDeletion func(context.Context, *zap.Logger)
 }
 

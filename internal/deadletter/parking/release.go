@@ -406,7 +406,7 @@ func stillRejected(e *Entry, event string, err error) *fault.Error {
 		skip := ReleaseCommand(e.ID) + " --skip " + cmdline.ShellQuote(cmdline.EventID(event)) + " --reason TEXT"
 		fix = advice.Join(advice.Detail("A release sends the event as it was inserted, even if its row has been updated since."), fix,
 			advice.Do("To publish a repaired event instead, first insert it as a new row. Consumers get it after the events that are parked behind this one."),
-			advice.Run("Then, or to give the event up, skip it and release the rest:", skip))
+			advice.Run("Then, or if the event is not needed, skip it and release the rest:", skip))
 	}
 	return message.Refused(err, fmt.Sprintf("event %q is still rejected, so %q stays parked", cmdline.EventID(event), e.ID), fix)
 }

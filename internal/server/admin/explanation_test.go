@@ -85,7 +85,7 @@ func TestCommandThatLosesNothingIsFirstAndHighlighted(t *testing.T) {
 			[]string{"outboxd recover"},
 		},
 		"rejected event": {
-			held(message.Refused(nil, "too large", advice.Do("Raise the limit."), advice.Run("To give the event up:", "outboxd skip --id '7'")), &checkpoint.Refused{ID: "7"}),
+			held(message.Refused(nil, "too large", advice.Do("Raise the limit."), advice.Run("To skip the event, so that it is never published:", "outboxd skip --id '7'")), &checkpoint.Refused{ID: "7"}),
 			[]string{"outboxd resume", "outboxd skip --id '7'"},
 		},
 		"another server": {
