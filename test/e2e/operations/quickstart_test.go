@@ -202,7 +202,7 @@ func (q *quickstart) seeEvent() {
 		q.t.Error("the README and the page show different events")
 	}
 	if q.service == "postgres" {
-		command = readme("sh", 1) // the first block installs outboxd
+		command = readme("sh", 2) // after the installation and the demo
 	}
 	printed := q.publishWithDev(command, insert)
 	if recordTime.ReplaceAllString(printed, "") != recordTime.ReplaceAllString(record, "") {
