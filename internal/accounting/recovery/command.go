@@ -85,7 +85,7 @@ func (c *commandRun) diagnose(ctx context.Context) error {
 	return nil
 }
 
-// isOnlySuspected reports whether a recovery is needed only if the comparison finds a row to publish.
+// isOnlySuspected reports whether a recovery is needed only if the comparison finds a row that Kafka lacks.
 func (c *commandRun) isOnlySuspected() bool {
 	return c.knownMissing && c.diagnosis.positionFault == nil
 }
@@ -116,7 +116,7 @@ func (c *commandRun) fillGap(ctx context.Context, lease source.Lease) error {
 	}
 	g := plan.gap
 	defer g.plan.Close()
-	if c.isOnlySuspected() && g.selector.Counts.FromTable == 0 { // the events were replayed, or their rows are gone
+	if rows := g.selector.Counts; c.isOnlySuspected() && rows.FromTable+rows.Unrecorded == 0 { // they were replayed, or are gone
 		c.topicsCompared = true
 		c.report = c.notNeeded()
 		return nil

@@ -201,6 +201,24 @@ func TestLossThatPurgingFindsAlarmsUntilItIsGivenUp(t *testing.T) {
 	f.WaitRows(e2e.RowCounts{})
 }
 
+// Rows from before the ledger, such as another relay's, need a decision even if no other row lacks its record.
+func TestRecoveryAfterAPartialReplayAsksAboutTheRowsBeforeTheLedger(t *testing.T) {
+	t.Parallel()
+	f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")).AllowPurge())
+	f.deliver("a", 2)
+	f.RemoveLedger()
+	f.Set("OUTBOXD_PURGE_AFTER=9000d") // begins a ledger
+	f.deliver("b", 3)
+	f.recreateTopic()
+	f.RequirePurge(0, e2e.RowCounts{"unverified": 2, "missing": 3})
+	f.Run(0, "replay", "--where", "aggregate_id = 'b'", "--yes")
+
+	expect.Equal(t, "the command of verify", f.CommandsOf(f.RunProcess(1, "verify"))[0], "outboxd recover")
+	f.Paste(f.CommandsOf(f.RunProcess(2, "recover", "--yes"))[0])
+	f.RequireRecords(5)
+	f.Verify(0)
+}
+
 func TestCheckWarnsBeforeAMove(t *testing.T) {
 	t.Parallel()
 	f := withOneTopic(e2e.NewRecoveringFixture(t, e2e.On("postgres")))
