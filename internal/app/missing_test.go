@@ -18,23 +18,24 @@ import (
 
 // noteStore counts how often its loss note is loaded.
 type noteStore struct {
-	text  string
-	loads int
+	text  atomic.Pointer[string]
+	loads atomic.Int64
 }
 
 func (s *noteStore) LoadLossNote(context.Context) (string, error) {
-	s.loads++
-	return s.text, nil
+	s.loads.Add(1)
+	return *s.text.Load(), nil
 }
 
 func (s *noteStore) SaveLossNote(_ context.Context, text string) error {
-	s.text = text
+	s.text.Store(&text)
 	return nil
 }
 
 func TestMissingWatchReadsTheNoteOnlyDuringAnAlarm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &noteStore{}
+		store.text.Store(new(""))
 		var state atomic.Value
 		state.Store(pipeline.Active)
 		w := &missingWatch{
@@ -45,15 +46,15 @@ func TestMissingWatchReadsTheNoteOnlyDuringAnAlarm(t *testing.T) {
 			woken:  make(chan struct{}, 1),
 		}
 		go w.run(t.Context())
-		loadsInADay := func() int {
+		loadsInADay := func() int64 {
 			synctest.Wait()
-			before := store.loads
+			before := store.loads.Load()
 			time.Sleep(24*time.Hour + time.Second)
 			synctest.Wait()
-			return store.loads - before
+			return store.loads.Load() - before
 		}
 		w.wake()
-		expect.Equal(t, "loads of a healthy connector", loadsInADay()+store.loads, 0)
+		expect.Equal(t, "loads of a healthy connector", loadsInADay()+store.loads.Load(), 0)
 
 		var found evidence.Incidents
 		found.Add("outbox", "orders", &source.Candidate{ID: []byte("7")})
@@ -70,7 +71,7 @@ func TestMissingWatchReadsTheNoteOnlyDuringAnAlarm(t *testing.T) {
 		state.Store(pipeline.Active)
 
 		losses.GiveUp(w.ledger().Offers(&losses, w.today), offers[0].Name)
-		store.text = losses.Encode()
+		store.text.Store(new(losses.Encode()))
 		loadsInADay()
 		expect.Equal(t, "alarms after the give-up", len(w.current()), 0)
 		w.wake()
