@@ -74,6 +74,9 @@ type Checkpoint struct {
 	// Tally summarizes the rows before Position. A store treats it as opaque ASCII text, which has its own checksum. It
 	// changes with every save, and is empty in a checkpoint that was saved by a version without a tally.
 	Tally string
+	// Offsets has the offsets at which Kafka has acknowledged the events, and the topics that have gone back behind them.
+	// A store treats it as it does Tally.
+	Offsets string
 	// SavedAt distinguishes two saves and is shown to the operator.
 	SavedAt time.Time
 }

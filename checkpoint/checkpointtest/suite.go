@@ -307,6 +307,7 @@ func testLedger(t *testing.T, p Place) {
 		want := at(nthPosition(i))
 		want.Ledger = step.ledger
 		want.Tally = strings.Repeat("tally", i%3) // differs from the previous one, and is sometimes empty
+		want.Offsets = strings.Repeat("offsets", i%2)
 		save(t, writer, want)
 
 		for _, reader := range []checkpoint.Store{lastingReader, open(t, p, name)} {
@@ -316,6 +317,9 @@ func testLedger(t *testing.T, p Place) {
 			}
 			if got.Tally != want.Tally {
 				t.Fatalf("save %d: got tally %q, want %q", i, got.Tally, want.Tally)
+			}
+			if got.Offsets != want.Offsets {
+				t.Fatalf("save %d: got offsets %q, want %q", i, got.Offsets, want.Offsets)
 			}
 		}
 	}

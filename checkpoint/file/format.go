@@ -32,9 +32,10 @@ type content struct {
 	Ledger         string `json:"ledger,omitempty"`
 	LedgerChecksum string `json:"ledger_checksum,omitempty"`
 	Tally          string `json:"tally,omitempty"`
+	Offsets        string `json:"offsets,omitempty"`
 }
 
-// sum returns the checksum of every field except Skipped, the ledger and the tally.
+// sum returns the checksum of every field except Skipped, the ledger, the tally and the offsets.
 func (c *content) sum() string {
 	sum := storeformat.NewChecksum(c.Version, c.Name, c.Position, c.SavedAt)
 	sum.AddOptional(c.Done, c.Refused, c.Paused)
@@ -61,6 +62,7 @@ func encode(c checkpoint.Checkpoint) ([]byte, error) {
 		Ledger:         c.Ledger,
 		LedgerChecksum: checkpoint.LedgerChecksum(c.Ledger),
 		Tally:          c.Tally,
+		Offsets:        c.Offsets,
 	}
 	if c.Done != (checkpoint.Done{}) {
 		stored.Done = (*storeformat.Done)(&c.Done)
@@ -108,6 +110,7 @@ func decode(data []byte) (checkpoint.Checkpoint, error) {
 		Skipped:  stored.Skipped,
 		Ledger:   stored.Ledger,
 		Tally:    stored.Tally,
+		Offsets:  stored.Offsets,
 	}
 	if stored.Done != nil {
 		c.Done = checkpoint.Done(*stored.Done)

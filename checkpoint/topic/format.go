@@ -60,6 +60,7 @@ type recordValue struct {
 	Ledger         string `json:"ledger,omitempty"`
 	LedgerChecksum string `json:"ledger_checksum,omitempty"` // of Ledger, or else of the separate ledger record
 	Tally          string `json:"tally,omitempty"`           // it has its own checksum
+	Offsets        string `json:"offsets,omitempty"`         // and so have they
 }
 
 // newRecordValue returns a value with the fields that every kind of record has.
@@ -67,7 +68,7 @@ func newRecordValue(kind, name string, savedAt time.Time) recordValue {
 	return recordValue{Version: version, Kind: kind, Name: name, SavedAt: storeformat.Time(savedAt)}
 }
 
-// checksum returns the checksum of every field except Skipped, the ledger and the tally.
+// checksum returns the checksum of every field except Skipped, the ledger, the tally and the offsets.
 func (v *recordValue) checksum() string {
 	sum := storeformat.NewChecksum(v.Version, v.Kind, v.Name, v.Position, v.SavedAt)
 	sum.AddOptional(v.Done, v.Refused, v.Paused)
@@ -103,6 +104,7 @@ func encode(kind string, c checkpoint.Checkpoint) (recordKey, value []byte) {
 	v.Entries = len(c.Parked)
 	v.Skipped = c.Skipped
 	v.Tally = c.Tally
+	v.Offsets = c.Offsets
 	v.LedgerChecksum = checkpoint.LedgerChecksum(c.Ledger)
 	if separateLedger(&c) == "" {
 		v.Ledger = c.Ledger
@@ -172,6 +174,7 @@ func (v *recordValue) checkpoint() (checkpoint.Checkpoint, error) {
 		Skipped:  v.Skipped,
 		Ledger:   v.Ledger,
 		Tally:    v.Tally,
+		Offsets:  v.Offsets,
 	}
 	if v.Done != nil {
 		c.Done = checkpoint.Done(*v.Done)

@@ -199,6 +199,7 @@ func (t *table) summaries(topic string) []Summary {
 		}
 		c.Ledger = ""
 		c.Tally = ""
+		c.Offsets = ""
 		all = append(all, Summary{Checkpoint: c, ParkedEntries: record.Entries, ParkedEvents: parkedEvents[name]})
 	}
 	return all

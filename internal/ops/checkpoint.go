@@ -118,6 +118,7 @@ func (e Editor) setPosition(ctx context.Context, text string, fact factFunc) (sa
 			Skipped:  current.Checkpoint.Skipped,
 			Ledger:   current.Checkpoint.Ledger,
 			Tally:    current.Checkpoint.Tally,
+			Offsets:  current.Checkpoint.Offsets,
 		}
 		// On MySQL, "current" only converts the position to another format, which skips nothing. On Postgres it also
 		// accepts changes of the publication, which may have hidden rows.

@@ -14,6 +14,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"go.uber.org/zap"
 
@@ -45,19 +46,37 @@ type Sink struct {
 	topics    *topics.Cache
 	producer  *producer.Producer
 	txn       *txn.Manager // nil without Config.TransactionalID
+
+	stateTopics []string // the checkpoint topic and the dead-letter topic
 }
 
 // Capabilities returns what outboxd itself uses beyond the exported methods. The result is an internal type, which
 // may change in any release.
 func (s *Sink) Capabilities() capability.Sink { return capabilities{s.producer, s} }
 
-// capabilities implements capability.Sink and capability.BlockerAdvisor.
+// capabilities implements capability.Sink, capability.BlockerAdvisor and capability.OffsetReporter.
 type capabilities struct {
 	*producer.Producer
 	sink *Sink
 }
 
 func (c capabilities) Waiting() (what string, fix advice.Advice) { return c.sink.waiting() }
+
+func (c capabilities) ReportOffsets(ends capability.Ends) {
+	c.SetEnds(eventEnds{ends, c.sink.stateTopics})
+}
+
+// eventEnds passes on the acknowledgements of the event topics. The other two have their own ways to notice a loss.
+type eventEnds struct {
+	capability.Ends
+	stateTopics []string
+}
+
+func (e eventEnds) Acknowledged(batch capability.Acknowledgement) {
+	if !slices.Contains(e.stateTopics, batch.Topic) {
+		e.Ends.Acknowledged(batch)
+	}
+}
 
 // Open connects to the brokers. If none responds it returns the error of each, and the caller may retry.
 func Open(ctx context.Context, cfg Config, log *zap.Logger) (*Sink, error) {
@@ -109,6 +128,7 @@ func open(ctx context.Context, disconnect func(), cfg Config, log *zap.Logger) (
 		return nil, err
 	}
 	s := &Sink{validator: cfg.validator(), topics: topics.NewCache(cfg.topicsConfig(log), client, log), producer: p}
+	s.stateTopics = []string{cfg.CheckpointTopic, cfg.DeadLetterTopic}
 	p.Start(client, s.topics, disconnect)
 	if cfg.TransactionalID == "" {
 		err = p.InitID()

@@ -27,6 +27,7 @@ type batch struct {
 	baseOffset int64
 
 	chunks             *chunk // memory that only this batch's copied records use; recycled with the batch
+	endBefore          int64  // see capability.Acknowledgement
 	awaitsSender       bool   // waiting for its sender, as opposed to in flight or backing off
 	inFlight           bool
 	inDoubt            bool // an earlier attempt may have been appended to the log
@@ -49,6 +50,9 @@ func (p *Producer) cutBatch(part *partition, now time.Time) *batch {
 	}
 
 	part.batch = part.newBatch(part.queue[:n:n], bytes, part.queueOldest, now)
+	if p.ends != nil {
+		part.batch.endBefore = p.ends.End(part.topic, part.index)
+	}
 	part.queue = part.queue[n:]
 	part.queueBytes -= bytes
 	p.queuedBytes -= bytes

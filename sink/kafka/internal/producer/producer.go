@@ -40,6 +40,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
@@ -100,8 +101,9 @@ type Producer struct {
 
 	mu     sync.Mutex
 	closed bool
-	guard  func() bool // reports whether a request may be sent; see SetGuard
-	id     ID          // the producer ID and epoch for new partitions
+	guard  func() bool     // reports whether a request may be sent; see SetGuard
+	id     ID              // the producer ID and epoch for new partitions
+	ends   capability.Ends // may be nil
 
 	// Where records wait.
 	partitions    partitionTable
@@ -169,6 +171,13 @@ func (p *Producer) SetGuard(maySend func() bool) {
 	defer p.mu.Unlock()
 	p.guard = maySend
 	p.wakeSenders()
+}
+
+// SetEnds makes the producer tell ends about the batches that it cuts from now on.
+func (p *Producer) SetEnds(ends capability.Ends) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.ends = ends
 }
 
 // MaySend returns the guard's result.

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 )
 
 // completions collects the callbacks to run after p.mu is released.
@@ -89,6 +90,7 @@ func (p *Producer) handleResponse(s *sender, r response) {
 func (p *Producer) handleBatch(b *batch, err error, c *completions) {
 	if err == nil {
 		b.setOffsets(b.baseOffset)
+		p.reportOffsets(b)
 	}
 	reaction := classify(err)
 	b.inDoubt = b.inDoubt || mayHaveAppended(reaction, err)
@@ -131,6 +133,17 @@ func (p *Producer) handleBatch(b *batch, err error, c *completions) {
 				zap.Int("try", failures+1), zap.Error(err))
 		}
 		p.retry(b, err)
+	}
+}
+
+// reportOffsets reports a batch that the broker has answered without an error. An answer that it already has the batch
+// may come with no offset.
+func (p *Producer) reportOffsets(b *batch) {
+	if p.ends != nil && b.baseOffset >= 0 {
+		p.ends.Acknowledged(capability.Acknowledgement{
+			Topic: b.partition.topic, Partition: b.partition.index,
+			From: b.baseOffset, To: b.baseOffset + int64(len(b.records)), EndBefore: b.endBefore,
+		})
 	}
 }
 
@@ -324,6 +337,7 @@ func (p *Producer) split(b *batch, tooLarge bool) {
 	half := part.newBatch(first, firstBytes, b.oldestTimestamp, b.created)
 	half.awaitsSender = true
 	half.rejectedSince = b.rejectedSince
+	half.endBefore = b.endBefore
 	part.batch = half
 	p.schedule(part)
 }
