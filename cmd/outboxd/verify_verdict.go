@@ -66,6 +66,8 @@ func summarizeReport(r compare.Report, o verifyOptions) (headline string, err er
 		found, fix = unsettledText(r), unsettledFix(r)
 	case r.UndecidedTables > 0:
 		found, fix = "a part of the log was passed over, and its events may be lost", recoverFix(r, o)
+	case len(r.BrokenTopics) > 0:
+		found, fix = strings.Join(r.BrokenTopics, " and ")+" lost records, so events may be missing", recoverFix(r, o)
 	case unknown > 0:
 		found = fmt.Sprintf("no differences were found, but the status of %s is unknown", plural(unknown, "event"))
 		fix = unknownFix(r, o)

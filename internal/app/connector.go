@@ -157,6 +157,7 @@ func (conn *Connector) newMissingWatch() *missingWatch {
 		today:    conn.parts.Today(),
 		status:   conn.Status,
 		ledger:   func() *evidence.State { return conn.engine.Ledger() },
+		givenUp:  func(l *evidence.Losses) { conn.engine.DropGivenUp(l) },
 		note:     quiet.LossStore(),
 		withRows: quiet.OffersWithRows,
 		log:      conn.log,

@@ -87,6 +87,8 @@ func EngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.
 		Counted:   routing.CountedColumns(p.Config),
 		Tables:    tables,
 
+		IgnoreOffsets: o.Development, // a developer's topics come and go
+
 		HoldOnStop:   p.OnStop == "hold",
 		DrainTimeout: p.DrainTimeout,
 		StartTimeout: p.StartTimeout,

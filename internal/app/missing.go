@@ -20,14 +20,16 @@ import (
 const giveUpInterval = 5 * time.Second
 
 // missingWatch tells the status and the metrics which events are known to be missing from Kafka. It compares nothing. It
-// knows of a rolled-back deploy from the ledger, and of a topic's loss once the purger has loaded that.
+// knows of a rolled-back deploy and of a break from the checkpoint, and of the loss note once the purger has loaded that.
 //
-// It sends no request unless one of those two shows missing events.
+// It sends no request unless one of those shows missing events.
 type missingWatch struct {
 	today  evidence.Today
 	status func() pipeline.Status
 	ledger func() *evidence.State
 	note   purge.LossStore
+	// givenUp receives the note, as far as it is known, so that the checkpoint can drop the breaks that were given up.
+	givenUp func(*evidence.Losses)
 	// withRows returns those of some offers whose rows may remain.
 	withRows func(context.Context, *evidence.State, *evidence.Losses, []evidence.Offer) ([]evidence.Offer, error)
 	log      *zap.Logger
@@ -79,6 +81,7 @@ func (w *missingWatch) run(ctx context.Context) {
 // look returns the missing events. If a server fails, they count as missing until the next look.
 func (w *missingWatch) look(ctx context.Context) []evidence.Offer {
 	state := w.ledger()
+	defer func() { w.givenUp(w.losses()) }()
 	if len(evidence.MissingOffers(state.Offers(w.losses(), w.today))) == 0 {
 		return nil
 	}

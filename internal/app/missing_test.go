@@ -39,11 +39,12 @@ func TestMissingWatchReadsTheNoteOnlyDuringAnAlarm(t *testing.T) {
 		var state atomic.Value
 		state.Store(pipeline.Active)
 		w := &missingWatch{
-			status: func() pipeline.Status { return pipeline.Status{State: state.Load().(pipeline.State)} },
-			ledger: func() *evidence.State { return &evidence.State{} },
-			note:   store,
-			log:    zap.NewNop(),
-			woken:  make(chan struct{}, 1),
+			status:  func() pipeline.Status { return pipeline.Status{State: state.Load().(pipeline.State)} },
+			ledger:  func() *evidence.State { return &evidence.State{} },
+			note:    store,
+			givenUp: func(*evidence.Losses) {},
+			log:     zap.NewNop(),
+			woken:   make(chan struct{}, 1),
 		}
 		go w.run(t.Context())
 		loadsInADay := func() int64 {

@@ -8,13 +8,14 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// loss is what the periods and the loss note show about a row that has no record.
+// loss is what the periods, the breaks and the loss note show about a row that has no record.
 type loss struct {
-	keptFor   string // the key of its period or incident, unless that was given up
+	keptFor   string // the key of its period, incident or break, unless that was given up
 	isKnown   bool   // consumers of today's topic never had its event, or may have lost it
 	isOpen    bool   // and nobody has given it up
 	isGivenUp bool   // its period or incident was, whether or not that is a loss
 	elsewhere bool   // it is about a period
+	inBreak   bool   // its topic has lost records since it was read, and nobody has given them up
 
 	// A kept row outlasts later ones, so its table can look truncated. ifNotReused is what the tally should then have
 	// found, provided that the row cannot be a new one with its id.
@@ -24,8 +25,8 @@ type loss struct {
 // lossOf returns the loss of a row without a record. unexplained means that neither retention nor compaction explains
 // the absence.
 func (a *Audit) lossOf(p *Proof, t *source.Table, row Row, elsewhere, unexplained bool) (l loss) {
-	note := p.losses()
-	if i := note.incidentOf(row); i != nil {
+	i, b := p.lossesOf(p.losses(), t, row)
+	if i != nil {
 		var readBy time.Time
 		if !i.Rows.MaxCreated.IsZero() {
 			readBy = i.Rows.MaxCreated.Add(creation.ZoneMargin)
@@ -36,9 +37,22 @@ func (a *Audit) lossOf(p *Proof, t *source.Table, row Row, elsewhere, unexplaine
 		}
 		return l
 	}
-	if !elsewhere {
-		return l
+	if elsewhere {
+		l = a.lossByPlace(p, t, row, unexplained)
 	}
+	switch {
+	case b == nil, l.isOpen:
+	case !b.GivenUp && p.state.reportsLosses:
+		l.keptFor, l.inBreak, l.isGivenUp = b.key(), true, false
+	case b.GivenUp && l.keptFor == "":
+		l.isKnown, l.isGivenUp = true, true
+	}
+	return l
+}
+
+// lossByPlace is lossOf for the periods alone.
+func (a *Audit) lossByPlace(p *Proof, t *source.Table, row Row, unexplained bool) (l loss) {
+	note := p.losses()
 	place, _ := p.placesOf(t).find(row.ID, row.Created)
 	if place == nil {
 		return l

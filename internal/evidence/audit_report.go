@@ -11,7 +11,7 @@ import (
 
 // verdictNotes collects what an Audit's verdicts show about the connector as a whole.
 type verdictNotes struct {
-	// These have the keys of the periods and incidents for which a row without a record is kept, is missing, or is parked.
+	// These have the keys of the periods, incidents and breaks for which a row without a record is kept, is missing, or is parked.
 	kept, missing, parked map[string]bool
 
 	// These describe the rows that were read, but that Kafka lacks.
@@ -26,6 +26,8 @@ func (n *verdictNotes) add(row Row, e *rowEvidence, v Verdict) {
 			n.kept[key] = true
 		case Missing:
 			n.kept[key], n.missing[key] = true, true
+		case Unknown:
+			n.kept[key] = n.kept[key] || e.Loss.inBreak
 		case Parked:
 			n.parked[key] = true
 		}
@@ -47,6 +49,28 @@ func (a *Audit) Offers(p *Proof, allRows bool) (offers []Offer) {
 		}
 	}
 	return offers
+}
+
+// BrokenTopics describes the topics whose open breaks leave events in doubt. withRows are those of which a row without a
+// record has got a verdict. If the audit has all rows, withoutRows are the others whose tables may lack a row that was
+// read, so that no comparison can vouch for its event.
+func (a *Audit) BrokenTopics(p *Proof, l *Losses, allRows bool) (withRows, withoutRows []string) {
+	for _, o := range p.state.lossOffers(l) {
+		hasTable := func(table string) bool {
+			return slices.ContainsFunc(o.breaks, func(b *topicBreak) bool {
+				_, ok := b.rowsOf(table)
+				return ok
+			})
+		}
+		switch {
+		case o.breaks == nil:
+		case o.hasAny(a.noted.kept):
+			withRows = append(withRows, describeTopic(o.breaks[0].Topic))
+		case allRows && a.AnyDeleted(hasTable):
+			withoutRows = append(withoutRows, describeTopic(o.breaks[0].Topic))
+		}
+	}
+	return withRows, withoutRows
 }
 
 // MovedAt returns when a release may have moved the connector to today's cluster or topics, or zero. The releases do not

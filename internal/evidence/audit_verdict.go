@@ -98,7 +98,7 @@ func (a *Audit) applyProvenance(p *Proof, row Row, e *rowEvidence) {
 	if wasPublished && (unexplained || e.Record == MayBeGone || e.Record == Superseded) {
 		e.Loss = a.lossOf(p, t, row, v.elsewhere, unexplained)
 	}
-	e.Unrecorded = v.unrecorded && !e.Loss.isKnown
+	e.Unrecorded = v.unrecorded && !e.Loss.isKnown && !e.Loss.inBreak
 
 	switch {
 	case e.Loss.isOpen && p.state.reportsLosses: // it is missing, even if its record could have expired by now

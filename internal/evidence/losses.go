@@ -18,23 +18,26 @@ import (
 //  3. An operator runs `outboxd purge --give-up` with the name of the incident's Offer. GiveUp records that, and the rows
 //     may be deleted. Had a recovery published them instead, Settle would have removed the incident.
 //
+// A break is given up in the same way. The note has that consent, and the breaks that purging has found itself.
+//
 // After a move to another topic or cluster, the rows of the earlier place are kept and given up in the same way. The
-// ledger has their period, so the note has only the consent. Each period and incident is identified by a hash, its key.
-// An Offer is one name for the keys of some incidents, or else of some periods.
+// ledger has their period, so the note has only the consent. Each period, incident and break is identified by a hash,
+// its key. An Offer is one name for the keys of a topic's incidents and breaks, or else of some periods.
 //
 // The note is stored beside the checkpoint, because `outboxd purge` has no lease. The zero value is empty. It is not
 // safe for concurrent use.
 type Losses struct {
 	stored storedLosses
-	// givenUpHere has the keys of the periods and incidents that this process has given up; see consentHolds.
+	// givenUpHere has the keys of the periods, incidents and breaks that this process has given up; see consentHolds.
 	givenUpHere map[string]bool
 }
 
 // storedLosses is the JSON form of the note.
 type storedLosses struct {
-	Incidents []*incident `json:"incidents,omitempty"`
-	Periods   []string    `json:"periods,omitempty"` // the keys of those that were given up
-	Names     []string    `json:"names,omitempty"`   // of the offers that were given up, oldest first
+	Incidents []*incident   `json:"incidents,omitempty"`
+	Breaks    []*topicBreak `json:"breaks,omitempty"`
+	Periods   []string      `json:"periods,omitempty"` // the keys of those that were given up
+	Names     []string      `json:"names,omitempty"`   // of the offers that were given up, oldest first
 	// Copies says how far a mirror has copied an earlier place's records, so that the rows after that are known to be
 	// missing. It is stored because the rows that showed it may have been purged.
 	Copies copyEnds `json:"copies,omitempty"`
@@ -47,19 +50,31 @@ func ParseLosses(text string) (*Losses, error) {
 		return &Losses{}, fmt.Errorf("parse the note of missing rows: %w", err)
 	}
 	l.stored.Incidents = slices.DeleteFunc(l.stored.Incidents, func(i *incident) bool { return i == nil })
+	l.stored.Breaks = slices.DeleteFunc(l.stored.Breaks, func(b *topicBreak) bool { return b == nil })
 	return l, nil
+}
+
+// Clone returns a copy of what is stored.
+func (l *Losses) Clone() *Losses {
+	c, _ := ParseLosses(ledger.JSON(l.stored))
+	return c
 }
 
 // Replace takes the contents of a note that was loaded later. It remembers what this process has given up.
 func (l *Losses) Replace(later *Losses) { l.stored = later.stored }
 
 // IsEmpty reports whether the note neither keeps nor gives up any row. Names and Copies alone do neither.
-func (l *Losses) IsEmpty() bool { return len(l.stored.Incidents) == 0 && len(l.stored.Periods) == 0 }
+func (l *Losses) IsEmpty() bool {
+	return len(l.stored.Incidents)+len(l.stored.Breaks)+len(l.stored.Periods) == 0
+}
 
 // Decisions returns a value that changes whenever a kept row may have become deletable.
 func (l *Losses) Decisions() string {
-	return ledger.Hash(ledger.JSON(l.stored.Incidents), l.stored.Periods)
+	return ledger.Hash(ledger.JSON(l.stored.Incidents), ledger.JSON(l.stored.Breaks), l.stored.Periods)
 }
+
+// Consents returns how often an operator has given something up.
+func (l *Losses) Consents() int { return len(l.stored.Names) }
 
 // Add remembers missing rows. They join the open (not given up) incident of their table and topic, if there is one. An
 // incident with too many ids keeps only their bounds: "rows 3, 7, ... 9000" becomes "any row from 3 to 9000".
@@ -112,7 +127,7 @@ func (l *Losses) GiveUp(offers []Offer, name string) bool {
 	if l.givenUpHere == nil {
 		l.givenUpHere = map[string]bool{}
 	}
-	isMove := offer.incidents == nil
+	isMove := offer.incidents == nil && offer.breaks == nil
 	for _, key := range offer.keys {
 		l.givenUpHere[key] = true
 		if isMove && !l.isPeriodGivenUp(key) {
@@ -122,6 +137,9 @@ func (l *Losses) GiveUp(offers []Offer, name string) bool {
 	for _, i := range offer.incidents {
 		i.GivenUp = true
 	}
+	for _, b := range offer.breaks {
+		l.giveUpBreak(b)
+	}
 	l.stored.Names = append(l.stored.Names, name)
 	l.forgetOldest()
 	return true
@@ -129,7 +147,7 @@ func (l *Losses) GiveUp(offers []Offer, name string) bool {
 
 func (l *Losses) isPeriodGivenUp(key string) bool { return slices.Contains(l.stored.Periods, key) }
 
-// consentHolds reports whether having given up a period or an incident still excuses its rows for lacking a record.
+// consentHolds reports whether having given up a period, an incident or a break still excuses its rows for lacking a record.
 //
 // Consent to "the rows up to id 500" stays valid. But a long list of UUIDs without creation times has no such bound,
 // so its set matches every row, even a future one. Consent to that holds only in the process that gave it.
@@ -137,21 +155,27 @@ func (l *Losses) consentHolds(key string, rows *source.RowSet) bool {
 	return !rows.Unbounded() || l.givenUpHere[key]
 }
 
-// maxGivenUp is how many given-up incidents the note remembers for each table. It is a judgement that bounds the note.
-// The rows of the newest 16 may be deleted. If an older one still has rows, purging can find them missing again.
+// maxGivenUp is how many given-up incidents the note remembers for each table and topic, and how many given-up breaks
+// for each topic. It is a judgement. The rows of the newest 16 may be deleted. If an older one still has rows, purging
+// can find them missing again.
 const maxGivenUp = 16
 
 // forgetOldest applies maxGivenUp. The names stay, because a scheduled purge may still pass one to --give-up.
 func (l *Losses) forgetOldest() {
-	newerByTable := map[string]int{}
+	newer := map[tableTopic]int{}
+	isTooOld := func(of tableTopic) bool {
+		newer[of]++
+		return newer[of] > maxGivenUp
+	}
 	for at, i := range slices.Backward(l.stored.Incidents) {
-		if !i.GivenUp {
-			continue
-		}
-		if newerByTable[i.Table] >= maxGivenUp {
+		if i.GivenUp && isTooOld(tableTopic{i.Table, i.Topic}) {
 			l.stored.Incidents = slices.Delete(l.stored.Incidents, at, at+1)
 		}
-		newerByTable[i.Table]++
+	}
+	for at, b := range slices.Backward(l.stored.Breaks) {
+		if b.GivenUp && isTooOld(tableTopic{topic: b.Topic}) {
+			l.stored.Breaks = slices.Delete(l.stored.Breaks, at, at+1)
+		}
 	}
 }
 
@@ -167,7 +191,8 @@ func (l *Losses) Encode() string {
 
 // shrink tries to fit the note into maxLossBytes, without making any row deletable. It first drops Copies: a row of an
 // earlier place is kept without it too. Then it widens each list of ids to its bounds, so that "3 and 7" also keeps 4
-// to 6. A given-up list is dropped instead, because nobody has consented to losing 4 to 6.
+// to 6. A given-up list is dropped instead, because nobody has consented to losing 4 to 6. Last, it drops the oldest of
+// the other consents.
 func (l *Losses) shrink() {
 	if len(ledger.JSON(l.stored)) > maxLossBytes {
 		l.stored.Copies = nil
@@ -178,4 +203,14 @@ func (l *Losses) shrink() {
 			i.forgetList()
 		}
 	}
+	excess := len(ledger.JSON(l.stored)) - maxLossBytes
+	drops := func(givenUp bool, entry any) bool {
+		if !givenUp || excess <= 0 {
+			return false
+		}
+		excess -= len(ledger.JSON(entry))
+		return true
+	}
+	l.stored.Incidents = slices.DeleteFunc(l.stored.Incidents, func(i *incident) bool { return drops(i.GivenUp, i) })
+	l.stored.Breaks = slices.DeleteFunc(l.stored.Breaks, func(b *topicBreak) bool { return drops(b.GivenUp, b) })
 }

@@ -249,9 +249,9 @@ func TestOfferDescribesTheEventsOfAMove(t *testing.T) {
 		{"the events are only printed now", untimed, history{useCluster("x"), restart, func(c *connector) { c.printed = true }, restart, forgetEnd}, "the events that were published with another sink (now stdout)"},
 	} {
 		scenario(t, tc.name, tc.shape, append(history{publish("1")}, tc.history...), func(t *testing.T, c *connector) {
-			offers, err := evidence.New(c.proverConfig()).StoredOffers(t.Context())
+			stored, err := evidence.New(c.proverConfig()).Stored(t.Context())
 			require.NoError(t, "load the offers", err)
-			expect.Equal(t, "events", offers(c.losses)[0].Events, tc.want)
+			expect.Equal(t, "events", stored.Offers(c.losses)[0].Events, tc.want)
 		})
 	}
 }
@@ -272,14 +272,13 @@ func TestAdviceSaysWhetherEventsAreMissing(t *testing.T) {
 	}
 }
 
-func TestAlarmNamesEachLossAndItsCommand(t *testing.T) {
+func TestAlarmNamesEachLossAndOneCommandForAll(t *testing.T) {
 	t.Parallel()
 	scenario(t, "two topics", serial, history{loseMany("1"), configure("b"), loseMany("2")}, func(t *testing.T, c *connector) {
 		alarm := evidence.Alarm(c.offers())
-		for _, o := range c.offers() {
-			expect.Contains(t, "finding", alarm.Found(), o.Events)
-			expect.Contains(t, "fix", alarm.String(), "outboxd verify", "outboxd purge --give-up "+o.Name)
-		}
+		offers := c.offers()
+		expect.Contains(t, "finding", alarm.Found(), offers[0].Events, offers[1].Events)
+		expect.Contains(t, "fix", alarm.String(), "outboxd verify", "outboxd purge --give-up "+offers[0].Name+" --give-up "+offers[1].Name)
 	})
 }
 

@@ -19,7 +19,7 @@ type Objection struct {
 	Lost bool
 	// Intended means that the row was updated on purpose, and waits only for its record to expire. Nobody needs to act.
 	Intended bool
-	// KeptFor is the key of the period or incident that an operator can give up, or "". See OffersFor.
+	// KeptFor is the key of the period, incident or break that an operator can give up, or "". See OffersFor.
 	KeptFor string
 }
 
@@ -53,7 +53,7 @@ func (p *Proof) ObjectionTo(t *source.Table, row *source.Candidate, seen Sightin
 	case Overdue:
 		mayGo = true // only the creation time speaks against that, and it may be in another zone
 	case Hidden:
-		mayGo = true // the record was acknowledged, and another producer's transaction can stay open for long
+		mayGo = true // marking says only that the record was acknowledged, and another producer's transaction can stay open for long
 	case NotSearched:
 		mayGo = true // purging and marking need no right to read the topics or the payloads
 	case Absent, NoTopic:
@@ -94,25 +94,49 @@ func (v provenance) alteration() Objection {
 	return Objection{Reason: ReasonAltered, Waivable: v.maybeListedWrongly}
 }
 
-// keeping is what the periods and the loss note say about a candidate, in case it has no record.
+// keeping is what the periods, the breaks and the loss note say about a candidate, in case it has no record.
 type keeping struct {
 	Objection      // zero if they do not keep it
 	excused   bool // they account for the absence of its record
 	givenUp   bool
 }
 
-func (p *Proof) keepingOf(l *Losses, t *source.Table, candidate *source.Candidate, topic string) (k keeping) {
+func (p *Proof) keepingOf(l *Losses, t *source.Table, candidate *source.Candidate, topic string) keeping {
 	places := p.placesOf(t)
 	row := Row{Table: places.name, ID: candidate.ID, Created: candidate.Created, Location: Location{Topic: topic}}
-	if i := l.incidentOf(row); i != nil {
+	i, b := p.lossesOf(l, t, row)
+	if i != nil {
+		k := keeping{excused: true, givenUp: i.GivenUp}
 		if !i.GivenUp {
 			k.Objection = Objection{Reason: ReasonMissing, KeptFor: i.key()}
 		}
-		k.excused, k.givenUp = true, i.GivenUp
 		return k
 	}
 
-	own, later := places.find(row.ID, row.Created)
+	k := places.keepingOf(l, row)
+	switch {
+	case b == nil:
+	case b.GivenUp:
+		k.excused = true
+	default: // it is not excused, so that a search still finds out whether it is missing for certain
+		k.Objection = Objection{Reason: ReasonMissing, KeptFor: b.key()}
+	}
+	return k
+}
+
+// lossesOf returns the incident and the break that apply to a row without a record. Either may be nil. The consent to an
+// incident does not hold against an open break, unless it has listed the row.
+func (p *Proof) lossesOf(l *Losses, t *source.Table, row Row) (*incident, *topicBreak) {
+	i, b := l.incidentOf(row), p.breakOf(l, t, row)
+	if i != nil && i.GivenUp && b != nil && !b.GivenUp && !i.Rows.IDs.Contains(row.ID) {
+		return nil, b
+	}
+	return i, b
+}
+
+// keepingOf is Proof.keepingOf for the periods alone.
+func (t *tablePlaces) keepingOf(l *Losses, row Row) (k keeping) {
+	own, later := t.find(row.ID, row.Created)
 	if own != nil && !l.isPeriodGivenUp(own.key) {
 		k.Objection, k.excused = Objection{Reason: ReasonEarlier, KeptFor: own.key}, true
 		if own.lost && !own.Rows.Unbounded() {
@@ -138,7 +162,8 @@ func (p *Proof) PurgingIgnoresAbsence(l *Losses, t *source.Table, row *source.Ca
 }
 
 // ObjectionToPurging is ObjectionTo, but asks for more proof, because deleting is final. A row without a record may go
-// only if it was published to today's place and was never seen to be missing, or if an operator has given it up.
+// only if it was published to today's place, its topic has not broken since, and it was never seen to be missing. Or else
+// an operator must have given it up.
 func (p *Proof) ObjectionToPurging(l *Losses, t *source.Table, row *source.Candidate, seen Sighting) Objection {
 	lacksRecord := []Record{Absent, NoTopic, Overdue, MayBeGone, Superseded, Hidden, NotSearched}
 	if !slices.Contains(lacksRecord, seen.Record) { // the periods and the loss note excuse nothing else
@@ -154,6 +179,8 @@ func (p *Proof) ObjectionToPurging(l *Losses, t *source.Table, row *source.Candi
 		return o
 	case k.Reason != "":
 		return k.Objection
+	case seen.Record == Hidden: // once the transaction has ended, it may turn out to be missing
+		return Objection{Reason: ReasonPending}
 	case k.givenUp && p.isListedByRelease(t): // release 0.5.0 has listed the row for lack of its record
 		return Objection{}
 	}

@@ -19,11 +19,11 @@ var everyRecord = []Record{Present, Differs, Absent, NoTopic, OnlyReference, Ove
 //
 //nolint:dupword // neighboring columns often agree
 var objectionTable = []struct{ facts, marking, purging string }{
-	{"", "- Au Ml Ml M - - - - -", "- Au Ml Ml M - - - - -"},
+	{"", "- Au Ml Ml M - - - - -", "- Au Ml Ml M - - - P -"},
 	{"altered", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
-	{"maybe-altered", "- Au Ml Ml M Uw Uw Uw Uw Uw", "- Au Ml Ml M Uw Uw Uw Uw Uw"},
+	{"maybe-altered", "- Au Ml Ml M Uw Uw Uw Uw Uw", "- Au Ml Ml M Uw Uw Uw P Uw"},
 	{"altered by-release", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
-	{"altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - - -"},
+	{"altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - P -"},
 
 	{"lost", "- Au Ml Ml M - - - - -", "- Au Mk Mk M Mk Mk Mk Mk Mk"},
 	{"lost altered", "- A Ml Ml M A A A A A", "- A A A M A A A A A"},
@@ -67,17 +67,17 @@ var objectionTable = []struct{ facts, marking, purging string }{
 	{"maybe-rolled-back altered by-release", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
 	{"maybe-rolled-back altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M Ek Ek Ek Ek Ek"},
 
-	{"other-format", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - - -"},
+	{"other-format", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - P -"},
 	{"other-format altered", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
-	{"other-format maybe-altered", "- Uw Ml Ml M Uw Uw Uw Uw Uw", "- Uw Ml Ml M Uw Uw Uw Uw Uw"},
-	{"other-format altered by-release", "- Uw Ml Ml M Uw Uw Uw Uw Uw", "- Uw Ml Ml M Uw Uw Uw Uw Uw"},
-	{"other-format altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - - -"},
+	{"other-format maybe-altered", "- Uw Ml Ml M Uw Uw Uw Uw Uw", "- Uw Ml Ml M Uw Uw Uw P Uw"},
+	{"other-format altered by-release", "- Uw Ml Ml M Uw Uw Uw Uw Uw", "- Uw Ml Ml M Uw Uw Uw P Uw"},
+	{"other-format altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - P -"},
 
-	{"unrecorded", "- Au Ml Ml M - - - - -", "- Au Ml Ml M - - - - -"},
+	{"unrecorded", "- Au Ml Ml M - - - - -", "- Au Ml Ml M - - - P -"},
 	{"unrecorded altered", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
-	{"unrecorded maybe-altered", "- Au Ml Ml M Uw Uw Uw Uw Uw", "- Au Ml Ml M Uw Uw Uw Uw Uw"},
-	{"unrecorded altered by-release", "- Aw Ml Ml M Aw Aw Aw Aw Aw", "- Aw Ml Ml M Aw Aw Aw Aw Aw"},
-	{"unrecorded altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - - -"},
+	{"unrecorded maybe-altered", "- Au Ml Ml M Uw Uw Uw Uw Uw", "- Au Ml Ml M Uw Uw Uw P Uw"},
+	{"unrecorded altered by-release", "- Aw Ml Ml M Aw Aw Aw Aw Aw", "- Aw Ml Ml M Aw Aw Aw P Aw"},
+	{"unrecorded altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - P -"},
 
 	{"unrecorded lost", "- Au Ml Ml M - - - - -", "- Au Mk Mk M Mk Mk Mk Mk Mk"},
 	{"unrecorded lost altered", "- A Ml Ml M A A A A A", "- A A A M A A A A A"},
@@ -85,27 +85,27 @@ var objectionTable = []struct{ facts, marking, purging string }{
 	{"unrecorded lost altered by-release", "- Aw Ml Ml M Aw Aw Aw Aw Aw", "- Aw Mk Mk M Mk Mk Mk Mk Mk"},
 	{"unrecorded lost altered updates-intended", "- - Ml Ml M - - - - -", "- - Mk Mk M Mk Mk Mk Mk Mk"},
 
-	{"imported", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - - -"},
+	{"imported", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - P -"},
 	{"imported altered", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
-	{"imported maybe-altered", "- Uw Ml Ml M Uw Uw Uw Uw Uw", "- Uw Ml Ml M Uw Uw Uw Uw Uw"},
+	{"imported maybe-altered", "- Uw Ml Ml M Uw Uw Uw Uw Uw", "- Uw Ml Ml M Uw Uw Uw P Uw"},
 	{"imported altered by-release", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
-	{"imported altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - - -"},
+	{"imported altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - P -"},
 
-	{"left-by-recovery", "- Au Mw Mw M - - - - -", "- Au Mw Mw M - - - - -"},
+	{"left-by-recovery", "- Au Mw Mw M - - - - -", "- Au Mw Mw M - - - P -"},
 	{"left-by-recovery altered", "- A Mw Mw M A A A A A", "- A Mw Mw M A A A A A"},
-	{"left-by-recovery maybe-altered", "- Au Mw Mw M Uw Uw Uw Uw Uw", "- Au Mw Mw M Uw Uw Uw Uw Uw"},
+	{"left-by-recovery maybe-altered", "- Au Mw Mw M Uw Uw Uw Uw Uw", "- Au Mw Mw M Uw Uw Uw P Uw"},
 	{"left-by-recovery altered by-release", "- A Mw Mw M A A A A A", "- A Mw Mw M A A A A A"},
-	{"left-by-recovery altered updates-intended", "- - Mw Mw M - - - - -", "- - Mw Mw M - - - - -"},
+	{"left-by-recovery altered updates-intended", "- - Mw Mw M - - - - -", "- - Mw Mw M - - - P -"},
 
-	{"wrong-command", "- A Ml Ml M - - - - -", "- A Ml Ml M - - - - -"},
+	{"wrong-command", "- A Ml Ml M - - - - -", "- A Ml Ml M - - - P -"},
 	{"wrong-command altered", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
-	{"wrong-command maybe-altered", "- A Ml Ml M Uw Uw Uw Uw Uw", "- A Ml Ml M Uw Uw Uw Uw Uw"},
+	{"wrong-command maybe-altered", "- A Ml Ml M Uw Uw Uw Uw Uw", "- A Ml Ml M Uw Uw Uw P Uw"},
 	{"wrong-command altered by-release", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
-	{"wrong-command altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - - -"},
+	{"wrong-command altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - P -"},
 }
 
 func abbreviate(o Objection) string {
-	text := map[Reason]string{"": "-", ReasonMissing: "M", ReasonAltered: "A", ReasonUnverified: "U", ReasonEarlier: "E"}[o.Reason]
+	text := map[Reason]string{"": "-", ReasonMissing: "M", ReasonAltered: "A", ReasonUnverified: "U", ReasonEarlier: "E", ReasonPending: "P"}[o.Reason]
 	for i, isSet := range []bool{o.Waivable, o.Updated, o.Lost, o.KeptFor != ""} {
 		if isSet {
 			text += "wulk"[i : i+1]

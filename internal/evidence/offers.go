@@ -33,9 +33,13 @@ type Offer struct {
 	Events string // describes them
 
 	hasRows   bool
-	keys      []string // of its periods or incidents
+	keys      []string // of its periods, incidents and breaks
 	incidents []*incident
+	breaks    []*topicBreak
 }
+
+// NeedsList reports whether the consent outlasts its process only for the rows that an incident lists.
+func (o Offer) NeedsList() bool { return slices.ContainsFunc(o.breaks, (*topicBreak).isUnbounded) }
 
 // Offers returns what can be given up, oldest first. today only serves to describe that.
 func (s *State) Offers(l *Losses, today Today) []Offer {
@@ -44,24 +48,59 @@ func (s *State) Offers(l *Losses, today Today) []Offer {
 		return !o.hasRows || !slices.ContainsFunc(o.keys, isOpen)
 	})
 
-	byTopic := map[string][]*incident{}
+	return append(offers, s.lossOffers(l)...)
+}
+
+// lossOffers returns an Offer for each topic that has lost records. If it has a break, the name is that of the break
+// alone, and stays the same while purging finds out which rows are missing.
+func (s *State) lossOffers(l *Losses) (offers []Offer) {
+	byTopic := map[string]Offer{}
 	for _, i := range l.stored.Incidents {
-		if !i.GivenUp {
-			byTopic[i.Topic] = append(byTopic[i.Topic], i)
+		if o := byTopic[i.Topic]; !i.GivenUp {
+			o.incidents, o.keys = append(o.incidents, i), append(o.keys, i.key())
+			byTopic[i.Topic] = o
 		}
 	}
+	names := map[string][]string{}
+	for _, b := range s.openBreaks(l) {
+		o := byTopic[b.Topic]
+		o.breaks, o.keys = append(o.breaks, b), append(o.keys, b.key())
+		byTopic[b.Topic], names[b.Topic] = o, append(names[b.Topic], l.nameOf(b))
+	}
 	for _, topic := range slices.Sorted(maps.Keys(byTopic)) {
-		o := Offer{Missing: true, incidents: byTopic[topic]}
-		var rows int64
-		for _, i := range o.incidents {
-			o.keys = append(o.keys, i.key())
-			rows += i.Count
-		}
+		o := byTopic[topic]
+		o.Missing, o.Events = true, o.describeLoss(topic)
 		o.Name = LossPrefix + hashOfKeys(o.keys)
-		o.Events = fmt.Sprintf("the events that topic %q was seen to lack (%d)", topic, rows)
+		if o.breaks != nil {
+			o.Name = LossPrefix + hashOfKeys(names[topic])
+		}
 		offers = append(offers, o)
 	}
 	return offers
+}
+
+func (o *Offer) describeLoss(topic string) string {
+	var rows int64
+	for _, i := range o.incidents {
+		rows += i.Count
+	}
+	if o.breaks == nil {
+		return fmt.Sprintf("the events that %s was seen to lack (%d)", describeTopic(topic), rows)
+	}
+	last := slices.MaxFunc(o.breaks, func(a, b *topicBreak) int { return a.At.Compare(b.At) })
+	text := fmt.Sprintf("the events that %s lost before %s", describeTopic(topic), last.At.Format("2006-01-02 15:04:05 UTC"))
+	if rows > 0 {
+		text += fmt.Sprintf(" (at least %d)", rows)
+	}
+	return text
+}
+
+// describeTopic names the topic of an incident or a break.
+func describeTopic(topic string) string {
+	if topic == "" {
+		return "many topics"
+	}
+	return fmt.Sprintf("topic %q", topic)
 }
 
 // earlierPlaceOffers returns an Offer for each time that the connector has left a place.
@@ -139,13 +178,13 @@ func givingUpMissing(events string) string {
 
 // Alarm is what an instance's status says about some offers whose events are missing.
 func Alarm(missing []Offer) (alarm advice.Advice) {
-	var giveUps []string
+	giveUp := "outboxd purge"
 	for _, o := range missing {
 		alarm = advice.Join(alarm, advice.Detail("Missing from Kafka: %s.", o.Events))
-		giveUps = append(giveUps, "outboxd purge --give-up "+o.Name)
+		giveUp += " --give-up " + o.Name
 	}
 	return advice.Join(alarm, advice.Detail("Do not delete outbox rows: they may be the only copy of those events."),
-		verifyFix, advice.Run(givingUpMissing("the events"), giveUps...))
+		verifyFix, advice.Run(givingUpMissing("the events"), giveUp))
 }
 
 // Advise gives both ways forward for the rows of some offers. flags are added to the command that gives them up.
@@ -172,8 +211,12 @@ func AdviseGivingUp(offers []Offer, flags string) (steps advice.Advice) {
 	return steps
 }
 
-// MayKeep adds to keys the periods and incidents of which a table may still have rows, given its first ones.
+// MayKeep adds to keys the periods and incidents of which a table may still have rows, given its first ones. It adds
+// every open break, whose alarm lasts even without rows.
 func (s *State) MayKeep(l *Losses, table string, first []source.Candidate, keys map[string]bool) {
+	for _, b := range s.openBreaks(l) {
+		keys[b.key()] = true
+	}
 	// The kept rows need not be the first, but then an earlier one is within their upper bounds.
 	reaches := func(rows source.RowSet) bool {
 		if ledger.HasBound(&rows) {
@@ -197,14 +240,20 @@ func (s *State) MayKeep(l *Losses, table string, first []source.Candidate, keys 
 	}
 }
 
-// StoredOffers returns State.Offers for the stored checkpoint. That proves nothing about any row, so it needs no database.
-func (p *Prover) StoredOffers(ctx context.Context) (func(*Losses) []Offer, error) {
+// Stored returns the stored checkpoint as a proof, for its Offers and Ends. That proves nothing about any row, so it needs
+// no database.
+func (p *Prover) Stored(ctx context.Context) (*Proof, error) {
 	saved, err := p.load(ctx)
 	if err != nil {
 		return nil, err
 	}
 	state, err := Load(saved)
-	return func(l *Losses) []Offer { return state.Offers(l, p.cfg.Today) }, err
+	if err != nil {
+		return nil, err
+	}
+	proof := newProof(saved, state, p.cfg.Counted)
+	proof.CompareWith(ctx, p.cfg.Today)
+	return proof, nil
 }
 
 // Bounds says which rows the consent to an offer covers, if some of them are too many to list. Otherwise it is empty.

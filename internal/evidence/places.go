@@ -61,6 +61,7 @@ func isDetour(periods []ledger.Period, index int, now Settings) bool {
 type tablePlaces struct {
 	name   string
 	record *ledger.Table
+	now    Settings
 	places []*earlierPlace
 }
 
@@ -75,7 +76,7 @@ func (p *Proof) placesOf(t *source.Table) *tablePlaces {
 			if current := record.Current(now); !now.Known() || (current.Disagree(now) && !p.today.Adopted) {
 				now = current
 			}
-			v.places.places = earlierPlaces(name, record, now)
+			v.places.now, v.places.places = now, earlierPlaces(name, record, now)
 		}
 	}
 	return v.places

@@ -29,6 +29,8 @@ type Today struct {
 	UpdatesIntended bool
 	// Adopted means that these settings replace the connector's last ones, as in a recovery. Otherwise they may be wrong.
 	Adopted bool
+	// OffsetsUntrusted means that the brokers are a service whose offsets were never tested, so that they break no topic.
+	OffsetsUntrusted bool
 }
 
 // cluster returns today's cluster, given the one that the connector has last published to.
@@ -45,7 +47,7 @@ func (t Today) cluster(ctx context.Context, last ledger.Cluster) ledger.Cluster 
 	if t.ClusterID == nil {
 		return last
 	}
-	if slices.ContainsFunc(t.Brokers, func(address string) bool { return slices.Contains(last.Brokers, address) }) {
+	if t.sharesAddress(last) {
 		return ledger.Cluster{ID: last.ID, Brokers: t.Brokers}
 	}
 	id, err := t.ClusterID(ctx)
@@ -53,6 +55,10 @@ func (t Today) cluster(ctx context.Context, last ledger.Cluster) ledger.Cluster 
 		return last
 	}
 	return ledger.Cluster{ID: id, Brokers: t.Brokers}
+}
+
+func (t Today) sharesAddress(c ledger.Cluster) bool {
+	return slices.ContainsFunc(t.Brokers, func(address string) bool { return slices.Contains(c.Brokers, address) })
 }
 
 // difference says in what a table's earlier settings differ from those of now, and names today's values. The topic, the
@@ -95,6 +101,11 @@ type todaysSettings struct {
 	Today
 	cluster  ledger.Cluster
 	versions versions.Cache[tableVersion]
+}
+
+// isOn reports whether today's cluster is known to be last. One that cannot be asked is only taken for it.
+func (s *todaysSettings) isOn(last ledger.Cluster) bool {
+	return s.sharesAddress(last) || (last.ID != "" && s.cluster.ID == last.ID && s.sharesAddress(s.cluster))
 }
 
 type tableVersion struct {

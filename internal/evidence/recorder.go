@@ -41,6 +41,8 @@ type RecorderConfig struct {
 	Log       *zap.Logger
 	// Recovering is set for the engine of a recovery. It is repairing the known losses, so it does not log them.
 	Recovering bool
+	// BreaksChanged, if not nil, is called when the breaks of Ledger have changed.
+	BreaksChanged func()
 }
 
 // Recorder holds the State of a running engine, and writes it to each checkpoint. A row that precedes the saved
@@ -69,7 +71,7 @@ type Recorder struct {
 	alteredSinceCount atomic.Bool
 
 	mu sync.Mutex
-	// state has the ledger. Of its tally only LeftOut is kept current, the number of each table's left-out rows.
+	// state has the ledger and the offsets. Of its tally only LeftOut is kept current, the number of each table's left-out rows.
 	// The other counts vary with the position, so r.tally has those.
 	state         *State
 	encodedLedger string // state.ledger as a checkpoint stores it
@@ -80,7 +82,8 @@ type Recorder struct {
 	reportCount    int // the number ever taken; it shows whether one arrived while mu was not held
 
 	unsavedAltered ledger.Ledger // what Alter has recorded since the last save
-	requestSave    func()        // nil until Attach is called
+	unsavedBreaks  []*topicBreak
+	requestSave    func() // nil until Attach is called
 
 	// These summarize encodedLedger.
 	anyGap         bool
@@ -114,6 +117,7 @@ func (r *Recorder) Reset() {
 	r.encodingStale = false
 	r.unsavedReports = nil
 	r.unsavedAltered = ledger.Ledger{}
+	r.unsavedBreaks = nil
 	r.summarizeLedgerLocked()
 	r.tally.reset("", tally.Tally{})
 }
@@ -139,6 +143,7 @@ func (r *Recorder) Load(c checkpoint.Checkpoint, ownSave bool) {
 	r.summarizeLedgerLocked()
 	r.tally.reset(c.Position, state.tally)
 	r.reapplyReportsLocked(ownSave)
+	r.reapplyBreaksLocked()
 }
 
 // reapplyReportsLocked adds the unsaved reports to a ledger that was just loaded. The source will not repeat them.
@@ -290,6 +295,7 @@ func (r *Recorder) SaveTo(c *checkpoint.Checkpoint) {
 	r.mu.Lock()
 	r.updateLedgerLocked()
 	c.Ledger = r.encodedLedger
+	c.Offsets = r.state.offsets.encode(r.cfg.Store) // they may be ahead of the position, but never behind it
 	leftOut := r.state.tally.LeftOut
 	r.mu.Unlock()
 
@@ -306,7 +312,7 @@ func (r *Recorder) IsCurrent(c checkpoint.Checkpoint) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.updateLedgerLocked()
-	return c.Ledger == r.encodedLedger
+	return c.Ledger == r.encodedLedger && r.hasBreaksLocked(c)
 }
 
 // Saved notes that c is stored. If c has the current ledger, it has all the reports that were unsaved.
@@ -316,6 +322,9 @@ func (r *Recorder) Saved(c checkpoint.Checkpoint) {
 	if !r.encodingStale && c.Ledger == r.encodedLedger {
 		r.unsavedReports = nil
 		r.unsavedAltered = ledger.Ledger{}
+	}
+	if r.hasBreaksLocked(c) {
+		r.unsavedBreaks = nil
 	}
 	r.tally.forgetBefore(c.Position)
 }
@@ -423,19 +432,19 @@ func (r *Recorder) Attach(ctx context.Context, requestSave func()) {
 	r.countBaseline(ctx, requestSave)
 	r.mu.Lock()
 	r.requestSave = requestSave
-	unsaved := len(r.unsavedAltered.Tables)
+	unsaved := len(r.unsavedAltered.Tables) + len(r.unsavedBreaks)
 	r.mu.Unlock()
 	if unsaved > 0 {
 		requestSave()
 	}
 }
 
-// Ledger returns a State with a copy of the ledger, and without a tally.
+// Ledger returns a State with a copy of the ledger and the breaks, and without a tally.
 func (r *Recorder) Ledger() *State {
 	r.mu.Lock()
-	encoded := r.encodedLedger
+	encoded := checkpoint.Checkpoint{Ledger: r.encodedLedger, Offsets: r.state.offsets.encode(r.cfg.Store)}
 	r.mu.Unlock()
-	state, _ := Load(checkpoint.Checkpoint{Ledger: encoded}) // this version has written or read it
+	state, _ := Load(encoded) // this version has written or read it
 	return state
 }
 

@@ -57,7 +57,7 @@ func (r *Recorder) recordSettings(ctx context.Context) {
 			}
 		}
 	}
-	r.state.ledger.SetCluster(r.today.cluster)
+	r.state.setCluster(&r.today)
 	r.encodingStale = true
 	if len(left) > 0 {
 		r.logMove(change, OffersFor(r.state.Offers(&Losses{}, r.cfg.Today), left))

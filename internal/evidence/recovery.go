@@ -351,8 +351,8 @@ func (f recovered) applyTo(s *State) {
 			f.recordSettings(record, t.table, now)
 		}
 	}
-	if cluster := f.recovery.Audit.initialProof.today.cluster; cluster.ID != "" {
-		s.ledger.SetCluster(cluster)
+	if today := &f.recovery.Audit.initialProof.today; today.cluster.ID != "" {
+		s.setCluster(today)
 	}
 	s.Apply(&f.recovery.skipped)
 	s.tally = f.recovery.newTally.Tally()

@@ -57,10 +57,12 @@ func (r *Recovery) notePlace(row Row, hasRecord bool) {
 	}
 }
 
-// Settle forgets the incidents whose rows a recovery has published. It reports whether there were any.
+// Settle forgets the incidents whose rows a recovery has published, and the breaks that it has ended. It reports whether
+// there were any.
 func (l *Losses) Settle(r *Recovery) bool {
 	examined := r.Audit.initialProof.losses()
-	before := len(l.stored.Incidents)
+	before := len(l.stored.Incidents) + len(l.stored.Breaks)
+	l.stored.Breaks = slices.DeleteFunc(l.stored.Breaks, func(b *topicBreak) bool { return !b.GivenUp && r.ends(b) })
 	l.stored.Incidents = slices.DeleteFunc(l.stored.Incidents, func(i *incident) bool {
 		wasExamined := slices.ContainsFunc(examined.stored.Incidents, func(e *incident) bool { return e.Table == i.Table && e.key() == i.key() })
 		if i.GivenUp || !wasExamined || !r.settles(i.Table) {
@@ -70,7 +72,28 @@ func (l *Losses) Settle(r *Recovery) bool {
 		isFilled, isKnown := t.filled[i.key()]
 		return (isFilled || !isKnown) && !t.moved // those settings may be wrong
 	})
-	return len(l.stored.Incidents) < before
+	return len(l.stored.Incidents)+len(l.stored.Breaks) < before
+}
+
+// ends reports whether the recovery, once it has finished, ends a break. It has given each row of those that it knew a
+// record, or an exclusion that an operator has decided on. A break that its own events have revealed stays open.
+func (r *Recovery) ends(b *topicBreak) bool {
+	p := r.Audit.initialProof
+	for _, t := range r.tables {
+		if t.moved { // those settings may be wrong
+			return false
+		}
+	}
+	return p.state.reportsLosses && slices.ContainsFunc(slices.Concat(p.state.offsets.breaks, p.losses().stored.Breaks), b.isSame)
+}
+
+// LostWithoutRows describes the topics that have broken, if their events may have no rows any more.
+func (r *Recovery) LostWithoutRows() []string {
+	p := r.Audit.initialProof
+	if !p.state.reportsLosses || !r.Audit.AnyDeleted(func(string) bool { return true }) {
+		return nil
+	}
+	return slices.Concat(r.Audit.BrokenTopics(p, p.losses(), true))
 }
 
 // settles reports whether the recovery has examined every missing row of a table.
@@ -86,6 +109,7 @@ func (r *Recovery) Finished() Fact { return finished{r} }
 type finished struct{ recovery *Recovery }
 
 func (f finished) applyTo(s *State) {
+	s.offsets.breaks = slices.DeleteFunc(s.offsets.breaks, f.recovery.ends)
 	for name, t := range f.recovery.tables {
 		record := s.ledger.Tables[name]
 		if record == nil || !f.recovery.settles(name) {

@@ -35,6 +35,8 @@ type State struct {
 	ledger ledger.Ledger // the rows that were not published, such as "1 to 100 were left out, and 150 was skipped"
 	tally  tally.Tally   // the rows that were read, such as "every id from 101 to 200"
 
+	offsets offsets // how far each partition has acknowledged events, and the topics that have gone back
+
 	// See Consult.
 	losses        func() *Losses
 	reportsLosses bool
@@ -45,10 +47,11 @@ type State struct {
 // without the ledger a row that was read and skipped would look delivered.
 func Load(c checkpoint.Checkpoint) (*State, error) {
 	l, err := ledger.Parse(c.Ledger)
-	if err != nil {
-		return &State{tally: tally.Tally{Partial: true}}, err
+	o, offsetsErr := parseOffsets(c.Offsets) // without the breaks, the row of a lost record would look delivered too
+	if err := cmp.Or(err, offsetsErr); err != nil {
+		return &State{tally: tally.Tally{Partial: true}, offsets: o}, err
 	}
-	return &State{ledger: *l, tally: tally.Of(c)}, nil
+	return &State{ledger: *l, tally: tally.Of(c), offsets: o}, nil
 }
 
 // Consult makes an Audit's verdicts follow the loss note, which losses returns when a row lacks its record.
@@ -69,10 +72,11 @@ func (s *State) Apply(facts ...Fact) {
 // SaveTo writes the state to a checkpoint that already has its position. store, which may be nil, limits the size.
 func (s *State) SaveTo(c *checkpoint.Checkpoint, store checkpoint.Store) {
 	c.Ledger = s.ledger.EncodeFor(store)
+	c.Offsets = s.offsets.encode(store)
 	c.Tally = encodeTally(s.tally, c, store)
 }
 
-// encodeTally returns as much of t as fits beside the position and the ledger of c, which must be saved in any case. If
+// encodeTally returns as much of t as fits beside the other parts of c, which must be saved in any case. If
 // t is too long, it omits the baseline. If that is not enough, the result is "".
 func encodeTally(t tally.Tally, c *checkpoint.Checkpoint, store checkpoint.Store) string {
 	limit := tallySizeLimit(c, store)
@@ -87,18 +91,25 @@ func encodeTally(t tally.Tally, c *checkpoint.Checkpoint, store checkpoint.Store
 }
 
 // tallySizeLimit returns how many bytes the tally of c may take. A store saves the checkpoint as one record, which is
-// assumed to hold at most 1 MiB. At that size, the position, the ledger and the tally may take 768 KiB together. The
-// last quarter is left for escaping and for the list of parked events. The tally is allowed 128 KiB in any case.
+// assumed to hold at most 1 MiB. At that size, the position, the ledger, the offsets and the tally may take 768 KiB
+// together. The last quarter is left for escaping and for the list of parked events. The tally is allowed 128 KiB in any
+// case.
 func tallySizeLimit(c *checkpoint.Checkpoint, store checkpoint.Store) int {
-	halfRecord := 2 * ledger.MaxBytes // 512 KiB
-	if limiter, ok := store.(checkpoint.LedgerLimiter); ok {
-		// LedgerLimit is half of the store's largest record, or 0 if the store does not know that size.
-		halfRecord = min(halfRecord, cmp.Or(limiter.LedgerLimit(), halfRecord))
-	}
+	halfRecord := halfRecordSize(store)
 	threeQuarters := halfRecord * 3 / 2
-	remaining := threeQuarters - len(c.Position) - len(c.Ledger)
+	remaining := threeQuarters - len(c.Position) - len(c.Ledger) - len(c.Offsets)
 	alwaysAllowed := min(halfRecord, ledger.MaxBytes) / 2
 	return max(alwaysAllowed, remaining)
+}
+
+// halfRecordSize returns half the size of the largest checkpoint that a store, which may be nil, is given.
+func halfRecordSize(store checkpoint.Store) int {
+	half := 2 * ledger.MaxBytes // 512 KiB
+	if limiter, ok := store.(checkpoint.LedgerLimiter); ok {
+		// LedgerLimit is half of the store's largest record, or 0 if the store does not know that size.
+		half = min(half, cmp.Or(limiter.LedgerLimit(), half))
+	}
+	return half
 }
 
 // Tables returns the sorted names of the tables that the ledger mentions.

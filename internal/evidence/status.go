@@ -91,7 +91,11 @@ func decide(e rowEvidence) Verdict {
 			return v
 		}
 	}
-	return withoutRecord(&e)
+	v := withoutRecord(&e)
+	if v.Status == Delivered && e.Loss.inBreak && e.Record != Superseded { // a later event would replace it anyway
+		return Verdict{Status: Unknown, Reason: ReasonLostRecords}
+	}
+	return v
 }
 
 // passedWithoutGap reports whether the connector has read everything that the log holds up to this row.

@@ -60,8 +60,9 @@ const (
 	ReasonNeverRead Reason = source.DoubtUnlogged
 
 	// These are given only after a comparison with Kafka, or if the position is not valid.
-	ReasonVanished   Reason = "vanished"    // the connector read it, but its topic has no trace of it
-	ReasonNoPosition Reason = "no_position" // nothing shows whether it is before or after the position
+	ReasonVanished    Reason = "vanished"     // the connector read it, but its topic has no trace of it
+	ReasonNoPosition  Reason = "no_position"  // nothing shows whether it is before or after the position
+	ReasonLostRecords Reason = "lost_records" // it may have expired, but its topic has lost records since it was read
 
 	// These are the reasons of an Objection.
 	ReasonAltered Reason = "altered"          // the row was changed after its insert was published
@@ -92,5 +93,6 @@ var explanations = map[cause]string{
 	{Unknown, ReasonGap}:         "expired or lost: a part of the log was passed over",
 	{Unknown, ReasonUnverified}:  "expired or lost: it is older than the ledger",
 	{Unknown, ReasonNeverRead}:   "expired or lost: some rows of its age never entered the log",
+	{Unknown, ReasonLostRecords}: "expired or lost: its topic has lost records",
 	{Unknown, ReasonNoPosition}:  "delivered, pending or lost: there is no usable position",
 }

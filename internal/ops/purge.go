@@ -92,6 +92,7 @@ func Purge(ctx context.Context, p *wiring.Parts, o PurgeOptions, log *zap.Logger
 func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connector, *lookup.RowComparer) {
 	p := m.Parts
 	comparer := lookup.NewRowComparer(p.Config, p.Topics())
+	comparer.Patience = command.OpenTransactionWait
 	comparer.LargeObjects = p.FindLargeObjects(finding.LogTo(m.Log))
 	comparer.RuledOut = func(cause *fault.Error) {
 		warning := uncompared(cause.Found, message.Fix(cause))
@@ -107,10 +108,11 @@ func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connec
 		Prove: func(ctx context.Context, listed ...evidence.Candidates) (purge.Proof, error) {
 			return prover.Prove(ctx, listed...)
 		},
-		StoredOffers: prover.StoredOffers,
-		Compare:      comparer.Compare,
-		Announce:     m.SavePurgeNote,
-		Losses:       m.LossStore(),
+		Stored:   func(ctx context.Context) (purge.Proof, error) { return prover.Stored(ctx) },
+		Offsets:  comparer,
+		Compare:  comparer.Compare,
+		Announce: m.SavePurgeNote,
+		Losses:   m.LossStore(),
 	}
 	if len(p.Tables) > 1 || p.HasPatterns() {
 		connector.TableFlag = func(t *source.Table) string {

@@ -56,6 +56,7 @@ type sinkHandle struct {
 	copier    sink.Copier
 	pacer     capability.Sink // paces the sink's requests
 	advisor   capability.BlockerAdvisor
+	offsets   capability.OffsetReporter
 }
 
 // builtInSink is implemented by the Kafka sink. Config cannot carry a sink's capabilities as it does those of the
@@ -76,6 +77,7 @@ func newSinkHandle(s sink.Sink, exactlyOnce bool) *sinkHandle {
 	if builtIn, ok := s.(builtInSink); ok {
 		h.pacer = builtIn.Capabilities()
 		h.advisor, _ = h.pacer.(capability.BlockerAdvisor)
+		h.offsets, _ = h.pacer.(capability.OffsetReporter)
 		h.pacer.AnnounceWaits() // promises that the engine calls expectWait, so the sink may space out its requests
 	}
 	return h

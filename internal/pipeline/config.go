@@ -43,9 +43,11 @@ type Config struct {
 	VerifyServer func(ctx context.Context, saved checkpoint.Checkpoint) error
 	// AdviseFirstStart may add to the advice in an error of Source.Begin. It may be nil.
 	AdviseFirstStart func(error)
-	// LedgerReady is called when a checkpoint has been loaded, and again when its ledger has today's settings. It must not
-	// block, and may be nil.
+	// LedgerReady is called when a checkpoint has been loaded, again when its ledger has today's settings, and whenever
+	// its breaks change. It must not block, and may be nil.
 	LedgerReady func()
+	// IgnoreOffsets means that a topic which loses records is not noticed.
+	IgnoreOffsets bool
 	// AwaitChecks waits briefly for the checks that run beside the startup. It is called when the sink and the stream are
 	// open, before any row is read. It may be nil.
 	AwaitChecks func(context.Context)

@@ -48,6 +48,8 @@ func New(c Config) *Engine {
 		Store:      c.Store,
 		Log:        c.Log,
 		Recovering: c.Recovering,
+
+		BreaksChanged: c.LedgerReady,
 	})
 	inspector := newInspector(c.Inspect)
 	inspector.standby = standbyCheck{check: c.CheckStandby, log: c.Log}
@@ -183,6 +185,9 @@ func (e *Engine) Alter(table string, ids [][]byte) { e.status.recorder.Alter(tab
 
 // Ledger is [evidence.Recorder.Ledger].
 func (e *Engine) Ledger() *evidence.State { return e.status.recorder.Ledger() }
+
+// DropGivenUp is [evidence.Recorder.DropGivenUp].
+func (e *Engine) DropGivenUp(l *evidence.Losses) { e.status.recorder.DropGivenUp(l) }
 
 // NotePurged is [evidence.Recorder.NotePurged].
 func (e *Engine) NotePurged(table *source.Table, after, before *source.Candidate) {

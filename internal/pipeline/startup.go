@@ -305,6 +305,9 @@ func (s *supervisor) openSink(ctx context.Context) error {
 		return inSink.wrap(fmt.Errorf("open sink: %w", err))
 	}
 	s.sink = newSinkHandle(opened, s.isExactlyOnce())
+	if s.sink.offsets != nil && !s.cfg.IgnoreOffsets {
+		s.sink.offsets.ReportOffsets(s.checkpoints.recorder)
+	}
 	if s.isExactlyOnce() {
 		if s.sink.committer == nil {
 			return fault.Config(fault.CodeConfig, "Use OUTBOXD_SINK=kafka, or OUTBOXD_DELIVERY=at-least-once.", nil,

@@ -417,7 +417,7 @@ func (k *tracker) recordSaved(p progress) {
 }
 
 // noteChange requests a save although the position has not moved, because another part of the checkpoint.Checkpoint has
-// changed: Parked, Ledger or Tally.
+// changed: Parked, Ledger, Tally or Offsets.
 func (k *tracker) noteChange() {
 	k.mu.Lock()
 	k.changes++

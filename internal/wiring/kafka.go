@@ -154,7 +154,11 @@ func (p *Parts) NewEncodingRouter(o schemaregistry.Options) (routing.EncodingRou
 }
 
 // Today is routing.Today with the configured cluster.
-func (p *Parts) Today() evidence.Today { return routing.Today(p.Config, p.Cluster().ID) }
+func (p *Parts) Today() evidence.Today {
+	today := routing.Today(p.Config, p.Cluster().ID)
+	today.OffsetsUntrusted = p.Cluster().EventHubs()
+	return today
+}
 
 // Topics returns the access to the event topics for a comparison with the rows.
 func (p *Parts) Topics() collect.Topics {

@@ -338,6 +338,14 @@ func (w *World) Extents(_ context.Context, _ []string, since time.Time) (_ []kaf
 	return []kafkaconn.Extent{all.From(int64(from))}, nil, nil
 }
 
+// ShortTopics implements collect.Topics.
+func (w *World) ShortTopics(_ context.Context, ends map[string][]int64, _ func(string) bool) ([]capability.Shortfall, error) {
+	if watermark := int64(len(w.records)); len(ends[topic]) > 0 && watermark < ends[topic][0] {
+		return []capability.Shortfall{{Topic: topic, Watermarks: map[int32]int64{0: watermark}}}, nil
+	}
+	return nil, nil
+}
+
 // ReadRetained implements collect.Topics.
 func (w *World) ReadRetained(_ context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error, expired func(kafkaconn.Extent)) error {
 	for _, e := range extents {

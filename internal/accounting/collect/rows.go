@@ -41,6 +41,15 @@ func Columns(c *config.Config, visit func(*source.Table)) ColumnsFunc {
 // Selects reports whether the connector would treat a row as an event, rather than ignore it.
 func (c *Collector) Selects(row *source.Row) bool { return c.router.Selects(row) }
 
+// TopicOf returns the topic in which a row belongs, or "". Unlike CollectRow, it works for a format without ids.
+func (c *Collector) TopicOf(row *source.Row) (string, error) {
+	message, _, err := c.route(*row)
+	if err != nil {
+		return "", err
+	}
+	return message.Topic, nil
+}
+
 // CollectRow returns the event that a row should have produced. If the router rejects the row, the event has only the
 // parts that are known. The row counts toward the results of Topics and Oldest.
 func (c *Collector) CollectRow(listed *source.Listed) (compare.Event, error) {

@@ -370,13 +370,13 @@ func (s *recordSearch) fetch(ctx context.Context, steps map[*partitionSearch]spa
 }
 
 // finish tells the comparison what it needs to explain the absence of a record.
-func (s *recordSearch) finish() {
+func (s *recordSearch) finish(firstEnds collect.FirstEnds) {
 	var extents []compare.Extent
 	for _, t := range s.topics {
 		partial := slices.ContainsFunc(t.partitions, func(p *partitionSearch) bool { return !p.isSearched() })
 		for _, p := range t.partitions {
 			e := collect.ExtentsOf([]kafkaconn.Extent{p.Extent})[0]
-			e.Start, e.Cleanup = p.Start, t.cleanup
+			e.Start, e.Cleanup, e.Open = p.Start, t.cleanup, firstEnds.Hides(p.Extent)
 			e.Partial = partial || (p.moved && !s.exhaustive) // if it has moved, where it begins is unknown
 			if !e.Partial && !p.moved {
 				e.Records = p.records

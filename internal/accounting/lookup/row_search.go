@@ -35,7 +35,7 @@ const (
 	manyRows = 10_000
 
 	// markerDelay is the time that the brokers get to write the markers of a transaction that has just committed. If it is
-	// still open after that, a record that it may hide gets the result evidence.Hidden.
+	// still open after that and Patience, a record that it may hide gets the result evidence.Hidden.
 	markerDelay = 500 * time.Millisecond
 	// readTimeout fails the call when the server has stopped responding. It equals the limit of a maintenance.Session.
 	readTimeout = 5 * time.Minute
@@ -65,6 +65,7 @@ type rowSearch struct {
 	numbers   map[int]uint32    // by row, the payloads that may refer to large objects
 	otherKeys map[int]*recordAt // by row, the records that give the result evidence.Sighting.KeyUpdated
 	encode    compare.EncodeFunc
+	firstEnds collect.FirstEnds
 
 	rowsPerRead int // see addRows
 	inVain      int // see noteSearchInVain
@@ -128,13 +129,7 @@ func (s *rowSearch) settle(ctx context.Context, rows []int) error {
 			again, kept[i] = append(again, i), keptRow{record: record, offset: w.offset}
 		}
 	}
-	if slices.ContainsFunc(again, func(i int) bool { return s.records[i] == evidence.Hidden }) {
-		if err := retry.Sleep(ctx, markerDelay); err != nil {
-			return err
-		}
-	}
-	findOthers := func(ctx context.Context, search *recordSearch) error { return s.findOthers(ctx, search, kept) }
-	if _, err := s.compare(ctx, again, math.MaxInt, findOthers); err != nil { // their payloads have just fitted
+	if err := s.searchAgain(ctx, again, kept); err != nil {
 		return err
 	}
 
@@ -156,6 +151,43 @@ func (s *rowSearch) settle(ctx context.Context, rows []int) error {
 	}
 	s.noteSearchInVain(rows)
 	return nil
+}
+
+// searchAgain makes the second search. It repeats that for the rows whose records a transaction may hide, until Patience
+// ends. A transaction that has outlasted it once is not waited for again.
+func (s *rowSearch) searchAgain(ctx context.Context, rows []int, kept map[int]keptRow) error {
+	findOthers := func(ctx context.Context, search *recordSearch) error { return s.findOthers(ctx, search, kept) }
+	for deadline := time.Now().Add(s.Patience); len(rows) > 0; {
+		if slices.ContainsFunc(rows, s.isWorthWaiting) {
+			if err := retry.Sleep(ctx, markerDelay); err != nil {
+				return err
+			}
+		}
+		if _, err := s.compare(ctx, rows, math.MaxInt, findOthers); err != nil { // their payloads have just fitted
+			return err
+		}
+		rows = slices.DeleteFunc(rows, func(i int) bool {
+			_, isKept := kept[i]
+			return isKept || !s.isWorthWaiting(i)
+		})
+		if time.Now().After(deadline) {
+			break
+		}
+	}
+	for _, i := range rows {
+		for _, p := range s.events[i].partitions() {
+			s.stuckAt[p.PartitionID()] = p.Stable
+		}
+	}
+	return nil
+}
+
+// isWorthWaiting reports whether a transaction may hide a row's record, and may be about to end.
+func (s *rowSearch) isWorthWaiting(row int) bool {
+	return s.records[row] == evidence.Hidden && slices.ContainsFunc(s.events[row].partitions(), func(p *partitionSearch) bool {
+		stable, isStuck := s.stuckAt[p.PartitionID()]
+		return !isStuck || stable != p.Stable
+	})
 }
 
 // followOtherKey updates the result of a row whose record with another key has gone since an earlier call. If that has
@@ -393,7 +425,8 @@ func (s *rowSearch) compare(ctx context.Context, rows []int, room int, find func
 	if err := find(ctx, search); err != nil {
 		return nil, err
 	}
-	search.finish()
+	s.noteWatermarks(search)
+	search.finish(s.firstEnds)
 	_, err = comparison.Compare(s)
 	return postponed, err
 }

@@ -29,6 +29,8 @@ var errRowsUnreadable = errors.New("compare rows with their records")
 type RowComparer struct {
 	// Thorough makes it search an altered row's whole partition for a replay. That is too much for a periodic job.
 	Thorough bool
+	// Patience is how long a call waits, beyond markerDelay, for a transaction that may hide a row's record.
+	Patience time.Duration
 	// LargeObjects, if set, gives the result evidence.OnlyReference to the rows that it recognizes.
 	LargeObjects LargeObjects
 	// RuledOut, if set, receives each fault that rules out a comparison, once.
@@ -39,6 +41,11 @@ type RowComparer struct {
 	memory *recordMemory
 	tables map[string]*tableState
 	causes map[string]bool // that RuledOut has received
+
+	// watermarks has those that the last call has listed, by topic and partition. A topic that does not exist has none.
+	watermarks map[string]map[int32]int64
+	// stuckAt has the stable offset of each partition in which a transaction has outlasted Patience.
+	stuckAt map[kafkaconn.PartitionID]int64
 
 	expires  time.Time       // of the following
 	ruledOut map[string]bool // by table
@@ -78,7 +85,10 @@ type keptRow struct {
 // NewRowComparer returns a RowComparer. It does not connect.
 func NewRowComparer(c *config.Config, topics collect.Topics) *RowComparer {
 	memory := &recordMemory{seed: maphash.MakeSeed(), partitions: map[memoryKey]*partitionMemory{}}
-	return &RowComparer{cfg: c, topics: topics, memory: memory, tables: map[string]*tableState{}, causes: map[string]bool{}}
+	return &RowComparer{
+		cfg: c, topics: topics, memory: memory,
+		tables: map[string]*tableState{}, causes: map[string]bool{}, stuckAt: map[kafkaconn.PartitionID]int64{},
+	}
 }
 
 // CheckColumns returns a fault if a RowComparer could not read the published columns of a table.
@@ -110,6 +120,7 @@ func (c *RowComparer) newSearch(table source.MaintainedTable, rows []source.Cand
 		c.ruledOut = map[string]bool{}
 		c.cleanups = map[string]compare.Cleanup{}
 	}
+	c.watermarks = map[string]map[int32]int64{}
 	name := table.Table().String()
 	if time.Now().After(c.memory.expires) {
 		c.memory.forget()
@@ -129,6 +140,7 @@ func (c *RowComparer) newSearch(table source.MaintainedTable, rows []source.Cand
 		events:      make([]*wanted, len(rows)),
 		numbers:     map[int]uint32{},
 		otherKeys:   map[int]*recordAt{},
+		firstEnds:   collect.FirstEnds{},
 		rowsPerRead: maxRowsPerRead,
 	}
 }

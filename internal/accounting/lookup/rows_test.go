@@ -3,6 +3,7 @@ package lookup
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sort"
@@ -19,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 )
@@ -56,6 +58,8 @@ type outbox struct {
 	partitions [3]fakePartition
 	batch      int64 // the number of offsets that a fetch has at least
 	cleanup    compare.Cleanup
+	deleted    bool                    // for ShortTopics, no topic exists
+	onExtents  func(*kafkaconn.Extent) // may be nil
 	err        error
 	fetched    int // records
 }
@@ -188,6 +192,16 @@ func (fakeKafka) EncodeFunc(context.Context) compare.EncodeFunc { return nil }
 
 func (fakeKafka) Topics(context.Context) ([]string, error) { return nil, nil }
 
+// ShortTopics confirms every topic that it is asked about.
+func (k fakeKafka) ShortTopics(_ context.Context, ends map[string][]int64, ifDeleted func(string) bool) (short []capability.Shortfall, _ error) {
+	for _, topic := range slices.Sorted(maps.Keys(ends)) {
+		if !k.deleted || ifDeleted(topic) {
+			short = append(short, capability.Shortfall{Topic: topic})
+		}
+	}
+	return short, nil
+}
+
 func (k fakeKafka) Cleanup(context.Context, string) compare.Cleanup { return k.cleanup }
 
 func (k fakeKafka) Extents(_ context.Context, topics []string, since time.Time) (extents []kafkaconn.Extent, _ []string, _ error) {
@@ -198,6 +212,9 @@ func (k fakeKafka) Extents(_ context.Context, topics []string, since time.Time) 
 				e = e.From(p.end)
 			} else if !since.IsZero() {
 				e = e.From(p.records[i].Offset)
+			}
+			if k.onExtents != nil {
+				k.onExtents(&e)
 			}
 			extents = append(extents, e)
 		}

@@ -13,13 +13,13 @@ import (
 )
 
 // onlyGiveUp stores the consent without purging. It must work wherever an offer can be shown, as on a replica or for a
-// table that cannot be purged, so it opens a session only to look for a loss that is not stored.
+// table that cannot be purged, so it opens a session only to look for rows that the note lacks.
 func (r *run) onlyGiveUp(ctx context.Context) error {
-	offersOf, err := r.connector.StoredOffers(ctx)
+	stored, err := r.connector.Stored(ctx)
 	if err != nil {
 		return err
 	}
-	return r.giveUp(ctx, offersOf, func(ctx context.Context) error {
+	return r.giveUp(ctx, stored, func(ctx context.Context) error {
 		session, err := r.open(ctx)
 		if err != nil {
 			return err
@@ -40,34 +40,65 @@ func (r *run) giveUpFirst(ctx context.Context) error {
 			return otherSettings(proof, t.table)
 		}
 	}
-	return r.giveUp(ctx, proof.Offers, r.keeper.survey)
+	return r.giveUp(ctx, proof, r.keeper.survey)
 }
 
 // giveUp stores the operator's consent to Options.GiveUp, so that it holds for the rows that are still young too.
-func (r *run) giveUp(ctx context.Context, offersOf func(*evidence.Losses) []evidence.Offer, survey func(context.Context) error) error {
+func (r *run) giveUp(ctx context.Context, proof Proof, survey func(context.Context) error) error {
 	k := r.keeper
 	if err := k.load(ctx); err != nil {
 		return err
 	}
-	isUnknown := func(name string) bool { return !k.losses.Knows(offersOf(&k.losses), name) }
-	// A dry run prints the name of a loss without remembering it. Where no purge can run, the name is probably outdated.
+	isUnknown := func(name string) bool { return !k.losses.Knows(proof.Offers(&k.losses), name) }
+	isUnknownLoss := func(name string) bool { return strings.HasPrefix(name, evidence.LossPrefix) && isUnknown(name) }
+
+	// verify and a dry run print the name of a loss without remembering it.
+	if slices.ContainsFunc(r.GiveUp, isUnknownLoss) {
+		if err := r.noteNamedBreaks(ctx, proof); err != nil {
+			return err
+		}
+	}
 	var obstacle error
-	if slices.ContainsFunc(r.GiveUp, func(name string) bool { return strings.HasPrefix(name, evidence.LossPrefix) && isUnknown(name) }) {
+	switch {
+	case slices.ContainsFunc(r.GiveUp, isUnknownLoss): // where no purge can run, the name is probably outdated
 		if obstacle = survey(ctx); obstacle != nil && fault.ExitCode(obstacle) != fault.ExitConfig {
 			return obstacle
 		}
+	case slices.ContainsFunc(r.named(proof, &k.losses), evidence.Offer.NeedsList):
+		_ = survey(ctx) // without the list the break ends all the same, and purging may then find the rows missing
 	}
 	if i := slices.IndexFunc(r.GiveUp, isUnknown); i >= 0 {
-		return unknownName(r.GiveUp[i], offersOf(&k.losses), fault.As(obstacle))
+		return unknownName(r.GiveUp[i], proof.Offers(&k.losses), fault.As(obstacle))
 	}
 	return k.update(ctx, func() (changed bool) {
-		offers := offersOf(&k.losses)
+		offers := r.named(proof, &k.losses)
 		for _, offer := range offers {
-			if slices.Contains(r.GiveUp, offer.Name) {
-				changed = k.losses.GiveUp(offers, offer.Name) || changed
-				if r.OnGiveUp != nil {
-					r.OnGiveUp(offer)
-				}
+			changed = k.losses.GiveUp(offers, offer.Name) || changed
+			if r.OnGiveUp != nil {
+				r.OnGiveUp(offer)
+			}
+		}
+		return changed
+	})
+}
+
+// named returns the offers that Options.GiveUp names.
+func (r *run) named(proof Proof, losses *evidence.Losses) []evidence.Offer {
+	return slices.DeleteFunc(proof.Offers(losses), func(o evidence.Offer) bool { return !slices.Contains(r.GiveUp, o.Name) })
+}
+
+// noteNamedBreaks saves a break for each short topic that Options.GiveUp names. Any other may have been deleted on purpose.
+func (r *run) noteNamedBreaks(ctx context.Context, proof Proof) error {
+	k := r.keeper
+	short, err := r.connector.Offsets.AllShortTopics(ctx, proof.Ends(&k.losses))
+	if err != nil {
+		return err
+	}
+	return k.update(ctx, func() (changed bool) {
+		for topic := range slices.Chunk(short, 1) {
+			trial := k.losses.Clone()
+			if proof.NoteShort(trial, topic) && len(r.named(proof, trial)) > len(r.named(proof, &k.losses)) {
+				changed = proof.NoteShort(&k.losses, topic)
 			}
 		}
 		return changed

@@ -21,14 +21,18 @@ type LossStore interface {
 // pass finds its oldest rows missing. The youngest are missing too, but by their turn they will look expired. So the
 // first missing row makes the keeper look at all rows, and remember the missing ones before anything else is deleted.
 //
+// A loss of only the youngest records leaves no such sign, but the topic's offsets show it. The checkpoint has a break if
+// the engine has written to the topic since. Otherwise the topic is still short of its ends, and the keeper notes one.
+//
 // While every row has its record, it does not even load the note.
 type keeper struct {
 	connector Connector
 	dryRun    bool            // the note is changed only in memory
 	tables    func() []*table // all that are being purged
 
-	losses evidence.Losses
-	loaded bool
+	losses    evidence.Losses
+	loaded    bool
+	lastBreak string // of the last proof
 }
 
 // load reads the note again, because another process may have changed it.
@@ -108,8 +112,13 @@ func (k *keeper) objections(ctx context.Context, proof Proof, t *table, rows []s
 	return k.object(proof, t, rows, seen), nil
 }
 
-// look returns what Kafka shows about some rows. A short search will do for the topics in lacksMany.
+// look returns what Kafka shows about some rows, and notes the breaks of their topics. A short search will do for the
+// topics in lacksMany.
 func (k *keeper) look(ctx context.Context, proof Proof, t *table, rows []source.Candidate, lacksMany map[string]bool) (seen []evidence.Sighting, err error) {
+	if last := proof.LastBreak(); last != k.lastBreak {
+		k.connector.Offsets.Forget()
+		k.lastBreak = last
+	}
 	optional := func(table *source.Table, row *source.Candidate, topic string) bool {
 		return lacksMany[topic] || proof.PurgingIgnoresAbsence(&k.losses, table, row, topic)
 	}
@@ -117,7 +126,24 @@ func (k *keeper) look(ctx context.Context, proof Proof, t *table, rows []source.
 		seen, err = k.connector.Compare.Look(ctx, optional, t.MaintainedTable, rows)
 		return err
 	})
-	return seen, err
+	if err != nil {
+		return nil, err
+	}
+	return seen, k.noteBreaks(ctx, proof, t, rows)
+}
+
+// noteBreaks saves a break for each topic of the rows that is short of its ends.
+func (k *keeper) noteBreaks(ctx context.Context, proof Proof, t *table, rows []source.Candidate) error {
+	ends := proof.Ends(&k.losses)
+	isWrongPlace := proof.OtherSettings(t.Table()).OtherPlace // it may name a topic that was deleted on purpose
+	if len(rows) == 0 || len(ends) == 0 || isWrongPlace {
+		return nil
+	}
+	short, err := k.connector.Offsets.ShortTopics(ctx, t.MaintainedTable, rows, ends)
+	if err != nil || len(short) == 0 {
+		return err
+	}
+	return k.update(ctx, func() bool { return proof.NoteShort(&k.losses, short) })
 }
 
 // object returns the objection to each row, as the note is now.
@@ -161,21 +187,43 @@ func (k *keeper) remember(ctx context.Context, found *evidence.Incidents) error 
 }
 
 // survey compares the rows of every age with Kafka, and remembers those that are missing.
+//
+// A break raises the alarm before any survey, so an operator may give its rows up during one. It then begins again, or
+// else those rows would raise a second alarm.
 func (k *keeper) survey(ctx context.Context) error {
-	var found evidence.Incidents
+	for {
+		consents := k.losses.Consents()
+		found, err := k.findMissing(ctx)
+		if err != nil || found.IsEmpty() {
+			return err
+		}
+		isCurrent := false
+		err = k.update(ctx, func() bool {
+			if isCurrent = k.losses.Consents() == consents; isCurrent {
+				k.losses.Add(&found)
+			}
+			return isCurrent
+		})
+		if err != nil || isCurrent {
+			return err
+		}
+	}
+}
+
+// findMissing returns the rows of every age that are missing, and that the note does not account for.
+func (k *keeper) findMissing(ctx context.Context) (found evidence.Incidents, err error) {
 	for _, t := range k.tables() {
 		for page := (source.CandidatePage{}); !page.Done; {
-			var err error
 			page, _, err = readPaced(ctx, t, source.CandidateQuery{After: page.Next}, workerWindow)
 			if err != nil {
-				return err
+				return found, err
 			}
 			if err := k.surveyRows(ctx, t, page.Rows, &found); err != nil {
-				return err
+				return found, err
 			}
 		}
 	}
-	return k.remember(ctx, &found)
+	return found, nil
 }
 
 // surveyRows adds the missing ones among some rows to found.

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -41,10 +42,11 @@ type Connector struct {
 	Open func(ctx context.Context) (source.Maintenance, error)
 	// Prove is evidence.Prover.Prove.
 	Prove func(ctx context.Context, listed ...evidence.Candidates) (Proof, error)
-	// StoredOffers is evidence.Prover.StoredOffers. A Worker does not use it.
-	StoredOffers func(ctx context.Context) (func(*evidence.Losses) []evidence.Offer, error)
+	// Stored is evidence.Prover.Stored. A Worker does not use it.
+	Stored func(ctx context.Context) (Proof, error)
 	// Compare compares delivered rows with their records.
 	Compare maintenance.CompareFunc
+	Offsets Offsets
 	Losses  LossStore
 	// Warn receives the warning of a server that may be a replica.
 	Warn func(preflight.Result)
@@ -55,6 +57,15 @@ type Connector struct {
 	Announce func(ctx context.Context, cutoff time.Time) error
 }
 
+// Offsets finds the topics that are short of their ends.
+type Offsets interface {
+	// ShortTopics and Forget are those of the lookup.RowComparer behind Connector.Compare.
+	ShortTopics(context.Context, source.MaintainedTable, []source.Candidate, evidence.Ends) ([]capability.Shortfall, error)
+	Forget()
+	// AllShortTopics looks at every topic, including those that were deleted.
+	AllShortTopics(context.Context, evidence.Ends) ([]capability.Shortfall, error)
+}
+
 // Proof is the part of an *evidence.Proof that purging uses.
 type Proof interface {
 	VerdictFor(table *source.Table, row *source.Candidate) evidence.Verdict
@@ -63,6 +74,9 @@ type Proof interface {
 	WentElsewhere(*source.Table, *source.Candidate) bool
 	NoteCopy(*evidence.Losses, *source.Table, *source.Candidate, evidence.Sighting) bool
 	Offers(*evidence.Losses) []evidence.Offer
+	Ends(*evidence.Losses) evidence.Ends
+	NoteShort(*evidence.Losses, []capability.Shortfall) bool
+	LastBreak() string
 	HasOtherSettings(*source.Table) bool
 	OtherSettings(*source.Table) evidence.Mismatch
 	Covers(table string) bool

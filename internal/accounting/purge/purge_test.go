@@ -20,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 )
@@ -77,11 +78,12 @@ func newFakeDB(t *testing.T, statuses ...evidence.Reason) *fakeDB {
 
 func (db *fakeDB) connector() Connector {
 	return Connector{
-		Open:         func(context.Context) (source.Maintenance, error) { db.logins++; return db, nil },
-		Announce:     func(context.Context, time.Time) error { db.announced = true; return nil },
-		Compare:      db.compare,
-		Losses:       db,
-		StoredOffers: func(context.Context) (func(*evidence.Losses) []evidence.Offer, error) { return db.Offers, nil },
+		Open:     func(context.Context) (source.Maintenance, error) { db.logins++; return db, nil },
+		Announce: func(context.Context, time.Time) error { db.announced = true; return nil },
+		Compare:  db.compare,
+		Losses:   db,
+		Offsets:  db,
+		Stored:   func(context.Context) (Proof, error) { return db, nil },
 		Prove: func(context.Context, ...evidence.Candidates) (Proof, error) {
 			db.proofs++
 			for _, row := range db.rows {
@@ -107,6 +109,16 @@ func (db *fakeDB) compare(_ context.Context, _ source.MaintainedTable, rows []so
 	}
 	return seen, nil
 }
+
+func (db *fakeDB) ShortTopics(context.Context, source.MaintainedTable, []source.Candidate, evidence.Ends) ([]capability.Shortfall, error) {
+	return nil, nil
+}
+
+func (db *fakeDB) AllShortTopics(context.Context, evidence.Ends) ([]capability.Shortfall, error) {
+	return nil, nil
+}
+
+func (db *fakeDB) Forget() {}
 
 func (db *fakeDB) ObjectionToPurging(l *evidence.Losses, t *source.Table, row *source.Candidate, seen evidence.Sighting) evidence.Objection {
 	return cmp.Or(db.row(row.ID).objection, db.Proof.ObjectionToPurging(l, t, row, seen))

@@ -52,7 +52,7 @@ func Run(ctx context.Context, cfg *config.Config, conn Connector, o Options, log
 type commandRun struct {
 	*job
 	diagnosis      *diagnosis
-	knownMissing   bool // its cause is that events were missing, although the position is valid
+	knownMissing   bool // its cause is that rows were missing, although the position is valid
 	topicsCompared bool // as in Report
 	report         *Report
 }
@@ -155,7 +155,7 @@ func (c *commandRun) fillGap(ctx context.Context, lease source.Lease) error {
 		advice.Do("The connector continues from the new position when you start it."))
 }
 
-// settleLosses removes the incidents from the loss note whose rows are now all in Kafka.
+// settleLosses removes from the loss note what the recovery has repaired.
 func (c *commandRun) settleLosses(ctx context.Context, g *gap) error {
 	losses, _ := command.LoadLosses(ctx, c.Store) // after an error, the rows only stay
 	if !losses.Settle(g.selector.Recovery) {

@@ -327,6 +327,11 @@ func (c *comparer) addRecords(ctx context.Context) error {
 		since = c.recordsSince(c.collector.Oldest())
 	}
 	g.topics = c.collector.Topics()
+	if c.mode.repairsEarlier {
+		if err := c.findBreaks(ctx, g.diagnosis.state, g.topics); err != nil {
+			return err
+		}
+	}
 	extents, missing, err := stableExtents(ctx, c.Kafka, g.topics, since)
 	if err != nil {
 		return err

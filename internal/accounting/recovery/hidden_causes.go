@@ -37,9 +37,12 @@ func (c *commandRun) causeInKafka(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	if err := c.findBreaks(ctx, c.diagnosis.state, nil); err != nil {
+		return "", command.BrokersError(err)
+	}
 	offers := c.diagnosis.state.Offers(losses, c.Today)
 	if missing := evidence.MissingOffers(offers); len(missing) > 0 {
-		c.knownMissing = true
+		c.knownMissing = !c.diagnosis.state.HasOpenBreak(losses) // that must be ended, even if no row is missing
 		return "the position is valid, but events are missing from their topics: " + missing[0].Events, nil
 	}
 	if len(offers) == 0 {

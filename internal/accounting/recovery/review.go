@@ -73,13 +73,22 @@ func (r *review) report() *Report {
 		Name: r.cfg.Name, DryRun: r.DryRun, Needed: true, Cause: g.diagnosis.cause, CheckpointAt: g.intent.SavedAt,
 		Rows: g.selector.Counts, Overtaken: g.Overtaken, Changes: g.restart.Changes, Assumption: r.assumption(),
 		// Rewound counters need no flag: the statements settle them, and whether those were run may be hidden from this user.
-		Doubts: append(r.doubts(), r.rewound.Found...), Statements: r.rewound.Statements,
+		Doubts: slices.Concat(r.doubts(), r.rewound.Found, r.lostWithoutRows()), Statements: r.rewound.Statements,
 	}
 }
 
 // doubts says why the gap may not be filled completely.
 func (r *review) doubts() []string {
 	return slices.Concat(r.losses.obstacles, doubtfulRows(r.gap.selector.Counts)).texts()
+}
+
+// lostWithoutRows says which topics have lost events that no recovery can publish. That needs no flag, because there is
+// nothing to choose.
+func (r *review) lostWithoutRows() (doubts []string) {
+	for _, topic := range r.gap.selector.LostWithoutRows() {
+		doubts = append(doubts, topic+" lost records, and the events whose rows were deleted may be lost for good")
+	}
+	return doubts
 }
 
 // run decides whether the recovery may go ahead. If events may be lost, duplicated or reordered, the operator must

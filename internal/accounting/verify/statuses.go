@@ -3,6 +3,7 @@ package verify
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -155,12 +156,28 @@ func (s *statuses) prove(ctx context.Context) error {
 // loaded only if a verdict asks for it. complete reports an error.
 func (s *statuses) consultLosses(ctx context.Context) {
 	const report = true
-	s.proof.Consult(func() *evidence.Losses {
-		if s.losses == nil {
-			s.losses, s.lossesErr = command.LoadLosses(ctx, s.conn.Store)
-		}
-		return s.losses
-	}, report)
+	s.proof.Consult(func() *evidence.Losses { return s.loadLosses(ctx) }, report)
+}
+
+func (s *statuses) loadLosses(ctx context.Context) *evidence.Losses {
+	if s.losses == nil {
+		s.losses, s.lossesErr = command.LoadLosses(ctx, s.conn.Store)
+	}
+	return s.losses
+}
+
+// findBreaks lets the verdicts know of the topics that are short of their ends. It stores nothing. withRows are the
+// topics of the listed rows. A comparison of all rows looks at the others too, because their rows may have been deleted.
+func (s *statuses) findBreaks(ctx context.Context, withRows []string) error {
+	hasRows := func(topic string) bool { return slices.Contains(withRows, topic) }
+	ends := s.proof.Ends(&evidence.Losses{})
+	maps.DeleteFunc(ends, func(topic string, _ []int64) bool { return !s.allRows && !hasRows(topic) })
+	isWrongPlace := s.audit.OtherSettings(s.proof).OtherPlace // it may name a topic that was deleted on purpose
+	short, err := s.conn.Kafka.ShortTopics(ctx, ends, func(topic string) bool { return hasRows(topic) && !isWrongPlace })
+	if len(short) > 0 {
+		s.proof.NoteShort(s.loadLosses(ctx), short)
+	}
+	return err
 }
 
 func (s *statuses) proveWithLog(ctx context.Context) (*evidence.Proof, error) {
@@ -275,6 +292,9 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 		r.Offers = s.audit.Offers(s.proof, s.allRows)
 		// `outboxd recover` then looks for the missing rows itself, whereas --since would send the earlier places' too.
 		r.NeedsRecovery = r.NeedsRecovery || (r.Counts[compare.Missing] > 0 && len(s.proof.Offers(s.losses)) > 0)
+		if err := s.reportBreaks(r, example); err != nil {
+			return err
+		}
 	}
 	r.MayRecover = s.mayRecover
 	mismatch := s.audit.OtherSettings(s.proof)
@@ -311,33 +331,43 @@ func (s *statuses) uncapturedTables() []string {
 	return slices.DeleteFunc(added, s.proof.Covers)
 }
 
+// addUndecided adds a finding that stands for any number of events.
+func addUndecided(r *compare.Report, example func(compare.Finding) error, subject, detail string) error {
+	r.Counts[compare.Undecided]++
+	if example == nil {
+		return nil
+	}
+	return example(compare.Finding{Kind: compare.Undecided, Partition: -1, Offset: -1, Detail: subject + ": " + detail})
+}
+
+// reportBreaks names the topics that have lost records, and adds a finding for each whose lost events no row shows.
+func (s *statuses) reportBreaks(r *compare.Report, example func(compare.Finding) error) error {
+	withRows, withoutRows := s.audit.BrokenTopics(s.proof, s.losses, s.allRows)
+	r.BrokenTopics = slices.Concat(withRows, withoutRows)
+	r.NeedsRecovery = r.NeedsRecovery || len(r.BrokenTopics) > 0
+	for _, topic := range withoutRows {
+		if err := addUndecided(r, example, topic, "records were lost, and the rows of their events may have been deleted"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // reportUndecidedTables adds a finding for each table that may have unpublished rows which the comparison cannot see.
 func (s *statuses) reportUndecidedTables(r *compare.Report, since time.Time, example func(compare.Finding) error) error {
-	addUndecided := func(table, detail string) error {
-		r.Counts[compare.Undecided]++
-		if example == nil {
-			return nil
-		}
-		return example(compare.Finding{
-			Kind:      compare.Undecided,
-			Partition: -1,
-			Offset:    -1,
-			Detail:    "table " + table + ": " + detail,
-		})
-	}
 	// Say that an operator moved the position past row 7, which the application has since deleted. The comparison has
 	// not seen that row, so the table as a whole is reported as undecided.
 	for _, table := range s.audit.TablesInDoubt(s.proof, since) {
 		r.UndecidedTables++
 		const detail = "a part of the log was passed over, and the rows of its events may have been deleted"
-		if err := addUndecided(table, detail); err != nil {
+		if err := addUndecided(r, example, "table "+table, detail); err != nil {
 			return err
 		}
 	}
 	r.Children = s.proof.UnpublishedChildren()
 	for _, table := range r.Children {
 		const detail = "it is a child table or foreign partition of an outbox table, and its rows are not published"
-		if err := addUndecided(table, detail); err != nil {
+		if err := addUndecided(r, example, "table "+table, detail); err != nil {
 			return err
 		}
 	}

@@ -47,6 +47,9 @@ type Options struct {
 
 // Run compares the connector's topics with the outbox rows or, if Against is set, with another relay's topics.
 func Run(ctx context.Context, c *config.Config, conn Connector, o Options) (compare.Report, error) {
+	if o.Against == "" {
+		conn.Kafka = collect.StableTopics(conn.Kafka, command.OpenTransactionWait)
+	}
 	collector, err := collect.New(c, conn.Kafka, o.ID, o.Progress)
 	if err != nil {
 		return compare.Report{}, err
@@ -113,6 +116,9 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 		return report, err
 	}
 	rowStatuses.consultLosses(ctx)
+	if err := rowStatuses.findBreaks(ctx, v.Topics()); err != nil {
+		return report, command.BrokersError(err)
+	}
 	if err := v.addRecords(ctx, rowStatuses, comparison); err != nil {
 		return report, command.BrokersError(err)
 	}
