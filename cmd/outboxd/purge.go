@@ -52,14 +52,14 @@ nothing itself.
 
 --include-left-out also deletes the rows that the first start left out. outboxd
 never published them, so use it only if something else did, such as a poller.`,
-		Example: `  outboxd purge --older-than 7d --dry-run
-  outboxd purge --older-than 7d --archive-to outbox_archive --yes
-  outboxd purge --older-than 30d --rate 2000 --yes`,
+		Example: `  outboxd purge --older-than 5d --dry-run
+  outboxd purge --older-than 5d --archive-to outbox_archive --yes
+  outboxd purge --older-than 5d --rate 2000 --yes`,
 		PreRunE: func(cmd *cobra.Command, _ []string) error { return o.parse(cmd) },
 		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.purge(ctx, o) }),
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.olderThan, "older-than", "", "minimum `AGE` of a row, such as 7d or 12h; 0s for any age")
+	f.StringVar(&o.olderThan, "older-than", "", "minimum `AGE` of a row, such as 5d or 12h; 0s for any age")
 	f.StringVar(&o.ArchiveTo, "archive-to", "", "copy each row to this existing `TABLE` as it is deleted")
 	f.BoolVar(&o.DropPartitions, "drop-partitions", false, "drop the partitions that hold only old, delivered rows")
 	f.StringVar(&o.table, "table", "", "only this `TABLE` of OUTBOXD_TABLES, by name or alias")
@@ -78,11 +78,11 @@ never published them, so use it only if something else did, such as a poller.`,
 func (o *purgeOptions) parse(cmd *cobra.Command) (err error) {
 	o.OnlyGiveUp = len(o.GiveUp) > 0 && !cmd.Flag("older-than").Changed
 	if o.olderThan == "" && !o.OnlyGiveUp {
-		return usageError("purge: --older-than AGE is required, such as 7d")
+		return usageError("purge: --older-than AGE is required, such as 5d")
 	}
 	o.OlderThan, err = cmdline.ParseDuration(cmp.Or(o.olderThan, "0s"))
 	if err != nil || o.OlderThan < 0 {
-		return usageError("purge: --older-than %q is not an age such as 7d, 12h or 0s", o.olderThan)
+		return usageError("purge: --older-than %q is not an age such as 5d, 12h or 0s", o.olderThan)
 	}
 	if o.BatchSize < 1 || o.BatchSize > purge.MaxBatchSize {
 		return usageError("purge: --batch-size must be between 1 and %d", purge.MaxBatchSize)

@@ -34,7 +34,7 @@ var usualVariables = []struct{ name, example, purpose string }{
 	{"OUTBOXD_KAFKA_CREATE_TOPICS", "true", "Whether outboxd creates those topics"},
 	{"OUTBOXD_START", "snapshot", "What the first start does with existing rows"},
 	{"OUTBOXD_ON_REJECT", "dead-letter", "What happens to an event that cannot be published"},
-	{"OUTBOXD_PURGE_AFTER", "7d", "When delivered rows are deleted"},
+	{"OUTBOXD_PURGE_AFTER", "5d", "When delivered rows are deleted"},
 	{"OUTBOXD_KAFKA_SASL_MECHANISM", "SCRAM-SHA-512", "How to log in to Kafka, with the variables that follow it"},
 	{"OUTBOXD_HTTP_ADDR", ":8080", "Where the probes, the metrics and the status page are served"},
 }

@@ -26,7 +26,7 @@ func maintenanceVariables() []Variable {
 		{
 			Name:  purgeAfter,
 			Unset: "rows are kept",
-			Description: "Continuously delete delivered rows that are older than this, such as `7d`. " +
+			Description: "Continuously delete delivered rows that are older than this, such as `5d`. " +
 				"With `0s` they are deleted soon after delivery.",
 			kind: kind{"a duration such as 12h or 7d, or 0s", setPurgeAfter},
 		},

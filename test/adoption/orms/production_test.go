@@ -27,7 +27,7 @@ func TestCommittedEventsArriveInOrder(t *testing.T) {
 			p.env["DATABASE_URL"] = p.db.URL("cdc") // the database's owner, which is no superuser
 			connector["OUTBOXD_SOURCE_URL"] = p.createConnectorRole()
 			connector["OUTBOXD_POSTGRES_PUBLICATION"] = "outbox"
-			connector["OUTBOXD_PURGE_AFTER"] = "7d"
+			connector["OUTBOXD_PURGE_AFTER"] = "5d"
 		}
 		migrate := p.generateMigrations()
 		p.run(migrate)

@@ -51,7 +51,7 @@ func newSite(t *testing.T, server, recipe string) *site {
 		db.Exec(t, "CREATE ROLE outboxd LOGIN REPLICATION PASSWORD 'outboxd-pw'")
 		s.connector["OUTBOXD_SOURCE_URL"] = strings.Replace(db.URL("cdc"), "cdc:cdc-pw", "outboxd:outboxd-pw", 1)
 		s.connector["OUTBOXD_POSTGRES_PUBLICATION"] = "outbox"
-		s.connector["OUTBOXD_PURGE_AFTER"] = "7d"
+		s.connector["OUTBOXD_PURGE_AFTER"] = "5d"
 	case *harness.MySQL:
 		s.jdbcURL = fmt.Sprintf("jdbc:mysql://%s/%s", db.Addr(), db.Name)
 		s.user = "root"

@@ -16,12 +16,12 @@ const (
 	writers         = 2
 	padding         = 500 // bytes of each payload that do not compress well
 
-	// The oldest rows of the history become a week old one after another, for much longer than the test takes. The
-	// others are spread over the rest of the week.
+	// The oldest rows of the history reach purgeAge one after another, for much longer than the test takes. The
+	// others are spread over the rest of that time.
 	historyRows       = 20_000
 	oldestRows        = 12_000
 	oldestRowsSeconds = 20 * 60
-	week              = 7 * 24 * 60 * 60
+	purgeAge          = 5 * 24 * 60 * 60 // the page's OUTBOXD_PURGE_AFTER, in seconds
 )
 
 // application writes the events, and consumes them with a client that shares no code with outboxd.
@@ -41,7 +41,7 @@ func newApplication(s *site) *application {
 	return a
 }
 
-// newHistory fills the table with a week of rows.
+// newHistory fills the table with rows of every age up to purgeAge.
 func newHistory(s *site) *application {
 	s.t.Helper()
 	a := &application{site: s}
@@ -49,7 +49,7 @@ func newHistory(s *site) *application {
 	a.lastID = a.number("SELECT max(id) FROM outbox")
 	expect.AtLeast(s.t, "unused ids in the history", a.lastID-historyRows, 1)
 	age := fmt.Sprintf("CASE WHEN id <= %[1]d THEN %[2]d - id * %[3]d / %[1]d.0 ELSE (%[4]d - id) * %[5]d END",
-		oldestRows, week, oldestRowsSeconds, a.lastID, (week-oldestRowsSeconds)/(a.lastID-oldestRows))
+		oldestRows, purgeAge, oldestRowsSeconds, a.lastID, (purgeAge-oldestRowsSeconds)/(a.lastID-oldestRows))
 	setAges(s.t, s.db, age)
 	a.history = a.rows()
 	return a
@@ -114,14 +114,14 @@ func (a *application) expectConsumedInOrder(maxDuplicates int) {
 	checker.Require(a.t, report, maxDuplicates)
 }
 
-// lastOldRow returns the highest id of the history that is a week old, whether or not its row still exists.
+// lastOldRow returns the highest id of the history that has reached purgeAge, whether or not its row still exists.
 func (a *application) lastOldRow() int64 {
 	a.t.Helper()
-	aWeekAgo := "now(6) - INTERVAL 7 DAY"
+	cutoff := fmt.Sprintf("now(6) - INTERVAL %d SECOND", purgeAge)
 	if a.isPostgres() {
-		aWeekAgo = "now() - interval '168 hours'"
+		cutoff = fmt.Sprintf("now() - interval '%d seconds'", purgeAge)
 	}
-	return a.number("SELECT min(id) - 1 FROM outbox WHERE created_at > " + aWeekAgo)
+	return a.number("SELECT min(id) - 1 FROM outbox WHERE created_at > " + cutoff)
 }
 
 // awaitMarked waits until the rows that exist now are marked.
@@ -137,7 +137,7 @@ func (a *application) purged() int64 {
 	return historyRows - a.number(fmt.Sprintf("SELECT count(*) FROM outbox WHERE id <= %d", a.lastID))
 }
 
-// expectOldRowsPurged waits until the rows that are a week old now are gone. No younger row may be gone with them.
+// expectOldRowsPurged waits until the rows that are old enough now are gone. No younger row may be gone with them.
 func (a *application) expectOldRowsPurged() {
 	a.t.Helper()
 	old := fmt.Sprintf("SELECT count(*) FROM outbox WHERE id <= %d", a.lastOldRow())

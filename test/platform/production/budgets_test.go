@@ -133,7 +133,7 @@ func newGuestAmongManyTables(t *testing.T) *guest {
 	return g
 }
 
-// prepareProduction gives the table rows that become a week old as fast as new ones arrive, for twice the length of the
+// prepareProduction gives the table rows that reach purgeAge as fast as new ones arrive, for twice the length of the
 // test. They are published and marked before purging begins. Otherwise purging would overtake marking, which looks for a
 // missing row again for minutes.
 func (g *guest) prepareProduction() {
@@ -144,7 +144,7 @@ func (g *guest) prepareProduction() {
 	require.NoError(g.t, "commit the history", err)
 	execute(g.t, g.DB, "UPDATE outbox SET published_at = now()")
 	g.straggler = number(g.t, g.DB, "SELECT min(id) FROM outbox WHERE id >= 10000")
-	setAges(g.t, g.DB, fmt.Sprintf("%d - CASE id WHEN %d THEN 0 ELSE id / %d.0 END", week, g.straggler, eventsPerSecond))
+	setAges(g.t, g.DB, fmt.Sprintf("%d - CASE id WHEN %d THEN 0 ELSE id / %d.0 END", purgeAge, g.straggler, eventsPerSecond))
 
 	g.Env["OUTBOXD_START"] = "snapshot"
 	g.Env["OUTBOXD_COLUMN_TIMESTAMP"] = "created_at"
@@ -156,7 +156,7 @@ func (g *guest) prepareProduction() {
 
 	g.Env["OUTBOXD_START"] = "resume"
 	g.Env["OUTBOXD_ON_LOST_POSITION"] = "recover"
-	g.Env["OUTBOXD_PURGE_AFTER"] = "7d"
+	g.Env["OUTBOXD_PURGE_AFTER"] = "5d"
 	g.Env["OUTBOXD_MARK_DELIVERED"] = "published_at = now()"
 	if !isPostgres(g.DB) {
 		execute(g.t, g.DB, fmt.Sprintf("GRANT UPDATE, DELETE ON outbox TO %s", g.meter.user))

@@ -91,7 +91,7 @@ func newMigration(t *testing.T, team team) migration {
 		"outbox.event.{aggregate_type}", "{event_type}",
 		"outbox.event.order,outbox.event.invoice", strings.Join(shopTopics, ","),
 		"--topic outbox.event.order", "--topic "+shopTopics[0],
-		"OUTBOXD_PURGE_AFTER=7d\n", "",
+		"OUTBOXD_PURGE_AFTER=5d\n", "",
 		"GRANT SELECT, DELETE ON outbox TO outboxd;", grant,
 		"GRANT SELECT, DELETE ON shop.outbox TO outboxd;", grant)
 	for _, topic := range shopTopics {

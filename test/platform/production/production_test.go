@@ -14,7 +14,7 @@ import (
 	"github.com/outboxd/outboxd/test/support/load"
 )
 
-// A pair with a week of history lives through an upgrade, a migration, a crash, a lost log and a rollback, while the
+// A pair with five days of history lives through an upgrade, a migration, a crash, a lost log and a rollback, while the
 // application keeps writing. Nothing is lost or reordered, and nothing warns while all is well.
 //
 //test:tier nightly=mysql
@@ -28,7 +28,7 @@ func TestLifeInProduction(t *testing.T) {
 			released, err := harness.BuildRelease(release.Latest().Commit)
 			require.NoError(t, "build the release", err)
 
-			t.Log("The week so far, on the last release")
+			t.Log("The history so far, on the last release")
 			s.run(s.page.Blocks(t, "Check", "sh")[0], nil)
 			l.publishHistory(released)
 			l.app.startWriting()
