@@ -48,7 +48,7 @@ const (
 	CodeDrainIncomplete      = "drain_incomplete"      // stopped before every event was acknowledged
 	CodeStartTimeout         = "start_timeout"         // a server was unreachable for OUTBOXD_START_TIMEOUT
 	CodeNotReached           = "not_reached"           // a command got no response from a server
-	CodeVerifyDiffers        = "verify_differs"        // verify found differences
+	CodeVerifyDiffers        = "verify_differs"        // verify found differences, or purge found events missing
 	CodeVerifyUndecided      = "verify_undecided"      // verify found no differences but could not check every event
 	CodeUnfinished           = "operation_unfinished"  // a recovery or a teardown must be run again
 	CodeDecisionNeeded       = "decision_needed"       // a command cannot prove that it is safe, and needs a flag

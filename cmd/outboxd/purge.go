@@ -36,7 +36,8 @@ func newPurgeCommand(p *process) *cobra.Command {
 		Short: "Delete old rows that are proven delivered",
 		Long: `Delete the outbox rows that are older than AGE and proven delivered. Rows that
 are pending, parked, excluded, missing or unknown are kept.
-The command can run beside the connector, and can be repeated.
+The command can run beside the connector, and can be repeated. If it finds
+events missing from Kafka, it purges the other rows, and the exit code is 1.
 
 A row's age comes from OUTBOXD_COLUMN_TIMESTAMP if that is a timestamp column,
 or else from a timestamp column with a usual name such as created_at, or else
@@ -157,7 +158,7 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 	if p.json && len(bounds.Steps) > 0 {
 		p.log.Warn("the consent covers more rows than were found missing", zap.Stringer("bounds", bounds))
 	}
-	return cmp.Or(err, p.printResult(summary, text+message.Format(bounds.Steps)))
+	return cmp.Or(err, p.printResult(summary, text+message.Format(bounds.Steps)), purge.MissingError(results))
 }
 
 // confirmPurge shows what the operator should know, and then asks. With --yes, the purge itself shows the same.

@@ -20,6 +20,7 @@ type RowCounts map[string]int
 type PurgeResult struct {
 	Deleted    int
 	Kept       RowCounts
+	Undated    struct{ Rows int }
 	Note       string
 	Partitions []struct {
 		Name, Reason string
@@ -101,13 +102,24 @@ func (f *Fixture) WaitRows(want RowCounts) {
 	})
 }
 
-// Purge purges the rows that are older than a day, unless flags say otherwise.
+// PurgeExit returns the exit code of a purge that keeps these rows, if none of them was given up.
+func PurgeExit(kept RowCounts) int { return min(kept["missing"], 1) }
+
+// Purge purges the rows that are older than a day, unless flags say otherwise. The command must fail if, and only if, it
+// keeps missing rows.
 func (f *Fixture) Purge(flags ...string) PurgeResult {
 	f.T.Helper()
-	out := f.Run(0, append([]string{"purge", "--older-than", "1d", "--yes", "--json"}, flags...)...)
-	var result struct{ Tables []PurgeResult }
-	if err := json.Unmarshal([]byte(out), &result); err != nil || len(result.Tables) != 1 {
-		f.T.Fatalf("purge printed %q: %v", out, err)
+	p := harness.Start(f.T, f.CommandWithArgs(append([]string{"purge", "--older-than", "1d", "--yes", "--json"}, flags...)...))
+	exit := p.Wait(f.T)
+	var result struct {
+		Complete bool
+		Tables   []PurgeResult
+	}
+	if err := json.Unmarshal([]byte(p.Stdout()), &result); err != nil || !result.Complete || len(result.Tables) != 1 {
+		f.T.Fatalf("purge printed %q: %v\n%s", p.Stdout(), err, p.Log())
+	}
+	if want := PurgeExit(result.Tables[0].Kept); exit != want {
+		f.T.Errorf("purge %v: exit code %d, want %d\n%s", flags, exit, want, p.Stdout()+p.Log())
 	}
 	return result.Tables[0]
 }

@@ -194,11 +194,12 @@ func TestNothingIsDeletedUntilALossIsRemembered(t *testing.T) {
 	expectRows(t, db, 1, 2)
 }
 
-func TestHealthyPurgeLoadsNoNote(t *testing.T) {
+// The one load is for a loss of young rows.
+func TestHealthyPurgeLoadsTheNoteOnce(t *testing.T) {
 	t.Parallel()
 	db := newPublishedDB(t, 3)
 	expect.Equal(t, "deleted rows", db.mustPurge().Deleted, 3)
-	expect.Equal(t, "loads", db.noteLoads, 0)
+	expect.Equal(t, "loads", db.noteLoads, 1)
 }
 
 func TestKeptRowsAddNothingToAPass(t *testing.T) {

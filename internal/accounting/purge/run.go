@@ -60,6 +60,8 @@ type TableResult struct {
 	// Offers can give up the rows that are missing, or that went to an earlier place.
 	Offers []evidence.Offer `json:"-"`
 
+	hasMissing       bool             // see isMissing
+	otherLosses      []evidence.Offer // those of Offers for which no old row was kept
 	alteredOnPurpose bool
 }
 
@@ -129,7 +131,10 @@ func Run(ctx context.Context, c Connector, o Options) ([]*TableResult, error) {
 			return results, err
 		}
 	}
-	return results, r.ensureValidated(ctx)
+	if err := r.ensureValidated(ctx); err != nil {
+		return results, err
+	}
+	return results, r.reportOtherLosses(ctx)
 }
 
 // run is one call of Run.
@@ -140,8 +145,8 @@ type run struct {
 	tables    []*target
 	clocks    map[string]creation.Clock
 
-	validated bool // a proof has been made, so the checkpoint is usable
-	announced bool // Connector.Announce has been called since the last proof
+	lastProof Proof // if there is one, the checkpoint is usable
+	announced bool  // Connector.Announce has been called since the last proof
 
 	listed, deleted int64     // in all tables
 	nextBatchAt     time.Time // when Rate allows the next batch
@@ -396,6 +401,7 @@ func (r *run) list(ctx context.Context, t *target, q source.CandidateQuery, limi
 // prove returns a proof for the rows listed so far. It fails if a selected table has no ledger, unless the operator has
 // given a Boundary in its place.
 func (r *run) prove(ctx context.Context, listed ...evidence.Candidates) (Proof, error) {
+	r.lastProof = nil // so that two are not in memory at once
 	proof, err := r.connector.Prove(ctx, listed...)
 	if err != nil {
 		return nil, err
@@ -414,14 +420,14 @@ func (r *run) prove(ctx context.Context, listed ...evidence.Candidates) (Proof, 
 				advice.Do("Both commands accept --from-id ID instead."))
 		}
 	}
-	r.validated = true
+	r.lastProof = proof
 	r.announced = false
 	return proof, nil
 }
 
 // ensureValidated reports an unusable checkpoint even if no row has needed a proof.
 func (r *run) ensureValidated(ctx context.Context) error {
-	if r.validated {
+	if r.lastProof != nil {
 		return nil
 	}
 	_, err := r.prove(ctx)
@@ -452,6 +458,7 @@ func (r *run) deletable(ctx context.Context, t *target, window *provenWindow, ke
 	}
 	delivered = t.sift(delivered, objections, boundary, kept)
 	t.result.alteredOnPurpose = t.alteredOnPurpose
+	t.result.hasMissing = t.hasMissing
 	t.result.Waiver = r.connector.waiverCommand(t.table, r.OlderThan)
 	if len(t.keptFor) > 0 {
 		t.result.Offers = evidence.OffersFor(window.proof.Offers(&r.keeper.losses), t.keptFor)

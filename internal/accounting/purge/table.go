@@ -18,10 +18,11 @@ import (
 // table is an outbox table that can be purged. Its statements are repeated after a lock timeout.
 type table struct {
 	source.MaintainedTable
-	name    string
-	deleter source.Deleter
-	waiver  Boundary        // would include the rows that were kept for a waivable objection
-	keptFor map[string]bool // as in evidence.Objection
+	name       string
+	deleter    source.Deleter
+	waiver     Boundary        // would include the rows that were kept for a waivable objection
+	keptFor    map[string]bool // as in evidence.Objection
+	hasMissing bool            // see isMissing
 	// alteredOnPurpose is evidence.Objection.Intended. With that setting, it holds for all rows that are kept as altered.
 	alteredOnPurpose bool
 }
@@ -103,6 +104,7 @@ func (t *table) sift(rows []source.Candidate, objections []evidence.Objection, b
 		if objection.KeptFor != "" {
 			t.keptFor[objection.KeptFor] = true
 		}
+		t.hasMissing = t.hasMissing || isMissing(objection)
 	}
 	return passed
 }

@@ -33,7 +33,8 @@ func TestKeptRowsDoNotConcernAnAutomaticRecovery(t *testing.T) {
 			f.RequireRecords(3 + 2*round)
 			if round == 0 {
 				f.Verify(1).RequireCounts(t, "after the recovery", map[string]int{"missing": 5, "extra": 2})
-				f.Paste(giveUp...)
+				f.pasteBesideALoss(giveUp[0])
+				f.Paste(giveUp[1])
 				f.RequireRows("outbox", e2e.RowCounts{})
 			}
 		}
@@ -143,7 +144,7 @@ func TestRecoveryOfLaterRowsGivesUpNoLoss(t *testing.T) {
 
 			f.Run(0, "recover", "--since", "1d", "--yes")
 			f.retain()
-			giveUpIn(t, f.Run(0, "purge", "--older-than", "1d", "--since", "2019-01-01", "--yes"), 1)
+			giveUpIn(t, f.Run(1, "purge", "--older-than", "1d", "--since", "2019-01-01", "--yes"), 1)
 			f.RequireRows("outbox", e2e.RowCounts{"lost": 3})
 		})
 	}

@@ -52,7 +52,10 @@ func (f purging) purge(rows, kept e2e.RowCounts) string {
 	f.T.Helper()
 	if !f.continuous {
 		// A job of those who came from Debezium has a boundary.
-		p := f.RunProcess(0, "purge", "--older-than", "1d", "--since", "2019-01-01", "--yes")
+		p := f.RunProcess(e2e.PurgeExit(kept), "purge", "--older-than", "1d", "--since", "2019-01-01", "--yes")
+		if kept["missing"] > 0 {
+			e2e.RequireExit(f.T, p, 1, "verify_differs", "missing from Kafka", "only copy", "outboxd verify")
+		}
 		f.RequireRows("outbox", rows)
 		f.RequirePurge(0, kept, "--dry-run")
 		return p.Stdout()
@@ -75,6 +78,12 @@ func (f purging) purge(rows, kept e2e.RowCounts) string {
 	})
 	p.Stop(f.T)
 	return p.Log()
+}
+
+// pasteBesideALoss runs a printed purge that must fail, because it does not give up all missing rows.
+func (f purging) pasteBesideALoss(command string) {
+	f.T.Helper()
+	e2e.RequireExit(f.T, f.RunProcess(1, append(strings.Fields(command)[1:], "--yes")...), 1, "verify_differs")
 }
 
 // deliver publishes n old events of an aggregate, and returns the log of that start.
@@ -228,7 +237,7 @@ func TestRowsOfADeletedTopicGoOnlyOnceItIsGivenUp(t *testing.T) {
 		f.Set("OUTBOXD_CHECKPOINT=kafka:" + harness.NewCheckpointTopic(t))
 		f.deliver("retired", 3)
 		harness.DeleteTopic(t, f.Topics[0])
-		giveUp := giveUpIn(t, f.Run(0, "purge", "--older-than", "1d", "--dry-run"), 1)
+		giveUp := giveUpIn(t, f.Run(1, "purge", "--older-than", "1d", "--dry-run"), 1)
 		f.purge(e2e.RowCounts{"retired": 3}, e2e.RowCounts{"missing": 3})
 		e2e.RequireExit(t, f.RunProcess(2, "purge", "--give-up", "loss-0", "--yes"), 2, "config_invalid", "names none of the rows")
 
@@ -248,10 +257,10 @@ func TestRowsOfADeletedTopicGoOnlyOnceItIsGivenUp(t *testing.T) {
 		f.WithTopics()
 		f.deliver("lost", 2)
 		harness.DeleteTopic(t, f.Topics[0])
-		f.Paste(giveUp...)
+		f.pasteBesideALoss(giveUp[0])
 		f.RequireRows("outbox", e2e.RowCounts{"lost": 2})
 
-		e2e.RequireText(t, e2e.PastedLines(f.Run(0, "purge", "--older-than", "1d", "--yes"))[0], "outboxd verify", true)
+		e2e.RequireText(t, e2e.PastedLines(f.Run(1, "purge", "--older-than", "1d", "--yes"))[0], "outboxd verify", true)
 		f.Paste(f.CommandsOf(f.RunProcess(1, "verify"))[:2]...) // they create the topic, and recover
 		f.RequireRecords(2)
 	})

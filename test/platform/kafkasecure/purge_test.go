@@ -69,7 +69,7 @@ func TestPurgingWarnsOfATopicThatItMayNotRead(t *testing.T) {
 			p.Stop(t)
 			harness.DeleteTopic(t, o.Topics[0])
 			harness.CreateTopics(t, 3, o.Topics[0])
-			expect.Contains(t, "the output of purge", o.Run(t, 0, "purge", "--older-than", "0s", "--yes"), "1 missing")
+			expect.Contains(t, "the output of purge", o.Run(t, 1, "purge", "--older-than", "0s", "--yes"), "1 missing")
 			expect.Equal(t, "rows after the loss", rows(), 1)
 		})
 	}

@@ -28,7 +28,7 @@ func (c *connector) consent(args []string) {
 	}
 }
 
-// succeeded updates the model after a command has exited with 0. before holds the events committed before it began.
+// succeeded updates the model after a command has done its work. before holds the events committed before it began.
 func (c *connector) succeeded(args []string, output string, before []*event) {
 	name := args[0]
 	if name == "parked" || name == "checkpoint" {

@@ -31,7 +31,8 @@ func (c *connector) command(args ...string) result {
 		c.consent(args)
 	}
 	r := c.execute(args)
-	if r.exit == 0 && !readsOnly {
+	finished := r.exit == 0 || (args[0] == "purge" && r.code == "verify_differs") // it has purged the rest
+	if finished && !readsOnly {
 		c.succeeded(args, r.stdout, before)
 	}
 	if args[0] == "recover" && r.exit != 0 {
