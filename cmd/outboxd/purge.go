@@ -41,7 +41,8 @@ events missing from Kafka, it purges the other rows, and the exit code is 1.
 
 A row's age comes from OUTBOXD_COLUMN_TIMESTAMP if that is a timestamp column,
 or else from a timestamp column with a usual name such as created_at, or else
-from OUTBOXD_COLUMN_TIMESTAMP if it holds a Unix time.
+from OUTBOXD_COLUMN_TIMESTAMP if it holds a Unix time. Rows in which that column
+is NULL or zero are counted, and only --older-than 0s deletes them.
 
 Rows that predate the checkpoint's ledger are unknown (unverified).
 --since or --from-id states that from there on they were left to this connector.
@@ -151,7 +152,7 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 	if p.json && len(fix.Steps) > 0 {
 		p.log.Warn("some rows are kept until they have a record here, or are given up", zap.Stringer("fix", fix))
 	}
-	text := total.headline(o.DryRun, complete) + "\n" + purgeText(results, o.Options) + message.Format(fix.Steps)
+	text := total.headline(o.DryRun, complete) + "\n" + purgeText(results, o.Options) + message.Format(fix.Steps) + p.adviseOnUndated(results)
 	if o.OnlyGiveUp {
 		text = givenUpText(o)
 	}
@@ -304,6 +305,9 @@ func purgeText(results []*purge.TableResult, o purge.Options) string {
 		}
 		if r.Waiver != "" {
 			fmt.Fprintf(&b, "  %s\n    %s\n", purge.WaiverText, r.Waiver)
+		}
+		if r.Undated != nil {
+			fmt.Fprintf(&b, "  %s: never old enough\n", purge.DescribeUndated(*r.Undated))
 		}
 		for _, partition := range r.Partitions {
 			if partition.Dropped {

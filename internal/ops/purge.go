@@ -108,21 +108,27 @@ func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connec
 		Prove: func(ctx context.Context, listed ...evidence.Candidates) (purge.Proof, error) {
 			return prover.Prove(ctx, listed...)
 		},
-		Stored:   func(ctx context.Context) (purge.Proof, error) { return prover.Stored(ctx) },
-		Offsets:  comparer,
-		Compare:  comparer.Compare,
-		Announce: m.SavePurgeNote,
-		Losses:   m.LossStore(),
-	}
-	if len(p.Tables) > 1 || p.HasPatterns() {
-		connector.TableFlag = func(t *source.Table) string {
-			if _, err := p.WithTable(t.String()); err != nil { // OUTBOXD_TABLES names it without its schema
-				return t.Name
-			}
-			return t.String()
-		}
+		Stored:    func(ctx context.Context) (purge.Proof, error) { return prover.Stored(ctx) },
+		Offsets:   comparer,
+		Compare:   comparer.Compare,
+		Announce:  m.SavePurgeNote,
+		Losses:    m.LossStore(),
+		TableFlag: PurgeTableFlag(p.Config),
 	}
 	return connector, comparer
+}
+
+// PurgeTableFlag returns purge.Connector.TableFlag.
+func PurgeTableFlag(c *config.Config) func(*source.Table) string {
+	if len(c.Tables) <= 1 && !c.HasPatterns() {
+		return nil
+	}
+	return func(t *source.Table) string {
+		if _, err := c.WithTable(t.String()); err != nil { // OUTBOXD_TABLES names it without its schema
+			return t.Name
+		}
+		return t.String()
+	}
 }
 
 // uncompared returns the warning that purging cannot compare rows with their records. It purges them all the same,

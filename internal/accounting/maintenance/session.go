@@ -239,6 +239,15 @@ func (t *SharedTable) ReadRange(ctx context.Context, r capability.ColumnRange, l
 	return rows, ok, err
 }
 
+// CountUndated implements capability.UndatedCounter.
+func (t *SharedTable) CountUndated(ctx context.Context, examine int) (capability.Undated, error) {
+	counter, ok := t.MaintainedTable.(capability.UndatedCounter)
+	if !ok {
+		return capability.Undated{}, nil
+	}
+	return get(ctx, t, func(ctx context.Context) (capability.Undated, error) { return counter.CountUndated(ctx, examine) })
+}
+
 // Marker implements source.MaintainedTable.
 func (t *SharedTable) Marker(ctx context.Context, assignment string, mapped []string) (source.Marker, error) {
 	return get(ctx, t, func(ctx context.Context) (source.Marker, error) {

@@ -55,6 +55,9 @@ type TableResult struct {
 	Kept       Counts            `json:"kept"`    // only rows that are old enough
 	Note       string            `json:"note,omitempty"`
 	Partitions []PartitionResult `json:"partitions,omitempty"`
+	// Undated is nil unless the table has rows that never become old. UndatedCommand deletes them.
+	Undated        *capability.Undated `json:"undated,omitempty"`
+	UndatedCommand string              `json:"-"`
 	// Waiver, unless it is "", is a command that deletes some of the altered, missing or unverified rows.
 	Waiver string `json:"-"`
 	// Offers can give up the rows that are missing, or that went to an earlier place.
@@ -128,6 +131,9 @@ func Run(ctx context.Context, c Connector, o Options) ([]*TableResult, error) {
 			return results, err
 		}
 		if err := r.purgeTable(ctx, t); err != nil {
+			return results, err
+		}
+		if err := r.reportUndated(ctx, t); err != nil {
 			return results, err
 		}
 	}

@@ -20,6 +20,7 @@ type table struct {
 	source.MaintainedTable
 	name       string
 	deleter    source.Deleter
+	undated    capability.Undated
 	waiver     Boundary        // would include the rows that were kept for a waivable objection
 	keptFor    map[string]bool // as in evidence.Objection
 	hasMissing bool            // see isMissing
@@ -39,8 +40,7 @@ func prepareTable(ctx context.Context, m source.MaintainedTable, age time.Durati
 		if err != nil {
 			return err
 		}
-		_, err = m.Candidates(ctx, source.CandidateQuery{OlderThan: age, StopAtYoung: true, Limit: 1})
-		return err
+		return t.probe(ctx, age)
 	})
 	if err != nil {
 		return nil, err

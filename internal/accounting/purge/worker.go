@@ -359,6 +359,7 @@ func (w *Worker) prepareTables(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		w.warnOfUndated(t)
 		if w.schedules[t.name] == nil {
 			w.schedules[t.name] = newSchedule(w.age)
 		}

@@ -51,6 +51,21 @@ type IndexAdvisor interface {
 	KeyFollowsAge() bool
 }
 
+// UndatedCounter is implemented by the source.MaintainedTable of both sources.
+type UndatedCounter interface {
+	// CountUndated counts the rows that never become old: those whose creation time is NULL, a zero date, or a Unix time
+	// of zero or less. It reads at most examine rows, which must be an even number. Like a listing by age, it fails if
+	// the table has no creation time column or the user may not read that.
+	CountUndated(ctx context.Context, examine int) (Undated, error)
+}
+
+// Undated is a count of the rows that have no creation time.
+type Undated struct {
+	Column string `json:"column"`
+	Rows   int64  `json:"rows"`
+	Exact  bool   `json:"exact"` // otherwise there may be more
+}
+
 // RowReader is implemented by the source.MaintainedTable of both sources.
 type RowReader interface {
 	// ReadRows visits candidates with the values of some columns, formatted as in the log. The other values are

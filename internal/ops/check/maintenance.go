@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/purge"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
@@ -102,10 +103,36 @@ func checkPurge(ctx context.Context, c *config.Config, t source.MaintainedTable)
 		found := fmt.Sprintf("no index orders the rows of %s by age, so each pass of OUTBOXD_PURGE_AFTER reads the whole table", t.Table())
 		results = append(results, finding.Warn(id, found, advice.SQL("", createIndex)))
 	}
+	results = append(results, checkUndated(ctx, c, t)...)
 	if len(results) == 0 {
 		return []preflight.Result{finding.OK(id, fmt.Sprintf("%s can be purged", t.Table()))}
 	}
 	return results
+}
+
+// checkUndated reports the rows of t that purging by age never deletes. That is only a caveat unless rows are purged.
+func checkUndated(ctx context.Context, c *config.Config, t source.MaintainedTable) []preflight.Result {
+	const id = "table.purge"
+	counter, ok := t.(capability.UndatedCounter)
+	purgesEveryAge := c.Maintenance.PurgeAfter != nil && *c.Maintenance.PurgeAfter <= 0
+	if !ok || purgesEveryAge || c.RefuseFilter("outboxd purge") != nil {
+		return nil
+	}
+	undated, err := counter.CountUndated(ctx, purge.CommandSample)
+	switch {
+	case fault.Is(err, fault.CodeTableUnusable): // it has no such column; probePurge reports that if it matters
+		return nil
+	case err != nil:
+		return []preflight.Result{purgeObstacle(c.Maintenance, t, err)}
+	case undated.Rows == 0:
+		return nil
+	}
+	report := finding.Caveat
+	if intendsPurging(c.Maintenance) {
+		report = finding.Warn
+	}
+	found := fmt.Sprintf("%s has %s, which purging by age never deletes", t.Table(), purge.DescribeUndated(undated))
+	return []preflight.Result{report(id, found, purge.UndatedFix(purge.UndatedCommand(ops.PurgeTableFlag(c), t.Table(), "")))}
 }
 
 // intendsPurging reports whether rows are purged. A maintenance login that no worker uses is probably meant for

@@ -1,6 +1,7 @@
 // Package maintain has the parts of source.Maintenance that do not depend on the database:
 //
 //   - [Scan] lists candidates, a page at a time.
+//   - [UndatedCount] counts the rows that have no creation time.
 //   - [Dialect.ParseAssignment] validates the SET clause that marks a row, and [Outcome] says why a row was not marked.
 //   - [WhenFree] takes the lock for dropping a partition without holding up the application.
 //

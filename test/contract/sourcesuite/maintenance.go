@@ -19,6 +19,7 @@ func Maintenance(t *testing.T, create func(*testing.T) Maintained) {
 		"paging":       pagesThroughOldRows,
 		"selection":    sendsOnlySelectedRows,
 		"unix times":   selectsUnixTimesInEveryUnit,
+		"undated":      countsUndatedRows,
 		"delete":       deletesExactlyTheListedRows,
 		"archive":      archivesAtomically,
 		"mark":         marksOnce,
