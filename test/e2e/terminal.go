@@ -12,8 +12,19 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// AnswerInTerminal runs a command whose input is a terminal on which an answer was typed. It returns all output.
+// AnswerInTerminal runs a command whose input is a terminal on which an answer was typed. It returns all output. The
+// command must succeed if, and only if, the answer is yes.
 func (f *Fixture) AnswerInTerminal(answer string, args ...string) string {
+	f.T.Helper()
+	output, err := f.TryInTerminal(answer, args...)
+	if (err == nil) != (answer == "yes") {
+		f.T.Errorf("%s with the answer %s: error %v\n%s", args, answer, err, output)
+	}
+	return output
+}
+
+// TryInTerminal is AnswerInTerminal for a command that may fail after any answer.
+func (f *Fixture) TryInTerminal(answer string, args ...string) (string, error) {
 	f.T.Helper()
 	keyboard, terminal := openTerminal(f.T)
 	_, err := fmt.Fprintln(keyboard, answer)
@@ -25,10 +36,7 @@ func (f *Fixture) AnswerInTerminal(answer string, args ...string) string {
 		cmd.Env = append(cmd.Env, name+"="+value)
 	}
 	output, err := cmd.CombinedOutput()
-	if (err == nil) != (answer == "yes") {
-		f.T.Errorf("%s with the answer %s: error %v\n%s", args, answer, err, output)
-	}
-	return string(output)
+	return string(output), err
 }
 
 func openTerminal(t *testing.T) (keyboard, terminal *os.File) {

@@ -29,7 +29,7 @@ func TestWrongDeployOfAReleaseLeavesItsRowsMissing(t *testing.T) {
 		if strings.Contains(p.Log(), "--give-up") {
 			t.Errorf("the upgrade looks like a move:\n%s", p.Log())
 		}
-		o.purge(c.current, map[string]int{"delivered": 3})
+		o.purgeMissing(map[string]int{"delivered": 3})
 		o.offline(c.current, 1, "verify")
 		o.offline(c.current, 0, "recover", "--yes")
 		if records := harness.Records(t, topics...); len(records) != 6 {
@@ -48,14 +48,14 @@ func TestLossNoteOutlastsARollback(t *testing.T) {
 		o.firstStart(c.released)
 		o.deliver(c.released)
 		o.recreateTopics()
-		o.purge(c.current, map[string]int{"delivered": 3})
+		o.purgeMissing(map[string]int{"delivered": 3})
 
 		o.deliverNew(c.released)
 		o.purge(c.released, map[string]int{"delivered": 3})
 		o.deliverNew(c.current)
 		harness.DeleteRecords(t, o.Topics...)
-		o.purge(c.current, map[string]int{"delivered": 3})
-		o.giveUp()
+		o.purgeMissing(map[string]int{"delivered": 3})
+		o.giveUp(1)
 		o.purge(c.current, map[string]int{})
 	})
 }

@@ -28,8 +28,8 @@ func TestLossNoteIsHandedOver(t *testing.T) {
 
 		o.deliverNew(c.current)
 		harness.DeleteRecords(t, o.Topics...)
-		o.purge(c.current, map[string]int{"delivered": 3})
-		o.giveUp()
+		o.purgeMissing(map[string]int{"delivered": 3})
+		o.giveUp(1)
 		o.purge(c.released, map[string]int{})
 	})
 }
@@ -57,7 +57,7 @@ func TestFalseLossOfAReleaseStaysUntilItIsGivenUp(t *testing.T) {
 		p = o.start(c.current)
 		p.WaitActive(t)
 		p.Stop(t)
-		o.purge(c.current, kept)
+		o.purgeMissing(kept)
 		failed := o.offline(c.current, 1, "verify")
 		giveUp := regexp.MustCompile(`outboxd (purge [-\w ]*--give-up [-\w]+)`).FindStringSubmatch(failed.Log())
 		if giveUp == nil {

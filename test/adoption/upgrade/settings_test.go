@@ -41,10 +41,10 @@ func firstCommand(t *testing.T, p *harness.Process, name string) []string {
 	return append(strings.Fields(strings.ReplaceAll(command[1], "'", "")), "--yes")
 }
 
-// giveUp runs the command with which purge offers to delete the rows that it keeps.
-func (o *trackedOutbox) giveUp() {
+// giveUp runs the command with which purge offers to delete the rows that it keeps. exit is that of the offer.
+func (o *trackedOutbox) giveUp(exit int) {
 	o.t.Helper()
-	command := firstCommand(o.t, o.offline(o.current, 0, "purge", "--older-than", "0s", "--dry-run"), "purge")
+	command := firstCommand(o.t, o.offline(o.current, exit, "purge", "--older-than", "0s", "--dry-run"), "purge")
 	if !slices.Contains(command, "--give-up") {
 		o.t.Fatalf("purge suggests %q", command)
 	}
@@ -69,7 +69,7 @@ func TestPeriodsOutlastARollback(t *testing.T) {
 		}
 		o.expectOutput(c.current, "3 events delivered with earlier settings", "verify")
 		o.purge(c.current, map[string]int{"delivered": 3})
-		o.giveUp()
+		o.giveUp(0)
 		o.purge(c.current, map[string]int{})
 	})
 }
@@ -155,7 +155,7 @@ func TestRowsThatAReleaseListedAfterARollbackHaveAWayOut(t *testing.T) {
 		o.failToPurgeWithRelease()
 
 		o.offline(c.current, 0, "verify")
-		o.giveUp()
+		o.giveUp(0)
 		o.purge(c.current, map[string]int{})
 	})
 }

@@ -267,7 +267,18 @@ func (o *trackedOutbox) recoverRows(binary string, n int, flags ...string) {
 // purge requires purge to leave exactly the given number of rows of each aggregate.
 func (o *trackedOutbox) purge(binary string, want map[string]int) {
 	o.t.Helper()
-	out := o.offline(binary, 0, "purge", "--older-than", "0s", "--yes").Stdout()
+	o.purgeWithExit(binary, 0, want)
+}
+
+// purgeMissing is purge by the current build, which must fail because some of the rows that it leaves are missing.
+func (o *trackedOutbox) purgeMissing(want map[string]int) {
+	o.t.Helper()
+	o.purgeWithExit(o.current, 1, want)
+}
+
+func (o *trackedOutbox) purgeWithExit(binary string, exit int, want map[string]int) {
+	o.t.Helper()
+	out := o.offline(binary, exit, "purge", "--older-than", "0s", "--yes").Stdout()
 	if got := o.rows(); !maps.Equal(got, want) {
 		o.t.Fatalf("%s purge left %v, want %v\n%s", binary, got, want, out)
 	}

@@ -79,7 +79,7 @@ func TestGivingUpPrintsTheBoundsOfALargeLoss(t *testing.T) {
 	p.Stop(t)
 	f.recreateTopic()
 
-	args := strings.Fields(giveUpIn(t, f.Run(0, "purge", "--older-than", "1d", "--dry-run"), 1)[0])[1:]
+	args := strings.Fields(giveUpIn(t, f.Run(1, "purge", "--older-than", "1d", "--dry-run"), 1)[0])[1:]
 	const bounds = "an id from 2 to 2200 and a creation time from " + e2e.PurgeOld + " to " + e2e.PurgeOld
 	onOneLine := func(text string) string { return strings.Join(strings.Fields(text), " ") }
 	question, _, _ := strings.Cut(f.AnswerInTerminal("no", args...), "[yes/no]")

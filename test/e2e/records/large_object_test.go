@@ -49,7 +49,7 @@ func TestLargeObjectNumbersAreReportedAndKept(t *testing.T) {
 	p.WaitLog(t, "some rows are not purged", 0)
 	f.WaitRows(e2e.RowCounts{"lob": 1})
 	p.Stop(t)
-	e2e.RequireText(t, f.RunProcess(0, "purge", "--older-than", "1d", "--from-id", "1", "--yes").Log(), largeObjectWarning, true)
+	e2e.RequireText(t, f.RunProcess(1, "purge", "--older-than", "1d", "--from-id", "1", "--yes").Log(), largeObjectWarning, true)
 	f.RequireRows("outbox", e2e.RowCounts{"lob": 1})
 
 	problem := f.Problem("record.preview")
