@@ -23,7 +23,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # the version, apidiff and the upgrade tests need the released commits
+          fetch-depth: 0 # the version, apidiff and the upgrade tests need the latest release's commit
           persist-credentials: false
       - uses: ./.github/actions/setup
       - id: go

@@ -4,20 +4,19 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// The release has no tally, so nothing but a count at the upgrade tells its rows from one that bypasses the log later.
-// That count must also survive a rollback to each release that has a tally.
-//
-//test:tier nightly
+// Without a tally, as in a checkpoint of 0.2.0, nothing but a count at the start tells the earlier rows from one that
+// bypasses the log later. That count must survive a rollback.
 func TestSuspicionAfterUpgradeSparesEarlierRows(t *testing.T) {
 	setups := []setup{
-		{service: "mysql-nogtid", mode: topicCheckpoint, exclusive: true}, // every connector of a server sees a statement
-		{service: "mariadb", mode: exactlyOnce, exclusive: true},
+		{service: "mysql-nogtid", mode: topicCheckpoint, exclusive: true, extra: true}, // every connector of a server sees a statement
+		{service: "mariadb", mode: exactlyOnce, exclusive: true, extra: true},
 		{service: "postgres", mode: fileCheckpoint},
 	}
-	forEachSetupOf(t, withLedgerOnly, setups, func(t *testing.T, c *connector) {
+	forEachSetup(t, setups, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		_, isMySQL := c.DB.(*harness.MySQL)
 		prepare := o.prepareAttach
@@ -27,16 +26,14 @@ func TestSuspicionAfterUpgradeSparesEarlierRows(t *testing.T) {
 		insertUnlogged := prepare()
 		o.firstStart(c.released)
 		o.deliver(c.released)
+		o.removeTally()
 		o.commit("delivered", 2, 0) // still in the log at the upgrade
 
 		p := c.start(c.current)
 		p.WaitActive(t)
 		p.WaitLog(t, "counted the rows that precede the tally", 0)
 		p.Stop(t)
-		for _, version := range withTally {
-			rolledBack, _ := binaries(t, version)
-			o.deliver(rolledBack)
-		}
+		o.deliver(c.released)
 
 		if isMySQL {
 			o.asStatement("INSERT INTO unrelated VALUES (1)")
@@ -49,6 +46,19 @@ func TestSuspicionAfterUpgradeSparesEarlierRows(t *testing.T) {
 		c.Tail.WaitEvents(t, len(o.events)-1)
 		p.Stop(t)
 		o.purge(c.current, map[string]int{"unlogged": 1})
+	})
+}
+
+// removeTally saves the checkpoint without its tally.
+func (o *trackedOutbox) removeTally() {
+	o.t.Helper()
+	o.withStore(func(s capability.Store) error {
+		saved, err := s.Load(o.t.Context())
+		if err != nil {
+			return err
+		}
+		saved.Tally = ""
+		return s.Save(o.t.Context(), saved)
 	})
 }
 

@@ -34,7 +34,7 @@ type usage struct {
 func BenchmarkAgainstRelease(b *testing.B) {
 	for _, service := range []string{"postgres", "mysql"} {
 		b.Run(service, func(b *testing.B) {
-			released, current := binaries(b, release.Latest().Version)
+			released, current := binaries(b)
 			gap := newLostGap(b, service)
 			recovers, verifies, purges := map[string][]usage{}, map[string][]usage{}, map[string][]usage{}
 			order := []string{current, released}

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/base/release"
 	"github.com/outboxd/outboxd/test/support/harness"
 	"github.com/outboxd/outboxd/test/support/load"
 )
@@ -31,8 +30,12 @@ type setup struct {
 	settings []string // NAME=value
 	// exclusive gives the subtest its own database server, whose binlog it may purge.
 	exclusive bool
-	// extra makes it an extra case of the latest release too.
+	// extra makes it an extra case even as the first of its group.
 	extra bool
+}
+
+func (s setup) String() string {
+	return strings.Join(append([]string{s.service, string(s.mode)}, s.settings...), ",")
 }
 
 // connector is an outbox with a connector that either binary can run.
@@ -43,7 +46,7 @@ type connector struct {
 	released, current string
 }
 
-// rotation has groups of setups. The latest release gets the first setup of each group, and the others are extra cases.
+// rotation has groups of setups. The first setup of each group is a usual case, and the others are extra cases.
 type rotation [][]setup
 
 // shifted returns a rotation that is one turn ahead, for a second test that takes the other setups.
@@ -54,39 +57,36 @@ func (r rotation) shifted() (next rotation) {
 	return next
 }
 
-// forEachSetupOf is forEachTurnOf with every setup in a group of its own.
-func forEachSetupOf(t *testing.T, versions []string, setups []setup, test func(*testing.T, *connector)) {
-	forEachTurnOf(t, versions, slices.Collect(slices.Chunk(setups, 1)), test)
+// forEachSetup is forEachTurn with every setup in a group of its own.
+func forEachSetup(t *testing.T, setups []setup, test func(*testing.T, *connector)) {
+	forEachTurn(t, slices.Collect(slices.Chunk(setups, 1)), test)
 }
 
-// forEachTurnOf runs test in parallel for each of the given releases and its setups. The releases before the latest have
-// only extra cases, so a test that is only about those has the label nightly.
-func forEachTurnOf(t *testing.T, versions []string, r rotation, test func(*testing.T, *connector)) {
+// forEachTurn runs test in parallel for each setup that belongs to this run.
+func forEachTurn(t *testing.T, r rotation, test func(*testing.T, *connector)) {
 	t.Parallel()
 	cases := 0
-	for _, version := range versions {
-		for _, group := range r {
-			for i, s := range group {
-				if !harness.SelectsCase(version == release.Latest().Version && i == 0 && !s.extra) {
-					continue
-				}
-				cases++
-				t.Run(strings.Join(append([]string{s.service, string(s.mode), version}, s.settings...), ","), func(t *testing.T) {
-					t.Parallel()
-					test(t, newConnector(t, version, s))
-				})
+	for _, group := range r {
+		for i, s := range group {
+			if !harness.SelectsCase(i == 0 && !s.extra) {
+				continue
 			}
+			cases++
+			t.Run(s.String(), func(t *testing.T) {
+				t.Parallel()
+				test(t, newConnector(t, s))
+			})
 		}
 	}
 	if cases == 0 {
-		t.Skip("its cases are extra ones; set OUTBOXD_TEST_EXTRA=1")
+		t.Skip("it has no extra cases")
 	}
 }
 
-func newConnector(t *testing.T, version string, s setup) *connector {
+func newConnector(t *testing.T, s setup) *connector {
 	t.Helper()
 	c := &connector{t: t, dir: t.TempDir()}
-	c.released, c.current = binaries(t, version)
+	c.released, c.current = binaries(t)
 	if s.exclusive {
 		harness.Exclusive(t, s.service)
 	}

@@ -12,7 +12,7 @@ import (
 // Each version parks events and is paused. The other version stays paused, lists the same entries, and
 // publishes the dead letters. Commands always come from the version that is not running.
 func TestUpgradeAndRollbackWhilePausedAndParked(t *testing.T) {
-	forEachTurnOf(t, allReleases, rotation{{
+	forEachTurn(t, rotation{{
 		{service: "postgres", mode: exactlyOnce},
 		{service: "mysql", mode: fileCheckpoint},
 		{service: "mariadb", mode: topicCheckpoint},

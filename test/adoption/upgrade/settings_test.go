@@ -2,16 +2,13 @@ package upgrade
 
 import (
 	"encoding/json"
-	"maps"
 	"regexp"
-	"slices"
-	"strings"
 	"testing"
 
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// These tests are about the ledger's record of the settings, which the releases up to 0.5.0 do not keep.
+// These tests are about the ledger's record of the settings.
 
 // renameTopic makes the next processes publish to a new topic, and forgets the earlier events.
 func (o *trackedOutbox) renameTopic() {
@@ -31,30 +28,27 @@ func (o *trackedOutbox) deliverNew(binary string) {
 	p.Stop(o.t)
 }
 
-// firstCommand returns the arguments of the first command with the given name that a process has printed.
-func firstCommand(t *testing.T, p *harness.Process, name string) []string {
-	t.Helper()
-	command := regexp.MustCompile("outboxd (" + name + " --(?:older-than [0-9]|since)[^`\n]*)").FindStringSubmatch(p.Stdout() + p.Log())
-	if command == nil {
-		t.Fatalf("no %s command in:\n%s%s", name, p.Stdout(), p.Log())
-	}
-	return append(strings.Fields(strings.ReplaceAll(command[1], "'", "")), "--yes")
-}
-
-// giveUp runs the command with which purge offers to delete the rows that it keeps. exit is that of the offer.
-func (o *trackedOutbox) giveUp(exit int) {
+// giveUp runs the command with which purge offers to delete the rows that it keeps.
+func (o *trackedOutbox) giveUp() {
 	o.t.Helper()
-	command := firstCommand(o.t, o.offline(o.current, exit, "purge", "--older-than", "0s", "--dry-run"), "purge")
-	if !slices.Contains(command, "--give-up") {
-		o.t.Fatalf("purge suggests %q", command)
-	}
-	o.offline(o.current, 0, command...)
+	o.offline(o.current, 0, "purge", "--older-than", "0s", "--give-up", o.firstOffer(o.current), "--yes")
 }
 
-// A release goes on purging its own rows, and hands the earlier periods back.
+// firstOffer returns the first name that purge prints for its flag --give-up.
+func (o *trackedOutbox) firstOffer(binary string) string {
+	o.t.Helper()
+	p := o.offline(binary, 0, "purge", "--older-than", "0s", "--dry-run")
+	offer := regexp.MustCompile(`outboxd purge .*--give-up ([-\w]+)`).FindStringSubmatch(p.Stdout() + p.Log())
+	if offer == nil {
+		o.t.Fatalf("purge offers to give up nothing:\n%s%s", p.Stdout(), p.Log())
+	}
+	return offer[1]
+}
+
+// The release goes on purging its own rows, and hands the earlier periods back.
 func TestPeriodsOutlastARollback(t *testing.T) {
 	setups := rotation{{{service: "postgres", mode: topicCheckpoint}, {service: "mysql", mode: fileCheckpoint}}}
-	forEachTurnOf(t, slices.Concat(withLedgerOnly, withTally), setups, func(t *testing.T, c *connector) {
+	forEachTurn(t, setups, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.firstStart(c.current)
 		o.deliver(c.current)
@@ -69,58 +63,14 @@ func TestPeriodsOutlastARollback(t *testing.T) {
 		}
 		o.expectOutput(c.current, "3 events delivered with earlier settings", "verify")
 		o.purge(c.current, map[string]int{"delivered": 3})
-		o.giveUp(0)
-		o.purge(c.current, map[string]int{})
-	})
-}
-
-// 0.5.0 lists the rows of an earlier topic as altered when it fails to purge them.
-//
-//test:tier nightly
-func TestRowsThatAReleaseListedWronglyHaveAWayOut(t *testing.T) {
-	forEachSetupOf(t, withAlteredRowsOnly, []setup{{service: "postgres", mode: fileCheckpoint}}, func(t *testing.T, c *connector) {
-		o := newTrackedOutbox(c)
-		o.firstStart(c.released)
-		o.deliver(c.released)
-		o.renameTopic()
-		o.deliverNew(c.released)
-		o.failToPurgeWithRelease()
-
-		o.deliverNew(c.current)
-		harness.DeleteRecords(t, o.Topics...)
-		o.purge(c.current, map[string]int{"delivered": 3})
-		o.offline(c.current, 0, firstCommand(t, o.offline(c.current, 0, "purge", "--older-than", "0s", "--dry-run"), "purge")...)
-		o.purge(c.current, map[string]int{})
-	})
-}
-
-// Nothing records a change that a release has made, so the advice offers it as the first explanation.
-//
-//test:tier nightly
-func TestAdviceAfterAReleaseHasMovedTheConnector(t *testing.T) {
-	setups := []setup{{service: "postgres", mode: topicCheckpoint}, {service: "mysql", mode: fileCheckpoint}}
-	forEachSetupOf(t, withAlteredRowsOnly, setups, func(t *testing.T, c *connector) {
-		o := newTrackedOutbox(c)
-		c.set("OUTBOXD_COLUMN_TIMESTAMP_ZONE=UTC")
-		o.firstStart(c.released)
-		o.deliver(c.released)
-		o.renameTopic()
-		o.deliverNew(c.released)
-		o.deliverNew(c.current)
-
-		o.offline(c.current, 0, firstCommand(t, o.offline(c.current, 1, "verify"), "recover")...)
-		if records := harness.Records(t, o.Topics...); len(records) != 6 {
-			t.Errorf("the new topic has %d records, want only its own 6", len(records))
-		}
-		o.offline(c.current, 0, "verify")
-		o.offline(c.current, 0, "purge", "--older-than", "0s", "--from-id", "1", "--yes")
+		o.giveUp()
 		o.purge(c.current, map[string]int{})
 	})
 }
 
 // The ids are UUIDs, so only the creation times bound the rows that are in doubt.
 func TestReleasePurgesLaterRowsAfterManyUpdates(t *testing.T) {
-	forEachSetupOf(t, withPurgeCutoff, []setup{{service: "mysql", mode: topicCheckpoint}}, func(t *testing.T, c *connector) {
+	forEachSetup(t, []setup{{service: "mysql", mode: topicCheckpoint}}, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.exec("ALTER TABLE outbox MODIFY id char(36) NOT NULL DEFAULT (uuid())")
 		o.firstStart(c.current)
@@ -140,34 +90,4 @@ func TestReleasePurgesLaterRowsAfterManyUpdates(t *testing.T) {
 		harness.DeleteRecords(t, o.Topics...)
 		o.purge(c.released, map[string]int{"erased": 1100})
 	})
-}
-
-// After a rollback, 0.5.0 lists the rows of an earlier period as altered.
-//
-//test:tier nightly
-func TestRowsThatAReleaseListedAfterARollbackHaveAWayOut(t *testing.T) {
-	forEachSetupOf(t, withAlteredRowsOnly, []setup{{service: "mysql", mode: fileCheckpoint}}, func(t *testing.T, c *connector) {
-		o := newTrackedOutbox(c)
-		o.firstStart(c.current)
-		o.deliver(c.current)
-		o.renameTopic()
-		o.deliverNew(c.current)
-		o.failToPurgeWithRelease()
-
-		o.offline(c.current, 0, "verify")
-		o.giveUp(0)
-		o.purge(c.current, map[string]int{})
-	})
-}
-
-// failToPurgeWithRelease lets the release purge all rows but three, which it lists as altered.
-func (o *trackedOutbox) failToPurgeWithRelease() {
-	o.t.Helper()
-	env := maps.Clone(o.Env)
-	o.set("OUTBOXD_PURGE_AFTER=0s")
-	p := o.start(o.released)
-	p.WaitLog(o.t, "some rows are not purged", 1)
-	o.waitFor(p, "the later rows are purged", func() bool { return o.rows()["delivered"] == 3 })
-	p.Stop(o.t)
-	o.Env = env
 }

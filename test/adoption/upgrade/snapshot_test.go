@@ -18,7 +18,7 @@ func TestUpgradeAndRollbackDuringSnapshot(t *testing.T) {
 		batch = 1000 // rows per snapshot read, even with a smaller buffer
 		rows  = 2 * batch
 	)
-	forEachTurnOf(t, allReleases, rotation{
+	forEachTurn(t, rotation{
 		{{service: "postgres", mode: topicCheckpoint}},
 		{{service: "mysql-nogtid", mode: topicCheckpoint}, {service: "mysql", mode: fileCheckpoint}},
 		{{service: "mariadb", mode: fileCheckpoint}, {service: "mariadb", mode: topicCheckpoint, settings: []string{"OUTBOXD_MYSQL_POSITION=file"}}},

@@ -2,22 +2,24 @@ package upgrade
 
 import (
 	"fmt"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// These tests hand over, in both directions, what 0.3.0 was the first to store: the tally, the attached record, writer
-// claims, column lists and position version 4.
+// These tests hand over each kind of stored state, in both directions.
 
 // Once Kafka has deleted the records, only the tally tells the rows that the other version delivered from those of a gap.
 func TestTallyIsHandedOver(t *testing.T) {
 	setups := []setup{{service: "postgres", mode: exactlyOnce}, {service: "mysql", mode: fileCheckpoint, exclusive: true}}
-	forEachTurnOf(t, withTally, rotation{setups}, func(t *testing.T, c *connector) {
+	forEachTurn(t, rotation{setups}, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.firstStart(c.released)
 		for _, step := range []struct{ delivers, recovers string }{{c.released, c.current}, {c.current, c.released}} {
@@ -39,7 +41,7 @@ func TestTallyIsHandedOver(t *testing.T) {
 
 // A successor fences its predecessor's producer with the batch that deletes its claim.
 func TestWriterClaimIsHandedOver(t *testing.T) {
-	forEachSetupOf(t, withTally, []setup{{service: "postgres", mode: topicCheckpoint}}, func(t *testing.T, c *connector) {
+	forEachSetup(t, []setup{{service: "postgres", mode: topicCheckpoint}}, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		var previous []string
 		for _, binary := range []string{c.released, c.current, c.released} {
@@ -70,7 +72,7 @@ func (o *trackedOutbox) claims() (keys []string) {
 // The binlog has no column names and the catalog has changed since, so only the other version's list describes the rows.
 func TestColumnListsAreHandedOver(t *testing.T) {
 	setups := []setup{{service: "mysql-nogtid", mode: fileCheckpoint}, {service: "mariadb-defaults", mode: fileCheckpoint}}
-	forEachTurnOf(t, withTally, rotation{setups}, func(_ *testing.T, c *connector) {
+	forEachTurn(t, rotation{setups}, func(_ *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.exec("ALTER TABLE outbox ADD a TEXT FIRST, ADD b TEXT FIRST")
 		o.firstStart(c.released)
@@ -86,13 +88,9 @@ func TestColumnListsAreHandedOver(t *testing.T) {
 // Each version continues the other's tenants, and starts one that was created in between.
 func TestPositionWithPatternsIsHandedOver(t *testing.T) {
 	setups := []setup{{service: "postgres", mode: topicCheckpoint}, {service: "mysql", mode: exactlyOnce}, {service: "mariadb", mode: fileCheckpoint}}
-	forEachSetupOf(t, withTally, setups, func(t *testing.T, c *connector) {
+	forEachSetup(t, setups, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
-		c.set("OUTBOXD_TABLES=outbo*")
-		if _, ok := c.DB.(*harness.Postgres); ok {
-			printed := c.offline(c.released, 0, "setup", "--dry-run").Stdout()
-			o.exec(regexp.MustCompile(`CREATE PUBLICATION .* FOR ALL TABLES.*`).FindString(printed))
-		}
+		o.usePattern(c.released)
 		o.firstStart(c.released)
 		o.deliver(c.released)
 		for i, binary := range []string{c.current, c.released} {
@@ -104,6 +102,16 @@ func TestPositionWithPatternsIsHandedOver(t *testing.T) {
 		}
 		o.expectPublished()
 	})
+}
+
+// usePattern selects the tables by a pattern, and creates the publication that the binary asks for.
+func (o *trackedOutbox) usePattern(binary string) {
+	o.t.Helper()
+	o.set("OUTBOXD_TABLES=outbo*")
+	if _, ok := o.DB.(*harness.Postgres); ok {
+		printed := o.offline(binary, 0, "setup", "--dry-run").Stdout()
+		o.exec(regexp.MustCompile(`CREATE PUBLICATION .* FOR ALL TABLES.*`).FindString(printed))
+	}
 }
 
 // addTenant creates a table with one event.
@@ -125,27 +133,126 @@ func (o *trackedOutbox) addTenant(n int) {
 // Marking updates the rows of an attached partition, after which only the attached record lets them be purged.
 func TestAttachedRecordIsHandedOver(t *testing.T) {
 	setups := []setup{{service: "postgres", mode: topicCheckpoint}, {service: "postgres", mode: fileCheckpoint}}
-	forEachSetupOf(t, withTally, setups, func(t *testing.T, c *connector) {
+	forEachSetup(t, setups, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
-		o.exec(`SET LOCAL ROLE cdc;
-			ALTER TABLE outbox RENAME TO template;
-			ALTER TABLE template ADD delivered_at timestamptz;
-			CREATE TABLE outbox (LIKE template INCLUDING ALL) PARTITION BY RANGE (id)`)
-		c.set("OUTBOXD_MARK_DELIVERED=delivered_at=now()")
+		o.partitionForMarking()
+		o.firstStart(c.released) // an earlier ATTACH needs no record
 		const rows = 3
 		for i, step := range []struct{ marks, purges string }{{c.released, c.current}, {c.current, c.released}} {
 			o.exec(fmt.Sprintf("SET LOCAL ROLE cdc; CREATE TABLE part_%d (LIKE template)", i))
 			o.exec(fmt.Sprintf("ALTER TABLE outbox ATTACH PARTITION part_%d FOR VALUES FROM (%d) TO (%d)", i, i*rows+1, (i+1)*rows+1))
-			p := c.start(step.marks)
-			p.WaitActive(t)
-			o.commit("delivered", rows, 0)
-			c.waitFor(p, "the marks", func() bool {
-				var marked int
-				err := c.DB.SQL().QueryRowContext(t.Context(), "SELECT count(delivered_at) FROM outbox").Scan(&marked)
-				return err == nil && marked == rows
-			})
-			p.Stop(t)
+			o.commitAndMark(step.marks, rows)
 			o.purge(step.purges, map[string]int{})
+		}
+	})
+}
+
+// partitionForMarking replaces the outbox with a partitioned table whose delivered rows are marked.
+func (o *trackedOutbox) partitionForMarking() {
+	o.t.Helper()
+	o.exec(`SET LOCAL ROLE cdc;
+		ALTER TABLE outbox RENAME TO template;
+		ALTER TABLE template ADD delivered_at timestamptz;
+		CREATE TABLE outbox (LIKE template INCLUDING ALL) PARTITION BY RANGE (id)`)
+	o.set("OUTBOXD_MARK_DELIVERED=delivered_at=now()")
+}
+
+// commitAndMark runs a connector until it has marked that many new rows.
+func (o *trackedOutbox) commitAndMark(binary string, rows int) {
+	o.t.Helper()
+	p := o.start(binary)
+	p.WaitActive(o.t)
+	o.commit("delivered", rows, 0)
+	o.waitFor(p, "the marks", func() bool {
+		var marked int
+		err := o.DB.SQL().QueryRowContext(o.t.Context(), "SELECT count(delivered_at) FROM outbox").Scan(&marked)
+		return err == nil && marked == rows
+	})
+	p.Stop(o.t)
+}
+
+// A partitioned table's position has a hash of its columns.
+func TestMessagePrefixAndColumnHashAreHandedOver(t *testing.T) {
+	forEachSetup(t, []setup{{service: "postgres", mode: fileCheckpoint}}, func(t *testing.T, c *connector) {
+		o := newTrackedOutbox(c)
+		o.prepareAttach()
+		c.set("OUTBOXD_POSTGRES_MESSAGE_PREFIX=shop")
+		o.firstStart(c.released)
+		o.deliver(c.released)
+		released := o.positionFields()
+		if released.Get("ddl") == "" {
+			t.Fatal("the position has no hash of the columns")
+		}
+		for _, binary := range []string{c.current, c.released} {
+			o.deliver(binary)
+			fields := o.positionFields()
+			expect.Equal(t, "the message prefix after "+binary, fields.Get("messages"), "shop")
+			expect.Equal(t, "the column hash after "+binary, fields.Get("ddl"), released.Get("ddl"))
+		}
+		o.expectPublished()
+	})
+}
+
+func (o *trackedOutbox) positionFields() url.Values {
+	o.t.Helper()
+	_, query, _ := strings.Cut(string(o.load().Position), "?")
+	fields, err := url.ParseQuery(query)
+	if err != nil {
+		o.t.Fatal(err)
+	}
+	return fields
+}
+
+// Each version recovers without a decision after the other has purged every delivered row.
+func TestPurgeCutoffIsHandedOver(t *testing.T) {
+	forEachSetup(t, []setup{{service: "postgres", mode: topicCheckpoint}}, func(t *testing.T, c *connector) {
+		o := newTrackedOutbox(c)
+		o.firstStart(c.released)
+		for _, step := range []struct{ purges, recovers string }{{c.released, c.current}, {c.current, c.released}} {
+			o.deliver(step.purges)
+			o.offline(step.purges, 0, "purge", "--older-than", "1ms", "--yes") // an age of zero has no cutoff
+			expect.Equal(t, "aggregates with rows after the purge", len(o.rows()), 0)
+			o.withStore(func(s capability.Store) error {
+				note, err := s.LoadPurgeNote(t.Context())
+				if err == nil && note.Cutoff.IsZero() {
+					t.Errorf("the note of %s has no cutoff", step.purges)
+				}
+				return err
+			})
+			o.commit("gap", 2, 0)
+			c.DB.LosePosition(t)
+			o.recoverRows(step.recovers, 2)
+		}
+		o.expectPublished()
+	})
+}
+
+// Once Kafka has deleted the records, only the ledger knows which rows were updated after their insert.
+func TestAlteredRowsAreHandedOver(t *testing.T) {
+	forEachSetup(t, []setup{{service: "mysql", mode: topicCheckpoint}}, func(t *testing.T, c *connector) {
+		o := newTrackedOutbox(c)
+		o.firstStart(c.released)
+		for i, step := range []struct{ notices, purges string }{{c.released, c.current}, {c.current, c.released}} {
+			o.commit("altered", 1, 0)
+			o.exec(`UPDATE outbox SET payload = JSON_SET(payload, '$.fill', 'later') WHERE aggregate_id = 'altered'`)
+			o.deliver(step.notices)
+			harness.DeleteRecords(t, c.Topics...)
+			o.purge(step.purges, map[string]int{"altered": i + 1})
+		}
+	})
+}
+
+// Without the other version's note, the dead letters would show that the checkpoint file was lost.
+func TestDeletionNoteIsHandedOver(t *testing.T) {
+	forEachSetup(t, []setup{{service: "postgres", mode: fileCheckpoint}}, func(t *testing.T, c *connector) {
+		o := newTrackedOutbox(c)
+		c.set("OUTBOXD_ON_REJECT=dead-letter", "OUTBOXD_START=now")
+		for _, step := range []struct{ removes, starts string }{{c.released, c.current}, {c.current, c.released}} {
+			o.firstStart(step.removes)
+			o.commit("parked", 1, 2*sizeLimit)
+			o.deliver(step.removes)
+			o.offline(step.removes, 0, "teardown", "--yes", "--abandon", "--reason", "start over")
+			o.firstStart(step.starts)
 		}
 	})
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// streamingSetups is shared by two tests that take opposite turns. Each test has every mode with the oldest and the latest
-// release, and together they have every kind of position with both.
+// streamingSetups is shared by two tests that take opposite turns. Each test has every mode, and together they have every
+// kind of position.
 func streamingSetups() rotation {
 	return rotation{
 		{{service: "postgres", mode: exactlyOnce}, {service: "postgres", mode: topicCheckpoint}},
@@ -19,7 +19,7 @@ func streamingSetups() rotation {
 
 // A standby of the other version takes over after a clean stop, without duplicates.
 func TestRollingUpgradeAndRollback(t *testing.T) {
-	forEachTurnOf(t, allReleases, streamingSetups(), func(t *testing.T, c *connector) {
+	forEachTurn(t, streamingSetups(), func(t *testing.T, c *connector) {
 		c.upgradeAndRollBack(0, func(old *harness.Process, binary string) *harness.Process {
 			standby := c.start(binary)
 			c.waitFor(standby, "the standby", func() bool { return standby.Status()["role"] == "standby" })
@@ -31,7 +31,7 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 
 // The other version resumes after SIGKILL, with no more duplicates than any crash causes.
 func TestUpgradeAndRollbackAfterCrash(t *testing.T) {
-	forEachTurnOf(t, allReleases, streamingSetups().shifted(), func(_ *testing.T, c *connector) {
+	forEachTurn(t, streamingSetups().shifted(), func(_ *testing.T, c *connector) {
 		c.upgradeAndRollBack(2*crashDuplicates, func(old *harness.Process, binary string) *harness.Process {
 			old.Kill()
 			return c.start(binary)

@@ -25,8 +25,7 @@ import (
 // sizeLimit is the size in bytes above which an event is rejected.
 const sizeLimit = 20_000
 
-// lostLogSetups has both sources and both stores in each turn. A test of one release takes only the first turn, unless
-// the run is long.
+// lostLogSetups has both sources and both stores in each turn.
 var lostLogSetups = rotation{
 	{{service: "postgres", mode: fileCheckpoint}, {service: "postgres", mode: exactlyOnce}},
 	{{service: "mysql", mode: topicCheckpoint, exclusive: true}, {service: "mysql", mode: fileCheckpoint, exclusive: true}},
@@ -34,11 +33,9 @@ var lostLogSetups = rotation{
 
 // The release and the current binary take turns. Each keeps the other's ledger, so purge deletes exactly the
 // delivered rows, whichever of them delivered a row and whichever purges it.
-//
-//test:tier nightly
 func TestLedgerSurvivesUpgradeAndRollback(t *testing.T) {
 	setups := rotation{lostLogSetups[0], append([]setup{{service: "mysql", mode: exactlyOnce, exclusive: true}}, lostLogSetups[1]...)}
-	forEachTurnOf(t, withLedgerOnly, setups, func(t *testing.T, c *connector) {
+	forEachTurn(t, setups, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.commit("left-out", 3, 0)
 		c.set("OUTBOXD_START=now", "OUTBOXD_ON_REJECT=skip")
@@ -52,24 +49,20 @@ func TestLedgerSurvivesUpgradeAndRollback(t *testing.T) {
 		original := o.load()
 
 		o.deliver(c.current, "verify", "--wait")
-		o.expectTally(true)
 		o.commit("pending", 2, 0)
 		o.purge(c.current, undelivered)
 		o.saveAttachNote()
 
-		// The release reads a checkpoint with a tally, beside the attached record.
 		c.expectOutput(c.released, "3 rows", "checkpoint", "show")
 		if name, ok := strings.CutPrefix(c.Env["OUTBOXD_CHECKPOINT"], "kafka:"); ok {
 			c.expectOutput(c.released, c.Env["OUTBOXD_NAME"], "list", "--topic", name)
 		}
 		o.purge(c.released, undelivered)
 		o.deliver(c.released)
-		o.expectTally(false)
 		o.commit("pending", 2, 0)
 		o.purge(c.released, undelivered)
 
 		o.deliver(c.current, "verify", "--wait")
-		o.expectTally(true)
 		if now := o.load(); !reflect.DeepEqual(o.exclusions(now), o.exclusions(original)) || !reflect.DeepEqual(now.Parked, original.Parked) {
 			t.Errorf("the ledger or the parked entries changed from\n%+v\nto\n%+v", original, now)
 		}
@@ -78,7 +71,6 @@ func TestLedgerSurvivesUpgradeAndRollback(t *testing.T) {
 		o.commit("gap", 4, 0)
 		c.DB.LosePosition(t)
 		o.recoverRows(c.released, 4)
-		o.expectTally(false)
 		o.deliver(c.released)
 
 		o.deliver(c.current, "verify", "--wait")
@@ -90,46 +82,9 @@ func TestLedgerSurvivesUpgradeAndRollback(t *testing.T) {
 	})
 }
 
-// The tally of before a rollback lacks the rows that the release delivered. If the current binary trusted it, recover
-// would take them for a part of the gap once their records have expired. It asks about them instead.
-//
-//test:tier nightly
-func TestTallyDoesNotSurviveRollback(t *testing.T) {
-	forEachTurnOf(t, withLedgerOnly, lostLogSetups, func(t *testing.T, c *connector) {
-		o := newTrackedOutbox(c)
-		o.firstStart(c.current)
-		o.deliver(c.current)
-		o.expectTally(true)
-		o.deliver(c.released)
-		o.expectTally(false)
-		earlier := maps.Clone(o.events)
-		o.deliver(c.current, "verify", "--wait")
-		if o.countsAllRows() {
-			t.Error("the new tally claims to count every row that the connector has read")
-		}
-		o.expectPublished()
-
-		harness.DeleteRecords(t, c.Topics...)
-		o.events = earlier // the last run's events are known to be delivered, so they must not appear again
-		o.commit("gap", 4, 0)
-		c.DB.LosePosition(t)
-		out := c.offline(c.current, 2, "recover", "--yes", "--json").Stdout()
-		type counts struct{ Delivered, MaybeExpired, FromTable int }
-		var result struct{ Rows counts }
-		want := counts{Delivered: 3, MaybeExpired: 6, FromTable: 4} // only the last run's rows are in the tally
-		if err := json.Unmarshal([]byte(out), &result); err != nil || result.Rows != want {
-			t.Fatalf("want the counts %+v, got %v\n%s", want, err, out)
-		}
-		o.recoverRows(c.current, 10, "--all-missing", "--allow-reorder")
-		o.expectPublished()
-	})
-}
-
 // Each version finishes a recovery that the other began. A rejected event interrupts it.
-//
-//test:tier nightly
 func TestRecoveryIsFinishedByTheOtherVersion(t *testing.T) {
-	forEachTurnOf(t, withLedgerOnly, lostLogSetups.shifted(), func(t *testing.T, c *connector) {
+	forEachTurn(t, lostLogSetups.shifted(), func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.commit("left-out", 3, 0)
 		c.set("OUTBOXD_START=now")
@@ -155,11 +110,9 @@ func TestRecoveryIsFinishedByTheOtherVersion(t *testing.T) {
 	})
 }
 
-// The release does not detect rows that arrive with a swapped table, but it honors the gap that was recorded for them.
-//
-//test:tier nightly
+// The release honors the gap that the current version has recorded for rows that arrived with a swapped table.
 func TestUnloggedRowsSurviveRollback(t *testing.T) {
-	forEachSetupOf(t, withLedgerOnly, []setup{{service: "mysql", mode: topicCheckpoint}}, func(t *testing.T, c *connector) {
+	forEachSetup(t, []setup{{service: "mysql", mode: topicCheckpoint}}, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.firstStart(c.current)
 		o.deliver(c.current)
@@ -215,7 +168,7 @@ func (o *trackedOutbox) commit(aggregate string, n, size int) {
 		o.insert(aggregate, o.seq, size)
 	}
 	for _, e := range o.DB.CommittedEvents(o.t, harness.Plain.Checker()) {
-		excluded := slices.Contains([]string{"left-out", "skipped", "parked"}, string(e.Key))
+		excluded := slices.Contains([]string{"", "left-out", "skipped", "parked"}, string(e.Key))
 		if !excluded && !o.Tail.Has(e) { // an event that has arrived is remembered already, or has expired
 			o.events[string(e.ID)] = e
 		}
@@ -326,13 +279,6 @@ func (o *trackedOutbox) exclusions(saved checkpoint.Checkpoint) []evidence.Exclu
 		o.t.Fatal(err)
 	}
 	return state.Exclusions(state.Tables()[0])
-}
-
-func (o *trackedOutbox) expectTally(present bool) {
-	o.t.Helper()
-	if text := o.load().Tally; (text != "") != present {
-		o.t.Fatalf("the checkpoint has the tally %q; want one: %t", text, present)
-	}
 }
 
 // saveAttachNote writes the attached record, as marking does for a partitioned table.

@@ -3,7 +3,6 @@ package week
 import (
 	"fmt"
 	"maps"
-	"slices"
 	"testing"
 	"time"
 
@@ -83,12 +82,10 @@ func New(t testing.TB, s Scenario, size Size) *Outbox {
 	return o
 }
 
-// releasedBinary returns release 0.6.0.
+// releasedBinary returns the latest release's.
 func releasedBinary(t testing.TB) string {
 	t.Helper()
-	releases := release.All()
-	i := slices.IndexFunc(releases, func(r release.Release) bool { return r.Version == "0.6.0" })
-	path, err := harness.BuildRelease(releases[i].Commit)
+	path, err := harness.BuildRelease(release.Latest().Commit)
 	require.NoError(t, "build the release", err)
 	return path
 }

@@ -9,8 +9,7 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// A recovery does not compare the old rows with Kafka. It must notice an unpublished one among them all the same, and
-// then do what release 0.6.0 does, which compares them all.
+// A recovery does not compare the old rows with Kafka. It must notice an unpublished one among them all the same.
 func TestRowsAmongTheOldAreFound(t *testing.T) {
 	var all []Scenario
 	for _, database := range Databases {
@@ -24,7 +23,6 @@ func TestRowsAmongTheOldAreFound(t *testing.T) {
 			const rows, partlyPurged, old = 45_000, OldRows + 200, 15_000
 			StartServer(t, s, rows)
 			o := New(t, s, Size{Rows: rows})
-			binaries := []string{o.Binary, releasedBinary(t)}[:harness.Repetitions(1, 2)]
 
 			for i, besideDeleted := range []bool{false, true} {
 				for _, row := range []int{partlyPurged + 10*i, old + 10*i} {
@@ -38,15 +36,12 @@ func TestRowsAmongTheOldAreFound(t *testing.T) {
 						o.expectOneRecovered(t, what)
 						continue
 					}
-					for _, o.Binary = range binaries {
-						o.expectStop(t, o.Binary+", "+what)
-					}
+					o.expectStop(t, what)
 					o.exec(t, "DELETE FROM outbox WHERE id = %s", id)
 				}
 			}
 
 			// Without a later event of its key, the row is published.
-			o.Binary = binaries[0]
 			o.plant(t, old+2000, "'planted'")
 			o.db.LosePosition(t)
 			expect.Equal(t, "the key", o.expectOneRecovered(t, "a new key"), "planted")

@@ -31,7 +31,7 @@ const (
 	Dated    History = "dated"    // by a snapshot, with OUTBOXD_COLUMN_TIMESTAMP, which stays set
 	Streamed History = "streamed" // from the log, week after week, and all but the last week is purged
 	Expired  History = "expired"  // by a snapshot, and Kafka has deleted the records of the oldest half day
-	Released History = "released" // by a snapshot of release 0.6.0, which has also purged
+	Released History = "released" // by a snapshot of the latest release, which has also purged
 )
 
 // The values of a Scenario's fields.

@@ -129,10 +129,7 @@ func expectBoundedCosts(t *testing.T, s Scenario, rows int) {
 
 	// A recovery compares the newest rows and the gap, and the span of the tally that purging is working through.
 	const recent = 20_000
-	span := 35_000
-	if s.History == Released { // 0.6.0 lets the oldest span grow with the table
-		span = max(span, table/3)
-	}
+	const span = 35_000
 	compared := min(table, recent+NewRows+span)
 	recovery := bound{compared: compared, ids: table, records: compared, searches: 2, passes: 1}
 	if s.isPostgres() && s.Shape == UUID {

@@ -2,18 +2,15 @@ package upgrade
 
 import (
 	"maps"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// These tests are about the periods that 0.6.0 was the first to store, and whose rows it purges.
-
 func TestWrongDeployOfAReleaseLeavesItsRowsMissing(t *testing.T) {
 	setups := rotation{{{service: "postgres", mode: topicCheckpoint}, {service: "mariadb", mode: fileCheckpoint}}}
-	forEachTurnOf(t, withPeriods, setups, func(t *testing.T, c *connector) {
+	forEachTurn(t, setups, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.firstStart(c.released)
 		o.deliver(c.released)
@@ -40,10 +37,28 @@ func TestWrongDeployOfAReleaseLeavesItsRowsMissing(t *testing.T) {
 	})
 }
 
-// A release neither stumbles over the loss note nor removes it, and goes on purging.
+// Once retention has passed, only the note that the release has written shows that the rows were not delivered.
+func TestLossNoteIsHandedOver(t *testing.T) {
+	setups := rotation{{{service: "mariadb", mode: topicCheckpoint}, {service: "postgres", mode: fileCheckpoint}}}
+	forEachTurn(t, setups, func(t *testing.T, c *connector) {
+		o := newTrackedOutbox(c)
+		o.firstStart(c.released)
+		o.deliver(c.released)
+		o.recreateTopics()
+		o.purge(c.released, map[string]int{"delivered": 3})
+
+		o.deliverNew(c.current)
+		harness.DeleteRecords(t, o.Topics...)
+		o.purge(c.current, map[string]int{"delivered": 3})
+		o.giveUp()
+		o.purge(c.released, map[string]int{})
+	})
+}
+
+// The release keeps the rows of the current version's loss note, and goes on purging the others.
 func TestLossNoteOutlastsARollback(t *testing.T) {
 	setups := rotation{{{service: "mysql", mode: topicCheckpoint}, {service: "postgres", mode: fileCheckpoint}}}
-	forEachTurnOf(t, slices.Concat(withAlteredRowsOnly, withPeriods), setups, func(t *testing.T, c *connector) {
+	forEachTurn(t, setups, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.firstStart(c.released)
 		o.deliver(c.released)
