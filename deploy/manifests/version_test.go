@@ -15,7 +15,12 @@ func newRepository(t *testing.T) (shell func(commands string) *exec.Cmd) {
 	t.Helper()
 	const functions = `
 		commit() { git add -A; git -c user.name=test -c user.email=test@example.com commit -qm change; }
-		release() { echo "$1 $(git rev-parse HEAD)" >>internal/base/release/releases.txt; echo >>CHANGELOG.md; commit; }
+		release() {
+			echo "$1 $(git rev-parse HEAD)" >>internal/base/release/releases.txt
+			echo >"internal/base/release/storedtest/testdata/$1.jsonl"
+			echo >>CHANGELOG.md
+			commit
+		}
 	`
 	scripts, err := filepath.Abs("../release")
 	if err != nil {
@@ -27,7 +32,7 @@ func newRepository(t *testing.T) (shell func(commands string) *exec.Cmd) {
 		cmd.Dir, cmd.Env = dir, []string{"PATH=" + scripts + ":" + os.Getenv("PATH"), "GIT_CONFIG_NOSYSTEM=1"}
 		return cmd
 	}
-	runCleanly(t, shell("git init -qb main; mkdir -p internal/base/release; echo >file; commit"))
+	runCleanly(t, shell("git init -qb main; mkdir -p internal/base/release/storedtest/testdata; echo >file; commit"))
 	return shell
 }
 

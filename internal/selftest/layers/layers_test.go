@@ -23,6 +23,7 @@ var repository = os.DirFS("../../..")
 var exceptions = map[string]string{
 	"internal/wiring/carryover/unread_topic_test.go": "github.com/IBM/sarama", // for its mock broker
 	"internal/ops/check/kafka_warnings_test.go":      "github.com/IBM/sarama", // the same
+	"internal/selftest/stored/servers_test.go":       "github.com/IBM/sarama", // the same
 }
 
 // rules are the two tables. Their entries are prefixes of paths.

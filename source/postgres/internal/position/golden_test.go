@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/base/release/storedtest"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 )
@@ -77,6 +78,21 @@ func TestNewerFieldsKeepPositionsReadable(t *testing.T) {
 		}
 		if version != wantVersion || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: the release would read %s %v, want %s %v", name, version, got, wantVersion, want)
+		}
+	}
+}
+
+func TestPositionsOfEachReleaseKeepEveryField(t *testing.T) {
+	t.Parallel()
+	for _, f := range storedtest.All(t) {
+		if f.Database != "postgres" {
+			continue
+		}
+		for _, text := range f.LogPositions() {
+			got, err := Parse(source.Position(text))
+			if written := string(got.Encode()); err != nil || written != text {
+				t.Errorf("%s: written back as\n%s, want\n%s\nerror: %v", f, written, text, err)
+			}
 		}
 	}
 }
