@@ -62,7 +62,7 @@ func TestPublicAPI(t *testing.T) {
 			}
 		}
 		if t.Failed() {
-			t.Log("A released name is frozen, so prefer an internal package. If the change is intended, run: go test . -run PublicAPI -update")
+			t.Log("Programs come to depend on an exported name, so prefer an internal package. If the change is intended, run: go test . -run PublicAPI -update")
 		}
 	})
 }
