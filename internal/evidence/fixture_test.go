@@ -70,17 +70,19 @@ type connector struct {
 	seals      int                 // how often the source has determined the current rows
 	unbounded  bool                // it then finds too many, and no bound
 
-	settings evidence.Settings
-	mapping  evidence.Mapping
-	updates  bool   // they are intended
-	printed  bool   // the sink is standard output
-	cluster  string // its id, whose first word is the address of its broker; or ""
-	noise    []int  // the rows that are no events
-	recorder *evidence.Recorder
-	logged   *observer.ObservedLogs
-	parked   []string // the ids in the dead-letter topic
-	saved    checkpoint.Checkpoint
-	losses   *evidence.Losses
+	settings  evidence.Settings
+	mapping   evidence.Mapping
+	updates   bool   // they are intended
+	printed   bool   // the sink is standard output
+	cluster   string // its id, whose first word is the address of its broker; or ""
+	address   string // of its broker, unless that is ""
+	eventHubs bool
+	noise     []int // the rows that are no events
+	recorder  *evidence.Recorder
+	logged    *observer.ObservedLogs
+	parked    []string // the ids in the dead-letter topic
+	saved     checkpoint.Checkpoint
+	losses    *evidence.Losses
 }
 
 // A step is something that happens to a connector.
@@ -138,6 +140,10 @@ func (c *connector) today() evidence.Today {
 	if c.cluster != "" {
 		today.Brokers, today.ClusterID = strings.Fields(c.cluster)[:1], func(context.Context) (string, error) { return c.cluster, nil }
 	}
+	if c.address != "" {
+		today.Brokers = []string{c.address}
+	}
+	today.OffsetsUntrusted = c.eventHubs
 	return today
 }
 

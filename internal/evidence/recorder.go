@@ -41,8 +41,8 @@ type RecorderConfig struct {
 	Log       *zap.Logger
 	// Recovering is set for the engine of a recovery. It is repairing the known losses, so it does not log them.
 	Recovering bool
-	// BreaksChanged, if not nil, is called when the breaks of Ledger have changed.
-	BreaksChanged func()
+	// BreaksSaved, if not nil, is called when the breaks of Ledger may have changed. It must not block.
+	BreaksSaved func()
 }
 
 // Recorder holds the State of a running engine, and writes it to each checkpoint. A row that precedes the saved
@@ -82,8 +82,11 @@ type Recorder struct {
 	reportCount    int // the number ever taken; it shows whether one arrived while mu was not held
 
 	unsavedAltered ledger.Ledger // what Alter has recorded since the last save
-	unsavedBreaks  []*topicBreak
-	requestSave    func() // nil until Attach is called
+	requestSave    func()        // nil until Attach is called
+
+	savedOffsets  string        // of the last checkpoint that was saved or loaded
+	breaksUnsaved bool          // state has other breaks than that checkpoint
+	newBreaks     []*topicBreak // those that were noticed since
 
 	// These summarize encodedLedger.
 	anyGap         bool
@@ -117,7 +120,7 @@ func (r *Recorder) Reset() {
 	r.encodingStale = false
 	r.unsavedReports = nil
 	r.unsavedAltered = ledger.Ledger{}
-	r.unsavedBreaks = nil
+	r.savedOffsets, r.breaksUnsaved, r.newBreaks = "", false, nil
 	r.summarizeLedgerLocked()
 	r.tally.reset("", tally.Tally{})
 }
@@ -143,6 +146,7 @@ func (r *Recorder) Load(c checkpoint.Checkpoint, ownSave bool) {
 	r.summarizeLedgerLocked()
 	r.tally.reset(c.Position, state.tally)
 	r.reapplyReportsLocked(ownSave)
+	r.savedOffsets = c.Offsets
 	r.reapplyBreaksLocked()
 }
 
@@ -323,9 +327,7 @@ func (r *Recorder) Saved(c checkpoint.Checkpoint) {
 		r.unsavedReports = nil
 		r.unsavedAltered = ledger.Ledger{}
 	}
-	if r.hasBreaksLocked(c) {
-		r.unsavedBreaks = nil
-	}
+	r.noteSavedOffsetsLocked(c)
 	r.tally.forgetBefore(c.Position)
 }
 
@@ -432,17 +434,18 @@ func (r *Recorder) Attach(ctx context.Context, requestSave func()) {
 	r.countBaseline(ctx, requestSave)
 	r.mu.Lock()
 	r.requestSave = requestSave
-	unsaved := len(r.unsavedAltered.Tables) + len(r.unsavedBreaks)
+	unsaved := len(r.unsavedAltered.Tables) > 0 || r.breaksUnsaved
 	r.mu.Unlock()
-	if unsaved > 0 {
+	if unsaved {
 		requestSave()
 	}
 }
 
-// Ledger returns a State with a copy of the ledger and the breaks, and without a tally.
+// Ledger returns a State with a copy of the ledger, and without a tally. It has only the breaks that are saved, because
+// the command that gives one up must find it in the store.
 func (r *Recorder) Ledger() *State {
 	r.mu.Lock()
-	encoded := checkpoint.Checkpoint{Ledger: r.encodedLedger, Offsets: r.state.offsets.encode(r.cfg.Store)}
+	encoded := checkpoint.Checkpoint{Ledger: r.encodedLedger, Offsets: r.savedOffsets}
 	r.mu.Unlock()
 	state, _ := Load(encoded) // this version has written or read it
 	return state

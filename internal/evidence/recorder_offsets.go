@@ -50,7 +50,7 @@ func (r *Recorder) breakLocked(batch capability.Acknowledgement, end int64) {
 	b := r.state.newBreak(t, r.tally.readSoFar)
 	b.Short[batch.Partition], b.Reset = end, t.Ends
 	r.state.offsets.add(b, r.cfg.Store)
-	r.unsavedBreaks = append(r.unsavedBreaks, b)
+	r.newBreaks = append(r.newBreaks, b)
 	r.breaksChangedLocked()
 }
 
@@ -66,28 +66,42 @@ func (r *Recorder) extendBreakLocked(batch capability.Acknowledgement) {
 
 // breaksChangedLocked asks for a save. It does so in the background, because the sink may hold its lock.
 func (r *Recorder) breaksChangedLocked() {
-	for _, notify := range []func(){r.requestSave, r.cfg.BreaksChanged} {
-		if notify != nil {
-			go notify()
-		}
+	r.breaksUnsaved = true
+	if r.requestSave != nil {
+		go r.requestSave()
+	}
+}
+
+// noteSavedOffsetsLocked is the part of Saved for the offsets.
+func (r *Recorder) noteSavedOffsetsLocked(c checkpoint.Checkpoint) {
+	r.savedOffsets = c.Offsets
+	if !r.breaksUnsaved {
+		return
+	}
+	if r.hasBreaksLocked(c) {
+		r.breaksUnsaved, r.newBreaks = false, nil
+	}
+	if r.cfg.BreaksSaved != nil {
+		r.cfg.BreaksSaved()
 	}
 }
 
 // reapplyBreaksLocked adds the unsaved breaks to a state that was just loaded, unless it shows that their ends have been
 // reset. They may not be found again: the batch that showed one may have filled its partition, even if it was aborted.
 func (r *Recorder) reapplyBreaksLocked() {
-	r.unsavedBreaks = slices.DeleteFunc(r.unsavedBreaks, func(b *topicBreak) bool {
+	r.newBreaks = slices.DeleteFunc(r.newBreaks, func(b *topicBreak) bool {
 		if t := r.state.offsets.ends.Topic(b.Topic); t != nil && t.Series != b.Series {
 			return true
 		}
 		r.state.offsets.add(b, r.cfg.Store)
 		return false
 	})
+	r.breaksUnsaved = len(r.newBreaks) > 0
 }
 
-// hasBreaksLocked reports whether a checkpoint has the breaks that were unsaved.
+// hasBreaksLocked reports whether a checkpoint has the latest changes of the breaks.
 func (r *Recorder) hasBreaksLocked(c checkpoint.Checkpoint) bool {
-	if len(r.unsavedBreaks) == 0 {
+	if !r.breaksUnsaved {
 		return true
 	}
 	saved, _ := parseOffsets(c.Offsets) // this process has written or loaded them
@@ -105,7 +119,7 @@ func (r *Recorder) DropGivenUp(l *Losses) {
 			continue
 		}
 		o.breaks = slices.DeleteFunc(o.breaks, b.isSame)
-		r.unsavedBreaks = slices.DeleteFunc(r.unsavedBreaks, b.isSame)
+		r.newBreaks = slices.DeleteFunc(r.newBreaks, b.isSame)
 		r.breaksChangedLocked()
 
 		// A consent to some partitions does not cover the others, so they must still reach their ends.

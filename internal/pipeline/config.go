@@ -44,7 +44,7 @@ type Config struct {
 	// AdviseFirstStart may add to the advice in an error of Source.Begin. It may be nil.
 	AdviseFirstStart func(error)
 	// LedgerReady is called when a checkpoint has been loaded, again when its ledger has today's settings, and whenever
-	// its breaks change. It must not block, and may be nil.
+	// it is saved with other breaks. It must not block, and may be nil.
 	LedgerReady func()
 	// IgnoreOffsets means that a topic which loses records is not noticed.
 	IgnoreOffsets bool

@@ -49,7 +49,7 @@ func New(c Config) *Engine {
 		Log:        c.Log,
 		Recovering: c.Recovering,
 
-		BreaksChanged: c.LedgerReady,
+		BreaksSaved: c.LedgerReady,
 	})
 	inspector := newInspector(c.Inspect)
 	inspector.standby = standbyCheck{check: c.CheckStandby, log: c.Log}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -189,7 +190,13 @@ func (f *Fixture) PurgeLogEnd() string {
 }
 
 // RemoveLedger rewrites the checkpoint file as a version without a ledger would have saved it.
-func (f *Fixture) RemoveLedger() {
+func (f *Fixture) RemoveLedger() { f.T.Helper(); f.removeFields("ledger", "offsets") }
+
+// RemoveOffsets rewrites the checkpoint file as release 0.8.0 would have saved it.
+func (f *Fixture) RemoveOffsets() { f.T.Helper(); f.removeFields("offsets") }
+
+// removeFields removes those of the checkpoint file's fields that have one of the prefixes.
+func (f *Fixture) removeFields(prefixes ...string) {
 	f.T.Helper()
 	path := filepath.Join(f.Dir, CheckpointFile)
 	var fields map[string]json.RawMessage
@@ -200,7 +207,9 @@ func (f *Fixture) RemoveLedger() {
 	if err != nil || fields["ledger"] == nil {
 		f.T.Fatalf("no ledger in %s: %v", data, err)
 	}
-	maps.DeleteFunc(fields, func(name string, _ json.RawMessage) bool { return strings.HasPrefix(name, "ledger") })
+	maps.DeleteFunc(fields, func(name string, _ json.RawMessage) bool {
+		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+	})
 	if data, err = json.Marshal(fields); err == nil {
 		err = os.WriteFile(path, data, 0o600)
 	}

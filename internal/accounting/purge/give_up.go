@@ -90,7 +90,7 @@ func (r *run) named(proof Proof, losses *evidence.Losses) []evidence.Offer {
 // noteNamedBreaks saves a break for each short topic that Options.GiveUp names. Any other may have been deleted on purpose.
 func (r *run) noteNamedBreaks(ctx context.Context, proof Proof) error {
 	k := r.keeper
-	short, err := r.connector.Offsets.AllShortTopics(ctx, proof.Ends(&k.losses))
+	short, err := k.allShortTopics(ctx, proof)
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 )
@@ -144,6 +145,15 @@ func (k *keeper) noteBreaks(ctx context.Context, proof Proof, t *table, rows []s
 		return err
 	}
 	return k.update(ctx, func() bool { return proof.NoteShort(&k.losses, short) })
+}
+
+// allShortTopics returns every topic that is short of its ends, unless the note has that.
+func (k *keeper) allShortTopics(ctx context.Context, proof Proof) ([]capability.Shortfall, error) {
+	ends := proof.Ends(&k.losses)
+	if len(ends) == 0 {
+		return nil, nil
+	}
+	return k.connector.Offsets.AllShortTopics(ctx, ends)
 }
 
 // object returns the objection to each row, as the note is now.

@@ -44,7 +44,7 @@ func (r *run) reportOtherLosses(ctx context.Context) error {
 		return nil
 	}
 	k, proof := r.keeper, r.lastProof
-	short, err := r.connector.Offsets.AllShortTopics(ctx, proof.Ends(&k.losses))
+	short, err := k.allShortTopics(ctx, proof)
 	if err != nil {
 		return err
 	}

@@ -49,8 +49,8 @@ func TestLossNoteIsHandedOver(t *testing.T) {
 
 		o.deliverNew(c.current)
 		harness.DeleteRecords(t, o.Topics...)
-		o.purge(c.current, map[string]int{"delivered": 3})
-		o.giveUp()
+		o.purgeMissing(map[string]int{"delivered": 3})
+		o.giveUp(1)
 		o.purge(c.released, map[string]int{})
 	})
 }

@@ -369,17 +369,21 @@ func (r *recording) moveTwice() {
 		r.deliverNew(r.binary)
 	}
 	r.facts.Read, r.facts.HighestID = 9, 9
-	first := r.firstOffer(r.binary)
+	first := r.firstOffer(r.binary, 0)
 	r.offline(r.binary, 0, "purge", "--older-than", "1d", "--give-up", first, "--yes")
-	r.facts.GivenUp, r.facts.Offers = []string{first}, []string{r.firstOffer(r.binary)}
+	r.facts.GivenUp, r.facts.Offers = []string{first}, []string{r.firstOffer(r.binary, 0)}
 	r.capture()
 }
 
 func (r *recording) loseRecords() {
 	r.deliverFirstRows()
 	r.recreateTopics()
-	r.purge(r.binary, map[string]int{"delivered": 3})
-	r.facts.Offers = []string{r.firstOffer(r.binary)}
+	exit := 1
+	if *record { // release 0.8.0 succeeds although rows are missing
+		exit = 0
+	}
+	r.purgeWithExit(r.binary, exit, map[string]int{"delivered": 3})
+	r.facts.Offers = []string{r.firstOffer(r.binary, exit)}
 	r.capture()
 }
 

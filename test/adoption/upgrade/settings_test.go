@@ -28,16 +28,16 @@ func (o *trackedOutbox) deliverNew(binary string) {
 	p.Stop(o.t)
 }
 
-// giveUp runs the command with which purge offers to delete the rows that it keeps.
-func (o *trackedOutbox) giveUp() {
+// giveUp runs the command with which purge offers to delete the rows that it keeps. exit is that of the offer.
+func (o *trackedOutbox) giveUp(exit int) {
 	o.t.Helper()
-	o.offline(o.current, 0, "purge", "--older-than", "0s", "--give-up", o.firstOffer(o.current), "--yes")
+	o.offline(o.current, 0, "purge", "--older-than", "0s", "--give-up", o.firstOffer(o.current, exit), "--yes")
 }
 
-// firstOffer returns the first name that purge prints for its flag --give-up.
-func (o *trackedOutbox) firstOffer(binary string) string {
+// firstOffer returns the first name that purge prints for its flag --give-up. exit is its exit code.
+func (o *trackedOutbox) firstOffer(binary string, exit int) string {
 	o.t.Helper()
-	p := o.offline(binary, 0, "purge", "--older-than", "0s", "--dry-run")
+	p := o.offline(binary, exit, "purge", "--older-than", "0s", "--dry-run")
 	offer := regexp.MustCompile(`outboxd purge .*--give-up ([-\w]+)`).FindStringSubmatch(p.Stdout() + p.Log())
 	if offer == nil {
 		o.t.Fatalf("purge offers to give up nothing:\n%s%s", p.Stdout(), p.Log())
@@ -63,7 +63,7 @@ func TestPeriodsOutlastARollback(t *testing.T) {
 		}
 		o.expectOutput(c.current, "3 events delivered with earlier settings", "verify")
 		o.purge(c.current, map[string]int{"delivered": 3})
-		o.giveUp()
+		o.giveUp(0)
 		o.purge(c.current, map[string]int{})
 	})
 }

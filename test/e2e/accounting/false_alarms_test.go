@@ -108,8 +108,15 @@ func (f *eventTopic) expire(starts ...int64) {
 	})
 }
 
-// replace gives the topic other records and settings.
+// replace is recreate for a connector that knows no offsets, so that only the records can show a loss.
 func (f *eventTopic) replace(records []checker.Record, settings map[string]string) {
+	f.T.Helper()
+	f.RemoveOffsets()
+	f.recreate(records, settings)
+}
+
+// recreate gives the topic other records and settings.
+func (f *eventTopic) recreate(records []checker.Record, settings map[string]string) {
 	f.T.Helper()
 	harness.DeleteTopic(f.T, f.name)
 	harness.CreateTopic(f.T, f.name, f.partitions, settings)

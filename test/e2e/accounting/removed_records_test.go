@@ -78,6 +78,7 @@ func TestLostRecordsAreNotTakenForExpired(t *testing.T) {
 		commit("kept", 1)
 		harness.Eventually(t, "the rows are published", func() bool { return len(harness.Records(t, f.Topics[0])) == 126 })
 		p.Stop(t)
+		f.RemoveOffsets() // so that only the records can show the loss
 		rebuildTopic(t, f.Topics[0], func(r checker.Record) bool { return string(r.Key) != "lost" }, 5)
 
 		f.Verify(1).RequireCounts(t, "after the loss", map[string]int{"missing": 5, "expired": 5})

@@ -74,3 +74,20 @@ func TestPurgingWarnsOfATopicThatItMayNotRead(t *testing.T) {
 		})
 	}
 }
+
+func TestRowsOfALostRecordStayWithoutTheReadACL(t *testing.T) {
+	t.Parallel()
+	o, _, _ := newOutboxWithoutACLs(t, false)
+	runAsAdministrator(t, printedACLs(t, o, "ACL")...)
+	waitCleanCheck(t, o)
+	deliver(t, o, 10)
+	for _, topic := range o.Topics {
+		harness.DeleteTopic(t, topic)
+	}
+	harness.CreateTopics(t, 3, o.Topics...)
+
+	purge := harness.Start(t, harness.Command{Args: []string{"purge", "--older-than", "0s", "--yes"}, Env: o.Env})
+	expect.Equal(t, "exit code of purge", purge.Wait(t), 1)
+	grantToCompare(t, purge)
+	expect.Equal(t, "rows after purge", o.DB.(*harness.Postgres).Int(t, "SELECT count(*) FROM outbox"), 10)
+}
