@@ -4,8 +4,8 @@
 //   - A [Fact] changes the state: a table has started, an event was skipped, a part of the log was passed over.
 //   - A [Verdict] is a row's status. One function, decide, gives it to every command.
 //
-// The state has two parts, the ledger and the tally, which are private to this package. A third kind of evidence, the
-// loss note, is stored beside the checkpoint.
+// The state has three parts, the ledger, the tally and the offsets, which are private to this package. A fourth kind of
+// evidence, the loss note, is stored beside the checkpoint.
 //
 // # The ledger
 //
@@ -45,14 +45,24 @@
 // that an id has been used again, as after TRUNCATE. A baseline stands in for the rows that were in the tables before
 // the tally began.
 //
-// # The loss note
+// # The offsets
 //
 // The ledger and the tally show that a row was published, but not that Kafka has kept its record. Once retention has
-// passed, a record that was lost looks like one that has expired. So purging writes down the rows that it finds missing
-// while it can still tell. Those of one table and topic are an "incident", and the note, [Losses], has them.
+// passed, a record that was lost looks like one that has expired. But retention never lowers an offset:
 //
-// Purging keeps the rows of an incident, and those that went to an earlier cluster or topic, until a recovery publishes
-// them or an operator "gives them up". An [Offer] is the name under which that is done. The note has that consent too.
+//  1. Partition 0 acknowledges the rows 1 to 100 at the offsets up to 99, so its "end" is 100.
+//  2. It acknowledges row 101 at offset 90, or a command finds its high watermark there. The topic has a "break".
+//  3. Any row up to 101 that has no record may be one of the lost ten, however old it gets.
+//
+// # The loss note
+//
+// Offsets show nothing once another producer has filled the partition again. So purging also writes down the rows that
+// it finds missing while it can still tell. Those of one table and topic are an "incident", and the note, [Losses], has
+// them.
+//
+// Purging keeps the rows of a break or an incident, and those that went to an earlier cluster or topic, until a recovery
+// publishes them or an operator "gives them up". An [Offer] is the name under which that is done. The note has that
+// consent too.
 //
 // # Verdicts
 //
@@ -64,5 +74,5 @@
 //	Recovery  also the order of the rows; it yields the next state          recover
 //
 // Neither ids nor creation times are in commit order, so neither proves delivery. A row in doubt is not delivered.
-// See docs/development/adr/0022-one-status.md.
+// See docs/development/adr/0022-one-status.md and 0032-offsets.md.
 package evidence
