@@ -134,7 +134,7 @@ func PurgeTableFlag(c *config.Config) func(*source.Table) string {
 // uncompared returns the warning that purging cannot compare rows with their records. It purges them all the same,
 // because it has never needed the right to read.
 func uncompared(cause string, fix advice.Advice) preflight.Result {
-	return finding.Warn("table.purge", "purging deletes rows that were not compared with their records, even if Kafka has lost those: "+cause, fix)
+	return finding.Warn("table.purge", "purging deletes rows that were not compared with their records, so it notices only the losses that offsets show: "+cause, fix)
 }
 
 // PurgeColumnWarnings returns a warning if purging may not read a table's published columns. Its Deleter must have

@@ -273,6 +273,7 @@ func TestRecoverySaysThatItHasNotLookedInTheTopics(t *testing.T) {
 	f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")))
 	f.deliver("lost", 3)
 	f.recreateTopic()
+	f.RemoveOffsets() // they would show the loss
 	output := f.Run(0, "recover", "--yes")
 	expect.Contains(t, "recover", output, "Nothing to recover", "The topics were not compared")
 	expect.Equal(t, "its commands", strings.Join(e2e.PastedLines(output), ";"), "outboxd verify")
@@ -330,9 +331,10 @@ func TestRecoveryAsksBeforeItParksEventsBehindLaterOnes(t *testing.T) {
 			p.Stop(t)
 
 			fixes := f.CommandsOf(f.RunProcess(1, "verify"))
-			if len(fixes) != 2 {
+			if len(fixes) != 3 {
 				t.Fatalf("verify advises %q", fixes)
 			}
+			giveUpIn(t, fixes[2], 1)
 			f.Paste(fixes[0]) // creates the topic
 			if newer == "a" {
 				refusal := f.RunProcess(2, append(strings.Fields(fixes[1])[1:], "--yes")...)
