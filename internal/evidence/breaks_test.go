@@ -15,7 +15,7 @@ import (
 // onKafka gives the connector a cluster, without which its offsets show nothing.
 func onKafka(c *connector) { c.do(useCluster("x"), restart) }
 
-// acknowledgeIn lets a partition of a topic append a batch at the offsets from from to just before to.
+// acknowledgeIn lets a partition of a topic append a batch. The offset to is the one after it.
 func acknowledgeIn(topic string, partition int32, from, to int64) step {
 	return func(c *connector) {
 		c.recorder.Acknowledged(capability.Acknowledgement{Topic: topic, Partition: partition, From: from, To: to, EndBefore: c.recorder.End(topic, partition)})

@@ -80,14 +80,17 @@ func TestRowsOfALostRecordStayWithoutTheReadACL(t *testing.T) {
 	o, _, _ := newOutboxWithoutACLs(t, false)
 	runAsAdministrator(t, printedACLs(t, o, "ACL")...)
 	waitCleanCheck(t, o)
-	deliver(t, o, 10)
+	deliver(t, o, 60)
 	for _, topic := range o.Topics {
 		harness.DeleteTopic(t, topic)
 	}
 	harness.CreateTopics(t, 3, o.Topics...)
+	for _, topic := range o.Topics { // an empty topic needs no reading
+		harness.Produce(t, topic, "other", []byte("{}"))
+	}
 
 	purge := harness.Start(t, harness.Command{Args: []string{"purge", "--older-than", "0s", "--yes"}, Env: o.Env})
 	expect.Equal(t, "exit code of purge", purge.Wait(t), 1)
 	grantToCompare(t, purge)
-	expect.Equal(t, "rows after purge", o.DB.(*harness.Postgres).Int(t, "SELECT count(*) FROM outbox"), 10)
+	expect.Equal(t, "rows after purge", o.DB.(*harness.Postgres).Int(t, "SELECT count(*) FROM outbox"), 60)
 }
