@@ -320,6 +320,7 @@ func TestDevWaitsForKafkaAndRefillsIt(t *testing.T) {
 	pasteWaitForDev(f)
 	requireKeys(f, "existing")
 
+	harness.AllowLoss(f.Topics...)
 	harness.Ctl(t, "discard", "kafka")
 	harness.Eventually(t, "the health check fails without Kafka", unhealthy)
 	harness.Ctl(t, "start", "kafka")

@@ -63,6 +63,7 @@ func TestLossInKafkaIsForecastReportedAndPrevented(t *testing.T) {
 				p.WaitLog(t, "min.insync.replicas", 0)
 			} else {
 				deliver(10)
+				harness.AllowLoss(topic)
 			}
 			harness.Ctl(t, "kill", member(first))
 			harness.Ctl(t, "start", member(second))
@@ -79,7 +80,7 @@ func TestLossInKafkaIsForecastReportedAndPrevented(t *testing.T) {
 				expect.Lacks(t, "the log", p.Log(), "may have lost")
 				return
 			}
-			expect.Contains(t, "the log", p.Log(), "Kafka may have lost events that it had acknowledged", "outboxd verify")
+			expect.Contains(t, "the log", p.Log(), "Kafka may have lost events that it had acknowledged", harness.BreakMessage, "outboxd verify")
 			expect.Contains(t, "verify", o.Run(t, 1, "verify", "--wait"), "missing")
 		})
 	}

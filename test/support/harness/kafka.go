@@ -92,9 +92,10 @@ func alterTopic(t testing.TB, topic, name, value string) {
 	})
 }
 
-// DeleteTopic deletes a topic and waits until the broker no longer lists it.
+// DeleteTopic deletes a topic and waits until the broker no longer lists it. The topic may then break.
 func DeleteTopic(t testing.TB, topic string) {
 	t.Helper()
+	AllowLoss(topic)
 	withAdmin(t.Context(), t, func(ctx context.Context, admin *kadm.Client) error {
 		if _, err := admin.DeleteTopic(ctx, topic); err != nil {
 			return err
@@ -127,6 +128,7 @@ func topicExists(ctx context.Context, t testing.TB, admin *kadm.Client, topic st
 func DeleteTopicsLater(t testing.TB, topics ...string) {
 	t.Helper()
 	t.Cleanup(func() {
+		AllowLoss(topics...) // a process that was started earlier still runs
 		withAdmin(context.Background(), t, func(ctx context.Context, admin *kadm.Client) error {
 			_, err := admin.DeleteTopics(ctx, topics...)
 			return err

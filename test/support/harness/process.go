@@ -43,10 +43,11 @@ type Process struct {
 	isDaemon bool        // it should run until it gets a signal
 	endKnown atomic.Bool // the test has caused its end, or has seen it
 
-	mu       sync.Mutex
-	log      []Line
-	httpLeak string        // describes a secret found in an HTTP response
-	newLine  chan struct{} // closed and replaced after each line
+	mu         sync.Mutex
+	log        []Line
+	httpLeak   string        // describes a secret found in an HTTP response
+	falseBreak string        // see FalseBreak
+	newLine    chan struct{} // closed and replaced after each line
 }
 
 // Line is one line of the log.
@@ -58,7 +59,7 @@ type Line struct {
 }
 
 // Start starts the binary, by default at log level debug. The test fails if any output of the process contains one of
-// its secrets or a payload.
+// its secrets or a payload, or reports a break of a topic that has lost nothing; see AllowLoss.
 func Start(t testing.TB, c Command) *Process {
 	t.Helper()
 	p := &Process{Dir: c.Dir, onLine: c.OnLine, done: make(chan struct{}), newLine: make(chan struct{})}
@@ -125,6 +126,9 @@ func Start(t testing.TB, c Command) *Process {
 		if report := p.raceReport(); report != "" {
 			t.Errorf("the binary has a data race:\n%s", report)
 		}
+		if report := p.FalseBreak(); report != "" {
+			t.Errorf("a false break; a test that makes Kafka lose records calls harness.AllowLoss first:\n%s", report)
+		}
 		if t.Failed() && c.OnLine == nil {
 			t.Logf("log of process %d:\n%s", p.cmd.Process.Pid, p.Log())
 		}
@@ -182,6 +186,7 @@ func (p *Process) read(stderr io.Reader) {
 		}
 	}
 	_ = p.cmd.Wait()
+	p.noteBreaks(Line{Text: p.stdout.String()})
 	close(p.done)
 }
 
@@ -191,6 +196,7 @@ func (p *Process) add(text string) {
 		line.Level, _ = line.Fields["level"].(string)
 		line.Msg, _ = line.Fields["msg"].(string)
 	}
+	p.noteBreaks(line)
 	if p.onLine != nil {
 		p.onLine(line)
 	}
