@@ -175,7 +175,7 @@ func (s shortfallSearch) find(topics []string, view *clusterView) (short []capab
 				continue
 			}
 			if err := view.requireReplicas(partitionsOf[topic][id.Number]); err != nil {
-				return nil, err
+				return nil, fmt.Errorf("confirm that topic %q, partition %d has lost records: %w", topic, number, err)
 			}
 			found.Watermarks[id.Number] = watermarks[id]
 		}
@@ -187,14 +187,11 @@ func (s shortfallSearch) find(topics []string, view *clusterView) (short []capab
 }
 
 // requireReplicas fails if a replica of a partition has not answered, because it may be the leader by now. p is zero if
-// the partition does not exist.
+// the partition is unknown. Then any broker may be a replica, because those that have answered may have missed its creation.
 func (v *clusterView) requireReplicas(p ledPartition) error {
-	if p.PartitionMetadata == nil {
-		return nil
-	}
-	for _, replica := range p.Replicas {
-		if err := v.silent[replica]; err != nil {
-			return fmt.Errorf("confirm that topic %q, partition %d has lost records: %w", p.topic, p.ID, err)
+	for broker, err := range v.silent {
+		if p.PartitionMetadata == nil || slices.Contains(p.Replicas, broker) {
+			return err
 		}
 	}
 	return nil
