@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"hash/maphash"
+	"maps"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
@@ -18,7 +19,8 @@ import (
 )
 
 // settingsLifetime is how long a missing ACL or a topic's cleanup policy is assumed to stay as it is. It is a choice:
-// until then a pass spares the requests, and a new grant or policy goes unnoticed.
+// until then a pass spares the requests, and a new grant or policy goes unnoticed. A row without a record makes it
+// ask for the policy sooner; see noticeCompaction.
 const settingsLifetime = 10 * time.Minute
 
 // errRowsUnreadable distinguishes the database's errors from Kafka's.
@@ -104,14 +106,36 @@ func CheckColumns(ctx context.Context, c *config.Config, table source.Maintained
 // payloads. So wherever the set-up rules out a comparison, the result is evidence.NotSearched rather than an error.
 func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable, rows []source.Candidate, optional func(row int, topic string) bool) ([]evidence.Sighting, error) {
 	s := c.newSearch(table, rows, optional)
+	remembered := maps.Clone(c.cleanups)
 	if err := s.runUnlessRuledOut(ctx); err != nil {
 		return nil, err
+	}
+	if s.noticeCompaction(ctx, remembered) {
+		clear(s.state.kept) // it now has those rows as missing
+		return c.Compare(ctx, table, rows, optional)
 	}
 	seen := make([]evidence.Sighting, len(rows))
 	for i := range seen {
 		seen[i] = evidence.Sighting{Record: s.records[i], Location: s.locations[i], KeyUpdated: s.otherKeys[i] != nil}
 	}
 	return seen, nil
+}
+
+// noticeCompaction asks again for the remembered policy of each topic that lacks a record, and reports whether one has
+// become compacted. Kafka may remove records within seconds of that, and they would be noted as lost.
+func (s *rowSearch) noticeCompaction(ctx context.Context, remembered map[string]compare.Cleanup) (noticed bool) {
+	for i, record := range s.records {
+		topic := s.locations[i].Topic
+		cleanup, isRemembered := remembered[topic]
+		if !isRemembered || cleanup != compare.NotCompacting || (record != evidence.Absent && record != evidence.Overdue) {
+			continue
+		}
+		delete(remembered, topic)
+		if s.topics.Cleanup(ctx, topic) == compare.Compacting {
+			s.cleanups[topic], noticed = compare.Compacting, true
+		}
+	}
+	return noticed
 }
 
 func (c *RowComparer) newSearch(table source.MaintainedTable, rows []source.Candidate, optional func(int, string) bool) *rowSearch {

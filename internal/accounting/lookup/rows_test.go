@@ -441,6 +441,15 @@ func TestCompactedTopic(t *testing.T) {
 	}
 }
 
+func TestNewCompactionIsNoticedBeforeARowIsCalledAbsent(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	o.publish(0, smallTopic, createdAt, 20, 30)
+	o.expect("without compaction", 19, present, absent)
+	o.cleanup = compare.Compacting
+	o.expect("with compaction", 29, present, gone)
+}
+
 func TestRecordOfAnotherRowDoesNotEndTheSearch(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t, "OUTBOXD_TABLES=*.outbox")
