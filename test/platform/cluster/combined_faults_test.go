@@ -22,7 +22,7 @@ type loadedConnector struct {
 
 // The brokers are down at startup and are later killed and restarted in turn. Connections are cut, the
 // databases are killed, and so are the exactly-once connectors. No event is lost or duplicated, and Java's
-// read_committed consumer sees the same records as the test's.
+// read_committed consumer sees the same records as the test's. No topic breaks, although commands look for that meanwhile.
 func TestConnectorSurvivesCombinedFaults(t *testing.T) {
 	cfg, proxies := proxiedConfig(t)
 	databases := []string{"postgres", "mysql"}
@@ -32,6 +32,7 @@ func TestConnectorSurvivesCombinedFaults(t *testing.T) {
 		harness.RestartOnCleanup(t, service)
 		all = append(all, &loadedConnector{Outbox: harness.NewExactlyOnce(t, service, partitions), exactlyOnce: true})
 	}
+	all[0].Env["OUTBOXD_NAME"] = harness.Unique("combined-")
 	harness.Ctl(t, "stop", "kafka3")
 	for _, o := range all {
 		o.Env["OUTBOXD_KAFKA_BROKERS"] = strings.Join(cfg.Brokers, ",")
@@ -59,12 +60,18 @@ func TestConnectorSurvivesCombinedFaults(t *testing.T) {
 			}
 		}
 	}
+	inspect := func() (wait func()) {
+		waitForVerify, waitForPurge := startInspection(t, all[0].Outbox, verify), startInspection(t, all[1].Outbox, dryRun)
+		return func() { waitForVerify(); waitForPurge() }
+	}
 	waitForProgress()
 	for range harness.Repetitions(1, 3) {
 		victim := leader(t, all[0].Topics[0])
 		harness.Ctl(t, "kill", victim)
+		wait := inspect()
 		crashExactlyOnce()
 		waitForProgress()
+		wait()
 		harness.Ctl(t, "start", victim)
 		for _, proxy := range proxies {
 			proxy.Cut()
@@ -82,8 +89,10 @@ func TestConnectorSurvivesCombinedFaults(t *testing.T) {
 					waitInSync(t, topic)
 				}
 			}
+			wait := inspect()
 			harness.Ctl(t, "stop", m)
 			waitForProgress()
+			wait()
 			harness.Ctl(t, "start", m)
 		}
 	}
@@ -94,6 +103,7 @@ func TestConnectorSurvivesCombinedFaults(t *testing.T) {
 	}
 	for _, o := range all {
 		o.Finish(t, o.p, "brokers, databases and connections failed", 0)
+		requireEndsWithoutBreak(t, o.Outbox)
 		if o.exactlyOnce {
 			requireJavaReadsSame(t, o.Topics)
 		}

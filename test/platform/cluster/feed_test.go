@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap/zaptest"
 
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/test/support/checker"
@@ -24,11 +25,13 @@ const (
 )
 
 // feed publishes events with 97 keys directly through the sink until it is drained. Like
-// the engine, it reopens a failed sink and rewinds to the first unacknowledged batch.
+// the engine, it reopens a failed sink and rewinds to the first unacknowledged batch. Its
+// offsetWatch looks for breaks throughout.
 type feed struct {
 	t     *testing.T
 	cfg   kafka.Config
 	topic string
+	watch *offsetWatch
 
 	stop chan struct{}
 	done chan struct{}
@@ -54,6 +57,7 @@ func startFeed(t *testing.T, cfg kafka.Config) *feed {
 func startFeedTo(t *testing.T, cfg kafka.Config, topic string) *feed {
 	t.Helper()
 	f := &feed{t: t, cfg: cfg, topic: topic, stop: make(chan struct{}), done: make(chan struct{}), progress: make(chan struct{})}
+	f.watch = watchOffsets(t, topic)
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		defer close(f.done)
@@ -75,6 +79,7 @@ func (f *feed) run(ctx context.Context) {
 			}
 			continue
 		}
+		s.Capabilities().(capability.OffsetReporter).ReportOffsets(f.watch)
 		f.mu.Lock()
 		f.opened++
 		f.mu.Unlock()
@@ -254,10 +259,11 @@ func (f *feed) published() (all []checker.Event) {
 	return all
 }
 
-// finish requires complete, ordered delivery through a single sink, with at most maxDuplicates duplicates.
+// finish requires complete, ordered delivery through a single sink, with at most maxDuplicates duplicates and no break.
 func (f *feed) finish(scenario string, maxDuplicates int) {
 	f.t.Helper()
 	checker.Require(f.t, f.report(scenario), maxDuplicates)
+	f.watch.requireNoBreak(len(f.published()))
 	if opened, failures := f.sinks(); opened != 1 {
 		f.t.Errorf("%d sinks were opened, want 1: %v", opened, failures)
 	}

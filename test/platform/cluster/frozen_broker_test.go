@@ -52,6 +52,7 @@ func TestPublishesBesideFrozenBroker(t *testing.T) {
 				o.Outbox = harness.NewExactlyOnce(t, "postgres", partitions)
 			} else {
 				o.Outbox = harness.NewOutbox(t, "postgres", partitions)
+				o.Env["OUTBOXD_NAME"] = harness.Unique("frozen-")
 			}
 			start := func() {
 				o.p = harness.Start(t, harness.Command{Env: o.Env})
@@ -80,10 +81,12 @@ func TestPublishesBesideFrozenBroker(t *testing.T) {
 			requireNoTimeout(t, o.p)
 
 			thaw()
+			startInspection(t, o.Outbox, verify)() // the broker may still believe that it leads
 			for _, topic := range o.Topics {
 				waitInSync(t, topic)
 			}
 			o.Finish(t, o.p, "a broker was frozen", 0)
+			requireEndsWithoutBreak(t, o.Outbox)
 		})
 	}
 }

@@ -35,6 +35,7 @@ func TestSinkSurvivesTopicRecreation(t *testing.T) {
 			harness.DeleteTopic(t, f.topic)
 			f.waitStalled()
 			waitTopicDeleted(t, f.topic)
+			f.watch.waitShort()
 			c.wait(f)
 			f.mu.Lock()
 			lost := append([]bool(nil), f.acked...)
@@ -61,6 +62,7 @@ func TestSinkSurvivesTopicRecreation(t *testing.T) {
 			report := checker.Check(want, records)
 			t.Logf("topic recreated %s: %s", c.name, report.Summary())
 			checker.Require(t, report, maxInFlight*batchSize)
+			f.watch.requireBreak()
 		})
 	}
 }
@@ -113,6 +115,7 @@ func TestSinkUsesAddedPartitions(t *testing.T) {
 	})
 	f.waitAcked(20)
 	f.drain()
+	f.watch.requireNoBreak(len(f.published()))
 	records := harness.Records(t, f.topic)
 	report := checker.Check(f.published(), records) // its order and partition checks assume a fixed partition count
 	t.Logf("partitions added: produced %d, missing %d, duplicates %d", report.Committed, report.Missing.Count, report.Duplicates.Count)

@@ -85,3 +85,41 @@ func TestLossInKafkaIsForecastReportedAndPrevented(t *testing.T) {
 		})
 	}
 }
+
+// Each connector's first topic has two replicas. The second misses some events of every partition, and then leads.
+func TestUncleanElectionBreaksTheTopic(t *testing.T) {
+	const first, second = 1, 2
+	restartBrokersOnCleanup(t)
+	pairs := []*pair{startPair(t, atLeastOnce), startPair(t, exactlyOnce)}
+	waitUntilEach := func(what string, holds func(kadm.PartitionDetail) bool) {
+		t.Helper()
+		for _, c := range pairs {
+			waitForPartitions(t, c.Topics[0], what, holds)
+		}
+	}
+	for _, c := range pairs {
+		harness.SetTopicConfig(t, c.Topics[0], "min.insync.replicas", "1")
+		harness.SetTopicConfig(t, c.Topics[0], "unclean.leader.election.enable", "true")
+		reassign(t, c.Topics[0], first, second)
+		c.deliver(20)
+		c.Tail.WaitEvents(t, 40) // both replicas have the commit markers too
+	}
+
+	harness.Ctl(t, "stop", member(second))
+	waitUntilEach("one replica is in sync", func(p kadm.PartitionDetail) bool { return len(p.ISR) == 1 })
+	for _, c := range pairs {
+		c.deliver(100)
+		c.Tail.WaitEvents(t, 240)
+		harness.AllowLoss(c.Topics[0])
+	}
+	harness.Ctl(t, "kill", member(first))
+	harness.Ctl(t, "start", member(second))
+	waitUntilEach("the stale replica leads", func(p kadm.PartitionDetail) bool { return p.Leader == second })
+	harness.Ctl(t, "start", member(first))
+	waitUntilEach("both replicas are in sync", func(p kadm.PartitionDetail) bool { return len(p.ISR) == 2 })
+
+	pairs[0].requireLastingAlarm()
+	pairs[0].recoverAsPrinted()
+	pairs[1].requireLastingAlarm()
+	pairs[1].giveUpAsPrinted()
+}

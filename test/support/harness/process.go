@@ -221,6 +221,9 @@ func (p *Process) Kill() {
 	<-p.done
 }
 
+// MayFail keeps the failure of a command in the background from ending the test's other waits.
+func (p *Process) MayFail() { p.endKnown.Store(true) }
+
 // Running reports whether the process is still running.
 func (p *Process) Running() bool {
 	if p.exited() {
