@@ -9,7 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/stored"
 )
 
 const connectionString = "Endpoint=sb://shop.servicebus.windows.net/;SharedAccessKeyName=outboxd;SharedAccessKey=canary+key="
@@ -120,6 +122,33 @@ func TestEventHubsReceivesEveryEvent(t *testing.T) {
 	insert(t, o, 1, 1_047_000) // within the default limit
 	if out := o.Run(t, 4, "run"); !strings.Contains(out, "cannot be raised on Azure Event Hubs") {
 		t.Errorf("no explanation:\n%s", out)
+	}
+}
+
+// The service's offsets were never tested, so neither a low acknowledgement nor a low watermark breaks a topic.
+func TestEventHubsLowOffsetOnlyWarns(t *testing.T) {
+	t.Parallel()
+	o, _ := newEventHubs(t)
+	o.Env["OUTBOXD_NAME"] = harness.Unique("hubs-")
+	hub := o.Topics[0]
+	p := harness.Start(t, harness.Command{Env: o.Env})
+	p.WaitActive(t)
+	insert(t, o, 100, 10)
+	harness.Eventually(t, "the ends are stored", func() bool { return stored.Load(t, o.Env).Total(hub) == 100 })
+	o.Run(t, 0, "purge", "--older-than", "0s", "--yes") // so that only the offsets can show the loss
+
+	harness.DeleteTopic(t, hub)
+	harness.CreateTopic(t, hub, 6, nil)
+	o.Run(t, 0, "purge", "--older-than", "0s", "--yes")
+	o.Run(t, 0, "verify")
+
+	insert(t, o, 1, 10)
+	warning, _ := p.WaitLog(t, "the topic's offsets have gone back", 0)
+	expect.Equal(t, "the level", warning.Level, "warn")
+	harness.Eventually(t, "the new end is stored", func() bool { return stored.Load(t, o.Env).Total(hub) == 1 })
+	expect.Equal(t, "a break is stored", stored.Load(t, o.Env).HasBreak, false)
+	if losses, ok := p.Metric("outboxd_known_losses"); !ok || losses != 0 {
+		t.Errorf("outboxd_known_losses is %v (present: %v), want 0", losses, ok)
 	}
 }
 
