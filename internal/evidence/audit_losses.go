@@ -22,9 +22,8 @@ type loss struct {
 	ifNotReused tally.Finding
 }
 
-// lossOf returns the loss of a row without a record. unexplained means that neither retention nor compaction explains
-// the absence.
-func (a *Audit) lossOf(p *Proof, t *source.Table, row Row, elsewhere, unexplained bool) (l loss) {
+// lossOf returns the loss of a row without a record.
+func (a *Audit) lossOf(p *Proof, t *source.Table, row Row, elsewhere bool, record Record) (l loss) {
 	i, b := p.lossesOf(p.losses(), t, row)
 	if i != nil {
 		var readBy time.Time
@@ -38,19 +37,20 @@ func (a *Audit) lossOf(p *Proof, t *source.Table, row Row, elsewhere, unexplaine
 		return l
 	}
 	if elsewhere {
-		l = a.lossByPlace(p, t, row, unexplained)
+		l = a.lossByPlace(p, t, row, record == Absent || record == Overdue)
 	}
 	switch {
 	case b == nil, l.isOpen:
 	case !b.GivenUp && p.state.reportsLosses:
 		l.keptFor, l.inBreak, l.isGivenUp = b.key(), true, false
-	case b.GivenUp && l.keptFor == "":
+	case b.GivenUp && l.keptFor == "" && record != Absent: // the consent has an incident for those
 		l.isKnown, l.isGivenUp = true, true
 	}
 	return l
 }
 
-// lossByPlace is lossOf for the periods alone.
+// lossByPlace is lossOf for the periods alone. unexplained means that neither retention nor compaction explains the
+// absence.
 func (a *Audit) lossByPlace(p *Proof, t *source.Table, row Row, unexplained bool) (l loss) {
 	note := p.losses()
 	place, _ := p.placesOf(t).find(row.ID, row.Created)

@@ -96,7 +96,7 @@ func (a *Audit) applyProvenance(p *Proof, row Row, e *rowEvidence) {
 	unexplained := e.Record == Absent || e.Record == Overdue // by retention or compaction
 	wasPublished := !row.InLog && e.Side != AfterPosition && !e.wasNeverRead()
 	if wasPublished && (unexplained || e.Record == MayBeGone || e.Record == Superseded) {
-		e.Loss = a.lossOf(p, t, row, v.elsewhere, unexplained)
+		e.Loss = a.lossOf(p, t, row, v.elsewhere, e.Record)
 	}
 	e.Unrecorded = v.unrecorded && !e.Loss.isKnown && !e.Loss.inBreak
 

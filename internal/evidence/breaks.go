@@ -23,12 +23,29 @@ type topicBreak struct {
 	Cluster string                `json:"cluster,omitempty"`
 	Tables  map[string]brokenRows `json:"tables,omitempty"` // "" stands for every table
 
-	// Short has the end of each partition that was seen to be below it. Once the break is given up, the consent covers
-	// only those, or all if Short is nil.
-	Short map[int32]int64 `json:"short,omitempty"`
-	// Reset has the topic's ends, if the engine has reset them.
-	Reset   []int64 `json:"reset,omitempty"`
+	// Short has the partitions that were seen to be below their ends. A consent covers no other loss.
+	Short shortPartitions `json:"short,omitempty"`
+	// Others has the ends that the other partitions had then. Only the checkpoint stores them; see offsets.seriesOf.
+	Others  []int64 `json:"others,omitempty"`
 	GivenUp bool    `json:"given_up,omitempty"`
+}
+
+// A shortPartition has lost the offsets from Watermark to just before End.
+type shortPartition struct {
+	End       int64 `json:"end"`
+	Watermark int64 `json:"watermark"`
+}
+
+type shortPartitions map[int32]shortPartition
+
+// covers reports whether s has every offset that other has lost.
+func (s shortPartitions) covers(other shortPartitions) bool {
+	for partition, lost := range other {
+		if known := s[partition]; lost.End > known.End || lost.Watermark < known.Watermark {
+			return false
+		}
+	}
+	return true
 }
 
 // brokenRows describes the rows that had been read from a table when a topic broke.
@@ -45,7 +62,7 @@ const maxBrokenTables = 16
 func (s *State) newBreak(t *ends.Topic, bounds func(table string) source.RowSet) *topicBreak {
 	b := &topicBreak{
 		Topic: t.Name, Series: t.Series, At: time.Now().UTC().Truncate(time.Second),
-		Cluster: s.ledger.Cluster.ID, Tables: map[string]brokenRows{}, Short: map[int32]int64{},
+		Cluster: s.ledger.Cluster.ID, Tables: map[string]brokenRows{}, Short: shortPartitions{},
 	}
 	for name, record := range s.ledger.Tables {
 		if rows := bounds(name); !rows.Empty() {
@@ -94,15 +111,27 @@ func (b *topicBreak) absorb(other *topicBreak) {
 		b.Cluster = ""
 	}
 	if other.Topic != b.Topic {
-		b.Topic, b.Short, b.Reset = "", nil, nil
+		b.Topic, b.Short, b.Others = "", nil, nil
 	}
+}
+
+// addShort makes a break cover more lost offsets.
+func (b *topicBreak) addShort(more shortPartitions) {
+	all := shortPartitions{}
+	maps.Copy(all, b.Short)
+	for partition, lost := range more {
+		if known, ok := all[partition]; ok {
+			lost = shortPartition{End: max(lost.End, known.End), Watermark: min(lost.Watermark, known.Watermark)}
+		}
+		all[partition] = lost
+	}
+	b.Short = all
 }
 
 func (b *topicBreak) clone() *topicBreak {
 	c := *b
-	c.Tables, c.Short = map[string]brokenRows{}, map[int32]int64{}
+	c.Tables, c.Short, c.Others = map[string]brokenRows{}, maps.Clone(b.Short), slices.Clone(b.Others)
 	maps.Copy(c.Tables, b.Tables)
-	maps.Copy(c.Short, b.Short)
 	return &c
 }
 
@@ -135,16 +164,6 @@ func (b *topicBreak) has(row Row, then, now Settings) bool {
 	return topicIsUnknown || b.Topic == "" || b.Topic == row.Location.Topic
 }
 
-// isUnbounded reports whether the break has every row of some table, even a future one.
-func (b *topicBreak) isUnbounded() bool {
-	for _, rows := range b.Tables {
-		if rows.Unbounded() {
-			return true
-		}
-	}
-	return false
-}
-
 // openBreaks returns the breaks that nobody has given up or recovered. The note may repeat one of the checkpoint.
 func (s *State) openBreaks(l *Losses) (open []*topicBreak) {
 	for _, b := range s.offsets.breaks {
@@ -171,7 +190,7 @@ func (p *Proof) LastBreak() string {
 	return ""
 }
 
-// breakOf returns a row's open break, or else a given-up one whose consent still holds, or else nil.
+// breakOf returns a row's open break, or else a given-up one whose bounds have it, or else nil.
 func (p *Proof) breakOf(l *Losses, t *source.Table, row Row) *topicBreak {
 	if t == nil || len(p.state.offsets.breaks)+len(l.stored.Breaks) == 0 {
 		return nil
@@ -194,7 +213,7 @@ func (p *Proof) breakOf(l *Losses, t *source.Table, row Row) *topicBreak {
 		if !b.GivenUp {
 			return b
 		}
-		if rows, _ := b.rowsOf(row.Table); l.consentHolds(b.key(), &rows.RowSet) {
+		if rows, _ := b.rowsOf(row.Table); !rows.Unbounded() {
 			givenUp = b
 		}
 	}
@@ -211,23 +230,14 @@ func (l *Losses) consentTo(b *topicBreak) *topicBreak {
 	return nil
 }
 
-// excuses reports whether an operator has given a break up. A consent that preceded the engine's notice covers only the
-// partitions that were short then:
+// excuses reports whether an operator has given a break up. A consent covers only the offsets that were lost by then:
 //
-//  1. Purging finds partition 0 below its end, and an operator gives that up. The engine knows nothing of it.
-//  2. Partition 1 loses records too. That has the same key, because the ends have not been reset.
-//  3. The engine's next write to partition 0 raises no alarm, but the next one to partition 1 does.
+//  1. Partition 0 has gone back from 100 to 90, and an operator gives that up. The engine has not written there since.
+//  2. Its next write to partition 0, at offset 90, raises no alarm.
+//  3. One at offset 80 would, and so would one below the end of partition 1. Both have the key of the first loss.
 func (l *Losses) excuses(b *topicBreak) bool {
 	consent := l.consentTo(b)
-	if consent == nil || consent.Short == nil {
-		return consent != nil
-	}
-	for partition, end := range b.Short {
-		if consent.Short[partition] != end {
-			return false
-		}
-	}
-	return true
+	return consent != nil && consent.Short.covers(b.Short)
 }
 
 // nameOf returns what a break adds to the name of its Offer. That changes with each consent, so that a name in a
@@ -249,31 +259,26 @@ func (l *Losses) addBreak(b *topicBreak) (changed bool) {
 		l.stored.Breaks = append(l.stored.Breaks, b)
 		return true
 	}
-	known := l.stored.Breaks[at].clone()
-	maps.Copy(known.Short, b.Short)
-	if maps.Equal(known.Short, l.stored.Breaks[at].Short) {
+	known := l.stored.Breaks[at]
+	if known.Short.covers(b.Short) {
 		return false
 	}
+	known.addShort(b.Short)
 	known.absorb(b)
-	l.stored.Breaks[at] = known
 	return true
 }
 
 // giveUpBreak stores the consent to a break. It replaces the note's other entries with that key.
 func (l *Losses) giveUpBreak(b *topicBreak) {
 	consent := b.clone()
-	coversAll := !slices.Contains(l.stored.Breaks, b) // it is the checkpoint's, so the ends have been reset
 	l.stored.Breaks = slices.DeleteFunc(l.stored.Breaks, func(other *topicBreak) bool {
 		if !other.isSame(b) {
 			return false
 		}
 		consent.absorb(other)
-		maps.Copy(consent.Short, other.Short)
+		consent.addShort(other.Short)
 		return true
 	})
-	consent.GivenUp, consent.Reset = true, nil
-	if coversAll {
-		consent.Short = nil
-	}
+	consent.GivenUp, consent.Others = true, nil
 	l.stored.Breaks = append(l.stored.Breaks, consent)
 }

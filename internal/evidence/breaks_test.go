@@ -29,14 +29,16 @@ func acknowledge(partition int32, from, to int64) step {
 // goBack lets today's topic lose its records, which the next write shows.
 func goBack(c *connector) { c.do(acknowledge(0, 1000, 1010), acknowledge(0, 0, 1)) }
 
-// findShort lets purging find some partitions of today's topic empty, unless it knows that.
-func findShort(partitions ...int32) step {
+func findShort(partitions ...int32) step { return findAt(0, partitions...) }
+
+// findAt lets purging find some partitions of today's topic at a high watermark.
+func findAt(watermark int64, partitions ...int32) step {
 	return func(c *connector) {
 		p := c.proof()
 		short := capability.Shortfall{Topic: c.settings.Place, Watermarks: map[int32]int64{}}
 		for _, partition := range partitions {
-			if p.Ends(c.losses)[short.Topic][partition] > 0 {
-				short.Watermarks[partition] = 0
+			if p.Ends(c.losses)[short.Topic][partition] > watermark {
+				short.Watermarks[partition] = watermark
 			}
 		}
 		if len(short.Watermarks) > 0 {
@@ -77,6 +79,7 @@ func TestRowsThatPurgingKeepsAfterABreak(t *testing.T) {
 		{"the offsets are another cluster's", serial, history{twoPartitions, useCluster("y"), restart, giveUp, acknowledge(0, 0, 1)}, ""},
 		{"the cluster has only a new address", serial, history{twoPartitions, func(c *connector) { c.address = "new" }, restart, acknowledge(0, 0, 1)}, "1-2 missing"},
 		{"the connector has moved since, and that is given up", serial, history{publish("1-2"), goBack, moveTo("b"), giveUpMoves}, "1-2 missing"},
+		{"the earlier topic is recreated", serial, history{twoPartitions, moveTo("b"), giveUp, moveTo("a"), giveUp, acknowledge(0, 0, 1)}, ""},
 		{"the rows went to an earlier topic", serial, history{publish("1"), moveTo("b"), giveUp, publish("2"), goBack}, "2 missing"},
 		{"the tables share their bounds", serial, history{publish("1-2"), manyTables, goBack, publish("3")}, "1-2 missing"},
 		{"the topics share their break", serial, history{publish("1-2"), goBack, manyBreaks, restart, publish("3")}, "1-2 missing"},
@@ -93,6 +96,17 @@ func TestRowsThatPurgingKeepsAfterABreak(t *testing.T) {
 		{"purging finds another partition short", serial, history{twoPartitions, findShort(0), giveUp, findShort(0, 1)}, "1-2 missing"},
 		{"the engine does", serial, history{twoPartitions, findShort(0), giveUp, acknowledge(0, 0, 1), acknowledge(1, 0, 1)}, "1-2 missing"},
 		{"it does after it has dropped the break", serial, history{twoPartitions, findShort(0), giveUp, acknowledge(0, 0, 1), dropGivenUp, acknowledge(1, 0, 1)}, "1-2 missing"},
+
+		{"the consent has seen the other partition", serial, history{twoPartitions, acknowledge(0, 0, 1), findShort(1), giveUp, findShort(1), acknowledge(1, 0, 1)}, ""},
+		{"it has, and the break is dropped", serial, history{twoPartitions, acknowledge(0, 0, 1), findShort(1), giveUp, dropGivenUp, findShort(1), acknowledge(1, 0, 1)}, ""},
+		{"that one loses records after the consent", serial, history{twoPartitions, acknowledge(0, 9, 10), giveUp, acknowledge(1, 0, 1)}, "1-2 missing"},
+		{"purging finds that", serial, history{twoPartitions, acknowledge(0, 9, 10), giveUp, findShort(1)}, "1-2 missing"},
+		{"it does after the break is dropped", serial, history{twoPartitions, acknowledge(0, 9, 10), giveUp, dropGivenUp, findShort(1)}, "1-2 missing"},
+		{"a partition stays as it was given up", serial, history{twoPartitions, findAt(7, 0), giveUp, findAt(7, 0), acknowledge(0, 7, 8)}, ""},
+		{"it loses more", serial, history{twoPartitions, findAt(7, 0), giveUp, acknowledge(0, 6, 7)}, "1-2 missing"},
+		{"purging finds that it has", serial, history{twoPartitions, findAt(7, 0), giveUp, findAt(6, 0)}, "1-2 missing"},
+		{"it has after the break is dropped", serial, history{twoPartitions, findAt(7, 0, 1), giveUp, acknowledge(0, 7, 8), dropGivenUp, findAt(6, 1)}, "1-2 missing"},
+		{"it regains its end, and loses that again", serial, history{twoPartitions, findShort(0), giveUp, acknowledge(0, 0, 10), dropGivenUp, findShort(0)}, "1-2 missing"},
 	} {
 		scenario(t, tc.name, tc.shape, append(history{onKafka}, tc.history...), func(t *testing.T, c *connector) {
 			for _, record := range []evidence.Record{evidence.MayBeGone, evidence.Overdue, evidence.Superseded, evidence.NotSearched} {
@@ -115,6 +129,9 @@ func giveUpMoves(c *connector) {
 func TestBreaksOfManyTopicsShareOneName(t *testing.T) {
 	t.Parallel()
 	scenario(t, "150 topics", serial, history{onKafka, publish("1"), manyBreaks}, func(t *testing.T, c *connector) {
+		offers := len(c.offers())
+		c.do(lose("1"))
+		expect.Equal(t, "offers once a row is found missing", len(c.offers()), offers)
 		expect.Contains(t, "the first offer", c.offers()[0].Events, "many topics")
 		expect.Equal(t, "the offsets fit in 65 KiB", len(c.saved.Offsets) < 65<<10, true)
 	})
@@ -151,13 +168,13 @@ func TestOneLossHasOneName(t *testing.T) {
 	})
 }
 
-func TestConsentToABreakCoversNoLaterRow(t *testing.T) {
+func TestConsentToABreakCoversOnlyTheMissingRowsThatItLists(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []statusCase{
-		{"it has bounds", serial, nil, "2 missing newly"},
-		{"it has none", keyless, nil, "1-2 missing newly"},
+		{"it has bounds", serial, nil, "2-3 missing newly"},
+		{"it has none", keyless, nil, "2-3 missing newly"},
 	} {
-		h := history{onKafka, publish("1"), goBack, giveUp, dropGivenUp, reloadLosses, publish("2")}
+		h := history{onKafka, publish("1-2"), goBack, lose("1"), giveUp, dropGivenUp, reloadLosses, publish("3")}
 		scenario(t, tc.name, tc.shape, h, func(t *testing.T, c *connector) {
 			expect.Equal(t, "kept", c.kept(evidence.Absent), tc.want)
 			expect.Equal(t, "offers of an instance without the note", kindsOf(c.state().Offers(&evidence.Losses{}, c.today())), "")
@@ -199,7 +216,9 @@ func TestVerdictsWithinABreak(t *testing.T) {
 	}{
 		{"they may have expired", nil, evidence.MayBeGone, "2 unknown/lost_records, 3 parked/parked, 4 delivered"},
 		{"they cannot have", nil, evidence.Absent, "2 missing/vanished, 3 parked/parked, 4 missing/vanished"},
-		{"they are given up", history{giveUp}, evidence.Absent, "2 excluded/missing, 3 parked/parked, 4 missing/vanished"},
+		{"they are given up", history{giveUp}, evidence.MayBeGone, "2 excluded/missing, 3 parked/parked, 4 delivered"},
+		{"the consent has listed one", history{lose("2"), giveUp}, evidence.Absent, "2 excluded/missing, 3 parked/parked, 4 missing/vanished"},
+		{"it had its record then", history{giveUp}, evidence.Absent, "2 missing/vanished, 3 parked/parked, 4 missing/vanished"},
 	} {
 		h := append(history{onKafka, publish("1-3"), park("3"), goBack, publish("4")}, tc.history...)
 		scenario(t, tc.name, serial, h, func(t *testing.T, c *connector) {
@@ -275,12 +294,12 @@ func TestEndsOfTheTopicsThatWereWrittenLongestAgoAreDropped(t *testing.T) {
 
 func TestStoredOffsetsKeepTheirMeaning(t *testing.T) {
 	t.Parallel()
-	const stored = "offsets1:W3sidG9waWMiOiJhIiwic2VyaWVzIjoxODA1Njc3NTkzLCJhdCI6IjIwMDAtMDEtMDFUMDA6MDA6MDJaIiwiY2x1c3RlciI6IngiLCJ0YWJsZXMiOnsib3V0Ym94Ijp7InBhcnRpYWwiOnRydWUsIm1heF9pZCI6MiwibWF4X2NyZWF0ZWQiOiIyMDAwLTAxLTAxVDAwOjAwOjAyWiIsInBsYWNlIjoiYSJ9fSwic2hvcnQiOnsiMCI6MTAxMH0sInJlc2V0IjpbMTAxMCwzMDBdfV0KAWKcy6OhCgMAAICAgICAIAFh9tWWUQEBcV4P7g"
+	const stored = "offsets1:W3sidG9waWMiOiJhIiwic2VyaWVzIjoyNjgyOTI5NjA5LCJhdCI6IjIwMDAtMDEtMDFUMDA6MDA6MDJaIiwiY2x1c3RlciI6IngiLCJ0YWJsZXMiOnsib3V0Ym94Ijp7InBhcnRpYWwiOnRydWUsIm1heF9pZCI6MiwibWF4X2NyZWF0ZWQiOiIyMDAwLTAxLTAxVDAwOjAwOjAyWiIsInBsYWNlIjoiYSJ9fSwic2hvcnQiOnsiMCI6eyJlbmQiOjEwMTAsIndhdGVybWFyayI6MH19LCJvdGhlcnMiOlswLDMwMF19XQoBYrKmmoIBAwAAgICAgIAgAWHBhYz9CAIBrALXrSiu"
 	scenario(t, "ends and a break", serial, history{onKafka, publish("1-2"), acknowledge(1, 0, 300), goBack, acknowledgeIn("b", 2, 0, 1<<40), publish("3")}, func(t *testing.T, c *connector) {
 		c.saved.Offsets = stored
-		expect.Equal(t, "ends", fmt.Sprint(c.proof().Ends(c.losses)), "map[a:[1] b:[0 0 1099511627776]]")
+		expect.Equal(t, "ends", fmt.Sprint(c.proof().Ends(c.losses)), "map[a:[1 300] b:[0 0 1099511627776]]")
 		expect.Equal(t, "kept", c.kept(evidence.MayBeGone), "1-2 missing")
-		expect.Equal(t, "the name", c.offers()[0].Name, "loss-6f481098634e")
+		expect.Equal(t, "the name", c.offers()[0].Name, "loss-bf30917dab36")
 	})
 }
 

@@ -28,7 +28,7 @@ import (
 // safe for concurrent use.
 type Losses struct {
 	stored storedLosses
-	// givenUpHere has the keys of the periods, incidents and breaks that this process has given up; see consentHolds.
+	// givenUpHere has the keys of the periods and incidents that this process has given up; see consentHolds.
 	givenUpHere map[string]bool
 }
 
@@ -147,7 +147,7 @@ func (l *Losses) GiveUp(offers []Offer, name string) bool {
 
 func (l *Losses) isPeriodGivenUp(key string) bool { return slices.Contains(l.stored.Periods, key) }
 
-// consentHolds reports whether having given up a period, an incident or a break still excuses its rows for lacking a record.
+// consentHolds reports whether having given up a period or an incident still excuses its rows for lacking a record.
 //
 // Consent to "the rows up to id 500" stays valid. But a long list of UUIDs without creation times has no such bound,
 // so its set matches every row, even a future one. Consent to that holds only in the process that gave it.

@@ -114,11 +114,7 @@ func (p *Proof) keepingOf(l *Losses, t *source.Table, candidate *source.Candidat
 	}
 
 	k := places.keepingOf(l, row)
-	switch {
-	case b == nil:
-	case b.GivenUp:
-		k.excused = true
-	default: // it is not excused, so that a search still finds out whether it is missing for certain
+	if b != nil && !b.GivenUp { // it is not excused, so that a search still finds out whether it is missing for certain
 		k.Objection = Objection{Reason: ReasonMissing, KeptFor: b.key()}
 	}
 	return k

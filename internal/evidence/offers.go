@@ -31,6 +31,7 @@ type Offer struct {
 	// Parked means that an Audit has found some of them parked. Their release sends them to the earlier place.
 	Parked bool
 	Events string // describes them
+	Topic  string // that has lost them, or "" for a move or for many topics
 
 	hasRows   bool
 	keys      []string // of its periods, incidents and breaks
@@ -38,8 +39,9 @@ type Offer struct {
 	breaks    []*topicBreak
 }
 
-// NeedsList reports whether the consent outlasts its process only for the rows that an incident lists.
-func (o Offer) NeedsList() bool { return slices.ContainsFunc(o.breaks, (*topicBreak).isUnbounded) }
+// IsBreak reports whether a topic's offsets have shown the loss. The consent then covers only the offsets and the missing
+// rows that the note has, so both should be brought up to date first.
+func (o Offer) IsBreak() bool { return o.breaks != nil }
 
 // Offers returns what can be given up, oldest first. today only serves to describe that.
 func (s *State) Offers(l *Losses, today Today) []Offer {
@@ -55,21 +57,25 @@ func (s *State) Offers(l *Losses, today Today) []Offer {
 // alone, and stays the same while purging finds out which rows are missing.
 func (s *State) lossOffers(l *Losses) (offers []Offer) {
 	byTopic := map[string]Offer{}
-	for _, i := range l.stored.Incidents {
-		if o := byTopic[i.Topic]; !i.GivenUp {
-			o.incidents, o.keys = append(o.incidents, i), append(o.keys, i.key())
-			byTopic[i.Topic] = o
-		}
-	}
 	names := map[string][]string{}
 	for _, b := range s.openBreaks(l) {
 		o := byTopic[b.Topic]
 		o.breaks, o.keys = append(o.breaks, b), append(o.keys, b.key())
 		byTopic[b.Topic], names[b.Topic] = o, append(names[b.Topic], l.nameOf(b))
 	}
+	for _, i := range l.stored.Incidents {
+		topic := i.Topic
+		if names[topic] == nil && names[""] != nil { // the break of many topics
+			topic = ""
+		}
+		if o := byTopic[topic]; !i.GivenUp {
+			o.incidents, o.keys = append(o.incidents, i), append(o.keys, i.key())
+			byTopic[topic] = o
+		}
+	}
 	for _, topic := range slices.Sorted(maps.Keys(byTopic)) {
 		o := byTopic[topic]
-		o.Missing, o.Events = true, o.describeLoss(topic)
+		o.Missing, o.Topic, o.Events = true, topic, o.describeLoss(topic)
 		o.Name = LossPrefix + hashOfKeys(o.keys)
 		if o.breaks != nil {
 			o.Name = LossPrefix + hashOfKeys(names[topic])

@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ends"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/source"
 )
 
 // offsets is what a checkpoint knows from Kafka's offsets. The zero value knows nothing.
@@ -72,41 +73,102 @@ func parseOffsets(text string) (o offsets, _ error) {
 	return o, nil
 }
 
-// add stores a break, and resets the ends of its topic. The break takes over the rows of the topic's earlier one. If the
-// breaks would leave the ends less than half of the room, it takes over those of every topic.
-func (o *offsets) add(b *topicBreak, store checkpoint.Store) {
-	o.ends.Reset(b.Topic)
+// breakIn returns the break of a topic, or nil.
+func (o *offsets) breakIn(topic string) *topicBreak {
+	if at := slices.IndexFunc(o.breaks, func(b *topicBreak) bool { return b.Topic == topic }); at >= 0 {
+		return o.breaks[at]
+	}
+	return nil
+}
+
+// seriesOf returns the series of the break that a partition would join, if it turned out to be short. That is the topic's
+// last break until the partition is written again, because a recreated topic shows one loss in each of its partitions.
+func (o *offsets) seriesOf(t *ends.Topic, partition int32) uint32 {
+	b, end := o.breakIn(t.Name), t.End(partition)
+	if b != nil && end > 0 && int(partition) < len(b.Others) && b.Others[partition] == end {
+		return b.Series
+	}
+	return t.Series
+}
+
+// stillShort returns the watermarks that a break of the note has for the partitions that were not written since.
+func (o *offsets) stillShort(b *topicBreak) map[int32]int64 {
+	t, watermarks := o.ends.Topic(b.Topic), map[int32]int64{}
+	for partition, short := range b.Short {
+		if end := t.End(partition); 0 < end && end <= short.End && o.seriesOf(t, partition) == b.Series {
+			watermarks[partition] = short.Watermark
+		}
+	}
+	return watermarks
+}
+
+// add stores a break, or adds its partitions to the same one. It lowers their ends to the watermarks.
+func (o *offsets) add(found *topicBreak, store checkpoint.Store) {
+	b := o.breakIn(found.Topic)
+	if b == nil || !b.isSame(found) {
+		b = o.begin(found.clone(), store)
+	}
+	if b.Topic == "" {
+		return
+	}
+	b.addShort(found.Short)
+	for partition, short := range found.Short {
+		o.ends.Lower(b.Topic, partition, short.Watermark)
+		if int(partition) < len(b.Others) {
+			b.Others[partition] = 0
+		}
+	}
+}
+
+// begin stores and returns a new break. It takes over the rows of the topic's earlier one. If the breaks would leave the
+// ends less than half of the room, it takes over those of every topic, whose ends are then forgotten.
+func (o *offsets) begin(b *topicBreak, store checkpoint.Store) *topicBreak {
+	topic := b.Topic
+	if t := o.ends.Topic(topic); t != nil {
+		b.Others = slices.Clone(t.Ends)
+	}
+	o.ends.Renew(topic)
 	isCrowded := len(ledger.JSON(o.breaks)) > offsetsSizeLimit(store)/2
-	b = b.clone()
 	o.breaks = slices.DeleteFunc(o.breaks, func(earlier *topicBreak) bool {
-		if earlier.Topic != b.Topic && !isCrowded {
-			return false
+		if earlier.Topic != topic {
+			if !isCrowded {
+				return false
+			}
+			o.ends.Reset(topic)
+			o.ends.Reset(earlier.Topic)
 		}
 		b.absorb(earlier)
 		return true
 	})
 	o.breaks = append(o.breaks, b)
+	return b
+}
+
+// forgetEnds forgets the ends of every topic.
+func (o *offsets) forgetEnds() {
+	o.ends = ends.Set{}
+	for _, b := range o.breaks {
+		b.Others = nil
+	}
 }
 
 // Ends has the end of each partition, by topic. An end of 0 is unknown.
 type Ends = map[string][]int64
 
 // Ends returns the ends that today's cluster must still reach. They were loaded before the call, so a high watermark
-// that is listed afterwards can be held against them. It omits the partitions that the note already has as short.
+// that is listed afterwards can be held against them. A partition that the note has as short need only reach the
+// watermark that it had then.
 func (p *Proof) Ends(l *Losses) Ends {
 	if p.today.OffsetsUntrusted || !p.today.isOn(p.state.ledger.Cluster) {
 		return nil
 	}
-	all := Ends{}
-	for _, name := range p.state.offsets.ends.Names() {
-		t := p.state.offsets.ends.Topic(name)
-		all[name] = slices.Clone(t.Ends)
-		for _, b := range l.stored.Breaks {
-			for partition, end := range b.Short {
-				if b.Topic == name && b.Series == t.Series && t.End(partition) == end {
-					all[name][partition] = 0
-				}
-			}
+	o, all := &p.state.offsets, Ends{}
+	for _, name := range o.ends.Names() {
+		all[name] = slices.Clone(o.ends.Topic(name).Ends)
+	}
+	for _, b := range l.stored.Breaks {
+		for partition, watermark := range o.stillShort(b) {
+			all[b.Topic][partition] = min(all[b.Topic][partition], watermark)
 		}
 	}
 	return all
@@ -123,7 +185,9 @@ func (s *State) Ends(ctx context.Context, today Today) Ends {
 // note. It is for a caller without the lease, who cannot change the checkpoint.
 func (p *Proof) NoteShort(l *Losses, short []capability.Shortfall) (changed bool) {
 	for _, topic := range short {
-		changed = l.addBreak(p.state.breakAt(topic)) || changed
+		for _, b := range p.state.breaksAt(topic, p.state.tally.Bounds) {
+			changed = l.addBreak(b) || changed
+		}
 	}
 	return changed
 }
@@ -134,33 +198,36 @@ type WentBack []capability.Shortfall
 
 func (f WentBack) applyTo(s *State) {
 	for _, topic := range f {
-		before := s.offsets.ends.Topic(topic.Topic)
-		s.offsets.add(s.breakAt(topic), nil)
-		for partition, end := range before.Ends {
-			if watermark, isShort := topic.Watermarks[int32(partition)]; isShort {
-				end = watermark
-			}
-			if end > 0 {
-				s.offsets.ends.Raise(topic.Topic, int32(partition), end)
-			}
+		for _, b := range s.breaksAt(topic, s.tally.Bounds) {
+			s.offsets.add(b, nil)
 		}
 	}
 }
 
-// breakAt returns the break that a shortfall shows. It has the rows before the checkpoint.
-func (s *State) breakAt(short capability.Shortfall) *topicBreak {
+// breaksAt returns the breaks that a shortfall shows: more partitions of the topic's last one, a new one, or both in that
+// order. bounds gives the rows that were read from a table.
+func (s *State) breaksAt(short capability.Shortfall, bounds func(table string) source.RowSet) []*topicBreak {
 	t := s.offsets.ends.Topic(short.Topic)
-	b := s.newBreak(t, s.tally.Bounds)
-	for partition := range short.Watermarks {
-		b.Short[partition] = t.End(partition)
+	breaks := []*topicBreak{s.newBreak(t, bounds)}
+	if last := s.offsets.breakIn(short.Topic); last != nil {
+		again := last.clone()
+		again.Short, again.Others = shortPartitions{}, nil
+		breaks = []*topicBreak{again, breaks[0]}
 	}
-	return b
+	return slices.DeleteFunc(breaks, func(b *topicBreak) bool {
+		for partition, watermark := range short.Watermarks {
+			if s.offsets.seriesOf(t, partition) == b.Series {
+				b.Short[partition] = shortPartition{End: t.End(partition), Watermark: watermark}
+			}
+		}
+		return len(b.Short) == 0
+	})
 }
 
 // setCluster records today's cluster. The offsets of another one say nothing about it.
 func (s *State) setCluster(today *todaysSettings) {
 	if !today.isOn(s.ledger.Cluster) {
-		s.offsets.ends = ends.Set{}
+		s.offsets.forgetEnds()
 	}
 	s.ledger.SetCluster(today.cluster)
 }

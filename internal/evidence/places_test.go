@@ -180,7 +180,7 @@ func TestCopyThatLacksItsEnd(t *testing.T) {
 		}
 		missing := 0
 		for _, id := range []int{1, 2, 7, 8, 9, 10} {
-			if audit.lossOf(p, publishedTable, rowWith(id), true, c.record == Absent).isOpen {
+			if audit.lossOf(p, publishedTable, rowWith(id), true, c.record).isOpen {
 				missing++
 			}
 		}

@@ -18,19 +18,12 @@ func (r *Recorder) End(topic string, partition int32) int64 {
 }
 
 // Acknowledged implements capability.Ends. A batch below its partition's end breaks the topic.
-//
-// That resets the ends of all its partitions. A recreated topic acknowledges the next batch of each of them below its
-// former end, and those are the same loss.
 func (r *Recorder) Acknowledged(batch capability.Acknowledgement) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	o := &r.state.offsets
-	end := o.ends.Topic(batch.Topic).End(batch.Partition)
-	switch {
-	case batch.From < min(end, batch.EndBefore):
+	if end := o.ends.Topic(batch.Topic).End(batch.Partition); batch.From < min(end, batch.EndBefore) {
 		r.breakLocked(batch, end)
-	case end == 0:
-		r.extendBreakLocked(batch)
 	}
 	o.ends.Raise(batch.Topic, batch.Partition, batch.To)
 }
@@ -44,24 +37,16 @@ func (r *Recorder) breakLocked(batch capability.Acknowledgement, end int64) {
 		r.state.offsets.ends.Reset(batch.Topic)
 		return
 	}
-	log.Error("the topic's offsets have gone back, so it has lost records; publishing goes on, and purging keeps the rows that have none")
 
-	t := r.state.offsets.ends.Topic(batch.Topic)
-	b := r.state.newBreak(t, r.tally.readSoFar)
-	b.Short[batch.Partition], b.Reset = end, t.Ends
-	r.state.offsets.add(b, r.cfg.Store)
-	r.newBreaks = append(r.newBreaks, b)
-	r.breaksChangedLocked()
-}
-
-// extendBreakLocked adds a partition to its topic's break, if its first batch since then shows that it is short too.
-func (r *Recorder) extendBreakLocked(batch capability.Acknowledgement) {
-	for _, b := range r.state.offsets.breaks {
-		if b.Topic == batch.Topic && int(batch.Partition) < len(b.Reset) && batch.From < b.Reset[batch.Partition] {
-			b.Short[batch.Partition] = b.Reset[batch.Partition]
-			r.breaksChangedLocked()
+	short := capability.Shortfall{Topic: batch.Topic, Watermarks: map[int32]int64{batch.Partition: batch.From}}
+	for _, b := range r.state.breaksAt(short, r.tally.readSoFar) {
+		if !slices.ContainsFunc(r.state.offsets.breaks, b.isSame) {
+			log.Error("the topic's offsets have gone back, so it has lost records; publishing goes on, and purging keeps the rows that have none")
 		}
+		r.state.offsets.add(b, r.cfg.Store)
+		r.newBreaks = append(r.newBreaks, b)
 	}
+	r.breaksChangedLocked()
 }
 
 // breaksChangedLocked asks for a save. It does so in the background, because the sink may hold its lock.
@@ -86,14 +71,17 @@ func (r *Recorder) noteSavedOffsetsLocked(c checkpoint.Checkpoint) {
 	}
 }
 
-// reapplyBreaksLocked adds the unsaved breaks to a state that was just loaded, unless it shows that their ends have been
-// reset. They may not be found again: the batch that showed one may have filled its partition, even if it was aborted.
+// reapplyBreaksLocked adds the unsaved breaks to a state that was just loaded, unless it has them. They may not be found
+// again: the batch that showed one may have filled its partition, even if it was aborted.
 func (r *Recorder) reapplyBreaksLocked() {
+	o := &r.state.offsets
 	r.newBreaks = slices.DeleteFunc(r.newBreaks, func(b *topicBreak) bool {
-		if t := r.state.offsets.ends.Topic(b.Topic); t != nil && t.Series != b.Series {
-			return true
+		for partition := range b.Short {
+			if t := o.ends.Topic(b.Topic); t != nil && o.seriesOf(t, partition) != b.Series {
+				return true
+			}
 		}
-		r.state.offsets.add(b, r.cfg.Store)
+		o.add(b, r.cfg.Store)
 		return false
 	})
 	r.breaksUnsaved = len(r.newBreaks) > 0
@@ -118,17 +106,11 @@ func (r *Recorder) DropGivenUp(l *Losses) {
 		if !l.excuses(b) {
 			continue
 		}
+		for partition, watermark := range o.stillShort(l.consentTo(b)) {
+			o.ends.Lower(b.Topic, partition, watermark)
+		}
 		o.breaks = slices.DeleteFunc(o.breaks, b.isSame)
 		r.newBreaks = slices.DeleteFunc(r.newBreaks, b.isSame)
 		r.breaksChangedLocked()
-
-		// A consent to some partitions does not cover the others, so they must still reach their ends.
-		excused := l.consentTo(b).Short
-		for i, end := range b.Reset {
-			partition := int32(i)
-			if _, isExcused := excused[partition]; excused != nil && !isExcused && end > 0 {
-				o.ends.Raise(b.Topic, partition, end)
-			}
-		}
 	}
 }

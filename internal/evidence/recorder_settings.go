@@ -49,6 +49,7 @@ func (r *Recorder) recordSettings(ctx context.Context) {
 	left, change := map[string]bool{}, ""
 	for _, t := range tables {
 		if r.changeSettingsLocked(t, listed) {
+			r.state.offsets.forgetEnds() // a topic that is no longer used may be deleted or recreated
 			name, today := r.today.of(t)
 			if periods := r.state.ledger.Tables[name].Periods; len(periods) > 0 {
 				period := &periods[len(periods)-1]

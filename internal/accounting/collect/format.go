@@ -62,7 +62,7 @@ func newRecordFormat(e *config.Event, where string) *recordFormat {
 func locateID(e config.Event, where string) (compare.ID, error) {
 	where = cmp.Or(where, e.IDLocation())
 	if where == "" {
-		const fix = "Specify where records carry the id: --id header:NAME or --id json:$.path."
+		const fix = "Specify where records carry the id: --id header:NAME or --id json:$.path. If they carry none, nothing shows which are missing, but `outboxd replay` can publish rows again."
 		return compare.ID{}, fault.Config(fault.CodeConfig, fix, nil, "OUTBOXD_HEADERS has no id header, so rows cannot be matched to records")
 	}
 	id, err := compare.ParseID(where)

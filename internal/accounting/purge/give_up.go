@@ -52,20 +52,22 @@ func (r *run) giveUp(ctx context.Context, proof Proof, survey func(context.Conte
 	isUnknown := func(name string) bool { return !k.losses.Knows(proof.Offers(&k.losses), name) }
 	isUnknownLoss := func(name string) bool { return strings.HasPrefix(name, evidence.LossPrefix) && isUnknown(name) }
 
-	// verify and a dry run print the name of a loss without remembering it.
-	if slices.ContainsFunc(r.GiveUp, isUnknownLoss) {
-		if err := r.noteNamedBreaks(ctx, proof); err != nil {
+	needsLook := func() bool {
+		return slices.ContainsFunc(r.GiveUp, isUnknownLoss) || slices.ContainsFunc(r.named(proof, &k.losses), evidence.Offer.IsBreak)
+	}
+
+	// verify and a dry run print the name of a loss without remembering it, and a break does not say what it has lost. If
+	// the look at a known break fails, it ends all the same, and what was overlooked raises another alarm.
+	var obstacle error
+	if needsLook() {
+		if err := r.noteNamedBreaks(ctx, proof); err != nil && slices.ContainsFunc(r.GiveUp, isUnknownLoss) {
 			return err
 		}
+		obstacle = survey(ctx)
 	}
-	var obstacle error
-	switch {
-	case slices.ContainsFunc(r.GiveUp, isUnknownLoss): // where no purge can run, the name is probably outdated
-		if obstacle = survey(ctx); obstacle != nil && fault.ExitCode(obstacle) != fault.ExitConfig {
-			return obstacle
-		}
-	case slices.ContainsFunc(r.named(proof, &k.losses), evidence.Offer.NeedsList):
-		_ = survey(ctx) // without the list the break ends all the same, and purging may then find the rows missing
+	isOutdated := fault.ExitCode(obstacle) == fault.ExitConfig // where no purge can run, the name probably is
+	if obstacle != nil && !isOutdated && slices.ContainsFunc(r.GiveUp, isUnknownLoss) {
+		return obstacle
 	}
 	if i := slices.IndexFunc(r.GiveUp, isUnknown); i >= 0 {
 		return unknownName(r.GiveUp[i], proof.Offers(&k.losses), fault.As(obstacle))
@@ -97,7 +99,8 @@ func (r *run) noteNamedBreaks(ctx context.Context, proof Proof) error {
 	return k.update(ctx, func() (changed bool) {
 		for topic := range slices.Chunk(short, 1) {
 			trial := k.losses.Clone()
-			if proof.NoteShort(trial, topic) && len(r.named(proof, trial)) > len(r.named(proof, &k.losses)) {
+			isOfTopic := func(o evidence.Offer) bool { return o.Topic == topic[0].Topic }
+			if proof.NoteShort(trial, topic) && slices.ContainsFunc(slices.Concat(r.named(proof, &k.losses), r.named(proof, trial)), isOfTopic) {
 				changed = proof.NoteShort(&k.losses, topic)
 			}
 		}

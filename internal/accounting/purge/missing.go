@@ -25,7 +25,7 @@ func MissingError(results []*TableResult) error {
 			details = advice.Join(details, advice.Detail("Kafka has no record for %d of the old rows of %s.", r.Kept[Missing], r.Table))
 		}
 		for _, o := range r.otherLosses {
-			details = advice.Join(details, advice.Detail("Missing from Kafka: %s.", o.Events))
+			details = advice.Join(details, advice.Detail("Kafka lacks %s.", o.Events))
 		}
 	}
 	if len(details.Details) == 0 {

@@ -227,7 +227,7 @@ func doubtfulRows(rows Counts) (found obstacles) {
 		found.add(verifyFix, "%d rows are unknown: they are not in Kafka, and the checkpoint does not record whether they were parked or left out on purpose", rows.Unrecorded)
 	}
 	if rows.Expired > 0 {
-		found.add(verifyFix, "%d rows are unknown: they have no record in Kafka, and the checkpoint does not show whether retention or compaction removed one, or the row was changed", rows.Expired)
+		found.add(verifyFix, "%d rows are unknown: they have no record in Kafka, and the checkpoint does not show whether retention or compaction removed one, the topic lost it, or the row was changed", rows.Expired)
 	}
 	return found
 }

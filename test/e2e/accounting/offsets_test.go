@@ -133,6 +133,55 @@ func TestLossThatWasGivenUpRaisesNoSecondAlarm(t *testing.T) {
 	f.RequirePurge(0, e2e.RowCounts{"missing": 21}, "--older-than", "0s", "--give-up", namesIn(first)[0])
 }
 
+// The connector has written to one partition of a recreated topic. The others are part of the same loss.
+func TestOneConsentCoversEveryPartitionThatIsShort(t *testing.T) {
+	t.Parallel()
+	f := newEventTopic(t, e2e.On("postgres"), 3)
+	f.commitKeys("key-", 30, longAgo)
+	f.publish(30)
+	f.recreate(nil, nil)
+	f.commitKeys("key-", 1, longAgo.Add(time.Hour))
+	f.publish(1)
+	f.Paste(f.CommandsOf(f.RunProcess(1, "verify"))[1])
+
+	f.commitKeys("key-", 30, longAgo.Add(2*time.Hour))
+	f.publish(31)
+	f.Verify(0)
+	f.RequirePurge(61, e2e.RowCounts{})
+}
+
+// The records of the second loss expire at once, so that only the offsets show it.
+func TestConsentCoversNoLaterLoss(t *testing.T) {
+	for name, writes := range map[string]bool{"the same partition loses more": false, "other partitions lose records": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newEventTopic(t, e2e.On("mysql"), 3)
+			f.commitKeys("key-", 30, longAgo)
+			f.commitKeys("lost-", 1, longAgo)
+			f.publish(31)
+			lost := f.records()[slices.IndexFunc(f.records(), isLost)].Partition
+			f.loseNewest(nil)
+			rows := 31
+			if writes {
+				f.commitKeys("lost-", 1, longAgo.Add(time.Hour))
+				f.publish(31)
+				rows++
+			}
+			first := f.CommandsOf(f.RunProcess(1, "verify"))[1]
+			f.Paste(first)
+			f.Verify(0)
+
+			f.recreate(slices.DeleteFunc(f.records(), func(r checker.Record) bool { return (r.Partition == lost) != writes }), nil)
+			for partition := range int32(3) {
+				copyRecords(t, f.name, []checker.Record{{Partition: partition, Key: []byte("other"), Value: []byte("{}"), Timestamp: time.Now()}})
+			}
+			harness.DeleteRecords(t, f.name)
+			expect.Lacks(t, "the advice for the next loss", f.outputOf(1, "verify"), first)
+			f.RequirePurge(1, e2e.RowCounts{"missing": rows - 1}, "--give-up", namesIn(first)[0])
+		})
+	}
+}
+
 func TestRecoveryMayLeaveOutTheRowsThatCanHaveExpired(t *testing.T) {
 	t.Parallel()
 	f := newTruncatedTopic(t, e2e.On("postgres"))
@@ -151,7 +200,7 @@ func TestLossWithoutRowsIsReportedUntilARecoveryHasSaidSo(t *testing.T) {
 	t.Parallel()
 	f := newTruncatedTopic(t, e2e.On("mysql"))
 	f.Exec("DELETE FROM outbox")
-	expect.Contains(t, "purge", f.outputOf(1, "purge", "--older-than", "1d", "--yes"), "Missing from Kafka")
+	expect.Contains(t, "purge", f.outputOf(1, "purge", "--older-than", "1d", "--yes"), "Kafka lacks the events")
 	expect.Contains(t, "check", f.Reported("table.purge"), "events are missing")
 	failed := f.RunProcess(1, "verify")
 	e2e.RequireExit(t, failed, 1, "verify_undecided", "lost records")
@@ -180,6 +229,7 @@ func TestRowsThatCannotBeComparedStayAfterALoss(t *testing.T) {
 			f.publish(15)
 			accident(f)
 			f.RequirePurge(0, e2e.RowCounts{"missing": 5})
+			expect.Contains(t, "verify", f.outputOf(2, "verify"), "outboxd replay")
 			f.Paste(giveUpIn(t, f.Run(1, "purge", "--older-than", "1d", "--yes"), 1)...)
 			f.RequireRows("outbox", e2e.RowCounts{})
 		})

@@ -19,8 +19,7 @@ import (
 // Topic has the ends of one topic.
 type Topic struct {
 	Name string
-	// Series is a random number that changes whenever the ends are reset. It names the loss that will end them, so that
-	// all who notice that loss give it the same name.
+	// Series is a random number that names the topic's next loss, so that all who notice it give it the same name.
 	Series uint32
 	Ends   []int64 // by partition; 0 is unknown
 
@@ -51,14 +50,29 @@ func (s *Set) Names() []string { return slices.Sorted(maps.Keys(s.topics)) }
 func (s *Set) Raise(topic string, partition int32, end int64) {
 	t := s.topics[topic]
 	if t == nil {
-		t = &Topic{Name: topic, Series: rand.Uint32()} //nolint:gosec // it only has to differ from the last one
+		t = &Topic{Name: topic}
 		s.add(t)
+		s.Renew(topic)
 	}
 	if missing := int(partition) + 1 - len(t.Ends); missing > 0 {
 		t.Ends = append(t.Ends, make([]int64, missing)...)
 	}
 	s.writes++
 	t.Ends[partition], t.written = max(t.Ends[partition], end), s.writes
+}
+
+// Lower makes a partition's end at most end.
+func (s *Set) Lower(topic string, partition int32, end int64) {
+	if t := s.topics[topic]; t.End(partition) > end {
+		t.Ends[partition] = end
+	}
+}
+
+// Renew gives a topic another Series.
+func (s *Set) Renew(topic string) {
+	if t := s.topics[topic]; t != nil {
+		t.Series = rand.Uint32() //nolint:gosec // it only has to differ from the last one
+	}
 }
 
 // Reset forgets the ends of a topic.
