@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/stored"
 )
 
 // tableRows holds rows of each table.
@@ -21,6 +22,7 @@ func (r *run) settle() {
 	rows := r.drain()
 	for _, c := range r.connectors() {
 		r.checkRound(c, rows)
+		r.checkOffsets(c)
 	}
 	for _, c := range r.permanent {
 		c.resident.sample(r.t)
@@ -118,6 +120,19 @@ func (r *run) checkRound(c *connector, rows tableRows) {
 	c.mu.Unlock()
 	if !report.OK() || (duplicates > 0 && !allowed) {
 		r.fail("%s: the topics do not match the table (duplicates allowed: %v; %d records of earlier rounds):\n%s", c.name, allowed, late, report)
+	}
+}
+
+// checkOffsets requires that an idle connector has stored no break, because no fault makes Kafka lose a record. A permanent
+// one must have stored ends, or else it could not have found a break.
+func (r *run) checkOffsets(c *connector) {
+	offsets := stored.Load(r.t, map[string]string{"OUTBOXD_NAME": c.name, "OUTBOXD_CHECKPOINT": "kafka:" + c.checkpointTopic()})
+	r.history.printf("%s: ends %v", c.name, offsets.Ends)
+	if offsets.HasBreak {
+		r.fail("%s has stored a break, although Kafka has lost nothing", c.name)
+	}
+	if c != r.guest && len(offsets.Ends) == 0 {
+		r.fail("%s has stored no ends", c.name)
 	}
 }
 

@@ -9,11 +9,19 @@ import (
 	"github.com/outboxd/outboxd/test/support/faultproxy"
 )
 
+// checkpointTopic returns the default for the connector's delivery mode.
+func (c *connector) checkpointTopic() string {
+	if c.delivery == exactlyOnce {
+		return "outboxd.checkpoints." + c.name
+	}
+	return "outboxd.checkpoints"
+}
+
 // holdSave keeps back the connector's next checkpoint save.
 func (r *run) holdSave(c *connector) *faultproxy.Held {
 	marker := c.name + "/place"
 	if c.delivery == exactlyOnce { // the sink may compress the key, but the connector has a topic of its own
-		marker = "outboxd.checkpoints." + c.name
+		marker = c.checkpointTopic()
 	}
 	return r.kafkaProxy.Hold(func(request []byte) bool {
 		produce := len(request) > 6 && request[4] == 0 && request[5] == 0 // the API key follows the length

@@ -67,6 +67,7 @@ func faults() []fault {
 		{name: "setting-outboxd", needs: transientHost, begin: (*run).tuneOutboxd},
 		{name: "setting-outboxd-wrong", stops: true, needs: transientHost | primaryServer, disables: transientHost, begin: (*run).misconfigureOutboxd},
 		{name: "setting-checkpoint", stops: true, prepare: (*run).moveCheckpointByAccident},
+		{name: "verify", begin: (*run).verifyDuringFaults},
 		{name: "pause", needs: hosts | primaryServer | brokerServer | links | publishing, disables: publishing, begin: (*run).pause},
 	}
 }
@@ -256,6 +257,12 @@ func (r *run) commitLargeTransaction(random *rand.Rand) func() {
 	r.startLoad(r.outbox, load.Config{Events: events, SingleTransaction: true})
 	time.Sleep(between(random, 0, time.Second))
 	return nil
+}
+
+// verifyDuringFaults holds the high watermarks against the ends of the permanent connectors, which do not purge. The
+// other faults may make the command fail, but must not make it report a break.
+func (r *run) verifyDuringFaults(random *rand.Rand) func() {
+	return r.inBackground(pick(random, pick(random, r.permanent...).instances()...), "verify", "--allow-repeats")
 }
 
 // pause pauses the connectors that have an active instance. If other faults prevent the resume, the operator repeats it.

@@ -32,8 +32,8 @@ func waitUpTo(limit time.Duration, done func() bool) {
 	}
 }
 
-// observe fails the run on a panic, on the exit of a permanent resident instance, or on a stop, a recovery or a
-// handover that no fault justifies.
+// observe fails the run on a panic, on a break, on the exit of a permanent resident instance, or on a stop, a recovery
+// or a handover that no fault justifies.
 func (r *run) observe() {
 	for _, c := range r.connectors() {
 		residentRuns := c.resident.process.Running()
@@ -43,6 +43,9 @@ func (r *run) observe() {
 		c.mu.Unlock()
 		if stray != "" {
 			r.fail("unexpected output of %s", stray)
+		}
+		for _, in := range c.instances() {
+			r.requireNoBreak(in.name, in.process)
 		}
 		for _, s := range stops {
 			r.requireJustified(c, s)
@@ -56,6 +59,13 @@ func (r *run) observe() {
 		if !residentRuns && c != r.guest {
 			r.fail("%s has exited", c.resident.name)
 		}
+	}
+}
+
+// requireNoBreak stops the run in the round of the break. The harness would report it only at the end.
+func (r *run) requireNoBreak(who string, p *harness.Process) {
+	if report := p.FalseBreak(); report != "" {
+		r.fail("%s reports a break, although Kafka has lost nothing: %s", who, report)
 	}
 }
 
@@ -254,6 +264,7 @@ func (r *run) finishCommand(in *instance, p *harness.Process, name string) {
 	if slices.ContainsFunc(p.Lines(), func(l harness.Line) bool { return strings.HasPrefix(l.Text, "goroutine ") }) {
 		r.fail("outboxd %s panicked", name)
 	}
+	r.requireNoBreak("outboxd "+name, p)
 }
 
 // excuse counts the time since start as spent in a command.

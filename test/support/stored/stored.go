@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint/topic"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
@@ -40,7 +41,7 @@ func Load(t testing.TB, env map[string]string) (offsets Offsets) {
 		store := topic.Open(cfg, zap.NewNop()).Capabilities()
 		defer store.Close() //nolint:errcheck // it was only read
 		var err error
-		if offsets, err = load(t.Context(), store, strings.Split(env["OUTBOXD_KAFKA_BROKERS"], ",")); err != nil {
+		if offsets, err = load(t.Context(), store, harness.Brokers(t)); err != nil {
 			t.Logf("read the checkpoint of %s: %v", connector, err)
 		}
 		return err == nil
@@ -65,5 +66,10 @@ func load(ctx context.Context, store capability.Store, brokers []string) (Offset
 	if err != nil {
 		return Offsets{}, err
 	}
-	return Offsets{Ends: state.Ends(ctx, evidence.Today{Brokers: brokers}), HasBreak: state.HasOpenBreak(losses)}, nil
+	id, err := kafkaconn.Cluster{Brokers: brokers}.ID(ctx) // the connector may know the cluster by a proxy's address
+	if err != nil {
+		return Offsets{}, err
+	}
+	today := evidence.Today{Brokers: brokers, ClusterID: func(context.Context) (string, error) { return id, nil }}
+	return Offsets{Ends: state.Ends(ctx, today), HasBreak: state.HasOpenBreak(losses)}, nil
 }
