@@ -64,9 +64,9 @@ test-histories: build
 
 .PHONY: histories-attended histories-unattended
 histories-attended:
-	@$(MAKE) histories SEED=1 HISTORIES=26 SERVERS=2 SHRINK=0 OPERATOR=present
+	@$(MAKE) histories SEED=1 HISTORIES=26 SERVERS=2 SHRINK=0 STRICT=1 OPERATOR=present
 histories-unattended:
-	@$(MAKE) histories SEED=1 HISTORIES=8 SERVERS=1 SHRINK=0 OPERATOR=none
+	@$(MAKE) histories SEED=1 HISTORIES=8 SERVERS=1 SHRINK=0 STRICT=1 OPERATOR=none
 
 test-deploy: test-rules
 	@for module in cmd/outboxd-msk-token deploy examples/webhook; do (cd $$module && go test -count=1 -vet=off ./...); done
@@ -117,7 +117,7 @@ SHRINK ?= 20
 histories: $(if $(OUTBOXD_TEST_BINARY),,build)
 	@OUTBOXD_TEST_BINARY=$(abspath $(or $(OUTBOXD_TEST_BINARY),$(BINARY))) $(CTL) with kafka kafka-second -- go -C test/stress/histories test -count=1 -vet=off -timeout 0 \
 	  -args -seed $(SEED) -histories $(HISTORIES) -database $(DATABASE) -match '$(MATCH)' -servers $(SERVERS) -shrink $(SHRINK) \
-	  -operator $(OPERATOR) -ignore '$(IGNORE)' $(if $(TRANSCRIPT),-transcript)
+	  -operator $(OPERATOR) -ignore '$(IGNORE)' $(if $(STRICT),-strict) $(if $(TRANSCRIPT),-transcript)
 
 SEED ?= 0
 DURATION ?= 30m

@@ -95,6 +95,9 @@ func (c *connector) publishTo(d destination) {
 	c.kafka.sync()
 	c.audit()
 	c.kafka.watch(d)
+	if d.cluster != c.destination.cluster {
+		c.forgetEnds()
+	}
 	c.left = append(c.left, c.destination)
 	c.destination, c.moving, c.returned = d, true, c.returned || slices.Contains(c.left, d)
 	if c.logUnusable {

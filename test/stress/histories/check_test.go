@@ -29,6 +29,7 @@ const (
 	duplicated              violationKind = "duplicated"
 	phantomRecord           violationKind = "phantom-record"
 	insertsBlocked          violationKind = "inserts-blocked"
+	falseBreak              violationKind = "false-break"
 
 	verifyRefuses     violationKind = "verify-refuses"
 	recoverRefuses    violationKind = "recover-refuses"
@@ -40,6 +41,8 @@ const (
 	teardownRefuses   violationKind = "teardown-refuses"
 	neverVerified     violationKind = "never-verified"
 	neverPurged       violationKind = "never-purged"
+	lossRenamed       violationKind = "loss-renamed"
+	alarmStays        violationKind = "alarm-stays"
 	noVerdict         violationKind = "no-verdict"
 	adviceFails       violationKind = "advice-fails"
 	stalled           violationKind = "stalled"
@@ -49,6 +52,16 @@ const (
 
 	testError violationKind = "test-error" // an action of the history itself failed
 )
+
+// isHard reports whether a kind fails every run, whatever -ignore says.
+func (k violationKind) isHard() bool {
+	return slices.Contains([]violationKind{purgedUndelivered, purgedStranded, purgedAltered, markedUndelivered, markedAltered, falseBreak, testError}, k)
+}
+
+// failsRun reports whether a kind fails this run. Otherwise the summary only gives its rate.
+func (k violationKind) failsRun() bool { return k.isHard() || *strictFlag }
+
+func (k violationKind) isIgnored() bool { return !k.isHard() && ignoredKinds().MatchString(string(k)) }
 
 type violation struct {
 	kind   violationKind

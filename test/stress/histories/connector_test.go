@@ -3,6 +3,7 @@ package histories
 import (
 	"encoding/json"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net/http"
 	"slices"
@@ -33,7 +34,11 @@ type connector struct {
 	returned        bool          // it has gone back to one of those
 	borrowsSettings bool          // env and destination are those of a command, and not the instance's
 	moving          bool          // it has not caught up since the destination changed
+	relaying        bool          // another relay is publishing its events
 	payloadType     string
+
+	offsets, savedOffsets offsets
+	breakNames            map[string][]string // that it has printed, by topic
 
 	idBlocks      int        // blocks of pooled ids in use
 	jobDue        bool       // time has passed since the clean-up job ran
@@ -74,6 +79,7 @@ func newConnector(h *history, index int) *connector {
 	c := &connector{history: h, label: string(rune('a' + index)), payloadType: w.payloadType, offers: map[string]*offer{}}
 	c.destination = destination{h.server.clusters[0], topicPrefix}
 	c.subscribed = c.destination
+	c.offsets, c.savedOffsets, c.breakNames = newOffsets(), newOffsets(), map[string][]string{}
 	h.kafka.watch(c.destination)
 	c.table = "outbox_" + c.label
 	c.env = map[string]string{
@@ -212,6 +218,12 @@ func (c *connector) running() bool {
 	}
 	c.lastExit = c.collect(c.instance)
 	c.instance = nil
+	if c.lastExit.exit == 0 {
+		c.kafka.apply()
+		c.saveOffsets()
+	} else {
+		c.loseUnsavedOffsets()
+	}
 	if c.lastExit.exit > 0 {
 		c.note("the connector exits with %d %s", c.lastExit.exit, c.lastExit.code)
 	}
@@ -273,13 +285,23 @@ var statusClient = &http.Client{Timeout: 10 * time.Second, Transport: &http.Tran
 
 // status returns the zero status if the instance does not answer.
 func (c *connector) status() (s status) {
-	response, err := statusClient.Get("http://" + c.env["OUTBOXD_HTTP_ADDR"] + "/status")
+	answer := c.get("/status")
+	if lossName.MatchString(answer) {
+		c.checkBreaks(answer)
+	}
+	_ = json.Unmarshal([]byte(answer), &s)
+	return s
+}
+
+// get returns what the instance answers at a path, which may be nothing.
+func (c *connector) get(path string) string {
+	response, err := statusClient.Get("http://" + c.env["OUTBOXD_HTTP_ADDR"] + path)
 	if err != nil {
-		return s
+		return ""
 	}
 	defer response.Body.Close()
-	_ = json.NewDecoder(response.Body).Decode(&s)
-	return s
+	body, _ := io.ReadAll(response.Body) // the callers ask again
+	return string(body)
 }
 
 // awaited returns the events that a running instance has yet to deliver or park. With automatic recovery they include
@@ -338,6 +360,7 @@ func (c *connector) await() bool {
 		for _, e := range delivered {
 			e.settled = true
 		}
+		c.saveOffsets()
 		c.logUnusable, c.logLost, c.moving = false, false, false
 		c.checkRecovered()
 	}

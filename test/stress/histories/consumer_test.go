@@ -58,13 +58,13 @@ func (c *connector) rowsLookLost() bool { return slices.ContainsFunc(c.events, (
 func (c *connector) checkConsumerHas(purged []*event) {
 	var wrong []*event
 	for _, e := range c.confirm(purged, func(e *event) bool { return e.stranded() && !e.purgeable }) {
-		switch {
+		switch hidden := c.hiddenLoss(e); {
 		case e.writtenOff != nil:
 			c.excuse(e.writtenOff, e)
 		case e.misdirected():
 			c.excuse(wrongTopicInUse, e)
-		case e.erased() && c.retentionHides(e):
-			c.excuse(hiddenByRetention, e)
+		case hidden != nil:
+			c.excuse(hidden, e)
 		case e.expiredBeforeFailback():
 			c.excuse(failback, e)
 		default:
@@ -74,11 +74,6 @@ func (c *connector) checkConsumerHas(purged []*event) {
 	if len(wrong) > 0 {
 		c.violate(purgedStranded, "outboxd deleted %s", describe(wrong))
 	}
-}
-
-// retentionHides reports whether retention had trimmed an erased event's new topic before any purge could see the loss.
-func (c *connector) retentionHides(e *event) bool {
-	return !e.lossShown && c.kafka.trimmed(c.topicOf(e))
 }
 
 // expiredBeforeFailback reports whether a copy lacked the event, and the connector is back where its record has expired.
@@ -107,11 +102,11 @@ func (c *connector) evidentLosses(events []*event) []*event {
 	c.audit()
 	showsCopy := func(e *event) bool { return e.copiedWithRow && !e.deletedByApp }
 	return filter(filter(events, wanted), func(e *event) bool {
-		switch {
+		switch hidden := c.hiddenLoss(e); {
 		case e.misdirected():
 			c.excuse(wrongTopicInUse, e)
-		case e.erased() && c.retentionHides(e):
-			c.excuse(hiddenByRetention, e)
+		case hidden != nil:
+			c.excuse(hidden, e)
 		case e.erased() && !e.onlyReplayedHere(), c.cameBackAfter(e) && !e.cutFromEarlierCopy():
 			return true
 		case e.expiredBeforeFailback():

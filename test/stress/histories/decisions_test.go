@@ -46,6 +46,9 @@ func (c *connector) succeeded(args []string, output string, before []*event) {
 		c.recovered(gap, before)
 	case "purge":
 		markShown(c.lossesShownTo(purgeAge(args)))
+		if slices.Contains(args, "--older-than") {
+			c.findShortTopics()
+		}
 	case "skip":
 		c.excludeRejected(flagValue(args, "--id"), name)
 	case "parked release":
@@ -90,6 +93,7 @@ func (c *connector) excludeRejected(id, decision string) {
 func (c *connector) recovered(gap *acceptedGap, before []*event) {
 	c.kafka.sync()
 	c.logUnusable, c.logLost, c.gapOpen = false, false, false
+	c.lowerEnds()
 	c.swapUnexamined = false
 	c.recoveries++
 	c.acceptedGaps = append(c.acceptedGaps, gap)
@@ -110,6 +114,7 @@ func (c *connector) recovered(gap *acceptedGap, before []*event) {
 // forgetCheckpoint records that the connector no longer knows what it published, parked or omitted.
 func (c *connector) forgetCheckpoint() {
 	c.kafka.sync()
+	c.forgetEnds()
 	c.unusual, c.tampered, c.inDoubt, c.paused = true, true, true, false
 	for _, e := range c.events {
 		e.mayRepeat, e.forgotten, e.parked = true, true, false

@@ -2,6 +2,7 @@ package histories
 
 import (
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -25,8 +26,8 @@ func statedIn(page, name, phrase string) *excuse {
 
 const lossesPage = "reference/losses.md"
 
-// listedAs returns an excuse for a lost event, which needs a row of losses.md. The row begins with the phrase.
-func listedAs(name, phrase string) *excuse { return statedIn(lossesPage, name, "\n| "+phrase) }
+// listedAs returns an excuse for a lost event, which needs a row of losses.md. The row's first cell has the phrase.
+func listedAs(name, phrase string) *excuse { return statedIn(lossesPage, name, phrase) }
 
 // falseAlarm returns an excuse for a delivered row that looks lost. The manual has one rule for all of them.
 func falseAlarm(name string) *excuse {
@@ -34,19 +35,21 @@ func falseAlarm(name string) *excuse {
 }
 
 var (
-	givenUp           = listedAs("lost: in an accepted gap", "Accept a gap")
-	givenUpInPurge    = listedAs("lost: given up with purge --give-up", "Give up a loss or a move")
-	declaredRead      = listedAs("lost: its move was given up before", "Give up a loss or a move")
-	abandoned         = listedAs("lost: teardown --abandon", "Abandon a connector's events")
-	deletedUnread     = listedAs("lost: deleted, and in no log", "The log is lost, and the unread rows are deleted")
-	amongLeftOut      = listedAs("lost: in no log, and taken for left out", "Rows that have bypassed the log are in a [blind spot]")
-	hiddenByMove      = listedAs("lost: in no log, and hidden by a move", "Rows that have bypassed the log are in a [blind spot]")
-	uncounted         = listedAs("lost: in no log, and not shown by the tally", "Rows that have bypassed the log are in a [blind spot]")
-	passedOverTwin    = listedAs("lost: passed over, with an id from before a restore", "A row that was never published")
-	undoneByRestore   = listedAs("lost: undone by a restore", "A restore or a failover undoes a transaction")
-	wrongTopicInUse   = listedAs("lost: the wrong topic is still in use", "The connector publishes to a wrong topic")
-	hiddenByRetention = listedAs("lost: retention hid it before any purge", "Kafka loses records, and retention trims")
-	failback          = listedAs("lost: expired before a failback", "The connector fails over to such a mirror")
+	givenUp         = listedAs("lost: in an accepted gap", "Accept a gap")
+	givenUpInPurge  = listedAs("lost: given up with purge --give-up", "Give up a loss or a move")
+	declaredRead    = listedAs("lost: its move was given up before", "Give up a loss or a move")
+	abandoned       = listedAs("lost: teardown --abandon", "Abandon a connector's events")
+	deletedUnread   = listedAs("lost: deleted, and in no log", "The log is lost, and the unread rows are deleted")
+	amongLeftOut    = listedAs("lost: in no log, and taken for left out", "Rows that have bypassed the log are in a [blind spot]")
+	hiddenByMove    = listedAs("lost: in no log, and hidden by a move", "Rows that have bypassed the log are in a [blind spot]")
+	uncounted       = listedAs("lost: in no log, and not shown by the tally", "Rows that have bypassed the log are in a [blind spot]")
+	passedOverTwin  = listedAs("lost: passed over, with an id from before a restore", "A row that was never published")
+	unloggedTwin    = listedAs("lost: in no log, with a delivered event's id", "A row that was never published")
+	undoneByRestore = listedAs("lost: undone by a restore", "A restore or a failover undoes a transaction")
+	wrongTopicInUse = listedAs("lost: the wrong topic is still in use", "The connector publishes to a wrong topic")
+	endRegained     = listedAs("lost: the topic has regained its end", "regains its length")
+	noEnd           = listedAs("lost: the topic had no end", "has not written to it since")
+	failback        = listedAs("lost: expired before a failback", "The connector fails over to such a mirror")
 
 	looksLikeMove     = statedIn("reference/delivery.md", "kept but verified: it looks like a move", "The very first topic was wrong")
 	copyWithoutRows   = statedIn("reference/delivery.md", "kept but verified: a copy without rows", "The rows of the copied records were deleted")
@@ -93,7 +96,8 @@ func TestManualAdmitsEveryExcuse(t *testing.T) {
 		if !strings.Contains(read(x.page), x.phrase) {
 			t.Errorf("%s does not say %q, on which the excuse %q rests", x.page, x.phrase, x.name)
 		}
-		if strings.HasPrefix(x.name, "lost: ") && (x.page != lossesPage || !strings.HasPrefix(x.phrase, "\n| ")) {
+		row := regexp.MustCompile(`(?m)^\| [^|\n]*` + regexp.QuoteMeta(x.phrase))
+		if strings.HasPrefix(x.name, "lost: ") && (x.page != lossesPage || !row.MatchString(read(x.page))) {
 			t.Errorf("the excuse %q is for a lost event, but is not a row of %s", x.name, lossesPage)
 		}
 		if !strings.Contains(strings.ReplaceAll(read("development/histories.md"), "`", ""), "\n| "+x.name+" |") {

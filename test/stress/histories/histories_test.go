@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -27,10 +28,11 @@ var (
 	matchFlag     = flag.String("match", "", "play only the seeds whose world and kinds of steps match this regular expression")
 	serversFlag   = flag.Int("servers", 3, "servers of each database; each plays one history at a time")
 	shrinkFlag    = flag.Int("shrink", 20, "the most reruns that shorten the first history with each kind of violation; 0 turns this off")
-	ignoreFlag    = flag.String("ignore", "", "a regular expression for kinds of violations that do not fail the run")
+	strictFlag    = flag.Bool("strict", false, "fail on every violation, and not only on those of the hard rule")
+	ignoreFlag    = flag.String("ignore", "", "a regular expression for kinds of violations that are not reported; it does not apply to the hard rule")
 	verboseFlag   = flag.Bool("transcript", false, "print every history's commands and their output")
 	operatorFlag  = flag.String("operator", "present", "present, or none for OUTBOXD_ON_LOST_POSITION=recover")
-	logsFlag      = flag.String("logs", "../../../bin/histories", "the directory for the transcripts of failed histories")
+	logsFlag      = flag.String("logs", "../../../bin/histories", "the directory for the transcripts of histories with violations")
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }
@@ -89,16 +91,20 @@ func playSeed(t *testing.T, s *server, seed uint64, totals *summary) {
 	if len(h.violations) == 0 {
 		return
 	}
-	t.Fail()
 	var report strings.Builder
-	fmt.Fprintf(&report, "FAILED seed %d: %s\n", seed, w)
+	if h.failsRun() {
+		t.Fail()
+		report.WriteString("FAILED ")
+	}
+	fmt.Fprintf(&report, "seed %d: %s\n", seed, w)
 	for _, v := range h.violations {
 		fmt.Fprintf(&report, "  %s: %s\n", v.kind, v.detail)
 	}
 	fmt.Fprintf(&report, "  transcript: %s\n", saveTranscript(t, fmt.Sprint(seed), h))
 	if len(newKinds) > 0 && *shrinkFlag > 0 {
-		short := shrink(h, steps, newKinds[0], func(steps []step) *history { return play(t, s, w, steps) })
-		fmt.Fprintf(&report, "  shortened history for %s (%s):\n", newKinds[0], saveTranscript(t, fmt.Sprint(seed, "-short"), short))
+		kind := newKinds[max(0, slices.IndexFunc(newKinds, violationKind.isHard))]
+		short := shrink(h, steps, kind, func(steps []step) *history { return play(t, s, w, steps) })
+		fmt.Fprintf(&report, "  shortened history for %s (%s):\n", kind, saveTranscript(t, fmt.Sprint(seed, "-short"), short))
 		for _, line := range short.outline {
 			fmt.Fprintf(&report, "    %s\n", line)
 		}

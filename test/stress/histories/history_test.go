@@ -41,14 +41,27 @@ type history struct {
 // abort ends a history that cannot continue. It is raised with panic, after the cause has been recorded.
 type abort struct{}
 
-func play(t *testing.T, s *server, w world, steps []step) (h *history) {
-	h = &history{t: t, world: w, server: s, name: harness.Unique("h"), began: time.Now(), step: -1, excused: map[*excuse]map[*event]bool{}}
+func play(t *testing.T, s *server, w world, steps []step) *history {
+	h := &history{t: t, world: w, server: s, name: harness.Unique("h"), began: time.Now(), step: -1, excused: map[*excuse]map[*event]bool{}}
 	defer h.close()
+	if !completes(func() { h.run(steps) }) && h.violation(testError) == nil {
+		completes(h.auditTables) // the step that could not go on may have deleted rows
+	}
+	return h
+}
+
+// completes reports whether an action has ended without an abort.
+func completes(action func()) bool {
 	defer func() {
 		if cause := recover(); cause != nil && cause != (abort{}) {
 			panic(cause)
 		}
 	}()
+	action()
+	return true
+}
+
+func (h *history) run(steps []step) {
 	h.begin()
 	for i, s := range steps {
 		h.step = i
@@ -62,7 +75,6 @@ func play(t *testing.T, s *server, w world, steps []step) (h *history) {
 	}
 	h.step = len(steps)
 	h.end()
-	return h
 }
 
 func (h *history) begin() {
@@ -122,6 +134,7 @@ func (h *history) end() {
 			c.purgeStep(r)
 		}
 		c.checkAllPurged(c.purgeEverything())
+		c.endAlarms()
 	}
 	h.auditTables()
 	h.checkRecords()
@@ -132,6 +145,7 @@ func (h *history) close() {
 	for _, c := range h.connectors {
 		if c.instance != nil {
 			c.instance.kill()
+			c.collect(c.instance)
 		}
 	}
 	if h.app != nil {
@@ -168,7 +182,7 @@ func (h *history) giveUp(kind violationKind, format string, args ...any) {
 
 // violate records the first violation of each kind. The history continues.
 func (h *history) violate(kind violationKind, format string, args ...any) {
-	if h.violation(kind) != nil || ignoredKinds().MatchString(string(kind)) {
+	if h.violation(kind) != nil || kind.isIgnored() {
 		return
 	}
 	v := violation{kind: kind, detail: fmt.Sprintf(format, args...), step: h.step}
@@ -181,6 +195,10 @@ func (h *history) violation(kind violationKind) *violation {
 		return &h.violations[i]
 	}
 	return nil
+}
+
+func (h *history) failsRun() bool {
+	return slices.ContainsFunc(h.violations, func(v violation) bool { return v.kind.failsRun() })
 }
 
 // poll reports whether done returned true within limit.

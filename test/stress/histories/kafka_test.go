@@ -35,6 +35,7 @@ type observer struct {
 	ids         map[string]bool // of the committed events
 	readers     map[*cluster]*kgo.Client
 	topics      []*topic
+	deletions   map[string]int // how often the topics of each name were deleted
 
 	mu      sync.Mutex
 	fetched []fetchedRecord // not yet applied to the model
@@ -74,6 +75,7 @@ func newObserver(h *history) *observer {
 	o := &observer{
 		history: h, deadLetters: h.name + ".dead-letter", checkpoints: h.name + ".checkpoints", ids: make(map[string]bool),
 		readers: make(map[*cluster]*kgo.Client), open: make(map[producer][]*kgo.Record), newest: make(map[string]*event),
+		deletions: make(map[string]int),
 	}
 	for i := range h.world.topics {
 		o.types = append(o.types, fmt.Sprint(h.name, "-", i))
@@ -261,6 +263,9 @@ func (o *observer) receive(t *topic, r *kgo.Record) {
 	}
 	if newest := o.newest[e.key]; newest == nil || newest.n < e.n {
 		o.newest[e.key] = e
+	}
+	if r.Offset >= t.copied && !e.owner.relaying {
+		e.owner.acknowledged(t, r.Offset)
 	}
 	e.copies++
 	e.retained = append(e.retained, t.destination)

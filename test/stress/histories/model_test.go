@@ -71,6 +71,7 @@ type event struct {
 	// The consumer.
 	read            bool
 	erasedFrom      []destination // where its topic was deleted, until it is published there again
+	hadEnd          bool          // its connector had saved an end of that topic
 	lossShown       bool          // a purge could see that it is erased
 	cutFrom         destination   // a copy of its topic that ends before it
 	copiedWithRow   bool          // it was in the table when its record was last copied

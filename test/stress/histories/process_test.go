@@ -90,6 +90,7 @@ func (p *process) kill() {
 func (c *connector) collect(p *process) result {
 	r := result{exit: p.cmd.ProcessState.ExitCode(), stdout: p.stdout.String()}
 	c.noteOffers(r.stdout + p.stderr.String())
+	defer c.checkBreaks(r.stdout + p.stderr.String()) // a violation follows the output in the transcript
 	for line := range strings.Lines(r.stdout) {
 		c.detail("    | %.1000s", strings.TrimRight(line, "\n"))
 	}

@@ -74,6 +74,8 @@ func (c *connector) relayRecordLooksAltered() bool {
 
 // relay publishes events with outboxd's ids and keys. Like Debezium when it expands JSON, it drops spaces and nulls.
 func (c *connector) relay(events []*event) {
+	c.relaying = true
+	defer func() { c.relaying = false }()
 	for _, e := range events {
 		var members map[string]any
 		c.must(json.Unmarshal([]byte(e.payload()), &members))

@@ -1,7 +1,6 @@
 package histories
 
 import (
-	"io"
 	"maps"
 	"math/rand/v2"
 	"regexp"
@@ -61,20 +60,16 @@ var purgeOutcome = regexp.MustCompile(`(?m)^outboxd_purge_(last_success_timestam
 
 // awaitPurgePass waits for the instance's first pass, and reports whether it has succeeded.
 func (c *connector) awaitPurgePass() bool {
-	var outcome [][]byte
+	var outcome []string
 	ended := poll(patience, func() bool {
 		c.app.commitLongTransaction() // the pass may be waiting for it
-		if response, err := statusClient.Get("http://" + c.env["OUTBOXD_HTTP_ADDR"] + "/metrics"); err == nil {
-			metrics, _ := io.ReadAll(response.Body) // what is missing is read at the next attempt
-			_ = response.Body.Close()
-			outcome = purgeOutcome.FindSubmatch(metrics)
-		}
+		outcome = purgeOutcome.FindStringSubmatch(c.get("/metrics"))
 		return outcome != nil || !c.running()
 	})
 	if !ended {
 		c.giveUp(stalled, "continuous purging makes no pass")
 	}
-	return outcome != nil && strings.HasPrefix(string(outcome[1]), "last_success")
+	return outcome != nil && strings.HasPrefix(outcome[1], "last_success")
 }
 
 // runPurgeJob runs purge with the flags that were put into a job long ago.

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// Of the histories whose recovery can be proven, this percentage must need no decision. A smaller sample is not judged.
+// Of the histories whose recovery can be proven, this percentage must need no decision in a strict run. A smaller
+// sample is not judged.
 const (
 	requiredPercent = 95
 	minimumSample   = 100
@@ -21,6 +22,7 @@ type summary struct {
 	began     time.Time
 	histories int
 	failed    int
+	affected  int // by a violation of any kind
 	seeds     map[violationKind][]uint64
 	excuses   map[*excuse]excuseCount
 	automatic automaticRecoveries
@@ -46,6 +48,9 @@ func (s *summary) add(seed uint64, h *history) (newKinds []violationKind) {
 	defer s.mu.Unlock()
 	s.histories++
 	if len(h.violations) > 0 {
+		s.affected++
+	}
+	if h.failsRun() {
 		s.failed++
 	}
 	for _, v := range h.violations {
@@ -79,8 +84,14 @@ func (s *summary) add(seed uint64, h *history) (newKinds []violationKind) {
 
 func (s *summary) report(t *testing.T) {
 	fmt.Printf("\n%d histories in %.0f s, %d failed\n", s.histories, time.Since(s.began).Seconds(), s.failed)
+	fmt.Printf("%-48s %9s %7s\n", "Violations", "histories", "rate")
+	fmt.Printf("  %-46s %s\n", "any", s.rate(s.affected))
 	for _, kind := range slices.Sorted(maps.Keys(s.seeds)) {
-		fmt.Printf("  %-26s %4d, %s\n", kind, len(s.seeds[kind]), firstSeeds(s.seeds[kind]))
+		name := string(kind)
+		if kind.failsRun() {
+			name += " (fails the run)"
+		}
+		fmt.Printf("  %-46s %s  %s\n", name, s.rate(len(s.seeds[kind])), firstSeeds(s.seeds[kind]))
 	}
 	fmt.Printf("%-48s %9s %7s\n", "Excuses", "histories", "events")
 	for _, x := range allExcuses {
@@ -93,9 +104,14 @@ func (s *summary) report(t *testing.T) {
 	fmt.Println("Lost logs where the application kept its rows and their order could be known:")
 	fmt.Println("  one connector:  ", s.ownTopics)
 	fmt.Println("  shared topics:  ", s.sharedTopics)
-	if own := s.ownTopics; own.total >= minimumSample && own.unaided()*100 < own.total*requiredPercent {
+	if own := s.ownTopics; *strictFlag && own.total >= minimumSample && own.unaided()*100 < own.total*requiredPercent {
 		t.Errorf("recover --yes needed no further flag in fewer than %d of 100 histories", requiredPercent)
 	}
+}
+
+// rate returns the columns for a number of histories.
+func (s *summary) rate(histories int) string {
+	return fmt.Sprintf("%9d %6.1f%%", histories, 100*float64(histories)/float64(max(1, s.histories)))
 }
 
 func (s *summary) reportAutomatic(t *testing.T) {
@@ -108,7 +124,7 @@ func (s *summary) reportAutomatic(t *testing.T) {
 	for _, reason := range slices.Sorted(maps.Keys(counts)) {
 		fmt.Printf("  %-26s %4d\n", reason, counts[reason])
 	}
-	if a.finished == 0 && s.histories >= 10 {
+	if *strictFlag && a.finished == 0 && s.histories >= 10 {
 		t.Error("no automatic recovery finished")
 	}
 }

@@ -81,13 +81,14 @@ func (o *observer) deleteTopic(t *topic) {
 			delete(o.open, p)
 		}
 	}
-	for _, r := range t.retained {
-		t.forget(r)
-	}
+	o.deletions[t.name]++
 	for _, e := range h.events {
 		if t.prefix+e.aggregateType == t.name && slices.Contains(e.places, t.destination) {
-			e.erasedFrom = append(e.erasedFrom, t.destination)
+			e.erase(t)
 		}
+	}
+	for _, r := range t.retained {
+		t.forget(r)
 	}
 }
 

@@ -187,14 +187,14 @@ const byBlindTally = "the tally"
 func (c *connector) excuseTakenForRead() {
 	anyDeleted := slices.ContainsFunc(c.events, func(e *event) bool { return e.delivered() && !e.inTable })
 	for _, e := range filter(c.events, func(e *event) bool { return e.committed && !e.delivered() && e.excluded == "" }) {
-		hadItsID := func(other *event) bool {
-			return other.undone && other.delivered() && other.table == e.table && other.id == e.id
-		}
+		twins := filter(c.events, func(other *event) bool { return other.delivered() && other.table == e.table && other.id == e.id })
 		var why *excuse
 		switch {
 		case e.traceless && ((anyDeleted && c.world.ids == uuidIDs) || c.world.start == startRelay): // no history lasts an hour
 			why = uncounted
-		case e.passedOver && slices.ContainsFunc(c.events, hadItsID):
+		case e.traceless && len(twins) > 0:
+			why = unloggedTwin
+		case e.passedOver && slices.ContainsFunc(twins, func(twin *event) bool { return twin.undone }):
 			why = passedOverTwin
 		}
 		if why != nil && c.kafka.trimmed(c.topicOf(e)) {
