@@ -60,13 +60,16 @@ test-extended: requirements build
 	@test/run extended
 
 test-histories: build
-	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with kafka kafka-second -- $(MAKE) -j 2 --output-sync histories-attended histories-unattended
+	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with kafka kafka-second -- $(MAKE) -j 2 --output-sync histories-attended histories-unattended histories-break
 
-.PHONY: histories-attended histories-unattended
+.PHONY: histories-attended histories-unattended histories-break
 histories-attended:
 	@$(MAKE) histories SEED=1 HISTORIES=26 SERVERS=2 SHRINK=0 STRICT=1 OPERATOR=present
 histories-unattended:
 	@$(MAKE) histories SEED=1 HISTORIES=8 SERVERS=1 SHRINK=0 STRICT=1 OPERATOR=none
+# Only the offsets show this seed's deleted topic, because retention trims the new one before the first purge.
+histories-break:
+	@$(MAKE) histories SEED=126 HISTORIES=1 SERVERS=1 SHRINK=0 STRICT=1 OPERATOR=present
 
 test-deploy: test-rules
 	@for module in cmd/outboxd-msk-token deploy examples/webhook; do (cd $$module && go test -count=1 -vet=off ./...); done

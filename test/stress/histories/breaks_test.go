@@ -80,6 +80,7 @@ func (e *event) erase(t *topic) {
 		delete(c.offsets.inBreak, e)
 		delete(c.savedOffsets.inBreak, e)
 	}
+	c.openLosses[t.name] = true
 	e.erasedFrom = append(e.erasedFrom, t.destination)
 	e.hadEnd = t.cluster == c.destination.cluster && c.savedOffsets.ends[t.name] > 0
 }
@@ -113,6 +114,7 @@ func (c *connector) checkBreaks(output string) {
 		c.violate(falseBreak, "no topic has lost records, but outboxd says %q", report)
 	}
 	for _, match := range brokenTopic.FindAllStringSubmatch(output, -1) {
+		c.reportedBreak = true
 		if topic := match[1] + match[2]; c.kafka.deletions[topic] == 0 {
 			c.violate(falseBreak, "%s has lost no records, but outboxd says: %s", topic, match[0])
 		}
@@ -126,6 +128,14 @@ func (c *connector) checkBreaks(output string) {
 		if names, losses := c.breakNames[topic], c.kafka.deletions[topic]; losses > 0 && len(names) > losses {
 			c.violate(lossRenamed, "%s has had %d losses, but they have the names %s", topic, losses, strings.Join(names, ", "))
 		}
+	}
+}
+
+// checkBreakReported requires that a connector has reported a break that it must have saved. That also shows that
+// checkBreaks still knows outboxd's words.
+func (c *connector) checkBreakReported() {
+	if len(c.savedOffsets.inBreak) > 0 && !c.reportedBreak {
+		c.violate(breakUnreported, "a topic was short of its end, but outboxd has never said so")
 	}
 }
 

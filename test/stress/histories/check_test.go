@@ -41,6 +41,7 @@ const (
 	teardownRefuses   violationKind = "teardown-refuses"
 	neverVerified     violationKind = "never-verified"
 	neverPurged       violationKind = "never-purged"
+	breakUnreported   violationKind = "break-unreported"
 	lossRenamed       violationKind = "loss-renamed"
 	alarmStays        violationKind = "alarm-stays"
 	noVerdict         violationKind = "no-verdict"

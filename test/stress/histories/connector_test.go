@@ -38,6 +38,8 @@ type connector struct {
 	payloadType     string
 
 	offsets, savedOffsets offsets
+	openLosses            map[string]bool // the topics that were deleted with its events, until a recovery or a give-up
+	reportedBreak         bool
 	breakNames            map[string][]string // that it has printed, by topic
 
 	idBlocks      int        // blocks of pooled ids in use
@@ -79,7 +81,8 @@ func newConnector(h *history, index int) *connector {
 	c := &connector{history: h, label: string(rune('a' + index)), payloadType: w.payloadType, offers: map[string]*offer{}}
 	c.destination = destination{h.server.clusters[0], topicPrefix}
 	c.subscribed = c.destination
-	c.offsets, c.savedOffsets, c.breakNames = newOffsets(), newOffsets(), map[string][]string{}
+	c.offsets, c.savedOffsets = newOffsets(), newOffsets()
+	c.openLosses, c.breakNames = map[string]bool{}, map[string][]string{}
 	h.kafka.watch(c.destination)
 	c.table = "outbox_" + c.label
 	c.env = map[string]string{

@@ -38,6 +38,7 @@ func (c *connector) succeeded(args []string, output string, before []*event) {
 	case "recover":
 		c.inDoubt = c.inDoubt || slices.Contains(args, "--since") // earlier rows were not examined
 		c.recoveringByCommand, c.leftToOperator = false, false
+		clear(c.openLosses)
 		gap := &acceptedGap{}
 		if slices.Contains(args, "--accept-gap") {
 			c.inDoubt = true

@@ -1,6 +1,7 @@
 package histories
 
 import (
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -31,6 +32,7 @@ func (c *connector) acceptOffer(name string) {
 		return
 	}
 	o.accepted = true
+	maps.DeleteFunc(c.openLosses, func(topic string, _ bool) bool { return slices.Contains(c.breakNames[topic], name) })
 	c.audit()
 	c.kafka.sync()
 	for _, e := range o.events {

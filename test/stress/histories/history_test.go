@@ -147,6 +147,7 @@ func (h *history) close() {
 			c.instance.kill()
 			c.collect(c.instance)
 		}
+		c.checkBreakReported()
 	}
 	if h.app != nil {
 		h.app.close()

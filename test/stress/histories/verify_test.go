@@ -210,6 +210,10 @@ func (c *connector) healthy() bool {
 	if !c.caughtUp() || c.doubts() || c.idsReused || c.swappedUnprovable() || c.hasUpdatedPayload() || c.rowsLookLost() || c.relayRecordLooksAltered() {
 		return false
 	}
+	// The rows of the lost records may be gone, so verify reports the topic itself.
+	if len(c.openLosses) > 0 {
+		return false
+	}
 	// Another connector's open transaction would hide this one's records.
 	if len(c.kafka.open) > 0 {
 		return false
