@@ -96,6 +96,12 @@ func (r *Recovery) LostWithoutRows() []string {
 	return slices.Concat(r.Audit.BrokenTopics(p, p.losses(), true))
 }
 
+// IgnoresLosses reports whether a topic is known to have lost records, and the recovery takes their rows for delivered.
+func (r *Recovery) IgnoresLosses() bool {
+	p := r.Audit.initialProof
+	return !p.state.reportsLosses && len(p.state.lossOffers(p.losses())) > 0
+}
+
 // settles reports whether the recovery has examined every missing row of a table.
 func (r *Recovery) settles(table string) bool {
 	t := r.Audit.tables[table]

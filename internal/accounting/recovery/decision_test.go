@@ -20,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
@@ -62,6 +63,7 @@ func connectorOf(w *accountingtest.World) Connector {
 		},
 		CheckOwner:     func(context.Context, source.Position) error { return nil },
 		CheckElsewhere: func(context.Context, checkpoint.Checkpoint) error { return nil },
+		CreationClocks: func(context.Context) (map[string]creation.Clock, error) { return nil, nil }, // so all are at UTC
 		Fence:          func(context.Context) error { return nil },
 		Bypassed:       w.Tables().Bypassed,
 		Lister:         func(string) (source.Lister, error) { return w, nil },

@@ -218,6 +218,9 @@ func (r *review) chooseCommands(f *refusal) {
 		f.offerGivingUp(r.Choices, "unknown rows are not needed",
 			"Only if you know that the unknown ones are not needed, leave them out")
 		since := SinceFor(g.selector.Earliest)
+		if g.selector.IgnoresLosses() { // their rows may be older, and the command would exclude those
+			since = unixEpoch
+		}
 		if g.selector.BeforeTakeover == rows.Doubtful() {
 			since = unixEpoch
 			f.insteadFirst = true
