@@ -3,6 +3,7 @@ package purge
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
@@ -36,8 +37,8 @@ func MissingError(results []*TableResult) error {
 		advice.Run("This command lists the missing events, and prints the one that publishes them:", "outboxd verify"))
 }
 
-// reportOtherLosses adds to the first result the breaks that no old row has shown, as when the rows of the lost records
-// are still young. A purge would otherwise succeed for days.
+// reportOtherLosses adds to the first result the topics' losses that no old row has shown, as when the rows of the lost
+// records are still young. A purge would otherwise succeed for days.
 func (r *run) reportOtherLosses(ctx context.Context) error {
 	if len(r.tables) == 0 {
 		return nil
@@ -55,7 +56,7 @@ func (r *run) reportOtherLosses(ctx context.Context) error {
 	first := &r.tables[0].result
 	for _, o := range proof.Offers(&k.losses) {
 		isShown := slices.ContainsFunc(r.tables, func(t *target) bool { return len(evidence.OffersFor([]evidence.Offer{o}, t.keptFor)) > 0 })
-		if o.IsBreak() && !isShown {
+		if strings.HasPrefix(o.Name, evidence.LossPrefix) && !isShown {
 			first.otherLosses = append(first.otherLosses, o)
 		}
 	}

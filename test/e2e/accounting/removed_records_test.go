@@ -91,7 +91,9 @@ func TestLostRecordsAreNotTakenForExpired(t *testing.T) {
 		f.Verify(1).RequireCounts(t, "without the other rows", map[string]int{"missing": 5, "extra": 116})
 		f.Run(0, "replay", "--aggregate", "lost", "--yes")
 		f.Verify(0)
-		f.RequirePurge(5, e2e.RowCounts{}, "--older-than", "0s")
+		f.Paste(giveUpIn(t, f.Run(1, "purge", "--older-than", "0s", "--yes"), 1)...) // a replay does not end the loss
+		f.RequireRows("outbox", e2e.RowCounts{})
+		f.RequirePurge(0, e2e.RowCounts{}, "--older-than", "0s")
 	})
 }
 
