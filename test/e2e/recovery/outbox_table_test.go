@@ -88,13 +88,13 @@ func replaceOutbox(f *e2e.Fixture, create string) {
 	}
 }
 
-// deliverExpiredAndRecent delivers an event that is older than the page's seven days, and one that is younger.
+// deliverExpiredAndRecent delivers an event that is older than the page's five days, and one that is younger.
 func deliverExpiredAndRecent(f *e2e.Fixture) {
 	f.T.Helper()
 	const insert = `INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at)
 		VALUES ('%s', '%s', 'OrderPlaced', '{}', now() - INTERVAL '%d' DAY)`
 	f.Exec(fmt.Sprintf(insert, f.Types[0], "expired", 8))
-	f.Exec(fmt.Sprintf(insert, f.Types[0], "recent", 6))
+	f.Exec(fmt.Sprintf(insert, f.Types[0], "recent", 4))
 	f.Tail.WaitRecords(f.T, 2)
 }
 
