@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"sync"
 	"testing"
@@ -34,9 +35,12 @@ func TestStaleLeaderShowsNoBreak(t *testing.T) {
 	waitForPartitions(t, older, "another broker leads", func(p kadm.PartitionDetail) bool { return p.Leader > stale && len(p.ISR) == 2 })
 	harness.Produce(t, older, "key", []byte("after"))
 	harness.DeleteTopicsLater(t, newer)
-	admin(t, func(ctx context.Context, c *kadm.Client) error {
-		_, err := c.CreateTopic(ctx, 1, 2, nil, newer)
-		return err
+	harness.Eventually(t, "the newer topic exists", func() bool { // a broker may forward the request to the frozen controller
+		err := tryAdmin(t, func(ctx context.Context, c *kadm.Client) error {
+			_, err := c.CreateTopic(ctx, 1, 2, nil, newer)
+			return err
+		})
+		return err == nil || errors.Is(err, kerr.TopicAlreadyExists)
 	})
 	waitInSync(t, newer)
 	harness.Produce(t, newer, "key", []byte("after"))
