@@ -229,11 +229,26 @@ func TestRowsThatCannotBeComparedStayAfterALoss(t *testing.T) {
 			f.publish(15)
 			accident(f)
 			f.RequirePurge(0, e2e.RowCounts{"missing": 5})
-			expect.Contains(t, "verify", f.outputOf(2, "verify"), "outboxd replay")
 			f.Paste(giveUpIn(t, f.Run(1, "purge", "--older-than", "1d", "--yes"), 1)...)
 			f.RequireRows("outbox", e2e.RowCounts{})
 		})
 	}
+}
+
+func TestLossWithoutEventIDsIsRepairedByAReplay(t *testing.T) {
+	t.Parallel()
+	f := newEventTopic(t, e2e.On("mysql"), 1)
+	f.Set("OUTBOXD_HEADERS=none")
+	f.commitKeys("lost-", 5, longAgo)
+	f.publish(5)
+	f.recreate(nil, nil)
+	giveUp := giveUpIn(t, f.Run(1, "purge", "--older-than", "1d", "--yes"), 1)
+	expect.Contains(t, "verify", f.outputOf(2, "verify"), "outboxd replay")
+
+	f.Run(0, "replay", "--where", "true", "--yes")
+	f.RequireRecords(5)
+	f.Paste(giveUp...)
+	f.RequireRows("outbox", e2e.RowCounts{})
 }
 
 // The key's earlier record is still there, so compaction seems to explain the absence of the later one.
