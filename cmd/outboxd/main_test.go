@@ -121,6 +121,22 @@ func TestUsageErrorsExitWithTwo(t *testing.T) {
 	}
 }
 
+func TestQuotedConditionStopsOnlyTheCommandsThatPublish(t *testing.T) {
+	t.Parallel()
+	for command, refused := range map[string]bool{
+		"run": true, "check": true, "setup --yes": true, "recover --yes": true,
+		"verify": false, "purge --older-than 1d --yes": false, "teardown --yes": false,
+	} {
+		t.Run(command, func(t *testing.T) {
+			t.Parallel()
+			o := invoke(t, env(t, "OUTBOXD_SNAPSHOT_WHERE='sent_at IS NULL'", "OUTBOXD_START_TIMEOUT=1s"), strings.Fields(command)...)
+			if code := lastLine(t, o.stderr)["code"]; (code == "config_invalid") != refused {
+				t.Errorf("the code is %v; want refused: %t", code, refused)
+			}
+		})
+	}
+}
+
 func TestIDAsAnOperandGetsItsFlag(t *testing.T) {
 	t.Parallel()
 	for command, want := range map[string]string{"verify": "--from-id 42 --to-id 42", "replay": "--id 42", "skip": "--id 42"} {

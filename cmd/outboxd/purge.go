@@ -17,6 +17,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/source"
@@ -58,7 +59,7 @@ never published them, so use it only if something else did, such as a poller.`,
   outboxd purge --older-than 5d --archive-to outbox_archive --yes
   outboxd purge --older-than 5d --rate 2000 --yes`,
 		PreRunE: func(cmd *cobra.Command, _ []string) error { return o.parse(cmd) },
-		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.purge(ctx, o) }),
+		RunE:    p.withLoader(config.LoadLenient, func(ctx context.Context, _ string) error { return p.purge(ctx, o) }),
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.olderThan, "older-than", "", "minimum `AGE` of a row, such as 5d or 12h; 0s for any age")

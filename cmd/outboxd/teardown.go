@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/internal/accounting/teardown"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/ops"
 )
 
@@ -25,7 +26,7 @@ Stop every instance first. One that is held or on standby would start over as a
 new connector afterwards.`,
 		Example: `  outboxd teardown --dry-run
   outboxd teardown --reason 'service retired'`,
-		RunE: p.withConfig(func(ctx context.Context, _ string) error { return p.teardown(ctx, o) }),
+		RunE: p.withLoader(config.LoadLenient, func(ctx context.Context, _ string) error { return p.teardown(ctx, o) }),
 	}
 	f := cmd.Flags()
 	f.BoolVar(&o.Abandon, "abandon", false,

@@ -21,6 +21,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/ops"
 )
 
@@ -67,7 +68,7 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 			}
 			return nil
 		},
-		RunE: p.withConfig(func(ctx context.Context, _ string) error { return p.verify(ctx, o) }),
+		RunE: p.withLoader(config.LoadLenient, func(ctx context.Context, _ string) error { return p.verify(ctx, o) }),
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.since, "since", "", "only rows created at or after `TIME`")

@@ -34,7 +34,7 @@ func LoadDevelopment(environ []string, envFile ...string) (c *Config, ignored []
 	}
 	environ = append(environ, "OUTBOXD_CHECKPOINT="+fileCheckpoint) // a topic would require brokers
 
-	c, warnings, err := Load(environ, envFile...) // c is not nil, even after an error
+	c, warnings, err := LoadLenient(environ, envFile...) // c is not nil, even after an error
 
 	if production.Checkpoint.Topic == "" || len(c.Kafka.Brokers) > 0 { // a topic cannot be read without brokers
 		c.Checkpoint.Topic = production.Checkpoint.Topic

@@ -9,6 +9,12 @@ import (
 
 var (
 	errQuoted = errors.New("is enclosed in quotes that are part of the value; remove them (docker run --env-file does not)")
+	// errSQLString is for a value that the server accepts: it makes a condition false on MySQL, and sorts no rows.
+	errSQLString = errors.New("is only a string in SQL, the same for every row; remove the quotes around it (kustomize and docker run --env-file do not)")
+
+	// These match a string literal, or a list of them.
+	singleQuotedSQL = sqlStrings(`'(?:[^']|''|\\')*'`)
+	doubleQuotedSQL = sqlStrings(`"(?:[^"]|""|\\")*"`)
 
 	// reference matches what a shell, Compose, Kubernetes or Spring would have replaced: ${name}, $(NAME) or $NAME.
 	reference = regexp.MustCompile(`\$\{[A-Za-z_][^{}]*\}|\$\([A-Z_][A-Z0-9_]*\)|\B\$[A-Z_][A-Z0-9_]+\b`)
@@ -20,6 +26,16 @@ const (
 	unexpandedReference = "contains a reference to a variable, but outboxd expands nothing and uses the text as it is"
 	commentInValue      = "contains a #; what follows it is part of the value, not a comment"
 )
+
+func sqlStrings(literal string) *regexp.Regexp {
+	return regexp.MustCompile(`^\s*` + literal + `(?:\s*,\s*` + literal + `)*\s*$`)
+}
+
+// isSQLString reports whether the source's server reads s as nothing but strings. Double quotes enclose a name on
+// Postgres. On MySQL they never do, because outboxd's sessions have no ANSI_QUOTES.
+func (l *loader) isSQLString(s string) bool {
+	return singleQuotedSQL.MatchString(s) || l.c.Source.MySQL() && doubleQuotedSQL.MatchString(s)
+}
 
 // isQuoted reports whether s is one quoted string.
 func isQuoted(s string) bool {
@@ -52,7 +68,12 @@ func (l *loader) checkValues() {
 
 // checkValue reports at most one of these mistakes in a setting.
 func (l *loader) checkValue(v *Variable, s setting) {
-	takesQuotedNames := s.nameEndsIn("_TABLES", "_SNAPSHOT_ORDER_BY", "_SNAPSHOT_WHERE")
+	isSQL := s.nameEndsIn("_SNAPSHOT_ORDER_BY", "_SNAPSHOT_WHERE")
+	if isSQL && l.isSQLString(s.value) {
+		l.rejectValue(v, s, errSQLString)
+		return
+	}
+	takesQuotedNames := isSQL || s.nameEndsIn("_TABLES")
 	if isQuoted(s.value) && !takesQuotedNames {
 		l.reportQuotes(v, s)
 		return

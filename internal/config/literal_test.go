@@ -93,3 +93,41 @@ func TestReadEnvFileReportsCommentsByLine(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusesSQLThatIsOnlyAString(t *testing.T) {
+	t.Parallel()
+	const mysql, postgres = "OUTBOXD_SOURCE_URL=mysql://u@h/d", "OUTBOXD_SOURCE_URL=postgres://u@h/d"
+	for _, c := range []struct {
+		source, value string
+		refused       bool
+	}{
+		{mysql, `'published_at IS NULL'`, true},
+		{mysql, `"status <> 'sent'"`, true},
+		{mysql, `'status <> ''sent'''`, true},
+		{mysql, `'status <> \'sent\''`, true},
+		{mysql, `"Sent"`, true},
+		{mysql, `"created_at", "id"`, true},
+		{postgres, `'created_at, id'`, true},
+		{postgres, `'created_at', 'id'`, true},
+		{postgres, `"Sent"`, false},
+		{postgres, `"CreatedAt", "Id"`, false},
+		{mysql, "`Sent`", false},
+		{mysql, `published_at IS NULL`, false},
+		{mysql, `'new' = status OR status = 'failed'`, false},
+		{mysql, `"new" = status OR status = "failed"`, false},
+	} {
+		for _, name := range []string{"OUTBOXD_SNAPSHOT_WHERE", "OUTBOXD_SNAPSHOT_ORDER_BY"} {
+			env := with(c.source, name+"="+c.value)
+			_, warnings, err := Load(env)
+			if (err != nil) != c.refused || len(warnings) > 0 || c.refused && !strings.Contains(err.Error(), name) {
+				t.Errorf("%s %s=%s: %v, %v; want refused: %t", c.source, name, c.value, warnings, err, c.refused)
+			}
+			if _, warnings, err := LoadLenient(env); err != nil || (len(warnings) > 0) != c.refused {
+				t.Errorf("%s %s=%s, lenient: %v, %v", c.source, name, c.value, warnings, err)
+			}
+			if _, _, _, err := LoadDevelopment(env); err != nil {
+				t.Errorf("%s %s=%s, for dev: %v", c.source, name, c.value, err)
+			}
+		}
+	}
+}

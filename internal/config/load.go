@@ -63,9 +63,25 @@ func Load(environ []string, envFile ...string) (*Config, []Warning, error) {
 	return l.c, l.warnings, l.problems.fault()
 }
 
+// LoadLenient is Load for a command that publishes nothing for good. It only warns of a value that would make a snapshot
+// or a recovery publish the wrong rows.
+func LoadLenient(environ []string, envFile ...string) (*Config, []Warning, error) {
+	c, warnings, err := Load(environ, envFile...)
+	all, _ := errors.AsType[SettingErrors](err)
+	var problems SettingErrors
+	for _, p := range all {
+		if p.Reason == errSQLString.Error() {
+			warnings = append(warnings, Warning{Name: p.Name, Text: p.Reason})
+		} else {
+			problems = append(problems, p)
+		}
+	}
+	return c, warnings, problems.fault()
+}
+
 // LoadKafka is Load for a command that uses only Kafka: it requires the brokers, but no source.
 func LoadKafka(environ []string, envFile ...string) (*Config, []Warning, error) {
-	c, warnings, err := Load(environ, envFile...)
+	c, warnings, err := LoadLenient(environ, envFile...)
 	problems, _ := errors.AsType[SettingErrors](err)
 	problems = withoutMissing(problems, "OUTBOXD_SOURCE_URL")
 	if len(c.Kafka.Brokers) == 0 && len(problems) == 0 {
@@ -83,7 +99,7 @@ func LoadKafka(environ []string, envFile ...string) (*Config, []Warning, error) 
 
 // LoadClient is Load for a command that only talks to a running instance: it requires neither a source nor brokers.
 func LoadClient(environ []string, envFile ...string) (*Config, []Warning, error) {
-	c, warnings, err := Load(environ, envFile...)
+	c, warnings, err := LoadLenient(environ, envFile...)
 	problems, _ := errors.AsType[SettingErrors](err)
 	return c, warnings, withoutMissing(problems, "OUTBOXD_SOURCE_URL", "OUTBOXD_KAFKA_BROKERS").fault()
 }
