@@ -202,8 +202,8 @@ func (e *LogGapError) Unwrap() error { return e.Err }
 // ErrFailoverLosesPosition is the Err of a check's warning that an automatic recovery makes needless.
 var ErrFailoverLosesPosition = errors.New("a failover would lose the position")
 
-// BusyError is the cause of a fault about a limit of the server that other clients have used up. They may leave at any
-// moment, so even an instance that has never worked waits.
+// BusyError is the cause of a fault about a state of the server that may end at any moment, such as a limit that other
+// clients have used up. Even an instance that has never worked waits.
 type BusyError struct{ Err error }
 
 func (e BusyError) Error() string { return e.Err.Error() }

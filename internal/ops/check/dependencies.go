@@ -17,6 +17,7 @@ const (
 	inheritanceCheck     = "pg.inheritance"
 	publicationCheck     = "pg.publication"
 	slotCheck            = "pg.slot"
+	standbyNamesCheck    = "pg.synchronous_standbys"
 	mysqlReachableCheck  = "mysql.reachable"
 	mysqlFirstStartCheck = "mysql.first_start"
 	mysqlTablesCheck     = "mysql.tables"

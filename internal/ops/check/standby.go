@@ -113,8 +113,8 @@ func (s *standby) checkStart(ctx context.Context, store checkpoint.Store) ([]pre
 		return s.db.Capabilities().CheckResume(ctx, s.saved.Position)
 	})
 	results = slices.DeleteFunc(results, func(r preflight.Result) bool {
-		stopsStart := slices.Contains([]string{pgFirstStartCheck, mysqlFirstStartCheck, publicationCheck, slotCheck}, r.ID)
-		return r.Status != preflight.Fail || !stopsStart
+		stopsStart := []string{pgFirstStartCheck, mysqlFirstStartCheck, publicationCheck, slotCheck, standbyNamesCheck}
+		return r.Status != preflight.Fail || !slices.Contains(stopsStart, r.ID)
 	})
 	return slices.Concat(results, s.checkFollowedTenants(ctx), checkParkedSink(s.saved, s.parts.Config)), nil
 }

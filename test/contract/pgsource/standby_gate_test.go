@@ -8,9 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/zap"
-	"go.uber.org/zap/zaptest/observer"
-
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
@@ -143,22 +140,22 @@ func TestNewSlotWaitsForStandby(t *testing.T) {
 }
 
 // Patroni's strict mode sets the names to * while the stream is open, when the last standby has gone.
-func TestWarnsWhenStreamBecomesSynchronousStandby(t *testing.T) {
+func TestStreamLeavesWhenItBecomesSynchronousStandby(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	patroni := d.session(t)
 	exec(t, patroni, `SET application_name = 'Patroni heartbeat'`)
-	core, logs := observer.New(zap.WarnLevel)
-	s, err := postgres.New(d.config(), zap.New(core))
-	if err != nil {
-		t.Fatal(err)
-	}
-	sourcesuite.Open(t, s, begin(t, s))
+	s := newSource(t, d.config())
+	at := begin(t, s)
+	sourcesuite.Open(t, s, at) // nothing reads it, as when Kafka is down
 	d.setStandbyNames(t, "*")
-	harness.Eventually(t, "a warning", func() bool { return logs.FilterMessageSnippet("synchronous_standby_names").Len() > 0 })
-	fix := fmt.Sprint(logs.FilterMessageSnippet("synchronous_standby_names").All()[0].ContextMap()["fix"])
-	if strings.Contains(fix, "ALTER SYSTEM") || !strings.Contains(fix, "OUTBOXD_POSTGRES_WAIT_FOR_STANDBY") { // that would override Patroni
-		t.Errorf("fix: %s", fix)
+	harness.Eventually(t, "the stream has disconnected", func() bool {
+		return d.Int(t, `SELECT count(*) FROM pg_replication_slots WHERE database = current_database() AND active`) == 0
+	})
+	_, err := s.Open(t.Context(), at)
+	f := fault.As(err)
+	if f == nil || strings.Contains(f.Fix, "ALTER SYSTEM") || !strings.Contains(f.Fix, "OUTBOXD_POSTGRES_WAIT_FOR_STANDBY") { // that would override Patroni
+		t.Errorf("the next stream: %+v", err)
 	}
 }
 

@@ -20,10 +20,7 @@ func holdCommits(f *e2e.Fixture) (release func()) {
 		_, _ = f.DB.SQL().Exec("SELECT pg_reload_conf()")
 	}
 	f.T.Cleanup(release)
-	f.Exec("ALTER SYSTEM SET synchronous_standby_names = 'absent'")
-	f.Exec("SELECT pg_reload_conf()")
-	harness.Eventually(f.T, "the setting is in effect", func() bool { return f.QueryString("SHOW synchronous_standby_names") != "" })
-	f.Exec("CHECKPOINT") // the checkpointer tells the other processes that commits must wait
+	setStandbyNames(f, "absent")
 	return release
 }
 

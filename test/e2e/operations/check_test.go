@@ -126,12 +126,13 @@ func TestMissingServerSettingsAreReported(t *testing.T) {
 		f.Exec("ALTER SYSTEM SET synchronous_standby_names = '*'")
 		f.Exec("SELECT pg_reload_conf()")
 		var printed []string
-		harness.Eventually(t, "check warns about synchronous standbys", func() bool {
+		harness.Eventually(t, "check reports the synchronous standbys", func() bool {
 			printed = f.Problem("pg.synchronous_standbys").Commands
 			return len(printed) > 0
 		})
 		f.Paste(printed...)
-		harness.Eventually(t, "the warning is gone", func() bool { return !strings.Contains(f.Run(0, "check"), "WARN pg.synchronous_standbys") })
+		harness.Eventually(t, "the failure is gone", func() bool { return f.Problem("pg.synchronous_standbys").Status == "" })
+		f.Run(0, "check")
 	})
 	t.Run("log_bin", func(t *testing.T) {
 		t.Parallel()

@@ -78,6 +78,7 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	results = append(results, c.checkDefaultPartitions(ctx, db)...)
 	results = append(results, tableWarnings...)
 	results = append(results, serverWarnings...)
+	results = append(results, c.checkStandbyNames(ctx, db)...)
 
 	err = c.Inspector.CheckReplication(ctx)
 	if err == nil {
@@ -102,6 +103,14 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 		results.Add("pg.visibility", "the server can prove that a commit is visible", err)
 	}
 	return append(results, c.checkFailover(ctx, db)...)
+}
+
+// checkStandbyNames returns a failure if no stream may be opened, because it could become a synchronous standby.
+func (c *Checker) checkStandbyNames(ctx context.Context, db *catalog.Conn) []preflight.Result {
+	if err := c.Inspector.StandbyNames().RequireUnmatched(ctx, db); err != nil {
+		return []preflight.Result{preflight.Failed(prereq.StandbyMatchCheck, err)}
+	}
+	return nil
 }
 
 // checkWALLimit warns if the slot can fill the disk. With a limit the server invalidates the slot instead, so the fix
@@ -318,7 +327,7 @@ func (c *Checker) CheckResume(ctx context.Context, saved source.Position) []pref
 	added := slices.DeleteFunc(slices.Clone(newTables), func(t pgsql.Table) bool { return savedPatterns.Has(t) })
 	appeared := pgsql.Except(newTables, added)
 
-	var results preflight.Results
+	results := preflight.Results(c.checkStandbyNames(ctx, db))
 	if latest.Snapshot != nil {
 		results.Add(firstStartCheck, "the unfinished snapshot can continue", c.requireResumable(ctx, db, latest))
 	}

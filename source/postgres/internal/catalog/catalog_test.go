@@ -68,7 +68,7 @@ func TestCountsAsStandby(t *testing.T) {
 	t.Parallel()
 	for names, want := range map[string]bool{
 		``: false, `*`: true, `FIRST 1 (*)`: true, `ANY 1 (a, *)`: true, `a, b`: false, `2 (a, b, c)`: false,
-		`FIRST 1 (a, "Outboxd/Shop-Outbox")`: true, `"outboxd/shop-outbox-2"`: false,
+		`FIRST 1 (a, "Outboxd/Shop-Outbox")`: true, `"outboxd/shop-outbox-2"`: false, `"*"`: true, `"rack*1", b`: false,
 	} {
 		if got := (Settings{SynchronousStandbys: names}).CountsAsStandby("outboxd/shop-outbox"); got != want {
 			t.Errorf("%s: %t", names, got)

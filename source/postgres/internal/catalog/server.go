@@ -3,6 +3,7 @@ package catalog
 import (
 	"context"
 	"errors"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -11,7 +12,6 @@ import (
 
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
-	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
 // ErrStandby is not a fault: it ends when the server is promoted or the address points to a primary.
@@ -57,9 +57,14 @@ func (c *Conn) RequirePgoutput(ctx context.Context) error {
 // CountsAsStandby reports whether the server may treat a session with this application_name as a synchronous standby.
 // Every commit would then wait until it is in Kafka and checkpointed.
 func (s Settings) CountsAsStandby(application string) bool {
-	names := strings.ToLower(s.SynchronousStandbys)
-	return strings.Contains(names, "*") || strings.Contains(names, strings.ToLower(pgsql.Quote(application)))
+	return slices.ContainsFunc(standbyName.FindAllString(s.SynchronousStandbys, -1), func(name string) bool {
+		name = strings.Trim(name, `"`)
+		return name == "*" || strings.EqualFold(name, application)
+	})
 }
+
+// standbyName matches a word of synchronous_standby_names.
+var standbyName = regexp.MustCompile(`"(?:[^"]|"")*"|[^\s,()"]+`)
 
 // ReadConnectionLimit returns the lower of the role's and the database's CONNECTION LIMIT.
 func (c *Conn) ReadConnectionLimit(ctx context.Context) (capability.ConnectionLimit, error) {

@@ -105,7 +105,7 @@ func (in *Inspector) CheckServer(ctx context.Context, db *catalog.Conn) (warning
 		return nil, message.Config(fault.CodeServerSetting, nil,
 			fmt.Sprintf(`wal_level is %q, logical decoding needs "logical"`, settings.WALLevel),
 			db.Provider().SetAndRestart("wal_level", "logical"))
-	case settings.CountsAsStandby(in.dialer.Client.Application): // commits would wait for outboxd
+	case in.StandbyNames().Tolerated && settings.CountsAsStandby(in.dialer.Client.Application):
 		w, err := StandbyMatchWarning(ctx, db)
 		return []preflight.Result{w}, err
 	}
@@ -260,31 +260,13 @@ func RequireVisibilitySettings(ctx context.Context, db *catalog.Conn, applicatio
 	case !settings.CountsAsStandby(application):
 		return nil
 	}
-	match, err := StandbyMatchWarning(ctx, db)
+	fix, err := standbyMatchFix(ctx, db)
 	if err != nil {
 		return err
 	}
-	return message.Config(fault.CodeServerSetting, nil,
+	return message.Config(fault.CodeServerSetting, standbyMatchCause(settings),
 		"OUTBOXD_WAIT_FOR_VISIBILITY is set, but synchronous_standby_names matches outboxd, so a commit and outboxd could wait for each other forever",
-		finding.Fix(match))
-}
-
-// StandbyMatchWarning returns the warning for a synchronous_standby_names that matches outboxd's replication
-// connection. Only its fix depends on a query, so the warning is returned even with an error.
-func StandbyMatchWarning(ctx context.Context, db *catalog.Conn) (preflight.Result, error) {
-	fix := advice.SQL("List only the real standbys, with their names in place of these:",
-		"ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby_a, standby_b)'", "SELECT pg_reload_conf()")
-	patroni, err := db.ManagedByPatroni(ctx)
-	if p := db.Provider(); p.Managed() {
-		fix = advice.Do("Ask %s support to list only the real standbys in synchronous_standby_names.", p.Name)
-	} else if patroni { // ALTER SYSTEM would override its choice of standbys
-		fix = advice.Join(
-			advice.Do("Bring a standby back: Patroni's synchronous_mode_strict uses '*' while there is none."),
-			advice.Do("With OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true, outboxd acknowledges only what a standby has."))
-	}
-	return finding.Warn(StandbyMatchCheck,
-		"synchronous_standby_names matches outboxd, so it can act as a synchronous standby: commits may wait for Kafka, or be acknowledged although no standby has them",
-		fix), err
+		fix)
 }
 
 // DefaultPartitionWarning describes the risk of moving rows out of a default partition.

@@ -9,9 +9,6 @@ import (
 	"github.com/outboxd/outboxd/preflight"
 )
 
-// StandbyMatchCheck is the id of StandbyMatchWarning.
-const StandbyMatchCheck = "pg.synchronous_standbys"
-
 // Warnings logs each warning about the server once, although every new lease and stream finds it again. The zero value
 // is ready, and it is safe for concurrent use.
 type Warnings struct{ logged sync.Map }

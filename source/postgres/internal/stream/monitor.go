@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"go.uber.org/zap"
@@ -34,8 +35,8 @@ const (
 )
 
 // monitor polls the server while a stream is open, because the stream gives no sign of rows that the server leaves out,
-// as after a table was dropped from the publication. It also measures how much WAL the slot retains, and warns if the
-// stream can be chosen as a synchronous standby.
+// as after a table was dropped from the publication. It also measures how much WAL the slot retains, and notices when
+// the stream can be chosen as a synchronous standby.
 //
 // A validation takes a dozen statements, so most checks only compare catalog.Version. If that misses a change, the
 // position keeps its old validation, and the next one still finds the change. So does the proof before a purge.
@@ -52,6 +53,9 @@ type monitor struct {
 	tenants  *tenantWatch // nil without patterns
 	warnings *prereq.Warnings
 	log      *zap.Logger
+
+	standbyNames prereq.StandbyNames
+	disconnect   func() // closes the stream's connection
 
 	validated string // the catalog.Version before the latest validation
 	skippable int    // how many more checks may rely on that validation
@@ -210,6 +214,9 @@ func (m *monitor) checkServer(ctx context.Context, db *catalog.Conn) error {
 	}
 	m.skippable = 0
 
+	if err := m.checkStandbyNames(ctx, db); err != nil {
+		return err
+	}
 	validation, needsReopen, err := m.checkTables(ctx, db)
 	if err != nil {
 		return err
@@ -220,9 +227,6 @@ func (m *monitor) checkServer(ctx context.Context, db *catalog.Conn) error {
 	}
 	settled, err := m.recordValidation(ctx, db, validation)
 	if err != nil {
-		return err
-	}
-	if err := m.checkStandbyNames(ctx, db); err != nil {
 		return err
 	}
 	if settled {
@@ -281,8 +285,20 @@ func (m *monitor) recordValidation(ctx context.Context, db *catalog.Conn, valida
 	}
 }
 
-// checkStandbyNames warns each time that synchronous_standby_names begins to match the stream.
+// checkStandbyNames ends the stream if synchronous_standby_names matches it. If that is tolerated, it warns each time
+// that a match begins.
 func (m *monitor) checkStandbyNames(ctx context.Context, db *catalog.Conn) error {
+	if !m.standbyNames.Tolerated {
+		err := m.standbyNames.RequireUnmatched(ctx, db)
+		if errors.Is(err, prereq.ErrStandbyMatch) {
+			// Ending the stream is not enough. The engine would first confirm what it has read, and if it is waiting for
+			// Kafka, the application's commits would wait with it.
+			m.endStream(err)
+			m.disconnect()
+		}
+		return err
+	}
+
 	settings, err := db.ReadSettings(ctx)
 	if err != nil {
 		return err

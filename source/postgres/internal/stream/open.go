@@ -43,6 +43,9 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 	if err := s.lease.cancelIfMoved(c.DB); err != nil {
 		return nil, err
 	}
+	if err := s.Inspector.StandbyNames().RequireUnmatched(ctx, c.DB); err != nil {
+		return nil, err
+	}
 	o := opener{
 		Streamer:    s,
 		Conns:       c,
@@ -162,6 +165,7 @@ func (o *opener) openLog(ctx context.Context, pos position.Position, confirmed p
 	visible := o.gates.newVisibilityGate()
 	mon := newMonitor(o.dialer, pos, pos.Tables(o.tables), o.validator.WALEnd, o.Bypasses, &o.Inspector.Warnings, o.Log)
 	mon.lease = o.lease
+	mon.standbyNames = o.Inspector.StandbyNames()
 	var admit pgoutput.AdmitFunc
 	if o.tenants != nil { // the configuration has patterns, so further tables can join the stream
 		mon.tenants = o.tenants
@@ -190,6 +194,7 @@ func (o *opener) openLog(ctx context.Context, pos position.Position, confirmed p
 		return nil, err
 	}
 
+	mon.disconnect = stream.Disconnect
 	return &walStream{
 		Stream:         stream,
 		retention:      mon.retention,
