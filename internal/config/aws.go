@@ -1,10 +1,12 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"net/url"
-	"slices"
 	"strings"
+
+	"github.com/outboxd/outboxd/internal/contract/login"
 )
 
 // MSKIAM is the SASL mechanism for Amazon MSK with IAM access control.
@@ -36,46 +38,43 @@ func (l *loader) deriveAWS(environ []string) {
 	}
 }
 
-// useIAM makes login, whose database URL is in the named variable, use IAM. A URL that has a password is left alone,
+// useIAM makes a login, whose database URL is in the named variable, use IAM. A URL that has a password is left alone,
 // because it is usually that of the RDS master user. An IAM token is sent like a password, so useIAM also rejects a URL
-// that disables TLS, and warns of one that does not verify the server.
-func (l *loader) useIAM(login *Login, name string, environ []string) {
+// that disables TLS, and warns of a mode that does not verify the server. Without a mode, the source withholds the token.
+func (l *loader) useIAM(as *Login, name string, environ []string) {
 	if !l.isSet(name) || l.urlHasPassword(name) {
 		return
 	}
-	login.IAM = true
+	as.IAM = true
 
-	_, query, _ := strings.Cut(login.URL, "?")
+	_, query, _ := strings.Cut(as.URL, "?")
 	params, _ := url.ParseQuery(query)
 	mode := strings.ToLower(params.Get("sslmode") + params.Get("ssl-mode")) // Postgres has the first, MySQL the second
-	verified := verifiesServer(mode, params)
 	advice := "ssl-mode=VERIFY_IDENTITY&ssl-ca=FILE"
 	if !l.c.Source.MySQL() {
 		advice = "sslmode=verify-full&sslrootcert=FILE"
-		if mode == "" && !verified { // the driver then takes the mode from the environment
-			verified = slices.ContainsFunc(environ, func(entry string) bool {
-				return strings.HasPrefix(entry, "PGSSLMODE=verify")
-			})
-		}
 	}
 
 	switch {
 	case strings.HasPrefix(mode, "disable"):
 		l.reject(l.givenName(name), "disables TLS, but OUTBOXD_SOURCE_AUTH=aws-iam requires it", advice)
-	case !verified:
-		l.warn(l.givenName(name), fmt.Sprintf("does not verify the server's certificate, so an impostor could obtain an IAM token; add %s, where FILE is a copy of https://truststore.pki.rds.amazonaws.com/global/global-bundle.pem", advice))
+	case l.choosesUnverifiedTLS(mode, params, environ):
+		l.warn(l.givenName(name), fmt.Sprintf("does not verify the server's certificate, so an impostor could obtain an IAM token; add %s, where FILE is a copy of %s", advice, login.RDSBundle))
 	}
 }
 
-// verifiesServer reports whether a URL's TLS mode, in lower case, and its parameters make the driver verify the server.
-func verifiesServer(mode string, params url.Values) bool {
-	switch mode {
-	case "require": // Postgres treats it as verify-ca if there is a CA
-		return params.Has("sslrootcert")
-	case "": // MySQL defaults to VERIFY_CA if there is a CA
-		return params.Has("ssl-ca")
+// choosesUnverifiedTLS reports whether a mode is chosen that does not verify the server. mode is the URL's, in lower case.
+func (l *loader) choosesUnverifiedTLS(mode string, params url.Values, environ []string) bool {
+	if params.Get("ssl") == "true" {
+		mode = cmp.Or(mode, "require")
 	}
-	return strings.HasPrefix(mode, "verify")
+	if !l.c.Source.MySQL() {
+		mode = cmp.Or(mode, getenv(environ, "PGSSLMODE"))
+	}
+	if mode == "require" { // Postgres treats it as verify-ca if there is a CA
+		return !params.Has("sslrootcert")
+	}
+	return mode != "" && !strings.HasPrefix(mode, "verify")
 }
 
 func (l *loader) urlHasPassword(name string) bool {

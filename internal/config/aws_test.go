@@ -14,7 +14,10 @@ func TestAWSSettings(t *testing.T) {
 		iam + " " + pg + " PGSSLMODE=verify-full":               "",
 		iam + " " + my + "?ssl-mode=verify_identity":            "",
 		iam + " " + my + "?ssl-ca=/ca":                          "",
-		iam + " " + pg:                                          "warning",
+		iam + " " + pg:                                          "", // refused when the server asks for the token
+		iam + " " + pg + "?sslrootcert=/ca":                     "",
+		iam + " " + pg + "?ssl=true":                            "warning",
+		iam + " " + pg + " PGSSLMODE=prefer":                    "warning",
 		iam + " " + pg + "?sslmode=require":                     "warning",
 		iam + " " + my + "?ssl-mode=REQUIRED&ssl-ca=/ca":        "warning",
 		iam + " " + pg + "?sslmode=disable":                     "OUTBOXD_SOURCE_URL disables TLS",

@@ -36,20 +36,22 @@ func (l *loader) checkDatabaseTrust(environ []string) {
 
 // postgresTrustsAnyCA reports whether the mode is verify-ca, and none of libpq's places has a root certificate.
 func postgresTrustsAnyCA(params url.Values, environ []string) bool {
-	getenv := func(name string) string {
-		for _, entry := range environ {
-			if value, ok := strings.CutPrefix(entry, name+"="); ok {
-				return value
-			}
-		}
-		return ""
-	}
-	if cmp.Or(params.Get("sslmode"), getenv("PGSSLMODE")) != "verify-ca" {
+	if cmp.Or(params.Get("sslmode"), getenv(environ, "PGSSLMODE")) != "verify-ca" {
 		return false
 	}
-	if cmp.Or(params.Get("sslrootcert"), getenv("PGSSLROOTCERT")) != "" {
+	if cmp.Or(params.Get("sslrootcert"), getenv(environ, "PGSSLROOTCERT")) != "" {
 		return false
 	}
-	_, err := os.Stat(filepath.Join(getenv("HOME"), ".postgresql", "root.crt"))
+	_, err := os.Stat(filepath.Join(getenv(environ, "HOME"), ".postgresql", "root.crt"))
 	return err != nil
+}
+
+// getenv returns a variable of environ, or "".
+func getenv(environ []string, name string) string {
+	for _, entry := range environ {
+		if value, ok := strings.CutPrefix(entry, name+"="); ok {
+			return value
+		}
+	}
+	return ""
 }

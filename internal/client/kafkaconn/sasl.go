@@ -18,6 +18,7 @@ import (
 	"github.com/xdg-go/scram"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
@@ -113,10 +114,7 @@ func reauthTime(lifetime time.Duration) time.Time {
 // checkPlaintext refuses to send a reusable secret unencrypted to another host.
 func checkPlaintext(sasl *connection.SASL, remote net.Addr, address string) error {
 	sendsSecret := sasl.Mechanism == connection.Plain || sasl.Mechanism == connection.OAuthBearer
-	if sasl.AllowPlaintext || !sendsSecret {
-		return nil
-	}
-	if tcp, ok := remote.(*net.TCPAddr); ok && tcp.IP.IsLoopback() {
+	if sasl.AllowPlaintext || !sendsSecret || login.Local(remote) {
 		return nil
 	}
 	return fault.Config(fault.CodeConfig,

@@ -238,6 +238,8 @@ func TestTLS(t *testing.T) {
 		check(t, role, address, "sslmode=prefer", "", "plain")
 		check(t, role, address, "sslmode=require", fault.CodeConfig, "offers no TLS")
 		check(t, role, address, "sslmode=verify-full&sslrootcert="+ca.File, fault.CodeConfig, "offers no TLS")
+		check(t, role, address, "sslrootcert="+ca.File, fault.CodeConfig, "offers no TLS")
+		check(t, role, address, "sslrootcert="+ca.File+"&sslmode=prefer", "", "plain")
 	})
 	t.Run("TLS offered", func(t *testing.T) {
 		d.EnableTLS(t, ca, "localhost", time.Hour)
@@ -246,6 +248,8 @@ func TestTLS(t *testing.T) {
 			"sslmode=verify-ca&sslrootcert=" + ca.File: "TLS", "sslmode=verify-full&sslrootcert=" + ca.File: "TLS"} {
 			check(t, role, address, parameters, "", want)
 		}
+		check(t, role, address, "sslrootcert="+ca.File, "", "TLS")
+		check(t, role, address, "sslrootcert="+otherCA.File, fault.CodeConfig, "unknown authority")
 		for _, mode := range []string{"require", "verify-ca", "verify-full"} {
 			check(t, role, address, "sslmode="+mode+"&sslrootcert="+otherCA.File, fault.CodeConfig, "unknown authority")
 		}

@@ -76,6 +76,8 @@ type Client struct {
 	silent   *silent.Hosts
 	log      *zap.Logger
 
+	dialSocket func(ctx context.Context, network, addr string) (net.Conn, error)
+
 	// These are the latest of their kind, and are shared with the clones.
 	futileWait *atomic.Pointer[gtidWait]
 	lastWrite  *atomic.Pointer[lastWrite]
@@ -103,6 +105,7 @@ func New(cfg Config, log *zap.Logger) (*Client, error) {
 		serverID: cmp.Or(cfg.ServerID, deriveServerID(cfg.Name, e)),
 		dumpLock: dumpLockName(cfg.Name, e.database),
 
+		dialSocket: new(net.Dialer).DialContext,
 		futileWait: new(atomic.Pointer[gtidWait]),
 		lastWrite:  new(atomic.Pointer[lastWrite]),
 	}, nil
@@ -329,22 +332,27 @@ func (c *Client) dial(ctx context.Context, addr string, as login.Credentials, tl
 	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
 
-	dialSocket := (&net.Dialer{}).DialContext
+	dialSocket := c.dialSocket
 	if c.Pinned == "" && len(c.endpoint.addrs) > 1 { // another host may be waiting for its turn
 		dialSocket = c.silent.Dialer(dialSocket, ConnectTimeout)
 	}
 
 	// The library's handshake takes no context, so the end of ctx has to interrupt the socket.
 	stopWatching := func() bool { return true } // replaced once there is a socket; false means that ctx has ended
+	var guard passwordGuard
 	openSocket := func(ctx context.Context, network, address string) (net.Conn, error) {
 		socket, err := dialSocket(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
 		stopWatching = interruptWhenDone(ctx, socket)
-		return &readahead.Conn{Conn: lockguard.New(socket)}, nil
+		guard.Conn = socket
+		return &readahead.Conn{Conn: lockguard.New(&guard)}, nil
 	}
 	configure := func(conn *client.Conn) error {
+		if c.endpoint.defaultMode && !login.Local(guard.RemoteAddr()) {
+			guard.login = conn
+		}
 		if err := conn.SetCollation("utf8mb4_general_ci"); err != nil { // MariaDB lacks the library's default
 			return err
 		}
@@ -358,6 +366,10 @@ func (c *Client) dial(ctx context.Context, addr string, as login.Credentials, tl
 	// The library infers the network from addr. The session has no default database.
 	conn, err := client.ConnectWithDialer(ctx, "", addr, as.User, as.Password, "", openSocket, configure)
 	interrupted := !stopWatching()
+	guard.login = nil
+	if guard.withheld {
+		return nil, login.ClearTextRefusal(c.iamToken != nil, "ssl-mode=VERIFY_IDENTITY&ssl-ca=FILE", "ssl-mode=PREFERRED")
+	}
 	if interrupted && err == nil { // the handshake finished, but the socket is no longer usable
 		_ = conn.Close()
 		return nil, context.Cause(ctx)

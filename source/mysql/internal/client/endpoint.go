@@ -20,6 +20,7 @@ type endpoint struct {
 	addrs          []string
 	database       string
 	ssl            tlsOptions
+	defaultMode    bool         // the URL names neither a TLS mode nor a CA
 	seek           *SeekTimeout // shared by every dump from these addresses
 }
 
@@ -99,9 +100,9 @@ func (e *endpoint) applyParameters(values url.Values) error {
 		return errors.New("has no host")
 	}
 	if e.ssl.mode == "" { // as in the mysql client, ssl-ca implies verification
-		e.ssl.mode = "PREFERRED"
-		if e.ssl.ca != "" {
-			e.ssl.mode = "VERIFY_CA"
+		e.ssl.mode = "VERIFY_CA"
+		if e.ssl.ca == "" {
+			e.ssl.mode, e.defaultMode = "PREFERRED", true
 		}
 	}
 	_, err := e.ssl.config()

@@ -112,7 +112,7 @@ func explainIAM(user string, err error) error {
 		return fault.Config(fault.CodeAccessDenied, fix, err, "IAM authentication failed for user %q", user)
 
 	case errors.As(err, new(*tls.CertificateVerificationError)):
-		const fix = "Download https://truststore.pki.rds.amazonaws.com/global/global-bundle.pem, set ssl-ca to its path, and connect to the RDS endpoint itself."
+		const fix = "Download " + login.RDSBundle + ", set ssl-ca to its path, and connect to the RDS endpoint itself."
 		return fault.Config(fault.CodeConfig, fix, err, "the server's certificate could not be verified")
 
 	case lacksTLS(err):

@@ -139,7 +139,7 @@ func (c Client) config(params map[string]string) (*pgx.ConnConfig, error) {
 	if err := checkFileSizes(c.URL); err != nil {
 		return nil, err
 	}
-	cfg, err := pgx.ParseConfig(c.URL)
+	cfg, defaultMode, err := parseURL(c.URL)
 	if err != nil { // pgx masks the password in this error
 		return nil, parseError(c.URL, err)
 	}
@@ -148,6 +148,9 @@ func (c Client) config(params map[string]string) (*pgx.ConnConfig, error) {
 		if err := c.useIAM(&cfg.Config); err != nil {
 			return nil, err
 		}
+	}
+	if defaultMode {
+		withholdClearPassword(&cfg.Config)
 	}
 	if cfg.ConnectTimeout == 0 {
 		cfg.ConnectTimeout = connectTimeout
@@ -206,7 +209,11 @@ func (c Client) open(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error
 		cfg.User = cmp.Or(as.User, urlUser)
 		cfg.Password = cmp.Or(as.Password, urlPassword)
 		conn, err = pgx.ConnectConfig(ctx, cfg)
-		if err != nil {
+		switch {
+		case err == nil:
+		case withheldPassword(&cfg.Config, err):
+			err = login.ClearTextRefusal(c.IAMToken != nil, "sslmode=verify-full&sslrootcert=FILE", "sslmode=prefer")
+		default:
 			err = explainFailure(&cfg.Config, replication, err)
 		}
 		return false, err // PostgreSQL does not lock an account after failed logins

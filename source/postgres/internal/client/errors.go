@@ -126,7 +126,7 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 
 	case requiresTLS(c) && strings.Contains(err.Error(), "server refused TLS connection"): // pgx has no type for it
 		const fix = "Enable ssl on the server, or use sslmode=prefer to allow an unencrypted connection."
-		return fault.Config(fault.CodeConfig, fix, err, "the server offers no TLS, but sslmode requires it")
+		return fault.Config(fault.CodeConfig, fix, err, "the server offers no TLS, but sslmode or sslrootcert requires it")
 
 	case fromServer && rejectsPlaintext(pg) && !offersTLS(c):
 		fix := "Set sslmode=require or verify-full in OUTBOXD_SOURCE_URL."

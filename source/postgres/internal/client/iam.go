@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
@@ -81,7 +82,7 @@ func explainIAM(c *pgconn.Config, replication bool, cause error) error {
 	case rejected:
 		return message.Config(fault.CodeAccessDenied, cause, fmt.Sprintf("IAM authentication failed for role %q", c.User), enableIAM)
 	case certificateRejected(cause):
-		const fix = "Download https://truststore.pki.rds.amazonaws.com/global/global-bundle.pem, set sslrootcert to its path, and connect to the RDS endpoint itself."
+		const fix = "Download " + login.RDSBundle + ", set sslrootcert to its path, and connect to the RDS endpoint itself."
 		return fault.Config(fault.CodeConfig, fix, cause, "the server's certificate is not accepted")
 	case strings.Contains(cause.Error(), "server refused TLS connection"):
 		const fix = "Connect to the RDS endpoint itself, or unset OUTBOXD_SOURCE_AUTH."

@@ -1,12 +1,10 @@
 package client
 
 import (
-	"cmp"
 	"crypto/x509"
 	"errors"
 	"maps"
 	"net/url"
-	"os"
 	"slices"
 	"strings"
 
@@ -74,10 +72,8 @@ func urlParams(sourceURL string) url.Values {
 // checkFileSizes rejects oversized files named by the URL or by libpq's variables, because pgx reads them without a
 // limit. pgx reports unreadable files itself.
 func checkFileSizes(sourceURL string) error {
-	params := urlParams(sourceURL)
 	for _, name := range []string{"sslrootcert", "sslcert", "sslkey", "passfile", "servicefile"} {
-		variable := "PG" + strings.ToUpper(name)
-		path := cmp.Or(params.Get(name), os.Getenv(variable))
+		path := parameter(sourceURL, name)
 		if path == "" {
 			continue
 		}
@@ -89,7 +85,7 @@ func checkFileSizes(sourceURL string) error {
 			_, err = boundedfile.Read(path, boundedfile.Secret)
 		}
 		if errors.Is(err, boundedfile.ErrTooLarge) {
-			return fault.Config(fault.CodeConfig, "Correct "+name+" in OUTBOXD_SOURCE_URL, or "+variable+".", err,
+			return fault.Config(fault.CodeConfig, "Correct "+name+" in OUTBOXD_SOURCE_URL, or PG"+strings.ToUpper(name)+".", err,
 				"the file given as %s cannot be used", name)
 		}
 	}
@@ -99,7 +95,7 @@ func checkFileSizes(sourceURL string) error {
 // parseError explains why pgx rejected a URL. pgx reads the TLS files itself, and finds no PEM after a byte order mark.
 func parseError(sourceURL string, err error) error {
 	for _, name := range []string{"sslrootcert", "sslcert", "sslkey"} {
-		path := cmp.Or(urlParams(sourceURL).Get(name), os.Getenv("PG"+strings.ToUpper(name)))
+		path := parameter(sourceURL, name)
 		content, _ := boundedfile.Read(path, boundedfile.PEM) // pgx's error, err, covers an unreadable file
 		if boundedfile.HasByteOrderMark(content) {
 			return fault.Config(fault.CodeConfig, "Save the file as ASCII.", err,
