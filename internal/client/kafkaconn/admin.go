@@ -23,12 +23,15 @@ const (
 	adminRetryDelay = 100 * time.Millisecond
 )
 
-// CreateTopic asks the controller to create a topic, or with validateOnly whether it would. If the preferred settings
-// are rejected, it retries with only the required ones. It reports false if the topic already exists.
+// CreateTopic asks the controller to create a topic, or with validateOnly whether it would. The topic is made as durable
+// as the brokers allow, and as the spec describes it if they refuse that. It reports false if the topic already exists.
 func CreateTopic(controller *sarama.Broker, spec TopicSpec, validateOnly bool) (created bool, err error) {
-	err = requestTopic(controller, spec, validateOnly)
-	if SettingsRejected(err) {
-		err = requestTopic(controller, spec.Minimal(), validateOnly)
+	var durable []TopicSpec
+	if !validateOnly { // the last request decides whether the topic can be created at all
+		durable, err = durableSpecs(controller, spec)
+	}
+	if err == nil {
+		err = requestFirstAllowed(controller, append(durable, spec), validateOnly)
 	}
 	if errors.Is(err, sarama.ErrTopicAlreadyExists) {
 		return false, nil
@@ -36,25 +39,42 @@ func CreateTopic(controller *sarama.Broker, spec TopicSpec, validateOnly bool) (
 	return err == nil, err
 }
 
-// requestTopic sends one CreateTopics request.
-func requestTopic(controller *sarama.Broker, spec TopicSpec, validateOnly bool) error {
+// requestFirstAllowed requests each spec until one is not refused. If a spec's preferred settings are rejected, it
+// first retries with only the required ones.
+func requestFirstAllowed(controller *sarama.Broker, specs []TopicSpec, validateOnly bool) (err error) {
+	for _, spec := range specs {
+		_, err = requestTopic(controller, spec, validateOnly)
+		if SettingsRejected(err) {
+			_, err = requestTopic(controller, spec.Minimal(), validateOnly)
+		}
+		if !refused(err) {
+			break
+		}
+	}
+	return err
+}
+
+// requestTopic sends one CreateTopics request. The result is empty if the brokers do not describe the topic.
+func requestTopic(controller *sarama.Broker, spec TopicSpec, validateOnly bool) (topic sarama.CreatableTopicResult, _ error) {
 	details := map[string]*sarama.TopicDetail{spec.Name: spec.detail()}
 	request := sarama.NewCreateTopicsRequest(sarama.MaxVersion, details, createTimeout, validateOnly)
 	response, err := controller.CreateTopics(request)
 	if err != nil {
-		return err
+		return topic, err
 	}
 
 	result := response.TopicErrors[spec.Name]
 	switch {
 	case result == nil:
-		return sarama.ErrIncompleteResponse
+		return topic, sarama.ErrIncompleteResponse
 	case lacksBrokers(result):
-		return fmt.Errorf("no broker is available: %s", *result.ErrMsg)
+		return topic, fmt.Errorf("no broker is available: %s", *result.ErrMsg)
 	case result.Err != sarama.ErrNoError:
-		return result
+		return topic, result
+	case response.TopicResults[spec.Name] != nil:
+		topic = *response.TopicResults[spec.Name]
 	}
-	return nil
+	return topic, nil
 }
 
 // lacksBrokers reports whether a topic was refused because every broker is starting, stopping or out of touch with the

@@ -16,7 +16,7 @@ func TestCreateTopicWithoutAvailableBrokersIsTemporary(t *testing.T) {
 		"The target replication factor of 3 cannot be reached because only 1 broker(s) are registered.":                              true,
 	} {
 		server := sarama.NewMockBroker(t, 1)
-		server.SetHandlerByMap(map[string]sarama.MockResponse{"CreateTopicsRequest": sarama.NewMockWrapper(&sarama.CreateTopicsResponse{
+		server.SetHandlerByMap(map[string]sarama.MockResponse{"MetadataRequest": sarama.NewMockMetadataResponse(t), "CreateTopicsRequest": sarama.NewMockWrapper(&sarama.CreateTopicsResponse{
 			Version:      sarama.NewCreateTopicsRequest(sarama.MaxVersion, nil, 0, false).Version,
 			TopicErrors:  map[string]*sarama.TopicError{"events": {Err: sarama.ErrInvalidReplicationFactor, ErrMsg: &message}},
 			TopicResults: map[string]*sarama.CreatableTopicResult{"events": {}},

@@ -25,13 +25,15 @@ func (c Cluster) EventHubs() bool {
 		c.inDomain(".servicebus.windows.net", ".servicebus.usgovcloudapi.net", ".servicebus.chinacloudapi.cn")
 }
 
+// autoMQSetting is a topic setting that only AutoMQ has.
+const autoMQSetting = "automq.table.topic.enable"
+
 // AutoMQ reports whether the brokers of a topic are AutoMQ, which keeps its records in object storage and gives every
 // partition one replica. It goes by a setting that only AutoMQ's topics have, and so needs DescribeConfigs on the topic.
 func (c Cluster) AutoMQ(ctx context.Context, topic string) (found bool) {
-	const setting = "automq.table.topic.enable"
 	_ = c.withClient(ctx, func(client sarama.Client) error { // a cluster that cannot be asked counts as Apache Kafka
-		settings, err := TopicSettings(ctx, client, topic, setting)
-		_, found = settings[setting]
+		settings, err := TopicSettings(ctx, client, topic, autoMQSetting)
+		_, found = settings[autoMQSetting]
 		return err
 	})
 	return found

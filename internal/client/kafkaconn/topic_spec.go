@@ -8,7 +8,7 @@ import (
 )
 
 // TopicSpec describes a topic that outboxd creates. Both the create request and the command that is printed for an
-// operator derive from it. Whatever it omits is inherited from the brokers.
+// operator derive from it. Whatever it omits is inherited from the brokers, unless [CreateTopic] can make it more durable.
 type TopicSpec struct {
 	Name        string
 	Partitions  int32 // below 1: the brokers' default

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -38,6 +39,51 @@ func TestCreatedTopicsUseConfiguredReplicationFactor(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A cluster of three has Kafka's own defaults, one replica of which one must be in sync. Then it loses a broker.
+func TestCreatedTopicsAreDurableDespiteKafkasDefaults(t *testing.T) {
+	restartWithDefaults := func(settings, inSync string) {
+		harness.Setenv(t, "OUTBOXD_TEST_KAFKA_SETTINGS", settings)
+		harness.Ctl(t, "stop", "kafka3")
+		harness.Ctl(t, "start", "kafka3")
+		harness.RunKafkaCommand(t, "kafka-configs.sh --bootstrap-server "+harness.Brokers(t)[0]+" --alter --entity-type brokers --entity-default --add-config min.insync.replicas="+inSync)
+	}
+	defer restartWithDefaults("", "2")
+	restartWithDefaults("default.replication.factor=1", "1")
+
+	publish := func(live int, wantInSync string) {
+		harness.Eventually(t, "the live brokers are known", func() bool {
+			var brokers kadm.BrokerDetails
+			_ = tryAdmin(t, func(ctx context.Context, c *kadm.Client) (err error) { brokers, err = c.ListBrokers(ctx); return err })
+			return len(brokers) == live
+		})
+		o := harness.NewOutbox(t, "postgres", 1)
+		events, dead := harness.Unique("events-"), harness.Unique("dead-letter-")
+		harness.DeleteTopicsLater(t, events, dead)
+		o.Env["OUTBOXD_TOPIC"], o.Env["OUTBOXD_KAFKA_CREATE_TOPICS"] = events, "true"
+		o.Env["OUTBOXD_ON_REJECT"], o.Env["OUTBOXD_DEAD_LETTER_TOPIC"] = "dead-letter", dead
+		p := harness.Start(t, harness.Command{Env: o.Env})
+		p.WaitActive(t)
+		o.Commit(t, 10)
+		harness.Eventually(t, "the events are delivered", func() bool { n, _ := p.Metric("outboxd_events_delivered_total"); return n >= 10 })
+		p.Stop(t)
+		for _, topic := range []string{events, dead, strings.TrimPrefix(o.Env["OUTBOXD_CHECKPOINT"], "kafka:")} {
+			if got := len(describe(t, topic).Partitions[0].Replicas); got != live {
+				t.Errorf("topic %s has %d replicas on %d live brokers", topic, got, live)
+			}
+			admin(t, func(ctx context.Context, c *kadm.Client) error {
+				configs, err := c.DescribeTopicConfigs(ctx, topic)
+				if err == nil && !slices.ContainsFunc(configs[0].Configs, func(c kadm.Config) bool { return c.Key+"="+c.MaybeValue() == wantInSync }) {
+					t.Errorf("topic %s lacks %s", topic, wantInSync)
+				}
+				return err
+			})
+		}
+	}
+	publish(3, "min.insync.replicas=2")
+	harness.Ctl(t, "stop", "kafka3-3")
+	publish(2, "min.insync.replicas=1")
 }
 
 // From Kafka 4.1, a cluster stores a default of its own, which overrides the brokers' files.
