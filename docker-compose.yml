@@ -71,6 +71,7 @@ services:
       OUTBOXD_KAFKA_CREATE_TOPICS: "true"
       OUTBOXD_KAFKA_COMPRESSION: none # some consumers need an extra package for the default, lz4
       OUTBOXD_HTTP_ADDR: :8080
+      OUTBOXD_HIDE_KEYS: "false" # the port is published only on loopback
     ports: ["127.0.0.1:8080:8080"]
     # No depends_on: outboxd waits for the database and the brokers. It exits while the table is missing, so it must be
     # restarted until your migrations have run. If the table has rows by then, its log asks you to set OUTBOXD_START.
@@ -109,6 +110,7 @@ services:
       OUTBOXD_KAFKA_CREATE_TOPICS: "true"
       OUTBOXD_KAFKA_COMPRESSION: none # some consumers need an extra package for the default, lz4
       OUTBOXD_HTTP_ADDR: :8080
+      OUTBOXD_HIDE_KEYS: "false" # the port is published only on loopback
     ports: ["127.0.0.1:8081:8080"]
     restart: unless-stopped
     stop_grace_period: 30s

@@ -89,6 +89,9 @@ func TestComposeFileConfiguresItsConnectors(t *testing.T) {
 		if service.Restart != "unless-stopped" {
 			t.Errorf("%s has restart: %s, want unless-stopped, which outlasts the migrations", name, service.Restart)
 		}
+		if settings["OUTBOXD_HIDE_KEYS"] != "false" {
+			t.Errorf("%s hides the keys on its status page", name)
+		}
 		if codec := settings["OUTBOXD_KAFKA_COMPRESSION"]; codec != "none" {
 			t.Errorf("%s compresses with %s, want none, which every consumer reads", name, codec)
 		}

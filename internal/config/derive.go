@@ -1,6 +1,10 @@
 package config
 
-import "slices"
+import (
+	"net"
+	"slices"
+	"strconv"
+)
 
 // derive computes the defaults that depend on other settings.
 func (l *loader) derive() {
@@ -9,6 +13,7 @@ func (l *loader) derive() {
 	l.c.Kafka.Security.PasswordFix = l.settings["OUTBOXD_KAFKA_SASL_PASSWORD"].passwordFix()
 	c.HTTPViewToken = l.secretOf("OUTBOXD_HTTP_VIEW_TOKEN")
 	c.HTTPToken = l.secretOf("OUTBOXD_HTTP_TOKEN")
+	l.deriveHideKeys()
 
 	l.deriveConnectorName() // first, because the next two use it
 	l.deriveCheckpoint()
@@ -18,6 +23,17 @@ func (l *loader) derive() {
 	c.values = slices.DeleteFunc(c.values, func(v Value) bool {
 		return v.Origin == "default" && !appliesTo(v.Name, c.Source)
 	})
+}
+
+// deriveHideKeys hides the keys, which are often personal data, if anybody on the network could read them.
+func (l *loader) deriveHideKeys() {
+	c := l.c
+	if l.isSet("OUTBOXD_HIDE_KEYS") {
+		return
+	}
+	host, _, _ := net.SplitHostPort(c.HTTPAddr)
+	c.HideKeys = c.HTTPAddr != "" && !isLoopback(host) && c.HTTPViewToken == nil
+	l.recordDerived("OUTBOXD_HIDE_KEYS", strconv.FormatBool(c.HideKeys))
 }
 
 func (l *loader) deriveConnectorName() {

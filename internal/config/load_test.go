@@ -283,6 +283,30 @@ func TestRejectsInvalidSettings(t *testing.T) {
 }
 
 // The view token must not authorize commands.
+func TestKeysAreHiddenFromAnOpenListener(t *testing.T) {
+	t.Parallel()
+	for settings, want := range map[string]bool{
+		"":                         false,
+		"HTTP_ADDR=localhost:8080": false,
+		"HTTP_ADDR=[::1]:8080":     false,
+		"HTTP_ADDR=:8080":          true,
+		"HTTP_ADDR=0.0.0.0:8080":   true,
+		"HTTP_ADDR=relay:8080":     true,
+		"HTTP_ADDR=:8080 HTTP_TOKEN=0123456789abcdef":      true, // it does not guard the page
+		"HTTP_ADDR=:8080 HTTP_VIEW_TOKEN=0123456789abcdef": false,
+		"HTTP_ADDR=:8080 HIDE_KEYS=false":                  false,
+		"HIDE_KEYS=true":                                   true,
+	} {
+		env := with()
+		for s := range strings.FieldsSeq(settings) {
+			env = append(env, Prefix+s)
+		}
+		if c, _, err := Load(env); err != nil || c.HideKeys != want {
+			t.Errorf("%s: HideKeys = %v, want %v; %v", settings, c.HideKeys, want, err)
+		}
+	}
+}
+
 func TestViewAndCommandTokensMustDiffer(t *testing.T) {
 	t.Parallel()
 	const view, act = "OUTBOXD_HTTP_VIEW_TOKEN=", "OUTBOXD_HTTP_TOKEN="

@@ -385,7 +385,7 @@ func sinkVariables() []Variable {
 		{
 			Name:        "OUTBOXD_KAFKA_TOPIC_REPLICATION",
 			Default:     "-1",
-			Description: "Replication factor of every topic that outboxd creates, including the checkpoint and dead-letter topics. `-1` uses the broker default.",
+			Description: "Replication factor of every topic that outboxd creates, including the checkpoint and dead-letter topics. `-1` uses the broker default, or up to three replicas if that is one.",
 			kind:        integer(func(c *Config) *int { return &c.Kafka.TopicReplication }, 32767, brokerDefault),
 		},
 	}
@@ -486,7 +486,7 @@ func httpAndLogVariables() []Variable {
 		},
 		{
 			Name:        "OUTBOXD_HIDE_KEYS",
-			Default:     "false",
+			Unset:       "`true`, unless `OUTBOXD_HTTP_ADDR` is on loopback or a view token is set",
 			Description: "Hide the keys of recent and parked events on the status page and in `/status`.",
 			kind:        boolean(func(c *Config) *bool { return &c.HideKeys }),
 		},

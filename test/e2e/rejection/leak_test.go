@@ -113,3 +113,37 @@ func TestRejectionsLeakNoPayloads(t *testing.T) {
 		})
 	}
 }
+
+// The image and the chart listen on every address, with no view token. The commands that have the token still see keys.
+func TestOpenListenerShowsNoKeys(t *testing.T) {
+	t.Parallel()
+	const key = "ada-lovelace"
+	f := e2e.NewFixture(t, e2e.On("postgres"))
+	f.WithDeadLetter()
+	f.WithLimitedTopics()
+	loopback := f.Env["OUTBOXD_HTTP_ADDR"]
+	p := f.Start("OUTBOXD_HTTP_ADDR=" + strings.TrimPrefix(loopback, "127.0.0.1"))
+	p.HTTP = "http://" + loopback
+	p.WaitActive(t)
+	f.CommitEvent(key, 10)
+	f.CommitEvent(key, 30000)
+	harness.Eventually(t, "the event is parked", func() bool { return f.ParkedList()[f.Topics[0]+"/"+key] == 1 })
+
+	for _, path := range []string{"/", "/status", "/readyz", "/metrics"} {
+		_, body := p.Get(path)
+		e2e.RequireText(t, body, key, false)
+	}
+	stream, err := http.Get(p.HTTP + "/events")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = stream.Body.Close() }()
+	lines, found := bufio.NewScanner(stream.Body), false
+	for !found && lines.Scan() {
+		e2e.RequireText(t, lines.Text(), key, false)
+		found = strings.Contains(lines.Text(), `"hidden"`)
+	}
+	if !found {
+		t.Errorf("the stream ended before an event with a hidden key: %v", lines.Err())
+	}
+}
