@@ -26,6 +26,10 @@ type Mapping struct {
 	RowID string `json:"-"`
 	// TimestampColumn is Timestamp if that is a stored column, and "" if it is derived.
 	TimestampColumn string `json:"-"`
+	// DefaultTopic means that no setting decides whether the topic has the aggregate type or the table's name, but only
+	// whether the table has such a column. DefaultKey is the same for the aggregate ID and the event ID.
+	DefaultTopic bool `json:"-"`
+	DefaultKey   bool `json:"-"`
 }
 
 // Describe returns the mapping for table. The error is a *fault.Error that lists the table's columns and the variables
@@ -49,6 +53,8 @@ func (p *plan) mapping() Mapping {
 		Timestamp:     p.columnName(p.timestamp),
 		Topic:         p.template,
 		Warning:       p.warning,
+		DefaultTopic:  p.rules.topic == nil && p.rules.rewrite == nil && p.rules.cfg.Columns.AggregateType == "",
+		DefaultKey:    p.rules.cfg.Columns.AggregateID == "",
 	}
 	if p.derivedAt(p.rowID) == nil {
 		m.RowID = p.columnName(p.rowID)

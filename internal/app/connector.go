@@ -125,7 +125,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	cfg.Route = recent.Watch(cfg.Route)
 	cfg.Published = watcher.Published
 	cfg.Inspect = conn.inspect
-	cfg.CheckStandby = func(ctx context.Context) error { return check.Standby(ctx, p) }
+	cfg.CheckStandby = func(ctx context.Context) error { return check.Standby(ctx, p, cfg.Validated()) }
 	if c.UsesKafka() {
 		cfg.KeepWarm = p.Cluster().KeepWarm
 	}

@@ -51,6 +51,11 @@ func EngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.
 		letters = p.NewDeadLetters()
 	}
 
+	today := p.Today()
+	if o.Development { // a developer's migrations take effect at once
+		today.RefuseMigration = nil
+	}
+
 	return pipeline.Config{
 		Name: p.Name,
 		Log:  o.Log.Named("pipeline"),
@@ -83,7 +88,7 @@ func EngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.
 
 		Mappings:  mappings.Current,
 		Validated: mappings.Tables,
-		Today:     p.Today(),
+		Today:     today,
 		Counted:   routing.CountedColumns(p.Config),
 		Tables:    tables,
 

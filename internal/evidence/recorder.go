@@ -58,7 +58,7 @@ type RecorderConfig struct {
 type Recorder struct {
 	cfg   RecorderConfig
 	tally tallyKeeper
-	today todaysSettings // only for Resume and Count, which do not run concurrently
+	today todaysSettings // only for Resume, FirstRefused and Count, which do not run concurrently
 
 	// baseline is the latest background count of the rows that predate the tally, or nil. It needs no lock, because the
 	// engine sets it only while no stream is being read.

@@ -35,7 +35,8 @@ func (r *Recorder) recordSettings(ctx context.Context) {
 	defer cancel()
 	r.today = todaysSettings{Today: r.cfg.Today, cluster: r.cfg.Today.cluster(limited, last)}
 
-	tables := r.cfg.Validated()
+	// A table whose migration is refused keeps its settings, because the log may still have rows from before it.
+	tables := slices.DeleteFunc(slices.Clone(r.cfg.Validated()), func(t *source.Table) bool { return r.refuseMigration(t) != nil })
 	var listed map[string]source.RowSet
 	if slices.ContainsFunc(tables, func(t *source.Table) bool { return r.isWorthListing(t, fewRows) }) {
 		listed = r.listPublished(ctx)
@@ -121,6 +122,10 @@ func (r *Recorder) changeSettingsLocked(t *source.Table, listed map[string]sourc
 		r.encodingStale = true
 	}
 	if record.Settings.Known() && !record.Settings.Differ(today) {
+		if last := &record.Settings; last.TopicBy != today.TopicBy || last.KeyBy != today.KeyBy {
+			last.TopicBy, last.KeyBy = today.TopicBy, today.KeyBy
+			r.encodingStale = true
+		}
 		return moved
 	}
 	rows, isListed := listed[name]

@@ -61,6 +61,7 @@ func Replay(ctx context.Context, p *wiring.Parts, o replay.Options, log *zap.Log
 			note, _ := store.LoadPurgeNote(ctx)
 			return note
 		},
+		Today:   p.Today(),
 		Encoder: encoder,
 		Sink:    p.SinkConfig(),
 	}, o, log)

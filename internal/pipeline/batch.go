@@ -83,6 +83,12 @@ func (b *batch) removeFirst(n int) {
 	b.buffer = nil
 }
 
+// endBefore removes the transaction of row i and all later ones from a batch that is not routed yet.
+func (b *batch) endBefore(i int) {
+	n, pos := b.boundaryBefore(i)
+	b.Rows, b.Position, b.CaughtUp = b.Rows[:n], pos, false
+}
+
 // slice returns the routed rows from i up to j as a batch that ends at pos.
 func (b *batch) slice(i, j int, pos source.Position) *batch {
 	return &batch{

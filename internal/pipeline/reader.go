@@ -43,6 +43,7 @@ type reader struct {
 	recorder   *evidence.Recorder
 
 	postponed *batch // what remains of a batch that has to wait for a schema from the Schema Registry
+	stop      error  // why nothing may follow the last batch
 	caughtUp  bool   // nothing was waiting in the log when the stream was last asked
 }
 
@@ -142,6 +143,9 @@ func (r *reader) read(ctx, untilOperation context.Context) (batch, error) {
 		r.postponed = nil
 		return *b, nil
 	}
+	if r.stop != nil {
+		return batch{}, r.stop
+	}
 
 	received, err := r.receive(ctx, untilOperation)
 	switch {
@@ -166,6 +170,11 @@ func (r *reader) read(ctx, untilOperation context.Context) (batch, error) {
 	r.countDelivered(ctx, alreadyDelivered)
 	if r.filter != nil {
 		b.filter(r.filter)
+	}
+	// The earlier transactions are still published, because the setting that lifts this stop may not suit their rows.
+	if i, err := r.recorder.FirstRefused(b.Rows); err != nil {
+		b.endBefore(i)
+		r.stop = err
 	}
 	if r.publisher.recycler != nil && len(b.Rows) > 0 {
 		r.publisher.recycler.adopt(&b)

@@ -18,7 +18,7 @@ import (
 // A table is added when the source validates it. The source validates all its tables when it acquires the lease, so the
 // mappings are complete from then on.
 //
-// It is safe for concurrent use. Collector and Current also accept a nil receiver, which collects nothing.
+// It is safe for concurrent use. Its methods also accept a nil receiver, which collects nothing.
 type Mappings struct {
 	mu          sync.Mutex
 	tables      map[string]evidence.Mapping
@@ -61,6 +61,9 @@ func (s *Mappings) Current() map[string]evidence.Mapping {
 
 // Tables returns the tables that have a mapping.
 func (s *Mappings) Tables() []*source.Table {
+	if s == nil {
+		return nil
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Collect(maps.Values(s.definitions))

@@ -21,6 +21,7 @@ func Today(c *config.Config, clusterID func(context.Context) (string, error)) ev
 	today := evidence.Today{
 		Settings:        func(t *source.Table) evidence.Settings { return settingsOf(c, t) },
 		Place:           func(table string) string { return describePlace(c, table) },
+		RefuseMigration: func(m evidence.Migration) error { return refuseMigration(c, m) },
 		Printed:         c.Prints(),
 		UpdatesIntended: c.IgnoresUpdates(),
 	}
@@ -62,6 +63,12 @@ func settingsOf(c *config.Config, t *source.Table) evidence.Settings {
 	}
 	e, _ := c.EventOf(t.Schema, t.Name)
 	settings := evidence.Settings{Place: hashOf(placeOf(e, &m)), IDAt: cmp.Or(e.IDLocation(), config.None), Format: hashOf(formatOf(e, &m))}
+	if m.DefaultTopic {
+		settings.TopicBy = evidence.DefaultBy(m.AggregateType)
+	}
+	if m.DefaultKey {
+		settings.KeyBy = evidence.DefaultBy(m.AggregateID)
+	}
 	if i := t.Column(m.Payload); i >= 0 {
 		settings.Payload = evidence.TypeOf(t.Columns[i])
 	}

@@ -21,9 +21,9 @@ var usualTable = &source.Table{Schema: "public", Name: "outbox", Columns: []sour
 // If these hashes change, an upgrade counts as a change of the settings, and excuses every earlier row.
 func TestStoredSettingsStayTheSame(t *testing.T) {
 	t.Parallel()
-	expect.Equal(t, "defaults", settingsOf(configtest.Load(t), usualTable), evidence.Settings{Place: "A5AM8MAL", IDAt: "header:id", Format: "sqSkGw5D", Payload: "jsonb"})
+	expect.Equal(t, "defaults", settingsOf(configtest.Load(t), usualTable), evidence.Settings{Place: "A5AM8MAL", IDAt: "header:id", Format: "sqSkGw5D", Payload: "jsonb", TopicBy: "column", KeyBy: "column"})
 	envelope := configtest.Load(t, "OUTBOXD_PAYLOAD_FORMAT=envelope", "OUTBOXD_COLUMN_PLACEMENT=tenant:envelope", "OUTBOXD_TOPIC=shop.{event_type}")
-	expect.Equal(t, "an envelope", settingsOf(envelope, usualTable), evidence.Settings{Place: "ctxXd_ch", IDAt: "header:id", Format: "FCVnnWFA", Payload: "jsonb"})
+	expect.Equal(t, "an envelope", settingsOf(envelope, usualTable), evidence.Settings{Place: "ctxXd_ch", IDAt: "header:id", Format: "FCVnnWFA", Payload: "jsonb", KeyBy: "column"})
 }
 
 func TestWhichSettingsCountAsAChange(t *testing.T) {

@@ -134,6 +134,9 @@ func (d *diagnosis) continueIntent(restart source.Restart) Intent {
 // published: it may be parked, or an operator may have dropped it. Such facts go into the gap's audit and rules. The
 // result has no rows and no plan yet.
 func (p *planner) newGap(ctx context.Context) (*gap, error) {
+	if err := p.diagnosis.state.RefuseMigration(p.Today, p.Mappings.Tables()...); err != nil {
+		return nil, err
+	}
 	g := &gap{
 		diagnosis: p.diagnosis, intent: p.diagnosis.intent, logSkippedEarlier: p.diagnosis.hasSkippedLog(),
 		tables: map[string]*source.Table{}, tablesOf: map[string]map[string]bool{},

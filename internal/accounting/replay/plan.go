@@ -40,7 +40,8 @@ type plan struct {
 	router          *rowRouter
 	plainKeys       *transform.Router // its keys are the plain aggregate ids, as --aggregate gives them
 
-	guard    *guard // set at the first selected row
+	guard    *guard        // set at the first selected row
+	admitted *source.Table // of the last selected row; its columns keep the connector's topic and key
 	ties     tieFinder
 	disputes disputeFinder
 
@@ -157,6 +158,12 @@ func (p *plan) addIfRequested(ctx context.Context, listed *source.Listed, keys *
 		if err != nil {
 			return err
 		}
+	}
+	if listed.Table != p.admitted {
+		if err := p.guard.proof.RefuseMigration(p.Today, listed.Table); err != nil {
+			return err
+		}
+		p.admitted = listed.Table
 	}
 	return p.add(ctx, &row, keys.Get(row.table.name))
 }

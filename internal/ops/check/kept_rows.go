@@ -14,8 +14,20 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// checkMove warns if the settings would move the connector. tables are those that suit the settings.
+// checkMigration fails if a table has gained or lost a column of its default topic or key.
+func checkMigration(p *wiring.Parts, saved checkpoint.Checkpoint, tables []*source.Table) []preflight.Result {
+	state, _ := evidence.Load(saved) // a start discards a ledger that it cannot read
+	if err := state.RefuseMigration(p.Today(), tables...); err != nil {
+		return []preflight.Result{preflight.Failed(mappingCheck, err)}
+	}
+	return nil
+}
+
+// checkMove warns if the settings would move the connector, and fails if a migration would. tables are those that suit the settings.
 func checkMove(ctx context.Context, p *wiring.Parts, saved checkpoint.Checkpoint, tables []*source.Table) []preflight.Result {
+	if refused := checkMigration(p, saved, tables); refused != nil {
+		return refused
+	}
 	state, _ := evidence.Load(saved) // a start discards a ledger that it cannot read
 	move := state.Move(ctx, p.Today(), tables)
 	if move == "" {

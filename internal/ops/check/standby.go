@@ -40,7 +40,9 @@ import (
 //     unpublished rows concern both instances, but a table that has yet to be added concerns only this one.
 //   - The lease's labels show which other settings are the same. A topic that is missing under the same template, or
 //     an ACL that the same user lacks, concerns both.
-func Standby(ctx context.Context, p *wiring.Parts) error {
+//
+// tables are those that the standby's source has validated.
+func Standby(ctx context.Context, p *wiring.Parts, tables []*source.Table) error {
 	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(p.Config))
 	defer cancel()
 	db, err := newCheckedSource(p, func(*source.Table) {}, zap.NewNop())
@@ -74,7 +76,7 @@ func Standby(ctx context.Context, p *wiring.Parts) error {
 	if err != nil {
 		return err
 	}
-	problems = slices.Concat(problems, servers, s.checkEvents(ctx))
+	problems = slices.Concat(problems, checkMigration(p, saved, tables), servers, s.checkEvents(ctx))
 	if ctx.Err() != nil { // a check that ran out of time proves nothing
 		return fmt.Errorf("check the settings: %w", ctx.Err())
 	}

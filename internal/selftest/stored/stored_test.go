@@ -3,6 +3,7 @@ package stored
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -89,6 +90,7 @@ func TestStoredStateOpensWhole(t *testing.T) {
 			expectParked(t, f, saved.Parked, letters)
 			expectLedger(t, f, saved, state)
 			expectTally(t, f, saved, state)
+			expectDefaultKey(t, f, state)
 			expectNotes(t, f, store, state)
 		})
 	}
@@ -272,6 +274,21 @@ func expectTally(t *testing.T, f storedtest.Fixture, saved checkpoint.Checkpoint
 	if f.Facts.LeftOutRows > 0 {
 		expect.Equal(t, "rows left out", state.LeftOutRows()[table], fmt.Sprint(f.Facts.LeftOutRows))
 	}
+}
+
+// The releases after 0.8.0 store that the default key is a column. Without that, an upgrade must refuse no migration.
+func expectDefaultKey(t *testing.T, f storedtest.Fixture, state *evidence.State) {
+	t.Helper()
+	if f.Scenario != "excluded" {
+		return
+	}
+	withoutKey := evidence.Today{
+		Settings:        func(*source.Table) evidence.Settings { return evidence.Settings{KeyBy: evidence.DefaultBy("")} },
+		RefuseMigration: func(evidence.Migration) error { return errors.New("refused") },
+	}
+	schema, name, _ := strings.Cut(f.Facts.Table, ".")
+	err := state.RefuseMigration(withoutKey, &source.Table{Schema: schema, Name: name})
+	expect.Equal(t, "dropping the key column is refused", err != nil, f.Since("0.8.0") && f.Version != "0.8.0")
 }
 
 func savedAgain(saved checkpoint.Checkpoint, state *evidence.State) checkpoint.Checkpoint {

@@ -309,6 +309,10 @@ func TestDevNeverStopsForADecision(t *testing.T) {
 		if got, want := slices.Compact(f.PublishedKeys()), []string{"1-before", "2-after-existing", "3-after-changes"}; !slices.Equal(got, want) {
 			t.Errorf("published keys = %q, want %q", got, want)
 		}
+		f.Exec("ALTER TABLE outbox RENAME COLUMN aggregate_id TO order_id") // this would stop `outboxd run`
+		f.Exec("INSERT INTO outbox (id, aggregate_type, order_id, event_type, payload) VALUES (4711, '" + f.Types[0] + "', 'a', 'made', '{}')")
+		f.WaitKey("4711")
+		f.Exec("ALTER TABLE outbox RENAME COLUMN order_id TO aggregate_id")
 		if strings.Contains(p.Log(), devStartsOver) {
 			t.Error("dev started over, although it could continue")
 		}

@@ -18,7 +18,18 @@ type Settings struct {
 	IDAt    string `json:"id_at,omitempty"`   // where a record has that id, or "" if that does not matter
 	Format  string `json:"format,omitempty"`  // a hash of what decides its value
 	Payload string `json:"payload,omitempty"` // the payload column's type, which changes without a restart
+
+	// TopicBy and KeyBy say what the default topic and key are made of: ByColumn or ByFallback. Each is "" if a setting
+	// decides that, or if it is unknown. They end no period, because Place changes with them.
+	TopicBy string `json:"topic_by,omitempty"`
+	KeyBy   string `json:"key_by,omitempty"`
 }
+
+// The values of Settings.TopicBy and Settings.KeyBy.
+const (
+	ByColumn   = "column"   // the aggregate type or the aggregate id
+	ByFallback = "fallback" // the table's name or the event id, because the table has no such column
+)
 
 // Other is the value of a field of Settings that differs from every real one.
 const Other = "other"
