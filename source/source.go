@@ -72,7 +72,8 @@ const (
 // Start selects where a connector without a checkpoint begins.
 type Start string
 
-// The values of OUTBOXD_START.
+// The values of OUTBOXD_START. In a configuration, but not in First, StartNow and StartSnapshot can be followed by their
+// last day in UTC, as in "now:2027-01-07". After that day they mean StartResume.
 const (
 	StartAuto   Start = "auto"   // as StartNow if the tables are empty; otherwise the operator must choose
 	StartNow    Start = "now"    // start at the end of the log; existing rows are not published

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/ops"
 )
 
@@ -19,11 +20,16 @@ func newSetupCommand(p *process) *cobra.Command {
 		Example: `  outboxd setup --dry-run
   outboxd setup --start now --topics outbox.event.order,outbox.event.invoice`,
 		PreRunE: func(*cobra.Command, []string) error {
-			switch o.Start {
-			case "", "now", "snapshot":
+			if o.Start == "" {
 				return nil
 			}
-			return usageError("setup --start %s: expected now or snapshot", o.Start)
+			if mode, _, _ := strings.Cut(o.Start, ":"); mode != "now" && mode != "snapshot" {
+				return usageError("setup --start %s: expected now or snapshot", o.Start)
+			}
+			if _, err := startchoice.Parse(o.Start); err != nil {
+				return usageError("setup --start %s %v", o.Start, err)
+			}
+			return nil
 		},
 		RunE: p.withConfig(func(ctx context.Context, _ string) error {
 			for topic := range strings.SplitSeq(topics, ",") {
@@ -37,7 +43,7 @@ func newSetupCommand(p *process) *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.Start, "start", "",
-		"also create the slot and the first checkpoint; `MODE` is now (new rows only) or snapshot (existing rows too)")
+		"also create the slot and the first checkpoint; `MODE` is now (new rows only) or snapshot (existing rows too), and can have a last day, as in now:YYYY-MM-DD")
 	f.StringVar(&topics, "topics", "", "also create these event topics, a comma-separated `LIST`")
 	f.BoolVar(&o.DryRun, "dry-run", false, "print the plan without connecting to anything")
 	p.addYesFlag(cmd)

@@ -168,7 +168,7 @@ func (conn *Connector) newMissingWatch() *missingWatch {
 // streamOptions returns the options of the engine's source.
 func (conn *Connector) streamOptions(watcher *alteration.Watcher) capability.StreamOptions {
 	c := conn.parts.Config
-	o := capability.StreamOptions{Labels: check.LeaseLabels(c)}
+	o := capability.StreamOptions{Labels: check.LeaseLabels(c), UsedTopic: carryover.UsedTopic(conn.parts)}
 	if c.PublishesToKafka() {
 		o.Offer = func() capability.Signal { return conn.engine.Offer() }
 	}

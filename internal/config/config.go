@@ -20,6 +20,8 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/contract/login"
+	"github.com/outboxd/outboxd/internal/contract/startchoice"
+	"github.com/outboxd/outboxd/source"
 )
 
 // Config is the validated configuration, with defaults applied. It holds only values: package wiring makes the objects
@@ -31,7 +33,7 @@ type Config struct {
 
 	Delivery        string      // at-least-once, exactly-once
 	Transaction     Transaction // exactly-once only
-	Start           string      // auto, now, snapshot, resume
+	Start           string      // as it was set, with any last day; StartMode says what it means
 	Snapshot        Snapshot
 	StartTimeout    time.Duration // how long to wait for an unreachable server at startup; 0: no limit
 	DrainTimeout    time.Duration
@@ -72,6 +74,9 @@ type Config struct {
 
 	values []Value
 }
+
+// StartMode returns what OUTBOXD_START means at this moment.
+func (c *Config) StartMode() source.Start { return startchoice.Mode(source.Start(c.Start)) }
 
 // Source identifies the database to read and the credentials to use.
 type Source struct {

@@ -94,8 +94,8 @@ func connectorVariables() []Variable {
 		{
 			Name:        "OUTBOXD_START",
 			Default:     "auto",
-			Description: "Where a [first start](../operate/deployment.md#first-start) begins, and a [table that is added](../operate/changing.md#adding-a-table). `auto`: start only if the table is empty. `now`: leave the existing rows out. `snapshot`: publish them first. `resume`: require a checkpoint or a slot.",
-			kind:        choice(func(c *Config) *string { return &c.Start }, []string{"auto", "now", "snapshot", "resume"}),
+			Description: "Where a [first start](../operate/deployment.md#first-start) begins, and a [table that is added](../operate/changing.md#adding-a-table). `auto`: start only if the table is empty. `now`: leave the existing rows out. `snapshot`: publish them first. `resume`: require a checkpoint or a slot. `now:YYYY-MM-DD` and `snapshot:YYYY-MM-DD` hold through that day in UTC, and then mean `resume`.",
+			kind:        startSetting(),
 		},
 		{
 			Name:        "OUTBOXD_SNAPSHOT_WHERE",

@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,12 +15,15 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/login"
+	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/routing"
@@ -32,7 +36,7 @@ import (
 
 // SetupOptions selects what Setup creates beyond the publication and the internal topics.
 type SetupOptions struct {
-	Start  string   // "now" or "snapshot" also creates the slot and the first position
+	Start  string   // "now" or "snapshot", with or without a last day, also creates the slot and the first position
 	Topics []string // event topics to create
 	DryRun bool     // only print the statements; needs no connection or privileges
 }
@@ -50,9 +54,10 @@ func Setup(ctx context.Context, p *wiring.Parts, o SetupOptions, log *zap.Logger
 
 	allowed := *p.Config
 	allowed.AutoSetup = true // OUTBOXD_AUTO_SETUP restricts only run
+	allowed.Start = cmp.Or(o.Start, p.Start)
 	s := setup{parts: p.For(&allowed), autoSetup: p.AutoSetup, log: log, mappings: &routing.Mappings{}}
 	var err error
-	s.connector, err = s.parts.NewSource(s.mappings.Collector(p.Config), log)
+	s.connector, err = s.parts.NewStreamSource(s.mappings.Collector(p.Config), capability.StreamOptions{UsedTopic: carryover.UsedTopic(s.parts)}, log)
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +89,7 @@ func WarnOfTopicName(name string, log *zap.Logger) {
 
 // setup is one run of the command.
 type setup struct {
-	parts     *wiring.Parts     // with AutoSetup set
+	parts     *wiring.Parts     // with AutoSetup set, and with Start from the options
 	autoSetup bool              // the configured OUTBOXD_AUTO_SETUP
 	mappings  *routing.Mappings // collects each table's row id and filter, for the first checkpoint
 	log       *zap.Logger
@@ -179,7 +184,7 @@ func (s *setup) report(created bool, what string) {
 //
 // It first saves an intent, and only then creates anything on the server. After a crash, the intent tells the next
 // attempt that those objects are its own (invariant I6 in package pipeline).
-func (s *setup) begin(ctx context.Context, store capability.Store, mode source.Start) error {
+func (s *setup) begin(ctx context.Context, store capability.Store, setting source.Start) error {
 	saved, err := command.LoadCheckpoint(ctx, store, s.parts.Config)
 	if err != nil && !errors.Is(err, checkpoint.ErrNone) {
 		return err
@@ -196,9 +201,7 @@ func (s *setup) begin(ctx context.Context, store capability.Store, mode source.S
 		return err
 	}
 
-	starting := *s.parts.Config
-	starting.Start = string(mode)
-	poller.Log(ctx, s.parts.For(&starting), s.connector, s.log)
+	poller.Log(ctx, s.parts, s.connector, s.log)
 
 	hadIntent := found // a checkpoint with a position has returned above
 	if !hadIntent {
@@ -206,9 +209,12 @@ func (s *setup) begin(ctx context.Context, store capability.Store, mode source.S
 			return fmt.Errorf("save intent: %w", err)
 		}
 	}
-	start := source.First{Mode: mode, Intended: hadIntent, ExactlyOnce: s.parts.Delivery == config.ExactlyOnce}
+	start := source.First{Mode: startchoice.FirstMode(setting, hadIntent), Intended: hadIntent, ExactlyOnce: s.parts.Delivery == config.ExactlyOnce}
 	pos, err := s.connector.Begin(ctx, start)
 	if err != nil {
+		if fault.Is(err, fault.CodeStartChoice) || start.Mode == source.StartResume && fault.As(err) != nil {
+			message.Add(fault.As(err), advice.Do("For setup, give the value of OUTBOXD_START to --start."))
+		}
 		if fault.As(err) != nil && !hadIntent {
 			// Begin has refused to start, so an object on the server, such as a slot, is not ours. Delete the new
 			// intent, or run would mistake that object for its own.
@@ -278,7 +284,7 @@ func (s *setup) dryRun(o SetupOptions) {
 	}
 	s.listACLs(o.Topics)
 	if o.Start != "" {
-		s.add("-- then %s in %s", s.describeStart(source.Start(o.Start)), s.parts.Checkpoint)
+		s.add("-- then %s in %s", s.describeStart(startchoice.Mode(source.Start(o.Start))), s.parts.Checkpoint)
 	}
 	for _, t := range o.Topics {
 		WarnOfTopicName(t, s.log)
@@ -313,6 +319,9 @@ func (s *setup) listStatements() {
 
 // describeStart describes what begin would do.
 func (s *setup) describeStart(mode source.Start) string {
+	if mode == source.StartResume {
+		return "require a position, because the last day of --start has passed,"
+	}
 	if s.parts.Source.MySQL() {
 		if mode == source.StartSnapshot {
 			return "save the end of the binary log and the start of the snapshot"

@@ -61,7 +61,7 @@ type Config struct {
 	// wraps a *sink.Refusal. No other error rejects the row.
 	Route    func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
 	Schemas  *Schemas       // nil if Route needs none
-	Start    source.Start   // where a connector without a checkpoint begins
+	Start    source.Start   // where a connector without a checkpoint begins; may have a last day
 	OnReject parking.Policy // what happens to an event that cannot be published
 	// Filter reports whether a row is an event. Other rows are passed over without being routed. It may be nil.
 	Filter func(*source.Row) bool

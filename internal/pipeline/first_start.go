@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 )
@@ -38,8 +39,9 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 			advice.Do("A plain restart begins as OUTBOXD_START says."))
 	}
 
+	mode := startchoice.FirstMode(cfg.Start, intentSaved)
 	// StartResume requires a checkpoint, so Begin will create nothing and needs no intent.
-	savesIntent := cfg.Start != source.StartResume && !intentSaved
+	savesIntent := mode != source.StartResume && !intentSaved
 	if savesIntent {
 		if err := s.saveIntent(ctx); err != nil {
 			return err
@@ -56,7 +58,7 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 	s.costlyAttempt = true
 	done := s.status.waitFor(waitFirstStart)
 	pos, err := cfg.Source.Begin(beginCtx, source.First{
-		Mode:        cfg.Start,
+		Mode:        mode,
 		Intended:    intentSaved,
 		ExactlyOnce: s.isExactlyOnce(),
 	})

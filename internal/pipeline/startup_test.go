@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -167,4 +168,23 @@ func TestStartTimeoutEndsOnceStandbyOrPaused(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The day is compared at the first start, and not when the process is configured. A standby may wait for months.
+func TestStartChoiceExpiresInARunningProcess(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.configure = func(cfg *Config) {
+			cfg.Start = "now:2000-01-01" // today, by the clock of synctest
+			cfg.VerifyCheckpoint = func(context.Context, checkpoint.Checkpoint, bool) error {
+				time.Sleep(2 * time.Second)
+				return nil
+			}
+		}
+		time.Sleep(24*time.Hour - time.Second)
+		r.start()
+		expect.Equal(t, "exit code", fault.ExitCode(r.wait()), fault.ExitPosition)
+		expect.Equal(t, "Begin has created a position", r.source.Begun(), false)
+	})
 }

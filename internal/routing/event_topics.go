@@ -3,6 +3,7 @@ package routing
 import (
 	"cmp"
 	"context"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -78,6 +79,18 @@ func EventResource(e config.Event) string {
 		return template[:varying] + "*"
 	}
 	return template
+}
+
+// TopicPattern returns the name of e's topics, with * for each part that varies: "outbox.event.{aggregate_type}" gives
+// "outbox.event.*". If a route derives the topic with a regular expression, the route's replacement is used instead.
+func TopicPattern(e config.Event) string {
+	template := e.Topic
+	if e.Route != (config.Route{}) {
+		template = strings.ReplaceAll(e.Route.Replacement, `\`, "") // a backslash only escapes the next character
+	}
+	// A placeholder is {name}, ${name} or $1.
+	placeholder := regexp.MustCompile(`\$?\{[^}]*\}|\$\d+`)
+	return placeholder.ReplaceAllString(cmp.Or(template, "outbox.event.*"), "*")
 }
 
 // EventShortfalls returns the ACLs that the connector lacks on its event topics. operations is a list such as

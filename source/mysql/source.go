@@ -260,6 +260,7 @@ func (s *Source) Capabilities() capability.Source {
 			s.streamer.SetOptions(o)
 			s.snapshots.SetHostIDs(o.HostIDs)
 			s.checker.Inspector.Snapshot.HostIDs = o.HostIDs
+			s.checker.Inspector.UsedTopic = o.UsedTopic
 		},
 		ConnectionLimit: func(context.Context) (capability.ConnectionLimit, error) {
 			return s.client.Server.ConnectionLimit(), nil

@@ -185,8 +185,5 @@ func usualRisk(f *fault.Error) string {
 	return ""
 }
 
-// ThenResume follows the advice to set OUTBOXD_START to now or snapshot. It has nothing to paste, because it is for later.
-var ThenResume = advice.Do("Once `outboxd status` says ready, set OUTBOXD_START=resume. Otherwise a lost checkpoint can skip or repeat events unnoticed.")
-
 // DeletedTopicFix precedes the advice to create a missing event topic, which would let new events overtake lost ones.
 var DeletedTopicFix = advice.Run("If the topic was deleted, its events are missing. In that case run this first, and follow its advice:", "outboxd verify")

@@ -121,7 +121,12 @@ type StreamOptions struct {
 	// HostIDs reports whether a table's ids begin with the number of a host, which a snapshot must not sort by, and
 	// whether only CAP's header gives a row a key. Package wiring sets it.
 	HostIDs func(*source.Table) (hostIDs, headerKeys bool)
+	// UsedTopic lets a first start on MySQL notice that it may be none. If it is nil, the start is taken to be the first.
+	UsedTopic UsedTopic
 }
+
+// UsedTopic returns a topic whose records a connector without a checkpoint may have published itself, or "".
+type UsedTopic func(context.Context) (string, error)
 
 // Standstill describes a log that has stopped growing although the application may be writing, as on a stopped replica.
 type Standstill struct {

@@ -19,6 +19,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -112,7 +113,7 @@ func checkCheckpoint(ctx context.Context, p *wiring.Parts, state storeState, tra
 		return results
 	}
 	start := source.First{
-		Mode:        source.Start(p.Start),
+		Mode:        startchoice.FirstMode(source.Start(p.Start), hasCheckpoint),
 		Intended:    hasCheckpoint, // it has no position
 		ExactlyOnce: p.Delivery == config.ExactlyOnce,
 	}

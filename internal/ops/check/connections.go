@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
 )
 
 // checkConnections fails if the database user may open too few connections for what is configured. It warns of a limit
@@ -40,7 +41,7 @@ func checkConnections(ctx context.Context, c *config.Config, db wiring.Database,
 		needs  int
 	}{
 		{"publishing", true, 2},
-		{"the snapshot", c.Start == "snapshot" && errors.Is(err, checkpoint.ErrNone), limit.ForSnapshot},
+		{"the snapshot", c.StartMode() == source.StartSnapshot && errors.Is(err, checkpoint.ErrNone), limit.ForSnapshot},
 		{"purging", c.Maintenance.PurgeAfter != nil, purging},
 		{"marking", c.Maintenance.MarkDelivered != "", limit.ForMarking - ownLogin},
 	} {

@@ -12,9 +12,11 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
+	"github.com/outboxd/outboxd/internal/wiring/carryover"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
@@ -86,7 +88,7 @@ func newCheckedSource(p *wiring.Parts, report func(*source.Table), log *zap.Logg
 		report(t)
 		return nil
 	}
-	return p.NewSource(validate, log)
+	return p.NewStreamSource(validate, capability.StreamOptions{UsedTopic: carryover.UsedTopic(p)}, log)
 }
 
 // mappingResult describes how the columns of a usable table map to a record under c. It has the warning and the hints

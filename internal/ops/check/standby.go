@@ -181,7 +181,7 @@ func (s *standby) checkEvents(ctx context.Context) (problems []preflight.Result)
 			problems = append(problems, access.own(s.checkWriteACL(ctx, e)...)...)
 		}
 		if topics == changed {
-			problems = append(problems, checkAnyTopicExists(ctx, s.parts, topicPattern(e), s.loaded)...)
+			problems = append(problems, checkAnyTopicExists(ctx, s.parts, routing.TopicPattern(e), s.loaded)...)
 		}
 	}
 	if !differs {
@@ -215,7 +215,7 @@ func (s *standby) checkWriteACL(ctx context.Context, e config.Event) []preflight
 	return []preflight.Result{shortfallResult(s.parts, shortfall)}
 }
 
-// checkAnyTopicExists reports a result of topicPattern under which no event would find its topic.
+// checkAnyTopicExists reports a result of routing.TopicPattern under which no event would find its topic.
 func checkAnyTopicExists(ctx context.Context, p *wiring.Parts, pattern string, load checkpointLoader) []preflight.Result {
 	if !strings.Contains(pattern, "*") {
 		// checkWriteACL reports a denial.
@@ -247,7 +247,7 @@ func checkAnyTopicExists(ctx context.Context, p *wiring.Parts, pattern string, l
 func (s *standby) checkNewestRow(ctx context.Context, router routing.EncodingRouter, row source.Row) (problems []preflight.Result) {
 	table := row.Table.String()
 	isAdded := slices.ContainsFunc(s.added, func(entry string) bool { return tenant.Includes(entry, table) })
-	if !router.Selects(&row) || (isAdded && s.parts.Start != "snapshot") {
+	if !router.Selects(&row) || (isAdded && s.parts.StartMode() != source.StartSnapshot) {
 		return nil
 	}
 	records, topics := s.holder.compareRecords(s.parts.Config), same
@@ -333,7 +333,7 @@ func checkChangedTopics(ctx context.Context, p *wiring.Parts, holder holderLabel
 		if holder.compare(topicLabel(p.Config, e)) != changed {
 			continue
 		}
-		for _, r := range checkAnyTopicExists(ctx, p, topicPattern(e), load) {
+		for _, r := range checkAnyTopicExists(ctx, p, routing.TopicPattern(e), load) {
 			r.Status = preflight.Warn
 			warnings = append(warnings, r)
 		}

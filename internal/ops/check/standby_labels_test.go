@@ -79,6 +79,16 @@ func TestUpgradeIsNoChangeOfSettings(t *testing.T) {
 	}
 }
 
+func TestLastDayOfStartIsNoChangeOfSettings(t *testing.T) {
+	t.Parallel()
+	want := LeaseLabels(configtest.Load(t, "OUTBOXD_START=resume"))
+	for _, start := range []string{"snapshot:9999-12-31", "snapshot:2020-01-01"} {
+		if got := LeaseLabels(configtest.Load(t, "OUTBOXD_START="+start)); !slices.Equal(got, want) {
+			t.Errorf("the labels of %s are %q, want %q", start, got, want)
+		}
+	}
+}
+
 func TestStandbyNoticesAnotherHeaderFormat(t *testing.T) {
 	t.Parallel()
 	raw, connect := configtest.Load(t), configtest.Load(t, "OUTBOXD_HEADER_FORMAT=connect-json-schema")

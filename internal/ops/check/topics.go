@@ -1,13 +1,11 @@
 package check
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -178,7 +176,7 @@ func stopsAtMissingTopic(c *config.Config, load checkpointLoader) bool {
 	case saved.Refused != nil: // publishing has stopped at a rejected event, which the next start tries again
 		return saved.Refused.Reason == sink.ReasonUnknownTopic && !saved.Refused.Skip
 	}
-	publishesAllRows := c.Start == "snapshot" && c.Snapshot.Where == ""
+	publishesAllRows := c.StartMode() == source.StartSnapshot && c.Snapshot.Where == ""
 	return saved.Intent() && publishesAllRows
 }
 
@@ -195,7 +193,7 @@ type eventTopics struct {
 func configuredTopics(c *config.Config) (t eventTopics) {
 	t.isState = c.IsStateTopic
 	for _, e := range routing.EventSettings(c) {
-		pattern := topicPattern(e)
+		pattern := routing.TopicPattern(e)
 		switch {
 		case !strings.Contains(pattern, "*"):
 			t.own = append(t.own, pattern)
@@ -206,18 +204,6 @@ func configuredTopics(c *config.Config) (t eventTopics) {
 		}
 	}
 	return t
-}
-
-// topicPattern returns the name of e's topics, with * for each part that varies: "outbox.event.{aggregate_type}" gives
-// "outbox.event.*". If a route derives the topic with a regular expression, the route's replacement is used instead.
-func topicPattern(e config.Event) string {
-	template := e.Topic
-	if e.Route != (config.Route{}) {
-		template = strings.ReplaceAll(e.Route.Replacement, `\`, "") // a backslash only escapes the next character
-	}
-	// A placeholder is {name}, ${name} or $1.
-	placeholder := regexp.MustCompile(`\$?\{[^}]*\}|\$\d+`)
-	return placeholder.ReplaceAllString(cmp.Or(template, "outbox.event.*"), "*")
 }
 
 // addRows adds the topics of some rows.

@@ -2,7 +2,9 @@ package carryover
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -35,8 +37,8 @@ func unlessDeleted(ctx context.Context, p *wiring.Parts, loss error) error {
 	if fault.As(loss) == nil { // nothing was found, or the search itself failed
 		return loss
 	}
-	deleted, err := wasDeleted(ctx, p)
-	if err != nil || deleted {
+	deleted, err := lastDeletion(ctx, p)
+	if err != nil || deleted != noDeletion {
 		return err
 	}
 	return loss
@@ -49,7 +51,7 @@ func findForgottenLetters(ctx context.Context, p *wiring.Parts) error {
 	found, err := hasLetters(ctx, p)
 	switch {
 	case kafkaconn.Denied(err):
-		return rejectBlindResume(p)
+		return rejectBlindResume(ctx, p)
 	case err != nil:
 		return fmt.Errorf("look for the connector's dead letters: %w", err)
 	case !found:
@@ -67,10 +69,17 @@ func findForgottenLetters(ctx context.Context, p *wiring.Parts) error {
 }
 
 // rejectBlindResume is findForgottenLetters for a dead-letter topic that may not be read. OUTBOXD_START=resume says
-// that the connector has run before, so it must not adopt its slot if it may have parked events.
-func rejectBlindResume(p *wiring.Parts) error {
-	if source.Start(p.Start) != source.StartResume || p.Source.MySQL() || !p.Parks() {
+// that the connector has run before, so it must not adopt its slot if it may have parked events. With a slot that has
+// been read, snapshot says the same.
+func rejectBlindResume(ctx context.Context, p *wiring.Parts) error {
+	mode := p.StartMode()
+	if p.Source.MySQL() || !p.Parks() || mode == source.StartAuto || mode == source.StartNow {
 		return nil
+	}
+	if mode == source.StartSnapshot {
+		if activity, err := (Search{Parts: p}).activity(ctx); err != nil || activity == ownership.NoActivity {
+			return err
+		}
 	}
 	headline := fmt.Sprintf("connector %q has no checkpoint in %s, and may have parked events in topic %q, which it may not read",
 		p.Name, p.Checkpoint, p.DeadLetterTopic)
@@ -92,8 +101,9 @@ func (s Search) findOtherCluster(ctx context.Context) error {
 	if err != nil || activity == ownership.NoActivity {
 		return err
 	}
-	published, err := hasEventRecords(ctx, p)
-	if err != nil || published {
+	prefix := p.SinkConfig().TopicPrefix
+	written, err := firstWrittenTopic(ctx, p, func(topic string) bool { return strings.HasPrefix(topic, prefix) })
+	if err != nil || written != "" {
 		return err
 	}
 
@@ -105,55 +115,71 @@ func (s Search) findOtherCluster(ctx context.Context) error {
 		advice.Run("If the checkpoint is lost, continue from the slot:", "outboxd checkpoint set --to slot"))
 }
 
-// hasEventRecords reports whether anything was ever written to a topic that the connector may publish to.
-func hasEventRecords(ctx context.Context, p *wiring.Parts) (bool, error) {
+// firstWrittenTopic returns an event topic that matches and to which anything was ever written, or "".
+func firstWrittenTopic(ctx context.Context, p *wiring.Parts, matches func(topic string) bool) (string, error) {
 	conn := p.Cluster()
 	counts, err := conn.PartitionCounts(ctx)
 	if err != nil {
-		return false, fmt.Errorf("look for the connector's events: %w", err)
+		return "", fmt.Errorf("look for the connector's events: %w", err)
 	}
-
-	prefix := p.SinkConfig().TopicPrefix
-	var topics []string
-	for name := range counts {
-		if strings.HasPrefix(name, prefix) && !p.IsStateTopic(name) {
-			topics = append(topics, name)
+	for _, name := range slices.Sorted(maps.Keys(counts)) { // one at a time, because the first usually has records
+		if !matches(name) || p.IsStateTopic(name) {
+			continue
 		}
-	}
-	for _, name := range topics { // one at a time, because the first usually has records
 		extents, err := extentsOf(ctx, conn, name)
 		if err != nil {
-			return false, fmt.Errorf("look for the connector's events: %w", err)
+			return "", fmt.Errorf("look for the connector's events: %w", err)
 		}
 		if slices.ContainsFunc(extents, func(e kafkaconn.Extent) bool { return e.End > 0 }) {
-			return true, nil
+			return name, nil
 		}
 	}
-	return false, nil
+	return "", nil
 }
 
-// wasDeleted reports whether `checkpoint delete` or `teardown` removed the checkpoint. Both commands have then asked
+// deletion is what a checkpoint topic shows of the removal of a checkpoint.
+type deletion int
+
+const (
+	noDeletion deletion = iota
+	ofUnknown           // a tombstone; a refused first start leaves one too, when it withdraws its intent
+	ofPosition          // a tombstone that follows a position, so only an operator's command can have written it
+)
+
+// lastDeletion finds out whether `checkpoint delete` or `teardown` removed the checkpoint. Both commands have then asked
 // the operator about parked events. In a checkpoint topic they leave a tombstone, which lasts until compaction removes
 // it. The releases up to 0.4.0 leave nothing else; see NoteDeletion.
-func wasDeleted(ctx context.Context, p *wiring.Parts) (deleted bool, _ error) {
+func lastDeletion(ctx context.Context, p *wiring.Parts) (deleted deletion, _ error) {
 	if p.Checkpoint.Topic == "" {
-		return false, nil
+		return noDeletion, nil
 	}
 	conn := p.Cluster()
 	extents, err := extentsOf(ctx, conn, p.Checkpoint.Topic)
 	if err != nil || len(extents) == 0 {
-		return false, err
+		return noDeletion, err
 	}
 
-	// This is the key under which checkpoint/topic saves the position. Its last record decides.
-	checkpointKey := p.Name + "/place"
+	checkpointKey := p.Name + "/place" // under which checkpoint/topic saves the position
+	next := ofUnknown                  // what a tombstone would mean
 	err = conn.Read(ctx, extents, func(r *kafkaconn.Record) error {
-		if string(r.Key) == checkpointKey {
-			deleted = r.Value == nil
+		switch {
+		case string(r.Key) != checkpointKey:
+		case r.Value == nil:
+			deleted = next
+		case !isIntent(r.Value):
+			deleted, next = noDeletion, ofPosition
 		}
 		return nil
 	})
 	return deleted, err
+}
+
+// isIntent reports whether the value of a checkpoint record has no position.
+func isIntent(value []byte) bool {
+	var record struct {
+		Position string `json:"position"`
+	}
+	return json.Unmarshal(value, &record) == nil && record.Position == ""
 }
 
 // extentsOf returns the range of offsets of each partition, or nothing if the topic does not exist.

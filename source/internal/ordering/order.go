@@ -15,6 +15,8 @@ import (
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/contract/startchoice"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
 )
 
@@ -227,7 +229,7 @@ func (o Order) Clause() string {
 // UnknownError reports that a table has no usable sort order, for the given reason.
 func UnknownError(table, reason string) error {
 	return fault.Config(fault.CodeSnapshotOrder,
-		"Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order (the key is appended automatically), or set OUTBOXD_START=now to skip the existing rows.", nil,
+		fmt.Sprintf("Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order (the key is appended automatically), or set OUTBOXD_START=%s to skip the existing rows.", startchoice.Dated(source.StartNow)), nil,
 		"the rows of table %s cannot be published in order: %s", table, reason)
 }
 

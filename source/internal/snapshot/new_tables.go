@@ -6,6 +6,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 )
@@ -17,29 +18,29 @@ const (
 	MsgTableRemoved = "a table was removed from OUTBOXD_TABLES: its rows are no longer published, and it counts as a new table if it is added again"
 )
 
-// ChooseStart decides how added tables start, given OUTBOXD_START. firstNonEmpty returns the name of an added table
-// that has rows, or "". chooseOrders determines the sort orders that a snapshot of the added tables needs.
+// ChooseStart decides how added tables start, given OUTBOXD_START and the snapshot's filter. firstNonEmpty returns the
+// name of an added table that has rows, or "". chooseOrders determines the sort orders that a snapshot of them needs.
 //
-//	configured     the added tables     result
-//	now            any                  StartNow
-//	snapshot       any                  StartSnapshot
-//	auto, resume   have rows            a fault, because the operator must decide what becomes of the rows
-//	auto, resume   empty, with orders   StartSnapshot
-//	auto, resume   empty, without       StartAuto, which requires them to stay empty until they start
+//	configured   the added tables     result
+//	now:DATE     any                  StartNow
+//	snapshot     any                  StartSnapshot
+//	any other    have rows            a fault, because the operator must decide what becomes of the rows
+//	any other    empty, with orders   StartSnapshot
+//	any other    empty, without       StartAuto, which requires them to stay empty until they start
 //
-// Empty tables get a snapshot because rows may be inserted between this check and their start position. The setting
-// resume concerns only a connector without a checkpoint, so here it is treated like auto.
+// Empty tables get a snapshot because rows may be inserted between this check and their start position. A plain now may
+// be left over from the first start, and resume concerns only a connector without a checkpoint, so both count as auto.
 func ChooseStart(
 	configured source.Start,
+	filter string,
 	firstNonEmpty func() (string, error),
 	chooseOrders func() error,
 ) (source.Start, error) {
-	switch configured {
-	case source.StartNow:
-		return source.StartNow, nil
-	case source.StartSnapshot:
-		return source.StartSnapshot, chooseOrders()
-	case source.StartAuto, source.StartResume: // decided below
+	switch mode := startchoice.Mode(configured); {
+	case mode == source.StartNow && startchoice.IsDated(configured):
+		return mode, nil
+	case mode == source.StartSnapshot:
+		return mode, chooseOrders()
 	}
 
 	table, err := firstNonEmpty()
@@ -47,11 +48,7 @@ func ChooseStart(
 		return "", err
 	}
 	if table != "" {
-		return "", message.Config(fault.CodeStartChoice, nil,
-			fmt.Sprintf("table %s is new in OUTBOXD_TABLES and already has rows", table),
-			advice.Do("Set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them. Either applies only to the new tables."),
-			message.ThenResume,
-			advice.Do("If the table was not meant to be published, remove it from OUTBOXD_TABLES."))
+		return "", addedRowsError(table, filter)
 	}
 
 	err = chooseOrders()
@@ -59,6 +56,17 @@ func ChooseStart(
 		return source.StartAuto, nil //nolint:nilerr // the fault says that there is no usable order
 	}
 	return source.StartSnapshot, err
+}
+
+func addedRowsError(table, filter string) error {
+	refusal := message.Config(fault.CodeStartChoice, nil,
+		fmt.Sprintf("table %s is new in OUTBOXD_TABLES and already has rows", table),
+		startchoice.Ask("For the new tables alone, set"))
+	if filter != "" {
+		message.Add(refusal, advice.Do("OUTBOXD_SNAPSHOT_WHERE is still set, and a snapshot leaves out the rows that it does not select. Remove it, unless it is meant for this table too."))
+	}
+	message.Add(refusal, advice.Do("If the table was not meant to be published, remove it from OUTBOXD_TABLES."))
+	return refusal
 }
 
 // AddOutlook adds to a refusal of existing rows what OUTBOXD_START=snapshot would make of them, which trySnapshot finds

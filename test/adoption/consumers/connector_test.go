@@ -83,7 +83,7 @@ func (c *connector) importDebezium(t *testing.T, exactlyOnceSupport string) {
 		t.Fatalf("import-debezium: exit code %d", code)
 	}
 	c.exactlyOnce = exactlyOnceSupport == "required"
-	c.env["OUTBOXD_START"] = "now" // there is no position to take over
+	c.env["OUTBOXD_START"] = harness.DatedNow // there is no position to take over
 }
 
 // publish delivers a single event, a transaction that fills the largest batches, and another single event.

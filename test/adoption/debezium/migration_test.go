@@ -205,7 +205,7 @@ func (m *migration) shadow(t *testing.T) {
 	defer func() { m.env = production }()
 	m.env = maps.Clone(production)
 	maps.Copy(m.env, map[string]string{
-		"OUTBOXD_NAME": name, "OUTBOXD_TOPIC": name + ".outbox.event.{aggregate_type}", "OUTBOXD_START": "now", "OUTBOXD_ON_REJECT": "skip",
+		"OUTBOXD_NAME": name, "OUTBOXD_TOPIC": name + ".outbox.event.{aggregate_type}", "OUTBOXD_START": harness.DatedNow, "OUTBOXD_ON_REJECT": "skip",
 	})
 	if m.db.Dialect() == load.Postgres {
 		m.env["OUTBOXD_POSTGRES_SLOT"], m.env["OUTBOXD_POSTGRES_PUBLICATION"] = name, name

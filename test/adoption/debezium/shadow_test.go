@@ -112,7 +112,7 @@ func startShadowRun(t *testing.T, db harness.Database, kinds []string, route str
 	name := harness.Unique("shadow")
 	r.env = map[string]string{
 		"OUTBOXD_KAFKA_BROKERS": harness.Brokers(t)[0], "OUTBOXD_CHECKPOINT": "kafka:" + checkpoints,
-		"OUTBOXD_NAME": name, "OUTBOXD_START": "now", "OUTBOXD_ON_REJECT": "skip",
+		"OUTBOXD_NAME": name, "OUTBOXD_START": harness.DatedNow, "OUTBOXD_ON_REJECT": "skip",
 	}
 	if db.Dialect() == load.Postgres {
 		r.env["OUTBOXD_POSTGRES_SLOT"], r.env["OUTBOXD_POSTGRES_PUBLICATION"] = name, name

@@ -160,7 +160,7 @@ func (tr translation) run(t *testing.T) {
 		"OUTBOXD_POSTGRES_SLOT": name, "OUTBOXD_POSTGRES_PUBLICATION": name,
 	}}
 	a.run(t, 0, "import-debezium", c.writeConfig(t), "--worker-config", workerConfig(t), "--out", file)
-	if a.run(t, 0, "setup", "--env-file", file, "--start", "now", "--yes"); t.Failed() {
+	if a.run(t, 0, "setup", "--env-file", file, "--start", harness.DatedNow, "--yes"); t.Failed() {
 		return
 	}
 	c.start(t)

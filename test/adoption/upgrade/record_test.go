@@ -130,7 +130,7 @@ func newRecording(c *connector, scenario string) *recording {
 func (r *recording) excludeAndPurge() {
 	r.commit("left-out", 2, 0)
 	r.facts.LeftOutRows, r.facts.LeftOut = 2, []string{"1", "2"}
-	r.set("OUTBOXD_START=now", "OUTBOXD_ON_REJECT=skip")
+	r.set(r.startNow(r.binary), "OUTBOXD_ON_REJECT=skip")
 	r.firstStart(r.binary)
 
 	r.insertRows("NULL")

@@ -38,7 +38,7 @@ func TestLedgerSurvivesUpgradeAndRollback(t *testing.T) {
 	forEachTurn(t, setups, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.commit("left-out", 3, 0)
-		c.set("OUTBOXD_START=now", "OUTBOXD_ON_REJECT=skip")
+		c.set(c.startNow(c.released), "OUTBOXD_ON_REJECT=skip")
 		o.firstStart(c.released)
 		o.commit("skipped", 1, sizeLimit)
 		o.deliver(c.released)
@@ -87,8 +87,9 @@ func TestRecoveryIsFinishedByTheOtherVersion(t *testing.T) {
 	forEachTurn(t, lostLogSetups.shifted(), func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.commit("left-out", 3, 0)
-		c.set("OUTBOXD_START=now")
+		c.set(c.startNow(c.current))
 		o.firstStart(c.current)
+		c.set("OUTBOXD_START=resume")
 		o.deliver(c.current)
 		limit := sizeLimit
 		for _, step := range []struct{ begins, finishes string }{{c.current, c.released}, {c.released, c.current}} {

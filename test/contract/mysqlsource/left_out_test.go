@@ -117,7 +117,7 @@ func TestAddedTableReportsStart(t *testing.T) {
 		equal(t, members(d.leftOut(t, s, "outbox"), 3))
 
 		d.exec(t, "INSERT INTO more VALUES (1, '2026-01-02 03:04:05.678'), (2, '2026-01-01')")
-		config.Tables, config.New = append(config.Tables, mysql.TableName{Name: "more"}), source.StartNow
+		config.Tables, config.New = append(config.Tables, mysql.TableName{Name: "more"}), harness.DatedNow
 		s = newProcessSource(t, config)
 		r := sourcesuite.Read(t, s, at)
 		for r.Position == at || sourcesuite.AddedPosition(r.Position) == "" {

@@ -50,7 +50,7 @@ func TestNewTable(t *testing.T) {
 // A new table with rows needs OUTBOXD_START. An empty one is added to the publication automatically.
 func TestNewTableWithRowsNeedsStartChoice(t *testing.T) {
 	t.Parallel()
-	for _, start := range []source.Start{source.StartAuto, source.StartResume} {
+	for _, start := range []source.Start{source.StartAuto, source.StartResume, source.StartNow} {
 		t.Run(string(start), func(t *testing.T) {
 			t.Parallel()
 			d, at, c := withNewTable(t, 5)

@@ -43,7 +43,7 @@ func TestStartReportsRowsOutsideTheRowFilter(t *testing.T) {
 func TestStartReportsAddedTable(t *testing.T) {
 	t.Parallel()
 	d, at, c := withNewTable(t, 3)
-	c.New, c.Columns = source.StartNow, sourcesuite.EventColumns
+	c.New, c.Columns = harness.DatedNow, sourcesuite.EventColumns
 	s := newProcess(t, c)
 	r := sourcesuite.Read(t, s, at)
 	for sourcesuite.AddedPosition(at) == "" {

@@ -145,14 +145,14 @@ func TestLedgerRecordsEveryExclusion(t *testing.T) {
 		}
 		f.WithDeadLetter()
 		f.WithTopics()
-		f.Env["OUTBOXD_START"], f.Env["OUTBOXD_KAFKA_MAX_MESSAGE_BYTES"] = "now", "8KiB"
+		f.Env["OUTBOXD_START"], f.Env["OUTBOXD_KAFKA_MAX_MESSAGE_BYTES"] = harness.DatedNow, "8KiB"
 		if v.Shape != harness.Plain {
 			f.Env["OUTBOXD_PAYLOAD_FORMAT"] = "cloudevents"
 		}
 		l := newLedgerFixture(f)
 		l.insert("outbox", "old", evidence.ReasonLeftOut, 600) // with text ids, too many for the checkpoint record
 		if v.Service == "mysql" {
-			f.Run(0, "setup", "--start", "now")
+			f.Run(0, "setup", "--start", harness.DatedNow)
 			l.waitLedger("outbox", "setup")
 		}
 		p := f.StartActive()

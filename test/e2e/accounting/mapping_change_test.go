@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/test/e2e"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 func TestPurgeKeepsRowsThatAFilterLeftOut(t *testing.T) {
@@ -42,7 +43,7 @@ func TestPurgeKeepsUnpublishedRowsAfterTheRowIDChanges(t *testing.T) {
 	for name, leaveTwo := range map[string]func(*e2e.Fixture){
 		"left out by setup": func(f *e2e.Fixture) {
 			f.CommitOld("unpublished", 2)
-			f.Run(0, "setup", "--start", "now")
+			f.Run(0, "setup", "--start", harness.DatedNow)
 		},
 		"parked": func(f *e2e.Fixture) {
 			f.WithDeadLetter()

@@ -32,7 +32,7 @@ func TestMarksOnlyDeliveredRows(t *testing.T) {
 		old := f.CommittedEvents()
 		const leftOut = "aggregate_id = 'old'"
 
-		p := f.StartActive("OUTBOXD_START=now", "OUTBOXD_CHECKPOINT_INTERVAL=1h", "OUTBOXD_TRANSACTION_INTERVAL=4m", "OUTBOXD_TRANSACTION_TIMEOUT=14m")
+		p := f.StartActive("OUTBOXD_START="+harness.DatedNow, "OUTBOXD_CHECKPOINT_INTERVAL=1h", "OUTBOXD_TRANSACTION_INTERVAL=4m", "OUTBOXD_TRANSACTION_TIMEOUT=14m")
 		delivered := 0
 		harness.Eventually(t, "events are acknowledged but not saved", func() bool { // a session's first save is immediate
 			f.CommitInOneTx(20)

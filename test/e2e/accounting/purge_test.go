@@ -29,7 +29,7 @@ func TestPurgeKeepsPendingParkedDroppedAndLeftOutRows(t *testing.T) {
 		f.CommitOld("before", 5)
 		requirePurgeError(f, 2, []string{"--yes"}, "config_invalid", "nothing proves")
 
-		p := f.StartActive("OUTBOXD_START=now")
+		p := f.StartActive("OUTBOXD_START=" + harness.DatedNow)
 		late := purgeBegin(f, f.PurgeInsert("outbox", "late", 1, "2019-01-01 00:00:00", 0)) // the lowest id and the oldest time
 		commitOldRejected(f, "parked", 1)
 		f.CommitOld("parked", 2)
@@ -131,7 +131,7 @@ func TestPurgeNeedsBoundaryWithoutLedger(t *testing.T) {
 	f.WithDeadLetter()
 	f.WithLimitedTopics()
 	f.Exec(f.PurgeInsert("outbox", "before", 3, "2019-01-01 00:00:00", 0))
-	p := f.StartActive("OUTBOXD_START=now")
+	p := f.StartActive("OUTBOXD_START=" + harness.DatedNow)
 	f.CommitOld("first", 4)
 	commitOldRejected(f, "dropped", 1)
 	f.CommitOld("second", 5)
@@ -383,7 +383,7 @@ func TestPurgesContinuously(t *testing.T) {
 			f.Exec("REVOKE DELETE ON outbox FROM cdc")
 		}
 		f.CommitOld("before", 2)
-		p := f.StartActive("OUTBOXD_START=now", "OUTBOXD_PURGE_AFTER=1s")
+		p := f.StartActive("OUTBOXD_START="+harness.DatedNow, "OUTBOXD_PURGE_AFTER=1s")
 
 		// A purge that fails is reported once, and publishing goes on.
 		f.CommitOld("delivered", 20)

@@ -48,7 +48,7 @@ func newestEventID(f *e2e.Fixture) string { return f.QueryString("SELECT max(id)
 func TestReplay(t *testing.T) {
 	e2e.EachAlternatingMode(t, 0, postgresAndMySQL, func(t *testing.T, f *e2e.Fixture) {
 		f.WithLimitedTopics().WithDeadLetter()
-		f.Env["OUTBOXD_START"], f.Env["OUTBOXD_HEADERS"] = "now", "id,eventType,aggregateType,position"
+		f.Env["OUTBOXD_START"], f.Env["OUTBOXD_HEADERS"] = harness.DatedNow, "id,eventType,aggregateType,position"
 		f.CommitEvent("a", 0) // left out
 		p := f.StartActive()
 		for _, aggregate := range []string{"a", "A", "a", "large", "one", "a"} {

@@ -223,7 +223,7 @@ func TestVerifyComparesTwoConnectors(t *testing.T) {
 	harness.CreateTopics(t, e2e.Partitions, shadows...)
 	p := f.StartActive()
 	f.Commit(300)
-	shadow := f.StartActive("OUTBOXD_TOPIC="+prefix+"outbox.event.{aggregate_type}", "OUTBOXD_NAME=shadow", "OUTBOXD_CHECKPOINT=file:shadow", "OUTBOXD_START=now")
+	shadow := f.StartActive("OUTBOXD_TOPIC="+prefix+"outbox.event.{aggregate_type}", "OUTBOXD_NAME=shadow", "OUTBOXD_CHECKPOINT=file:shadow", "OUTBOXD_START="+harness.DatedNow)
 	tail := harness.NewTail(t, shadows...)
 	f.Commit(500)
 	f.WaitDelivered()
@@ -346,7 +346,7 @@ func TestVerifyFailsAfterLostPosition(t *testing.T) {
 		f.Verify(1).RequireCounts(t, "checkpoint deleted", map[string]int{"undecided": 50})
 
 		// Starting over with "now" is a decision to leave the rows out, which the verdict says.
-		f.StartActive("OUTBOXD_START=now").Stop(t)
+		f.StartActive("OUTBOXD_START=" + harness.DatedNow).Stop(t)
 		f.RequireVerdict(0, "Verified: 20 events delivered, and none is missing or pending; 50 excluded (skipped or left out)", "verify", "--wait")
 	})
 }

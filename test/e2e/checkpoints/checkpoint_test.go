@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/test/e2e"
-	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -107,36 +106,6 @@ func TestMissingPositionRecordStopsStartup(t *testing.T) {
 		e2e.RequireExit(t, f.Start("OUTBOXD_START=resume"), 3, "position_lost")
 		e2e.RequireExit(t, f.Start(), 2, "start_choice_needed")
 	})
-}
-
-// If the checkpoint's volume or topic is deleted but the slot remains, nothing is lost.
-func TestPostgresResumesFromSlotWithoutCheckpoint(t *testing.T) {
-	t.Parallel()
-	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
-	f.DeliverAndStop(100)
-	f.Commit(100)
-	f.DeleteCheckpoint()
-	f.Finish(f.StartActive(), "checkpoint deleted", 100)
-}
-
-// MySQL keeps no state for a connector, so a deleted checkpoint looks like a first start. OUTBOXD_START=resume fails,
-// auto fails while the table has rows, and now skips the unread events.
-func TestMySQLNeedsStartChoiceWithoutCheckpoint(t *testing.T) {
-	t.Parallel()
-	f := e2e.NewFixture(t, e2e.Variant{Service: "mariadb", Store: e2e.InTopic, Shape: harness.Debezium}).WithTopics()
-	f.DeliverAndStop(50)
-	delivered := f.CommittedEvents()
-	f.Commit(50)
-	skipped := e2e.Without(f.CommittedEvents(), delivered)
-	f.DeleteCheckpoint()
-	e2e.RequireExit(t, f.Start("OUTBOXD_START=resume"), 3, "position_lost")
-	e2e.RequireExit(t, f.Start("OUTBOXD_START=auto"), 2, "start_choice_needed")
-	e2e.RequireExit(t, f.Start("OUTBOXD_START=resume"), 3, "position_lost")
-	p := f.StartActive("OUTBOXD_START=now")
-	f.Commit(50)
-	f.Tail.WaitEvents(t, 100)
-	p.Stop(t)
-	checker.Require(t, f.Compare("checkpoint deleted and started at now", e2e.Without(f.CommittedEvents(), skipped)), 0)
 }
 
 // The connector does not resume from the checkpoint of another server or another connector.

@@ -27,7 +27,7 @@ func TestMovingToAnotherKafkaCluster(t *testing.T) {
 				f.ExactlyOnce()
 			}
 			f.WithTopics().WithDeadLetter()
-			f.Env["OUTBOXD_START"] = "now"
+			f.Env["OUTBOXD_START"] = harness.DatedNow
 			f.CommitEvent("left-out", 0)
 			leftOut := f.CommittedEvents()
 			p := f.StartActive()

@@ -62,7 +62,7 @@ func TestLateFirstSaveDoesNotRepeatFirstStart(t *testing.T) {
 			if delivery == "exactly-once" {
 				f.ExactlyOnce()
 			}
-			f.WithTopics().Env["OUTBOXD_START"] = "now"
+			f.WithTopics().Env["OUTBOXD_START"] = harness.DatedNow
 			deliver := startWithHeldSave(f, nil)
 			f.DeliverAndStop(5)
 			deliver()

@@ -185,7 +185,7 @@ func TestCheckFailsIfTheStartWillStopAtAMissingTopic(t *testing.T) {
 	f := e2e.NewFixture(t, e2e.On("postgres"))
 	harness.DeleteTopicsLater(t, f.Topics...)
 	f.CommitEvent("existing", 1)
-	f.Env["OUTBOXD_START"] = "now"
+	f.Env["OUTBOXD_START"] = harness.DatedNow
 	f.Run(0, "check")
 
 	f.Env["OUTBOXD_START"] = "snapshot"

@@ -140,7 +140,7 @@ const ddlRows = 1100
 var ddlScenarios = []ddlScenario{
 	{name: "start", table: "outbox", skips: "mysql", args: []string{"run"}, finished: isStreaming, prepare: func(f *e2e.Fixture) {
 		f.CommitOld("old", ddlRows)
-		f.Env["OUTBOXD_START"] = "now"
+		f.Env["OUTBOXD_START"] = harness.DatedNow
 	}},
 	{name: "snapshot", table: "outbox", args: []string{"run"}, finished: isStreaming, publishesAll: true,
 		isFirstSnapshot: true,
@@ -156,7 +156,7 @@ var ddlScenarios = []ddlScenario{
 	{name: "added-table", table: "more", skips: "mysql", args: []string{"run"}, finished: isStreaming, publishesAll: true,
 		prepare: func(f *e2e.Fixture) {
 			f.Env["OUTBOXD_NAME"] = harness.Unique("adding-")
-			f.Run(0, "setup", "--start", "now", "--yes")
+			f.Run(0, "setup", "--start", harness.DatedNow, "--yes")
 			if f.IsPostgres() {
 				f.Exec("CREATE TABLE more (LIKE outbox INCLUDING ALL); ALTER TABLE more OWNER TO cdc")
 			} else {

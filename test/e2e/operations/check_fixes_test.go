@@ -12,7 +12,7 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-var suggestedSetting = regexp.MustCompile(`(OUTBOXD_[A-Z_]+)(?:=| to )'?([\w:]+)`)
+var suggestedSetting = regexp.MustCompile(`(OUTBOXD_[A-Z_]+)(?:=| to )'?([\w:]+(?:-\d\d-\d\d)?)`)
 
 // fixCase is a problem that check reports.
 type fixCase struct {
@@ -38,11 +38,11 @@ func TestPrintedFixesResolveChecks(t *testing.T) {
 		cases   []fixCase
 	}{
 		{"postgres table", e2e.On("postgres"), []fixCase{
-			{"pg.first_start", []func(*e2e.Fixture){set("OUTBOXD_START", "resume")}, "OUTBOXD_START to auto", nil},
+			{"pg.first_start", []func(*e2e.Fixture){set("OUTBOXD_START", "resume")}, "OUTBOXD_START=snapshot:", nil},
 			{"pg.tables", []func(*e2e.Fixture){func(f *e2e.Fixture) { f.Exec("ALTER TABLE outbox SET UNLOGGED") }}, "SET LOGGED", nil},
 			{"pg.inheritance", []func(*e2e.Fixture){func(f *e2e.Fixture) { f.Exec("CREATE TABLE archived () INHERITS (outbox)") }}, "NO INHERIT", nil},
 			{"pg.first_start", []func(*e2e.Fixture){row}, "OUTBOXD_START=snapshot", nil},
-			{"record.preview", []func(*e2e.Fixture){set("OUTBOXD_START", "now"), row, func(f *e2e.Fixture) {
+			{"record.preview", []func(*e2e.Fixture){set("OUTBOXD_START", harness.DatedNow), row, func(f *e2e.Fixture) {
 				f.Exec("ALTER TABLE outbox ALTER COLUMN payload DROP NOT NULL")
 				f.Exec("UPDATE outbox SET payload = NULL")
 			}}, "OUTBOXD_TOMBSTONE_ON_EMPTY to true", nil},
@@ -77,7 +77,7 @@ func TestPrintedFixesResolveChecks(t *testing.T) {
 					f.T.Fatal(err)
 				}
 			}},
-			{"kafka.topic", []func(*e2e.Fixture){first, set("OUTBOXD_START", "now"), set("OUTBOXD_COLUMN_PLACEMENT", "retry_count:partition"), func(f *e2e.Fixture) {
+			{"kafka.topic", []func(*e2e.Fixture){first, set("OUTBOXD_START", harness.DatedNow), set("OUTBOXD_COLUMN_PLACEMENT", "retry_count:partition"), func(f *e2e.Fixture) {
 				harness.CreateTopics(f.T, 2, f.Topics...)
 				f.Commit(1)
 				f.Exec("UPDATE outbox SET retry_count = 4")
@@ -145,7 +145,7 @@ func TestPrintedFixesCompleteSetup(t *testing.T) {
 	f.Exec("REVOKE CONNECT ON DATABASE " + f.DB.(*harness.Postgres).Name + " FROM PUBLIC")
 	f.Exec("GRANT SELECT ON outbox TO " + role) // check derives a topic from the newest row
 	f.Env["OUTBOXD_SOURCE_URL"] = f.DB.URL(role)
-	f.Env["OUTBOXD_AUTO_SETUP"], f.Env["OUTBOXD_START"] = "false", "now"
+	f.Env["OUTBOXD_AUTO_SETUP"], f.Env["OUTBOXD_START"] = "false", harness.DatedNow
 	f.Commit(20) // gives check a row to derive a topic from
 	before := f.CommittedEvents()
 	ran, same := map[string]bool{}, 0
@@ -193,7 +193,7 @@ func TestPrintedFixesCorrectTopicSettings(t *testing.T) {
 	harness.CreateTopic(t, f.Topics[0], 1, map[string]string{"retention.ms": "3600000"})
 	harness.DeleteTopicsLater(t, f.Topics[0])
 	f.Exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at) VALUES ('" + f.Types[0] + "', '1', 'made', '{}', now() - interval '1 day')")
-	f.Env["OUTBOXD_COLUMN_TIMESTAMP"], f.Env["OUTBOXD_START"] = "created_at", "now"
+	f.Env["OUTBOXD_COLUMN_TIMESTAMP"], f.Env["OUTBOXD_START"] = "created_at", harness.DatedNow
 	f.Env["OUTBOXD_COLUMN_TIMESTAMP_ZONE"] = "UTC"
 	out := f.Run(2, "check")
 	for _, id := range []string{"kafka.checkpoint_topic", "kafka.retention"} {

@@ -3,6 +3,7 @@ package operations
 import (
 	"fmt"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -249,8 +250,8 @@ func (c startCase) follow(f *e2e.Fixture, failed e2e.CheckLine) {
 		c.repair(f, failed)
 	case c.setting == "":
 		f.Paste(failed.Commands...)
-	case strings.Contains(failed.Fix, c.setting):
-		f.Set(c.setting)
+	case strings.Contains(failed.Fix, c.setting): // with the last day that it prints
+		f.Set(regexp.MustCompile(regexp.QuoteMeta(c.setting) + `(:[\d-]+)?`).FindString(failed.Fix))
 	default:
 		f.T.Fatalf("the fix does not name %s: %s", c.setting, failed.Fix)
 	}

@@ -58,7 +58,7 @@ func TestConnectionLimitIsChecked(t *testing.T) {
 		problem := f.Problem(connectionsCheck(f))
 		expect.Equal(t, "the status", problem.Status, preflight.Fail)
 
-		plain := f.CopyWith("OUTBOXD_START=now", "OUTBOXD_PURGE_AFTER=", "OUTBOXD_MARK_DELIVERED=")
+		plain := f.CopyWith("OUTBOXD_START="+harness.DatedNow, "OUTBOXD_PURGE_AFTER=", "OUTBOXD_MARK_DELIVERED=")
 		expect.Equal(t, "the status of a connector that only publishes", plain.Problem(connectionsCheck(f)).Status, preflight.Warn)
 
 		f.Paste(problem.Commands...)

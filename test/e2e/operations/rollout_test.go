@@ -187,7 +187,7 @@ func TestSharedConditionBlocksNoRollout(t *testing.T) {
 	e2e.EachExclusive(t, rolloutVariants[:2], func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v) // without topics
 		f.Commit(2)
-		f.Set("OUTBOXD_START=now")
+		f.Set("OUTBOXD_START=" + harness.DatedNow)
 		f.EnableCommands()
 		f.StartActive()
 		requirePasses := func(settings ...string) {

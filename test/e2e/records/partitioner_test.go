@@ -46,7 +46,7 @@ func TestPartitionerOfExistingTopicIsNamed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			f := withPolledTopic(e2e.NewFixture(t, e2e.On("mysql")), c.template)
-			f.Env["OUTBOXD_START"] = "now"
+			f.Env["OUTBOXD_START"] = harness.DatedNow
 			if name == "from the row" {
 				f.CommitEvent("published", 10)
 			}
@@ -81,7 +81,7 @@ func TestPreviewNamesNoPartitionForANullKey(t *testing.T) {
 	t.Parallel()
 	f := e2e.NewFixture(t, e2e.On("mysql")).WithTopics()
 	f.CommitEvent("unused", 10)
-	f.Env["OUTBOXD_START"], f.Env["OUTBOXD_COLUMN_AGGREGATE_ID"], f.Env["OUTBOXD_ON_NULL_KEY"] = "now", "payload:$.absent", "null"
+	f.Env["OUTBOXD_START"], f.Env["OUTBOXD_COLUMN_AGGREGATE_ID"], f.Env["OUTBOXD_ON_NULL_KEY"] = harness.DatedNow, "payload:$.absent", "null"
 	e2e.RequireText(t, f.Run(0, "check"), "goes to any partition", true)
 }
 

@@ -64,7 +64,7 @@ func (f frameworkFixture) requireSuggestions() {
 	f.T.Helper()
 	maps.DeleteFunc(f.Env, func(name, _ string) bool { return strings.HasPrefix(name, "OUTBOXD_TABLE_") })
 	f.Env["OUTBOXD_NAME"], f.Env["OUTBOXD_TABLES"] = harness.Unique("plain-"), "outbox_event,messenger_messages"
-	f.Env["OUTBOXD_CHECKPOINT"], f.Env["OUTBOXD_START"] = "file:another", "now"
+	f.Env["OUTBOXD_CHECKPOINT"], f.Env["OUTBOXD_START"] = "file:another", harness.DatedNow
 	out := f.Run(2, "check")
 	if !strings.Contains(out, "OUTBOXD_PRESET=symfony") || !f.IsPostgres() && !strings.Contains(out, "OUTBOXD_COLUMN_ID='id|uuid'") {
 		f.T.Errorf("check lacks a suggestion:\n%s", out)

@@ -47,7 +47,7 @@ func TestPerTableSettingsShapeRecords(t *testing.T) {
 			harness.CreateTopic(t, f.Topics[0], recordPartitions, map[string]string{"retention.ms": "86400000"})
 			harness.CreateTopic(t, f.Topics[1], recordPartitions, nil)
 			for name, value := range map[string]string{
-				"TABLES": "orders=shop_orders,bills=shop_bills", "NAME": harness.Unique("by-alias-"), "START": "now",
+				"TABLES": "orders=shop_orders,bills=shop_bills", "NAME": harness.Unique("by-alias-"), "START": harness.DatedNow,
 				"TABLE_ORDERS_COLUMN_ID": "uid", "TABLE_ORDERS_COLUMN_AGGREGATE_ID": "order_id", "TABLE_ORDERS_COLUMN_EVENT_TYPE": "kind", "TABLE_ORDERS_COLUMN_PAYLOAD": "body",
 				"TABLE_ORDERS_COLUMN_TIMESTAMP": "made", "TABLE_ORDERS_COLUMN_HEADERS": "meta", "TABLE_ORDERS_COLUMN_PLACEMENT": "shard:partition,shard:header:on",
 				"TABLE_ORDERS_HEADERS": "id,eventType:kind,position", "TABLE_ORDERS_KEY_FORMAT": "connect-json-schema", "TABLE_ORDERS_TOPIC": f.Topics[0],

@@ -211,7 +211,7 @@ func TestCheckTestsTheRegistry(t *testing.T) {
 	t.Parallel()
 	f := e2e.NewFixture(t, e2e.On("mysql")).WithTopics()
 	registry := withAvro(f)
-	f.Env["OUTBOXD_START"], f.Env["OUTBOXD_SCHEMA_REGISTRY_PASSWORD"] = "now", "canary-wrong-secret"
+	f.Env["OUTBOXD_START"], f.Env["OUTBOXD_SCHEMA_REGISTRY_PASSWORD"] = harness.DatedNow, "canary-wrong-secret"
 	commitPayloads(f, "a", `{"n":1}`)
 	denied := f.Run(2, "check")
 	if n := strings.Count(denied, "FAIL "); n != 1 {

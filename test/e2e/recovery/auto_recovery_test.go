@@ -29,7 +29,7 @@ func TestAutoRecoveryFillsTheGap(t *testing.T) {
 		f.WithTopics()
 		f.Commit(30)
 		leftOut := f.CommittedEvents()
-		p := f.StartActive("OUTBOXD_START=now")
+		p := f.StartActive("OUTBOXD_START=" + harness.DatedNow)
 		f.Commit(50)
 		late := f.InsertUncommitted()
 		f.Commit(50)

@@ -74,7 +74,7 @@ func TestRecoverPublishesRowsWithTheIDsOfLeftOutOnes(t *testing.T) {
 		for _, backdated := range []bool{false, true} {
 			f := e2e.NewFixture(t, v).WithTopics()
 			f.Exec(f.PurgeInsert("outbox", "a", 20, daysAgo(2), 0))
-			f.StartActive("OUTBOXD_START=now").Stop(t)
+			f.StartActive("OUTBOXD_START=" + harness.DatedNow).Stop(t)
 			if v.IsPostgres() {
 				f.Exec("TRUNCATE outbox RESTART IDENTITY")
 			} else {
@@ -119,7 +119,7 @@ func TestRecoverAfterLeavingOutManyRandomIDs(t *testing.T) {
 	f.Exec("ALTER TABLE outbox ALTER id DROP DEFAULT, ALTER id TYPE uuid USING gen_random_uuid(), ALTER id SET DEFAULT gen_random_uuid()")
 	f.Exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at)
 		SELECT '%s', 'old', 'made', '{}', now() - interval '1 hour' FROM generate_series(1, 20000)`, f.Types[0]))
-	f.StartActive("OUTBOXD_START=now").Stop(t)
+	f.StartActive("OUTBOXD_START=" + harness.DatedNow).Stop(t)
 	f.CommitEvent("a", 1)
 	f.LosePosition()
 	f.RecoverJSON(0, map[string]int{"fromTable": 1, "leftOut": 20000})

@@ -19,7 +19,7 @@ func TestAutoRecoveryListsOnlyRecentRows(t *testing.T) {
 		f.NoGaps = true // the numbers of listed and summarized rows are those of consecutive ids
 		f.Commit(leftOut)
 		unpublished := f.CommittedEvents()
-		p := f.StartActive("OUTBOXD_START=now")
+		p := f.StartActive("OUTBOXD_START=" + harness.DatedNow)
 		late := f.InsertUncommitted()
 		f.CommitBacklog(old + recent)
 		f.Tail.WaitEvents(t, old+recent)

@@ -97,7 +97,7 @@ type lossCase struct {
 func (l lossCase) run(t *testing.T) {
 	f := e2e.NewFixture(t, l.variant).WithTopics()
 	f.EnableCommands()
-	f.Env["OUTBOXD_ON_STOP"], f.Env["OUTBOXD_START"] = "hold", "now"
+	f.Env["OUTBOXD_ON_STOP"], f.Env["OUTBOXD_START"] = "hold", harness.DatedNow
 	f.DeliverAndStop(50)
 	f.Commit(20)
 	l.lose(f)

@@ -26,8 +26,9 @@ func TestAddedTableNeedsStartChoice(t *testing.T) {
 		n.Commit(100)
 		const both = "OUTBOXD_TABLES=outbox,more"
 		e2e.RequireExit(t, f.Start(both), 2, "start_choice_needed", "more")
-		e2e.RequireExit(t, f.Start(both, "OUTBOXD_START=resume"), 2, "start_choice_needed", "more", "ready, set OUTBOXD_START=resume")
-		p = f.Start(both, "OUTBOXD_START=snapshot")
+		refused := f.Start(both, "OUTBOXD_START="+harness.ExpiredSnapshot, "OUTBOXD_SNAPSHOT_WHERE=id < 0")
+		e2e.RequireExit(t, refused, 2, "start_choice_needed", "more", "OUTBOXD_SNAPSHOT_WHERE is still set")
+		p = f.Start(both, e2e.PrintedFix(t, refused, harness.PrintedStart("snapshot")))
 		f.Commit(100)
 		n.Commit(100)
 		n.Finish(p, "a new table", 0)
@@ -48,19 +49,30 @@ func TestAddedTableNeedsStartChoice(t *testing.T) {
 	})
 }
 
-// OUTBOXD_START=now skips the existing rows of an added table and publishes all later ones.
+// Only the dated now skips the existing rows of an added table. A plain one may be left over from the first start, so
+// check, a standby and a start refuse it.
 //
 //test:tier nightly=postgres
 func TestAddedTableStartsAtNow(t *testing.T) {
 	e2e.EachParallel(t, addedTableVariants, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
+		f.Set("OUTBOXD_START=now")
 		p := f.StartActive()
 		f.Commit(50)
 		f.WaitDelivered()
-		p.Stop(t)
 		n := f.AddTable()
 		n.Commit(100)
-		p = f.Start("OUTBOXD_TABLES=outbox,more", "OUTBOXD_START=now")
+		f.Set("OUTBOXD_TABLES=outbox,more")
+		const question = "is new in OUTBOXD_TABLES and already has rows"
+		e2e.RequireText(t, f.Run(2, "check"), question, true)
+		standby := f.Start()
+		standby.WaitLog(t, question, 0)
+		standby.Stop(t)
+		p.Stop(t)
+		refused := f.Start()
+		e2e.RequireExit(t, refused, 2, "start_choice_needed", question)
+
+		p = f.Start(e2e.PrintedFix(t, refused, harness.PrintedStart("now")))
 		p.WaitLog(t, `"rows_to_publish"`, 0) // logged once the added table is streamed
 		f.Exec("DELETE FROM more")
 		n.Commit(100)
@@ -68,7 +80,8 @@ func TestAddedTableStartsAtNow(t *testing.T) {
 	})
 }
 
-// An empty table needs no start choice, and rows written while it is being added are published.
+// An empty table needs no start choice, and rows written while it is being added are published, even if
+// OUTBOXD_START=now was left set.
 func TestAddedEmptyTableNeedsNoStartChoice(t *testing.T) {
 	e2e.EachParallel(t, addedTableVariants[1:], func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
@@ -78,7 +91,7 @@ func TestAddedEmptyTableNeedsNoStartChoice(t *testing.T) {
 		p.Stop(t)
 		n := f.AddTable()
 		oldLoad := f.StartLoad(200)
-		p = f.Start("OUTBOXD_TABLES=outbox,more", "OUTBOXD_START=resume")
+		p = f.Start("OUTBOXD_TABLES=outbox,more", "OUTBOXD_START=now")
 		p.WaitLog(t, "adding new tables", 0)
 		newLoad := n.StartAddedLoad(200)
 		p.WaitLog(t, `"rows_to_publish"`, 0) // logged once the added table is streamed

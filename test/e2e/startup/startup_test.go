@@ -22,11 +22,11 @@ func TestExistingRowsNeedStartChoice(t *testing.T) {
 	e2e.EachParallel(t, e2e.BothSources(1), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		f.Commit(50)
-		e2e.RequireExit(t, f.Start(), 2, "start_choice_needed", "OUTBOXD_START=snapshot", "OUTBOXD_START=now", "ready, set OUTBOXD_START=resume")
+		e2e.RequireExit(t, f.Start(), 2, "start_choice_needed", "OUTBOXD_START=snapshot:", "OUTBOXD_START=now:")
 		e2e.RequireText(t, f.Run(2, "check"), "A snapshot of them all needs more", true) // these rows have random ids and no time
 		e2e.RequireText(t, f.CopyWith("OUTBOXD_SNAPSHOT_ORDER_BY=id").Run(2, "check"), "a snapshot needs no sort order", true)
 		before := f.CommittedEvents()
-		p := f.StartActive("OUTBOXD_START=now")
+		p := f.StartActive("OUTBOXD_START=" + harness.DatedNow)
 		f.Commit(50)
 		f.Tail.WaitEvents(t, 50)
 		p.Stop(t)

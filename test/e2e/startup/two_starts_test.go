@@ -70,7 +70,7 @@ func (n *newcomer) save(line string) {
 	}
 }
 
-var adviceToSet = regexp.MustCompile(`[Ss]et ((OUTBOXD_\w+)=(?:'[^']*'|\w+))`)
+var adviceToSet = regexp.MustCompile(`[Ss]et ((OUTBOXD_\w+)=(?:'[^']*'|[\w:-]*\w))`)
 
 // apply takes the first way forward of each problem: the first value of each variable, and the first command. It deals
 // with the failures first.
@@ -114,7 +114,8 @@ func TestSecondStartPublishes(t *testing.T) {
 			}
 			n.apply(e2e.ParseCheck(check.Stdout()))
 		}
-		e2e.RequireText(t, reports, "Once `outboxd status` says ready, set OUTBOXD_START=resume.", true)
+		e2e.RequireText(t, reports, "OUTBOXD_START=snapshot:", true)
+		e2e.RequireText(t, reports, "OUTBOXD_START=resume", false)
 
 		second := harness.Start(t, n.CommandWithArgs("run", "--env-file", n.envFile))
 		harness.Eventually(t, "the rare topic exists", func() bool { return harness.TopicExists(t, n.Topics[1]) })
@@ -123,12 +124,12 @@ func TestSecondStartPublishes(t *testing.T) {
 		second.Stop(t)
 		n.requireRowsInOrder()
 
-		// With the last piece of advice, a restart works, and a lost checkpoint is noticed.
-		n.save("OUTBOXD_START=resume")
+		// Once the last day has passed, a restart works, and a lost checkpoint is noticed.
+		n.save("OUTBOXD_START=" + harness.ExpiredSnapshot)
 		n.RunProcess(0, next[1:]...)
 		if !v.IsPostgres() { // there, it continues from the slot
 			harness.DeleteTopic(t, n.CheckpointTopic())
-			e2e.RequireExit(t, harness.Start(t, n.CommandWithArgs("run", "--env-file", n.envFile)), 3, "position_lost")
+			e2e.RequireExit(t, harness.Start(t, n.CommandWithArgs("run", "--env-file", n.envFile)), 3, "position_lost", "has expired")
 		}
 	})
 }

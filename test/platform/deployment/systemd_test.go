@@ -187,7 +187,7 @@ func TestPackageInProduction(t *testing.T) {
 		if options := mountOptions(t, m.Runner, process, "/etc/outboxd"); !strings.HasPrefix(options, "ro,") {
 			t.Errorf("the service has /etc/outboxd mounted with %s, want read-only", options)
 		}
-		edited := regexp.MustCompile("(?m)^OUTBOXD_START=.*\n").ReplaceAllLiteralString(page.Blocks(t, "The env file", "ini")[0], settings[1])
+		edited := strings.Replace(page.Blocks(t, "The env file", "ini")[0], harness.DatedSnapshot, harness.ExpiredSnapshot, 1)
 		m.Write(t, envFile, edited)
 		m.Run(t, "systemctl", "restart", unit)
 		m.requireExits(t, unit, "exited 0")

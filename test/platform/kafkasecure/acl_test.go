@@ -181,7 +181,7 @@ func TestPrintedCommandsGrantTheACLs(t *testing.T) {
 				harness.DeleteTopicsLater(t, dead)
 				o.Env["OUTBOXD_ON_REJECT"], o.Env["OUTBOXD_DEAD_LETTER_TOPIC"] = "dead-letter", dead
 			}
-			o.Env["OUTBOXD_START"] = "now"
+			o.Env["OUTBOXD_START"] = harness.DatedNow
 			commitEvent(t, o) // check inspects the newest row's topic
 			p := harness.Start(t, harness.Command{Env: o.Env})
 			if code := p.Wait(t); code != 2 {

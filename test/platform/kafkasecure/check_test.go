@@ -25,7 +25,7 @@ func TestWrongCredentialsAreOneFailure(t *testing.T) {
 			t.Parallel()
 			o, principal, _ := newOutboxWithoutACLs(t, c.exactlyOnce)
 			allowAll(t, principal)
-			o.Env["OUTBOXD_START"], o.Env[c.variable] = "now", c.value
+			o.Env["OUTBOXD_START"], o.Env[c.variable] = harness.DatedNow, c.value
 			commitEvent(t, o) // check inspects the newest row's topic
 			right := o.Env
 
@@ -51,7 +51,7 @@ func TestWrongCredentialsAreOneFailure(t *testing.T) {
 func TestWriteACLIsAskedForOnce(t *testing.T) {
 	t.Parallel()
 	o, _, _ := newOutboxWithoutACLs(t, false)
-	o.Env["OUTBOXD_START"], o.Env["OUTBOXD_CHECKPOINT"] = "now", "file:"+filepath.Join(t.TempDir(), "checkpoint")
+	o.Env["OUTBOXD_START"], o.Env["OUTBOXD_CHECKPOINT"] = harness.DatedNow, "file:"+filepath.Join(t.TempDir(), "checkpoint")
 	commitEvent(t, o)
 	out := command(t, o, 2, "check")
 	expect.Equal(t, "failures", strings.Count(out, "FAIL "), 1)

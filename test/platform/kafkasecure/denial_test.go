@@ -120,7 +120,7 @@ func TestRecoveryInDoubtAsksForTheSettings(t *testing.T) {
 	t.Parallel()
 	o, name, checkpoints := newOutboxWithoutACLs(t, true)
 	allow(t, name, "Read Write topic outbox.event.*", "Read Write Create topic "+checkpoints, "Write transactional-id "+o.Env["OUTBOXD_NAME"])
-	o.Env["OUTBOXD_START"] = "now"
+	o.Env["OUTBOXD_START"] = harness.DatedNow
 	commitEvent(t, o) // it is left out
 	p := harness.Start(t, harness.Command{Env: o.Env})
 	p.WaitActive(t)

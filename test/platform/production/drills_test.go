@@ -27,7 +27,7 @@ func TestIncidentDrills(t *testing.T) {
 			d := &drill{pair: &pair{site: s}, app: newHistory(s), prefix: "outbox.event."}
 			s.set("OUTBOXD_REJECT_AFTER=5s\n") // a missing topic is awaited for a minute by default
 			d.start()
-			s.set(s.page.Blocks(t, "First start", "ini")[1])
+			s.passLastDay()
 			d.app.awaitMarked()
 
 			t.Log("A mirror that lacks its end")

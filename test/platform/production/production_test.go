@@ -91,12 +91,13 @@ type life struct {
 // publishHistory makes the first start. Each record gets the time of its row, as if it had been published then.
 func (l life) publishHistory(binary string) {
 	l.t.Helper()
+	l.set("OUTBOXD_START=snapshot\n") // the release knows no last day
 	first := l.start(binary, map[string]string{"OUTBOXD_COLUMN_TIMESTAMP": "created_at"})
 	first.WaitActive(l.t)
 	l.app.consumer.WaitEvents(l.t, historyRows)
 	l.app.awaitMarked()
 	l.stop(first)
-	l.set(l.page.Blocks(l.t, "First start", "ini")[1])
+	l.set("OUTBOXD_START=resume\n")
 }
 
 // replaceBoth upgrades or rolls back the pair, the standby first. Events flow while the two versions run side by side.
@@ -202,7 +203,7 @@ func (l life) startAgain() {
 	const rows = 100
 	_, consumed := l.app.consumer.Counts()
 	l.app.commit(rows)
-	l.set("OUTBOXD_START=snapshot\n")
+	l.set("OUTBOXD_START=" + harness.DatedSnapshot + "\n")
 	first := l.start(harness.BinaryPath(l.t), nil)
 	first.WaitActive(l.t)
 	l.app.consumer.WaitEvents(l.t, consumed+rows)

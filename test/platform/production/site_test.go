@@ -170,6 +170,9 @@ func (s *site) write(name, text string) {
 	}
 }
 
+// passLastDay makes the env file mean what it will once the last day of OUTBOXD_START has passed.
+func (s *site) passLastDay() { s.set("OUTBOXD_START=" + harness.ExpiredSnapshot + "\n") }
+
 // set puts lines into the env file, in place of those that set the same variables.
 func (s *site) set(lines string) {
 	s.t.Helper()

@@ -72,11 +72,14 @@ func builds(b *testing.B) []build {
 // command returns a new connector of db with the default settings and a checkpoint topic of its own.
 func (bd build) command(b *testing.B, db harness.Database, prefix string, settings outboxd) harness.Command {
 	b.Helper()
-	name := harness.Unique("pauses-")
+	name, start := harness.Unique("pauses-"), "now"
+	if isCurrent(bd.program) { // earlier rounds have used the table and the topics
+		start = harness.DatedNow
+	}
 	return harness.Command{Binary: bd.binary, OnLine: logTo(b, bd.program+" "+name), Env: merged(outboxd{
 		"OUTBOXD_SOURCE_URL": db.URL("cdc"), "OUTBOXD_KAFKA_BROKERS": strings.Join(harness.Brokers(b), ","),
 		"OUTBOXD_NAME": name, "OUTBOXD_CHECKPOINT": "kafka:" + harness.NewCheckpointTopic(b), "OUTBOXD_DELIVERY": bd.delivery,
-		"OUTBOXD_TOPIC": prefix + "{aggregate_type}", "OUTBOXD_START": "now", "OUTBOXD_LOG_LEVEL": "info",
+		"OUTBOXD_TOPIC": prefix + "{aggregate_type}", "OUTBOXD_START": start, "OUTBOXD_LOG_LEVEL": "info",
 	}, settings)}
 }
 

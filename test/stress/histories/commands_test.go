@@ -115,7 +115,7 @@ func (c *connector) requireCarryover() []string {
 
 func (c *connector) deleteCheckpoint(r *rand.Rand) {
 	c.outage(r)
-	c.set("OUTBOXD_START", "resume") // as the manual advises; otherwise the next start is a first start
+	c.set("OUTBOXD_START", "resume") // as once the last day has passed; otherwise the next start is a first start
 	c.command("checkpoint", "delete", "--reason", "by mistake")
 }
 

@@ -177,7 +177,9 @@ func (c *connector) firstStart(start firstStart) {
 		c.takeOver(newRandom(c.world.seed + 1))
 		return
 	}
-	mode := map[firstStart]string{startEmpty: "auto", startSnapshot: "snapshot", startNow: "now", startPoller: "snapshot"}[start]
+	mode := map[firstStart]string{
+		startEmpty: "auto", startSnapshot: harness.DatedSnapshot, startNow: harness.DatedNow, startPoller: harness.DatedSnapshot,
+	}[start]
 	c.set("OUTBOXD_START", mode)
 	if start == startPoller {
 		c.set("OUTBOXD_SNAPSHOT_WHERE", "published_at IS NULL")

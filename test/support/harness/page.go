@@ -12,6 +12,7 @@ import (
 type Page string
 
 // ReadPage reads a page by its path below docs/, and applies the replacements, which are pairs of old and new text.
+// It fills in the last day of OUTBOXD_START.
 func ReadPage(t testing.TB, path string, replacements ...string) Page {
 	t.Helper()
 	root, err := repositoryRoot()
@@ -22,7 +23,8 @@ func ReadPage(t testing.TB, path string, replacements ...string) Page {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Page(strings.NewReplacer(replacements...).Replace(string(text)))
+	dated := strings.ReplaceAll(string(text), ":YYYY-MM-DD", ":"+LastDay)
+	return Page(strings.NewReplacer(replacements...).Replace(dated))
 }
 
 var codeBlock = regexp.MustCompile("(?ms)^```(\\w+)\n(.*?)^```$")

@@ -50,7 +50,7 @@ func New(t testing.TB, s Setup) *Connector {
 		newOutbox = harness.NewExactlyOnce
 	}
 	o := newOutbox(t, s.Service, 3)
-	o.Env["OUTBOXD_START"] = "now"
+	o.Env["OUTBOXD_START"] = harness.DatedNow
 	harness.DeleteTopicsLater(t, o.Topics...) // or the next connector's first start would sample their records
 
 	cfg := o.Load()

@@ -27,7 +27,7 @@ const (
 
 // Log logs the warnings about a poller before a first position is created, and returns all that it has found.
 func Log(ctx context.Context, p *wiring.Parts, db wiring.Database, log *zap.Logger) Report {
-	if p.Start == "resume" {
+	if p.StartMode() == source.StartResume {
 		return Report{}
 	}
 	timeout := findTimeout

@@ -24,6 +24,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -80,10 +81,7 @@ func (r Report) Advise(err error) bool {
 		return false
 	}
 	refusal := fault.As(err)
-	own := slices.DeleteFunc(slices.Clone(finding.Fix(*r.Start).Steps), func(step advice.Step) bool {
-		return step.Text == message.ThenResume.String() // the refusal has it too
-	})
-	message.SetFix(refusal, advice.Do("%s", message.Sentence(r.Start.Found)), advice.Advice{Steps: own},
+	message.SetFix(refusal, advice.Do("%s", message.Sentence(r.Start.Found)), advice.Advice{Steps: finding.Fix(*r.Start).Steps},
 		advice.Do("The choice of OUTBOXD_START below is only for a table without a poller."), message.Fix(refusal))
 	return true
 }
@@ -136,7 +134,7 @@ func Examine(ctx context.Context, c *config.Config, samples []capability.RowSamp
 		}
 		tables = append(tables, t)
 	}
-	if len(tables) > 0 && (c.Snapshot.Where == "" || c.Start == "now") {
+	if len(tables) > 0 && (c.Snapshot.Where == "" || c.StartMode() == source.StartNow) {
 		report.Start = new(startResult(c, tables, len(samples)))
 	}
 	return report
@@ -208,8 +206,8 @@ func startResult(c *config.Config, tables []polled, sampled int) preflight.Resul
 	}
 
 	var settings []setting
-	if c.Start != "snapshot" {
-		settings = append(settings, setting{"START", "snapshot"})
+	if c.StartMode() != source.StartSnapshot {
+		settings = append(settings, setting{"START", string(startchoice.Dated(source.StartSnapshot))})
 	}
 	if c.Snapshot.Where == "" {
 		settings = append(settings, setting{"SNAPSHOT_WHERE", where})
@@ -233,9 +231,6 @@ func startResult(c *config.Config, tables []polled, sampled int) preflight.Resul
 		finding.Advise(&r, advice.Do("The condition selects the rows with any other status, even failed ones. The sampled rows have %s.", strings.Join(others, ", ")))
 	}
 	finding.Advise(&r, advice.Do("Stop the poller before you start outboxd; see %s", cmdline.Manual(page)))
-	if c.Start != "snapshot" {
-		finding.Advise(&r, message.ThenResume)
-	}
 	return r
 }
 
@@ -275,10 +270,10 @@ func unconfirmedResult(c *config.Config, t polled) preflight.Result {
 
 // startRisk completes a sentence with what OUTBOXD_START would do.
 func startRisk(c *config.Config) string {
-	switch c.Start {
-	case "snapshot":
+	switch c.StartMode() {
+	case source.StartSnapshot:
 		return ", and the first start would publish them again"
-	case "now":
+	case source.StartNow:
 		return ", and the first start would leave out the unsent ones too"
 	}
 	return ""

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -181,7 +182,7 @@ func TestRecognizesTheMark(t *testing.T) {
 		"two marks, of which one may be a claim": {team{columns: []column{sentAt("dispatched_at"), sentAt("delivered_at")}},
 			"dispatched_at IS NULL OR delivered_at IS NULL | dispatched_at = now(), delivered_at = now()"},
 		"a start that would skip the unsent rows": {team{env: []string{"OUTBOXD_START=now", "OUTBOXD_SNAPSHOT_WHERE=sent_at IS NULL", "OUTBOXD_MARK_DELIVERED=sent_at = now()"},
-			columns: []column{sentAt("sent_at")}}, "OUTBOXD_START=snapshot"},
+			columns: []column{sentAt("sent_at")}}, "OUTBOXD_START=snapshot:DATE"},
 		"an old claim": {team{inTopic: func(id int) bool { return id <= sentRows && id != 10 }, columns: []column{
 			sentAt("dispatched_at"), sentAt("delivered_at").except(null, func(id int) bool { return id == 10 })}},
 			"delivered_at IS NULL | delivered_at = now()"},
@@ -209,6 +210,7 @@ func TestRecognizesTheMark(t *testing.T) {
 			got = map[preflight.Status]string{preflight.OK: tip, preflight.Warn: named}[start.Status]
 			if settings := printed(t, *start); len(settings) > 0 {
 				got = strings.NewReplacer("OUTBOXD_SNAPSHOT_WHERE=", "", "OUTBOXD_MARK_DELIVERED=", "").Replace(strings.Join(settings, " | "))
+				got = regexp.MustCompile(`snapshot:[\d-]{10}$`).ReplaceAllString(got, "snapshot:DATE")
 			}
 		}
 		expect.Equal(t, name, got, c.want)
@@ -353,15 +355,14 @@ func TestEqualKeysNameTheColumnsThatFit(t *testing.T) {
 	expect.Contains(t, "with one of them", tm.examine(t, false, "OUTBOXD_COLUMN_AGGREGATE_ID=tenant").Records[0].Found, "the same records")
 }
 
-func TestAdviceToStartWithASnapshotSaysWhenToResume(t *testing.T) {
+func TestAdviceToStartWithASnapshotHasALastDay(t *testing.T) {
 	t.Parallel()
 	start := team{columns: []column{sentAt("sent_at")}}.examine(t, false, "OUTBOXD_START=auto").Start
-	expect.Contains(t, "fix", finding.Fix(*start).String(), "says ready, set OUTBOXD_START=resume")
-	expect.Lacks(t, "lines to paste", fmt.Sprint(printed(t, *start)), "resume")
+	expect.Contains(t, "lines to paste", fmt.Sprint(printed(t, *start)), "OUTBOXD_START=snapshot:")
 
-	refusal := message.Config(fault.CodeStartChoice, nil, "it has rows", message.ThenResume)
+	refusal := message.Config(fault.CodeStartChoice, nil, "it has rows")
 	Report{Start: start}.Advise(refusal)
-	expect.Equal(t, "mentions in a refusal", strings.Count(refusal.Fix, "=resume"), 1)
+	expect.Contains(t, "the fix of a refusal", refusal.Fix, "OUTBOXD_START=snapshot:")
 }
 
 func TestRecordsOfAnEarlierSwitchAreNoDifference(t *testing.T) {

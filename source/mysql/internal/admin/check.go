@@ -142,14 +142,20 @@ func (c *Checker) CheckFirst(ctx context.Context, first source.First) []prefligh
 		return fail(err)
 	}
 
-	switch first.Mode {
-	case source.StartResume:
-		return fail(prereq.NothingToResumeError())
-	case source.StartAuto:
-		err := mysnapshot.RequireEmpty(ctx, q, c.Tables.Names, "")
+	if first.Mode == source.StartResume {
+		return fail(prereq.NothingToResumeError(c.New))
+	}
+	err = c.Inspector.RequireNewConnector(ctx, q, first.Mode)
+	switch {
+	case first.Mode == source.StartAuto:
+		if err == nil {
+			err = mysnapshot.RequireEmpty(ctx, q, c.Tables.Names, "")
+		}
 		snapshot.AddOutlook(err, func() error { return c.Snapshots.RequireStartable(ctx, q) })
 		all.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), err)
-	case source.StartSnapshot:
+	case err != nil:
+		return fail(err)
+	case first.Mode == source.StartSnapshot:
 		all.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), c.Snapshots.RequireStartable(ctx, q))
 	}
 	return all

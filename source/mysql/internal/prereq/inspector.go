@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -32,6 +33,7 @@ type Inspector struct {
 	Validate          func(*source.Table) error // tests a table's columns against the mapping; may be nil
 	Snapshot          mysnapshot.Config         // decides whether a tenant's rows can be put in order
 	WaitForVisibility bool
+	UsedTopic         capability.UsedTopic // may be nil
 	Log               *zap.Logger
 }
 
@@ -248,14 +250,4 @@ func RequireLocks(ctx context.Context, q *client.Session) error {
 			"GET_LOCK does not give this session a lock, so two instances could publish at once")
 	}
 	return nil
-}
-
-// NothingToResumeError is the fault of a first start with source.StartResume.
-func NothingToResumeError() error {
-	return message.Position(fault.CodePositionLost, nil, "OUTBOXD_START is resume, but there is no checkpoint",
-		advice.Do("If outboxd replaces Debezium, keep that setting: any other value would lose or repeat events. Stop the connector, and repeat your `outboxd import-debezium` command with --apply, which saves its offset as the checkpoint."),
-		position.FixCheckName,
-		advice.Do("For any other first start, set OUTBOXD_START to auto, now or snapshot."),
-		message.ThenResume,
-		position.FixRecover("If this is not the first start, restore the checkpoint with `outboxd checkpoint copy`, or run"))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -164,7 +165,7 @@ func commitsInOrder(ctx context.Context, q *client.Session, at position.Position
 		return false, message.Config(fault.CodeServerSetting, nil,
 			"binlog_order_commits is OFF and GTIDs are not in use, so a snapshot cannot be matched to a binlog position",
 			q.Server().SetVariable("binlog_order_commits", "ON"),
-			advice.Do("Or set gtid_mode to ON, or set OUTBOXD_START=now to skip the existing rows."))
+			advice.Do("Or set gtid_mode to ON, or set OUTBOXD_START=%s to skip the existing rows.", startchoice.Dated(source.StartNow)))
 	}
 	return ordered, nil
 }

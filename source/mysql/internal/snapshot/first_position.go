@@ -8,8 +8,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -23,9 +23,6 @@ import (
 
 // ChooseStart decides how the snapshotter's tables start when they are added to a running connector.
 func (s *Snapshotter) ChooseStart(ctx context.Context, configured source.Start) (source.Start, error) {
-	if configured == source.StartNow {
-		return configured, nil
-	}
 	q, err := s.client.Connect(ctx)
 	if err != nil {
 		return "", err
@@ -36,7 +33,7 @@ func (s *Snapshotter) ChooseStart(ctx context.Context, configured source.Start) 
 		_, err := s.plan(ctx, q)
 		return err
 	}
-	return snapshot.ChooseStart(configured, firstNonEmpty, checkSortOrder)
+	return snapshot.ChooseStart(configured, s.cfg.Where, firstNonEmpty, checkSortOrder)
 }
 
 // firstTableWithRows returns "" if all the tables are empty. After an error, it names the table that it could not read.
@@ -167,14 +164,18 @@ func RequireEmpty(ctx context.Context, q *client.Session, tables []sqltext.Table
 			return fmt.Errorf("check whether %s is empty (an open transaction can block this): %w", t, err)
 		}
 		if result.RowNumber() > 0 {
-			return message.Config(fault.CodeStartChoice, nil, fmt.Sprintf("table %s already has rows, and this is the first start", t),
-				position.FixCheckName,
-				position.FixRecover("If its checkpoint was lost, run"),
-				advice.Do("On a first start, set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them."),
-				message.ThenResume)
+			return HasRowsError(t)
 		}
 	}
 	return nil
+}
+
+// HasRowsError is the fault of a first start that finds rows, although OUTBOXD_START does not say what to do with them.
+func HasRowsError(t sqltext.TableName) error {
+	return message.Config(fault.CodeStartChoice, nil, fmt.Sprintf("table %s already has rows, and this is the first start", t),
+		position.FixCheckName,
+		position.FixRecover("If its checkpoint was lost, run"),
+		startchoice.Ask("On a first start, set"))
 }
 
 // begin starts a snapshot. It opens a view and returns the view's position, which has a cursor if the tables have rows.

@@ -12,6 +12,8 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/contract/startchoice"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
@@ -63,7 +65,7 @@ func requireInnoDB(ctx context.Context, q *client.Session, t sqltext.TableName) 
 		return message.Config(fault.CodeTableUnusable, nil,
 			fmt.Sprintf("table %s uses the %s engine, which has no consistent snapshots", t, engine),
 			advice.SQL("", fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB", t)),
-			advice.Do("Or set OUTBOXD_START=now to skip the existing rows."))
+			advice.Do("Or set OUTBOXD_START=%s to skip the existing rows.", startchoice.Dated(source.StartNow)))
 	}
 	return nil
 }

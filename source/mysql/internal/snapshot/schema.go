@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/startchoice"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -37,7 +39,7 @@ func loadSchema(ctx context.Context, q *client.Session, t sqltext.TableName) (s 
 
 	s.key = s.findKey()
 	if len(s.key) == 0 {
-		fix := fmt.Sprintf("Add one (ALTER TABLE %s ADD PRIMARY KEY …), or set OUTBOXD_START=now to skip the existing rows.", t)
+		fix := fmt.Sprintf("Add one (ALTER TABLE %s ADD PRIMARY KEY …), or set OUTBOXD_START=%s to skip the existing rows.", t, startchoice.Dated(source.StartNow))
 		return s, fault.Config(fault.CodeSnapshotOrder, fix, nil,
 			"table %s has no primary key or NOT NULL unique key, which a snapshot needs to resume and to match its rows with the binlog", t)
 	}

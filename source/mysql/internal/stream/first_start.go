@@ -11,13 +11,13 @@ import (
 // cursor, and Open begins with their snapshot.
 func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Position, error) {
 	if first.Mode == source.StartResume {
-		return "", prereq.NothingToResumeError()
+		return "", prereq.NothingToResumeError(s.New)
 	}
 	defer s.Client.ReuseSessions()()
-	if err := s.requireLogged(ctx); err != nil {
+	if err := s.Inspector.RequireUsableTenants(ctx); err != nil {
 		return "", err
 	}
-	if err := s.Inspector.RequireUsableTenants(ctx); err != nil {
+	if err := s.requireFirstStart(ctx, first.Mode); err != nil {
 		return "", err
 	}
 	at, err := s.Snapshots.FirstPosition(ctx, first.Mode)
@@ -27,12 +27,16 @@ func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Positi
 	return at.Encode(), nil
 }
 
-// requireLogged returns a fault if the server's binlog filters exclude a table that is configured by name.
-func (s *Streamer) requireLogged(ctx context.Context) error {
+// requireFirstStart returns a fault if the server's binlog filters exclude a table that is configured by name, or if the
+// connector may have run before.
+func (s *Streamer) requireFirstStart(ctx context.Context, mode source.Start) error {
 	q, err := s.Client.Connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer q.Disconnect()
-	return q.RequireLogged(ctx, s.Tables.Named...)
+	if err := q.RequireLogged(ctx, s.Tables.Named...); err != nil {
+		return err
+	}
+	return s.Inspector.RequireNewConnector(ctx, q, mode)
 }

@@ -272,6 +272,9 @@ func (c *Checker) CheckFirst(ctx context.Context, first source.First) []prefligh
 	defer db.Close()
 	slot, err := c.Inspector.InspectFirstStart(ctx, db, first, db.Database())
 	if err == nil && slot != nil {
+		first, err = prereq.ResumeIfRead(ctx, db, first)
+	}
+	if err == nil && slot != nil {
 		err = prereq.RequireAdoptable(db.Slot, slot, first)
 	}
 	if err != nil {

@@ -6,7 +6,8 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/startchoice"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -132,8 +133,7 @@ func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (advice.Advice
 	case !child.Foreign: // an ordinary inheritance child
 		prepare, err := c.prepareChild(ctx, child)
 		return advice.Join(prepare,
-			advice.Do("Add %s to OUTBOXD_TABLES and restart with OUTBOXD_START=snapshot, which publishes its rows.", t),
-			message.ThenResume,
+			advice.Do("Add %s to OUTBOXD_TABLES and restart with OUTBOXD_START=%s, which publishes its rows.", t, startchoice.Dated(source.StartSnapshot)),
 			advice.SQL("Or, if its rows are not events:", child.disinheritSQL()),
 			thenRecover), err
 	}

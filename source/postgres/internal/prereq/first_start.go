@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
@@ -37,12 +38,11 @@ func (in *Inspector) InspectFirstStart(ctx context.Context, db *catalog.Conn, fi
 		return slot, cmp.Or(validate.SlotUsable(db.Objects, slot, database), in.rejectSharedSlot(slot))
 	case first.Mode == source.StartResume:
 		return nil, message.Position(fault.CodePositionLost, nil,
-			fmt.Sprintf("OUTBOXD_START is resume, but there is neither a checkpoint nor slot %q", db.Slot),
+			fmt.Sprintf("%s, but there is neither a checkpoint nor slot %q", startchoice.WhyResume(in.cfg.New), db.Slot),
 			fixes.CheckNames,
 			advice.Do("If they are, and outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints."),
-			advice.Do("For any other first start, set OUTBOXD_START to auto, now or snapshot."),
-			message.ThenResume,
-			fixes.Recover("If this is not the first start, run"))
+			fixes.Recover("If this is not the first start, run"),
+			startchoice.Ask("For any other first start, set"))
 	}
 	return nil, rejectRenamedTable(ctx, db, in.tables.All(), in.cfg.Name)
 }
@@ -117,6 +117,21 @@ func ChildrenError(problems []string, parts ...advice.Advice) error {
 	return message.Config(fault.CodeTableUnusable, nil, problems[0], others, advice.Join(parts...))
 }
 
+// ResumeIfRead returns first, but with StartResume instead of StartSnapshot if the connector's slot has been read. The
+// snapshot was then taken long ago, and only the slot has the rows that were deleted since.
+//
+// An interrupted first start keeps its snapshot, because it may have read the slot itself, to find its late rows.
+func ResumeIfRead(ctx context.Context, db *catalog.Conn, first source.First) (source.First, error) {
+	if first.Mode != source.StartSnapshot || first.Intended {
+		return first, nil
+	}
+	wasRead, err := db.SlotWasRead(ctx)
+	if wasRead {
+		first.Mode = source.StartResume
+	}
+	return first, err
+}
+
 // ExaminesRowsWithSlot reports whether a first start looks at the tables' existing rows although its slot exists.
 // StartSnapshot publishes them. StartAuto requires that there are none, and an interrupted first start may have created
 // the slot before it had verified that.
@@ -139,7 +154,7 @@ func RequireAdoptable(name string, slot *catalog.Slot, first source.First) error
 	if first.Mode == source.StartResume && readByOtherProgram {
 		// That program would move the slot past the first position.
 		return message.Position(fault.CodePositionLost, nil,
-			fmt.Sprintf("OUTBOXD_START is resume, but there is no checkpoint, and another program is reading slot %q (pid %d)", name, slot.ActivePID),
+			fmt.Sprintf("there is no checkpoint to resume from, and another program is reading slot %q (pid %d)", name, slot.ActivePID),
 			advice.Detail("Nothing was changed."),
 			advice.Do("Check OUTBOXD_POSTGRES_SLOT."),
 			advice.Do("If outboxd replaces Debezium, stop the connector, and repeat your `outboxd import-debezium` command with --apply, which saves its offset as the checkpoint."),
@@ -149,9 +164,8 @@ func RequireAdoptable(name string, slot *catalog.Slot, first source.First) error
 		return message.Config(fault.CodeStartChoice, nil,
 			fmt.Sprintf("OUTBOXD_START=snapshot must create slot %q to read the rows as of that moment, but the slot already exists", name),
 			fixes.CheckNames,
-			advice.Do("If they are, and this is the first start, nothing was published from the slot."),
-			advice.SQL("In that case drop it, and start again:", fixes.DropSlotSQL(name)),
-			advice.Do("Or set OUTBOXD_START=now to resume from its position and skip the earlier rows."))
+			advice.Do("If they are, set OUTBOXD_START=resume to continue from the slot's position, without the earlier rows."),
+			advice.SQL("Only if this is the first start, and the table still has every row written since the slot was created, drop it and start again:", fixes.DropSlotSQL(name)))
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -60,12 +61,12 @@ func (s *Snapshotter) PlanAddedTables(ctx context.Context, db *catalog.Conn, add
 		plan.orders, err = s.chooseOrders(ctx, db, added)
 		if err == nil && anyPartial(plan.orders) {
 			return fault.Config(fault.CodeSnapshotOrder,
-				"Add a primary key to the table, or set OUTBOXD_START=now to skip the existing rows.", nil,
+				fmt.Sprintf("Add a primary key to the table, or set OUTBOXD_START=%s to skip the existing rows.", startchoice.Dated(source.StartNow)), nil,
 				"adding a table needs a repeatable row order, which a table without a primary key does not have")
 		}
 		return err
 	}
-	plan.Mode, err = snapshot.ChooseStart(start, firstNonEmpty, planSnapshot)
+	plan.Mode, err = snapshot.ChooseStart(start, s.cfg.Where, firstNonEmpty, planSnapshot)
 	return plan, err
 }
 
@@ -154,6 +155,5 @@ func RequireEmpty(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) e
 	return message.Config(fault.CodeStartChoice, nil,
 		fmt.Sprintf("table %s already has rows, and this is the first start", table),
 		advice.Do("If this connector has run before, check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS."),
-		advice.Do("Otherwise set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them."),
-		message.ThenResume)
+		startchoice.Ask("Otherwise set"))
 }

@@ -113,6 +113,10 @@ func (s *Streamer) beginWithExistingSlot(
 		}
 		return "", fmt.Errorf("slot %q is still being created by a previous session: waiting for it to end", db.Slot)
 	}
+	first, err := prereq.ResumeIfRead(ctx, db, first)
+	if err != nil {
+		return "", err
+	}
 	if err := prereq.RequireAdoptable(db.Slot, slot, first); err != nil {
 		return "", err
 	}
