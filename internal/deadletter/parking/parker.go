@@ -267,7 +267,7 @@ func (p *Parker) recordDrop(ctx context.Context, e *Entry) error {
 	incomplete, err := p.cfg.DeadLetters.ParkedEvents(ctx, []checkpoint.Parked{e.Parked}, dropped.Add)
 	denied := fault.Is(err, fault.CodeGrantMissing) // a user who may not read the topic can still drop
 	if err != nil && !denied {
-		return fmt.Errorf("read the dead letters of %q, which stays parked: %w", e.ID, err)
+		return fmt.Errorf("read the dead letters from event %q, which stay parked: %w", e.Event, err)
 	}
 
 	facts := []evidence.Fact{&dropped}

@@ -34,14 +34,14 @@ func (e *Entry) WaitsFor(memberID string) string {
 }
 
 // LetterError turns the rejection of one of e's letters into a fault, because the event has nowhere else to go. It
-// returns other errors unchanged.
+// returns other errors unchanged. Like any error that the status can show, it omits the entry's id, which has the key.
 func (e *Entry) LetterError(err error) error {
 	refusal := asRefusal(err)
 	if refusal == nil {
 		return err
 	}
 	return message.Refused(err,
-		fmt.Sprintf("the dead-letter topic rejected a write for event %q in %s (entry %q)", e.Event, e.Table, e.ID),
+		fmt.Sprintf("the dead-letter topic rejected a write for event %q in %s", e.Event, e.Table),
 		fixOf(refusal))
 }
 

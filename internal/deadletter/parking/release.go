@@ -100,7 +100,7 @@ func (r *release) releaseEntry(ctx context.Context) error {
 	for {
 		letters, more, err := r.parker.cfg.DeadLetters.Read(ctx, &r.entry.Parked, ReleaseBatchSize)
 		if err != nil {
-			return fmt.Errorf("read the dead letters of %q: %w", r.id, err)
+			return fmt.Errorf("read the dead letters from event %q: %w", r.entry.Event, err)
 		}
 		if !r.skipIDChecked {
 			if err := r.checkSkipID(letters); err != nil {

@@ -47,6 +47,18 @@ func TestKeepsTheLastWarnings(t *testing.T) {
 	}
 }
 
+func TestWarningsAboutParkedEntriesHideKeysToo(t *testing.T) {
+	t.Parallel()
+	for _, hide := range []bool{false, true} {
+		a := New(Config{HideKeys: hide})
+		all := zapcore.NewCore(zapcore.NewJSONEncoder(zap.NewProductionEncoderConfig()), zapcore.AddSync(&strings.Builder{}), zapcore.InfoLevel)
+		zap.New(a.Core(all)).Warn("parked", zap.String("entry", "orders/ada"), zap.String("fix", "Release orders/ada."))
+		if text := a.Snapshot().Lines[0].Text; !strings.HasPrefix(text, "parked") || strings.Contains(text, "ada") == hide {
+			t.Errorf("HideKeys is %v, and the line is %q", hide, text)
+		}
+	}
+}
+
 // An embedding program's logger may send each level to a different core, or sample.
 func TestWrappedCoreStillFiltersEntries(t *testing.T) {
 	t.Parallel()

@@ -36,6 +36,9 @@ func (c *logCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 	for _, f := range fields {
 		f.AddTo(m)
 	}
+	if m.Fields["entry"] != nil && c.recorder.cfg.HideKeys { // its id has the key, which the other fields repeat
+		clear(m.Fields)
+	}
 	text := e.Message
 	if e.LoggerName != "" {
 		text = e.LoggerName + ": " + text

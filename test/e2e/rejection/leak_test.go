@@ -138,12 +138,10 @@ func TestOpenListenerShowsNoKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = stream.Body.Close() }()
-	lines, found := bufio.NewScanner(stream.Body), false
-	for !found && lines.Scan() {
+	lines := bufio.NewScanner(stream.Body)
+	for lines.Scan() && !strings.Contains(lines.Text(), `"size"`) { // until the recent events
 		e2e.RequireText(t, lines.Text(), key, false)
-		found = strings.Contains(lines.Text(), `"hidden"`)
 	}
-	if !found {
-		t.Errorf("the stream ended before an event with a hidden key: %v", lines.Err())
-	}
+	e2e.RequireText(t, lines.Text(), key, false)
+	e2e.RequireText(t, lines.Text(), `"hidden"`, true)
 }
