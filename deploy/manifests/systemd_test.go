@@ -104,7 +104,8 @@ func TestExampleEnvFileIsValidWhenUncommented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	env, _, err := config.ParseEnvFile(strings.NewReader(strings.ReplaceAll(string(text), "\n#OUTBOXD_", "\nOUTBOXD_")))
+	filledIn := strings.NewReplacer("\n#OUTBOXD_", "\nOUTBOXD_", "YYYY-MM-DD", "2027-01-07").Replace(string(text))
+	env, _, err := config.ParseEnvFile(strings.NewReader(filledIn))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -32,7 +32,7 @@ var usualVariables = []struct{ name, example, purpose string }{
 	{"OUTBOXD_PRESET", "hibernate", "The columns of a framework's table"},
 	{"OUTBOXD_TOPIC", "shop.{aggregate_type}", "The name of each event's topic"},
 	{"OUTBOXD_KAFKA_CREATE_TOPICS", "true", "Whether outboxd creates those topics"},
-	{"OUTBOXD_START", "snapshot", "What the first start does with existing rows"},
+	{"OUTBOXD_START", "snapshot:YYYY-MM-DD", "What the first start does with existing rows"},
 	{"OUTBOXD_ON_REJECT", "dead-letter", "What happens to an event that cannot be published"},
 	{"OUTBOXD_PURGE_AFTER", "5d", "When delivered rows are deleted"},
 	{"OUTBOXD_KAFKA_SASL_MECHANISM", "SCRAM-SHA-512", "How to log in to Kafka, with the variables that follow it"},

@@ -34,6 +34,7 @@ defaults:
     # After an unrecoverable error, keep running, report not ready and retry.
     OUTBOXD_ON_STOP: hold
   #  OUTBOXD_KAFKA_BROKERS: kafka-bootstrap.kafka.svc:9092
+  #  OUTBOXD_START: snapshot:YYYY-MM-DD # the last day for a first start; later, a lost checkpoint cannot look like one
 
   # Keys of existing Secrets and ConfigMaps. Each is mounted at /run/secrets/outboxd/VARIABLE, and the variable is set
   # to that path. outboxd rereads the files, so rotation needs no restart. "" removes a default.
