@@ -175,6 +175,14 @@ func (conn *Connector) streamOptions(watcher *alteration.Watcher) capability.Str
 	if !c.IgnoresUpdates() && c.LogShowsUpdates() {
 		o.Updates = watcher
 	}
+	if !c.PublishesReusedIDs() {
+		o.ReusedID = func(row *source.Row) (string, int64) {
+			if column := routing.PublishedIDColumn(c, row.Table); column != "" {
+				return column, conn.engine.HighestIfReused(row)
+			}
+			return "", 0
+		}
+	}
 	if c.Maintenance.HasWorker() {
 		// A proof waits for a checkpoint at the log's end, which would otherwise take a minute while no outbox rows arrive.
 		o.Awaited = func() bool { return conn.workers.feed.Awaited() }

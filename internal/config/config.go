@@ -44,6 +44,7 @@ type Config struct {
 	Maintenance     Maintenance
 	Postgres        Postgres
 	MySQL           MySQL
+	OnReusedIDs     string // stop, publish
 	OnUpdate        string // ignore, warn, stop; empty: chosen from the table's columns
 	OnReject        string // stop, dead-letter, skip
 	OnStop          string // exit, hold
@@ -238,3 +239,6 @@ func (c *Config) Parks() bool { return c.PublishesToKafka() && c.OnReject == "de
 // MayPark reports whether the dead-letter topic can be needed. With exactly-once delivery, events also wait there for
 // a missing topic.
 func (c *Config) MayPark() bool { return c.Parks() || c.Delivery == ExactlyOnce }
+
+// PublishesReusedIDs reports whether an event is published although its id was used before.
+func (c *Config) PublishesReusedIDs() bool { return c.OnReusedIDs == "publish" }

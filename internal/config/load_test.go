@@ -57,7 +57,7 @@ func TestDefaults(t *testing.T) {
 		AutoSetup:    true,
 		Postgres:     Postgres{Slot: "shop_outbox", Publication: "shop_outbox"},
 		MySQL:        MySQL{Position: "auto"},
-		OnReject:     "stop", DeadLetterTopic: "outbox.dead-letter", ParkMax: 10000,
+		OnReusedIDs:  "stop", OnReject: "stop", DeadLetterTopic: "outbox.dead-letter", ParkMax: 10000,
 		OnStop: "exit", OnLostPosition: "stop",
 		Checkpoint: Checkpoint{Topic: "outboxd.checkpoints", Interval: time.Second, MaxEvents: 10000},
 		Event: Event{
@@ -113,7 +113,7 @@ func TestLoadsEveryVariable(t *testing.T) {
 		Delivery: "at-least-once", Transaction: Transaction{time.Second, time.Minute},
 		Tables: []Table{{"sales", "orders_outbox", ""}, {"Sales", "Out.Box", ""}}, Start: "now", StartTimeout: 5 * time.Second, DrainTimeout: 90 * time.Minute,
 		BufferEvents: 7, BufferBytes: 1 << 30, SetupURL: Login{URL: "postgres://admin@a/shop"}, Postgres: Postgres{"s_1", "My Pub", true, true, "Events 1"}, Snapshot: Snapshot{"id > 5", "created_at, id"},
-		MySQL: MySQL{Position: "auto"}, OnUpdate: "stop", OnReject: "stop", DeadLetterTopic: "outbox.dead-letter", ParkMax: 10000, OnStop: "exit", OnLostPosition: "stop", HTTPHosts: []string{"relay.example", "outboxd"},
+		MySQL: MySQL{Position: "auto"}, OnUpdate: "stop", OnReusedIDs: "stop", OnReject: "stop", DeadLetterTopic: "outbox.dead-letter", ParkMax: 10000, OnStop: "exit", OnLostPosition: "stop", HTTPHosts: []string{"relay.example", "outboxd"},
 		Checkpoint: Checkpoint{Path: "/var/lib/outboxd/a:b", Interval: 250 * time.Millisecond, MaxEvents: 5}, WaitForVisibility: true,
 		Event: Event{
 			Columns: Columns{"eid", "payload:$.order['the id']", "at", "et", "body", "ts", "h", "tr", "v", "seq"},

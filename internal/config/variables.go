@@ -243,6 +243,13 @@ func sourceVariables() []Variable {
 			kind: choice(func(c *Config) *string { return &c.OnUpdate }, []string{"ignore", "warn", "stop"}),
 		},
 		{
+			Name:    "OUTBOXD_ON_REUSED_IDS",
+			Default: "stop",
+			Description: "MySQL and MariaDB: what to do when new events get the [ids of published ones](errors.md#reused-ids), as after `TRUNCATE`: `stop` with exit code 4, or `publish` them unchanged. " +
+				"Consumers that deduplicate by id discard such events, so leave `publish` set only in a test system.",
+			kind: choice(func(c *Config) *string { return &c.OnReusedIDs }, []string{"stop", "publish"}),
+		},
+		{
 			Name:        "OUTBOXD_WAIT_FOR_VISIBILITY",
 			Default:     "false",
 			Description: "Publish an event only when other sessions on the server can see its transaction, for consumers that read the data back. MySQL needs `gtid_mode=ON`.",

@@ -39,6 +39,17 @@ func IDColumns(c *config.Config) func(*source.Table) (id, created string, err er
 	}
 }
 
+// PublishedIDColumn returns the column that identifies a table's rows, if their records carry it as the event id.
+// Otherwise it returns "".
+func PublishedIDColumn(c *config.Config, t *source.Table) string {
+	mapping, _ := Describe(c, t) // validation reports an unusable table
+	event, _ := c.EventOf(t.Schema, t.Name)
+	if column, _, _ := strings.Cut(mapping.ID, "|"); column != mapping.RowID || event.IDLocation() == "" {
+		return ""
+	}
+	return mapping.RowID
+}
+
 // MappedColumns returns the columns that a table's records depend on.
 func MappedColumns(c *config.Config, t *source.Table) ([]string, error) {
 	router, err := NewRouter(c)

@@ -56,6 +56,9 @@ type Source struct {
 	SpaceFix func(err error) string
 	// IDCounters lets a recovery find out whether new rows would get the ids of published ones.
 	IDCounters ReadIDCounters
+	// CounterMayBeReset reports whether DDL before a position may have set a table's id counter back, and no row has
+	// followed. It does no I/O, and is nil on Postgres, which restarts ids only on request.
+	CounterMayBeReset func(source.Position, *source.Table) bool
 	// ServerChanged reports whether the source's last validation has reached another server than the one on which a
 	// position was saved, as after a failover. It does no I/O, and is false if the position does not tell.
 	ServerChanged func(at source.Position) bool
@@ -118,6 +121,8 @@ type StreamOptions struct {
 	// Awaited makes the streams report their position every second while it returns true, even without outbox rows. It is
 	// called often, and must not block.
 	Awaited func() bool
+	// ReusedID makes a MySQL stream stop at a row that has a published id because its table's counter was set back.
+	ReusedID ReusedID
 	// HostIDs reports whether a table's ids begin with the number of a host, which a snapshot must not sort by, and
 	// whether only CAP's header gives a row a key. Package wiring sets it.
 	HostIDs func(*source.Table) (hostIDs, headerKeys bool)
@@ -127,6 +132,13 @@ type StreamOptions struct {
 
 // UsedTopic returns a topic whose records a connector without a checkpoint may have published itself, or "".
 type UsedTopic func(context.Context) (string, error)
+
+// ReusedID compares a row with those that the engine has taken from the stream. If the row's id may be that of a
+// published event, it returns the id's column and the highest published id. Otherwise highest is 0.
+type ReusedID func(*source.Row) (column string, highest int64)
+
+// ReasonReusedID is the reason of the source.SkippableError about such a row.
+const ReasonReusedID = "reused_id"
 
 // Standstill describes a log that has stopped growing although the application may be writing, as on a stopped replica.
 type Standstill struct {

@@ -75,6 +75,7 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	if workingDB != nil {
 		move = checkMove(ctx, p, servers.store().saved, tables)
 		results.add(move...)
+		results.add(checkReusedIDs(ctx, p.Config, db.Capabilities(), servers.store().saved, tables)...)
 		results.add(checkKeptRows(ctx, wiring.Maintenance{Parts: p, Log: log, Source: db}, store, servers.store().saved)...)
 		newest.rows, newest.err = db.Newest(ctx)
 		if len(newest.rows) > 0 {

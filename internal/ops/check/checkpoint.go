@@ -169,6 +169,9 @@ func checkpointResult(saved checkpoint.Checkpoint) preflight.Result {
 				fmt.Sprintf("publishing stopped at event %q in %s (%s)", cmdline.EventID(at.ID), at.Table, at.Reason),
 				advice.Do("Nothing is lost. Fix the cause in the connector's last log line and restart it."),
 				advice.Run("To skip the event instead, run:", skip))
+		case at.Reason == capability.ReasonReusedID:
+			flag(preflight.Warn, fmt.Sprintf("publishing stopped because new events of %s have the ids of published ones", at.Table),
+				advice.Do("Nothing is lost. Follow the fix in the connector's last log line."))
 		case at.Table == "": // the server cannot send the transaction
 			flag(preflight.Fail,
 				fmt.Sprintf("publishing stopped at the transaction at %s, which cannot be read (%s)", at.ID, at.Reason),

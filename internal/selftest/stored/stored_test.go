@@ -120,6 +120,8 @@ func expectPosition(t *testing.T, f storedtest.Fixture, at source.Position) {
 		expectCursor(t, f, at)
 	case "adding":
 		stage = "adding tables)"
+	case "truncated":
+		expect.Contains(t, "the position", string(at), "&counters="+f.Facts.Table)
 	case "tenants", "unlogged-tenant":
 		expect.Contains(t, "the position", string(at), at.Kind()+"4?")
 	}

@@ -62,6 +62,7 @@ var scenarios = []struct {
 	{"unlogged-tenant", (*recording).interruptTenant, []setup{postgresFile}},
 	{"baseline", (*recording).beginTallyLate, []setup{postgresFile}},
 	{"sequence", (*recording).countBySequence, []setup{postgresFile}},
+	{"truncated", (*recording).truncate, []setup{mysqlFile}},
 	{"deleted", (*recording).deleteCheckpoint, []setup{postgresFile, mysqlTopic}},
 	{"moved", (*recording).moveTwice, []setup{postgresTopic, mysqlFile}},
 	{"lost", (*recording).loseRecords, []setup{postgresFile, mysqlTopic}},
@@ -348,6 +349,15 @@ func (r *recording) countBySequence() {
 	r.set("OUTBOXD_SNAPSHOT_ORDER_BY=number")
 	r.deliverFirstRows()
 	r.facts.HighestID = 0
+	r.capture()
+}
+
+func (r *recording) truncate() {
+	r.deliverFirstRows()
+	r.exec("TRUNCATE outbox")
+	p := r.start(r.binary)
+	r.waitFor(p, "the position lists the table", func() bool { return strings.Contains(fmt.Sprint(p.Status()), "&counters=") })
+	p.Stop(r.t)
 	r.capture()
 }
 

@@ -174,6 +174,7 @@ func TestDoesNotMarkANewRowWithADeliveredID(t *testing.T) {
 			f.Exec("TRUNCATE outbox RESTART IDENTITY")
 		} else {
 			f.Exec("TRUNCATE outbox")
+			f.Set("OUTBOXD_ON_REUSED_IDS=publish")
 		}
 		commitOldRejected(f, "parked", 2)
 		f.CommitOld("later", 1)

@@ -74,7 +74,7 @@ func TestStalledSnapshotNeedsADecisionAboutDeletedRows(t *testing.T) {
 func TestPausedSnapshotGivesWayToTruncate(t *testing.T) {
 	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v)
-		f.Env["OUTBOXD_DRAIN_TIMEOUT"] = "1s"
+		f.Set("OUTBOXD_DRAIN_TIMEOUT=1s", "OUTBOXD_ON_REUSED_IDS=publish")
 		p := startStalledSnapshot(f)
 		f.Run(0, "pause", "--yes")
 		m := newMigration(f, truncateTable, "outbox")

@@ -266,6 +266,7 @@ func (s ddlScenario) sweep(t *testing.T, v e2e.Variant, steps stepFinder, choose
 			reached := false
 			t.Run(fmt.Sprintf("%d/%s", step, statement), func(t *testing.T) {
 				f := e2e.NewFixture(t, v)
+				f.Set("OUTBOXD_ON_REUSED_IDS=publish") // so that a TRUNCATE does not end the scenario
 				f.Topics = f.Topics[:1]
 				s.sendDDL(f.WithTopics(), statement, steps, step, &reached)
 				if !reached && step == 0 && s.isFirstSnapshot {

@@ -92,11 +92,11 @@ func TestOnUpdateStopExitsAtFirstUpdate(t *testing.T) {
 	})
 }
 
-// TRUNCATE is not an event, but causes a warning because IDs may be reused. On Postgres it is visible only through a
-// publication that outboxd did not create.
+// TRUNCATE is not an event, and UUIDs do not repeat. Postgres warns, but only through a publication that outboxd did
+// not create.
 //
 //test:tier nightly=postgres
-func TestTruncateCausesWarning(t *testing.T) {
+func TestTruncateDoesNotStopATableWithUUIDs(t *testing.T) {
 	e2e.EachParallel(t, []e2e.Variant{{Service: "postgres", Store: e2e.InFile, Shape: harness.Debezium}, {Service: "mariadb", Store: e2e.InFile, Shape: harness.Debezium}}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		if v.IsPostgres() {
@@ -108,8 +108,10 @@ func TestTruncateCausesWarning(t *testing.T) {
 		f.WaitDelivered()
 		expected := f.CommittedEvents()
 		f.Exec("TRUNCATE TABLE outbox")
-		if line, _ := p.WaitLog(t, "truncated", 0); line.Level != "warn" || !strings.Contains(line.Text, "outbox") || !strings.Contains(line.Text, "fix") {
-			t.Errorf("logged: %s", line.Text)
+		if v.IsPostgres() {
+			if line, _ := p.WaitLog(t, "truncated", 0); line.Level != "warn" || !strings.Contains(line.Text, "outbox") || !strings.Contains(line.Text, "fix") {
+				t.Errorf("logged: %s", line.Text)
+			}
 		}
 		f.Commit(50)
 		expected = append(expected, f.CommittedEvents()...)

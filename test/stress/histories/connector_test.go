@@ -97,6 +97,7 @@ func newConnector(h *history, index int) *connector {
 		"OUTBOXD_CHECKPOINT_INTERVAL":     "50ms",
 		"OUTBOXD_DEAD_LETTER_TOPIC":       h.kafka.deadLetters,
 		"OUTBOXD_ON_REJECT":               w.onReject,
+		"OUTBOXD_ON_REUSED_IDS":           "publish", // the histories examine what the commands make of such ids
 		"OUTBOXD_PURGE_AFTER":             w.purgeAfter,
 		"OUTBOXD_HTTP_ADDR":               h.server.http[index],
 		"OUTBOXD_HTTP_TOKEN":              "the-operator's-token",

@@ -8,7 +8,7 @@ import (
 // These match commands in the running text of advice.Advice.String.
 const (
 	shellCommand = "`(?:outboxd |OUTBOXD_|kafka-|psql |chown |aws |gcloud |az |mysqladmin )(?:'[^']*'|[^`])*`"
-	sqlStatement = `BEGIN|COMMIT|(?:ALTER|CALL|CREATE|DROP|FLUSH|GRANT|INSERT|LOCK|REVOKE|SELECT|SET|SHOW|UPDATE) (?:'[^']*'|"[^"]*"|[^;])*`
+	sqlStatement = `BEGIN|COMMIT|(?:ALTER|CALL|CREATE|DELETE|DO|DROP|FLUSH|GRANT|INSERT|LOCK|REVOKE|SELECT|SET|SHOW|UNLOCK|UPDATE) (?:'[^']*'|"[^"]*"|[^;])*`
 )
 
 var (

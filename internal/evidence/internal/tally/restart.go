@@ -1,6 +1,10 @@
 package tally
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/outboxd/outboxd/source"
+)
 
 // restarts describes the rows that were read before a table's spans were discarded.
 //
@@ -53,4 +57,23 @@ func (t *Tally) Restart(name string) {
 	}
 	t.tables = slices.Clone(t.tables)
 	t.tables[i] = changed
+}
+
+// HighestIfReused returns the highest id that was read from a row's table, if the row is a new one whose id may have
+// been used before. Otherwise it returns 0.
+//
+// An id between two spans was never read, as when the application draws its ids from pools. One below all spans may
+// have been published before the tally began, and the counter is about to reach the spans.
+func (c *Counter) HighestIfReused(candidate *source.Row) int64 {
+	l := c.layouts.of(candidate.Table)
+	t := c.tableNamed(l.name)
+	r, hasID := l.rowOf(l.idOf(candidate), l.createdOf(candidate))
+	if t == nil || t.keying.idColumn != l.keying.idColumn || !hasID || !t.mayBeNew(r, candidate.Tx.CommitAt.UnixMicro()) {
+		return 0
+	}
+	i, inside := t.search(r.key)
+	if belowAll := i == 0 && len(t.spans) > 0; inside || belowAll || t.mayPredateRestart(r.key) {
+		return c.HighestID(l.name)
+	}
+	return 0
 }

@@ -71,6 +71,7 @@ func (p Position) Encode() source.Position {
 	list("fresh", p.Fresh)
 	list("waiting", p.Waiting)
 	optional("renamed", p.Renamed)
+	list("counters", p.Counters)
 	if p.Columns != "" { // it needs no escaping
 		b.WriteString("&columns=")
 		b.WriteString(p.Columns)
@@ -128,6 +129,7 @@ func parse(text string) (p Position, err error) {
 	p.UnrelatedXA = fields.Get("xa")
 	p.Filtered = fields.Has("filtered")
 	p.Tables = fields.Get("tables")
+	p.Counters = fields.Get("counters")
 	p.Columns = fields.Get("columns")
 	if url.QueryEscape(p.Columns) != p.Columns { // Encode does not escape it
 		return p, errors.New("columns: malformed text")

@@ -72,6 +72,7 @@ type Position struct {
 	Tables   string           // the tables delivered up to here (TableSet.Encode); "" means all configured ones
 	Renamed  string           // other names of those tables (EncodeAliases)
 	Columns  string           // their columns at this position (schema.Set.Encode); "" if unknown
+	Counters string           // those whose ids may have gone back (Counters.Encode)
 	Snapshot *snapshot.Cursor // the rows to read before the binlog, or nil
 	Tenants
 }

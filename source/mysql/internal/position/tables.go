@@ -66,6 +66,7 @@ func (p Position) WithTablesOf(later Position) Position {
 	}
 	p.Tables = strings.Join(append([]string{p.Tables}, namesNotIn(later.Tables, own)...), ",")
 	p.Renamed = EncodeAliases(append(p.Aliases(), later.Aliases()...))
+	p.Counters = ParseCounters(p.Counters + "," + later.Counters).Encode()
 	p.UnrelatedXA = "" // those transactions may have rows of the tables just added
 	return p
 }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -33,7 +34,8 @@ type producer struct {
 	tenants      *tenantWatch // nil without patterns
 	adding       bool         // tables are being added, after which the stream is reopened anyway
 	idleInterval time.Duration
-	awaited      func() bool // reports whether a worker waits for a checkpoint; may be nil
+	awaited      func() bool         // reports whether a worker waits for a checkpoint; may be nil
+	reusedID     capability.ReusedID // may be nil
 	batches      chan<- source.Batch
 	closing      <-chan struct{}
 

@@ -31,6 +31,7 @@ type Streamer struct {
 	labelLocks []string                 // the user locks that accompany the lease; see HeldLabels
 	awaited    func() bool              // as in capability.StreamOptions
 	offer      func() capability.Signal // as in capability.StreamOptions
+	reusedID   capability.ReusedID      // as in capability.StreamOptions
 	retention  retentionTracker         // used while no stream is open
 
 	standstill atomic.Pointer[capability.Standstill] // see replicaWatch; it outlasts a stream
@@ -77,6 +78,7 @@ func (s *Streamer) SetOptions(o capability.StreamOptions) {
 	s.offer = o.Offer
 	s.Reader.Decoding.Updates = o.Updates
 	s.awaited = o.Awaited
+	s.reusedID = o.ReusedID
 }
 
 // ExpectResets sets txn.Config.ExpectsResets for the streams that are opened from now on.

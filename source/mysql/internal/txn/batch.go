@@ -52,6 +52,7 @@ type boundary struct {
 	undecided binlog.Coordinates // Position.XAFile and XAOffset
 	aliases   string             // Position.Renamed
 	columns   string             // Position.Columns
+	counters  string             // Position.Counters
 	tenants   *encodedTenants
 }
 
@@ -255,6 +256,7 @@ func (b *boundary) position(latest position.Position, gtids mysql.GTIDSet) posit
 	p.XAOffset = b.undecided.Offset
 	p.Renamed = b.aliases
 	p.Columns = b.columns
+	p.Counters = b.counters
 	b.tenants.copyTo(&p)
 	return p
 }

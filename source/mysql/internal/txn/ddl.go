@@ -136,17 +136,6 @@ func (t *ddlTracker) followAlter(s ddlStatement) {
 	}
 }
 
-// warnIfTruncated warns if name, the table of a TRUNCATE statement, is an outbox table. Truncation publishes nothing,
-// but resets AUTO_INCREMENT.
-func (t *ddlTracker) warnIfTruncated(name sqltext.TableName, end binlog.Coordinates) {
-	if truncated, ok := t.tables.findFold(name); ok && t.resets == nil {
-		warnAt(t.log, end,
-			"an outbox table was truncated, so event IDs may be reused",
-			advice.Do("If consumers deduplicate by event ID, use DELETE, which preserves AUTO_INCREMENT."),
-			zap.Stringer("table", truncated))
-	}
-}
-
 // warnIfRecreated reports a statement that drops an outbox table, or creates a new one after it was renamed.
 // Event IDs may then repeat, because a new table starts its own AUTO_INCREMENT. If a backup is loaded into that table,
 // its rows are published like any other inserts.

@@ -32,6 +32,8 @@ type Config struct {
 	BufferLimit int
 	// Delivered, if not nil, identifies rows to omit.
 	Delivered *Delivered
+	// SkipUntil ends an operator's skip of rows with reused ids; see counterTracker. If it is zero, none are skipped.
+	SkipUntil binlog.Coordinates
 	// RenamesOnly makes the decoder ignore rows and only collect the result of Decoder.Renames.
 	RenamesOnly bool
 	// ExpectsResets is for `outboxd dev`: reused ids are no cause for a warning, and resetWatch may end the stream.
@@ -77,6 +79,9 @@ type Decoder struct {
 	Flush func() error
 	// OnXACommit, if not nil, is called when a prepared XA transaction with outbox rows commits.
 	OnXACommit func(id string)
+	// CheckFirstRow, if not nil, receives a table's first row after DDL that may have set its ids back. It may take the
+	// available batches.
+	CheckFirstRow FirstRowCheck
 
 	log         *zap.Logger
 	onUpdate    source.OnUpdate
@@ -87,6 +92,7 @@ type Decoder struct {
 	tables   tableCache
 	ddl      ddlTracker
 	tenants  tenantTracker
+	counters counterTracker
 	tx       transaction // the open one
 	xa       xaTracker
 	batch    batchBuilder // the decoded rows, pending and committed
@@ -123,6 +129,8 @@ func NewDecoder(cfg Config, from position.Start) (*Decoder, error) {
 	}
 	d.tenants.start(from.At)
 	d.ddl = newDDLTracker(cfg, &d.Lookup, &d.tables, &d.tenants, d.unlogged)
+
+	d.counters = counterTracker{tables: position.ParseCounters(from.At.Counters), encoded: from.At.Counters, skipUntil: cfg.SkipUntil}
 
 	d.tx.bufferLimit = cfg.BufferLimit
 	d.batch.delivered = cfg.Delivered
@@ -301,6 +309,7 @@ func (d *Decoder) advancePosition() {
 	tx := &d.tx
 	c.commit(&tx.header, tx.prepare, d.tables.encodedAliases, d.xa.oldest())
 	c.at.Columns = d.tables.lists.encoded
+	c.at.Counters = d.counters.encoded
 	d.tenants.encoded.copyTo(&c.at)
 }
 
@@ -318,6 +327,7 @@ func (d *Decoder) addBoundary() {
 		undecided: binlog.Coordinates{File: c.at.XAFile, Offset: c.at.XAOffset},
 		aliases:   c.at.Renamed,
 		columns:   c.at.Columns,
+		counters:  c.at.Counters,
 		tenants:   d.tenants.encoded,
 	})
 }

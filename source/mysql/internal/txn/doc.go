@@ -36,4 +36,5 @@
 //   - tableCache has the outboxes, and finds the columns of their table maps.
 //   - ddlTracker applies renames and other DDL to them.
 //   - tenantTracker adds and removes tenants.
+//   - counterTracker notices that their ids may have gone back.
 package txn

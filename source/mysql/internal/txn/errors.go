@@ -120,17 +120,17 @@ func (d *Decoder) afterTransaction() position.Position {
 const withoutTransaction = "To continue without this transaction and any outbox rows in it"
 
 // stopAtCommit stops the stream at the commit of a transaction that cannot be delivered. f was made earlier, when the
-// transaction's end was still unknown, so stopAtCommit adds the commands that skip it. A fault about the position is
-// returned as it is.
+// transaction's end was still unknown, so stopAtCommit adds the commands that skip it. A fault about the position, or
+// one that already says what a skip does, is returned as it is.
 func (d *Decoder) stopAtCommit(f fault.Error) error {
-	if f.Exit == fault.ExitPosition {
+	cause, isSkippable := errors.AsType[*source.SkippableError](f.Err)
+	if f.Exit == fault.ExitPosition || (isSkippable && cause.Behind != "") {
 		return &f
 	}
 
 	after := d.afterTransaction()
 	fix := advice.Run(withoutTransaction+", run:", after.SetCommand())
-	var cause *source.SkippableError
-	if errors.As(f.Err, &cause) { // the operator can also skip the transaction by its ID
+	if isSkippable { // the operator can also skip the transaction by its ID
 		skippable := *cause
 		skippable.Behind = after.Encode() // where reading resumes in that case
 		f.Err = &skippable

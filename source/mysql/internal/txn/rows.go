@@ -38,7 +38,7 @@ func (d *Decoder) tableMap(e *binlog.Event) error {
 	}
 
 	switch {
-	case d.wasDelivered(o):
+	case d.wasDelivered(o), d.counters.skips(o.configuredName(), d.tx.header.start):
 		delete(d.tables.byID, id)
 		return nil
 	case !d.tx.isOpen():
@@ -168,8 +168,14 @@ func (d *Decoder) insert(e *binlog.Event) error {
 		}
 	}
 
+	first := len(d.batch.rows)
 	if err := d.appendRows(t, present, logged, &r); err != nil {
 		return err
+	}
+	if len(d.counters.tables) > 0 && first < len(d.batch.rows) {
+		if err := d.checkCounter(d.batch.rows[first]); err != nil {
+			return err
+		}
 	}
 	d.enforceBufferLimit()
 	return nil

@@ -88,8 +88,6 @@ func (d *Decoder) statement(s loggedStatement) error {
 		return nil
 	case verb.Is("XA"):
 		return d.xaStatement(&lexer)
-	case verb.Is("TRUNCATE") && !tx.beforeStart:
-		d.ddl.warnIfTruncated(lexer.TableName(s.schema, "TABLE"), d.cursor.read)
 	case verb.IsAny("INSERT", "REPLACE", "LOAD", "CREATE") && needsRows: // CREATE TABLE … SELECT inserts too
 		d.failIfOutboxInsert(s)
 	}
@@ -132,6 +130,9 @@ func (d *Decoder) followDDL(s loggedStatement) error {
 	})
 	if failAtCommit != nil {
 		d.tx.failAtCommit = failAtCommit
+	}
+	if d.ddl.resets == nil {
+		d.followCounters(s, &ddl)
 	}
 
 	if errors.Is(err, errReplacedByView) {

@@ -112,31 +112,6 @@ func TestDecodeStatementsOfAnyCharset(t *testing.T) {
 	}
 }
 
-// Truncating an outbox table publishes nothing, but event IDs may be reused.
-func TestDecodeWarnsOfTruncate(t *testing.T) {
-	t.Parallel()
-	for text, isOutbox := range map[string]bool{
-		"TRUNCATE outbox": true, "truncate table OutBox": true, "TRUNCATE TABLE `shop`.`outbox`": true, "/* x */ TRUNCATE shop.outbox": true,
-		"SET STATEMENT lock_wait_timeout=1 FOR TRUNCATE outbox": true,
-		"TRUNCATE TABLE orders":                                 false, "TRUNCATE archive.outbox": false, "TRUNCATE": false, "DELETE FROM outbox": false,
-	} {
-		t.Run(text, func(t *testing.T) {
-			t.Parallel()
-			core, logs := observer.New(zap.WarnLevel)
-			l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
-			setLogger(d, zap.New(core))
-			mustFeed(t, d, l.AnonymousGTID(), l.Query(text))
-			lines := logs.FilterMessageSnippet("truncated").All()
-			if len(lines) != 0 != isOutbox {
-				t.Fatalf("logged %+v", lines)
-			}
-			if isOutbox && (lines[0].ContextMap()["table"] != "`shop`.`outbox`" || lines[0].ContextMap()["fix"] == "") {
-				t.Errorf("logged %v", lines[0].ContextMap())
-			}
-		})
-	}
-}
-
 // Loading a dump reuses IDs as TRUNCATE does.
 func TestRecreatedOutboxWarnsOnce(t *testing.T) {
 	t.Parallel()

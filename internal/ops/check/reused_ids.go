@@ -1,0 +1,46 @@
+package check
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/routing"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
+)
+
+// checkReusedIDs reports the tables whose next row would stop publishing, because it gets the id of a published event.
+func checkReusedIDs(ctx context.Context, c *config.Config, db capability.Source, saved checkpoint.Checkpoint, tables []*source.Table) (results []preflight.Result) {
+	if db.CounterMayBeReset == nil || c.PublishesReusedIDs() || saved.Refused != nil { // checkpointResult reports a stop
+		return nil
+	}
+	state, _ := evidence.Load(saved) // it is usable despite an error
+	for _, t := range tables {
+		if !db.CounterMayBeReset(saved.Position, t) {
+			continue
+		}
+		column, highest := routing.PublishedIDColumn(c, t), state.HighestID(t.String())
+		if column == "" || highest == 0 {
+			continue
+		}
+		counters, err := db.IDCounters(ctx, []capability.IDColumn{{Table: t, Name: column}})
+		if err != nil {
+			return append(results, preflight.Failed(reusedIDsCheck, err))
+		}
+		if counter := counters[0]; !counter.Hidden && counter.Raise != nil && counter.Reached < highest {
+			results = append(results, finding.Fail(reusedIDsCheck,
+				fmt.Sprintf("the ids of %s have gone back to %d, and those up to %d were already published, so its next event would stop publishing", t, counter.Reached, highest),
+				advice.SQL("Before the application writes again, run this once as the table's owner:", counter.Raise(highest)+";"),
+				advice.Do("Or, if no consumer remembers the earlier ids, as in a test system, set OUTBOXD_ON_REUSED_IDS=publish.")))
+		}
+	}
+	return results
+}
+
+const reusedIDsCheck = "table.ids"
