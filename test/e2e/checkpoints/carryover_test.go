@@ -125,6 +125,7 @@ func TestConnectorOfAnotherMariaDBDoesNotPreventFirstStart(t *testing.T) {
 		f.DB.KillLogReaders(t)
 		f.Exec("RESET MASTER")
 		f.Exec("BEGIN NOT ATOMIC SET gtid_seq_no = " + ahead + "; DELETE FROM outbox; END")
+		f.Set("OUTBOXD_START=" + harness.DatedSnapshot) // the table and the topics have been used
 		f.WithName().Run(0, "check")
 		f.LosePosition() // the second server has purged the GTID that the first has reached
 		f.StartActive().Stop(t)

@@ -63,6 +63,9 @@ func runCopyCase(f *e2e.Fixture, c copyCase, running bool) {
 	}
 	value := c.prepare(s)
 	copied := f.CopyWith("OUTBOXD_" + c.variable + "=" + value)
+	if !f.IsPostgres() { // otherwise a copy's first start would be refused, because the original uses its table and topics
+		copied.Set("OUTBOXD_START=" + harness.DatedNow)
+	}
 	original := f.StartActive()
 	f.RequirePublishes(s.ours)
 

@@ -100,7 +100,7 @@ func TestStartsAfterTeardownWithDroppedLetter(t *testing.T) {
 		p.Stop(t)
 		f.Run(0, "teardown", "--yes")
 
-		f.Env["OUTBOXD_START"] = "now"
+		f.Env["OUTBOXD_START"] = harness.DatedNow // a checkpoint file keeps no trace of the teardown
 		f.SetSizeLimit("20000")
 		p = f.StartActive()
 		f.CommitEvent("b", 30000)

@@ -142,7 +142,7 @@ func TestRemovedTableLeavesTheCheckpointAtOnce(t *testing.T) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		f.AddTable()
 		f.Env["OUTBOXD_TABLES"] = e2e.WithAddedTable
-		f.StartActive().Stop(t)
+		f.StartActive("OUTBOXD_START=" + harness.DatedNow).Stop(t) // with its raised counter, the table looks used
 		p := f.Start("OUTBOXD_TABLES=outbox")
 		harness.Eventually(t, "the first stream is followed by one without the table", func() bool {
 			counts, _ := p.Status()["counts"].(map[string]any)

@@ -29,7 +29,7 @@ func TestTenantsComeAndGo(t *testing.T) {
 	e2e.EachTenantFixture(t, func(t *testing.T, f *e2e.TenantFixture) {
 		f.Create("first", 2)
 		f.Expected = nil
-		f.Env["OUTBOXD_START"] = "now" // applies only to the tables that exist
+		f.Env["OUTBOXD_START"] = harness.DatedNow // applies only to the tables that exist
 		p := f.StartActive()
 		f.Write(f.Outbox("first"), 3)
 		f.Create("running", 3)
@@ -448,7 +448,7 @@ func TestTenantLimit(t *testing.T) {
 	e2e.EachExclusive(t, variants, func(t *testing.T, v e2e.Variant) {
 		v.Store = e2e.InTopic
 		f := e2e.NewTenantFixture(e2e.NewFixture(t, v)).WithPublication()
-		f.Env["OUTBOXD_START"], f.Env["OUTBOXD_LOG_LEVEL"] = "now", "warn"
+		f.Env["OUTBOXD_START"], f.Env["OUTBOXD_LOG_LEVEL"] = harness.DatedNow, "warn"
 		name := func(i int) string { return fmt.Sprintf("%x", md5.Sum(fmt.Append(nil, i))) }
 		for i := range limit + 1 {
 			f.Create(name(i), 1)
