@@ -52,7 +52,7 @@ var ddlCases = []ddlCase{
 	{name: "DROP DATABASE", on: "mysql-nogtid", destroys: true, steps: []string{"DROP DATABASE $db; CREATE DATABASE $db; USE $db", "CREATE TABLE outbox" + ddlColumns}},
 	{name: "storage", on: "mysql-nogtid mariadb-defaults", steps: []string{
 		"DO SLEEP(1.1)", // CREATE_TIME has a resolution of one second
-		"ALTER TABLE outbox ENGINE=MyISAM", "+outbox", "REPAIR TABLE outbox", "ALTER TABLE outbox ENGINE InnoDB", "+outbox", "ALTER TABLE outbox FORCE, ALGORITHM=COPY", "TRUNCATE outbox",
+		"ALTER TABLE outbox ENGINE=InnoDB", "+outbox", "REPAIR TABLE outbox", "ALTER TABLE outbox ENGINE InnoDB", "+outbox", "ALTER TABLE outbox FORCE, ALGORITHM=COPY", "TRUNCATE outbox",
 	}},
 	{name: "OPTIMIZE", on: "mysql-nogtid", steps: []string{"DO SLEEP(1.1)", "OPTIMIZE TABLE outbox", "ANALYZE TABLE outbox"}},
 	{name: "indexes", on: "mariadb-defaults", steps: []string{

@@ -271,25 +271,3 @@ func TestRowsCanBeMovedOutOfTheDefaultPartition(t *testing.T) {
 	}
 	f.RequireAllPublished(6)
 }
-
-func TestNonTransactionalOutboxIsFlagged(t *testing.T) {
-	t.Parallel()
-	f := e2e.NewFixture(t, e2e.On("mariadb")).WithTopics()
-	const warning = "engine, which has no transactions"
-	var out string
-	for _, engine := range []string{"MyISAM", "Aria"} {
-		f.Exec("ALTER TABLE outbox ENGINE = " + engine)
-		if out = f.Run(0, "check"); !strings.Contains(out, engine+" "+warning) {
-			t.Errorf("check:\n%s", out)
-		}
-	}
-	p := f.StartActive()
-	p.Stop(t)
-	if n := e2e.CountWarnings(p, warning); n != 1 {
-		t.Errorf("%d warnings at the start, want 1", n)
-	}
-	f.Exec(regexp.MustCompile("ALTER TABLE .* InnoDB").FindString(out))
-	if out := f.Run(0, "check"); strings.Contains(out, warning) {
-		t.Errorf("after the fix:\n%s", out)
-	}
-}

@@ -88,7 +88,7 @@ func firstStartCases() []startCase {
 				f.Set("OUTBOXD_START=snapshot")
 			},
 			repair: func(f *e2e.Fixture, _ e2e.CheckLine) { f.Exec("ALTER TABLE outbox ADD PRIMARY KEY (id)") }},
-		{name: "an engine without snapshots", versioned: true, services: []string{"mariadb"}, failure: "first_start",
+		{name: "an engine without transactions", versioned: true, services: []string{"mariadb"}, failure: "tables",
 			arrange: func(f *e2e.Fixture) {
 				f.Exec("ALTER TABLE outbox ENGINE = MyISAM")
 				f.Set("OUTBOXD_START=snapshot")

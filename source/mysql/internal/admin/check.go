@@ -84,13 +84,22 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	all = append(all, c.Inspector.CheckVisibility(ctx, q)...)
 	return slices.Concat(
 		all,
-		prereq.CheckEngines(ctx, q, c.Tables.Names),
+		c.checkEngines(ctx, q),
 		checkSettings(q.Server(), c.Tables.Locator().ForceFile),
 		c.checkReplica(ctx, q),
 		[]preflight.Result{checkRetention(ctx, q)},
 		checkSync(ctx, q),
 		checkCluster(q.Server(), len(c.Client.Addrs())),
 	)
+}
+
+// checkEngines reports the tables that have no transactions.
+func (c *Checker) checkEngines(ctx context.Context, q *client.Session) []preflight.Result {
+	engines, err := c.Inspector.InspectEnginesOn(ctx, q)
+	if err != nil {
+		return []preflight.Result{preflight.Failed("mysql.tables", err)}
+	}
+	return engines.Warnings
 }
 
 // checkTenants returns the preflight results for the tenants. If there is no pattern, it reports on other tables that
@@ -117,6 +126,9 @@ func (c *Checker) Setup(ctx context.Context) (bool, error) {
 	if err := c.Inspector.RequireBasics(ctx, q); err != nil {
 		return false, err
 	}
+	if _, err := c.Inspector.InspectEnginesOn(ctx, q); err != nil {
+		return false, err
+	}
 	return false, q.RequireLogged(ctx, c.Tables.Named...)
 }
 
@@ -138,7 +150,7 @@ func (c *Checker) CheckFirst(ctx context.Context, first source.First) []prefligh
 	if _, err := c.Tables.Locator().Template(q); err != nil { // the server lacks the configured kind of position
 		return fail(err)
 	}
-	if err := c.Inspector.RequireUsableTenants(ctx); err != nil {
+	if err := c.Inspector.ChooseFirstTables(ctx); err != nil {
 		return fail(err)
 	}
 
@@ -177,12 +189,16 @@ func (c *Checker) CheckResume(ctx context.Context, saved source.Position) []pref
 		return []preflight.Result{preflight.Failed(firstStartCheck, err)}
 	}
 	defer q.Disconnect()
+	engines, err := c.Inspector.InspectEnginesOn(ctx, q)
+	if err != nil {
+		return []preflight.Result{preflight.Failed(firstStartCheck, err)}
+	}
 
 	// A position lists the tables whose rows it accounts for. A tenant that has appeared under one of the position's
 	// own patterns is in neither result of Partition, so it has to be taken from the catalog.
 	listed := slices.Concat(c.Tables.Listed(known), c.Tables.Listed(latest))
 	_, unlisted := c.Tables.Partition(latest)
-	added := session.Except(unlisted, listed)
+	added := session.Except(unlisted, slices.Concat(listed, engines.Unfit))
 	appeared := session.Except(c.Tables.CatalogTenants(), slices.Concat(listed, added))
 
 	var results preflight.Results
@@ -266,7 +282,7 @@ func (c *Checker) checkNewTenants(
 		return err
 	})
 	others := follow.CheckWaiting(session.Except(appeared, waiting), func(t sqltext.TableName) error {
-		err := examiner.RequireUsable(ctx, q, t)
+		err := examiner.RequireJoinable(ctx, q, t)
 		if err != nil && isEmpty(ctx, q, t) {
 			return nil
 		}

@@ -39,6 +39,9 @@ func (r *Restarter) plan(ctx context.Context, lost source.Position, useLog bool)
 	if err := r.Tables.RequireTenantAccess(ctx, lost); err != nil {
 		return source.Restart{}, err
 	}
+	if _, err := r.Inspector.InspectEngines(ctx); err != nil {
+		return source.Restart{}, err
+	}
 	if useLog {
 		unusable, err := r.Inspector.FindUnusableTenants(ctx, isEmpty)
 		if err != nil {

@@ -64,7 +64,7 @@ func (t Tenants) FindWaiting(ctx context.Context, at source.Position) (all []ten
 		if !isNew(name) {
 			continue
 		}
-		err := examiner.RequireUsable(ctx, q, table)
+		err := examiner.RequireJoinable(ctx, q, table)
 		if f := fault.As(err); f != nil {
 			all = append(all, tenant.Waiting{Problem: tenant.Problem{Table: name, Found: f.Found, Fix: message.Fix(f)}})
 		} else if err != nil {

@@ -39,9 +39,17 @@ func (e Examiner) RequireUsable(ctx context.Context, q *client.Session, t sqltex
 	return q.RequireLogged(ctx, t)
 }
 
+// RequireJoinable is RequireUsable for a tenant that has yet to start.
+func (e Examiner) RequireJoinable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
+	if err := e.RequireUsable(ctx, q, t); err != nil {
+		return err
+	}
+	return e.requireTransactions(ctx, q, t)
+}
+
 // RequireSnapshot checks that a snapshot can publish t's rows in order.
 func (e Examiner) RequireSnapshot(ctx context.Context, q *client.Session, t sqltext.TableName) error {
-	if err := e.RequireUsable(ctx, q, t); err != nil {
+	if err := e.RequireJoinable(ctx, q, t); err != nil {
 		return err
 	}
 	return follow.WithTenantOrderFix(mysnapshot.RequireOrder(ctx, q, e.order, t))

@@ -39,7 +39,7 @@ type Inspector struct {
 
 // RequireStartable returns an error if the server or a table rules out streaming, and logs lesser problems.
 func (in *Inspector) RequireStartable(ctx context.Context, q *client.Session) error {
-	for _, warning := range append(CheckProxy(ctx, q), CheckEngines(ctx, q, in.Tables.Named)...) {
+	for _, warning := range CheckProxy(ctx, q) {
 		finding.Log(in.Log, warning)
 	}
 	if err := in.RequireBasics(ctx, q); err != nil {
@@ -249,5 +249,19 @@ func RequireLocks(ctx context.Context, q *client.Session) error {
 		return fault.Config(fault.CodeServerSetting, client.FixConnectDirectly, nil,
 			"GET_LOCK does not give this session a lock, so two instances could publish at once")
 	}
+	return nil
+}
+
+// ChooseFirstTables returns a fault unless a first position can cover the tables. It takes the tenants that must wait out
+// of Tables.Names. The stream then finds them like any that it has not seen being created.
+func (in *Inspector) ChooseFirstTables(ctx context.Context) error {
+	if err := in.RequireUsableTenants(ctx); err != nil {
+		return err
+	}
+	engines, err := in.InspectEngines(ctx)
+	if err != nil {
+		return err
+	}
+	in.Tables.Names = session.Except(in.Tables.Names, engines.Unfit)
 	return nil
 }

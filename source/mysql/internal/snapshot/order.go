@@ -44,7 +44,7 @@ func RequireOrder(ctx context.Context, q *client.Session, cfg Config, t sqltext.
 func (p planner) plan(ctx context.Context, q *client.Session, tables []sqltext.TableName) ([]tablePlan, error) {
 	plans := make([]tablePlan, len(tables))
 	for i, t := range tables {
-		if err := requireInnoDB(ctx, q, t); err != nil {
+		if err := p.requireInnoDB(ctx, q, t); err != nil {
 			return nil, err
 		}
 		order, err := p.orderOf(ctx, q, t)
@@ -56,12 +56,12 @@ func (p planner) plan(ctx context.Context, q *client.Session, tables []sqltext.T
 	return plans, nil
 }
 
-func requireInnoDB(ctx context.Context, q *client.Session, t sqltext.TableName) error {
+func (p planner) requireInnoDB(ctx context.Context, q *client.Session, t sqltext.TableName) error {
 	engine, err := q.Engine(ctx, t)
 	if err != nil {
 		return err
 	}
-	if engine != "InnoDB" {
+	if engine != "InnoDB" && !p.cfg.BestEffort {
 		return message.Config(fault.CodeTableUnusable, nil,
 			fmt.Sprintf("table %s uses the %s engine, which has no consistent snapshots", t, engine),
 			advice.SQL("", fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB", t)),

@@ -14,7 +14,7 @@ func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Positi
 		return "", prereq.NothingToResumeError(s.New)
 	}
 	defer s.Client.ReuseSessions()()
-	if err := s.Inspector.RequireUsableTenants(ctx); err != nil {
+	if err := s.Inspector.ChooseFirstTables(ctx); err != nil {
 		return "", err
 	}
 	if err := s.requireFirstStart(ctx, first.Mode); err != nil {

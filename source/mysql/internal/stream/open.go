@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
+	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/txn"
@@ -29,6 +30,13 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 	defer s.Client.ReuseSessions()() // the session that has validated the position becomes the dump
 	if err := s.Tables.Refresh(ctx); err != nil {
 		return nil, err
+	}
+	engines, err := s.Inspector.InspectEngines(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, warning := range engines.Warnings {
+		finding.Log(s.Log, warning)
 	}
 	if pair, adding := snapshot.ParsePair(from); adding {
 		return s.openPair(ctx, pair)
@@ -60,6 +68,7 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 
 	// If the list of tables must change, return a stream that does that.
 	known, added := s.Tables.Partition(start.At)
+	added = session.Except(added, engines.Unfit) // they wait, once the position has their pattern
 	if len(added) == 0 && len(removed) > 0 && !inSnapshot {
 		// Have the shorter list saved at once. Until it is, standbys and commands conclude from the checkpoint that the
 		// removed tables are still being published.
@@ -136,6 +145,7 @@ func (s *Streamer) openLog(ctx context.Context, from position.Start, opts logOpt
 		cancel()
 		return nil, err
 	}
+	d.Decoder.Lookup.RequireTransactions = s.Inspector.EngineTest(streamCtx, c.Catalog())
 	if s.lease != nil {
 		d.HoldsLease = s.lease.Valid
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"go.uber.org/zap"
 
@@ -86,6 +87,9 @@ func (t *ddlTracker) follow(s ddlStatement) (failAtCommit *fault.Error, err erro
 		t.followAlter(s)
 		return nil, nil
 	}
+	if err := t.requireTransactions(s); err != nil {
+		return nil, err
+	}
 	if t.resets != nil {
 		if f := t.resets.follow(s.ddl, t.tables.outboxes); f != nil {
 			return f, nil
@@ -108,6 +112,26 @@ func (t *ddlTracker) follow(s ddlStatement) (failAtCommit *fault.Error, err erro
 	// New tenants are added last. followNames would take their creation for the replacement of an existing outbox.
 	t.tenants.join(newTenants)
 	return failAtCommit, err
+}
+
+// requireTransactions stops the stream before a statement that may have given a named table an engine without
+// transactions. It asks the catalog instead of the statement, so that the stream gets past once the table is converted.
+func (t *ddlTracker) requireTransactions(s ddlStatement) error {
+	if t.lookup.RequireTransactions == nil || !strings.Contains(strings.ToUpper(s.text), "ENGINE") {
+		return nil
+	}
+	for i := range t.tables.outboxes {
+		o := &t.tables.outboxes[i]
+		name := o.configuredName()
+		affected := slices.Contains(s.ddl.Altered, name) || s.ddl.Occupies(name)
+		if !affected || t.tables.scope.configured.Has(name) {
+			continue
+		}
+		if err := t.lookup.RequireTransactions(name, false); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // followAlter discards the cached columns of the outbox tables whose columns a statement may have changed. It also

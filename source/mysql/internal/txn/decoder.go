@@ -58,6 +58,8 @@ type Lookup struct {
 	Describe func([]sqltext.TableName) (*schema.Set, error)
 	// IsLogged reports whether a table's rows pass the server's binlog filters.
 	IsLogged func(sqltext.TableName) (bool, error)
+	// RequireTransactions returns a fault if a table's current storage engine rules out publishing it.
+	RequireTransactions func(t sqltext.TableName, isTenant bool) error
 	// TransactionEnd returns the offset after the transaction that begins at start.
 	TransactionEnd func(start binlog.Coordinates) (uint64, error)
 	// ReadFile has the server read a whole binlog file, on another connection.

@@ -204,6 +204,9 @@ func (t *tenantTracker) admit(o *outbox, id uint64, resolveErr error) (admitted 
 // mustWait reports whether a fresh tenant must wait instead of being admitted. A fault makes it wait, so that one bad
 // tenant does not stop all others. Any other error is temporary, and is returned.
 func (t *tenantTracker) mustWait(o *outbox, resolveErr error) (bool, error) {
+	if resolveErr == nil && t.lookup.RequireTransactions != nil {
+		resolveErr = t.lookup.RequireTransactions(o.TableName, true)
+	}
 	switch {
 	case fault.As(resolveErr) != nil:
 		return true, nil //nolint:nilerr // the fault affects only this tenant
