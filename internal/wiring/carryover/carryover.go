@@ -75,6 +75,9 @@ func (s Search) CheckWith(ctx context.Context, own checkpoint.Checkpoint, awaitT
 	if err := s.findElsewhere(ctx, own, traces, warn); err != nil {
 		return err
 	}
+	if err := s.rejectTrial(ctx, own); err != nil {
+		return err
+	}
 	return unlessDeleted(ctx, s.Parts, cmp.Or(traces.forgottenLetters, otherCluster))
 }
 

@@ -152,6 +152,32 @@ func TestChangedSinkDoesNotLookNew(t *testing.T) {
 	requireCarryover(f, "(OUTBOXD_SINK=stdout), because")
 }
 
+// The trial has only the URL, so it cannot see the connector's checkpoint.
+func TestTrialDoesNotTakeTheConnectorsSlot(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}).WithTopics()
+	f.DeliverAndStop(3)
+	f.Commit(3)
+	trial := f.CopyWith("OUTBOXD_SINK=stdout", "OUTBOXD_KAFKA_BROKERS=", "OUTBOXD_CHECKPOINT=")
+	name := requireCarryover(trial, `set (OUTBOXD_NAME=\w+)`)
+	for _, start := range []string{"now", "snapshot", "now:2020-01-01"} {
+		e2e.RequireExit(t, trial.Start("OUTBOXD_START="+start), 2, "start_choice_needed", "has been read before")
+	}
+
+	own := trial.CopyWith(name, "OUTBOXD_START=now", "OUTBOXD_CHECKPOINT=file:trial")
+	own.StartActive().Stop(t)
+	own.Run(0, "teardown", "--keep-publication", "--yes")
+	f.Finish(f.StartActive(), "after the trials", 0)
+
+	// A connector that only prints, and has lost its checkpoint, can say that the slot is its own.
+	trial.StartActive("OUTBOXD_START=resume").Stop(t)
+
+	// A slot that nobody has read needs no consent.
+	slot := e2e.DatabaseName(f.DB) + "_unread"
+	f.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", slot)
+	trial.StartActive("OUTBOXD_POSTGRES_SLOT="+slot, "OUTBOXD_CHECKPOINT=file:unread").Stop(t)
+}
+
 //test:tier nightly=postgres
 func TestChangedNameDoesNotLookNew(t *testing.T) {
 	e2e.EachParallel(t, e2e.VariantsOn(0, "postgres", "mysql-nogtid"), func(t *testing.T, v e2e.Variant) {
