@@ -56,6 +56,11 @@ func EngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.
 		today.RefuseMigration = nil
 	}
 
+	standstill := db.Capabilities().Standstill
+	if o.Development { // it waits until it has caught up
+		standstill = nil
+	}
+
 	return pipeline.Config{
 		Name: p.Name,
 		Log:  o.Log.Named("pipeline"),
@@ -65,7 +70,7 @@ func EngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.
 		Tenants: db.Capabilities().Tenants,
 		Start:   source.Start(p.Start),
 
-		Standstill: db.Capabilities().Standstill,
+		Standstill: standstill,
 
 		AddColumns: newRowPreparer(p, o.Log),
 		Filter:     newFilter(p.Config, router.Router, o.Log),

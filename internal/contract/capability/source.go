@@ -144,6 +144,8 @@ const ReasonReusedID = "reused_id"
 type Standstill struct {
 	advice.Advice
 	Since time.Time // when it was noticed
+	// Partial means that the log still gets some commits, which may be all that matter. It can then last for good.
+	Partial bool
 }
 
 // InstanceConnections is how many database connections are enough for an instance, besides a WAL sender and those of

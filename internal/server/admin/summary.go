@@ -213,7 +213,7 @@ func summarizePublishing(in Instance, now time.Time) summary {
 		return summary{headline: logExpiry(in), details: progress.after(), todo: advice.Do("Find the cause of the delay.")}
 	case in.unpublished().any():
 		return in.unpublished().summary()
-	case in.Standstill != nil:
+	case in.Standstill != nil && !in.Standstill.Partial:
 		return progress
 	case in.Missing != nil && in.ParkedEvents == 0: // withMissing says which
 		return summary{headline: "Publishing, but some earlier events are missing from Kafka.", details: progress.before()}

@@ -91,6 +91,56 @@ func TestReplicaIsWatchedAndNotWrittenTo(t *testing.T) {
 	})
 }
 
+//test:tier nightly=mysql
+func TestReplicaThatLogsNothingIsNotCaughtUp(t *testing.T) {
+	e2e.EachExclusive(t, []e2e.Variant{e2e.On("mariadb"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
+		const unlogged = "does not log replicated changes"
+		f := e2e.NewFixture(t, v).WithTopics()
+		harness.Setenv(t, "OUTBOXD_TEST_MYSQL_OPTIONS", "--skip-log-slave-updates")
+		primary, replica := readFromReplica(f)
+		harness.Eventually(t, "check refuses the first start", func() bool { return strings.Contains(f.Problem("mysql.first_start").Found, unlogged) })
+		p := f.Start()
+		e2e.RequireExit(t, p, 2, "server_setting", unlogged)
+		start := e2e.PrintedFix(t, p, `OUTBOXD_START=now:[\d-]+`)
+
+		command := f.Command("OUTBOXD_SINK=stdout")
+		command.Args = []string{"dev"}
+		dev := harness.Start(t, command)
+		dev.WaitLog(t, "publishing new rows", 0)
+		dev.Stop(t)
+
+		// A promoted server needs no choice. It is noticed when that becomes a replica again.
+		replica.StopReplication(t)
+		p = f.StartActive()
+		harness.Eventually(t, "the promoted server is caught up", func() bool { return p.Status()["caught_up"] == true })
+		expect.Equal(t, "warnings on the promoted server", e2e.CountWarnings(p, unlogged), 0)
+		replica.Exec(t, "START REPLICA")
+		p.WaitLog(t, unlogged, 0)
+		p.Stop(t)
+		f.Run(0, "teardown", "--yes")
+
+		// The channel may be unrelated, so a choice starts the connector, and then its checkpoint does.
+		f.StartActive(start).Stop(t)
+		p = f.StartActive()
+		replica.Exec(t, f.PurgeInsert("outbox", "local", 1, e2e.PurgeOld, 0))
+		f.Tail.WaitEvents(t, 1)
+		e2e.RequireText(t, fmt.Sprint(p.Status()["headline"]), unlogged, true)
+		expect.Equal(t, "caught up", p.Status()["caught_up"], any(false))
+		expect.Equal(t, "ready", e2e.IsReady(p, "/readyz"), true)
+		expect.Equal(t, "warnings", e2e.CountWarnings(p, unlogged), 1)
+		e2e.RequireText(t, f.RunProcess(0, "verify").Log(), unlogged, true)
+		p.Stop(t)
+		f.Run(0, "teardown", "--yes")
+
+		// The first fix.
+		f.Env["OUTBOXD_SOURCE_URL"] = strings.Replace(f.Env["OUTBOXD_SOURCE_URL"], replica.Addr(), primary.Addr(), 1)
+		p = f.StartActive()
+		f.CommitOld("primary", 1)
+		f.WaitKey("primary")
+		p.Stop(t)
+	})
+}
+
 //test:tier nightly databases
 func TestOneOfTwoPrimariesIsPurgedAndMarked(t *testing.T) {
 	e2e.EachExclusive(t, []e2e.Variant{e2e.On("mysql"), e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {

@@ -157,6 +157,9 @@ func (c *Checker) CheckFirst(ctx context.Context, first source.First) []prefligh
 	if first.Mode == source.StartResume {
 		return fail(prereq.NothingToResumeError(c.New))
 	}
+	if err := c.Inspector.RequireOwnWrites(ctx, q, first.Mode); err != nil {
+		return fail(err)
+	}
 	err = c.Inspector.RequireNewConnector(ctx, q, first.Mode)
 	switch {
 	case first.Mode == source.StartAuto:

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
@@ -19,16 +18,13 @@ import (
 
 // checkReplica reports whether the binlog gets everything that is written on the server's primary, if it has one.
 func (c *Checker) checkReplica(ctx context.Context, q *client.Session) []preflight.Result {
-	server := q.Server()
-	if !server.SkipsReplicated {
-		if stopped := c.checkCurrent(ctx, q); stopped != nil {
-			return stopped
-		}
+	if q.Server().SkipsReplicated {
+		return []preflight.Result{prereq.UnloggedReplicaWarning(q.Server())}
 	}
-	return []preflight.Result{warnIf(server.SkipsReplicated, prereq.ReplicaCheck,
-		"the binlog includes all writes on this server",
-		fmt.Sprintf("the server is a replica and does not log replicated changes (%s is off): only local writes are published", server.LogUpdatesVariable()),
-		server.LogUpdatesFix())}
+	if stopped := c.checkCurrent(ctx, q); stopped != nil {
+		return stopped
+	}
+	return []preflight.Result{finding.OK(prereq.ReplicaCheck, "the binlog includes all writes on this server")}
 }
 
 // CheckCurrent implements capability.Source.CheckCurrent.
@@ -38,6 +34,9 @@ func (c *Checker) CheckCurrent(ctx context.Context) []preflight.Result {
 		return nil
 	}
 	defer q.Disconnect()
+	if omits, _ := q.OmitsReplicated(ctx, c.Tables.Names); omits { // an error proves nothing
+		return []preflight.Result{prereq.UnloggedReplicaWarning(q.Server())}
+	}
 	return c.checkCurrent(ctx, q)
 }
 

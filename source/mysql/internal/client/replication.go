@@ -86,6 +86,19 @@ func (q *Session) Replication(ctx context.Context, tables []sqltext.TableName) (
 	return r, nil
 }
 
+// OmitsReplicated reports whether the server is receiving tables from another one without logging their rows. It costs
+// a server that logs them no statement.
+func (q *Session) OmitsReplicated(ctx context.Context, tables []sqltext.TableName) (bool, error) {
+	switch v := q.Server(); {
+	case v.logsUpdates:
+		return false, nil
+	case v.Cluster.GaleraUUID != "": // Replication says nothing about it
+		return v.SkipsReplicated, nil
+	}
+	r, err := q.Replication(ctx, tables)
+	return r.Running, err
+}
+
 func (q *Session) mysqlChannels(ctx context.Context) ([]channel, error) {
 	rows, err := q.showReplication(ctx, "SHOW REPLICA STATUS", "SHOW SLAVE STATUS")
 	if err != nil {

@@ -39,6 +39,7 @@ type Server struct {
 	FoldsNames      bool              // lower_case_table_names
 	Collations      map[uint64]string // the character set of each collation ID
 
+	logsUpdates    bool  // log_slave_updates
 	collationCount int64 // of information_schema.COLLATIONS; see queryDetails
 	maxConnections int64 // max_user_connections; 0 means unlimited
 }
@@ -202,11 +203,11 @@ const (
 // setRole sets the identity and the role from a result that has roleColumns and then the identity, beginning at a column.
 func (v *Server) setRole(ctx context.Context, q *Session, r Result, column int) (err error) {
 	v.ReadOnly = r.ReadOnly(column)
-	logsUpdates := r.Text(0, column+2) == "1"
+	v.logsUpdates = r.Text(0, column+2) == "1"
 	v.Identity = r.Text(0, column+3)
 
 	switch {
-	case logsUpdates:
+	case v.logsUpdates:
 		v.SkipsReplicated = false
 	case v.Cluster.GaleraUUID != "" && !v.MariaDB:
 		// A Galera node on MySQL needs log_slave_updates to log the other nodes' writes. MariaDB logs them anyway.

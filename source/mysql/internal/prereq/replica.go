@@ -2,16 +2,49 @@ package prereq
 
 import (
 	"context"
+	"fmt"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
 // ReplicaCheck is the id of the results about a server that is a replica.
 const ReplicaCheck = "mysql.replica"
+
+// UnloggedReplica describes a writable replica that does not log replicated changes. The application may write to it
+// and the channel be unrelated, so unlike a read-only one, it is not always useless.
+func UnloggedReplica(v *client.Server) advice.Advice {
+	return advice.Join(
+		advice.Advice{Headline: fmt.Sprintf("the server is a replica and does not log replicated changes (%s is off)", v.LogUpdatesVariable())},
+		advice.Detail("Only events that are written on this server are published, and none from its primary."),
+		v.LogUpdatesFix())
+}
+
+// UnloggedReplicaWarning is UnloggedReplica as the result of a check.
+func UnloggedReplicaWarning(v *client.Server) preflight.Result {
+	return finding.Warn(ReplicaCheck, UnloggedReplica(v).Headline+": only local writes are published", v.LogUpdatesFix())
+}
+
+// RequireOwnWrites refuses a first start on an UnloggedReplica, unless the operator has chosen how to start.
+func (in *Inspector) RequireOwnWrites(ctx context.Context, q *client.Session, mode source.Start) error {
+	if mode != source.StartAuto {
+		return nil
+	}
+	omits, err := q.OmitsReplicated(ctx, in.Tables.Names)
+	if err != nil || !omits {
+		return err
+	}
+	problem := UnloggedReplica(q.Server())
+	return message.Config(fault.CodeServerSetting, nil, problem.Headline, problem,
+		startchoice.Ask("If the application writes its events only on this server, set"))
+}
 
 // StoppedReplica describes a replica that receives nothing from its primary.
 func StoppedReplica() advice.Advice {

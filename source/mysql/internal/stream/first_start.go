@@ -27,8 +27,8 @@ func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Positi
 	return at.Encode(), nil
 }
 
-// requireFirstStart returns a fault if the server's binlog filters exclude a table that is configured by name, or if the
-// connector may have run before.
+// requireFirstStart returns a fault if the server's binlog filters exclude a table that is configured by name, if its
+// binlog may lack the application's writes, or if the connector may have run before.
 func (s *Streamer) requireFirstStart(ctx context.Context, mode source.Start) error {
 	q, err := s.Client.Connect(ctx)
 	if err != nil {
@@ -36,6 +36,9 @@ func (s *Streamer) requireFirstStart(ctx context.Context, mode source.Start) err
 	}
 	defer q.Disconnect()
 	if err := q.RequireLogged(ctx, s.Tables.Named...); err != nil {
+		return err
+	}
+	if err := s.Inspector.RequireOwnWrites(ctx, q, mode); err != nil {
 		return err
 	}
 	return s.Inspector.RequireNewConnector(ctx, q, mode)

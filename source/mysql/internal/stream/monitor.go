@@ -36,7 +36,7 @@ type monitor struct {
 	clock     *serverClock
 	log       *zap.Logger
 	retention retentionTracker
-	replica   replicaWatch
+	replica   *replicaWatch
 	reached   *atomic.Pointer[binlog.Coordinates] // how far the stream has read; shared with its producer
 
 	awaitsMove bool // the server is a former primary; see moveInterval

@@ -38,6 +38,9 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 	for _, warning := range engines.Warnings {
 		finding.Log(s.Log, warning)
 	}
+	if err := s.checkReplica(ctx); err != nil {
+		return nil, err
+	}
 	if pair, adding := snapshot.ParsePair(from); adding {
 		return s.openPair(ctx, pair)
 	}
@@ -160,7 +163,7 @@ func (s *Streamer) openLog(ctx context.Context, from position.Start, opts logOpt
 		lease:        s.lease,
 		clock:        &p.clock,
 		reached:      &p.reached,
-		replica:      replicaWatch{tables: s.Tables.Named, lastWriter: &p.lastWriter, standstill: &s.standstill, log: s.Log},
+		replica:      s.watchReplica(&p.lastWriter),
 		log:          s.Log,
 		awaitsMove:   s.isOnFormerPrimary(),
 		firstConfirm: make(chan struct{}),

@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -9,13 +10,14 @@ import (
 
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// replicaWatch notices that a stream reads a replica whose replication has stopped. To the stream itself, that looks
-// like an idle primary. Only the monitor calls check.
+// replicaWatch notices that a stream reads a replica whose replication has stopped, or that does not log what it applies.
+// To the stream itself, both look like an idle primary. Only one goroutine may call check.
 type replicaWatch struct {
 	tables     []sqltext.TableName
 	lastWriter *atomic.Uint32 // the server_id of the binlog's last transaction, or 0 until the stream has read one
@@ -26,21 +28,40 @@ type replicaWatch struct {
 	examined, replicated bool
 }
 
-// check updates the standstill. It costs a primary no statement.
+func (s *Streamer) watchReplica(lastWriter *atomic.Uint32) *replicaWatch {
+	return &replicaWatch{tables: slices.Clone(s.Tables.Names), lastWriter: lastWriter, standstill: &s.standstill, log: s.Log}
+}
+
+// check updates the standstill. It costs a primary no statement, unless that would not log what a new channel applies.
 func (w *replicaWatch) check(ctx context.Context, c *client.Client, q *client.Session) error {
+	omits, err := q.OmitsReplicated(ctx, w.tables)
+	if err != nil {
+		return err
+	}
+	if omits {
+		w.report(capability.Standstill{Advice: prereq.UnloggedReplica(&c.Server), Partial: true}, prereq.UnloggedReplicaWarning(&c.Server))
+		return nil
+	}
+
 	stopped, err := w.isStopped(ctx, c, q)
 	if err != nil {
 		return err
 	}
-	switch wasStopped := w.standstill.Load() != nil; {
-	case stopped && !wasStopped:
-		w.standstill.Store(&capability.Standstill{Advice: prereq.StoppedReplica(), Since: time.Now()})
-		finding.Log(w.log, prereq.StoppedReplicaWarning())
-	case !stopped && wasStopped:
-		w.standstill.Store(nil)
-		w.log.Info("the database is no longer a stopped replica")
+	if stopped {
+		w.report(capability.Standstill{Advice: prereq.StoppedReplica()}, prereq.StoppedReplicaWarning())
+	} else if w.standstill.Swap(nil) != nil {
+		w.log.Info("the database is no longer a stopped replica, or one that does not log replicated changes")
 	}
 	return nil
+}
+
+// report stores a standstill and logs its warning, unless it is known.
+func (w *replicaWatch) report(s capability.Standstill, warning preflight.Result) {
+	if known := w.standstill.Load(); known == nil || known.Headline != s.Headline {
+		s.Since = time.Now()
+		w.standstill.Store(&s)
+		finding.Log(w.log, warning)
+	}
 }
 
 // isStopped is prereq.IsStoppedReplica with what the stream knows.
@@ -66,6 +87,20 @@ func (w *replicaWatch) isStopped(ctx context.Context, c *client.Client, q *clien
 	}
 	w.examined = !r.Running // a server without a channel is a primary
 	return false, nil
+}
+
+// checkReplica keeps the status from saying "caught up" until the monitor's first check, if the server is known not to
+// log replicated changes.
+func (s *Streamer) checkReplica(ctx context.Context) error {
+	if !s.Client.Server.SkipsReplicated {
+		return nil
+	}
+	q, err := s.Client.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer q.Disconnect()
+	return s.watchReplica(new(atomic.Uint32)).check(ctx, s.Client, q)
 }
 
 // Standstill implements capability.Source.Standstill.
