@@ -171,11 +171,12 @@ func TestTrialDoesNotTakeTheConnectorsSlot(t *testing.T) {
 
 	// A connector that only prints, and has lost its checkpoint, can say that the slot is its own.
 	trial.StartActive("OUTBOXD_START=resume").Stop(t)
+	trial.Run(0, "checkpoint", "delete", "--yes")
 
 	// A slot that nobody has read needs no consent.
 	slot := e2e.DatabaseName(f.DB) + "_unread"
 	f.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", slot)
-	trial.StartActive("OUTBOXD_POSTGRES_SLOT="+slot, "OUTBOXD_CHECKPOINT=file:unread").Stop(t)
+	trial.StartActive("OUTBOXD_POSTGRES_SLOT="+slot).Stop(t)
 }
 
 //test:tier nightly=postgres
