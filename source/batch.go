@@ -37,6 +37,7 @@ type Tx struct {
 	// Loose is true if another read may return the rows in a different order, as in a snapshot.
 	// A row's Index then cannot serve as a resume point.
 	Loose bool
+	XID   uint32 // the server's number for the transaction, in a Postgres stream; otherwise 0
 	ID    string // Postgres: LSN of the commit record; MySQL and MariaDB: GTID, or file:offset
 }
 

@@ -92,6 +92,16 @@ func (r *Router) UsedColumns(table *source.Table) ([]string, error) {
 	return names, nil
 }
 
+// PayloadColumn returns the stored column that holds a row's payload. It returns "" if there is none, or the table is
+// unusable.
+func (r *Router) PayloadColumn(table *source.Table) string {
+	p, err := r.rulesOf(table).compile(table)
+	if err != nil {
+		return ""
+	}
+	return p.columnName(p.storedColumn(p.payload))
+}
+
 // AggregateColumns returns the stored columns that identify a row's aggregate. It returns none if every event is its
 // own aggregate. known is false if the aggregate ID is a JSON member, or the table is unusable.
 func (r *Router) AggregateColumns(table *source.Table) (columns []string, known bool) {

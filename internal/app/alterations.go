@@ -2,6 +2,7 @@ package app
 
 import (
 	"context"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -26,7 +27,8 @@ func newWatcher(c *config.Config, record func(table string, ids [][]byte), log *
 
 // newSampler returns what notices the updates that the log does not show. Of a table with a filter it samples only the
 // events, and compares only their keys and payloads. It must be called before pipeline.New.
-func newSampler(p *wiring.Parts, engine *pipeline.Config, watcher *alteration.Watcher) *alteration.Sampler {
+func (conn *Connector) newSampler(engine *pipeline.Config, watcher *alteration.Watcher) *alteration.Sampler {
+	p := conn.parts
 	reread := func(ctx context.Context, t *source.Table, ids [][]byte) ([]source.Row, error) {
 		db, err := p.NewSource(nil, zap.NewNop()) // the engine's is in use
 		if err != nil {
@@ -35,6 +37,18 @@ func newSampler(p *wiring.Parts, engine *pipeline.Config, watcher *alteration.Wa
 		return db.Capabilities().Reread(ctx, t, ids)
 	}
 	sampler := alteration.NewSampler(watcher, reread, func(t *source.Table) alteration.Columns { return sampledColumns(p.Config, t) })
+	if hidden := engine.Source.(wiring.Database).Capabilities().HiddenUpdates; hidden != nil {
+		sampler.Writers = func(ctx context.Context, t *source.Table, ids [][]byte) (map[string]uint32, error) {
+			db, err := p.NewSource(nil, zap.NewNop())
+			if err != nil {
+				return nil, err
+			}
+			return db.Capabilities().HiddenUpdates.Writers(ctx, t, ids)
+		}
+		sampler.Stop = func(table string, sentAt time.Time) {
+			conn.engine.MarkPosition(sentAt, func(at source.Position) source.Position { return hidden.Mark(at, table) })
+		}
+	}
 	route := engine.Route
 	engine.Route = func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
 		messages, err := route(rows, dst)
@@ -48,6 +62,7 @@ func newSampler(p *wiring.Parts, engine *pipeline.Config, watcher *alteration.Wa
 func sampledColumns(c *config.Config, t *source.Table) alteration.Columns {
 	counted := routing.CountedColumns(c)(t)
 	columns := alteration.Columns{ID: counted.ID, Created: counted.Created, Compared: counted.Content}
+	columns.Payload = routing.EventColumns(c)(t).Payload
 	if !c.Filters() {
 		columns.Compared, _ = routing.MappedColumns(c, t)
 	}

@@ -138,7 +138,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	}
 
 	if !c.IgnoresUpdates() && !c.LogShowsUpdates() {
-		conn.sampler = newSampler(p, &cfg, watcher)
+		conn.sampler = conn.newSampler(&cfg, watcher)
 	}
 	conn.workers, err = newWorkers(p, &cfg, recordAltered, conn.missing, conn.metrics, log)
 	if err != nil {

@@ -24,6 +24,7 @@ func (s *supervisor) acquireLease(ctx context.Context) error {
 		return inSource.wrap(fmt.Errorf("acquire the lease: %w", err))
 	}
 	s.lease = lease
+	s.leasedAt = time.Now()
 	s.checkpoints.leased = newLeasedStore(s.cfg, lease)
 	wasStandby := s.status.current().State == Standby
 	s.states.enter(Starting, s.status.current().Err) // the status keeps showing the last error

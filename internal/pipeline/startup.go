@@ -43,10 +43,13 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 	if err := s.checkpoints.saveSettled(attempt, s.lease); err != nil {
 		return nil, err
 	}
+	if err := s.saveRequestedMark(attempt); err != nil {
+		return nil, err
+	}
 	s.checkpoints.discardUnfinishedParking()
 	stream, err := s.openSinkAndSource(ctx, attempt)
 	if gap, ok := errors.AsType[*capability.LogGapError](err); ok {
-		return nil, cmp.Or(s.saveLogGap(attempt, gap), err)
+		return nil, cmp.Or(s.saveMarked(attempt, gap.Mark), err)
 	}
 	if err != nil {
 		return nil, err
@@ -152,10 +155,10 @@ func (s *supervisor) openSource(attempt context.Context) (source.Stream, error) 
 	return stream, nil
 }
 
-// saveLogGap saves the settled position with the source's mark of a gap, unless it has the mark already.
-func (s *supervisor) saveLogGap(ctx context.Context, gap *capability.LogGapError) error {
+// saveMarked saves the settled position with the source's mark of a gap, unless it has the mark already.
+func (s *supervisor) saveMarked(ctx context.Context, mark func(source.Position) source.Position) error {
 	c := s.checkpoints.current()
-	marked := gap.Mark(c.Position)
+	marked := mark(c.Position)
 	if marked == c.Position {
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -68,6 +69,9 @@ type supervisor struct {
 	checkpointLoaded bool         // the checkpoint was loaded under the current lease
 	sinkUnavailable  bool         // the last attempt to open a sink failed
 	costlyAttempt    bool         // the current attempt has asked the database to validate a position or provide one
+
+	leasedAt time.Time                    // when the lease was last acquired
+	mark     atomic.Pointer[positionMark] // set by Engine.MarkPosition, from any goroutine
 
 	rejections rejectionHistory
 	stoppedAt  *checkpoint.Refused // the event that a session last stopped at

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -57,6 +58,22 @@ func MappedColumns(c *config.Config, t *source.Table) ([]string, error) {
 		return nil, err
 	}
 	return router.UsedColumns(t)
+}
+
+// EventColumns returns the function for capability.Amending. It ignores errors, because validation reports an unusable
+// table.
+func EventColumns(c *config.Config) func(*source.Table) capability.EventColumns {
+	return func(t *source.Table) (columns capability.EventColumns) {
+		router, err := NewRouter(c)
+		if err != nil {
+			return columns
+		}
+		mapping, _ := router.Describe(t)
+		columns.ID = mapping.RowID
+		columns.Payload = router.PayloadColumn(t)
+		columns.Published, _ = router.UsedColumns(t)
+		return columns
+	}
 }
 
 // UnusedColumns returns the names of the columns that a table's records do not depend on. It returns none for a table

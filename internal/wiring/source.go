@@ -50,10 +50,10 @@ type Database interface {
 	Setup(ctx context.Context) (created bool, err error)
 }
 
-// NewSource returns the configured source. validate, if not nil, is called with the definition of each outbox table,
-// and may reject it.
+// NewSource returns the configured source, for a caller that publishes nothing from the log. validate, if not nil, is
+// called with the definition of each outbox table, and may reject it.
 func (p *Parts) NewSource(validate func(*source.Table) error, log *zap.Logger) (Database, error) {
-	return p.NewStreamSource(validate, capability.StreamOptions{}, log)
+	return p.NewStreamSource(validate, capability.StreamOptions{Amending: capability.Amending{Lenient: true}}, log)
 }
 
 // NewStreamSource is NewSource for a source that takes the lease and reads the log.
@@ -76,6 +76,9 @@ func (p *Parts) NewStreamSource(validate func(*source.Table) error, o capability
 		return nil, err
 	}
 	o.HostIDs = p.hasHostIDs
+	if !p.IgnoresUpdates() {
+		o.Amending.Columns = routing.EventColumns(p.Config)
+	}
 	db.Capabilities().Init(p.user.account, p.user.session, o)
 	return db, nil
 }
@@ -122,7 +125,10 @@ func (p *Parts) NewTemporarySource(validate func(*source.Table) error, log *zap.
 		return nil, err
 	}
 	db := temporary.(Database) // both embed their usual source
-	db.Capabilities().Init(p.user.account, p.user.session, capability.StreamOptions{HostIDs: p.hasHostIDs})
+	db.Capabilities().Init(p.user.account, p.user.session, capability.StreamOptions{
+		HostIDs:  p.hasHostIDs,
+		Amending: capability.Amending{Columns: routing.EventColumns(p.Config), Lenient: true},
+	})
 	return db, nil
 }
 

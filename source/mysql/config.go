@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
@@ -95,6 +96,7 @@ func (c Config) decoder(log *zap.Logger) txn.Config {
 	return txn.Config{
 		Connector:   c.Name,
 		OnUpdate:    c.OnUpdate,
+		Amending:    new(capability.Amending),
 		BufferLimit: int(cmp.Or(c.Hold, defaultHold)),
 		Logger:      log,
 	}

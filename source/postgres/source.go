@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/admin"
 	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/hidden"
 	"github.com/outboxd/outboxd/source/postgres/internal/leftout"
 	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
 	"github.com/outboxd/outboxd/source/postgres/internal/provision"
@@ -319,6 +320,7 @@ func (s *Source) Capabilities() capability.Source {
 			s.dialer.Client.Account = account
 			s.dialer.Kept = cmp.Or(session, s.dialer.Kept)
 			s.dialer.Awaited = o.Awaited
+			s.dialer.Amending = o.Amending
 			s.streamer.SetOptions(o)
 			s.snapshots.SetHostIDs(o.HostIDs)
 		},
@@ -337,14 +339,15 @@ func (s *Source) Capabilities() capability.Source {
 		PlanRestart:   s.restarter.Plan,
 		SpaceFix:      client.SpaceFix,
 
-		ListSkimming: s.reader.ListSkimming,
-		ListFirst:    s.reader.ListFirst,
-		EstimateRows: s.reader.EstimateRows,
-		Reread:       s.reader.Reread,
-		SampleRows:   s.reader.SampleRows,
-		IDCounters:   s.reader.IDCounters,
-		SnapshotLoss: s.reader.SnapshotLoss,
-		Definition:   s.reader.Definition,
+		ListSkimming:  s.reader.ListSkimming,
+		ListFirst:     s.reader.ListFirst,
+		EstimateRows:  s.reader.EstimateRows,
+		Reread:        s.reader.Reread,
+		HiddenUpdates: hidden.Updates{Dialer: s.dialer},
+		SampleRows:    s.reader.SampleRows,
+		IDCounters:    s.reader.IDCounters,
+		SnapshotLoss:  s.reader.SnapshotLoss,
+		Definition:    s.reader.Definition,
 
 		CountLargeObjects: s.reader.CountLargeObjects,
 	}

@@ -1,10 +1,13 @@
-// Package alteration notices updates that change a published column of an outbox row. Only inserts are published, so
-// consumers never receive such a change. An application makes them if it inserts an event and fills in the payload
-// afterwards, or upserts onto an existing id.
+// Package alteration notices updates that change a published column of an outbox row after its event was written.
+// Consumers never receive such a change. An application makes them if it fills in the payload after the commit, or
+// upserts onto an existing id.
 //
 // MySQL's binlog has each updated row before and after, and the stream passes the changed ones to the [Watcher]. A
 // Postgres publication usually has no updates, so a [Sampler] reads a few recent rows again. The Watcher warns, and has
 // the rows recorded in the ledger, which keeps them from being purged or marked.
+//
+// Such a publication also hides an update in the inserting transaction, which is part of writing the event. If the
+// Sampler finds one, it stops publishing; see [capability.HiddenUpdates].
 package alteration
 
 import (

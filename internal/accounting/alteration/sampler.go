@@ -41,9 +41,9 @@ const (
 
 // Columns names the columns of a table that a Sampler uses. It ignores names that the table lacks.
 type Columns struct {
-	ID, Created string
-	Kind        []string // they tell one kind of event from another
-	Compared    []string
+	ID, Created, Payload string
+	Kind                 []string // they tell one kind of event from another
+	Compared             []string
 }
 
 // Sampler compares the rows that were sent last with what the tables hold now. Run must have a goroutine of its own.
@@ -52,6 +52,11 @@ type Columns struct {
 // a few rows of each kind reveals it. Only then do full checks read all watched rows, so that the ledger gets the id of
 // each altered one. Those that it has never read are covered by a doubt about the table; see report.
 type Sampler struct {
+	// Writers, if not nil, tells a row that its own transaction has changed from one that was updated later. Stop then
+	// gets its table and when it was sent, in place of the watcher's warning.
+	Writers func(ctx context.Context, t *source.Table, ids [][]byte) (map[string]uint32, error)
+	Stop    func(table string, sentAt time.Time)
+
 	watcher *Watcher
 	reread  capability.Reread
 	columns func(*source.Table) Columns
@@ -74,9 +79,20 @@ type sample struct {
 	layout *layout
 	id     string
 	hashes
-	kind uint64
-	size int
+	kind       uint64
+	size       int
+	hasPayload bool
+	xid        uint32
+	sentAt     time.Time
 }
+
+// change is what an update has done to a row.
+type change uint8
+
+const (
+	rewritten change = iota + 1
+	erased           // its payload was emptied
+)
 
 // hashes stand for a row's creation time and its compared columns.
 type hashes struct{ created, content uint64 }
@@ -102,6 +118,7 @@ func (s *Sampler) Sent(rows []source.Row) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var l *layout
+	now := time.Now()
 	for i := range rows {
 		if len(s.fresh) == maxRows || s.freshBytes > maxBytes {
 			s.overflowed = true
@@ -118,6 +135,7 @@ func (s *Sampler) Sent(rows []source.Row) {
 		if !ok {
 			continue
 		}
+		sent.xid, sent.sentAt = row.Tx.XID, now
 		s.fresh = append(s.fresh, sent)
 		s.freshBytes += sent.size
 		if len(s.fresh) == 1 {
@@ -149,7 +167,7 @@ func (s *Sampler) Run(ctx context.Context) {
 		}
 
 		changed, err := s.check(ctx, time.Since(lastAltered) < watchTime)
-		if len(changed) > 0 && retry.Sleep(ctx, settleTime) == nil && s.report(changed) {
+		if len(changed) > 0 && retry.Sleep(ctx, settleTime) == nil && s.report(ctx, changed) {
 			lastAltered = time.Now()
 		}
 		if !complete || err != nil { // a row that was not sampled may take the id of one that was
@@ -205,10 +223,10 @@ func (s *Sampler) takeFresh() (added, complete bool) {
 }
 
 // check returns the watched rows that have other values now. Unless full is set, a spot check must find one first.
-func (s *Sampler) check(ctx context.Context, full bool) (map[rowKey]bool, error) {
+func (s *Sampler) check(ctx context.Context, full bool) (map[rowKey]change, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	changed := map[rowKey]bool{}
+	changed := map[rowKey]change{}
 	mixed := mixKinds(s.watched)
 	if !full {
 		err := s.findChanged(ctx, mixed[:min(len(mixed), spotRows)], spotTables, changed)
@@ -235,13 +253,13 @@ func mixKinds(samples []sample) []sample {
 }
 
 // findChanged reads those samples again that belong to the first few tables, and adds the changed ones to changed.
-func (s *Sampler) findChanged(ctx context.Context, samples []sample, tables int, changed map[rowKey]bool) error {
+func (s *Sampler) findChanged(ctx context.Context, samples []sample, tables int, changed map[rowKey]change) error {
 	ids := map[*layout][][]byte{}
-	before := map[rowKey]hashes{}
+	before := map[rowKey]sample{}
 	for _, sent := range samples {
 		if len(ids) < tables || ids[sent.layout] != nil {
 			ids[sent.layout] = append(ids[sent.layout], []byte(sent.id))
-			before[sent.key()] = sent.hashes
+			before[sent.key()] = sent
 		}
 	}
 	for l := range ids {
@@ -257,7 +275,10 @@ func (s *Sampler) findChanged(ctx context.Context, samples []sample, tables int,
 			now, _ := l.reread.describe(&rows[i])
 			key := rowKey{l.name, now.id}
 			if sent, ok := before[key]; ok && sent.created == now.created && sent.content != now.content {
-				changed[key] = true
+				changed[key] = rewritten
+				if sent.hasPayload && !now.hasPayload {
+					changed[key] = erased
+				}
 			}
 		}
 	}
@@ -268,7 +289,7 @@ func (s *Sampler) findChanged(ctx context.Context, samples []sample, tables int,
 //
 // If any row has escaped the checks, more than a few altered ones stand for an unknown number of others. The ledger then
 // doubts all rows of their table that were read so far.
-func (s *Sampler) report(changed map[rowKey]bool) bool {
+func (s *Sampler) report(ctx context.Context, changed map[rowKey]change) bool {
 	s.mu.Lock()
 	for _, sent := range s.fresh { // the id was inserted again
 		delete(changed, sent.key())
@@ -277,28 +298,64 @@ func (s *Sampler) report(changed map[rowKey]bool) bool {
 
 	ids := map[string][][]byte{}
 	for _, sent := range s.watched {
-		if key := sent.key(); changed[key] {
+		if key := sent.key(); changed[key] != 0 {
 			ids[key.table] = append(ids[key.table], []byte(key.id))
 		}
 	}
-	s.watched = slices.DeleteFunc(s.watched, func(sent sample) bool { return changed[sent.key()] })
+	incomplete, stops := s.findIncomplete(ctx, changed)
+	s.watched = slices.DeleteFunc(s.watched, func(sent sample) bool { return changed[sent.key()] != 0 })
 	for table, altered := range ids {
 		s.found[table] += len(altered)
 		if s.anyMissed && s.found[table] > fewAltered {
 			altered = append(altered, nil)
 			delete(s.found, table)
 		}
-		s.watcher.Altered(table, altered)
+		if stops {
+			s.watcher.Record(table, altered)
+		} else {
+			s.watcher.Altered(table, altered)
+		}
+	}
+	if stops {
+		s.Stop(incomplete.layout.name, incomplete.sentAt)
 	}
 	return len(ids) > 0
 }
 
+// findIncomplete returns the last of the changed rows that was rewritten by the transaction that inserted it.
+func (s *Sampler) findIncomplete(ctx context.Context, changed map[rowKey]change) (_ sample, found bool) {
+	if s.Writers == nil {
+		return sample{}, false
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	ids := map[*layout][][]byte{}
+	for _, sent := range s.watched {
+		if changed[sent.key()] == rewritten {
+			ids[sent.layout] = append(ids[sent.layout], []byte(sent.id))
+		}
+	}
+	writers := map[*layout]map[string]uint32{}
+	for l := range ids {
+		var err error
+		if writers[l], err = s.Writers(ctx, l.reread.table, ids[l]); err != nil {
+			s.watcher.Log.Debug("cannot tell which transactions have updated rows", zap.Error(err))
+		}
+	}
+	for _, sent := range slices.Backward(s.watched) {
+		if xid, ok := writers[sent.layout][sent.id]; ok && xid == sent.xid {
+			return sent, true
+		}
+	}
+	return sample{}, false
+}
+
 // layout locates the Columns in one version of a table.
 type layout struct {
-	table                       *source.Table
-	name                        string
-	id, created, kind, compared []int
-	reread                      *layout // of the table with only the columns to read again
+	table                                *source.Table
+	name                                 string
+	id, created, payload, kind, compared []int
+	reread                               *layout // of the table with only the columns to read again
 }
 
 func (s *Sampler) layoutOf(t *source.Table) *layout {
@@ -333,7 +390,10 @@ func newLayout(t *source.Table, c Columns) *layout {
 		}
 		return indexes
 	}
-	return &layout{table: t, name: t.String(), id: locate(c.ID), created: locate(c.Created), kind: locate(c.Kind...), compared: locate(c.Compared...)}
+	return &layout{
+		table: t, name: t.String(), id: locate(c.ID),
+		created: locate(c.Created), payload: locate(c.Payload), kind: locate(c.Kind...), compared: locate(c.Compared...),
+	}
 }
 
 // describe reports false if the row has no id, or the log lacks a compared value.
@@ -348,6 +408,8 @@ func (l *layout) describe(row *source.Row) (_ sample, ok bool) {
 		hashes: hashes{created: hash(row, l.created), content: hash(row, l.compared)},
 		kind:   hash(row, l.kind) + maphash.String(seed, l.name),
 		size:   int(row.Size),
+
+		hasPayload: l.payload != nil && !capability.IsEmptyPayload(row.Values[l.payload[0]]),
 	}, true
 }
 

@@ -76,10 +76,13 @@ func (c *comparer) compareRows(ctx context.Context) error {
 	}
 
 	// Rows from the tables are published before those from the log. But if the log has holes, it may hold rows 1 and 3
-	// and lack row 2. Only the table has all three in order, so select again, and prefer the table to the log.
+	// and lack row 2. Only the table has all three in order, so select again, and prefer the table to the log. The
+	// same goes for a log that has rows without the updates that completed them.
 	rows := g.selector.Counts
-	usesBoth := rows.FromTable > 0 && rows.FromLog > 0
-	if !g.intent.Holes || !usesBoth {
+	hidden := c.Capabilities.HiddenUpdates
+	lacksValues := hidden != nil && hidden.IsMarked(g.intent.Lost)
+	lacksRows := g.intent.Holes && rows.FromTable > 0
+	if rows.FromLog == 0 || (!lacksRows && !lacksValues) {
 		return nil
 	}
 	if err := g.resetPlan(c.Dir); err != nil {

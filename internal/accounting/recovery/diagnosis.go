@@ -141,6 +141,11 @@ func (d diagnoser) tryPosition(ctx context.Context, at source.Position) error {
 	if d.resumed {
 		return nil
 	}
+	if hidden := d.Capabilities.HiddenUpdates; hidden != nil {
+		if err := hidden.RequireUnmarked(ctx, at); err != nil {
+			return err
+		}
+	}
 	logEnd, err := d.DB.Mark(ctx)
 	if err != nil {
 		return err

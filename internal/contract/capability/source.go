@@ -48,6 +48,8 @@ type Source struct {
 	EstimateRows EstimateRows
 	// Reread lets a running instance notice updates that its log does not show.
 	Reread Reread
+	// HiddenUpdates is nil on MySQL, whose binlog has every update.
+	HiddenUpdates HiddenUpdates
 	// SampleRows lets the checks before a first start try more rows than the newest.
 	SampleRows SampleRows
 	// PlanRestart is source.Restarter.PlanRestart, with the publication's repairs told apart.
@@ -118,6 +120,8 @@ type StreamOptions struct {
 	Offer func() Signal
 	// Updates watches the streams, unless the log does not show what an update has changed, as on Postgres.
 	Updates UpdateWatcher
+	// Amending applies to the streams, and to every other read of the log. Package wiring sets its Columns.
+	Amending Amending
 	// Awaited makes the streams report their position every second while it returns true, even without outbox rows. It is
 	// called often, and must not block.
 	Awaited func() bool

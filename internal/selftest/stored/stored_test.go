@@ -124,6 +124,8 @@ func expectPosition(t *testing.T, f storedtest.Fixture, at source.Position) {
 		expect.Contains(t, "the position", string(at), "&counters="+f.Facts.Table)
 	case "tenants", "unlogged-tenant":
 		expect.Contains(t, "the position", string(at), at.Kind()+"4?")
+	case "hidden-update":
+		expect.Contains(t, "the position", string(at), "&updated="+f.Facts.Table)
 	}
 
 	describe := mysql.DescribePosition

@@ -7,6 +7,7 @@
 //
 //	place    commit order 1, and roll back some other orders, both to a savepoint and entirely
 //	pay      mark order 1 as paid
+//	fill     insert an event with an empty payload, put its id there, and roll back another update; not in Knex
 //
 // Its tests wait for their events in the file EVENTS, which is the output of `outboxd dev`. Each event's type ends with
 // RUN, which tells it from those of an earlier run.

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -68,6 +70,49 @@ func TestCommittedEventsArriveInOrder(t *testing.T) {
 			t.Errorf("the ids in commit order are %v, so a recovery would reorder the events", ids)
 		}
 		p.run(p.migrateDown)
+	})
+}
+
+// The manual's publication has only inserts, so on Postgres the first such event stops the connector.
+func TestEventThatIsFilledInArrivesComplete(t *testing.T) {
+	each(t, []orm{django, sqlAlchemy}, func(t *testing.T, p *project) {
+		topic := harness.Unique("orders-")
+		harness.CreateTopics(t, 1, topic)
+		connector := map[string]string{
+			"OUTBOXD_SOURCE_URL":    p.db.URL("cdc"),
+			"OUTBOXD_KAFKA_BROKERS": strings.Join(harness.Brokers(t), ","),
+			"OUTBOXD_CHECKPOINT":    "kafka:" + harness.NewCheckpointTopic(t),
+			"OUTBOXD_TOPIC":         topic,
+		}
+		if p.isPostgres() {
+			p.env["DATABASE_URL"] = p.db.URL("cdc")
+			connector["OUTBOXD_POSTGRES_PUBLICATION"] = "outbox"
+		}
+		p.run(p.generateMigrations())
+		outboxd := harness.Start(t, harness.Command{Env: connector})
+		outboxd.WaitActive(t)
+		want := []string{`{"event": 1}`}
+		if p.isPostgres() {
+			p.run(p.scenario + " fill")
+			e2e.RequireExit(t, outboxd, 3, "publication_lost")
+			p.exec(e2e.PrintedFix(t, outboxd, `ALTER PUBLICATION [^)]*\)`))
+			p.run(p.scenario + " fill")
+			requireSuccess(t, connector, "recover", "--yes")
+			outboxd = harness.Start(t, harness.Command{Env: connector})
+			want = []string{`{}`, `{"event": 2}`, `{"event": 3}`}
+		}
+
+		p.run(p.scenario + " fill")
+		var got []string
+		harness.Eventually(t, "the events have arrived", func() bool {
+			got = nil
+			for _, r := range harness.Records(t, topic) {
+				got = append(got, string(r.Value))
+			}
+			return len(got) >= len(want)
+		})
+		outboxd.Stop(t)
+		expect.Equal(t, "the payloads", strings.Join(got, " "), strings.Join(want, " "))
 	})
 }
 

@@ -60,6 +60,7 @@ var scenarios = []struct {
 	{"attached", (*recording).markAttachedPartition, []setup{postgresFile, postgresTopic}},
 	{"large", (*recording).countManyRows, []setup{postgresFile}},
 	{"unlogged-tenant", (*recording).interruptTenant, []setup{postgresFile}},
+	{"hidden-update", (*recording).stopAtHiddenUpdate, []setup{postgresFile}},
 	{"baseline", (*recording).beginTallyLate, []setup{postgresFile}},
 	{"sequence", (*recording).countBySequence, []setup{postgresFile}},
 	{"truncated", (*recording).truncate, []setup{mysqlFile}},
@@ -328,6 +329,15 @@ func (r *recording) interruptTenant() {
 	r.exec("ALTER TABLE outbox_1 SET UNLOGGED")
 	r.waitFor(p, "the mark", func() bool { return strings.Contains(savedPosition(p), "interrupted") })
 	p.Stop(r.t)
+	r.capture()
+}
+
+func (r *recording) stopAtHiddenUpdate() {
+	r.deliverFirstRows()
+	r.exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('%s', 'filled', 'created', '{"seq": 0}');
+		UPDATE outbox SET payload = '{"seq": 1}' WHERE id = 4`, r.Type()))
+	r.offline(r.binary, 3, "run")
+	r.facts.Read, r.facts.HighestID, r.facts.Altered = 4, 4, []string{"4"}
 	r.capture()
 }
 

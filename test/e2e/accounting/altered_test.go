@@ -17,11 +17,11 @@ var (
 	postgresAndMariaDB = []e2e.Variant{e2e.On("postgres"), e2e.On("mariadb")}
 )
 
-// commitAndFillIn inserts an old event and replaces its payload before the commit, as JPA does.
-func commitAndFillIn(f *e2e.Fixture, aggregate string) {
+// commitAndErase inserts an old event and empties its payload before the commit, which leaves the row altered.
+func commitAndErase(f *e2e.Fixture, aggregate string) {
 	f.T.Helper()
 	tx := purgeBegin(f, f.PurgeInsert("outbox", aggregate, 1, e2e.PurgeOld, 0))
-	if _, err := tx.ExecContext(f.T.Context(), `UPDATE outbox SET payload = '{"filled": true}' WHERE aggregate_id = '`+aggregate+`'`); err != nil {
+	if _, err := tx.ExecContext(f.T.Context(), `UPDATE outbox SET payload = '{}' WHERE aggregate_id = '`+aggregate+`'`); err != nil {
 		f.T.Fatal(err)
 	}
 	f.PurgeCommit(tx)
@@ -53,7 +53,7 @@ func TestWarnsOfAlteredRowsAndKeepsThem(t *testing.T) {
 		f.Tail.WaitEvents(t, 4)
 		f.Exec("UPDATE outbox SET status = 'done', payload = payload")
 		id := upsertOnto(f, "upserted")
-		commitAndFillIn(f, "filled")
+		commitAndErase(f, "emptied")
 		f.Tail.WaitEvents(t, 5)
 		p.WaitLog(t, alteredWarning, 1)
 		harness.DeleteRecords(t, f.Topics...)
@@ -65,7 +65,7 @@ func TestWarnsOfAlteredRowsAndKeepsThem(t *testing.T) {
 		f.Tail.WaitEvents(t, 6)
 		p.Stop(t)
 		f.RequirePurge(4, e2e.RowCounts{"altered": 2})
-		f.RequireRows("outbox", e2e.RowCounts{"upserted": 1, "filled": 1})
+		f.RequireRows("outbox", e2e.RowCounts{"upserted": 1, "emptied": 1})
 
 		if out := f.Run(0, "purge", "--older-than", "1d", "--dry-run"); !strings.Contains(out, "outboxd replay --id ID") {
 			t.Errorf("purge printed no advice: %s", out)
@@ -105,17 +105,17 @@ func TestWorkersLeaveAlteredRows(t *testing.T) {
 	e2e.EachParallel(t, postgresAndMariaDB, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).AllowPurge().WithMarking().WithTopics()
 		p := f.StartActive()
-		commitAndFillIn(f, "filled")
+		commitAndErase(f, "emptied")
 		f.CommitOld("delivered", 3)
-		f.WaitUnmarked(p, "the other rows are marked", "aggregate_id = 'filled'")
+		f.WaitUnmarked(p, "the other rows are marked", "aggregate_id = 'emptied'")
 		p.WaitLog(t, alteredWarning, 1)
 		p.Stop(t)
 
 		p = f.StartActive("OUTBOXD_PURGE_AFTER=1s") // a start searches for unmarked rows
 		f.CommitOld("delivered", 3)
 		f.Tail.WaitEvents(t, 7)
-		f.WaitRows(e2e.RowCounts{"filled": 1})
-		f.WaitUnmarked(p, "the altered row stays unmarked", "aggregate_id = 'filled'")
+		f.WaitRows(e2e.RowCounts{"emptied": 1})
+		f.WaitUnmarked(p, "the altered row stays unmarked", "aggregate_id = 'emptied'")
 		p.Stop(t)
 		if n := e2e.CountWarnings(p, alteredWarning); n > 0 {
 			t.Errorf("marking and purging caused %d warnings of altered rows", n)
@@ -227,7 +227,7 @@ func TestIntendedUpdatesKeepNoRow(t *testing.T) {
 	e2e.EachParallel(t, postgresAndMySQL, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
 		p := f.StartActive("OUTBOXD_PURGE_AFTER=1s", "OUTBOXD_ON_UPDATE=ignore")
-		commitAndFillIn(f, "filled")
+		commitAndErase(f, "emptied")
 		f.Tail.WaitEvents(t, 1)
 		f.WaitRows(e2e.RowCounts{})
 		p.Stop(t)

@@ -134,7 +134,7 @@ func TestUpdateFromBeforeAChangeOfTopicIsNotForgotten(t *testing.T) {
 	t.Parallel()
 	f := e2e.NewFixture(t, e2e.On("mysql")).AllowPurge().WithTopics()
 	p := f.StartActive()
-	commitAndFillIn(f, "filled")
+	commitAndErase(f, "emptied")
 	f.CommitOld("delivered", 2)
 	f.Tail.WaitEvents(t, 3)
 	p.Stop(t)

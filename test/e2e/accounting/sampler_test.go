@@ -39,8 +39,8 @@ func TestNoticesUpdatesWithoutScanningTheTable(t *testing.T) {
 			// An update of the inserted row, by its place, adds nothing to the counts.
 			tx := purgeBegin(f, "SELECT")
 			var place string
-			expect.NoError(t, "insert", tx.QueryRow(f.PurgeInsert("outbox", "filled", 1, "2020-02-15", 0)+" RETURNING ctid::text").Scan(&place))
-			_, err := tx.Exec(`UPDATE outbox SET payload = '{}' WHERE aggregate_id = 'filled' AND ctid = '` + place + `'`)
+			expect.NoError(t, "insert", tx.QueryRow(f.PurgeInsert("outbox", "emptied", 1, "2020-02-15", 0)+" RETURNING ctid::text").Scan(&place))
+			_, err := tx.Exec(`UPDATE outbox SET payload = '{}' WHERE aggregate_id = 'emptied' AND ctid = '` + place + `'`)
 			expect.NoError(t, "update", err)
 			f.PurgeCommit(tx)
 			p.WaitLog(t, alteredWarning, 1)
@@ -59,7 +59,7 @@ func TestNoticesUpdatesInATableWithAFilter(t *testing.T) {
 		f.Set("OUTBOXD_FILTER_BY=event_type", "OUTBOXD_FILTER_REGEX=made")
 		p := f.StartActive()
 		f.CommitOld("untouched", 5)
-		commitAndFillIn(f, "filled")
+		commitAndErase(f, "emptied")
 		line, _ := p.WaitLog(t, alteredWarning, 1)
 		e2e.RequireText(t, line.Text, `"6"`, true)
 		p.Stop(t)
@@ -92,7 +92,7 @@ func TestCheckNamesTheIndexThatSpotChecksNeed(t *testing.T) {
 		f.Exec(fix[1])
 		e2e.RequireText(t, f.Reported("table.purge"), off, false)
 		p := f.StartActive()
-		commitAndFillIn(f, "filled")
+		commitAndErase(f, "emptied")
 		p.WaitLog(t, alteredWarning, 1)
 		p.Stop(t)
 	})

@@ -8,8 +8,8 @@ import (
 	"strconv"
 )
 
-// An update of a payload is never published. The payload has a version, so that the model knows whether Kafka has
-// received what the row holds now.
+// An update of a payload after the commit is never published. The payload has a version, so that the model knows whether
+// Kafka has received what the row holds now.
 
 var updateKinds = []*stepKind{
 	{name: "updated payload", play: (*connector).fillInPayload},
@@ -58,12 +58,18 @@ func (c *connector) nextPayload(e *event) string {
 }
 
 // fillInPayload inserts an event and updates its payload before the commit, as JPA does.
+//
+// On Postgres a savepoint keeps a spot check from telling that the update is the transaction's own, which would stop
+// the connector.
 func (c *connector) fillInPayload(r *rand.Rand) {
 	s := pick(r, c.app.writers[:]...)
 	c.app.transactions++
 	s.exec("BEGIN")
 	e := c.newEvent(randomKey(r))
 	c.insert(s, c.table, e)
+	if c.world.database == postgres {
+		s.exec("SAVEPOINT fill_in")
+	}
 	s.exec(fmt.Sprintf("UPDATE %s SET payload = %s WHERE id = '%s'", c.table, c.nextPayload(e), e.id))
 	c.app.commit(s)
 	c.note("commits %s with an updated payload", summarize([]*event{e}))

@@ -77,6 +77,7 @@ func (s *Streamer) SetOptions(o capability.StreamOptions) {
 	s.labelLocks = s.locksOf(o.Labels)
 	s.offer = o.Offer
 	s.Reader.Decoding.Updates = o.Updates
+	*s.Reader.Decoding.Amending = o.Amending // the source's other readers share it
 	s.awaited = o.Awaited
 	s.reusedID = o.ReusedID
 }

@@ -2,9 +2,11 @@ package txn
 
 import (
 	"bytes"
+	"cmp"
 
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/amend"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 )
 
@@ -13,6 +15,10 @@ import (
 type updateComparer struct {
 	watcher       capability.UpdateWatcher // nil if updates are not examined
 	before, after []imageValue             // by column
+
+	// These are the decoded images, for an update that may concern a pending row.
+	decoded amend.Update
+	text    []byte
 }
 
 // watchedColumns locates the result of UpdateWatcher.Columns in one version of a table.
@@ -29,37 +35,45 @@ type imageValue struct {
 	empty   bool
 }
 
-// reportAltered passes the rows whose published columns an update event changes to the watcher. r follows the event's
-// header. An event that cannot be decoded is no reason to stop, because updates are not published.
-func (d *Decoder) reportAltered(t *table, e *binlog.Event, r binlog.Reader) {
+// readUpdates applies an update event to the rows of the open transaction, and passes the other rows whose published
+// columns it changes to the watcher. r follows the event's header. onlyOwn means that there were no other rows.
+func (d *Decoder) readUpdates(t *table, e *binlog.Event, r binlog.Reader) (onlyOwn bool, err error) {
 	u := &d.updates
-	if u.watcher == nil || t.whyUnreadable != nil {
-		return
+	amends, watches := d.tx.mayAmend(), u.watcher != nil && !d.tx.beforeStart
+	if (!amends && !watches) || t.whyUnreadable != nil {
+		return false, nil
 	}
 	inBefore, logged, err := readColumnBitmap(t, &r)
 	inAfter := r.Bytes(len(inBefore))
 	if err != nil || r.Truncated || logged == 0 {
-		return
+		return false, cmp.Or(err, r.Err())
 	}
 	if e.Type == binlog.EventUpdateRowsCompressed || e.Type == binlog.EventUpdateRowsCompressedV2 {
 		if r.Data, err = d.inflater.Decompress(r.Data); err != nil {
-			return
+			return false, err
 		}
 	}
 
-	watched := u.columnsOf(t)
+	onlyOwn = amends
 	var ids [][]byte
 	for len(r.Data) > 0 {
-		if err := u.readImages(t, &r, e.Type == binlog.EventPartialUpdateRows, inBefore, inAfter); err != nil {
+		own := false
+		err = u.readImages(t, &r, e.Type == binlog.EventPartialUpdateRows, inBefore, inAfter)
+		if err == nil && amends {
+			own, err = d.amendRow(t)
+		}
+		if err != nil {
 			break
 		}
-		if u.anyChanged(t, watched.published) {
-			ids = append(ids, u.id(t, watched.id))
+		onlyOwn = onlyOwn && own
+		if watches && !own && u.anyChanged(t, u.columnsOf(t).published) {
+			ids = append(ids, u.id(t, u.columnsOf(t).id))
 		}
 	}
 	if len(ids) > 0 {
 		u.watcher.Altered(t.Table.String(), ids)
 	}
+	return onlyOwn, err
 }
 
 func (u *updateComparer) columnsOf(t *table) *watchedColumns {

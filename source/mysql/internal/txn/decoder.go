@@ -26,6 +26,8 @@ type Config struct {
 	Server    client.Server
 	Connector string // OUTBOXD_NAME, for error messages
 	OnUpdate  source.OnUpdate
+	// Amending may be nil. It is a pointer because a source sets it after its parts have copied the Config.
+	Amending *capability.Amending
 	// Updates, if not nil, learns of the updates that change a published column.
 	Updates capability.UpdateWatcher
 	// BufferLimit is how many bytes of one transaction's rows are buffered before its commit. See ErrRewind.
@@ -110,6 +112,9 @@ type Decoder struct {
 func NewDecoder(cfg Config, from position.Start) (*Decoder, error) {
 	d := &Decoder{log: cfg.Logger, onUpdate: cfg.OnUpdate, renamesOnly: cfg.RenamesOnly}
 	d.updates.watcher = cfg.Updates
+	if cfg.Amending != nil {
+		d.tx.editor.Amending = *cfg.Amending
+	}
 
 	var err error
 	d.cursor, err = newCursor(from)
@@ -265,6 +270,7 @@ func (d *Decoder) rollback() error { return d.end(false) }
 // never inside a transaction (I3).
 func (d *Decoder) end(commit bool) error {
 	tx := &d.tx
+	tx.failIfUnamended()
 	switch {
 	case !tx.isOpen():
 		return binlog.ErrOutsideTransaction
@@ -352,14 +358,18 @@ func (d *Decoder) dropPending() {
 // NeedsBody reports, given the first bytes of an event, whether the rest is needed. If not, the caller can discard it
 // as it arrives. That matters because a row of another table may not fit in memory.
 func (d *Decoder) NeedsBody(prefix []byte) bool {
+	isOutbox := func() bool {
+		r := binlog.Reader{Data: prefix[binlog.HeaderSize:]}
+		return d.tables.byID[r.Uint(binlog.TableIDSize)] != nil
+	}
 	switch binlog.ParseHeader(prefix).Type {
 	case binlog.EventWriteRows, binlog.EventWriteRowsV1,
 		binlog.EventWriteRowsCompressed, binlog.EventWriteRowsCompressedV2:
-		r := binlog.Reader{Data: prefix[binlog.HeaderSize:]}
-		return d.tables.byID[r.Uint(binlog.TableIDSize)] != nil
+		return isOutbox()
 	case binlog.EventUpdateRows, binlog.EventUpdateRowsV1, binlog.EventPartialUpdateRows,
-		binlog.EventUpdateRowsCompressed, binlog.EventUpdateRowsCompressedV2,
-		binlog.EventDeleteRows, binlog.EventDeleteRowsV1,
+		binlog.EventUpdateRowsCompressed, binlog.EventUpdateRowsCompressedV2:
+		return d.tx.mayAmend() && isOutbox()
+	case binlog.EventDeleteRows, binlog.EventDeleteRowsV1,
 		binlog.EventDeleteRowsCompressed, binlog.EventDeleteRowsCompressedV2,
 		binlog.EventRowsQuery, binlog.EventAnnotateRows, binlog.EventBeginLoadQuery, binlog.EventAppendBlock,
 		binlog.EventPartialRowData:

@@ -13,6 +13,8 @@
 // [Decoder.NextBatch] then returns the released rows with that position. COMMIT, or a statement outside of BEGIN (DDL),
 // also commits. ROLLBACK or the end of the file discards the pending rows, and ROLLBACK TO those after the savepoint.
 //
+// An update of a pending row is applied to it; see package amend.
+//
 // So rows are released only after their commit, and the position moves only between transactions (invariant I3 of
 // package pipeline). It includes every GTID, whether or not the transaction had outbox rows. Events of other tables
 // allocate nothing.

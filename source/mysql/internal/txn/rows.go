@@ -284,17 +284,24 @@ func (b *batchBuilder) decodeRow(t *table, present []byte, logged int, r *binlog
 	return values, nil
 }
 
-// update applies OUTBOXD_ON_UPDATE to an UPDATE of an outbox table. An update is never published.
+// update handles an UPDATE of an outbox table. It applies those of the open transaction's own rows, and
+// OUTBOXD_ON_UPDATE to the others.
 func (d *Decoder) update(e *binlog.Event) error {
 	t, r, err := d.rowsHeader(e)
-	if err != nil {
+	if t == nil || err != nil || d.tx.isSecondRead() { // the first read has handled it
 		return err
 	}
-	if t == nil || d.tx.beforeStart {
+
+	onlyOwn, err := d.readUpdates(t, e, r)
+	if d.tx.mayAmend() {
+		if err != nil {
+			return d.rowError(t, err)
+		}
+		d.enforceBufferLimit()
+	} // otherwise an event that cannot be decoded is no reason to stop, because nothing in it is published
+	if onlyOwn || d.tx.beforeStart {
 		return nil
 	}
-
-	d.reportAltered(t, e, r)
 
 	w := &d.warnings
 	w.updates++

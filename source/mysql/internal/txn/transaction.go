@@ -12,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/amend"
 	"github.com/outboxd/outboxd/source/internal/rowmem"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -109,6 +110,8 @@ type transaction struct {
 	savepoints []savepoint
 	rolledBack []rowRange // the undone rows, numbered as by rowsSeen; a second read omits them
 
+	editor amend.Editor // applies its updates to its pending rows
+
 	// These are for a transaction that is read twice; see ErrRewind.
 	bufferLimit   int        // Config.BufferLimit
 	bufferedBytes int        // of its pending rows
@@ -131,6 +134,7 @@ type savepoint struct {
 	pending   int // the number of pending rows
 	nextIndex uint32
 	rowsSeen  uint32
+	updates   amend.Savepoint
 }
 
 func (t *transaction) isOpen() bool { return t.meta != nil }
@@ -174,6 +178,7 @@ func (t *transaction) close() {
 	t.prepare = nil
 	t.failAtCommit = nil
 	t.savepoints = t.savepoints[:0]
+	t.editor.Reset()
 	t.explicit = false
 	t.beforeStart = false
 	t.isXA = false
@@ -233,6 +238,7 @@ func (t *transaction) setSavepoint(name string, b *batchBuilder) {
 		pending:   len(b.pending()),
 		nextIndex: t.nextIndex,
 		rowsSeen:  t.rowsSeen,
+		updates:   t.editor.Savepoint(t.nextIndex),
 	})
 }
 
@@ -244,7 +250,7 @@ func (t *transaction) noteRollback(s savepoint) {
 	}
 }
 
-// rollbackTo discards the rows after a savepoint.
+// rollbackTo undoes the inserts and the updates after a savepoint.
 func (t *transaction) rollbackTo(name string, b *batchBuilder) error {
 	for i, s := range slices.Backward(t.savepoints) {
 		if !strings.EqualFold(s.name, name) {
@@ -255,6 +261,7 @@ func (t *transaction) rollbackTo(name string, b *batchBuilder) error {
 		}
 
 		t.noteRollback(s)
+		t.editor.RollBack(b.pending(), s.updates)
 		if !t.overflowed { // otherwise all of its rows have been discarded already
 			b.keepPending(s.pending)
 		}
@@ -334,6 +341,7 @@ func (d *Decoder) enforceBufferLimit() {
 	tooLarge := tx.bufferedBytes > tx.bufferLimit && len(batch.pending()) > 1 // a single row may exceed the limit
 	if tx.overflowed || tooLarge {
 		tx.overflowed = true
+		tx.editor.Leave(batch.pending())
 		d.dropPending()
 	}
 }

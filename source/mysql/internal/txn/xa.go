@@ -125,6 +125,7 @@ func (d *Decoder) xaStatement(l *sqltext.Lexer) error {
 func (d *Decoder) xaPrepare(e *binlog.Event) error {
 	tx := &d.tx
 	id, onePhase, err := binlog.ParseXAPrepare(e)
+	tx.failIfUnamended()
 	switch {
 	case onePhase:
 		return d.commit()

@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/hidden"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
@@ -331,6 +332,9 @@ func (c *Checker) CheckResume(ctx context.Context, saved source.Position) []pref
 	appeared := pgsql.Except(newTables, added)
 
 	results := preflight.Results(c.checkStandbyNames(ctx, db))
+	if err := (hidden.Updates{Dialer: c.Dialer}).RequireUnmarkedOn(ctx, db, saved); err != nil {
+		results.Add("pg.publication", "", err)
+	}
 	if latest.Snapshot != nil {
 		results.Add(firstStartCheck, "the unfinished snapshot can continue", c.requireResumable(ctx, db, latest))
 	}

@@ -376,13 +376,14 @@ func (r *Restarter) continueFrom(
 	}
 
 	// The log has holes if the publication omitted rows, or if a partition was attached with rows. It may also have
-	// them for an added table, because it is unknown since when that has been in the publication.
+	// them for an added table, because it is unknown since when that has been in the publication. A marked
+	// position says that it lacks values.
 	added := pgsql.Except(r.Tables.All(), covered)
 	attachedWithRows, attached, err := bypass.FindAttached(ctx, v.DB, old, covered)
 	if err != nil {
 		return fresh, plan, err
 	}
-	plan.Holes = publicationLost || len(added) > 0 || attachedWithRows
+	plan.Holes = publicationLost || len(added) > 0 || attachedWithRows || old.UpdatedTable != ""
 
 	delivered, err := deliveredLSN(ctx, v, state, old)
 	if err != nil {

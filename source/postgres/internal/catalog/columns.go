@@ -193,34 +193,43 @@ func (c *Conn) BaseTypes(ctx context.Context, oids []uint32) (map[uint32]uint32,
 // mayBeDomain is false for the types that are compiled into the server, whose OIDs are below its FirstGenbkiObjectId.
 func mayBeDomain(oid uint32) bool { return oid >= 10000 }
 
+// Decoding has the fields of pgoutput.Config that come from the catalog.
+type Decoding struct {
+	BaseTypes  map[uint32]uint32
+	NotNull    map[pgoutput.Column]bool
+	HasUpdates bool
+}
+
 // DecodingInfo returns what a decoder needs but the stream does not include: the base types of the tables' columns, and
 // which of them are NOT NULL.
-func (c *Conn) DecodingInfo(ctx context.Context, tables []pgsql.Table) (baseTypes map[uint32]uint32, notNull map[pgoutput.Column]bool, err error) {
+func (c *Conn) DecodingInfo(ctx context.Context, tables []pgsql.Table) (info Decoding, err error) {
 	type column struct {
 		Schema, Table, Name string
 		Type                uint32
-		NotNull             bool
+		NotNull, HasUpdates bool
 	}
-	const query = `SELECT wanted.schema, wanted.name, a.attname::text, a.atttypid, a.attnotnull
+	const query = `SELECT wanted.schema, wanted.name, a.attname::text, a.atttypid, a.attnotnull,
+		       EXISTS (SELECT FROM pg_publication WHERE pubname = $3 AND pubupdate)
 		FROM ` + namedTables + `
 		JOIN pg_attribute a ON a.attrelid = c.oid
 		WHERE a.attnum > 0 AND NOT a.attisdropped`
 	schemas, names := unzip(tables)
-	columns, err := Collect[column](ctx, c, query, schemas, names)
+	columns, err := Collect[column](ctx, c, query, schemas, names, c.Publication)
 	if err != nil {
-		return nil, nil, client.Wrap(err, "read the columns of the outbox tables")
+		return info, client.Wrap(err, "read the columns of the outbox tables")
 	}
 
-	notNull = map[pgoutput.Column]bool{}
+	info.NotNull = map[pgoutput.Column]bool{}
 	var types []uint32
 	for _, col := range columns {
 		table := pgsql.Table{Schema: col.Schema, Name: col.Table}
-		notNull[pgoutput.Column{Table: table, Name: col.Name}] = col.NotNull
+		info.HasUpdates = col.HasUpdates
+		info.NotNull[pgoutput.Column{Table: table, Name: col.Name}] = col.NotNull
 		types = append(types, col.Type)
 	}
 	slices.Sort(types)
-	baseTypes, err = c.BaseTypes(ctx, slices.Compact(types))
-	return baseTypes, notNull, err
+	info.BaseTypes, err = c.BaseTypes(ctx, slices.Compact(types))
+	return info, err
 }
 
 // Column is a column, with the facts that show whether it can order the table's rows.

@@ -13,6 +13,12 @@ const (
 	batchBytes = 256 << 10
 )
 
+// A transaction that may still update its rows has this many held back, so that the updates can be applied.
+const (
+	holdRows  = 20_000
+	holdBytes = 8 << 20
+)
+
 // Allocation sizes. Rows and transactions are carved from larger slices.
 const (
 	rowSlab = 128
@@ -25,9 +31,14 @@ const (
 // were committed at LSN 100, and that row 4 belongs to a transaction which is still being received. take returns rows
 // 1 to 3 with position 100, and row 4 stays. A transaction that fills the buffer by itself is returned in pieces, and
 // only its last piece has a position.
+//
+// If holds is set, the buffer is larger, and a piece has only its oldest rows. Which rows an update can still reach
+// then depends on nothing but the transaction's own rows, so a second read gives the same values.
 type batchBuilder struct {
+	holds bool
+
 	rows      []source.Row
-	bytes     int           // of the data that was retained since the last batch was taken
+	bytes     int           // the sum of the rows' sizes
 	commits   []commitPoint // the ends of the transactions in rows
 	committed int           // rows[:committed] belong to committed transactions
 	lsn       pglogrepl.LSN // end of the last of those transactions, or 0 if there is none
@@ -77,7 +88,39 @@ func (b *batchBuilder) commit(end pglogrepl.LSN) {
 // hasCommit reports whether a transaction has ended since the last batch was taken. It need not have had rows.
 func (b *batchBuilder) hasCommit() bool { return b.lsn != 0 }
 
-func (b *batchBuilder) full() bool { return len(b.rows) >= batchRows || b.bytes >= batchBytes }
+// pending returns the rows of the open transaction.
+func (b *batchBuilder) pending() []source.Row { return b.rows[b.committed:] }
+
+func (b *batchBuilder) full() bool {
+	if b.holds && !b.hasCommit() {
+		return len(b.rows) > holdRows || (b.bytes > holdBytes && len(b.rows) > 1)
+	}
+	return len(b.rows) >= batchRows || b.bytes >= batchBytes
+}
+
+// heldPiece returns how many of the held rows to take as the next piece, or 0 if they need not be split. The last row
+// of a transaction is never part of such a piece.
+//
+// A buffer is full at the usual limits while it has a commit, so a large transaction is alone in it when it commits.
+func (b *batchBuilder) heldPiece() (rows int) {
+	if !b.holds || len(b.commits) > 1 || !b.full() {
+		return 0
+	}
+	held := b.rows
+	if b.hasCommit() {
+		held = b.rows[:b.committed]
+	}
+	for bytes := 0; rows < len(held) && rows < batchRows && bytes < batchBytes; rows++ {
+		bytes += int(held[rows].Size)
+	}
+	switch {
+	case rows < len(held):
+		return rows
+	case b.hasCommit():
+		return 0
+	}
+	return rows - 1
+}
 
 // empty reports whether there is neither a row nor a position to be taken.
 func (b *batchBuilder) empty() bool { return len(b.rows) == 0 && !b.hasCommit() }
@@ -87,7 +130,13 @@ func (b *batchBuilder) empty() bool { return len(b.rows) == 0 && !b.hasCommit() 
 // encoded position without its LSN.
 func (b *batchBuilder) take(prefix string) (batch source.Batch, lsn pglogrepl.LSN, ok bool) {
 	// The slices' capacity is limited, so that appending to a batch cannot overwrite the rows that stay here.
-	switch {
+	switch piece := b.heldPiece(); {
+	case piece > 0:
+		batch = source.Batch{Rows: b.rows[:piece:piece]}
+		if b.hasCommit() {
+			b.committed -= piece
+			b.commits[0].rows = b.committed
+		}
 	case b.hasCommit():
 		batch = source.Batch{
 			Rows:     b.rows[:b.committed:b.committed],
@@ -95,6 +144,9 @@ func (b *batchBuilder) take(prefix string) (batch source.Batch, lsn pglogrepl.LS
 			At:       positionsWithin(prefix, b.commits),
 		}
 		lsn = b.lsn
+		b.committed = 0
+		b.lsn = 0
+		b.commits = make([]commitPoint, 0, len(b.commits)) // batch.At keeps the old slice
 	case b.full(): // a piece of a large transaction, which has no position
 		batch = source.Batch{Rows: b.rows[:len(b.rows):len(b.rows)]}
 	default:
@@ -104,7 +156,7 @@ func (b *batchBuilder) take(prefix string) (batch source.Batch, lsn pglogrepl.LS
 		batch.Recycle = b.memory.Lend(len(batch.Rows))
 	}
 
-	// The rows of the open transaction stay. Expect the next batch to be about as large as this one, and leave room for
+	// The other rows stay. Expect the next batch to be about as large as this one, and leave room for
 	// an eighth more.
 	rest := b.rows[len(batch.Rows):]
 	if need := len(b.rows); cap(rest) < need {
@@ -112,9 +164,9 @@ func (b *batchBuilder) take(prefix string) (batch source.Batch, lsn pglogrepl.LS
 	}
 	b.rows = rest
 	b.bytes = 0
-	b.committed = 0
-	b.lsn = 0
-	b.commits = make([]commitPoint, 0, len(b.commits)) // batch.At keeps the old slice
+	for i := range rest {
+		b.bytes += int(rest[i].Size)
+	}
 	return batch, lsn, true
 }
 

@@ -7,7 +7,7 @@
 //
 // The caller passes each message to Decoder.Decode, and takes the rows with Decoder.NextBatch. In between, a tableTracker
 // says which relations are outbox tables, and a batchBuilder holds the rows until their transaction commits or the
-// batch is full.
+// batch is full. An update of a row that it still holds is applied to that row; see package amend.
 //
 // I3 and I5 are invariants of package pipeline: a position is a commit boundary, and nothing is skipped silently.
 package pgoutput
@@ -20,10 +20,11 @@ import (
 	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/amend"
 	"github.com/outboxd/outboxd/source/internal/rowmem"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
@@ -57,6 +58,7 @@ const (
 const (
 	restartIdentity   = 2 // of a Truncate message: TRUNCATE … RESTART IDENTITY
 	flagTransactional = 1 // of a logical message
+	flagKey           = 1 // of a column: it is part of the replica identity
 )
 
 // Config describes what a Decoder extracts.
@@ -70,6 +72,9 @@ type Config struct {
 	// MessagePrefix selects the logical messages that are events. If it is empty, none are.
 	MessagePrefix string
 	OnUpdate      source.OnUpdate
+	Amending      capability.Amending
+	// HasUpdates says that the publication includes updates, so that a transaction may still change its rows.
+	HasUpdates bool
 	// BaseTypes maps user-defined types to their base types. LookupBaseType, which may be nil, is
 	// called for a type that BaseTypes lacks.
 	BaseTypes      map[uint32]uint32
@@ -108,6 +113,9 @@ type Decoder struct {
 	nextIndex uint32      // the Row.Index of its next event, and so the number of its events so far
 	txIDs     rowmem.Slab // memory for the text of transaction IDs
 
+	editor     amend.Editor
+	lastUpdate amend.Update // only for its memory
+
 	emptyTxEnd     pglogrepl.LSN
 	updates        uint64 // updates of outbox rows
 	updateWarnedAt time.Time
@@ -122,7 +130,9 @@ func NewDecoder(cfg Config) *Decoder {
 		notNull:  cfg.NotNull,
 		onUpdate: cfg.OnUpdate,
 		xids:     cfg.XIDs,
+		editor:   amend.Editor{Amending: cfg.Amending},
 	}
+	d.batch.holds = cfg.HasUpdates && d.editor.Enabled()
 	if cfg.MessagePrefix != "" {
 		d.messages = &messageParser{prefix: cfg.MessagePrefix, log: cfg.Logger, tables: map[string]*source.Table{}}
 	}
@@ -194,7 +204,12 @@ func (d *Decoder) Full() bool { return d.batch.full() }
 // decoder is full, it returns part of the open transaction, without a position (I3). If there are none and the decoder
 // is not full, ok is false.
 func (d *Decoder) NextBatch() (b source.Batch, lsn pglogrepl.LSN, ok bool) {
-	return d.batch.take(d.tables.prefix)
+	ofOpenTx := !d.batch.hasCommit()
+	b, lsn, ok = d.batch.take(d.tables.prefix)
+	if ofOpenTx && d.batch.holds {
+		d.editor.Leave(b.Rows)
+	}
+	return b, lsn, ok
 }
 
 // InTransaction reports whether a Begin message awaits its Commit.
@@ -231,7 +246,7 @@ func (d *Decoder) begin(r *reader) error {
 	}
 
 	d.tx = d.batch.newTx()
-	*d.tx = source.Tx{CommitAt: time.UnixMicro(int64(micros) + Epoch).UTC(), ID: d.txID(commitLSN)}
+	*d.tx = source.Tx{CommitAt: time.UnixMicro(int64(micros) + Epoch).UTC(), XID: d.xid, ID: d.txID(commitLSN)}
 	if micros == 0 { // a session with a replication origin that set no commit time
 		d.tx.CommitAt = time.Now().UTC()
 	}
@@ -252,6 +267,7 @@ func (d *Decoder) commit(r *reader) error {
 		return errors.New("a commit outside of a transaction")
 	}
 	d.tx = nil
+	d.editor.Reset()
 
 	if d.nextIndex > 0 || d.batch.hasCommit() { // without events, it only moves the position of an earlier commit
 		d.batch.commit(end)
@@ -273,10 +289,11 @@ func (d *Decoder) relation(r *reader) error {
 	}
 
 	t := &source.Table{Schema: name.Schema, Name: name.Name}
-	r.skip(1) // replica identity
+	wholeRowIsKey := r.byte() == 'f' // REPLICA IDENTITY FULL
+	var key []int
 	columnCount := r.uint16()
 	for range columnCount {
-		r.skip(1) // key flag
+		inKey := r.byte()&flagKey != 0
 		column := r.string()
 		typeOID := r.uint32()
 		modifier := int32(r.uint32())
@@ -290,6 +307,9 @@ func (d *Decoder) relation(r *reader) error {
 		if err != nil {
 			return fmt.Errorf("table %s, column %q: %w", t, column, err)
 		}
+		if inKey && !wholeRowIsKey {
+			key = append(key, len(t.Columns))
+		}
 		t.Columns = append(t.Columns, source.Column{
 			Name:    column,
 			Kind:    KindOf(base),
@@ -298,7 +318,7 @@ func (d *Decoder) relation(r *reader) error {
 		})
 	}
 
-	d.tables.relations[oid] = relation{table: t, outbox: outbox, renamed: name != logged, onUpdate: d.onUpdate.For(t)}
+	d.tables.relations[oid] = relation{table: t, key: key, outbox: outbox, renamed: name != logged, onUpdate: d.onUpdate.For(t)}
 	return r.err()
 }
 
@@ -318,7 +338,7 @@ func (d *Decoder) insert(r *reader, owned bool) error {
 		d.tables.recordInsertAfterRename(oid)
 	}
 
-	if tupleType := r.byte(); tupleType != 'N' {
+	if tupleType := r.byte(); tupleType != tupleNew {
 		return errors.New("an insert without a new tuple")
 	}
 	n := int(r.uint16())
@@ -328,7 +348,7 @@ func (d *Decoder) insert(r *reader, owned bool) error {
 	values := d.batch.newValues(n)
 	// The values will refer to the tuple's bytes, so retain copies those unless the message is owned.
 	tuple := reader{rest: d.batch.retain(r.rest, owned), truncated: r.truncated}
-	if err := decodeTuple(tuple, rel.table, values); err != nil {
+	if _, err := decodeTuple(tuple, rel.table, values); err != nil {
 		return fmt.Errorf("table %s: %w", rel.table, err)
 	}
 	d.addRow(rel.table, values, len(r.rest))
@@ -349,9 +369,9 @@ func (d *Decoder) addRow(table *source.Table, values []source.Value, size int) {
 	d.nextIndex++
 }
 
-// decodeTuple fills values with slices of r's buffer. r is passed by value so that advancing it needs
-// no write barrier.
-func decodeTuple(r reader, table *source.Table, values []source.Value) error {
+// decodeTuple fills values with slices of r's buffer, and returns the rest of that. r is passed by value so that
+// advancing it needs no write barrier.
+func decodeTuple(r reader, table *source.Table, values []source.Value) (rest []byte, _ error) {
 	for i := range values {
 		switch format := r.byte(); format {
 		case 'n':
@@ -364,38 +384,18 @@ func decodeTuple(r reader, table *source.Table, values []source.Value) error {
 				var err error
 				data, err = decodeBytea(data)
 				if err != nil {
-					return fmt.Errorf("column %q: %w", table.Columns[i].Name, err)
+					return nil, fmt.Errorf("column %q: %w", table.Columns[i].Name, err)
 				}
 			}
 			values[i] = source.Value{Data: data, State: source.Present}
 		default:
 			if r.truncated {
-				return ErrTruncated
+				return nil, ErrTruncated
 			}
-			return fmt.Errorf("column %q: unknown value format %q", table.Columns[i].Name, format)
+			return nil, fmt.Errorf("column %q: unknown value format %q", table.Columns[i].Name, format)
 		}
 	}
-	return r.err()
-}
-
-// update applies OUTBOXD_ON_UPDATE. A publication that outboxd created includes no updates.
-func (d *Decoder) update(r *reader) error {
-	rel := d.tables.relations[r.uint32()]
-	if !rel.outbox || rel.onUpdate == source.UpdateIgnore {
-		return r.err()
-	}
-	if rel.onUpdate == source.UpdateStop {
-		const fix = "Updates are never published. If the update is intended, set OUTBOXD_ON_UPDATE to ignore or warn."
-		return fault.Refused(fix, nil, "an outbox row of %s was updated and OUTBOXD_ON_UPDATE is stop", rel.table)
-	}
-
-	d.updates++
-	if now := time.Now(); now.Sub(d.updateWarnedAt) >= time.Minute {
-		d.updateWarnedAt = now
-		d.log.Warn("outbox rows were updated; updates are never published",
-			zap.Stringer("table", rel.table), zap.Uint64("updates", d.updates))
-	}
-	return r.err()
+	return r.rest, r.err()
 }
 
 // truncate warns if an outbox table was truncated. A publication that outboxd created includes no truncations.

@@ -14,6 +14,7 @@ import (
 // relation is a table as its last Relation message described it.
 type relation struct {
 	table    *source.Table
+	key      []int // the columns of its replica identity; nil if that is the whole row, or nothing
 	outbox   bool
 	renamed  bool // the stream's name for it differs from the configured one
 	onUpdate source.OnUpdate

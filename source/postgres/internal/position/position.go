@@ -58,6 +58,9 @@ type Position struct {
 	// MessagePrefix selects the logical messages that are delivered up to here. It is empty in positions from older
 	// versions.
 	MessagePrefix string
+
+	// UpdatedTable names a table in which a transaction has updated its own row, unseen by the stream; see package hidden.
+	UpdatedTable string
 }
 
 // Validation records the last check of the outbox tables against the catalog. The server omits unlogged and unpublished
@@ -107,6 +110,9 @@ func (p Position) Prefix() string {
 	}
 	if p.MessagePrefix != "" {
 		tables += "&messages=" + escape(p.MessagePrefix)
+	}
+	if p.UpdatedTable != "" {
+		tables += "&updated=" + escape(p.UpdatedTable)
 	}
 
 	return fmt.Sprintf("%s?system=%s&timeline=%d&database=%s&slot=%s&publication=%d%s&lsn=",
@@ -171,6 +177,7 @@ func parse(text string) (Position, error) {
 		Validation:    Validation{OIDs: fields.Get("oids"), DDL: fields.Get("ddl"), Attached: fields.Get("attached")},
 		InUse:         fields.Get("inuse"),
 		MessagePrefix: fields.Get("messages"),
+		UpdatedTable:  fields.Get("updated"),
 	}
 	if version == tenantsVersion {
 		p.Patterns = fields.Get("patterns")

@@ -95,7 +95,7 @@ func (r *Reader) openScan(ctx context.Context, from source.Position, end pglogre
 	if err := requestFlush(ctx, c.DB, end); err != nil {
 		return nil, err
 	}
-	baseTypes, notNull, err := c.DB.DecodingInfo(ctx, r.Tables.All())
+	info, err := c.DB.DecodingInfo(ctx, r.Tables.All())
 	if err != nil {
 		return nil, err
 	}
@@ -119,9 +119,11 @@ func (r *Reader) openScan(ctx context.Context, from source.Position, end pglogre
 			Tables:         pos.Tables(r.Tables.All()),
 			MessagePrefix:  c.DB.MessagePrefix,
 			OnUpdate:       source.UpdateIgnore,
-			BaseTypes:      baseTypes,
+			Amending:       d.Amending,
+			HasUpdates:     info.HasUpdates,
+			BaseTypes:      info.BaseTypes,
 			LookupBaseType: d.BaseTypeLookup(r.Log),
-			NotNull:        notNull,
+			NotNull:        info.NotNull,
 			Admit:          admit,
 			Logger:         zap.NewNop(),
 		},

@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/lockguard"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -28,6 +29,7 @@ type Dialer struct {
 	Objects      catalog.Objects // the names of the slot and the publication
 	IdleInterval time.Duration
 	Awaited      func() bool // see replconn.Options
+	Amending     capability.Amending
 	Kept         *login.Kept // for Borrow; may be nil
 }
 

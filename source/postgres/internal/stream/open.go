@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/hidden"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
@@ -44,6 +45,9 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 		return nil, err
 	}
 	if err := s.Inspector.StandbyNames().RequireUnmatched(ctx, c.DB); err != nil {
+		return nil, err
+	}
+	if err := (hidden.Updates{Dialer: s.Dialer}).RequireUnmarkedOn(ctx, c.DB, from); err != nil {
 		return nil, err
 	}
 	o := opener{
@@ -151,7 +155,7 @@ func (o *opener) validateAndClaim(ctx context.Context, pos position.Position) (p
 
 // openLog streams the tables that pos covers, starting at pos. The server may release the WAL before confirmed.
 func (o *opener) openLog(ctx context.Context, pos position.Position, confirmed pglogrepl.LSN) (*walStream, error) {
-	baseTypes, notNull, err := o.DB.DecodingInfo(ctx, o.tables)
+	info, err := o.DB.DecodingInfo(ctx, o.tables)
 	if err != nil {
 		return nil, err
 	}
@@ -162,6 +166,7 @@ func (o *opener) openLog(ctx context.Context, pos position.Position, confirmed p
 		return nil, err
 	}
 
+	pos.UpdatedTable = "" // if it is set, the operator has chosen to ignore updates
 	visible := o.gates.newVisibilityGate()
 	mon := newMonitor(o.dialer, pos, pos.Tables(o.tables), o.validator.WALEnd, o.Bypasses, &o.Inspector.Warnings, o.Log)
 	mon.lease = o.lease
@@ -182,9 +187,11 @@ func (o *opener) openLog(ctx context.Context, pos position.Position, confirmed p
 			Admit:          admit,
 			MessagePrefix:  o.DB.MessagePrefix,
 			OnUpdate:       o.Config.OnUpdate,
-			BaseTypes:      baseTypes,
+			Amending:       o.dialer.Amending,
+			HasUpdates:     info.HasUpdates,
+			BaseTypes:      info.BaseTypes,
 			LookupBaseType: o.dialer.BaseTypeLookup(o.Log),
-			NotNull:        notNull,
+			NotNull:        info.NotNull,
 			Validations:    mon.validations,
 			Logger:         o.Log,
 			XIDs:           visible.queue(),

@@ -9,8 +9,21 @@ django.setup()
 
 
 def main(command: str) -> None:
+    from shop.models import Outbox
     from shop.orders import pay_order, place_order
 
+    if command == "fill":
+        with transaction.atomic():
+            event = Outbox.objects.create(
+                aggregate_type="order", aggregate_id="1", event_type="Noted", payload={}
+            )
+            event.payload = {"event": event.pk}
+            event.save()
+            with transaction.atomic():
+                event.payload = {"event": 0}
+                event.save()
+                transaction.set_rollback(True)
+        return
     if command == "pay":
         pay_order(1)
         return

@@ -1,0 +1,128 @@
+package txn
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlogtest"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+)
+
+// amendingConfig does not publish the column raw.
+func amendingConfig(at position.Position) Config {
+	cfg := testConfig(at)
+	cfg.Amending = &capability.Amending{Columns: func(*source.Table) capability.EventColumns {
+		return capability.EventColumns{ID: "id", Payload: "payload", Published: []string{"id", "k", "payload"}}
+	}}
+	return cfg
+}
+
+func image(id uint64, payload int16, raw string) wire {
+	return binlogtest.OutboxRow(id, "k", binlogtest.SmallJSON(payload), raw)
+}
+
+// updateHeader precedes the images of an update that logs every column.
+func updateHeader() wire {
+	return wire{}.Uint(6, 77).Uint(2, 1).Uint(2, 2).LengthEncoded(4).Byte(15).Byte(15)
+}
+
+func updateOf(l *binlogtest.Log, images ...wire) wire {
+	return l.Event(binlog.EventUpdateRows, append(updateHeader(), slices.Concat(images...)...))
+}
+
+func payloadsOf(batches []source.Batch) string {
+	var payloads []string
+	for _, b := range batches {
+		for _, row := range b.Rows {
+			payloads = append(payloads, string(row.Values[2].Data))
+		}
+	}
+	return strings.Join(payloads, " ")
+}
+
+func TestUpdatesOfOwnRowsAreAppliedAndNotReported(t *testing.T) {
+	t.Parallel()
+	var altered alteredIDs
+	cfg := amendingConfig(inFile)
+	cfg.Updates = &altered
+	l := &binlogtest.Log{Offset: 4}
+	batches, _ := feedWithRewinds(t, newTestDecoder(cfg, position.StartExactly(inFile)),
+		l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap(), l.Insert(77, 4, image(1, 10, "a")), l.XID(),
+		l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap(), l.Insert(77, 4, image(2, 20, "a"), image(3, 30, "a")),
+		updateOf(l, image(1, 10, "a"), image(1, 11, "a"), image(2, 20, "a"), image(2, 21, "a")),
+		l.Query("SAVEPOINT `s`"), updateOf(l, image(2, 21, "a"), image(2, 22, "a"), image(3, 30, "a"), image(3, 31, "a")), l.Query("ROLLBACK TO `s`"),
+		l.Event(binlog.EventUpdateRowsCompressedV2, append(updateHeader(), binlogtest.Deflate(slices.Concat(image(3, 30, "a"), image(3, 32, "a")))...)),
+		l.XID())
+	expect.Equal(t, "payloads", payloadsOf(batches), strings.Join([]string{jsonText(10), jsonText(21), jsonText(32)}, " "))
+	expect.Equal(t, "altered rows", strings.Join(altered, " "), "1")
+}
+
+func jsonText(n int16) string {
+	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
+	_ = feed(d, l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap(), l.Insert(77, 4, image(1, n, "a")), l.XID())
+	b, _ := d.NextBatch()
+	return payloadsOf([]source.Batch{b})
+}
+
+// OUTBOXD_ON_UPDATE=stop is not about the updates that write an event.
+func TestUpdatesInATransactionThatExceedsTheBuffer(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		early, rolledBack, lenient bool
+		after                      wire
+		stops                      bool
+	}{
+		"a published column":        {after: image(1, 11, "a"), stops: true},
+		"before the buffer is full": {after: image(1, 11, "a"), early: true, stops: true},
+		"another column":            {after: image(1, 10, "b")},
+		"rolled back":               {after: image(1, 11, "a"), rolledBack: true},
+		"for a command":             {after: image(1, 11, "a"), lenient: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cfg := amendingConfig(inFile)
+			cfg.BufferLimit, cfg.OnUpdate, cfg.Amending.Lenient = 300, source.UpdateStop, c.lenient
+			d := newTestDecoder(cfg, position.StartExactly(inFile))
+			l := &binlogtest.Log{Offset: 4}
+			events := []wire{l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap(), l.Insert(77, 4, image(1, 10, "a"))}
+			if c.early {
+				events = append(events, updateOf(l, image(1, 10, "a"), c.after))
+			}
+			events = append(events, l.Insert(77, 4, image(2, 10, "a"), image(3, 10, "a")), l.Query("SAVEPOINT `s`"))
+			if !c.early {
+				events = append(events, updateOf(l, image(1, 10, "a"), c.after))
+			}
+			if c.rolledBack {
+				events = append(events, l.Query("ROLLBACK TO `s`"))
+			}
+			events = append(events, l.XID())
+
+			if c.stops {
+				expect.Fault(t, feed(d, events...), fault.CodePublicationLost)
+				_, released := d.NextBatch()
+				expect.Equal(t, "rows are released", released, false)
+				return
+			}
+			batches, reads := feedWithRewinds(t, d, events...)
+			expect.Equal(t, "reads", reads, 2)
+			expect.Equal(t, "rows as inserted", strings.Count(payloadsOf(batches), jsonText(10)), 3)
+		})
+	}
+}
+
+// A large event is otherwise discarded as it arrives.
+func TestBodyOfAnUpdateIsNeededAfterAnInsert(t *testing.T) {
+	t.Parallel()
+	l, d := &binlogtest.Log{Offset: 4}, newTestDecoder(amendingConfig(inFile), position.StartExactly(inFile))
+	mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap())
+	insert, update := l.OutboxInsert(1), updateOf(l)
+	expect.Equal(t, "needed before the insert", d.NeedsBody(update), false)
+	mustFeed(t, d, insert)
+	expect.Equal(t, "needed after the insert", d.NeedsBody(update), true)
+}

@@ -1,0 +1,169 @@
+// Package hidden deals with a transaction that updates its own outbox row while the publication has only inserts.
+//
+// outboxd does not publish updates by itself. Postgres refuses to update a published table without a replica identity,
+// so a later migration that drops the primary key would make the application fail.
+package hidden
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/session"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
+)
+
+// Updates implements capability.HiddenUpdates.
+type Updates struct{ Dialer *session.Dialer }
+
+// Writers implements capability.HiddenUpdates. It follows a Reread, so an index begins with the id.
+//
+// A row's xmin is the transaction that wrote its current version. That of a subtransaction has another number, which
+// the server does not relate to its parent.
+func (u Updates) Writers(ctx context.Context, t *source.Table, ids [][]byte) (map[string]uint32, error) {
+	db, err := u.Dialer.Borrow(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	name := pgsql.Table{Schema: t.Schema, Name: t.Name}
+	var allowed bool // a refusal would be a line in the server's log
+	err = db.QueryRow(ctx, `SELECT has_column_privilege($1::text, 'xmin', 'SELECT')`, name.String()).Scan(&allowed)
+	if err != nil || !allowed {
+		return nil, client.Wrap(err, "look up the privileges on %s", t)
+	}
+
+	var idTexts []string
+	for _, id := range ids {
+		idTexts = append(idTexts, table.IDText(t.Columns[0], id))
+	}
+	// Replacing a column or renaming a label of an enum changes a row's text and leaves its xmin.
+	query := fmt.Sprintf(`SET LOCAL enable_seqscan = off; SET LOCAL lock_timeout = 500;
+		SELECT %[1]s, min(xmin::text) FROM %[2]s WHERE %[1]s = ANY (%[3]s)
+		GROUP BY 1
+		HAVING count(*) = 1 AND min(age(xmin)) < ALL (
+			SELECT age(xmin) FROM pg_attribute WHERE attrelid = %[4]s::regclass AND age(xmin) >= 0
+			UNION ALL
+			SELECT age(xmin) FROM pg_enum WHERE age(xmin) >= 0)`,
+		pgsql.Quote(t.Columns[0].Name), name, table.ArrayLiteral(idTexts), pgsql.Literal(name.String()))
+	results, err := db.PgConn().Exec(ctx, query).ReadAll()
+	if err != nil {
+		return nil, client.Wrap(err, "read rows of %s", t)
+	}
+	writers := map[string]uint32{}
+	for _, row := range results[len(results)-1].Rows {
+		id, err := pgoutput.DecodeText(t.Columns[0], row[0])
+		if err != nil {
+			return nil, err
+		}
+		xid, err := strconv.ParseUint(string(row[1]), 10, 32)
+		if err != nil {
+			return nil, err
+		}
+		writers[string(id)] = uint32(xid)
+	}
+	return writers, nil
+}
+
+// Mark implements capability.HiddenUpdates.
+func (u Updates) Mark(at source.Position, table string) source.Position {
+	if pair, adding := snapshot.ParsePair(at); adding {
+		pair.Known = u.Mark(pair.Known, table)
+		return pair.Position()
+	}
+	pos, err := position.Parse(at)
+	if err != nil {
+		return at
+	}
+	pos.UpdatedTable = table
+	return pos.Encode()
+}
+
+// IsMarked implements capability.HiddenUpdates.
+func (u Updates) IsMarked(at source.Position) bool { return u.markOf(at) != "" }
+
+func (u Updates) markOf(at source.Position) (table string) {
+	if u.Dialer.Amending.Columns == nil { // OUTBOXD_ON_UPDATE=ignore
+		return ""
+	}
+	pos, _ := position.Parse(snapshot.KnownPosition(at)) // validation reports an unreadable position
+	return pos.UpdatedTable
+}
+
+// RequireUnmarked implements capability.HiddenUpdates.
+func (u Updates) RequireUnmarked(ctx context.Context, at source.Position) error {
+	if !u.IsMarked(at) {
+		return nil
+	}
+	db, err := u.Dialer.Borrow(ctx)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	return u.RequireUnmarkedOn(ctx, db, at)
+}
+
+// RequireUnmarkedOn is RequireUnmarked on the given connection.
+func (u Updates) RequireUnmarkedOn(ctx context.Context, db *catalog.Conn, at source.Position) error {
+	updated := u.markOf(at)
+	if updated == "" {
+		return nil
+	}
+	widen, err := wideningStep(ctx, db)
+	if err != nil {
+		return err
+	}
+	return message.Position(fault.CodePublicationLost, nil,
+		fmt.Sprintf("a transaction inserted a row of %s and then updated it, and the stream from publication %q lacked that update", updated, db.Publication),
+		advice.Risk("Consumers have received such rows as they were inserted. The table has the committed values."),
+		advice.Do("Make the application insert complete rows."),
+		widen,
+		advice.Run("After either, publish the waiting events from the table, and list the rows that differ from their records:", "outboxd recover", "outboxd verify"),
+		advice.Do("If consumers are meant to get the rows as they were inserted, set OUTBOXD_ON_UPDATE=ignore instead."))
+}
+
+// wideningStep says how to publish updates. It prints the statement only if the application's updates still work after
+// it: every table has a replica identity, and neither a row filter nor a column list could be at odds with that.
+func wideningStep(ctx context.Context, db *catalog.Conn) (advice.Advice, error) {
+	const query = `
+		SELECT p.pubupdate,
+		       concat('insert, update', CASE WHEN p.pubdelete THEN ', delete' END, CASE WHEN p.pubtruncate THEN ', truncate' END),
+		       NOT p.puballtables
+		       AND NOT EXISTS (
+		         SELECT FROM pg_publication_rel r
+		         WHERE r.prpubid = p.oid AND jsonb_strip_nulls(to_jsonb(r)) ?| '{prqual,prattrs}')
+		       AND NOT EXISTS (
+		         SELECT FROM pg_get_publication_tables(p.pubname::text) t
+		         JOIN pg_class c ON c.oid = t.relid OR c.oid IN (SELECT relid FROM pg_partition_tree(t.relid))
+		         WHERE c.relkind = 'r' AND c.relreplident <> 'f' AND pg_get_replica_identity_index(c.oid) IS NULL)
+		FROM pg_publication p
+		WHERE p.pubname = $1`
+	var hasUpdates, isSafe bool
+	var operations string
+	err := db.QueryRow(ctx, query, db.Publication).Scan(&hasUpdates, &operations, &isSafe)
+	switch {
+	case errors.Is(err, pgx.ErrNoRows): // a recovery creates it again
+		return advice.Advice{}, nil
+	case err != nil:
+		return advice.Advice{}, client.Wrap(err, "read publication %q", db.Publication)
+	case hasUpdates:
+		return advice.Do("Or rely on the publication, which includes updates now."), nil
+	case !isSafe:
+		return advice.Do("Or add update to the publication's publish option. First give each of its tables a primary key that suits any row filter and column list, or the application's UPDATE of that table will fail."), nil
+	}
+	return advice.SQL("Or publish updates, as the publication's owner. The application's UPDATE of a published table then fails if a migration leaves it without a primary key:",
+		fmt.Sprintf("ALTER PUBLICATION %s SET (publish = %s)", pgsql.Quote(db.Publication), pgsql.Literal(operations))), nil
+}
