@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// OnUpdate selects what happens when an outbox row is updated. An update is never published.
+// OnUpdate selects what happens when an outbox row is updated after its commit. Such an update is never published.
 // The zero value chooses per table; see For.
 type OnUpdate string
 

@@ -237,9 +237,9 @@ func sourceVariables() []Variable {
 		{
 			Name:  "OUTBOXD_ON_UPDATE",
 			Unset: "`ignore` with `OUTBOXD_MARK_DELIVERED`, or if the table has a column that a worker updates, such as `status`; otherwise `warn`",
-			Description: "What to do when an outbox row is updated: `ignore` it, `warn` in the log (rate-limited), or `stop` with exit code 4. Updates are never published. " +
+			Description: "What to do when an outbox row is updated after its commit: `ignore` it, `warn` in the log (rate-limited), or `stop` with exit code 4. Such updates are never published. " +
 				"On Postgres this needs an existing publication, such as Debezium's, because the one outboxd creates includes only inserts. " +
-				"An [update of a published column](../events/records.md#updated-rows) has a warning of its own, and keeps its row from being purged. Only an explicit `ignore` turns that off.",
+				"An [update of a published column](../events/records.md#updated-rows) has a warning of its own, and keeps its row from being purged. Only an explicit `ignore` turns that off. It also publishes a row as it was inserted, if its own transaction updates it.",
 			kind: choice(func(c *Config) *string { return &c.OnUpdate }, []string{"ignore", "warn", "stop"}),
 		},
 		{

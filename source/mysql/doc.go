@@ -3,7 +3,7 @@
 // It connects as a replica and requests the binlog from a GTID set, or from a file and offset if GTIDs are off.
 // Events of other tables are skipped after their header and table ID. Values of outbox rows are converted once,
 // directly to the text that the server itself would print. A transaction's rows are released only after its commit,
-// because the binlog also contains transactions that end in ROLLBACK. Only inserts are published: updates follow
+// because the binlog also contains transactions that end in ROLLBACK. Only inserts are events: updates follow
 // Config.OnUpdate, and deletes are ignored.
 //
 // It creates nothing on the server, and the server keeps no state for it. So Setup has nothing to do, the server purges

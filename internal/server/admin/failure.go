@@ -88,7 +88,7 @@ var faultCauses = map[string]string{
 	fault.CodeSnapshotOrder:        "the row order for the snapshot is unknown",
 	fault.CodeSetupNeeded:          "outboxd setup must be run first",
 	fault.CodePositionLost:         "the log at the saved position is no longer available",
-	fault.CodePublicationLost:      "the log may lack rows of an outbox table",
+	fault.CodePublicationLost:      "the log may lack rows of an outbox table, or their committed values",
 	fault.CodeForeign:              "the checkpoint belongs to another server or connector",
 	fault.CodeDiverged:             "the database's history diverged from the checkpoint",
 	fault.CodeCheckpointUnreadable: "the checkpoint is damaged",
