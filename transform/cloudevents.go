@@ -72,11 +72,12 @@ var (
 )
 
 // addCloudEventHeaders appends the headers of CloudEvents 1.0. In binary mode, the attributes are ce_ headers and the
-// value is the payload. In structured mode, the value has both, and the only header is content-type.
+// value is the payload. In structured mode, the value has both, and the only header is content-type. A tombstone has no
+// value to hold the attributes, so the Kafka binding allows it only in binary mode.
 func (r *Router) addCloudEventHeaders(e *event) {
 	p := r.plan
 	add := func(name string, value []byte) { r.headers = append(r.headers, sink.Header{Name: name, Value: value}) }
-	if p.format == FormatCloudEventsJSON {
+	if p.format == FormatCloudEventsJSON && e.payload != nil {
 		add("content-type", ceStructured)
 		return
 	}

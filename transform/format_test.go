@@ -62,6 +62,7 @@ func TestFormats(t *testing.T) {
 		{"binary mode of text that is JSON", FormatCloudEvents, true, "text", jsonText, jsonText, ce("application/json")},
 		{"binary mode of bytes", FormatCloudEvents, false, "bytea", []byte{0, 1}, "\x00\x01", ce("application/octet-stream")},
 		{"binary mode of a tombstone", FormatCloudEvents, false, "jsonb", nil, "-", strings.TrimSuffix(ce(""), " content-type=")},
+		{"structured mode of a tombstone", FormatCloudEventsJSON, false, "jsonb", nil, "-", strings.TrimSuffix(ce(""), " content-type=")},
 		{"structured mode of JSON", FormatCloudEventsJSON, false, "jsonb", jsonText, structured(`"datacontenttype":"application/json","data":` + jsonText), structuredHeader},
 		{"structured mode of text", FormatCloudEventsJSON, false, "text", "a\nb", structured(`"datacontenttype":"text/plain","data":"a\nb"`), structuredHeader},
 		{"structured mode of bytes", FormatCloudEventsJSON, false, "bytea", []byte{0, 1}, structured(`"datacontenttype":"application/octet-stream","data_base64":"AAE="`), structuredHeader},
