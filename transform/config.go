@@ -21,7 +21,9 @@ type Config struct {
 	// Headers lists the record headers. An empty list, or exactly id, eventType and aggregateType, sends whichever of
 	// those three the table has columns for. Any other list requires every column. A single entry named None sends no
 	// headers.
-	Headers      []Header
+	Headers []Header
+	// AddSource adds the source header to each record that gets no header of that name otherwise.
+	AddSource    bool
 	HeaderFormat Format // raw, connect, connect-json, connect-json-schema
 	Placement    []Placement
 	// IgnoreMissing skips Placement entries whose column does not exist.

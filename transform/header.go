@@ -24,6 +24,8 @@ type Header struct {
 
 func (h Header) outputName() string { return cmp.Or(h.Alias, h.Name) }
 
+const sourceHeader = "source"
+
 func defaultHeaders() []Header {
 	return []Header{{Name: "id"}, {Name: "eventType"}, {Name: "aggregateType"}}
 }
@@ -42,7 +44,7 @@ func checkHeaders(list []Header) error {
 	seen := map[string]bool{}
 	for _, h := range list {
 		switch h.Name {
-		case "id", "eventType", "aggregateType", "position", "source":
+		case "id", "eventType", "aggregateType", "position", sourceHeader:
 		case "debezium-context", "traceparent":
 			if h.outputName() != h.Name {
 				return fmt.Errorf("header %q expands to several headers and cannot be renamed", h.Name)
@@ -96,11 +98,19 @@ func (p *plan) bindHeaders(errs *problems) {
 			}
 		case "position":
 			p.addHeader(boundHeader{name: h.outputName(), column: headerPosition}, "HEADERS", errs)
-		case "source":
+		case sourceHeader:
 			p.addConstantHeader(h.outputName(), p.sourceAttribute(), errs)
 		case "debezium-context":
 			p.addDebeziumContext(errs)
 		}
+	}
+}
+
+// bindAddedSource adds the header of Config.AddSource. All other headers must be bound.
+func (p *plan) bindAddedSource(errs *problems) {
+	if p.rules.cfg.AddSource && !slices.ContainsFunc(p.headers, func(h boundHeader) bool { return h.name == sourceHeader }) {
+		p.addConstantHeader(sourceHeader, p.sourceAttribute(), errs)
+		p.lastYields = true
 	}
 }
 
@@ -169,8 +179,12 @@ func (p *plan) addHeader(h boundHeader, variable string, errs *problems) {
 // fillHeaders collects a row's headers in r.headers.
 func (r *Router) fillHeaders(e *event) error {
 	p := r.plan
-	for i := range p.headers {
-		h := &p.headers[i]
+	listed := p.headers
+	if p.lastYields {
+		listed = listed[:len(listed)-1]
+	}
+	for i := range listed {
+		h := &listed[i]
 		switch h.column {
 		case headerConstant:
 			r.headers = append(r.headers, sink.Header{Name: h.name, Value: h.constant})
@@ -188,7 +202,13 @@ func (r *Router) fillHeaders(e *event) error {
 		r.addCloudEventHeaders(e)
 	}
 	if p.headersColumn >= 0 {
-		return r.addJSONHeaders(e.row)
+		if err := r.addJSONHeaders(e.row); err != nil {
+			return err
+		}
+	}
+	// The application's own header of that name wins, because its consumers rely on it.
+	if p.lastYields && !slices.ContainsFunc(r.headers, func(h sink.Header) bool { return h.Name == sourceHeader }) {
+		r.headers = append(r.headers, sink.Header{Name: sourceHeader, Value: p.headers[len(listed)].constant})
 	}
 	return nil
 }

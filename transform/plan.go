@@ -55,9 +55,10 @@ type plan struct {
 	subject       []boundPart // nil unless the format uses the Schema Registry
 
 	// The headers.
-	headers   []boundHeader
-	headerCap int    // headers to preallocate per row; grows to the most seen
-	ceSource  []byte // the CloudEvents source attribute
+	headers    []boundHeader
+	lastYields bool   // the last of headers is that of Config.AddSource
+	headerCap  int    // headers to preallocate per row; grows to the most seen
+	ceSource   []byte // the CloudEvents source attribute
 
 	// The value.
 	format      Format
@@ -162,6 +163,7 @@ func (p *plan) bindRecord(errs *problems) {
 	p.bindSubject(errs)
 	p.bindHeaders(errs)
 	placed := p.bindPlacement(errs)
+	p.bindAddedSource(errs)
 	p.bindFormat(placed, errs)
 }
 

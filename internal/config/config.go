@@ -159,6 +159,7 @@ type Event struct {
 	Columns         Columns
 	TimestampZone   *time.Location // of timestamp values without a zone; nil: it is assumed
 	Headers         []Header
+	AddSource       bool   // Headers is the default, and the connector has several tables, whose ids may collide
 	HeaderFormat    string // raw, connect, connect-json, connect-json-schema
 	Placement       []Placement
 	OnMissingColumn string // fail, ignore

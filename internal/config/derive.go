@@ -10,6 +10,8 @@ import (
 func (l *loader) derive() {
 	c := l.c
 	l.deriveLogins()
+	_, listsHeaders := l.settings[headersVariable]
+	c.AddSource = !listsHeaders && c.hasSeveralTables()
 	l.c.Kafka.Security.PasswordFix = l.settings["OUTBOXD_KAFKA_SASL_PASSWORD"].passwordFix()
 	c.HTTPViewToken = l.secretOf("OUTBOXD_HTTP_VIEW_TOKEN")
 	c.HTTPToken = l.secretOf("OUTBOXD_HTTP_TOKEN")

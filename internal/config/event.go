@@ -10,6 +10,8 @@ import (
 	"time"
 )
 
+const headersVariable = "OUTBOXD_HEADERS"
+
 func eventVariables() []Variable {
 	return append([]Variable{
 		presetVariable(),
@@ -106,10 +108,11 @@ func eventVariables() []Variable {
 			kind:        choice(func(c *Config) *string { return &c.OnMissingColumn }, []string{"fail", "ignore"}),
 		},
 		{
-			Name:    "OUTBOXD_HEADERS",
+			Name:    headersVariable,
 			Default: "id,eventType,aggregateType",
 			Description: "Record headers; `NAME:ALIAS` renames one. " +
 				"The default list omits headers whose column is missing; any other list requires the columns. " +
+				"If this is not set and the connector has several tables or a pattern, `source` is added too, unless a column supplies a header of that name. " +
 				"`position` is the row's log position, `TRANSACTION#INDEX`. `source` is `/NAME/TABLE`. " +
 				"`traceparent` comes from `OUTBOXD_COLUMN_TRACE`. `debezium-context` adds the three headers that Debezium 3 puts on every record.",
 			kind: parsed("a list of id, eventType, aggregateType, position, source, each with an optional :ALIAS, and traceparent, debezium-context; or none",

@@ -65,6 +65,9 @@ func (l *loader) loadTable(table Table) (vars []Variable) {
 			l.apply(&scratch, &v, fromPreset)
 		} else {
 			setValidated(&scratch, &v, v.Default)
+			if globalName == headersVariable {
+				scratch.AddSource = l.c.hasSeveralTables()
+			}
 		}
 	}
 

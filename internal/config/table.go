@@ -44,6 +44,8 @@ func (c *Config) IsTenant(table string) bool {
 	return slices.ContainsFunc(c.Tables, func(t Table) bool { return t.IsPattern() && t.Matches(tenant.Split(table)) })
 }
 
+func (c *Config) hasSeveralTables() bool { return len(c.Tables) > 1 || c.HasPatterns() }
+
 // WithTable returns a copy of c restricted to the table with the given alias or name, which may be a tenant's.
 func (c *Config) WithTable(name string) (*Config, error) {
 	for _, t := range c.Tables {

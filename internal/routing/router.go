@@ -58,6 +58,7 @@ func eventConfig(c *config.Config, e config.Event, schemas transform.SchemaEncod
 		Columns:          transform.Columns(e.Columns),
 		TimestampZone:    e.TimestampZone,
 		Headers:          headers,
+		AddSource:        e.AddSource,
 		HeaderFormat:     transform.Format(e.HeaderFormat),
 		Placement:        placement,
 		IgnoreMissing:    e.OnMissingColumn == "ignore",

@@ -238,5 +238,11 @@ func headerEntries(e *config.Event, m *transform.Mapping) (entries []string) {
 			entries = append(entries, strings.TrimSuffix(h.Name+":"+h.Alias, ":"+h.Name))
 		}
 	}
+	placesSource := slices.ContainsFunc(e.Placement, func(p config.Placement) bool {
+		return p.Place == "header" && cmp.Or(p.Alias, p.Column) == "source"
+	})
+	if e.AddSource && !placesSource {
+		entries = append(entries, "source")
+	}
 	return entries
 }

@@ -102,7 +102,8 @@ func TestEveryEventSettingIsInALabel(t *testing.T) {
 	t.Parallel()
 	before := LeaseLabels(configtest.Load(t))
 	for field := range reflect.TypeFor[config.Event]().Fields() {
-		if field.Name == "Preset" { // it only supplies the defaults of the others
+		// A preset only supplies the defaults of the others, and the added header is a constant, which fails no row.
+		if field.Name == "Preset" || field.Name == "AddSource" {
 			continue
 		}
 		c := configtest.Load(t)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/config/preset"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -21,7 +22,7 @@ import (
 //test:tier nightly=mysql
 func TestPresetsYieldFrameworkRecords(t *testing.T) {
 	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
-		f := frameworkFixture{e2e.NewFixture(t, v), harness.Unique("x")}
+		f := frameworkFixture{e2e.NewFixture(t, v).WithName(), harness.Unique("x")}
 		f.createTables()
 		f.WithTopics()
 		rows := 3
@@ -74,6 +75,13 @@ func (f frameworkFixture) requireSuggestions() {
 
 func (f frameworkFixture) expand(text string, n int) string {
 	return strings.NewReplacer("{u}", f.unique, "{n}", strconv.Itoa(n)).Replace(text)
+}
+
+func (f frameworkFixture) schema() string {
+	if f.IsPostgres() {
+		return "public"
+	}
+	return e2e.DatabaseName(f.DB)
 }
 
 // sql adapts a statement's quoted names to the server.
@@ -165,6 +173,9 @@ func (f frameworkFixture) requireRecords(c *frameworkCase, records []checker.Rec
 				value = cmp.Or(c.mysqlID, value)
 			}
 			headers = append(headers, name+"="+value)
+		}
+		if preset.Named(c.preset).Settings["HEADERS"] == "" { // the default headers of several tables
+			headers = append(headers, "source=/"+f.Env["OUTBOXD_NAME"]+"/"+f.schema()+"."+c.table)
 		}
 		want = append(want, f.expand(describe(c.key, c.value, headers), n))
 	}

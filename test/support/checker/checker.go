@@ -11,6 +11,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"time"
 )
@@ -150,13 +151,26 @@ func (r *Report) checkBytes(rec *Record, e *Event) {
 		r.WrongBytes.add("%s: key is %q, committed %q", rec, rec.Key, e.Key)
 	case !equalBytes(rec.Value, e.Value):
 		r.WrongBytes.add("%s: value is %.120q, committed %.120q", rec, rec.Value, e.Value)
-	case !slices.EqualFunc(sortedHeaders(rec.Headers), sortedHeaders(e.Headers), equalHeader):
+	case !slices.EqualFunc(sortedHeaders(withoutAddedSource(rec.Headers, e)), sortedHeaders(e.Headers), equalHeader):
 		r.WrongBytes.add("%s: headers are %s, committed %s", rec, formatHeaders(rec.Headers), formatHeaders(e.Headers))
 	}
 }
 
 // equalBytes is like bytes.Equal but distinguishes nil from empty.
 func equalBytes(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
+
+var addedSource = regexp.MustCompile(`^/[^/]+/[^/]+$`)
+
+// withoutAddedSource omits the header /NAME/TABLE of a connector with several tables, unless the event expects one. An
+// event does not know its connector, which may also gain a table during a test.
+func withoutAddedSource(hs []Header, e *Event) []Header {
+	isSource := func(h Header) bool { return h.Name == "source" }
+	i := slices.IndexFunc(hs, isSource)
+	if i < 0 || !addedSource.Match(hs[i].Value) || slices.ContainsFunc(e.Headers, isSource) {
+		return hs
+	}
+	return slices.Delete(slices.Clone(hs), i, i+1)
+}
 
 func equalHeader(a, b Header) bool { return a.Name == b.Name && equalBytes(a.Value, b.Value) }
 

@@ -67,6 +67,8 @@ func TestCheck(t *testing.T) {
 		{"header null", altered(1, func(r *Record) { r.Headers = []Header{r.Headers[0], {"eventType", nil}, r.Headers[2]} }), counts{bytes: 1}},
 		{"header missing", altered(1, func(r *Record) { r.Headers = r.Headers[:2] }), counts{bytes: 1}},
 		{"extra header", altered(1, func(r *Record) { r.Headers = append(r.Headers[:3:3], Header{"x", nil}) }), counts{bytes: 1}},
+		{"source of several tables", altered(1, func(r *Record) { r.Headers = append(r.Headers[:3:3], Header{"source", []byte("/shop/a.b")}) }), counts{}},
+		{"another source", altered(1, func(r *Record) { r.Headers = append(r.Headers[:3:3], Header{"source", []byte("x")}) }), counts{bytes: 1}},
 		{"headers in another order", altered(1, func(r *Record) { r.Headers = []Header{r.Headers[2], r.Headers[0], r.Headers[1]} }), counts{}},
 		{"wrong partition", altered(4, func(r *Record) { r.Partition = (r.Partition + 1) % 3 }), counts{partition: 1}},
 	} {
