@@ -26,6 +26,8 @@ type Mapping struct {
 	RowID string `json:"-"`
 	// TimestampColumn is Timestamp if that is a stored column, and "" if it is derived.
 	TimestampColumn string `json:"-"`
+	// AssumesUTC means that Timestamp is read as UTC, although neither its type nor Config.TimestampZone says so.
+	AssumesUTC bool `json:"-"`
 	// DefaultTopic means that no setting decides whether the topic has the aggregate type or the table's name, but only
 	// whether the table has such a column. DefaultKey is the same for the aggregate ID and the event ID.
 	DefaultTopic bool `json:"-"`
@@ -53,6 +55,7 @@ func (p *plan) mapping() Mapping {
 		Timestamp:     p.columnName(p.timestamp),
 		Topic:         p.template,
 		Warning:       p.warning,
+		AssumesUTC:    p.assumesUTC,
 		DefaultTopic:  p.rules.topic == nil && p.rules.rewrite == nil && p.rules.cfg.Columns.AggregateType == "",
 		DefaultKey:    p.rules.cfg.Columns.AggregateID == "",
 	}

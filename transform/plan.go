@@ -40,6 +40,7 @@ type plan struct {
 	payloadMissing bool           // the payload's column was looked for and not found
 	textPayload    bool           // the payload is text, so it can be blank
 	zone           *time.Location // for timestamp values without a zone
+	assumesUTC     bool           // the timestamp column has no zone, and none is configured
 
 	// The key.
 	key           int  // aggregateID, or id if there is none
@@ -234,7 +235,7 @@ func (p *plan) columnName(i int) string {
 	return p.table.Columns[i].Name
 }
 
-// bindZone selects the time zone for timestamps that have none, and warns if UTC is only assumed.
+// bindZone selects the time zone for timestamps that have none, and notes if UTC is only assumed.
 func (p *plan) bindZone() {
 	p.zone = time.UTC
 	if p.timestamp < 0 {
@@ -247,7 +248,6 @@ func (p *plan) bindZone() {
 	case p.rules.cfg.TimestampZone != nil:
 		p.zone = p.rules.cfg.TimestampZone
 	case base == "timestamp", base == "timestamp without time zone", base == "datetime":
-		p.warn("Timestamp column %q of table %s has no time zone and is read as UTC. Set %s to the zone that the application writes, or to UTC to confirm.",
-			column.Name, p.name, p.variable("COLUMN_TIMESTAMP_ZONE"))
+		p.assumesUTC = true
 	}
 }

@@ -110,7 +110,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 
 	db := cfg.Source.(wiring.Database)
 	verifier := &carryoverCheck{parts: p, source: db, firstStart: o.firstStart, log: log}
-	cfg.VerifyCheckpoint = verifier.verifyCheckpoint
+	cfg.VerifyCheckpoint = withZones(p, db, cfg.Validated, verifier.verifyCheckpoint)
 	cfg.VerifyInstance = verifier.verifyInstance
 	cfg.VerifyServer = func(ctx context.Context, saved checkpoint.Checkpoint) error {
 		if !db.Capabilities().ServerChanged(saved.Position) {
@@ -149,6 +149,23 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		conn.workers.purger.NotePurged = conn.engine.NotePurged
 	}
 	return conn, nil
+}
+
+type checkpointVerifier = func(ctx context.Context, saved checkpoint.Checkpoint, found bool) error
+
+// withZones precedes verify with routing.RequireZones, until that has passed. So it comes before a first start changes
+// anything, and a later failover to a server in another zone stops nothing.
+func withZones(p *wiring.Parts, db wiring.Database, tables func() []*source.Table, verify checkpointVerifier) checkpointVerifier {
+	passed := false
+	return func(ctx context.Context, saved checkpoint.Checkpoint, found bool) error {
+		if !passed {
+			if err := routing.RequireZones(ctx, p.Config, db.Capabilities().ServerZones, tables()...); err != nil {
+				return err
+			}
+			passed = true
+		}
+		return verify(ctx, saved, found)
+	}
 }
 
 func (conn *Connector) newMissingWatch() *missingWatch {

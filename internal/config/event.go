@@ -66,7 +66,7 @@ func eventVariables() []Variable {
 		},
 		{
 			Name:        "OUTBOXD_COLUMN_TIMESTAMP_ZONE",
-			Unset:       "UTC for record timestamps and the server's zone for creation times, with a warning",
+			Unset:       "for record timestamps, UTC if that is the server's zone, and otherwise required; for creation times, the server's zone, with a warning",
 			Description: "[Time zone](mapping.md#time-zones) of the record timestamp and the creation time, if their column has none, as with Postgres `timestamp` and MySQL `DATETIME`.",
 			kind:        timeZone(func(c *Config) **time.Location { return &c.TimestampZone }),
 		},

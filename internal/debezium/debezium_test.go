@@ -78,7 +78,7 @@ func TestMapsOptionsToSettings(t *testing.T) {
 		{options{smt + "table.field.event.id": "event id"}, []string{"OUTBOXD_COLUMN_ID='event id'"}},
 		{options{smt + "table.field.event.key": "k"}, []string{"OUTBOXD_COLUMN_AGGREGATE_ID=k"}},
 		{options{smt + "table.field.event.payload": "body"}, []string{"OUTBOXD_COLUMN_PAYLOAD=body"}},
-		{options{smt + "table.field.event.timestamp": "at"}, []string{"OUTBOXD_COLUMN_TIMESTAMP=at"}},
+		{options{smt + "table.field.event.timestamp": "at"}, []string{"OUTBOXD_COLUMN_TIMESTAMP=at", "OUTBOXD_COLUMN_TIMESTAMP_ZONE=UTC"}},
 		{options{smt + "table.field.event.schema.version": "v"}, []string{"OUTBOXD_COLUMN_SCHEMA_VERSION=v"}},
 		{options{smt + "table.fields.additional.placement": "type:header:eventType, a b : Envelope,p:partition"}, []string{"OUTBOXD_COLUMN_PLACEMENT='type:header:eventType,a b:envelope,p:partition'"}},
 		{options{smt + "table.field.additional.missing": "ignore"}, []string{"OUTBOXD_ON_MISSING_COLUMN=ignore"}},

@@ -156,6 +156,7 @@ func (m *mapping) importColumns() {
 		m.ignoreAndWarn(option, "Debezium Server ignores it and uses the send time; outboxd uses the commit time")
 	default:
 		m.copyOption(m.scope+"COLUMN_TIMESTAMP", option, "")
+		m.setEvent("COLUMN_TIMESTAMP_ZONE", "UTC", option) // Debezium reads a time without a zone as UTC
 	}
 }
 

@@ -2,6 +2,8 @@ package ops
 
 import (
 	"context"
+	"sync"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -36,6 +38,14 @@ func Replay(ctx context.Context, p *wiring.Parts, o replay.Options, log *zap.Log
 		return nil, err
 	}
 
+	serverZones := sync.OnceValues(func() ([]*time.Location, error) { // there may be thousands of tenants
+		db, err := p.NewSource(nil, log)
+		if err != nil {
+			return nil, err
+		}
+		return db.Capabilities().ServerZones(ctx)
+	})
+
 	return replay.Run(ctx, p.Config, replay.Connector{
 		Open: func() (source.Lister, *sortkey.Keys, error) {
 			db, err := selected.NewSource(nil, log)
@@ -61,9 +71,10 @@ func Replay(ctx context.Context, p *wiring.Parts, o replay.Options, log *zap.Log
 			note, _ := store.LoadPurgeNote(ctx)
 			return note
 		},
-		Today:   p.Today(),
-		Encoder: encoder,
-		Sink:    p.SinkConfig(),
+		ServerZones: func(context.Context) ([]*time.Location, error) { return serverZones() },
+		Today:       p.Today(),
+		Encoder:     encoder,
+		Sink:        p.SinkConfig(),
 	}, o, log)
 }
 

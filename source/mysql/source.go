@@ -292,5 +292,6 @@ func (s *Source) Capabilities() capability.Source {
 		IDCounters:   s.rows.IDCounters,
 		SnapshotLoss: s.rows.SnapshotLoss,
 		Definition:   s.rows.Definition,
+		ServerZones:  s.rows.ServerZones,
 	}
 }

@@ -348,6 +348,7 @@ func (s *Source) Capabilities() capability.Source {
 		IDCounters:    s.reader.IDCounters,
 		SnapshotLoss:  s.reader.SnapshotLoss,
 		Definition:    s.reader.Definition,
+		ServerZones:   s.reader.ServerZones,
 
 		CountLargeObjects: s.reader.CountLargeObjects,
 	}

@@ -137,6 +137,11 @@ func (p *planner) newGap(ctx context.Context) (*gap, error) {
 	if err := p.diagnosis.state.RefuseMigration(p.Today, p.Mappings.Tables()...); err != nil {
 		return nil, err
 	}
+	if p.mode.confirmed { // otherwise a start or `outboxd check` has done this
+		if err := routing.RequireZones(ctx, p.cfg, p.Capabilities.ServerZones, p.Mappings.Tables()...); err != nil {
+			return nil, command.DatabaseError(err)
+		}
+	}
 	g := &gap{
 		diagnosis: p.diagnosis, intent: p.diagnosis.intent, logSkippedEarlier: p.diagnosis.hasSkippedLog(),
 		tables: map[string]*source.Table{}, tablesOf: map[string]map[string]bool{},

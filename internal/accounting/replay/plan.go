@@ -41,7 +41,7 @@ type plan struct {
 	plainKeys       *transform.Router // its keys are the plain aggregate ids, as --aggregate gives them
 
 	guard    *guard        // set at the first selected row
-	admitted *source.Table // of the last selected row; its columns keep the connector's topic and key
+	admitted *source.Table // of the last selected row; the connector would not refuse it
 	ties     tieFinder
 	disputes disputeFinder
 
@@ -161,6 +161,9 @@ func (p *plan) addIfRequested(ctx context.Context, listed *source.Listed, keys *
 	}
 	if listed.Table != p.admitted {
 		if err := p.guard.proof.RefuseMigration(p.Today, listed.Table); err != nil {
+			return err
+		}
+		if err := routing.RequireZones(ctx, p.cfg, p.ServerZones, listed.Table); err != nil {
 			return err
 		}
 		p.admitted = listed.Table

@@ -100,6 +100,9 @@ type Connector struct {
 	// Purged returns what outboxd has noted about its purging. It is zero if that is nothing, or cannot be read.
 	Purged func(context.Context) capability.PurgeNote
 
+	// ServerZones is that of capability.Source.
+	ServerZones func(context.Context) ([]*time.Location, error)
+
 	Today   evidence.Today
 	Encoder routing.EncodingRouter // used only for selected rows, so that the others need no schema
 	Sink    kafka.Config           // the connector's

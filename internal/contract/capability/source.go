@@ -72,6 +72,9 @@ type Source struct {
 	// MySQL.
 	CountLargeObjects func(ctx context.Context, numbers []uint32) (int, error)
 
+	// ServerZones returns the time zone that the server gives a session by default, in the form of creation.Zones.
+	ServerZones func(context.Context) ([]*time.Location, error)
+
 	// Definition returns a table's current columns, as a stream would describe them.
 	Definition func(context.Context, tenant.Name) (*source.Table, error)
 

@@ -87,6 +87,9 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	}
 
 	disconnect() // the remaining checks have sources of their own
+	if workingDB != nil {
+		results.add(checkZones(ctx, p, db, tables)...)
+	}
 	p.FindLargeObjects(func(r preflight.Result) { results.add(r) }).Watch(ctx, newest.rows)
 
 	// The other servers, and the stored state.

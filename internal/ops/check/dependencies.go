@@ -21,6 +21,7 @@ const (
 	mysqlReachableCheck  = "mysql.reachable"
 	mysqlFirstStartCheck = "mysql.first_start"
 	mysqlTablesCheck     = "mysql.tables"
+	timestampCheck       = "record.timestamp"
 	mappingCheck         = "table.mapping"
 	checkpointCheck      = "checkpoint.place"
 	brokersCheck         = "kafka.reachable"

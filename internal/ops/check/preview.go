@@ -114,7 +114,7 @@ func committedAt(row source.Row, at time.Time) source.Row {
 const maxClockSkew = 5 * time.Minute
 
 func futureTimestamp(t *source.Table, ahead time.Duration) preflight.Result {
-	return finding.Warn("record.timestamp",
+	return finding.Warn(timestampCheck,
 		fmt.Sprintf("the timestamp of the newest row of %s is %s in the future; by default Kafka 4 rejects records more than an hour ahead", t, ahead.Round(time.Minute)),
 		advice.Do("Set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes, or unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time."))
 }

@@ -91,6 +91,14 @@ func newCheckedSource(p *wiring.Parts, report func(*source.Table), log *zap.Logg
 	return p.NewStreamSource(validate, capability.StreamOptions{UsedTopic: carryover.UsedTopic(p)}, log)
 }
 
+// checkZones fails if a start would refuse a timestamp column for lack of its time zone.
+func checkZones(ctx context.Context, p *wiring.Parts, db wiring.Database, tables []*source.Table) []preflight.Result {
+	if err := routing.RequireZones(ctx, p.Config, db.Capabilities().ServerZones, tables...); err != nil {
+		return []preflight.Result{preflight.Failed(timestampCheck, err)}
+	}
+	return nil
+}
+
 // mappingResult describes how the columns of a usable table map to a record under c. It has the warning and the hints
 // that remain under settled.
 func mappingResult(c, settled *config.Config, t *source.Table) preflight.Result {

@@ -22,8 +22,8 @@ func TestTimestampZoneCorrectsLocalTimes(t *testing.T) {
 			f.Exec("ALTER TABLE outbox ADD written datetime(3)")
 		}
 		f.Env["OUTBOXD_COLUMN_TIMESTAMP"] = "written"
-		if out := f.Run(0, "check"); !strings.Contains(out, variable) {
-			t.Fatalf("check of the empty table does not name %s:\n%s", variable, out)
+		if out := f.Run(0, "check"); strings.Contains(out, variable) {
+			t.Fatalf("check asks for %s, although the server is in UTC:\n%s", variable, out)
 		}
 		p := f.StartActive()
 		now := time.Now().Truncate(time.Second)
@@ -47,6 +47,59 @@ func TestTimestampZoneCorrectsLocalTimes(t *testing.T) {
 		}
 		if out := f.Run(0, "check"); strings.Contains(out, variable) {
 			t.Errorf("check still warns:\n%s", out)
+		}
+	})
+}
+
+// The server writes its local time, which is eight hours behind UTC.
+//
+//test:tier nightly=mysql,mariadb
+func TestTimestampWithoutZoneIsRefusedOutsideUTC(t *testing.T) {
+	variants := []e2e.Variant{e2e.On("postgres"), e2e.On("mysql"), e2e.On("mariadb")}
+	e2e.EachExclusive(t, variants, func(t *testing.T, v e2e.Variant) {
+		const refusal = "has no time zone, and the server is not in UTC"
+		f := e2e.NewFixture(t, v).WithTopics()
+		if v.IsPostgres() {
+			f.Exec("ALTER TABLE outbox ADD written timestamp")
+			f.Exec("ALTER DATABASE " + e2e.DatabaseName(f.DB) + " SET timezone = 'Etc/GMT+8'")
+		} else {
+			f.Exec("ALTER TABLE outbox ADD written datetime")
+			f.Exec("SET GLOBAL time_zone = '-08:00'")
+			t.Cleanup(func() { _, _ = f.DB.SQL().Exec("SET GLOBAL time_zone = DEFAULT") })
+		}
+		now := time.Now().Truncate(time.Second)
+		commit := func() {
+			f.Exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, written) VALUES ('" + f.Types[0] +
+				"', 'a', 'created', '{}', '" + now.UTC().Add(-8*time.Hour).Format(time.DateTime) + "')")
+		}
+		active := f.StartActive() // the commit time needs no zone
+		commit()
+		f.Tail.WaitEvents(t, 1)
+
+		f.Env["OUTBOXD_COLUMN_TIMESTAMP"] = "written"
+		e2e.RequireText(t, f.Problem("record.timestamp").Found, refusal, true)
+		standby := f.Start()
+		standby.WaitLog(t, refusal, 0)
+		standby.Stop(t)
+		active.Stop(t)
+		refused := f.Start()
+		e2e.RequireExit(t, refused, 2, "table_unusable", refusal)
+		for _, command := range []string{"recover --all-missing --yes", "replay --id 1 --yes"} {
+			e2e.RequireText(t, f.RunProcess(2, strings.Fields(command)...).Log(), refusal, true)
+		}
+		for _, command := range []string{"verify", "purge --older-than 1d --dry-run", "teardown --dry-run"} {
+			done := harness.Start(t, f.CommandWithArgs(strings.Fields(command)...))
+			done.Wait(t)
+			e2e.RequireText(t, done.Stdout()+done.Log(), refusal, false)
+		}
+
+		f.Set(e2e.PrintedFix(t, refused, `OUTBOXD_\w+=\S+`))
+		commit()
+		p := f.StartActive()
+		f.Tail.WaitEvents(t, 2)
+		p.Stop(t)
+		if got := harness.Records(t, f.Topics[0])[1].Timestamp; !got.Equal(now) {
+			t.Errorf("timestamp %s, want %s", got, now)
 		}
 	})
 }

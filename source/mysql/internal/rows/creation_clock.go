@@ -32,6 +32,21 @@ func (r *Reader) CreationZones(ctx context.Context) (map[string][]*time.Location
 	})
 }
 
+// ServerZones implements capability.Source.ServerZones.
+func (r *Reader) ServerZones(ctx context.Context) ([]*time.Location, error) {
+	q, err := r.Client.Refresh(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer q.Disconnect()
+	result, err := q.Query(ctx, "SELECT "+serverZoneColumns())
+	if err != nil {
+		return nil, client.Explain(err)
+	}
+	_, zones := parseServerZone(result)
+	return zones, nil
+}
+
 // creationClock returns the zero Clock if the table's creation times are instants already. Only a DATETIME is not.
 func (r *Reader) creationClock(ctx context.Context, q *client.Session, t table.Outbox, hasTimeBounds bool) (creation.Clock, error) {
 	if t.Created.DataType != "datetime" {
@@ -48,19 +63,15 @@ type timeColumn struct {
 }
 
 func (c *timeColumn) Default(ctx context.Context) (sql string, now time.Time, _ error) {
-	// The zone is often SYSTEM, whose rules only the server knows. Three offsets show its daylight saving time.
-	query := fmt.Sprintf(`SELECT COALESCE(COLUMN_DEFAULT, ''), UNIX_TIMESTAMP(), @@global.time_zone, %s, %s, %s
-		FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND COLUMN_NAME = ?`,
-		serverOffset(0), serverOffset(4), serverOffset(8))
+	query := "SELECT " + serverZoneColumns() + `, COALESCE(COLUMN_DEFAULT, '')
+		FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND COLUMN_NAME = ?`
 	name := session.NameOf(c.outbox.Table)
 	result, err := c.q.Query(ctx, query, name.Schema, name.Name, c.outbox.Created.Name)
 	if err != nil {
 		return "", time.Time{}, err
 	}
-	now = time.Unix(result.Int(0, 1), 0)
-	seconds := func(column int) time.Duration { return time.Duration(result.Int(0, column)) * time.Second }
-	c.zones = creation.Zones(result.Text(0, 2), now, seconds(3), seconds(4), seconds(5))
-	return result.Text(0, 0), now, nil
+	now, c.zones = parseServerZone(result)
+	return result.Text(0, 5), now, nil
 }
 
 func (c *timeColumn) Zones(context.Context, time.Time) ([]*time.Location, error) { return c.zones, nil }
@@ -78,6 +89,18 @@ func (c *timeColumn) Newest(ctx context.Context, now time.Time) (newest time.Tim
 		return err
 	})
 	return newest, err
+}
+
+// serverZoneColumns returns five columns for parseServerZone. The zone is often SYSTEM, whose rules only the server
+// knows. Three offsets show its daylight saving time.
+func serverZoneColumns() string {
+	return fmt.Sprintf("UNIX_TIMESTAMP(), @@global.time_zone, %s, %s, %s", serverOffset(0), serverOffset(4), serverOffset(8))
+}
+
+func parseServerZone(result client.Result) (now time.Time, _ []*time.Location) {
+	now = time.Unix(result.Int(0, 0), 0)
+	seconds := func(column int) time.Duration { return time.Duration(result.Int(0, column)) * time.Second }
+	return now, creation.Zones(result.Text(0, 1), now, seconds(2), seconds(3), seconds(4))
 }
 
 // serverOffset returns SQL for the seconds by which the server's zone was ahead of UTC some months ago.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -76,7 +77,7 @@ func (c timeColumn) Newest(ctx context.Context, now time.Time) (time.Time, error
 }
 
 // Zones includes every role's setting, because the application's role is unknown. The result is cached in db.Zones.
-func (c timeColumn) Zones(ctx context.Context, now time.Time) ([]*time.Location, error) {
+func (c timeColumn) Zones(ctx context.Context, _ time.Time) ([]*time.Location, error) {
 	db := c.db
 	if db.Zones != nil {
 		return db.Zones, nil
@@ -97,18 +98,46 @@ func (c timeColumn) Zones(ctx context.Context, now time.Time) ([]*time.Location,
 	}
 	var zones []*time.Location
 	for _, name := range append([]string{server}, others...) {
-		// Only the server understands every way to name a zone, so ask it for the local time there. SET LOCAL lasts
-		// until the transaction ends. The caller may have one open, so the last statement restores UTC.
-		statements := "SET LOCAL timezone = " + pgsql.Literal(name) +
-			"; SELECT localtimestamp; SET LOCAL timezone = 'UTC'"
-		results, err := db.PgConn().Exec(ctx, statements).ReadAll()
+		named, err := zonesNamed(ctx, db, name)
 		if err != nil {
 			return nil, err
 		}
-		localTime := table.ParseTimestamp(results[1].Rows[0][0]) // the result of the SELECT
-		offset := localTime.Sub(now).Round(time.Minute)
-		zones = append(zones, creation.Zones(name, now, offset)...)
+		zones = append(zones, named...)
 	}
 	db.Zones = slices.Clip(zones)
 	return zones, nil
+}
+
+// ServerZones implements capability.Source.ServerZones.
+func (r *Reader) ServerZones(ctx context.Context) ([]*time.Location, error) {
+	name, err := r.Dialer.Client.DefaultTimeZone(ctx)
+	if err != nil {
+		return nil, err
+	}
+	db, err := r.Dialer.Borrow(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	return zonesNamed(ctx, db, name)
+}
+
+// zonesNamed is creation.Zones with the server's offsets, because only the server understands every way to name a zone.
+func zonesNamed(ctx context.Context, db *catalog.Conn, name string) ([]*time.Location, error) {
+	// SET LOCAL lasts until the transaction ends. The caller may have one open, so the last statement restores UTC.
+	statements := "SET LOCAL timezone = " + pgsql.Literal(name) + `;
+		SELECT now() AT TIME ZONE 'UTC', extract(timezone FROM now() - months * interval '1 month')::int
+		FROM generate_series(0, 8, 4) months ORDER BY months;
+		SET LOCAL timezone = 'UTC'`
+	results, err := db.PgConn().Exec(ctx, statements).ReadAll()
+	if err != nil {
+		return nil, err
+	}
+	rows := results[1].Rows // those of the SELECT
+	offsets := make([]time.Duration, len(rows))
+	for i, row := range rows {
+		seconds, _ := strconv.Atoi(string(row[1])) // it is an int
+		offsets[i] = time.Duration(seconds) * time.Second
+	}
+	return creation.Zones(name, table.ParseTimestamp(rows[0][0]), offsets...), nil
 }
