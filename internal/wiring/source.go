@@ -75,7 +75,7 @@ func (p *Parts) NewStreamSource(validate func(*source.Table) error, o capability
 	if err != nil {
 		return nil, err
 	}
-	o.HostIDs = p.hasHostIDs
+	o.HostIDs, o.Aggregates = p.hasHostIDs, p.aggregates
 	if !p.IgnoresUpdates() {
 		o.Amending.Columns = routing.EventColumns(p.Config)
 	}
@@ -126,8 +126,9 @@ func (p *Parts) NewTemporarySource(validate func(*source.Table) error, log *zap.
 	}
 	db := temporary.(Database) // both embed their usual source
 	db.Capabilities().Init(p.user.account, p.user.session, capability.StreamOptions{
-		HostIDs:  p.hasHostIDs,
-		Amending: capability.Amending{Columns: routing.EventColumns(p.Config), Lenient: true},
+		HostIDs:    p.hasHostIDs,
+		Aggregates: p.aggregates,
+		Amending:   capability.Amending{Columns: routing.EventColumns(p.Config), Lenient: true},
 	})
 	return db, nil
 }
@@ -243,6 +244,25 @@ func (p *Parts) aggregateColumns(t *source.Table) ([]string, bool) {
 		return nil, false
 	}
 	return router.AggregateColumns(t)
+}
+
+// aggregates implements capability.StreamOptions.Aggregates. Consumers see the order of one topic and key.
+func (p *Parts) aggregates(t *source.Table) func(*source.Row) string {
+	event, _ := p.EventOf(t.Schema, t.Name)
+	router, err := routing.NewRouter(p.Config)
+	if err != nil || preset.Named(event.Preset).OrderedIDs {
+		return nil
+	}
+	return func(row *source.Row) string {
+		if !router.Selects(row) {
+			return ""
+		}
+		messages, err := router.Route([]source.Row{*row}, nil)
+		if err != nil || messages[0].Key == nil {
+			return ""
+		}
+		return messages[0].Topic + "/" + string(messages[0].Key)
+	}
 }
 
 func (p *Parts) timestampColumn(t *source.Table) string {

@@ -258,9 +258,10 @@ func (s *Source) Capabilities() capability.Source {
 			s.client.UseAccount(account)
 			s.client.ShareSession(session)
 			s.streamer.SetOptions(o)
-			s.snapshots.SetHostIDs(o.HostIDs)
+			s.snapshots.SetOptions(o)
 			s.checker.Inspector.Snapshot.HostIDs = o.HostIDs
 			s.checker.Inspector.UsedTopic = o.UsedTopic
+			s.checker.Inspector.Snapshot.Aggregates = o.Aggregates
 		},
 		ConnectionLimit: func(context.Context) (capability.ConnectionLimit, error) {
 			return s.client.Server.ConnectionLimit(), nil

@@ -322,7 +322,7 @@ func (s *Source) Capabilities() capability.Source {
 			s.dialer.Awaited = o.Awaited
 			s.dialer.Amending = o.Amending
 			s.streamer.SetOptions(o)
-			s.snapshots.SetHostIDs(o.HostIDs)
+			s.snapshots.SetOptions(o)
 		},
 		ConnectionLimit:  s.dialer.ConnectionLimit,
 		ReuseConnections: s.dialer.Kept.Keep,

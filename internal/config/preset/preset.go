@@ -28,6 +28,8 @@ type Preset struct {
 	RouteDefaults map[string]string
 	// HostIDs means that the framework's integer ids begin with the number of a host, and not with a time.
 	HostIDs bool
+	// OrderedIDs means that its text ids begin with a time and a counter, so they order rows with one creation time.
+	OrderedIDs bool
 }
 
 // All returns the presets, sorted by name.
@@ -79,9 +81,10 @@ func All() []Preset {
 			Settings:  map[string]string{"COLUMN_PAYLOAD": "Content"},
 		},
 		{
-			Name:      "eventuate",
-			Framework: "Eventuate Tram",
-			Columns:   []string{"id", "destination", "headers", "payload", "published"},
+			Name:       "eventuate",
+			Framework:  "Eventuate Tram",
+			Columns:    []string{"id", "destination", "headers", "payload", "published"},
+			OrderedIDs: true,
 			Settings: map[string]string{
 				"COLUMN_ID":           "headers:$.ID",
 				"COLUMN_AGGREGATE_ID": "headers:$.PARTITION_ID",

@@ -133,6 +133,10 @@ type StreamOptions struct {
 	// HostIDs reports whether a table's ids begin with the number of a host, which a snapshot must not sort by, and
 	// whether only CAP's header gives a row a key. Package wiring sets it.
 	HostIDs func(*source.Table) (hostIDs, headerKeys bool)
+	// Aggregates returns a function that identifies the aggregate of a table's row, or returns "" for a row that has
+	// none. A snapshot needs it if no column has the key. The result is nil if the table's own key orders the rows that
+	// have one creation time. Package wiring sets it.
+	Aggregates func(*source.Table) func(*source.Row) string
 	// UsedTopic lets a first start on MySQL notice that it may be none. If it is nil, the start is taken to be the first.
 	UsedTopic UsedTopic
 }

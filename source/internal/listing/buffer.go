@@ -63,6 +63,17 @@ func Rows(t *source.Table, decode snapshot.Decoder, result [][][]byte) (rows []s
 	return rows, err
 }
 
+// EachRow returns a function that converts one row of a result, as Rows does, and passes it to visit.
+func EachRow(t *source.Table, decode snapshot.Decoder, visit func(*source.Row)) func(values [][]byte) error {
+	return func(values [][]byte) error {
+		rows, err := Rows(t, decode, [][][]byte{values})
+		if err == nil {
+			visit(&rows[0])
+		}
+		return err
+	}
+}
+
 // Rank returns source.Listed.Rank for the next row, given its values of Order.RankBy, where nil means NULL. The rank
 // rises whenever the values differ from those of the previous call: two rows with the key a share rank 1, and a
 // following row with the key b has rank 2.

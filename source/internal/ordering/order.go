@@ -39,17 +39,18 @@ type Order struct {
 	Custom bool
 	// Partial is set if the table has no key, so rows can tie.
 	Partial bool
-	// WarnIfEqual replaces Unique if no column identifies the aggregate. Rows that are equal in these expressions may
-	// belong to different aggregates, which is harmless, so the source only warns of them.
-	WarnIfEqual []string
+	// Times replaces Unique if no column identifies the aggregate. Rows that are equal in these expressions may belong
+	// to different aggregates, which is harmless. A snapshot must check that with a TieSample.
+	Times []string
 	// CreationColumn is the name of the creation time column if By starts with it and it is a timestamp.
 	CreationColumn string
 	// Key says what the order rests on, so that commands can tell how reliable it is. It is not the table's key. The
 	// source fills in its remaining fields when it lists the rows.
 	Key sortkey.Key
 
-	customTime string // the name of the timestamp column that a Custom order starts with, or ""
-	byCounter  string // the setting that would sort by a counter outside the key instead, or ""
+	timeColumns []Column // those of Times
+	customTime  string   // the name of the timestamp column that a Custom order starts with, or ""
+	byCounter   string   // the setting that would sort by a counter outside the key instead, or ""
 }
 
 // UseClock gives o.Key the clock of the table's creation time, which is the named column.
@@ -119,7 +120,7 @@ func Choose(t TableInfo, orderBy, quotes string) (Order, error) {
 func (o Order) withPooledIDs() Order {
 	o.Decisive = len(o.By)
 	o.Unique = nil
-	o.WarnIfEqual = nil
+	o.Times, o.timeColumns = nil, nil
 	o.Key.Unique = true
 	return o
 }
@@ -183,17 +184,10 @@ func orderByTime(times, key []Column, aggregate []string, known bool) Order {
 	if known {
 		o.Unique = slices.Concat(aggregate, o.By)
 	} else {
-		o.WarnIfEqual = slices.Clone(o.By)
+		o.Times, o.timeColumns = slices.Clone(o.By), times
 	}
 	o.By = appendKey(o.By, key)
 	return o
-}
-
-// WarnOfTies reports that some rows of a table are equal in o.WarnIfEqual.
-func (o Order) WarnOfTies(log *zap.Logger, table string) {
-	log.Warn("some existing rows have the same creation time; the snapshot sorts them by key, which may not be their commit order",
-		zap.String("table", table), zap.Strings("order", o.By),
-		zap.String("fix", "If one aggregate can have such rows, set OUTBOXD_SNAPSHOT_ORDER_BY before the first start."))
 }
 
 // ForListing is Choose for a command that lists rows in order (source.Listing.Ordered). Unlike a snapshot, it

@@ -128,7 +128,7 @@ func TestCreationTime(t *testing.T) {
 			table.Columns = append(table.Columns, source.Column{Name: name, Type: typ, Kind: kind, NotNull: !nullable})
 		}
 		o, err := Choose(info, "", `"`)
-		if got := strings.Join(o.WarnIfEqual, " "); got != c.order || (err != nil) != (got == "") || err == nil && strings.Join(o.By, " ") != got+" id" {
+		if got := strings.Join(o.Times, " "); got != c.order || (err != nil) != (got == "") || err == nil && strings.Join(o.By, " ") != got+" id" {
 			t.Errorf("%s: order %+v, %v; want %q", c.columns, o, err, c.order)
 		}
 		if got, unix := creation.Column(&table, c.configured); got != c.age || unix != (got != "" && strings.Contains(c.columns, got+":bigint")) {

@@ -145,19 +145,21 @@ func (c fieldTable) remaining() int {
 	return 2
 }
 
-// The server cannot tell whether rows with equal times share an aggregate that is a JSON member.
+// Only a sample shows whether rows with equal times share an aggregate that is a JSON member.
 //
 //test:tier nightly=mysql
-func TestSnapshotWarnsOfEqualTimesWhenTheKeyIsAMember(t *testing.T) {
+func TestSnapshotWarnsOfMoreEqualTimesThanItSamples(t *testing.T) {
 	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
 		c := fieldTable{v.Service, "char(32)", "bigint", "creation_time", []string{"COLUMN_ID=pk", "COLUMN_AGGREGATE_ID=meta:$.key"}, nil}
 		f := e2e.NewFixture(t, v).WithTopics()
 		c.create(f)
-		c.insert(f, time.Now(), 1, "'{}'")
-		c.insert(f, time.Now(), 2, "'{}'")
-		f.Exec("UPDATE outbox SET creation_time = 1")
+		rows := make([]string, 2200) // in pairs with one time
+		for n := range rows {
+			rows[n] = fmt.Sprintf(`(md5('%d'), 'a', 'App.%s', '{"key": %[1]d, "type": "made"}', '{}', %[3]d, NULL)`, n, f.Types[0], 1+n/2)
+		}
+		f.Exec("INSERT INTO outbox VALUES " + strings.Join(rows, ", "))
 		p := f.StartActive("OUTBOXD_START=snapshot")
-		f.Tail.WaitRecords(t, 2)
+		f.Tail.WaitRecords(t, len(rows))
 		if n := e2e.CountWarnings(p, "same creation time"); n != 1 {
 			t.Errorf("%d warnings of equal times, want 1", n)
 		}

@@ -15,10 +15,12 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
+	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
 // tablePlan says how one table is snapshotted.
@@ -89,6 +91,9 @@ func (p planner) orderOf(ctx context.Context, q *client.Session, t sqltext.Table
 	if err == nil {
 		err = p.verifyAndAdjustOrder(ctx, q, tablePlan{name: t, order: order})
 	}
+	if err == nil && order.Times != nil {
+		err = p.checkTies(ctx, q, tablePlan{name: t, order: order}, schema)
+	}
 	if p.cfg.BestEffort && fault.Is(err, fault.CodeSnapshotOrder) {
 		hasRows, err := p.exists(ctx, q, t, clause.Where(p.cfg.Where))
 		if hasRows {
@@ -99,29 +104,25 @@ func (p planner) orderOf(ctx context.Context, q *client.Session, t sqltext.Table
 	if err != nil {
 		return ordering.Order{}, err
 	}
-
-	if err := p.warnIfTied(ctx, q, tablePlan{name: t, order: order}); err != nil {
-		return ordering.Order{}, err
-	}
 	return order, nil
 }
 
-// warnIfTied is the check for a table in which no column identifies the aggregate. Order.WarnIfEqual then lists the
-// expressions in which rows should differ. Rows that tie in them may belong to different aggregates, which is harmless,
-// so a tie is only worth a warning.
-func (p planner) warnIfTied(ctx context.Context, q *client.Session, plan tablePlan) error {
-	if plan.order.WarnIfEqual == nil {
+// checkTies is ordering.TieSample.Check for one table.
+func (p planner) checkTies(ctx context.Context, q *client.Session, plan tablePlan, schema tableSchema) error {
+	described := q.Server().SourceTable(plan.name, schema.columns)
+	sample := ordering.TieSample{Table: plan.name.String(), From: plan.name.String(), Where: p.cfg.Where}
+	if p.cfg.Aggregates != nil {
+		sample.AggregateOf = p.cfg.Aggregates(described)
+	}
+	sample.Read = func(clauses string, visit func(*source.Row)) error {
+		add := listing.EachRow(described, nil, visit)
+		query := "SELECT " + table.SelectList(schema.columns...) + " " + clauses
+		if err := q.QuerySorted(ctx, query, func(_ []client.ResultColumn, values [][]byte) error { return add(values) }); err != nil {
+			return p.cfg.queryError(q, plan.name, err)
+		}
 		return nil
 	}
-	filter := clause.Where(p.cfg.Where)
-	tied, err := p.exists(ctx, q, plan.name, filter+clause.Ties(plan.order.WarnIfEqual))
-	if err != nil {
-		return err
-	}
-	if tied {
-		plan.order.WarnOfTies(p.log, plan.name.String())
-	}
-	return nil
+	return sample.Check(plan.order, p.log)
 }
 
 // storedOrder is the sort expression of a table without a usable key. It is constant, so the rows come as they are
@@ -212,8 +213,8 @@ func sortColumns(definitions []binlog.ColumnDefinition) []ordering.Column {
 
 // verifyAndAdjustOrder checks that the order is unambiguous for the rows that q sees.
 //
-// It can also change the order. If some rows have no creation time, it rewrites elements of plan.order.By and
-// plan.order.Unique, which the caller shares, so that those rows sort first.
+// It can also change the order. If some rows have no creation time, it rewrites elements of plan.order's
+// slices, which the caller shares, so that those rows sort first.
 func (p planner) verifyAndAdjustOrder(ctx context.Context, q *client.Session, plan tablePlan) error {
 	if plan.order.Custom {
 		return p.checkCustomOrder(ctx, q, plan)
@@ -259,6 +260,7 @@ func (p planner) placeUndatedRowsFirst(ctx context.Context, q *client.Session, p
 	if hasNull {
 		sortNullsFirst(plan.order.By, column)
 		sortNullsFirst(plan.order.Unique, column)
+		sortNullsFirst(plan.order.Times, column)
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -29,7 +30,10 @@ type Config struct {
 	OrderBy   string
 	Aggregate func(*source.Table) (columns []string, known bool)
 	Timestamp func(*source.Table) string
-	HostIDs   func(*source.Table) (hostIDs, headerKeys bool) // as in capability.StreamOptions
+
+	// As in capability.StreamOptions.
+	HostIDs    func(*source.Table) (hostIDs, headerKeys bool)
+	Aggregates func(*source.Table) func(*source.Row) string
 
 	BestEffort bool // neither an unknown commit order nor a lost row is an error, as in `outboxd dev`
 }
@@ -61,9 +65,9 @@ func New(cfg Config, tables *session.Tables, reader replconn.Reader, columns tab
 	}
 }
 
-// SetHostIDs sets Config.HostIDs. It must precede any other call.
-func (s *Snapshotter) SetHostIDs(hostIDs func(*source.Table) (hostIDs, headerKeys bool)) {
-	s.cfg.HostIDs = hostIDs
+// SetOptions completes the Config. It must precede any other call.
+func (s *Snapshotter) SetOptions(o capability.StreamOptions) {
+	s.cfg.HostIDs, s.cfg.Aggregates = o.HostIDs, o.Aggregates
 }
 
 // ForTables returns a snapshotter for other tables. It has a separate client, so another goroutine can use it.

@@ -4,18 +4,23 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgtype"
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/follow"
+	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
 // chooseOrders returns the sort order of each table, verified against its current rows. It runs before anything is
@@ -70,6 +75,9 @@ func (s *Snapshotter) chooseOrder(ctx context.Context, db *catalog.Conn, t pgsql
 	if err == nil {
 		err = s.cfg.verifyOrder(ctx, db, t, from, order)
 	}
+	if err == nil && order.Times != nil {
+		err = s.checkTies(ctx, db, t, from, order)
+	}
 	if fault.Is(err, fault.CodeSnapshotOrder) && s.cfg.BestEffort {
 		hasRows, err := s.cfg.exists(ctx, db, t, "SELECT FROM "+from+where)
 		if hasRows {
@@ -80,19 +88,27 @@ func (s *Snapshotter) chooseOrder(ctx context.Context, db *catalog.Conn, t pgsql
 	if err != nil {
 		return ordering.Order{}, err
 	}
-
-	// WarnIfEqual is set if no column identifies the aggregate. Rows that tie in its expressions may then belong to
-	// different aggregates, so a tie is only worth a warning.
-	if order.WarnIfEqual != nil {
-		tied, err := s.cfg.exists(ctx, db, t, "SELECT FROM "+from+where+clause.Ties(order.WarnIfEqual))
-		if err != nil {
-			return ordering.Order{}, err
-		}
-		if tied {
-			order.WarnOfTies(s.log, t.String())
-		}
-	}
 	return order, nil
+}
+
+// checkTies is ordering.TieSample.Check for the rows in from.
+func (s *Snapshotter) checkTies(ctx context.Context, db *catalog.Conn, t pgsql.Table, from string, order ordering.Order) error {
+	described, _, err := db.Describe(ctx, t)
+	if err != nil {
+		return err
+	}
+	sample := ordering.TieSample{Table: t.String(), From: from, Where: s.cfg.Where}
+	if s.cfg.Aggregates != nil {
+		sample.AggregateOf = s.cfg.Aggregates(described)
+	}
+	sample.Read = func(clauses string, visit func(*source.Row)) error {
+		query := "SELECT " + strings.Join(table.QuotedColumns(described), ", ") + " " + clauses
+		if err := session.ForEachRow(ctx, db, query, listing.EachRow(described, pgoutput.DecodeText, visit)); err != nil {
+			return s.cfg.explain(db, t, err)
+		}
+		return nil
+	}
+	return sample.Check(order, s.log)
 }
 
 // guessOrder replaces an order that is unknown, or under which rows tie. After the creation time, if there is one, it

@@ -25,6 +25,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/ordering"
@@ -46,7 +47,10 @@ type Config struct {
 	OrderBy   string
 	Aggregate func(*source.Table) (columns []string, known bool)
 	Timestamp func(*source.Table) string
-	HostIDs   func(*source.Table) (hostIDs, headerKeys bool) // as in capability.StreamOptions
+
+	// As in capability.StreamOptions.
+	HostIDs    func(*source.Table) (hostIDs, headerKeys bool)
+	Aggregates func(*source.Table) func(*source.Row) string
 
 	BestEffort bool // neither an unknown commit order nor a lost row is an error, as for `outboxd dev`
 }
@@ -75,9 +79,9 @@ func New(cfg Config, leftOut leftout.Describer, log *zap.Logger) *Snapshotter {
 	return &Snapshotter{configured: cfg, cfg: cfg, leftOut: leftOut, log: log}
 }
 
-// SetHostIDs sets Config.HostIDs. It must precede any other call.
-func (s *Snapshotter) SetHostIDs(hostIDs func(*source.Table) (hostIDs, headerKeys bool)) {
-	s.configured.HostIDs = hostIDs
+// SetOptions completes the Config. It must precede any other call.
+func (s *Snapshotter) SetOptions(o capability.StreamOptions) {
+	s.configured.HostIDs, s.configured.Aggregates = o.HostIDs, o.Aggregates
 	s.cfg = s.configured
 }
 
