@@ -12,7 +12,7 @@ import (
 )
 
 // None is a value for a field of Columns that says that there is no such column. As AggregateID, it makes the event ID
-// the record key, without a warning. As AggregateType or EventType, it leaves that role unused.
+// the record key. As AggregateType or EventType, it leaves that role unused.
 const None = "none"
 
 // Columns says where in a row each part of an event is found. An empty field selects the conventional column.

@@ -52,24 +52,6 @@ func TestSchemaPlaceholderRequiresSchema(t *testing.T) {
 	}
 }
 
-func TestWarningWithoutAggregateID(t *testing.T) {
-	t.Parallel()
-	table := newTable("public", "outbox", "id bigint", "order_ref text", "payload jsonb")
-	m, err := newRouter(t, Config{}).Describe(table)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, want := range []string{"public.outbox", "id, order_ref, payload", "OUTBOXD_COLUMN_AGGREGATE_ID"} {
-		if !strings.Contains(m.Warning, want) {
-			t.Errorf("warning %q lacks %q", m.Warning, want)
-		}
-	}
-	m, err = newRouter(t, Config{Columns: Columns{AggregateID: None}}).Describe(table)
-	if err != nil || m.Warning != "" || m.AggregateID != "" {
-		t.Errorf("with none: %+v, %v", m, err)
-	}
-}
-
 func TestNewRejectsInvalidConfig(t *testing.T) {
 	t.Parallel()
 	tests := []struct {

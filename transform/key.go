@@ -1,11 +1,6 @@
 package transform
 
-import (
-	"fmt"
-	"strings"
-
-	"github.com/outboxd/outboxd/source"
-)
+import "github.com/outboxd/outboxd/source"
 
 // A keyEncoding says how a key is written if it is not raw. For the text abc, FormatConnectJSON writes "abc", and
 // FormatConnectJSONSchema writes {"schema":…,"payload":"abc"}.
@@ -15,16 +10,13 @@ type keyEncoding struct {
 }
 
 // bindKey selects the column and the encoding of the record key. Kafka keeps only the records of one key in order, so
-// the key is the aggregate ID. If the table has none, the event ID serves instead, with a warning.
+// the key is the aggregate ID. If the table has none, the event ID serves instead.
 func (p *plan) bindKey(errs *problems) {
 	if p.aggregateID >= 0 {
 		p.key = p.aggregateID
 		p.memberKey = p.isMember(p.aggregateID)
 	} else {
 		p.key = p.id
-		if p.rules.cfg.Columns.AggregateID == "" { // an operator who wants no aggregate ID sets this to None
-			p.warning = p.noAggregateIDWarning()
-		}
 	}
 
 	if !p.rules.cfg.KeyFormat.isRaw() {
@@ -42,18 +34,6 @@ func (p *plan) bindKeyEncoding(column int, errs *problems) keyEncoding {
 		enc.prefix = `{"schema":` + enc.typ.schema(optional, "") + `,"payload":`
 	}
 	return enc
-}
-
-func (p *plan) noAggregateIDWarning() string {
-	role := p.rules.aggregateIDRole()
-	choices := fmt.Sprintf("one of its columns (%s)", p.columnList())
-	if p.derivedAt(p.payload) != nil {
-		choices += ", to a member of the payload ($.order_id)"
-	} else if p.textPayload {
-		choices += ", to a member of the payload (payload:$.order_id)"
-	}
-	return fmt.Sprintf("Table %s has no %s column (%s): the event id is the key, so events of one aggregate may be consumed out of order. Set %s to %s, or to none if this is intended.",
-		p.name, role.label, strings.Join(role.conventional, ", "), role.variable, choices)
 }
 
 // keyOf returns the row's key before any encoding, or nil. If the key's column is NULL, the setting NullKeyID

@@ -18,12 +18,11 @@ import (
 // setting has changed, the connector might miss its own state and start afresh, or use the state of another connector.
 // The check refuses both.
 //
-// Before a first start, it also logs the unused columns, and whether keys keep the partitions that an earlier producer
-// gave them.
+// It then examines the tables that this start would publish for the first time.
 type carryoverCheck struct {
 	parts      *wiring.Parts
 	source     wiring.Database // the engine's, which is idle while verifyCheckpoint runs
-	firstStart *check.FirstStartLog
+	firstStart *check.FirstStart
 	log        *zap.Logger
 
 	searched bool            // the search for state under other settings has passed
@@ -40,7 +39,7 @@ func (s *carryoverCheck) verifyCheckpoint(ctx context.Context, saved checkpoint.
 	if !found && s.conflict != nil {
 		return s.conflict
 	}
-	if err := s.check(ctx, saved); err != nil {
+	if err := s.check(ctx, saved, found); err != nil {
 		return err
 	}
 	s.owned = saved.Position
@@ -52,7 +51,7 @@ func (s *carryoverCheck) verifyCheckpoint(ctx context.Context, saved checkpoint.
 //
 // A search that this instance has made as a standby does not count. Since then, the active instance may have saved in
 // another store, or parked events in another topic.
-func (s *carryoverCheck) check(ctx context.Context, saved checkpoint.Checkpoint) error {
+func (s *carryoverCheck) check(ctx context.Context, saved checkpoint.Checkpoint, found bool) error {
 	search := carryover.Search{Parts: s.parts, Source: s.source}
 	if s.searched {
 		if saved.Position == s.owned {
@@ -64,10 +63,10 @@ func (s *carryoverCheck) check(ctx context.Context, saved checkpoint.Checkpoint)
 	if err := search.Check(ctx, saved, carryover.WarnIn(s.log)); err != nil {
 		return err
 	}
-	s.searched = true
-	if saved.Intent() {
-		s.firstStart.Log(ctx, s.source, s.log)
+	if err := s.firstStart.Check(ctx, s.source, saved, found, s.log); err != nil {
+		return err
 	}
+	s.searched = true
 	return nil
 }
 

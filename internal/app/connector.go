@@ -50,11 +50,10 @@ type Options struct {
 	Development bool
 
 	// This package sets the remaining fields before it calls EngineConfig.
-	metrics    *metrics.Metrics     // counts the sink's retries and schema fallbacks; may be nil
-	warnings   *kafkaWarnings       // logs risky Kafka settings in the background; if nil, opening the sink waits for that
-	firstStart *check.FirstStartLog // collects the tables that the source validates; may be nil
-	stream     capability.StreamOptions
-	oldRows    bool // a recovery publishes rows that may predate the current version of their schema
+	metrics  *metrics.Metrics // counts the sink's retries and schema fallbacks; may be nil
+	warnings *kafkaWarnings   // logs risky Kafka settings in the background; if nil, opening the sink waits for that
+	stream   capability.StreamOptions
+	oldRows  bool // a recovery publishes rows that may predate the current version of their schema
 }
 
 // Connector is an engine together with its checkpoint store, metrics, HTTP server and background workers.
@@ -99,7 +98,6 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	o.Log = log
 	o.metrics = conn.metrics
 	o.warnings = conn.warnings
-	o.firstStart = &check.FirstStartLog{Parts: p}
 	recordAltered := func(table string, ids [][]byte) { conn.engine.Alter(table, ids) }
 	watcher := newWatcher(c, recordAltered, log.Named("updates"))
 	o.stream = conn.streamOptions(watcher)
@@ -109,7 +107,8 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	}
 
 	db := cfg.Source.(wiring.Database)
-	verifier := &carryoverCheck{parts: p, source: db, firstStart: o.firstStart, log: log}
+	firstStart := &check.FirstStart{Parts: p, Tables: cfg.Validated}
+	verifier := &carryoverCheck{parts: p, source: db, firstStart: firstStart, log: log}
 	cfg.VerifyCheckpoint = withZones(p, db, cfg.Validated, verifier.verifyCheckpoint)
 	cfg.VerifyInstance = verifier.verifyInstance
 	cfg.VerifyServer = func(ctx context.Context, saved checkpoint.Checkpoint) error {
@@ -118,7 +117,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		}
 		return checkIDs(ctx, p, saved, log.Named("recovery"))
 	}
-	cfg.AdviseFirstStart = o.firstStart.Advise
+	cfg.AdviseFirstStart = firstStart.Advise
 	cfg.AwaitChecks = conn.warnings.await
 	cfg.LedgerReady = conn.missing.wake
 	cfg.Hooks = Hooks(conn.metrics, recent)

@@ -156,9 +156,6 @@ func newEngineSource(p *wiring.Parts, o Options, mappings *routing.Mappings) (wi
 		if err := validateColumns(t); err != nil {
 			return err
 		}
-		if o.firstStart != nil {
-			o.firstStart.Validated(t)
-		}
 		return collect(t)
 	}
 	if o.Development {

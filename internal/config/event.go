@@ -31,7 +31,7 @@ func eventVariables() []Variable {
 		{
 			Name:        "OUTBOXD_COLUMN_AGGREGATE_ID",
 			Unset:       "`aggregate_id` or `aggregateid`",
-			Description: "Column that holds the record key, or a [field](mapping.md#fields) such as `payload:$.order_id`. If the table has no such column, the event ID is the key and a warning is logged; `none` silences it.",
+			Description: "Column that holds the record key, or a [field](mapping.md#fields) such as `payload:$.order_id`. `none` makes the event ID the key. If a table has no such column and no preset, its first start is refused until this is set.",
 			kind: kind{"a field, or none", func(c *Config, v string) error {
 				if strings.HasPrefix(v, "payload:") && !memberPath.MatchString(v) {
 					return errors.New("has an unsupported JSONPath: use only .name and ['name']")

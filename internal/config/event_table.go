@@ -114,6 +114,7 @@ func (c *Config) WithEvent(schema, name string, values map[string]string) (*Conf
 			if err := v.set(&changed, value); err != nil {
 				return nil, fmt.Errorf("%s %w", v.Name, err)
 			}
+			changed.values = append(slices.Clip(changed.values), Value{Name: v.Name, Value: value, Origin: "environment"})
 		}
 	}
 	for _, o := range c.TableOverrides { // a table keeps its alias, and with it the names of its variables

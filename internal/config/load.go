@@ -27,6 +27,13 @@ func (c *Config) IsDefault(name string) bool {
 	return slices.ContainsFunc(c.values, func(v Value) bool { return v.Name == name && v.Origin == "default" })
 }
 
+// IsSet reports whether the user has given a variable a value, even if that is its default.
+func (c *Config) IsSet(name string) bool {
+	return slices.ContainsFunc(c.values, func(v Value) bool {
+		return v.Name == name && v.Origin != "default" && v.Origin != "derived" && !strings.HasPrefix(v.Origin, presetOrigin)
+	})
+}
+
 // Load builds a Config from the KEY=VALUE entries of the environment and of an optional env file; the environment takes
 // precedence. The error is a *fault.Error that lists every problem. The Config is never nil, but after an error it is
 // suitable only for display.

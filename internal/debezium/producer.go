@@ -2,10 +2,13 @@ package debezium
 
 import (
 	"cmp"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/outboxd/outboxd/internal/config"
 )
 
 // producerOverride is the prefix of a connector's producer options.
@@ -240,6 +243,11 @@ func (tr *translator) importTopicCreation() {
 	}
 
 	tr.set("KAFKA_CREATE_TOPICS", "true", partitions)
+	// With this setting, a first start would ask whether a column with "topic" in its name replaces the default.
+	isRouted := func(name string) bool { return strings.HasPrefix(name, config.Prefix+"TOPIC_ROUTE_") }
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(tr.result.origins)), isRouted) {
+		tr.set("TOPIC", "outbox.event.{aggregate_type}", partitions)
+	}
 	tr.set("KAFKA_TOPIC_PARTITIONS", count, partitions)
 	tr.copyOption("KAFKA_TOPIC_REPLICATION", replication, "")
 	tr.warnOfOtherCreationOptions(prefix)

@@ -36,6 +36,9 @@ func PolledTableValidator(c *config.Config, mayHavePoller func(*config.Config, *
 		if f := fault.As(err); f != nil {
 			message.SetFix(f, TenantAdvice(c, t, message.Fix(f)))
 		}
+		if event, prefix := c.EventOf(t.Schema, t.Name); err == nil && lacksKey(event, t, &mapping) {
+			mapping.Warning = strings.TrimSpace(missingKeyWarning(prefix, t) + " " + mapping.Warning)
+		}
 		suggestPreset(c, t, &mapping, err) // adds to the fault's fix or to the mapping's warning
 		if err != nil {
 			return err

@@ -34,6 +34,8 @@ type likelyRole struct {
 // it. So only the usual names count, and none of them is preferred to another.
 const keyVariable = "COLUMN_AGGREGATE_ID"
 
+var keyNames = []string{"partitionkey", "messagekey", "kafkakey", "eventkey", "orderingkey", "key", "aggregateidentifier", "entityid"}
+
 func (r likelyRole) setting(prefix, column string) string {
 	return cmdline.Setting(prefix+r.variable, fmt.Sprintf(cmp.Or(r.value, "%s"), column))
 }
@@ -48,16 +50,13 @@ func likelyRoles(c *config.Config, prefix string) []likelyRole {
 			form:     regexp.MustCompile(`(topic|destination|channel|queue)(name)?$`),
 			names:    []string{"topic", "topicname", "kafkatopic", "destinationtopic", "targettopic", "destination"},
 			isOpen: func(e *config.Event, _ *transform.Mapping) bool {
-				return e.Topic == "outbox.event.{aggregate_type}" && e.Route.Regex == ""
+				return hasDefaultTopic(c, e, prefix)
 			},
 		},
 		{
 			purpose:  "as the key",
 			variable: keyVariable,
-			names: []string{
-				"partitionkey", "messagekey", "kafkakey", "eventkey", "orderingkey", "key",
-				"aggregateidentifier", "entityid",
-			},
+			names:    keyNames,
 			isOpen: func(e *config.Event, m *transform.Mapping) bool {
 				return e.Columns.AggregateID == "" && m.AggregateID == ""
 			},

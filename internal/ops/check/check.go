@@ -1,7 +1,7 @@
 // Package check predicts what the next start would do, so that a problem is found before a deployment finds it.
 //
 // [Run] is `outboxd check`. A running instance repeats some of its tests: a standby calls [Standby], and a start logs
-// its findings with [LogKafkaWarnings] and a [FirstStartLog].
+// its findings with [LogKafkaWarnings]. A [FirstStart] also refuses the settings that a new table must not start with.
 //
 // Decisions are made on a result's id, status, fault and subject, never on its text. One cause gives one failure:
 //
@@ -86,6 +86,11 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 		}
 	}
 
+	start := newStart{config: p.Config}
+	if state := servers.store(); state.readable() && !slices.ContainsFunc(stored, hasLostPosition) {
+		start, _ = findNewStart(ctx, p.Config, workingDB, state.saved.Position, tables) // other checks report an error
+	}
+
 	disconnect() // the remaining checks have sources of their own
 	if workingDB != nil {
 		results.add(checkZones(ctx, p, db, tables)...)
@@ -103,7 +108,7 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 		return append(previews(ctx, p, newest, servers.checkTopic, showPayload), tryRecentRows(ctx, p, samples, servers.checkTopic)...)
 	})
 	existing := startIf(steps, servers.kafkaWorks(), func() []preflight.Result {
-		return checkExistingRecords(ctx, p, slices.Concat(newest.rows, recentRows(samples)))
+		return start.compareRecords(ctx, p, slices.Concat(newest.rows, recentRows(samples)))
 	})
 	polled := ahead.Start(steps, func() poller.Report {
 		if !servers.kafkaWorks() {
@@ -116,11 +121,12 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	if p.PublishesToKafka() && !results.anyFailed() && move == nil { // after a move, no row would match a record
 		forecast = checkRecovery(unlimited, p, results)
 	}
-	results.add(slices.Concat(existing(), changedTopics(), forecast, records())...)
+	results.add(slices.Concat(start.withPollersPartitioner(existing(), polled()), changedTopics(), forecast, records())...)
 	if servers.store().saved.Position != "" && move == nil {
 		suspectDeletion(results)
 	}
 	results.addPoller(p.Config, tables, polled())
+	results.addChoices(start, polled())
 
 	if p.HasPatterns() { // a pattern may match thousands of tables, so only the first results of each kind are kept
 		return condense(results.shown(), len(p.Tables)), nil

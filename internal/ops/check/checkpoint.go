@@ -112,13 +112,19 @@ func checkCheckpoint(ctx context.Context, p *wiring.Parts, state storeState, tra
 	if db == nil {
 		return results
 	}
-	start := source.First{
-		Mode:        startchoice.FirstMode(source.Start(p.Start), hasCheckpoint),
-		Intended:    hasCheckpoint, // it has no position
-		ExactlyOnce: p.Delivery == config.ExactlyOnce,
+	checkFirst := func(ctx context.Context) []preflight.Result {
+		return db.CheckFirst(ctx, firstOf(p.Config, hasCheckpoint))
 	}
-	checkFirst := func(ctx context.Context) []preflight.Result { return db.CheckFirst(ctx, start) }
 	return append(results, withinHalfTheTime(ctx, checkFirst)...)
+}
+
+// firstOf describes a connector's first start. intended means that it has a checkpoint without a position.
+func firstOf(c *config.Config, intended bool) source.First {
+	return source.First{
+		Mode:        startchoice.FirstMode(source.Start(c.Start), intended),
+		Intended:    intended,
+		ExactlyOnce: c.Delivery == config.ExactlyOnce,
+	}
 }
 
 // checkSavedPosition checks a start from a checkpoint that has a position. db may be nil.

@@ -122,6 +122,11 @@ func couldNotReadKafka(r preflight.Result) bool {
 	return errors.Is(r.Err, carryover.ErrTopicsUnknown) || errors.As(r.Err, new(*kafkaconn.AdvertisedError))
 }
 
+// hasLostPosition selects the failure of a connector that has run before, and cannot continue.
+func hasLostPosition(r preflight.Result) bool {
+	return failed(r) && fault.As(r.Err) != nil && fault.ExitCode(r.Err) == fault.ExitPosition
+}
+
 func hasRowsInChildren(r preflight.Result) bool { return errors.Is(r.Err, errRowsInChildren) }
 
 func lacksACL(r preflight.Result) bool { return kafkaconn.Denied(r.Err) }

@@ -18,7 +18,6 @@ import (
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
-	"github.com/outboxd/outboxd/source"
 )
 
 const (
@@ -26,19 +25,12 @@ const (
 	maxExaminedTopics  = 50 // including those that turn out to be empty
 )
 
-// checkExistingRecords is compareExistingRecords for Run. rows are the newest of the tables, as far as they are known.
-func checkExistingRecords(ctx context.Context, p *wiring.Parts, rows []source.Row) []preflight.Result {
-	ctx, cancel := context.WithTimeout(ctx, sampleCheckTimeout)
-	defer cancel()
-	topics := configuredTopics(p.Config)
-	topics.addRows(p.Config, rows)
-	return compareExistingRecords(ctx, p, topics)
-}
-
 // compareExistingRecords samples the topics, and compares their records with the configured partitioner and codec.
 // It also examines the topics' replication. An error is not even a warning, because publishing needs no Read ACL, and
 // other checks report unreachable brokers.
 func compareExistingRecords(ctx context.Context, p *wiring.Parts, topics eventTopics) []preflight.Result {
+	ctx, cancel := context.WithTimeout(ctx, sampleCheckTimeout)
+	defer cancel()
 	conn := p.Cluster()
 	// After an error, counts has no topics and nothing is sampled. comparePartitioner gives err as the reason.
 	counts, err := conn.PartitionCounts(ctx)
@@ -168,6 +160,7 @@ func movedBy(p partitioner.Partitioner, own []string, samples []kafkaconn.KeySam
 func otherPartitioner(s kafkaconn.KeySample, configured, actual partitioner.Partitioner, isOwn bool, conflict string) preflight.Result {
 	r := finding.Warn(partitionerCheckID,
 		fmt.Sprintf("topic %q has records that were partitioned with %s: %s", s.Topic, actual, movedKeys(s, configured)))
+	r.Err = &partitionerMismatch{s.Topic, actual, conflict}
 	if conflict != "" {
 		finding.Advise(&r, advice.Do("That partitioner would move the keys of topic %q. Let the consumers catch up before outboxd replaces the producer.", conflict))
 	} else {
@@ -178,6 +171,17 @@ func otherPartitioner(s kafkaconn.KeySample, configured, actual partitioner.Part
 		finding.Advise(&r, advice.Do("Change nothing if this connector does not publish to that topic."))
 	}
 	return r
+}
+
+// partitionerMismatch is the Err of otherPartitioner's result.
+type partitionerMismatch struct {
+	topic    string
+	actual   partitioner.Partitioner
+	conflict string
+}
+
+func (m *partitionerMismatch) Error() string {
+	return fmt.Sprintf("topic %q was partitioned with %s", m.topic, m.actual)
 }
 
 // unknownPartitioner reports a topic whose records fit no known partitioner. That is a warning only if the connector is

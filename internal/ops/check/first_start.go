@@ -10,6 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/routing"
@@ -18,88 +20,83 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// These limit the time by which a FirstStartLog can delay a first start.
-const (
-	describeTimeout    = 5 * time.Second
-	sampleStartTimeout = 3 * time.Second
-)
+// outlookTimeout limits the search for a refused start's other faults, which may read whole tables.
+const outlookTimeout = 10 * time.Second
 
-// FirstStartLog logs what is hard to change once a connector has published: which columns it leaves out, whether
-// its partitioner and codec fit the records that the topics already have, and whether it fits the table's poller.
-type FirstStartLog struct {
+// FirstStart examines what is hard to change once a table has been published: its key and topic, which columns it
+// leaves out, whether the partitioner and the codec fit the records that its topics have, and whether it fits the table's
+// poller.
+type FirstStart struct {
 	Parts *wiring.Parts
+	// Tables returns the tables that the connector's source has validated.
+	Tables func() []*source.Table
 
-	mu        sync.Mutex
-	validated []*source.Table
-	poller    poller.Report
+	mu     sync.Mutex
+	poller poller.Report
 }
 
-// Validated notes a table that the connector's source has validated, which spares Log a connection. It may be called
-// from any goroutine.
-func (f *FirstStartLog) Validated(t *source.Table) {
-	if f.Parts.HasPatterns() { // a source validates tenants only as it meets them, so the list would be incomplete
-		return
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if i := slices.IndexFunc(f.validated, func(other *source.Table) bool { return other.String() == t.String() }); i >= 0 {
-		f.validated[i] = t
-	} else {
-		f.validated = append(f.validated, t)
-	}
-}
-
-// Log is called by a first start before it publishes any record.
-func (f *FirstStartLog) Log(ctx context.Context, db wiring.Database, log *zap.Logger) {
-	tables, err := f.tables(ctx)
+// Check is called under the lease, before anything is created or published. It returns a fault if a table that saved
+// lacks has an open choice, and otherwise logs what it has found. Any other error is temporary.
+func (f *FirstStart) Check(ctx context.Context, db wiring.Database, saved checkpoint.Checkpoint, found bool, log *zap.Logger) error {
+	p := f.Parts
+	start, err := findNewStart(ctx, p.Config, db, saved.Position, f.Tables())
 	if err != nil {
-		log.Debug("cannot list the columns that are not published", zap.Error(err))
+		return err
 	}
-	logUnusedColumns(f.Parts.Config, tables, log)
-	if f.Parts.PublishesToKafka() {
-		logExistingRecords(ctx, f.Parts, db, log.Named("kafka"))
-	}
-	if slices.ContainsFunc(tables, func(t *source.Table) bool { return poller.MayHave(f.Parts.Config, t) }) {
-		found := poller.Log(ctx, f.Parts, db, log)
+	existing := start.sampleRecords(ctx, p, db)
+	var polled poller.Report
+	if start.first {
+		logUnusedColumns(p.Config, start.tables, log)
+		logExistingRecords(existing, log.Named("kafka"))
+		if slices.ContainsFunc(start.tables, func(t *source.Table) bool { return poller.MayHave(p.Config, t) }) {
+			polled = poller.Log(ctx, p, db, log)
+		}
 		f.mu.Lock()
-		defer f.mu.Unlock()
-		f.poller = found
+		f.poller = polled
+		f.mu.Unlock()
 	}
+
+	open := slices.Concat(failures(start.choices(polled)), onlyFailures(start.withPollersPartitioner(existing, polled)))
+	if len(open) == 0 {
+		return nil
+	}
+	// The operator should learn everything at once, such as that OUTBOXD_START is needed too.
+	other := f.otherFault(ctx, db, saved, found)
+	if other != nil && other.Exit == fault.ExitPosition && start.first {
+		return nil // the connector has run before, and its start will fail with that
+	}
+	if other == nil || other.Exit != fault.ExitConfig {
+		return choiceError(open, nil)
+	}
+	polled.Advise(other)
+	return choiceError(open, other)
 }
 
-// Advise adds what Log has found about a poller to the error of a first start that refuses the existing rows.
-func (f *FirstStartLog) Advise(err error) {
+// otherFault returns the fault with which the source would refuse the start, or nil.
+func (f *FirstStart) otherFault(ctx context.Context, db wiring.Database, saved checkpoint.Checkpoint, found bool) *fault.Error {
+	ctx, cancel := context.WithTimeout(ctx, outlookTimeout)
+	defer cancel()
+	var results []preflight.Result
+	if saved.Position == "" {
+		results = db.CheckFirst(ctx, firstOf(f.Parts.Config, found))
+	} else if db.Judge(ctx, saved.Position) == nil {
+		results = db.Capabilities().CheckResume(ctx, saved.Position)
+	}
+	if i := slices.IndexFunc(results, failed); i >= 0 {
+		return fault.As(results[i].Err)
+	}
+	return nil
+}
+
+// Advise adds what Check has found about a poller to the error of a first start that refuses the existing rows.
+func (f *FirstStart) Advise(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.poller.Advise(err)
 }
 
-// tables returns the definitions of the outbox tables.
-func (f *FirstStartLog) tables(ctx context.Context) ([]*source.Table, error) {
-	p := f.Parts
-	f.mu.Lock()
-	tables := slices.Clone(f.validated)
-	f.mu.Unlock()
-	if len(tables) >= len(p.Tables) {
-		return tables, nil
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
-	defer cancel()
-	db, err := p.NewSource(nil, zap.NewNop())
-	if err != nil {
-		return nil, err
-	}
-	session, err := db.Maintain(ctx, nil) // only to read the tables' columns
-	if err != nil {
-		return nil, err
-	}
-	defer session.Close()
-	tables = nil
-	for _, t := range session.Tables() {
-		tables = append(tables, t.Table())
-	}
-	return tables, nil
+func onlyFailures(results []preflight.Result) []preflight.Result {
+	return slices.DeleteFunc(slices.Clone(results), func(r preflight.Result) bool { return !failed(r) })
 }
 
 // logUnusedColumns logs the columns that are not published. Adding such a column later changes the records that
@@ -121,23 +118,44 @@ func logUnusedColumns(c *config.Config, tables []*source.Table, log *zap.Logger)
 	}
 }
 
-// logExistingRecords logs the results of compareExistingRecords.
-func logExistingRecords(ctx context.Context, p *wiring.Parts, db source.Sampler, log *zap.Logger) {
-	timeout := sampleStartTimeout
+// sampleRecords is compareRecords for a start or a standby. It reads rows only if they must show which topics are the
+// tables' own. An error is no problem, because publishing needs no SELECT privilege.
+func (s newStart) sampleRecords(ctx context.Context, p *wiring.Parts, db wiring.Database) []preflight.Result {
+	if !p.PublishesToKafka() || (!s.first && !s.choosesPartitioner()) {
+		return nil
+	}
+	timeout := sampleCheckTimeout
 	if p.StartTimeout > 0 {
 		timeout = min(timeout, p.StartTimeout/4)
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	topics := configuredTopics(p.Config)
-	if topics.namedByRows {
-		reading, cancel := context.WithTimeout(ctx, timeout/2) // the other half is for Kafka
-		defer cancel()
-		rows, _ := db.Newest(reading) // an error is no problem, because publishing needs no SELECT privilege
-		topics.addRows(p.Config, rows)
+
+	var results []preflight.Result
+	if !configuredTopics(p.Config).namedByRows {
+		results = s.compareRecords(ctx, p, nil)
+		mayBeOwn := func(r preflight.Result) bool { return errors.As(r.Err, new(*partitionerMismatch)) }
+		if !s.choosesPartitioner() || !slices.ContainsFunc(results, mayBeOwn) {
+			return results
+		}
 	}
-	for _, r := range compareExistingRecords(ctx, p, topics) {
+	reading, cancel := context.WithTimeout(ctx, timeout/2) // the other half is for Kafka
+	defer cancel()
+	rows, _ := db.Newest(reading)
+	if s.first && len(rows) > 0 {
+		rows = append(rows, recentRows(sampleFirstRows(reading, p.Config, db))...)
+	}
+	if again := s.compareRecords(ctx, p, rows); results == nil || ctx.Err() == nil {
+		return again
+	}
+	return results
+}
+
+// logExistingRecords logs the results of sampleRecords that do not refuse the start.
+func logExistingRecords(results []preflight.Result, log *zap.Logger) {
+	for _, r := range results {
 		switch {
+		case failed(r):
 		case errors.Is(r.Err, errTooFewKeys): // usual after a trial, and nothing that an operator could change
 		case r.Status == preflight.OK:
 			log.Info("partitioner", zap.String("check", r.ID), zap.String("found", r.Found))

@@ -30,7 +30,14 @@ const maxSampledTopics = 10
 // The preview reports an error.
 func sampleRows(ctx context.Context, c *config.Config, db wiring.Database, state storeState) []capability.RowSample {
 	isFirst := errors.Is(state.loadErr, checkpoint.ErrNone) || (state.loadErr == nil && state.saved.Intent())
-	if !isFirst || c.StartMode() == source.StartResume {
+	if !isFirst {
+		return nil
+	}
+	return sampleFirstRows(ctx, c, db)
+}
+
+func sampleFirstRows(ctx context.Context, c *config.Config, db wiring.Database) []capability.RowSample {
+	if c.StartMode() == source.StartResume {
 		return nil
 	}
 	samples, _ := db.Capabilities().SampleRows(ctx, poller.SortBy(c))

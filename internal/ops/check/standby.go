@@ -22,6 +22,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
@@ -66,7 +67,7 @@ func Standby(ctx context.Context, p *wiring.Parts, tables []*source.Table) error
 		return labelsErr
 	}
 
-	s := standby{parts: p, db: db, saved: saved, holder: holder}
+	s := standby{parts: p, db: db, tables: tables, saved: saved, holder: holder}
 	checkServers := ahead.Start2(steps, func() ([]preflight.Result, error) { return s.checkServers(ctx) })
 	problems, err := s.checkStart(ctx, store)
 	if err != nil {
@@ -87,6 +88,7 @@ func Standby(ctx context.Context, p *wiring.Parts, tables []*source.Table) error
 type standby struct {
 	parts  *wiring.Parts
 	db     wiring.Database
+	tables []*source.Table
 	saved  checkpoint.Checkpoint
 	holder holderLabels
 	added  []string // the tables and patterns that a takeover would add; set by checkStart
@@ -118,7 +120,12 @@ func (s *standby) checkStart(ctx context.Context, store checkpoint.Store) ([]pre
 		stopsStart := []string{pgFirstStartCheck, mysqlFirstStartCheck, publicationCheck, slotCheck, standbyNamesCheck}
 		return r.Status != preflight.Fail || !slices.Contains(stopsStart, r.ID)
 	})
-	return slices.Concat(results, s.checkFollowedTenants(ctx), checkParkedSink(s.saved, s.parts.Config)), nil
+	start, err := findNewStart(ctx, s.parts.Config, s.db, s.saved.Position, s.tables)
+	if err != nil {
+		return nil, err
+	}
+	open := slices.Concat(failures(start.choices(poller.Report{})), onlyFailures(start.sampleRecords(ctx, s.parts, s.db)))
+	return slices.Concat(results, open, s.checkFollowedTenants(ctx), checkParkedSink(s.saved, s.parts.Config)), nil
 }
 
 // checkFollowedTenants reports the tenants that the active instance publishes, and that MySQL hides from another user.

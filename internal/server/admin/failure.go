@@ -84,7 +84,7 @@ var faultCauses = map[string]string{
 	fault.CodeServerSetting:        "a server setting must be changed",
 	fault.CodeNameTaken:            "the slot or publication belongs to something else",
 	fault.CodeServerID:             "another replica uses the same server id",
-	fault.CodeStartChoice:          "the start could pass over events, so an operator must choose",
+	fault.CodeStartChoice:          "the start could pass over events or misplace them, so an operator must choose",
 	fault.CodeSnapshotOrder:        "the row order for the snapshot is unknown",
 	fault.CodeSetupNeeded:          "outboxd setup must be run first",
 	fault.CodePositionLost:         "the log at the saved position is no longer available",

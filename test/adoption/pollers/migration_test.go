@@ -20,11 +20,15 @@ import (
 
 const (
 	markSetting   = "OUTBOXD_MARK_DELIVERED"
+	keySetting    = "OUTBOXD_COLUMN_AGGREGATE_ID"
+	anyOrder      = "If the events need no order, set " + keySetting
 	equalityClaim = "consumers would get the same records as from the poller"
 )
 
 // printedSetting matches a setting on a line of its own, and the advice about the Kafka client.
 var printedSetting = regexp.MustCompile(`(?m)^ +(OUTBOXD_\w+)=(.+)$|[Ss]et (OUTBOXD_KAFKA_\w+)=(\w+)`)
+
+var advisedKey = regexp.MustCompile(keySetting + `=\S+`)
 
 // printedIndex matches the statement of a failure that asks for an index.
 var printedIndex = regexp.MustCompile(`(?m)^FAIL .*\n +fix: Run:\n +(CREATE INDEX .+)`)
@@ -73,6 +77,13 @@ func (p poller) migrate(t *testing.T) {
 	maps.Copy(env, p.asked)
 
 	report, ready := s.followCheck(t, env)
+	if slices.Contains(p.want.differs, "key") { // no setting keeps the key, so the user must choose another
+		if ready || !strings.Contains(report, keySetting+"=none") {
+			t.Errorf("check does not ask for %s", keySetting)
+		}
+		env[keySetting] = "none"
+		report, ready = s.followCheck(t, env)
+	}
 	if p.want.marks && env[markSetting] == "" {
 		t.Errorf("check does not print %s", markSetting)
 	}
@@ -111,8 +122,8 @@ func (s *site) followCheck(t *testing.T, env settings) (report string, ready boo
 	for range 5 {
 		before := maps.Clone(env)
 		report, ready = check(t, env)
-		if strings.Count(report, "OUTBOXD_COLUMN_AGGREGATE_ID=") > 1 {
-			t.Error("check advises two keys")
+		if keys := slices.Compact(advisedKey.FindAllString(strings.ReplaceAll(report, anyOrder, ""), -1)); len(keys) > 1 {
+			t.Errorf("check advises two keys: %v", keys)
 		}
 		for _, m := range printedSetting.FindAllStringSubmatch(report, -1) {
 			configtest.Pasted(t, m[0], "OUTBOXD_START=snapshot")

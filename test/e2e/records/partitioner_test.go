@@ -47,7 +47,7 @@ func TestPartitionerOfExistingTopicIsNamed(t *testing.T) {
 			t.Parallel()
 			f := withPolledTopic(e2e.NewFixture(t, e2e.On("mysql")), c.template)
 			f.Env["OUTBOXD_START"] = harness.DatedNow
-			if name == "from the row" {
+			if name != "fixed" { // a row shows that the topic is the connector's
 				f.CommitEvent("published", 10)
 			}
 			poll(f, c.partitioner, 5)
@@ -57,24 +57,49 @@ func TestPartitionerOfExistingTopicIsNamed(t *testing.T) {
 			e2e.RequireText(t, p.Log(), "distinct keys", false)
 
 			poll(f, c.partitioner, 59)
-			harness.Eventually(t, "a first start samples the topic within its time limit", func() bool {
-				_ = os.Remove(filepath.Join(f.Dir, e2e.CheckpointFile))
-				p = f.StartActive()
-				p.Stop(t)
-				return !strings.Contains(p.Log(), "not compared")
-			})
-			for _, output := range []string{p.Log(), f.Run(0, "check")} {
-				e2e.RequireText(t, output, "Set OUTBOXD_KAFKA_PARTITIONER="+c.partitioner, true)
-				e2e.RequireText(t, output, "customer-", false)
-			}
+			fix := "Set OUTBOXD_KAFKA_PARTITIONER=" + c.partitioner
+			e2e.RequireText(t, f.Run(0, "check"), fix, true) // a connector that has started goes on
 			p = f.StartActive()
 			p.Stop(t)
 			e2e.RequireText(t, p.Log(), "kafka.partitioner", false)
 
+			if err := os.Remove(filepath.Join(f.Dir, e2e.CheckpointFile)); err != nil {
+				t.Fatal(err)
+			}
+			p = f.Start()
+			e2e.RequireExit(t, p, 2, "start_choice_needed")
+			for _, output := range []string{p.Log(), f.Run(2, "check")} {
+				e2e.RequireText(t, output, fix, true)
+				e2e.RequireText(t, output, "customer-", false)
+			}
+			f.CopyWith("OUTBOXD_KAFKA_PARTITIONER=murmur2").Run(0, "check")
+
 			f.Env["OUTBOXD_KAFKA_PARTITIONER"] = c.partitioner
 			e2e.RequireText(t, f.Reported("kafka.partitioner"), "OK "+c.partitioner+" explains the sampled keys of "+f.Topics[0], true)
+			f.StartActive().Stop(t)
 		})
 	}
+}
+
+func TestAddedTableIsRefusedIfItsTopicHasAnotherPartitioner(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("mysql")).WithName()
+	withPolledTopic(f, harness.Unique("polled-")+".more")
+	f.Env["OUTBOXD_TOPIC"] = strings.TrimSuffix(f.Topics[0], "more") + "{table}"
+	poll(f, "crc32", 60)
+	active := f.StartActive() // that topic is not yet the connector's
+
+	f.CreateLikeOutbox("more")
+	f.Set("OUTBOXD_TABLES=outbox,more")
+	const fix = "OUTBOXD_KAFKA_PARTITIONER=murmur2"
+	e2e.RequireText(t, f.Run(2, "check"), fix, true)
+	standby := f.Start()
+	line, _ := standby.WaitLog(t, "this standby could not publish", 0)
+	e2e.RequireText(t, line.Text, fix, true)
+	standby.Stop(t)
+	active.Stop(t)
+	e2e.RequireExit(t, f.Start(), 2, "start_choice_needed", "a connector of its own", fix)
+	f.StartActive(fix).Stop(t)
 }
 
 func TestPreviewNamesNoPartitionForANullKey(t *testing.T) {

@@ -202,7 +202,7 @@ func TestCloudEventsSDKReadsPlacedColumns(t *testing.T) {
 	})
 }
 
-var columnSetting = regexp.MustCompile(`to use it [^;]*?set (OUTBOXD_\w+)='?([^' .]+)`)
+var columnSetting = regexp.MustCompile(`(?:to use it|identifies the aggregate,) [^;]*?set (OUTBOXD_\w+)='?([^' .]+)`)
 
 // Columns under unconventional names stay out of the records until the operator applies the printed settings.
 func TestUnusedColumnsAreNamedWithTheirSettings(t *testing.T) {
@@ -221,7 +221,7 @@ func TestUnusedColumnsAreNamedWithTheirSettings(t *testing.T) {
 	for _, setting := range columnSetting.FindAllStringSubmatch(strings.ReplaceAll(mapping.Fix, "To use", "to use"), -1) {
 		f.Env[setting[1]] = setting[2]
 	}
-	if rest := f.Problem("table.mapping"); rest.Status == preflight.Warn {
+	if rest := f.Problem("table.mapping"); rest.Status == preflight.Warn || rest.Status == preflight.Fail {
 		t.Errorf("the printed settings leave a warning: %s", rest.Fix)
 	}
 

@@ -32,11 +32,12 @@ type comparison struct {
 	pairs  []*event
 	fields []field
 
-	changes      []setting // that have been kept
-	kafkaChanges []setting // the same, of settings that all tables share
-	differences  []string  // clauses
-	unsolved     []advice.Advice
-	remarks      []string // differences that need no change
+	changes     []setting // that have been kept
+	key         string    // the value for Report.Keys, if the table has no key column
+	partitioner string    // the poller's, if it is another
+	differences []string  // clauses
+	unsolved    []advice.Advice
+	remarks     []string // differences that need no change
 }
 
 // sameFunc reports whether a part of outboxd's record equals that of a pair.
@@ -82,7 +83,11 @@ func (c *comparison) result() preflight.Result {
 		return r
 	}
 	finding.Advise(&r, c.unsolved...)
-	if settings := append(lines(prefix, c.changes), lines(config.Prefix, c.kafkaChanges)...); len(settings) > 0 {
+	settings := lines(prefix, c.changes)
+	if c.partitioner != "" { // all tables share it
+		settings = append(settings, lines(config.Prefix, []setting{{"KAFKA_PARTITIONER", c.partitioner}})...)
+	}
+	if len(settings) > 0 {
 		text := "To make them equal, set:"
 		if len(c.unsolved) > 0 {
 			text = "To make the other parts equal, set:"
@@ -172,10 +177,12 @@ func (c *comparison) hasKeys() bool {
 func (c *comparison) compareKeys() {
 	if !c.hasKeys() {
 		c.remarks = append(c.remarks, "its records have no key, and outboxd's have one")
+		c.key = config.None
 		return
 	}
 	same := func(ours *sink.Message, e *event) bool { return bytes.Equal(ours.Key, e.record.Key) }
 	if c.try(same) {
+		c.key = config.None
 		return
 	}
 	key := func(e *event) string { return string(e.record.Key) }
@@ -186,11 +193,13 @@ func (c *comparison) compareKeys() {
 		}
 		if c.try(same, changes...) {
 			c.differences = append(c.differences, "its key is "+f.String())
+			c.key = f.String()
 			return
 		}
 	}
 	if c.try(same, setting{"KEY_FORMAT", "connect-json"}) {
 		c.differences = append(c.differences, "its key is in JSON")
+		c.key = config.None
 		return
 	}
 

@@ -39,7 +39,7 @@ func (c *comparison) comparePartitions() {
 	c.differences = append(c.differences, fmt.Sprintf("%d of %d are in another partition than outboxd would choose", n, len(c.pairs)))
 	names := partitioner.Names()
 	if i := slices.IndexFunc(names, func(name string) bool { return moved(partitioner.Named(name)) == 0 }); i >= 0 && odds >= conclusiveOdds {
-		c.kafkaChanges = append(c.kafkaChanges, setting{"KAFKA_PARTITIONER", names[i]})
+		c.partitioner = names[i]
 		return
 	}
 	c.unsolved = append(c.unsolved, advice.Do("check cannot tell how the poller chooses a partition. "+

@@ -10,6 +10,7 @@
 package poller
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -64,6 +65,10 @@ type Report struct {
 	// Settled has a configuration for each table whose records were compared, by its name. In it, the comparison's
 	// settings are applied and the guesses that it has overruled are declined, so its hints contradict no result.
 	Settled map[string]*config.Config
+	// Keys has the value of OUTBOXD_COLUMN_AGGREGATE_ID that keeps the poller's key, by table, if one was found.
+	Keys map[string]string
+	// Partitioner is the poller's, if that is known and is not the configured one.
+	Partitioner string
 }
 
 // Results returns all of the report.
@@ -110,7 +115,7 @@ func creationColumn(c *config.Config, t *source.Table) string {
 
 // Examine looks for a poller in the samples of a connector that has yet to make its first start.
 func Examine(ctx context.Context, c *config.Config, samples []capability.RowSample, servers Servers, showPayload bool) (report Report) {
-	report.Settled = map[string]*config.Config{}
+	report.Settled, report.Keys = map[string]*config.Config{}, map[string]string{}
 	var tables []polled
 	for _, s := range samples {
 		marks := candidates(c, s)
@@ -170,6 +175,8 @@ func (r *Report) compareRecords(c *config.Config, t polled, marks []mark, showPa
 		}
 		r.Records = append(r.Records, comp.result())
 		r.Settled[t.table.String()] = comp.settled()
+		r.Keys[t.table.String()] = comp.key
+		r.Partitioner = cmp.Or(r.Partitioner, comp.partitioner)
 	case c.Snapshot.Where != "" && t.hasMark():
 		r.Records = append(r.Records, t.notCompared())
 	}
