@@ -161,11 +161,13 @@ func TestPublishesRowsAsCommitted(t *testing.T) {
 func TestOtherUpdatesAreNotApplied(t *testing.T) {
 	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
 		w := newWriter(t, v, "insert, update")
+		w.WithMarking() // it implies OUTBOXD_ON_UPDATE=ignore, which must not count as explicit
 		p := w.StartActive()
 		w.commit(w.insert("erased", "first"), set("erased", ""), w.insert("earlier", "first"))
-		w.commit(w.insert("later", "first"), set("earlier", "second"))
-		want := map[string]int{"erased:first": 1, "earlier:first": 1, "later:first": 1}
+		w.commit(w.insert("later", ""), set("later", "second"), set("earlier", "second"))
+		want := map[string]int{"erased:first": 1, "earlier:first": 1, "later:second": 1}
 		w.requirePublished(want)
+		harness.Eventually(t, "the completed row is marked", func() bool { return w.MarkingCount("aggregate_id = 'later' AND published_at IS NOT NULL") == 1 })
 		p.WaitLog(t, "a published column was updated", 0)
 		p.Stop(t)
 		w.Verify(1).RequireCounts(t, "after the updates", map[string]int{"altered": 2})
@@ -205,7 +207,8 @@ func TestStopsBeforeAPartialJSONUpdate(t *testing.T) {
 	w.commit(w.insert("partial", strings.Repeat("first", 20)), assign("partial", "payload = JSON_SET(payload, '$.state', 'second')"))
 	e2e.RequireExit(t, p, 3, "publication_lost", "PARTIAL_JSON", "outboxd recover")
 	w.requirePublished(map[string]int{"whole:second": 1})
-	w.RequirePurge(0, e2e.RowCounts{}, "--dry-run", "--older-than", "100000d")
+	w.RequirePurge(1, e2e.RowCounts{"pending": 1}, "--dry-run")
+	w.Verify(0).RequireCounts(t, "at the stop", map[string]int{"pending": 1})
 
 	w.Run(0, "recover", "--yes")
 	p = w.StartActive()

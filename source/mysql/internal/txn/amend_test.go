@@ -7,21 +7,11 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlogtest"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
-
-// amendingConfig does not publish the column raw.
-func amendingConfig(at position.Position) Config {
-	cfg := testConfig(at)
-	cfg.Amending = &capability.Amending{Columns: func(*source.Table) capability.EventColumns {
-		return capability.EventColumns{ID: "id", Payload: "payload", Published: []string{"id", "k", "payload"}}
-	}}
-	return cfg
-}
 
 func image(id uint64, payload int16, raw string) wire {
 	return binlogtest.OutboxRow(id, "k", binlogtest.SmallJSON(payload), raw)
@@ -49,7 +39,7 @@ func payloadsOf(batches []source.Batch) string {
 func TestUpdatesOfOwnRowsAreAppliedAndNotReported(t *testing.T) {
 	t.Parallel()
 	var altered alteredIDs
-	cfg := amendingConfig(inFile)
+	cfg := testConfig(inFile)
 	cfg.Updates = &altered
 	l := &binlogtest.Log{Offset: 4}
 	batches, _ := feedWithRewinds(t, newTestDecoder(cfg, position.StartExactly(inFile)),
@@ -86,7 +76,7 @@ func TestUpdatesInATransactionThatExceedsTheBuffer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cfg := amendingConfig(inFile)
+			cfg := testConfig(inFile)
 			cfg.BufferLimit, cfg.OnUpdate, cfg.Amending.Lenient = 300, source.UpdateStop, c.lenient
 			d := newTestDecoder(cfg, position.StartExactly(inFile))
 			l := &binlogtest.Log{Offset: 4}
@@ -119,7 +109,7 @@ func TestUpdatesInATransactionThatExceedsTheBuffer(t *testing.T) {
 // A large event is otherwise discarded as it arrives.
 func TestBodyOfAnUpdateIsNeededAfterAnInsert(t *testing.T) {
 	t.Parallel()
-	l, d := &binlogtest.Log{Offset: 4}, newTestDecoder(amendingConfig(inFile), position.StartExactly(inFile))
+	l, d := &binlogtest.Log{Offset: 4}, newTestDecoder(testConfig(inFile), position.StartExactly(inFile))
 	mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap())
 	insert, update := l.OutboxInsert(1), updateOf(l)
 	expect.Equal(t, "needed before the insert", d.NeedsBody(update), false)

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlogtest"
@@ -35,6 +36,9 @@ func testConfig(at position.Position) Config {
 	return Config{
 		Tables: []sqltext.TableName{{Schema: "shop", Name: "outbox"}}, Server: client.Server{MariaDB: at.MariaDB, Collations: collations},
 		BufferLimit: 1 << 30, Logger: zap.NewNop(),
+		Amending: &capability.Amending{Columns: func(*source.Table) capability.EventColumns {
+			return capability.EventColumns{ID: "id", Payload: "payload", Published: []string{"id", "k", "payload"}} // and not raw
+		}},
 	}
 }
 

@@ -136,7 +136,7 @@ func (u Updates) RequireUnmarkedOn(ctx context.Context, db *catalog.Conn, at sou
 }
 
 // wideningStep says how to publish updates. It prints the statement only if the application's updates still work after
-// it: every table has a replica identity, and neither a row filter nor a column list could be at odds with that.
+// it: every table has a replica identity, and no row filter, column list or generated column could be at odds with that.
 func wideningStep(ctx context.Context, db *catalog.Conn) (advice.Advice, error) {
 	const query = `
 		SELECT p.pubupdate,
@@ -148,7 +148,9 @@ func wideningStep(ctx context.Context, db *catalog.Conn) (advice.Advice, error) 
 		       AND NOT EXISTS (
 		         SELECT FROM pg_get_publication_tables(p.pubname::text) t
 		         JOIN pg_class c ON c.oid = t.relid OR c.oid IN (SELECT relid FROM pg_partition_tree(t.relid))
-		         WHERE c.relkind = 'r' AND c.relreplident <> 'f' AND pg_get_replica_identity_index(c.oid) IS NULL)
+		         WHERE c.relkind = 'r' AND (
+		           c.relreplident <> 'f' AND pg_get_replica_identity_index(c.oid) IS NULL
+		           OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attgenerated <> '')))
 		FROM pg_publication p
 		WHERE p.pubname = $1`
 	var hasUpdates, isSafe bool
@@ -162,7 +164,7 @@ func wideningStep(ctx context.Context, db *catalog.Conn) (advice.Advice, error) 
 	case hasUpdates:
 		return advice.Do("Or rely on the publication, which includes updates now."), nil
 	case !isSafe:
-		return advice.Do("Or add update to the publication's publish option. First give each of its tables a primary key that suits any row filter and column list, or the application's UPDATE of that table will fail."), nil
+		return advice.Do("Or add update to the publication's publish option. First give each of its tables a primary key without generated columns that suits any row filter and column list, or the application's UPDATE of that table will fail."), nil
 	}
 	return advice.SQL("Or publish updates, as the publication's owner. The application's UPDATE of a published table then fails if a migration leaves it without a primary key:",
 		fmt.Sprintf("ALTER PUBLICATION %s SET (publish = %s)", pgsql.Quote(db.Publication), pgsql.Literal(operations))), nil
