@@ -111,6 +111,7 @@ func TestReplicaThatLogsNothingIsNotCaughtUp(t *testing.T) {
 
 		// A promoted server needs no choice. It is noticed when that becomes a replica again.
 		replica.StopReplication(t)
+		replica.Exec(t, "CREATE TABLE written_since_the_promotion (id INT PRIMARY KEY)")
 		p = f.StartActive()
 		harness.Eventually(t, "the promoted server is caught up", func() bool { return p.Status()["caught_up"] == true })
 		expect.Equal(t, "warnings on the promoted server", e2e.CountWarnings(p, unlogged), 0)
