@@ -200,6 +200,8 @@ func TestTopicCreation(t *testing.T) {
 		"default group": {options: creates.with(options{c + "default.cleanup.policy": "compact"}),
 			want:  []string{"OUTBOXD_KAFKA_CREATE_TOPICS=true", "OUTBOXD_KAFKA_TOPIC_PARTITIONS=6", "OUTBOXD_KAFKA_TOPIC_REPLICATION=-1"},
 			warns: reasons{c + "default.cleanup.policy": "does not apply"}},
+		"default topic":             {options: creates, want: []string{"OUTBOXD_TOPIC=outbox.event.{aggregate_type}"}},
+		"routed topic":              {options: creates.with(options{"transforms.outbox.route.by.field": "topic"}), want: []string{"-OUTBOXD_TOPIC"}},
 		"disabled on the worker":    {options: creates, worker: "bootstrap.servers=k\n" + c + "enable=false", want: []string{"-OUTBOXD_KAFKA_CREATE_TOPICS"}},
 		"disabled on the connector": {options: creates.with(options{c + "enable": false}), want: []string{"OUTBOXD_KAFKA_CREATE_TOPICS=true"}, warns: reasons{c + "enable": "no effect"}},
 		"a group with more partitions": {options: creates.with(options{c + "groups": "big", c + "big.include": ".*Order", c + "big.partitions": 24}),

@@ -113,3 +113,11 @@ func TestPartsForOtherSettingsShareTheLogins(t *testing.T) {
 	expect.Equal(t, "the user is shared", other.user == p.user, true)
 	expect.Equal(t, "another connector has that identity", New(p.Config).Cluster().Security == p.Cluster().Security, false)
 }
+
+func TestEventuatesIDsOrderItsTiedRows(t *testing.T) {
+	t.Parallel()
+	for preset, compares := range map[string]bool{"eventuate": false, "cap": true, "none": true} {
+		aggregateOf := New(configtest.Load(t, "OUTBOXD_PRESET="+preset)).aggregates(&source.Table{Schema: "public", Name: "outbox"})
+		expect.Equal(t, preset+": keys are compared", aggregateOf != nil, compares)
+	}
+}

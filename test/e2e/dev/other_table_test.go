@@ -63,3 +63,13 @@ func useGrantOnOneTable(f *e2e.Fixture, table string) {
 	source.User = url.UserPassword(user, password)
 	f.Env["OUTBOXD_SOURCE_URL"] = source.String()
 }
+
+func TestDevNeedsNoChoiceOfKeyOrTopic(t *testing.T) {
+	t.Parallel()
+	f := newDevFixture(t, e2e.On("mysql")).WithTopics()
+	f.CommitEvent("existing", 1)
+	f.Exec("ALTER TABLE outbox DROP aggregate_id, ADD topic TEXT")
+	dev := startPublishingDev(f)
+	f.Tail.WaitRecords(t, 1)
+	dev.Stop(t)
+}
