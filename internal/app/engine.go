@@ -55,6 +55,10 @@ func EngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.
 	if o.Development { // a developer's migrations take effect at once
 		today.RefuseMigration = nil
 	}
+	route := routing.WithTenantAdvice(p.Config, router.Route)
+	if !o.Development {
+		route = routing.NewDelays(p.Config).Reject(route)
+	}
 
 	standstill := db.Capabilities().Standstill
 	if o.Development { // it waits until it has caught up
@@ -74,7 +78,7 @@ func EngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.
 
 		AddColumns: newRowPreparer(p, o.Log),
 		Filter:     newFilter(p.Config, router.Router, o.Log),
-		Route:      routing.WithTenantAdvice(p.Config, router.Route),
+		Route:      route,
 		Schemas:    schemas,
 
 		OpenSink:     open,

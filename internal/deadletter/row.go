@@ -16,6 +16,7 @@ type row struct {
 	Tx      string    `json:"transaction"`
 	Index   uint32    `json:"row"`
 	At      time.Time `json:"commit_time"`
+	Loose   bool      `json:"from_table,omitempty"` // At is then the time at which the row was read
 	Columns []column  `json:"columns"`
 }
 
@@ -40,6 +41,7 @@ func encodeRow(r *source.Row) ([]byte, error) {
 		Tx:     r.Tx.ID,
 		Index:  r.Index,
 		At:     r.Tx.CommitAt.UTC(),
+		Loose:  r.Tx.Loose,
 	}
 	for i, c := range r.Table.Columns {
 		if i >= len(r.Values) {
@@ -66,7 +68,7 @@ func decodeRow(value []byte) (source.Row, error) {
 	}
 	r := source.Row{
 		Table: &source.Table{Schema: in.Schema, Name: in.Table},
-		Tx:    &source.Tx{ID: in.Tx, CommitAt: in.At},
+		Tx:    &source.Tx{ID: in.Tx, CommitAt: in.At, Loose: in.Loose},
 		Index: in.Index,
 	}
 	for _, c := range in.Columns {

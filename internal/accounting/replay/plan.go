@@ -275,6 +275,9 @@ func (p *plan) add(ctx context.Context, row *routedRow, key sortkey.Key) error {
 
 	m := &row.message
 	p.adapt(m, row.table)
+	if row.refusal == nil && unverified { // any other row was published before, and so was due
+		row.refusal = p.router.delays.Refusal(&row.Row, true)
+	}
 	if row.refusal == nil {
 		row.refusal = kafka.Validate(p.producer, m)
 	}

@@ -43,6 +43,7 @@ type tableInfo struct {
 type rowRouter struct {
 	cfg    *config.Config
 	router *transform.Router
+	delays *routing.Delays
 	table  *tableInfo // of the previous row
 }
 
@@ -51,7 +52,7 @@ func newRowRouter(c *config.Config) (*rowRouter, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &rowRouter{cfg: c, router: router}, nil
+	return &rowRouter{cfg: c, router: router, delays: routing.NewDelays(c)}, nil
 }
 
 // route converts a row. A rejection is not an error here, but is kept in the result, because it matters only if the

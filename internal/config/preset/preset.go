@@ -1,6 +1,6 @@
 // Package preset holds the event settings for the outbox tables of common frameworks, and recognizes those tables.
 //
-// A preset is only data: every setting is one that a user could set. To add a framework, add an entry to All, a case to
+// A preset is only data, and each of its settings is one that a user could set. To add a framework, add an entry to All, a case to
 // test/e2e/records/preset_test.go and a section to docs/events/frameworks.md.
 package preset
 
@@ -30,7 +30,19 @@ type Preset struct {
 	HostIDs bool
 	// OrderedIDs means that its text ids begin with a time and a counter, so they order rows with one creation time.
 	OrderedIDs bool
+	Delay      Delay // zero if the framework's table has no delayed messages
 }
+
+// Delay says where a framework records that a message is to be sent later.
+type Delay struct {
+	// Column has the time at which the message is due. With Member it has a JSON object instead, whose member is that
+	// time or the delay.
+	Column, Member string
+	InHeaders      bool   // Member belongs to the object's member Headers
+	Created        string // the column with the time from which the delay counts; "" if the due time has a zone
+}
+
+var watermillDelay = Delay{Column: "metadata", Member: "_watermill_delayed_until"}
 
 // All returns the presets, sorted by name.
 func All() []Preset {
@@ -53,6 +65,7 @@ func All() []Preset {
 			Framework: "DotNetCore.CAP",
 			Columns:   []string{"Id", "Name", "Content", "Retries", "Added", "StatusName"},
 			HostIDs:   true,
+			Delay:     Delay{Column: "Content", Member: "cap-delaytime", InHeaders: true, Created: "Added"},
 			Settings: map[string]string{
 				"COLUMN_AGGREGATE_ID": "Content:$.Headers['cap-kafka-key']|nonempty",
 				"ON_NULL_KEY":         "id",
@@ -108,6 +121,7 @@ func All() []Preset {
 			Name:      "masstransit",
 			Framework: "MassTransit",
 			Columns:   []string{"SequenceNumber", "MessageId", "MessageType", "Body", "OutboxId"},
+			Delay:     Delay{Column: "EnqueueTime", Created: "SentTime"},
 			Settings: map[string]string{
 				"COLUMN_ID":        "MessageId",
 				"COLUMN_ROW_ID":    "SequenceNumber",
@@ -151,6 +165,7 @@ func All() []Preset {
 			Name:      "symfony",
 			Framework: "Symfony Messenger",
 			Columns:   []string{"id", "body", "headers", "queue_name"},
+			Delay:     Delay{Column: "available_at", Created: "created_at"},
 			Settings: map[string]string{
 				"COLUMN_PAYLOAD": "body",
 				"COLUMN_HEADERS": "headers",
@@ -161,6 +176,7 @@ func All() []Preset {
 			Name:      "watermill",
 			Framework: "Watermill",
 			Columns:   []string{"offset", "uuid", "payload", "metadata"},
+			Delay:     watermillDelay,
 			Settings: map[string]string{
 				"COLUMN_ID":               "uuid",
 				"COLUMN_ROW_ID":           "offset",
@@ -176,6 +192,7 @@ func All() []Preset {
 			Name:      "watermill-forwarder",
 			Framework: "Watermill's Forwarder",
 			Columns:   []string{"offset", "uuid", "payload", "metadata"},
+			Delay:     watermillDelay,
 			TableHas:  "forwarder",
 			Settings: map[string]string{
 				"COLUMN_ID":          "payload:$.uuid",

@@ -76,6 +76,9 @@ func previewRow(
 	if err != nil {
 		return []preflight.Result{rejectedPreview(row.Table, forOneTenant(p.Config, row.Table, err))}
 	}
+	if refusal := delayRefusal(p.Config, row, now); refusal != nil {
+		return []preflight.Result{rejectedPreview(row.Table, refusal)}
+	}
 
 	parts := recordParts(&m, now, showPayload)
 	if schema := router.Schemas.Describe(m.Value); schema != "" {
@@ -108,6 +111,11 @@ func committedAt(row source.Row, at time.Time) source.Row {
 	tx.CommitAt = at
 	row.Tx = &tx
 	return row
+}
+
+// delayRefusal returns nil unless a row from a table is a delayed message that is not due.
+func delayRefusal(c *config.Config, row source.Row, now time.Time) *sink.Refusal {
+	return routing.NewDelays(c).Refusal(new(committedAt(row, now)), true)
 }
 
 // maxClockSkew is how far a timestamp may be ahead of this host's clock without a warning.

@@ -88,6 +88,9 @@ func tryRecentRows(ctx context.Context, p *wiring.Parts, samples []capability.Ro
 			if err == nil && p.PublishesToKafka() {
 				refusal = kafka.Validate(p.SinkConfig(), &messages[0])
 			}
+			if refusal == nil {
+				refusal = delayRefusal(p.Config, row, now)
+			}
 			switch {
 			case refusal != nil:
 				refusals = append(refusals, refusal)

@@ -272,6 +272,9 @@ func (s *standby) checkNewestRow(ctx context.Context, router routing.EncodingRou
 	if refusal := kafka.Validate(s.parts.SinkConfig(), &m); refusal != nil {
 		return records.own(rejectedPreview(row.Table, refusal))
 	}
+	if refusal := delayRefusal(s.parts.Config, row, time.Now()); refusal != nil && !s.parts.Parks() {
+		return records.own(rejectedPreview(row.Table, refusal))
+	}
 	if s.isParked(m.Topic) {
 		return nil
 	}
