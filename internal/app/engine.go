@@ -76,7 +76,7 @@ func EngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.
 
 		Standstill: standstill,
 
-		AddColumns: newRowPreparer(p, o.Log),
+		AddColumns: newRowPreparer(p, o),
 		Filter:     newFilter(p.Config, router.Router, o.Log),
 		Route:      route,
 		Schemas:    schemas,
@@ -111,11 +111,16 @@ func EngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.
 
 // newRowPreparer returns the engine's AddColumns. That is where a batch may wait for the catalog, so it also looks for
 // large objects.
-func newRowPreparer(p *wiring.Parts, log *zap.Logger) func(context.Context, []source.Row) error {
+func newRowPreparer(p *wiring.Parts, o Options) func(context.Context, []source.Row) error {
 	columns := p.FindNewColumns()
-	largeObjects := p.FindLargeObjects(finding.LogTo(log))
+	largeObjects := p.FindLargeObjects(nil)
+	if o.Development { // it only warns
+		largeObjects = p.FindLargeObjects(finding.LogTo(o.Log))
+	}
 	return func(ctx context.Context, rows []source.Row) error {
-		largeObjects.Watch(ctx, rows)
+		if err := largeObjects.Resolve(ctx, rows); err != nil {
+			return err
+		}
 		return columns.AddTo(ctx, rows)
 	}
 }

@@ -11,11 +11,14 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
 )
 
 const (
@@ -27,9 +30,12 @@ const (
 
 // LargeObjects recognizes a text payload that is only the number of a Postgres large object, which is what Hibernate
 // stores for a String with @Lob. The table's definition does not show that. So if payloads look like such numbers, the
-// catalog is asked whether the objects exist. They may exist by coincidence, so no event is rejected.
+// catalog is asked.
 //
-// Only Watch is safe for concurrent use.
+// Resolve stops publishing, so it needs proof that the object is the row's. Confirm only keeps rows from being purged,
+// and updates may long since have erased that proof, so it asks only whether the objects exist.
+//
+// Only Resolve is safe for concurrent use.
 type LargeObjects struct {
 	parts  *Parts
 	report func(preflight.Result) // called once for a table
@@ -37,45 +43,90 @@ type LargeObjects struct {
 	mu       sync.Mutex
 	payloads map[*source.Table]int // the results of Column
 	tables   map[tenant.Name]*numericTable
+	router   *transform.Router // nil until a payload is a number
 }
 
 // numericTable is a table that has had a number as a payload.
 type numericTable struct {
-	first    uint32 // the first number that Watch has seen
-	seen     int    // by Watch
-	misses   int    // lookups in vain
+	misses   int // lookups of Confirm in vain
 	reported bool
 }
 
-// FindLargeObjects returns a LargeObjects that connects only when it needs to.
+// FindLargeObjects returns a LargeObjects that connects only when it needs to. If report is nil, Resolve returns a
+// fault instead of reporting it.
 func (p *Parts) FindLargeObjects(report func(preflight.Result)) *LargeObjects {
 	return &LargeObjects{parts: p, report: report, payloads: map[*source.Table]int{}, tables: map[tenant.Name]*numericTable{}}
 }
 
-// Watch examines the first number among each table's consecutive rows.
-func (l *LargeObjects) Watch(ctx context.Context, rows []source.Row) {
+// Resolve fails if a row refers to a large object. The log keeps the number after an operator has copied the object
+// into its row, so such a row gets its payload from the table, in place. An error that is no fault is temporary.
+func (l *LargeObjects) Resolve(ctx context.Context, rows []source.Row) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	var numeric map[*source.Table][]*source.Row
 	column := -1
 	for i := range rows {
 		if i == 0 || rows[i].Table != rows[i-1].Table {
 			column = l.Column(rows[i].Table)
 		}
-		number, ok := numberIn(&rows[i], column)
-		if !ok {
-			continue
-		}
-		column = -1 // until the next table
-		t := l.table(rows[i].Table)
-		t.seen++
-		if t.seen == 1 {
-			t.first = number
-		}
-		// The log can show a commit before the catalog does, and a lookup can fail, so it is repeated later.
-		if !t.reported && (t.seen == 1 || t.seen == 10 || t.seen == 1000) {
-			_, _ = l.Confirm(ctx, rows[i].Table, []uint32{t.first})
+		if _, ok := numberIn(&rows[i], column); ok && l.isEvent(&rows[i]) {
+			if numeric == nil {
+				numeric = map[*source.Table][]*source.Row{}
+			}
+			numeric[rows[i].Table] = append(numeric[rows[i].Table], &rows[i])
 		}
 	}
+	for t, rows := range numeric {
+		if err := l.resolveTable(ctx, t, rows); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (l *LargeObjects) isEvent(row *source.Row) bool {
+	if l.router == nil {
+		l.router, _ = routing.NewRouter(l.parts.Config) // Column has found the payload with the same settings
+	}
+	return l.router.Selects(row)
+}
+
+func (l *LargeObjects) resolveTable(ctx context.Context, t *source.Table, rows []*source.Row) error {
+	if l.table(t).reported {
+		return nil
+	}
+	mapping, _ := l.router.Describe(t)
+	idColumn, column := t.Column(mapping.RowID), l.Column(t)
+	payloads := make([]capability.NumericPayload, len(rows))
+	for i, row := range rows {
+		payloads[i].Number, _ = numberIn(row, column)
+		payloads[i].XID = row.Tx.XID
+		if idColumn >= 0 {
+			payloads[i].ID = row.Values[idColumn].Data
+		}
+	}
+
+	db, err := l.parts.NewSource(nil, zap.NewNop())
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	if err := db.Capabilities().FindLargeObjects(ctx, t, idColumn, column, payloads); err != nil {
+		return err
+	}
+	for i, p := range payloads {
+		switch {
+		case p.Content != nil:
+			rows[i].Values[column].Data = p.Content
+		case p.IsObject && l.report != nil:
+			l.warn(t)
+			return nil
+		case p.IsObject:
+			return l.refuse(t, p.Grant)
+		}
+	}
+	return nil
 }
 
 // Number returns a row's payload if that could be the number of a large object.
@@ -117,8 +168,7 @@ func (l *LargeObjects) Confirm(ctx context.Context, table *source.Table, numbers
 		t.misses++
 		return false, nil
 	case !t.reported:
-		t.reported = true
-		l.report(l.describe(table))
+		l.warn(table)
 	}
 	return true, nil
 }
@@ -152,20 +202,35 @@ func (l *LargeObjects) Column(t *source.Table) int {
 	return column
 }
 
-func (l *LargeObjects) describe(t *source.Table) preflight.Result {
+func (l *LargeObjects) refuse(t *source.Table, grant string) error {
+	return message.Refused(nil, l.headline(t), l.conversion(t),
+		advice.SQL("If the application deletes its rows, or outboxd may not read them, also let it read the objects. This grants all of that user's newer ones:", grant),
+		advice.Do("Then start outboxd. It publishes the waiting events with their payloads, in their order."))
+}
+
+// warn reports a table whose numbers may have been published.
+func (l *LargeObjects) warn(t *source.Table) {
+	l.table(t).reported = true
+	l.report(finding.Warn("record.preview", l.headline(t), l.conversion(t),
+		advice.Do("If the numbers were published, send those rows again with `outboxd replay --id ID` or `outboxd replay --since TIME`. They arrive after newer events. With `outboxd dev`, delete the topic and restart it instead."),
+		advice.Do("The numbers stay in the topic, so have consumers skip those records without storing their ids.")))
+}
+
+func (l *LargeObjects) headline(t *source.Table) string {
+	return fmt.Sprintf("column %q of table %s holds the numbers of large objects, which consumers would get instead of the payload", t.Columns[l.Column(t)].Name, t)
+}
+
+// conversion returns the steps that put the payloads into their rows.
+func (l *LargeObjects) conversion(t *source.Table) advice.Advice {
 	quote := func(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
-	column := t.Columns[l.Column(t)].Name
 	convert := fmt.Sprintf("UPDATE %s.%s o SET %s = convert_from(lo_get(m.oid), 'UTF8') FROM pg_largeobject_metadata m WHERE o.%[3]s = m.oid::text",
-		quote(t.Schema), quote(t.Name), quote(column))
+		quote(t.Schema), quote(t.Name), quote(t.Columns[l.Column(t)].Name))
 	if id, _, _ := routing.IDColumns(l.parts.Config)(t); id != "" {
 		convert += " RETURNING o." + quote(id)
 	}
-	return finding.Warn("record.preview",
-		fmt.Sprintf("column %q of table %s holds the numbers of large objects, so consumers get a number instead of the payload", column, t),
+	return advice.Join(
 		advice.Detail("Hibernate stores a String with @Lob that way."),
-		advice.Risk("Only these rows refer to the payloads, so do not delete them or run vacuumlo."),
+		advice.Risk("Nothing is lost while the objects exist, so do not delete them or run vacuumlo until outboxd has published their events."),
 		advice.Do("Remove @Lob. Use a plain String or @JdbcTypeCode(SqlTypes.LONGVARCHAR) for a text column, and @JdbcTypeCode(SqlTypes.JSON) for json or jsonb."),
-		advice.SQL("Once that is deployed, suspend any purging, and copy the payloads into their rows as the application's user:", convert),
-		advice.Do("Publish those rows again with `outboxd replay --id ID` or `outboxd replay --since TIME`. They arrive after newer events. With `outboxd dev`, delete the topic and restart it instead."),
-		advice.Do("The numbers stay in the topic, so have consumers skip those records without storing their ids."))
+		advice.SQL("Once that is deployed, suspend any purging, and copy the payloads into their rows as the application's user:", convert+";"))
 }

@@ -351,5 +351,6 @@ func (s *Source) Capabilities() capability.Source {
 		ServerZones:   s.reader.ServerZones,
 
 		CountLargeObjects: s.reader.CountLargeObjects,
+		FindLargeObjects:  s.reader.FindLargeObjects,
 	}
 }

@@ -71,6 +71,9 @@ type Source struct {
 	// CountLargeObjects returns how many of the numbers identify a large object. It needs no privilege, and is nil on
 	// MySQL.
 	CountLargeObjects func(ctx context.Context, numbers []uint32) (int, error)
+	// FindLargeObjects fills in the results of a table's payloads, up to the first object without content. idColumn may be
+	// -1. It is nil on MySQL.
+	FindLargeObjects func(ctx context.Context, t *source.Table, idColumn, payloadColumn int, payloads []NumericPayload) error
 
 	// ServerZones returns the time zone that the server gives a session by default, in the form of creation.Zones.
 	ServerZones func(context.Context) ([]*time.Location, error)
@@ -107,6 +110,19 @@ type Source struct {
 	// Horizon is postgres.Source.Horizon, whose transaction id lets a recovery skip the rows of older transactions.
 	// It is nil on MySQL, whose rows do not name their transaction.
 	Horizon func(ctx context.Context) (xid uint32, relations []uint32, err error)
+}
+
+// NumericPayload is a row's payload that could be the number of a Postgres large object.
+type NumericPayload struct {
+	Number uint32
+	ID     []byte // of the row
+	XID    uint32 // as in source.Tx
+
+	IsObject bool // the row's transaction has created an object with that number
+	// Content is the payload that was meant: the row's own once it is converted, or the object's if the row is gone and
+	// the role may read the object. Otherwise it is nil.
+	Content []byte
+	Grant   string // for an object without Content: the statement that lets the role read it and its owner's newer ones
 }
 
 // Restart is the result of Source.PlanRestart.

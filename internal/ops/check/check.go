@@ -95,7 +95,7 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	if workingDB != nil {
 		results.add(checkZones(ctx, p, db, tables)...)
 	}
-	p.FindLargeObjects(func(r preflight.Result) { results.add(r) }).Watch(ctx, newest.rows)
+	results.add(checkLargeObjects(ctx, p, newest.rows)...)
 
 	// The other servers, and the stored state.
 	results.add(slices.Concat(servers.brokers(), servers.registry())...)

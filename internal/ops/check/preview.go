@@ -113,6 +113,14 @@ func committedAt(row source.Row, at time.Time) source.Row {
 	return row
 }
 
+// checkLargeObjects fails if a table's newest row refers to a large object, because the next ones will too.
+func checkLargeObjects(ctx context.Context, p *wiring.Parts, newest []source.Row) []preflight.Result {
+	if err := p.FindLargeObjects(nil).Resolve(ctx, newest); fault.Is(err, fault.CodeEventRefused) {
+		return []preflight.Result{finding.Of(preflight.Fail, previewCheck, err)}
+	}
+	return nil // other checks report an unreachable database
+}
+
 // delayRefusal returns nil unless a row from a table is a delayed message that is not due.
 func delayRefusal(c *config.Config, row source.Row, now time.Time) *sink.Refusal {
 	return routing.NewDelays(c).Refusal(new(committedAt(row, now)), true)

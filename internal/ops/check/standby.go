@@ -77,7 +77,8 @@ func Standby(ctx context.Context, p *wiring.Parts, tables []*source.Table) error
 	if err != nil {
 		return err
 	}
-	problems = slices.Concat(problems, checkMigration(p, saved, tables), checkZones(ctx, p, db, tables), servers, s.checkEvents(ctx))
+	problems = slices.Concat(problems, checkMigration(p, saved, tables), checkZones(ctx, p, db, tables), servers, s.checkEvents(ctx),
+		s.checkLargeObjects(ctx, tables))
 	if ctx.Err() != nil { // a check that ran out of time proves nothing
 		return fmt.Errorf("check the settings: %w", ctx.Err())
 	}
@@ -204,6 +205,16 @@ func (s *standby) checkEvents(ctx context.Context) (problems []preflight.Result)
 		problems = append(problems, s.checkNewestRow(ctx, router, row)...)
 	}
 	return problems
+}
+
+// checkLargeObjects finds the payloads that stop this instance, while an earlier release may be publishing their numbers.
+func (s *standby) checkLargeObjects(ctx context.Context, tables []*source.Table) []preflight.Result {
+	objects := s.parts.FindLargeObjects(nil)
+	if !slices.ContainsFunc(tables, func(t *source.Table) bool { return objects.Column(t) >= 0 }) {
+		return nil
+	}
+	rows, _ := s.db.Newest(ctx) // as in checkEvents
+	return checkLargeObjects(ctx, s.parts, rows)
 }
 
 // checkWriteACL tests the ACL for the topics of e, unless the active instance has had to park them.

@@ -24,77 +24,95 @@ func insertPayload(f *e2e.Fixture, aggregate, payload string) string {
 		f.Types[0], aggregate, payload, e2e.PurgeOld)
 }
 
-// For a String with @Lob, Hibernate creates a large object and stores its number. The connector's role may not read it.
-func TestLargeObjectNumbersAreReportedAndKept(t *testing.T) {
+// lob returns an SQL expression that does what Hibernate does for a String with @Lob. The connector's role may not read
+// the object.
+func lob(content string) string { return "lo_from_bytea(0, convert_to('" + content + "', 'UTF8'))" }
+
+func requireValues(f *e2e.Fixture, want ...string) {
+	f.T.Helper()
+	f.Tail.WaitRecords(f.T, len(want))
+	var got []string
+	for _, r := range harness.Records(f.T, f.Topics...) {
+		got = append(got, string(r.Value))
+	}
+	if !slices.Equal(got, want) {
+		f.T.Fatalf("Kafka has %q, want %q", got, want)
+	}
+}
+
+func TestLargeObjectsStopPublishingUntilTheyAreConverted(t *testing.T) {
 	t.Parallel()
-	const content = `{"city": "Köln"}`
-	const lob = "lo_from_bytea(0, convert_to('" + content + "', 'UTF8'))"
 	f := newTextPayloadFixture(t)
-	f.Exec(insertPayload(f, "dev", lob))
+	f.Exec(insertPayload(f, "a", lob("in the snapshot")))
 	command := f.Command("OUTBOXD_SINK=stdout")
 	command.Args = []string{"dev"}
 	dev := harness.Start(t, command)
 	dev.WaitLog(t, largeObjectWarning, 0)
 	dev.Stop(t)
-	f.Exec("TRUNCATE outbox RESTART IDENTITY")
 
-	p := f.StartActive()
-	f.Exec(insertPayload(f, "plain", "'{}'") + "; " + insertPayload(f, "lob", lob)) // in one batch
-	f.Tail.WaitRecords(t, 2)
-	line, _ := p.WaitLog(t, largeObjectWarning, 0)
-	e2e.RequireText(t, line.Text, "@JdbcTypeCode(SqlTypes.LONGVARCHAR)", true)
-	e2e.RequireText(t, line.Msg+fmt.Sprint(line.Fields["fix"]), f.QueryString("SELECT payload FROM outbox WHERE id = 2"), false)
-	p.Stop(t)
-	p = f.StartActive("OUTBOXD_PURGE_AFTER=1d") // a start purges at once
-	p.WaitLog(t, "some rows are not purged", 0)
-	f.WaitRows(e2e.RowCounts{"lob": 1})
-	p.Stop(t)
-	e2e.RequireText(t, f.RunProcess(1, "purge", "--older-than", "1d", "--from-id", "1", "--yes").Log(), largeObjectWarning, true)
-	f.RequireRows("outbox", e2e.RowCounts{"lob": 1})
-
-	problem := f.Problem("record.preview")
+	f.Set("OUTBOXD_START=snapshot", "OUTBOXD_ON_REJECT=skip")
+	problem := e2e.ProblemIn(f.Run(2, "check"), "record.preview")
 	e2e.RequireText(t, problem.Found, largeObjectWarning, true)
-	id := f.QueryString(problem.Commands[0])
-	f.RequirePurge(0, e2e.RowCounts{"altered": 1})
-	f.RequireReplay(0, 1, nil, "--id", id)
-	f.RequireReplay(0, 1, nil, "--since", "2020-01-01T00:00:00Z")
-	var values []string
-	for _, r := range harness.Records(t, f.Topics...) {
-		values = append(values, string(r.Value))
-	}
-	if !slices.Contains(values, content) {
-		t.Errorf("Kafka has %q, want %s among them", values, content)
-	}
+	e2e.RequireExit(t, f.Start(), 4, "event_refused", largeObjectWarning)
+	f.Paste(problem.Commands[0])
+	p := f.StartActive()
+	requireValues(f, "in the snapshot")
+
+	f.Exec(insertPayload(f, "a", lob("Köln")))
+	e2e.RequireExit(t, p, 4, "event_refused", largeObjectWarning, "@JdbcTypeCode(SqlTypes.LONGVARCHAR)")
+	f.Exec("BEGIN; SAVEPOINT s; " + insertPayload(f, "a", lob("in a savepoint")) + "; COMMIT")
+	f.Exec(insertPayload(f, "a", "'plain'"))
+	f.Exec(insertPayload(f, "a", lob("deleted")) + "; DELETE FROM outbox WHERE id = 5")
+	f.Paste(f.CommandsOf(p)[0])
+	p = f.Start()
+	e2e.RequireExit(t, p, 4, "event_refused", largeObjectWarning)
+	f.Paste(f.CommandsOf(p)[1])
+
+	p = f.StartActive()
+	requireValues(f, "in the snapshot", "Köln", "in a savepoint", "plain", "deleted")
+	f.Verify(0, "--wait")
+	p.Stop(t)
 	e2e.RequireText(t, f.Run(0, "check"), largeObjectWarning, false)
-	f.RequirePurge(1, nil)
+	f.RequirePurge(4, nil)
 }
 
-func TestLargeObjectNumbersAreKeptWithoutAComparison(t *testing.T) {
+// An update hides from a snapshot that the object is the row's, so the number is published, as by earlier releases.
+func TestPublishedNumbersOfLargeObjectsAreKept(t *testing.T) {
 	t.Parallel()
-	f := newTextPayloadFixture(t)
-	f.Set("OUTBOXD_SINK=stdout")
-	p := f.StartActive()
-	f.Exec(insertPayload(f, "plain", "'{}'"))
-	f.Exec(insertPayload(f, "lob", "lo_from_bytea(0, '{}')"))
-	harness.Eventually(t, "both events are printed", func() bool {
-		delivered, _ := p.Metric("outboxd_events_delivered_total")
-		return delivered == 2
-	})
-	p.Stop(t)
-	f.RequirePurge(1, e2e.RowCounts{"missing": 1})
+	for _, sink := range []string{"kafka", "stdout"} { // without Kafka there is no comparison
+		f := newTextPayloadFixture(t)
+		f.Set("OUTBOXD_SINK="+sink, "OUTBOXD_START=snapshot")
+		f.Exec(insertPayload(f, "plain", "'{}'") + "; " + insertPayload(f, "lob", lob("content")))
+		f.Exec("UPDATE outbox SET retry_count = 1")
+		p := f.StartActive()
+		f.WaitMetric(p, "outboxd_events_delivered_total", 2)
+		p.Stop(t)
+		purge := f.RunProcess(1, "purge", "--older-than", "1d", "--yes")
+		f.RequireRows("outbox", e2e.RowCounts{"lob": 1})
+		line, _ := purge.WaitLog(t, largeObjectWarning, 0)
+		if sink == "kafka" {
+			f.Paste(harness.CommandsIn(fmt.Sprint(line.Fields["fix"]))[0])
+			f.RequirePurge(0, e2e.RowCounts{"altered": 1})
+			f.RequireReplay(0, 1, nil, "--id", "2")
+			f.RequirePurge(1, nil)
+		}
+	}
 }
 
 func TestNumericPayloadsAreNotTakenForLargeObjects(t *testing.T) {
 	t.Parallel()
 	f := newTextPayloadFixture(t)
 	f.Exec("SELECT lo_create(20001)")
-	p := f.StartActive()
+	f.StartActive().Stop(t)
 	for _, number := range []string{"20000", "20001", "20002"} {
 		f.Exec(insertPayload(f, "number", number))
 	}
-	f.Tail.WaitRecords(t, 3)
+	f.Exec("SELECT lo_create(20002)") // one object is older than its namesake's row, and one is newer
+	p := f.StartActive()
+	requireValues(f, "20000", "20001", "20002")
 	p.Stop(t)
 	e2e.RequireText(t, p.Log()+f.Run(0, "check"), largeObjectWarning, false)
+	f.Exec("SELECT lo_unlink(20002)") // purging keeps the rows if most of the numbers have an object
 	f.RequirePurge(3, nil, "--dry-run")
 	f.Exec("REVOKE SELECT ON pg_largeobject_metadata FROM PUBLIC")
 	f.RequirePurge(3, nil)
