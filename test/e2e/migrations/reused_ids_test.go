@@ -121,3 +121,40 @@ func TestTruncateIsHarmlessIfTheCounterIsNotPublished(t *testing.T) {
 	p.Stop(t)
 	e2e.RequireText(t, p.Log(), "reused", false)
 }
+
+//test:tier nightly
+func TestHeldInstanceContinuesAfterTheRowsAreInsertedAgain(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}).WithTopics().ExactlyOnce()
+	f.EnableCommands()
+	p := f.StartActive("OUTBOXD_ON_STOP=hold")
+	writeNumbered(f, 1)
+	f.Exec("TRUNCATE outbox")
+	writeNumbered(f, 2, 3)
+	f.WaitHeld(p, "event_refused")
+	held, _ := p.WaitLog(t, "held: ", 0)
+	f.Paste(harness.CommandsIn(fmt.Sprint(held.Fields["fix"]))...)
+	if ids := requirePublished(f, 3); ids != 3 {
+		t.Errorf("the 3 events have %d ids", ids)
+	}
+	p.Stop(t)
+}
+
+// A position that is set back reads the same rows again, which is no reuse.
+//
+//test:tier nightly
+func TestRereadingARaisedCounterDoesNotStop(t *testing.T) {
+	e2e.EachParallel(t, mysqlAndMariaDB, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).WithTopics()
+		p := f.StartActive()
+		before := f.PurgeLogEnd()
+		f.Exec("ALTER TABLE outbox AUTO_INCREMENT = 50")
+		writeNumbered(f, 1, 2)
+		requirePublished(f, 2)
+		p.Stop(t)
+		f.Run(0, "checkpoint", "set", "--to", before, "--yes")
+		p = f.StartActive()
+		f.Tail.WaitRecords(t, 4)
+		p.Stop(t)
+	})
+}

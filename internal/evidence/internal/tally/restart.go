@@ -68,7 +68,13 @@ func (c *Counter) HighestIfReused(candidate *source.Row) int64 {
 	l := c.layouts.of(candidate.Table)
 	t := c.tableNamed(l.name)
 	r, hasID := l.rowOf(l.idOf(candidate), l.createdOf(candidate))
-	if t == nil || t.keying.idColumn != l.keying.idColumn || !hasID || !t.mayBeNew(r, candidate.Tx.CommitAt.UnixMicro()) {
+	if t == nil || t.idColumn != l.idColumn || !hasID {
+		return 0
+	}
+	// The log is read again if the position was set back. Within one of MariaDB's seconds, only creation times show that.
+	commit := candidate.Tx.CommitAt.UnixMicro()
+	createdEarlier := r.created != 0 && r.created < t.newestCreated
+	if !t.mayBeNew(r, commit) || (commit == t.lastCommit && createdEarlier) {
 		return 0
 	}
 	i, inside := t.search(r.key)
