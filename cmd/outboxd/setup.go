@@ -7,8 +7,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/ops/check"
+	"github.com/outboxd/outboxd/internal/wiring"
+	"github.com/outboxd/outboxd/source"
 )
 
 func newSetupCommand(p *process) *cobra.Command {
@@ -66,6 +70,10 @@ func (p *process) setup(ctx context.Context, o ops.SetupOptions) error {
 		}
 	}
 
+	o.CheckFirstStart = func(ctx context.Context, parts *wiring.Parts, db wiring.Database, tables []*source.Table, saved checkpoint.Checkpoint, found bool) error {
+		first := check.FirstStart{Parts: parts, Tables: func() []*source.Table { return tables }}
+		return first.Check(ctx, db, saved, found, p.log)
+	}
 	steps, err := ops.Setup(ctx, p.parts, o, p.log) // the completed steps are printed even after an error
 	var text strings.Builder
 	for _, step := range steps {

@@ -25,7 +25,6 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
@@ -39,7 +38,12 @@ type SetupOptions struct {
 	Start  string   // "now" or "snapshot", with or without a last day, also creates the slot and the first position
 	Topics []string // event topics to create
 	DryRun bool     // only print the statements; needs no connection or privileges
+	// CheckFirstStart precedes the first position, and may refuse it. It may be nil.
+	CheckFirstStart FirstStartCheck
 }
+
+// FirstStartCheck is check.FirstStart.Check for the given tables. That package imports this one.
+type FirstStartCheck func(ctx context.Context, p *wiring.Parts, db wiring.Database, tables []*source.Table, saved checkpoint.Checkpoint, found bool) error
 
 // Setup creates missing objects and returns one line for each. It is idempotent.
 // After an error, the lines show how far it got.
@@ -137,7 +141,7 @@ func (s *setup) apply(ctx context.Context, o SetupOptions) error {
 	}
 	editor := Editor{Parts: s.parts, Log: s.log, db: s.connector}
 	return editor.WithStore(ctx, func(ctx context.Context, _ wiring.Database, store capability.Store) error {
-		return s.begin(ctx, store, source.Start(o.Start))
+		return s.begin(ctx, store, o)
 	})
 }
 
@@ -184,7 +188,7 @@ func (s *setup) report(created bool, what string) {
 //
 // It first saves an intent, and only then creates anything on the server. After a crash, the intent tells the next
 // attempt that those objects are its own (invariant I6 in package pipeline).
-func (s *setup) begin(ctx context.Context, store capability.Store, setting source.Start) error {
+func (s *setup) begin(ctx context.Context, store capability.Store, o SetupOptions) error {
 	saved, err := command.LoadCheckpoint(ctx, store, s.parts.Config)
 	if err != nil && !errors.Is(err, checkpoint.ErrNone) {
 		return err
@@ -200,8 +204,11 @@ func (s *setup) begin(ctx context.Context, store capability.Store, setting sourc
 	if err := s.checkCarryover(ctx, saved); err != nil {
 		return err
 	}
-
-	poller.Log(ctx, s.parts, s.connector, s.log)
+	if o.CheckFirstStart != nil {
+		if err := o.CheckFirstStart(ctx, s.parts, s.connector, s.mappings.Tables(), saved, found); err != nil {
+			return err
+		}
+	}
 
 	hadIntent := found // a checkpoint with a position has returned above
 	if !hadIntent {
@@ -209,7 +216,7 @@ func (s *setup) begin(ctx context.Context, store capability.Store, setting sourc
 			return fmt.Errorf("save intent: %w", err)
 		}
 	}
-	start := source.First{Mode: startchoice.FirstMode(setting, hadIntent), Intended: hadIntent, ExactlyOnce: s.parts.Delivery == config.ExactlyOnce}
+	start := source.First{Mode: startchoice.FirstMode(source.Start(o.Start), hadIntent), Intended: hadIntent, ExactlyOnce: s.parts.Delivery == config.ExactlyOnce}
 	pos, err := s.connector.Begin(ctx, start)
 	if err != nil {
 		if fault.Is(err, fault.CodeStartChoice) || start.Mode == source.StartResume && fault.As(err) != nil {

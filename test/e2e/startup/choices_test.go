@@ -44,6 +44,7 @@ func TestFirstStartAsksForTheKeyTheTopicAndTheStartTogether(t *testing.T) {
 		f.Set("OUTBOXD_START=snapshot")
 		e2e.RequireExit(t, f.Start("OUTBOXD_TOPIC={column:kafka_topic}"), 2, "start_choice_needed", "has no key column")
 		e2e.RequireExit(t, f.Start("OUTBOXD_COLUMN_AGGREGATE_ID=none"), 2, "start_choice_needed", "may name the topic")
+		e2e.RequireExit(t, f.RunProcess(2, "setup", "--start", "snapshot"), 2, "start_choice_needed", "has no key column")
 		if f.IsPostgres() {
 			expect.Equal(t, "slots", f.QueryString("SELECT count(*) FROM pg_replication_slots WHERE database = current_database()"), "0")
 		}
