@@ -666,7 +666,7 @@ func TestExamplesOfUsualVariablesAreValid(t *testing.T) {
 	t.Parallel()
 	env := []string{"OUTBOXD_KAFKA_SASL_USERNAME=u", "OUTBOXD_KAFKA_SASL_PASSWORD=p"}
 	for _, v := range usualVariables {
-		env = append(env, v.name+"="+v.example)
+		env = append(env, v.name+"="+strings.Replace(v.example, "YYYY-MM-DD", "2027-01-07", 1))
 	}
 	if _, _, err := Load(env); err != nil {
 		t.Error(err)
