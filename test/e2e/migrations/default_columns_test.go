@@ -27,7 +27,7 @@ func newPlainTable(f *e2e.Fixture) plainTable {
 	f.WithTopics()
 	f.Exec("ALTER TABLE outbox DROP COLUMN aggregate_type")
 	f.Exec("ALTER TABLE outbox RENAME TO " + p.name)
-	f.Set("OUTBOXD_TABLES="+p.name, "OUTBOXD_START="+harness.DatedNow) // on MariaDB, an altered table can look used
+	f.Set("OUTBOXD_TABLES=" + p.name)
 	return p
 }
 

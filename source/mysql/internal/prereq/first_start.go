@@ -80,8 +80,8 @@ func (in *Inspector) tableAtRisk(ctx context.Context, q *client.Session, mode so
 			}
 			return t, true, nil
 		}
-		// The server forgets UPDATE_TIME when it restarts, so an emptied table without a counter can look unused.
-		used, err := q.TableProperty(ctx, t, "IF(AUTO_INCREMENT > 1 OR TABLE_ROWS > 0 OR UPDATE_TIME IS NOT NULL, 'used', '')")
+		// Only a counter is exact. The server forgets UPDATE_TIME when it restarts, and MariaDB also sets it at DDL.
+		used, err := q.TableProperty(ctx, t, "IF(COALESCE(AUTO_INCREMENT > 1, TABLE_ROWS > 0 OR UPDATE_TIME IS NOT NULL), 'used', '')")
 		if err != nil {
 			return t, false, fmt.Errorf("read the statistics of %s: %w", t, err)
 		}
