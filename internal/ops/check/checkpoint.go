@@ -177,7 +177,7 @@ func checkpointResult(saved checkpoint.Checkpoint) preflight.Result {
 				advice.Run("To skip the event instead, run:", skip))
 		case at.Reason == capability.ReasonReusedID:
 			flag(preflight.Warn, fmt.Sprintf("publishing stopped because new events of %s have the ids of published ones", at.Table),
-				advice.Do("Nothing is lost. Follow the fix in the connector's last log line."))
+				advice.Do("Nothing is lost. Follow the fix in the connector's last log line, which each start prints again."))
 		case at.Table == "": // the server cannot send the transaction
 			flag(preflight.Fail,
 				fmt.Sprintf("publishing stopped at the transaction at %s, which cannot be read (%s)", at.ID, at.Reason),

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -62,8 +64,16 @@ func TestTruncateStopsBeforeAReusedID(t *testing.T) {
 		requirePublished(f, 2)
 		e2e.RequireText(t, f.Problem("checkpoint.place").Found, "ids of published ones", true)
 
-		f.Paste(f.CommandsOf(p)...)
+		// Without the copies, a skip passes over nothing.
+		commands := f.CommandsOf(p)
+		statements, skip := commands[:len(commands)-1], commands[len(commands)-1]
+		f.Paste(skip)
+		e2e.RequireExit(t, f.Start(), 4, "event_refused", idsWerePublished, "passed over nothing")
+
+		f.Paste(statements...)
 		writeNumbered(f, 7)
+		f.Paste(statements...) // a second run repeats and reorders nothing
+		f.Paste(skip)
 		p = f.StartActive()
 		if ids := requirePublished(f, 7); ids != 7 {
 			t.Errorf("the 7 events have %d ids", ids)
@@ -72,6 +82,41 @@ func TestTruncateStopsBeforeAReusedID(t *testing.T) {
 		f.Verify(0, "--wait")
 		p.Stop(t)
 		f.RequirePurge(5, nil, "--older-than", "0s")
+	})
+}
+
+//test:tier nightly=mysql
+func TestOnlyUnpublishedRowsAreInsertedAgain(t *testing.T) {
+	e2e.EachParallel(t, mysqlAndMariaDB, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).WithTopics()
+		p := f.StartActive()
+		writeNumbered(f, 1, 2, 3)
+		requirePublished(f, 3)
+		f.Exec("DELETE FROM outbox WHERE id = 3")
+		f.Exec("ALTER TABLE outbox AUTO_INCREMENT = 1, ADD token varchar(36) UNIQUE")
+		writeNumbered(f, 4, 5)
+		f.Exec("UPDATE outbox SET token = id")
+		e2e.RequireExit(t, p, 4, "event_refused", idsWerePublished)
+
+		// The unique column makes the copy fail, and the client goes on.
+		commands := f.CommandsOf(p)
+		session, err := f.DB.SQL().Conn(t.Context())
+		require.NoError(t, "connect", err)
+		defer session.Close()
+		failures := 0
+		for _, statement := range commands[:len(commands)-1] {
+			if _, err := session.ExecContext(t.Context(), statement); err != nil {
+				failures++
+			}
+		}
+		expect.Equal(t, "failed statements", failures, 1)
+		writeNumbered(f, 6)
+
+		f.Exec("ALTER TABLE outbox DROP INDEX token")
+		f.Paste(commands...)
+		p = f.StartActive()
+		expect.Equal(t, "ids of the 6 events", requirePublished(f, 6), 6)
+		p.Stop(t)
 	})
 }
 

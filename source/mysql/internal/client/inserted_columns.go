@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -27,4 +28,15 @@ func (c Catalog) InsertedColumns(ctx context.Context, t sqltext.TableName) (coun
 		return true, nil
 	})
 	return counter, others, err
+}
+
+// LowestID returns the lowest value of a table's indexed column that is at least from, or 0 if there is none.
+func (c Catalog) LowestID(ctx context.Context, t sqltext.TableName, column string, from uint64) (uint64, error) {
+	return withSession(ctx, c.client, func(ctx context.Context, q *Session) (uint64, error) {
+		r, err := q.Query(ctx, fmt.Sprintf("SELECT COALESCE(MIN(%s), 0) FROM %s WHERE %[1]s >= %[3]d", sqltext.QuoteName(column), t, from))
+		if err != nil {
+			return 0, Explain(fmt.Errorf("read the ids of %s: %w", t, err))
+		}
+		return strconv.ParseUint(r.Text(0, 0), 10, 64)
+	})
 }

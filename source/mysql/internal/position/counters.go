@@ -1,8 +1,8 @@
 package position
 
 import (
+	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/outboxd/outboxd/source"
@@ -11,20 +11,20 @@ import (
 )
 
 // Counters has the tables whose AUTO_INCREMENT counter DDL may have set back, and that have had no row since.
-//
-// A table's value is normally 0. Any other means that an operator has skipped its rows, up to the statement that sets
-// its counter to that value.
-type Counters map[sqltext.TableName]uint64
+type Counters map[sqltext.TableName]Counter
 
-// Encode returns "table[:value]" for each table, separated by commas.
+// Counter is what is known of the rows that follow such DDL.
+type Counter struct {
+	From uint64 // their lowest id, or 0 if that is unknown
+	// RaisedTo is 0 unless an operator has skipped those rows. Their copies then have ids from RaisedTo on.
+	RaisedTo uint64
+}
+
+// Encode returns "table:from:raisedTo" for each table, separated by commas.
 func (c Counters) Encode() string {
 	var entries []string
-	for name, raiseTo := range c {
-		entry := encodeName(name)
-		if raiseTo > 0 {
-			entry += ":" + strconv.FormatUint(raiseTo, 10)
-		}
-		entries = append(entries, entry)
+	for name, counter := range c {
+		entries = append(entries, fmt.Sprintf("%s:%d:%d", encodeName(name), counter.From, counter.RaisedTo))
 	}
 	slices.Sort(entries)
 	return strings.Join(entries, ",")
@@ -34,22 +34,13 @@ func (c Counters) Encode() string {
 func ParseCounters(text string) Counters {
 	c := Counters{}
 	for entry := range strings.SplitSeq(text, ",") {
-		table, value, _ := strings.Cut(entry, ":")
-		if name := decodeName(table); name.Name != "" {
-			c[name], _ = strconv.ParseUint(value, 10, 64) // 0 if there is none
+		table, numbers, _ := strings.Cut(entry, ":")
+		var counter Counter
+		if _, err := fmt.Sscanf(numbers, "%d:%d", &counter.From, &counter.RaisedTo); err == nil {
+			c[decodeName(table)] = counter
 		}
 	}
 	return c
-}
-
-// AnySkipped reports whether the rows of some table are skipped.
-func (c Counters) AnySkipped() bool {
-	for _, raiseTo := range c {
-		if raiseTo > 0 {
-			return true
-		}
-	}
-	return false
 }
 
 // CounterMayBeReset implements capability.Source.CounterMayBeReset.

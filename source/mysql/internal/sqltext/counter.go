@@ -19,3 +19,9 @@ func Truncates(text string) bool {
 	l := Lexer{Rest: text}
 	return l.skipPast("TRUNCATE")
 }
+
+// Empties reports whether a DDL statement truncates a whole table.
+func Empties(text string) bool {
+	l := Lexer{Rest: text}
+	return l.skipPast("TRUNCATE") && !l.peek().Is("PARTITION")
+}

@@ -128,16 +128,11 @@ type logOptions struct {
 
 // openLog streams the binlog from a validated start. ctx limits only the opening.
 func (s *Streamer) openLog(ctx context.Context, from position.Start, opts logOptions) (source.Stream, error) {
-	skipUntil, err := skipEnd(ctx, s.Client, from.At)
-	if err != nil {
-		return nil, err
-	}
 	watch := s.watchTenants(opts.elsewhere)
 	c := s.Client.Clone()
 	reader := s.Reader.ForTables(opts.tables)
 	reader.Client = c
 	reader.Decoding.Delivered = opts.delivered
-	reader.Decoding.SkipUntil = skipUntil
 	if watch != nil {
 		reader.Decoding.Tenants = txn.TenantConfig{Selector: watch.selector, Observer: watch, Adding: watch.adding}
 	}
@@ -154,7 +149,10 @@ func (s *Streamer) openLog(ctx context.Context, from position.Start, opts logOpt
 	}
 
 	// The producer reads the dump into batches. The monitor queries the server over a connection of its own.
-	p := &producer{client: c, dump: d, tenants: watch, adding: opts.adding, idleInterval: s.IdleInterval, awaited: s.awaited, reusedID: s.reusedID}
+	p := &producer{client: c, dump: d, tenants: watch, adding: opts.adding, idleInterval: s.IdleInterval, awaited: s.awaited}
+	if s.reusedID != nil {
+		d.Decoder.IDCheck = &idCheck{ctx: streamCtx, producer: p, reusedID: s.reusedID, log: s.Log, lowest: map[sqltext.TableName]uint64{}}
+	}
 	if s.WaitForVisibility {
 		p.gate = newVisibilityGate(c, d.Decoder, s.Log)
 	}

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -34,8 +33,7 @@ type producer struct {
 	tenants      *tenantWatch // nil without patterns
 	adding       bool         // tables are being added, after which the stream is reopened anyway
 	idleInterval time.Duration
-	awaited      func() bool         // reports whether a worker waits for a checkpoint; may be nil
-	reusedID     capability.ReusedID // may be nil
+	awaited      func() bool // reports whether a worker waits for a checkpoint; may be nil
 	batches      chan<- source.Batch
 	closing      <-chan struct{}
 

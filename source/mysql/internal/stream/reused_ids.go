@@ -1,10 +1,13 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
 	"strings"
+
+	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
@@ -12,59 +15,105 @@ import (
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
-	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// raiseBy is how far above the published ids the printed statement sets a counter. That statement ends a skip, and is
-// recognized by its value, so this is a distance that nobody would choose who raises the counter by hand.
-const raiseBy = 1013
+// idCheck implements txn.IDCheck for one stream, whose context is ctx.
+type idCheck struct {
+	ctx      context.Context
+	producer *producer
+	reusedID capability.ReusedID
+	log      *zap.Logger
 
-// checkFirstRow is the decoder's txn.FirstRowCheck.
-func (p *producer) checkFirstRow(ctx context.Context, row source.Row) (*fault.Error, error) {
+	lowest map[sqltext.TableName]uint64 // of the tables that are being skipped: the lowest id from Counter.From on
+}
+
+// WereReplaced goes by the table, and not by the operator's word. The statements of insertAgain delete the originals
+// only once they are copied. So a skip ends at the lowest id that is left, and passes over nothing if the statements
+// have failed or were not run.
+func (c *idCheck) WereReplaced(rows []source.Row, counter position.Counter) (bool, error) {
+	if counter.RaisedTo == 0 {
+		return false, nil
+	}
+	column, _ := c.reusedID(&rows[0])
+	if column == "" {
+		return false, nil
+	}
+	name := sqltext.TableName{Schema: rows[0].Table.Schema, Name: rows[0].Table.Name}
+	lowest, known := c.lowest[name]
+	if !known {
+		var err error
+		if lowest, err = c.producer.client.Catalog().LowestID(c.ctx, name, column, counter.From); err != nil {
+			return false, err
+		}
+	}
+	if lowest < counter.RaisedTo || idOf(&rows[0], column) < counter.From || idOf(&rows[len(rows)-1], column) >= lowest {
+		return false, nil
+	}
+	if !known {
+		c.lowest[name] = lowest
+		c.log.Info("skipping the rows with reused ids", zap.Stringer("table", rows[0].Table), zap.Uint64("from", counter.From), zap.Uint64("below", lowest))
+	}
+	return true, nil
+}
+
+func (c *idCheck) FirstRow(row source.Row, counter position.Counter) (*fault.Error, error) {
 	// The engine counts the rows of a batch before it takes the next. So once it has taken an empty one, it knows every
 	// id before this row.
+	p := c.producer
 	if err := p.flush(); err != nil {
 		return nil, err
 	}
 	if err := p.send(source.Batch{}); err != nil {
 		return nil, err
 	}
-	column, highest := p.reusedID(&row)
+	name := sqltext.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
+	delete(c.lowest, name)
+	column, highest := c.reusedID(&row)
 	if highest == 0 {
 		return nil, nil
 	}
-
-	name := sqltext.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
-	counter, others, err := p.client.Catalog().InsertedColumns(ctx, name)
-	if err != nil || !strings.EqualFold(counter, column) { // the application chooses the ids, or a sequence does
+	numbered, others, err := p.client.Catalog().InsertedColumns(c.ctx, name)
+	if err != nil || !strings.EqualFold(numbered, column) { // the application chooses the ids, or a sequence does
 		return nil, err
 	}
 
-	id := string(row.Values[row.Table.Column(column)].Data)
-	raiseTo := uint64(highest) + raiseBy
+	// Unless the table was emptied, it may have published rows too, which must not be copied. If a lower new id commits
+	// later than this one, the skip does not cover it, and the stream stops there again.
+	id := idOf(&row, column)
+	skip := position.Counter{From: min(id, cmp.Or(counter.From, id)), RaisedTo: uint64(highest) + 1}
+	var futile advice.Advice
+	if skip == counter {
+		futile = advice.Detail("The skip has passed over nothing, because the rows have not been replaced by copies.")
+	}
 	skippable := &source.SkippableError{
-		ID:     row.Table.String() + ":" + id + "-" + strconv.FormatUint(raiseTo, 10),
+		ID:     fmt.Sprintf("%s:%d", row.Table, id),
 		Table:  row.Table.String(),
 		Reason: capability.ReasonReusedID,
-		Behind: p.dump.Decoder.PositionSkipping(name, raiseTo),
+		Behind: p.dump.Decoder.PositionSkipping(name, skip),
 	}
 	return message.Refused(skippable,
-		fmt.Sprintf("a new event of %s has the id %s, but ids up to %d were already published", row.Table, id, highest),
+		fmt.Sprintf("a new event of %s has the id %d, but ids up to %d were already published", row.Table, id, highest),
 		advice.Detail("The table was truncated or replaced, or its AUTO_INCREMENT was lowered. Consumers that deduplicate by id would discard the new events."),
+		futile,
 		advice.Risk("Nothing is lost. The new events have not been published."),
-		advice.SQL("If the table still has their rows, give them new ids. Run this once, in one session, as the table's owner:",
-			insertAgain(name, counter, others, raiseTo)...),
+		advice.SQL("If the table still has their rows, give them new ids. Run this in one session, as the table's owner:",
+			insertAgain(name, numbered, others, skip)...),
 		advice.Run("Then skip the originals:", cmdline.SkipCommand(skippable.ID)),
-		advice.Do("Or, if no consumer remembers the earlier ids, as in a test system, publish the events unchanged: set OUTBOXD_ON_REUSED_IDS=publish.")), nil
+		advice.Do("Or, if they are old events from a dump, or no consumer remembers the earlier ids, publish them unchanged: set OUTBOXD_ON_REUSED_IDS=publish.")), nil
 }
 
-// insertAgain returns the statements that replace a table's rows by copies with ids from raiseTo on. The lock keeps new
+// idOf returns 0 for a value that no counter gives.
+func idOf(row *source.Row, column string) uint64 {
+	id, _ := strconv.ParseUint(string(row.Values[row.Table.Column(column)].Data), 10, 64)
+	return id
+}
+
+// insertAgain returns the statements that replace a table's new rows by copies with higher ids. The lock keeps later
 // events from overtaking the copies. If the insert fails, the delete matches no row.
-func insertAgain(t sqltext.TableName, counter string, others []string, raiseTo uint64) []string {
-	id := sqltext.QuoteName(counter)
+func insertAgain(t sqltext.TableName, numbered string, others []string, counter position.Counter) []string {
+	id := sqltext.QuoteName(numbered)
 	quoted := make([]string, len(others))
 	for i, name := range others {
 		quoted[i] = sqltext.QuoteName(name)
@@ -73,23 +122,11 @@ func insertAgain(t sqltext.TableName, counter string, others []string, raiseTo u
 	original := t.String() + " AS original"
 	return []string{
 		fmt.Sprintf("LOCK TABLES %s WRITE, %s READ;", t, original),
-		fmt.Sprintf("ALTER TABLE %s AUTO_INCREMENT = %d;", t, raiseTo),
+		fmt.Sprintf("ALTER TABLE %s AUTO_INCREMENT = %d;", t, counter.RaisedTo),
 		fmt.Sprintf("SET @last = (SELECT MAX(%s) FROM %s);", id, t),
-		fmt.Sprintf("INSERT INTO %s (%s) SELECT %[2]s FROM %s ORDER BY %s;", t, columns, original, id),
-		fmt.Sprintf("DELETE FROM %s WHERE %s <= @last AND LAST_INSERT_ID() > @last;", t, id),
+		fmt.Sprintf("INSERT INTO %s (%s) SELECT %[2]s FROM %s WHERE %s >= %d ORDER BY %[4]s;", t, columns, original, id, counter.From),
+		fmt.Sprintf("SET @copied = (SELECT MAX(%s) FROM %s) > @last;", id, t),
+		fmt.Sprintf("DELETE FROM %s WHERE %s BETWEEN %d AND @last AND @copied;", t, id, counter.From),
 		"UNLOCK TABLES;",
 	}
-}
-
-// skipEnd returns txn.Config.SkipUntil for a stream that begins at a position.
-func skipEnd(ctx context.Context, c *client.Client, at position.Position) (end binlog.Coordinates, _ error) {
-	if !position.ParseCounters(at.Counters).AnySkipped() {
-		return end, nil
-	}
-	q, err := c.Connect(ctx)
-	if err != nil {
-		return end, err
-	}
-	defer q.Disconnect()
-	return q.BinlogEnd(ctx)
 }

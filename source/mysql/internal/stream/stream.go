@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/replconn"
@@ -53,9 +52,6 @@ func startStream(ctx context.Context, cancel context.CancelFunc, p *producer, m 
 	p.closing = ctx.Done()
 	p.sentAt = time.Now()
 	p.dump.Decoder.Flush = p.flush
-	if p.reusedID != nil {
-		p.dump.Decoder.CheckFirstRow = func(row source.Row) (*fault.Error, error) { return p.checkFirstRow(ctx, row) }
-	}
 	p.awaitVisible = func(b source.Batch) error { return p.gate.pass(ctx, b) }
 
 	go func() {

@@ -34,8 +34,6 @@ type Config struct {
 	BufferLimit int
 	// Delivered, if not nil, identifies rows to omit.
 	Delivered *Delivered
-	// SkipUntil ends an operator's skip of rows with reused ids; see counterTracker. If it is zero, none are skipped.
-	SkipUntil binlog.Coordinates
 	// RenamesOnly makes the decoder ignore rows and only collect the result of Decoder.Renames.
 	RenamesOnly bool
 	// ExpectsResets is for `outboxd dev`: reused ids are no cause for a warning, and resetWatch may end the stream.
@@ -83,9 +81,8 @@ type Decoder struct {
 	Flush func() error
 	// OnXACommit, if not nil, is called when a prepared XA transaction with outbox rows commits.
 	OnXACommit func(id string)
-	// CheckFirstRow, if not nil, receives a table's first row after DDL that may have set its ids back. It may take the
-	// available batches.
-	CheckFirstRow FirstRowCheck
+	// IDCheck may be nil.
+	IDCheck IDCheck
 
 	log         *zap.Logger
 	onUpdate    source.OnUpdate
@@ -137,7 +134,7 @@ func NewDecoder(cfg Config, from position.Start) (*Decoder, error) {
 	d.tenants.start(from.At)
 	d.ddl = newDDLTracker(cfg, &d.Lookup, &d.tables, &d.tenants, d.unlogged)
 
-	d.counters = counterTracker{tables: position.ParseCounters(from.At.Counters), encoded: from.At.Counters, skipUntil: cfg.SkipUntil}
+	d.counters = counterTracker{tables: position.ParseCounters(from.At.Counters), encoded: from.At.Counters}
 
 	d.tx.bufferLimit = cfg.BufferLimit
 	d.batch.delivered = cfg.Delivered

@@ -38,7 +38,7 @@ func (d *Decoder) tableMap(e *binlog.Event) error {
 	}
 
 	switch {
-	case d.wasDelivered(o), d.counters.skips(o.configuredName(), d.tx.header.start):
+	case d.wasDelivered(o):
 		delete(d.tables.byID, id)
 		return nil
 	case !d.tx.isOpen():
@@ -168,13 +168,18 @@ func (d *Decoder) insert(e *binlog.Event) error {
 		}
 	}
 
-	first := len(d.batch.rows)
+	earlier, index, buffered := len(d.batch.pending()), tx.nextIndex, tx.bufferedBytes
 	if err := d.appendRows(t, present, logged, &r); err != nil {
 		return err
 	}
-	if len(d.counters.tables) > 0 && first < len(d.batch.rows) {
-		if err := d.checkCounter(d.batch.rows[first]); err != nil {
+	if added := d.batch.pending()[earlier:]; len(d.counters.tables) > 0 && len(added) > 0 {
+		skipped, err := d.checkCounter(added)
+		if err != nil {
 			return err
+		}
+		if skipped {
+			d.batch.keepPending(earlier)
+			tx.nextIndex, tx.bufferedBytes = index, buffered
 		}
 	}
 	d.enforceBufferLimit()
