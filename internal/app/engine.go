@@ -113,10 +113,8 @@ func EngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.
 // large objects.
 func newRowPreparer(p *wiring.Parts, o Options) func(context.Context, []source.Row) error {
 	columns := p.FindNewColumns()
-	largeObjects := p.FindLargeObjects(nil)
-	if o.Development { // it only warns
-		largeObjects = p.FindLargeObjects(finding.LogTo(o.Log))
-	}
+	largeObjects := p.FindLargeObjects(finding.LogTo(o.Log))
+	largeObjects.WarnsOnly = o.Development
 	return func(ctx context.Context, rows []source.Row) error {
 		if err := largeObjects.Resolve(ctx, rows); err != nil {
 			return err

@@ -1,6 +1,7 @@
 package wiring
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"math"
@@ -37,6 +38,9 @@ const (
 //
 // Only Resolve is safe for concurrent use.
 type LargeObjects struct {
+	// WarnsOnly makes Resolve report a table instead of returning a fault.
+	WarnsOnly bool
+
 	parts  *Parts
 	report func(preflight.Result) // called once for a table
 
@@ -50,10 +54,10 @@ type LargeObjects struct {
 type numericTable struct {
 	misses   int // lookups of Confirm in vain
 	reported bool
+	unseen   []capability.NumericPayload // the last one, if Resolve has to look it up again
 }
 
-// FindLargeObjects returns a LargeObjects that connects only when it needs to. If report is nil, Resolve returns a
-// fault instead of reporting it.
+// FindLargeObjects returns a LargeObjects that connects only when it needs to.
 func (p *Parts) FindLargeObjects(report func(preflight.Result)) *LargeObjects {
 	return &LargeObjects{parts: p, report: report, payloads: map[*source.Table]int{}, tables: map[tenant.Name]*numericTable{}}
 }
@@ -92,7 +96,8 @@ func (l *LargeObjects) isEvent(row *source.Row) bool {
 }
 
 func (l *LargeObjects) resolveTable(ctx context.Context, t *source.Table, rows []*source.Row) error {
-	if l.table(t).reported {
+	state := l.table(t)
+	if state.reported && l.WarnsOnly {
 		return nil
 	}
 	mapping, _ := l.router.Describe(t)
@@ -105,6 +110,7 @@ func (l *LargeObjects) resolveTable(ctx context.Context, t *source.Table, rows [
 			payloads[i].ID = row.Values[idColumn].Data
 		}
 	}
+	payloads = append(payloads, state.unseen...)
 
 	db, err := l.parts.NewSource(nil, zap.NewNop())
 	if err != nil {
@@ -115,15 +121,18 @@ func (l *LargeObjects) resolveTable(ctx context.Context, t *source.Table, rows [
 	if err := db.Capabilities().FindLargeObjects(ctx, t, idColumn, column, payloads); err != nil {
 		return err
 	}
+	state.unseen = nil
+	if last := payloads[len(rows)-1]; last.Unseen && !last.IsObject {
+		state.unseen = []capability.NumericPayload{{Number: last.Number, ID: bytes.Clone(last.ID), XID: last.XID}}
+	}
 	for i, p := range payloads {
 		switch {
-		case p.Content != nil:
+		case p.Content != nil && i < len(rows):
 			rows[i].Values[column].Data = p.Content
-		case p.IsObject && l.report != nil:
-			l.warn(t)
-			return nil
-		case p.IsObject:
+		case p.IsObject && !l.WarnsOnly:
 			return l.refuse(t, p.Grant)
+		case p.IsObject, p.MayBe:
+			l.warn(t)
 		}
 	}
 	return nil
@@ -167,9 +176,8 @@ func (l *LargeObjects) Confirm(ctx context.Context, table *source.Table, numbers
 	case existing <= len(numbers)/2:
 		t.misses++
 		return false, nil
-	case !t.reported:
-		l.warn(table)
 	}
+	l.warn(table)
 	return true, nil
 }
 
@@ -208,8 +216,11 @@ func (l *LargeObjects) refuse(t *source.Table, grant string) error {
 		advice.Do("Then start outboxd. It publishes the waiting events with their payloads, in their order."))
 }
 
-// warn reports a table whose numbers may have been published.
+// warn reports, once, a table whose numbers may have been published.
 func (l *LargeObjects) warn(t *source.Table) {
+	if l.table(t).reported {
+		return
+	}
 	l.table(t).reported = true
 	l.report(finding.Warn("record.preview", l.headline(t), l.conversion(t),
 		advice.Do("If the numbers were published, send those rows again with `outboxd replay --id ID` or `outboxd replay --since TIME`. They arrive after newer events. With `outboxd dev`, delete the topic and restart it instead."),

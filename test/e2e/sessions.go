@@ -99,3 +99,19 @@ func (f *Fixture) SignalSession(id int64, onPostgres, onMySQL string) {
 	}
 	_, _ = f.DB.SQL().ExecContext(f.T.Context(), fmt.Sprintf(statement, id)) // the session may have ended
 }
+
+// SetStandbyNames sets synchronous_standby_names on a Postgres server that the test has to itself, until it ends.
+func (f *Fixture) SetStandbyNames(names string) {
+	f.T.Helper()
+	f.T.Cleanup(f.ResetStandbyNames)
+	f.Exec("ALTER SYSTEM SET synchronous_standby_names = '" + names + "'")
+	f.Exec("SELECT pg_reload_conf()")
+	harness.Eventually(f.T, "the setting is in effect", func() bool { return f.QueryString("SHOW synchronous_standby_names") == names })
+	f.Exec("CHECKPOINT") // the checkpointer tells the other processes whether commits must wait
+}
+
+// ResetStandbyNames lets the commits that wait for a standby go on.
+func (f *Fixture) ResetStandbyNames() {
+	_, _ = f.DB.SQL().Exec("ALTER SYSTEM RESET synchronous_standby_names")
+	_, _ = f.DB.SQL().Exec("SELECT pg_reload_conf()")
+}

@@ -119,6 +119,8 @@ type NumericPayload struct {
 	XID    uint32 // as in source.Tx
 
 	IsObject bool // the row's transaction has created an object with that number
+	MayBe    bool // there is such an object, but an update of the row hides who has created it
+	Unseen   bool // its transaction may be waiting for the stream, so that an object is not visible yet
 	// Content is the payload that was meant: the row's own once it is converted, or the object's if the row is gone and
 	// the role may read the object. Otherwise it is nil.
 	Content []byte

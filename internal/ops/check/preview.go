@@ -113,12 +113,14 @@ func committedAt(row source.Row, at time.Time) source.Row {
 	return row
 }
 
-// checkLargeObjects fails if a table's newest row refers to a large object, because the next ones will too.
-func checkLargeObjects(ctx context.Context, p *wiring.Parts, newest []source.Row) []preflight.Result {
-	if err := p.FindLargeObjects(nil).Resolve(ctx, newest); fault.Is(err, fault.CodeEventRefused) {
-		return []preflight.Result{finding.Of(preflight.Fail, previewCheck, err)}
+// checkLargeObjects fails if a table's newest row refers to a large object, because the next ones will too. It warns if
+// the row may do so.
+func checkLargeObjects(ctx context.Context, p *wiring.Parts, newest []source.Row) (results []preflight.Result) {
+	objects := p.FindLargeObjects(func(r preflight.Result) { results = append(results, r) })
+	if err := objects.Resolve(ctx, newest); fault.Is(err, fault.CodeEventRefused) {
+		results = append(results, finding.Of(preflight.Fail, previewCheck, err))
 	}
-	return nil // other checks report an unreachable database
+	return results // other checks report an unreachable database
 }
 
 // delayRefusal returns nil unless a row from a table is a delayed message that is not due.

@@ -214,7 +214,7 @@ func (s *standby) checkLargeObjects(ctx context.Context, tables []*source.Table)
 		return nil
 	}
 	rows, _ := s.db.Newest(ctx) // as in checkEvents
-	return checkLargeObjects(ctx, s.parts, rows)
+	return onlyFailures(checkLargeObjects(ctx, s.parts, rows))
 }
 
 // checkWriteACL tests the ACL for the topics of e, unless the active instance has had to park them.

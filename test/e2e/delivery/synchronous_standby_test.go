@@ -12,23 +12,11 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-func setStandbyNames(f *e2e.Fixture, names string) {
-	f.T.Helper()
-	f.Exec("ALTER SYSTEM SET synchronous_standby_names = '" + names + "'")
-	f.Exec("SELECT pg_reload_conf()")
-	harness.Eventually(f.T, "the setting is in effect", func() bool { return f.QueryString("SHOW synchronous_standby_names") == names })
-	f.Exec("CHECKPOINT") // the checkpointer tells the other processes whether commits must wait
-}
-
 func TestNoCommitIsAcknowledgedInPlaceOfAStandby(t *testing.T) {
 	e2e.EachExclusive(t, []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}}, func(t *testing.T, v e2e.Variant) {
 		const matches = "synchronous_standby_names matches outboxd"
 		const readers = "SELECT count(*) FROM pg_stat_replication WHERE state IN ('catchup', 'streaming')"
 		f := e2e.NewFixture(t, v).WithTopics().WithShortTimers()
-		t.Cleanup(func() {
-			_, _ = f.DB.SQL().Exec("ALTER SYSTEM RESET synchronous_standby_names")
-			_, _ = f.DB.SQL().Exec("SELECT pg_reload_conf()")
-		})
 		requireWaiting := func(p *harness.Process) {
 			t.Helper()
 			harness.Eventually(t, "the status has the cause and the fix", func() bool {
@@ -50,29 +38,35 @@ func TestNoCommitIsAcknowledgedInPlaceOfAStandby(t *testing.T) {
 		f.Commit(1)
 		f.WaitDelivered()
 
-		setStandbyNames(f, "*")
+		f.SetStandbyNames("*")
 		requireWaiting(p)
 		p.Stop(t)
 		p = f.Start() // an instance that has never worked waits too
 		requireWaiting(p)
 		expect.Equal(t, "the check", f.Problem("pg.synchronous_standbys").Status, preflight.Fail)
 		f.Verify(0)
-		committed := sourcesuite.InBackground(t, f.DB.SQL(),
-			`INSERT INTO outbox (id, aggregate_type, aggregate_id, event_type, payload) VALUES (-1, '`+f.Types[0]+`', 'a', 'created', '{"seq": 1}')`)
+		commit := func(seq int) (wait func()) {
+			return sourcesuite.InBackground(t, f.DB.SQL(), fmt.Sprintf(
+				`INSERT INTO outbox (id, aggregate_type, aggregate_id, event_type, payload) VALUES (%d, '%s', 'a', 'created', '{"seq": %d}')`, seq-10, f.Types[0], seq))
+		}
+		committed := commit(1)
 		requireUnacknowledged()
 
-		setStandbyNames(f, `"rack*1"`) // only a name that is nothing but * matches any
+		f.SetStandbyNames(`"rack*1"`) // only a name that is nothing but * matches any
 		f.Tail.WaitEvents(t, 2)
 		p.WaitReady(t)
 		p.Stop(t)
+		f.SetStandbyNames("")
+		committed()
 
 		// The other fix lets the instance read the log, and it still acknowledges nothing.
 		f.Exec("BEGIN; SET LOCAL synchronous_commit = local; GRANT pg_read_all_stats TO cdc; COMMIT")
 		t.Cleanup(func() {
 			_, _ = f.DB.SQL().Exec("BEGIN; SET LOCAL synchronous_commit = local; REVOKE pg_read_all_stats FROM cdc; COMMIT")
 		})
-		setStandbyNames(f, "*")
+		f.SetStandbyNames("*")
 		p = f.StartActive("OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true")
+		committed = commit(2)
 		requireUnacknowledged()
 
 		standby := f.Start()
@@ -80,7 +74,7 @@ func TestNoCommitIsAcknowledgedInPlaceOfAStandby(t *testing.T) {
 		e2e.RequireText(t, line.Text, matches, true)
 		standby.Stop(t)
 
-		setStandbyNames(f, "")
+		f.SetStandbyNames("")
 		committed()
 		f.Finish(p, "after the waits", 0)
 	})

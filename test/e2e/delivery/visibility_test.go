@@ -15,13 +15,8 @@ func holdCommits(f *e2e.Fixture) (release func()) {
 		_, release = harness.HoldCommits(f.T, f.Service, f.DB.SQL())
 		return release
 	}
-	release = func() {
-		_, _ = f.DB.SQL().Exec("ALTER SYSTEM RESET synchronous_standby_names")
-		_, _ = f.DB.SQL().Exec("SELECT pg_reload_conf()")
-	}
-	f.T.Cleanup(release)
-	setStandbyNames(f, "absent")
-	return release
+	f.SetStandbyNames("absent")
+	return f.ResetStandbyNames
 }
 
 // A wait for visibility survives a restart and outlasts the connections' timeouts.

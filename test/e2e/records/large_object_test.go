@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -76,7 +77,7 @@ func TestLargeObjectsStopPublishingUntilTheyAreConverted(t *testing.T) {
 	f.RequirePurge(4, nil)
 }
 
-// An update hides from a snapshot that the object is the row's, so the number is published, as by earlier releases.
+// An update hides from a snapshot that the object is the row's, so the number is published, with a warning.
 func TestPublishedNumbersOfLargeObjectsAreKept(t *testing.T) {
 	t.Parallel()
 	for _, sink := range []string{"kafka", "stdout"} { // without Kafka there is no comparison
@@ -84,8 +85,10 @@ func TestPublishedNumbersOfLargeObjectsAreKept(t *testing.T) {
 		f.Set("OUTBOXD_SINK="+sink, "OUTBOXD_START=snapshot")
 		f.Exec(insertPayload(f, "plain", "'{}'") + "; " + insertPayload(f, "lob", lob("content")))
 		f.Exec("UPDATE outbox SET retry_count = 1")
+		e2e.RequireText(t, e2e.ProblemIn(f.Run(0, "check"), "record.preview").Found, largeObjectWarning, true)
 		p := f.StartActive()
 		f.WaitMetric(p, "outboxd_events_delivered_total", 2)
+		p.WaitLog(t, largeObjectWarning, 0)
 		p.Stop(t)
 		purge := f.RunProcess(1, "purge", "--older-than", "1d", "--yes")
 		f.RequireRows("outbox", e2e.RowCounts{"lob": 1})
@@ -116,4 +119,26 @@ func TestNumericPayloadsAreNotTakenForLargeObjects(t *testing.T) {
 	f.RequirePurge(3, nil, "--dry-run")
 	f.Exec("REVOKE SELECT ON pg_largeobject_metadata FROM PUBLIC")
 	f.RequirePurge(3, nil)
+}
+
+// The commits wait for the reader here, so it must not wait until it can see their objects.
+func TestLookingForLargeObjectsBlocksNoCommit(t *testing.T) {
+	t.Parallel()
+	harness.Exclusive(t, "postgres")
+	f := newTextPayloadFixture(t)
+	f.Exec(insertPayload(f, "a", "'first'"))
+	command := f.Command("OUTBOXD_SINK=stdout")
+	command.Args = []string{"dev"}
+	dev := harness.Start(t, command)
+	harness.Eventually(t, "dev reads the log", func() bool {
+		return f.QueryString("SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'") == "1"
+	})
+	f.SetStandbyNames("*")
+
+	for _, rows := range []string{"2", "3"} { // the second commit reveals the first one's object
+		committed := sourcesuite.InBackground(t, f.DB.SQL(), insertPayload(f, "a", lob("content")))
+		harness.Eventually(t, "the commit is visible", func() bool { return f.QueryString("SELECT count(*) FROM outbox") == rows })
+		committed()
+	}
+	dev.WaitLog(t, largeObjectWarning, 0)
 }

@@ -37,6 +37,9 @@ func (r *Reader) FindLargeObjects(ctx context.Context, t *source.Table, idColumn
 		return err
 	}
 	defer db.Close()
+	if err := r.awaitObjects(ctx, db, payloads); err != nil {
+		return err
+	}
 	objects, err := findObjects(ctx, db, payloads)
 	if err != nil || len(objects) == 0 {
 		return ignoreDenied(err, "look up large objects")
@@ -61,6 +64,7 @@ func (r *Reader) FindLargeObjects(ctx context.Context, t *source.Table, idColumn
 		}
 		converted := row.payload != nil && string(row.payload) != strconv.FormatUint(uint64(p.Number), 10)
 		p.IsObject = object.belongsTo(p.XID, row, converted)
+		p.MayBe = !p.IsObject && p.XID == 0 && row.xmin != 0 && (object.granted || inOrder(object.xmin, row.xmin))
 		switch {
 		case p.IsObject && converted:
 			p.Content = row.payload
@@ -107,7 +111,6 @@ type currentRow struct {
 // Normally the object has the row's xmin. But a subtransaction has a later number than its parent, and converting the
 // row or granting access to the object gives that a later one. An object that is older than xid is never the row's.
 func (o largeObject) belongsTo(xid uint32, row currentRow, converted bool) bool {
-	inOrder := func(a, b uint32) bool { return int32(b-a) >= 0 } // the numbers wrap around
 	switch {
 	case o.xmin == xid, o.xmin == row.xmin:
 		return true
@@ -117,23 +120,43 @@ func (o largeObject) belongsTo(xid uint32, row currentRow, converted bool) bool 
 	return inOrder(xid, o.xmin) && (o.granted || (row.xmin != 0 && inOrder(o.xmin, row.xmin)))
 }
 
-// findObjects returns the large objects that have the payloads' numbers.
-func findObjects(ctx context.Context, db *catalog.Conn, payloads []capability.NumericPayload) (map[uint32]largeObject, error) {
-	var numbers, xids []uint32
+// inOrder compares the numbers of two transactions, which wrap around.
+func inOrder(a, b uint32) bool { return int32(b-a) >= 0 }
+
+// awaitObjects waits for the payloads' transactions, because the log shows a commit before the catalog does. If the
+// stream can be their synchronous standby, they and all later commits could be waiting for it, so it marks them instead.
+func (r *Reader) awaitObjects(ctx context.Context, db *catalog.Conn, payloads []capability.NumericPayload) error {
+	var xids []uint32
 	for _, p := range payloads {
-		numbers = append(numbers, p.Number)
 		if p.XID != 0 {
 			xids = append(xids, p.XID)
 		}
 	}
-	for visible := len(xids) == 0; !visible; { // the log shows a commit before the catalog does
-		v, err := db.AwaitVisible(ctx, slices.Compact(slices.Clone(xids)))
-		if err != nil && !client.PermissionDenied(err) {
-			return nil, err
+	xids = slices.Compact(xids)
+	for len(xids) > 0 {
+		settings, err := db.ReadSettings(ctx)
+		if err != nil {
+			return err
 		}
-		visible = v.Visible || err != nil
+		if settings.CountsAsStandby(r.Dialer.Client.Application) {
+			for i := range payloads {
+				payloads[i].Unseen = true
+			}
+			break
+		}
+		if v, err := db.AwaitVisible(ctx, xids); v.Visible || err != nil {
+			return ignoreDenied(err, "wait for large objects")
+		}
 	}
+	return nil
+}
 
+// findObjects returns the large objects that have the payloads' numbers.
+func findObjects(ctx context.Context, db *catalog.Conn, payloads []capability.NumericPayload) (map[uint32]largeObject, error) {
+	numbers := make([]uint32, len(payloads))
+	for i, p := range payloads {
+		numbers[i] = p.Number
+	}
 	rows, _ := db.Query(ctx, "SELECT oid, xmin, lomacl IS NOT NULL FROM pg_largeobject_metadata WHERE oid = ANY ($1::oid[])", numbers)
 	objects := map[uint32]largeObject{}
 	var number uint32
