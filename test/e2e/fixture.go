@@ -82,6 +82,16 @@ func (f *Fixture) WithTopics() *Fixture {
 	return f
 }
 
+// WithOwnPrefix is WithTopics, with topics to which no other test's connector could publish. Otherwise their records make
+// a first start on a MySQL table that has had rows look like a lost checkpoint.
+func (f *Fixture) WithOwnPrefix() *Fixture {
+	f.T.Helper()
+	prefix := harness.Unique("own-") + "."
+	f.Set("OUTBOXD_TOPIC=" + prefix + "{aggregate_type}")
+	f.Table.Topic, f.Topics = prefix, []string{prefix + f.Types[0], prefix + f.Types[1]}
+	return f.WithTopics()
+}
+
 // ExactlyOnce configures exactly-once delivery and read_committed consumers. Call it before WithTopics.
 func (f *Fixture) ExactlyOnce() *Fixture {
 	f.Level = checker.Committed

@@ -245,7 +245,9 @@ func TestSnapshotOrder(t *testing.T) {
 				cfg.Snapshot = c.snapshot
 				cfg.URL = withoutTLS(cfg.URL) // handshakes would be most of the test's work
 				s := newSource(t, cfg)
-				closeViewOnCleanup(t, s)
+				if c.code != fault.CodeTableUnusable { // such a table refuses every start
+					closeViewOnCleanup(t, s)
+				}
 				at, err := sourcesuite.TryBegin(t, s, source.StartSnapshot)
 				if c.want == nil {
 					if f := fault.As(err); f == nil || f.Code != c.code || f.Exit != fault.ExitConfig || f.Fix == "" {

@@ -176,7 +176,7 @@ func TestTrialDoesNotTakeTheConnectorsSlot(t *testing.T) {
 	// A slot that nobody has read needs no consent.
 	slot := e2e.DatabaseName(f.DB) + "_unread"
 	f.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", slot)
-	trial.StartActive("OUTBOXD_POSTGRES_SLOT="+slot).Stop(t)
+	trial.StartActive("OUTBOXD_POSTGRES_SLOT=" + slot).Stop(t)
 }
 
 //test:tier nightly=postgres

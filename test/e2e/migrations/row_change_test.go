@@ -19,6 +19,9 @@ func TestStatusUpdatesAreIgnoredSilently(t *testing.T) {
 		f.Table.Topic = f.Topics[0]
 		f.Env["OUTBOXD_TOPIC"] = f.Topics[0]
 		f.WithTopics()
+		if v.Shape == harness.Laravel {
+			f.Set("OUTBOXD_COLUMN_AGGREGATE_ID=none")
+		}
 		p := f.StartActive()
 		f.Commit(30)
 		f.WaitDelivered()

@@ -30,7 +30,7 @@ func TestStatementsOfTheRunbook(t *testing.T) {
 			continue
 		case strings.Contains(block, "pg_"):
 			services = services[:1]
-		case strings.Contains(block, "binlog"), strings.Contains(block, " AFTER "):
+		case strings.Contains(block, "binlog"), strings.Contains(block, " AFTER "), strings.Contains(block, "InnoDB"):
 			services = services[1:]
 		}
 		for _, service := range services {

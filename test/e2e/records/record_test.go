@@ -128,7 +128,7 @@ func requireAliasRecords(f *e2e.Fixture, records []checker.Record) {
 	}
 }
 
-// In a table without aggregate columns, the key is the event ID, with one warning, or a member of the payload.
+// In a table without aggregate columns, the key is the event ID or a member of the payload.
 func TestDerivesKeyWithoutAggregateColumns(t *testing.T) {
 	t.Parallel()
 	newFixture := func(t *testing.T, v e2e.Variant) *e2e.Fixture {
@@ -143,11 +143,11 @@ func TestDerivesKeyWithoutAggregateColumns(t *testing.T) {
 	t.Run("key from the id", func(t *testing.T) {
 		t.Parallel()
 		f := newFixture(t, e2e.WorkerVariants[1])
-		p := f.StartActive()
+		p := f.StartActive("OUTBOXD_COLUMN_AGGREGATE_ID=none")
 		f.Commit(100)
 		f.Finish(p, "no aggregates", 0)
-		if n := e2e.CountWarnings(p, "OUTBOXD_COLUMN_AGGREGATE_ID"); n != 1 {
-			t.Errorf("%d warnings about the missing aggregate id, want 1", n)
+		if n := e2e.CountWarnings(p, "OUTBOXD_COLUMN_AGGREGATE_ID"); n != 0 {
+			t.Errorf("%d warnings about the missing aggregate id, want none", n)
 		}
 	})
 	t.Run("key from the payload", func(t *testing.T) {

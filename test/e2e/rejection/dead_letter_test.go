@@ -240,7 +240,7 @@ func TestStopsWhenParkingIsImpossible(t *testing.T) {
 	f.WithLimitedTopics()
 	p := f.StartActive()
 	f.CommitEvent("poison", 30000)
-	e2e.RequireExit(t, p, 4, "event_refused", "dead-letter topic rejected", "poison")
+	e2e.RequireExit(t, p, 4, "event_refused", "dead-letter topic rejected a write for event")
 	harness.SetTopicConfig(t, deadLetterTopic, "max.message.bytes", "1000000")
 	p = f.StartActive("OUTBOXD_PARK_MAX=1")
 	f.CommitEvent("other", 30000)

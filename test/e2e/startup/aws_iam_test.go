@@ -122,7 +122,11 @@ func TestIAMFailuresNameTheirCause(t *testing.T) {
 			"access_denied", "kafka-cluster:Connect")
 
 		f.Iam.AdvanceClock(16 * time.Minute)
-		p := requireFailure(defaultTLS, "access_denied", "rds-db:connect", "Enable IAM database authentication", cause)
+		unverified := defaultTLS[0] + "?ssl-mode=REQUIRED"
+		if v.IsPostgres() {
+			unverified = defaultTLS[0] + "?sslmode=require"
+		}
+		p := requireFailure([]string{unverified}, "access_denied", "rds-db:connect", "Enable IAM database authentication", cause)
 		if rejections := f.Iam.Rejections(); !slices.Contains(rejections, "the token has expired") {
 			t.Errorf("rejected: %q", rejections)
 		}

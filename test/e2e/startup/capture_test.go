@@ -28,7 +28,7 @@ var (
 //
 //test:tier core=postgres,mysql-nogtid
 func TestReadyMeansCapturedAtFirstStart(t *testing.T) {
-	e2e.EachParallel(t, captureVariants, func(t *testing.T, v e2e.Variant) { testFirstStartCaptures(e2e.NewFixture(t, v).WithTopics()) })
+	e2e.EachParallel(t, captureVariants, func(t *testing.T, v e2e.Variant) { testFirstStartCaptures(e2e.NewFixture(t, v).WithOwnPrefix()) })
 }
 
 //test:tier nightly=mariadb-defaults

@@ -81,12 +81,7 @@ func TestFirstStartResumesWhenKilled(t *testing.T) {
 
 // testKillDuringFirstStart kills the connector at one of three points, chosen by i.
 func testKillDuringFirstStart(t *testing.T, v e2e.Variant, i int) {
-	f := e2e.NewFixture(t, v)
-	// An insert that is rolled back makes a MySQL table look used, so no other test's topic may look like this one's.
-	prefix := harness.Unique("killed-") + "."
-	f.Set("OUTBOXD_TOPIC=" + prefix + "{aggregate_type}")
-	f.Table.Topic, f.Topics = prefix, []string{prefix + f.Types[0], prefix + f.Types[1]}
-	f.WithTopics()
+	f := e2e.NewFixture(t, v).WithOwnPrefix() // an insert that is rolled back makes a MySQL table look used
 	proxy := f.WithProxy()
 	release := func() {}
 	if i%3 == 0 { // an open transaction blocks the starting position, so only the intent is saved
