@@ -290,4 +290,4 @@ func (p *Proof) provenanceOf(t *source.Table, id []byte, created, recordAt time.
 }
 
 // OtherSettingsFix says what to do about Proof.OtherSettings.
-const OtherSettingsFix = "Run the command with the connector's environment. If you have changed a setting or a column, restart the connector first."
+const OtherSettingsFix = "Run the command with the connector's environment. If you have changed a setting or a column, apply the fixes of `outboxd check` and restart the connector first."
