@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -110,7 +111,7 @@ func (l *LargeObjects) resolveTable(ctx context.Context, t *source.Table, rows [
 			payloads[i].ID = row.Values[idColumn].Data
 		}
 	}
-	payloads = append(payloads, state.unseen...)
+	payloads = slices.Concat(payloads, state.unseen)
 
 	db, err := l.parts.NewSource(nil, zap.NewNop())
 	if err != nil {

@@ -125,7 +125,8 @@ func checkLargeObjects(ctx context.Context, p *wiring.Parts, newest []source.Row
 
 // delayRefusal returns nil unless a row from a table is a delayed message that is not due.
 func delayRefusal(c *config.Config, row source.Row, now time.Time) *sink.Refusal {
-	return routing.NewDelays(c).Refusal(new(committedAt(row, now)), true)
+	row = committedAt(row, now)
+	return routing.NewDelays(c).Refusal(&row, true)
 }
 
 // maxClockSkew is how far a timestamp may be ahead of this host's clock without a warning.

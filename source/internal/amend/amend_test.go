@@ -98,7 +98,7 @@ func TestUpdatesOfPendingRows(t *testing.T) {
 		"twins":                  {"1 a {} new, 1 a {} new", "1 a {} new > 1 a one new, 1 a {} new > 1 a one new", "1 a one new, 1 a one new", true},
 		"an earlier row":         {"2 a {} new", "1 - - - > 1 a one new", "2 a {} new", false},
 		"no identity":            {"1 a {} new", "- - - - > 1 a one new", "1 a {} new", false},
-		"an erasure":             {"1 a one new", "1 - - - > 1 NULL NULL done", "1 a one new", false},
+		"an erasure":             {"1 a one new", "1 - - - > 1 NULL NULL done", "1 a one new", false}, //nolint:dupword // two columns
 		"an empty document":      {"1 a {} new", "1 - - - > 1 a one new, 1 - - - > 1 a {} new", "1 a one new", false},
 		"after an erasure":       {"1 a one new", "1 - - - > - - NULL -, 1 - - - > - NULL - -", "1 a one new", false},
 		"an erasure, undone":     {"1 a one new", "1 a one new > 1 b NULL new, 1 b NULL new > 1 b two new", "1 b two new", true},

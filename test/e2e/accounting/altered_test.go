@@ -197,7 +197,7 @@ func TestManyUpdatesKeepNoLaterRow(t *testing.T) {
 		dropKeys(f)
 		f.Exec("ALTER TABLE outbox DROP created_at")
 		f.Exec("ALTER TABLE outbox ADD created_at timestamp NULL")
-		p := f.StartActive()
+		p := f.StartActive("OUTBOXD_START=" + harness.DatedNow) // on MariaDB, an altered table without a counter looks used
 		f.CommitOld("erased", 1100)
 		f.CommitOld("untouched", 400)
 		f.Tail.WaitEvents(t, 1500)

@@ -257,7 +257,7 @@ func (s *shop) waitDelivered() {
 // deliverHistory delivers a month of events, up to yesterday. Kafka keeps those of the last week.
 func (s *shop) deliverHistory() {
 	s.T.Helper()
-	p := s.StartActive()
+	p := s.StartActive("OUTBOXD_START=" + harness.DatedNow) // on MariaDB, a new table with partitions looks used
 	for _, days := range []int{30, 10, 5, 2, 1} {
 		s.age = time.Duration(days) * day
 		s.work()

@@ -150,9 +150,7 @@ func (s *Streamer) openLog(ctx context.Context, from position.Start, opts logOpt
 
 	// The producer reads the dump into batches. The monitor queries the server over a connection of its own.
 	p := &producer{client: c, dump: d, tenants: watch, adding: opts.adding, idleInterval: s.IdleInterval, awaited: s.awaited}
-	if s.reusedID != nil {
-		d.Decoder.IDCheck = &idCheck{ctx: streamCtx, producer: p, reusedID: s.reusedID, log: s.Log, lowest: map[sqltext.TableName]uint64{}}
-	}
+	d.Decoder.IDCheck = s.newIDCheck(streamCtx, p)
 	if s.WaitForVisibility {
 		p.gate = newVisibilityGate(c, d.Decoder, s.Log)
 	}

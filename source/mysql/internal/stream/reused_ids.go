@@ -17,11 +17,11 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/txn"
 )
 
-// idCheck implements txn.IDCheck for one stream, whose context is ctx.
+// idCheck implements txn.IDCheck for one stream.
 type idCheck struct {
-	ctx      context.Context
 	producer *producer
 	reusedID capability.ReusedID
 	log      *zap.Logger
@@ -29,10 +29,25 @@ type idCheck struct {
 	lowest map[sqltext.TableName]uint64 // of the tables that are being skipped: the lowest id from Counter.From on
 }
 
-// WereReplaced goes by the table, and not by the operator's word. The statements of insertAgain delete the originals
+func (s *Streamer) newIDCheck(ctx context.Context, p *producer) *txn.IDCheck {
+	if s.reusedID == nil {
+		return nil
+	}
+	c := &idCheck{producer: p, reusedID: s.reusedID, log: s.Log, lowest: map[sqltext.TableName]uint64{}}
+	return &txn.IDCheck{
+		WereReplaced: func(rows []source.Row, counter position.Counter) (bool, error) {
+			return c.wereReplaced(ctx, rows, counter)
+		},
+		FirstRow: func(row source.Row, counter position.Counter) (*fault.Error, error) {
+			return c.firstRow(ctx, row, counter)
+		},
+	}
+}
+
+// wereReplaced goes by the table, and not by the operator's word. The statements of insertAgain delete the originals
 // only once they are copied. So a skip ends at the lowest id that is left, and passes over nothing if the statements
 // have failed or were not run.
-func (c *idCheck) WereReplaced(rows []source.Row, counter position.Counter) (bool, error) {
+func (c *idCheck) wereReplaced(ctx context.Context, rows []source.Row, counter position.Counter) (bool, error) {
 	if counter.RaisedTo == 0 {
 		return false, nil
 	}
@@ -44,7 +59,7 @@ func (c *idCheck) WereReplaced(rows []source.Row, counter position.Counter) (boo
 	lowest, known := c.lowest[name]
 	if !known {
 		var err error
-		if lowest, err = c.producer.client.Catalog().LowestID(c.ctx, name, column, counter.From); err != nil {
+		if lowest, err = c.producer.client.Catalog().LowestID(ctx, name, column, counter.From); err != nil {
 			return false, err
 		}
 	}
@@ -58,7 +73,7 @@ func (c *idCheck) WereReplaced(rows []source.Row, counter position.Counter) (boo
 	return true, nil
 }
 
-func (c *idCheck) FirstRow(row source.Row, counter position.Counter) (*fault.Error, error) {
+func (c *idCheck) firstRow(ctx context.Context, row source.Row, counter position.Counter) (*fault.Error, error) {
 	// The engine counts the rows of a batch before it takes the next. So once it has taken an empty one, it knows every
 	// id before this row.
 	p := c.producer
@@ -74,7 +89,7 @@ func (c *idCheck) FirstRow(row source.Row, counter position.Counter) (*fault.Err
 	if highest == 0 {
 		return nil, nil
 	}
-	numbered, others, err := p.client.Catalog().InsertedColumns(c.ctx, name)
+	numbered, others, err := p.client.Catalog().InsertedColumns(ctx, name)
 	if err != nil || !strings.EqualFold(numbered, column) { // the application chooses the ids, or a sequence does
 		return nil, err
 	}

@@ -41,7 +41,7 @@ func (d *Decoder) readUpdates(t *table, e *binlog.Event, r binlog.Reader) (onlyO
 	u := &d.updates
 	amends, watches := d.tx.mayAmend(), u.watcher != nil && !d.tx.beforeStart
 	if (!amends && !watches) || t.whyUnreadable != nil {
-		return false, nil
+		return false, nil //nolint:nilerr // an insert into such a table stops the stream
 	}
 	inBefore, logged, err := readColumnBitmap(t, &r)
 	inAfter := r.Bytes(len(inBefore))

@@ -72,7 +72,7 @@ func (d *Decoder) checkCounter(rows []source.Row) (skipped bool, _ error) {
 	name := sqltext.TableName{Schema: rows[0].Table.Schema, Name: rows[0].Table.Name}
 	counter, isFirst := c.tables[name]
 	if !isFirst || d.tx.failAtCommit != nil || d.isRereading(name) {
-		return false, nil
+		return false, nil //nolint:nilerr // the commit returns that fault
 	}
 	if d.IDCheck != nil {
 		if skipped, err := d.IDCheck.WereReplaced(rows, counter); skipped || err != nil {
@@ -90,11 +90,11 @@ func (d *Decoder) checkCounter(rows []source.Row) (skipped bool, _ error) {
 }
 
 // IDCheck examines the rows that follow DDL which may have set their table's ids back. An error is temporary.
-type IDCheck interface {
+type IDCheck struct {
 	// WereReplaced reports whether an operator has skipped the rows of an insert, and the table has copies instead.
-	WereReplaced([]source.Row, position.Counter) (bool, error)
+	WereReplaced func([]source.Row, position.Counter) (bool, error)
 	// FirstRow returns a fault if a row's id shows that the counter has gone back. It may take the available batches.
-	FirstRow(source.Row, position.Counter) (stop *fault.Error, err error)
+	FirstRow func(source.Row, position.Counter) (stop *fault.Error, err error)
 }
 
 // PositionSkipping returns the position before the open transaction, with a table's Counter.

@@ -82,7 +82,7 @@ type Decoder struct {
 	// OnXACommit, if not nil, is called when a prepared XA transaction with outbox rows commits.
 	OnXACommit func(id string)
 	// IDCheck may be nil.
-	IDCheck IDCheck
+	IDCheck *IDCheck
 
 	log         *zap.Logger
 	onUpdate    source.OnUpdate
