@@ -258,13 +258,13 @@ func (m *migration) makeRecoverable(t *testing.T, running *harness.Process) *har
 }
 
 // purgeAll purges with a boundary that includes Debezium's rows.
-func (m *migration) purgeAll(t *testing.T) {
+func (m *migration) purgeAll(t *testing.T, exit int) {
 	t.Helper()
 	boundary := []string{"--from-id", "00000000-0000-0000-0000-000000000000"}
 	if m.ids == "serial" {
 		boundary = []string{"--since", "2020-01-01"}
 	}
-	m.outboxd(t, 0, append([]string{"purge", "--older-than", "0s", "--yes"}, boundary...)...)
+	m.outboxd(t, exit, append([]string{"purge", "--older-than", "0s", "--yes"}, boundary...)...)
 }
 
 // The steps are those of docs/migrate/debezium.md, with a purge and a lost log before the rollback.
@@ -308,7 +308,7 @@ func TestWholeMigration(t *testing.T) {
 			m.verify(t, 0)
 			records = m.expectOnly(t, "the recovery", records, gap)
 
-			m.purgeAll(t)
+			m.purgeAll(t, 0)
 			expect.Equal(t, "rows after the purge", fmt.Sprint(m.rows(t)), "[]")
 
 			p.Stop(t)
@@ -389,7 +389,7 @@ func TestCutoverKeepsUnpublishedAndAlteredRows(t *testing.T) {
 			m.exec(t, "UPDATE outbox SET payload = ? WHERE type IN ('10', '15')", strings.Replace(migrationPayloads[0], `"coupon": null, `, "", 1))
 
 			expect.Contains(t, "verify", m.verify(t, 1), "Differences: 1 missing, 2 altered.")
-			m.purgeAll(t)
+			m.purgeAll(t, 1)
 			expect.Equal(t, "rows after the purge", fmt.Sprint(m.rows(t)), "[1 10 15]")
 		})
 	}
