@@ -146,7 +146,7 @@ var ddlScenarios = []ddlScenario{
 		isFirstSnapshot: true,
 		prepare: func(f *e2e.Fixture) {
 			f.CommitOld("old", ddlRows)
-			f.Env["OUTBOXD_START"] = "snapshot"
+			f.Env["OUTBOXD_START"] = harness.DatedSnapshot // a TRUNCATE may come first, and an emptied table suggests a lost checkpoint
 		}},
 	{name: "resumed-snapshot", table: "outbox", skips: "mysql", args: []string{"run"}, finished: isStreaming, publishesAll: true,
 		prepare: func(f *e2e.Fixture) {
