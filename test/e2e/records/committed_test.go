@@ -94,7 +94,7 @@ func (w writer) requirePublished(want map[string]int) {
 func TestPublishesRowsAsCommitted(t *testing.T) {
 	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql"), e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
 		w := newWriter(t, v, "insert, update, delete")
-		large := "REPEAT(MD5('x'), 10000)"
+		large := "REPEAT('x', 320000)"
 		if w.IsPostgres() {
 			w.run("ALTER TABLE outbox ALTER payload SET STORAGE EXTERNAL")
 			large = "json_build_object('state', 'large', 'fill', " + large + ")"
