@@ -71,7 +71,7 @@ You can also connect your own clients:
 kafka-console-consumer.sh --bootstrap-server 127.0.0.1:%s --topic %s --from-beginning `+
 		`--property print.key=true --property print.headers=true
 
-Or start the Spring Boot example in another terminal, with Java 17 and Maven:
+Or start the Spring Boot example in another terminal, with Java 25 and Maven:
 
 %s
 

@@ -131,7 +131,7 @@ func requireJavaReadsSame(t *testing.T, topics []string) {
 	}, topics...)
 	out, err := exec.CommandContext(t.Context(), "java", args...).Output()
 	if err != nil {
-		t.Fatalf("run the Java client (requires JDK 17 or later): %v", err)
+		t.Fatalf("run the Java client (requires JDK 25): %v", err)
 	}
 	java := strings.Split(strings.TrimSpace(string(out)), "\n")
 	var ours []string

@@ -138,7 +138,7 @@ func produceWithJava(t *testing.T, keys [][]byte, topics []string) {
 		strings.Join(harness.Brokers(t), ","), writeKeys(t, keys),
 	}, topics...)
 	if out, err := exec.CommandContext(t.Context(), "java", args...).CombinedOutput(); err != nil {
-		t.Fatalf("run the Java client (requires JDK 17 or later): %v\n%s", err, out)
+		t.Fatalf("run the Java client (requires JDK 25): %v\n%s", err, out)
 	}
 }
 

@@ -21,7 +21,7 @@ conda_create() { # PREFIX SPEC...
 }
 
 # Without micromamba, use the conda project's rattler library on the machine's Python.
-RATTLER_VERSION=0.28.0
+RATTLER_VERSION=0.30.2
 rattler_fetch() { # ROOT
   python3 -m pip install -q --no-cache-dir --only-binary :all: --target "$1" "py-rattler==$RATTLER_VERSION" || exit
 }

@@ -1,8 +1,8 @@
 # Sourced by ctl: the runtimes, libraries and checkers of the programs in examples/ and test/adoption/.
 
-PYTHON_VERSION=3.13.16
-MYPY_VERSION=2.4.1
-NODE_VERSION=24.16.0
+PYTHON_VERSION=3.15.1
+MYPY_VERSION=2.5.0
+NODE_VERSION=26.10.0
 PHP_SERIES=8.2
 PHP_PACKAGES=(php-codesniffer librdkafka1)
 SYMFONY_PACKAGES=(php-symfony-{doctrine-messenger,serializer,property-access} php-doctrine-dbal)
@@ -40,7 +40,7 @@ framework_tool() {
 adoption_tool() {
   local language=${2%-codecs} program=$checkout/test/adoption/$1/$2 pins root
   case $language in
-  python) pins=$(cat - "$program"/{../python,.}/requirements.txt <<<"$PYTHON_VERSION $MYPY_VERSION") ;;
+  python) pins=$(cat - "$program"/{../python,.}/requirements.txt <<<"$(python_version "$program") $MYPY_VERSION") ;;
   node) pins=$(cat - "$program"/package{,-lock}.json <<<"$NODE_VERSION") ;;
   esac
   root=$CACHE/$1-$2-$(cksum <<<"$pins" | cut -d' ' -f1)
@@ -48,10 +48,17 @@ adoption_tool() {
   echo "$root"
 }
 
-example_python() { # ROOT EXAMPLE
-  local runtime=$CACHE/python-$PYTHON_VERSION
-  cached "$runtime" conda_fetch "$runtime" "python=$PYTHON_VERSION"
+# python_version DIRECTORY: a directory has a .python-version if one of its libraries has no build for the usual one.
+python_version() { if [ -f "$1/.python-version" ]; then cat "$1/.python-version"; else echo "$PYTHON_VERSION"; fi; }
+
+python_venv() { # ROOT VERSION
+  local runtime=$CACHE/python-$2
+  cached "$runtime" conda_fetch "$runtime" "python=$2"
   "$runtime/run/python" -m venv "$1"
+}
+
+example_python() { # ROOT EXAMPLE
+  python_venv "$1" "$(python_version "$2")"
   "$1/bin/pip" install -q --no-cache-dir --only-binary :all: -r "$2/requirements.txt" "mypy==$MYPY_VERSION" ||
     fail "pip could not fetch the libraries of ${2#"$checkout"/}"
 }

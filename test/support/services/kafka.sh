@@ -18,8 +18,7 @@ fetch_jars() { # FOLDER POM MAVEN_OPTION...
 run_maven() {
   local folder=$1 pom=$2; shift 2
   say "fetching ${folder##*/}"
-  JAVA_HOME=$JAVA_ROOT/usr/lib/jvm MAVEN_OPTS="$(java_trust) ${MAVEN_OPTS:-}" "$JAVA_ROOT/usr/bin/mvn" -B -q -f "$pom" -Dmaven.repo.local="$CACHE/maven" "$@" \
-    org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$folder/libs" >&2 ||
+  maven -f "$pom" "$@" "$DEPENDENCY_PLUGIN:copy-dependencies" -DincludeScope=runtime -DoutputDirectory="$folder/libs" ||
     fail "Maven could not fetch the jars of ${folder##*/}"
 }
 

@@ -16,9 +16,7 @@ patroni_root() { echo "$CACHE/patroni-$(cat - "$here/patroni/requirements.txt" <
 patroni_fetch() { postgres_fetch "$1"; cached "$(patroni_root)" patroni_install "$(patroni_root)"; }
 
 patroni_install() { # ROOT
-  local runtime=$CACHE/python-$PYTHON_VERSION
-  cached "$runtime" conda_fetch "$runtime" "python=$PYTHON_VERSION"
-  "$runtime/run/python" -m venv "$1"
+  python_venv "$1" "$PYTHON_VERSION"
   "$1/bin/pip" install -q --no-cache-dir -r "$here/patroni/requirements.txt" || fail "pip could not fetch Patroni"
 }
 

@@ -28,9 +28,7 @@ deserializers_tool() {
 }
 
 deserializers_fetch() { # ROOT REQUIREMENTS
-  local runtime=$CACHE/python-$PYTHON_VERSION
-  cached "$runtime" conda_fetch "$runtime" "python=$PYTHON_VERSION"
-  "$runtime/run/python" -m venv "$1"
+  python_venv "$1" "$PYTHON_VERSION"
   "$1/bin/pip" install -q --no-cache-dir --only-binary :all: -r "$2" || fail "pip could not fetch the libraries of test/platform/registry"
 }
 

@@ -4,10 +4,23 @@
 . "$here/deployment.sh"
 
 TOOLS=(cc avro promtool prometheus pgbouncer helm kubernetes goreleaser compose docker containerd stand-ins machine-252 machine-257 systemd-252 systemd-257 qemu linters actionlint govulncheck deserializers python node java php spring spring-recipes django eventuate modulith symfony consumers-{node,python,python-codecs} orms-{node,python})
-JAVA_ROOT=$CACHE/java-17.0.18
+MAVEN_VERSION=3.10.3
+JAVA_ROOT=$CACHE/java-25.0.2-maven-$MAVEN_VERSION
 
 # A JDK, because some tests run Java source files. kafka-secure needs openssl for its certificates.
-java_fetch() { cached "$JAVA_ROOT" conda_fetch "$JAVA_ROOT" openjdk=17.0.18 maven=3.9.16 'openssl>=3.2,<4'; }
+java_fetch() { cached "$JAVA_ROOT" java_install; }
+
+# conda-forge's Maven is older. It only fetches the pinned one, through the mirrors of the machine's Maven settings.
+java_install() {
+  conda_fetch "$JAVA_ROOT" openjdk=25.0.2 maven=3.9.16 'openssl>=3.2,<4'
+  locked "$CACHE/maven.lock" maven "$DEPENDENCY_PLUGIN:copy" -DoutputDirectory="$JAVA_ROOT" \
+    -Dartifact="org.apache.maven:apache-maven:$MAVEN_VERSION:tar.gz:bin" || fail "could not fetch Maven $MAVEN_VERSION"
+  tar -xzf "$JAVA_ROOT"/apache-maven-*.tar.gz -C "$JAVA_ROOT" --no-same-owner
+  ln -sf "../../apache-maven-$MAVEN_VERSION/bin/mvn" "$JAVA_ROOT/usr/bin/mvn"
+}
+
+DEPENDENCY_PLUGIN=org.apache.maven.plugins:maven-dependency-plugin:3.11.0
+maven() { JAVA_HOME=$JAVA_ROOT/usr/lib/jvm MAVEN_OPTS="$(java_trust) ${MAVEN_OPTS:-}" "$JAVA_ROOT/usr/bin/mvn" -B -q -Dmaven.repo.local="$CACHE/maven" "$@" >&2; }
 
 # do_tool NAME: prints the path of a tool, downloading it first if necessary.
 do_tool() {
@@ -15,8 +28,8 @@ do_tool() {
   case $1 in
   cc) # Go's race detector needs a C compiler
     command -v "$(go env CC)" && return
-    root=$CACHE/gcc-14.3.0
-    cached "$root" conda_fetch "$root" gcc=14.3.0
+    root=$CACHE/gcc-16.2.0
+    cached "$root" conda_fetch "$root" gcc=16.2.0
     echo "$root/usr/bin/gcc" ;;
   linters) # for the scripts; prints the directory of both linters
     root=$CACHE/ruff-0.16.9-shellcheck-0.11.0

@@ -7,7 +7,7 @@
   <properties>
     <debezium.version>3.6.1.Final</debezium.version>
     <kafka.version>4.3.1</kafka.version>
-    <log4j.version>2.25.3</log4j.version>
+    <log4j.version>2.26.1</log4j.version>
   </properties>
   <dependencies>
     <dependency><groupId>org.apache.kafka</groupId><artifactId>connect-runtime</artifactId><version>${kafka.version}</version></dependency>
