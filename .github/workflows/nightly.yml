@@ -53,7 +53,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
       - run: sudo apt-get -qq update && sudo apt-get -qq -y install debian-archive-keyring
       - run: make test-containers
       - if: failure()

@@ -29,7 +29,7 @@ jobs:
   publish:
     needs: [ci, dist]
     runs-on: ubuntu-24.04
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     timeout-minutes: 45
     permissions:
       contents: write

@@ -17,7 +17,7 @@ jobs:
     runs-on: ubuntu-24.04
     container:
       # The test services come from the machine's Debian mirror.
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       # The tests kill servers, whose orphans an init must reap. Several Postgres servers share /dev/shm.
       options: --init --shm-size 2g
     steps:

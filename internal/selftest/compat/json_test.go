@@ -148,7 +148,7 @@ func (w jsonWalker) value(path string, typ types.Type) {
 	case "[]byte":
 		leaf("base64")
 		return
-	case "encoding/json.RawMessage":
+	case "encoding/json/jsontext.Value": // also json.RawMessage
 		leaf("any")
 		return
 	}

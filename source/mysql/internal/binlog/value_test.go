@@ -119,9 +119,9 @@ func TestDecompressValue(t *testing.T) {
 			t.Errorf("%x: %q (%v)", in, got, err)
 		}
 	}
-	wrongSize := binlogtest.Deflate([]byte(long))
+	whole, wrongSize := binlogtest.Deflate([]byte(long)), binlogtest.Deflate([]byte(long))
 	wrongSize[2]++
-	for _, in := range []wire{{0x82}, {0x80}, {0x87, 1, 1, 1, 1, 1, 1, 1}, {0x01, 5}, wrongSize, binlogtest.Deflate([]byte(long))[:20]} {
+	for _, in := range []wire{{0x82}, {0x80}, {0x87, 1, 1, 1, 1, 1, 1, 1}, {0x01, 5}, wrongSize, whole[:len(whole)-1]} {
 		if got, err := decompressValue(in); err == nil {
 			t.Errorf("%x was accepted as %q", in, got)
 		}
