@@ -226,7 +226,7 @@ func TestInterruptedReleasePreservesOrder(t *testing.T) {
 func (r *rig) expectOrdered(n, other int, allowDuplicates bool) {
 	r.t.Helper()
 	last, seen := 0, map[int]int{}
-	for _, id := range strings.Fields(r.topicIDs("t")) {
+	for id := range strings.FieldsSeq(r.topicIDs("t")) {
 		var at int
 		_, _ = fmt.Sscan(id, &at)
 		if seen[at]++; at == other {

@@ -26,10 +26,8 @@ func (r *rig) rejectTopicThenKeys(exists *atomic.Bool, keys ...string) {
 			case !exists.Load():
 				return &sink.Refusal{Reason: "unknown_topic", TopicWide: true, Fix: "create it"}
 			default:
-				for _, key := range keys {
-					if string(m.Key) == key {
-						return &sink.Refusal{Reason: "too_large", Detail: "large", Fix: "raise it"}
-					}
+				if slices.Contains(keys, string(m.Key)) {
+					return &sink.Refusal{Reason: "too_large", Detail: "large", Fix: "raise it"}
 				}
 			}
 			return nil
@@ -209,7 +207,7 @@ func TestInterruptedTopicReleasePreservesOrder(t *testing.T) {
 func (r *rig) expectOrderedByKey(key func(id int) string) {
 	r.t.Helper()
 	last, copies := map[string]int{}, map[int]int{}
-	for _, id := range strings.Fields(r.topicIDs("t")) {
+	for id := range strings.FieldsSeq(r.topicIDs("t")) {
 		var at int
 		_, _ = fmt.Sscan(id, &at)
 		k := key(at)

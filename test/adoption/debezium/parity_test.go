@@ -204,8 +204,7 @@ func (a routerOutput) String() string {
 
 func formatMessage(m sink.Message, err error) string {
 	if err != nil {
-		var rejection *sink.Refusal
-		if errors.As(err, &rejection) {
+		if rejection, ok := errors.AsType[*sink.Refusal](err); ok {
 			return "refused: " + rejection.Reason + ": " + rejection.Detail
 		}
 		return "refused: " + err.Error()

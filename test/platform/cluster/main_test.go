@@ -94,7 +94,7 @@ func proxiedConfig(t *testing.T) (kafka.Config, []*faultproxy.Proxy) {
 	t.Helper()
 	var cfg kafka.Config
 	var all []*faultproxy.Proxy
-	for _, pair := range strings.Split(harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA3_PROXIED"), ",") {
+	for pair := range strings.SplitSeq(harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA3_PROXIED"), ",") {
 		advertised, upstream, _ := strings.Cut(pair, "=")
 		p, err := faultproxy.Listen(advertised, upstream)
 		if err != nil {

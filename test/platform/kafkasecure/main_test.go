@@ -6,6 +6,7 @@ import (
 	"crypto/ecdsa"
 	"crypto/tls"
 	"crypto/x509"
+	"maps"
 	"net"
 	"net/url"
 	"os"
@@ -123,9 +124,7 @@ func writeFile(t testing.TB, path, text string) string {
 // with returns a copy of env with NAME=VALUE settings added. Each name gets the prefix OUTBOXD_KAFKA_.
 func with(env map[string]string, settings ...string) map[string]string {
 	out := map[string]string{}
-	for name, value := range env {
-		out[name] = value
-	}
+	maps.Copy(out, env)
 	for _, s := range settings {
 		name, value, _ := strings.Cut(s, "=")
 		out["OUTBOXD_KAFKA_"+name] = value

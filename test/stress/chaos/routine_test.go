@@ -71,7 +71,7 @@ func (r *run) alterQuota(op kadm.AlterClientQuotaOp) {
 		r.t.Fatal(err)
 	}
 	defer client.Close()
-	entry := kadm.AlterClientQuotaEntry{Entity: kadm.ClientQuotaEntity{{Type: "client-id", Name: kadm.StringPtr("outboxd")}}, Ops: []kadm.AlterClientQuotaOp{op}}
+	entry := kadm.AlterClientQuotaEntry{Entity: kadm.ClientQuotaEntity{{Type: "client-id", Name: new("outboxd")}}, Ops: []kadm.AlterClientQuotaOp{op}}
 	r.await("the quota is changed", func() bool {
 		results, err := kadm.NewClient(client).AlterClientQuotas(r.t.Context(), []kadm.AlterClientQuotaEntry{entry})
 		return err == nil && results[0].Err == nil

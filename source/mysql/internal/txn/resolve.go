@@ -97,8 +97,7 @@ func (c *tableCache) withoutCatalog(o *outbox, m *binlog.TableMap, sameMap bool,
 		return t, err
 	}
 
-	var change client.SchemaChangeError
-	if errors.As(cause, &change) {
+	if change, ok := errors.AsType[client.SchemaChangeError](cause); ok {
 		return c.fromTemplate(o, m, change)
 	}
 	return nil, cause
