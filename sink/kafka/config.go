@@ -92,10 +92,6 @@ type Config struct {
 	//
 	// Deprecated: Use PossibleDuplicates.
 	PossibleRepeat func(events int)
-	// Aside reports whether the events of a missing topic can be parked. It overrides ParkMissingTopics.
-	//
-	// Deprecated: Use ParkMissingTopics.
-	Aside func(ctx context.Context) bool
 	// Last finds the newest checkpoint record. It overrides Checkpoints.
 	//
 	// Deprecated: Use Checkpoints.
@@ -224,8 +220,8 @@ func (c Config) producerConfig(codec sarama.CompressionCodec) producer.Config {
 }
 
 func (c Config) topicsConfig(log *zap.Logger) topics.Config {
-	canPark := c.Aside
-	if canPark == nil && c.ParkMissingTopics {
+	var canPark func(context.Context) bool
+	if c.ParkMissingTopics {
 		canPark = (&deadLetterProbe{cfg: c, log: log}).usable
 	}
 	return topics.Config{

@@ -1,7 +1,6 @@
 package kafkasink
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"time"
@@ -37,7 +36,6 @@ func TestMissingTopicIsRejectedEarlyOnlyIfEventsCanBeParked(t *testing.T) {
 		{"retention limit", kafka.Config{ParkMissingTopics: true}, map[string]string{"retention.ms": "1000"}, false},
 		{"retention limit with ParkRejected", kafka.Config{ParkMissingTopics: true, ParkRejected: true}, map[string]string{"retention.ms": "1000"}, true},
 		{"compacted", kafka.Config{ParkMissingTopics: true, ParkRejected: true}, map[string]string{"cleanup.policy": "compact"}, false},
-		{"deprecated callback", kafka.Config{Aside: func(context.Context) bool { return true }}, nil, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
