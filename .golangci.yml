@@ -387,6 +387,9 @@ linters:
         linters: [errcheck]
         source: "^\\s*defer " # a test's clean-up; what matters is checked before
       - path: (_test\.go|^test/)
+        linters: [errcheck]
+        source: "(^\\s*|case |{ )<-" # it waits for a goroutine to end; staticcheck rejects _ = <-done
+      - path: (_test\.go|^test/)
         linters: [noctx] # a test has its own deadline
       - path: _test\.go
         linters: [unparam] # a test helper keeps its parameter for the next case

@@ -420,7 +420,7 @@ func (s *session) interruptSink(ctx context.Context) <-chan struct{} {
 func (s *session) awaitReader() bool {
 	if !s.readerDone {
 		select {
-		case <-s.readerResult:
+		case <-s.readerResult: //nolint:errcheck // the session has ended for another reason
 			s.readerDone = true
 		case <-time.After(closeTimeout):
 		}

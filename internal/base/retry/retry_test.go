@@ -12,8 +12,8 @@ func TestDelaysDoubleUpToTheLimit(t *testing.T) {
 	t.Parallel()
 	b := NewBackoff(time.Second, 5*time.Second)
 	for range 100 {
-		for _, nominal := range []time.Duration{1, 2, 4, 5, 5} {
-			nominal *= time.Second
+		for _, seconds := range []int{1, 2, 4, 5, 5} {
+			nominal := time.Duration(seconds) * time.Second
 			if d := b.Next(); d < nominal/2 || d > nominal {
 				t.Fatalf("delay %v, want %v to %v", d, nominal/2, nominal)
 			}

@@ -207,8 +207,8 @@ func (s *site) judgeComparison(t *testing.T, report string, unsent map[string]ro
 	t.Helper()
 	differing := map[string][]checker.Record{} // by part
 	for _, r := range records {
-		if tag := string(tags.Find(r.Value)); unsent[tag] != nil {
-			for _, part := range s.differences(report, unsent[tag], r) {
+		if original := unsent[string(tags.Find(r.Value))]; original != nil {
+			for _, part := range s.differences(report, original, r) {
 				differing[part] = append(differing[part], r)
 			}
 		}
