@@ -28,7 +28,10 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
 // engineTimeout limits a call of Config.Instance. That only copies a struct under a lock, so a slower engine is
@@ -41,7 +44,9 @@ var monitoringPaths = []string{"/livez", "/readyz", "/metrics"}
 
 // Config configures a Server. Its functions are called from any goroutine.
 type Config struct {
-	Instance     func() Instance
+	Instance func() Instance
+	// ParkedFix gives Instance.ParkedFix for one or more entries. It may ask the brokers, so no probe calls it. It may be nil.
+	ParkedFix    func([]checkpoint.Parked) advice.Advice
 	Activity     func() Activity // may be nil
 	Source, Sink string          // descriptions for the page, without secrets
 	Tables       []string        // for the page
@@ -218,7 +223,13 @@ func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, http.StatusOK, s.currentStatus())
 }
 
-func (s *Server) currentStatus() Status { return s.limits.status(s.cfg.Instance(), s.cfg.Now()) }
+func (s *Server) currentStatus() Status {
+	in := s.cfg.Instance()
+	if s.cfg.ParkedFix != nil && len(in.Parked) > 0 && in.State == pipeline.Active && in.KafkaOutage == nil {
+		in.ParkedFix = s.cfg.ParkedFix(in.Parked)
+	}
+	return s.limits.status(in, s.cfg.Now())
+}
 
 // requireViewToken accepts the view token as a bearer token or as a basic authentication password, for which a
 // browser can prompt.

@@ -17,11 +17,12 @@ import (
 type commands struct {
 	cfg    *config.Config
 	engine *pipeline.Engine
+	fixes  parkedFixes
 	log    *zap.Logger
 }
 
-func actions(cfg *config.Config, engine *pipeline.Engine, log *zap.Logger) []admin.Action {
-	c := commands{cfg, engine, log}
+func actions(cfg *config.Config, engine *pipeline.Engine, fixes parkedFixes, log *zap.Logger) []admin.Action {
+	c := commands{cfg, engine, fixes, log}
 	return []admin.Action{
 		action("pause", c.pause),
 		action("resume", c.resume),

@@ -43,7 +43,7 @@ func TestActionsAreAudited(t *testing.T) {
 		go func() { done <- e.Run(context.Background(), stop) }()
 		synctest.Wait()
 		core, logs := observer.New(zap.InfoLevel)
-		s := admin.New(admin.Config{Instance: func() admin.Instance { return admin.Instance{} }, ActionToken: c.HTTPToken, Actions: actions(c, e, zap.New(core)), Log: zap.NewNop()})
+		s := admin.New(admin.Config{Instance: func() admin.Instance { return admin.Instance{} }, ActionToken: c.HTTPToken, Actions: actions(c, e, parkedFixes{engine: e}, zap.New(core)), Log: zap.NewNop()})
 		post := func(name, arguments string) int {
 			r := httptest.NewRequest(http.MethodPost, "/actions/"+name, strings.NewReader(`{"actor":"ann@box","reason":"why","arguments":`+arguments+`}`))
 			r.Host, r.RemoteAddr = "localhost", "10.0.0.7:1"
@@ -122,7 +122,7 @@ func TestSkipDoesNotReportTheHoldThatItEnds(t *testing.T) {
 		time.Sleep(time.Second)
 		db.Append(time.Now(), new(int), "a")
 		time.Sleep(time.Second)
-		r, err := commands{configtest.Load(t), e, zap.NewNop()}.skip(t.Context(), admin.Call{}, SkipArguments{ID: "e7"})
+		r, err := commands{cfg: configtest.Load(t), engine: e, log: zap.NewNop()}.skip(t.Context(), admin.Call{}, SkipArguments{ID: "e7"})
 		if err != nil {
 			t.Errorf("skip: %v", err)
 		}

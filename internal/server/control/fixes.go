@@ -2,29 +2,12 @@ package control
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/deadletter/parking"
-	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 )
-
-// parkedFix returns admin.Instance.ParkedFix. It releases all entries, because the id of one may reveal a hidden key.
-func parkedFix(e *pipeline.Engine, entries []checkpoint.Parked) advice.Advice {
-	if len(entries) == 0 {
-		return advice.Advice{}
-	}
-	oldest := slices.MinFunc(entries, func(a, b checkpoint.Parked) int { return a.Since.Compare(b.Since) })
-	fix := e.ParkedFix(&oldest)
-	if last := &fix.Steps[len(fix.Steps)-1]; slices.Equal(last.Commands, []string{parking.ReleaseCommand(oldest.ID)}) {
-		last.Commands = []string{"outboxd parked release --all"}
-	}
-	return fix
-}
 
 // retentionFix returns admin.Instance.RetentionFix.
 func retentionFix(c *config.Config, r source.Retention) advice.Advice {

@@ -64,13 +64,13 @@ type ParkedResult struct {
 // maxShownEvents limits ParkedDetails.Letters.
 const maxShownEvents = 100
 
-func (c commands) listParked(context.Context, admin.Call, struct{}) ([]ParkedEntry, error) {
+func (c commands) listParked(ctx context.Context, _ admin.Call, _ struct{}) ([]ParkedEntry, error) {
 	if err := c.engine.RequireCheckpoint(); err != nil {
 		return nil, err
 	}
-	entries := []ParkedEntry{}
-	for _, p := range c.engine.Parked() {
-		entries = append(entries, c.parkedEntry(p))
+	entries, parked := []ParkedEntry{}, c.engine.Parked()
+	for i, fix := range c.fixes.of(ctx, parked...) {
+		entries = append(entries, parkedEntry(parked[i], fix))
 	}
 	return entries, nil
 }
@@ -94,7 +94,7 @@ func (c commands) showParked(ctx context.Context, _ admin.Call, a ParkedArgument
 	if err != nil {
 		return ParkedDetails{}, err
 	}
-	details := ParkedDetails{ParkedEntry: c.parkedEntry(*entry)}
+	details := ParkedDetails{ParkedEntry: parkedEntry(*entry, c.fixes.of(ctx, *entry)[0])}
 	for i := range letters {
 		details.Letters = append(details.Letters, parkedEvent(&letters[i], payload))
 	}
@@ -141,7 +141,7 @@ func (c commands) findParked(id string) *checkpoint.Parked {
 	return nil
 }
 
-func (c commands) parkedEntry(p checkpoint.Parked) ParkedEntry {
+func parkedEntry(p checkpoint.Parked, fix advice.Advice) ParkedEntry {
 	return ParkedEntry{
 		ID:     p.ID,
 		Topic:  p.Topic,
@@ -151,7 +151,7 @@ func (c commands) parkedEntry(p checkpoint.Parked) ParkedEntry {
 		Detail: p.Detail,
 		Since:  p.Since,
 		Events: p.Events,
-		Steps:  c.engine.ParkedFix(&p).Steps,
+		Steps:  fix.Steps,
 	}
 }
 

@@ -37,7 +37,7 @@ func Serve(
 	}
 
 	log = log.Named("http")
-	cfg := serverConfig(p.Config, version, e, m.Handler(), recent, log)
+	cfg := serverConfig(p, version, e, m.Handler(), recent, log)
 	observed := cfg.Instance
 	cfg.Instance = func() admin.Instance {
 		in := observed()
@@ -64,15 +64,17 @@ func Serve(
 }
 
 func serverConfig(
-	c *config.Config,
+	p *wiring.Parts,
 	version string,
 	e *pipeline.Engine,
 	metrics http.Handler,
 	recent *activity.Recorder,
 	log *zap.Logger,
 ) admin.Config {
+	c, fixes := p.Config, parkedFixes{e, p.Cluster()}
 	return admin.Config{
 		Instance:    func() admin.Instance { return observe(c, version, e, recent) },
+		ParkedFix:   fixes.oldest,
 		Activity:    recent.Snapshot,
 		Source:      c.Source.MaskedURL,
 		Sink:        describeSink(c),
@@ -80,7 +82,7 @@ func serverConfig(
 		Delivery:    c.Delivery,
 		ViewToken:   c.HTTPViewToken,
 		ActionToken: c.HTTPToken,
-		Actions:     actions(c, e, log),
+		Actions:     actions(c, e, fixes, log),
 		Metrics:     metrics,
 		Hosts:       c.HTTPHosts,
 		Log:         log,
@@ -112,7 +114,6 @@ func observe(c *config.Config, version string, e *pipeline.Engine, recent *activ
 		HideKeys:     c.HideKeys,
 		PauseWarning: pauseWarning(c),
 	}
-	in.ParkedFix = parkedFix(e, in.Parked)
 	in.RetentionFix = retentionFix(c, in.Retention)
 	in.Positions = describePositions(in.Status)
 	if s, ok := e.Source.(source.Snapshotter); ok {

@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/activity"
 	"github.com/outboxd/outboxd/internal/server/admin"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/sinktest"
 	"github.com/outboxd/outboxd/source"
@@ -48,7 +49,7 @@ func TestRejectedEventIsReportedOnceAcrossRetries(t *testing.T) {
 		time.Sleep(time.Hour)
 		synctest.Wait()
 
-		server := serverConfig(configtest.Load(t), "v1", engine, nil, recent, zap.NewNop())
+		server := serverConfig(wiring.New(configtest.Load(t)), "v1", engine, nil, recent, zap.NewNop())
 		in := server.Instance()
 		if in.Sessions < 3 {
 			t.Errorf("sessions: got %d, want at least 3", in.Sessions)

@@ -24,6 +24,7 @@ import (
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/activity"
 	"github.com/outboxd/outboxd/internal/server/admin"
+	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/sinktest"
 	"github.com/outboxd/outboxd/source"
@@ -115,7 +116,7 @@ func newInstance(t *testing.T) *instance {
 		BufferEvents: 100, BufferBytes: 1 << 20, CheckpointInterval: time.Second, CheckpointMaxEvents: 50, DrainTimeout: time.Second,
 	})
 	c := configtest.Load(t, "OUTBOXD_HTTP_TOKEN=canary-of-the-token")
-	in.routes = admin.New(serverConfig(c, "v1", in.engine, http.NotFoundHandler(), activity.New(activity.Config{}), zap.NewNop())).Handler()
+	in.routes = admin.New(serverConfig(wiring.New(c), "v1", in.engine, http.NotFoundHandler(), activity.New(activity.Config{}), zap.NewNop())).Handler()
 	return in
 }
 

@@ -1,0 +1,97 @@
+package control
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/sink"
+)
+
+// topicLookupTimeout limits how long an answer to the operator waits for the brokers.
+const topicLookupTimeout = 2 * time.Second
+
+// cluster is the part of kafkaconn.Cluster that parkedFixes uses.
+type cluster interface {
+	TopicIDs(ctx context.Context, names []string) (map[string]string, error)
+	ShortTopics(ctx context.Context, ends map[string][]int64, ifDeleted func(topic string) bool) ([]capability.Shortfall, error)
+}
+
+// parkedFixes says how to get parked entries published.
+//
+// The engine knows only why an entry was parked. A missing topic may have been created since, and a recovery may have
+// restored its events. So the brokers are asked whenever an operator asks about such an entry.
+type parkedFixes struct {
+	engine *pipeline.Engine
+	kafka  cluster
+}
+
+// oldest implements admin.Config.ParkedFix. It releases all entries, because the id of one may reveal a hidden key.
+func (p parkedFixes) oldest(entries []checkpoint.Parked) advice.Advice {
+	oldest := slices.MinFunc(entries, func(a, b checkpoint.Parked) int { return a.Since.Compare(b.Since) })
+	fix := p.of(context.Background(), oldest)[0]
+	if endsWithRelease(fix, &oldest) {
+		fix.Steps[len(fix.Steps)-1].Commands = []string{"outboxd parked release --all"}
+	}
+	return fix
+}
+
+// of returns the fix of each entry.
+func (p parkedFixes) of(ctx context.Context, entries ...checkpoint.Parked) []advice.Advice {
+	fixes := make([]advice.Advice, len(entries))
+	var missing []string
+	for i := range entries {
+		fixes[i] = p.engine.ParkedFix(&entries[i])
+		// Without a release in its fix, the engine looks for the topic itself.
+		if entries[i].Reason == sink.ReasonUnknownTopic && endsWithRelease(fixes[i], &entries[i]) {
+			missing = append(missing, entries[i].Topic)
+		}
+	}
+	if len(missing) == 0 {
+		return fixes
+	}
+
+	created := p.created(ctx, missing)
+	for i, e := range entries {
+		isShort, exists := created[e.Topic]
+		switch release := parking.ReleaseCommand(e.ID); {
+		case !exists || e.Reason != sink.ReasonUnknownTopic:
+		case isShort:
+			fixes[i] = advice.Join(advice.Do("The topic exists now, so it need not be created."), message.DeletedTopicFix, advice.Run("Then run:", release))
+		default:
+			fixes[i] = advice.Run("The topic exists now. To publish the parked events, run:", release)
+		}
+	}
+	return fixes
+}
+
+// created returns those of the topics that exist, and whether each may lack records that it has acknowledged. A release
+// would overtake their events. If the brokers do not answer, no topic is known to exist.
+func (p parkedFixes) created(ctx context.Context, topics []string) (isShort map[string]bool) {
+	ctx, cancel := context.WithTimeout(ctx, topicLookupTimeout)
+	defer cancel()
+	ids, err := p.kafka.TopicIDs(ctx, topics)
+	if err != nil {
+		return nil
+	}
+	ends := map[string][]int64{}
+	for topic := range ids {
+		ends[topic] = p.engine.EndsOf(topic)
+	}
+	short, err := p.kafka.ShortTopics(ctx, ends, func(string) bool { return true })
+	isShort = map[string]bool{}
+	for topic := range ids {
+		isShort[topic] = err != nil || slices.ContainsFunc(short, func(s capability.Shortfall) bool { return s.Topic == topic })
+	}
+	return isShort
+}
+
+func endsWithRelease(fix advice.Advice, e *checkpoint.Parked) bool {
+	return slices.Equal(fix.Steps[len(fix.Steps)-1].Commands, []string{parking.ReleaseCommand(e.ID)})
+}
