@@ -23,11 +23,13 @@ import (
 type offsets struct {
 	ends   ends.Set
 	breaks []*topicBreak // at most one for each topic
+	order  recoveryOrder
 }
 
 // offsetsPrefix begins the stored form. The rest is this in base64:
 //
 //	the breaks as JSON, or nothing if there are none
+//	a tab and the recoveryOrder as JSON, or nothing if it is empty
 //	a newline
 //	the ends; see ends.Set.Append
 //	a CRC-32 of the above, in 4 bytes
@@ -43,7 +45,12 @@ func (o *offsets) encode(store checkpoint.Store) string {
 	if len(o.breaks) > 0 {
 		data = []byte(ledger.JSON(o.breaks))
 	}
-	data = o.ends.Append(append(data, '\n'), offsetsSizeLimit(store))
+	limit := offsetsSizeLimit(store)
+	if order := o.order.encode(); order != "" {
+		data = append(append(data, '\t'), order...)
+		limit += len(order) // it must not displace an end
+	}
+	data = o.ends.Append(append(data, '\n'), limit)
 	if len(data) == 1 {
 		return ""
 	}
@@ -63,9 +70,13 @@ func parseOffsets(text string) (o offsets, _ error) {
 	if err != nil || len(body) == 0 || crc32.ChecksumIEEE(body) != binary.BigEndian.Uint32(data[len(body):]) {
 		return o, errors.New("parse the checkpoint's offsets: their checksum does not fit their content")
 	}
-	breaks, rest, _ := bytes.Cut(body, []byte{'\n'})
+	line, rest, _ := bytes.Cut(body, []byte{'\n'})
+	breaks, order, _ := bytes.Cut(line, []byte{'\t'})
 	if o.ends, err = ends.Parse(rest); err == nil && len(breaks) > 0 {
 		err = json.Unmarshal(breaks, &o.breaks)
+	}
+	if err == nil && len(order) > 0 {
+		err = json.Unmarshal(order, &o.order)
 	}
 	if err != nil {
 		return offsets{}, fmt.Errorf("parse the checkpoint's offsets: %w", err)

@@ -139,6 +139,9 @@ func (r *Recorder) Load(c checkpoint.Checkpoint, ownSave bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.takeReportsLocked()
+	if !r.cfg.Recovering { // an operator may have replaced the position of an unfinished recovery
+		state.offsets.order.Ahead = false
+	}
 	r.state = state
 	r.encodedLedger = c.Ledger
 	r.encodingStale = len(r.unsavedReports)+len(r.unsavedAltered.Tables) > 0
@@ -351,6 +354,9 @@ func (r *Recorder) Count(ctx context.Context, rows []source.Row, pos source.Posi
 	r.mu.Lock()
 	r.updateLedgerLocked() // updates anyGap
 	holdWitness := r.anyGap
+	if r.state.offsets.order.Ahead { // the tally has them already; see PublishedAhead
+		rows = nil
+	}
 	r.mu.Unlock()
 	for n := r.untilNewVersion(rows); n < len(rows); n = r.untilNewVersion(rows) {
 		r.tally.count(rows[:n], "", holdWitness)

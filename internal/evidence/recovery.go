@@ -274,6 +274,7 @@ type Fate int
 // The fates.
 const (
 	Published            Fate = iota // it is published now, and the engine then adds it to the tally
+	PublishedAhead                   // it is published again, ahead of the parked events, and stays in the tally
 	Unchanged                        // it stays delivered, parked or excluded
 	ExcludedAsGap                    // it was never published, and the operator leaves it so
 	ExcludedAsUnverified             // it may have been published, and the operator does not want it sent now
@@ -290,7 +291,7 @@ func (r *Recovery) Settle(row Row, f Finding, fate Fate) {
 	}
 
 	// Purging may delete a delivered row, and an unverified one too if it is given a boundary.
-	if fate == Published {
+	if fate == Published || fate == PublishedAhead {
 		r.notePlace(row, true)
 	} else if fate != Unchanged || f.Status == Delivered || f.Reason == ReasonUnverified {
 		r.notePlace(row, false)
@@ -302,6 +303,9 @@ func (r *Recovery) Settle(row Row, f Finding, fate Fate) {
 	switch fate {
 	case Published: // the engine adds it to the tally
 		r.notePublishedAfterSkim(row)
+	case PublishedAhead: // so the next attempt, if this one is interrupted, still knows that it was acknowledged
+		r.notePublishedAfterSkim(row)
+		r.newTally.Add(row.Table, row.ID, row.Traits)
 	case ExcludedAsGap:
 		t.gap.Add(row.ID, row.Created)
 	case ExcludedAsUnverified:

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
+	"github.com/outboxd/outboxd/source"
 )
 
 // WasPublished reports whether the connector has published a row before, here or elsewhere. Unless by is zero, a record
@@ -22,6 +23,22 @@ func (r *Recovery) WasPublished(row Row) (published bool, by time.Time) {
 		}
 	}
 	return found == tally.Read || (p.state.reportsLosses && p.losses().incidentOf(row) != nil), by
+}
+
+// WasAcknowledgedHere reports whether the topic in which a row belongs today has acknowledged its event. That is so if
+// the row was published with today's settings, and would count as delivered if its record had only expired.
+func (r *Recovery) WasAcknowledgedHere(row Row, f Finding) bool {
+	if row.InLog || f.evidence.wasNeverRead() {
+		return false
+	}
+	v := r.Audit.initialProof.provenanceOf(r.Audit.ensureTable(row.Table).table, row.ID, row.Created, time.Time{})
+	if v.elsewhere || v.foreign || v.unrecorded || v.altered != source.NotMember { // an update may have changed its topic
+		return false
+	}
+	expired := f.evidence
+	expired.Record, expired.Loss = MayBeGone, loss{}
+	verdict := decide(expired)
+	return verdict.Status == Delivered && !verdict.Assumed
 }
 
 // LacksLaterRows reports whether the table may have lost rows that were read after this one.

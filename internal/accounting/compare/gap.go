@@ -17,6 +17,8 @@ type Absence struct {
 	// HasSameIDRecord means that the topic has a record with the row's id, but with contents that no row has. It may be
 	// this row's record, if the row was updated after it was published.
 	HasSameIDRecord bool
+	// GoesAhead means that the row, if it is published, must reach its topic ahead of the parked events.
+	GoesAhead bool
 
 	// These are set only by EachAbsent.
 	Rejected bool // the row cannot become a record
@@ -30,11 +32,25 @@ type Absence struct {
 type Selector interface {
 	// Delivered is called for each row that has a record, before the other methods.
 	Delivered(evidence.Row) error
-	// WasSent reports whether a row was delivered although its record is gone, or is parked. It changes nothing.
-	WasSent(Absence) (delivered, parked bool)
+	// Preview returns what Absent will find. It changes nothing.
+	Preview(Absence) Prospect
 	// Absent is called once for each row without a record.
 	Absent(Absence) (Choice, error)
 }
+
+// A Prospect is what a row without a record means for the order of the other rows of its key.
+type Prospect int
+
+// The prospects.
+const (
+	Unsent  Prospect = iota // it stays unpublished, unless the operator decides otherwise
+	WasSent                 // it was delivered, although its record is gone
+	IsParked
+	// WasLost means that its topic has acknowledged it, and that it is published again or Doubtful. No parked event
+	// held it back then, so none has to now.
+	WasLost
+	IsDue // it is published, and has never been in its topic or may not have been
+)
 
 // Choice is what a Selector does with a row without a record.
 type Choice int
@@ -64,6 +80,10 @@ type GapOptions struct {
 	// PreferTable applies to a row that was added from both the table and the log. If it is set, the Selector gets the
 	// table's version of that row, and otherwise the log's.
 	PreferTable bool
+	// AnyParked means that some events are parked. Only then does a row go ahead of them; see Absence.GoesAhead.
+	AnyParked bool
+	// MayReorder means that the operator allows rows to follow later events. One whose topic does not exist is then parked.
+	MayReorder bool
 	// RanksCanRepeat means that some rows of a table have equal ranks. Only then does FindGap look for absent rows
 	// that tie, which takes memory.
 	RanksCanRepeat bool

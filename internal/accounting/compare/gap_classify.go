@@ -31,7 +31,7 @@ func seriesOf(key topicKey, table int64, inLog bool) series {
 	return series{key, table}
 }
 
-// ranks holds the highest delivered rank of each series.
+// ranks holds a rank for each series, such as the highest delivered one.
 type ranks map[series]int64
 
 func (last ranks) raise(s series, rank int64) {
@@ -40,11 +40,18 @@ func (last ranks) raise(s series, rank int64) {
 	}
 }
 
+func (first ranks) lower(s series, rank int64) {
+	if lowest, ok := first[s]; !ok || rank < lowest {
+		first[s] = rank
+	}
+}
+
 // shardState is what classifyShard knows about the keys of one shard.
 type shardState struct {
 	replaced map[topicKey]bool // the keys whose older records compaction had a reason to remove
-	last     ranks
-	parked   ranks // an event that is published now would be parked behind these
+	last     ranks             // the highest delivered ones
+	parked   ranks             // the highest parked ones; an event that does not go ahead is parked behind these
+	maxAhead ranks             // no row above these goes ahead of the parked events; see goesAhead
 
 	// Conflicts are collected twice, because an operator may decide to publish the doubtful rows too.
 	published    *conflictFinder // for the rows that the Selector publishes
@@ -59,19 +66,20 @@ func (f *gapFinder) classifyShard(each spill.Entries) error {
 	if err != nil {
 		return err
 	}
-	last, parked, delivered, err := f.readDelivered(each, replaced)
+	shard := &shardState{
+		replaced:     replaced,
+		last:         ranks{},
+		parked:       ranks{},
+		maxAhead:     ranks{},
+		published:    f.newConflictFinder(&f.gap.Conflicts),
+		withDoubtful: f.newConflictFinder(&f.gap.WithDoubtful),
+	}
+	delivered, err := f.readDelivered(each, shard)
 	if err != nil {
 		return err
 	}
 	f.testSortKeys(delivered)
 
-	shard := &shardState{
-		replaced:     replaced,
-		last:         last,
-		parked:       parked,
-		published:    f.newConflictFinder(&f.gap.Conflicts),
-		withDoubtful: f.newConflictFinder(&f.gap.WithDoubtful),
-	}
 	err = each(func(b []byte) error {
 		e := entry{b}
 		if e.readInt() != isEvent { // not an absent row
@@ -98,6 +106,8 @@ func (f *gapFinder) classifyAbsent(event *absentEvent, shard *shardState) error 
 		row.Record = evidence.Superseded // the later event may have replaced the row's record
 	}
 
+	row.GoesAhead = f.goesAhead(event, row, key, shard)
+
 	choice, err := f.Absent(row)
 	if err != nil {
 		return err
@@ -106,13 +116,34 @@ func (f *gapFinder) classifyAbsent(event *absentEvent, shard *shardState) error 
 		return nil
 	}
 
-	overtaken = overtaken || f.isOvertaken(event, key, shard.parked) ||
-		overtakenByRecovery(event, key, shard.last) || f.mayBeOvertakenWithoutTrace(event, &row)
+	overtakenByParked := !row.GoesAhead && f.isOvertaken(event, key, shard.parked)
+	overtaken = overtaken || overtakenByParked || overtakenByRecovery(event, key, shard.last) || f.mayBeOvertakenWithoutTrace(event, &row)
 	shard.withDoubtful.add(event, key, overtaken)
 	if choice == Publish {
 		shard.published.add(event, key, overtaken)
 	}
 	return nil
+}
+
+// goesAhead reports whether a row is published ahead of the parked events.
+//
+// Say that a topic has acknowledged the events 1 and 2 of a key and is then deleted, so that 3 is parked. Publishing 1
+// and 2 ahead restores what the topic had. That is wrong for a row that follows a parked event of its key, or one that
+// is published in the ordinary way, because it would overtake that event.
+//
+// A row that goes ahead needs its topic. So while that does not exist, a row is rather parked, if that is harmless or
+// allowed.
+func (f *gapFinder) goesAhead(event *absentEvent, row Absence, key topicKey, shard *shardState) bool {
+	if !f.AnyParked || event.inLog {
+		return false
+	}
+	if len(f.extents[row.Topic]) == 0 && (f.MayReorder || !f.isOvertaken(event, key, shard.parked)) {
+		return false
+	}
+	if limit, ok := shard.maxAhead[series{key, event.table}]; ok && event.rank > limit {
+		return false
+	}
+	return f.Preview(row) == WasLost
 }
 
 // mayBeOvertakenWithoutTrace reports whether a later event of the key may have lost both its row and its record. Purging
@@ -140,15 +171,13 @@ func overtakenByRecovery(event *absentEvent, key topicKey, last ranks) bool {
 	return event.inLog && last[series{key, movedSeries}] > event.rank
 }
 
-// readDelivered returns the highest delivered and parked ranks of each series in a shard, and where Kafka has the
-// delivered rows.
-func (f *gapFinder) readDelivered(each spill.Entries, replaced map[topicKey]bool) (last, parked ranks, delivered *recordLocations, err error) {
-	last, parked = ranks{}, ranks{}
+// readDelivered fills the ranks of a shard, and returns where Kafka has its delivered rows.
+func (f *gapFinder) readDelivered(each spill.Entries, shard *shardState) (delivered *recordLocations, err error) {
 	delivered = &recordLocations{bySeries: map[series][]recordLocation{}}
 	err = each(func(b []byte) error {
 		e := entry{b}
 		if e.readInt() != isEvent { // not an absent row
-			noteSuccessor(&e, last, delivered)
+			noteSuccessor(&e, shard.last, delivered)
 			return nil
 		}
 
@@ -158,15 +187,22 @@ func (f *gapFinder) readDelivered(each spill.Entries, replaced map[topicKey]bool
 		if len(event.key) == 0 {
 			return nil
 		}
-		switch wasDelivered, isParked := f.WasSent(f.absenceOf(&event, replaced[key])); {
-		case wasDelivered:
-			last.raise(seriesOf(key, event.table, event.inLog), event.rank)
-		case isParked:
-			parked.raise(seriesOf(key, event.table, event.inLog), event.rank)
+		own := seriesOf(key, event.table, event.inLog)
+		switch f.Preview(f.absenceOf(&event, shard.replaced[key])) {
+		case WasSent:
+			shard.last.raise(own, event.rank)
+		case IsParked: // an acknowledged row of the same rank precedes it, or that would have been parked too
+			shard.parked.raise(own, event.rank)
+			shard.maxAhead.lower(own, event.rank)
+		case IsDue:
+			if f.AnyParked {
+				shard.maxAhead.lower(own, event.rank-1)
+			}
+		default:
 		}
 		return nil
 	})
-	return last, parked, delivered, err
+	return delivered, err
 }
 
 // noteSuccessor adds the entry of a possible successor to last and delivered. It reads the fields that follow the

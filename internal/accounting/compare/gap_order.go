@@ -23,7 +23,7 @@ type DeliveredOrder struct {
 
 // Conflicts are the obstacles to publishing a set of rows in order.
 type Conflicts struct {
-	// Overtaken are the rows for which a later event of the same key is in Kafka, or parked.
+	// Overtaken are the rows for which a later event of the same key is in Kafka, or is parked and stays ahead.
 	Overtaken Examples
 	// Ambiguous are the rows that have the same rank as another of the same key.
 	Ambiguous Examples

@@ -159,8 +159,11 @@ func (s recordingSelector) Delivered(o evidence.Row) error {
 	return nil
 }
 
-func (recordingSelector) WasSent(a Absence) (wasDelivered, isParked bool) {
-	return a.Record == evidence.MayBeGone && a.At.Before(noon), false
+func (recordingSelector) Preview(a Absence) Prospect {
+	if a.Record == evidence.MayBeGone && a.At.Before(noon) {
+		return WasSent
+	}
+	return Unsent
 }
 
 func (s recordingSelector) Absent(a Absence) (Choice, error) {

@@ -369,6 +369,8 @@ func (c *comparer) gapOptions() compare.GapOptions {
 		OtherHistory:      g.hasOtherHistory(),
 		WasPublished:      g.selector.WasPublished,
 		LacksLaterRows:    g.selector.LacksLaterRows,
+		AnyParked:         len(g.diagnosis.stored.Checkpoint.Parked) > 0,
+		MayReorder:        c.AllowReorder,
 		RanksCanRepeat:    g.hasTies,
 		ObserveOrder:      c.mode.rehearsal,
 		SortKey:           c.sortKey,

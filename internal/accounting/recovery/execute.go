@@ -34,9 +34,13 @@ type executor struct {
 //  1. It saves the intent in place of the checkpoint's position. After a crash at any later point, no engine mistakes
 //     the checkpoint for a usable one, and the next attempt compares again.
 //  2. If none of the old log is left, it replaces the slot, and adds the new slot's position to the intent.
-//  3. It publishes the missing events through an ordinary engine, which ends by saving a usable position.
-//  4. It closes the ledger's gaps.
+//  3. If some missing events go ahead of parked ones, it publishes those.
+//  4. It publishes the missing events through an ordinary engine, which ends by saving a usable position.
+//  5. It closes the ledger's gaps.
 func (e *executor) execute(ctx context.Context) error {
+	if err := e.requireAheadTopics(); err != nil {
+		return err
+	}
 	g := e.gap
 	g.intent.Automatic = !e.mode.confirmed
 	before := g.diagnosis.stored.String()
@@ -58,11 +62,15 @@ func (e *executor) execute(ctx context.Context) error {
 			return err
 		}
 	}
+	foundAhead, err := e.publishAhead(ctx)
+	if err != nil {
+		return err
+	}
 	if err := e.publishMissing(ctx, src); err != nil {
 		return err
 	}
 	e.finished = true
-	e.report.Vanished = max(0, g.selector.Counts.FromTable-src.Planned()) // deleted since the comparison
+	e.report.Vanished = max(0, g.selector.Counts.FromTable-foundAhead-src.Planned()) // deleted since the comparison
 	return e.finish(ctx)
 }
 
@@ -99,9 +107,10 @@ func (e *executor) replaceLog(ctx context.Context, c checkpoint.Checkpoint, src 
 
 // publishMissing runs an engine on src until it ends, and reports its progress.
 func (e *executor) publishMissing(ctx context.Context, src *Source) error {
+	before := e.report.Published
 	err := e.Publish(ctx, src, e.Store, func(delivered int64) {
-		e.report.Published = delivered
-		e.Progress(StepPublished, delivered, max(e.gap.selector.Counts.toPublish(), delivered))
+		e.report.Published = before + delivered
+		e.Progress(StepPublished, e.report.Published, max(e.gap.selector.Counts.toPublish(), e.report.Published))
 	})
 	// The application has deleted missing rows since the comparison. Only an operator may accept that loss.
 	if errors.Is(err, errRowsVanished) {
@@ -122,6 +131,7 @@ func (e *executor) intentCheckpoint() checkpoint.Checkpoint {
 	state.Apply(
 		g.selector.Result(cmp.Or(e.AcceptGapReason, e.Reason)),
 		evidence.Remapped{Tables: e.Mappings.Current(), AnyParked: len(c.Parked) > 0},
+		evidence.PublishingAhead(g.selector.Ahead > 0),
 		e.streakNow(),
 	)
 	state.SaveTo(&c, e.Store)
@@ -166,7 +176,7 @@ func (e *executor) streakNow() evidence.StreakUpdated {
 	return evidence.StreakUpdated{Recoveries: e.recoveries, Last: time.Now()}
 }
 
-// newSource returns the source that yields the planned rows to the engine.
+// newSource returns the source that yields the planned rows to the engine, except for those that go Ahead.
 func (e *executor) newSource() (*Source, error) {
 	g := e.gap
 	router, err := routing.NewRouter(e.cfg)
@@ -174,6 +184,7 @@ func (e *executor) newSource() (*Source, error) {
 		return nil, err
 	}
 	replaced := g.noLogLeft()
+	fromTable := g.selector.Counts.FromTable - g.selector.Ahead
 	src := &Source{
 		DB:         e.DB,
 		Lease:      e.lease,
@@ -181,13 +192,13 @@ func (e *executor) newSource() (*Source, error) {
 		Columns:    collect.Columns(e.cfg, func(*source.Table) {}),
 		Route:      router.Route,
 		Selects:    router.Selects,
-		ReadTables: replaced || g.selector.Counts.FromTable > 0,
+		ReadTables: replaced || fromTable > 0,
 		Replaced:   replaced,
 		LastTx:     g.lastTx,
 		addColumns: e.AddColumns,
 	}
 	if g.intent.Automatic { // with fewer rows than planned, the stream fails with errRowsVanished
-		src.required = g.selector.Counts.FromTable
+		src.required = fromTable
 	}
 	if g.selector.SkimmedRows() > 0 {
 		src.listSkimming, src.skim = e.Capabilities.ListSkimming, selecting(g.selector.RowsToPublish)

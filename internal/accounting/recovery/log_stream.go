@@ -93,7 +93,7 @@ func (s *logStream) withoutDelivered(batch source.Batch) (source.Batch, error) {
 		table, id, idErr := s.ids.read(row)
 		action, planErr := s.plan.Lookup(table, id)
 		firstErr = cmp.Or(firstErr, idErr, planErr)
-		return action == Omit || action == FromTable
+		return action != FromLog && action != Unknown
 	})
 	return batch, firstErr
 }

@@ -19,6 +19,7 @@ type Action byte
 // The actions. If a row is added to a Plan with several, the greatest applies.
 const (
 	Unknown   Action = iota // the row was not compared
+	Ahead                   // as FromTable, but before all others, and ahead of the parked events
 	FromTable               // publish it while reading the table, in the order of a snapshot
 	FromLog                 // publish it when the log reaches it
 	Omit                    // Kafka has it, or it stays unpublished

@@ -27,7 +27,7 @@ func TestPlanReturnsGreatestAction(t *testing.T) {
 	p := newPlan(t)
 	p.cacheLimit = rows * entryBytes / 2 // so that some buckets stay in their files
 	for i := range rows {
-		for action := FromTable; action <= Action(i%4); action++ {
+		for action := Ahead; action <= Action(i%4); action++ {
 			must(t, p.Add("a", []byte(strconv.Itoa(i)), action))
 		}
 	}

@@ -114,6 +114,10 @@ type Selector struct {
 	plan  *Plan
 
 	Counts Counts
+	// Ahead counts those of Counts.FromTable that are published ahead of the parked events. AheadTopics has
+	// their topics.
+	Ahead       int64
+	AheadTopics map[string]bool
 	// Assumed counts the rows that are delivered only if evidence.Assumption holds.
 	Assumed int64
 	// ReusedIDs are the rows to publish whose id is already on a different record in Kafka, and for which this
@@ -135,7 +139,10 @@ type Selector struct {
 // NewSelector returns a Selector for the audit's rows, which adds its decisions to plan.
 func NewSelector(r Rules, audit *evidence.Audit, plan *Plan) *Selector {
 	r.Evidence.PublishLeftOut = r.AllMissing
-	return &Selector{Recovery: evidence.NewRecovery(audit, r.Evidence), rules: r, plan: plan, Topics: map[string]bool{}}
+	return &Selector{
+		Recovery: evidence.NewRecovery(audit, r.Evidence), rules: r, plan: plan,
+		Topics: map[string]bool{}, AheadTopics: map[string]bool{},
+	}
 }
 
 // Delivered records that Kafka has a row's event, so that the plan omits the row.
@@ -146,10 +153,20 @@ func (s *Selector) Delivered(row evidence.Row) error {
 	return s.plan.Add(row.Table, row.ID, Omit)
 }
 
-// WasSent implements compare.Selector.
-func (s *Selector) WasSent(row compare.Absence) (wasDelivered, isParked bool) {
-	o := s.choose(&row, s.Examine(row.Row, row.Record).Verdict)
-	return o == delivered || o == compacted, o == parked
+// Preview implements compare.Selector.
+func (s *Selector) Preview(row compare.Absence) compare.Prospect {
+	found := s.Examine(row.Row, row.Record)
+	switch o := s.choose(&row, found.Verdict); {
+	case o == delivered, o == compacted:
+		return compare.WasSent
+	case o == parked:
+		return compare.IsParked
+	case s.WasAcknowledgedHere(row.Row, found):
+		return compare.WasLost
+	case o == fromTable, o == fromLog:
+		return compare.IsDue
+	}
+	return compare.Unsent
 }
 
 // Absent decides about a row that Kafka lacks.
@@ -173,6 +190,11 @@ func (s *Selector) Absent(row compare.Absence) (compare.Choice, error) {
 		fate = evidence.Published
 		action = FromTable
 		choice = compare.Publish
+		if row.GoesAhead {
+			fate, action = evidence.PublishedAhead, Ahead
+			s.Ahead++
+			s.AheadTopics[row.Topic] = true
+		}
 		if found.Reason == evidence.ReasonVanished || found.InGap() {
 			s.Earlier.Add(row.Topic, row.ID)
 		}
@@ -187,7 +209,7 @@ func (s *Selector) Absent(row compare.Absence) (compare.Choice, error) {
 		fate = evidence.ExcludedAsUnverified
 		choice = compare.Doubtful
 	}
-	if fate == evidence.Published {
+	if choice == compare.Publish {
 		s.notePublished(&row, found)
 	}
 	s.Settle(row.Row, found, fate)

@@ -51,6 +51,9 @@ type Source struct {
 
 	addColumns func(context.Context, []source.Row) error // as for pipeline.Config.AddColumns; may be nil
 
+	// aheadSent makes this the source of the rows that go Ahead, and of no others. It is called after the last of them.
+	aheadSent func()
+
 	required int64 // the stream fails if Planned ends up below this
 
 	// These are set if the comparison has skimmed rows, which the Plan then lacks.
@@ -62,8 +65,16 @@ type Source struct {
 	planned   atomic.Int64 // see Planned
 }
 
-// Planned returns how many of the rows that the Plan publishes from the tables (FromTable) were found there.
+// Planned returns how many of the rows that the Plan has this source publish from the tables were found there.
 func (s *Source) Planned() int64 { return s.planned.Load() }
+
+// tableAction returns the Action of the rows that the source publishes from the tables.
+func (s *Source) tableAction() Action {
+	if s.aheadSent != nil {
+		return Ahead
+	}
+	return FromTable
+}
 
 // Acquire returns the caller's lease. It never acquires a new one: once the lease is lost, another instance may have
 // published, so the Plan may be out of date.
@@ -105,6 +116,9 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 		return nil, err
 	case s.ReadTables && !intent.tablesDone:
 		return s.openTables(intent), nil
+	case s.aheadSent != nil:
+		s.aheadSent()
+		return &finalStream{}, nil
 	case s.LastTx == "": // there is nothing to publish from the log
 		return &finalStream{end: intent.Start}, nil
 	}

@@ -174,7 +174,7 @@ func (s *Source) admitRow(table string, id []byte, logged evidence.RowIDs) (bool
 		return false, err
 	}
 	switch action {
-	case FromTable:
+	case s.tableAction():
 		s.planned.Add(1)
 		return true, nil
 	case Unknown: // it was not compared, like rows 6 and 7 above
@@ -182,8 +182,9 @@ func (s *Source) admitRow(table string, id []byte, logged evidence.RowIDs) (bool
 			return s.late.Contains(table, id), nil
 		}
 		return s.Replaced && !logged.Contains(table, id), nil
+	default:
+		return false, nil
 	}
-	return false, nil
 }
 
 // loggedRows returns the rows that the log holds after start.

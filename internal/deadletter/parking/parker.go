@@ -61,6 +61,7 @@ type Recorder interface {
 	Apply(...evidence.Fact)
 	Forget()
 	Seal(ctx context.Context)
+	PublishesAhead() bool
 }
 
 // Publisher gives access to the sink and the checkpoint during one session of the engine.
@@ -103,6 +104,7 @@ type Parker struct {
 
 // New returns a Parker that keeps its entries in registry.
 func New(cfg Config, registry *Registry) *Parker {
+	registry.publishesAhead = cfg.Recorder.PublishesAhead
 	return &Parker{cfg: cfg, registry: registry}
 }
 
@@ -110,6 +112,9 @@ func New(cfg Config, registry *Registry) *Parker {
 // Only the publishing goroutine may call it.
 func (p *Parker) Open(ctx context.Context, event checkpoint.Refused, m *sink.Message, refusal *sink.Refusal) (*Entry, error) {
 	e := p.newEntry(event, m, refusal)
+	if p.registry.wouldFollowPassed(e) {
+		return nil, cannotParkAhead(e, refusal)
+	}
 	if existing := p.registry.byID[e.ID]; existing != nil { // an event without a key was read again
 		return existing, nil
 	}
@@ -127,6 +132,15 @@ func (p *Parker) Open(ctx context.Context, event checkpoint.Refused, m *sink.Mes
 	p.registry.insert(e)
 	p.logOpened(e)
 	return e, nil
+}
+
+// cannotParkAhead returns the fault for a rejected event that a recovery publishes ahead of the parked ones. e is the
+// entry that it would open.
+func cannotParkAhead(e *Entry, refusal *sink.Refusal) error {
+	return message.Refused(refusal, fmt.Sprintf("cannot park event %q in %s", e.Event, e.Table),
+		advice.Detail("Later events are parked already, and may be released before it."), e.fix,
+		advice.Run("Then run the recovery again:", "outboxd recover"),
+		advice.Run("To continue without this event, and without any other that is rejected, run:", "OUTBOXD_ON_REJECT=skip outboxd recover"))
 }
 
 // checkLimits returns a fault if the checkpoint has no room for the new entry e.

@@ -77,6 +77,11 @@ type Registry struct {
 	byID        map[string]*Entry
 	sorted      []checkpoint.Parked // cached result of Entries; nil if stale
 	lastRemoval time.Time           // kept because a new entry must not include the letters of a removed one
+
+	// A recovery has an engine of its own for the events that go ahead of the parked ones. The entries that this engine
+	// finds at its start block nothing, and passed has their IDs. In any other engine it is nil.
+	passed         map[string]bool
+	publishesAhead func() bool // may be nil
 }
 
 // topicEntries are the entries of one destination topic.
@@ -102,6 +107,12 @@ func (r *Registry) Entries() []checkpoint.Parked {
 
 // Reset replaces all entries with those of a checkpoint.
 func (r *Registry) Reset(entries []checkpoint.Parked) {
+	if r.passed == nil && r.publishesAhead != nil && r.publishesAhead() {
+		r.passed = map[string]bool{}
+		for i := range entries {
+			r.passed[entries[i].ID] = true
+		}
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.byTopic = nil
@@ -172,13 +183,22 @@ func (r *Registry) remove(e *Entry) {
 	})
 }
 
+// blocks reports whether later events must join e.
+func (r *Registry) blocks(e *Entry) bool { return !e.isKeyless() && !r.passed[e.ID] }
+
+// wouldFollowPassed reports whether the letters of a new entry may be released after those of a passed one. Only an
+// aggregate's own entry precedes that of its topic; see Blocking.
+func (r *Registry) wouldFollowPassed(e *Entry) bool {
+	return r.passed != nil && (e.Whole || (e.Key != nil && r.passed[e.ID]))
+}
+
 func (r *Registry) insertLocked(e *Entry) {
 	if r.byID == nil {
 		r.byTopic = map[string]*topicEntries{}
 		r.byID = map[string]*Entry{}
 	}
 	r.byID[e.ID] = e
-	if e.isKeyless() {
+	if !r.blocks(e) {
 		return
 	}
 	topic := r.byTopic[e.Topic]
@@ -196,7 +216,7 @@ func (r *Registry) insertLocked(e *Entry) {
 func (r *Registry) removeLocked(e *Entry) {
 	delete(r.byID, e.ID)
 	r.sorted = nil
-	if e.isKeyless() {
+	if !r.blocks(e) {
 		return
 	}
 	topic := r.byTopic[e.Topic]

@@ -45,6 +45,9 @@ func (p *Parker) WatchTopics(ctx context.Context, topics sink.TopicChecker, subm
 	if topics == nil || p.cfg.DeadLetters == nil {
 		return
 	}
+	if p.cfg.Recorder.PublishesAhead() { // a release would overtake the events that the recovery has yet to publish
+		return
+	}
 	w := topicWatcher{
 		parker:     p,
 		topics:     topics,

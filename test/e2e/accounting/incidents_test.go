@@ -307,8 +307,7 @@ func TestRecoveryToADeletedTopicChangesNothing(t *testing.T) {
 	}
 }
 
-// The lost events can only be parked behind the newer ones.
-func TestRecoveryAsksBeforeItParksEventsBehindLaterOnes(t *testing.T) {
+func TestEventsOfADeletedTopicGoAheadOfTheParkedOnes(t *testing.T) {
 	for name, newer := range map[string]string{"same aggregate": "a", "another aggregate": "b"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -335,19 +334,14 @@ func TestRecoveryAsksBeforeItParksEventsBehindLaterOnes(t *testing.T) {
 				t.Fatalf("verify advises %q", fixes)
 			}
 			giveUpIn(t, fixes[2], 1)
+			expect.Lacks(t, "a dry run without the topic", f.Run(0, "recover", "--dry-run"), "--allow-reorder")
 			f.Paste(fixes[0]) // creates the topic
-			if newer == "a" {
-				refusal := f.RunProcess(2, append(strings.Fields(fixes[1])[1:], "--yes")...)
-				e2e.RequireExit(t, refusal, 2, "decision_needed", "--allow-reorder")
-				fixes[1] = f.CommandsOf(refusal)[0]
-			}
 			f.Paste(fixes[1])
+			f.RequireRecords(20)
 			f.StartActive()
-			f.Paste("outboxd parked release --all")
-			f.RequireRecords(22)
-			if newer != "a" {
-				f.Verify(0)
-			}
+			f.Paste(f.Problem("checkpoint.place").Commands...)
+			f.RequireDelivered("after the release", f.CommittedEvents(), 0)
+			f.Verify(0)
 		})
 	}
 }

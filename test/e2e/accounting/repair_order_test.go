@@ -1,0 +1,80 @@
+package accounting
+
+import (
+	"testing"
+
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/test/e2e"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// These tests are about the order in which a repair leaves a topic.
+
+// parkAfterDeletion publishes n events of the aggregate "a", deletes their topic, parks two more, and stops.
+func (f purging) parkAfterDeletion(n int) {
+	f.T.Helper()
+	f.WithDeadLetter()
+	f.Set("OUTBOXD_REJECT_AFTER=1s")
+	p := f.StartActive()
+	f.CommitOld("a", n)
+	f.WaitDelivered()
+	p.Stop(f.T)
+	harness.DeleteTopic(f.T, f.Topics[0])
+	p = f.StartActive()
+	f.CommitOld("a", 2)
+	f.WaitMetric(p, "outboxd_parked_events", 2)
+	p.Stop(f.T)
+}
+
+// releaseAll starts the connector, and releases the parked events unless it does so by itself.
+func (f purging) releaseAll() {
+	f.T.Helper()
+	p := f.StartActive()
+	if f.Env["OUTBOXD_DELIVERY"] != "exactly-once" {
+		f.Paste("outboxd parked release --all")
+	}
+	f.WaitMetric(p, "outboxd_parked_events", 0)
+	p.Stop(f.T)
+}
+
+// The events that were written after the stop must follow the parked ones, whether or not the log still has them.
+func TestOnlyAcknowledgedEventsGoAheadOfTheParkedOnes(t *testing.T) {
+	e2e.EachAlternatingMode(t, 1, []e2e.Variant{e2e.On("mysql"), e2e.On("postgres")}, func(t *testing.T, fixture *e2e.Fixture) {
+		f := withOneTopic(fixture)
+		f.parkAfterDeletion(20)
+		f.CommitOld("a", 3)
+		if f.IsPostgres() {
+			f.LosePosition()
+		}
+		f.WithTopics()
+
+		expect.Equal(t, "published events", f.RecoverJSON(0, map[string]int{"parked": 2}).Published, 20)
+		f.releaseAll()
+		f.RequireDelivered("after the release", f.CommittedEvents(), 0)
+		f.Verify(0)
+	})
+}
+
+// The new topic rejects event 11 as too large, which interrupts the recovery.
+func TestInterruptedRecoveryStillGoesAheadOfTheParkedEvents(t *testing.T) {
+	t.Parallel()
+	f := withOneTopic(e2e.NewFixture(t, e2e.On("mysql")).ExactlyOnce())
+	f.StartActive().Stop(t)
+	f.CommitOld("a", 10)
+	f.Exec(f.PurgeInsert("outbox", "a", 1, e2e.PurgeOld, 30000))
+	f.parkAfterDeletion(9)
+	f.WithLimitedTopics()
+
+	f.Set("OUTBOXD_ON_REJECT=stop")
+	e2e.RequireExit(t, f.RunProcess(4, "recover", "--yes"), 4, "event_refused")
+	f.Set("OUTBOXD_ON_REJECT=dead-letter")
+	f.RecoverJSON(0, map[string]int{"fromTable": 10}) // they are parked in an entry that precedes the topic's
+
+	f.SetSizeLimit("100000")
+	p := f.StartActive()
+	harness.Eventually(t, "the topic's events have joined that entry", func() bool { return f.ParkedList()[f.Topics[0]+"/a"] == 12 })
+	f.Paste("outboxd parked release --all")
+	p.Stop(t)
+	f.RequireDelivered("after the release", f.CommittedEvents(), 0)
+	f.Verify(0)
+}
