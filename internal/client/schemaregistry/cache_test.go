@@ -173,6 +173,14 @@ func TestPinnedVersion(t *testing.T) {
 	r.match(r.encode(r.cache.Encoder(codec.Avro, 3), "s", `{"a":1}`), `unknown_subject: version 3 of subject "s" is not in the Schema Registry`)
 }
 
+// Karapace gives the same answer for a subject that is missing and for one that the user may not read.
+func TestFixForAMissingSubjectNamesThePermission(t *testing.T) {
+	fix := selector{subject: "s"}.problem(nil, errNotFound).Fix
+	if !strings.Contains(fix, "Register the schema") || !strings.Contains(fix, "read access") {
+		t.Errorf("the fix lacks a remedy: %s", fix)
+	}
+}
+
 func TestFailedRequestNeverRejects(t *testing.T) {
 	for _, status := range []int{400, 401, 403, 404, 429, 500, 503} {
 		t.Run(fmt.Sprint(status), func(t *testing.T) {
@@ -334,7 +342,7 @@ func TestByIDFindsSoftDeletedSchemas(t *testing.T) {
 	for range 2 {
 		r.match(encode(1), "000000000102||<nil>")
 		r.match(encode(2), "||<nil>")
-		r.match(encode(9), "|schema id 9 cannot be used: it is not in the Schema Registry|<nil>")
+		r.match(encode(9), "|schema id 9 cannot be used: it is not in the Schema Registry, or the user may not read it|<nil>")
 	}
 	r.expectRequests(3)
 }

@@ -51,7 +51,7 @@ func (s selector) problem(found *schema, err error) *sink.Refusal {
 			Reason:    ReasonUnknownSubject,
 			TopicWide: true,
 			Detail:    what + " is not in the Schema Registry",
-			Fix:       "Register the schema, or correct OUTBOXD_SCHEMA_SUBJECT and OUTBOXD_SCHEMA_VERSION.",
+			Fix:       "Register the schema, or correct OUTBOXD_SCHEMA_SUBJECT and OUTBOXD_SCHEMA_VERSION. If the schema is there, grant outboxd's registry user read access to the subject, because Karapace reports one that the user may not read as missing.",
 		}
 	case errors.Is(err, errHasRule):
 		return &sink.Refusal{
@@ -80,8 +80,9 @@ func (s selector) problem(found *schema, err error) *sink.Refusal {
 }
 
 var (
-	// errNotFound is the registry's statement that a subject, version or id does not exist.
-	errNotFound = errors.New("it is not in the Schema Registry")
+	// errNotFound is the registry's statement that a subject, version or id does not exist. Karapace makes it also
+	// for one that the user may not read.
+	errNotFound = errors.New("it is not in the Schema Registry, or the user may not read it")
 	errNoSchema = errors.New("the response contains no schema")
 )
 

@@ -56,7 +56,7 @@ func (r *resolver) read(ctx context.Context, subject string, version int) (regis
 	what := fmt.Sprintf("version %d of subject %.300q", version, subject)
 	err = r.client.lookupFailed(what, err)
 	if errors.Is(err, errNotFound) {
-		return found, &unusableError{fmt.Errorf("it refers to %s, which does not exist", what)}
+		return found, &unusableError{fmt.Errorf("it refers to %s, which does not exist, or which the user may not read", what)}
 	}
 	return found, err
 }
