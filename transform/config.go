@@ -1,6 +1,10 @@
 package transform
 
-import "time"
+import (
+	"time"
+
+	"github.com/outboxd/outboxd/sink"
+)
 
 // NullKey says what happens to a row whose aggregate id is NULL.
 type NullKey string
@@ -26,6 +30,8 @@ type Config struct {
 	AddSource    bool
 	HeaderFormat Format // raw, connect, connect-json, connect-json-schema
 	Placement    []Placement
+	// ConstantHeaders follow the placed headers in every record. HeaderFormat encodes each value as a string.
+	ConstantHeaders []sink.Header
 	// IgnoreMissing skips Placement entries whose column does not exist.
 	IgnoreMissing bool
 	// Topic is a template with the placeholders {aggregate_type}, {event_type}, {schema}, {table} and {column:NAME}. ""

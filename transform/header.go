@@ -106,6 +106,13 @@ func (p *plan) bindHeaders(errs *problems) {
 	}
 }
 
+// bindConstantHeaders adds those of Config.ConstantHeaders.
+func (p *plan) bindConstantHeaders(errs *problems) {
+	for _, h := range p.rules.cfg.ConstantHeaders {
+		p.addHeader(boundHeader{name: h.Name, column: headerConstant, constant: h.Value}, "COLUMN_PLACEMENT", errs)
+	}
+}
+
 // bindAddedSource adds the header of Config.AddSource. All other headers must be bound.
 func (p *plan) bindAddedSource(errs *problems) {
 	if p.rules.cfg.AddSource && !slices.ContainsFunc(p.headers, func(h boundHeader) bool { return h.name == sourceHeader }) {

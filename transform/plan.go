@@ -164,6 +164,7 @@ func (p *plan) bindRecord(errs *problems) {
 	p.bindSubject(errs)
 	p.bindHeaders(errs)
 	placed := p.bindPlacement(errs)
+	p.bindConstantHeaders(errs)
 	p.bindAddedSource(errs)
 	p.bindFormat(placed, errs)
 }

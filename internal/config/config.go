@@ -188,13 +188,6 @@ type Columns struct {
 	Timestamp, Headers, Trace, SchemaVersion, RowID    string
 }
 
-// Placement adds a column to the record as a header, envelope field or partition.
-type Placement struct {
-	Column string
-	Place  string // header, envelope, partition
-	Alias  string // empty: the column's name
-}
-
 // Route derives the topic by applying a regular expression to a column's value.
 type Route struct{ By, Regex, Replacement string }
 
@@ -210,6 +203,7 @@ type Header struct {
 // Kafka holds the settings of the Kafka sink.
 type Kafka struct {
 	Brokers          []string // host:port
+	ClientID         string
 	Security         Security
 	Compression      string // none, gzip, snappy, lz4, zstd
 	Partitioner      string // murmur2, crc32, fnv1a

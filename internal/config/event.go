@@ -97,8 +97,9 @@ func eventVariables() []Variable {
 			Unset: "none",
 			Description: "Additional columns to publish, like Debezium's `table.fields.additional.placement`. " +
 				"`header`: as a record header. `envelope`: as a field, in formats whose value is an object. " +
-				"`partition`: an integer that selects the partition; NULL partitions by key.",
-			kind: parsed("column:header|envelope|partition[:alias][,…], or none",
+				"`partition`: an integer that selects the partition; NULL partitions by key. " +
+				"`NAME:header=VALUE` is a [constant header](../events/records.md#headers); in its value, write `%2C` for a comma and `%25` for `%`.",
+			kind: parsed("a list of column:header|envelope|partition[:alias] and name:header=value, or none",
 				func(c *Config) *[]Placement { return &c.Placement }, parsePlacement),
 		},
 		{
@@ -286,50 +287,6 @@ func parseHeaders(s string) ([]Header, error) {
 // validHeaderName refuses spaces and ASCII control characters.
 func validHeaderName(s string) bool {
 	return s != "" && !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r == 0x7f })
-}
-
-// parsePlacement parses COLUMN:PLACEMENT[:ALIAS][,…] or "none".
-func parsePlacement(s string) ([]Placement, error) {
-	if keyword(s, None) == None {
-		return nil, nil
-	}
-	var list []Placement
-	for entry := range strings.SplitSeq(s, ",") {
-		placement, err := parseOnePlacement(entry)
-		if err != nil {
-			return nil, err
-		}
-		list = append(list, placement)
-	}
-	return list, nil
-}
-
-var places = []string{"header", "envelope", "partition"}
-
-func parseOnePlacement(entry string) (Placement, error) {
-	parts := strings.Split(entry, ":")
-	for i := range parts {
-		parts[i] = strings.TrimSpace(parts[i])
-	}
-	// In payload:$.tenant:header, the first colon belongs to the column, which has a JSONPath.
-	if len(parts) > 2 && strings.HasPrefix(parts[1], "$") {
-		parts = slices.Replace(parts, 0, 2, parts[0]+":"+parts[1])
-	}
-	if len(parts) < 2 || len(parts) > 3 || parts[0] == "" {
-		return Placement{}, fmt.Errorf("has %q, which is not column:placement[:alias]", strings.TrimSpace(entry))
-	}
-
-	placement := Placement{Column: parts[0], Place: keyword(parts[1], places...)}
-	if !slices.Contains(places, placement.Place) {
-		return Placement{}, fmt.Errorf("has the unknown placement %q for column %s", placement.Place, placement.Column)
-	}
-	if len(parts) == 3 {
-		placement.Alias = parts[2]
-		if !validHeaderName(placement.Alias) || placement.Place == "partition" {
-			return Placement{}, fmt.Errorf("has an invalid alias for column %s", placement.Column)
-		}
-	}
-	return placement, nil
 }
 
 var placeholders = []string{"aggregate_type", "event_type", "schema", "table"}

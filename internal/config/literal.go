@@ -48,8 +48,23 @@ func isQuoted(s string) bool {
 
 func startsWithQuote(s string) bool { return strings.HasPrefix(s, `"`) || strings.HasPrefix(s, "'") }
 
+// WithoutKeptQuotes returns a value of the environment without the quotes that kustomize and Docker leave around it.
+// It removes them only from values that need them in an env file for Compose or systemd, and that never have their own:
+// a route, and the user name of Azure Event Hubs. A password may have any character.
+func WithoutKeptQuotes(name, value string) string {
+	if !isQuoted(value) {
+		return value
+	}
+	inner := value[1 : len(value)-1]
+	isRoute := setting{name: name}.nameEndsIn("_ROUTE_REGEX", "_ROUTE_REPLACEMENT")
+	if isRoute || name == "OUTBOXD_KAFKA_SASL_USERNAME" && inner == "$ConnectionString" {
+		return inner
+	}
+	return value
+}
+
 // checkValues reports quotes, references and comments that were meant for a shell or another env file parser. outboxd
-// takes every value literally, because a password or a name can contain them. checkValues also masks credentials that
+// takes such a value literally, because a password or a name can contain them. checkValues also masks credentials that
 // were put in an address by mistake.
 func (l *loader) checkValues() {
 	for i := range l.vars {

@@ -131,3 +131,22 @@ func TestRefusesSQLThatIsOnlyAString(t *testing.T) {
 		}
 	}
 }
+
+func TestRemovesKeptQuotesOnlyWhereNoValueHasThem(t *testing.T) {
+	t.Parallel()
+	sasl := []string{"OUTBOXD_TABLES=a=outbox", "OUTBOXD_KAFKA_TLS=on", "OUTBOXD_KAFKA_SASL_MECHANISM=PLAIN", "OUTBOXD_KAFKA_SASL_USERNAME=u", "OUTBOXD_KAFKA_SASL_PASSWORD=p"}
+	for setting, want := range map[string]string{
+		`TOPIC_ROUTE_REGEX='\w+'`: `\w+`, `TOPIC_ROUTE_REGEX="it's"`: "it's", "TABLE_A_TOPIC_ROUTE_REPLACEMENT='$1.events'": "$1.events",
+		"KAFKA_SASL_USERNAME='$ConnectionString'": "$ConnectionString",
+		"TOPIC_ROUTE_REGEX='a'|'b'":               "'a'|'b'", "KAFKA_SASL_USERNAME='relay'": "'relay'", "SOURCE_USER='$ConnectionString'": "'$ConnectionString'",
+	} {
+		name, _, _ := strings.Cut(Prefix+setting, "=")
+		c, _, err := Load(with(append(slices.Clone(sasl), Prefix+setting)...))
+		if i := slices.IndexFunc(c.Values(), func(v Value) bool { return v.Name == name }); err != nil || c.Values()[i].Value != want {
+			t.Errorf("%s is %q (%v), want %s", setting, c.Values()[i].Value, err, want)
+		}
+	}
+	if c, _, _ := Load(with(), "OUTBOXD_TOPIC_ROUTE_REGEX='(.*)'"); c.Route.Regex != "'(.*)'" {
+		t.Errorf("a value of the env file has lost a second pair of quotes: %s", c.Route.Regex)
+	}
+}

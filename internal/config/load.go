@@ -41,7 +41,7 @@ func Load(environ []string, envFile ...string) (*Config, []Warning, error) {
 	l := loader{
 		c:        &Config{},
 		vars:     Variables(),
-		levels:   []level{{"environment", prefixedVars(environ)}, {"env-file", prefixedVars(envFile)}},
+		levels:   []level{{"environment", environmentVars(environ)}, {"env-file", prefixedVars(envFile)}},
 		settings: map[string]setting{},
 	}
 	for i := range l.vars {
@@ -144,6 +144,16 @@ func prefixedVars(environ []string) map[string]string {
 		}
 	}
 	return vars
+}
+
+// environmentVars is prefixedVars for the environment. An env file's values have lost their quotes already.
+func environmentVars(environ []string) map[string]string {
+	entries := make([]string, len(environ))
+	for i, e := range environ {
+		name, value, _ := strings.Cut(e, "=")
+		entries[i] = name + "=" + WithoutKeptQuotes(name, value)
+	}
+	return prefixedVars(entries)
 }
 
 // A setting is the value supplied for one variable.

@@ -284,9 +284,7 @@ func sourceVariables() []Variable {
 			Name:        "OUTBOXD_POSTGRES_MESSAGE_PREFIX",
 			Unset:       "none",
 			Description: "Publish the [logical messages](../events/logical-messages.md) with this prefix, in addition to table rows or, with `OUTBOXD_TABLES=none`, instead of them.",
-			kind: checked("1 to 200 bytes, without control characters",
-				func(c *Config) *string { return &c.Postgres.MessagePrefix },
-				func(s string) bool { return len(s) <= 200 && !strings.ContainsFunc(s, isControlOrInvalid) }),
+			kind:        checked(shortTextSyntax, func(c *Config) *string { return &c.Postgres.MessagePrefix }, validShortText),
 		},
 		{
 			Name:    "OUTBOXD_POSTGRES_FAILOVER_SLOT",
@@ -323,6 +321,12 @@ func sourceVariables() []Variable {
 	}
 }
 
+const shortTextSyntax = "1 to 200 bytes, without control characters"
+
+func validShortText(s string) bool {
+	return len(s) <= 200 && !strings.ContainsFunc(s, isControlOrInvalid)
+}
+
 func sinkVariables() []Variable {
 	const limit = 90 << 20 // leaves headroom under the brokers' default request limit of 100 MiB
 	return []Variable{
@@ -339,6 +343,12 @@ func sinkVariables() []Variable {
 			Description: "Bootstrap brokers. The port defaults to 9092. " +
 				"A listener prefix such as `PLAINTEXT://` is accepted: one with `SSL` or `TLS` in its name turns TLS on, and one with `SASL` requires a mechanism.",
 			kind: parsed("host[:port][,…]", func(c *Config) *[]string { return &c.Kafka.Brokers }, parseBrokers),
+		},
+		{
+			Name:        "OUTBOXD_KAFKA_CLIENT_ID",
+			Default:     "outboxd",
+			Description: "Client id in every request to the brokers, by which their logs and [quotas](../connect/kafka.md#quotas) tell connectors apart.",
+			kind:        checked(shortTextSyntax, func(c *Config) *string { return &c.Kafka.ClientID }, validShortText),
 		},
 		{
 			Name:    "OUTBOXD_KAFKA_COMPRESSION",

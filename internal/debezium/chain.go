@@ -27,6 +27,7 @@ type route struct {
 	topic        topicShape
 	renamed      bool     // a later step changed the router's topic
 	dropHeaders  []string // removed by a later step
+	inserts      []step   // those that add a constant header, which no later one removes
 }
 
 // isRouted reports whether the records have passed a router.
@@ -97,7 +98,11 @@ func (tr *translator) applyStep(chain []step, s step, r *route) {
 	case class == "RegexRouter":
 		tr.renameTopic(r, s)
 	case class == "DropHeaders" && r.isRouted():
-		r.dropHeaders = append(r.dropHeaders, tr.takeList(s.prefix+"headers")...)
+		dropped := tr.takeList(s.prefix + "headers")
+		r.dropHeaders = append(r.dropHeaders, dropped...)
+		r.inserts = slices.DeleteFunc(r.inserts, func(insert step) bool { return slices.Contains(dropped, tr.peek(insert.prefix+"header")) })
+	case class == "InsertHeader":
+		r.inserts = append(r.inserts, s)
 	case unwraps && r.isRouted() && !tr.has(s.prefix+"add.headers"):
 		tr.warn(s.prefix+"type", "ExtractNewRecordState has no effect after the router, except that it may drop tombstones")
 	default:

@@ -131,7 +131,7 @@ func TestWorkerAndOverrides(t *testing.T) {
 		"an interceptor":           {worker: properties + "producer.interceptor.classes=a.B", refuses: reasons{"worker producer.interceptor.classes": "--set 'producer.interceptor.classes='"}},
 		"removing the interceptor": {worker: properties + "producer.interceptor.classes=a.B", set: []string{"producer.interceptor.classes="}},
 		"overrides": {options: inherited, worker: properties, set: []string{"key.converter.schemas.enable=true", "bootstrap.servers=c:1", "slot.name=", "database.password=${x}"},
-			want: []string{"OUTBOXD_KEY_FORMAT=connect-json-schema", "OUTBOXD_KAFKA_BROKERS=c:1", "OUTBOXD_POSTGRES_SLOT=debezium", "OUTBOXD_SOURCE_PASSWORD=${x}"}},
+			want: []string{"OUTBOXD_KEY_FORMAT=connect-json-schema", "OUTBOXD_KAFKA_BROKERS=c:1", "OUTBOXD_POSTGRES_SLOT=debezium", "OUTBOXD_SOURCE_PASSWORD='${x}'"}},
 		"converters without a worker": {options: inherited, set: []string{"key.converter=StringConverter", "value.converter=JsonConverter", "value.converter.schemas.enable=false"},
 			want: []string{"OUTBOXD_KEY_FORMAT=raw", "OUTBOXD_PAYLOAD_FORMAT=connect-json"}},
 		"an override does not revive an idle option": {options: options{"key.converter": nil, "key.converter.schemas.enable": false}, set: []string{"key.converter=JsonConverter"},
@@ -257,8 +257,8 @@ func TestOtherTransformations(t *testing.T) {
 	}
 	const topic = "OUTBOXD_TOPIC_ROUTE_REPLACEMENT"
 	runAll(t, map[string]conversion{
-		"rename all":         {options: rename("(.*)", "prod.$1.v1"), want: []string{topic + "=prod.outbox.event.${routedByValue}.v1"}},
-		"rename the prefix":  {options: rename(`^outbox\.event.(?<rest>.+)$`, "${rest}"), want: []string{topic + "=${routedByValue}"}},
+		"rename all":         {options: rename("(.*)", "prod.$1.v1"), want: []string{topic + "='prod.outbox.event.${routedByValue}.v1'"}},
+		"rename the prefix":  {options: rename(`^outbox\.event.(?<rest>.+)$`, "${rest}"), want: []string{topic + "='${routedByValue}'"}},
 		"rename to one":      {options: rename(".*", "events").with(options{smt + "route.topic.regex": "(a|b).*", smt + "route.topic.replacement": "$1"}), want: []string{topic + "=events", "-OUTBOXD_TOPIC_ROUTE_REGEX"}},
 		"rename a constant":  {options: rename("(.)-(.)", "$2-$1").with(options{smt + "route.topic.replacement": "a-b"}), want: []string{topic + "=b-a"}},
 		"rename others":      {options: rename(`shop\.(\w+)`, "$1"), want: []string{"-" + topic}},
@@ -364,8 +364,8 @@ func TestPlaceholdersAreCarriedOver(t *testing.T) {
 	runAll(t, map[string]conversion{
 		"credentials and brokers": {options: options{"database.user": "$DB_USER", "database.password": "${PW:" + secret + "}", "producer.override.bootstrap.servers": "${KAFKA}"},
 			want: []string{"-OUTBOXD_SOURCE_USER", "-OUTBOXD_SOURCE_PASSWORD", "-OUTBOXD_KAFKA_BROKERS"}, warns: reasons{"database.password": "is a reference"}},
-		"a password that resembles one": {options: options{"database.password": "a-$BC-%DEF%"}, want: []string{"OUTBOXD_SOURCE_PASSWORD=a-$BC-%DEF%"}},
-		"a group in capitals":           {options: options{smt + "route.topic.regex": "(?<T>.*)", smt + "route.topic.replacement": "${T}"}, want: []string{"OUTBOXD_TOPIC_ROUTE_REPLACEMENT=${T}"}},
+		"a password that resembles one": {options: options{"database.password": "a-$BC-%DEF%"}, want: []string{"OUTBOXD_SOURCE_PASSWORD='a-$BC-%DEF%'"}},
+		"a group in capitals":           {options: options{smt + "route.topic.regex": "(?<T>.*)", smt + "route.topic.replacement": "${T}"}, want: []string{"OUTBOXD_TOPIC_ROUTE_REPLACEMENT='${T}'"}},
 		"an option that is not needed":  {options: options{"poll.interval.ms": "${POLL}"}},
 	})
 }
@@ -382,7 +382,7 @@ func TestResolvesPlaceholders(t *testing.T) {
 		"each kind": {resolver: resolver, worker: "bootstrap.servers=${env:HOST}:1\nconfig.providers.vault.class=a.DirectoryConfigProvider",
 			options: options{"database.hostname": "$HOST", "database.port": "${file:/db.properties:port}", "database.dbname": "${EMPTY:-${MISSING:-d}}", "database.password": "${vault:/secrets:password}",
 				smt + "route.topic.replacement": "${STAGE}.${routedByValue}"},
-			want: []string{"OUTBOXD_SOURCE_URL=postgres://h:6432/d", "OUTBOXD_SOURCE_PASSWORD=hunter2", "OUTBOXD_KAFKA_BROKERS=h:1", "OUTBOXD_TOPIC_ROUTE_REPLACEMENT=prod.${routedByValue}"}},
+			want: []string{"OUTBOXD_SOURCE_URL=postgres://h:6432/d", "OUTBOXD_SOURCE_PASSWORD=hunter2", "OUTBOXD_KAFKA_BROKERS=h:1", "OUTBOXD_TOPIC_ROUTE_REPLACEMENT='prod.${routedByValue}'"}},
 		"expressions that are not defaults": {resolver: resolver, options: options{"slot.name": "${slot-name}", "database.dbname": "${HOST:+d}", "publication.name": "${STAGE-p}"},
 			want: []string{"OUTBOXD_POSTGRES_PUBLICATION=prod"}, refuses: reasons{"slot.name": "cannot be resolved", "database.dbname": "cannot be resolved"}},
 		"missing values": {resolver: resolver,

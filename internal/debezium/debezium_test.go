@@ -89,8 +89,8 @@ func TestMapsOptionsToSettings(t *testing.T) {
 		{options{smt + "table.op.invalid.behavior": "fatal"}, []string{"OUTBOXD_ON_UPDATE=stop"}},
 		{options{smt + "table.op.invalid.behavior": "error"}, []string{"OUTBOXD_ON_UPDATE=warn"}},
 		{options{smt + "route.by.field": "kind"}, []string{"OUTBOXD_TOPIC_ROUTE_BY=kind"}},
-		{options{smt + "route.topic.regex": `(.*)\.x`, smt + "route.topic.replacement": "ev.$1"}, []string{`OUTBOXD_TOPIC_ROUTE_REGEX=(.*)\.x`, "OUTBOXD_TOPIC_ROUTE_REPLACEMENT=ev.$1"}},
-		{options{smt + "route.topic.replacement": "ev.${routedByValue}"}, []string{"OUTBOXD_TOPIC_ROUTE_REPLACEMENT=ev.${routedByValue}"}},
+		{options{smt + "route.topic.regex": `(.*)\.x`, smt + "route.topic.replacement": "ev.$1"}, []string{`OUTBOXD_TOPIC_ROUTE_REGEX='(.*)\.x'`, "OUTBOXD_TOPIC_ROUTE_REPLACEMENT='ev.$1'"}},
+		{options{smt + "route.topic.replacement": "ev.${routedByValue}"}, []string{"OUTBOXD_TOPIC_ROUTE_REPLACEMENT='ev.${routedByValue}'"}},
 		{options{smt + "route.tombstone.on.empty.payload": "true"}, []string{"OUTBOXD_TOMBSTONE_ON_EMPTY=true"}},
 		{options{smt + "tracing.span.context.field": "ctx"}, []string{"OUTBOXD_COLUMN_TRACE=ctx", "OUTBOXD_HEADERS=debezium-context,traceparent,id"}},
 		{options{smt + "tracing.with.context.field.only": "true", "extended.headers.enabled": "false"}, []string{"-OUTBOXD_COLUMN_TRACE", "OUTBOXD_HEADERS=traceparent,id"}},
@@ -115,7 +115,7 @@ func TestMapsOptionsToSettings(t *testing.T) {
 		// credentials can be supplied separately
 		{options{"database.user": "${file:/s:user}", "database.password": "${env:PW}"}, []string{"-OUTBOXD_SOURCE_USER", "-OUTBOXD_SOURCE_PASSWORD",
 			"# ignored database.user: is a reference, which outboxd does not resolve: set OUTBOXD_SOURCE_USER, and OUTBOXD_SOURCE_PASSWORD or OUTBOXD_SOURCE_PASSWORD_FILE"}},
-		{options{"database.password": "a${b"}, []string{"OUTBOXD_SOURCE_PASSWORD=a${b"}},
+		{options{"database.password": "a${b"}, []string{"OUTBOXD_SOURCE_PASSWORD='a${b'"}},
 	} {
 		i := tc.options.read(t)
 		if has(t, i, tc.want...); len(i.Unsupported) > 0 {
@@ -212,7 +212,7 @@ transforms.outbox.table.field.event.key=sch\u00fcssel
 	if err != nil || len(i.Unsupported) > 0 {
 		t.Fatal(err, i)
 	}
-	has(t, i, "OUTBOXD_NAME=orders", "OUTBOXD_SOURCE_URL=postgres://db:5432/shop", "OUTBOXD_PAYLOAD_FORMAT=raw", "OUTBOXD_HEADER_FORMAT=connect", `OUTBOXD_TOPIC_ROUTE_REGEX=(.*)\.(\w+)`, "OUTBOXD_COLUMN_AGGREGATE_ID=schüssel")
+	has(t, i, "OUTBOXD_NAME=orders", "OUTBOXD_SOURCE_URL=postgres://db:5432/shop", "OUTBOXD_PAYLOAD_FORMAT=raw", "OUTBOXD_HEADER_FORMAT=connect", `OUTBOXD_TOPIC_ROUTE_REGEX='(.*)\.(\w+)'`, "OUTBOXD_COLUMN_AGGREGATE_ID=schüssel")
 }
 
 func TestServerProperties(t *testing.T) {
@@ -240,11 +240,11 @@ quarkus.log.level=INFO
 	}{
 		{"as documented", "", []string{
 			"OUTBOXD_NAME=shop", "OUTBOXD_SOURCE_URL=mysql://db:3306/shop", "OUTBOXD_TABLES=shop.outbox", "OUTBOXD_MYSQL_SERVER_ID=5501", "OUTBOXD_KAFKA_BROKERS=k:9092", "OUTBOXD_START=resume",
-			"OUTBOXD_PAYLOAD_FORMAT=raw", "OUTBOXD_KEY_FORMAT=connect-json-schema", "OUTBOXD_HEADER_FORMAT=connect-json-schema", "OUTBOXD_TOPIC_ROUTE_REPLACEMENT=ev.${routedByValue}",
+			"OUTBOXD_PAYLOAD_FORMAT=raw", "OUTBOXD_KEY_FORMAT=connect-json-schema", "OUTBOXD_HEADER_FORMAT=connect-json-schema", "OUTBOXD_TOPIC_ROUTE_REPLACEMENT='ev.${routedByValue}'",
 		}, ""},
 		{"one setting for all formats", "debezium.format.schemas.enable=false\ndebezium.format.key.schemas.enable=true", []string{"OUTBOXD_KEY_FORMAT=connect-json-schema", "OUTBOXD_HEADER_FORMAT=connect-json"}, ""},
 		{"Quarkus names", "quarkus.debezium.database.port=3307\nquarkus.debezium.key.converter.schemas.enable=false", []string{"OUTBOXD_SOURCE_URL=mysql://db:3307/shop", "OUTBOXD_KEY_FORMAT=connect-json"}, ""},
-		{"environment names", `DEBEZIUM_SOURCE_DATABASE_PASSWORD="a\b"` + "\nDEBEZIUM_TRANSFORMS_OUTBOX_ROUTE_BY_FIELD=kind", []string{`OUTBOXD_SOURCE_PASSWORD=a\b`, "OUTBOXD_TOPIC_ROUTE_BY=kind"}, ""},
+		{"environment names", `DEBEZIUM_SOURCE_DATABASE_PASSWORD="a\b"` + "\nDEBEZIUM_TRANSFORMS_OUTBOX_ROUTE_BY_FIELD=kind", []string{`OUTBOXD_SOURCE_PASSWORD='a\b'`, "OUTBOXD_TOPIC_ROUTE_BY=kind"}, ""},
 		{"options that Debezium Server ignores", "debezium.transforms.outbox.table.field.event.timestamp=at\ndebezium.transforms.outbox.table.fields.additional.placement=a:header,p:partition", []string{"-OUTBOXD_COLUMN_TIMESTAMP", "OUTBOXD_COLUMN_PLACEMENT=a:header"}, ""},
 		{"credentials from the environment", "debezium.source.database.user=${DB_USER}", []string{"-OUTBOXD_SOURCE_USER"}, ""},
 		{"port from the environment", "debezium.source.database.port=${PORT:3306}", nil, "database.port"},

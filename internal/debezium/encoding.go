@@ -94,12 +94,12 @@ func (m *mapping) publishedColumns(omitTextHeaders bool) (labels, others []strin
 	labels = []string{m.take(m.routerPrefix+"table.field.event.id", "id"), m.take(m.keyOption(), "aggregateid")}
 	for _, p := range m.placed {
 		switch {
-		case p.place == "partition": // selects the partition, and is not in the record
-		case omitTextHeaders && p.place == "header" && m.hasTextHeaders():
-		case labelColumn.MatchString(p.column):
-			labels = append(labels, p.column)
+		case p.Place == "partition": // selects the partition, and is not in the record
+		case omitTextHeaders && p.Place == "header" && m.hasTextHeaders():
+		case labelColumn.MatchString(p.Column):
+			labels = append(labels, p.Column)
 		default:
-			others = append(others, p.column)
+			others = append(others, p.Column)
 		}
 	}
 	return labels, others

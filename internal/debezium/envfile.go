@@ -110,14 +110,27 @@ func writeNote(b *strings.Builder, kind string, n Note) {
 
 var lineBreaks = strings.NewReplacer("\r", " ", "\n", " ", "\x00", " ")
 
+// writeSetting writes a value so that outboxd, Compose and systemd read it alike. Outside single quotes, Compose expands
+// a $ and systemd removes a backslash. kustomize and Docker keep any quotes, so a value gets them only if it must.
 func writeSetting(b *strings.Builder, name, value string) {
 	value = lineBreaks.Replace(value) // only an unresolved value can have line breaks
-	if strings.ContainsAny(value, `"'#`) || strings.ContainsFunc(value, unicode.IsSpace) {
-		quote := `'`
-		if strings.Contains(value, "'") {
-			quote = `"`
-		}
-		value = quote + value + quote
+	if !strings.ContainsAny(value, `"'#$\`) && !strings.ContainsFunc(value, unicode.IsSpace) {
+		fmt.Fprintf(b, "%s=%s\n", name, value)
+		return
 	}
-	fmt.Fprintf(b, "%s=%s\n", name, value)
+
+	quoted := "'" + value + "'"
+	portable := !strings.HasSuffix(value, `\`) // Compose would take it for an escape of the quote
+	if strings.Contains(value, "'") {
+		quoted = `"` + value + `"`
+		portable = !strings.ContainsAny(value, `"$\`)
+	}
+	switch {
+	case strings.HasPrefix(name, config.UnresolvedPrefix): // the operator will replace it
+	case !portable:
+		b.WriteString("# Only outboxd's --env-file is sure to read the next value as it is. Other programs need their own escapes.\n")
+	case config.WithoutKeptQuotes(name, quoted) != value:
+		b.WriteString("# For kustomize or docker run --env-file, remove the quotes from the next value.\n")
+	}
+	fmt.Fprintf(b, "%s=%s\n", name, quoted)
 }

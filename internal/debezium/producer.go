@@ -47,6 +47,7 @@ func (tr *translator) importProducer() {
 	tr.importBrokers()
 	tr.importSecurity(tr.securityClient())
 
+	tr.importClientID()
 	tr.importMaxMessageBytes()
 
 	// The codec is always written, because the connector's consumers may be unable to read outboxd's default.
@@ -63,10 +64,6 @@ func (tr *translator) listProducerChanges() {
 	if !tr.hasWorker && !tr.server {
 		tr.warnGeneral("the worker's producer options are unknown", workerPrefix+"producer.*",
 			"is assumed to have the defaults, such as compression.type=none and a max.request.size of 1 MiB: pass --worker-config if it does not")
-	}
-	if option := tr.clientOption(producer, "client.id"); !tr.is(option, "outboxd") {
-		tr.warnGeneral("the client id changes", option,
-			"becomes outboxd: update any quota or dashboard that names the connector's client id")
 	}
 
 	// Kafka Connect turns idempotence off by default. Debezium Server keeps the Java client's default, which is on.
@@ -86,6 +83,19 @@ func (tr *translator) listProducerChanges() {
 		if option := tr.clientOption(producer, "compression."+codec+".level"); tr.has(option) {
 			tr.warn(option, "is not imported: outboxd compresses at a fixed level")
 		}
+	}
+}
+
+// importClientID imports a client id that is configured. Kafka Connect's default names a task, which outboxd has not.
+func (tr *translator) importClientID() {
+	switch option := tr.clientOption(producer, "client.id"); {
+	case !tr.has(option):
+		tr.warnGeneral("the client id changes", option,
+			"becomes outboxd: if a quota or a dashboard names the connector's client id, set OUTBOXD_KAFKA_CLIENT_ID")
+	case tr.peek(option) == "": // it has a placeholder
+		tr.ignoreAndWarn(option, "is a reference: set OUTBOXD_KAFKA_CLIENT_ID")
+	default:
+		tr.copyOption("KAFKA_CLIENT_ID", option, "")
 	}
 }
 

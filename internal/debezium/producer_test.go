@@ -21,6 +21,20 @@ func TestImportKeepsTheConnectorsCodec(t *testing.T) {
 	})
 }
 
+func TestImportKeepsTheClientID(t *testing.T) {
+	t.Parallel()
+	const option, variable = "producer.override.client.id", "OUTBOXD_KAFKA_CLIENT_ID"
+	const namedWorker = plainWorker + "producer.client.id=connect\n"
+	runAll(t, map[string]conversion{
+		"default":     {worker: plainWorker, want: []string{"-" + variable}, warns: reasons{option: variable}},
+		"worker":      {worker: namedWorker, want: []string{variable + "=connect"}},
+		"override":    {worker: namedWorker, options: options{option: "orders"}, want: []string{variable + "=orders"}},
+		"placeholder": {options: options{option: "${env:POD}"}, want: []string{"-" + variable}, warns: reasons{option: variable}},
+		// Without the prefix, the option applies only to the worker's own clients.
+		"the worker's own": {worker: plainWorker + "client.id=worker\n", want: []string{"-" + variable}},
+	})
+}
+
 func TestImportNotesHowTheProducerDiffers(t *testing.T) {
 	t.Parallel()
 	runAll(t, map[string]conversion{

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/transform"
 )
 
@@ -17,8 +18,8 @@ type mapping struct {
 	route
 	scope string // the prefix of per-table variables, after OUTBOXD_; "": all tables
 
-	expand bool        // table.expand.json.payload is on
-	placed []placement // the columns that table.fields.additional.placement publishes too
+	expand bool               // table.expand.json.payload is on
+	placed []config.Placement // the columns that table.fields.additional.placement publishes too
 
 	keyFormat, valueFormat, headerFormat string // outboxd's name for each converter's format; "" if it was refused
 }
@@ -233,24 +234,8 @@ func (m *mapping) importExpandJSON() {
 
 const placementOption = "table.fields.additional.placement"
 
-// A placement is an entry of table.fields.additional.placement, which publishes a further column. For example,
-// type:header:eventType sends the column type as the header eventType.
-type placement struct {
-	column string
-	place  string // header, envelope or partition
-	alias  string // "": the column's name
-}
-
-// headerName returns "" if p is not a header.
-func (p placement) headerName() string {
-	if p.place != "header" {
-		return ""
-	}
-	return cmp.Or(p.alias, p.column)
-}
-
 // readPlacement returns the placements that take effect. It omits the headers that a later DropHeaders step removes.
-func (m *mapping) readPlacement() (placed []placement) {
+func (m *mapping) readPlacement() (placed []config.Placement) {
 	option := m.routerPrefix + placementOption
 	for _, entry := range m.takeList(option) {
 		parts := strings.Split(strings.TrimRight(entry, ":"), ":")
@@ -258,15 +243,15 @@ func (m *mapping) readPlacement() (placed []placement) {
 			m.rejectf(option, "has the entry %s, which is not column:placement[:alias]", entry)
 			continue
 		}
-		p := placement{column: strings.TrimSpace(parts[0]), place: strings.ToLower(strings.TrimSpace(parts[1]))}
-		if len(parts) == 3 && p.place != "partition" {
-			p.alias = strings.TrimSpace(parts[2])
+		p := config.Placement{Column: strings.TrimSpace(parts[0]), Place: strings.ToLower(strings.TrimSpace(parts[1]))}
+		if len(parts) == 3 && p.Place != "partition" {
+			p.Alias = strings.TrimSpace(parts[2])
 		}
 
 		switch {
-		case p.place == "partition" && m.server:
-			m.ignoreAndWarn(option, fmt.Sprintf("Debezium Server partitions by key, so %s:partition is omitted", p.column))
-		case !slices.Contains(m.dropHeaders, p.headerName()):
+		case p.Place == "partition" && m.server:
+			m.ignoreAndWarn(option, fmt.Sprintf("Debezium Server partitions by key, so %s:partition is omitted", p.Column))
+		case !slices.Contains(m.dropHeaders, p.HeaderName()):
 			placed = append(placed, p)
 		}
 	}
@@ -274,14 +259,16 @@ func (m *mapping) readPlacement() (placed []placement) {
 }
 
 func (m *mapping) hasEnvelope() bool {
-	return slices.ContainsFunc(m.placed, func(p placement) bool { return p.place == "envelope" })
+	return slices.ContainsFunc(m.placed, func(p config.Placement) bool { return p.Place == "envelope" })
 }
 
 // importPlacement sets OUTBOXD_COLUMN_PLACEMENT, and checks that no two columns share a header.
 func (m *mapping) importPlacement() {
 	option := m.routerPrefix + placementOption
+	constants, from := m.readConstants()
+	from = append(from, option)
 	if m.unresolved[option] { // it has a placeholder, so the variable is left for the operator to fill in
-		m.copyOption(m.scope+"COLUMN_PLACEMENT", option, "")
+		m.setEvent("COLUMN_PLACEMENT", strings.TrimSuffix(m.take(option, "")+","+config.FormatPlacement(constants), ","), from...)
 		return
 	}
 	if m.hasEnvelope() && (m.valueFormat == "raw" || m.valueFormat == "avro") {
@@ -289,22 +276,20 @@ func (m *mapping) importPlacement() {
 		return
 	}
 
-	var entries []string
 	idColumn := m.take(m.routerPrefix+"table.field.event.id", "id")
 	columnOfHeader := map[string]string{"id": idColumn}
 	for _, p := range m.placed {
-		entries = append(entries, strings.TrimSuffix(p.column+":"+p.place+":"+p.alias, ":"))
-		switch name := p.headerName(); {
+		switch name := p.HeaderName(); {
 		case name == "": // not a header
 		case columnOfHeader[name] == "":
-			columnOfHeader[name] = p.column
-		case columnOfHeader[name] == p.column:
+			columnOfHeader[name] = p.Column
+		case columnOfHeader[name] == p.Column:
 			m.warnf(option, "repeats the header %s, which outboxd sends once", name)
 		default:
 			m.rejectf(option, "gives two columns the header %s, but outboxd sends each header once: give one of them another alias with --set", name)
 		}
 	}
-	m.setEvent("COLUMN_PLACEMENT", strings.Join(entries, ","), option)
+	m.setEvent("COLUMN_PLACEMENT", config.FormatPlacement(slices.Concat(m.placed, constants)), from...)
 }
 
 // contextHeaders are the headers that Debezium 3.2 and later add to every record.

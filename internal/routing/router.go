@@ -50,9 +50,14 @@ func eventConfig(c *config.Config, e config.Event, schemas transform.SchemaEncod
 	for i, h := range e.Headers {
 		headers[i] = transform.Header(h)
 	}
-	placement := make([]transform.Placement, len(e.Placement))
-	for i, p := range e.Placement {
-		placement[i] = transform.Placement{Column: p.Column, Place: transform.Place(p.Place), Alias: p.Alias}
+	var placement []transform.Placement
+	var constants []sink.Header
+	for _, p := range e.Placement {
+		if value, ok := p.Constant(); ok {
+			constants = append(constants, sink.Header{Name: p.HeaderName(), Value: []byte(value)})
+		} else {
+			placement = append(placement, transform.Placement{Column: p.Column, Place: transform.Place(p.Place), Alias: p.Alias})
+		}
 	}
 	return transform.Config{
 		Columns:          transform.Columns(e.Columns),
@@ -61,6 +66,7 @@ func eventConfig(c *config.Config, e config.Event, schemas transform.SchemaEncod
 		AddSource:        e.AddSource,
 		HeaderFormat:     transform.Format(e.HeaderFormat),
 		Placement:        placement,
+		ConstantHeaders:  constants,
 		IgnoreMissing:    e.OnMissingColumn == "ignore",
 		Topic:            e.Topic,
 		Route:            transform.Route(e.Route),

@@ -161,14 +161,11 @@ var delayNames = []string{
 
 // placementWith returns e's value of OUTBOXD_COLUMN_PLACEMENT, with more columns as headers.
 func placementWith(e *config.Event, headers []string) string {
-	var entries []string
-	for _, p := range e.Placement {
-		entries = append(entries, strings.TrimSuffix(p.Column+":"+p.Place+":"+p.Alias, ":"))
-	}
+	list := slices.Clone(e.Placement)
 	for _, column := range headers {
-		entries = append(entries, column+":header")
+		list = append(list, config.Placement{Column: column, Place: "header"})
 	}
-	return strings.Join(entries, ",")
+	return config.FormatPlacement(list)
 }
 
 // columnsNamed returns the table's columns that have the names, apart from case and underscores, in the order of those.
@@ -237,9 +234,7 @@ func headerEntries(e *config.Event, m *transform.Mapping) (entries []string) {
 			entries = append(entries, strings.TrimSuffix(h.Name+":"+h.Alias, ":"+h.Name))
 		}
 	}
-	placesSource := slices.ContainsFunc(e.Placement, func(p config.Placement) bool {
-		return p.Place == "header" && cmp.Or(p.Alias, p.Column) == "source"
-	})
+	placesSource := slices.ContainsFunc(e.Placement, func(p config.Placement) bool { return p.HeaderName() == "source" })
 	if e.AddSource && !placesSource {
 		entries = append(entries, "source")
 	}

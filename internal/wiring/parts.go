@@ -40,6 +40,7 @@ func New(c *config.Config) *Parts {
 		p.signer = &awsauth.Signer{SessionName: strings.TrimSuffix("outboxd-"+c.Name, "-")}
 	}
 	p.security = p.newSecurity()
+	p.security.ClientID = c.Kafka.ClientID
 
 	servers := new(login.Servers)
 	newUser := func(l config.Login) *user {

@@ -24,7 +24,7 @@ import (
 type Config struct {
 	// Brokers are the bootstrap brokers, as host:port.
 	Brokers []string
-	// Security configures TLS and SASL. The default is neither.
+	// Security configures TLS, SASL and the client id. The default is neither TLS nor SASL.
 	Security connection.Security
 	// Compression is none, gzip, snappy, lz4 or zstd. The default is lz4.
 	Compression string

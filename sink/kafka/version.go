@@ -68,7 +68,7 @@ func brokerRelease(response *sarama.ApiVersionsResponse, codec sarama.Compressio
 func apiVersions(b *sarama.Broker) (*sarama.ApiVersionsResponse, error) {
 	response, err := b.ApiVersions(&sarama.ApiVersionsRequest{
 		Version:               3,
-		ClientSoftwareName:    kafkaconn.ClientID,
+		ClientSoftwareName:    kafkaconn.Software,
 		ClientSoftwareVersion: "0",
 	})
 	if err != nil || response.ErrorCode == int16(sarama.ErrUnsupportedVersion) { // before Kafka 2.4

@@ -17,6 +17,7 @@
 package kafkaconn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,8 +31,10 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-// ClientID identifies outboxd in the brokers' logs, quotas and metrics.
-const ClientID = "outboxd"
+// Software is outboxd's name among Kafka's clients, and its default client id.
+const Software = "outboxd"
+
+func clientID(s connection.Security) string { return cmp.Or(s.ClientID, Software) }
 
 // Cluster is a Kafka cluster, identified by its connection settings.
 type Cluster connection.Config
@@ -62,7 +65,7 @@ func isHostPort(address string) bool {
 // because its Close waits for them.
 func (c Cluster) SaramaConfig(ctx context.Context) *sarama.Config {
 	conf := sarama.NewConfig()
-	conf.ClientID = ClientID
+	conf.ClientID = clientID(c.Security)
 	conf.MetricRegistry = nopRegistry{metrics.NewRegistry()}
 	conf.Version = sarama.MaxVersion // each request is negotiated down to the broker's version
 	if c.EventHubs() {

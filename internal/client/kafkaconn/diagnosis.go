@@ -75,7 +75,7 @@ func (d *dialer) diagnoseDisconnect(ctx context.Context, address string, err err
 	if d.SASL != nil || d.established.Load() {
 		return err
 	}
-	mechanisms := requiredMechanisms(ctx, address, d.TLS)
+	mechanisms := d.requiredMechanisms(ctx, address)
 	if len(mechanisms) == 0 {
 		return err
 	}
@@ -112,7 +112,7 @@ func (d *dialer) diagnoseHandshake(ctx context.Context, address string, err erro
 			err, "the certificate of broker %s failed verification", address)
 	case closedByPeer(err) && !d.established.Load():
 		// No connection has worked so far, so try without TLS settings. A listener that answers then is plaintext.
-		if probeErr := probe(ctx, address, nil, emptyRequest(apiVersions)); probeErr == nil {
+		if probeErr := d.probe(ctx, address, nil, emptyRequest(apiVersions)); probeErr == nil {
 			return tlsDisabledFault(address, err)
 		}
 	}
@@ -178,18 +178,18 @@ func (c Cluster) credentialsFault(address string, err error) error {
 }
 
 // requiredMechanisms returns a listener's SASL mechanisms if it refuses unauthenticated requests.
-func requiredMechanisms(ctx context.Context, address string, settings *connection.TLS) []string {
-	if probe(ctx, address, settings, emptyRequest(apiListGroups)) == nil {
+func (d *dialer) requiredMechanisms(ctx context.Context, address string) []string {
+	if d.probe(ctx, address, d.TLS, emptyRequest(apiListGroups)) == nil {
 		return nil
 	}
 	// Asked for a mechanism that does not exist, the broker lists the ones that it has.
-	err := probe(ctx, address, settings, func(c net.Conn) error { return saslHandshake(c, "-") })
+	err := d.probe(ctx, address, d.TLS, func(c requester) error { return saslHandshake(c, "-") })
 	unsupported, _ := errors.AsType[mechanismError](err)
 	return unsupported.enabled
 }
 
 // probe runs request on a new, unauthenticated connection. If settings is nil, the connection has no TLS.
-func probe(ctx context.Context, address string, settings *connection.TLS, request func(net.Conn) error) error {
+func (d *dialer) probe(ctx context.Context, address string, settings *connection.TLS, request func(requester) error) error {
 	c, err := dialTransport(ctx, address, settings)
 	if err != nil {
 		return err
@@ -197,13 +197,13 @@ func probe(ctx context.Context, address string, settings *connection.TLS, reques
 	defer c.Close()
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
 	defer stop()
-	return request(c)
+	return request(requester{c, clientID(d.Security)})
 }
 
 // emptyRequest returns a request for probe that sends version 0 of an API, without a body.
-func emptyRequest(apiKey int16) func(net.Conn) error {
-	return func(c net.Conn) error {
-		_, err := roundTrip(c, apiKey, 0, nil)
+func emptyRequest(apiKey int16) func(requester) error {
+	return func(c requester) error {
+		_, err := c.roundTrip(apiKey, 0, nil)
 		return err
 	}
 }

@@ -155,12 +155,13 @@ type FetchThrottle struct {
 	Address string
 	Pause   time.Duration
 
-	cluster []string  // its bootstrap brokers
-	ends    time.Time // when it is no longer reported: a little after the next fetch is due
+	cluster  []string // its bootstrap brokers
+	clientID string
+	ends     time.Time // when it is no longer reported: a little after the next fetch is due
 }
 
 // lastFetchThrottle is the latest throttled fetch of the whole process. One variable is enough, because a quota applies
-// to a client id, and all connections use the same one.
+// to a client id, and all connections of a connector use the same one.
 var lastFetchThrottle atomic.Pointer[FetchThrottle]
 
 // throttled handles a fetch that was answered with a pause instead of records. It stores it for Monitor.FetchThrottle,
@@ -173,6 +174,6 @@ func (f *Fetcher) throttled(pause time.Duration) {
 	delay := f.throttledDelay
 	f.throttledDelay = min(max(minThrottledDelay, 2*delay), QuotaWindow+ShortPause)
 	ends := time.Now().Add(max(pause, delay) + ShortPause)
-	lastFetchThrottle.Store(&FetchThrottle{Address: f.Addr(), Pause: pause, cluster: d.Brokers, ends: ends})
+	lastFetchThrottle.Store(&FetchThrottle{Address: f.Addr(), Pause: pause, cluster: d.Brokers, clientID: f.conf.ClientID, ends: ends})
 	_ = retry.Sleep(d.lifetime, delay) // the next request reports that the connection is closed
 }

@@ -52,7 +52,7 @@ func (m *Monitor) FetchThrottle() *FetchThrottle {
 	if t == nil || time.Now().After(t.ends) {
 		return nil
 	}
-	if !slices.Equal(t.cluster, m.cluster.Brokers) {
+	if !slices.Equal(t.cluster, m.cluster.Brokers) || t.clientID != clientID(m.cluster.Security) {
 		return nil
 	}
 	return t

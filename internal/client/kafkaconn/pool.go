@@ -40,8 +40,8 @@ type pool struct {
 	idle map[string][]*transport // by address, the most recent last; nil once the pool is closed
 }
 
-// pools has the pool of each identity. A Security consists of pointers, so two are equal only if they are copies of one
-// value, or use neither TLS nor SASL.
+// pools has the pool of each identity. A Security has pointers, so two are equal only if they are copies of one value,
+// or have the same client id and use neither TLS nor SASL.
 var pools = struct {
 	mu  sync.Mutex
 	all map[connection.Security]*pool

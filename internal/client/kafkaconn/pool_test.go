@@ -60,7 +60,7 @@ func (b *pipeBroker) use(t *testing.T, apiKeys ...int16) net.Conn {
 	})
 	require.NoError(t, "connect", err)
 	for _, key := range apiKeys {
-		_, err := roundTrip(c, key, 0, nil)
+		_, err := (requester{Conn: c}).roundTrip(key, 0, nil)
 		require.NoError(t, "request", err)
 	}
 	return c
@@ -89,10 +89,10 @@ func TestReusedConnectionRepeatsOnlyTheFirstAPIVersions(t *testing.T) {
 		// The first user can no longer disturb the connection.
 		_ = first.SetDeadline(time.Now())
 		_ = first.Close()
-		if _, err := roundTrip(first, apiMetadata, 0, nil); err == nil {
+		if _, err := (requester{Conn: first}).roundTrip(apiMetadata, 0, nil); err == nil {
 			t.Error("a request was sent after Close")
 		}
-		_, err := roundTrip(second, apiMetadata, 0, nil)
+		_, err := (requester{Conn: second}).roundTrip(apiMetadata, 0, nil)
 		require.NoError(t, "request", err)
 	})
 }
@@ -129,7 +129,7 @@ func TestDoubtfulConnectionIsNotReused(t *testing.T) {
 			c := b.use(t, apiMetadata)
 			for range maxPoolAge / time.Second {
 				time.Sleep(time.Second)
-				_, _ = roundTrip(c, apiMetadata, 0, nil)
+				_, _ = (requester{Conn: c}).roundTrip(apiMetadata, 0, nil)
 			}
 			_ = c.Close()
 		},
@@ -146,7 +146,7 @@ func TestDoubtfulConnectionIsNotReused(t *testing.T) {
 			failing := b.use(t, apiMetadata)
 			_ = b.use(t, apiMetadata).Close()
 			_ = b.conns[0].Close()
-			_, _ = roundTrip(failing, apiMetadata, 0, nil)
+			_, _ = (requester{Conn: failing}).roundTrip(apiMetadata, 0, nil)
 		},
 		"another went unanswered": func(t *testing.T, b *pipeBroker) {
 			waiting := b.use(t, apiMetadata)

@@ -26,7 +26,7 @@ const ShortPause = time.Second
 // calls Begin and Send, and one other calls Await and Receive. After the first error it is closed, and only responses
 // that had already been read are still returned.
 type ProduceConn struct {
-	conn    net.Conn
+	conn    requester
 	version int16         // of Produce
 	expires bool          // the SASL session expires, so a write to conn may first reauthenticate
 	timeout time.Duration // how long an outstanding request waits for the next response
@@ -55,7 +55,7 @@ func DialProduce(conf *sarama.Config, address string, maxVersion int16) (*Produc
 		return nil, err
 	}
 	c := &ProduceConn{
-		conn:    raw,
+		conn:    requester{raw, conf.ClientID},
 		expires: !raw.(*conn).reauthAt.IsZero(),
 		timeout: conf.Net.ReadTimeout,
 		reader:  bufio.NewReader(raw),
@@ -81,8 +81,8 @@ func (c *ProduceConn) negotiate(maxVersion int16) error {
 }
 
 // produceVersion asks the broker for its range of versions of each API, and picks one for Produce.
-func produceVersion(c net.Conn, maxVersion int16) (int16, error) {
-	d, err := roundTrip(c, apiVersions, 0, nil)
+func produceVersion(c requester, maxVersion int16) (int16, error) {
+	d, err := c.roundTrip(apiVersions, 0, nil)
 	if err != nil {
 		return 0, err
 	}
@@ -112,7 +112,7 @@ func (c *ProduceConn) Begin(buf []byte) []byte {
 	buf = binary.BigEndian.AppendUint16(buf, apiProduce)
 	buf = binary.BigEndian.AppendUint16(buf, uint16(c.version))
 	buf = binary.BigEndian.AppendUint32(buf, c.sent)
-	return appendString(buf, ClientID)
+	return appendString(buf, c.conn.clientID)
 }
 
 // Send writes a request. Receive reports a failure, in place of the response.

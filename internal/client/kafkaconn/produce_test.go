@@ -55,7 +55,7 @@ func TestProduceConnUsesNewestCommonVersion(t *testing.T) {
 func pipedProduceConn(t *testing.T) (*ProduceConn, net.Conn) {
 	client, server := net.Pipe()
 	go func() { _, _ = io.Copy(io.Discard, server) }()
-	c := &ProduceConn{conn: client, version: 7, timeout: 30 * time.Second, reader: bufio.NewReader(client)}
+	c := &ProduceConn{conn: requester{Conn: client}, version: 7, timeout: 30 * time.Second, reader: bufio.NewReader(client)}
 	t.Cleanup(c.Close)
 	return c, server
 }

@@ -19,14 +19,20 @@ const (
 // maxResponseBytes bounds the responses that roundTrip accepts.
 const maxResponseBytes = 1 << 20
 
+// requester sends the requests that precede or bypass sarama's.
+type requester struct {
+	net.Conn
+	clientID string
+}
+
 // roundTrip sends a request and returns a decoder for the response body.
-func roundTrip(c net.Conn, apiKey, version int16, body []byte) (*decoder, error) {
+func (c requester) roundTrip(apiKey, version int16, body []byte) (*decoder, error) {
 	const correlationID = 0x6f757462                 // distinctive, so that another protocol's reply is recognized
 	request := binary.BigEndian.AppendUint32(nil, 0) // the size of the rest, filled in below
 	request = binary.BigEndian.AppendUint16(request, uint16(apiKey))
 	request = binary.BigEndian.AppendUint16(request, uint16(version))
 	request = binary.BigEndian.AppendUint32(request, correlationID)
-	request = appendString(request, ClientID)
+	request = appendString(request, c.clientID)
 	request = append(request, body...)
 	binary.BigEndian.PutUint32(request, uint32(len(request)-4))
 	if _, err := c.Write(request); err != nil {

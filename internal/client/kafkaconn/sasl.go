@@ -43,15 +43,16 @@ func authenticate(ctx context.Context, security connection.Security, c net.Conn,
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 
+	broker := requester{c, clientID(security)}
 	// An error skips the remaining steps, but is returned only after a refused token has been reported below.
 	first, next, err := startExchange(ctx, sasl) // before the handshake, because getting a token can be slow
 	if err == nil {
-		err = selectMechanism(ctx, c, sasl.Mechanism, brokerTimeout)
+		err = selectMechanism(ctx, broker, sasl.Mechanism, brokerTimeout)
 	}
 	var lifetime time.Duration
 	var challenged bool
 	if err == nil {
-		lifetime, challenged, err = runExchange(c, first, next)
+		lifetime, challenged, err = runExchange(broker, first, next)
 	}
 
 	// Tell the token source if the broker has refused its token. Apache Kafka refuses by sending a challenge, and may
@@ -69,7 +70,7 @@ func authenticate(ctx context.Context, security connection.Security, c net.Conn,
 
 // selectMechanism performs the SASL handshake. If brokerTimeout is positive, it first sets the connection's deadline,
 // which also covers the exchange that follows.
-func selectMechanism(ctx context.Context, c net.Conn, mechanism string, brokerTimeout time.Duration) error {
+func selectMechanism(ctx context.Context, c requester, mechanism string, brokerTimeout time.Duration) error {
 	if brokerTimeout > 0 {
 		if err := c.SetDeadline(time.Now().Add(brokerTimeout)); err != nil {
 			return err
@@ -84,7 +85,7 @@ func selectMechanism(ctx context.Context, c net.Conn, mechanism string, brokerTi
 // runExchange sends message, passes the broker's response to next, and sends what next returns, until that is nil.
 // It returns the session's lifetime. challenged reports whether any response had data, and is valid even after an
 // error.
-func runExchange(c net.Conn, message []byte, next exchangeStep) (lifetime time.Duration, challenged bool, err error) {
+func runExchange(c requester, message []byte, next exchangeStep) (lifetime time.Duration, challenged bool, err error) {
 	for message != nil {
 		var challenge []byte
 		challenge, lifetime, err = saslAuthenticate(c, message)
@@ -211,8 +212,8 @@ func startOAuthBearer(ctx context.Context, sasl *connection.SASL) ([]byte, excha
 const saslRequestVersion = 1
 
 // saslHandshake selects a mechanism. It returns a mechanismError if the broker does not support it.
-func saslHandshake(c net.Conn, mechanism string) error {
-	d, err := roundTrip(c, apiSASLHandshake, saslRequestVersion, appendString(nil, mechanism))
+func saslHandshake(c requester, mechanism string) error {
+	d, err := c.roundTrip(apiSASLHandshake, saslRequestVersion, appendString(nil, mechanism))
 	if err != nil {
 		return err
 	}
@@ -237,10 +238,10 @@ func saslHandshake(c net.Conn, mechanism string) error {
 
 // saslAuthenticate sends one message of an exchange. It returns the broker's challenge and the session lifetime (0:
 // unlimited), or an authenticationError if the credentials are rejected.
-func saslAuthenticate(c net.Conn, message []byte) ([]byte, time.Duration, error) {
+func saslAuthenticate(c requester, message []byte) ([]byte, time.Duration, error) {
 	body := binary.BigEndian.AppendUint32(nil, uint32(len(message)))
 	body = append(body, message...)
-	d, err := roundTrip(c, apiSASLAuthenticate, saslRequestVersion, body)
+	d, err := c.roundTrip(apiSASLAuthenticate, saslRequestVersion, body)
 	if err != nil {
 		return nil, 0, err
 	}

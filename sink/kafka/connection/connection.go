@@ -19,10 +19,12 @@ type Config struct {
 	Security
 }
 
-// Security configures encryption and authentication. The zero value uses neither.
+// Security configures encryption, and who a client is to the brokers. The zero value uses neither TLS nor SASL.
 type Security struct {
 	TLS  *TLS  // nil: plaintext
 	SASL *SASL // nil: no SASL authentication
+	// ClientID names the client in the brokers' logs, metrics and quotas. The default is outboxd.
+	ClientID string
 }
 
 // TLS configures TLS 1.2 or later. The files are in PEM format.

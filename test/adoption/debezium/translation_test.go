@@ -44,14 +44,21 @@ var translations = []translation{
 			predicates=isOutbox
 			predicates.isOutbox.type=SMT.predicates.TopicNameMatches
 			predicates.isOutbox.pattern=.*\.(outbox|bills)
-			transforms=outbox,rename,drop
+			transforms=outbox,rename,drop,add,version
 			transforms.outbox.predicate=isOutbox
 			transforms.outbox.table.fields.additional.placement=type:header:eventType,tenant:header
 			transforms.rename.type=SMT.RegexRouter
 			transforms.rename.regex=outbox\.event\.(.*)
 			transforms.rename.replacement=shop.$1.v1
 			transforms.drop.type=SMT.DropHeaders
-			transforms.drop.headers=id,tenant`,
+			transforms.drop.headers=id,tenant
+			transforms.add.type=SMT.InsertHeader
+			transforms.add.header=tenant
+			transforms.add.value.literal=shop, 100% "north"
+			transforms.version.type=SMT.InsertHeader
+			transforms.version.header=version
+			transforms.version.value.literal=2
+			producer.override.client.id=PREFIX`,
 		topics: map[string]string{"outbox": "shop.KIND.v1", "bills": "shop.KIND.v1"},
 	},
 	{
