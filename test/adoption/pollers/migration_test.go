@@ -3,6 +3,7 @@ package pollers
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -273,10 +274,17 @@ func (s *site) differences(report string, r row, got checker.Record) (parts []st
 	return parts
 }
 
-// asData decodes a value if it is JSON, so that spaces and the order of members do not matter.
+// asData decodes a value if it is JSON, so that spaces, the order of members and the spelling of their times do not
+// matter.
 func asData(value []byte) (data any) {
 	if json.Unmarshal(value, &data) != nil {
 		return value
+	}
+	object, _ := data.(map[string]any)
+	for name, member := range object {
+		if at, err := time.Parse(time.RFC3339, fmt.Sprint(member)); err == nil {
+			object[name] = at.UTC()
+		}
 	}
 	return data
 }

@@ -4,8 +4,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
+	"uuid"
 )
 
 func TestPublicPollers(t *testing.T) {
@@ -21,6 +23,7 @@ func TestPublicPollers(t *testing.T) {
 		"outbox-js":        outboxJS,
 		"eventuate":        eventuate,
 		"quoted-status":    quotedStatus,
+		"binary-key":       binaryKey,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -341,4 +344,33 @@ var quotedStatus = poller{
 	partition: java,
 	record:    func(r row, _ time.Time) record { return record{key: r.bytes("Order"), value: r["Payload"]} },
 	want:      outcome{marks: true},
+}
+
+// The key is a BINARY(16) as text, the envelope has the creation time as Go writes it, and one header is a constant.
+var binaryKey = poller{
+	service: "mysql",
+	table:   "outbox",
+	schema: `CREATE TABLE outbox (
+		id bigint AUTO_INCREMENT PRIMARY KEY, aggregate_id binary(16) NOT NULL, payload json NOT NULL,
+		created_at timestamp(6) NOT NULL, sent_at timestamp(6) NULL)`,
+	id: "id",
+	insert: func(e event) columns {
+		return columns{
+			"aggregate_id": fmt.Appendf(nil, "%016d", e.aggregate), "created_at": e.time.Truncate(time.Millisecond).Format("2006-01-02 15:04:05.000"),
+			"payload": fmt.Sprintf(`{"data":{"note":%q}}`, e.tag()),
+		}
+	},
+	selection: "sent_at IS NULL",
+	mark:      "sent_at = now(6)",
+	partition: java,
+	record: func(r row, _ time.Time) record {
+		created, _ := time.Parse(time.DateTime, strings.NewReplacer("T", " ", "Z", "").Replace(r["created_at"]))
+		return record{
+			key:     []byte(uuid.UUID(r.bytes("aggregate_id")).String()),
+			value:   encode(map[string]any{"created_at": created, "payload": r.object("payload")}),
+			headers: map[string]string{"source": "shop", "note": tags.FindString(r["payload"])},
+		}
+	},
+	asked: settings{"OUTBOXD_COLUMN_PLACEMENT": "source:header=shop"},
+	want:  outcome{marks: true},
 }

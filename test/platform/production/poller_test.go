@@ -151,7 +151,7 @@ func (m migration) followCheck() {
 			m.exec(m.guide.Blocks(m.t, "The key", "sql")[0])
 		}
 		if strings.Contains(out, "polling-relay.md#headers") {
-			m.exec(m.guide.Blocks(m.t, "Headers", "sql")[0])
+			m.set(m.guide.Blocks(m.t, "Headers", "ini")[0])
 		}
 	}
 	m.t.Fatalf("check still warns after %d rounds", mostRounds)

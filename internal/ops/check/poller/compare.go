@@ -2,6 +2,7 @@ package poller
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -46,16 +47,15 @@ type sameFunc func(ours *sink.Message, e *event) bool
 // compare finds how outboxd's records would differ from those of the pairs.
 func compare(c *config.Config, pairs []*event, marks []mark, showPayload bool) *comparison {
 	t := pairs[0].row.Table
-	for _, e := range pairs {
-		e.members = members([]byte(e.payload))
-	}
-	comp := &comparison{config: c, table: t, pairs: pairs, fields: fieldsOf(t, pairs, marks)}
+	mapping, _ := routing.Describe(c, t)
+	comp := &comparison{config: c, table: t, pairs: pairs, fields: fieldsOf(t, mapping.Payload, pairs, marks)}
 	comp.compareKeys()
 	if len(comp.unsolved) == 0 { // another key has another partition anyway
 		comp.comparePartitions()
 	}
 	comp.compareValues(showPayload)
 	comp.compareHeaders()
+	comp.noteRespelledTimes()
 	return comp
 }
 
@@ -147,27 +147,42 @@ func (c *comparison) try(same sameFunc, more ...setting) bool {
 	return true
 }
 
-// placing returns OUTBOXD_COLUMN_PLACEMENT with its present entries, and more.
-func (c *comparison) placing(more ...string) setting {
-	if i := slices.IndexFunc(c.changes, func(s setting) bool { return s.name == "COLUMN_PLACEMENT" }); i >= 0 {
-		return setting{"COLUMN_PLACEMENT", strings.Join(append([]string{c.changes[i].value}, more...), ",")}
-	}
-	var entries []string
-	event, _ := c.config.EventOf(c.table.Schema, c.table.Name)
-	for _, p := range event.Placement {
-		if entry := strings.TrimSuffix(p.Column+":"+p.Place+":"+p.Alias, ":"); !slices.Contains(more, entry) {
-			entries = append(entries, entry)
-		}
-	}
-	return setting{"COLUMN_PLACEMENT", strings.Join(append(entries, more...), ",")}
+// placing returns OUTBOXD_COLUMN_PLACEMENT with more entries. Each replaces one that has its place and name.
+func (c *comparison) placing(more ...config.Placement) setting {
+	changed, _ := configWith(c.config, c.table, c.changes) // they have been tried
+	list := slices.DeleteFunc(slices.Clone(changed.Placement), func(old config.Placement) bool {
+		return slices.ContainsFunc(more, func(p config.Placement) bool {
+			samePlace := p.Place == old.Place || p.HeaderName() != "" && old.HeaderName() != "" // that may be a constant
+			return samePlace && cmp.Or(p.Alias, p.Column) == cmp.Or(old.Alias, old.Column)
+		})
+	})
+	return setting{"COLUMN_PLACEMENT", config.FormatPlacement(append(list, more...))}
 }
 
-// placement returns the entry that puts a field in a place, under a name.
-func placement(f field, place, name string) string {
-	if f.column < 0 {
-		return "payload:" + f.String() + ":" + place + ":" + name
+// noteRespelledTimes adds a remark on the members and headers that are equal only as instants. A consumer with a fixed
+// pattern for times would notice.
+func (c *comparison) noteRespelledTimes() {
+	names := map[string]bool{}
+	note := func(name, ours, theirs string) {
+		if ours != theirs && sameInstant(ours, theirs) {
+			names[name] = true
+		}
 	}
-	return strings.TrimSuffix(f.name+":"+place+":"+name, ":"+f.name)
+	route := c.route()
+	for _, e := range c.pairs {
+		ours, _ := route(e.row)
+		theirs := members(e.record.Value)
+		for name, member := range members(ours.Value) {
+			note(name, scalar(member), scalar(theirs[name]))
+		}
+		for _, h := range ours.Headers {
+			value, _ := e.record.Header(h.Name)
+			note(h.Name, string(h.Value), string(value))
+		}
+	}
+	if len(names) > 0 {
+		c.remarks = append(c.remarks, fmt.Sprintf("outboxd writes the instant in %s in another way, such as in UTC or with trailing zeros", quoted(slices.Sorted(maps.Keys(names)))))
+	}
 }
 
 func (c *comparison) hasKeys() bool {
@@ -186,14 +201,14 @@ func (c *comparison) compareKeys() {
 		return
 	}
 	key := func(e *event) string { return string(e.record.Key) }
-	for _, f := range c.origins("key", key) {
-		changes := []setting{{"COLUMN_AGGREGATE_ID", f.String()}}
+	for _, f := range c.origins("key", key, c.fitting(key)) {
+		changes := []setting{{"COLUMN_AGGREGATE_ID", f.setting}}
 		if slices.ContainsFunc(c.pairs, func(e *event) bool { return e.record.Key == nil }) {
 			changes = append(changes, setting{"ON_NULL_KEY", "null"})
 		}
 		if c.try(same, changes...) {
-			c.differences = append(c.differences, "its key is "+f.String())
-			c.key = f.String()
+			c.differences = append(c.differences, "its key is "+f.setting)
+			c.key = f.setting
 			return
 		}
 	}
@@ -206,7 +221,7 @@ func (c *comparison) compareKeys() {
 	if fitting := c.fitting(key); len(fitting) > 0 && !c.varies(key) {
 		var names []string
 		for _, f := range fitting {
-			names = append(names, f.String())
+			names = append(names, f.setting)
 		}
 		_, prefix := c.config.EventOf(c.table.Schema, c.table.Name)
 		c.differences = append(c.differences, "its key is not outboxd's, and is the same in all sampled records, which fits "+abridged(names))
@@ -225,167 +240,33 @@ func (c *comparison) compareKeys() {
 // keyMembers returns a few members of the payloads that have all the keys between them, or nil.
 func (c *comparison) keyMembers() (names []string) {
 	const most = 4
+	candidates := c.fieldsWhere(func(f field) bool {
+		for e, text := range f.texts {
+			if f.form == payloadMember && text == string(e.record.Key) {
+				return true
+			}
+		}
+		return false
+	})
 	rest := c.pairs
 	for len(rest) > 0 && len(names) < most {
 		best, fewest := field{}, rest
-		for _, f := range c.fields {
-			others := slices.DeleteFunc(slices.Clone(rest), func(e *event) bool { return f.text(e) == string(e.record.Key) })
-			if f.column < 0 && len(others) < len(fewest) {
+		for _, f := range candidates {
+			others := slices.DeleteFunc(slices.Clone(rest), func(e *event) bool { return f.texts[e] == string(e.record.Key) })
+			if len(others) < len(fewest) {
 				best, fewest = f, others
 			}
 		}
 		if best.name == "" {
 			return nil
 		}
-		names, rest = append(names, best.String()), fewest
+		names, rest = append(names, best.setting), fewest
 	}
 	if len(rest) > 0 || len(names) < 2 {
 		return nil
 	}
 	slices.Sort(names)
 	return names
-}
-
-func (c *comparison) compareValues(showPayload bool) {
-	same := func(ours *sink.Message, e *event) bool { return canonical(ours.Value) == canonical(e.record.Value) }
-	e, ours := c.firstDifference(same)
-	if e == nil {
-		return
-	}
-	difference := fmt.Sprintf("its value is %s, and outboxd's is %s", shape(e.record.Value, e.payload), shape(ours.Value, e.payload))
-	if showPayload {
-		difference += fmt.Sprintf(", such as %.*q and %.[1]*[3]q", maxShownBytes, e.record.Value, ours.Value)
-	}
-	c.differences = append(c.differences, difference)
-
-	envelope := c.envelopePlacements()
-	for _, format := range []string{"raw", "connect-json", "envelope"} {
-		changes := []setting{{"PAYLOAD_FORMAT", format}}
-		if format == "connect-json" && len(envelope) > 0 {
-			changes = append(changes, c.placing(envelope...))
-		}
-		for _, expand := range [][]setting{nil, {{"EXPAND_JSON", "true"}}, {{"EXPAND_JSON", "false"}}} {
-			if c.try(same, slices.Concat(changes, expand)...) {
-				return
-			}
-		}
-	}
-	c.unsolved = append(c.unsolved, advice.Do("check found no format that makes the values equal."), seePage("#the-value"))
-}
-
-// envelopePlacements returns the entries for the members that the poller's values have beside the payload, or nil if
-// one is no field of the row.
-func (c *comparison) envelopePlacements() (entries []string) {
-	values := map[*event]map[string]any{}
-	for _, e := range c.pairs {
-		values[e] = members(e.record.Value)
-	}
-	for _, name := range slices.Sorted(maps.Keys(values[c.pairs[0]])) {
-		if name == "payload" {
-			continue
-		}
-		origins := c.origins(name, func(e *event) string { return scalar(values[e][name]) })
-		if len(origins) == 0 || !plainAlias.MatchString(name) {
-			return nil
-		}
-		entries = append(entries, placement(origins[0], "envelope", name))
-	}
-	return entries
-}
-
-// compareHeaders looks for each of the poller's headers. outboxd's own are no difference, since a recovery needs the id.
-func (c *comparison) compareHeaders() {
-	var names []string
-	for _, e := range c.pairs {
-		for _, h := range e.record.Headers {
-			if !slices.Contains(names, h.Name) {
-				names = append(names, h.Name)
-			}
-		}
-	}
-	var lacking, unexplained []string
-	for _, name := range names {
-		hasTheirs := func(ours *sink.Message, e *event) bool { // the topic may also have records of an earlier switch
-			_, has := e.record.Header(name)
-			return !has || sameHeader(name)(ours, e)
-		}
-		if e, _ := c.firstDifference(hasTheirs); e != nil {
-			lacking = append(lacking, name)
-		}
-	}
-	for _, name := range lacking {
-		if !c.addHeader(name) {
-			unexplained = append(unexplained, name)
-		}
-	}
-	empty := slices.DeleteFunc(names, func(name string) bool {
-		e, _ := c.firstDifference(lacksAlike(name))
-		return e == nil
-	})
-	if len(empty) > 0 {
-		c.remarks = append(c.remarks, "where its records have no header "+quoted(empty)+", outboxd's have one without a value")
-	}
-	if len(lacking) > 0 {
-		c.differences = append(c.differences, "its headers "+quoted(lacking)+" are missing or different in outboxd's")
-	}
-	if len(unexplained) > 0 {
-		c.unsolved = append(c.unsolved, advice.Do("check found no column for %s.", quoted(unexplained)), seePage("#headers"))
-	}
-}
-
-// addHeader looks for a change that gives outboxd's records one of the poller's headers.
-func (c *comparison) addHeader(name string) bool {
-	same := sameHeader(name)
-	if c.try(same) { // an earlier change has added it too
-		return true
-	}
-	theirs := func(e *event) string {
-		value, _ := e.record.Header(name)
-		return string(value)
-	}
-	for _, f := range c.origins(name, theirs) {
-		if plainAlias.MatchString(name) && c.try(same, c.placing(placement(f, "header", name))) {
-			return true
-		}
-	}
-	// A column of headers must add none that the poller does not send.
-	before := c.route()
-	addsOnlyTheirs := func(ours *sink.Message, e *event) bool {
-		old, _ := before(e.row)
-		return same(ours, e) && !slices.ContainsFunc(ours.Headers, func(h sink.Header) bool {
-			_, isTheirs := e.record.Header(h.Name)
-			return !isTheirs && !slices.ContainsFunc(old.Headers, func(o sink.Header) bool { return o.Name == h.Name })
-		})
-	}
-	for _, f := range c.fields {
-		if f.column >= 0 && c.try(addsOnlyTheirs, setting{"COLUMN_HEADERS", f.name}) {
-			return true
-		}
-	}
-	return false
-}
-
-// sameHeader compares the headers with one name. A null header equals an absent one.
-func sameHeader(name string) sameFunc {
-	return func(ours *sink.Message, e *event) bool {
-		theirs, _ := e.record.Header(name)
-		found := false
-		for _, h := range ours.Headers {
-			if h.Name == name && !bytes.Equal(h.Value, theirs) {
-				return false
-			}
-			found = found || h.Name == name
-		}
-		return found || theirs == nil
-	}
-}
-
-// lacksAlike is false for a null header in place of one that the poller's record does not have.
-func lacksAlike(name string) sameFunc {
-	return func(ours *sink.Message, e *event) bool {
-		_, has := e.record.Header(name)
-		return has || !slices.ContainsFunc(ours.Headers, func(h sink.Header) bool { return h.Name == name && h.Value == nil })
-	}
 }
 
 func quoted(names []string) string {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // parse decodes JSON, with each number in one spelling.
@@ -61,6 +62,32 @@ func members(data []byte) map[string]any {
 	value, _ := parse(data)
 	object, _ := value.(map[string]any)
 	return object
+}
+
+// sameInstant reports whether two texts are times in the form of RFC 3339 that are equal, whatever their zones and
+// trailing zeros.
+func sameInstant(a, b string) bool {
+	x, errA := time.Parse(time.RFC3339, a)
+	y, errB := time.Parse(time.RFC3339, b)
+	return errA == nil && errB == nil && x.Equal(y)
+}
+
+// sameMember reports whether two objects have equal data or equal instants under a name.
+func sameMember(a, b map[string]any, name string) bool {
+	x, inA := a[name]
+	y, inB := b[name]
+	return inA == inB && (encode(x) == encode(y) || sameInstant(scalar(x), scalar(y)))
+}
+
+// differingMembers returns the names under which two values differ. ok is false unless both are JSON objects.
+func differingMembers(a, b []byte) (names []string, ok bool) {
+	x, y := members(a), members(b)
+	if x == nil || y == nil {
+		return nil, false
+	}
+	all := maps.Clone(x)
+	maps.Copy(all, y)
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return sameMember(x, y, name) }), true
 }
 
 // maxShownNames limits a list of members or headers.

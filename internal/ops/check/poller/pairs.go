@@ -25,9 +25,8 @@ const (
 type event struct {
 	row       *source.Row
 	topic, id string
-	payload   string         // in canonical form
-	members   map[string]any // of the payload; only a comparison sets them
-	shared    bool           // another recent row has the same payload
+	payload   string // in canonical form
+	shared    bool   // another recent row has the same payload
 
 	Topic // zero if it does not exist or cannot be read
 
