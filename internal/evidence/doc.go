@@ -54,6 +54,8 @@
 //  2. It acknowledges row 101 at offset 90, or a command finds its high watermark there. The topic has a "break".
 //  3. Any row up to 101 that has no record may be one of the lost ten, however old it gets.
 //
+// They also show which records a recovery has written, so that those do not refute a sort key.
+//
 // # The loss note
 //
 // Offsets show nothing once another producer has filled the partition again. So purging also writes down the rows that

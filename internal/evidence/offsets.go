@@ -46,7 +46,7 @@ func (o *offsets) encode(store checkpoint.Store) string {
 		data = []byte(ledger.JSON(o.breaks))
 	}
 	limit := offsetsSizeLimit(store)
-	if order := o.order.encode(); order != "" {
+	if order := o.order.encode(limit / 2); order != "" {
 		data = append(append(data, '\t'), order...)
 		limit += len(order) // it must not displace an end
 	}
@@ -115,6 +115,9 @@ func (o *offsets) stillShort(b *topicBreak) map[int32]int64 {
 
 // add stores a break, or adds its partitions to the same one. It lowers their ends to the watermarks.
 func (o *offsets) add(found *topicBreak, store checkpoint.Store) {
+	for partition, short := range found.Short {
+		o.order.cutOff(found.Topic, partition, short.Watermark)
+	}
 	b := o.breakIn(found.Topic)
 	if b == nil || !b.isSame(found) {
 		b = o.begin(found.clone(), store)
@@ -239,6 +242,9 @@ func (s *State) breaksAt(short capability.Shortfall, bounds func(table string) s
 func (s *State) setCluster(today *todaysSettings) {
 	if !today.isOn(s.ledger.Cluster) {
 		s.offsets.forgetEnds()
+	}
+	if today.cluster.ID != s.ledger.Cluster.ID && s.ledger.Cluster.ID != "" {
+		s.offsets.order.Stretches = nil
 	}
 	s.ledger.SetCluster(today.cluster)
 }

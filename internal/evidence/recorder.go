@@ -88,6 +88,8 @@ type Recorder struct {
 	breaksUnsaved bool          // state has other breaks than that checkpoint
 	newBreaks     []*topicBreak // those that were noticed since
 
+	releasesRecovered bool // see ReleasingRecovered
+
 	// These summarize encodedLedger.
 	anyGap         bool
 	anyUnsealedGap bool
@@ -139,8 +141,9 @@ func (r *Recorder) Load(c checkpoint.Checkpoint, ownSave bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.takeReportsLocked()
-	if !r.cfg.Recovering { // an operator may have replaced the position of an unfinished recovery
+	if !r.cfg.Recovering { // the last recovery may have ended early, or an operator may have replaced its position
 		state.offsets.order.Ahead = false
+		state.offsets.order.closeStretches()
 	}
 	r.state = state
 	r.encodedLedger = c.Ledger
@@ -354,8 +357,11 @@ func (r *Recorder) Count(ctx context.Context, rows []source.Row, pos source.Posi
 	r.mu.Lock()
 	r.updateLedgerLocked() // updates anyGap
 	holdWitness := r.anyGap
-	if r.state.offsets.order.Ahead { // the tally has them already; see PublishedAhead
+	switch order := &r.state.offsets.order; {
+	case order.Ahead: // the tally has them already; see PublishedAhead
 		rows = nil
+	case r.cfg.Recovering && len(rows) > 0 && !rows[0].Tx.Loose && !order.WithLog:
+		order.closeStretches() // the log has a stream of its own, so the rows from the tables are acknowledged (I4)
 	}
 	r.mu.Unlock()
 	for n := r.untilNewVersion(rows); n < len(rows); n = r.untilNewVersion(rows) {

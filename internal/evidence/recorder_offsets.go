@@ -25,6 +25,12 @@ func (r *Recorder) Acknowledged(batch capability.Acknowledgement) {
 	if end := o.ends.Topic(batch.Topic).End(batch.Partition); batch.From < min(end, batch.EndBefore) {
 		r.breakLocked(batch, end)
 	}
+	switch {
+	case r.releasesRecovered:
+		o.order.addReleased(batch, o.ends.Topic(batch.Topic).End(batch.Partition))
+	case r.cfg.Recovering:
+		o.order.addRecovered(batch)
+	}
 	o.ends.Raise(batch.Topic, batch.Partition, batch.To)
 }
 
@@ -108,6 +114,7 @@ func (r *Recorder) DropGivenUp(l *Losses) {
 		}
 		for partition, watermark := range o.stillShort(l.consentTo(b)) {
 			o.ends.Lower(b.Topic, partition, watermark)
+			o.order.cutOff(b.Topic, partition, watermark)
 		}
 		o.breaks = slices.DeleteFunc(o.breaks, b.isSame)
 		r.newBreaks = slices.DeleteFunc(r.newBreaks, b.isSame)

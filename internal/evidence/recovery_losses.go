@@ -133,6 +133,7 @@ type finished struct{ recovery *Recovery }
 
 func (f finished) applyTo(s *State) {
 	s.offsets.breaks = slices.DeleteFunc(s.offsets.breaks, f.recovery.ends)
+	s.offsets.order.closeStretches()
 	for name, t := range f.recovery.tables {
 		record := s.ledger.Tables[name]
 		if record == nil || !f.recovery.settles(name) {

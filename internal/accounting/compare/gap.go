@@ -74,9 +74,10 @@ type GapOptions struct {
 	// OtherHistory means that the server may have lost rows whose records Kafka has, as in a restore. Its log then lacks
 	// them too, and new rows may have their ids.
 	OtherHistory bool
-	// These are the methods of evidence.Recovery. Both may be nil.
-	WasPublished   func(evidence.Row) (published bool, by time.Time)
-	LacksLaterRows func(evidence.Row) bool
+	// These are the methods of evidence.Recovery. Each may be nil.
+	WasWrittenByRecovery func(topic string, partition int32, offset int64) bool
+	WasPublished         func(evidence.Row) (published bool, by time.Time)
+	LacksLaterRows       func(evidence.Row) bool
 	// PreferTable applies to a row that was added from both the table and the log. If it is set, the Selector gets the
 	// table's version of that row, and otherwise the log's.
 	PreferTable bool

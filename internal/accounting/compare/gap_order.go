@@ -25,6 +25,8 @@ type DeliveredOrder struct {
 type Conflicts struct {
 	// Overtaken are the rows for which a later event of the same key is in Kafka, or is parked and stays ahead.
 	Overtaken Examples
+	// OvertakenInLog means that one of those is published from the log.
+	OvertakenInLog bool
 	// Ambiguous are the rows that have the same rank as another of the same key.
 	Ambiguous Examples
 	// AcrossTables are the rows whose key also has a row to publish in another table. Tables have no common order.
@@ -73,6 +75,7 @@ func (f *gapFinder) testSortKeys(delivered *recordLocations) {
 		slices.SortFunc(rows, func(a, b recordLocation) int {
 			return cmp.Or(cmp.Compare(a.partition, b.partition), cmp.Compare(a.offset, b.offset))
 		})
+		rows = f.withoutReordered(f.names[s.topic], rows)
 		table := f.names[s.table]
 		sortKey := f.SortKey(table)
 		for i, next := range rows[1:] {
@@ -91,6 +94,25 @@ func (f *gapFinder) testSortKeys(delivered *recordLocations) {
 			f.gap.Delivered[sorting] = f.gap.Delivered[sorting].withPair(sortKey, withWall(sortKey, previous.Row), withWall(sortKey, next.Row))
 		}
 	}
+}
+
+// withoutReordered removes, from the sorted records of a series, those that a recovery has put behind a higher rank.
+//
+// Say that the ranks are 1 5 2 3 4, and that a recovery has written 2 and 3. That leaves 1 5 4, so that 4 still
+// contradicts the key. A recovery's other records stay, because whatever follows them was committed after them.
+func (f *gapFinder) withoutReordered(topic string, rows []recordLocation) []recordLocation {
+	if f.WasWrittenByRecovery == nil {
+		return rows
+	}
+	kept := rows[:1]
+	for _, next := range rows[1:] {
+		previous := &kept[len(kept)-1]
+		isBehind := previous.partition == next.partition && next.Rank < previous.Rank
+		if !isBehind || !f.WasWrittenByRecovery(topic, int32(next.partition), next.offset) {
+			kept = append(kept, next)
+		}
+	}
+	return kept
 }
 
 // withWall sets a row's Wall. A row without a commit time has its creation time as an instant; see expected.createdAt.
@@ -157,6 +179,7 @@ func (c *conflictFinder) add(row *absentEvent, key topicKey, overtaken bool) {
 	topic := c.names[row.topic]
 	if overtaken {
 		c.found.Overtaken.Add(topic, row.id)
+		c.found.OvertakenInLog = c.found.OvertakenInLog || row.inLog
 	}
 	if row.inLog { // the log has the true order
 		return

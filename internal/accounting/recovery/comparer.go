@@ -322,7 +322,7 @@ func (c *comparer) addLogRows(ctx context.Context) error {
 
 // addRecords reads the topics of the rows that were added to the comparison, and adds their records to it. The scope
 // says how far back it reads: only the tail of each partition (shortcutScope), since the oldest row (tableScope), or
-// everything. It sets g.topics, g.missingTopics, g.trimmed and g.canWiden.
+// everything. It sets g.topics, g.missingTopics, g.partitions, g.trimmed and g.canWiden.
 func (c *comparer) addRecords(ctx context.Context) error {
 	g := c.gap
 	var since time.Time
@@ -340,6 +340,9 @@ func (c *comparer) addRecords(ctx context.Context) error {
 		return err
 	}
 	g.missingTopics = missing
+	for _, e := range extents {
+		g.partitions = append(g.partitions, evidence.PartitionRange{Topic: e.Topic, Partition: e.Partition, Start: e.Start, End: e.End})
+	}
 	g.trimmed = slices.ContainsFunc(extents, func(e kafkaconn.Extent) bool { return e.Start > 0 })
 	if c.within == shortcutScope {
 		g.shortcut.trim(extents) // shortens them in place to their tails
@@ -363,20 +366,21 @@ func (c *comparer) gapOptions() compare.GapOptions {
 		readUntil = g.diagnosis.intent.SavedAt
 	}
 	return compare.GapOptions{
-		Selector:          g.selector,
-		Overrun:           overrun,
-		RankExtra:         extraMayBeLater,
-		OtherHistory:      g.hasOtherHistory(),
-		WasPublished:      g.selector.WasPublished,
-		LacksLaterRows:    g.selector.LacksLaterRows,
-		AnyParked:         len(g.diagnosis.stored.Checkpoint.Parked) > 0,
-		MayReorder:        c.AllowReorder,
-		RanksCanRepeat:    g.hasTies,
-		ObserveOrder:      c.mode.rehearsal,
-		SortKey:           c.sortKey,
-		FollowsCheckpoint: g.selector.FollowsCheckpoint,
-		ReadUntil:         readUntil,
-		TenantRowsDeleted: g.audit.AnyDeleted(c.cfg.IsTenant),
+		Selector:             g.selector,
+		Overrun:              overrun,
+		RankExtra:            extraMayBeLater,
+		OtherHistory:         g.hasOtherHistory(),
+		WasPublished:         g.selector.WasPublished,
+		WasWrittenByRecovery: g.selector.WasWrittenByRecovery,
+		LacksLaterRows:       g.selector.LacksLaterRows,
+		AnyParked:            len(g.diagnosis.stored.Checkpoint.Parked) > 0,
+		MayReorder:           c.AllowReorder,
+		RanksCanRepeat:       g.hasTies,
+		ObserveOrder:         c.mode.rehearsal,
+		SortKey:              c.sortKey,
+		FollowsCheckpoint:    g.selector.FollowsCheckpoint,
+		ReadUntil:            readUntil,
+		TenantRowsDeleted:    g.audit.AnyDeleted(c.cfg.IsTenant),
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -131,6 +133,7 @@ func (e *executor) intentCheckpoint() checkpoint.Checkpoint {
 	state.Apply(
 		g.selector.Result(cmp.Or(e.AcceptGapReason, e.Reason)),
 		evidence.Remapped{Tables: e.Mappings.Current(), AnyParked: len(c.Parked) > 0},
+		evidence.Recovering{Topics: slices.Sorted(maps.Keys(g.selector.Topics)), Partitions: g.partitions, ReordersLog: g.OvertakenInLog},
 		evidence.PublishingAhead(g.selector.Ahead > 0),
 		e.streakNow(),
 	)

@@ -39,6 +39,7 @@ type gap struct {
 	topics        []string  // of the compared rows
 	missingTopics []string  // those of them that do not exist
 	trimmed       bool      // retention has deleted records from one of the topics
+	partitions    []evidence.PartitionRange
 	tables        map[string]*source.Table
 	tablesOf      map[string]map[string]bool // by topic, the tables whose compared rows go there
 	hasTies       bool                       // some rows of a table sort as equal, so their order is unknown

@@ -55,7 +55,7 @@ func (s *Source) openTables(from Intent) *tableStream {
 	t := &tableStream{batches: make(chan source.Batch), cancel: cancel}
 
 	// All rows share a made-up transaction. It is loose: another listing may return them in another order.
-	tx := source.Tx{CommitAt: s.startedAt, Loose: true, ID: fmt.Sprintf("recovery-%d", s.startedAt.UnixMilli())}
+	tx := source.Tx{CommitAt: s.startedAt, Loose: true, ID: evidence.RecoveryTx(s.startedAt)}
 	b := &batcher{at: from, resumeAt: from, tx: tx}
 	b.at.rows = 0 // the listing always begins with the first row
 	b.send = func(batch source.Batch) error {

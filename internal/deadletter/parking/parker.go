@@ -62,6 +62,7 @@ type Recorder interface {
 	Forget()
 	Seal(ctx context.Context)
 	PublishesAhead() bool
+	ReleasingRecovered(bool)
 }
 
 // Publisher gives access to the sink and the checkpoint during one session of the engine.

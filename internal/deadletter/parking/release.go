@@ -72,6 +72,7 @@ type release struct {
 	entry     *Entry
 	batch     replayBatch // letters that are yet to be sent
 	published int
+	recovered bool // a recovery has parked the last letter
 }
 
 // run is the Operation. After ErrUnfinished it is called again, by the next session.
@@ -80,6 +81,8 @@ func (r *release) run(ctx context.Context, pub Publisher) (int, error) {
 	r.entry = r.parker.registry.byID[r.id]
 	r.batch = replayBatch{}
 	r.published = 0
+	r.recovered = false
+	defer r.parker.cfg.Recorder.ReleasingRecovered(false)
 	if r.entry == nil {
 		// An operator creates a missing topic and then releases its entry. WatchTopics may have noticed the topic and
 		// released the entry first. Report the result of that automatic release, rather than an unknown entry.
@@ -165,6 +168,10 @@ func (r *release) releaseLetter(ctx context.Context, l *Letter) error {
 		return r.skipOnRequest(ctx, l)
 	}
 
+	if err := r.noteOrigin(ctx, l); err != nil {
+		return err
+	}
+
 	m, rejection := r.messageOf(ctx, l)
 	if r.entry.Whole {
 		// A whole topic is being released. If the event's aggregate has an entry too, the event must join that entry,
@@ -189,6 +196,21 @@ func (r *release) releaseLetter(ctx context.Context, l *Letter) error {
 		return nil
 	}
 	return r.handleRejection(ctx, l, m, rejection)
+}
+
+// noteOrigin tells the Recorder whether a recovery has parked l. Such an event may follow later ones, so the offset of its
+// record is kept, and it shares no batch with the others.
+func (r *release) noteOrigin(ctx context.Context, l *Letter) error {
+	recovered := evidence.IsOfRecovery(l.Position)
+	if recovered == r.recovered {
+		return nil
+	}
+	if err := r.flush(ctx); err != nil {
+		return err
+	}
+	r.recovered = recovered
+	r.parker.cfg.Recorder.ReleasingRecovered(recovered)
+	return nil
 }
 
 func (r *release) skipOnRequest(ctx context.Context, l *Letter) error {

@@ -78,3 +78,67 @@ func TestInterruptedRecoveryStillGoesAheadOfTheParkedEvents(t *testing.T) {
 	f.RequireDelivered("after the release", f.CommittedEvents(), 0)
 	f.Verify(0)
 }
+
+// requireRecoveryWithoutOperator requires that check foresees no obstacle. It then loses the log with two events of the
+// aggregate "a", and requires that the next start adds n records.
+func (f purging) requireRecoveryWithoutOperator(n int) {
+	f.T.Helper()
+	f.Set("OUTBOXD_ON_LOST_POSITION=recover")
+	expect.Prefix(f.T, "check", f.Reported("table.recovery"), "OK")
+	before := len(harness.Records(f.T, f.Topics...))
+	f.CommitOld("a", 2)
+	f.LosePosition()
+	p := f.Start()
+	p.WaitLog(f.T, e2e.RecoveredLine, 0)
+	f.WaitState(p, "active")
+	p.Stop(f.T)
+	f.RequireRecords(before + n)
+}
+
+func TestRecordsThatARecoveryHasReorderedDoNotRefuteTheSortKey(t *testing.T) {
+	e2e.EachExclusive(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
+		fixture := e2e.NewFixture(t, v)
+		if v.IsPostgres() {
+			fixture.ExactlyOnce()
+		}
+		f := withOneTopic(fixture)
+		f.Set("OUTBOXD_SNAPSHOT_ORDER_BY=id + 0")                    // a serial key excuses a record that is a minute late
+		for _, deploy := range []purging{f, f.withOtherTopic(), f} { // the second is a mistake
+			deploy.deliver("a", 2)
+		}
+		f.RecoverAsAdvised(f.RunProcess(1, "verify"))
+		f.requireRecoveryWithoutOperator(2)
+
+		for _, id := range []string{"102", "101"} { // the application itself commits against the key
+			f.Exec("INSERT INTO outbox (id, aggregate_type, aggregate_id, event_type, payload) VALUES (" + id + ", '" + f.Types[0] + "', 'a', 'made', '{}')")
+		}
+		p := f.StartActive()
+		f.Tail.WaitEvents(t, 10)
+		p.Stop(t)
+		expect.Contains(t, "check", f.Reported("table.recovery"), "does not follow the commit order")
+	})
+}
+
+// The misplaced events were never in this topic, so they can only be parked behind the newer ones.
+func TestReorderedEventsThatWereParkedDoNotRefuteTheSortKey(t *testing.T) {
+	t.Parallel()
+	f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")))
+	f.Set("OUTBOXD_SNAPSHOT_ORDER_BY=id + 0")
+	f.deliver("a", 1)
+	f.withOtherTopic().deliver("a", 3)
+	f.WithDeadLetter()
+	f.Set("OUTBOXD_REJECT_AFTER=1s")
+	harness.DeleteTopic(t, f.Topics[0])
+	p := f.StartActive()
+	f.CommitOld("a", 2)
+	f.WaitMetric(p, "outboxd_parked_events", 2)
+	p.Stop(t)
+	f.WithTopics()
+
+	refusal := f.RunProcess(2, "recover", "--yes")
+	e2e.RequireExit(t, refusal, 2, "decision_needed", "for 3 missing events", "--allow-reorder")
+	f.PasteFix(refusal)
+	f.RequireRecords(1)
+	f.releaseAll()
+	f.requireRecoveryWithoutOperator(2)
+}
