@@ -17,6 +17,8 @@ type Absence struct {
 	// HasSameIDRecord means that the topic has a record with the row's id, but with contents that no row has. It may be
 	// this row's record, if the row was updated after it was published.
 	HasSameIDRecord bool
+	// NotResent means that the row has a record, but that a duplicate of an earlier event is its key's last one.
+	NotResent bool
 	// GoesAhead means that the row, if it is published, must reach its topic ahead of the parked events.
 	GoesAhead bool
 

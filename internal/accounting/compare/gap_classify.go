@@ -254,7 +254,7 @@ func (f *gapFinder) absenceOf(event *absentEvent, keyReplaced bool) Absence {
 	}
 	row.Record, _ = f.recordOf(event, keyReplaced)
 	if f.notResent[topicID{event.topic, string(event.id)}] { // it must be published again, despite its record
-		row.Record = evidence.Absent
+		row.Record, row.NotResent = evidence.Absent, true
 	}
 	return row
 }

@@ -126,7 +126,7 @@ type Selector struct {
 	// WithSameIDRecord are the rows to publish whose id is already on a different record in Kafka, whoever wrote that
 	// record.
 	WithSameIDRecord compare.Examples
-	// Earlier are the rows to publish that the connector had already read, or passed over, before this recovery.
+	// Earlier are the rows that Kafka lacks although the connector had read them, or passed over them, before this recovery.
 	Earlier compare.Examples
 	// Topics has those of the rows to publish.
 	Topics map[string]bool
@@ -195,7 +195,7 @@ func (s *Selector) Absent(row compare.Absence) (compare.Choice, error) {
 			s.Ahead++
 			s.AheadTopics[row.Topic] = true
 		}
-		if found.Reason == evidence.ReasonVanished || found.InGap() {
+		if !row.NotResent && (found.Reason == evidence.ReasonVanished || found.InGap()) {
 			s.Earlier.Add(row.Topic, row.ID)
 		}
 	case fromLog:

@@ -142,3 +142,13 @@ func TestReorderedEventsThatWereParkedDoNotRefuteTheSortKey(t *testing.T) {
 	f.releaseAll()
 	f.requireRecoveryWithoutOperator(2)
 }
+
+// A request of an instance that was cut off arrives after its successor's.
+func TestLateDuplicateDoesNotStopARecovery(t *testing.T) {
+	t.Parallel()
+	f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")))
+	f.deliver("a", 3)
+	copyRecords(t, f.Topics[0], harness.Records(t, f.Topics[0])[:1])
+	f.requireRecoveryWithoutOperator(4)
+	f.Verify(0, "--allow-repeats")
+}
