@@ -155,7 +155,8 @@ func (f Recovering) applyTo(s *State) {
 	}
 }
 
-// WasWrittenByRecovery reports whether a recovery has chosen the place of a record, so that it need not be in commit order.
+// WasWrittenByRecovery reports whether a recovery has chosen the place of a record, which then need not be in commit
+// order.
 func (r *Recovery) WasWrittenByRecovery(topic string, partition int32, offset int64) bool {
 	p := r.Audit.initialProof
 	if p.today.cluster.ID != p.state.ledger.Cluster.ID {

@@ -85,7 +85,8 @@ type GapOptions struct {
 	PreferTable bool
 	// AnyParked means that some events are parked. Only then does a row go ahead of them; see Absence.GoesAhead.
 	AnyParked bool
-	// MayReorder means that the operator allows rows to follow later events. One whose topic does not exist is then parked.
+	// MayReorder means that the operator allows rows to follow later events. One whose topic does not exist is then
+	// parked.
 	MayReorder bool
 	// RanksCanRepeat means that some rows of a table have equal ranks. Only then does FindGap look for absent rows
 	// that tie, which takes memory.

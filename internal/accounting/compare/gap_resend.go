@@ -29,8 +29,8 @@ type eventOffsets struct {
 //
 // After a crash the connector resends recent events. Suppose that it had published 1 2 3 for a key, and has resent only
 // 1 when its log is lost. The key's records are 1 2 3 1, so its last record is an old event. The connector would have
-// continued with 2 and 3. A recovery must therefore publish those again, although Kafka has them. The same records result if
-// the request of an instance that was cut off arrives late, and the same remedy ends the key with its newest event.
+// continued with 2 and 3. A recovery must therefore publish those again, although Kafka has them. The same records
+// result if the request of an instance that was cut off arrives late, and the remedy is the same.
 //
 // It writes the offsets of each event's first and last record to temporary files that are partitioned by key, and then
 // examines each key:

@@ -71,7 +71,8 @@ func (r rewrittenTopic) ReadRetained(ctx context.Context, extents []kafkaconn.Ex
 	return err
 }
 
-// deliverWithSettings is World.Deliver for a new connector that records today's settings, but to another place unless that is "".
+// deliverWithSettings is World.Deliver for a new connector that records today's settings, but to another place
+// unless that is "".
 func deliverWithSettings(t *testing.T, w *accountingtest.World, place string) {
 	t.Helper()
 	saved, err := w.Store.Load(t.Context())

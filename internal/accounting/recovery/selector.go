@@ -126,7 +126,7 @@ type Selector struct {
 	// WithSameIDRecord are the rows to publish whose id is already on a different record in Kafka, whoever wrote that
 	// record.
 	WithSameIDRecord compare.Examples
-	// Earlier are the rows that Kafka lacks although the connector had read them, or passed over them, before this recovery.
+	// Earlier are the rows that Kafka lacks although the connector had read or passed them before this recovery.
 	Earlier compare.Examples
 	// Topics has those of the rows to publish.
 	Topics map[string]bool

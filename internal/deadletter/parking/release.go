@@ -198,8 +198,8 @@ func (r *release) releaseLetter(ctx context.Context, l *Letter) error {
 	return r.handleRejection(ctx, l, m, rejection)
 }
 
-// noteOrigin tells the Recorder whether a recovery has parked l. Such an event may follow later ones, so the offset of its
-// record is kept, and it shares no batch with the others.
+// noteOrigin tells the Recorder whether a recovery has parked l. Such an event may follow later ones, so the offset of
+// its record is kept, and it shares no batch with the others.
 func (r *release) noteOrigin(ctx context.Context, l *Letter) error {
 	recovered := evidence.IsOfRecovery(l.Position)
 	if recovered == r.recovered {
