@@ -10,8 +10,8 @@ import (
 // InsertHeader infers a type from its literal, and the header converter prints the typed value. So 1.0 is sent as 1,
 // and 1,2 too.
 var (
-	// typedLiteral matches all that it may take for something other than a string: a keyword, an array or a map, a date,
-	// and a number up to the first delimiter.
+	// typedLiteral matches all that it may take for something other than a string: a keyword, an array or a map, a
+	// date, and a number up to the first delimiter.
 	typedLiteral = regexp.MustCompile(`^(?:(?:null|true|false)$|[\[{]|\d+-\d+-\d+(?:$|[T,:\]}])|[+-]?(?:\p{Nd}+\.?\p{Nd}*|\.\p{Nd}+)(?:[eE][+-]?\d+)?\s*(?:$|[,:\[\]{}"]))`)
 	// plainLiteral matches typed values that the converters other than JsonConverter print as they are written. A float
 	// keeps six digits.

@@ -110,8 +110,8 @@ func writeNote(b *strings.Builder, kind string, n Note) {
 
 var lineBreaks = strings.NewReplacer("\r", " ", "\n", " ", "\x00", " ")
 
-// writeSetting writes a value so that outboxd, Compose and systemd read it alike. Outside single quotes, Compose expands
-// a $ and systemd removes a backslash. kustomize and Docker keep any quotes, so a value gets them only if it must.
+// writeSetting writes a value so that outboxd, Compose and systemd read it alike. Outside single quotes, Compose
+// expands a $ and systemd removes a backslash. kustomize and Docker keep quotes, so a value gets them only if it must.
 func writeSetting(b *strings.Builder, name, value string) {
 	value = lineBreaks.Replace(value) // only an unresolved value can have line breaks
 	if !strings.ContainsAny(value, `"'#$\`) && !strings.ContainsFunc(value, unicode.IsSpace) {

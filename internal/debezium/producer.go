@@ -86,7 +86,7 @@ func (tr *translator) listProducerChanges() {
 	}
 }
 
-// importClientID imports a client id that is configured. Kafka Connect's default names a task, which outboxd has not.
+// importClientID imports a client id that is configured. Kafka Connect's default names one of its tasks.
 func (tr *translator) importClientID() {
 	switch option := tr.clientOption(producer, "client.id"); {
 	case !tr.has(option):

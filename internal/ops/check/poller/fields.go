@@ -114,10 +114,11 @@ func membersOf(root string, form fieldForm, documents map[*event]string) []field
 	var add func(e *event, parent string, object map[string]any, depth int)
 	add = func(e *event, parent string, object map[string]any, depth int) {
 		for name, value := range object {
-			path := parent + "." + name
 			if !plainAlias.MatchString(name) {
 				continue
-			} else if !plainName.MatchString(name) {
+			}
+			path := parent + "." + name
+			if !plainName.MatchString(name) {
 				path = parent + `["` + name + `"]`
 			}
 			if inner, ok := value.(map[string]any); ok && depth+1 < maxDepth {

@@ -9,7 +9,8 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
-// compareHeaders looks for each of the poller's headers. outboxd's own are no difference, since a recovery needs the id.
+// compareHeaders looks for each of the poller's headers. outboxd's own are no difference, since a recovery needs the
+// id.
 func (c *comparison) compareHeaders() {
 	var names []string
 	for _, e := range c.pairs {
@@ -49,8 +50,8 @@ func (c *comparison) compareHeaders() {
 	}
 }
 
-// adviseOnHeaders adds the advice for headers that no setting was found for. It prints no constant, because one value in
-// all sampled records may be chance, or a secret.
+// adviseOnHeaders adds the advice for headers that no setting was found for. It prints no constant, because one value
+// in all sampled records may be chance, or a secret.
 func (c *comparison) adviseOnHeaders(names []string) {
 	c.unsolved = append(c.unsolved, advice.Do("check found no column for %s.", quoted(names)))
 	_, prefix := c.config.EventOf(c.table.Schema, c.table.Name)
