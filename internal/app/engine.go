@@ -55,7 +55,7 @@ func EngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.
 	if o.Development { // a developer's migrations take effect at once
 		today.RefuseMigration = nil
 	}
-	route := routing.WithTenantAdvice(p.Config, router.Route)
+	route := routing.WithRestartAdvice(routing.WithTenantAdvice(p.Config, router.Route))
 	if !o.Development {
 		route = routing.NewDelays(p.Config).Reject(route)
 	}

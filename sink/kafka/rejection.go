@@ -41,6 +41,13 @@ func topicFix(name string) string {
 	return "If the name contains a class name, remove its namespace by adding |classname to its column. For a column aggregate_type, set OUTBOXD_TOPIC='outbox.event.{column:aggregate_type|classname}'. Otherwise: " + topicNameFix
 }
 
+// badTopic returns the refusal of a topic's name. change says which setting to change.
+func badTopic(detail, change string) *sink.Refusal {
+	r := &sink.Refusal{Reason: ReasonBadTopic, Detail: detail}
+	setFix(r, advice.Join(advice.Do("%s", change), message.RestartFix))
+	return r
+}
+
 // A timestamp outside this range, in milliseconds, is a mistake in the row or is rejected by every broker. Any two
 // within it are close enough to share a batch.
 const (
@@ -80,14 +87,11 @@ func (c Config) validator() validator {
 func (v *validator) validate(m *sink.Message) *sink.Refusal {
 	if m.Topic != v.validTopic || m.Topic == "" {
 		if err := checkTopicName(m.Topic); err != nil {
-			return &sink.Refusal{Reason: ReasonBadTopic, Detail: err.Error(), Fix: topicFix(m.Topic)}
+			return badTopic(err.Error(), topicFix(m.Topic))
 		}
 		if m.Topic == v.checkpointTopic { // compaction would remove the event, and its key could replace a checkpoint
-			return &sink.Refusal{
-				Reason: ReasonBadTopic,
-				Detail: fmt.Sprintf("topic %q holds the checkpoint", m.Topic),
-				Fix:    "Change OUTBOXD_TOPIC or the route, so that the event has a topic of its own.",
-			}
+			return badTopic(fmt.Sprintf("topic %q holds the checkpoint", m.Topic),
+				"Change OUTBOXD_TOPIC or the route, so that the event has a topic of its own.")
 		}
 		v.validTopic = m.Topic
 	}
@@ -166,7 +170,7 @@ func partitionRefusal(err error) *sink.Refusal {
 	return &sink.Refusal{
 		Reason: ReasonBadPartition,
 		Detail: err.Error(),
-		Fix:    "Add partitions to the topic, or remove the partition from OUTBOXD_COLUMN_PLACEMENT.",
+		Fix:    "Add partitions to the topic. If the event is not parked, you can instead remove the partition from OUTBOXD_COLUMN_PLACEMENT and restart outboxd.",
 	}
 }
 
@@ -186,8 +190,7 @@ func (c Config) reject(cause error, m *sink.Message) error {
 			r.Detail = tooLargeDetail(m.Size(), "the topic's limit", limit)
 		}
 	case errors.Is(cause, sarama.ErrInvalidTopic):
-		r.Reason = ReasonBadTopic
-		r.Fix = topicNameFix
+		r = badTopic(cause.Error(), topicNameFix)
 	case errors.Is(cause, sarama.ErrTopicAuthorizationFailed):
 		r.Reason = ReasonNotAuthorized
 		setFix(r, c.writeFix(m.Topic))
@@ -221,7 +224,7 @@ func (c Config) reject(cause error, m *sink.Message) error {
 }
 
 func (c Config) missingTopicFix(topic string) advice.Advice {
-	text := "Set OUTBOXD_KAFKA_CREATE_TOPICS=true, or create it with:"
+	text := "Restart outboxd with OUTBOXD_KAFKA_CREATE_TOPICS=true, or create it with:"
 	if c.CreateTopics {
 		text = "To create it, run:"
 	}
@@ -238,7 +241,7 @@ func (c Config) timestampFix(m *sink.Message) advice.Advice {
 		limit = "message.timestamp.after.max.ms"
 	}
 	return advice.Join(
-		advice.Do("If OUTBOXD_COLUMN_TIMESTAMP holds local time, set OUTBOXD_COLUMN_TIMESTAMP_ZONE and restart."),
+		advice.Do("If OUTBOXD_COLUMN_TIMESTAMP holds local time, set OUTBOXD_COLUMN_TIMESTAMP_ZONE and restart. An event that is parked already keeps its timestamp."),
 		advice.Run("Otherwise check the database's clock, or lift the topic's limit:",
 			AlterCommand(c, m.Topic, fmt.Sprintf("%s=%d", limit, int64(math.MaxInt64)))),
 		advice.Do("Before Kafka 3.6, that setting is message.timestamp.difference.max.ms."))

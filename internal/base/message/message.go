@@ -187,3 +187,6 @@ func usualRisk(f *fault.Error) string {
 
 // DeletedTopicFix precedes the advice to create a missing event topic, which would let new events overtake lost ones.
 var DeletedTopicFix = advice.Run("If the topic was deleted, its events are missing. In that case run this first, and follow its advice:", "outboxd verify")
+
+// RestartFix follows the advice to change a variable of a running instance.
+var RestartFix = advice.Do("Then restart outboxd, and any standby.")

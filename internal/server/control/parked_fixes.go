@@ -7,11 +7,13 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka"
 )
 
 // topicLookupTimeout limits how long an answer to the operator waits for the brokers.
@@ -28,16 +30,19 @@ type cluster interface {
 // The engine knows only why an entry was parked. A missing topic may have been created since, and a recovery may have
 // restored its events. So the brokers are asked whenever an operator asks about such an entry.
 type parkedFixes struct {
-	engine *pipeline.Engine
-	kafka  cluster
+	engine  *pipeline.Engine
+	brokers cluster
 }
 
-// oldest implements admin.Config.ParkedFix. It releases all entries, because the id of one may reveal a hidden key.
+// oldest implements admin.Config.ParkedFix. It names no entry, because an id may reveal a hidden key.
 func (p parkedFixes) oldest(entries []checkpoint.Parked) advice.Advice {
 	oldest := slices.MinFunc(entries, func(a, b checkpoint.Parked) int { return a.Since.Compare(b.Since) })
 	fix := p.of(context.Background(), oldest)[0]
-	if endsWithRelease(fix, &oldest) {
-		fix.Steps[len(fix.Steps)-1].Commands = []string{"outboxd parked release --all"}
+	switch last := &fix.Steps[len(fix.Steps)-1]; {
+	case endsWithRelease(fix, &oldest):
+		last.Commands = []string{"outboxd parked release --all"}
+	case oldest.Reason == kafka.ReasonBadTopic:
+		*last = advice.Step{Text: "Then drop them, as this command shows:", Commands: []string{"outboxd parked list"}}
 	}
 	return fix
 }
@@ -48,6 +53,9 @@ func (p parkedFixes) of(ctx context.Context, entries ...checkpoint.Parked) []adv
 	var missing []string
 	for i := range entries {
 		fixes[i] = p.engine.ParkedFix(&entries[i])
+		if entries[i].Reason == kafka.ReasonBadTopic {
+			fixes[i] = withoutRelease(fixes[i], &entries[i])
+		}
 		// Without a release in its fix, the engine looks for the topic itself.
 		if entries[i].Reason == sink.ReasonUnknownTopic && endsWithRelease(fixes[i], &entries[i]) {
 			missing = append(missing, entries[i].Topic)
@@ -76,7 +84,7 @@ func (p parkedFixes) of(ctx context.Context, entries ...checkpoint.Parked) []adv
 func (p parkedFixes) created(ctx context.Context, topics []string) (isShort map[string]bool) {
 	ctx, cancel := context.WithTimeout(ctx, topicLookupTimeout)
 	defer cancel()
-	ids, err := p.kafka.TopicIDs(ctx, topics)
+	ids, err := p.brokers.TopicIDs(ctx, topics)
 	if err != nil {
 		return nil
 	}
@@ -84,12 +92,19 @@ func (p parkedFixes) created(ctx context.Context, topics []string) (isShort map[
 	for topic := range ids {
 		ends[topic] = p.engine.EndsOf(topic)
 	}
-	short, err := p.kafka.ShortTopics(ctx, ends, func(string) bool { return true })
+	short, err := p.brokers.ShortTopics(ctx, ends, func(string) bool { return true })
 	isShort = map[string]bool{}
 	for topic := range ids {
 		isShort[topic] = err != nil || slices.ContainsFunc(short, func(s capability.Shortfall) bool { return s.Topic == topic })
 	}
 	return isShort
+}
+
+// withoutRelease replaces the last step of a fix, for an entry whose letters no setting can make acceptable.
+func withoutRelease(fix advice.Advice, e *checkpoint.Parked) advice.Advice {
+	return advice.Join(advice.Advice{Steps: fix.Steps[:len(fix.Steps)-1]},
+		advice.Do("The parked events keep their topic, so a release cannot publish them. Insert them again as new rows."),
+		advice.Run("Then run:", "outboxd parked drop "+cmdline.ShellQuote(e.ID)+" --reason 'inserted again'"))
 }
 
 func endsWithRelease(fix advice.Advice, e *checkpoint.Parked) bool {

@@ -185,7 +185,7 @@ func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 		c.create(ctx, topic)
 	case notFound:
 		c.warn(topic, "topic does not exist, waiting for it", "", advice.Join(message.DeletedTopicFix,
-			advice.Run("Create it. If outboxd may create topics, set OUTBOXD_KAFKA_CREATE_TOPICS=true, or run:",
+			advice.Run("Create it. If outboxd may create topics, restart it with OUTBOXD_KAFKA_CREATE_TOPICS=true, or run:",
 				"outboxd setup --topics "+topic)))
 	case !expired:
 		c.warn(topic, "not authorized to look up topic, retrying for OUTBOXD_REJECT_AFTER", "",
