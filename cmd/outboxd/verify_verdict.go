@@ -159,6 +159,9 @@ func recoverFix(r compare.Report, o verifyOptions) advice.Advice {
 	if len(o.topicsToCreate) > 0 {
 		publish = advice.Join(recovery.CreateTopicsFix(o.topicsToCreate), advice.Run("Then run:", command))
 	}
+	if r.MayBeCopy {
+		publish = advice.Join(publish, message.LeaveOutCopyFix())
+	}
 	if r.Records == 0 { // publishing cannot put an old event behind a newer one
 		return advice.Join(keepRows, publish, moved, retired)
 	}

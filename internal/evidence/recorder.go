@@ -12,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
@@ -524,7 +525,7 @@ func (r *Recorder) logNewLosses(before, now Unpublished) {
 	if len(now.Tables) > 0 && !slices.Equal(now.Tables, before.Tables) {
 		r.cfg.Log.Error("not ready: rows reached a table without passing through the log; they are not published, purged or marked",
 			zap.Strings("tables", now.Tables),
-			zap.Stringer("fix", advice.Run("To publish them, stop every instance and run:", "outboxd recover")))
+			zap.Stringer("fix", advice.Join(advice.Run("To publish them, stop every instance and run:", "outboxd recover"), message.LeaveOutCopyFix())))
 	}
 	if len(now.Children) > 0 && !slices.Equal(now.Children, before.Children) {
 		r.cfg.Log.Error("not ready: rows in a child table or foreign partition are not published",

@@ -144,6 +144,8 @@ type Report struct {
 	// NeedsRecovery means that `outboxd recover` needs no --since, because the position is lost, the checkpoint
 	// records that a part of the log was passed over, or it looks for the missing rows anyway.
 	NeedsRecovery bool `json:"-"`
+	// MayBeCopy means that a table may have been replaced, so that its missing rows may be those of a copy.
+	MayBeCopy bool `json:"-"`
 	// MayRecover means that an automatic recovery may repair PositionError.
 	MayRecover bool `json:"-"`
 	// UndecidedTables counts the undecided findings that are about a table instead of one event. Each stands for any

@@ -21,6 +21,15 @@ type diagnosis struct {
 	resumed       bool            // there was an earlier attempt
 	positionFault *fault.Error    // why the position cannot be used; nil if it can, or if there is none
 	cause         string          // why a recovery is needed, or "" if it is not
+	bypassed      bool            // rows may have reached a table without passing through the log
+}
+
+// leaveOutCopyFix returns the alternative to publishing the rows of a table that may have been replaced, if there is one.
+func (d *diagnosis) leaveOutCopyFix() advice.Advice {
+	if d.bypassed || (d.positionFault != nil && message.LeavesOutCopy(message.Fix(d.positionFault).Commands()...)) {
+		return message.LeaveOutCopyFix()
+	}
+	return advice.Advice{}
 }
 
 // newDiagnosis returns a diagnosis that has not examined the position.
@@ -188,9 +197,9 @@ func (d diagnoser) causeDespiteValidPosition(ctx context.Context) (string, error
 	}
 	// Rows can bypass the log, as with a table swap. tryPosition may just have met such a change in the log, or the
 	// checkpoint may record that such rows are unpublished.
-	bypassReported := d.takeBypassReport()
+	d.bypassed = d.takeBypassReport() || len(d.state.Unpublished().Tables) > 0
 	switch {
-	case bypassReported, d.state.Unpublished().Any():
+	case d.bypassed, d.state.Unpublished().Any():
 		return "the position is valid, but the log may not have every row", nil
 	case d.state.HasGaps(tables):
 		return "the position is valid, but a part of the log was passed over", nil

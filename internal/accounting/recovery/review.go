@@ -332,6 +332,9 @@ func (r *review) fixOf(f *refusal) advice.Advice {
 		}
 		commands = slices.Insert(commands, place, advice.Run(MovedText(g.movedAt)+", run:", r.commandWith(flags)))
 	}
+	if g.selector.Counts.FromTable > 0 && !r.requestsEarlierRows() {
+		commands = append(commands, g.diagnosis.leaveOutCopyFix())
+	}
 	return advice.Join(append(slices.Concat(fix, commands), f.afterwards)...)
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
@@ -49,9 +50,10 @@ type statuses struct {
 	losses    *evidence.Losses // nil until a row lacks its record
 	lossesErr error
 
-	resumability resumability
-	mayRecover   bool  // as in compare.Report
-	listedInLog  int64 // listed rows that are among the proof's pending events
+	resumability  resumability
+	mayRecover    bool  // as in compare.Report
+	mayBeReplaced bool  // the position cannot be used, and a replaced table would explain that
+	listedInLog   int64 // listed rows that are among the proof's pending events
 }
 
 // resumability says whether the connector can resume from its checkpoint.
@@ -136,6 +138,7 @@ func (s *statuses) prove(ctx context.Context) error {
 	}
 
 	s.resumability = s.resumabilityAfter(err)
+	s.mayBeReplaced = message.LeavesOutCopy(message.Cause(err).Commands()...)
 	if s.resumability.state == resumeUnknown {
 		// A successful proof would have given the connector s.wait to deliver the rows. Allow the rest of that time:
 		// the connector may be about to start, or another program may be publishing this outbox.
@@ -297,6 +300,7 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 		}
 	}
 	r.MayRecover = s.mayRecover
+	r.MayBeCopy = r.Counts[compare.Missing] > 0 && s.mayHaveCopy()
 	mismatch := s.audit.OtherSettings(s.proof)
 	r.OtherSettings = mismatch.Found
 	onMirror := r.OtherSettings != "" && r.Matched > 0 && r.Counts[compare.Missing] > 0
@@ -372,6 +376,12 @@ func (s *statuses) reportUndecidedTables(r *compare.Report, since time.Time, exa
 		}
 	}
 	return nil
+}
+
+// mayHaveCopy reports whether a table shows one of the signs of having been replaced.
+func (s *statuses) mayHaveCopy() bool {
+	state, _ := evidence.Load(s.proof.Checkpoint) // as in checkpointOnlyProof
+	return s.mayBeReplaced || s.proof.Interruption != nil || s.proof.AwaitsCensus() || len(state.Unpublished().Tables) > 0
 }
 
 // needsRecovery reports whether some rows may never be published without `outboxd recover`: either the log after the

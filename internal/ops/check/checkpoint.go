@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
@@ -264,7 +265,7 @@ func bypassResult(tables []string) preflight.Result {
 	names := strings.Join(tables, ", ")
 	return finding.WithSubject(names, finding.Fail(checkpointCheck,
 		fmt.Sprintf("rows reached %s without passing through the log, so no instance becomes ready", names),
-		advice.Run("To publish them, stop every instance and run:", "outboxd recover")))
+		advice.Run("To publish them, stop every instance and run:", "outboxd recover"), message.LeaveOutCopyFix()))
 }
 
 // checkParkedSink fails if entries are parked and the sink cannot release them, which a start refuses.

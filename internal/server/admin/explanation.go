@@ -32,7 +32,7 @@ var lastResort = regexp.MustCompile(
 		`|^SELECT pg_drop_replication_slot|^DROP `)
 
 func isLastResort(step advice.Step) bool {
-	return slices.ContainsFunc(step.Commands, lastResort.MatchString)
+	return slices.ContainsFunc(step.Commands, lastResort.MatchString) || message.LeavesOutCopy(step.Commands...)
 }
 
 // explain merges a summary and the suggested commands. failure may be nil.
@@ -150,7 +150,7 @@ func repairCommands(f *fault.Error) (commands []Command) {
 	}
 	for _, step := range message.Fix(f).Steps {
 		for _, command := range step.Commands {
-			if !step.SQL && !lastResort.MatchString(command) {
+			if !step.SQL && !lastResort.MatchString(command) && !message.LeavesOutCopy(command) {
 				commands = append(commands, Command{command, "is part of the fix"})
 			}
 		}

@@ -4,11 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -26,6 +28,8 @@ type Instance struct {
 
 	ParkedFix    advice.Advice // gets the oldest parked entry published
 	RetentionFix advice.Advice // raises the database's limit on the log that it retains
+	// FixForSink replaces the steps that do not work with the sink. It may be nil.
+	FixForSink func(advice.Advice) advice.Advice
 
 	Positions     Positions        // with their text for people, which the engine cannot produce
 	Snapshot      *source.Snapshot // nil unless the initial snapshot is in progress
@@ -37,6 +41,17 @@ type Instance struct {
 
 	KafkaOutage   *Outage              // nil unless no broker responds
 	FetchThrottle *capability.Throttle // nil unless reading the checkpoint or the dead letters waits for a quota
+}
+
+// forSink applies FixForSink to what a status advises. It drops a suggested command that would be replaced.
+func (in Instance) forSink(s summary, suggested []Command) (summary, []Command) {
+	if in.FixForSink == nil {
+		return s, suggested
+	}
+	s.todo = in.FixForSink(s.todo)
+	return s, slices.DeleteFunc(suggested, func(c Command) bool {
+		return !slices.Contains(in.FixForSink(advice.Run("", c.Run)).Commands(), c.Run)
+	})
 }
 
 // Outage is a period in which a server has not responded.
@@ -148,7 +163,7 @@ func (u unpublished) summary() summary {
 		headline: "Some committed rows are not being published.",
 		details: sentences(u.cause(), "They count as missing, and are neither purged nor marked",
 			"Other rows are still published, so later events of their aggregates overtake them"),
-		todo: advice.Join(keepRows, advice.Run("Stop every instance and run:", "outboxd recover")),
+		todo: advice.Join(keepRows, advice.Run("Stop every instance and run:", "outboxd recover"), message.LeaveOutCopyFix()),
 	}
 	if len(u.Children) > 0 {
 		s.todo = advice.Join(keepRows, advice.Run("Follow the fix that this command prints:", "outboxd check"))

@@ -181,12 +181,12 @@ const slowDelivery = 2 * time.Second
 // status builds the response of /status from an instance's state. The limits decide whether it counts as stalled.
 func (l Limits) status(in Instance, now time.Time) Status {
 	ready := l.readiness(in, now)
-	summary := l.summarize(in, now).withLogExpiry(in).withUncaptured(in).withMissing(in)
+	summary, suggested := in.forSink(l.summarize(in, now).withLogExpiry(in).withUncaptured(in).withMissing(in), suggestedCommands(in))
 	s := Status{
 		Headline: summary.headline,
 		Detail:   strings.Join(summary.details, " "),
 		Todo:     summary.todo.String(),
-		Commands: suggestedCommands(in),
+		Commands: suggested,
 
 		Name:    in.Name,
 		Version: in.Version,

@@ -24,6 +24,16 @@ type gap struct {
 	hidesNewRows bool
 	// foundEarlier is set if the position already records the gap, which then began before its last validation.
 	foundEarlier bool
+	// mayBeReplaced is set if another table may have taken the name. The position does not record a table's OID.
+	mayBeReplaced bool
+}
+
+// orLeaveOut returns the step that follows the advice to recover, if the table's rows may be a copy.
+func (g gap) orLeaveOut() advice.Advice {
+	if !g.mayBeReplaced {
+		return advice.Advice{}
+	}
+	return message.LeaveOutCopyFix()
 }
 
 // gapFinder compares a position with the catalog.
@@ -93,7 +103,7 @@ func (f gapFinder) byExclusion() (gaps []gap) {
 	for _, t := range f.tables {
 		if !published[t.Current] {
 			cause := fmt.Sprintf("publication %q does not include table %s", f.pub.Name, t.Current)
-			gaps = append(gaps, gap{table: t.Configured, cause: cause, repair: repair, hidesNewRows: true})
+			gaps = append(gaps, gap{table: t.Configured, cause: cause, repair: repair, hidesNewRows: true, mayBeReplaced: true})
 		}
 	}
 	return gaps
@@ -116,7 +126,7 @@ func (f gapFinder) byAlteration() (gaps []gap) {
 			gaps = append(gaps, gap{table: t.Configured, cause: cause, foundEarlier: true})
 		case covered && !position.ShareEntry(entries, f.pub.Fingerprint.Tables[t.Current]):
 			cause := fmt.Sprintf("%s: table %s was replaced, removed and added again, or given a row filter or a column list", altered, t.Current)
-			gaps = append(gaps, gap{table: t.Configured, cause: cause})
+			gaps = append(gaps, gap{table: t.Configured, cause: cause, mayBeReplaced: true})
 		}
 	}
 	if stored.Version != f.pub.Fingerprint.Version {
@@ -162,7 +172,7 @@ func (f gapFinder) stopAllTablesFault(g gap) error {
 	}
 	return message.Position(fault.CodePublicationLost, nil, g.cause,
 		advice.Detail("Rows committed after LSN %s, the last validated position, may be missing from Kafka.", cmp.Or(f.pos.Validated, f.pos.LSN)),
-		fix)
+		fix, g.orLeaveOut())
 }
 
 // asProblem describes the gap of a tenant that is wholly outside the log. The fix stops outboxd before the repair,
@@ -174,6 +184,7 @@ func (g gap) asProblem() tenant.Problem {
 		Fix: advice.Join(
 			advice.Do("Do not delete its rows. Stop every instance."),
 			fixes.AsOwner(g.repair...),
-			advice.Run("To publish the missing rows, run:", "outboxd recover")),
+			advice.Run("To publish the missing rows, run:", "outboxd recover"),
+			g.orLeaveOut()),
 	}
 }

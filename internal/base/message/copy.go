@@ -1,0 +1,28 @@
+package message
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/base/advice"
+)
+
+const leaveOutFlag = " --accept-gap 'rows of a copied table'"
+
+// LeaveOutCopyFix follows the advice to recover a table that may have been replaced. That recovery would publish the rows
+// of another environment, if the table is a copy of one.
+//
+// Its --since is in the future. The time of the replacement is unknown, and the copy's newest row must precede --since
+// even if its creation time has no zone.
+func LeaveOutCopyFix() advice.Advice {
+	const daysAhead = 3
+	since := time.Now().UTC().AddDate(0, 0, daysAhead).Format(time.DateOnly)
+	return advice.Run("If the table was replaced by a copy whose rows must not be published, as in a refresh of staging, run this command instead. It publishes no row from any table, so it also gives up the other events that neither Kafka nor the log has. If the table has no creation time, delete the copied rows first:",
+		"outboxd recover --since "+since+leaveOutFlag)
+}
+
+// LeavesOutCopy reports whether one of the command lines is that of LeaveOutCopyFix.
+func LeavesOutCopy(commands ...string) bool {
+	return slices.ContainsFunc(commands, func(line string) bool { return strings.HasSuffix(line, leaveOutFlag) })
+}
