@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/lockguard"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 )
@@ -34,6 +35,9 @@ func (e shownFault) Unwrap() error { return e.error }
 func (p *process) reportFailure(cmd *cobra.Command, err error) {
 	if _, shown := errors.AsType[shownFault](err); shown {
 		return
+	}
+	if p.cfg != nil {
+		err = command.ErrorForSink(p.cfg, err)
 	}
 	f := fault.As(err)
 	if f == nil {
@@ -83,8 +87,8 @@ func (p *process) addEnvFile(a advice.Advice) advice.Advice {
 	for i := range a.Steps {
 		step := &a.Steps[i]
 		step.Commands = slices.Clone(step.Commands)
-		for j, command := range step.Commands {
-			if isOwnCommand(command) && !strings.Contains(command, " --env-file") {
+		for j, line := range step.Commands {
+			if isOwnCommand(line) && !strings.Contains(line, " --env-file") {
 				step.Commands[j] += " --env-file " + cmdline.ShellWord(p.envFile)
 			}
 		}
@@ -105,9 +109,9 @@ func completeFix(err error, args []string) {
 	if !ok || f == nil {
 		return
 	}
-	command := "outboxd"
+	line := "outboxd"
 	for _, arg := range args {
-		command += " " + cmdline.ShellWord(arg)
+		line += " " + cmdline.ShellWord(arg)
 	}
-	message.SetFix(f, conflict.Fix(command))
+	message.SetFix(f, conflict.Fix(line))
 }

@@ -85,7 +85,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	if err != nil {
 		return nil, err
 	}
-	log := o.Log.WithOptions(zap.WrapCore(recent.Core)).With(zap.String("name", c.Name))
+	log := withFixesForSink(c, o.Log.WithOptions(zap.WrapCore(recent.Core))).With(zap.String("name", c.Name))
 
 	conn := &Connector{parts: p, version: o.Version, log: log, store: p.NewStore(log), activity: recent}
 	conn.metrics = metrics.New(c.Name, o.Version, o.Commit, conn.Status, time.Now)
@@ -232,7 +232,7 @@ func Hooks(meters *metrics.Metrics, recent *activity.Recorder) pipeline.Hooks {
 func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error) {
 	p := conn.parts
 	defer p.Cluster().ReuseConnections()()
-	defer func() { err = errors.Join(err, conn.store.Close()) }()
+	defer func() { err = command.ErrorForSink(p.Config, errors.Join(err, conn.store.Close())) }()
 
 	// Detect an unwritable checkpoint file before anything is published. A checkpoint topic is left to the engine,
 	// which can wait for the brokers.
@@ -299,7 +299,11 @@ func (conn *Connector) addFindings(in *admin.Instance) {
 }
 
 // Status returns the engine's status.
-func (conn *Connector) Status() pipeline.Status { return conn.engine.Status() }
+func (conn *Connector) Status() pipeline.Status {
+	s := conn.engine.Status()
+	s.Err = command.ErrorForSink(conn.parts.Config, s.Err)
+	return s
+}
 
 // inspect implements pipeline.Config.Inspect: it returns how this instance's tables differ from those of the stored
 // checkpoint. It only reads, so it works while another instance holds the lease. It has a store and a source of its

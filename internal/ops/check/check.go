@@ -119,7 +119,7 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	changedTopics := ahead.Start(steps, func() []preflight.Result { return checkChangedTopics(ctx, p, holder, servers.loaded) })
 	var forecast []preflight.Result
 	if p.PublishesToKafka() && !results.anyFailed() && move == nil { // after a move, no row would match a record
-		forecast = checkRecovery(unlimited, p, results)
+		forecast = checkRecovery(unlimited, p, start, results)
 	}
 	results.add(slices.Concat(start.withPollersPartitioner(existing(), polled()), changedTopics(), forecast, records())...)
 	if servers.store().saved.Position != "" && move == nil {
@@ -127,6 +127,7 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	}
 	results.addPoller(p.Config, tables, polled())
 	results.addChoices(start, polled())
+	results.adviseForSink(p.Config)
 
 	if p.HasPatterns() { // a pattern may match thousands of tables, so only the first results of each kind are kept
 		return condense(results.shown(), len(p.Tables)), nil

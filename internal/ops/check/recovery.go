@@ -3,6 +3,7 @@ package check
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
@@ -25,7 +26,17 @@ var recoverableFix = advice.Run("With "+recoverySetting+", `outboxd run` attempt
 
 // checkRecovery says whether outboxd could recover by itself if its position were lost. Unless automatic recovery is
 // enabled, the answer is only advice and gets less time. earlier are the results of the other checks.
-func checkRecovery(ctx context.Context, p *wiring.Parts, earlier []preflight.Result) []preflight.Result {
+func checkRecovery(ctx context.Context, p *wiring.Parts, start newStart, earlier []preflight.Result) []preflight.Result {
+	started, added := start.withoutAdded()
+	notExamined := ""
+	if len(added) > 0 {
+		notExamined = "not examined until the connector has started on it: " + strings.Join(added, ", ")
+		if len(started.Tables) == 0 {
+			return []preflight.Result{finding.Caveat(recoveryCheck, notExamined)}
+		}
+		p = p.For(started)
+	}
+
 	limits := recovery.ForecastOptions{ScanBytes: 64 << 20, DryRunTime: 5 * time.Second}
 	if p.RecoversAutomatically() {
 		limits = recovery.ForecastOptions{ScanBytes: 512 << 20, DryRunTime: 30 * time.Second}
@@ -57,10 +68,13 @@ func checkRecovery(ctx context.Context, p *wiring.Parts, earlier []preflight.Res
 	if forecast.Unfinished {
 		found += ", but the tables or topics are too large for a whole dry run; `outboxd verify` compares them all"
 	}
+	if notExamined != "" {
+		found += "; " + notExamined
+	}
 	if !p.RecoversAutomatically() {
 		found += ". If the application does not delete undelivered rows, set " + recoverySetting
 	}
-	if forecast.Unfinished {
+	if forecast.Unfinished || notExamined != "" {
 		return []preflight.Result{finding.Caveat(recoveryCheck, found)}
 	}
 	return []preflight.Result{finding.OK(recoveryCheck, found)}

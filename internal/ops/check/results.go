@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 )
@@ -55,6 +57,15 @@ func (all report) index(id string, meets condition) int {
 func (all report) has(id string, meets condition) bool { return all.index(id, meets) >= 0 }
 
 func (all report) anyFailed() bool { return slices.ContainsFunc(all, failed) }
+
+// adviseForSink applies command.FixForSink to each result.
+func (all report) adviseForSink(c *config.Config) {
+	for i, r := range all {
+		if fix := finding.Fix(r); command.NeedsOtherFix(c, fix) {
+			all[i] = withFix(r, command.FixForSink(c, fix))
+		}
+	}
+}
 
 // shown returns the results that no other one explains. Each is on one line, and each problem has a fix.
 func (all report) shown() (results []preflight.Result) {
