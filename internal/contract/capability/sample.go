@@ -21,6 +21,7 @@ func (s RowSample) Table() *source.Table { return s.Recent[0].Table }
 
 // SampleRows samples the first few tables that have rows. After an error, the samples before it are returned too.
 //
-// The rows are found by their key, which says nothing of their age unless it is a number. sortBy may then name a column
-// to sort a table by, which takes a few seconds at most.
+// The rows are found by their key, which says nothing of their age unless it is a number. The recent ones are then found
+// by their creation time, if that has an index. sortBy may name a column to sort such a table by even without one, which
+// takes a few seconds at most.
 type SampleRows func(ctx context.Context, sortBy func(*source.Table) string) ([]RowSample, error)

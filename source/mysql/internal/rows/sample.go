@@ -40,10 +40,10 @@ func (r *Reader) sample(ctx context.Context, read func([]sqltext.TableName, samp
 		return err
 	}
 	defer q.Disconnect()
-	return read(tables, func(t sqltext.TableName) (listing.Sampled, error) { return openSampled(ctx, q, t) })
+	return read(tables, func(t sqltext.TableName) (listing.Sampled, error) { return r.openSampled(ctx, q, t) })
 }
 
-func openSampled(ctx context.Context, q *client.Session, t sqltext.TableName) (s listing.Sampled, _ error) {
+func (r *Reader) openSampled(ctx context.Context, q *client.Session, t sqltext.TableName) (s listing.Sampled, _ error) {
 	wrap := func(err error) error { return fmt.Errorf("read the newest row of %s: %w", t, err) }
 	columns, err := q.Columns(ctx, t)
 	if err != nil {
@@ -55,7 +55,7 @@ func openSampled(ctx context.Context, q *client.Session, t sqltext.TableName) (s
 		return s, wrap(err)
 	}
 	declared := session.DeclaredTable(t, columns)
-	s = listing.Sampled{Table: declared, From: t.String(), Columns: asText(columns), Quote: sqltext.QuoteName}
+	s = listing.Sampled{Table: declared, From: t.String(), Columns: asText(columns), Quote: sqltext.QuoteName, Timestamp: r.Order.Timestamp}
 	for i := range key.RowNumber() {
 		s.Key = append(s.Key, key.Text(i, 0))
 	}
@@ -68,6 +68,11 @@ func openSampled(ctx context.Context, q *client.Session, t sqltext.TableName) (s
 			return wrap(client.Explain(err))
 		}
 		return nil
+	}
+	s.IsIndexed = func(column string) (bool, error) {
+		indexes, err := q.Query(ctx, `SELECT INDEX_NAME FROM information_schema.STATISTICS
+			WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND COLUMN_NAME = ? AND SEQ_IN_INDEX = 1 AND INDEX_TYPE = 'BTREE'`, t.Schema, t.Name, column)
+		return err == nil && indexes.RowNumber() > 0, err
 	}
 	s.Defaults = func() (map[string]string, error) { return columnDefaults(ctx, q, t) }
 	return s, nil

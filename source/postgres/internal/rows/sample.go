@@ -42,10 +42,10 @@ func (r *Reader) sample(ctx context.Context, read func([]pgsql.Table, sampleOpen
 		return err
 	}
 	defer db.Close()
-	return read(tables, func(t pgsql.Table) (listing.Sampled, error) { return openSampled(ctx, db, t) })
+	return read(tables, func(t pgsql.Table) (listing.Sampled, error) { return r.openSampled(ctx, db, t) })
 }
 
-func openSampled(ctx context.Context, db *catalog.Conn, t pgsql.Table) (s listing.Sampled, _ error) {
+func (r *Reader) openSampled(ctx context.Context, db *catalog.Conn, t pgsql.Table) (s listing.Sampled, _ error) {
 	wrap := func(err error) error { return client.Wrap(err, "read the newest row of %s", t) }
 	described, _, err := db.Describe(ctx, t)
 	if err != nil {
@@ -55,7 +55,7 @@ func openSampled(ctx context.Context, db *catalog.Conn, t pgsql.Table) (s listin
 	if err != nil {
 		return s, wrap(err)
 	}
-	s = listing.Sampled{Table: described, From: t.String(), Columns: table.QuotedColumns(described), Quote: pgsql.Quote}
+	s = listing.Sampled{Table: described, From: t.String(), Columns: table.QuotedColumns(described), Quote: pgsql.Quote, Timestamp: r.Order.Timestamp}
 	for _, c := range key {
 		s.Key = append(s.Key, c.Name)
 	}
@@ -68,6 +68,14 @@ func openSampled(ctx context.Context, db *catalog.Conn, t pgsql.Table) (s listin
 			}
 			return err
 		}))
+	}
+	s.IsIndexed = func(column string) (indexed bool, err error) {
+		err = db.QueryRow(ctx, `SELECT EXISTS (
+			SELECT FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = indkey[0]
+			JOIN pg_class index ON index.oid = indexrelid JOIN pg_am am ON am.oid = index.relam
+			WHERE indrelid = $1::text::regclass AND attname = $2 AND amname = 'btree' AND indisvalid AND indpred IS NULL)`,
+			t.String(), column).Scan(&indexed)
+		return indexed, err
 	}
 	s.Defaults = func() (map[string]string, error) {
 		defaults := map[string]string{}
