@@ -43,10 +43,9 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 	}
 	f := cmd.Flags()
 	f.StringArrayVar(&o.IDs, "id", nil, "the event with this `ID` (0x… if binary); repeatable")
-	f.StringArrayVar(&o.Aggregates, "aggregate", nil, "the events of the aggregate with this `ID`; repeatable")
+	addSelectionFlags(cmd, &o.Aggregates, &o.Where)
 	f.StringVar(&o.since, "since", "", "only rows created at or after `TIME`")
 	f.StringVar(&o.until, "until", "", "only rows created before `TIME`")
-	f.StringVar(&o.Where, "where", "", "only rows that match this SQL `CONDITION`")
 	f.StringVar(&o.Table, "table", "", "only this `TABLE` of OUTBOXD_TABLES, by name or alias")
 	f.StringVar(&o.ToTopic, "to-topic", "", "send all events to this existing `TOPIC` instead of their own")
 	f.IntVar(&o.Rate, "rate", 0, "send at most `N` events per second (default: no limit)")
@@ -60,11 +59,8 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 
 // parse validates the flags and sets the time bounds.
 func (o *replayOptions) parse(cmd *cobra.Command) (err error) {
-	// An unset shell variable must not widen the selection or change the target.
-	for _, name := range []string{"since", "until", "where", "table", "to-topic"} {
-		if f := cmd.Flag(name); f.Changed && strings.TrimSpace(f.Value.String()) == "" {
-			return usageError("replay: --%s is empty", name)
-		}
+	if err := refuseEmpty(cmd, "id", "aggregate", "since", "until", "where", "table", "to-topic"); err != nil {
+		return err
 	}
 	now := time.Now()
 	o.Since, err = parseTime(o.since, now)
@@ -79,8 +75,6 @@ func (o *replayOptions) parse(cmd *cobra.Command) (err error) {
 	byName := len(o.IDs) > 0 || len(o.Aggregates) > 0
 	byTime := !o.Since.IsZero() || !o.Until.IsZero()
 	switch {
-	case slices.Contains(o.IDs, "") || slices.Contains(o.Aggregates, ""):
-		return usageError("replay: --id or --aggregate is empty")
 	case !byName && !byTime && o.Where == "":
 		return usageError("replay: select events with --id, --aggregate, --since, --until or --where")
 	case o.until != "" && !o.Since.Before(o.Until):

@@ -52,13 +52,18 @@ if there are differences, or if the status of an event is unknown.
 To ask whether one event went out, pass its id to both --from-id and --to-id.
 The answer says that it is delivered, and where, or that it is pending, parked,
 excluded, missing or unknown, and why. An id without a row is no failure.
+--aggregate and --where give that answer for each row that they select.
 
 TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 		Example: `  outboxd verify --since 2h
   outboxd verify --from-id 42 --to-id 42
+  outboxd verify --aggregate order-42 --json
   outboxd verify --wait=10m --allow-repeats --out differences.jsonl`,
 		Args: p.idIsNoOperand(toAskAboutOne, askAboutOne),
-		PreRunE: func(*cobra.Command, []string) error {
+		PreRunE: func(cmd *cobra.Command, _ []string) error {
+			if err := refuseEmpty(cmd, "aggregate", "where"); err != nil {
+				return err
+			}
 			if o.wait.on && o.Against != "" {
 				return usageError("verify: --wait waits for rows and cannot be combined with --against")
 			}
@@ -75,6 +80,7 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 	f.StringVar(&o.until, "until", "", "only rows created before `TIME`")
 	f.StringVar(&o.FromID, "from-id", "", "only rows with this `ID` or a higher one")
 	f.StringVar(&o.ToID, "to-id", "", "only rows with this `ID` or a lower one")
+	addSelectionFlags(cmd, &o.Aggregates, &o.Where)
 	f.StringVar(&o.table, "table", "", "only this `TABLE` of OUTBOXD_TABLES, by name or alias")
 	f.StringVar(&o.ID, "id", "", "`LOCATION` of the event id in a record: header:NAME or json:$.path")
 	f.StringVar(&o.Against, "against", "", "compare with another relay's topics, whose names have this `PREFIX`")
@@ -114,9 +120,7 @@ func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 	o.Example = found.add
 	o.Progress = bar.update
 	var answers []verify.Answer
-	if !p.json {
-		o.Answers = func(latest []verify.Answer) { answers = latest }
-	}
+	o.Answers = func(latest []verify.Answer) { answers = latest }
 	report, err := p.compare(ctx, o.Options, o.wait, found)
 	bar.finish()
 	if err != nil {
@@ -129,7 +133,12 @@ func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 		o.topicsToCreate = slices.DeleteFunc(slices.Clone(report.MissingTopics), func(topic string) bool { return !found.lacksEvents[topic] })
 	}
 	text, failure := verifyText(report, answers, found.shown(), o)
-	if err := p.printResult(map[string]any{"report": report, "examples": found.shown()}, text); err != nil {
+	if o.SelectsByValue() && len(answers) == 0 && report.Events > 0 {
+		p.log.Warn("too many rows are selected to list each event", zap.Int("at_most", verify.MaxListed),
+			zap.String("fix", "Select fewer, as with --since, --until or --where."))
+	}
+	result := verifyResult{Report: report, Examples: found.shown(), Events: eventsJSON(answers)}
+	if err := p.printResult(result, text); err != nil {
 		return err
 	}
 	return failure

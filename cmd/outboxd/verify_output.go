@@ -13,14 +13,44 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 )
 
+// verifyResult is the output of verify --json.
+type verifyResult struct {
+	Events   []verifiedEvent   `json:"events,omitempty"`
+	Examples []compare.Finding `json:"examples"`
+	Report   compare.Report    `json:"report"`
+}
+
+// verifiedEvent is the JSON form of a verify.Answer.
+type verifiedEvent struct {
+	ID      string             `json:"id"`
+	Table   string             `json:"table,omitempty"`
+	Status  string             `json:"status"`
+	Reason  string             `json:"reason,omitempty"`
+	Detail  string             `json:"detail,omitempty"`
+	Records []compare.Location `json:"records"`
+}
+
+func eventsJSON(answers []verify.Answer) (events []verifiedEvent) {
+	for _, a := range answers {
+		events = append(events, verifiedEvent{
+			ID: a.ID, Table: a.Table, Status: a.Status.String(), Reason: a.Reason, Detail: a.Detail,
+			Records: append([]compare.Location{}, a.Records...), // empty rather than null
+		})
+	}
+	return events
+}
+
 // verifyText returns verify's output for a person, and its error unless the report is a success.
 func verifyText(r compare.Report, answers []verify.Answer, shown []compare.Finding, o verifyOptions) (string, error) {
 	headline, failure := summarizeReport(r, o)
-	var text string
+	var sentences strings.Builder
 	for _, answer := range answers {
-		text += answer.String() + "\n"
+		sentences.WriteString(answer.String() + "\n")
 	}
+	text := sentences.String()
 	switch {
+	case len(answers) > 0 && failure == nil && o.SelectsByValue():
+		return text + headline + "\n" + caveatsText(r, o), nil
 	case len(answers) > 0 && failure == nil:
 		if o.FromID != o.ToID && r.Unsettled() { // the range may have pending events whose rows are deleted
 			text += headline + "\n"
@@ -125,6 +155,9 @@ func caveatsText(r compare.Report, o verifyOptions) string {
 	count(r.NoID, "record", "without an id; specify its location with --id")
 	if r.OtherSettings != "" && r.OtherSettingsHold {
 		fmt.Fprintf(&b, "every row has its record, but %s\n", r.OtherSettings)
+	}
+	for _, id := range r.NotFound {
+		fmt.Fprintf(&b, "no selected row belongs to the aggregate %q; Kafka is not searched for the events of deleted or purged rows\n", id)
 	}
 	for _, t := range r.MissingTopics {
 		fmt.Fprintf(&b, "topic %s does not exist\n", t)

@@ -224,6 +224,8 @@ func successText(r compare.Report, o verifyOptions) string {
 	text := fmt.Sprintf("Verified: %s delivered, and none is missing or pending", plural(n[evidence.Delivered], "event"))
 	switch {
 	case r.Events > 0 || r.Counts[compare.Rejected] > 0:
+	case o.SelectsByValue():
+		return "Nothing to verify: no event's row is selected."
 	case o.FromID != "" || o.ToID != "":
 		return "Nothing to verify: no selected row has an id in this range."
 	default:

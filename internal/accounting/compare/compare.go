@@ -222,6 +222,15 @@ func (c *Comparison) matchedOutcome(g *group, event *expected, first *observed) 
 	} else {
 		o.Kind, o.Detail = Undecided, valueNotComparable+first.whySchemaUnusable
 	}
+	addRepeats := func(records []observed, replay bool) {
+		for i := range records {
+			if r := &records[i]; r != first && event.equals(*r) {
+				o.Repeats = append(o.Repeats, Location{Topic: o.Topic, Partition: int32(r.partition), Offset: r.offset, Replay: replay})
+			}
+		}
+	}
+	addRepeats(g.records, false)
+	addRepeats(g.replays, true)
 	return o
 }
 

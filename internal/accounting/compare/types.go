@@ -119,6 +119,16 @@ type Outcome struct {
 	Row evidence.Row
 	Finding
 	Replayed bool // that record is a replay, and Kafka has no other
+	// Repeats are the other equal records that were read: duplicates, and then replays.
+	Repeats []Location
+}
+
+// Location says where a record is.
+type Location struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset"`
+	Replay    bool   `json:"replay,omitempty"` // outboxd replay wrote it
 }
 
 // Report summarizes a comparison.
@@ -134,6 +144,8 @@ type Report struct {
 	// OpenTransactions names the partitions with an open transaction.
 	OpenTransactions []string `json:"openTransactions,omitempty"`
 	MissingTopics    []string `json:"missingTopics,omitempty"`
+	// NotFound has the requested aggregates that no selected row belongs to.
+	NotFound []string `json:"notFound,omitempty"`
 	// DeniedDeadLetters is the dead-letter topic, if ACLs prevent reading it.
 	DeniedDeadLetters string `json:"unreadDeadLetters,omitempty"`
 

@@ -37,7 +37,7 @@ func (p *plan) notePending(ids *pendingIDs, rows []source.Row) {
 			table = row.Table
 			idColumn = p.idColumn(table)
 		}
-		if idColumn < 0 || !p.plainKeys.Selects(row) {
+		if idColumn < 0 || !p.router.router.Selects(row) {
 			continue
 		}
 		ids.count++

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
@@ -22,7 +23,6 @@ import (
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/transform"
 )
 
 // plan holds what a replay is going to send, and the state with which it finds that out.
@@ -34,11 +34,11 @@ type plan struct {
 	producer     kafka.Config
 	replayHeader sink.Header // added to each record
 
-	selection       source.Listing // has at least the selected rows
-	columns         func(*source.Table) (id, created string, err error)
-	ids, aggregates requestedIDs
-	router          *rowRouter
-	plainKeys       *transform.Router // its keys are the plain aggregate ids, as --aggregate gives them
+	selection  source.Listing // has at least the selected rows
+	columns    func(*source.Table) (id, created string, err error)
+	ids        collect.RequestedIDs
+	aggregates *collect.Aggregates
+	router     *rowRouter
 
 	guard    *guard        // set at the first selected row
 	admitted *source.Table // of the last selected row; the connector would not refuse it
@@ -63,8 +63,7 @@ func newPlan(c *config.Config, conn Connector, o Options, log *zap.Logger) (p *p
 		producer:     producerConfig(conn.Sink),
 		replayHeader: sink.Header{Name: compare.ReplayHeader, Value: []byte(now.Format(time.RFC3339))},
 		columns:      routing.IDColumns(c),
-		ids:          newRequestedIDs(o.IDs),
-		aggregates:   newRequestedIDs(o.Aggregates),
+		ids:          collect.NewRequestedIDs(o.IDs),
 		spool:        newSpool(o.Dir),
 		targets:      map[string]topicNeeds{},
 		report: Report{
@@ -80,7 +79,7 @@ func newPlan(c *config.Config, conn Connector, o Options, log *zap.Logger) (p *p
 	if err != nil {
 		return nil, err
 	}
-	p.plainKeys, err = aggregateRouter(c)
+	p.aggregates, err = collect.NewAggregates(c, o.Aggregates)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +89,7 @@ func newPlan(c *config.Config, conn Connector, o Options, log *zap.Logger) (p *p
 // build is the first phase. It reads the selected rows, and fills the spool and the report. It sends nothing, so an
 // error here leaves Kafka untouched.
 func (p *plan) build(ctx context.Context) error {
-	ofAggregates, err := p.aggregateCondition(ctx)
+	ofAggregates, err := p.aggregates.Condition(func() ([]*source.Table, error) { return p.tables(ctx) })
 	if err != nil {
 		return err
 	}
@@ -98,7 +97,7 @@ func (p *plan) build(ctx context.Context) error {
 		Since:   p.Since,
 		Until:   p.Until,
 		IDs:     p.IDs,
-		Where:   bothConditions(p.Where, ofAggregates),
+		Where:   collect.BothConditions(p.Where, ofAggregates),
 		Ordered: true,
 	}
 
@@ -132,13 +131,13 @@ func (p *plan) build(ctx context.Context) error {
 			zap.Int64("rows", outsidePeriod),
 			zap.String("fix", "Set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes."))
 	}
-	p.report.NotFound = append(p.report.NotFound, p.ids.missing()...)
-	p.report.NotFound = append(p.report.NotFound, p.aggregates.missing()...)
+	p.report.NotFound = append(p.report.NotFound, p.ids.Missing()...)
+	p.report.NotFound = append(p.report.NotFound, p.aggregates.Missing()...)
 	return err
 }
 
 // addIfRequested routes a listed row, and passes it to add if it matches --id and --aggregate. ofAggregates is the
-// result of p.aggregateCondition.
+// result of p.aggregates.Condition.
 func (p *plan) addIfRequested(ctx context.Context, listed *source.Listed, keys *sortkey.Keys, ofAggregates string) error {
 	if listed.Tx.CommitAt.IsZero() { // the row has no creation time, but a format with an envelope needs a time
 		listed.Tx.CommitAt = p.report.StartedAt
@@ -147,9 +146,9 @@ func (p *plan) addIfRequested(ctx context.Context, listed *source.Listed, keys *
 	if err != nil {
 		return err
 	}
-	selected := p.noteIfRequested(&row)
+	selected, err := p.noteIfRequested(&row)
 	if !selected {
-		return nil
+		return err
 	}
 	// The guard can check only the rows that were visible before it was made. Making it here, once the listing has
 	// begun, ensures that for every listed row.
@@ -204,7 +203,7 @@ func (p *plan) list(ctx context.Context, what source.Listing, visit rowVisitor) 
 	}
 	return db.List(ctx, what, func(listed []source.Listed) error {
 		for i := range listed {
-			if !p.plainKeys.Selects(&listed[i].Row) {
+			if !p.router.router.Selects(&listed[i].Row) {
 				continue
 			}
 			if err := visit(&listed[i], keys); err != nil {
@@ -215,43 +214,26 @@ func (p *plan) list(ctx context.Context, what source.Listing, visit rowVisitor) 
 	})
 }
 
-// aggregateCondition returns the SQL that narrows a listing to the requested aggregates, or "".
-func (p *plan) aggregateCondition(ctx context.Context) (string, error) {
-	if len(p.Aggregates) == 0 {
-		return "", nil
-	}
-	tables, err := p.tables(ctx)
+// tables describes the selected tables.
+func (p *plan) tables(ctx context.Context) ([]*source.Table, error) {
+	db, _, err := p.Open()
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	return aggregateCondition(p.plainKeys, tables, p.Aggregates, p.cfg.Source.MySQL()), nil
-}
-
-// tables describes the selected tables, by a listing without rows.
-func (p *plan) tables(ctx context.Context) (tables []*source.Table, _ error) {
-	describe := source.Listing{Where: "1 = 0", Columns: func(t *source.Table) (id, created string, err error) {
-		tables = append(tables, t)
-		return p.columns(t)
-	}}
-	err := p.list(ctx, describe, func(*source.Listed, *sortkey.Keys) error { return nil })
-	return tables, err
+	return collect.DescribeTables(ctx, db, p.columns)
 }
 
 // noteIfRequested reports whether a row has one of the requested ids and belongs to one of the requested aggregates.
 // If so, it notes that those were found.
-func (p *plan) noteIfRequested(row *routedRow) bool {
-	if !p.ids.admits(row.id) {
-		return false
+func (p *plan) noteIfRequested(row *routedRow) (bool, error) {
+	if !p.ids.Admits(row.id) {
+		return false, nil
 	}
-	if len(p.Aggregates) > 0 {
-		plain, _ := routeOne(p.plainKeys, row.Row) // if the row is rejected, p.add reports that
-		if !p.aggregates.admits(plain.Key) {
-			return false
-		}
-		p.aggregates.noteFound(plain.Key)
+	selected, err := p.aggregates.Take(row.Row)
+	if selected {
+		p.ids.NoteFound(row.id)
 	}
-	p.ids.noteFound(row.id)
-	return true
+	return selected, err
 }
 
 // add holds a selected row back, or validates its record and appends it to the spool.

@@ -3,6 +3,7 @@ package replay
 import (
 	"errors"
 
+	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink"
@@ -73,7 +74,7 @@ func (r *rowRouter) route(listed *source.Listed) (routedRow, error) {
 		}
 	}
 
-	message, err := routeOne(r.router, listed.Row)
+	message, err := collect.RouteOne(r.router, listed.Row)
 	refusal, rejected := errors.AsType[*sink.Refusal](err)
 	if err != nil && !rejected {
 		return routedRow{}, err
@@ -83,16 +84,4 @@ func (r *rowRouter) route(listed *source.Listed) (routedRow, error) {
 		id = listed.Values[i].Data
 	}
 	return routedRow{Listed: listed, table: r.table, id: id, message: message, refusal: refusal}, nil
-}
-
-// routeOne returns a row's message or, with an error, as much of it as is known.
-func routeOne(router *transform.Router, row source.Row) (sink.Message, error) {
-	messages, err := router.Route([]source.Row{row}, nil)
-	if err == nil {
-		return messages[0], nil
-	}
-	if refusal, ok := errors.AsType[*sink.Refusal](err); ok && refusal.Message != nil {
-		return *refusal.Message, err
-	}
-	return sink.Message{}, err
 }

@@ -21,6 +21,8 @@ type Answer struct {
 	Status evidence.Status
 	Reason string // a few words; may be ""
 	Detail string // a clause; may be ""
+	// Records are those with its id that were found. Unless the event is delivered, they may be another one's with its id.
+	Records []compare.Location
 }
 
 // plainID matches an id that cannot be mistaken for a part of the sentence.
@@ -50,23 +52,31 @@ func quoteID(id string) string {
 }
 
 func location(f *compare.Finding) string {
-	return fmt.Sprintf("topic %s, partition %d, offset %d", f.Topic, f.Partition, f.Offset)
+	return locations(compare.Location{Topic: f.Topic, Partition: f.Partition, Offset: f.Offset})
+}
+
+// locations returns the words that follow "at".
+func locations(records ...compare.Location) string {
+	places := make([]string, len(records))
+	for i, r := range records {
+		places[i] = fmt.Sprintf("topic %s, partition %d, offset %d", r.Topic, r.Partition, r.Offset)
+		if r.Replay {
+			places[i] += " (a replay)"
+		}
+	}
+	return strings.Join(places, " and at ")
 }
 
 // answerWithoutRow is the answer for an id that neither a table nor the checkpoint knows.
 //
 // A record with that id does not make it delivered. Two connectors with serial ids and the default topics, for example,
 // have the same ids, and only a row could tell their events apart.
-func answerWithoutRow(id string, records []compare.Finding, whyNotSearched string) Answer {
-	a := Answer{ID: id, Reason: "no such row"}
+func answerWithoutRow(id string, records []compare.Location, whyNotSearched string) Answer {
+	a := Answer{ID: id, Reason: "no such row", Records: records}
 	const guesses = "It is not committed, or its row was deleted"
 	switch {
 	case len(records) > 0:
-		var places []string
-		for _, record := range records {
-			places = append(places, location(&record))
-		}
-		a.Detail = "a record with this id is at " + strings.Join(places, " and at ") + ", but without the row it cannot be told from another producer's"
+		a.Detail = "a record with this id is at " + locations(records...) + ", but without the row it cannot be told from another producer's"
 	case whyNotSearched != "":
 		a.Detail = "Kafka was not searched, because " + whyNotSearched + ". " + guesses
 	default:
@@ -119,6 +129,13 @@ func (s connectorState) answerFor(row askedRow) Answer {
 		a.Detail = location(&o.Finding) + " has its id, but " + o.Detail
 	default:
 		a.Detail = cmp.Or(o.Detail, "Kafka has no record of it")
+	}
+	if o.Partition >= 0 {
+		first := compare.Location{Topic: o.Topic, Partition: o.Partition, Offset: o.Offset, Replay: o.Replayed}
+		a.Records = append([]compare.Location{first}, o.Repeats...)
+	}
+	if len(o.Repeats) > 0 {
+		a.Detail += ". The same record is also at " + locations(o.Repeats...)
 	}
 	return a
 }

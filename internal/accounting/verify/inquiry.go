@@ -22,8 +22,12 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// maxAnswers is the most events that are answered for one by one.
-const maxAnswers = 10
+// The most events that are answered for one by one.
+const (
+	maxAnswers = 10 // in a range of ids
+	// MaxListed applies if Options.SelectsByValue. It bounds the memory, because a condition may select every row.
+	MaxListed = 10_000
+)
 
 // An inquiry follows a few events through a comparison, to give an Answer for each. It changes nothing in the report.
 // The methods that the listing calls do nothing if it is nil.
@@ -31,13 +35,28 @@ type inquiry struct {
 	*verifier
 	tables  []string
 	rows    []askedRow
+	awaited map[rowID][]int // the indexes of the rows that have no outcome yet
+	limit   int
 	tooMany bool
 }
+
+type rowID struct{ table, id string }
+
+func newInquiry(v *verifier) *inquiry {
+	q := &inquiry{verifier: v, awaited: map[rowID][]int{}, limit: maxAnswers}
+	if v.SelectsByValue() {
+		q.limit = MaxListed
+	}
+	return q
+}
+
+func (q *inquiry) isAboutOneID() bool { return q.FromID != "" && q.FromID == q.ToID }
 
 // askedRow is a row that the operator has asked about.
 type askedRow struct {
 	table, topic string
 	id, key      []byte
+	created      time.Time // zero if unknown
 	rejection    string
 	ignored      bool             // the row filter says that it is no event
 	outcome      *compare.Outcome // nil until the comparison has reached the row
@@ -51,39 +70,42 @@ func (q *inquiry) addTable(t *source.Table) {
 
 func (q *inquiry) addEvent(e *compare.Event) {
 	if q != nil {
-		q.add(askedRow{table: e.Origin.Table, topic: e.Topic, id: e.Origin.ID, key: e.Key, rejection: e.Rejection})
+		q.add(askedRow{table: e.Origin.Table, topic: e.Topic, id: e.Origin.ID, key: e.Key, created: e.Origin.Created, rejection: e.Rejection})
 	}
 }
 
 // addIgnored adds a row that is no event.
-func (q *inquiry) addIgnored(row *source.Row) {
+func (q *inquiry) addIgnored(row *source.Listed) {
 	if q == nil || q.tooMany {
 		return
 	}
 	name, _, _ := routing.IDColumns(q.cfg)(row.Table) // the listing has selected by that column
 	if column := row.Table.Column(name); column >= 0 {
-		q.add(askedRow{table: row.Table.String(), id: row.Values[column].Data, ignored: true})
+		q.add(askedRow{table: row.Table.String(), id: row.Values[column].Data, created: row.Made, ignored: true})
 	}
 }
 
 func (q *inquiry) add(row askedRow) {
 	switch {
-	case q.FromID == q.ToID && !spells(q.FromID, row.id):
+	case q.isAboutOneID() && !spells(q.FromID, row.id):
 		// MySQL compares a number with a text by converting the text, so it also lists the id 42a for 42.
-	case len(q.rows) == maxAnswers:
+	case len(q.rows) == q.limit:
 		q.tooMany = true
 	default:
 		row.id, row.key = bytes.Clone(row.id), bytes.Clone(row.key)
+		if !row.ignored {
+			id := rowID{row.table, string(row.id)}
+			q.awaited[id] = append(q.awaited[id], len(q.rows))
+		}
 		q.rows = append(q.rows, row)
 	}
 }
 
 func (q *inquiry) addOutcome(o compare.Outcome) {
-	i := slices.IndexFunc(q.rows, func(row askedRow) bool {
-		return row.outcome == nil && !row.ignored && row.table == o.Row.Table && bytes.Equal(row.id, o.Row.ID)
-	})
-	if i >= 0 {
-		q.rows[i].outcome = &o
+	id := rowID{o.Row.Table, string(o.Row.ID)}
+	if awaited := q.awaited[id]; len(awaited) > 0 {
+		q.rows[awaited[0]].outcome = &o
+		q.awaited[id] = awaited[1:]
 	}
 }
 
@@ -93,11 +115,16 @@ func (q *inquiry) answers(ctx context.Context, proof *evidence.Proof, report com
 	if q.tooMany {
 		return nil
 	}
-	slices.SortStableFunc(q.rows, func(a, b askedRow) int { return compareIDs(a.id, b.id) })
+	slices.SortStableFunc(q.rows, func(a, b askedRow) int {
+		if q.SelectsByValue() { // the ids may be UUIDs
+			return cmp.Or(a.created.Compare(b.created), compareIDs(a.id, b.id))
+		}
+		return compareIDs(a.id, b.id)
+	})
 	state := connectorState{proof: proof, notRunning: report.NotRunning, openTransaction: len(report.OpenTransactions) > 0}
 	for _, row := range q.rows {
 		answer := state.answerFor(row)
-		if q.FromID == q.ToID && answer.ID != string(row.id) { // a binary id, which may have been typed as a UUID
+		if q.isAboutOneID() && answer.ID != string(row.id) { // a binary id, which may have been typed as a UUID
 			answer.ID = q.FromID
 		}
 		all = append(all, answer)
@@ -123,7 +150,7 @@ func (q *inquiry) answers(ctx context.Context, proof *evidence.Proof, report com
 
 // idsWithoutRow returns the requested ids that no row has. Only one id or a short range of integers names its ids.
 func (q *inquiry) idsWithoutRow() (ids []string) {
-	if !q.Since.IsZero() || !q.Until.IsZero() { // the row may exist outside the period
+	if !q.Since.IsZero() || !q.Until.IsZero() || q.SelectsByValue() { // the row may exist outside the selection
 		return nil
 	}
 	from, fromErr := strconv.ParseInt(q.FromID, 10, 64)
@@ -146,7 +173,7 @@ func (q *inquiry) answersFromCheckpoint(state connectorState, typed string) (all
 	for _, table := range q.tables {
 		for _, id := range storedForms(typed) {
 			if verdict := state.proof.VerdictForID(table, id); verdict.Status != evidence.Unknown {
-				answer := state.answerFor(askedRow{table: table, id: id, outcome: &compare.Outcome{Finding: compare.Finding{Verdict: verdict}}})
+				answer := state.answerFor(askedRow{table: table, id: id, outcome: &compare.Outcome{Finding: compare.Finding{Verdict: verdict, Partition: -1}}})
 				answer.ID = typed
 				all = append(all, answer)
 				break
@@ -170,7 +197,7 @@ func (q *inquiry) answersFromKafka(ctx context.Context, ids []string) (all []Ans
 }
 
 // findRecords returns the first record with each of the ids in every topic that the connector can write.
-func (q *inquiry) findRecords(ctx context.Context, ids []string) (found map[string][]compare.Finding, whyNotSearched string) {
+func (q *inquiry) findRecords(ctx context.Context, ids []string) (found map[string][]compare.Location, whyNotSearched string) {
 	resources := routing.EventResources(q.cfg)
 	switch {
 	case slices.Contains(resources, kafkaconn.AnyTopic):
@@ -202,12 +229,12 @@ func (q *inquiry) findRecords(ctx context.Context, ids []string) (found map[stri
 			wanted[base64.StdEncoding.EncodeToString(raw)] = id
 		}
 	}
-	found = map[string][]compare.Finding{}
+	found = map[string][]compare.Location{}
 	err = q.Kafka.ReadRetained(ctx, extents, func(r *kafkaconn.Record) error {
 		q.CountProgress("records of all event topics", collect.UnknownTotal)
 		id, ok := wanted[string(q.ParseRecord(r).ID)]
-		if ok && !slices.ContainsFunc(found[id], func(f compare.Finding) bool { return f.Topic == r.Topic }) {
-			found[id] = append(found[id], compare.Finding{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset})
+		if ok && !slices.ContainsFunc(found[id], func(l compare.Location) bool { return l.Topic == r.Topic }) {
+			found[id] = append(found[id], compare.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset})
 		}
 		return nil
 	}, func(kafkaconn.Extent) {})

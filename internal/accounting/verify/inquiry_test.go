@@ -1,7 +1,9 @@
 package verify
 
 import (
+	"fmt"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -9,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
+	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/base/expect"
 )
@@ -59,6 +62,43 @@ func TestAnswers(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAnswersForAggregates(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := accountingtest.NewWorld(t)
+		add := func(id int, aggregate string, unlogged bool) {
+			at := time.Now().Add(time.Duration(id-100) * time.Second)
+			w.Add(accountingtest.Event{ID: strconv.Itoa(id), Aggregate: aggregate, Created: at, Committed: at, Unlogged: unlogged})
+		}
+		const rows = 3 * maxAnswers
+		for id := range rows {
+			add(id+1, []string{"a", "A"}[id%2], false)
+		}
+		w.Deliver()
+		add(rows+1, "A", true)
+		add(rows+2, "a", false)
+
+		var got []Answer
+		o := Options{Aggregates: []string{"a", "gone"}, Dir: t.TempDir(), Answers: func(all []Answer) { got = all }}
+		report, err := Run(t.Context(), w.Config, connectorOf(w), o)
+		if err != nil || len(got) != rows/2+1 {
+			t.Fatalf("answers = %v, %v", got, err)
+		}
+		for i, a := range got[:rows/2] {
+			expect.Equal(t, "answer", a.String(), fmt.Sprintf("Event %d is delivered: topic outbox.event.order, partition 0, offset %d.", 2*i+1, 2*i))
+			expect.Equal(t, "records", fmt.Sprint(a.Records), fmt.Sprintf("[{outbox.event.order 0 %d false}]", 2*i))
+		}
+		expect.Prefix(t, "last answer", got[rows/2].String(), "Event 32 is pending")
+		expect.Equal(t, "records of the pending event", len(got[rows/2].Records), 0)
+		expect.Equal(t, "missing events, of which only another aggregate has one", report.Counts[compare.Missing], 0)
+		expect.Equal(t, "aggregates without a row", strings.Join(report.NotFound, " "), "gone")
+
+		o.Aggregates = []string{"A"}
+		report, _ = Run(t.Context(), w.Config, connectorOf(w), o)
+		expect.Equal(t, "missing events of the other aggregate", report.Counts[compare.Missing], 1)
+	})
 }
 
 func TestUnusableTemporaryDirectoryIsExplained(t *testing.T) {

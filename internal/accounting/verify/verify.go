@@ -27,6 +27,8 @@ import (
 type Options struct {
 	Since, Until time.Time // limit the rows by time; zero means unbounded
 	FromID, ToID string    // limit the rows by id
+	Aggregates   []string  // limit the rows to the aggregates with these ids
+	Where        string    // limit the rows by an SQL condition
 	ID           string    // location of a record's id: header:NAME or json:$.path; by default where outboxd puts it
 	Against      string    // compare with another relay's topics, which have this prefix, instead of the tables
 	DeadLetter   string    // dead-letter topic, if any
@@ -39,11 +41,15 @@ type Options struct {
 
 	// Example, if not nil, is called for each finding.
 	Example func(compare.Finding) error
-	// Answers, if not nil, receives an Answer for each event, provided that FromID and ToID select only a few.
+	// Answers, if not nil, receives an Answer for each event, provided that FromID and ToID select only a few, or that
+	// Aggregates and Where select at most MaxListed.
 	Answers func([]Answer)
 	// Progress is called periodically with what is being read and how much is done. total is 0 if unknown.
 	Progress func(what string, done, total int64)
 }
+
+// SelectsByValue reports whether Aggregates or Where is set.
+func (o *Options) SelectsByValue() bool { return len(o.Aggregates) > 0 || o.Where != "" }
 
 // Run compares the connector's topics with the outbox rows or, if Against is set, with another relay's topics.
 func Run(ctx context.Context, c *config.Config, conn Connector, o Options) (compare.Report, error) {
@@ -87,8 +93,8 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 		KeysMayChange: v.cfg.KeysMayChange(),
 		RowsSince:     v.Since,
 	}
-	if v.Answers != nil && v.FromID != "" && v.ToID != "" {
-		v.inquiry = &inquiry{verifier: v}
+	if v.Answers != nil && (v.SelectsByValue() || (v.FromID != "" && v.ToID != "")) {
+		v.inquiry = newInquiry(v)
 		options.OnOutcome = v.inquiry.addOutcome
 	}
 	rowStatuses, err := v.newStatuses(ctx)
@@ -109,7 +115,8 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 	//  1. List the rows.
 	//  2. Find out from the checkpoint and the log which rows were delivered. That holds only for rows listed earlier.
 	//  3. Read the topics' end offsets. The record of every delivered row is then before them.
-	if err := v.addRows(ctx, rowStatuses.audit, comparison); err != nil {
+	notFound, err := v.addRows(ctx, rowStatuses.audit, comparison)
+	if err != nil {
 		return report, err
 	}
 	if err := rowStatuses.prove(ctx); err != nil {
@@ -129,6 +136,7 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 	if err := rowStatuses.complete(&report, v.Since, v.Example); err != nil {
 		return report, err
 	}
+	report.NotFound = notFound
 	report.MovedAt = rowStatuses.audit.MovedAt(comparison.OldestRecord())
 	if report.Counts[compare.Undecided] > 0 && rowStatuses.proof.AwaitsCensus() {
 		report.AwaitsCensus = v.MayBeRunning(ctx)
@@ -155,7 +163,7 @@ func (v *verifier) addRecords(ctx context.Context, rowStatuses *statuses, compar
 	if rowStatuses.proof.PendingEvents > 0 { // they may have been published since the checkpoint
 		search.Newest = rowStatuses.proof.LastCommit()
 	}
-	if v.Until.IsZero() && v.FromID == "" && v.ToID == "" {
+	if v.selectsAllSince() {
 		// The search only begins there. A row's time may be in another zone than assumed, and a broker's search by time
 		// finds nothing if it comes to a segment that compaction has emptied.
 		search.Newest = v.Since
@@ -163,28 +171,49 @@ func (v *verifier) addRecords(ctx context.Context, rowStatuses *statuses, compar
 	return v.FindRecords(ctx, comparison, search)
 }
 
-func (v *verifier) comparesAllRows() bool {
-	return v.Since.IsZero() && v.Until.IsZero() && v.FromID == "" && v.ToID == ""
+func (v *verifier) comparesAllRows() bool { return v.Since.IsZero() && v.selectsAllSince() }
+
+// selectsAllSince reports whether no option but Since limits the rows.
+func (v *verifier) selectsAllSince() bool {
+	return v.Until.IsZero() && v.FromID == "" && v.ToID == "" && !v.SelectsByValue()
 }
 
-// addRows lists the rows, and adds them to comparison and to audit.
-func (v *verifier) addRows(ctx context.Context, audit *evidence.Audit, comparison *compare.Comparison) error {
+// addRows lists the rows, and adds them to comparison and to audit. notFound has those of v.Aggregates that have none.
+func (v *verifier) addRows(ctx context.Context, audit *evidence.Audit, comparison *compare.Comparison) (notFound []string, _ error) {
+	aggregates, err := collect.NewAggregates(v.cfg, v.Aggregates)
+	if err != nil {
+		return nil, err
+	}
+	ofAggregates, err := aggregates.Condition(func() ([]*source.Table, error) {
+		return collect.DescribeTables(ctx, v.DB, collect.Columns(v.cfg, func(*source.Table) {}))
+	})
+	if err != nil {
+		return nil, err
+	}
 	listing := source.Listing{
 		Since:  v.Since,
 		Until:  v.Until,
 		FromID: v.FromID,
 		ToID:   v.ToID,
+		Where:  collect.BothConditions(v.Where, ofAggregates),
 		Columns: collect.Columns(v.cfg, func(t *source.Table) {
 			audit.AddTable(t)
 			v.inquiry.addTable(t)
 		}),
 	}
-	return v.DB.List(ctx, listing, func(listed []source.Listed) error {
+	err = v.DB.List(ctx, listing, func(listed []source.Listed) error {
 		for i := range listed {
 			v.CountProgress("rows", collect.UnknownTotal)
 			row := &listed[i]
+			selected, err := aggregates.Take(row.Row)
+			if err != nil {
+				return err
+			}
+			if !selected {
+				continue
+			}
 			if !v.Selects(&row.Row) {
-				v.inquiry.addIgnored(&row.Row)
+				v.inquiry.addIgnored(row)
 				continue
 			}
 			event, err := v.CollectRow(row)
@@ -199,6 +228,7 @@ func (v *verifier) addRows(ctx context.Context, audit *evidence.Audit, compariso
 		}
 		return nil
 	})
+	return aggregates.Missing(), err
 }
 
 // compareTopics implements `outboxd verify --against PREFIX`. Another relay, such as Debezium, publishes the same rows
@@ -207,7 +237,7 @@ func (v *verifier) addRows(ctx context.Context, audit *evidence.Audit, compariso
 func (v *verifier) compareTopics(ctx context.Context) (compare.Report, error) {
 	if !v.comparesAllRows() {
 		return compare.Report{}, fault.Config(fault.CodeConfig, "Omit those flags, or omit --against.", nil,
-			"--since, --until, --from-id and --to-id select table rows, so they cannot be combined with --against")
+			"--since, --until, --from-id, --to-id, --aggregate and --where select table rows, so they cannot be combined with --against")
 	}
 	if err := v.CheckIDLocation(); err != nil {
 		return compare.Report{}, err

@@ -1,7 +1,9 @@
-package replay
+package collect
 
 import (
+	"context"
 	"encoding/hex"
+	"errors"
 	"regexp"
 	"slices"
 	"strings"
@@ -9,14 +11,15 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/routing"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
 )
 
-// requestedIDs holds the values of --id or --aggregate, and compares them with a row's id byte by byte. An SQL
+// RequestedIDs holds the values of --id or --aggregate, and compares them with a row's id byte by byte. An SQL
 // condition only narrows what is read, because the server's comparison may ignore case, or convert '1 OR 2' to the
 // number 1.
-type requestedIDs struct {
+type RequestedIDs struct {
 	given []string // without duplicates
 	// byRaw maps the bytes that a row may have to the given value. The value "0xff" has two keys: those four
 	// characters, and the single byte 255. Likewise, a UUID has its text and its 16 bytes.
@@ -24,8 +27,9 @@ type requestedIDs struct {
 	found map[string]bool // by given value
 }
 
-func newRequestedIDs(values []string) requestedIDs {
-	r := requestedIDs{byRaw: map[string]string{}, found: map[string]bool{}}
+// NewRequestedIDs returns the set of values, which are written as cmdline.EventID writes an id.
+func NewRequestedIDs(values []string) RequestedIDs {
+	r := RequestedIDs{byRaw: map[string]string{}, found: map[string]bool{}}
 	for _, v := range values {
 		if _, duplicate := r.byRaw[v]; duplicate {
 			continue
@@ -39,33 +43,80 @@ func newRequestedIDs(values []string) requestedIDs {
 	return r
 }
 
-// admits reports whether id was requested. If nothing was, it admits every id.
-func (r *requestedIDs) admits(id []byte) bool {
+// Admits reports whether id was requested. If nothing was, it admits every id.
+func (r *RequestedIDs) Admits(id []byte) bool {
 	_, ok := r.byRaw[string(id)]
 	return ok || len(r.given) == 0
 }
 
-func (r *requestedIDs) noteFound(id []byte) {
+// NoteFound records that a row has id.
+func (r *RequestedIDs) NoteFound(id []byte) {
 	if v, ok := r.byRaw[string(id)]; ok {
 		r.found[v] = true
 	}
 }
 
-// missing returns the given values that no row had.
-func (r *requestedIDs) missing() []string {
+// Missing returns the given values that no row had.
+func (r *RequestedIDs) Missing() []string {
 	return slices.DeleteFunc(slices.Clone(r.given), func(v string) bool { return r.found[v] })
 }
 
-// aggregateRouter returns a router whose keys are the plain aggregate ids, whatever OUTBOXD_KEY_FORMAT is.
-func aggregateRouter(c *config.Config) (*transform.Router, error) {
+// Aggregates selects the rows of the aggregates that --aggregate names, or every row if it names none.
+type Aggregates struct {
+	ids    RequestedIDs
+	router *transform.Router // its keys are the plain aggregate ids, whatever OUTBOXD_KEY_FORMAT is
+	mysql  bool
+}
+
+// NewAggregates returns the selection of the aggregates with these ids.
+func NewAggregates(c *config.Config, ids []string) (*Aggregates, error) {
 	plain := *c
 	plain.KeyFormat = string(transform.FormatRaw)
 	plain.TableOverrides = slices.Clone(c.TableOverrides)
 	for i := range plain.TableOverrides {
 		plain.TableOverrides[i].KeyFormat = plain.KeyFormat
 	}
-	return routing.NewRouter(&plain)
+	router, err := routing.NewRouter(&plain)
+	return &Aggregates{ids: NewRequestedIDs(ids), router: router, mysql: c.Source.MySQL()}, err
 }
+
+// Condition returns the SQL that narrows a listing to the aggregates, or "". It calls describe only if there are any.
+func (a *Aggregates) Condition(describe func() ([]*source.Table, error)) (string, error) {
+	if len(a.ids.given) == 0 {
+		return "", nil
+	}
+	tables, err := describe()
+	if err != nil {
+		return "", err
+	}
+	return aggregateCondition(a.router, tables, a.ids.given, a.mysql), nil
+}
+
+// DescribeTables returns the tables that db lists, by a listing without rows.
+func DescribeTables(ctx context.Context, db source.Lister, columns ColumnsFunc) (tables []*source.Table, _ error) {
+	describe := source.Listing{Where: "1 = 0", Columns: func(t *source.Table) (id, created string, err error) {
+		tables = append(tables, t)
+		return columns(t)
+	}}
+	err := db.List(ctx, describe, func([]source.Listed) error { return nil })
+	return tables, err
+}
+
+// Take reports whether a row is selected. If so, its aggregate counts as found.
+func (a *Aggregates) Take(row source.Row) (bool, error) {
+	if len(a.ids.given) == 0 {
+		return true, nil
+	}
+	message, err := RouteOne(a.router, row)
+	if _, rejected := errors.AsType[*sink.Refusal](err); err != nil && !rejected {
+		return false, err
+	}
+	a.ids.NoteFound(message.Key)
+	return a.ids.Admits(message.Key), nil
+}
+
+// Missing returns the given ids of the aggregates that had no row.
+func (a *Aggregates) Missing() []string { return a.ids.Missing() }
 
 // aggregateCondition returns an SQL condition that holds for at least the rows of the given aggregates in each table.
 // It only saves reading the other rows, and is empty unless one condition is certain to be valid for all the tables.
@@ -145,10 +196,22 @@ func plainLiteral(column source.Column, value string, mysql bool) string {
 	return ""
 }
 
-// bothConditions returns the conjunction of two SQL conditions, either of which may be empty.
-func bothConditions(a, b string) string {
+// BothConditions returns the conjunction of two SQL conditions, either of which may be empty.
+func BothConditions(a, b string) string {
 	if a == "" || b == "" {
 		return a + b
 	}
 	return "(" + a + "\n) AND (" + b + "\n)" // a condition may end in a line comment
+}
+
+// RouteOne returns a row's message or, with an error, as much of it as is known.
+func RouteOne(router *transform.Router, row source.Row) (sink.Message, error) {
+	messages, err := router.Route([]source.Row{row}, nil)
+	if err == nil {
+		return messages[0], nil
+	}
+	if refusal, ok := errors.AsType[*sink.Refusal](err); ok && refusal.Message != nil {
+		return *refusal.Message, err
+	}
+	return sink.Message{}, err
 }
