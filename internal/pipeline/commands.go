@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 )
 
@@ -181,19 +182,26 @@ func requireCheckpoint(s *Status) error {
 		advice.Run("To read the checkpoint without an instance, run:", "outboxd checkpoint show"))
 }
 
+var afterRecovery = advice.Do("A recovery is running. When it has ended, send the command to the active instance.")
+
 func askHolder(holder string) advice.Advice {
+	if capability.IsBorrower(holder) {
+		return afterRecovery
+	}
 	return advice.Do("Send the command to the active instance, last seen as %s.", holder)
 }
 
 // notActive returns the fault for a command that needs an active engine.
 func notActive(s *Status) error {
-	switch s.State {
-	case Standby:
+	switch {
+	case s.State == Standby:
 		return wrongState(nil, "this instance is a standby", askHolder(s.Holder))
-	case Recovering:
+	case s.State == Draining && s.Lending:
+		return wrongState(nil, "this instance is lending its lease", afterRecovery)
+	case s.State == Recovering:
 		return wrongState(nil, "this instance is recovering a lost position",
 			advice.Do("Try again when `outboxd status` shows it active."))
-	case Paused:
+	case s.State == Paused:
 		return wrongState(nil, "this instance is paused", advice.Run("First run:", "outboxd resume"))
 	default:
 		return wrongState(nil, fmt.Sprintf("this instance is %s", s.State), advice.Do("Start outboxd again."))

@@ -91,7 +91,7 @@ type Config struct {
 	// not use Source or Store, and may be nil.
 	KeepWarm func(ctx context.Context, report func(error))
 	// SinkOutage returns an error while no broker responds to an engine that has the given status. It must not block. If
-	// it is nil, the engine never gives way to a standby.
+	// it is nil, the engine neither gives way to a standby nor lends the lease.
 	SinkOutage func(Status) error
 	// HoldOnStop keeps Run from returning on a lost position or a rejected event. The engine enters Held instead, and
 	// retries periodically and on Resume.

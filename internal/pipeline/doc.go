@@ -34,9 +34,9 @@
 // retry, hold or exit (supervisor.runAttempt). Each attempt opens a stream (supervisor.openStream) and runs a session
 // on it. The session's loop runs on the supervisor's goroutine and starts three others: the reader, one save at a time,
 // and the watcher for missing topics in package parking. The inspector has a goroutine too, which reads the checkpoint
-// while the engine is a standby or paused. So has each lease's outageWatch, which ends the attempt if this instance
-// cannot reach Kafka and a standby can. A step that can take long calls statusBoard.waitFor, so that the status and the
-// log can say what the engine is waiting for.
+// while the engine is a standby or paused. So has each lease's leaseWatch, which ends the attempt if this instance
+// cannot reach Kafka and a standby can, or if a command borrows the lease. A step that can take long calls
+// statusBoard.waitFor, so that the status and the log can say what the engine is waiting for.
 //
 // Other goroutines reach the engine only through the commandQueue, the statusBoard and the registry of parked entries.
 // Background workers follow it through a [Feed].

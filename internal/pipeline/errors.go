@@ -14,6 +14,8 @@ var (
 	// errStop and errCommand are causes of a canceled context: Run was asked to stop, or a command is pending.
 	errStop    = errors.New("stop requested")
 	errCommand = errors.New("command received")
+	// errLending is the cause with which an attempt ends, so that a command can borrow the lease.
+	errLending = errors.New("`outboxd recover` waits for the lease")
 	// errPaused ends an attempt that finds a pause in the checkpoint.
 	errPaused    = errors.New("paused")
 	errLeaseLost = fence.ErrLeaseLost

@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"go.uber.org/zap"
@@ -14,41 +15,50 @@ const (
 	// giveWayAfter is how long an outage and a standby's offer must last together. The two instances notice the beginning
 	// and the end of a general outage up to 15 s apart, and that must not move the lease.
 	giveWayAfter = 30 * time.Second
-	// outageWatchInterval is how often the holder looks for an outage and, during one, for an offer.
-	outageWatchInterval = time.Second
+	// leaseWatchInterval is how often the holder looks for a command that wants the lease, for an outage and, during one,
+	// for an offer.
+	leaseWatchInterval = time.Second
+	// firstLoadPatience is how long a holder may take to read its first checkpoint before that counts as an outage. An
+	// address that drops packets fails only after several timeouts.
+	firstLoadPatience = 10 * time.Second
 )
 
 // cutOffError is the cause with which an attempt ends, so that the instance gives way.
 type cutOffError struct{ outage error }
 
 func (e cutOffError) Error() string {
-	return "gave way to a standby, because no broker responds: " + e.outage.Error()
+	return "gave way to a standby, because this instance cannot reach Kafka: " + e.outage.Error()
 }
 
-// outageWatch finds out when the holder of the lease should give way. The lease proves only that its holder reaches the
-// database, so without this a holder that is cut off from Kafka would lock out a standby that could publish.
+var errNeverLoaded = errors.New("it has never been able to read the checkpoint")
+
+// leaseWatch finds out when the holder of the lease should give way. The lease proves only that its holder reaches the
+// database, so without this a holder that is cut off from Kafka would lock out a standby that could publish. It
+// also notices a command that wants to borrow the lease.
 //
 // There is one for each lease. It runs beside the supervisor, and only interrupts that one's attempt.
-type outageWatch struct {
-	cfg      *Config
-	status   *statusBoard
-	commands *commandQueue
-	lease    capability.SignalingLease
-	ended    <-chan struct{} // the lease's Done
+type leaseWatch struct {
+	cfg       *Config
+	status    *statusBoard
+	commands  *commandQueue
+	inspector *inspector
+	lease     capability.SignalingLease
+	ended     <-chan struct{} // the lease's Done
 
 	sessionsWhenGaveWay uint64 // as in supervisor
 }
 
-// startOutageWatch starts the watch of a new lease.
-func (s *supervisor) startOutageWatch(wasStandby bool) {
+// startLeaseWatch starts the watch of a new lease.
+func (s *supervisor) startLeaseWatch(wasStandby bool) {
 	lease, ok := s.lease.(capability.SignalingLease)
 	if !ok || s.cfg.SinkOutage == nil {
 		return
 	}
-	w := outageWatch{
+	w := leaseWatch{
 		cfg:                 s.cfg,
 		status:              s.status,
 		commands:            s.commands,
+		inspector:           s.inspector,
 		lease:               lease,
 		ended:               s.lease.Done(),
 		sessionsWhenGaveWay: s.sessionsWhenGaveWay,
@@ -57,13 +67,14 @@ func (s *supervisor) startOutageWatch(wasStandby bool) {
 }
 
 // run returns when the lease has ended.
-func (w outageWatch) run(wasStandby bool) {
+func (w leaseWatch) run(wasStandby bool) {
 	ctx := context.Background() // the lease's end interrupts its calls
 	if wasStandby && w.lease.Signaled(ctx, capability.GaveWay) {
 		w.cfg.Log.Info("took over the lease: its previous holder cannot reach Kafka, and has given way")
 	}
 
-	ticker := time.NewTicker(outageWatchInterval)
+	began := time.Now()
+	ticker := time.NewTicker(leaseWatchInterval)
 	defer ticker.Stop()
 	var since time.Time // from when every look has found both an outage and an offer
 	for {
@@ -72,9 +83,12 @@ func (w outageWatch) run(wasStandby bool) {
 		case <-w.ended:
 			return
 		}
-		status := w.status.snapshot()
-		outage := w.cfg.SinkOutage(status)
-		if outage == nil || !w.lease.Signaled(ctx, acceptableOffers(status)...) {
+		if w.lease.Wanted() {
+			w.commands.interruptIf(errLending, func(Status) bool { return true })
+			continue
+		}
+		offers, outage := w.findOutage(time.Since(began))
+		if outage == nil || !w.lease.Signaled(ctx, offers...) {
 			since = time.Time{}
 			continue
 		}
@@ -86,6 +100,23 @@ func (w outageWatch) run(wasStandby bool) {
 			return triesToPublish(s.State) && (nothingToRepeat || time.Since(since) >= giveWayAfter)
 		})
 	}
+}
+
+// findOutage returns why an instance that has held the lease for some time cannot publish, or nil. offers are those to
+// which it then gives way.
+//
+// The bootstrap brokers may respond although the addresses that they advertise are out of reach. That shows when the
+// checkpoint is read. An instance that has read it never gives way for this reason, so the lease cannot move to and fro.
+func (w leaseWatch) findOutage(held time.Duration) (offers []capability.Signal, outage error) {
+	status := w.status.snapshot()
+	if outage := w.cfg.SinkOutage(status); outage != nil {
+		return acceptableOffers(status), outage
+	}
+	hasFailed := componentOf(status.Err) == inCheckpoint || componentOf(status.Err) == inSink
+	if w.inspector.everReadCheckpoint() || !hasFailed && held < firstLoadPatience {
+		return nil, nil
+	}
+	return []capability.Signal{capability.CanContinue}, errors.Join(errNeverLoaded, status.Err)
 }
 
 // acceptableOffers returns the offers to which a holder gives way.
@@ -117,11 +148,28 @@ func (s *supervisor) giveWay(running context.Context, cause cutOffError) {
 
 	s.cfg.Log.Warn("giving up the lease: this instance cannot reach Kafka, and a standby can; no events are lost",
 		zap.Error(cause.outage),
-		zap.Stringer("fix", advice.Do("Check OUTBOXD_KAFKA_BROKERS, and that the brokers are reachable from this host.")))
+		zap.Stringer("fix", advice.Do("Check OUTBOXD_KAFKA_BROKERS, and that the brokers and the addresses that they advertise are reachable from this host.")))
 	s.cfg.Hooks.Restart(string(inSink))
 	s.sessionsWhenGaveWay = s.status.current().Sessions
 	s.status.setCheckpointKnown(false)
 	s.states.enter(Waiting, inSink.wrap(cause))
 	lease.GiveWay(running)
 	s.discardLease(running)
+}
+
+// lend releases the lease for a command that borrows it. The attempt that the watch has interrupted has drained, and
+// this does the rest of what a stop would. The next attempt then stands by for as long as the command gives its signal.
+func (s *supervisor) lend(running context.Context) {
+	if s.lease == nil || running.Err() != nil { // a hold has released it, or the shutdown will
+		return
+	}
+	if err := s.saveLeftover(running, errLending); err != nil {
+		s.cfg.Log.Warn(msgUnacknowledged, zap.Error(err))
+	}
+	if running.Err() != nil {
+		return
+	}
+	s.cfg.Log.Info("lending the lease to `outboxd recover`; publishing continues when that ends")
+	s.releaseResources()
+	s.status.setCheckpointKnown(false)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -34,6 +35,7 @@ type pairedSource struct {
 	reads     int // of the signals
 	openSinks int
 	gaveWay   []int // the open sinks, each time
+	lent      []int // the same, each time that it has stood by for a command
 }
 
 type pairedLease struct {
@@ -92,7 +94,21 @@ func (s *pairedSource) expectGaveWay(t *testing.T, label string, want bool) {
 	})
 }
 
+func (s *pairedSource) borrowed() (borrowed bool) {
+	s.locked(func() { borrowed = s.signal == capability.Borrowing })
+	return borrowed
+}
+
 func (s *pairedSource) Acquire(ctx context.Context, waiting func(string)) (source.Lease, error) {
+	if s.borrowed() {
+		s.locked(func() { s.lent = append(s.lent, s.openSinks) })
+		waiting(capability.Borrower)
+	}
+	for s.borrowed() {
+		if err := retry.Sleep(ctx, time.Second); err != nil {
+			return nil, err
+		}
+	}
 	lease, err := s.Fake.Acquire(ctx, waiting)
 	if err != nil {
 		return nil, err
@@ -107,6 +123,8 @@ func (l pairedLease) Signaled(_ context.Context, signals ...capability.Signal) (
 	})
 	return signaled
 }
+
+func (l pairedLease) Wanted() bool { return l.s.borrowed() && l.Valid() }
 
 func (l pairedLease) GiveWay(context.Context) {
 	l.s.locked(func() { l.s.gaveWay = append(l.s.gaveWay, l.s.openSinks) })
@@ -206,6 +224,33 @@ func TestHolderWithNothingToRepeatGivesWayAtOnce(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		other.expectGaveWay(t, "after a start", true)
 		require.NoError(t, "stop", r.shutDown())
+	})
+}
+
+// The bootstrap brokers respond, but the addresses that they advertise are out of reach.
+func TestHolderThatHasNeverReadTheCheckpointGivesWayToAStandbyThatHas(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		other := r.pair()
+		r.store.FailLoad(errNoBroker)
+		r.start()
+		other.during(time.Hour, nil, capability.ReachesKafka)
+		other.expectGaveWay(t, "to a standby that has not read it either", false)
+		other.during(2*time.Second, nil, capability.CanContinue)
+		other.expectGaveWay(t, "to one that has", true)
+		require.NoError(t, "stop", r.shutDown())
+	})
+}
+
+func TestHolderThatHasReadTheCheckpointKeepsTheLeaseWhileItsPartitionIsAway(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		other := r.pair()
+		r.start()
+		time.Sleep(time.Second)
+		r.store.FailLoad(errNoBroker)
+		r.source.LoseLease(false)
+		other.during(time.Hour, nil, capability.CanContinue)
+		other.expectGaveWay(t, "in the end", false)
+		_ = r.shutDown() // it cannot save
 	})
 }
 

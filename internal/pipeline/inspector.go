@@ -52,6 +52,8 @@ type inspector struct {
 	// configuration lacked when it first saw the checkpoint. The list is cleared once they are removed.
 	removable     []string
 	sawCheckpoint bool
+
+	loaded bool // the supervisor has got an answer from the store, if only that there is no checkpoint
 }
 
 func newInspector(inspect func(context.Context) (capability.TableChanges, error)) *inspector {
@@ -118,6 +120,19 @@ func (in *inspector) passedRecently() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return time.Since(in.passedAt) < 2*reinspectionInterval
+}
+
+func (in *inspector) noteLoad() {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.loaded = true
+}
+
+// everReadCheckpoint reports whether this instance has been able to read the store, in any state.
+func (in *inspector) everReadCheckpoint() bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.loaded || in.sawCheckpoint
 }
 
 // offer returns what a standby tells the holder of the lease.

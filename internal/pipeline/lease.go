@@ -28,7 +28,7 @@ func (s *supervisor) acquireLease(ctx context.Context) error {
 	s.checkpoints.leased = newLeasedStore(s.cfg, lease)
 	wasStandby := s.status.current().State == Standby
 	s.states.enter(Starting, s.status.current().Err) // the status keeps showing the last error
-	s.startOutageWatch(wasStandby)
+	s.startLeaseWatch(wasStandby)
 	return nil
 }
 
@@ -46,6 +46,7 @@ func (s *supervisor) waitForLease(ctx context.Context) (source.Lease, error) {
 		}
 	})
 
+	hasPublished := s.streamOpened && !s.otherHeldLease // and no other instance has since
 	var conflict error
 	onHeldByOther := func(holder string) {
 		// The check is only for a process that has never read the log as this connector.
@@ -59,7 +60,7 @@ func (s *supervisor) waitForLease(ctx context.Context) (source.Lease, error) {
 		s.otherHeldLease = true
 		s.startupComplete = true   // the start timeout does not apply to a standby
 		s.expectFirstStart = false // a missing checkpoint no longer counts as deleted on purpose
-		s.states.standBy(holder)
+		s.states.standBy(holder, hasPublished)
 		startWarming()
 	}
 	lease, err := s.cfg.Source.Acquire(ctx, onHeldByOther)

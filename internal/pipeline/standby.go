@@ -37,6 +37,7 @@ type standbyCheck struct {
 
 	mu        sync.Mutex
 	enabled   bool // the engine is a standby
+	postponed bool // a command has borrowed the lease
 	err       error
 	notBefore time.Time
 
@@ -49,14 +50,21 @@ type standbyCheck struct {
 }
 
 // enable makes a check due, unless the engine was a standby already.
-func (c *standbyCheck) enable() {
+//
+// The check compares this instance with an active one, and so waits while the lease is borrowed. The instance that has
+// lent it needs none.
+func (c *standbyCheck) enable(borrowed, wasLastActive bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.postponed = borrowed
 	if c.check == nil || c.enabled {
 		return
 	}
 	c.enabled = true
 	c.err = errNotChecked
+	if borrowed && wasLastActive {
+		c.err = nil
+	}
 	c.notBefore = time.Time{}
 	c.reachesKafka = false
 	c.kafkaErr = nil
@@ -88,6 +96,14 @@ func (c *standbyCheck) noteBrokers(err error) {
 	c.logDoubt()
 }
 
+// blocked reports whether the standby's check has failed, or Kafka has been away for long enough to warn.
+func (c *standbyCheck) blocked() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	failed := c.err != nil && !errors.Is(c.err, errNotChecked)
+	return c.enabled && (c.warned || failed)
+}
+
 // mayPublish reports whether the standby reaches Kafka, and its check has found no fault. The check need not have passed:
 // it cannot before a first start, and after a slow failure it is not repeated for minutes.
 func (c *standbyCheck) mayPublish() bool {
@@ -100,7 +116,7 @@ func (c *standbyCheck) mayPublish() bool {
 func (c *standbyCheck) runIfDue(series context.Context, addsTables bool) {
 	began := time.Now()
 	c.mu.Lock()
-	due := c.enabled && (c.err != nil || addsTables) && !began.Before(c.notBefore)
+	due := c.enabled && !c.postponed && (c.err != nil || addsTables) && !began.Before(c.notBefore)
 	c.mu.Unlock()
 	if !due {
 		return

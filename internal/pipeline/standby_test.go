@@ -83,6 +83,9 @@ func (r *rig) expectTakeoverErr(label string, want error) {
 	if s := r.engine.Status(); s.State != Standby || !errors.Is(s.TakeoverErr, want) {
 		r.t.Errorf("%s: %s with %v, want a standby with %v", label, s.State, s.TakeoverErr, want)
 	}
+	if want != nil && !errors.Is(want, errNotChecked) {
+		expect.Equal(r.t, label+": it cannot take over", r.engine.Status().CannotTakeOver, true)
+	}
 }
 
 var errNoGrant = fault.Config(fault.CodeSetupNeeded, "GRANT SELECT", nil, "the role may not read the table")
@@ -100,6 +103,7 @@ func TestStandbyIsCheckedUntilItPasses(t *testing.T) {
 		expect.Equal(t, "warnings", warnings.Len(), 1)
 		check.answer(nil)
 		r.expectTakeoverErr("after the fix", nil)
+		expect.Equal(t, "blocked after the fix", r.engine.Status().CannotTakeOver, false)
 		expect.Equal(t, "checks after a success", check.answer(errNoGrant), 0)
 
 		// It has been active since, and may have given way because it failed.

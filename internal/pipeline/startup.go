@@ -368,6 +368,7 @@ func (s *supervisor) loadVerified(ctx context.Context, store checkpoint.Store) (
 	if !found && !errors.Is(err, checkpoint.ErrNone) {
 		return loaded, err
 	}
+	s.inspector.noteLoad()
 	if s.cfg.VerifyCheckpoint == nil {
 		return loaded, err
 	}

@@ -1,11 +1,13 @@
 package pipeline
 
 import (
+	"errors"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 )
 
 // State is what the engine is doing.
@@ -14,7 +16,7 @@ type State string
 // The states of an engine.
 const (
 	Starting State = "starting" // acquiring the lease, loading the checkpoint, connecting
-	Standby  State = "standby"  // another instance holds the lease
+	Standby  State = "standby"  // another instance or a command holds the lease
 	Active   State = "active"   // reading and publishing
 	Waiting  State = "waiting"  // waiting to retry after a transient error
 	Draining State = "draining" // no longer reading; waiting for acknowledgements
@@ -93,6 +95,7 @@ func (m *stateMachine) drain(cause error) {
 	if state := m.status.current().State; state == Draining || state == Held {
 		return
 	}
+	m.status.update(func(s *Status) { s.Lending = errors.Is(cause, errLending) })
 	m.enter(Draining, nil)
 	m.log.Info("draining: waiting for events in flight",
 		zap.NamedError("why", cause),
@@ -111,9 +114,11 @@ func (m *stateMachine) pause(p checkpoint.Paused) {
 	m.commands.complete(cmdPause, nil)
 }
 
-// standBy enters Standby and fails the pending commands. holder is the instance that has the lease.
-func (m *stateMachine) standBy(holder string) {
-	m.inspector.standby.enable()
+// standBy enters Standby and fails the pending commands. holder is the instance or the command that has the lease.
+// wasLastActive says that this instance was the last to publish.
+func (m *stateMachine) standBy(holder string, wasLastActive bool) {
+	borrowed := capability.IsBorrower(holder)
+	m.inspector.standby.enable(borrowed, wasLastActive)
 	m.inspector.restart()
 	m.status.update(func(s *Status) {
 		s.setState(Standby)
@@ -123,7 +128,11 @@ func (m *stateMachine) standBy(holder string) {
 		s.Paused = nil
 		s.StoppedAt = nil
 	})
-	m.commands.complete(controlCommands, wrongState(nil, "another instance is active", askHolder(holder)))
+	why := "another instance is active"
+	if borrowed {
+		why = "a recovery has borrowed the lease"
+	}
+	m.commands.complete(controlCommands, wrongState(nil, why, askHolder(holder)))
 	m.commands.stateChanged()
-	m.log.Info("standby: another instance is active", zap.String("holder", holder))
+	m.log.Info("standby: "+why, zap.String("holder", holder))
 }

@@ -16,10 +16,11 @@ import (
 // Status is a consistent snapshot of the engine. It contains no secrets and no payloads.
 // A field whose comment begins with the names of states applies only in those.
 type Status struct {
-	State  State
-	Since  time.Time // when State was entered
-	Holder string    // Standby: the instance that holds the lease
-	Err    error     // why the last session ended; nil once the engine is active again
+	State   State
+	Since   time.Time // when State was entered
+	Holder  string    // Standby: the instance or the command that holds the lease
+	Lending bool      // Draining: for a command that borrows the lease
+	Err     error     // why the last session ended; nil once the engine is active again
 
 	ErrFromDatabase bool      // Err concerns the source or the lease
 	InactiveSince   time.Time // Starting, Waiting: when the first of the attempts began
@@ -87,6 +88,8 @@ type Status struct {
 	PositionErr error
 	// TakeoverErr is why a standby is not known to be able to publish. It is a fault if the standby could not.
 	TakeoverErr error
+	// CannotTakeOver says that a standby's check has failed, or that Kafka has not answered it for some time.
+	CannotTakeOver bool
 
 	Parked       []checkpoint.Parked // sorted by ID; must not be modified
 	ParkedEvents int                 // lower bound on the events in those entries

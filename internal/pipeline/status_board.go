@@ -199,6 +199,7 @@ func (b *statusBoard) snapshotWithoutSink() (Status, *sinkHandle) {
 			Uncaptured:      s.Uncaptured,
 			PositionErr:     s.PositionErr,
 			TakeoverErr:     b.inspector.standby.result(),
+			CannotTakeOver:  b.inspector.standby.blocked(),
 			SourceBytes:     s.SourceBytes,
 			EventsRead:      s.EventsRead,
 			EventsDelivered: s.EventsDelivered,

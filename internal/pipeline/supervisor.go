@@ -49,7 +49,7 @@ var (
 // Its methods use three contexts:
 //
 //	running  ends when a stop is requested
-//	attempt  ends with running, or when a control command arrives or the instance is to give way
+//	attempt  ends with running, or when a control command arrives or the instance is to give way or lend the lease
 //	ctx      ends only when the drain that follows a stop is aborted
 //
 // Only the goroutine in Engine.Run uses a supervisor, except in openSinkAndSource.
@@ -157,7 +157,7 @@ func (s *supervisor) runAttempt(ctx, running context.Context) (exit bool, _ erro
 	case errors.Is(err, errPaused):
 		s.idle(attempt, s.lease.Done()) // until a command, a stop or the loss of the lease
 	case attempt.Err() != nil && !needsOperator:
-		// A control command ended the session, and the next one executes that command. Or the instance gives way below.
+		// A control command ended the session, and the next one executes that command. Or the lease is given up below.
 		if f != nil && !errors.As(f, new(cutOffError)) {
 			s.cfg.Log.Warn(msgUnacknowledged, zap.Error(f))
 		}
@@ -192,6 +192,8 @@ func (s *supervisor) runAttempt(ctx, running context.Context) (exit bool, _ erro
 	}
 	if cause, ok := errors.AsType[cutOffError](context.Cause(attempt)); ok {
 		s.giveWay(running, cause)
+	} else if errors.Is(context.Cause(attempt), errLending) {
+		s.lend(running)
 	}
 	return false, nil
 }
@@ -487,14 +489,14 @@ func (s *supervisor) shutDown(ctx context.Context, err error) error {
 	if held := s.status.holdCause(); held != nil { // stopping does not remove the cause
 		return held
 	}
-	if saveErr := s.saveLeftover(ctx); saveErr != nil {
+	if saveErr := s.saveLeftover(ctx, errStop); saveErr != nil {
 		return drainIncomplete("stopped before all acknowledged events were saved", errors.Join(saveErr, err))
 	}
 	return nil
 }
 
 // saveLeftover waits for the batches that the last session left in the sink, and saves any progress that is unsaved.
-func (s *supervisor) saveLeftover(ctx context.Context) error {
+func (s *supervisor) saveLeftover(ctx context.Context, cause error) error {
 	if s.otherHeldLease { // another instance has taken over, and the checkpoint is now its to save
 		return nil
 	}
@@ -505,7 +507,7 @@ func (s *supervisor) saveLeftover(ctx context.Context) error {
 		return errLeaseLost
 	}
 
-	s.states.drain(errStop)
+	s.states.drain(cause)
 	draining, cancel := context.WithTimeout(ctx, s.cfg.DrainTimeout)
 	defer cancel()
 	if err := s.finishLeftover(draining); err != nil {

@@ -16,6 +16,7 @@ const (
 	takeoverWhileFrozen occurrence = "takeover from a frozen process"
 	gaveWay             occurrence = "holder gave way"
 	gaveWayAtOnce       occurrence = "holder gave way before it had published"
+	leaseLent           occurrence = "holder lent the lease"
 	guarded             occurrence = "send withheld without the lease"
 	fenced              occurrence = "request of a fenced producer"
 	transactionAborted  occurrence = "transaction aborted"
@@ -56,7 +57,7 @@ func unknownOutcome(op operation, outcome string) occurrence {
 // required returns what must occur in a delivery mode.
 func required(exactlyOnce bool) []occurrence {
 	all := append([]occurrence{
-		crash, "crash of recover", "crash of purge", freeze, takeover, takeoverWhileFrozen, gaveWay, gaveWayAtOnce, guarded, ackLost, ackLate, ackOutOfOrder, producerStateLost,
+		crash, "crash of recover", "crash of purge", freeze, takeover, takeoverWhileFrozen, gaveWay, gaveWayAtOnce, leaseLent, recoverRequested, guarded, ackLost, ackLate, ackOutOfOrder, producerStateLost,
 		lateRejection, isolatedRejection, topicRejected, parked, released, dropped, skipped, paused, resumed, cleanStop, incompleteDrain,
 		snapshot, snapshotResumed, slotAdopted, slotReplaced, recoveredFromTable, recoveredFromLog, "row purged by run", "row purged by purge",
 		fenced, transactionAborted, duplicate, lateRequest, staleSave,

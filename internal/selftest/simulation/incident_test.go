@@ -26,6 +26,9 @@ const (
 	stopRequested   incident = "stop requested"
 	pauseRequested  incident = "pause requested"
 	purgeRequested  incident = "purge command"
+	// recoverRequested is a recovery with a valid position, as after a loss in Kafka. It is not among the incidents, because
+	// it should meet each of them.
+	recoverRequested incident = "recover beside running instances"
 )
 
 var incidents = []incident{databaseRestart, kafkaOutage, holderCutOff, hostCutOff, storeOutage, leaseTerminated, leaseCut, splitBrain, holderFrozen,
@@ -65,6 +68,8 @@ func (w *world) prepare(what incident, d *dice) (action func(), happened bool) {
 		w.downUntil[storeServer] = until
 	case what == purgeRequested:
 		action = w.purgeCommand
+	case what == recoverRequested:
+		action = func() { w.recoverCommand(recoverRequested) }
 	case what == slotDropped && started:
 		db.dropSlot()
 		w.record(history.Event{Kind: history.LogLoss})

@@ -52,7 +52,7 @@ func (p *process) engineConfig(store leasedStore) pipeline.Config {
 		Counted:    tallyColumns,
 		Start:      w.Start, OnReject: w.OnReject, HoldOnStop: w.Hold, DeadLetters: p.newDeadLetters(), MaxParkedEntries: w.config.ParkMax,
 		BufferEvents: w.BufferEvents, BufferBytes: w.config.BufferBytes, CheckpointInterval: w.SaveInterval, CheckpointMaxEvents: w.MaxUnsaved,
-		DrainTimeout: w.config.DrainTimeout, Log: zap.New(logCore{zapcore.WarnLevel, p}),
+		DrainTimeout: w.config.DrainTimeout, Log: zap.New(logCore{zapcore.InfoLevel, p}),
 	}
 	if w.ExactlyOnce {
 		c.Transactions = &pipeline.Transactions{
@@ -138,7 +138,7 @@ func (p *process) reportLostPosition() {
 	p.w.record(history.Event{Kind: history.LostStop, Process: p.name})
 }
 
-// logCore adds a process's warnings and errors to the history.
+// logCore adds a process's warnings and errors to the history, and that it lends the lease.
 type logCore struct {
 	zapcore.LevelEnabler
 	p *process
@@ -157,8 +157,13 @@ func (c logCore) Check(e zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.
 func (c logCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 	c.p.w.mu.Lock()
 	defer c.p.w.mu.Unlock()
-	if c.p.dead {
+	lends := strings.HasPrefix(e.Message, "lending the lease")
+	if c.p.dead || e.Level < zapcore.WarnLevel && !lends {
 		return nil
+	}
+	if lends {
+		c.p.lent = true
+		c.p.w.counts[leaseLent]++
 	}
 	c.p.w.note(c.p.name, "logs: %s%v", e.Message, lazyText(func() (text string) {
 		for _, f := range fields {

@@ -59,6 +59,12 @@ func (s *lockSession) TryLock(ctx context.Context) (holder string, sent time.Tim
 		if s.broken {
 			return errSessionEnded
 		}
+		if borrower := s.otherBorrower(); borrower != nil {
+			s.lastHeard = time.Now()
+			s.p.standby = true
+			holder = capability.Borrower + " in " + borrower.p.name
+			return nil
+		}
 		if db.holder.holds() {
 			s.lastHeard = time.Now()
 			s.p.standby = true
@@ -66,7 +72,7 @@ func (s *lockSession) TryLock(ctx context.Context) (holder string, sent time.Tim
 			return nil
 		}
 		// A process that has stopped as a standby could not save what it had sent before it lost the lease.
-		if old := db.lastHolder; old != nil && old != s.p && (!old.dead || old.standby) {
+		if old := db.lastHolder; old != nil && old != s.p && !old.lent && (!old.dead || old.standby) {
 			old.interrupt(takeover)
 			if old.frozen() {
 				w.count(old.name, takeoverWhileFrozen)
@@ -76,6 +82,7 @@ func (s *lockSession) TryLock(ctx context.Context) (holder string, sent time.Tim
 			db.holderSince = w.now()
 		}
 		db.holder, db.lastHolder, s.lastHeard = s, s.p, time.Now()
+		s.p.lent = false
 		w.record(history.Event{Kind: history.Renew, Process: s.p.name, Detail: "(a new one)"})
 		return nil
 	})
@@ -96,7 +103,20 @@ func (s *lockSession) Idle(ctx context.Context, d time.Duration) bool {
 	return true
 }
 
-func (s *lockSession) Heartbeat(ctx context.Context) error { return s.renew(ctx, func() {}) }
+func (s *lockSession) Heartbeat(ctx context.Context) (wanted bool, _ error) {
+	err := s.renew(ctx, func() { wanted = s.otherBorrower() != nil })
+	return wanted, err
+}
+
+// otherBorrower returns the other session that gives the signal capability.Borrowing, or nil. It needs the lock.
+func (s *lockSession) otherBorrower() *lockSession {
+	for other, signal := range s.p.w.signals {
+		if other != s && signal == capability.Borrowing && time.Since(other.lastHeard) < bridge.LeaseIdleTimeout {
+			return other
+		}
+	}
+	return nil
+}
 
 // renew sends a statement of the holder.
 func (s *lockSession) renew(ctx context.Context, effect func()) error {
@@ -129,11 +149,15 @@ func (s *lockSession) Give(ctx context.Context, signal capability.Signal) (grant
 		if s.cut || s.broken {
 			return errSessionEnded
 		}
+		if signal == capability.Borrowing && s.otherBorrower() != nil {
+			return nil
+		}
+		granted, s.lastHeard = true, time.Now()
 		s.p.w.signals[s] = signal
 		s.p.w.note(s.p.name, "signals %q", signal)
 		return nil
 	})
-	return err == nil, s.breakOn(err)
+	return granted && err == nil, s.breakOn(err)
 }
 
 func (s *lockSession) Withdraw(ctx context.Context, _ capability.Signal) error {
@@ -177,6 +201,7 @@ func (s *lockSession) Close() {
 // terminate ends the session on the server. It needs the lock.
 func (s *lockSession) terminate() {
 	s.p.w.db.holder = nil
+	delete(s.p.w.signals, s)
 	s.disconnect()
 	if s.p.frozen() && s.p.frozenUntil.Sub(s.lastHeard) < bridge.LeaseValidity { // it wakes with a lease that looks valid
 		s.p.w.record(history.Event{Kind: history.SplitBrain, Process: s.p.name})

@@ -30,7 +30,7 @@ func (w *world) operate(ctx context.Context) {
 		}
 		var lost bool
 		if w.locked(func() { lost, w.lostStop = w.lostStop, false }); lost {
-			w.recoverCommand()
+			w.recoverCommand(slotDropped)
 		}
 		w.skipWhileStopped(&d)
 	}

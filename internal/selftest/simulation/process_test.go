@@ -71,6 +71,7 @@ type process struct {
 	dead         bool
 	frozenUntil  time.Time
 	hasPublished bool                    // since it started or last gave way
+	lent         bool                    // it has released the lease for a command, which is no cause of duplicates
 	standby      bool                    // it has found the lock taken, perhaps by its own lost session, and has not loaded the checkpoint since
 	checkpoints  []checkpoint.Checkpoint // see encodeCheckpoint
 }

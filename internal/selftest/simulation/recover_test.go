@@ -14,6 +14,8 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
 	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
 	"github.com/outboxd/outboxd/source"
@@ -27,6 +29,8 @@ type recoverer struct {
 	store leasedStore
 	lease source.Lease
 
+	onRequest bool // it compares even if the position is valid
+
 	stored   checkpoint.Checkpoint
 	state    *evidence.State
 	intent   recovery.Intent
@@ -38,9 +42,10 @@ type recoverer struct {
 	parkedAgain   []string // the IDs of the parked rows that the plan publishes, because their ID may be reused
 }
 
-func (w *world) recoverCommand() {
+func (w *world) recoverCommand(reason incident) {
 	p := w.newProcess("recover", operatorHost)
-	r := &recoverer{process: p, db: p.newSource(), store: newModelStore(p)}
+	r := &recoverer{process: p, db: p.newSource(), store: newModelStore(p), onRequest: reason == recoverRequested}
+	r.db.offer = func() capability.Signal { return capability.Borrowing }
 	p.exit(r.run(p.ctx))
 }
 
@@ -48,7 +53,7 @@ func (r *recoverer) run(ctx context.Context) (err error) {
 	if _, needed, err := r.diagnose(ctx); !needed && !errors.Is(err, checkpoint.ErrOpen) {
 		return err
 	}
-	waiting, cancel := context.WithTimeout(ctx, 20*time.Second)
+	waiting, cancel := context.WithTimeout(ctx, command.LeasePatience+r.w.config.DrainTimeout)
 	defer cancel()
 	if r.lease, err = r.db.Acquire(waiting, nil); err != nil {
 		return err
@@ -98,7 +103,7 @@ func (r *recoverer) diagnose(ctx context.Context) (intent recovery.Intent, neede
 		intent, err = recovery.ParseIntent(r.stored.Position)
 		return intent.Restarted(), err == nil, err
 	}
-	if err = r.db.Judge(ctx, r.stored.Position); fault.ExitCode(err) != fault.ExitPosition {
+	if err = r.db.Judge(ctx, r.stored.Position); fault.ExitCode(err) != fault.ExitPosition && (err != nil || !r.onRequest) {
 		return intent, false, err
 	}
 	return recovery.Intent{Lost: r.stored.Position, SavedAt: r.stored.SavedAt}, true, nil

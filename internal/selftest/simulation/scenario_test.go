@@ -57,6 +57,9 @@ func newScenario(seed uint64) scenario {
 	for range d.below(5) {
 		s.Incidents = append(s.Incidents, pick(&d, incidents...))
 	}
+	if d.chance(0.2) {
+		s.Incidents = append(s.Incidents, recoverRequested)
+	}
 	if s.Focus == opRestart { // only this incident leads to it
 		s.Incidents = append(s.Incidents, slotDropped)
 	}

@@ -101,6 +101,9 @@ func (l Limits) rolloutReadiness(in Instance, now time.Time) readiness {
 	case pipeline.Draining:
 		result.Role = roleActive
 		result.Reason = "draining before it stops"
+		if in.Lending {
+			result.Reason = "draining before it lends the lease"
+		}
 		if wait := cmp.Or(blockerText(in), waitText(in, now)); wait != "" {
 			result.Reason += "; " + wait
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
@@ -75,6 +76,13 @@ func (l Limits) summarize(in Instance, now time.Time) summary {
 }
 
 func summarizeStandby(in Instance) summary {
+	if capability.IsBorrower(in.Holder) {
+		return summary{
+			headline: "Standing by while `outboxd recover` publishes missing events.",
+			details: sentences("The lease is lent to "+in.Holder,
+				"New events wait in the database, and an instance continues when that command ends", in.takeoverCause()),
+		}
+	}
 	if f := fault.As(in.TakeoverErr); f != nil {
 		return summary{
 			headline: "Standing by, but could not publish if it took over.",
@@ -122,6 +130,9 @@ func recoveryText(r pipeline.RecoveryProgress) string {
 func summarizeDraining(in Instance, cause *summary, now time.Time) summary {
 	const waitEnds = "The wait ends after OUTBOXD_DRAIN_TIMEOUT."
 	s := summary{headline: fmt.Sprintf("Stopping, with %s in flight.", plural(in.InFlightEvents, "event"))}
+	if in.Lending {
+		s.headline = fmt.Sprintf("Lending the lease to `outboxd recover`, with %s in flight.", plural(in.InFlightEvents, "event"))
+	}
 	if wait := cmp.Or(blockerText(in), waitText(in, now)); wait != "" {
 		s.details = sentences(wait, waitEnds)
 		s.todo = in.BlockerFix

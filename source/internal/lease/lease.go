@@ -11,7 +11,9 @@
 // second, and the next attempt follows when it is free or after 30 s. Any other session tries about once a second.
 //
 // The lease proves only that its holder reaches the database. So the sessions also carry signals, by which a standby
-// offers to publish and a holder gives way to it; see capability.Signal. The engine decides when.
+// offers to publish and a holder gives way to it; see capability.Signal. The engine decides when. A command that borrows
+// the lease gives a signal too. The heartbeat and the attempts read that one in their own statements, so it costs a
+// healthy pair nothing.
 //
 // A lock exists on one server. After a switchover the old primary may stay up, along with the connections to it, and
 // only a new login shows that the address leads elsewhere. So the holder logs in every LoginInterval, and a standby
@@ -23,6 +25,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/retry"
@@ -65,13 +68,15 @@ type Session interface {
 	Signaler
 	// TryLock tries once to take the lock, without waiting on the server, and limits each query to
 	// QueryTimeout. On success holder is empty and sent is when the granted request was sent.
-	// Otherwise holder describes the session that has the lock.
+	// Otherwise holder describes the session that has the lock. While another session gives the signal
+	// capability.Borrowing, it does not take the lock, and describes that session with Borrower.
 	TryLock(ctx context.Context) (holder string, sent time.Time, err error)
 	// Idle watches the connection for d and reports whether it is still open. It returns early if
 	// the server closes the connection or ctx ends.
 	Idle(ctx context.Context, d time.Duration) (open bool)
-	// Heartbeat makes a round trip to the server. An error ends the lease.
-	Heartbeat(ctx context.Context) error
+	// Heartbeat makes a round trip to the server, and reports whether another session gives the signal
+	// capability.Borrowing. An error ends the lease.
+	Heartbeat(ctx context.Context) (wanted bool, err error)
 	// Close ends the session, which frees the lock.
 	Close()
 }
@@ -87,6 +92,7 @@ type Watcher interface {
 // Lease is a held lock. It is safe for concurrent use.
 type Lease struct {
 	renewed  *monotime.Atomic // when the last successful heartbeat was sent
+	wanted   atomic.Bool      // what it has reported
 	requests chan request
 	done     chan struct{}
 	ended    error // why the lease has ended; set before done is closed
@@ -117,12 +123,16 @@ const CheckTimeout = 2 * time.Minute
 
 // Acquire polls until session holds the lock. It takes ownership of session and closes it on error
 // or when the lease ends. If waiting is not nil, it is called whenever the holder changes. If offered is not nil, the
-// session gives the signal that it returns for as long as it waits.
+// session gives the signal that it returns, from before its first attempt.
 func Acquire(ctx context.Context, session Session, waiting func(holder string), offered func() capability.Signal) (*Lease, error) {
 	// The delay does not grow; the Backoff only adds jitter. Two instances may lock different nodes of a cluster at
 	// once, and then both give the lock up. The jitter keeps them from colliding again.
 	pauses := retry.NewBackoff(attemptInterval, attemptInterval)
 	offer := offer{wanted: offered}
+	if err := offer.update(ctx, session); err != nil {
+		session.Close()
+		return nil, err
+	}
 	var lastHolder string
 	for {
 		holder, sent, err := session.TryLock(ctx)
@@ -270,10 +280,12 @@ func (l *Lease) heartbeat(ctx context.Context) error {
 	sent := time.Now()
 	ctx, cancel := l.limitRoundTrip(ctx)
 	defer cancel()
-	if err := l.session.Heartbeat(ctx); err != nil {
+	wanted, err := l.session.Heartbeat(ctx)
+	if err != nil {
 		return fmt.Errorf("a heartbeat failed after %s: %w", time.Since(sent).Round(time.Second), err)
 	}
 	l.renewed.Store(sent)
+	l.wanted.Store(wanted)
 	return nil
 }
 
@@ -333,4 +345,15 @@ func Holder(instance, address, session string) string {
 		}
 	}
 	return fmt.Sprintf("%s (database session %s)", instance, session)
+}
+
+// Borrower is Holder for a command that gives the signal capability.Borrowing.
+func Borrower(process, address, session string) string {
+	command := capability.Borrower
+	if process != "" {
+		command += " in " + process
+	} else if address != "" {
+		command += " at " + address
+	}
+	return Holder(command, address, session)
 }

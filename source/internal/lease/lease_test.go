@@ -21,6 +21,7 @@ type fakeSession struct {
 	lockErr   error
 	heartbeat func(context.Context) error
 	dropped   chan struct{}
+	wanted    atomic.Bool
 	closed    atomic.Bool
 }
 
@@ -41,11 +42,11 @@ func (s *fakeSession) Idle(ctx context.Context, d time.Duration) bool {
 	return true
 }
 
-func (s *fakeSession) Heartbeat(ctx context.Context) error {
+func (s *fakeSession) Heartbeat(ctx context.Context) (wanted bool, _ error) {
 	if s.heartbeat == nil {
-		return nil
+		return s.wanted.Load(), nil
 	}
-	return s.heartbeat(ctx)
+	return false, s.heartbeat(ctx)
 }
 
 func (s *fakeSession) Close() { s.closed.Store(true) }
@@ -100,6 +101,23 @@ func TestHeartbeatsRenewUntilRelease(t *testing.T) {
 		}
 		if err := l.Release(t.Context()); err != nil || l.Valid() || !s.closed.Load() {
 			t.Errorf("after Release: err = %v, Valid = %t, closed = %t", err, l.Valid(), s.closed.Load())
+		}
+	})
+}
+
+func TestHeartbeatsTellWhetherTheLeaseIsWanted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &fakeSession{}
+		l := acquire(t, s, nil)
+		for _, want := range []bool{false, true, false, true} {
+			s.wanted.Store(want)
+			time.Sleep(lease.HeartbeatInterval + time.Millisecond)
+			if l.Wanted() != want {
+				t.Errorf("Wanted = %t, want %t", !want, want)
+			}
+		}
+		if err := l.Release(t.Context()); err != nil || l.Wanted() {
+			t.Errorf("after Release: err = %v, Wanted = %t", err, l.Wanted())
 		}
 	})
 }

@@ -120,6 +120,9 @@ func (l *Lease) readSignals(ctx context.Context, signals []capability.Signal) (s
 	return false, nil // the heartbeat that follows shows whether the session has survived
 }
 
+// Wanted implements capability.SignalingLease.
+func (l *Lease) Wanted() bool { return l.wanted.Load() && l.Valid() }
+
 // GiveWay implements capability.SignalingLease. If a statement fails, closing the session releases the lease instead.
 func (l *Lease) GiveWay(ctx context.Context) {
 	defer context.AfterFunc(ctx, l.cancel)()

@@ -21,7 +21,9 @@ func (s *slowSession) TryLock(ctx context.Context) (holder string, sent time.Tim
 	return "", sent, retry.Sleep(ctx, s.lockDelay)
 }
 
-func (s *slowSession) Heartbeat(ctx context.Context) error { return retry.Sleep(ctx, s.heartbeatDelay) }
+func (s *slowSession) Heartbeat(ctx context.Context) (bool, error) {
+	return false, retry.Sleep(ctx, s.heartbeatDelay)
+}
 
 func TestResponsesWithinTheTimeoutKeepTheLeaseValid(t *testing.T) {
 	const slow = lease.QueryTimeout - 200*time.Millisecond

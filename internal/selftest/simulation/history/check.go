@@ -334,7 +334,7 @@ func (c *checker) checkProgress() {
 	for i := range c.Events {
 		e := &c.Events[i]
 		switch {
-		case e.Kind == LogLoss, e.Kind == SplitBrain:
+		case e.Kind == LogLoss, e.Kind == SplitBrain, e.Kind == Recovery: // an unfinished recovery holds the instances
 			mayStop = true
 		case e.Kind == LostStop && !mayStop:
 			c.fail(Progress, "%s found its position unusable at %v, although no log was lost", e.Process, e.At)

@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
 // lockOf returns the name of the user lock of a label or a signal. Such names are server-wide, so it depends on the
@@ -64,6 +65,13 @@ func lockLabels(ctx context.Context, q *client.Session, locks []string) error {
 func (l *lockSession) Give(ctx context.Context, s capability.Signal) (granted bool, _ error) {
 	result, err := l.session.QueryValue(ctx, "SELECT GET_LOCK(?, 0)", l.lockOf(string(s)))
 	return result == "1", err
+}
+
+func (l *lockSession) borrowingLock() string { return l.lockOf(string(capability.Borrowing)) }
+
+// otherBorrows returns an SQL condition that is true while another session gives the signal capability.Borrowing.
+func (l *lockSession) otherBorrows() string {
+	return fmt.Sprintf("IS_USED_LOCK(%s) <> CONNECTION_ID()", sqltext.QuoteString([]byte(l.borrowingLock())))
 }
 
 // Withdraw implements lease.Signaler.

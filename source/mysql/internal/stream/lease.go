@@ -283,6 +283,11 @@ func (l *lockSession) lockHere(ctx context.Context) (holder string, _ error) {
 		if err != nil || granted == len(remaining) {
 			return "", err
 		}
+		if granted == borrowed {
+			l.blocker = l.borrowingLock()
+			connection, err := l.query(ctx, "SELECT IS_USED_LOCK(?)", l.blocker)
+			return l.describeHolder(ctx, connection, lease.Borrower), err
+		}
 		refused := remaining[granted]
 		if holder, err := l.contend(ctx, refused); holder != "" || err != nil {
 			l.blocker = refused
@@ -293,11 +298,15 @@ func (l *lockSession) lockHere(ctx context.Context) (holder string, _ error) {
 	return "", nil
 }
 
+// borrowed is the result of lockInOrder while another session borrows the lease.
+const borrowed = -1
+
 // lockInOrder takes locks up to the first that is refused, and returns how many it got. It fails if the server has been
 // demoted: a standby would otherwise take the lease that the active instance gives up for that very reason.
 func (l *lockSession) lockInOrder(ctx context.Context, locks []string) (granted int, _ error) {
 	var query strings.Builder
 	query.WriteString("SELECT CASE") // which evaluates no condition after the first that is true
+	fmt.Fprintf(&query, " WHEN %s THEN %d", l.otherBorrows(), borrowed)
 	for i, name := range locks {
 		fmt.Fprintf(&query, " WHEN GET_LOCK(%s, 0) IS NOT TRUE THEN %d", sqltext.QuoteString([]byte(name)), i)
 	}
@@ -324,7 +333,7 @@ func (l *lockSession) contend(ctx context.Context, name string) (holder string, 
 	case err != nil:
 		return "", err
 	case !otherConnector:
-		return l.describeHolder(ctx, id), nil
+		return l.describeHolder(ctx, id, lease.Holder), nil
 	case name == l.locks.legacyTables:
 		return "", nil
 	}
@@ -337,11 +346,11 @@ func (l *lockSession) contend(ctx context.Context, name string) (holder string, 
 	if err != nil || granted == "1" {
 		return "", err
 	}
-	return l.describeHolder(ctx, id), nil
+	return l.describeHolder(ctx, id, lease.Holder), nil
 }
 
 // describeHolder names the instance that has a connection. The server shows its address only to the same user.
-func (l *lockSession) describeHolder(ctx context.Context, connection string) string {
+func (l *lockSession) describeHolder(ctx context.Context, connection string, describe func(instance, address, session string) string) string {
 	// No connection means that the holder has just let go, so the next attempt will do better.
 	if l.holder.description != "" && (connection == l.holder.connection || connection == "") {
 		return l.holder.description
@@ -352,7 +361,7 @@ func (l *lockSession) describeHolder(ctx context.Context, connection string) str
 		address = address[:colon]
 	}
 	l.holder.connection = connection
-	l.holder.description = lease.Holder("", address, connection)
+	l.holder.description = describe("", address, connection)
 	return l.holder.description
 }
 
@@ -375,18 +384,18 @@ func (l *lockSession) Idle(ctx context.Context, d time.Duration) bool {
 	return l.session.Watch(ctx, d)
 }
 
-func (l *lockSession) Heartbeat(ctx context.Context) error {
-	err := l.requirePrimary(ctx)
+func (l *lockSession) Heartbeat(ctx context.Context) (wanted bool, err error) {
+	wanted, err = l.requirePrimary(ctx)
 	if errors.Is(err, client.ErrNotReady) || errors.Is(err, errDemoted) {
 		l.log.Warn("giving up the lease", zap.Error(err))
 	}
-	return err
+	return wanted, err
 }
 
 // requirePrimary fails if the server does not answer, is a Galera node that is not ready, or was demoted. Its statement
-// also releases legacyTables if another connector needs that lock.
-func (l *lockSession) requirePrimary(ctx context.Context) error {
-	query := "SELECT " + client.ReadOnlyColumns
+// also tells whether a command wants the lease, and releases legacyTables if another connector needs that lock.
+func (l *lockSession) requirePrimary(ctx context.Context) (wanted bool, _ error) {
+	query := "SELECT " + client.ReadOnlyColumns + ", " + l.otherBorrows()
 	var locks []any
 	if l.locks.legacyTables != "" {
 		query += ", IF(IS_USED_LOCK(?) IS NULL, 0, RELEASE_LOCK(?))"
@@ -394,17 +403,17 @@ func (l *lockSession) requirePrimary(ctx context.Context) error {
 	}
 	r, err := l.session.Query(ctx, query, locks...)
 	if err != nil {
-		return fmt.Errorf("query read_only: %w", err)
+		return false, fmt.Errorf("query read_only: %w", err)
 	}
 	if l.galera {
 		if _, err := l.session.Cluster(ctx); err != nil {
-			return err
+			return false, err
 		}
 	}
 	if l.observeReadOnly(r.ReadOnly(0)) {
-		return errDemoted
+		return false, errDemoted
 	}
-	return nil
+	return r.Text(0, 2) == "1", nil
 }
 
 func (l *lockSession) Close() {

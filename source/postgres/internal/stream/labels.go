@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/jackc/pgx/v5"
 
@@ -9,7 +10,9 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 )
 
-// Labels and signals are shared advisory locks.
+// Labels and signals are shared advisory locks, except for capability.Borrowing. That one is exclusive, so that the
+// others can test it by taking it shared for the length of a statement. Reading pg_locks instead would briefly stop all
+// locking on the server, several times a second.
 
 // heldKeys selects the keys of the database's advisory locks. pg_locks shows a 64-bit key in two halves, classid and
 // objid, with objsubid = 1.
@@ -40,8 +43,19 @@ func (s *Streamer) HeldLabels(ctx context.Context, labels []string) ([]string, e
 
 // Give implements lease.Signaler.
 func (l *leaseSession) Give(ctx context.Context, s capability.Signal) (granted bool, err error) {
-	err = l.db.QueryRow(ctx, "SELECT pg_try_advisory_lock_shared($1)"+l.signature, keysOf(l.name, s)[0]).Scan(&granted)
+	query := "SELECT pg_try_advisory_lock_shared($1)"
+	if s == capability.Borrowing {
+		query = "SELECT pg_try_advisory_lock($1)"
+	}
+	err = l.db.QueryRow(ctx, query+l.signature, keysOf(l.name, s)[0]).Scan(&granted)
 	return granted, err
+}
+
+func (l *leaseSession) borrowingKey() int64 { return keysOf(l.name, capability.Borrowing)[0] }
+
+// otherBorrows returns an SQL condition that is true while another session gives the signal capability.Borrowing.
+func (l *leaseSession) otherBorrows() string {
+	return fmt.Sprintf("NOT pg_try_advisory_xact_lock_shared(%d)", l.borrowingKey())
 }
 
 // Withdraw implements lease.Signaler.

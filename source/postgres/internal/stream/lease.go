@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source/internal/lease"
@@ -168,6 +169,7 @@ type leaseSession struct {
 	lastHolder struct{ pid, description string }
 	stoodBy    bool // an attempt has found another holder
 	locked     bool
+	borrowed   bool      // the last request was not made, because another session borrows the lease
 	sent       time.Time // when the lock was last requested
 }
 
@@ -193,7 +195,11 @@ func (l *leaseSession) Watch(ctx context.Context) func(context.Context) (bool, e
 		l.prepare(ctx)
 		l.prepare = nil
 	}
-	return l.lock
+	wasBorrowed := l.borrowed
+	return func(ctx context.Context) (bool, error) {
+		locked, err := l.lock(ctx)
+		return locked || l.borrowed != wasBorrowed, err // the latter lets TryLock name the new holder
+	}
 }
 
 // lock takes the lock together with the labels, unless the session has it already.
@@ -201,11 +207,15 @@ func (l *leaseSession) lock(ctx context.Context) (locked bool, _ error) {
 	if l.locked {
 		return true, nil
 	}
-	const query = `SELECT CASE WHEN pg_try_advisory_lock($1)
+	query := `SELECT CASE WHEN ` + l.otherBorrows() + ` THEN NULL WHEN pg_try_advisory_lock($1)
 		THEN (SELECT count(pg_try_advisory_lock_shared(key)) >= 0 FROM unnest($2::bigint[]) key) ELSE false END`
 	l.sent = time.Now()
-	err := l.db.QueryRow(ctx, query+l.signature, l.key, l.labelKeys).Scan(&l.locked)
-	return l.locked, client.Wrap(err, "try the lease")
+	var granted pgtype.Bool
+	if err := l.db.QueryRow(ctx, query+l.signature, l.key, l.labelKeys).Scan(&granted); err != nil {
+		return false, client.Wrap(err, "try the lease")
+	}
+	l.locked, l.borrowed = granted.Bool, !granted.Valid
+	return l.locked, nil
 }
 
 // Idle watches the connection for d, and reports whether it is still open. It waits for a notification that never
@@ -217,9 +227,9 @@ func (l *leaseSession) Idle(ctx context.Context, d time.Duration) bool {
 	return err == nil || pgconn.Timeout(err) || errors.Is(err, context.Canceled)
 }
 
-func (l *leaseSession) Heartbeat(ctx context.Context) error {
-	_, err := l.db.Exec(ctx, "SELECT 1"+l.signature)
-	return err
+func (l *leaseSession) Heartbeat(ctx context.Context) (wanted bool, _ error) {
+	result, err := l.db.Exec(ctx, "SELECT WHERE "+l.otherBorrows()+l.signature)
+	return result.RowsAffected() > 0, err
 }
 
 func (l *leaseSession) Close() {
@@ -229,16 +239,20 @@ func (l *leaseSession) Close() {
 	}
 }
 
-// holder describes the instance that holds the lock, as far as the role's privileges allow.
+// holder describes the instance that holds the lock or the command that borrows it, as far as the role's privileges allow.
 func (l *leaseSession) holder(ctx context.Context) string {
+	key, describe := l.key, lease.Holder
+	if l.borrowed {
+		key, describe = l.borrowingKey(), lease.Borrower
+	}
 	// pg_locks shows a 64-bit key in two halves, classid and objid, with objsubid = 1.
 	var pid, address, statement string
 	err := l.db.QueryRow(ctx, `
 		SELECT l.pid::text, coalesce(host(a.client_addr), ''), coalesce(a.query, '')
 		FROM pg_locks l LEFT JOIN pg_stat_activity a ON a.pid = l.pid
-		WHERE l.locktype = 'advisory' AND l.granted AND l.objsubid = 1 AND l.classid = $1 AND l.objid = $2
+		WHERE l.locktype = 'advisory' AND l.granted AND l.mode = 'ExclusiveLock' AND l.objsubid = 1 AND l.classid = $1 AND l.objid = $2
 		  AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())`,
-		uint32(uint64(l.key)>>32), uint32(l.key)).Scan(&pid, &address, &statement)
+		uint32(uint64(key)>>32), uint32(key)).Scan(&pid, &address, &statement)
 	// A holder that has just let go, or whose session is ending, must not look like a new one.
 	if err != nil || pid == l.lastHolder.pid {
 		return cmp.Or(l.lastHolder.description, "an unknown instance")
@@ -248,7 +262,7 @@ func (l *leaseSession) holder(ctx context.Context) string {
 		instance = match[1]
 	}
 	l.lastHolder.pid = pid
-	l.lastHolder.description = lease.Holder(instance, address, pid)
+	l.lastHolder.description = describe(instance, address, pid)
 	return l.lastHolder.description
 }
 
