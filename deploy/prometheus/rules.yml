@@ -1,5 +1,5 @@
 # Alert rules for outboxd; see docs/operate/monitoring.md#alerts. Test changes with "make test-rules".
-# Adjust the lag and retained-log thresholds to your consumers and your disk.
+# Page someone for the severity critical. Adjust the lag and retained-log thresholds to your consumers and your disk.
 # The Helm chart has a copy in files/rules.yml. It adds label matchers to every series, so write them without any.
 groups:
   - name: outboxd
@@ -20,7 +20,7 @@ groups:
       - alert: OutboxdLag
         expr: max by (name) (outboxd_lag_seconds and on (name, instance) outboxd_active == 1) > 60
         for: 2m
-        labels: {severity: warning}
+        labels: {severity: critical}
         annotations:
           summary: "{{ $labels.name }} is {{ $value | humanizeDuration }} behind"
           description: "Run outboxd status to see what blocks it. See docs/operate/troubleshooting.md#lag-is-growing."
@@ -38,6 +38,13 @@ groups:
         annotations:
           summary: "{{ $value }} instances of {{ $labels.name }} are active"
           description: "They hold leases on different servers, so events may be duplicated. Check for two primaries or a reused connector name. See docs/guarantees.md#limits."
+      - alert: OutboxdStandbyBlocked
+        expr: outboxd_standby_blocked == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a standby of {{ $labels.name }} could not take over"
+          description: "Do not stop the active instance. Run outboxd status on {{ $labels.instance }} for the cause. See docs/operate/troubleshooting.md#an-instance-is-not-ready."
       - alert: OutboxdAbsent
         expr: absent(outboxd_up)
         for: 5m
@@ -95,7 +102,7 @@ groups:
           description: "Unread events will be lost unless the connector catches up or you raise the limit. See docs/connect/postgres.md#wal-retention or docs/connect/mysql.md#binlog-retention."
       - alert: OutboxdParked
         expr: max by (name) (outboxd_parked_events) > 0
-        labels: {severity: warning}
+        labels: {severity: critical}
         annotations:
           summary: "{{ $value }} events of {{ $labels.name }} are parked"
           description: "Rejected events and later events of their aggregates are in the dead-letter topic. Run outboxd parked list. See docs/operate/rejected-events.md#dead-letters."
@@ -114,7 +121,7 @@ groups:
           description: "Publishing is not affected, but the table grows. The log has the cause. See docs/operate/purge.md."
       - alert: OutboxdRowsMissing
         expr: sum by (name) ((outboxd_known_losses or outboxd_purge_kept_rows{reason="missing"}) and on (name, instance) outboxd_active == 1) > 0
-        labels: {severity: warning}
+        labels: {severity: critical}
         annotations:
           summary: "Some events of {{ $labels.name }} are missing from Kafka"
           description: "Their rows may be the only copy. Run `outboxd verify`, and follow its advice. See docs/operate/troubleshooting.md."

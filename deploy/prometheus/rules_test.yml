@@ -90,7 +90,7 @@ tests:
       - eval_time: 4m
         alertname: OutboxdLag
         exp_alerts:
-          - exp_labels: {severity: warning, name: orders}
+          - exp_labels: {severity: critical, name: orders}
             exp_annotations:
               summary: "orders is 1m 30s behind"
               description: "Run outboxd status to see what blocks it. See docs/operate/troubleshooting.md#lag-is-growing."
@@ -126,6 +126,22 @@ tests:
             exp_annotations:
               summary: "2 instances of orders are active"
               description: "They hold leases on different servers, so events may be duplicated. Check for two primaries or a reused connector name. See docs/guarantees.md#limits."
+  - name: blocked standby
+    interval: 1m
+    input_series:
+      - {series: 'outboxd_standby_blocked{name="orders",instance="a"}', values: '0 1 1 0x10'}
+      - {series: 'outboxd_standby_blocked{name="orders",instance="b"}', values: '0 1x10'}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: OutboxdStandbyBlocked
+        exp_alerts: []
+      - eval_time: 7m
+        alertname: OutboxdStandbyBlocked
+        exp_alerts:
+          - exp_labels: {severity: warning, name: orders, instance: b}
+            exp_annotations:
+              summary: "a standby of orders could not take over"
+              description: "Do not stop the active instance. Run outboxd status on b for the cause. See docs/operate/troubleshooting.md#an-instance-is-not-ready."
   - name: none scraped
     interval: 1m
     input_series:
@@ -236,7 +252,7 @@ tests:
       - eval_time: 1m
         alertname: OutboxdParked
         exp_alerts:
-          - exp_labels: {severity: warning, name: orders}
+          - exp_labels: {severity: critical, name: orders}
             exp_annotations:
               summary: "3 events of orders are parked"
               description: "Rejected events and later events of their aggregates are in the dead-letter topic. Run outboxd parked list. See docs/operate/rejected-events.md#dead-letters."
@@ -325,11 +341,11 @@ tests:
       - eval_time: 2m
         alertname: OutboxdRowsMissing
         exp_alerts:
-          - exp_labels: {severity: warning, name: orders}
+          - exp_labels: {severity: critical, name: orders}
             exp_annotations:
               summary: "Some events of orders are missing from Kafka"
               description: "Their rows may be the only copy. Run `outboxd verify`, and follow its advice. See docs/operate/troubleshooting.md."
-          - exp_labels: {severity: warning, name: payments}
+          - exp_labels: {severity: critical, name: payments}
             exp_annotations:
               summary: "Some events of payments are missing from Kafka"
               description: "Their rows may be the only copy. Run `outboxd verify`, and follow its advice. See docs/operate/troubleshooting.md."

@@ -51,6 +51,8 @@ func collectState(out chan<- prometheus.Metric, s *pipeline.Status) {
 		"1 while the connector is running or retrying, 0 when it is stopped or held.")
 	gauge(out, "outboxd_active", boolValue(active),
 		"1 while this instance reads and publishes, or recovers a lost position.")
+	gauge(out, "outboxd_standby_blocked", boolValue(s.CannotTakeOver),
+		"1 while this instance is a standby that could not take over.")
 	counter(out, "outboxd_recoveries_total", s.Recoveries,
 		"Lost positions that this instance has recovered automatically.")
 	gauge(out, "outboxd_paused", boolValue(s.Paused != nil),

@@ -311,3 +311,22 @@ func TestEachAlertIsDocumented(t *testing.T) {
 		}
 	}
 }
+
+func TestProductionPageListsTheCriticalAlerts(t *testing.T) {
+	t.Parallel()
+	rules, err := os.ReadFile("../../../deploy/prometheus/rules.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	page, err := os.ReadFile("../../../docs/operate/production.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, rule := range strings.Split(string(rules), "- alert: ")[1:] {
+		name, _, _ := strings.Cut(rule, "\n")
+		pagedFor := regexp.MustCompile("(?m)^\\|[^|]*`" + name + "`").Match(page)
+		if critical := strings.Contains(rule, "severity: critical"); critical != pagedFor {
+			t.Errorf("%s: critical = %t, but the page says to page for it = %t", name, critical, pagedFor)
+		}
+	}
+}
