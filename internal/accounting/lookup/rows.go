@@ -93,6 +93,15 @@ func NewRowComparer(c *config.Config, topics collect.Topics) *RowComparer {
 	}
 }
 
+// Reset discards all that earlier calls have learned about the topics. A recovery may have filled one anew since, and
+// published the rows that were missing.
+func (c *RowComparer) Reset() {
+	c.Forget()
+	clear(c.tables)
+	clear(c.stuckAt)
+	c.expires = time.Time{}
+}
+
 // CheckColumns returns a fault if a RowComparer could not read the published columns of a table.
 func CheckColumns(ctx context.Context, c *config.Config, table source.MaintainedTable) error {
 	names, err := routing.MappedColumns(c, table.Table())
