@@ -17,9 +17,12 @@
 package source
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"net/url"
 	"regexp"
+	"strings"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
@@ -48,9 +51,11 @@ func (p Position) Kind() string {
 func (p Position) Unfinished() error {
 	switch p.Kind() {
 	case RecoveryKind:
+		_, query, _ := strings.Cut(string(p), "?")
+		fields, _ := url.ParseQuery(query) // `outboxd recover` reports a damaged position
 		return message.Position(fault.CodeUnfinished, nil,
 			"a recovery was started and has not finished, so events may still be missing from Kafka",
-			advice.Run("Run the recovery again. It continues without duplicates:", "outboxd recover"))
+			advice.Run("Run the recovery again. It continues without duplicates:", cmp.Or(fields.Get("command"), "outboxd recover")))
 	case TeardownKind:
 		return message.Position(fault.CodeUnfinished, nil, "a teardown was started and has not finished",
 			advice.Run("To remove the rest, run:", "outboxd teardown"))

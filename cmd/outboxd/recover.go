@@ -31,8 +31,9 @@ func newRecoverCommand(p *process) *cobra.Command {
 		Short: "Continue after a lost position, and publish the events that were missed",
 		Long: `Continue after a lost position. It compares the outbox tables and any readable
 log with Kafka, shows the gap, takes a new position, and publishes the missing
-events in order with their original ids. The application can keep writing. Every
-instance must be stopped or held. If interrupted, run it again.
+events in order with their original ids. The application can keep writing, and
+the instances can keep running: the active one lends its lease, and publishing
+pauses until the command ends. If interrupted, run it again.
 
 If the position is valid but events may be missing from Kafka, run
 "outboxd verify", which prints the recovery that publishes them.
@@ -73,6 +74,7 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 // asked to confirm it, and otherwise with the result.
 func (p *process) recover(ctx context.Context, o recovery.Options) error {
 	p.enableAuditLog()
+	app.TuneMemory(p.cfg, p.log) // it often runs in an instance's container
 	bar := p.newProgress()
 	planShown := false
 	o.Reason = p.reason
@@ -85,6 +87,10 @@ func (p *process) recover(ctx context.Context, o recovery.Options) error {
 		}
 		planShown = true
 		return p.confirmRecovery(plan)
+	}
+	o.AwaitsTopics = func(next advice.Advice) {
+		bar.finish()
+		_, _ = fmt.Fprint(escaped(p.stderr), message.Format(next.Steps)) // the fault at the end of the wait repeats it
 	}
 	o.Publish = func(ctx context.Context, from source.Source, store capability.Store, progress func(int64)) error {
 		return app.PublishRecovery(ctx, p.parts, from, store, progress, p.log)
@@ -173,6 +179,12 @@ func recoveryPlanText(r *recovery.Report) string {
 	for _, change := range r.Changes {
 		row("change", "%s", change)
 	}
+	for _, command := range r.TopicCommands {
+		row("have ready", "%s", command)
+	}
+	if r.Pause > 0 {
+		row("pause", "publishing pauses for about %s to compare again, and then until the missing events are out", max(r.Pause.Round(time.Second), time.Second))
+	}
 	return b.String()
 }
 
@@ -207,7 +219,7 @@ func recoveryHeadline(r *recovery.Report, err error) string {
 		text += fmt.Sprintf("warning: %s of the gap could not be published, having been deleted during the recovery\n", plural(r.Vanished, "row"))
 	}
 	if r.Parked > 0 {
-		text += fmt.Sprintf("parked: %s in %s, including any recovered events of their aggregates or topics; start the connector, and follow `outboxd status`\n",
+		text += fmt.Sprintf("parked: %s in %s; `outboxd status` of the active instance says how to release them\n",
 			plural(r.ParkedEvents, "event"), plural(r.Parked, "entry"))
 	}
 	return text

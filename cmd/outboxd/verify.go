@@ -33,8 +33,8 @@ type verifyOptions struct {
 	wait                     waitFlag
 
 	// These are for the output.
-	addEnvFile     func(advice.Advice) advice.Advice
-	topicsToCreate []string // they have missing events, and do not exist
+	addEnvFile func(advice.Advice) advice.Advice
+	lacksTopic bool // a topic that has missing events does not exist
 }
 
 func newVerifyCommand(p *process) *cobra.Command {
@@ -129,9 +129,7 @@ func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 
 	// The report is printed even if the verification has failed. failure then determines the exit code.
 	o.addEnvFile = p.addEnvFile
-	if !p.cfg.Kafka.CreateTopics {
-		o.topicsToCreate = slices.DeleteFunc(slices.Clone(report.MissingTopics), func(topic string) bool { return !found.lacksEvents[topic] })
-	}
+	o.lacksTopic = slices.ContainsFunc(report.MissingTopics, func(topic string) bool { return found.lacksEvents[topic] })
 	text, failure := verifyText(report, answers, found.shown(), o)
 	if o.SelectsByValue() && len(answers) == 0 && report.Events > 0 {
 		p.log.Warn("too many rows are selected to list each event", zap.Int("at_most", verify.MaxListed),

@@ -49,7 +49,7 @@ func summarizeReport(r compare.Report, o verifyOptions) (headline string, err er
 		fix = advice.Join(keepRows, advice.Do(evidence.OtherSettingsFix))
 		if r.NeedsRecovery { // a start would put new events ahead of the missing ones
 			fix = advice.Join(keepRows, advice.Do("If the connector is not to run with these settings, use its environment instead."),
-				advice.Run("Otherwise stop every instance, and publish the rows that Kafka lacks before you start one:", "outboxd recover"))
+				advice.Run("Otherwise pause or stop the connector, and publish the rows that Kafka lacks before it continues:", "outboxd recover"))
 		}
 	case cannotResume:
 		found = strings.Join(append(findings, "the connector cannot resume: "+r.PositionError), ", ")
@@ -149,15 +149,15 @@ func recoverFix(r compare.Report, o verifyOptions) advice.Advice {
 	}
 	var moved, retired advice.Advice
 	if !r.MovedAt.IsZero() {
-		moved = advice.Run(recovery.MovedText(r.MovedAt)+", stop every instance and run:", "outboxd recover --since "+r.MovedAt.Format(time.RFC3339Nano))
+		moved = advice.Run(recovery.MovedText(r.MovedAt)+", run:", "outboxd recover --since "+r.MovedAt.Format(time.RFC3339Nano))
 	}
 	missing := evidence.MissingOffers(r.Offers)
 	if retired = evidence.AdviseGivingUp(missing, ""); len(missing) == 0 && len(r.MissingTopics) > 0 {
 		retired = advice.Do("If a topic was deleted on purpose, `outboxd purge --older-than AGE --dry-run` prints the command that deletes its rows.")
 	}
-	publish := advice.Run("To publish the rows that Kafka lacks, stop every instance and run:", command)
-	if len(o.topicsToCreate) > 0 {
-		publish = advice.Join(recovery.CreateTopicsFix(o.topicsToCreate), advice.Run("Then run:", command))
+	publish := advice.Run("To publish the rows that Kafka lacks, run:", command)
+	if o.lacksTopic { // a running instance would publish its new events there first
+		publish = advice.Run("Do not create the missing topic yet. To restore it, and publish the rows that Kafka lacks, run:", command)
 	}
 	if r.MayBeCopy {
 		publish = advice.Join(publish, message.LeaveOutCopyFix())

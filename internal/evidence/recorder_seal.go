@@ -135,7 +135,7 @@ func (r *Recorder) restartReplacedTallies(unaccounted map[string]ledger.Unaccoun
 func (r *Recorder) warnOfDoubtfulRows(unaccounted map[string]ledger.Unaccounted) {
 	fix := advice.Join(
 		advice.Run("To see whether any are missing, run:", "outboxd verify"),
-		advice.Run("To publish any that Kafka lacks and resume purging, stop every instance and run:", "outboxd recover"))
+		advice.Run("To publish any that Kafka lacks and resume purging, run:", "outboxd recover"))
 	for name, found := range unaccounted {
 		if !found.Rows.Empty() && !found.Certain {
 			r.cfg.Log.Warn("cannot tell whether the log contained all of the table's rows; those in doubt are neither purged nor marked", zap.String("table", name), zap.Stringer("fix", fix))

@@ -18,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -114,7 +115,9 @@ func recoveryConnector(p *wiring.Parts, log *zap.Logger, labels ...string) (reco
 		}
 		return collectMapping(t)
 	}
-	db, err := p.NewStreamSource(validate, capability.StreamOptions{Labels: labels}, log)
+	signal := capability.NoSignal
+	options := capability.StreamOptions{Labels: labels, Offer: func() capability.Signal { return signal }}
+	db, err := p.NewStreamSource(validate, options, log)
 	if err != nil {
 		return recovery.Connector{}, err
 	}
@@ -129,6 +132,12 @@ func recoveryConnector(p *wiring.Parts, log *zap.Logger, labels ...string) (reco
 		ACLs:         p.Cluster(),
 		Letters:      p.NewDeadLetters(),
 		Today:        p.Today(),
+		Borrow:       func() { signal = capability.Borrowing },
+		IsPublishing: func(ctx context.Context) bool {
+			activity, err := db.Capabilities().Ownership.Activity(ctx)
+			return err == nil && activity == ownership.Reading
+		},
+		Creator:      topicCreator{p},
 		CheckOwner:   search.CheckOwner,
 		CheckCluster: search.CheckCluster,
 		CheckElsewhere: func(ctx context.Context, saved checkpoint.Checkpoint) error {
@@ -149,6 +158,22 @@ func recoveryConnector(p *wiring.Parts, log *zap.Logger, labels ...string) (reco
 		},
 		RepairPublication: func(ctx context.Context) error { return repairPublication(ctx, p, log) },
 	}, nil
+}
+
+// topicCreator implements recovery.TopicCreator. It creates a topic as `outboxd setup` does.
+type topicCreator struct{ parts *wiring.Parts }
+
+func (c topicCreator) MayCreate(ctx context.Context, topic string) bool {
+	return !c.parts.Cluster().CreationDenied(ctx, topic)
+}
+
+func (c topicCreator) Create(ctx context.Context, topics []string) error {
+	_, _, err := kafka.CreateTopics(ctx, c.parts.SinkConfig(), topics)
+	return command.BrokersError(err)
+}
+
+func (c topicCreator) Command(topic string) string {
+	return kafka.CreateCommand(c.parts.SinkConfig(), topic)
 }
 
 func fenceProducer(ctx context.Context, p *wiring.Parts, log *zap.Logger) error {

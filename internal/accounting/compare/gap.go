@@ -88,6 +88,8 @@ type GapOptions struct {
 	// MayReorder means that the operator allows rows to follow later events. One whose topic does not exist is then
 	// parked.
 	MayReorder bool
+	// RestoresTopics means that a deleted topic is created again before its rows are published.
+	RestoresTopics bool
 	// RanksCanRepeat means that some rows of a table have equal ranks. Only then does FindGap look for absent rows
 	// that tie, which takes memory.
 	RanksCanRepeat bool

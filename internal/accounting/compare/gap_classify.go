@@ -131,13 +131,12 @@ func (f *gapFinder) classifyAbsent(event *absentEvent, shard *shardState) error 
 // and 2 ahead restores what the topic had. That is wrong for a row that follows a parked event of its key, or one that
 // is published in the ordinary way, because it would overtake that event.
 //
-// A row that goes ahead needs its topic. So while that does not exist, a row is rather parked, if that is harmless or
-// allowed.
+// A row that goes ahead needs its topic. If that will not exist, a row is rather parked, if that is harmless or allowed.
 func (f *gapFinder) goesAhead(event *absentEvent, row Absence, key topicKey, shard *shardState) bool {
 	if !f.AnyParked || event.inLog {
 		return false
 	}
-	if len(f.extents[row.Topic]) == 0 && (f.MayReorder || !f.isOvertaken(event, key, shard.parked)) {
+	if lacksTopic := len(f.extents[row.Topic]) == 0 && !f.RestoresTopics; lacksTopic && (f.MayReorder || !f.isOvertaken(event, key, shard.parked)) {
 		return false
 	}
 	if limit, ok := shard.maxAhead[series{key, event.table}]; ok && event.rank > limit {

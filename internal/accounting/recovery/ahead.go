@@ -18,13 +18,16 @@ var errAheadUnsaved = errors.New("the events that go ahead of the parked ones we
 // requireAheadTopics keeps the recovery from saving an intent that it cannot finish. The rows that go Ahead cannot wait
 // for their topic in the dead-letter topic, as others do.
 func (e *executor) requireAheadTopics() error {
-	missing := slices.DeleteFunc(slices.Clone(e.gap.missingTopics), func(topic string) bool { return !e.gap.selector.AheadTopics[topic] })
-	if len(missing) == 0 || e.cfg.Kafka.CreateTopics {
+	missing := slices.DeleteFunc(slices.Clone(e.gap.missingTopics), func(topic string) bool {
+		return !e.gap.selector.AheadTopics[topic] || slices.Contains(e.deleted.all(), topic)
+	})
+	areSkipped := e.mode.confirmed && e.skipsRejected(e.gap.diagnosis) && !e.cfg.MayPark()
+	if len(missing) == 0 || e.cfg.Kafka.CreateTopics || areSkipped {
 		return nil
 	}
 	return message.Config(fault.CodeSetupNeeded, nil,
 		fmt.Sprintf("topic %q does not exist, so its missing events cannot be published ahead of the parked ones", missing[0]),
-		nothingChanged, rowsAreSafe, CreateTopicsFix(missing), advice.Run("Then run:", e.commandWith(e.Choices)))
+		nothingChanged, rowsAreSafe, advice.Run("To create it and publish them, run this, without OUTBOXD_ON_REJECT=skip:", e.commandWith(e.Choices)))
 }
 
 // publishAhead publishes the rows that go Ahead, if there are any, and returns how many of them the tables still had.

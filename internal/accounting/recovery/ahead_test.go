@@ -114,14 +114,14 @@ func TestWhichRowsGoAheadOfTheParkedEvents(t *testing.T) {
 		choices          Choices
 		ahead, overtaken int64
 	}{
-		"the topic is empty":                {parked: []int{4, 5}, records: empty, ahead: 3},
-		"it has lost its end":               {parked: []int{4, 5}, records: []int{0}, ahead: 2},
-		"it has yet to be created":          {parked: []int{4, 5}, ahead: 3},
-		"the operator does not wait for it": {parked: []int{4, 5}, choices: Choices{AllowReorder: true}, overtaken: 3},
-		"it has a newer record":             {parked: []int{5}, records: []int{3}, ahead: 3, overtaken: 3},
-		"a parked event precedes one":       {parked: []int{2, 5}, records: empty, ahead: 1, overtaken: 2},
-		"one was never published":           {parked: []int{5}, bypassed: []int{3}, records: empty, ahead: 2, overtaken: 2},
-		"they went to another topic":        {parked: []int{4, 5}, records: empty, place: "other", choices: Choices{AllMissing: true}, overtaken: 3},
+		"the topic is empty":             {parked: []int{4, 5}, records: empty, ahead: 3},
+		"it has lost its end":            {parked: []int{4, 5}, records: []int{0}, ahead: 2},
+		"it has yet to be created":       {parked: []int{4, 5}, ahead: 3},
+		"consent to reorder is not used": {parked: []int{4, 5}, choices: Choices{AllowReorder: true}, ahead: 3},
+		"it has a newer record":          {parked: []int{5}, records: []int{3}, ahead: 3, overtaken: 3},
+		"a parked event precedes one":    {parked: []int{2, 5}, records: empty, ahead: 1, overtaken: 2},
+		"one was never published":        {parked: []int{5}, bypassed: []int{3}, records: empty, ahead: 2, overtaken: 2},
+		"they went to another topic":     {parked: []int{4, 5}, records: empty, place: "other", choices: Choices{AllMissing: true}, overtaken: 3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -5,18 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
+	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -24,26 +22,25 @@ import (
 // if it failed before it had a plan.
 func Run(ctx context.Context, cfg *config.Config, conn Connector, o Options, log *zap.Logger) (*Report, error) {
 	c := &commandRun{job: &job{Connector: conn, Options: o, mode: commandMode, cfg: cfg, log: log}}
-	if c.canDiagnoseWithoutLease(ctx) { // a healthy instance is then not disturbed
-		if err := c.diagnose(ctx); err != nil {
-			return nil, command.DatabaseError(err)
-		}
-		if c.diagnosis.cause == "" {
-			return c.notNeeded(), nil
-		}
+	if err := c.endOpenTransaction(ctx); err != nil {
+		return nil, err
+	}
+	if err := c.diagnose(ctx); err != nil {
+		return nil, command.DatabaseError(err)
+	}
+	if c.diagnosis.cause == "" { // a healthy instance is then not disturbed
+		return c.notNeeded(), nil
 	}
 
-	var err error
-	if o.DryRun {
-		err = c.fillGap(ctx, nil)
-	} else {
-		err = c.underLease(ctx, command.LeasePatience, c.diagnoseAndFill)
-	}
+	err := c.recover(ctx)
 	// It takes neither the lease nor any privilege to find that nothing is left to publish.
 	if c.isOnlySuspected() && (fault.Is(err, fault.CodeLeaseHeld) || fault.Is(err, fault.CodeGrantMissing)) {
 		if cause, verifyErr := c.causeByVerifying(ctx); cause == "" && verifyErr == nil {
 			return c.notNeeded(), nil
 		}
+	}
+	if f := fault.As(err); f != nil && f.Code == fault.CodeUnfinished && o.Choices != (Choices{}) {
+		message.SetFix(f, continueWith(o.commandWith(o.Choices)))
 	}
 	return c.report, err
 }
@@ -52,25 +49,51 @@ func Run(ctx context.Context, cfg *config.Config, conn Connector, o Options, log
 type commandRun struct {
 	*job
 	diagnosis      *diagnosis
-	knownMissing   bool // its cause is that rows were missing, although the position is valid
-	topicsCompared bool // as in Report
+	knownMissing   bool    // its cause is that rows were missing, although the position is valid
+	verifiedCause  string  // what a comparison without the lease has found, or ""
+	topicsCompared bool    // as in Report
+	confirmed      *Report // the preview that the operator has agreed to, or nil
 	report         *Report
 }
 
-// canDiagnoseWithoutLease reports whether the checkpoint can be read yet. With exactly-once delivery, an open Kafka
-// transaction can hide it, and only the holder of the lease may end that transaction. A dry run never takes the lease.
-func (c *commandRun) canDiagnoseWithoutLease(ctx context.Context) bool {
-	_, err := command.LoadCommitted(ctx, c.Store)
-	return c.DryRun || !errors.Is(err, checkpoint.ErrOpen)
+// endOpenTransaction makes the checkpoint readable. With exactly-once delivery, the open Kafka transaction of a killed
+// instance can hide it, and only the holder of the lease may end that. A dry run never takes the lease.
+func (c *commandRun) endOpenTransaction(ctx context.Context) error {
+	if _, err := command.LoadCommitted(ctx, c.Store); c.DryRun || !errors.Is(err, checkpoint.ErrOpen) {
+		return nil
+	}
+	err := c.underLease(ctx, command.LeasePatience, func(context.Context, source.Lease) error { return nil })
+	if fault.Is(err, fault.CodeLeaseHeld) { // the holder ends it
+		return nil
+	}
+	return err
 }
 
-// diagnose sets c.diagnosis. It keeps one from before the lease if the checkpoint has not changed since.
+// recover follows a diagnosis that has found a cause. Nobody is asked anything while an instance waits for its lease.
+func (c *commandRun) recover(ctx context.Context) error {
+	if c.DryRun {
+		return c.fillGap(ctx, nil)
+	}
+	if !c.Yes {
+		// If no instance has the lease, the question delays none, and one comparison is enough.
+		if err := c.underLease(ctx, 0, c.diagnoseAndFill); !fault.Is(err, fault.CodeLeaseHeld) {
+			return err
+		}
+		if err := c.fillGap(ctx, nil); err != nil || c.report != nil {
+			return err
+		}
+	}
+	return c.underBorrowedLease(ctx)
+}
+
+// diagnose sets c.diagnosis. It keeps one from before the lease, unless the checkpoint has changed or a preview has added
+// to it.
 func (c *commandRun) diagnose(ctx context.Context) error {
 	stored, err := command.InspectStore(ctx, c.Store, c.cfg)
 	if err != nil {
 		return err
 	}
-	if d := c.diagnosis; d == nil || !stored.Checkpoint.Equal(d.stored.Checkpoint) || stored.Damage != d.stored.Damage {
+	if d := c.diagnosis; d == nil || c.previews || !stored.Checkpoint.Equal(d.stored.Checkpoint) || stored.Damage != d.stored.Damage {
 		c.knownMissing = false
 		if c.diagnosis, err = diagnose(ctx, c.job, stored); err != nil {
 			return err
@@ -105,8 +128,12 @@ func (c *commandRun) diagnoseAndFill(ctx context.Context, lease source.Lease) er
 	return c.fillGap(ctx, lease)
 }
 
-// fillGap plans the recovery and carries it out. In a dry run it only plans, and lease is nil.
+// fillGap plans the recovery and carries it out. If lease is nil, it ends with the plan: a dry run reports that, and
+// a preview has it confirmed.
 func (c *commandRun) fillGap(ctx context.Context, lease source.Lease) error {
+	began := time.Now()
+	c.previews = lease == nil
+	loaded := c.diagnosis.stored.Checkpoint
 	if err := omitWaitingTenants(ctx, c.job, c.diagnosis); err != nil {
 		return err
 	}
@@ -123,7 +150,15 @@ func (c *commandRun) fillGap(ctx context.Context, lease source.Lease) error {
 	}
 
 	report := plan.report()
-	if err := c.requireTopics(ctx, g, report); err != nil {
+	if c.previews && c.IsPublishing(ctx) {
+		report.Pause = time.Since(began)
+		if fault.Is(refusal, fault.CodeDecisionNeeded) && c.isOutdated(ctx) {
+			report.Doubts = append(report.Doubts, "an instance has published meanwhile, so only the comparison under the lease shows whether a decision is needed")
+			refusal = nil
+		}
+	}
+	deleted, err := c.planTopics(ctx, g, report)
+	if err != nil {
 		return err
 	}
 	if refusal != nil || c.DryRun {
@@ -133,13 +168,16 @@ func (c *commandRun) fillGap(ctx context.Context, lease source.Lease) error {
 	if err := requireWriteACL(ctx, c.ACLs, g); err != nil {
 		return err
 	}
-	if err := c.Confirm(report); err != nil {
+	if err := c.confirm(report); err != nil || c.previews {
 		return err
 	}
 
 	c.report = report
-	e := &executor{job: c.job, gap: g, lease: lease, report: report, reason: c.auditReason()}
+	e := &executor{job: c.job, gap: g, lease: lease, report: report, reason: c.auditReason(), deleted: deleted, loaded: loaded}
 	if err := e.execute(ctx); err != nil {
+		if e.undone {
+			c.report = nil
+		}
 		return err
 	}
 	if err := c.settleLosses(ctx, g); err != nil {
@@ -152,7 +190,35 @@ func (c *commandRun) fillGap(ctx context.Context, lease source.Lease) error {
 		fmt.Sprintf("the recovery finished, but %d of the missing rows were deleted before they could be published", report.Vanished),
 		advice.Risk("Those events are not in Kafka."),
 		advice.Do("Insert them again from a backup or from the application's data."),
-		advice.Do("The connector continues from the new position when you start it."))
+		advice.Do("The connector continues from the new position."))
+}
+
+// isOutdated reports whether an instance has read rows since the diagnosis, and the preview could not see them in the
+// log. Postgres discards that once they are published. Such a row looks missing if it was parked, and may put the tally in
+// doubt, so a question about it may be needless.
+func (c *commandRun) isOutdated(ctx context.Context) bool {
+	if c.cfg.Source.MySQL() {
+		return false
+	}
+	latest, err := command.LoadCommitted(ctx, c.Store)
+	return err != nil || latest.Tally != c.diagnosis.stored.Checkpoint.Tally
+}
+
+// confirm asks the operator about the first plan. A second one, made under the lease, may have further rows, because the
+// application keeps writing. But it must not change anything else on the servers.
+func (c *commandRun) confirm(plan *Report) error {
+	if c.confirmed == nil {
+		c.confirmed = plan
+		return c.Confirm(plan)
+	}
+	for _, change := range plan.Changes {
+		if !slices.Contains(c.confirmed.Changes, change) {
+			return message.Config(fault.CodeDecisionNeeded, nil, "the plan has changed since it was confirmed",
+				advice.Detail("It would now also %s.", change), nothingChanged, rowsAreSafe,
+				advice.Run("To see the new plan, run:", c.commandWith(c.Choices)))
+		}
+	}
+	return nil
 }
 
 // settleLosses removes from the loss note what the recovery has repaired.
@@ -162,42 +228,4 @@ func (c *commandRun) settleLosses(ctx context.Context, g *gap) error {
 		return nil
 	}
 	return command.Unreachable(c.Store.SaveLossNote(ctx, losses.Encode()), "the note of missing rows could not be saved", command.BrokersFix)
-}
-
-// requireTopics keeps the command from saving an intent that it cannot finish, which would hold the connector, and from
-// skipping events that it was asked to publish again. It does not refuse if such events would be parked. A dry run only
-// reports the topic.
-func (c *commandRun) requireTopics(ctx context.Context, g *gap, report *Report) error {
-	d := c.diagnosis
-	cannotRun := d.positionFault != nil || d.resumed || !d.stored.Saved
-	if c.cfg.MayPark() || (cannotRun && c.cfg.OnReject == "skip") {
-		return nil
-	}
-	missing := slices.DeleteFunc(slices.Clone(g.missingTopics), func(topic string) bool {
-		return !g.selector.Topics[topic] || (c.cfg.Kafka.CreateTopics && !c.ACLs.CreationDenied(ctx, topic))
-	})
-	if len(missing) == 0 {
-		return nil
-	}
-	found := fmt.Sprintf("topic %q does not exist, so its missing events cannot be published", missing[0])
-	if c.DryRun {
-		report.Doubts = append(report.Doubts, found)
-		return nil
-	}
-
-	losses, _ := command.LoadLosses(ctx, c.Store) // it only adds to the advice
-	without := evidence.AdviseGivingUp(evidence.MissingOffers(d.state.Offers(losses, c.Today)), "")
-	if cannotRun { // one event with a senseless topic must not keep the connector down
-		without = advice.Join(without, advice.Run("To continue without those events, and without any other that is rejected, run:",
-			"OUTBOXD_ON_REJECT=skip "+c.commandWith(c.Choices)))
-	}
-	return message.Config(fault.CodeSetupNeeded, nil, found, nothingChanged, rowsAreSafe,
-		CreateTopicsFix(missing), advice.Run("Then run:", c.commandWith(c.Choices)), without)
-}
-
-// CreateTopicsFix is the step before a recovery to topics that do not exist. A running instance would publish its new
-// events there first.
-func CreateTopicsFix(topics []string) advice.Advice {
-	return advice.Run("To publish the missing events, first stop every instance, and then create their topics:",
-		"outboxd setup --topics "+cmdline.ShellWord(strings.Join(topics, ",")))
 }

@@ -312,8 +312,10 @@ func (c *comparer) addLogRows(ctx context.Context) error {
 		return nil
 	})
 	switch {
+	case errors.Is(err, source.ErrAdvanced) && c.previews: // an instance has published those rows; see isOutdated
+		return nil
 	case errors.Is(err, source.ErrAdvanced):
-		return fault.Config(fault.CodeLeaseHeld, "Stop every instance, even for a dry run.", nil, "an instance is active")
+		return fault.Config(fault.CodeLeaseHeld, "Stop every instance.", nil, "an instance reads the log without the lease")
 	case isUnreadableLog(err):
 		return fmt.Errorf("%w: %w", errLogUnreadable, err)
 	}
@@ -331,7 +333,7 @@ func (c *comparer) addRecords(ctx context.Context) error {
 	}
 	g.topics = c.collector.Topics()
 	if c.mode.repairsEarlier {
-		if err := c.findBreaks(ctx, g.diagnosis.state, g.topics); err != nil {
+		if _, err := c.findBreaks(ctx, g.diagnosis.state, g.topics); err != nil {
 			return err
 		}
 	}
@@ -375,6 +377,7 @@ func (c *comparer) gapOptions() compare.GapOptions {
 		LacksLaterRows:       g.selector.LacksLaterRows,
 		AnyParked:            len(g.diagnosis.stored.Checkpoint.Parked) > 0,
 		MayReorder:           c.AllowReorder,
+		RestoresTopics:       c.mode.confirmed && !c.skipsRejected(g.diagnosis),
 		RanksCanRepeat:       g.hasTies,
 		ObserveOrder:         c.mode.rehearsal,
 		SortKey:              c.sortKey,

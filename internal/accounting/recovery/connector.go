@@ -34,7 +34,10 @@ type Connector struct {
 	Letters      Letters
 	Today        evidence.Today
 
-	// The functions open connections of their own.
+	// Borrow makes DB give the signal capability.Borrowing whenever it acquires the lease from now on.
+	Borrow func()
+
+	// The other functions open connections of their own.
 
 	// CheckOwner fails if the position is another connector's.
 	CheckOwner func(ctx context.Context, at source.Position) error
@@ -52,6 +55,10 @@ type Connector struct {
 	AddColumns func(context.Context, []source.Row) error
 	// Verify compares the tables with Kafka, as `outboxd verify` does. It needs no lease.
 	Verify func(context.Context, verify.Options) (compare.Report, error)
+	// IsPublishing reports whether an instance is known to be reading the log.
+	IsPublishing func(context.Context) bool
+	// Creator creates the topics that were deleted.
+	Creator TopicCreator
 	// Fence ends the transaction of a previous producer, so that the topics and the checkpoint are final.
 	Fence func(context.Context) error
 	// ReachOwner verifies that the maintenance user, which is expected to own the publication, reaches the same

@@ -64,6 +64,8 @@ func connectorOf(w *accountingtest.World) Connector {
 		CheckOwner:     func(context.Context, source.Position) error { return nil },
 		CheckElsewhere: func(context.Context, checkpoint.Checkpoint) error { return nil },
 		CreationClocks: func(context.Context) (map[string]creation.Clock, error) { return nil, nil }, // so all are at UTC
+		Borrow:         func() {},
+		IsPublishing:   func(context.Context) bool { return false },
 		Fence:          func(context.Context) error { return nil },
 		Bypassed:       w.Tables().Bypassed,
 		Lister:         func(string) (source.Lister, error) { return w, nil },

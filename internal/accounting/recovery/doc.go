@@ -25,6 +25,9 @@
 // [Run] is `outboxd recover`. [RunAutomatic] takes the same steps without an operator, and [Predict] takes the second
 // and third to forecast whether it could. Each of the three chooses a mode, which is all that the steps know of it.
 //
+// Beside running instances, [Run] first previews the plan for the operator to confirm. It then borrows the lease, and takes
+// all steps again. See docs/development/adr/0033-borrowing.md.
+//
 // # Terms
 //
 //   - The log is complete if it has every undelivered row from the point where it continues. It has holes if rows may

@@ -27,14 +27,18 @@ type executor struct {
 	reason     string  // for the audit log
 	recoveries int64   // the length of the streak with this one; `outboxd recover` ends a streak by storing 0
 
+	deleted deletedTopics
+	loaded  checkpoint.Checkpoint // as it was before the plan, for restoreTopics to go back to
+
 	begun    bool // the intent is saved
+	undone   bool // and was replaced by the earlier checkpoint again
 	finished bool // the saved position is usable
 }
 
 // execute carries out a confirmed plan:
 //
 //  1. It saves the intent in place of the checkpoint's position. After a crash at any later point, no engine mistakes
-//     the checkpoint for a usable one, and the next attempt compares again.
+//     the checkpoint for a usable one, and the next attempt compares again. It then restores any deleted topics.
 //  2. If none of the old log is left, it replaces the slot, and adds the new slot's position to the intent.
 //  3. If some missing events go ahead of parked ones, it publishes those.
 //  4. It publishes the missing events through an ordinary engine, which ends by saving a usable position.
@@ -45,12 +49,19 @@ func (e *executor) execute(ctx context.Context) error {
 	}
 	g := e.gap
 	g.intent.Automatic = !e.mode.confirmed
+	g.intent.Command = ""
+	if e.Choices != (Choices{}) {
+		g.intent.Command = e.commandWith(e.Choices)
+	}
 	before := g.diagnosis.stored.String()
 	c := e.intentCheckpoint()
 	if err := e.save(ctx, c); err != nil {
 		return err
 	}
 	e.begun = true
+	if err := e.restoreTopics(ctx); err != nil {
+		return err
+	}
 
 	after := fmt.Sprintf("a new position and %d missing events", g.selector.Counts.toPublish())
 	command.Audit(e.log, "recover", e.cfg.Name+" in "+e.cfg.Checkpoint.String(), before, after, e.reason)

@@ -30,9 +30,14 @@ func stableExtents(ctx context.Context, cluster collect.Topics, topics []string,
 	return extents, missing, err
 }
 
-// findBreaks gives state a break for each topic that is short of its ends. withRows are the topics in which rows belong.
-func (j *job) findBreaks(ctx context.Context, state *evidence.State, withRows []string) error {
-	short, err := j.Kafka.ShortTopics(ctx, state.Ends(ctx, j.Today), func(topic string) bool { return slices.Contains(withRows, topic) })
+// findBreaks gives state a break for each topic that is short of its ends. withRows are the topics in which rows are known to
+// belong. Another topic may have been deleted on purpose, so that is only reported.
+func (j *job) findBreaks(ctx context.Context, state *evidence.State, withRows []string) (otherIsDeleted bool, _ error) {
+	short, err := j.Kafka.ShortTopics(ctx, state.Ends(ctx, j.Today), func(topic string) bool {
+		hasRows := slices.Contains(withRows, topic)
+		otherIsDeleted = otherIsDeleted || !hasRows
+		return hasRows
+	})
 	state.Apply(evidence.WentBack(short))
-	return err
+	return otherIsDeleted, err
 }

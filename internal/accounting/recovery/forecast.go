@@ -219,7 +219,7 @@ func (f *forecaster) load(ctx context.Context) error {
 			"the position was lost %d times in quick succession, so the next loss needs `outboxd recover`", maxStreak)
 	}
 	if f.diagnosis.hasSkippedLog() {
-		f.found.add(advice.Run("Stop every instance and run:", "outboxd recover"), "an earlier gap has not been examined")
+		f.found.add(advice.Run("To examine it, run:", "outboxd recover"), "an earlier gap has not been examined")
 	}
 
 	// The log can have a row shortly before queries see it. If the checkpoint is brand new, wait, or its last rows

@@ -31,13 +31,18 @@ func (c *commandRun) findHiddenCause(ctx context.Context) (string, error) {
 }
 
 // causeInKafka is findHiddenCause for the rows that were read, but whose events Kafka lacks. Finding those takes a whole
-// comparison, so it makes one only for a move. If events are known to be missing, the recovery's own comparison will do.
+// comparison, so it makes one only for a move or a deleted topic. If events are known to be missing, the recovery's own comparison will do.
 func (c *commandRun) causeInKafka(ctx context.Context) (string, error) {
 	losses, err := command.LoadLosses(ctx, c.Store)
 	if err != nil {
 		return "", err
 	}
-	if err := c.findBreaks(ctx, c.diagnosis.state, nil); err != nil {
+	var awaited []string
+	for _, entry := range c.diagnosis.stored.Checkpoint.Parked {
+		awaited = append(awaited, entry.Topic)
+	}
+	topicIsDeleted, err := c.findBreaks(ctx, c.diagnosis.state, awaited)
+	if err != nil {
 		return "", command.BrokersError(err)
 	}
 	offers := c.diagnosis.state.Offers(losses, c.Today)
@@ -45,7 +50,11 @@ func (c *commandRun) causeInKafka(ctx context.Context) (string, error) {
 		c.knownMissing = !c.diagnosis.state.HasOpenBreak(losses) // that must be ended, even if no row is missing
 		return "the position is valid, but events are missing from their topics: " + missing[0].Events, nil
 	}
-	if len(offers) == 0 {
+	if c.verifiedCause != "" { // a second comparison would only prolong the pause
+		c.knownMissing = true
+		return c.verifiedCause, nil
+	}
+	if len(offers) == 0 && !topicIsDeleted {
 		if moves, err := c.isMove(ctx); err != nil || !moves {
 			return "", err
 		}
@@ -64,7 +73,8 @@ func (c *commandRun) causeByVerifying(ctx context.Context) (string, error) {
 	if err != nil || report.Counts[compare.Missing] == 0 {
 		return "", err
 	}
-	return fmt.Sprintf("the position is valid, but events are missing from their topics (%d)", report.Counts[compare.Missing]), nil
+	c.verifiedCause = fmt.Sprintf("the position is valid, but events are missing from their topics (%d)", report.Counts[compare.Missing])
+	return c.verifiedCause, nil
 }
 
 // isMove reports whether the command has another cluster, topic or key than the connector has last used. A valid

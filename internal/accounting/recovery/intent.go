@@ -30,6 +30,9 @@ type Intent struct {
 	// Automatic means that `outboxd run` began the recovery, and so may resume it. It must not resume any other
 	// recovery, which may depend on an operator's flags.
 	Automatic bool
+	// Command is the command line that finishes an operator's recovery, for source.Position.Unfinished to print. It is
+	// empty if that has no flags.
+	Command string
 
 	// Progress within one attempt, for reopening its stream.
 	rows       int64  // how many rows it has published from the tables
@@ -54,6 +57,7 @@ func (i Intent) Position() source.Position {
 	set("holes", "1", i.Holes)
 	set("reused", "1", i.ReusedIDs)
 	set("auto", "1", i.Automatic)
+	set("command", i.Command, i.Command != "")
 	set("rows", strconv.FormatInt(i.rows, 10), i.rows > 0)
 	set("last", i.last, i.last != "")
 	set("done", "1", i.tablesDone)
@@ -86,6 +90,7 @@ func parseIntentFields(query string) (Intent, error) {
 		Holes:      q.Has("holes"),
 		ReusedIDs:  q.Has("reused"),
 		Automatic:  q.Has("auto"),
+		Command:    q.Get("command"),
 		last:       q.Get("last"),
 		tablesDone: q.Has("done"),
 	}

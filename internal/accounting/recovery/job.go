@@ -40,6 +40,9 @@ type job struct {
 	mode mode
 	cfg  *config.Config
 	log  *zap.Logger
+
+	previews  bool                // the current plan is made without the lease, and will not be carried out
+	onWaiting func(holder string) // may be nil
 }
 
 // reportStep reports the start of a step.

@@ -3,22 +3,42 @@ package recovery
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 )
 
+// jobLeaser passes the holders of the lease to job.onWaiting too.
+type jobLeaser struct{ *job }
+
+func (l jobLeaser) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+	return l.DB.Acquire(ctx, func(holder string) {
+		if l.onWaiting != nil {
+			l.onWaiting(holder)
+		}
+		waiting(holder)
+	})
+}
+
 // underLease acquires the lease, takes the steps for as long as it holds the lease, and releases it.
 func (j *job) underLease(ctx context.Context, patience time.Duration, steps func(context.Context, source.Lease) error) (err error) {
-	lease, err := command.AcquireLease(ctx, j.DB, patience)
+	lease, err := command.AcquireLease(ctx, jobLeaser{j}, patience)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, command.ReleaseLease(ctx, lease)) }()
 
+	defer func(unfenced capability.Store) { j.Store = unfenced }(j.Store)
 	j.Store = j.Store.Under(lease)
 
 	// The recovery's queries have no time limit, so only the lease's heartbeat notices a server that has gone silent.
@@ -49,4 +69,44 @@ func (j *job) underLease(ctx context.Context, patience time.Duration, steps func
 		return Interrupted(fence.Lost(lease))
 	}
 	return err
+}
+
+// underBorrowedLease asks the holder of the lease to lend it, and then plans and carries out the recovery.
+func (c *commandRun) underBorrowedLease(ctx context.Context) error {
+	patience := command.LeasePatience
+	ifHeld := advice.Join(
+		advice.Detail("It was asked to lend the lease, and has not."),
+		advice.Do("If `outboxd status` shows a recovery, wait until that has ended."),
+		advice.Do("Otherwise stop every instance. One of 0.8.0 or earlier does not lend its lease, nor does one on another node of a multi-primary cluster."))
+	if sign := c.signOfOtherSettings(ctx); sign != "" {
+		ifHeld = advice.Join(advice.Detail("It was not asked to lend the lease, because %s.", sign),
+			advice.Do("Check that this command has that instance's settings. If you mean to change them, stop every instance."))
+	} else {
+		c.Borrow()
+		c.onWaiting = func(holder string) { c.log.Info("asking for the lease", zap.String("holder", holder)) }
+		patience += c.cfg.DrainTimeout
+	}
+	err := c.underLease(ctx, patience, c.diagnoseAndFill)
+	if fault.Is(err, fault.CodeLeaseHeld) {
+		message.SetFix(fault.As(err), nothingChanged, ifHeld, advice.Run("Then run:", c.commandWith(c.Choices)))
+	}
+	return err
+}
+
+// signOfOtherSettings says why an instance that keeps the lease seems to have other settings than this command, or returns
+// "". The recovery could then move that instance's slot, or publish to topics that it does not use. An operator who has
+// paused the connector has taken the same step as one who has stopped it.
+func (c *commandRun) signOfOtherSettings(ctx context.Context) string {
+	d := c.diagnosis
+	if d.stored.Checkpoint.Paused != nil || d.resumed {
+		return ""
+	}
+	isLost := d.positionFault != nil && tenant.InterruptionIn(d.positionFault) == nil
+	if (isLost || !d.stored.Saved) && c.IsPublishing(ctx) {
+		return fmt.Sprintf("it is reading the log, although it could not start from the checkpoint in %s", c.cfg.Checkpoint)
+	}
+	if moves, _ := c.isMove(ctx); moves { // the comparison reports a database that has failed
+		return "this command has another cluster, topic or key than the connector has last used"
+	}
+	return ""
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/accounting/collect"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
@@ -21,8 +22,10 @@ type Options struct {
 	Dir    string // for temporary files; by default the system's
 
 	// Confirm is called with the plan before anything is changed. An error ends the recovery.
-	Confirm  func(*Report) error
-	Progress func(what string, done, total int64)
+	Confirm func(*Report) error
+	// AwaitsTopics is called when the command begins to wait for someone to create topics.
+	AwaitsTopics func(advice.Advice)
+	Progress     func(what string, done, total int64)
 	// Publish runs an engine on the source until the saved position is no longer an intent. It passes the number of
 	// delivered events to progress.
 	Publish func(ctx context.Context, from source.Source, store capability.Store, progress func(delivered int64)) error

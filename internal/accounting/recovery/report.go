@@ -28,6 +28,11 @@ type Report struct {
 	Parked    int             `json:"parkedEntries"`
 	Position  source.Position `json:"position,omitempty"` // where `outboxd run` continues
 
+	// Pause is how long the plan took, if carrying it out would keep an instance from publishing for that long again.
+	Pause time.Duration `json:"-"`
+	// TopicCommands create the topics that the recovery will wait for.
+	TopicCommands []string `json:"-"`
+
 	ParkedEvents int `json:"-"` // in those entries
 	// TopicsCompared means that the result of no recovery being needed rests on a comparison with Kafka.
 	TopicsCompared bool `json:"-"`

@@ -130,6 +130,8 @@ type Selector struct {
 	Earlier compare.Examples
 	// Topics has those of the rows to publish.
 	Topics map[string]bool
+	// AcknowledgingTopics has those of them that have acknowledged such a row's event before.
+	AcknowledgingTopics map[string]bool
 	// BeforeTakeover counts the doubtful rows for which evidence.Recovery.PrecedesTakeover is true.
 	BeforeTakeover int64
 	// Earliest is the earliest creation time of any other row that is missing or doubtful, or the epoch if one has none.
@@ -141,7 +143,7 @@ func NewSelector(r Rules, audit *evidence.Audit, plan *Plan) *Selector {
 	r.Evidence.PublishLeftOut = r.AllMissing
 	return &Selector{
 		Recovery: evidence.NewRecovery(audit, r.Evidence), rules: r, plan: plan,
-		Topics: map[string]bool{}, AheadTopics: map[string]bool{},
+		Topics: map[string]bool{}, AheadTopics: map[string]bool{}, AcknowledgingTopics: map[string]bool{},
 	}
 }
 
@@ -318,9 +320,12 @@ func (s *Selector) noteAbsent(row *compare.Absence, v evidence.Verdict) {
 	}
 }
 
-// notePublished updates Topics, WithSameIDRecord, ReusedIDs and the period in Counts for a row that will be published.
+// notePublished updates the topics, WithSameIDRecord, ReusedIDs and the period in Counts for a row that will be published.
 func (s *Selector) notePublished(row *compare.Absence, found evidence.Finding) {
 	s.Topics[row.Topic] = true
+	if !s.AcknowledgingTopics[row.Topic] && s.WasAcknowledgedHere(row.Row, found) {
+		s.AcknowledgingTopics[row.Topic] = true
+	}
 	isTenant := s.rules.IsTenant != nil && s.rules.IsTenant(row.Table)
 	// Tenants all use the same ids. If no row with this id was ever read from this tenant, the record with the id is
 	// another tenant's.

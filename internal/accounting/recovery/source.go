@@ -87,8 +87,11 @@ func (s *Source) Acquire(context.Context, func(string)) (source.Lease, error) {
 
 // Interrupted returns the fault for an attempt that cannot continue but can be repeated.
 func Interrupted(cause error) error {
-	return message.Failure(fault.CodeUnfinished, cause, "the recovery was interrupted", rowsAreSafe,
-		advice.Run("To continue without duplicates, run:", "outboxd recover"))
+	return message.Failure(fault.CodeUnfinished, cause, "the recovery was interrupted", rowsAreSafe, continueWith("outboxd recover"))
+}
+
+func continueWith(command string) advice.Advice {
+	return advice.Run("To continue without duplicates, run:", command)
 }
 
 // borrowedLease is a lease that the engine cannot release, because the recovery still needs it afterwards.

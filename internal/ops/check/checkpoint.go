@@ -251,7 +251,7 @@ func checkKnownLosses(saved checkpoint.Checkpoint, db wiring.Database) (results 
 		err := fmt.Errorf("rows in %s %w", strings.Join(lost.Children, ", "), errRowsInChildren)
 		results = append(results, withFix(preflight.Failed(checkpointCheck, err),
 			advice.Do("Follow the fix of pg.inheritance. If there is none, the rows were moved, detached or deleted."),
-			advice.Run("To accept that, and to publish any that are now in an outbox table, stop every instance and run:", "outboxd recover")))
+			advice.Run("To accept that, and to publish any that are now in an outbox table, run:", "outboxd recover")))
 	}
 	if len(lost.Tables) > 0 {
 		results = append(results, bypassResult(lost.Tables))
@@ -265,7 +265,7 @@ func bypassResult(tables []string) preflight.Result {
 	names := strings.Join(tables, ", ")
 	return finding.WithSubject(names, finding.Fail(checkpointCheck,
 		fmt.Sprintf("rows reached %s without passing through the log, so no instance becomes ready", names),
-		advice.Run("To publish them, stop every instance and run:", "outboxd recover"), message.LeaveOutCopyFix()))
+		advice.Run("To publish them, run:", "outboxd recover"), message.LeaveOutCopyFix()))
 }
 
 // checkParkedSink fails if entries are parked and the sink cannot release them, which a start refuses.

@@ -24,7 +24,7 @@ const (
 
 	databaseFix = "Check that the database is running and reachable from this host."
 	storeFix    = "Fix the checkpoint store."
-	quotaFix    = "To publish faster, raise the %s or request_percentage quota of outboxd's user or of the client id outboxd."
+	quotaFix    = "To publish faster, raise the %s or request_percentage quota of outboxd's user or of its client id."
 )
 
 // serverCause returns the summary for a server that delays publishing, or nil.

@@ -163,7 +163,7 @@ func (u unpublished) summary() summary {
 		headline: "Some committed rows are not being published.",
 		details: sentences(u.cause(), "They count as missing, and are neither purged nor marked",
 			"Other rows are still published, so later events of their aggregates overtake them"),
-		todo: advice.Join(keepRows, advice.Run("Stop every instance and run:", "outboxd recover"), message.LeaveOutCopyFix()),
+		todo: advice.Join(keepRows, advice.Run("To publish them, run:", "outboxd recover"), message.LeaveOutCopyFix()),
 	}
 	if len(u.Children) > 0 {
 		s.todo = advice.Join(keepRows, advice.Run("Follow the fix that this command prints:", "outboxd check"))
@@ -184,6 +184,6 @@ func (u unpublished) commands() []Command {
 	}
 	return []Command{
 		{"outboxd verify", "lists the missing rows"},
-		{"outboxd recover", "publishes them while every instance is stopped"},
+		{"outboxd recover", "publishes them"},
 	}
 }

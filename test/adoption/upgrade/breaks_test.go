@@ -62,3 +62,22 @@ func TestPairWithTheReleaseBreaksOnlyAfterALoss(t *testing.T) {
 		expect.Contains(t, "verify", c.offline(c.current, 1, "verify", "--allow-repeats").Stdout(), "missing")
 	})
 }
+
+func TestRecoverSaysToStopAnInstanceOfTheRelease(t *testing.T) {
+	forEachTurn(t, rotation{{{service: "postgres", mode: topicCheckpoint}, {service: "mysql", mode: topicCheckpoint}}}, func(t *testing.T, c *connector) {
+		c.set("OUTBOXD_DRAIN_TIMEOUT=1s")
+		active := c.start(c.released)
+		active.WaitActive(t)
+		stopLoad := c.startLoad()
+		c.waitForOwnCheckpoint(active)
+		stopLoad()
+
+		arguments := []string{"recover", "--all-missing", "--yes"}
+		refused := harness.Start(t, harness.Command{Binary: c.current, Args: arguments, Env: c.Env, Dir: c.dir})
+		expect.Equal(t, "exit code", refused.Wait(t), 2)
+		expect.Contains(t, "the refusal", refused.Log(), "lease_held", "stop every instance", "0.8.0")
+		expect.Equal(t, "the release's state", active.Status()["state"], any("active"))
+		active.Stop(t)
+		c.offline(c.current, 0, arguments...)
+	})
+}

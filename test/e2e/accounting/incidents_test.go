@@ -70,16 +70,13 @@ func TestRolledBackDeployAlarmsUntilItIsRecovered(t *testing.T) {
 		expect.Equal(t, "the standby's advice", standby.Status()["todo"], nil)
 
 		findings := f.RunProcess(1, "verify")
-		expect.Contains(t, "the fix", strings.Join(strings.Fields(findings.Log()), " "), "stop every instance")
 		if fixes := f.CommandsOf(findings); !slices.Equal(fixes, []string{"outboxd recover", giveUp}) {
 			t.Fatalf("verify advises %q", fixes)
 		}
-		standby.Stop(t)
-		p.Stop(t)
 		f.Paste("outboxd recover")
 		f.RequireRecords(12)
 		f.Verify(0)
-		f.requireQuiet(f.StartActive())
+		runningPair{f, [2]*harness.Process{p, standby}}.finish()
 	})
 }
 
@@ -281,7 +278,7 @@ func TestRecoverySaysThatItHasNotLookedInTheTopics(t *testing.T) {
 	f.RequireRecords(3)
 }
 
-func TestRecoveryToADeletedTopicChangesNothing(t *testing.T) {
+func TestRecoveryRestoresADeletedTopic(t *testing.T) {
 	for _, policy := range []string{"stop", "skip"} {
 		t.Run(policy, func(t *testing.T) {
 			t.Parallel()
@@ -291,16 +288,9 @@ func TestRecoveryToADeletedTopicChangesNothing(t *testing.T) {
 			harness.DeleteTopic(t, f.Topics[0])
 			f.purge(e2e.RowCounts{"retired": 3}, e2e.RowCounts{"missing": 3})
 
-			before := f.Run(0, "checkpoint", "show", "--json")
-			refusal := f.RunProcess(2, "recover", "--yes")
-			e2e.RequireExit(t, refusal, 2, "setup_needed", "does not exist")
-			expect.Equal(t, "the checkpoint", f.Run(0, "checkpoint", "show", "--json"), before)
-			fixes := f.CommandsOf(refusal)
-			if len(fixes) != 3 {
-				t.Fatalf("recover advises %q", fixes)
-			}
-			giveUpIn(t, fixes[2], 1)
-			f.Paste(fixes[:2]...)
+			expect.Contains(t, "a dry run", f.Run(0, "recover", "--dry-run"), "create the deleted topic")
+			expect.Equal(t, "the topic exists after it", harness.TopicExists(t, f.Topics[0]), false)
+			f.Run(0, "recover", "--yes")
 			f.RequireRecords(3)
 			f.Verify(0)
 		})
@@ -330,13 +320,12 @@ func TestEventsOfADeletedTopicGoAheadOfTheParkedOnes(t *testing.T) {
 			p.Stop(t)
 
 			fixes := f.CommandsOf(f.RunProcess(1, "verify"))
-			if len(fixes) != 3 {
+			if len(fixes) != 2 {
 				t.Fatalf("verify advises %q", fixes)
 			}
-			giveUpIn(t, fixes[2], 1)
+			giveUpIn(t, fixes[1], 1)
 			expect.Lacks(t, "a dry run without the topic", f.Run(0, "recover", "--dry-run"), "--allow-reorder")
-			f.Paste(fixes[0]) // creates the topic
-			f.Paste(fixes[1])
+			f.Paste(fixes[0])
 			f.RequireRecords(20)
 			f.StartActive()
 			f.Paste(f.Problem("checkpoint.place").Commands...)

@@ -244,6 +244,7 @@ func TestCluster(t *testing.T) {
 	run("eviction during a stalled upgrade", testEvictionDuringStalledUpgrade)
 	run("drain and upgrade", testDrainAndUpgrade)
 	run("commands in pods", testCommandsInPods)
+	run("recovery of a deleted topic", testRecoveryOfADeletedTopic)
 	run("held instances", testHeldInstances)
 	run("waiting tenant", testWaitingTenantBlocksNoRollout)
 }

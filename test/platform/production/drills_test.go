@@ -1,8 +1,9 @@
 package production
 
 import (
+	"os"
+	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -14,8 +15,8 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// An operator meets three incidents while the application keeps writing, and runs only the commands that are printed.
-// Each ends with every row's event in its topic, and a quiet status.
+// An operator meets four incidents while the application keeps writing, and runs only the commands that are printed. Only
+// the move to a mirror stops the instances. Each ends with every row's event in its topic, and a quiet status and check.
 //
 //test:tier nightly=mysql
 func TestIncidentDrills(t *testing.T) {
@@ -32,10 +33,17 @@ func TestIncidentDrills(t *testing.T) {
 
 			t.Log("A mirror that lacks its end")
 			d.failOverToMirror()
-			t.Log("A wrong deploy that is rolled back")
-			d.rollBackWrongDeploy()
 			t.Log("A deleted topic")
 			d.deleteTopic()
+			d.loseLog()
+			t.Log("A deleted topic whose recovery is interrupted")
+			d.interruptRecovery()
+			t.Log("A wrong deploy that is rolled back")
+			d.rollBackWrongDeploy()
+			d.loseLog()
+			t.Log("A broker that has lost records")
+			d.loseRecords()
+			d.loseLog()
 		})
 	}
 }
@@ -48,6 +56,7 @@ type drill struct {
 
 	mayReorder    bool // the operator has agreed to that
 	maxDuplicates int
+	commands      int // entered since the first status of the incident
 }
 
 // failOverToMirror starts from the warning of `check`. The mirror's topics are in the same cluster.
@@ -85,34 +94,134 @@ func (d *drill) rollBackWrongDeploy() {
 	d.app.awaitMarked()
 
 	harness.Eventually(d.t, "the alert fires", func() bool { return d.gauge("outboxd_known_losses") == 1 })
-	findings := d.enter(1, d.printed(d.status(), "outboxd verify"))
-	d.stopAsTold(findings)
-	d.agreeToReorder(d.printed(findings, "outboxd recover"))
-	d.start()
+	d.agreeToReorder(d.findRecovery())
 	d.expectOver()
 }
 
 // deleteTopic starts from the alert OutboxdParked.
 func (d *drill) deleteTopic() {
-	d.app.startWriting()
-	harness.DeleteTopic(d.t, d.prefix+aggregateTypes[0])
-
-	harness.Eventually(d.t, "the alert fires", func() bool { return d.gauge("outboxd_parked_events") >= eventsPerSecond })
-	findings := d.enter(1, d.printed(d.status(), "outboxd verify"))
-	d.stopAsTold(findings)
-	denial := d.enter(2, d.printed(findings, "outboxd setup")) // outboxd's user may not create topics
-	d.paste(strings.ReplaceAll(d.printed(denial, "kafka-topics.sh"), "--bootstrap-server", "--command-config admin.properties --bootstrap-server"))
-	d.agreeToReorder(commandsIn(findings)[1])
-	d.start()
-
-	advice := commandsIn(d.status())
-	release := slices.IndexFunc(advice, func(command string) bool { return strings.HasPrefix(command, "outboxd parked release") })
-	if release < 0 {
-		d.t.Fatalf("the status does not advise a release: %q", advice)
-	}
-	d.enter(0, advice[release])
-	d.maxDuplicates = 2 * (d.app.writer.Committed() + eventsPerSecond) // two sessions end with events in flight
+	recovery := d.begin(d.deleteTopicAndPark(aggregateTypes[0]))
+	d.createTopicFor(recovery)
+	d.release()
 	d.expectOver()
+}
+
+// interruptRecovery ends the command twice while it waits for the topic. Neither lets a newer event get there first.
+func (d *drill) interruptRecovery() {
+	command := d.deleteTopicAndPark(aggregateTypes[1])
+	interrupted := d.begin(command)
+	d.awaitedCommand(interrupted)
+	interrupted.Signal(os.Interrupt)
+	expect.Contains(d.t, "the output after Ctrl-C", d.end(2, interrupted), "Nothing was changed")
+	d.awaitRoles()
+
+	killed := d.begin(command)
+	create := d.awaitedCommand(killed)
+	killed.Kill()
+	d.pasteAsAdministrator(create)
+	harness.Eventually(d.t, "the pair is held", func() bool { return d.active.Status()["state"] == "held" })
+	d.commands = 0
+	d.enter(0, d.printed(d.status(), "outboxd recover"))
+	d.release()
+	d.expectOver()
+}
+
+// deleteTopicAndPark returns the recovery that is advised once the topic's events are being parked.
+func (d *drill) deleteTopicAndPark(aggregateType string) string {
+	d.app.startWriting()
+	harness.DeleteTopic(d.t, d.prefix+aggregateType)
+	harness.Eventually(d.t, "the alert fires", func() bool { return d.gauge("outboxd_parked_events") >= eventsPerSecond })
+	d.maxDuplicates += 2 * (d.app.writer.Committed() + eventsPerSecond) // two sessions end with events in flight
+	return d.findRecovery()
+}
+
+// awaitedCommand returns the command that a recovery waits for an administrator to run. outboxd's user may not create topics.
+func (d *drill) awaitedCommand(recovery *harness.Process) string {
+	d.t.Helper()
+	recovery.WaitLog(d.t, "kafka-topics.sh", 0)
+	return d.printed(recovery.Log(), "kafka-topics.sh")
+}
+
+func (d *drill) createTopicFor(recovery *harness.Process) {
+	d.t.Helper()
+	d.pasteAsAdministrator(d.awaitedCommand(recovery))
+	d.end(0, recovery)
+}
+
+func (d *drill) pasteAsAdministrator(command string) {
+	d.t.Helper()
+	d.commands++
+	d.paste(strings.ReplaceAll(command, "--bootstrap-server", "--command-config admin.properties --bootstrap-server"))
+}
+
+// release follows the status, which must advise nothing else.
+func (d *drill) release() {
+	d.t.Helper()
+	d.awaitRoles()
+	d.enter(0, d.printed(d.status(), "outboxd parked release"))
+}
+
+// loseRecords starts from the alert OutboxdRowsMissing. The broker comes back without the end of a topic's files, as after
+// a power failure or an unclean election.
+func (d *drill) loseRecords() {
+	topic := d.prefix + aggregateTypes[0]
+	harness.AllowLoss(topic)
+	data := strings.TrimSpace(harness.Ctl(d.t, "data", broker))
+	segments, err := filepath.Glob(filepath.Join(data, topic+"-?", "*.log"))
+	require.NoError(d.t, "list the segments", err)
+	sizes := map[string]int64{}
+	for _, segment := range segments {
+		info, err := os.Stat(segment)
+		require.NoError(d.t, "read a segment's size", err)
+		sizes[segment] = info.Size()
+	}
+	d.app.startWriting()
+	d.app.awaitWritten(2 * eventsPerSecond)
+	d.app.awaitMarked()
+
+	harness.Ctl(d.t, "kill", broker)
+	for segment, size := range sizes {
+		require.NoError(d.t, "truncate a segment", os.Truncate(segment, size))
+	}
+	harness.Ctl(d.t, "start", broker)
+	d.app.awaitWritten(eventsPerSecond)
+	d.app.awaitMarked()
+	d.awaitRoles()
+	d.maxDuplicates += d.app.writer.Committed()
+
+	harness.Eventually(d.t, "the alert fires", func() bool { return d.gauge("outboxd_known_losses") == 1 })
+	d.agreeToReorder(d.findRecovery())
+	d.expectOver()
+}
+
+// loseLog expects the running pair to recover without an operator.
+func (d *drill) loseLog() {
+	const recovered = "recovered from a lost position"
+	recoveries := func() int { return strings.Count(d.active.Log()+d.standby.Log(), recovered) }
+	before := recoveries()
+	d.app.startWriting()
+	d.enter(0, "outboxd pause --env-file outboxd.env") // so that the log has events which are not published
+	d.app.awaitWritten(eventsPerSecond)
+	d.db.LosePosition(d.t)
+	d.enter(0, "outboxd resume --env-file outboxd.env")
+	harness.Eventually(d.t, "an instance has recovered", func() bool {
+		for _, i := range []*instance{d.active, d.standby} {
+			if status := i.Status(); status["state"] == "held" {
+				d.t.Fatalf("the recovery needs an operator: %v", status["sentence"])
+			}
+		}
+		return recoveries() > before
+	})
+	d.commands = 0
+	d.expectOver()
+}
+
+// findRecovery runs the status, and then the comparison that it advises. It returns the recovery that this prints.
+func (d *drill) findRecovery() string {
+	d.t.Helper()
+	status := d.status()
+	d.commands = 0
+	return d.printed(d.enter(1, d.printed(status, "outboxd verify")), "outboxd recover")
 }
 
 func (d *drill) start() {
@@ -155,7 +264,7 @@ func (d *drill) gauge(name string) float64 {
 
 var (
 	printedCommand = regexp.MustCompile(`(?m)^ {2,}((?:outboxd |kafka-).*)$`)
-	asksToConfirm  = regexp.MustCompile(`^outboxd (recover|purge|parked release)\b`)
+	asksToConfirm  = regexp.MustCompile(`^outboxd (recover|purge|parked release|pause|resume)\b`)
 )
 
 func commandsIn(output string) (commands []string) {
@@ -178,14 +287,28 @@ func (d *drill) printed(output, want string) string {
 // enter runs a command on the active instance's host, answers yes if it asks, and returns all that it prints.
 func (d *drill) enter(exit int, line string) string {
 	d.t.Helper()
+	return d.end(exit, d.begin(line))
+}
+
+// begin is the first half of enter.
+func (d *drill) begin(line string) *harness.Process {
+	d.t.Helper()
 	if asksToConfirm.MatchString(line) {
 		line += " --yes"
 	}
+	if !strings.HasPrefix(line, "outboxd status") {
+		d.commands++
+	}
+	d.t.Logf("$ %s", strings.TrimSpace(line))
 	env := map[string]string{"OUTBOXD_LOG_FORMAT": "console", "OUTBOXD_HTTP_ADDR": strings.TrimPrefix(d.active.HTTP, "http://")}
-	p := d.command(harness.BinaryPath(d.t), line, env)
+	return d.command(harness.BinaryPath(d.t), line, env)
+}
+
+func (d *drill) end(exit int, p *harness.Process) string {
+	d.t.Helper()
 	code := p.Wait(d.t)
 	output := p.Stdout() + p.Log()
-	d.t.Logf("$ %s\n%s", strings.TrimSpace(line), output)
+	d.t.Log(output)
 	if code != exit {
 		d.t.Fatalf("exit code %d, want %d", code, exit)
 	}
@@ -219,6 +342,8 @@ func (d *drill) agreeToReorder(command string) {
 // expectOver compares the rows with the topics once the application has paused, and expects no further advice.
 func (d *drill) expectOver() {
 	d.t.Helper()
+	expect.AtMost(d.t, "commands after the status", d.commands, 4)
+	d.awaitRoles()
 	d.app.awaitWritten(eventsPerSecond)
 	d.app.stopWriting()
 	d.app.awaitMarked()
@@ -237,4 +362,5 @@ func (d *drill) expectOver() {
 	harness.Eventually(d.t, "the status is quiet", func() bool { return d.active.Status()["headline"] == "Caught up with the database." })
 	expect.Equal(d.t, "commands in the status", len(commandsIn(d.status())), 0)
 	expect.Equal(d.t, "outboxd_known_losses", d.gauge("outboxd_known_losses"), 0)
+	d.run(d.page.Blocks(d.t, "Check", "sh")[0], nil)
 }

@@ -125,7 +125,7 @@ func (c ChildTable) disinheritSQL() string {
 
 // RescueChild says how to publish the rows that a child has received since the first start.
 func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (advice.Advice, error) {
-	thenRecover := advice.Run("Then stop every instance and run:", "outboxd recover")
+	thenRecover := advice.Run("Then run:", "outboxd recover")
 	t, parent := child.Table(), child.parent()
 	switch {
 	case !child.Foreign && child.Partition: // an unlogged partition

@@ -1,0 +1,168 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/evidence"
+)
+
+// topicPatience is how long a recovery waits for an administrator to create a topic. Nothing is published meanwhile, so
+// it ends before the alert OutboxdNoActive would fire.
+const topicPatience = 2 * time.Minute
+
+// TopicCreator creates event topics.
+type TopicCreator interface {
+	// MayCreate is false if Kafka is known to refuse that.
+	MayCreate(ctx context.Context, topic string) bool
+	// Create creates those of the topics that do not exist.
+	Create(ctx context.Context, topics []string) error
+	// Command returns the command with which an administrator creates a topic.
+	Command(topic string) string
+}
+
+// deletedTopics are the topics that once acknowledged some of the missing events, and no longer exist.
+type deletedTopics struct {
+	toCreate []string
+	toAwait  []string // outboxd may not create these
+}
+
+func (d deletedTopics) all() []string { return slices.Concat(d.toCreate, d.toAwait) }
+
+// planTopics decides about the topics that have events to publish and do not exist, and adds that to the report.
+//
+// It restores only a deleted topic. Any other name may be a mistake, in a setting or in a row.
+func (c *commandRun) planTopics(ctx context.Context, g *gap, report *Report) (deleted deletedTopics, _ error) {
+	var unknown []string
+	for _, topic := range g.missingTopics {
+		if !g.selector.Topics[topic] {
+			continue
+		}
+		mayCreate := c.Creator.MayCreate(ctx, topic)
+		wasDeleted := g.selector.AcknowledgingTopics[topic] && !c.skipsRejected(c.diagnosis)
+		switch {
+		case mayCreate && c.cfg.Kafka.CreateTopics: // the sink creates it
+		case !wasDeleted:
+			unknown = append(unknown, topic)
+		case mayCreate:
+			deleted.toCreate = append(deleted.toCreate, topic)
+			report.Changes = append(report.Changes, fmt.Sprintf("create the deleted topic %q", topic))
+		default:
+			deleted.toAwait = append(deleted.toAwait, topic)
+			report.Changes = append(report.Changes, fmt.Sprintf("wait up to %s for an administrator to create the deleted topic %q", topicPatience, topic))
+			report.TopicCommands = append(report.TopicCommands, c.Creator.Command(topic))
+		}
+	}
+
+	// The command must neither save an intent that it cannot finish, which would hold the connector, nor skip events that
+	// it was asked to publish again.
+	if len(unknown) == 0 || c.cfg.MayPark() || c.skipsRejected(c.diagnosis) {
+		return deleted, nil
+	}
+	if c.DryRun {
+		report.Doubts = append(report.Doubts, topicIsMissing(unknown))
+		return deleted, nil
+	}
+	return deleted, message.Config(fault.CodeSetupNeeded, nil, topicIsMissing(unknown), nothingChanged, rowsAreSafe,
+		advice.Run("To publish the missing events, create their topics. If an instance is running, pause it until the recovery has ended, so that no newer event gets there first:",
+			"outboxd setup --topics "+cmdline.ShellWord(strings.Join(unknown, ","))),
+		advice.Run("Then run:", c.commandWith(c.Choices)), c.adviseWithoutTopics(ctx, c.diagnosis))
+}
+
+// skipsRejected reports whether the operator has chosen to get the connector going again without the rejected events.
+func (j *job) skipsRejected(d *diagnosis) bool { return d.cannotRun() && j.cfg.OnReject == "skip" }
+
+// cannotRun reports whether the connector publishes nothing until a recovery has finished.
+func (d *diagnosis) cannotRun() bool { return d.positionFault != nil || d.resumed || !d.stored.Saved }
+
+func topicIsMissing(topics []string) string {
+	return fmt.Sprintf("topic %q does not exist, so its missing events cannot be published", topics[0])
+}
+
+// adviseWithoutTopics says how to go on if the topics are not to be created.
+func (j *job) adviseWithoutTopics(ctx context.Context, d *diagnosis) advice.Advice {
+	losses, _ := command.LoadLosses(ctx, j.Store) // it only adds to the advice
+	without := evidence.AdviseGivingUp(evidence.MissingOffers(d.state.Offers(losses, j.Today)), "")
+	if !d.cannotRun() {
+		return without
+	}
+	// One event with a senseless topic must not keep the connector down.
+	return advice.Join(without, advice.Run("To continue without those events, and without any other that is rejected, run:",
+		"OUTBOXD_ON_REJECT=skip "+j.commandWith(j.Choices)))
+}
+
+// errNoTopic ends a wait for topics.
+var errNoTopic = errors.New("nobody has created it in time")
+
+// restoreTopics makes the deleted topics exist. The intent is saved by now, so if the command dies, no instance can
+// publish a newer event to them before the missing ones.
+func (e *executor) restoreTopics(ctx context.Context) error {
+	cause := e.createOrAwaitTopics(ctx)
+	if cause == nil {
+		return nil
+	}
+	d, topics := e.gap.diagnosis, e.deleted.all()
+	// A connector that is down must not stay down for one topic, if its events can wait in the dead-letter topic.
+	if d.cannotRun() && e.cfg.MayPark() && e.gap.selector.Ahead == 0 && ctx.Err() == nil {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), command.LoadTimeout) // also after Ctrl-C
+	defer cancel()
+	outcome := advice.Detail("Nothing is published until the recovery has finished.")
+	// While none of the topics exists, no event can overtake a missing one. The connector can then go on as before.
+	if absent, err := e.absent(ctx, topics); !d.cannotRun() && err == nil && len(absent) == len(topics) {
+		if err := e.save(ctx, e.loaded); err != nil {
+			return errors.Join(cause, err)
+		}
+		e.undone = true
+		outcome = nothingChanged
+	}
+	var ownFix advice.Advice
+	if f := fault.As(cause); f != nil {
+		ownFix = message.Fix(f)
+	}
+	return message.Config(fault.CodeSetupNeeded, cause, topicIsMissing(topics), outcome, rowsAreSafe, ownFix,
+		advice.Run("Create no topic until this command asks for it, or newer events may get there first:", e.commandWith(e.Choices)),
+		e.adviseWithoutTopics(ctx, d))
+}
+
+func (e *executor) createOrAwaitTopics(ctx context.Context) error {
+	if len(e.deleted.toCreate) > 0 {
+		if err := e.Creator.Create(ctx, e.deleted.toCreate); err != nil {
+			return err
+		}
+	}
+	if len(e.deleted.toAwait) == 0 {
+		return nil
+	}
+
+	e.AwaitsTopics(advice.Run(
+		fmt.Sprintf("Publishing is paused, and outboxd may not create topics. Within %s, have an administrator run this, with the earlier partitions and retention if they were different:", topicPatience),
+		e.report.TopicCommands...))
+	waiting, cancel := context.WithTimeout(ctx, topicPatience)
+	defer cancel()
+	for retry.Sleep(waiting, command.PollInterval) == nil {
+		if absent, err := e.absent(waiting, e.deleted.toAwait); err == nil && len(absent) == 0 {
+			return nil
+		}
+	}
+	return cmp.Or(ctx.Err(), errNoTopic)
+}
+
+// absent returns those of the topics that do not exist.
+func (e *executor) absent(ctx context.Context, topics []string) ([]string, error) {
+	existing, err := e.Kafka.Topics(ctx)
+	return slices.DeleteFunc(slices.Clone(topics), func(topic string) bool { return slices.Contains(existing, topic) }), err
+}
