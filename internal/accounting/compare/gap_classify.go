@@ -34,15 +34,15 @@ func seriesOf(key topicKey, table int64, inLog bool) series {
 // ranks holds a rank for each series, such as the highest delivered one.
 type ranks map[series]int64
 
-func (last ranks) raise(s series, rank int64) {
-	if highest, ok := last[s]; !ok || rank > highest {
-		last[s] = rank
+func (r ranks) raise(s series, rank int64) {
+	if highest, ok := r[s]; !ok || rank > highest {
+		r[s] = rank
 	}
 }
 
-func (first ranks) lower(s series, rank int64) {
-	if lowest, ok := first[s]; !ok || rank < lowest {
-		first[s] = rank
+func (r ranks) lower(s series, rank int64) {
+	if lowest, ok := r[s]; !ok || rank < lowest {
+		r[s] = rank
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"io"
 	"net"
+	"slices"
 	"testing"
 
 	"github.com/IBM/sarama"
@@ -31,7 +32,7 @@ func firstRequests(t *testing.T) (address string, ids <-chan string) {
 			_, _ = io.ReadFull(c, size)
 			rest := make([]byte, binary.BigEndian.Uint32(size))
 			if n, _ := io.ReadFull(c, rest); n > 0 {
-				seen <- clientIDOf(append(size, rest...))
+				seen <- clientIDOf(slices.Concat(size, rest))
 			}
 			_ = c.Close()
 		}

@@ -362,5 +362,11 @@ func (d *drill) expectOver() {
 	harness.Eventually(d.t, "the status is quiet", func() bool { return d.active.Status()["headline"] == "Caught up with the database." })
 	expect.Equal(d.t, "commands in the status", len(commandsIn(d.status())), 0)
 	expect.Equal(d.t, "outboxd_known_losses", d.gauge("outboxd_known_losses"), 0)
-	d.run(d.page.Blocks(d.t, "Check", "sh")[0], nil)
+	var results string
+	harness.Eventually(d.t, "check has got its answers", func() bool { // a restarted broker may still be electing leaders
+		results = d.enter(0, d.page.Blocks(d.t, "Check", "sh")[0])
+		return !strings.Contains(results, "Run `outboxd check` again")
+	})
+	expect.Lacks(d.t, "the results of check", results, "WARN")
+	d.commands = 0
 }
