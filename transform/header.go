@@ -161,7 +161,7 @@ func (p *plan) addHeader(h boundHeader, variable string, errs *problems) {
 		}
 		if h.column < 0 || other.column != h.column {
 			errs.add(fmt.Sprintf("table %s would have two headers %q", p.name, h.name),
-				advice.Do("Give one of them a different alias in %s.", p.variable(variable)))
+				advice.Do("Give one of them a different name or alias in %s.", p.variable(variable)))
 		}
 		return
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 )
@@ -80,6 +81,7 @@ func (p *process) recover(ctx context.Context, o recovery.Options) error {
 	o.Reason = p.reason
 	o.Yes = p.yes
 	o.Progress = bar.update
+	o.HolderDiffers = check.HolderDiffers
 	o.Confirm = func(plan *recovery.Report) error {
 		bar.finish()
 		if p.yes { // the plan is printed with the result
@@ -111,6 +113,9 @@ func (p *process) recover(ctx context.Context, o recovery.Options) error {
 	}
 	if report.Needed && !planShown {
 		text += recoveryPlanText(report)
+	}
+	if report.Position != "" {
+		text += message.Format(report.Afterwards.Steps)
 	}
 	return errors.Join(err, p.printResult(report, text))
 }
@@ -183,7 +188,7 @@ func recoveryPlanText(r *recovery.Report) string {
 		row("have ready", "%s", command)
 	}
 	if r.Pause > 0 {
-		row("pause", "publishing pauses for about %s to compare again, and then until the missing events are out", max(r.Pause.Round(time.Second), time.Second))
+		row("pause", "publishing pauses while the instance drains, for about %s to compare again, and until the missing events are out", max(r.Pause.Round(time.Second), time.Second))
 	}
 	return b.String()
 }

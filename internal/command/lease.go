@@ -45,7 +45,7 @@ func AcquireLease(ctx context.Context, db Leaser, patience time.Duration) (sourc
 	lease, err := db.Acquire(acquireCtx, onWaiting)
 	if err != nil && errors.Is(context.Cause(acquireCtx), errLeaseHeld) {
 		const fix = "Stop every instance first, or a standby takes over. If this one is held, just try again: it releases the lease between retries."
-		return nil, fault.Config(fault.CodeLeaseHeld, fix, nil, "an instance is active (%s)", holder)
+		return nil, fault.Config(fault.CodeLeaseHeld, fix, nil, "an instance is active: %s", holder)
 	}
 	if err != nil {
 		return nil, DatabaseError(fmt.Errorf("acquire the lease: %w", err))

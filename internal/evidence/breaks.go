@@ -282,3 +282,17 @@ func (l *Losses) giveUpBreak(b *topicBreak) {
 	consent.GivenUp, consent.Others = true, nil
 	l.stored.Breaks = append(l.stored.Breaks, consent)
 }
+
+// KnownPartitions returns how many partitions a topic is known to have had, which is as many as it has acknowledged events
+// for, or 0.
+func (s *State) KnownPartitions(topic string) (n int32) {
+	if t := s.offsets.ends.Topic(topic); t != nil {
+		n = int32(len(t.Ends))
+	}
+	if b := s.offsets.breakIn(topic); b != nil {
+		for partition := range b.Short {
+			n = max(n, partition+1)
+		}
+	}
+	return n
+}

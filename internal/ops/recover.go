@@ -167,13 +167,23 @@ func (c topicCreator) MayCreate(ctx context.Context, topic string) bool {
 	return !c.parts.Cluster().CreationDenied(ctx, topic)
 }
 
-func (c topicCreator) Create(ctx context.Context, topics []string) error {
-	_, _, err := kafka.CreateTopics(ctx, c.parts.SinkConfig(), topics)
+func (c topicCreator) Create(ctx context.Context, t recovery.Topic) error {
+	_, _, err := kafka.CreateTopics(ctx, c.configFor(t), []string{t.Name})
 	return command.BrokersError(err)
 }
 
-func (c topicCreator) Command(topic string) string {
-	return kafka.CreateCommand(c.parts.SinkConfig(), topic)
+func (c topicCreator) Command(t recovery.Topic) string {
+	return kafka.CreateCommand(c.configFor(t), t.Name)
+}
+
+func (c topicCreator) AlterCommand(topic, setting string) string {
+	return kafka.AlterCommand(c.parts.SinkConfig(), topic, setting)
+}
+
+func (c topicCreator) configFor(t recovery.Topic) kafka.Config {
+	cfg := c.parts.SinkConfig()
+	cfg.TopicPartitions = t.Partitions
+	return cfg
 }
 
 func fenceProducer(ctx context.Context, p *wiring.Parts, log *zap.Logger) error {

@@ -224,9 +224,9 @@ func (c Config) reject(cause error, m *sink.Message) error {
 }
 
 func (c Config) missingTopicFix(topic string) advice.Advice {
-	text := "Restart outboxd with OUTBOXD_KAFKA_CREATE_TOPICS=true, or create it with:"
+	text := "Only if the topic is new, restart outboxd with OUTBOXD_KAFKA_CREATE_TOPICS=true, or create it with:"
 	if c.CreateTopics {
-		text = "To create it, run:"
+		text = "Only if the topic is new, create it with:"
 	}
 	return advice.Join(message.DeletedTopicFix, advice.Run(text, CreateCommand(c, topic)))
 }

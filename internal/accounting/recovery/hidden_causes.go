@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -38,8 +39,10 @@ func (c *commandRun) causeInKafka(ctx context.Context) (string, error) {
 		return "", err
 	}
 	var awaited []string
+	wasAbsent := false // that topic may have been deleted while 0.8.0 was active, which keeps no ends
 	for _, entry := range c.diagnosis.stored.Checkpoint.Parked {
 		awaited = append(awaited, entry.Topic)
+		wasAbsent = wasAbsent || entry.Reason == sink.ReasonUnknownTopic
 	}
 	topicIsDeleted, err := c.findBreaks(ctx, c.diagnosis.state, awaited)
 	if err != nil {
@@ -54,7 +57,7 @@ func (c *commandRun) causeInKafka(ctx context.Context) (string, error) {
 		c.knownMissing = true
 		return c.verifiedCause, nil
 	}
-	if len(offers) == 0 && !topicIsDeleted {
+	if len(offers) == 0 && !topicIsDeleted && !wasAbsent {
 		if moves, err := c.isMove(ctx); err != nil || !moves {
 			return "", err
 		}

@@ -75,10 +75,14 @@ func (j *job) underLease(ctx context.Context, patience time.Duration, steps func
 func (c *commandRun) underBorrowedLease(ctx context.Context) error {
 	patience := command.LeasePatience
 	ifHeld := advice.Join(
-		advice.Detail("It was asked to lend the lease, and has not."),
+		advice.Detail("It has kept or taken the lease, although this command has asked for that."),
 		advice.Do("If `outboxd status` shows a recovery, wait until that has ended."),
 		advice.Do("Otherwise stop every instance. One of 0.8.0 or earlier does not lend its lease, nor does one on another node of a multi-primary cluster."))
-	if sign := c.signOfOtherSettings(ctx); sign != "" {
+	sign, err := c.signOfOtherSettings(ctx)
+	if err != nil {
+		return command.DatabaseError(err)
+	}
+	if sign != "" {
 		ifHeld = advice.Join(advice.Detail("It was not asked to lend the lease, because %s.", sign),
 			advice.Do("Check that this command has that instance's settings. If you mean to change them, stop every instance."))
 	} else {
@@ -86,7 +90,7 @@ func (c *commandRun) underBorrowedLease(ctx context.Context) error {
 		c.onWaiting = func(holder string) { c.log.Info("asking for the lease", zap.String("holder", holder)) }
 		patience += c.cfg.DrainTimeout
 	}
-	err := c.underLease(ctx, patience, c.diagnoseAndFill)
+	err = c.underLease(ctx, patience, c.diagnoseAndFill)
 	if fault.Is(err, fault.CodeLeaseHeld) {
 		message.SetFix(fault.As(err), nothingChanged, ifHeld, advice.Run("Then run:", c.commandWith(c.Choices)))
 	}
@@ -94,19 +98,26 @@ func (c *commandRun) underBorrowedLease(ctx context.Context) error {
 }
 
 // signOfOtherSettings says why an instance that keeps the lease seems to have other settings than this command, or returns
-// "". The recovery could then move that instance's slot, or publish to topics that it does not use. An operator who has
-// paused the connector has taken the same step as one who has stopped it.
-func (c *commandRun) signOfOtherSettings(ctx context.Context) string {
+// "". The recovery could then move that instance's slot, or publish other records than it does.
+func (c *commandRun) signOfOtherSettings(ctx context.Context) (string, error) {
+	if c.HolderDiffers != nil {
+		switch settings, err := c.HolderDiffers(ctx, c.cfg, c.Capabilities.HeldLabels); {
+		case err != nil:
+			return "", err
+		case settings != "":
+			return "it differs from this command in " + settings, nil
+		}
+	}
 	d := c.diagnosis
-	if d.stored.Checkpoint.Paused != nil || d.resumed {
-		return ""
+	if d.stored.Checkpoint.Paused != nil || d.resumed { // no instance is using the checkpoint, so that says nothing about one
+		return "", nil
 	}
 	isLost := d.positionFault != nil && tenant.InterruptionIn(d.positionFault) == nil
 	if (isLost || !d.stored.Saved) && c.IsPublishing(ctx) {
-		return fmt.Sprintf("it is reading the log, although it could not start from the checkpoint in %s", c.cfg.Checkpoint)
+		return fmt.Sprintf("it is reading the log, although it could not start from the checkpoint in %s", c.cfg.Checkpoint), nil
 	}
 	if moves, _ := c.isMove(ctx); moves { // the comparison reports a database that has failed
-		return "this command has another cluster, topic or key than the connector has last used"
+		return "this command has another cluster, topic or key than the connector has last used", nil
 	}
-	return ""
+	return "", nil
 }

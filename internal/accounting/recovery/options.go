@@ -8,6 +8,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
@@ -23,6 +24,8 @@ type Options struct {
 
 	// Confirm is called with the plan before anything is changed. An error ends the recovery.
 	Confirm func(*Report) error
+	// HolderDiffers is check.HolderDiffers. It may be nil.
+	HolderDiffers func(context.Context, *config.Config, capability.HeldLabels) (string, error)
 	// AwaitsTopics is called when the command begins to wait for someone to create topics.
 	AwaitsTopics func(advice.Advice)
 	Progress     func(what string, done, total int64)

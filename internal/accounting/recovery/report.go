@@ -33,6 +33,9 @@ type Report struct {
 	// TopicCommands create the topics that the recovery will wait for.
 	TopicCommands []string `json:"-"`
 
+	// Afterwards is what is left for the operator to do once the plan is carried out.
+	Afterwards advice.Advice `json:"-"`
+
 	ParkedEvents int `json:"-"` // in those entries
 	// TopicsCompared means that the result of no recovery being needed rests on a comparison with Kafka.
 	TopicsCompared bool `json:"-"`

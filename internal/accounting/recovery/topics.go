@@ -26,19 +26,40 @@ const topicPatience = 2 * time.Minute
 type TopicCreator interface {
 	// MayCreate is false if Kafka is known to refuse that.
 	MayCreate(ctx context.Context, topic string) bool
-	// Create creates those of the topics that do not exist.
-	Create(ctx context.Context, topics []string) error
-	// Command returns the command with which an administrator creates a topic.
-	Command(topic string) string
+	// Create creates a topic, unless it exists.
+	Create(context.Context, Topic) error
+	// Command returns the command with which an administrator does the same.
+	Command(Topic) string
+	// AlterCommand returns the command that changes a topic's setting, given as NAME=VALUE.
+	AlterCommand(topic, setting string) string
+}
+
+// Topic is one to create.
+type Topic struct {
+	Name       string
+	Partitions int32 // -1 is the brokers' default
+}
+
+func (t Topic) String() string {
+	if t.Partitions < 0 {
+		return fmt.Sprintf("%q with the brokers' default partitions", t.Name)
+	}
+	return fmt.Sprintf("%q with %d partitions", t.Name, t.Partitions)
 }
 
 // deletedTopics are the topics that once acknowledged some of the missing events, and no longer exist.
 type deletedTopics struct {
-	toCreate []string
+	toCreate []Topic
 	toAwait  []string // outboxd may not create these
 }
 
-func (d deletedTopics) all() []string { return slices.Concat(d.toCreate, d.toAwait) }
+func (d deletedTopics) all() []string {
+	names := slices.Clone(d.toAwait)
+	for _, t := range d.toCreate {
+		names = append(names, t.Name)
+	}
+	return names
+}
 
 // planTopics decides about the topics that have events to publish and do not exist, and adds that to the report.
 //
@@ -51,17 +72,24 @@ func (c *commandRun) planTopics(ctx context.Context, g *gap, report *Report) (de
 		}
 		mayCreate := c.Creator.MayCreate(ctx, topic)
 		wasDeleted := g.selector.AcknowledgingTopics[topic] && !c.skipsRejected(c.diagnosis)
+		restored := Topic{topic, int32(c.cfg.Kafka.TopicPartitions)}
+		if known := c.diagnosis.state.KnownPartitions(topic); known > 0 {
+			restored.Partitions = max(restored.Partitions, known)
+		}
 		switch {
-		case mayCreate && c.cfg.Kafka.CreateTopics: // the sink creates it
+		case mayCreate && !wasDeleted && c.cfg.Kafka.CreateTopics: // the sink creates it
 		case !wasDeleted:
 			unknown = append(unknown, topic)
 		case mayCreate:
-			deleted.toCreate = append(deleted.toCreate, topic)
-			report.Changes = append(report.Changes, fmt.Sprintf("create the deleted topic %q", topic))
+			deleted.toCreate = append(deleted.toCreate, restored)
+			report.Changes = append(report.Changes, fmt.Sprintf("create the deleted topic %s, the default retention and no compaction", restored))
+			report.Afterwards = advice.Join(report.Afterwards, advice.Run(
+				fmt.Sprintf("outboxd cannot know the earlier settings of topic %q. If it had any of its own, such as retention.ms or cleanup.policy, restore them now:", topic),
+				c.Creator.AlterCommand(topic, "NAME=VALUE")))
 		default:
 			deleted.toAwait = append(deleted.toAwait, topic)
 			report.Changes = append(report.Changes, fmt.Sprintf("wait up to %s for an administrator to create the deleted topic %q", topicPatience, topic))
-			report.TopicCommands = append(report.TopicCommands, c.Creator.Command(topic))
+			report.TopicCommands = append(report.TopicCommands, c.Creator.Command(restored))
 		}
 	}
 
@@ -75,7 +103,8 @@ func (c *commandRun) planTopics(ctx context.Context, g *gap, report *Report) (de
 		return deleted, nil
 	}
 	return deleted, message.Config(fault.CodeSetupNeeded, nil, topicIsMissing(unknown), nothingChanged, rowsAreSafe,
-		advice.Run("To publish the missing events, create their topics. If an instance is running, pause it until the recovery has ended, so that no newer event gets there first:",
+		advice.Do("If an instance is publishing, first pause it, and resume it after the recovery. Otherwise newer events may get to the topic first."),
+		advice.Run("To publish the missing events, create their topics:",
 			"outboxd setup --topics "+cmdline.ShellWord(strings.Join(unknown, ","))),
 		advice.Run("Then run:", c.commandWith(c.Choices)), c.adviseWithoutTopics(ctx, c.diagnosis))
 }
@@ -134,13 +163,13 @@ func (e *executor) restoreTopics(ctx context.Context) error {
 		ownFix = message.Fix(f)
 	}
 	return message.Config(fault.CodeSetupNeeded, cause, topicIsMissing(topics), outcome, rowsAreSafe, ownFix,
-		advice.Run("Create no topic until this command asks for it, or newer events may get there first:", e.commandWith(e.Choices)),
+		advice.Run("Do not create the topic beforehand, or newer events may get there first. To try again, run:", e.commandWith(e.Choices)),
 		e.adviseWithoutTopics(ctx, d))
 }
 
 func (e *executor) createOrAwaitTopics(ctx context.Context) error {
-	if len(e.deleted.toCreate) > 0 {
-		if err := e.Creator.Create(ctx, e.deleted.toCreate); err != nil {
+	for _, topic := range e.deleted.toCreate {
+		if err := e.Creator.Create(ctx, topic); err != nil {
 			return err
 		}
 	}
@@ -149,7 +178,7 @@ func (e *executor) createOrAwaitTopics(ctx context.Context) error {
 	}
 
 	e.AwaitsTopics(advice.Run(
-		fmt.Sprintf("Publishing is paused, and outboxd may not create topics. Within %s, have an administrator run this, with the earlier partitions and retention if they were different:", topicPatience),
+		fmt.Sprintf("Publishing is paused, and outboxd may not create topics. Within %s, have an administrator run this, adding any settings that the topic had of its own:", topicPatience),
 		e.report.TopicCommands...))
 	waiting, cancel := context.WithTimeout(ctx, topicPatience)
 	defer cancel()

@@ -18,7 +18,7 @@ const leaveOutFlag = " --accept-gap 'rows of a copied table'"
 func LeaveOutCopyFix() advice.Advice {
 	const daysAhead = 3
 	since := time.Now().UTC().AddDate(0, 0, daysAhead).Format(time.DateOnly)
-	return advice.Run("If the table was replaced by a copy whose rows must not be published, as in a refresh of staging, run this command instead. It publishes no row from any table, so it also gives up the other events that neither Kafka nor the log has. If the table has no creation time, delete the copied rows first:",
+	return advice.Run("The table may have been replaced by a copy whose rows must not be published, as in a refresh of staging. Leaving them out also gives up any other event that neither Kafka nor the log has, and without a creation time you must delete them first. Only in that case, run this recovery:",
 		"outboxd recover --since "+since+leaveOutFlag)
 }
 

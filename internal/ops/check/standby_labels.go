@@ -1,11 +1,13 @@
 package check
 
 import (
+	"context"
 	"fmt"
 	"slices"
 
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 )
@@ -15,6 +17,8 @@ const (
 	anyLabel = "settings"
 	// anyFormatLabel is shown by every instance that has a formatLabel. Release 0.5.0 has none.
 	anyFormatLabel = "format"
+	// lenderLabel is shown by every instance that lends its lease, and so has the labels of publishingLabels.
+	lenderLabel = "lends the lease"
 )
 
 // LeaseLabels returns the labels by which a standby recognizes the settings that it shares with the active instance;
@@ -23,7 +27,10 @@ const (
 // Two releases must spell a label alike, or an upgrade counts as a change of those settings. Some labels print
 // whole structs, so a new field of those, like any new setting, must go into a new label.
 func LeaseLabels(c *config.Config) []string {
-	labels := []string{anyLabel, anyFormatLabel, sourceLabel(c), recordsLabel(c), formatLabel(c), stateLabel(c), deadLetterLabel(c)}
+	labels := []string{anyLabel, anyFormatLabel, lenderLabel, sourceLabel(c), stateLabel(c), deadLetterLabel(c)}
+	for _, group := range publishingLabels(c) {
+		labels = append(labels, group.label)
+	}
 	if principal, known := principalLabel(c); known {
 		labels = append(labels, principal)
 	}
@@ -32,6 +39,40 @@ func LeaseLabels(c *config.Config) []string {
 	}
 	slices.Sort(labels)
 	return slices.Compact(labels)
+}
+
+type namedLabel struct{ label, settings string }
+
+// publishingLabels have the settings that a recovery must share with the active instance, so that its events are like
+// that one's. They have no address of a broker, which may differ between hosts.
+func publishingLabels(c *config.Config) []namedLabel {
+	tables := make([]string, len(c.Tables))
+	for i, t := range c.Tables {
+		tables[i] = t.String()
+	}
+	slices.Sort(tables)
+	return []namedLabel{
+		{fmt.Sprintln("tables", tables), "OUTBOXD_TABLES"},
+		{fmt.Sprintln("partitioner", c.Kafka.Partitioner), "OUTBOXD_KAFKA_PARTITIONER"},
+		{fmt.Sprintln("delivery", c.Delivery, c.Parks(), c.DeadLetterTopic), "OUTBOXD_DELIVERY, OUTBOXD_ON_REJECT or OUTBOXD_DEAD_LETTER_TOPIC"},
+		{recordsLabel(c), "the records' columns, filter, formats or size"},
+		{formatLabel(c), "the records' headers or values"},
+	}
+}
+
+// HolderDiffers names the settings with which the holder of the lease publishes other records than c would, or returns "".
+// It is also "" if the holder does not tell.
+func HolderDiffers(ctx context.Context, c *config.Config, heldLabels capability.HeldLabels) (string, error) {
+	held, err := heldLabels(ctx, LeaseLabels(c))
+	if !slices.Contains(held, lenderLabel) {
+		return "", err
+	}
+	for _, group := range publishingLabels(c) {
+		if !slices.Contains(held, group.label) {
+			return group.settings, nil
+		}
+	}
+	return "", nil
 }
 
 // sourceLabel has the settings that decide whose privileges apply in the database.

@@ -156,7 +156,12 @@ func TestCommandWithOtherSettingsDoesNotBorrowTheLease(t *testing.T) {
 	p := f.StartActive()
 	otherHost := f.CommandWithArgs("recover", "--accept-gap", "lost", "--yes")
 	otherHost.Dir = t.TempDir() // which lacks the checkpoint's file
+	recoverWith := func(setting string) *harness.Process {
+		return harness.Start(t, f.CopyWith(setting).CommandWithArgs("recover", "--all-missing", "--yes"))
+	}
 	commands := map[string]*harness.Process{
+		"OUTBOXD_KAFKA_PARTITIONER":           recoverWith("OUTBOXD_KAFKA_PARTITIONER=crc32"),
+		"the records' columns":                recoverWith("OUTBOXD_COLUMN_PLACEMENT=team:header=shop"),
 		"another cluster, topic or key":       harness.Start(t, f.withOtherTopic().CommandWithArgs("recover", "--all-missing", "--yes")),
 		"could not start from the checkpoint": harness.Start(t, otherHost),
 	}

@@ -1,8 +1,10 @@
 package accounting
 
 import (
+	"maps"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -290,11 +292,37 @@ func TestRecoveryRestoresADeletedTopic(t *testing.T) {
 
 			expect.Contains(t, "a dry run", f.Run(0, "recover", "--dry-run"), "create the deleted topic")
 			expect.Equal(t, "the topic exists after it", harness.TopicExists(t, f.Topics[0]), false)
-			f.Run(0, "recover", "--yes")
+			expect.Contains(t, "recover", f.Run(0, "recover", "--yes"), "kafka-configs.sh")
 			f.RequireRecords(3)
 			f.Verify(0)
 		})
 	}
+}
+
+func TestRestoredTopicHasItsEarlierPartitions(t *testing.T) {
+	t.Parallel()
+	const partitions = 11
+	f := purging{Fixture: e2e.NewFixture(t, e2e.On("mysql"))}
+	f.Topics = f.Topics[:1]
+	f.CreateTopic(f.Topics[0], partitions, nil)
+	p := f.StartActive()
+	for i := range 100 {
+		f.CommitOld(strconv.Itoa(i), 1)
+	}
+	harness.Eventually(t, "the events are published", func() bool { return harness.Retained(t, f.Topics[0]) == 100 })
+	p.Stop(t)
+	placement := func() map[string]int32 {
+		byKey := map[string]int32{}
+		for _, r := range harness.Records(t, f.Topics[0]) {
+			byKey[string(r.Key)] = r.Partition
+		}
+		return byKey
+	}
+	before := placement()
+	harness.DeleteTopic(t, f.Topics[0])
+
+	expect.Contains(t, "recover", f.Run(0, "recover", "--yes"), "with 11 partitions")
+	expect.Equal(t, "each key has its earlier partition", maps.Equal(placement(), before), true)
 }
 
 func TestEventsOfADeletedTopicGoAheadOfTheParkedOnes(t *testing.T) {
@@ -325,6 +353,9 @@ func TestEventsOfADeletedTopicGoAheadOfTheParkedOnes(t *testing.T) {
 			}
 			giveUpIn(t, fixes[1], 1)
 			expect.Lacks(t, "a dry run without the topic", f.Run(0, "recover", "--dry-run"), "--allow-reorder")
+			if newer == "b" { // as after a save by 0.8.0
+				f.RemoveOffsets()
+			}
 			f.Paste(fixes[0])
 			f.RequireRecords(20)
 			f.StartActive()

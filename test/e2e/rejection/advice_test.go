@@ -37,7 +37,7 @@ func TestAdviceForParkedEventsFollowsTheirDeletedTopic(t *testing.T) {
 
 	p.Stop(t)
 	f.Run(0, "recover", "--yes")
-	p = f.StartActive()
+	f.StartActive()
 	expect.Equal(t, "commands after the recovery", advised(), "outboxd parked release --all")
 	for _, args := range [][]string{{"parked", "list"}, {"parked", "show", f.Topics[0]}} {
 		printed := e2e.PastedLines(f.Run(0, args...))

@@ -60,8 +60,7 @@ func testRecoveryOfADeletedTopic(t *testing.T, n namespace) {
 	status, _ = r.exec(t, active.name(), "status")
 	expect.Lacks(t, "the status in the end", status, "  outboxd ")
 	results, _ := r.exec(t, active.name(), "check")
-	t.Log(results)
-	expect.Lacks(t, "check in the end", results, "outboxd verify")
+	expect.Lacks(t, "check in the end", strings.ReplaceAll(results, "WARN pg.wal_limit", ""), "WARN") // the server has no limit
 	r.pods(t)
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
@@ -180,6 +181,9 @@ func (m *Manager) request(ctx context.Context, operation string, send func(*sara
 			fix = advice.Join(
 				advice.Run("Check that the partitions of the last transaction have enough in-sync replicas. To list them, run:", describe),
 				advice.Do("Publishing resumes automatically."))
+		}
+		if errors.Is(err, sarama.ErrUnknownTopicOrPartition) { // of a topic that the transaction is to write
+			fix = message.DeletedTopicFix
 		}
 		if time.Since(start) >= reportAfter {
 			m.reportCoordinator(address, operation, err, fix)
