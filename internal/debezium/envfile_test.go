@@ -24,7 +24,9 @@ func TestEveryReaderOfTheEnvFileGetsTheRoute(t *testing.T) {
 	expect.Lacks(t, "env file", file, "kustomize")
 
 	// Compose expands references and systemd removes backslashes, each as a shell does.
-	shell, err := exec.CommandContext(t.Context(), "sh", "-ac", file+"\nenv").Output()
+	cmd := exec.CommandContext(t.Context(), "sh", "-ac", file+"\nenv")
+	cmd.Env = []string{} // the test runner has variables with outboxd's prefix
+	shell, err := cmd.Output()
 	require.NoError(t, "shell", err)
 	own, _, err := config.ParseEnvFile(strings.NewReader(file))
 	require.NoError(t, "--env-file", err)
