@@ -261,7 +261,7 @@ func TestRowsOfADeletedTopicGoOnlyOnceItIsGivenUp(t *testing.T) {
 		f.RequireRows("outbox", e2e.RowCounts{"lost": 2})
 
 		e2e.RequireText(t, e2e.PastedLines(f.Run(1, "purge", "--older-than", "1d", "--yes"))[0], "outboxd verify", true)
-		f.Paste(f.CommandsOf(f.RunProcess(1, "verify"))[:2]...) // they create the topic, and recover
+		f.Paste(f.CommandsOf(f.RunProcess(1, "verify"))[0])
 		f.RequireRecords(2)
 	})
 }

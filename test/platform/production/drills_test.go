@@ -179,10 +179,15 @@ func (d *drill) loseRecords() {
 	d.app.awaitWritten(2 * eventsPerSecond)
 	d.app.awaitMarked()
 
-	harness.Ctl(d.t, "kill", broker)
+	harness.Ctl(d.t, "stop", broker)
 	for segment, size := range sizes {
 		require.NoError(d.t, "truncate a segment", os.Truncate(segment, size))
 	}
+	for _, name := range []string{".kafka_cleanshutdown", "recovery-point-offset-checkpoint"} { // so that it rebuilds its indexes
+		require.NoError(d.t, "remove "+name, os.Remove(filepath.Join(data, name)))
+	}
+	// A restarted broker otherwise gets a short session, and loses its leaderships whenever the machine is busy.
+	harness.Setenv(d.t, "OUTBOXD_TEST_KAFKA_SETTINGS", "broker.session.timeout.ms=120000")
 	harness.Ctl(d.t, "start", broker)
 	d.app.awaitWritten(eventsPerSecond)
 	d.app.awaitMarked()
@@ -362,11 +367,5 @@ func (d *drill) expectOver() {
 	harness.Eventually(d.t, "the status is quiet", func() bool { return d.active.Status()["headline"] == "Caught up with the database." })
 	expect.Equal(d.t, "commands in the status", len(commandsIn(d.status())), 0)
 	expect.Equal(d.t, "outboxd_known_losses", d.gauge("outboxd_known_losses"), 0)
-	var results string
-	harness.Eventually(d.t, "check has got its answers", func() bool { // a restarted broker may still be electing leaders
-		results = d.enter(0, d.page.Blocks(d.t, "Check", "sh")[0])
-		return !strings.Contains(results, "Run `outboxd check` again")
-	})
-	expect.Lacks(d.t, "the results of check", results, "WARN")
-	d.commands = 0
+	d.run(d.page.Blocks(d.t, "Check", "sh")[0], nil)
 }
