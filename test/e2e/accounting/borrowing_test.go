@@ -56,6 +56,8 @@ func (r runningPair) finish() {
 }
 
 // The operator previews the plan and confirms it, while the application keeps writing and the instance parks its events.
+//
+//test:tier nightly=mariadb
 func TestRecoverRestoresADeletedTopicBesideAPair(t *testing.T) {
 	variants := e2e.WithSharedCheckpoint("postgres", "mysql", "mariadb")
 	e2e.EachAlternatingMode(t, 0, variants, func(t *testing.T, fixture *e2e.Fixture) {
@@ -127,6 +129,8 @@ func TestPairContinuesAfterTheBorrowerHasFrozenOrDied(t *testing.T) {
 }
 
 // Pausing before the rollback keeps new events from overtaking those that went astray.
+//
+//test:tier nightly=mysql
 func TestPausedPairLendsTheLeaseAndStaysPaused(t *testing.T) {
 	e2e.EachAlternatingMode(t, 1, e2e.WithSharedCheckpoint("postgres", "mysql"), func(t *testing.T, fixture *e2e.Fixture) {
 		f := withOneTopic(fixture)

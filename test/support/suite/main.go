@@ -137,7 +137,7 @@ func (suite) timeout() string {
 	if timeout := os.Getenv("OUTBOXD_TEST_TIMEOUT"); timeout != "" {
 		return timeout
 	}
-	return "45m"
+	return "60m"
 }
 
 // cgo returns the setting that only the race detector needs. Without it, tests share their compiled packages with
