@@ -93,7 +93,7 @@ func NewRowComparer(c *config.Config, topics collect.Topics) *RowComparer {
 	}
 }
 
-// Reset discards all that earlier calls have learned about the topics. A recovery may have filled one anew since, and
+// Reset discards all that earlier calls have learned about the topics. A recovery may since have recreated a topic, or
 // published the rows that were missing.
 func (c *RowComparer) Reset() {
 	c.Forget()

@@ -32,7 +32,8 @@ func (c *commandRun) findHiddenCause(ctx context.Context) (string, error) {
 }
 
 // causeInKafka is findHiddenCause for the rows that were read, but whose events Kafka lacks. Finding those takes a whole
-// comparison, so it makes one only for a move or a deleted topic. If events are known to be missing, the recovery's own comparison will do.
+// comparison, so it makes one only for a move or a deleted topic. If events are known to be missing, the recovery's own
+// comparison will do.
 func (c *commandRun) causeInKafka(ctx context.Context) (string, error) {
 	losses, err := command.LoadLosses(ctx, c.Store)
 	if err != nil {

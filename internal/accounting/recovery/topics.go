@@ -18,8 +18,8 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 )
 
-// topicPatience is how long a recovery waits for an administrator to create a topic. Nothing is published meanwhile, so
-// it ends before the alert OutboxdNoActive would fire.
+// topicPatience is how long a recovery waits for an administrator to create a topic. It is a choice between the time that a
+// person needs, and the delay of all other events, none of which is published meanwhile.
 const topicPatience = 2 * time.Minute
 
 // TopicCreator creates event topics.
