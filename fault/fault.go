@@ -3,13 +3,14 @@
 // outboxd uses plain wrapped errors for temporary failures, such as a lost connection, and retries them indefinitely.
 // An *Error is unrecoverable without help. It normally ends the process with an exit code, a stable error code, a
 // description and a fix. Sources and sinks written outside this module return it for the same purpose.
+//
+// What an error tells the operator is its [Advice]. That is shown as it was written: no code splits a sentence, or looks
+// for a command in it.
 package fault
 
 import (
 	"errors"
 	"fmt"
-
-	"github.com/outboxd/outboxd/internal/base/advice"
 )
 
 // Exit codes of the process. They are stable across releases.
@@ -59,18 +60,14 @@ const (
 // Error is a failure that retrying does not fix.
 // Its text appears verbatim in logs and /status, so it must contain no secret and no payload.
 type Error struct {
-	Code  string // one of the Code constants
-	Exit  int    // one of the Exit constants
-	Found string // what happened and where; lower case, without a final period
-	Fix   string // what to do, as a sentence, command or SQL statement
-	Err   error  // cause, may be nil
-
-	// Advice has Found and Fix in parts. Its type is internal; other programs leave it nil.
-	Advice *advice.Advice
+	Code string // one of the Code constants
+	Exit int    // one of the Exit constants
+	Advice
+	Err error // cause, may be nil
 }
 
 func (e *Error) Error() string {
-	s := e.Code + ": " + e.Found
+	s := e.Code + ": " + e.Summary()
 	if e.Err != nil {
 		s += ": " + e.Err.Error()
 	}
@@ -79,19 +76,36 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Err }
 
-// Config returns an Error about a setting of outboxd or of a server. found and args are formatted as by fmt.Sprintf.
+// Add adds parts to the error's advice, after those that it has.
+func (e *Error) Add(parts ...Advice) { e.Advice = Join(e.Advice, Join(parts...)) }
+
+// SetFix replaces the error's steps. Any details of parts are added to its own.
+func (e *Error) SetFix(parts ...Advice) {
+	e.Fix = nil
+	e.Add(parts...)
+}
+
+// New returns an Error. found is a clause that says what happened. cause may be nil.
+func New(code string, exit int, cause error, found string, parts ...Advice) *Error {
+	e := &Error{Code: code, Exit: exit, Advice: Join(parts...), Err: cause}
+	e.Found = found
+	return e
+}
+
+// Config is short for New with ExitConfig and a fix of plain sentences: an Error about a setting of outboxd or of a
+// server. found and args are formatted as by fmt.Sprintf.
 func Config(code, fix string, cause error, found string, args ...any) *Error {
-	return &Error{Code: code, Exit: ExitConfig, Found: fmt.Sprintf(found, args...), Fix: fix, Err: cause}
+	return New(code, ExitConfig, cause, fmt.Sprintf(found, args...), Text(fix))
 }
 
-// Position returns an Error that says the connector cannot continue from its saved position.
+// Position is like Config, and says that the connector cannot continue from its saved position.
 func Position(code, fix string, cause error, found string, args ...any) *Error {
-	return &Error{Code: code, Exit: ExitPosition, Found: fmt.Sprintf(found, args...), Fix: fix, Err: cause}
+	return New(code, ExitPosition, cause, fmt.Sprintf(found, args...), Text(fix))
 }
 
-// Refused returns an Error that says publishing stopped at a rejected event.
+// Refused is like Config, and says that publishing stopped at a rejected event.
 func Refused(fix string, cause error, found string, args ...any) *Error {
-	return &Error{Code: CodeEventRefused, Exit: ExitRefused, Found: fmt.Sprintf(found, args...), Fix: fix, Err: cause}
+	return New(CodeEventRefused, ExitRefused, cause, fmt.Sprintf(found, args...), Text(fix))
 }
 
 // As returns the *Error in err's chain, or nil.

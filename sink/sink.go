@@ -13,7 +13,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 )
 
 // Sink publishes messages. Its methods are called from one goroutine at a time, except as noted for Close.
@@ -81,11 +81,14 @@ type Refusal struct {
 	Early     bool     // the cause may still clear, and other messages need not wait for that; see TopicChecker
 	Reason    string   // short and stable, used as a metric label: too_large, bad_topic, null_key, …
 	Detail    string   // specifics such as sizes, limits and names
-	Fix       string   // what the operator can do
+	Fix       string   // what the operator can do, in plain sentences
 
-	// Advice has Fix as steps. Its type is internal; other programs leave it nil.
-	Advice *advice.Advice
+	// Advice follows Fix. It is for a fix with several steps, or with commands to paste.
+	Advice fault.Advice
 }
+
+// FullAdvice returns Fix and Advice together.
+func (r *Refusal) FullAdvice() fault.Advice { return fault.Join(fault.Text(r.Fix), r.Advice) }
 
 func (r *Refusal) Error() string { return fmt.Sprintf("%s: %s", r.Reason, r.Detail) }
 

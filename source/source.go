@@ -25,8 +25,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // Position is a resume point in a database's log, together with the identity of that log's history. Its format is the
@@ -53,16 +51,16 @@ func (p Position) Unfinished() error {
 	case RecoveryKind:
 		_, query, _ := strings.Cut(string(p), "?")
 		fields, _ := url.ParseQuery(query) // `outboxd recover` reports a damaged position
-		return message.Position(fault.CodeUnfinished, nil,
+		return fault.New(fault.CodeUnfinished, fault.ExitPosition, nil,
 			"a recovery was started and has not finished, so events may still be missing from Kafka",
-			advice.Run("Run the recovery again. It continues without duplicates:", cmp.Or(fields.Get("command"), "outboxd recover")))
+			fault.Run("Run the recovery again. It continues without duplicates:", cmp.Or(fields.Get("command"), "outboxd recover")))
 	case TeardownKind:
-		return message.Position(fault.CodeUnfinished, nil, "a teardown was started and has not finished",
-			advice.Run("To remove the rest, run:", "outboxd teardown"))
+		return fault.New(fault.CodeUnfinished, fault.ExitPosition, nil, "a teardown was started and has not finished",
+			fault.Run("To remove the rest, run:", "outboxd teardown"))
 	case CutoverKind:
-		return message.Position(fault.CodeUnfinished, nil,
+		return fault.New(fault.CodeUnfinished, fault.ExitPosition, nil,
 			"the cutover from Debezium has not finished, and starting now could skip or duplicate events",
-			advice.Do("Stop the Debezium connector, then repeat `outboxd import-debezium` with --apply."))
+			fault.Do("Stop the Debezium connector, then repeat `outboxd import-debezium` with --apply."))
 	}
 	return nil
 }

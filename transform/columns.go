@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/source"
 )
@@ -146,7 +146,7 @@ func (p *plan) find(role columnRole, errs *problems) int {
 	if len(found) == 0 && role.required {
 		missing := fmt.Sprintf("table %s has no column for the %s (%s)",
 			p.name, role.label, strings.Join(role.conventional, ", "))
-		errs.add(missing, p.columnsDetail(), advice.Do("Set %s to one of the table's columns.", role.variable))
+		errs.add(missing, p.columnsDetail(), fault.Do("Set %s to one of the table's columns.", role.variable))
 	}
 	return p.singleColumn(found, role, errs)
 }
@@ -166,7 +166,7 @@ func (p *plan) findField(role columnRole, errs *problems) int {
 	}
 	f, err := parseField(role.configured)
 	if err != nil {
-		errs.add(fmt.Sprintf("%s %q: %v", role.variable, role.configured, err), advice.Do("Set %s to %s.", role.variable, fieldSyntax))
+		errs.add(fmt.Sprintf("%s %q: %v", role.variable, role.configured, err), fault.Do("Set %s to %s.", role.variable, fieldSyntax))
 		return noColumn
 	}
 
@@ -208,7 +208,7 @@ func (p *plan) findNamed(name string, role columnRole, errs *problems) int {
 	found := columnsNamed(p.stored, []string{name}, similarNames)
 	if len(found) == 0 {
 		missing := fmt.Sprintf("table %s has no column %q for the %s", p.name, name, role.label)
-		errs.add(missing, p.columnsDetail(), advice.Do("Set %s to one of the table's columns.", role.variable))
+		errs.add(missing, p.columnsDetail(), fault.Do("Set %s to one of the table's columns.", role.variable))
 	}
 	return p.singleColumn(found, role, errs)
 }
@@ -220,7 +220,7 @@ func (p *plan) singleColumn(found []int, role columnRole, errs *problems) int {
 	}
 	if len(found) > 1 {
 		ambiguous := fmt.Sprintf("table %s has two columns for the %s: %s and %s", p.name, role.label, p.columnName(found[0]), p.columnName(found[1]))
-		errs.add(ambiguous, advice.Do("Set %s to the one to use.", role.variable))
+		errs.add(ambiguous, fault.Do("Set %s to the one to use.", role.variable))
 	}
 	return noColumn
 }
@@ -254,7 +254,7 @@ func (p *plan) checkColumnTypes(errs *problems) {
 		}
 		if c := &p.table.Columns[column]; !slices.Contains(allowed, c.Kind) {
 			errs.add(fmt.Sprintf("%s column %q of table %s has unsupported type %s", label, c.Name, p.name, c.Type),
-				advice.Do("Set %s to a column of %s.", p.variable(variable), want))
+				fault.Do("Set %s to a column of %s.", p.variable(variable), want))
 		}
 	}
 	check(p.timestamp, "timestamp", "COLUMN_TIMESTAMP", "dates, times or numbers",
@@ -267,9 +267,9 @@ func (p *plan) checkColumnTypes(errs *problems) {
 		name := p.columnName(p.payload)
 		convert := fmt.Sprintf("ALTER TABLE %s.%s ALTER %s TYPE bytea USING lo_get(%[3]s)", quote(p.table.Schema), quote(p.table.Name), quote(name))
 		errs.add(fmt.Sprintf("payload column %q of table %s has type oid", name, p.name),
-			advice.Detail("It refers to a large object, whose content logical replication does not send."),
-			advice.Do("Have the application store the payload in the row (Hibernate: remove @Lob and map it as byte[])."),
-			advice.SQL("Convert the column, which locks the table:", convert))
+			fault.Detail("It refers to a large object, whose content logical replication does not send."),
+			fault.Do("Have the application store the payload in the row (Hibernate: remove @Lob and map it as byte[])."),
+			fault.SQL("Convert the column, which locks the table:", convert))
 	}
 }
 
@@ -336,8 +336,8 @@ func similarNames(a, b string) bool {
 }
 
 // columnsDetail lists the columns from which the operator can choose.
-func (p *plan) columnsDetail() advice.Advice {
-	return advice.Detail("Its columns are %s.", p.columnList())
+func (p *plan) columnsDetail() fault.Advice {
+	return fault.Detail("Its columns are %s.", p.columnList())
 }
 
 func (p *plan) columnList() string {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -65,7 +65,7 @@ func (p *plan) addDerived(name string, derived derivedColumn, role columnRole, e
 		}
 		if column.Kind != source.Text && column.Kind != source.JSON && column.Kind != source.Bytes {
 			found := fmt.Sprintf("cannot read the %s %s from column %q of table %s: its type is %s, not JSON, text or binary", role.label, name, column.Name, p.name, column.Type)
-			errs.add(found, advice.Do("Set %s to another column, or to this one alone.", role.variable))
+			errs.add(found, fault.Do("Set %s to another column, or to this one alone.", role.variable))
 			return noColumn
 		}
 		column = s.resultType(column)

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -68,7 +68,7 @@ func (p *plan) setMembers(list []member, errs *problems) {
 		m := &list[i]
 		if seen[m.name] {
 			errs.add(fmt.Sprintf("the value of table %s would have two members %q", p.name, m.name),
-				advice.Do("Give the column a different alias in %s.", p.variable("COLUMN_PLACEMENT")))
+				fault.Do("Give the column a different alias in %s.", p.variable("COLUMN_PLACEMENT")))
 		}
 		seen[m.name] = true
 		m.prefix = quoted(m.name) + ":"
@@ -135,7 +135,7 @@ func (p *plan) bindCloudEventsJSON(placed []member, errs *problems) {
 		switch m.name {
 		case "specversion", "source", "subject", "datacontenttype", "partitionkey", "data", "dataschema":
 			errs.add(fmt.Sprintf("%q is a reserved CloudEvents attribute", m.name),
-				advice.Do("Give the column a different alias in %s.", p.variable("COLUMN_PLACEMENT")))
+				fault.Do("Give the column a different alias in %s.", p.variable("COLUMN_PLACEMENT")))
 		}
 	}
 }
@@ -203,7 +203,7 @@ func (p *plan) connectType(index int, schemas bool, errs *problems) connectType 
 	writableAsString := !schemas && t.typ != ""
 	if !supported && !writableAsString {
 		found := fmt.Sprintf("column %q of table %s is %s, which has no supported Kafka Connect schema", column.Name, p.name, column.Type)
-		fix := advice.Do("Set %s, %s or %s to a format without schemas, or use another column.",
+		fix := fault.Do("Set %s, %s or %s to a format without schemas, or use another column.",
 			p.variable("PAYLOAD_FORMAT"), p.variable("KEY_FORMAT"), p.variable("HEADER_FORMAT"))
 		errs.add(found, fix)
 	}

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -132,7 +132,7 @@ func (p *plan) addRoleHeader(h Header, column int, role columnRole, errs *proble
 	}
 	found := fmt.Sprintf("table %s has no column for the header %s (%s)",
 		p.name, h.Name, strings.Join(role.conventional, ", "))
-	fix := advice.Do("Set %s to one of the table's columns, or remove %s from %s.", role.variable, h.Name, p.variable("HEADERS"))
+	fix := fault.Do("Set %s to one of the table's columns, or remove %s from %s.", role.variable, h.Name, p.variable("HEADERS"))
 	errs.add(found, p.columnsDetail(), fix)
 }
 
@@ -161,7 +161,7 @@ func (p *plan) addHeader(h boundHeader, variable string, errs *problems) {
 		}
 		if h.column < 0 || other.column != h.column {
 			errs.add(fmt.Sprintf("table %s would have two headers %q", p.name, h.name),
-				advice.Do("Give one of them a different name or alias in %s.", p.variable(variable)))
+				fault.Do("Give one of them a different name or alias in %s.", p.variable(variable)))
 		}
 		return
 	}
@@ -306,7 +306,7 @@ func (r *Router) addJSONHeaders(row *source.Row) error {
 	}
 	if reason != "" {
 		detail := fmt.Sprintf("headers column %q holds %s", p.columnName(p.headersColumn), reason)
-		return p.reject(row, ReasonBadHeaders, detail, advice.Do("To publish events without these headers, set %s=none.", p.variable("COLUMN_HEADERS")))
+		return p.reject(row, ReasonBadHeaders, detail, fault.Do("To publish events without these headers, set %s=none.", p.variable("COLUMN_HEADERS")))
 	}
 	return nil
 }

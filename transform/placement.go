@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -95,7 +95,7 @@ func (p *plan) bindPlacement(errs *problems) (envelope []member) {
 		case PlacePartition:
 			if p.table.Columns[column].Kind != source.Number {
 				found := fmt.Sprintf("partition column %q of table %s is %s, not an integer", placement.Column, p.name, p.table.Columns[column].Type)
-				fix := advice.Do("Use an integer column for the partition in %s.", p.variable("COLUMN_PLACEMENT"))
+				fix := fault.Do("Use an integer column for the partition in %s.", p.variable("COLUMN_PLACEMENT"))
 				errs.add(found, fix)
 			}
 			p.partition = column
@@ -114,7 +114,7 @@ func (p *plan) checkPlacedField(placement Placement, errs *problems) bool {
 	if !p.rules.cfg.IgnoreMissing {
 		found := fmt.Sprintf("table %s has no column %q, which is placed as %s",
 			p.name, f.column, placement.Place)
-		fix := advice.Do("Correct %s, or set %s to ignore.", p.variable("COLUMN_PLACEMENT"), p.variable("ON_MISSING_COLUMN"))
+		fix := fault.Do("Correct %s, or set %s to ignore.", p.variable("COLUMN_PLACEMENT"), p.variable("ON_MISSING_COLUMN"))
 		errs.add(found, p.columnsDetail(), fix)
 	}
 	return false
@@ -144,7 +144,7 @@ func (p *plan) pinPartition(m *sink.Message, row *source.Row) error {
 	if err != nil || n < 0 {
 		detail := fmt.Sprintf("partition column %q holds %s, which is not a valid partition number",
 			p.columnName(p.partition), p.quoteValue(row, p.partition, 20))
-		fix := advice.Do("Remove the column from %s.", p.variable("COLUMN_PLACEMENT"))
+		fix := fault.Do("Remove the column from %s.", p.variable("COLUMN_PLACEMENT"))
 		return p.reject(row, ReasonBadPartition, detail, fix)
 	}
 	m.Pinned = true

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"unicode"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -68,7 +68,7 @@ func (r *Router) encodeWithSchema(m *sink.Message, row *source.Row) error {
 
 // rejectBySchema adds the row's identity to an encoder's refusal.
 func (p *plan) rejectBySchema(row *source.Row, cause *sink.Refusal) error {
-	err := p.reject(row, cause.Reason, cause.Detail, advice.Of(cause.Advice, cause.Fix))
+	err := p.reject(row, cause.Reason, cause.Detail, cause.FullAdvice())
 	if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
 		// A subject that depends on a column may be one of several in its topic, and the others may be usable.
 		dependsOnColumn := slices.ContainsFunc(p.subject, func(part boundPart) bool { return part.column >= 0 })
@@ -89,7 +89,7 @@ func (r *Router) subjectOf(row *source.Row, topic string) (string, error) {
 			subject = append(subject, part.text...)
 		case len(bytesOf(&row.Values[column])) == 0:
 			detail := fmt.Sprintf("column %q is NULL or empty, but subject %s requires it", p.columnName(column), p.rules.subject)
-			fix := advice.Do("Set %s to a template without that column.", p.variable("SCHEMA_SUBJECT"))
+			fix := fault.Do("Set %s to a template without that column.", p.variable("SCHEMA_SUBJECT"))
 			return "", p.reject(row, ReasonUnroutable, detail, fix)
 		default:
 			subject = append(subject, row.Values[column].Data...)

@@ -6,9 +6,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -35,7 +33,7 @@ const maxShownID = 64
 
 // reject returns the error that rejects row, which wraps a *sink.Refusal. It includes the event ID if there is one.
 // detail must never quote the payload.
-func (p *plan) reject(row *source.Row, reason, detail string, fix advice.Advice) error {
+func (p *plan) reject(row *source.Row, reason, detail string, fix fault.Advice) error {
 	id := bytesOf(&row.Values[p.rowID])
 	event := ""
 	if id != nil {
@@ -46,28 +44,27 @@ func (p *plan) reject(row *source.Row, reason, detail string, fix advice.Advice)
 }
 
 // rejection is like plan.reject but needs no plan. event is the phrase that names the event in the message, or "".
-func rejection(row *source.Row, id []byte, event, reason, detail string, fix advice.Advice) error {
+func rejection(row *source.Row, id []byte, event, reason, detail string, fix fault.Advice) error {
 	return fmt.Errorf("route row: %w", &sink.Refusal{
 		ID:     id,
 		Reason: reason,
 		Detail: fmt.Sprintf("table %s%s (row %d of transaction %s): %s", row.Table, event, row.Index, row.Tx.ID, detail),
-		Fix:    fix.String(),
-		Advice: &fix,
+		Advice: fix,
 	})
 }
 
 func (p *plan) rejectAbsent(row *source.Row, column int) error {
 	detail := fmt.Sprintf("column %q is missing from the log", p.columnName(column))
-	fix := advice.Do("Generated and unpublished columns are not replicated. Publish the column, or select another with OUTBOXD_COLUMN_….")
+	fix := fault.Do("Generated and unpublished columns are not replicated. Publish the column, or select another with OUTBOXD_COLUMN_….")
 	return p.reject(row, ReasonAbsentValue, detail, fix)
 }
 
 // rejectNullKey rejects a row without a key. reason describes what was found, if the key is derived.
 func (p *plan) rejectNullKey(row *source.Row, reason string) error {
 	variable := p.variable("ON_NULL_KEY")
-	fix := advice.Do("Set %s to null to publish such events without a key.", variable)
+	fix := fault.Do("Set %s to null to publish such events without a key.", variable)
 	if p.key != p.id {
-		fix = advice.Do("Set %s to id to use the event id as the key, or to null to publish without a key.", variable)
+		fix = fault.Do("Set %s to id to use the event id as the key, or to null to publish without a key.", variable)
 	}
 
 	derived := p.derivedAt(p.key)
@@ -82,12 +79,12 @@ func (p *plan) rejectNullKey(row *source.Row, reason string) error {
 // rejectField rejects a row whose derived column has no value. reason describes what was found.
 func (p *plan) rejectField(row *source.Row, column int, reason string) error {
 	return p.reject(row, ReasonBadValue, fmt.Sprintf("field %s is %s", p.columnName(column), reason),
-		advice.Run("Correct the variable or preset that names this field. This command shows them:", "outboxd config"))
+		fault.Run("Correct the variable or preset that names this field. This command shows them:", "outboxd config"))
 }
 
 func (p *plan) rejectNullPayload(row *source.Row) error {
 	detail := fmt.Sprintf("payload column %q is %s", p.columnName(p.payload), p.nullText(p.payload))
-	fix := advice.Do("Set %s to true to publish a tombstone instead.", p.variable("TOMBSTONE_ON_EMPTY"))
+	fix := fault.Do("Set %s to true to publish a tombstone instead.", p.variable("TOMBSTONE_ON_EMPTY"))
 	return p.reject(row, ReasonNullPayload, detail, fix)
 }
 
@@ -105,7 +102,7 @@ func (p *plan) rejectUnroutable(row *source.Row, column int) error {
 		found = "is " + p.nullText(column)
 	}
 	detail := fmt.Sprintf("column %q %s, but topic %s requires it", p.columnName(column), found, p.template)
-	fix := advice.Do("Set %s to a template without that column.", p.variable("TOPIC"))
+	fix := fault.Do("Set %s to a template without that column.", p.variable("TOPIC"))
 	return p.reject(row, ReasonUnroutable, detail, fix)
 }
 
@@ -122,7 +119,7 @@ func (p *plan) rejectTimestamp(row *source.Row) error {
 	const maxShown = 40 // characters
 	detail := fmt.Sprintf("timestamp column %q holds %s, which is not a valid time",
 		p.columnName(p.timestamp), p.quoteValue(row, p.timestamp, maxShown))
-	fix := advice.Do("Unset %s to use the commit time. Updating the row does not change the insert in the log.", p.variable("COLUMN_TIMESTAMP"))
+	fix := fault.Do("Unset %s to use the commit time. Updating the row does not change the insert in the log.", p.variable("COLUMN_TIMESTAMP"))
 	return p.reject(row, ReasonBadTimestamp, detail, fix)
 }
 
@@ -130,7 +127,7 @@ func (p *plan) rejectTimestamp(row *source.Row) error {
 func (p *plan) rejectValue(row *source.Row, column int, variable string) error {
 	detail := fmt.Sprintf("column %q of type %s holds a value that Kafka Connect cannot represent",
 		p.columnName(column), p.table.Columns[column].Type)
-	fix := advice.Do("Set %s to another format.", p.variable(variable))
+	fix := fault.Do("Set %s to another format.", p.variable(variable))
 	return p.reject(row, ReasonBadValue, detail, fix)
 }
 
@@ -165,7 +162,7 @@ func (r *Router) annotateRejection(row *source.Row, err error) {
 func (r *Router) rejectUnmapped(row *source.Row, cause *fault.Error) error {
 	p := r.rulesOf(row.Table).bindIdentity(row.Table)
 	if p == nil || !p.fits(row) {
-		return rejection(row, nil, "", ReasonMissingColumn, cause.Found, message.Fix(cause))
+		return rejection(row, nil, "", ReasonMissingColumn, cause.Summary(), cause.Fix.Advice())
 	}
 
 	// derive and annotateRejection use the Router's current plan, so install the partial one. Clearing r.table keeps
@@ -177,7 +174,7 @@ func (r *Router) rejectUnmapped(row *source.Row, cause *fault.Error) error {
 	if len(p.derived) > 0 {
 		identified, _ = r.derive(row) // after an error, that value is NULL and the others are usable
 	}
-	err := p.reject(identified, ReasonMissingColumn, cause.Found, message.Fix(cause))
+	err := p.reject(identified, ReasonMissingColumn, cause.Summary(), cause.Fix.Advice())
 	r.annotateRejection(identified, err)
 	return err
 }

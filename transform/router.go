@@ -24,7 +24,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -159,7 +158,7 @@ func (r *Router) routeRow(m *sink.Message, row *source.Row) error {
 	if !p.fits(row) {
 		return rejection(row, nil, "", ReasonShapeMismatch,
 			fmt.Sprintf("the row has %d values, but its table has %d columns", len(row.Values), len(p.stored.Columns)),
-			advice.Do("This is a bug in outboxd. Please report it with the table's definition."))
+			fault.Do("This is a bug in outboxd. Please report it with the table's definition."))
 	}
 
 	if len(p.derived) > 0 {

@@ -74,9 +74,9 @@ func describe(err error) string {
 	case err == nil:
 		return ""
 	case f != nil:
-		return f.Error() + " | " + f.Fix
+		return f.Error() + " | " + f.Fix.String()
 	case errors.As(err, &rejected):
-		return err.Error() + " | " + rejected.Fix
+		return err.Error() + " | " + rejected.FullAdvice().String()
 	}
 	return err.Error()
 }
@@ -125,7 +125,7 @@ func TestRouteRejectsInvalidRows(t *testing.T) {
 					t.Errorf("detail %q lacks %q", rejected.Detail, want)
 				}
 			}
-			if all := describe(err); strings.Contains(all, secret) || rejected.Fix == "" {
+			if all := describe(err); strings.Contains(all, secret) || rejected.FullAdvice().String() == "" {
 				t.Errorf("rejection leaks the payload or suggests no fix: %s", all)
 			}
 		})

@@ -8,8 +8,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // rules is a validated Config, with its templates and patterns compiled. It does not depend on a table's columns.
@@ -32,7 +30,7 @@ func newRules(cfg Config, errs *problems) *rules {
 	if err := checkPlacement(cfg.Placement, cfg.PayloadFormat); err != nil {
 		const fix = "Write COLUMN:header, COLUMN:envelope or COLUMN:partition, each with an optional :ALIAS, in %s. For an envelope, set %s to a format whose value is a JSON object."
 		variable := r.variable("COLUMN_PLACEMENT")
-		errs.add(fmt.Sprintf("%s: %v", variable, err), advice.Do(fix, variable, r.variable("PAYLOAD_FORMAT")))
+		errs.add(fmt.Sprintf("%s: %v", variable, err), fault.Do(fix, variable, r.variable("PAYLOAD_FORMAT")))
 	}
 
 	r.checkKey(errs)
@@ -51,7 +49,7 @@ func (r *rules) addInvalid(errs *problems, variable, value string, err error, fi
 	if value != "" {
 		value = fmt.Sprintf(" %q", value)
 	}
-	errs.add(fmt.Sprintf("%s%s: %v", r.variable(variable), value, err), advice.Do(fix, r.variable(variable)))
+	errs.add(fmt.Sprintf("%s%s: %v", r.variable(variable), value, err), fault.Do(fix, r.variable(variable)))
 }
 
 func (r *rules) compileFilter(errs *problems) {
@@ -63,7 +61,7 @@ func (r *rules) compileFilter(errs *problems) {
 	r.filter, err = compileWholeMatch(filter.Regex)
 	if err != nil {
 		variable := r.variable("FILTER_REGEX")
-		errs.add(fmt.Sprintf("%s %q: %s", variable, filter.Regex, regexpProblem(err)), advice.Do("Correct %s.", variable))
+		errs.add(fmt.Sprintf("%s %q: %s", variable, filter.Regex, regexpProblem(err)), fault.Do("Correct %s.", variable))
 	}
 }
 
@@ -95,7 +93,7 @@ func (r *rules) compileTopic(errs *problems) {
 		if err != nil {
 			const fix = "Correct %s or its replacement, or use a template in %s."
 			variable := r.variable("TOPIC_ROUTE_REGEX")
-			errs.add(fmt.Sprintf("%s: %v", variable, err), advice.Do(fix, variable, r.variable("TOPIC")))
+			errs.add(fmt.Sprintf("%s: %v", variable, err), fault.Do(fix, variable, r.variable("TOPIC")))
 		}
 	}
 }
@@ -120,7 +118,7 @@ func (r *rules) checkKey(errs *problems) {
 	case "", NullKeyReject, NullKeyID, NullKeyNull:
 	default:
 		errs.add(fmt.Sprintf("%s has the unknown value %q", r.variable("ON_NULL_KEY"), r.cfg.NullKey),
-			advice.Do("Set %s to reject, id or null.", r.variable("ON_NULL_KEY")))
+			fault.Do("Set %s to reject, id or null.", r.variable("ON_NULL_KEY")))
 	}
 
 	// Only a path into the payload is checked here. Any other text may turn out to be the name of a column.
@@ -147,12 +145,12 @@ func (r *rules) compileSubject(errs *problems) {
 }
 
 // problems collects what is wrong with a Config, or with a table under it, so that the operator sees all of it at once.
-type problems []advice.Advice
+type problems []fault.Advice
 
 // add adds a problem. found is a clause that begins in lower case, or with a variable's name.
-func (list *problems) add(found string, parts ...advice.Advice) {
-	p := advice.Join(parts...)
-	p.Headline = found
+func (list *problems) add(found string, parts ...fault.Advice) {
+	p := fault.Join(parts...)
+	p.Found = found
 	*list = append(*list, p)
 }
 
@@ -162,21 +160,21 @@ func (list problems) fault(code string) *fault.Error {
 	if len(list) == 0 {
 		return nil
 	}
-	var all advice.Advice
+	var all fault.Advice
 	for i, p := range list {
 		if i > 0 {
-			all.Details = append(all.Details, "Also, "+p.Headline+".")
+			all.Details = append(all.Details, "Also, "+p.Found+".")
 		}
 		for _, detail := range p.Details {
 			if !slices.Contains(all.Details, detail) {
 				all.Details = append(all.Details, detail)
 			}
 		}
-		for _, step := range p.Steps {
-			if !slices.ContainsFunc(all.Steps, func(s advice.Step) bool { return s.String() == step.String() }) {
-				all.Steps = append(all.Steps, step)
+		for _, step := range p.Fix {
+			if !slices.ContainsFunc(all.Fix, func(s fault.Step) bool { return s.String() == step.String() }) {
+				all.Fix = append(all.Fix, step)
 			}
 		}
 	}
-	return message.Config(code, nil, list[0].Headline, all)
+	return fault.New(code, fault.ExitConfig, nil, list[0].Found, all)
 }

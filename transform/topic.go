@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -140,7 +140,7 @@ func (p *plan) bindRoute(errs *problems) {
 		p.constantTopic = p.rules.rewrite.topic(p.stored.Name)
 		p.template = p.constantTopic
 		if p.template == "" {
-			errs.add(fmt.Sprintf("the topic of table %s would be empty", p.name), advice.Do("Correct %s.", p.variable("TOPIC_ROUTE_REPLACEMENT")))
+			errs.add(fmt.Sprintf("the topic of table %s would be empty", p.name), fault.Do("Correct %s.", p.variable("TOPIC_ROUTE_REPLACEMENT")))
 		}
 		return
 	}
@@ -154,7 +154,7 @@ func (p *plan) bindRoute(errs *problems) {
 	}
 	if p.routeBy < 0 {
 		found := fmt.Sprintf("table %s has no aggregate type column to derive the topic from", p.name)
-		errs.add(found, p.columnsDetail(), advice.Do("Set %s to one of the table's columns.", p.variable("TOPIC_ROUTE_BY")))
+		errs.add(found, p.columnsDetail(), fault.Do("Set %s to one of the table's columns.", p.variable("TOPIC_ROUTE_BY")))
 	}
 }
 
@@ -187,9 +187,9 @@ func (p *plan) bindPart(part part, variable, what string, errs *problems) boundP
 	}
 
 	found := fmt.Sprintf("table %s has no value for {%s} in %s", p.name, part.placeholder, what)
-	fix := advice.Do("Use another placeholder in %s.", p.variable(variable))
+	fix := fault.Do("Use another placeholder in %s.", p.variable(variable))
 	if roleVariable != "" {
-		fix = advice.Do("Set %s to one of the table's columns, or use another placeholder in %s.", p.variable(roleVariable), p.variable(variable))
+		fix = fault.Do("Set %s to one of the table's columns, or use another placeholder in %s.", p.variable(roleVariable), p.variable(variable))
 	}
 	errs.add(found, p.columnsDetail(), fix)
 	return bound

@@ -427,7 +427,7 @@ func expectFault(t *testing.T, err error, code string) {
 	if f.Exit != fault.ExitPosition {
 		t.Fatalf("got exit code %d, want %d: %v", f.Exit, fault.ExitPosition, err)
 	}
-	if f.Found == "" || f.Fix == "" {
+	if f.Summary() == "" || f.Fix.String() == "" {
 		t.Fatalf("fault lacks a cause or a fix: %+v", f)
 	}
 	if errors.Is(err, checkpoint.ErrNone) {

@@ -11,8 +11,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 )
 
@@ -73,9 +71,9 @@ func (s leasedStore) LoadPurgeNote(ctx context.Context) (capability.PurgeNote, e
 }
 
 func (s *Store) unreadablePurgeNote(cause error) error {
-	return message.Config(fault.CodeConfig, cause, fmt.Sprintf("cannot read the time of the last purge from %q", s.purgeNotePath()),
-		advice.Risk("The checkpoint is not affected."),
-		advice.Do("Make the file readable by this user or, if it is corrupt, delete it."))
+	return fault.New(fault.CodeConfig, fault.ExitConfig, cause, fmt.Sprintf("cannot read the time of the last purge from %q", s.purgeNotePath()),
+		fault.Risk("The checkpoint is not affected."),
+		fault.Do("Make the file readable by this user or, if it is corrupt, delete it."))
 }
 
 // storedAttachNote is the format of the file PATH.attached. It lists the Postgres partitions that held no rows when
@@ -148,9 +146,9 @@ func (s leasedStore) LoadLossNote(ctx context.Context) (string, error) {
 		err = checkpoint.VerifyLedger(stored.Losses, stored.Checksum)
 	}
 	if err != nil {
-		return "", message.Config(fault.CodeConfig, err, fmt.Sprintf("cannot read the note of missing rows from %q", s.lossNotePath()),
-			advice.Risk("The checkpoint is not affected."),
-			advice.Do("Make the file readable by this user. If it is corrupt, delete it; purging then forgets which rows it has found missing."))
+		return "", fault.New(fault.CodeConfig, fault.ExitConfig, err, fmt.Sprintf("cannot read the note of missing rows from %q", s.lossNotePath()),
+			fault.Risk("The checkpoint is not affected."),
+			fault.Do("Make the file readable by this user. If it is corrupt, delete it; purging then forgets which rows it has found missing."))
 	}
 	if stored.Name != s.name { // left by a connector that used this path earlier
 		return "", nil

@@ -32,10 +32,8 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 )
@@ -266,24 +264,24 @@ func (s *Store) readError(err error) error {
 	case errors.Is(err, syscall.ENOTDIR):
 		return s.dirError(err)
 	case errors.Is(err, boundedfile.ErrTooLarge):
-		return message.Config(fault.CodeConfig, err, variable+" does not name a checkpoint file",
-			advice.Detail("The file was not changed."),
-			advice.Do("Correct the path in %s.", variable))
+		return fault.New(fault.CodeConfig, fault.ExitConfig, err, variable+" does not name a checkpoint file",
+			fault.Detail("The file was not changed."),
+			fault.Do("Correct the path in %s.", variable))
 	case errors.Is(err, fs.ErrPermission):
 		chown := fmt.Sprintf("chown --reference=%s %s", cmdline.ShellQuote(s.dir()), cmdline.ShellQuote(s.path))
-		return message.Config(fault.CodeConfig, err, fmt.Sprintf("%s=file:%s: this user cannot read the file", variable, s.path),
-			advice.Do("Make the file readable by the user that runs outboxd."),
-			advice.Run("If that user owns the directory, run:", chown))
+		return fault.New(fault.CodeConfig, fault.ExitConfig, err, fmt.Sprintf("%s=file:%s: this user cannot read the file", variable, s.path),
+			fault.Do("Make the file readable by the user that runs outboxd."),
+			fault.Run("If that user owns the directory, run:", chown))
 	}
 	return fmt.Errorf("read checkpoint: %w", err)
 }
 
 func (s *Store) unreadable(cause error) error {
-	return message.Position(fault.CodeCheckpointUnreadable, cause, fmt.Sprintf("checkpoint file %q is unreadable", s.path),
-		advice.Detail("The file was not changed."),
-		advice.Do("Check that %s names the right file and that a newer outboxd did not write it.", variable),
-		advice.Run("If it is corrupt, restore a copy or run this command, which publishes the rows that Kafka lacks:", "outboxd recover"),
-		advice.Do("To resume without comparing, which may publish duplicates, use `outboxd checkpoint set --to slot` (Postgres) or `outboxd checkpoint set --to oldest` (MySQL, MariaDB)."))
+	return fault.New(fault.CodeCheckpointUnreadable, fault.ExitPosition, cause, fmt.Sprintf("checkpoint file %q is unreadable", s.path),
+		fault.Detail("The file was not changed."),
+		fault.Do("Check that %s names the right file and that a newer outboxd did not write it.", variable),
+		fault.Run("If it is corrupt, restore a copy or run this command, which publishes the rows that Kafka lacks:", "outboxd recover"),
+		fault.Do("To resume without comparing, which may publish duplicates, use `outboxd checkpoint set --to slot` (Postgres) or `outboxd checkpoint set --to oldest` (MySQL, MariaDB)."))
 }
 
 func (s *Store) foreign(name string) error {

@@ -167,7 +167,7 @@ func wantConfigFault(t *testing.T, err error, dir string) {
 	if f == nil || f.Code != fault.CodeConfig || f.Exit != fault.ExitConfig {
 		t.Fatalf("got %v, want %s", err, fault.CodeConfig)
 	}
-	if !strings.Contains(f.Found, "OUTBOXD_CHECKPOINT") || !strings.Contains(f.Found, dir) {
+	if !strings.Contains(f.Summary(), "OUTBOXD_CHECKPOINT") || !strings.Contains(f.Summary(), dir) {
 		t.Fatalf("%v: must name the variable and directory %s", err, dir)
 	}
 }

@@ -15,7 +15,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
@@ -53,7 +52,7 @@ func List(ctx context.Context, conn connection.Config, topic string) ([]Summary,
 		return err
 	})
 	if fault.Is(err, fault.CodeGrantMissing) {
-		message.SetFix(fault.As(err), s.cfg.cluster().GrantFix("Read", kafkaconn.Topic, topic))
+		fault.As(err).SetFix(s.cfg.cluster().GrantFix("Read", kafkaconn.Topic, topic))
 	}
 	if err != nil {
 		return nil, err

@@ -12,8 +12,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // Load is Store.Load under the lease.
@@ -144,7 +142,7 @@ func (s *Store) interpret(checkpointValue, markerValue []byte) (c checkpoint.Che
 	}
 	gone := fmt.Sprintf("the checkpoint of connector %q is gone from topic %q, although the connector was initialized at %s",
 		s.cfg.Name, s.cfg.Topic, marker.SavedAt.Format(time.RFC3339))
-	return c, nil, message.Position(fault.CodePositionLost, nil, gone, advice.Do("Find out what deleted the record."), recoverCheckpoint)
+	return c, nil, fault.New(fault.CodePositionLost, fault.ExitPosition, nil, gone, fault.Do("Find out what deleted the record."), recoverCheckpoint)
 }
 
 // decode parses and verifies a record, which must be this connector's. Its errors are faults.
@@ -261,15 +259,15 @@ func (s *Store) scanKinds(ses *session, prefix string, count int) (*scan, error)
 	return all, all.backwardsUntil(s.end, 2*firstWindow, func() bool { return len(all.values()) >= count })
 }
 
-var recoverCheckpoint = advice.Join(
-	advice.Run("To publish the rows that Kafka lacks and continue, run:", "outboxd recover"),
-	advice.Do("To resume without comparing, which may publish duplicates, use `outboxd checkpoint set --to slot` (Postgres) or `outboxd checkpoint set --to oldest` (MySQL, MariaDB)."),
-	advice.Do("As a last resort, `outboxd checkpoint delete` starts over as OUTBOXD_START says, which can skip events."))
+var recoverCheckpoint = fault.Join(
+	fault.Run("To publish the rows that Kafka lacks and continue, run:", "outboxd recover"),
+	fault.Do("To resume without comparing, which may publish duplicates, use `outboxd checkpoint set --to slot` (Postgres) or `outboxd checkpoint set --to oldest` (MySQL, MariaDB)."),
+	fault.Do("As a last resort, `outboxd checkpoint delete` starts over as OUTBOXD_START says, which can skip events."))
 
 func (s *Store) unreadableFault(kind string, cause error) error {
-	return message.Position(fault.CodeCheckpointUnreadable, cause,
+	return fault.New(fault.CodeCheckpointUnreadable, fault.ExitPosition, cause,
 		fmt.Sprintf("cannot read record %q of topic %q", key(s.cfg.Name, kind), s.cfg.Topic),
-		advice.Do("If a newer version of outboxd saved it, run that version, which loses nothing. Otherwise the record is damaged."),
+		fault.Do("If a newer version of outboxd saved it, run that version, which loses nothing. Otherwise the record is damaged."),
 		recoverCheckpoint)
 }
 

@@ -9,8 +9,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/storeformat"
 	"github.com/outboxd/outboxd/source"
@@ -102,10 +100,10 @@ func (s leasedStore) LoadPurgeNote(ctx context.Context) (capability.PurgeNote, e
 	note, _, err := s.decode(kindPurged, value)
 	if err != nil {
 		// decode's fault is worded for a damaged checkpoint, so only its cause is kept.
-		return capability.PurgeNote{}, message.Config(fault.CodeConfig, fault.As(err).Err,
+		return capability.PurgeNote{}, fault.New(fault.CodeConfig, fault.ExitConfig, fault.As(err).Err,
 			fmt.Sprintf("cannot read the time of the last purge from record %q of topic %q", key(s.cfg.Name, kindPurged), s.cfg.Topic),
-			advice.Risk("The checkpoint is not affected."),
-			advice.Do("The next purge that deletes rows replaces the record."))
+			fault.Risk("The checkpoint is not affected."),
+			fault.Do("The next purge that deletes rows replaces the record."))
 	}
 	cutoff, _ := time.Parse(time.RFC3339Nano, string(note.Position)) // zero if there is none
 	return capability.PurgeNote{At: note.SavedAt, Cutoff: cutoff}, nil
@@ -158,10 +156,10 @@ func (s leasedStore) LoadLossNote(ctx context.Context) (string, error) {
 	}
 	note, err := decode(kindLosses, s.lossNote.value)
 	if err != nil {
-		return "", message.Config(fault.CodeConfig, err,
+		return "", fault.New(fault.CodeConfig, fault.ExitConfig, err,
 			fmt.Sprintf("cannot read the note of missing rows from record %q of topic %q", key(s.cfg.Name, kindLosses), s.cfg.Topic),
-			advice.Risk("The checkpoint is not affected."),
-			advice.Do("If a newer version of outboxd saved it, run that version. Otherwise write a tombstone with its key; purging then forgets which rows it has found missing."))
+			fault.Risk("The checkpoint is not affected."),
+			fault.Do("If a newer version of outboxd saved it, run that version. Otherwise write a tombstone with its key; purging then forgets which rows it has found missing."))
 	}
 	return note.Ledger, nil
 }

@@ -11,8 +11,6 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 )
@@ -94,8 +92,8 @@ func (ses *session) lookUp() error {
 		return fmt.Errorf("look up the topic: %w", found.Err)
 	case len(found.Partitions) != 1:
 		return ses.unusableFault(fmt.Sprintf("it has %d partitions", len(found.Partitions)),
-			advice.Do("The checkpoint topic must be created with --partitions 1."),
-			advice.Do("If partitions were added to it, keep it: read the position from the last record with key %s, name a new topic, and pass the position to `outboxd checkpoint set --to`.",
+			fault.Do("The checkpoint topic must be created with --partitions 1."),
+			fault.Do("If partitions were added to it, keep it: read the position from the last record with key %s, name a new topic, and pass the position to `outboxd checkpoint set --to`.",
 				key(ses.cfg.Name, kindCheckpoint)))
 	}
 
@@ -285,10 +283,10 @@ func (ses *session) validate() error {
 	}
 	if ses.holdsOtherRecords() {
 		return ses.unusableFault("it holds another application's records",
-			advice.Do("Checkpoints need a dedicated topic. outboxd has not changed this one."))
+			fault.Do("Checkpoints need a dedicated topic. outboxd has not changed this one."))
 	}
 	return ses.unusableFault(fmt.Sprintf("its %s is %q, so Kafka eventually deletes checkpoints", policy, value),
-		advice.Run("If the name is right and no other application uses the topic, run:", ses.cfg.cluster().RepairCommand(ses.cfg.spec())))
+		fault.Run("If the name is right and no other application uses the topic, run:", ses.cfg.cluster().RepairCommand(ses.cfg.spec())))
 }
 
 // holdsOtherRecords reports whether the topic starts with records that outboxd did not write.
@@ -313,45 +311,45 @@ func (ses *session) holdsOtherRecords() bool {
 func (ses *session) toFault(err error) error {
 	switch {
 	case errors.Is(err, sarama.ErrClusterAuthorizationFailed) && ses.cfg.cluster().UsesIAM():
-		return message.Config(fault.CodeGrantMissing, err,
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, err,
 			fmt.Sprintf("checkpoint topic %q: the IAM policy does not allow idempotent writes", ses.cfg.Topic),
-			advice.Do("%s.", kafkaconn.IAMClusterGrant))
+			fault.Do("%s.", kafkaconn.IAMClusterGrant))
 	case errors.Is(err, sarama.ErrTopicAuthorizationFailed), errors.Is(err, sarama.ErrClusterAuthorizationFailed):
-		return message.Config(fault.CodeGrantMissing, err, fmt.Sprintf("checkpoint topic %q: an ACL is missing", ses.cfg.Topic),
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, err, fmt.Sprintf("checkpoint topic %q: an ACL is missing", ses.cfg.Topic),
 			ses.cfg.cluster().GrantFix(ses.cfg.operations(), kafkaconn.Topic, ses.cfg.Topic))
 	case errors.Is(err, sarama.ErrInvalidTopic):
 		return fault.Config(fault.CodeConfig, "Use a topic name of 1 to 249 letters, digits, '.', '_' and '-'.", err,
 			"%s=kafka:%.300s: invalid topic name", variable, ses.cfg.Topic)
 	case errors.Is(err, sarama.ErrInvalidReplicationFactor):
 		return ses.settingFault(err, "cannot be created",
-			advice.Do("Set OUTBOXD_KAFKA_TOPIC_REPLICATION to at most the number of brokers, or start the missing brokers."))
+			fault.Do("Set OUTBOXD_KAFKA_TOPIC_REPLICATION to at most the number of brokers, or start the missing brokers."))
 	case kafkaconn.SettingsRejected(err):
 		return ses.settingFault(err, "cannot be created",
-			advice.Run("Set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that the brokers allow, or have an administrator allow this topic:",
+			fault.Run("Set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that the brokers allow, or have an administrator allow this topic:",
 				ses.cfg.cluster().CreateCommand(ses.cfg.spec().Minimal())))
 	case errors.Is(err, sarama.ErrMessageSizeTooLarge):
 		return ses.settingFault(err, "rejects a record as too large",
-			advice.Run("To raise the topic's size limit, run:", ses.cfg.alterCommand("max.message.bytes")))
+			fault.Run("To raise the topic's size limit, run:", ses.cfg.alterCommand("max.message.bytes")))
 	case errors.Is(err, sarama.ErrInvalidTimestamp):
 		return ses.settingFault(err, "rejects a record's timestamp",
-			advice.Run("Correct this host's clock, or use the broker's with:", ses.cfg.alterCommand("message.timestamp.type")))
+			fault.Run("Correct this host's clock, or use the broker's with:", ses.cfg.alterCommand("message.timestamp.type")))
 	}
 	return err
 }
 
-func (ses *session) settingFault(err error, problem string, fix advice.Advice) error {
-	return message.Config(fault.CodeServerSetting, err, fmt.Sprintf("checkpoint topic %q %s", ses.cfg.Topic, problem), fix)
+func (ses *session) settingFault(err error, problem string, fix fault.Advice) error {
+	return fault.New(fault.CodeServerSetting, fault.ExitConfig, err, fmt.Sprintf("checkpoint topic %q %s", ses.cfg.Topic, problem), fix)
 }
 
 // unusableFault has the operator rule out a mistyped name before the steps of fix.
-func (ses *session) unusableFault(reason string, fix ...advice.Advice) error {
-	return message.Config(fault.CodeConfig, nil, fmt.Sprintf("cannot use checkpoint topic %q: %s", ses.cfg.Topic, reason),
-		advice.Do("Check %s for a mistyped topic name.", variable), advice.Join(fix...))
+func (ses *session) unusableFault(reason string, fix ...fault.Advice) error {
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil, fmt.Sprintf("cannot use checkpoint topic %q: %s", ses.cfg.Topic, reason),
+		fault.Do("Check %s for a mistyped topic name.", variable), fault.Join(fix...))
 }
 
 func (ses *session) setupNeededFault() error {
-	return message.Config(fault.CodeSetupNeeded, nil,
+	return fault.New(fault.CodeSetupNeeded, fault.ExitConfig, nil,
 		fmt.Sprintf("checkpoint topic %q does not exist, and outboxd may not create it", ses.cfg.Topic),
-		advice.Do("If this connector has run before, check %s and OUTBOXD_KAFKA_BROKERS.", variable),
-		advice.Run("For a first start, set OUTBOXD_AUTO_SETUP=true or create the topic:", ses.cfg.Command()))
+		fault.Do("If this connector has run before, check %s and OUTBOXD_KAFKA_BROKERS.", variable),
+		fault.Run("For a first start, set OUTBOXD_AUTO_SETUP=true or create the topic:", ses.cfg.Command()))
 }

@@ -8,8 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/preflight"
 )
@@ -46,12 +44,12 @@ func (p *process) check(ctx context.Context, showPayload bool) error {
 	if err := p.printResult(results, p.checkText(results)); err != nil {
 		return err
 	}
-	failed := idsWithStatus(results, preflight.Fail)
+	failed := idsWithStatus(results, preflight.StatusFail)
 	if len(failed) == 0 {
 		return nil
 	}
-	err = message.Config(fault.CodeConfig, nil, strings.Join(failed, ", ")+" did not pass",
-		advice.Run("Apply the fixes above, then run:", "outboxd check"))
+	err = fault.New(fault.CodeConfig, fault.ExitConfig, nil, strings.Join(failed, ", ")+" did not pass",
+		fault.Run("Apply the fixes above, then run:", "outboxd check"))
 	if p.console && p.stdoutTerminal && !p.json { // the verdict has said so
 		return shownFault{err}
 	}

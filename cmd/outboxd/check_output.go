@@ -6,8 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -18,19 +17,19 @@ func (p *process) checkText(results []preflight.Result) string {
 	inFull := map[string]bool{} // by id
 	var described, records, briefWarnings, warnings, failures []string
 	for _, r := range results {
-		if finding.IsPlainPass(r) && !slices.Contains(alwaysInFull, r.ID) {
+		if r.IsPlainPass() && !slices.Contains(alwaysInFull, r.ID) {
 			named = append(named, r)
 			continue
 		}
 		inFull[r.ID] = true
 		switch {
-		case r.Status == preflight.Fail:
+		case r.Status == preflight.StatusFail:
 			failures = append(failures, p.resultText(r))
-		case r.Status == preflight.Warn && len(finding.Fix(r).Steps) == 0: // its help has the steps
+		case r.Status == preflight.StatusWarn && len(r.Fix) == 0: // its help has the steps
 			briefWarnings = append(briefWarnings, p.resultText(r))
-		case r.Status == preflight.Warn:
+		case r.Status == preflight.StatusWarn:
 			warnings = append(warnings, p.resultText(r))
-		case r.ID == "record.preview" && r.Advice != nil:
+		case len(r.Lines) > 0:
 			records = append(records, recordText(r))
 		default:
 			described = append(described, p.resultText(r))
@@ -38,7 +37,7 @@ func (p *process) checkText(results []preflight.Result) string {
 	}
 	// A bare id says that all is well, which is untrue if the same check has found something about another table.
 	named = slices.DeleteFunc(named, func(r preflight.Result) bool { return inFull[r.ID] })
-	passed := passedList(idsWithStatus(named, preflight.OK)) + strings.Join(described, "")
+	passed := passedList(idsWithStatus(named, preflight.StatusOK)) + strings.Join(described, "")
 	paragraphs := slices.Concat([]string{passed}, records, []string{strings.Join(briefWarnings, "")}, warnings, failures)
 	paragraphs = slices.DeleteFunc(paragraphs, func(text string) bool { return text == "" })
 	return strings.Join(append(paragraphs, verdict(results)), "\n")
@@ -76,18 +75,18 @@ func resultLine(r preflight.Result, found string) string {
 }
 
 func recordText(r preflight.Result) string {
-	return resultLine(r, r.Advice.Headline+":") + "       " + strings.Join(r.Advice.Details, "\n       ") + "\n"
+	return resultLine(r, strings.Join(r.Lines, "\n       "))
 }
 
 // resultText returns a result, a line for each step of its fix, and an indented one for each command, so that it can be
 // pasted. If the check passed, its fix is labeled as a tip.
 func (p *process) resultText(r preflight.Result) string {
 	label := "fix: "
-	if r.Status == preflight.OK {
+	if r.Status == preflight.StatusOK {
 		label = "tip: "
 	}
 	text := []string{resultLine(r, r.Found)}
-	for _, step := range p.addEnvFile(finding.Fix(r)).Steps {
+	for _, step := range p.addEnvFile(r.Fix.Advice()).Fix {
 		text = append(text, "     "+label+cmp.Or(step.Text, "Run:")+"\n")
 		label = "     "
 		for _, command := range step.Commands {
@@ -99,14 +98,14 @@ func (p *process) resultText(r preflight.Result) string {
 
 // verdict says whether outboxd can run, and points to the help for the first of the worst problems.
 func verdict(results []preflight.Result) string {
-	failed := idsWithStatus(results, preflight.Fail)
-	warned := idsWithStatus(results, preflight.Warn)
+	failed := idsWithStatus(results, preflight.StatusFail)
+	warned := idsWithStatus(results, preflight.StatusWarn)
 	switch {
 	case len(failed) > 0:
-		return message.Wrap("Not ready: "+strings.Join(failed, ", ")+" did not pass.",
-			"Apply the fixes above, then check again.", message.Pointer(failed[0]))
+		return display.Wrap("Not ready: "+strings.Join(failed, ", ")+" did not pass.",
+			"Apply the fixes above, then check again.", display.Pointer(failed[0]))
 	case len(warned) > 0:
-		return message.Wrap("Ready to run, but see "+strings.Join(warned, ", ")+" above.", message.Pointer(warned[0]))
+		return display.Wrap("Ready to run, but see "+strings.Join(warned, ", ")+" above.", display.Pointer(warned[0]))
 	}
 	return "Ready to run: every check passed.\n"
 }

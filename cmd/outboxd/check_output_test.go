@@ -4,12 +4,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -17,31 +16,31 @@ func TestCheckEndsWithAVerdict(t *testing.T) {
 	t.Parallel()
 	var healthy []preflight.Result
 	for id := range strings.FieldsSeq("pg.reachable pg.wal_level pg.tables pg.replication pg.publication pg.slot kafka.reachable") {
-		healthy = append(healthy, finding.OK(id, "as expected"))
+		healthy = append(healthy, preflight.OK(id, "as expected"))
 	}
-	record := finding.OK("record.preview", "on one line")
-	record.Advice = &advice.Advice{Headline: "the newest row of outbox would be", Details: []string{"topic orders", `key "7"`}}
+	record := preflight.OK("record.preview", "on one line")
+	record.Lines = []string{"the newest row of outbox would be:", "topic orders", `key "7"`}
 	healthy = append(healthy, record,
-		finding.OK("table.purge", "invoices can be purged"),
-		finding.Caveat("table.purge", "outbox: purging is off, and the user may not purge", advice.SQL("", "GRANT DELETE ON outbox TO relay")),
-		finding.Caveat("kafka.partitioner", "not compared with existing records"),
-		finding.OK("checkpoint.place", "none: the next start is the first"))
-	warning := finding.Warn("kafka.topic", `topic "orders" does not exist`,
-		advice.Run("To create it, run:", "outboxd setup --topics orders"),
-		advice.Do("outboxd never creates it by itself"))
-	failure := finding.Fail("pg.select", "the role may not read outbox", advice.SQL("", "GRANT SELECT ON outbox TO relay"))
+		preflight.OK("table.purge", "invoices can be purged"),
+		preflight.Caveat("table.purge", "outbox: purging is off, and the user may not purge", fault.SQL("", "GRANT DELETE ON outbox TO relay")),
+		preflight.Caveat("kafka.partitioner", "not compared with existing records"),
+		preflight.OK("checkpoint.place", "none: the next start is the first"))
+	warning := preflight.Warn("kafka.topic", `topic "orders" does not exist`,
+		fault.Run("To create it, run:", "outboxd setup --topics orders"),
+		fault.Do("outboxd never creates it by itself"))
+	failure := preflight.Fail("pg.select", "the role may not read outbox", fault.SQL("", "GRANT SELECT ON outbox TO relay"))
 
 	p := &process{envFile: "my env"}
 	compareGolden(t, "check", strings.Join([]string{
 		p.checkText(healthy),
-		p.checkText([]preflight.Result{warning, healthy[0], finding.Warn("mysql.gtid", "off"), finding.Warn("mysql.sync_binlog", "0")}),
+		p.checkText([]preflight.Result{warning, healthy[0], preflight.Warn("mysql.gtid", "off"), preflight.Warn("mysql.sync_binlog", "0")}),
 		p.checkText([]preflight.Result{failure, warning}),
 	}, "---\n"))
 }
 
 func TestCheckSaysWhyThereIsNoPreview(t *testing.T) {
 	t.Parallel()
-	text := new(process).checkText([]preflight.Result{finding.OK("record.preview", "not shown: permission denied")})
+	text := new(process).checkText([]preflight.Result{preflight.OK("record.preview", "not shown: permission denied")})
 	expect.Contains(t, "text", text, "not shown: permission denied")
 }
 

@@ -9,7 +9,6 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/wiring"
 )
@@ -43,8 +42,8 @@ func checkpointText(c checkpoint.Checkpoint, store string) string {
 	if c.Intent() {
 		row("position", "none: the first start has not completed")
 	} else if f := fault.As(c.Position.Unfinished()); f != nil { // a recovery, teardown or cutover has not finished
-		row("position", "none: %s", f.Found)
-		for _, step := range message.Fix(f).Steps {
+		row("position", "none: %s", f.Summary())
+		for _, step := range f.Fix {
 			row("next", "%s", cmp.Or(step.Text, "Run:"))
 			for _, command := range step.Commands {
 				row("", "  %s", command)

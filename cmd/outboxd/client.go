@@ -13,8 +13,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/server/admin"
@@ -74,8 +72,8 @@ func (c client) call(ctx context.Context, method, action string, body io.Reader,
 
 // notOutboxd returns the fault for another program's response. cause may be nil.
 func (r response) notOutboxd(cause error) error {
-	return message.Failure(fault.CodeUnexpected, cause,
-		fmt.Sprintf("the service at %s is not outboxd (HTTP %d)", r.url, r.code), advice.Do(addressFix))
+	return fault.New(fault.CodeUnexpected, fault.ExitFailure, cause,
+		fmt.Sprintf("the service at %s is not outboxd (HTTP %d)", r.url, r.code), fault.Do(addressFix))
 }
 
 // ownError decodes an error of outboxd, and reports false if the body is something else.
@@ -96,20 +94,20 @@ func (r response) failure() error {
 	denied := fmt.Sprintf("%s denied the request (HTTP %d)", r.url, r.code)
 	switch {
 	case !own && (r.code == http.StatusUnauthorized || r.code == http.StatusForbidden):
-		return message.Config(fault.CodeConfig, nil, denied,
-			advice.Detail("The response is from another program or a proxy, not from outboxd."), advice.Do(addressFix))
+		return fault.New(fault.CodeConfig, fault.ExitConfig, nil, denied,
+			fault.Detail("The response is from another program or a proxy, not from outboxd."), fault.Do(addressFix))
 	case !own:
 		return r.notOutboxd(nil)
 	case r.code == http.StatusUnauthorized:
-		return message.Config(fault.CodeConfig, reason, denied, advice.Do(tokenFix))
+		return fault.New(fault.CodeConfig, fault.ExitConfig, reason, denied, fault.Do(tokenFix))
 	case r.code == http.StatusForbidden: // commands are disabled, or the host name is not listed
-		return message.Config(fault.CodeConfig, reason, denied,
-			advice.Do("Set the variable that the cause names, and restart the instance."))
+		return fault.New(fault.CodeConfig, fault.ExitConfig, reason, denied,
+			fault.Do("Set the variable that the cause names, and restart the instance."))
 	case failure.Code != "":
 		return failure.Fault()
 	case r.code == http.StatusNotFound: // from another version, or from a program whose errors look alike
-		return message.Failure(fault.CodeUnexpected, reason, r.url+" returned HTTP 404",
-			advice.Do("Check that OUTBOXD_HTTP_ADDR is the address of an instance of this version."))
+		return fault.New(fault.CodeUnexpected, fault.ExitFailure, reason, r.url+" returned HTTP 404",
+			fault.Do("Check that OUTBOXD_HTTP_ADDR is the address of an instance of this version."))
 	}
 	return fmt.Errorf("%s returned HTTP %d: %w", r.url, r.code, reason)
 }
@@ -185,16 +183,16 @@ func (c client) do(ctx context.Context, method, target string, token config.Secr
 	direct := http.Client{Transport: &http.Transport{}} // ignores HTTP_PROXY
 	resp, err := direct.Do(req)
 	if errors.Is(err, context.Canceled) { // by a signal
-		return response{}, message.Failure(fault.CodeNotReached, nil, "interrupted before "+address+" responded",
-			advice.Run("The command may still take effect. To find out, run:", "outboxd status"))
+		return response{}, fault.New(fault.CodeNotReached, fault.ExitFailure, nil, "interrupted before "+address+" responded",
+			fault.Run("The command may still take effect. To find out, run:", "outboxd status"))
 	}
 	if err != nil {
 		if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 			err = fmt.Errorf("%w: %w", errNoInstance, err)
 		}
-		return response{}, message.Failure(fault.CodeNotReached, err, "no instance responds at "+address,
-			advice.Do("Start outboxd, or set OUTBOXD_HTTP_ADDR to the address on which it listens."),
-			advice.Do("If it has exited by itself, first apply the fix at the end of its log."))
+		return response{}, fault.New(fault.CodeNotReached, fault.ExitFailure, err, "no instance responds at "+address,
+			fault.Do("Start outboxd, or set OUTBOXD_HTTP_ADDR to the address on which it listens."),
+			fault.Do("If it has exited by itself, first apply the fix at the end of its log."))
 	}
 	defer resp.Body.Close()
 	content, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))

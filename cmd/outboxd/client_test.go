@@ -72,7 +72,7 @@ func TestClientSendsActionsAndMapsErrors(t *testing.T) {
 		t.Fatalf("failed action: got %v, want the code %s", err, fault.CodeForeign)
 	}
 	expect.Equal(t, "failed action: exit code", fault.ExitCode(err), 3)
-	expect.Equal(t, "failed action: fix", fault.As(err).Fix, "Fix it.")
+	expect.Equal(t, "failed action: fix", fault.As(err).Fix.String(), "Fix it.")
 
 	err = c.post(t.Context(), "other", "", nil, &result)
 	if err == nil {
@@ -89,7 +89,7 @@ func TestClientSendsActionsAndMapsErrors(t *testing.T) {
 			t.Fatalf("%s: got %v, want a fault", name, err)
 		}
 		expect.Equal(t, name+": exit code", fault.ExitCode(err), 2)
-		expect.Contains(t, name+": fix", fault.As(err).Fix, "OUTBOXD_HTTP_TOKEN")
+		expect.Contains(t, name+": fix", fault.As(err).Fix.String(), "OUTBOXD_HTTP_TOKEN")
 		expect.Lacks(t, name+": error", err.Error(), token)
 	}
 	c = newTestClient(t, "http://127.0.0.1:1", "OUTBOXD_HTTP_TOKEN="+token)

@@ -10,10 +10,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/base/lockguard"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
@@ -41,22 +40,22 @@ func (p *process) reportFailure(cmd *cobra.Command, err error) {
 	}
 	f := fault.As(err)
 	if f == nil {
-		fix := advice.Do(unexpectedFix)
+		fix := fault.Do(unexpectedFix)
 		if errors.Is(err, lockguard.ErrGaveWay) {
-			fix = advice.Do("Run the command again when the migration has finished.")
+			fix = fault.Do("Run the command again when the migration has finished.")
 		}
-		f = message.Failure(fault.CodeUnexpected, nil, err.Error(), fix)
+		f = fault.New(fault.CodeUnexpected, fault.ExitFailure, nil, err.Error(), fix)
 	}
 	_, isUsage := errors.AsType[usageFault](err)
 	if p.envFile != "" {
 		f = new(*f)
-		message.Set(f, p.addEnvFile(message.Parts(f)))
+		f.Advice = p.addEnvFile(f.Advice)
 	}
 
 	if !p.console {
-		fix := f.Fix
+		fix := f.Fix.String()
 		if !isUsage {
-			fix = strings.TrimSpace(fix + "\n" + message.Pointer(f.Code))
+			fix = strings.TrimSpace(fix + "\n" + display.Pointer(f.Code))
 		}
 		found := strings.TrimPrefix(f.Error(), f.Code+": ")
 		p.log.Error("stopped", zap.String("code", f.Code), zap.String("found", found), zap.String("fix", fix),
@@ -64,7 +63,7 @@ func (p *process) reportFailure(cmd *cobra.Command, err error) {
 		return
 	}
 
-	text := message.Of(f).Brief("Invalid command line")
+	text := display.Of(f).Brief("Invalid command line")
 	if !isUsage {
 		text = failureText(cmd, f)
 	}
@@ -73,19 +72,19 @@ func (p *process) reportFailure(cmd *cobra.Command, err error) {
 
 func failureText(cmd *cobra.Command, f *fault.Error) string {
 	if cmd.Name() == "run" || !cmd.HasParent() {
-		return message.OfStop(f).Text("outboxd stopped")
+		return display.OfStop(f).Text("outboxd stopped")
 	}
-	return message.Of(f).Text(cmd.CommandPath() + " failed")
+	return display.Of(f).Text(cmd.CommandPath() + " failed")
 }
 
 // addEnvFile adds this invocation's --env-file to outboxd's commands, which would otherwise lack their settings.
-func (p *process) addEnvFile(a advice.Advice) advice.Advice {
+func (p *process) addEnvFile(a fault.Advice) fault.Advice {
 	if p.envFile == "" {
 		return a
 	}
-	a.Steps = slices.Clone(a.Steps)
-	for i := range a.Steps {
-		step := &a.Steps[i]
+	a.Fix = slices.Clone(a.Fix)
+	for i := range a.Fix {
+		step := &a.Fix[i]
 		step.Commands = slices.Clone(step.Commands)
 		for j, line := range step.Commands {
 			if isOwnCommand(line) && !strings.Contains(line, " --env-file") {
@@ -113,5 +112,5 @@ func completeFix(err error, args []string) {
 	for _, arg := range args {
 		line += " " + cmdline.ShellWord(arg)
 	}
-	message.SetFix(f, conflict.Fix(line))
+	f.SetFix(conflict.Fix(line))
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
 )
 
@@ -91,9 +91,9 @@ func likelyMeant(word string, candidates []string) string {
 	return byLowerCase[nearest]
 }
 
-func suggestion(prefix, meant string) advice.Advice {
+func suggestion(prefix, meant string) fault.Advice {
 	if meant == "" {
 		return seeHelp
 	}
-	return advice.Do("Did you mean `%s%s`?", prefix, meant)
+	return fault.Do("Did you mean `%s%s`?", prefix, meant)
 }

@@ -15,10 +15,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/debezium/connectconfig"
 )
@@ -133,7 +132,7 @@ func writePrivate(path string, data []byte) error {
 // explain the refusal. The other warnings are logged once an import succeeds.
 func (p *process) refuseImport(imported *debezium.Import, o importOptions) error {
 	p.logNotes("import", imported.InputWarnings)
-	var options advice.Advice
+	var options fault.Advice
 	for _, n := range imported.Unsupported {
 		options.Details = append(options.Details, n.Option+" "+n.Reason+".")
 	}
@@ -141,9 +140,9 @@ func (p *process) refuseImport(imported *debezium.Import, o importOptions) error
 	if o.out != "" {
 		command += " --out " + cmdline.ShellQuote(o.out)
 	}
-	return message.Config(fault.CodeConfig, nil, "the connector has unsupported options", options,
-		advice.Run("Add the flags that each option needs to this command:", command),
-		advice.Do("Or resolve its OUTBOXD_UNRESOLVED_ line in the env file. Until then outboxd does not start with that file."))
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil, "the connector has unsupported options", options,
+		fault.Run("Add the flags that each option needs to this command:", command),
+		fault.Do("Or resolve its OUTBOXD_UNRESOLVED_ line in the env file. Until then outboxd does not start with that file."))
 }
 
 // reportConversion logs the warnings of an import that has succeeded, and tells the operator what to do next.
@@ -156,14 +155,14 @@ func (p *process) reportConversion(imported *debezium.Import, o importOptions) {
 		return
 	}
 	env := " --env-file " + cmdline.ShellQuote(cmp.Or(o.out, "outboxd.env"))
-	next := advice.Run("Converted. To test the settings while the connector runs:", "outboxd check"+env)
+	next := fault.Run("Converted. To test the settings while the connector runs:", "outboxd check"+env)
 	if imported.Kind != "postgres" { // only Postgres has a position without a checkpoint, in its slot
-		next = advice.Join(next, advice.Do("Its result mysql.first_start fails until --apply has saved a checkpoint."))
+		next = fault.Join(next, fault.Do("Its result mysql.first_start fails until --apply has saved a checkpoint."))
 	}
-	next = advice.Join(next,
-		advice.Run("To switch, stop the connector, take over its position, and start outboxd:",
+	next = fault.Join(next,
+		fault.Run("To switch, stop the connector, take over its position, and start outboxd:",
 			o.command()+env+" --apply", "outboxd run"+env))
-	fmt.Fprint(escaped(p.stderr), message.Format(next.Steps))
+	fmt.Fprint(escaped(p.stderr), display.Format(next.Fix))
 }
 
 func (p *process) logNotes(kind string, notes []debezium.Note) {

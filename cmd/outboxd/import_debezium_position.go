@@ -7,8 +7,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/debezium/migrate"
@@ -105,7 +103,7 @@ func (t transfer) debeziumPosition(ctx context.Context) (position, duplicates st
 	stored, err := t.readOffset(ctx)
 	if f := fault.As(err); f != nil && t.imported.Kind == "postgres" {
 		// The offset is unavailable, but the slot is enough: Debezium confirms it only up to what it has published.
-		duplicates = "everything committed since the slot was last confirmed. That is the last transaction Debezium published, or more if it did not stop cleanly or does not advance the slot (lsn.flush.mode=manual, flush.lsn.source=false). The slot was not compared with the connector's offset: " + f.Found
+		duplicates = "everything committed since the slot was last confirmed. That is the last transaction Debezium published, or more if it did not stop cleanly or does not advance the slot (lsn.flush.mode=manual, flush.lsn.source=false). The slot was not compared with the connector's offset: " + f.Summary()
 		return debezium.SlotPosition, duplicates, nil
 	}
 	if err != nil {
@@ -211,7 +209,7 @@ func (t transfer) applyCutover(ctx context.Context, cutover *migrate.Cutover) er
 	switch {
 	case offsetFault != nil:
 		// The connector confirms its slot only up to what it has published, so resuming from there loses nothing.
-		duplicates = "everything committed since the connector last confirmed its slot, because its offset is unknown: " + offsetFault.Found
+		duplicates = "everything committed since the connector last confirmed its slot, because its offset is unknown: " + offsetFault.Summary()
 	case err != nil:
 		return err
 	default:
@@ -251,9 +249,9 @@ func (t transfer) applyCutover(ctx context.Context, cutover *migrate.Cutover) er
 func addOffsetAdvice(planErr error, offsetFault *fault.Error) error {
 	f := fault.As(planErr) // points into planErr
 	if f != nil && f.Code == fault.CodeUnfinished && offsetFault != nil {
-		message.Add(f,
-			advice.Do("Its offset would be more precise than its slot, but %s.", offsetFault.Found),
-			message.Fix(offsetFault))
+		f.Add(
+			fault.Do("Its offset would be more precise than its slot, but %s.", offsetFault.Summary()),
+			offsetFault.Fix.Advice())
 	}
 	return planErr
 }

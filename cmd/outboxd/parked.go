@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/server/control"
 )
 
@@ -134,7 +134,7 @@ const (
 
 // parkedFixText returns the steps that get an entry published, indented below it.
 func (p *process) parkedFixText(e control.ParkedEntry) (text string) {
-	for line := range strings.Lines(message.Format(p.addEnvFile(advice.Advice{Steps: e.Steps}).Steps)) {
+	for line := range strings.Lines(display.Format(p.addEnvFile(fault.Advice{Fix: e.Steps}).Fix)) {
 		text += "  " + line
 	}
 	return text

@@ -12,11 +12,11 @@ import (
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/purge"
 	"github.com/outboxd/outboxd/internal/app"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
@@ -130,8 +130,8 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 	bar := p.newProgress()
 	o.Reason = p.reason
 	o.Progress = func(step string, rows int64) { bar.update(step, rows, 0) } // the total is unknown
-	var bounds advice.Advice
-	o.OnGiveUp = func(offer evidence.Offer) { bounds = advice.Join(bounds, offer.Bounds()) }
+	var bounds fault.Advice
+	o.OnGiveUp = func(offer evidence.Offer) { bounds = fault.Join(bounds, offer.Bounds()) }
 	results, err := ops.Purge(ctx, p.parts, o.PurgeOptions, p.log)
 	bar.finish()
 
@@ -150,17 +150,17 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 		"tables":   append([]*purge.TableResult{}, results...),
 	}
 	fix := p.addEnvFile(evidence.Advise(offersOf(results), o.repeatedFlags()))
-	if p.json && len(fix.Steps) > 0 {
+	if p.json && len(fix.Fix) > 0 {
 		p.log.Warn("some rows are kept until they have a record here, or are given up", zap.Stringer("fix", fix))
 	}
-	text := total.headline(o.DryRun, complete) + "\n" + purgeText(results, o.Options) + message.Format(fix.Steps) + p.adviseOnUndated(results)
+	text := total.headline(o.DryRun, complete) + "\n" + purgeText(results, o.Options) + display.Format(fix.Fix) + p.adviseOnUndated(results)
 	if o.OnlyGiveUp {
 		text = givenUpText(o)
 	}
-	if p.json && len(bounds.Steps) > 0 {
+	if p.json && len(bounds.Fix) > 0 {
 		p.log.Warn("the consent covers more rows than were found missing", zap.Stringer("bounds", bounds))
 	}
-	return cmp.Or(err, p.printResult(summary, text+message.Format(bounds.Steps)), purge.MissingError(results))
+	return cmp.Or(err, p.printResult(summary, text+display.Format(bounds.Fix)), purge.MissingError(results))
 }
 
 // confirmPurge shows what the operator should know, and then asks. With --yes, the purge itself shows the same.
@@ -171,15 +171,15 @@ func (p *process) confirmPurge(ctx context.Context, o *purgeOptions) error {
 	if !o.OnlyGiveUp {
 		o.Warned = ops.WarnBeforePurge(ctx, p.parts, o.Table, p.log)
 	}
-	var bounds advice.Advice
+	var bounds fault.Advice
 	if len(o.GiveUp) > 0 {
 		trial := ops.PurgeOptions{Table: o.Table, Warned: o.Warned, Options: purge.Options{GiveUp: o.GiveUp, OnlyGiveUp: true, DryRun: true}}
-		trial.OnGiveUp = func(offer evidence.Offer) { bounds = advice.Join(bounds, offer.Bounds()) }
+		trial.OnGiveUp = func(offer evidence.Offer) { bounds = fault.Join(bounds, offer.Bounds()) }
 		if _, err := ops.Purge(ctx, p.parts, trial, p.log); err != nil {
 			return err
 		}
 	}
-	return p.prompt(message.Format(bounds.Steps) + o.question(p.cfg.Name))
+	return p.prompt(display.Format(bounds.Fix) + o.question(p.cfg.Name))
 }
 
 // question asks for the operator's confirmation.

@@ -4,7 +4,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/accounting/purge"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 )
 
 // adviseOnUndated returns the steps for the rows without a creation time, or "". With --json, it also logs them.
@@ -22,5 +22,5 @@ func (p *process) adviseOnUndated(results []*purge.TableResult) string {
 	if p.json {
 		p.log.Warn("some rows are not purged, because they have no creation time", zap.Stringer("fix", fix))
 	}
-	return message.Format(fix.Steps)
+	return display.Format(fix.Fix)
 }

@@ -14,8 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/app"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
@@ -90,9 +89,9 @@ func (p *process) recover(ctx context.Context, o recovery.Options) error {
 		planShown = true
 		return p.confirmRecovery(plan)
 	}
-	o.AwaitsTopics = func(next advice.Advice) {
+	o.AwaitsTopics = func(next fault.Advice) {
 		bar.finish()
-		_, _ = fmt.Fprint(escaped(p.stderr), message.Format(next.Steps)) // the fault at the end of the wait repeats it
+		_, _ = fmt.Fprint(escaped(p.stderr), display.Format(next.Fix)) // the fault at the end of the wait repeats it
 	}
 	o.Publish = func(ctx context.Context, from source.Source, store capability.Store, progress func(int64)) error {
 		return app.PublishRecovery(ctx, p.parts, from, store, progress, p.log)
@@ -106,7 +105,7 @@ func (p *process) recover(ctx context.Context, o recovery.Options) error {
 	}
 	text := recoveryHeadline(report, err)
 	if err == nil && !report.Needed && !report.TopicsCompared {
-		text += message.Format(p.addEnvFile(advice.Run("The topics were not compared with the rows. If events may be missing there, run:", "outboxd verify")).Steps)
+		text += display.Format(p.addEnvFile(fault.Run("The topics were not compared with the rows. If events may be missing there, run:", "outboxd verify")).Fix)
 	}
 	if !planShown && !fault.Is(err, fault.CodeDecisionNeeded) { // the fix of that fault has the statements
 		text += statementsText(report)
@@ -115,7 +114,7 @@ func (p *process) recover(ctx context.Context, o recovery.Options) error {
 		text += recoveryPlanText(report)
 	}
 	if report.Position != "" {
-		text += message.Format(report.Afterwards.Steps)
+		text += display.Format(report.Afterwards.Fix)
 	}
 	return errors.Join(err, p.printResult(report, text))
 }

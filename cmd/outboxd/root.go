@@ -7,9 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 )
 
@@ -119,7 +117,7 @@ func (p *process) idIsNoOperand(lead string, example func(id string) string) cob
 		if len(args) == 0 {
 			return nil
 		}
-		fix := advice.Run(lead, example(cmdline.ShellWord(config.MaskURLPasswords(args[0]))))
+		fix := fault.Run(lead, example(cmdline.ShellWord(config.MaskURLPasswords(args[0]))))
 		return usageErrorWith(p.addEnvFile(fix), "%s: unexpected argument %q", commandName(cmd), args[0])
 	}
 }
@@ -127,14 +125,14 @@ func (p *process) idIsNoOperand(lead string, example func(id string) string) cob
 // commandName returns a name such as "checkpoint show".
 func commandName(cmd *cobra.Command) string { return strings.TrimPrefix(cmd.CommandPath(), "outboxd ") }
 
-var seeHelp = advice.Do("See `outboxd help`.")
+var seeHelp = fault.Do("See `outboxd help`.")
 
 // usageError reports an invalid command line.
 func usageError(format string, args ...any) error {
 	return usageErrorWith(seeHelp, format, args...)
 }
 
-func usageErrorWith(fix advice.Advice, format string, args ...any) error {
+func usageErrorWith(fix fault.Advice, format string, args ...any) error {
 	found := config.MaskURLPasswords(fmt.Sprintf(format, args...))
-	return usageFault{message.Config(fault.CodeConfig, nil, found, fix)}
+	return usageFault{fault.New(fault.CodeConfig, fault.ExitConfig, nil, found, fix)}
 }

@@ -8,8 +8,6 @@ import (
 	"github.com/outboxd/outboxd"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 )
 
@@ -60,7 +58,7 @@ func (p *process) runConnector(cmd *cobra.Command, _ []string) error {
 	defer cancel()
 	err = connector.Run(ctx)
 	if fault.ExitCode(err) == fault.ExitConfig && connector.Status().EventsRead == 0 { // a start ends at its first problem
-		message.Add(fault.As(err), advice.Run("To find further problems before the next start, run:", "outboxd check"))
+		fault.As(err).Add(fault.Run("To find further problems before the next start, run:", "outboxd check"))
 	}
 	return err
 }

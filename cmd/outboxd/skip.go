@@ -9,8 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/server/control"
 )
 
@@ -59,9 +57,9 @@ func (p *process) skipInCheckpoint(ctx context.Context, id string) error {
 	r, err := p.editor(p.reason).SkipEvent(ctx, id)
 	if fault.Is(err, fault.CodeLeaseHeld) {
 		held := *fault.As(err)
-		message.SetFix(&held,
-			advice.Do("Send the command to the running instance: set its OUTBOXD_HTTP_ADDR, and the same OUTBOXD_HTTP_TOKEN for both."),
-			advice.Do("Or stop every instance first."))
+		held.SetFix(
+			fault.Do("Send the command to the running instance: set its OUTBOXD_HTTP_ADDR, and the same OUTBOXD_HTTP_TOKEN for both."),
+			fault.Do("Or stop every instance first."))
 		return &held
 	}
 	if err != nil {

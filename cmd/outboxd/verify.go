@@ -15,10 +15,10 @@ import (
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
@@ -33,7 +33,7 @@ type verifyOptions struct {
 	wait                     waitFlag
 
 	// These are for the output.
-	addEnvFile func(advice.Advice) advice.Advice
+	addEnvFile func(fault.Advice) fault.Advice
 	lacksTopic bool // a topic that has missing events does not exist
 }
 
@@ -68,7 +68,7 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 				return usageError("verify: --wait waits for rows and cannot be combined with --against")
 			}
 			if _, err := compare.ParseID(o.ID); o.ID != "" && err != nil && !strings.HasPrefix(o.ID, "json:") {
-				fix := advice.Run(toAskAboutOne, askAboutOne(cmdline.ShellWord(o.ID)))
+				fix := fault.Run(toAskAboutOne, askAboutOne(cmdline.ShellWord(o.ID)))
 				return usageErrorWith(p.addEnvFile(fix), "verify: --id says where records have their id, and %q %v", o.ID, err)
 			}
 			return nil

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
 
@@ -169,26 +169,26 @@ func caveatsText(r compare.Report, o verifyOptions) string {
 		fmt.Fprintf(&b, "%s ends in an open transaction: records after its start were not read\n", t)
 	}
 	if len(r.Offers) > 0 && r.Counts[compare.Missing] == 0 && !r.NeedsRecovery { // otherwise a recovery comes first, in the fix
-		b.WriteString(message.Format(o.addEnvFile(offersFix(r)).Steps))
+		b.WriteString(display.Format(o.addEnvFile(offersFix(r)).Fix))
 	}
 	return b.String()
 }
 
 // offersFix advises on what can still be given up, although no compared row is missing.
-func offersFix(r compare.Report) (fix advice.Advice) {
+func offersFix(r compare.Report) (fix fault.Advice) {
 	missing := evidence.MissingOffers(r.Offers)
 	if slices.ContainsFunc(missing, func(o evidence.Offer) bool { return o.Parked }) { // a consent now would let purging delete them
-		return advice.Join(
-			advice.Run("Some events were parked on their way to an earlier topic, and a release sends them there. First release them, as this command explains:", "outboxd status"),
-			advice.Run("Then run this command again, which prints the one that publishes them here:", "outboxd verify"))
+		return fault.Join(
+			fault.Run("Some events were parked on their way to an earlier topic, and a release sends them there. First release them, as this command explains:", "outboxd status"),
+			fault.Run("Then run this command again, which prints the one that publishes them here:", "outboxd verify"))
 	}
 	if len(missing) < len(r.Offers) && r.Counts[compare.Undecided] == r.Unverified { // other unknown events need a recovery
-		fix = advice.Run("If consumers lack the events from before the move, as after a wrong topic, this command sends all events again:", "outboxd replay --where true")
+		fix = fault.Run("If consumers lack the events from before the move, as after a wrong topic, this command sends all events again:", "outboxd replay --where true")
 	}
 	if len(missing) > 0 {
-		fix = advice.Join(fix, advice.Do("Other events were missing earlier. They have been sent again, or their rows are gone or were not compared."))
+		fix = fault.Join(fix, fault.Do("Other events were missing earlier. They have been sent again, or their rows are gone or were not compared."))
 	}
-	return advice.Join(fix, evidence.AdviseGivingUp(r.Offers, ""))
+	return fault.Join(fix, evidence.AdviseGivingUp(r.Offers, ""))
 }
 
 // findingLabel returns a finding's status or, for a delivered event, what is wrong with its record.

@@ -9,8 +9,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
 
@@ -138,7 +138,7 @@ func TestVerifyVerdict(t *testing.T) {
 		case err == nil:
 			t.Errorf("%s: no error, want one with the fix %q", tc.verdict, tc.fix)
 		default:
-			expect.Contains(t, tc.verdict+": fix", fault.As(err).Fix, tc.fix)
+			expect.Contains(t, tc.verdict+": fix", fault.As(err).Fix.String(), tc.fix)
 		}
 	}
 }
@@ -162,8 +162,8 @@ func TestDuplicatesAloneAreNoLoss(t *testing.T) {
 		if !fault.Is(err, fault.CodeVerifyDiffers) {
 			t.Fatalf("%v: got %v, want the code %s", c.counts, err, fault.CodeVerifyDiffers)
 		}
-		expect.Equal(t, fmt.Sprint(c.counts, ": risk"), message.Of(fault.As(err)).Risk, c.risk)
-		expect.Contains(t, fmt.Sprint(c.counts, ": fix"), fault.As(err).Fix, c.fix)
+		expect.Equal(t, fmt.Sprint(c.counts, ": risk"), display.Of(fault.As(err)).Risk, c.risk)
+		expect.Contains(t, fmt.Sprint(c.counts, ": fix"), fault.As(err).Fix.String(), c.fix)
 	}
 }
 
@@ -180,7 +180,7 @@ func TestOnlyAMissingEventNeedsARecoveryBeforeTheCensus(t *testing.T) {
 		if !fault.Is(err, fault.CodeVerifyDiffers) {
 			t.Fatalf("%s: got %v, want the code %s", kind, err, fault.CodeVerifyDiffers)
 		}
-		fix := fault.As(err).Fix
+		fix := fault.As(err).Fix.String()
 		expect.Contains(t, fmt.Sprint(kind, ": fix"), fix, command)
 		expect.Equal(t, fmt.Sprint(kind, ": advises a recovery"), strings.Contains(fix, "outboxd recover"), kind == compare.Missing)
 	}

@@ -8,15 +8,14 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
 
 var (
-	notRunningFix = advice.Run("Start the connector. If it is running, this command shows why it is paused, held or waiting:", "outboxd status")
-	keepRows      = advice.Risk("Do not delete outbox rows: they may be the only copy of their events.")
-	checkFix      = advice.Run("To see the fix, run:", "outboxd check")
+	notRunningFix = fault.Run("Start the connector. If it is running, this command shows why it is paused, held or waiting:", "outboxd status")
+	keepRows      = fault.Risk("Do not delete outbox rows: they may be the only copy of their events.")
+	checkFix      = fault.Run("To see the fix, run:", "outboxd check")
 )
 
 // summarizeReport returns the first line of verify's output, and its error unless the report is a success.
@@ -42,24 +41,24 @@ func summarizeReport(r compare.Report, o verifyOptions) (headline string, err er
 
 	// The most serious finding decides the fix.
 	var found string
-	var fix advice.Advice
+	var fix fault.Advice
 	switch {
 	case r.OtherSettings != "" && !r.OtherSettingsHold:
 		found = strings.Join(append(findings, r.OtherSettings), ", ")
-		fix = advice.Join(keepRows, advice.Do(evidence.OtherSettingsFix))
+		fix = fault.Join(keepRows, fault.Do(evidence.OtherSettingsFix))
 		if r.NeedsRecovery { // a start would put new events ahead of the missing ones
-			fix = advice.Join(keepRows, advice.Do("If the connector is not to run with these settings, use its environment instead."),
-				advice.Run("Otherwise pause or stop the connector, and publish the rows that Kafka lacks before it continues:", "outboxd recover"))
+			fix = fault.Join(keepRows, fault.Do("If the connector is not to run with these settings, use its environment instead."),
+				fault.Run("Otherwise pause or stop the connector, and publish the rows that Kafka lacks before it continues:", "outboxd recover"))
 		}
 	case cannotResume:
 		found = strings.Join(append(findings, "the connector cannot resume: "+r.PositionError), ", ")
-		fix = advice.Join(keepRows, checkFix)
+		fix = fault.Join(keepRows, checkFix)
 		if r.NeedsRecovery {
-			fix = advice.Join(recoverFix(r, o), advice.Do("If a setting may be wrong, `outboxd check` shows it."))
+			fix = fault.Join(recoverFix(r, o), fault.Do("If a setting may be wrong, `outboxd check` shows it."))
 		}
 	case len(r.Children) > 0:
 		children := fmt.Sprintf("rows in a child table or foreign partition are not published (%s)", strings.Join(r.Children, ", "))
-		found, fix = strings.Join(append(findings, children), ", "), advice.Join(keepRows, checkFix)
+		found, fix = strings.Join(append(findings, children), ", "), fault.Join(keepRows, checkFix)
 	case hasDifferences:
 		found, fix = strings.Join(findings, ", "), differenceFix(r, o)
 	case r.AwaitsCensus:
@@ -86,7 +85,7 @@ func summarizeReport(r compare.Report, o verifyOptions) (headline string, err er
 	if hasDifferences && !cannotResume { // the error is printed without the headline's prefix
 		found = "differences: " + found
 	}
-	return headline, message.Failure(code, nil, found, fix)
+	return headline, fault.New(code, fault.ExitFailure, nil, found, fix)
 }
 
 // differenceKinds returns the kinds of findings that are differences.
@@ -112,63 +111,63 @@ func describeDifferences(r compare.Report, o verifyOptions) (found []string) {
 }
 
 // differenceFix advises on a report with differences, and on the events beside them that may not be in Kafka.
-func differenceFix(r compare.Report, o verifyOptions) advice.Advice {
+func differenceFix(r compare.Report, o verifyOptions) fault.Advice {
 	onlyDuplicates := r.Counts[compare.Duplicate] > 0 && !o.allowDuplicates && len(describeDifferences(r, o)) == 1
-	var fix advice.Advice
+	var fix fault.Advice
 	switch {
 	case o.Against != "":
 	case r.AwaitsCensus && r.Counts[compare.Missing] == 0:
-		fix = advice.Join(advice.Detail("Also, %s.", unsettledText(r)), unsettledFix(r))
+		fix = fault.Join(fault.Detail("Also, %s.", unsettledText(r)), unsettledFix(r))
 	case r.Counts[compare.Missing] > 0 || r.UndecidedTables > 0: // the recovery examines the unknown events too
 		fix = recoverFix(r, o)
 	case r.Counts[compare.Undecided] > 0:
 		fix = unknownFix(r, o)
 	case r.Unsettled() && o.wait.on:
-		fix = advice.Join(advice.Detail("Also, %s.", unsettledText(r)), unsettledFix(r))
+		fix = fault.Join(fault.Detail("Also, %s.", unsettledText(r)), unsettledFix(r))
 	case onlyDuplicates && r.Unsettled():
-		fix = advice.Risk("No event was found missing, but %s.", unsettledText(r))
+		fix = fault.Risk("No event was found missing, but %s.", unsettledText(r))
 	case onlyDuplicates:
-		fix = advice.Risk("No event is missing.")
+		fix = fault.Risk("No event is missing.")
 	}
 	if !onlyDuplicates {
-		return advice.Join(fix, advice.Do("To list every difference, pass --out FILE."))
+		return fault.Join(fix, fault.Do("To list every difference, pass --out FILE."))
 	}
 	if o.Against != "" {
-		fix = advice.Risk("Neither relay lacks an event in their common range.")
+		fix = fault.Risk("Neither relay lacks an event in their common range.")
 	}
-	return advice.Join(fix,
-		advice.Detail("At-least-once delivery sends some events again after a crash or a rejected event."),
-		advice.Do("To accept duplicates, run the command again with --allow-repeats."))
+	return fault.Join(fix,
+		fault.Detail("At-least-once delivery sends some events again after a crash or a rejected event."),
+		fault.Do("To accept duplicates, run the command again with --allow-repeats."))
 }
 
 // recoverFix suggests the recovery that examines every missing and unknown event.
-func recoverFix(r compare.Report, o verifyOptions) advice.Advice {
+func recoverFix(r compare.Report, o verifyOptions) fault.Advice {
 	command := "outboxd recover"
 	if !r.NeedsRecovery && !r.OldestAbsent.IsZero() { // no lost position or recorded gap tells recover where to look
 		command += " --since " + recovery.SinceFor(r.OldestAbsent).Format(time.DateOnly)
 	}
-	var moved, retired advice.Advice
+	var moved, retired fault.Advice
 	if !r.MovedAt.IsZero() {
-		moved = advice.Run(recovery.MovedText(r.MovedAt)+", run:", "outboxd recover --since "+r.MovedAt.Format(time.RFC3339Nano))
+		moved = fault.Run(recovery.MovedText(r.MovedAt)+", run:", "outboxd recover --since "+r.MovedAt.Format(time.RFC3339Nano))
 	}
 	missing := evidence.MissingOffers(r.Offers)
 	if retired = evidence.AdviseGivingUp(missing, ""); len(missing) == 0 && len(r.MissingTopics) > 0 {
-		retired = advice.Do("If a topic was deleted on purpose, `outboxd purge --older-than AGE --dry-run` prints the command that deletes its rows.")
+		retired = fault.Do("If a topic was deleted on purpose, `outboxd purge --older-than AGE --dry-run` prints the command that deletes its rows.")
 	}
-	publish := advice.Run("To publish the rows that Kafka lacks, run:", command)
+	publish := fault.Run("To publish the rows that Kafka lacks, run:", command)
 	if o.lacksTopic { // a running instance would publish its new events there first
-		publish = advice.Run("Do not create the missing topic yet. To restore it, and publish the rows that Kafka lacks, run:", command)
+		publish = fault.Run("Do not create the missing topic yet. To restore it, and publish the rows that Kafka lacks, run:", command)
 	}
 	if r.MayBeCopy {
-		publish = advice.Join(publish, message.LeaveOutCopyFix())
+		publish = fault.Join(publish, cmdline.LeaveOutCopyFix())
 	}
 	if r.Records == 0 { // publishing cannot put an old event behind a newer one
-		return advice.Join(keepRows, publish, moved, retired)
+		return fault.Join(keepRows, publish, moved, retired)
 	}
-	return advice.Join(keepRows, moved, publish, retired)
+	return fault.Join(keepRows, moved, publish, retired)
 }
 
-func unknownFix(r compare.Report, o verifyOptions) advice.Advice {
+func unknownFix(r compare.Report, o verifyOptions) fault.Advice {
 	if r.WhyLogNotRead != "" { // the log after the checkpoint could not be read
 		return unsettledFix(r)
 	}
@@ -176,13 +175,13 @@ func unknownFix(r compare.Report, o verifyOptions) advice.Advice {
 		return recoverFix(r, o)
 	}
 
-	tooOld := advice.Join(keepRows,
-		advice.Detail("The unknown rows are older than the connector's ledger, and Kafka no longer has records of their age."))
+	tooOld := fault.Join(keepRows,
+		fault.Detail("The unknown rows are older than the connector's ledger, and Kafka no longer has records of their age."))
 	if r.NewestUnverified.IsZero() {
-		return advice.Join(tooOld, advice.Do("Select the later ones with --from-id."))
+		return fault.Join(tooOld, fault.Do("Select the later ones with --from-id."))
 	}
 	since := r.NewestUnverified.Add(time.Second).Format(time.RFC3339)
-	return advice.Join(tooOld, advice.Run("To check the later ones, run:", "outboxd verify --wait --allow-repeats --since "+since))
+	return fault.Join(tooOld, fault.Run("To check the later ones, run:", "outboxd verify --wait --allow-repeats --since "+since))
 }
 
 // unsettledText says why the connector is not known to have passed every committed event.
@@ -204,16 +203,16 @@ func unsettledText(r compare.Report) string {
 	return "the checkpoint has not passed every event in the log, or a snapshot is unfinished"
 }
 
-func unsettledFix(r compare.Report) advice.Advice {
+func unsettledFix(r compare.Report) fault.Advice {
 	const again = "outboxd verify --wait --allow-repeats"
 	if r.WhyLogNotRead != "" {
-		return advice.Join(keepRows, advice.Run("With the connector's environment, where its checkpoint can be read, run:", again))
+		return fault.Join(keepRows, fault.Run("With the connector's environment, where its checkpoint can be read, run:", again))
 	}
 	start := "If the connector is stopped, start it."
 	if len(r.Uncaptured) > 0 {
 		start = "Start or restart every instance with this OUTBOXD_TABLES."
 	}
-	return advice.Join(keepRows, advice.Do("%s `outboxd status` shows what it is waiting for.", start), advice.Run("Then run:", again))
+	return fault.Join(keepRows, fault.Do("%s `outboxd status` shows what it is waiting for.", start), fault.Run("Then run:", again))
 }
 
 func successText(r compare.Report, o verifyOptions) string {

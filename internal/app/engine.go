@@ -11,12 +11,12 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
 )
@@ -113,7 +113,7 @@ func EngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.
 // large objects.
 func newRowPreparer(p *wiring.Parts, o Options) func(context.Context, []source.Row) error {
 	columns := p.FindNewColumns()
-	largeObjects := p.FindLargeObjects(finding.LogTo(o.Log))
+	largeObjects := p.FindLargeObjects(preflight.LogTo(o.Log))
 	largeObjects.WarnsOnly = o.Development
 	return func(ctx context.Context, rows []source.Row) error {
 		if err := largeObjects.Resolve(ctx, rows); err != nil {

@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap/buffer"
 	"go.uber.org/zap/zapcore"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/display"
 )
 
 // NewLogger returns a logger that writes every entry to w, without sampling.
@@ -61,7 +61,7 @@ func (c consoleEncoder) EncodeEntry(entry zapcore.Entry, fields []zapcore.Field)
 // prose is what a terminal shows below a log entry: what happened, and then what to do.
 type prose struct {
 	happened []string
-	fix      advice.Advice
+	fix      fault.Advice
 	code     string
 	stops    bool // only an entry about a fault that stops publishing has an exit code
 }
@@ -75,16 +75,16 @@ func (p *prose) take(f zapcore.Field) bool {
 		p.stops = true
 	case "found", "error":
 		if clause := strings.Join(linesOf(f), " "); clause != "" {
-			p.happened = append(p.happened, message.Sentence(clause))
+			p.happened = append(p.happened, display.Sentence(clause))
 		}
 		return true
 	case "fix":
-		if fix, ok := f.Interface.(advice.Advice); ok {
+		if fix, ok := f.Interface.(fault.Advice); ok {
 			p.fix = fix
 			return true
 		}
 		for _, text := range linesOf(f) {
-			p.fix.Steps = append(p.fix.Steps, advice.Step{Text: text})
+			p.fix.Fix = append(p.fix.Fix, fault.Step{Text: text})
 		}
 		return true
 	}
@@ -92,10 +92,10 @@ func (p *prose) take(f zapcore.Field) bool {
 }
 
 func (p *prose) String() string {
-	if p.stops && p.fix.Headline != "" { // the advice is the whole message
-		return message.Message{Code: p.code, Advice: p.fix}.Text("Publishing stopped")
+	if p.stops && p.fix.Found != "" { // the advice is the whole message
+		return display.Message{Code: p.code, Advice: p.fix}.Text("Publishing stopped")
 	}
-	return message.Wrap(p.happened...) + message.Format(p.fix.Steps)
+	return display.Wrap(p.happened...) + display.Format(p.fix.Fix)
 }
 
 // linesOf returns the lines of a field that is a text, an error or a list of texts.

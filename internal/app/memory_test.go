@@ -40,8 +40,8 @@ func TestLargestEventMustFitInMemory(t *testing.T) {
 		if f.Exit != fault.ExitConfig {
 			t.Errorf("%s: exit code = %d, want %d", name, f.Exit, fault.ExitConfig)
 		}
-		if want := "190 MiB of memory, but the limit is 80 MiB"; !strings.Contains(f.Found, want) {
-			t.Errorf("%s: finding %q lacks %q", name, f.Found, want)
+		if want := "190 MiB of memory, but the limit is 80 MiB"; !strings.Contains(f.Summary(), want) {
+			t.Errorf("%s: finding %q lacks %q", name, f.Summary(), want)
 		}
 	}
 }

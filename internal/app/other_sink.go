@@ -6,7 +6,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 )
@@ -38,7 +38,7 @@ func (c sinkFixCore) Check(e zapcore.Entry, checked *zapcore.CheckedEntry) *zapc
 func (c sinkFixCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 	fields = slices.Clone(fields)
 	for i := range fields {
-		if fix, ok := fields[i].Interface.(advice.Advice); ok {
+		if fix, ok := fields[i].Interface.(fault.Advice); ok {
 			fields[i].Interface = command.FixForSink(c.cfg, fix)
 		}
 	}

@@ -14,12 +14,12 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/purge"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/fence"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/metrics"
 	"github.com/outboxd/outboxd/internal/wiring"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -68,7 +68,7 @@ func newWorkers(
 		}
 	}
 	w.session = maintenance.NewSession(access.Open)
-	w.session.Warn = finding.LogTo(log.Named("maintenance"))
+	w.session.Warn = preflight.LogTo(log.Named("maintenance"))
 
 	var receiver pipeline.DeliveryReceiver
 	if p.Maintenance.MarkDelivered != "" {

@@ -38,7 +38,7 @@ func Unreachable(err error, found, fix string) error {
 	if advertised, ok := errors.AsType[*kafkaconn.AdvertisedError](err); ok {
 		fix = advertised.Advice()
 	}
-	return &fault.Error{Code: fault.CodeNotReached, Exit: fault.ExitFailure, Err: err, Found: found, Fix: fix}
+	return fault.New(fault.CodeNotReached, fault.ExitFailure, err, found, fault.Text(fix))
 }
 
 // What a command says if a server does not respond.

@@ -5,8 +5,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
@@ -14,30 +12,30 @@ import (
 
 // StartOverFix takes the place of a recovery if the sink is not Kafka. Nothing shows which events such a sink has, so the
 // connector starts over. A program's own sink is stdout to the commands.
-func StartOverFix() advice.Advice {
-	return advice.Join(
-		advice.Do("A recovery needs Kafka as the sink. If the settings are right and the connector cannot go on otherwise, let it start over."),
-		advice.Run("Stop every instance, and run this command with their settings. It deletes no row:",
+func StartOverFix() fault.Advice {
+	return fault.Join(
+		fault.Do("A recovery needs Kafka as the sink. If the settings are right and the connector cannot go on otherwise, let it start over."),
+		fault.Run("Stop every instance, and run this command with their settings. It deletes no row:",
 			"OUTBOXD_SINK=stdout outboxd teardown --abandon"),
-		advice.Do("Then start with OUTBOXD_START=%s, which publishes every row that the tables still have, including the delivered ones. To leave them all out, use OUTBOXD_START=%s.",
+		fault.Do("Then start with OUTBOXD_START=%s, which publishes every row that the tables still have, including the delivered ones. To leave them all out, use OUTBOXD_START=%s.",
 			startchoice.Dated(source.StartSnapshot), startchoice.Dated(source.StartNow)))
 }
 
 // FixForSink returns advice that works with the configured sink. The sources, the stores and the engine do not know the
 // sink, and advise commands that read Kafka.
-func FixForSink(c *config.Config, a advice.Advice) advice.Advice {
+func FixForSink(c *config.Config, a fault.Advice) fault.Advice {
 	if !NeedsOtherFix(c, a) {
 		return a
 	}
-	steps := a.Steps
-	a.Steps = nil
+	steps := a.Fix
+	a.Fix = nil
 	replaced := false
 	for _, step := range steps {
 		switch {
 		case !replaced && slices.ContainsFunc(step.Commands, isRecovery):
-			a.Steps, replaced = append(a.Steps, StartOverFix().Steps...), true
+			a.Fix, replaced = append(a.Fix, StartOverFix().Fix...), true
 		case !slices.ContainsFunc(step.Commands, readsKafka):
-			a.Steps = append(a.Steps, step)
+			a.Fix = append(a.Fix, step)
 		}
 	}
 	return a
@@ -46,16 +44,16 @@ func FixForSink(c *config.Config, a advice.Advice) advice.Advice {
 // ErrorForSink returns err with FixForSink applied to its fault. It does not modify err, which may be nil.
 func ErrorForSink(c *config.Config, err error) error {
 	f := fault.As(err)
-	if f == nil || !NeedsOtherFix(c, message.Parts(f)) {
+	if f == nil || !NeedsOtherFix(c, f.Advice) {
 		return err
 	}
 	adapted := *f
-	message.Set(&adapted, FixForSink(c, message.Parts(f)))
+	adapted.Advice = FixForSink(c, f.Advice)
 	return adaptedError{err, &adapted}
 }
 
 // NeedsOtherFix reports whether FixForSink changes a.
-func NeedsOtherFix(c *config.Config, a advice.Advice) bool {
+func NeedsOtherFix(c *config.Config, a fault.Advice) bool {
 	return !c.PublishesToKafka() && slices.ContainsFunc(a.Commands(), readsKafka)
 }
 

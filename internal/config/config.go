@@ -18,7 +18,7 @@ package config
 import (
 	"time"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
@@ -99,8 +99,8 @@ type Login struct {
 	URL string
 	// ReadCredentials rereads the user and password, as a Secret does, so that both can be rotated.
 	ReadCredentials login.Reader
-	PasswordFix     advice.Advice // where to correct the password; may be empty
-	IAM             bool          // a token from AWS replaces the password
+	PasswordFix     fault.Advice // where to correct the password; may be empty
+	IAM             bool         // a token from AWS replaces the password
 }
 
 // Maintenance configures the features that write to the outbox tables.

@@ -4,8 +4,6 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // Filter selects the rows that are events, for a table that also has other rows. A row is an event if its column By
@@ -33,9 +31,9 @@ func (c *Config) RefuseFilter(command string) error {
 	if !c.Filters() {
 		return nil
 	}
-	return message.Config(fault.CodeConfig, nil, command+" "+filterConflict,
-		advice.Risk("Nothing was changed."),
-		advice.Do("Let the application remove its own rows."))
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil, command+" "+filterConflict,
+		fault.Risk("Nothing was changed."),
+		fault.Do("Let the application remove its own rows."))
 }
 
 // checkFilters reports a filter that is incomplete, or that is combined with purging or marking.

@@ -11,9 +11,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // minimalEnv is the smallest valid environment.
@@ -106,7 +105,7 @@ func TestLoadsEveryVariable(t *testing.T) {
 	expect.Equal(t, "the source's fix names its variable", strings.Contains(c.Source.PasswordFix.String(), "OUTBOXD_SOURCE_URL"), true)
 	expect.Equal(t, "the setup user's fix names its variable", strings.Contains(c.SetupURL.PasswordFix.String(), "OUTBOXD_SETUP_URL"), true)
 	c.Source.ReadCredentials, c.SetupURL.ReadCredentials, c.values = nil, nil, nil
-	c.Source.PasswordFix, c.SetupURL.PasswordFix = advice.Advice{}, advice.Advice{}
+	c.Source.PasswordFix, c.SetupURL.PasswordFix = fault.Advice{}, fault.Advice{}
 	want := &Config{
 		Name: "orders-1",
 		Source: Source{Scheme: "postgres", Auth: "password", Database: "shop",
@@ -677,7 +676,7 @@ func TestExamplesOfUsualVariablesAreValid(t *testing.T) {
 func TestEachProblemHasALine(t *testing.T) {
 	t.Parallel()
 	_, _, err := Load(with("OUTBOXD_START=later", "OUTBOXD_PARK_MAX=many"))
-	lines := message.Of(fault.As(err)).Details
+	lines := display.Of(fault.As(err)).Details
 	if len(lines) != 2 || !strings.HasPrefix(lines[0], "OUTBOXD_START=") || !strings.HasPrefix(lines[1], "OUTBOXD_PARK_MAX=") {
 		t.Errorf("got %q", lines)
 	}

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/contract/login"
 )
@@ -34,15 +33,15 @@ func (l *loader) deriveLogins() {
 }
 
 // passwordFix says how to correct the password that a setting has supplied. It is empty if the setting is.
-func (s setting) passwordFix() advice.Advice {
+func (s setting) passwordFix() fault.Advice {
 	if path, inFile := strings.CutPrefix(s.origin, "file:"); inFile && strings.HasSuffix(s.name, fileSuffix) {
-		return advice.Do("Put the user's current password in the file %q, which %s names. A running instance rereads it. A standby needs it too.",
+		return fault.Do("Put the user's current password in the file %q, which %s names. A running instance rereads it. A standby needs it too.",
 			boundedfile.DisplaySecretPath(path), s.name)
 	}
 	if s.name == "" {
-		return advice.Advice{}
+		return fault.Advice{}
 	}
-	return advice.Do("Put the user's current password in %s. A running instance then needs a restart. A standby needs it too.", s.name)
+	return fault.Do("Put the user's current password in %s. A running instance then needs a restart. A standby needs it too.", s.name)
 }
 
 // credentialsReader returns a function that rereads the user and password in a database URL. The arguments user and

@@ -6,8 +6,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // Problem describes one invalid or missing setting.
@@ -63,13 +61,13 @@ func (ps SettingErrors) fault() error {
 	if len(ps) > 1 {
 		found = fmt.Sprintf("%d settings are invalid", len(ps))
 	}
-	var lines advice.Advice
+	var lines fault.Advice
 	for _, p := range ps {
-		lines = advice.Join(lines, advice.Detail("%s.", p))
+		lines = fault.Join(lines, fault.Detail("%s.", p))
 	}
-	f := message.Config(fault.CodeConfig, nil, found, lines,
-		advice.Do("Correct the listed settings."),
-		advice.Run("This command shows the value and origin of every variable:", "outboxd config"))
+	f := fault.New(fault.CodeConfig, fault.ExitConfig, nil, found, lines,
+		fault.Do("Correct the listed settings."),
+		fault.Run("This command shows the value and origin of every variable:", "outboxd config"))
 	return loadError{fault: f, problems: ps}
 }
 

@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 )
 
 // Security holds the TLS and SASL settings for Kafka.
@@ -22,7 +22,7 @@ type Security struct {
 	Username  string
 	Password  Secret // called for each authentication
 	// PasswordFix says where Password comes from.
-	PasswordFix advice.Advice
+	PasswordFix fault.Advice
 	OAuth       OAuth
 
 	AllowPlaintext bool // allow sending credentials without TLS

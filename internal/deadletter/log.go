@@ -8,8 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
@@ -210,8 +208,8 @@ func validateEnd(topic string, end int64, entry *checkpoint.Parked) error {
 	if entry.Last <= end {
 		return nil
 	}
-	return message.Config(fault.CodeConfig, nil, fmt.Sprintf("dead-letter topic %q does not hold the parked events", topic),
-		advice.Detail("It ends at offset %d, and they were written up to offset %d.", end, entry.Last),
-		advice.Do("Check OUTBOXD_DEAD_LETTER_TOPIC and OUTBOXD_KAFKA_BROKERS: if either changed, the events are still in the original topic; restore the setting and restart."),
-		advice.Do("Only if that topic was deleted, drop the entries that `outboxd parked list` shows."))
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil, fmt.Sprintf("dead-letter topic %q does not hold the parked events", topic),
+		fault.Detail("It ends at offset %d, and they were written up to offset %d.", end, entry.Last),
+		fault.Do("Check OUTBOXD_DEAD_LETTER_TOPIC and OUTBOXD_KAFKA_BROKERS: if either changed, the events are still in the original topic; restore the setting and restart."),
+		fault.Do("Only if that topic was deleted, drop the entries that `outboxd parked list` shows."))
 }

@@ -6,9 +6,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 )
 
@@ -58,11 +56,11 @@ func (i *Import) CheckSlotUnshared(published []config.Table) error {
 	for n, t := range published {
 		names[n] = t.String()
 	}
-	return message.Config(fault.CodeConfig, nil,
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 		fmt.Sprintf("the cutover drops slot %q, but the connector also captures %s", i.Cutover.Slot, others),
-		advice.Detail("Nothing was changed."),
-		advice.Do("If other tables are still needed, move them to a connector with its own slot."),
-		advice.Do("Then run this command with %s.", setFlag(i.capture.tableListOption(), strings.Join(names, ","))))
+		fault.Detail("Nothing was changed."),
+		fault.Do("If other tables are still needed, move them to a connector with its own slot."),
+		fault.Do("Then run this command with %s.", setFlag(i.capture.tableListOption(), strings.Join(names, ","))))
 }
 
 // SharedSlotWarning returns a warning that names the other tables, whose changes end when outboxd takes over the slot,

@@ -203,7 +203,7 @@ func (m *mapping) checkTopicRoute(option, replacement string) bool {
 	regex := m.take(m.routerPrefix+"route.topic.regex", "")
 	_, err := transform.New(transform.Config{Route: transform.Route{Regex: regex, Replacement: replacement}})
 	if err != nil {
-		_, problem, _ := strings.Cut(fault.As(err).Found, ": ") // after the variable's name
+		_, problem, _ := strings.Cut(fault.As(err).Summary(), ": ") // after the variable's name
 		m.rejectf(option, "cannot be used: %s; rewrite it with --set, or set OUTBOXD_TOPIC", problem)
 	}
 	return err == nil

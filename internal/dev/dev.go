@@ -15,8 +15,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/missing"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -134,6 +132,6 @@ func isPast(deadline time.Time) bool { return !deadline.IsZero() && !time.Now().
 
 func startTimeout(limit time.Duration, cause error) error {
 	suggestion, _ := missing.Suggestion(cause)
-	return message.Failure(fault.CodeStartTimeout, cause, fmt.Sprintf("not publishing within %s", limit), suggestion,
-		advice.Do("Fix the cause, or unset OUTBOXD_START_TIMEOUT to wait indefinitely."))
+	return fault.New(fault.CodeStartTimeout, fault.ExitFailure, cause, fmt.Sprintf("not publishing within %s", limit), suggestion,
+		fault.Do("Fix the cause, or unset OUTBOXD_START_TIMEOUT to wait indefinitely."))
 }

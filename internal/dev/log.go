@@ -7,8 +7,6 @@ import (
 	"go.uber.org/zap/zapcore"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/missing"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -74,7 +72,7 @@ func (p *progressLog) waiting(err error) {
 	reason := found + fix.String()
 	switch {
 	case reason == p.last:
-	case len(fix.Steps) == 0:
+	case len(fix.Fix) == 0:
 		p.log.Info("waiting", zap.String("found", found))
 	default:
 		p.log.Warn("waiting", zap.String("found", found), zap.Stringer("fix", fix))
@@ -84,12 +82,12 @@ func (p *progressLog) waiting(err error) {
 
 // explain returns why a round ended or waits, and what the user may have to do. It replaces the text of a fault about
 // a position, which is meant for a connector's operator and speaks of checkpoints and lost events.
-func explain(err error) (found string, fix advice.Advice) {
+func explain(err error) (found string, fix fault.Advice) {
 	f := fault.As(err)
 	if f == nil {
 		return err.Error(), fix
 	}
-	said := message.Parts(f)
+	said := f.Advice
 	suggestion, hasSuggestion := missing.Suggestion(err)
 	switch {
 	case f.Code == fault.CodePublicationLost:
@@ -97,15 +95,15 @@ func explain(err error) (found string, fix advice.Advice) {
 	case f.Code == fault.CodeTableMissing || missing.IsDatabase(err):
 		// Their own fixes ask for a restart, which is not needed here.
 		if hasSuggestion {
-			fix = advice.Join(suggestion, advice.Do("Then start outboxd dev again."))
+			fix = fault.Join(suggestion, fault.Do("Then start outboxd dev again."))
 		}
-		return said.Headline, fix
+		return said.Found, fix
 	case f.Exit == fault.ExitPosition:
 		return "the database was reset or replaced, or the connection to it was lost", fix
 	case f.Exit == fault.ExitConfig && f.Err != nil:
-		return f.Found + ": " + f.Err.Error(), said.Fix()
+		return f.Summary() + ": " + f.Err.Error(), said.Fix.Advice()
 	case f.Exit == fault.ExitConfig:
-		return f.Found, said.Fix()
+		return f.Summary(), said.Fix.Advice()
 	}
-	return f.Found, fix
+	return f.Summary(), fix
 }

@@ -277,7 +277,7 @@ func TestAlarmNamesEachLossAndOneCommandForAll(t *testing.T) {
 	scenario(t, "two topics", serial, history{loseMany("1"), configure("b"), loseMany("2")}, func(t *testing.T, c *connector) {
 		alarm := evidence.Alarm(c.offers())
 		offers := c.offers()
-		expect.Contains(t, "finding", alarm.Found(), offers[0].Events, offers[1].Events)
+		expect.Contains(t, "finding", alarm.Summary(), offers[0].Events, offers[1].Events)
 		expect.Contains(t, "fix", alarm.String(), "outboxd verify", "outboxd purge --give-up "+offers[0].Name+" --give-up "+offers[1].Name)
 	})
 }

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
 )
@@ -176,43 +176,43 @@ func (o *Offer) hasAny(keys map[string]bool) bool {
 	return slices.ContainsFunc(o.keys, func(key string) bool { return keys[key] })
 }
 
-var verifyFix = advice.Run("This command lists the missing events, and prints the one that publishes them:", "outboxd verify")
+var verifyFix = fault.Run("This command lists the missing events, and prints the one that publishes them:", "outboxd verify")
 
 func givingUpMissing(events string) string {
 	return "Only if no consumer still needs " + events + ", give them up, which ends the alarm and lets purging delete their rows:"
 }
 
 // Alarm is what an instance's status says about some offers whose events are missing.
-func Alarm(missing []Offer) (alarm advice.Advice) {
+func Alarm(missing []Offer) (alarm fault.Advice) {
 	giveUp := "outboxd purge"
 	for _, o := range missing {
-		alarm = advice.Join(alarm, advice.Detail("Missing from Kafka: %s.", o.Events))
+		alarm = fault.Join(alarm, fault.Detail("Missing from Kafka: %s.", o.Events))
 		giveUp += " --give-up " + o.Name
 	}
-	return advice.Join(alarm, advice.Detail("Do not delete outbox rows: they may be the only copy of those events."),
-		verifyFix, advice.Run(givingUpMissing("the events"), giveUp))
+	return fault.Join(alarm, fault.Detail("Do not delete outbox rows: they may be the only copy of those events."),
+		verifyFix, fault.Run(givingUpMissing("the events"), giveUp))
 }
 
 // Advise gives both ways forward for the rows of some offers. flags are added to the command that gives them up.
-func Advise(offers []Offer, flags string) advice.Advice {
-	var publish advice.Advice
+func Advise(offers []Offer, flags string) fault.Advice {
+	var publish fault.Advice
 	switch {
 	case len(MissingOffers(offers)) > 0:
 		publish = verifyFix
 	case len(offers) > 0:
-		publish = advice.Run("If consumers may lack earlier events, as after a wrong topic or on a mirror, this command prints the one that publishes them:", "outboxd verify")
+		publish = fault.Run("If consumers may lack earlier events, as after a wrong topic or on a mirror, this command prints the one that publishes them:", "outboxd verify")
 	}
-	return advice.Join(publish, AdviseGivingUp(offers, flags))
+	return fault.Join(publish, AdviseGivingUp(offers, flags))
 }
 
 // AdviseGivingUp is the second part of Advise.
-func AdviseGivingUp(offers []Offer, flags string) (steps advice.Advice) {
+func AdviseGivingUp(offers []Offer, flags string) (steps fault.Advice) {
 	for _, o := range offers {
 		text := "Once consumers have read " + o.Events + ", let purging delete their rows:"
 		if o.Missing {
 			text = givingUpMissing(o.Events)
 		}
-		steps = advice.Join(steps, o.Bounds(), advice.Run(text, "outboxd purge"+flags+" --give-up "+o.Name))
+		steps = fault.Join(steps, o.Bounds(), fault.Run(text, "outboxd purge"+flags+" --give-up "+o.Name))
 	}
 	return steps
 }
@@ -263,7 +263,7 @@ func (p *Prover) Stored(ctx context.Context) (*Proof, error) {
 }
 
 // Bounds says which rows the consent to an offer covers, if some of them are too many to list. Otherwise it is empty.
-func (o Offer) Bounds() (steps advice.Advice) {
+func (o Offer) Bounds() (steps fault.Advice) {
 	for _, i := range o.incidents {
 		if !i.Rows.Partial {
 			continue
@@ -279,7 +279,7 @@ func (o Offer) Bounds() (steps advice.Advice) {
 		if len(bounds) == 0 { // see Losses.consentHolds
 			text = fmt.Sprintf("Giving up %s covers every row of %s that belongs in topic %q, but only in a purge that has both --give-up and --older-than.", o.Name, i.Table, i.Topic)
 		}
-		steps = advice.Join(steps, advice.Do("The missing rows are too many to list. %s", text))
+		steps = fault.Join(steps, fault.Do("The missing rows are too many to list. %s", text))
 	}
 	return steps
 }

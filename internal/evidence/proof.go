@@ -8,8 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
@@ -249,16 +247,16 @@ func (p *Proof) Recorded(table string) bool { return p.state.Recorded(table) }
 // A table's mapping is the column that identifies its rows, and whether a row filter is in use. If the ledger lists
 // row 7 as skipped by the column id, for example, a lookup by the column uuid would not find that row.
 func (p *Proof) CheckMapping(t *source.Table) error {
-	unchanged := advice.Detail("The table was not changed.")
-	restart := advice.Do("If the setting has changed for good, restart the connector first. It then keeps the existing rows and proves later ones.")
+	unchanged := fault.Detail("The table was not changed.")
+	restart := fault.Do("If the setting has changed for good, restart the connector first. It then keeps the existing rows and proves later ones.")
 	record := p.state.ledger.Tables[t.String()]
 	switch {
 	case record == nil || record.Mapping == ledger.Mapping{}: // no mapping was recorded, so none can be compared
 		return nil
 	case record.Filtered:
-		return message.Config(fault.CodeConfig, nil,
+		return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 			fmt.Sprintf("the connector last ran with OUTBOXD_FILTER_BY or a preset that sets it, so any row of %s may be unpublished", t),
-			unchanged, advice.Do("Let the application remove its own rows."), restart)
+			unchanged, fault.Do("Let the application remove its own rows."), restart)
 	}
 
 	id, _, err := p.columns(t)
@@ -268,9 +266,9 @@ func (p *Proof) CheckMapping(t *source.Table) error {
 	if id == record.RowID {
 		return nil
 	}
-	return message.Config(fault.CodeConfig, nil,
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 		fmt.Sprintf("the checkpoint identifies the unpublished rows of %s by %q, but the row id is now %q", t, record.RowID, id),
-		unchanged, advice.Do("Use the connector's OUTBOXD_COLUMN_ROW_ID, OUTBOXD_COLUMN_ID and OUTBOXD_PRESET."), restart)
+		unchanged, fault.Do("Use the connector's OUTBOXD_COLUMN_ROW_ID, OUTBOXD_COLUMN_ID and OUTBOXD_PRESET."), restart)
 }
 
 // Obstacle explains why every row of the table counts as pending or parked. It returns "" if that is not the case.

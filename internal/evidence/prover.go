@@ -9,8 +9,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
@@ -244,8 +242,8 @@ func (p *Prover) load(ctx context.Context) (checkpoint.Checkpoint, error) {
 		case fault.As(err) != nil: // retrying does not help with a fault
 			return saved, err
 		case time.Since(began) >= loadTimeout:
-			return saved, message.Failure(fault.CodeNotReached, err, "could not read the checkpoint",
-				advice.Do("Check that the store in OUTBOXD_CHECKPOINT is reachable, then try again."))
+			return saved, fault.New(fault.CodeNotReached, fault.ExitFailure, err, "could not read the checkpoint",
+				fault.Do("Check that the store in OUTBOXD_CHECKPOINT is reachable, then try again."))
 		}
 		if err := retry.Sleep(ctx, pollInterval); err != nil {
 			return saved, err

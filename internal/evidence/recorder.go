@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
@@ -525,7 +525,7 @@ func (r *Recorder) logNewLosses(before, now Unpublished) {
 	if len(now.Tables) > 0 && !slices.Equal(now.Tables, before.Tables) {
 		r.cfg.Log.Error("not ready: rows reached a table without passing through the log; they are not published, purged or marked",
 			zap.Strings("tables", now.Tables),
-			zap.Stringer("fix", advice.Join(advice.Run("To publish them, run:", "outboxd recover"), message.LeaveOutCopyFix())))
+			zap.Stringer("fix", fault.Join(fault.Run("To publish them, run:", "outboxd recover"), cmdline.LeaveOutCopyFix())))
 	}
 	if len(now.Children) > 0 && !slices.Equal(now.Children, before.Children) {
 		r.cfg.Log.Error("not ready: rows in a child table or foreign partition are not published",

@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
 )
@@ -133,9 +133,9 @@ func (r *Recorder) restartReplacedTallies(unaccounted map[string]ledger.Unaccoun
 // warnOfDoubtfulRows logs the tables in which rows may have bypassed the log. logNewLosses logs those in which some
 // certainly did.
 func (r *Recorder) warnOfDoubtfulRows(unaccounted map[string]ledger.Unaccounted) {
-	fix := advice.Join(
-		advice.Run("To see whether any are missing, run:", "outboxd verify"),
-		advice.Run("To publish any that Kafka lacks and resume purging, run:", "outboxd recover"))
+	fix := fault.Join(
+		fault.Run("To see whether any are missing, run:", "outboxd verify"),
+		fault.Run("To publish any that Kafka lacks and resume purging, run:", "outboxd recover"))
 	for name, found := range unaccounted {
 		if !found.Rows.Empty() && !found.Certain {
 			r.cfg.Log.Warn("cannot tell whether the log contained all of the table's rows; those in doubt are neither purged nor marked", zap.String("table", name), zap.Stringer("fix", fix))

@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -76,7 +76,7 @@ func (r *Recorder) logMove(change string, offers []Offer) {
 	default:
 		const mistake = "If the change is a mistake, stop every instance and restore the setting. Then run `outboxd verify`, and follow its advice before you start one."
 		r.cfg.Log.Warn("the place of the events has changed; earlier rows are purged only if they have a record here",
-			zap.String("found", change), zap.Stringer("fix", advice.Join(advice.Do(mistake), Advise(offers, ""))))
+			zap.String("found", change), zap.Stringer("fix", fault.Join(fault.Do(mistake), Advise(offers, ""))))
 	}
 }
 

@@ -13,8 +13,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
@@ -154,9 +152,9 @@ func requireWholeTransaction(c checkpoint.Checkpoint) error {
 	if c.Done == (checkpoint.Done{}) && c.Refused == nil {
 		return nil
 	}
-	return message.Config(fault.CodeWrongState, nil, "publishing stopped inside a transaction",
-		advice.Risk("Nothing was changed."),
-		advice.Run("Start outboxd, let it catch up, stop it, and run:", "outboxd checkpoint set --to current"))
+	return fault.New(fault.CodeWrongState, fault.ExitConfig, nil, "publishing stopped inside a transaction",
+		fault.Risk("Nothing was changed."),
+		fault.Run("Start outboxd, let it catch up, stop it, and run:", "outboxd checkpoint set --to current"))
 }
 
 // DeleteCheckpoint deletes the checkpoint, even a corrupt one. If events are parked, it fails unless discardParked is
@@ -184,16 +182,16 @@ func (e Editor) DeleteCheckpoint(ctx context.Context, discardParked bool) error 
 }
 
 func parkedEntriesError(c *config.Config, n int) error {
-	keep := advice.Run("To move the position and keep the entries, run this command while the slot still exists:", "outboxd checkpoint set --to slot")
+	keep := fault.Run("To move the position and keep the entries, run this command while the slot still exists:", "outboxd checkpoint set --to slot")
 	if c.Source.MySQL() {
-		keep = advice.Do("To move the position and keep the entries, use `outboxd checkpoint set --to POSITION`.")
+		keep = fault.Do("To move the position and keep the entries, use `outboxd checkpoint set --to POSITION`.")
 	}
-	return message.Config(fault.CodeConfig, nil, fmt.Sprintf("%d entries are parked", n),
-		advice.Detail("If the checkpoint is deleted, their events will never be published."),
-		advice.Risk("Nothing was deleted."),
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil, fmt.Sprintf("%d entries are parked", n),
+		fault.Detail("If the checkpoint is deleted, their events will never be published."),
+		fault.Risk("Nothing was deleted."),
 		keep,
-		advice.Do("To start over, release or drop them first (`outboxd parked list`)."),
-		advice.Run("This command discards them; their events stay in the dead-letter topic:", "outboxd checkpoint delete --parked"))
+		fault.Do("To start over, release or drop them first (`outboxd parked list`)."),
+		fault.Run("This command discards them; their events stay in the dead-letter topic:", "outboxd checkpoint delete --parked"))
 }
 
 // CopyCheckpoint copies the checkpoint and its notes to the store in to.Checkpoint, and leaves the originals. A
@@ -277,10 +275,10 @@ func (e Editor) copyTo(
 	damaged := current.Damage != ""
 	hasOtherPosition := existing.Position != "" && existing.Position != original.Position
 	if (damaged || hasOtherPosition) && !replace {
-		return false, message.Config(fault.CodeConfig, nil, fmt.Sprintf("%s already holds a different checkpoint", to.Checkpoint),
-			advice.Detail("Its position is %s.", current),
-			advice.Risk("Nothing was copied."),
-			advice.Do("Check which checkpoint is correct. To overwrite the target, pass --yes."))
+		return false, fault.New(fault.CodeConfig, fault.ExitConfig, nil, fmt.Sprintf("%s already holds a different checkpoint", to.Checkpoint),
+			fault.Detail("Its position is %s.", current),
+			fault.Risk("Nothing was copied."),
+			fault.Do("Check which checkpoint is correct. To overwrite the target, pass --yes."))
 	}
 
 	if damaged {

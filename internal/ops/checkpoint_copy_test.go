@@ -95,7 +95,7 @@ func TestCopyToNonEmptyStore(t *testing.T) {
 				refusal := requireFault(t, err, fault.CodeConfig)
 				expect.Equal(t, "copied without --yes", copied, false)
 				expect.Contains(t, "error", err.Error(), tc.before)
-				expect.Contains(t, "fix", refusal.Fix, "--yes")
+				expect.Contains(t, "fix", refusal.Fix.String(), "--yes")
 				expect.Equal(t, "log lines of the refusal", observed.Len(), 0)
 				_, copied, err = e.CopyCheckpoint(t.Context(), wiring.New(to), true)
 			}

@@ -69,9 +69,9 @@ func TestDeleteRefusesWhileEventsAreParked(t *testing.T) {
 	err := editor(db, c, "moved away", log).DeleteCheckpoint(t.Context(), false)
 	refusal := requireFault(t, err, fault.CodeConfig)
 	expect.Equal(t, "exit code", refusal.Exit, fault.ExitConfig)
-	expect.Contains(t, "finding", refusal.Found, "2 entries")
-	expect.Contains(t, "fix", refusal.Fix, "checkpoint set --to slot")
-	expect.Contains(t, "fix", refusal.Fix, "--parked")
+	expect.Contains(t, "finding", refusal.Summary(), "2 entries")
+	expect.Contains(t, "fix", refusal.Fix.String(), "checkpoint set --to slot")
+	expect.Contains(t, "fix", refusal.Fix.String(), "--parked")
 	assertPosition(t, c, "here")
 	if err := editor(db, c, "", log).DeleteCheckpoint(t.Context(), true); err != nil {
 		t.Fatal(err)
@@ -130,7 +130,7 @@ func TestOpenTransactionIsNotReportedAsAnOutage(t *testing.T) {
 	c := configtest.Load(t, "OUTBOXD_CHECKPOINT=kafka:checkpoints")
 	synctest.Test(t, func(t *testing.T) {
 		_, err := command.LoadCheckpoint(t.Context(), &flakyStore{fails: 1000, err: checkpoint.ErrOpen}, c)
-		expect.Contains(t, "fix", requireFault(t, err, fault.CodeNotReached).Fix, "OUTBOXD_TRANSACTION_TIMEOUT")
+		expect.Contains(t, "fix", requireFault(t, err, fault.CodeNotReached).Fix.String(), "OUTBOXD_TRANSACTION_TIMEOUT")
 	})
 }
 

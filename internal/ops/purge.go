@@ -11,14 +11,11 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/lookup"
 	"github.com/outboxd/outboxd/internal/accounting/purge"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
@@ -93,18 +90,18 @@ func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connec
 	p := m.Parts
 	comparer := lookup.NewRowComparer(p.Config, p.Topics())
 	comparer.Patience = command.OpenTransactionWait
-	comparer.LargeObjects = p.FindLargeObjects(finding.LogTo(m.Log))
+	comparer.LargeObjects = p.FindLargeObjects(preflight.LogTo(m.Log))
 	comparer.RuledOut = func(cause *fault.Error) {
-		warning := uncompared(cause.Found, message.Fix(cause))
+		warning := uncompared(cause.Summary(), cause.Fix.Advice())
 		if cause.Code == fault.CodeConfig { // the user has chosen a format that cannot be compared, such as one without ids
 			m.Log.Info(warning.Found)
 			return
 		}
-		finding.Log(m.Log, warning)
+		preflight.Log(m.Log, warning)
 	}
 	connector := purge.Connector{
 		Open: m.Open,
-		Warn: finding.LogTo(m.Log),
+		Warn: preflight.LogTo(m.Log),
 		Prove: func(ctx context.Context, listed ...evidence.Candidates) (purge.Proof, error) {
 			return prover.Prove(ctx, listed...)
 		},
@@ -133,8 +130,8 @@ func PurgeTableFlag(c *config.Config) func(*source.Table) string {
 
 // uncompared returns the warning that purging cannot compare rows with their records. It purges them all the same,
 // because it has never needed the right to read.
-func uncompared(cause string, fix advice.Advice) preflight.Result {
-	return finding.Warn("table.purge", "purging deletes rows that were not compared with their records, so it notices only the losses that offsets show: "+cause, fix)
+func uncompared(cause string, fix fault.Advice) preflight.Result {
+	return preflight.Warn("table.purge", "purging deletes rows that were not compared with their records, so it notices only the losses that offsets show: "+cause, fix)
 }
 
 // PurgeColumnWarnings returns a warning if purging may not read a table's published columns. Its Deleter must have
@@ -144,7 +141,7 @@ func PurgeColumnWarnings(ctx context.Context, c *config.Config, t source.Maintai
 	if denial == nil || denial.Code != fault.CodeGrantMissing || !c.PublishesToKafka() {
 		return nil
 	}
-	return []preflight.Result{uncompared(denial.Found, message.Fix(denial))}
+	return []preflight.Result{uncompared(denial.Summary(), denial.Fix.Advice())}
 }
 
 // PurgeACLWarnings returns a warning for the event topics that purging may not read.
@@ -171,7 +168,7 @@ func WarnBeforePurge(ctx context.Context, p *wiring.Parts, only *config.Table, l
 	defer session.Close()
 	var warnings []preflight.Result
 	if warning := capability.ReplicaDoubtOf(session).Warning; warning != nil {
-		finding.Log(log, *warning)
+		preflight.Log(log, *warning)
 	}
 	for _, t := range session.Tables() {
 		if only != nil && !namesTable(*only, t.Table(), p.Source.MySQL()) {
@@ -183,7 +180,7 @@ func WarnBeforePurge(ctx context.Context, p *wiring.Parts, only *config.Table, l
 	}
 	warnings = append(warnings, PurgeACLWarnings(ctx, p)...)
 	for _, warning := range warnings {
-		finding.Log(log, warning)
+		preflight.Log(log, warning)
 	}
 	return len(warnings) > 0
 }
@@ -194,13 +191,13 @@ func explainPurgeError(ctx context.Context, o PurgeOptions, err error) error {
 	if err == nil {
 		return nil
 	}
-	assurance := advice.Risk("Only delivered rows were deleted.")
+	assurance := fault.Risk("Only delivered rows were deleted.")
 	if o.IncludeLeftOut {
-		assurance = advice.Risk("Only delivered and left-out rows were deleted.")
+		assurance = fault.Risk("Only delivered and left-out rows were deleted.")
 	}
 	if ctx.Err() != nil {
-		return message.Failure(fault.CodeUnfinished, nil, "the purge was interrupted",
-			assurance, advice.Do("Run the command again to delete the rest."))
+		return fault.New(fault.CodeUnfinished, fault.ExitFailure, nil, "the purge was interrupted",
+			assurance, fault.Do("Run the command again to delete the rest."))
 	}
 	if fault.As(err) != nil {
 		return err
@@ -208,7 +205,7 @@ func explainPurgeError(ctx context.Context, o PurgeOptions, err error) error {
 	err = command.Unreachable(err, "the purge did not finish",
 		"Fix the cause, or check that the database and the brokers are reachable. Then run the command again.")
 	if f := fault.As(err); f != nil {
-		message.Add(f, assurance)
+		f.Add(assurance)
 	}
 	return err
 }

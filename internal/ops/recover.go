@@ -12,7 +12,6 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
@@ -30,7 +29,7 @@ import (
 // Recover replaces an unusable position, and publishes the rows that Kafka lacks. The results are those of recovery.Run.
 func Recover(ctx context.Context, p *wiring.Parts, o recovery.Options, log *zap.Logger) (_ *recovery.Report, err error) {
 	if !p.PublishesToKafka() {
-		return nil, message.Config(fault.CodeConfig, nil, "recover compares the table with Kafka, but the sink is "+p.Sink, command.StartOverFix())
+		return nil, fault.New(fault.CodeConfig, fault.ExitConfig, nil, "recover compares the table with Kafka, but the sink is "+p.Sink, command.StartOverFix())
 	}
 	conn, err := recoveryConnector(p, log)
 	if err != nil {

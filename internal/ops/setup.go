@@ -15,9 +15,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
@@ -87,7 +85,7 @@ func Setup(ctx context.Context, p *wiring.Parts, o SetupOptions, log *zap.Logger
 func WarnOfTopicName(name string, log *zap.Logger) {
 	if refusal := kafka.Validate(kafka.Config{}, &sink.Message{Topic: name}); refusal != nil {
 		log.Warn("Kafka cannot have this topic, so its events would be rejected",
-			zap.String("topic", name), zap.String("found", refusal.Detail), zap.String("fix", refusal.Fix))
+			zap.String("topic", name), zap.String("found", refusal.Detail), zap.String("fix", refusal.FullAdvice().String()))
 	}
 }
 
@@ -220,7 +218,7 @@ func (s *setup) begin(ctx context.Context, store capability.Store, o SetupOption
 	pos, err := s.connector.Begin(ctx, start)
 	if err != nil {
 		if fault.Is(err, fault.CodeStartChoice) || start.Mode == source.StartResume && fault.As(err) != nil {
-			message.Add(fault.As(err), advice.Do("For setup, give the value of OUTBOXD_START to --start."))
+			fault.As(err).Add(fault.Do("For setup, give the value of OUTBOXD_START to --start."))
 		}
 		if fault.As(err) != nil && !hadIntent {
 			// Begin has refused to start, so an object on the server, such as a slot, is not ours. Delete the new

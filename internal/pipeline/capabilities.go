@@ -1,7 +1,7 @@
 package pipeline
 
 import (
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -84,15 +84,15 @@ func newSinkHandle(s sink.Sink, exactlyOnce bool) *sinkHandle {
 }
 
 // waiting returns what blocks the events in flight, and its fix, if the sink knows.
-func (h *sinkHandle) waiting() (what string, fix advice.Advice) {
+func (h *sinkHandle) waiting() (what string, fix fault.Advice) {
 	switch {
 	case h.advisor != nil:
 		return h.advisor.Waiting()
 	case h.blocker != nil:
 		what, text := h.blocker.Waiting()
-		return what, advice.Of(nil, text)
+		return what, fault.Text(text)
 	}
-	return "", advice.Advice{}
+	return "", fault.Advice{}
 }
 
 // setDraining tells the sink whether the session has stopped reading, and has limited time left to wait.

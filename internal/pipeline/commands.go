@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
@@ -113,7 +113,7 @@ func (q *commandQueue) enqueue(cmd *command) error {
 		}
 		if previous != nil {
 			q.finishLocked(previous, wrongState(nil, "the pause was canceled by a resume before it took effect",
-				advice.Run("If you still want it, run:", "outboxd pause")))
+				fault.Run("If you still want it, run:", "outboxd pause")))
 		}
 		q.interruptSupervisor(errCommand)
 	}
@@ -136,14 +136,14 @@ func checkControl(cmd, previous *command, s *Status) error {
 			return nil
 		}
 		return wrongState(nil, fmt.Sprintf("a %s is already in progress", commandNames[previous.kind]),
-			advice.Do("Wait for it to finish, then try again."))
+			fault.Do("Wait for it to finish, then try again."))
 	}
 
 	resumable := s.Paused != nil || s.State == Held || s.State == Waiting // in those two, a resume retries at once
 	var refusal error
 	switch {
 	case cmd.kind == cmdPause && s.Paused != nil:
-		refusal = wrongState(nil, "already paused by "+s.Paused.By, advice.Run("To continue:", "outboxd resume"))
+		refusal = wrongState(nil, "already paused by "+s.Paused.By, fault.Run("To continue:", "outboxd resume"))
 	case cmd.kind == cmdResume && !resumable:
 		refusal = wrongState(nil, fmt.Sprintf("nothing to resume: this instance is %s", s.State), seeStatus())
 	case cmd.kind == cmdSkip && s.StoppedAt == nil:
@@ -151,7 +151,7 @@ func checkControl(cmd, previous *command, s *Status) error {
 	case cmd.kind == cmdSkip && !cmdline.SameEvent(s.StoppedAt.ID, cmd.eventID):
 		return wrongState(nil,
 			fmt.Sprintf("publishing stopped at event %q, not at %.64q", cmdline.EventID(s.StoppedAt.ID), cmd.eventID),
-			advice.Do("Use the id shown by `outboxd status`."))
+			fault.Do("Use the id shown by `outboxd status`."))
 	default:
 		return nil
 	}
@@ -177,18 +177,18 @@ func requireCheckpoint(s *Status) error {
 		return notActive(s)
 	}
 	return wrongState(s.Err, fmt.Sprintf("this instance is %s, and has not read the current checkpoint", s.State),
-		advice.Do("If another instance is running, send the command there."),
-		advice.Run("To see what this one waits for, run:", "outboxd status"),
-		advice.Run("To read the checkpoint without an instance, run:", "outboxd checkpoint show"))
+		fault.Do("If another instance is running, send the command there."),
+		fault.Run("To see what this one waits for, run:", "outboxd status"),
+		fault.Run("To read the checkpoint without an instance, run:", "outboxd checkpoint show"))
 }
 
-var afterRecovery = advice.Do("A recovery is running. When it has ended, send the command to the active instance.")
+var afterRecovery = fault.Do("A recovery is running. When it has ended, send the command to the active instance.")
 
-func askHolder(holder string) advice.Advice {
+func askHolder(holder string) fault.Advice {
 	if capability.IsBorrower(holder) {
 		return afterRecovery
 	}
-	return advice.Do("Send the command to the active instance, last seen as %s.", holder)
+	return fault.Do("Send the command to the active instance, last seen as %s.", holder)
 }
 
 // notActive returns the fault for a command that needs an active engine.
@@ -200,11 +200,11 @@ func notActive(s *Status) error {
 		return wrongState(nil, "this instance is lending its lease", afterRecovery)
 	case s.State == Recovering:
 		return wrongState(nil, "this instance is recovering a lost position",
-			advice.Do("Try again when `outboxd status` shows it active."))
+			fault.Do("Try again when `outboxd status` shows it active."))
 	case s.State == Paused:
-		return wrongState(nil, "this instance is paused", advice.Run("First run:", "outboxd resume"))
+		return wrongState(nil, "this instance is paused", fault.Run("First run:", "outboxd resume"))
 	default:
-		return wrongState(nil, fmt.Sprintf("this instance is %s", s.State), advice.Do("Start outboxd again."))
+		return wrongState(nil, fmt.Sprintf("this instance is %s", s.State), fault.Do("Start outboxd again."))
 	}
 }
 
@@ -218,17 +218,17 @@ func (q *commandQueue) timeOut(cmd *command) (int, error) {
 	case !slices.Contains(q.pending, cmd): // it has finished just now
 	case cmd.kind == cmdPause:
 		return 0, wrongState(s.Err, fmt.Sprintf("not paused yet: this instance is %s", s.State),
-			advice.Detail("It pauses once the events in flight are acknowledged and the checkpoint is saved."),
+			fault.Detail("It pauses once the events in flight are acknowledged and the checkpoint is saved."),
 			seeStatus(),
-			advice.Run("To cancel the pause:", "outboxd resume"))
+			fault.Run("To cancel the pause:", "outboxd resume"))
 	case cmd.started:
 		return 0, wrongState(nil, "the command has not finished yet",
-			advice.Detail("It continues in the background."),
-			advice.Run("To follow it, watch the log or run:", "outboxd parked list"))
+			fault.Detail("It continues in the background."),
+			fault.Run("To follow it, watch the log or run:", "outboxd parked list"))
 	default:
 		q.finishLocked(cmd, wrongState(s.Err,
 			fmt.Sprintf("the %s timed out in the queue: this instance is %s", commandNames[cmd.kind], s.State),
-			seeStatus(), advice.Do("Then try again.")))
+			seeStatus(), fault.Do("Then try again.")))
 	}
 	return cmd.events, cmd.err
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
@@ -144,7 +144,7 @@ func (e *Engine) RequireCheckpoint() error {
 }
 
 // ParkedFix is [parking.Parker.Fix].
-func (e *Engine) ParkedFix(entry *checkpoint.Parked) advice.Advice { return e.parker.Fix(entry) }
+func (e *Engine) ParkedFix(entry *checkpoint.Parked) fault.Advice { return e.parker.Fix(entry) }
 
 // Pause drains the engine and keeps it idle, holding the lease, until Resume. The pause is stored in the checkpoint, so
 // it also applies after a restart or a failover. If ctx ends first, the pause stays pending.

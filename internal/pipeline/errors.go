@@ -4,8 +4,6 @@ import (
 	"errors"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/sink"
 )
@@ -87,17 +85,17 @@ func asRefusal(err error) *sink.Refusal {
 
 // drainIncomplete returns the fault for a stop that left events unacknowledged or unsaved.
 func drainIncomplete(found string, cause error) *fault.Error {
-	fix := advice.Do("Raise OUTBOXD_DRAIN_TIMEOUT to give the sink more time.")
+	fix := fault.Do("Raise OUTBOXD_DRAIN_TIMEOUT to give the sink more time.")
 	if errors.Is(cause, errLeaseLost) {
-		fix = advice.Do("Saving requires the lease, so check the connection to the database.")
+		fix = fault.Do("Saving requires the lease, so check the connection to the database.")
 	}
-	return message.Failure(fault.CodeDrainIncomplete, cause, found,
-		advice.Risk("No events are lost: the next start sends the unsaved ones again."), fix)
+	return fault.New(fault.CodeDrainIncomplete, fault.ExitFailure, cause, found,
+		fault.Risk("No events are lost: the next start sends the unsaved ones again."), fix)
 }
 
 // wrongState returns the fault for a command that the engine cannot carry out now.
-func wrongState(cause error, headline string, parts ...advice.Advice) error {
-	return message.Failure(fault.CodeWrongState, cause, headline, parts...)
+func wrongState(cause error, headline string, parts ...fault.Advice) error {
+	return fault.New(fault.CodeWrongState, fault.ExitFailure, cause, headline, parts...)
 }
 
-func seeStatus() advice.Advice { return advice.Run("To see its state, run:", "outboxd status") }
+func seeStatus() fault.Advice { return fault.Run("To see its state, run:", "outboxd status") }

@@ -10,8 +10,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
@@ -32,11 +30,11 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 	}
 	// If this process still remembers a position, the checkpoint has vanished unexpectedly.
 	if s.checkpoints.settled.pos != "" {
-		return message.Position(fault.CodePositionLost, nil,
+		return fault.New(fault.CodePositionLost, fault.ExitPosition, nil,
 			fmt.Sprintf("the checkpoint of %q was deleted while this instance was running", cfg.Name),
-			advice.Do("Find out who deleted the checkpoint."),
-			advice.Run("This command publishes the rows that Kafka lacks:", "outboxd recover"),
-			advice.Do("A plain restart begins as OUTBOXD_START says."))
+			fault.Do("Find out who deleted the checkpoint."),
+			fault.Run("This command publishes the rows that Kafka lacks:", "outboxd recover"),
+			fault.Do("A plain restart begins as OUTBOXD_START says."))
 	}
 
 	mode := startchoice.FirstMode(cfg.Start, intentSaved)

@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 )
 
@@ -148,7 +148,7 @@ func (s *supervisor) giveWay(running context.Context, cause cutOffError) {
 
 	s.cfg.Log.Warn("giving up the lease: this instance cannot reach Kafka, and a standby can; no events are lost",
 		zap.Error(cause.outage),
-		zap.Stringer("fix", advice.Do("Check OUTBOXD_KAFKA_BROKERS, and that the brokers and the addresses that they advertise are reachable from this host.")))
+		zap.Stringer("fix", fault.Do("Check OUTBOXD_KAFKA_BROKERS, and that the brokers and the addresses that they advertise are reachable from this host.")))
 	s.cfg.Hooks.Restart(string(inSink))
 	s.sessionsWhenGaveWay = s.status.current().Sessions
 	s.status.setCheckpointKnown(false)

@@ -159,7 +159,7 @@ func TestStopsAtKeyTooLargeToPark(t *testing.T) {
 		err := r.wait()
 		require.Fault(t, err, fault.CodeEventRefused)
 		expect.ErrorText(t, err, "the checkpoint allows")
-		expect.Contains(t, "fix", fault.As(err).Fix, "outboxd skip --id '2'")
+		expect.Contains(t, "fix", fault.As(err).Fix.String(), "outboxd skip --id '2'")
 		if got := r.savedEntries(); got != "" {
 			t.Errorf("parked %.300q", got)
 		}

@@ -7,8 +7,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/source"
 )
@@ -85,9 +83,9 @@ func (p *partialTx) mismatch(detail string) error {
 	if !p.exactlyOnce {
 		return fmt.Errorf("%s: %w", found, errPartialTxMismatch)
 	}
-	return message.Position(fault.CodeDiverged, nil, found,
-		advice.Do("Undo the change to OUTBOXD_TABLES or the publication."),
-		advice.Do("To send the whole transaction again instead, pass the encoded position from `outboxd checkpoint show` to `outboxd checkpoint set --to`."))
+	return fault.New(fault.CodeDiverged, fault.ExitPosition, nil, found,
+		fault.Do("Undo the change to OUTBOXD_TABLES or the publication."),
+		fault.Do("To send the whole transaction again instead, pass the encoded position from `outboxd checkpoint show` to `outboxd checkpoint set --to`."))
 }
 
 // qualifiedID prefixes an event id with its table, because ids are unique only within a table.

@@ -113,7 +113,7 @@ func TestPositionPassesPartialTransactionOfRemovedTable(t *testing.T) {
 		if r.transactions != nil {
 			err := r.wait()
 			require.Fault(t, err, fault.CodeDiverged)
-			expect.Contains(t, "fix", fault.As(err).Fix, "checkpoint set")
+			expect.Contains(t, "fix", fault.As(err).Fix.String(), "checkpoint set")
 			r.store.Put(checkpoint.Checkpoint{Name: "test", Position: r.savedPosition(), SavedAt: time.Now()})
 			r.start()
 		}

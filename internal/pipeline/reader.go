@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
@@ -269,7 +268,7 @@ func (r *reader) runOperations(ctx context.Context) (interrupted bool) {
 		}
 		if err != nil && wasInterrupted(ctx, err) {
 			err = wrongState(nil, "the command was interrupted",
-				advice.Risk("Unsent events stay parked."), advice.Do("See `outboxd status` and the log, then try again."))
+				fault.Risk("Unsent events stay parked."), fault.Do("See `outboxd status` and the log, then try again."))
 		}
 		r.commands.endOperation(cmd, n, err)
 		if r.sessionEnding(ctx) {

@@ -99,7 +99,7 @@ func (s *supervisor) recoverPosition(ctx context.Context, lost *fault.Error) err
 	began := time.Now()
 	var last RecoveryProgress
 	onProgress := func(p RecoveryProgress) {
-		p.Cause = lost.Found
+		p.Cause = lost.Summary()
 		p.AdvancedAt = last.AdvancedAt // keeps this field out of the comparison
 		if p != last {
 			p.AdvancedAt = time.Now()

@@ -12,9 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink"
@@ -276,20 +274,20 @@ func (h *rejectionHandler) stop(event checkpoint.Refused, refusal *sink.Refusal,
 	if !h.stoppedBeforeAt(event) {
 		h.cfg.Hooks.Rejected(event.Reason)
 	}
-	fix := advice.Of(refusal.Advice, refusal.Fix)
+	fix := refusal.FullAdvice()
 	if event.ID == "" {
-		return message.Refused(cause, fmt.Sprintf("row %d of transaction %s in %s was rejected", event.Row, event.Tx, event.Table), fix)
+		return fault.New(fault.CodeEventRefused, fault.ExitRefused, cause, fmt.Sprintf("row %d of transaction %s in %s was rejected", event.Row, event.Tx, event.Table), fix)
 	}
-	return message.Refused(Rejection{cause}, fmt.Sprintf("event %q in %s was rejected", cmdline.EventID(event.ID), event.Table),
-		fix, advice.Run("To skip the event, so that it is never published:", cmdline.SkipCommand(event.ID)), repairFix(refusal))
+	return fault.New(fault.CodeEventRefused, fault.ExitRefused, Rejection{cause}, fmt.Sprintf("event %q in %s was rejected", cmdline.EventID(event.ID), event.Table),
+		fix, fault.Run("To skip the event, so that it is never published:", cmdline.SkipCommand(event.ID)), repairFix(refusal))
 }
 
 // repairFix follows the step that skips a rejected event.
-func repairFix(refusal *sink.Refusal) advice.Advice {
+func repairFix(refusal *sink.Refusal) fault.Advice {
 	if refusal.TopicWide {
-		return advice.Advice{}
+		return fault.Advice{}
 	}
-	return advice.Do("Updating its row does not change the event. To publish a repaired one, also insert that as a new row, which follows the later events of its aggregate.")
+	return fault.Do("Updating its row does not change the event. To publish a repaired one, also insert that as a new row, which follows the later events of its aggregate.")
 }
 
 // stoppedBeforeAt reports whether an earlier session stopped at the same row. An engine that keeps running after a stop
@@ -309,7 +307,7 @@ func sinkError(err error, hooks *Hooks) error {
 	}
 	refusal := asRefusal(err)
 	hooks.Rejected(refusal.Reason)
-	return message.Refused(err, "an event was rejected", advice.Of(refusal.Advice, refusal.Fix))
+	return fault.New(fault.CodeEventRefused, fault.ExitRefused, err, "an event was rejected", refusal.FullAdvice())
 }
 
 func eventFields(event checkpoint.Refused) []zap.Field {

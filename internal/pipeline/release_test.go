@@ -61,7 +61,7 @@ func TestReleaseSkipsNamedEvent(t *testing.T) {
 		n, err := r.release(t.Context(), "t/a")
 		require.Fault(t, err, fault.CodeEventRefused)
 		expect.Equal(t, "events released", n, 0)
-		expect.Contains(t, "fix", fault.As(err).Fix, "outboxd parked release 't/a' --skip '1'")
+		expect.Contains(t, "fix", fault.As(err).Fix.String(), "outboxd parked release 't/a' --skip '1'")
 		n, err = r.engine.Release(t.Context(), "t/a", "2", func(int, error) {})
 		expect.Fault(t, err, fault.CodeConfig)
 		expect.Equal(t, "skipping an event that is not first: events released", n, 0)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -173,11 +173,11 @@ func (s *saver) reportFailure(err error) {
 
 func (s *saver) logFailure(err error) {
 	fields := []zap.Field{zap.Error(err)}
-	cause := message.Cause(err)
+	cause := display.Cause(err)
 	if f := fault.As(err); f != nil {
 		fields = append(fields, zap.String("code", f.Code), zap.Stringer("fix", cause))
 	}
-	s.cfg.Log.Error(message.After(cause, "cannot save the checkpoint; reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS is reached"),
+	s.cfg.Log.Error(display.After(cause, "cannot save the checkpoint; reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS is reached"),
 		fields...)
 }
 

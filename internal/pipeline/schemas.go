@@ -5,8 +5,8 @@ import (
 	"errors"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 )
 
 // schemaWaiter makes the reader wait for the schema of its next row, which Config.Route has found missing from its
@@ -52,9 +52,9 @@ func (w *schemaWaiter) await(ctx context.Context, routeErr error) error {
 		}
 
 		w.status.setSchemaErr(f)
-		if f.Found != w.waitReason {
-			w.waitReason = f.Found
-			w.cfg.Log.Warn("waiting for a schema; later events wait too", finding.Fields(f)...)
+		if f.Summary() != w.waitReason {
+			w.waitReason = f.Summary()
+			w.cfg.Log.Warn("waiting for a schema; later events wait too", display.Fields(f)...)
 		}
 		if w.delay.Wait(ctx) != nil {
 			return context.Cause(ctx)

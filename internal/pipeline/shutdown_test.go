@@ -110,8 +110,8 @@ func TestStopWithoutTheLeaseNamesTheLease(t *testing.T) {
 		}
 		require.Equal(t, "fault code", f.Code, fault.CodeDrainIncomplete)
 		require.Equal(t, "saved position", r.savedPosition(), "fake:1")
-		expect.Equal(t, "the fix blames the timeout", strings.Contains(f.Fix, "OUTBOXD_DRAIN_TIMEOUT"), false)
-		expect.Contains(t, "fix", f.Fix, "database")
+		expect.Equal(t, "the fix blames the timeout", strings.Contains(f.Fix.String(), "OUTBOXD_DRAIN_TIMEOUT"), false)
+		expect.Contains(t, "fix", f.Fix.String(), "database")
 	})
 }
 

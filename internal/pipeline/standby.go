@@ -10,8 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/internal/base/display"
 )
 
 // A check may read a whole table that is to be added, so the pause after it is a multiple of the time that it took.
@@ -143,8 +142,8 @@ func (c *standbyCheck) runIfDue(series context.Context, addsTables bool) {
 // logFault logs err if it is a new fault. c.mu is held.
 func (c *standbyCheck) logFault(err error) {
 	previous, f := fault.As(c.err), fault.As(err)
-	if f != nil && (previous == nil || previous.Found != f.Found) {
-		c.log.Warn("not ready: this standby could not publish if it took over", finding.Fields(f)...)
+	if f != nil && (previous == nil || previous.Summary() != f.Summary()) {
+		c.log.Warn("not ready: this standby could not publish if it took over", display.Fields(f)...)
 		c.warned = true
 	}
 }
@@ -159,7 +158,7 @@ func (c *standbyCheck) logDoubt() {
 		c.doubtSince = time.Now()
 	case !c.warned && time.Since(c.doubtSince) >= warnAfter:
 		c.log.Warn("this standby may not be able to take over", zap.Error(doubt), zap.Stringer("fix",
-			advice.Run("Check this instance's settings, and its connections to the servers:", "outboxd check")))
+			fault.Run("Check this instance's settings, and its connections to the servers:", "outboxd check")))
 		c.warned = true
 	}
 	if c.warned && c.err == nil && doubt == nil {

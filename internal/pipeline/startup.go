@@ -10,8 +10,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
@@ -450,10 +448,10 @@ func (s *supervisor) requireCurrentTables(context.Context) error {
 	}
 
 	s.releaseResources() // so that an instance that has the tables can take over
-	return message.Config(fault.CodeConfig, nil,
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 		fmt.Sprintf("this instance cannot take over, because its OUTBOXD_TABLES lacks %s, which another instance has added",
 			tenant.Some(addedByOther)),
-		advice.Risk("Nothing is lost."),
-		advice.Do("Restart this instance with the current OUTBOXD_TABLES."),
-		advice.Do("If you restart it unchanged, it stops publishing what the list lacks."))
+		fault.Risk("Nothing is lost."),
+		fault.Do("Restart this instance with the current OUTBOXD_TABLES."),
+		fault.Do("If you restart it unchanged, it stops publishing what the list lacks."))
 }

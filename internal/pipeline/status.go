@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -45,8 +45,8 @@ type Status struct {
 	// is a standby, paused or held. It must not be modified.
 	Wait *source.Wait
 
-	Blocker    string        // what blocks the events in flight or their commit, if the sink knows
-	BlockerFix advice.Advice // what the operator can do about Blocker
+	Blocker    string       // what blocks the events in flight or their commit, if the sink knows
+	BlockerFix fault.Advice // what the operator can do about Blocker
 
 	Throttle *capability.Throttle // a recent pause that a broker asked for, or nil
 

@@ -12,8 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/base/timers"
 	"github.com/outboxd/outboxd/internal/contract/capability"
@@ -111,7 +110,7 @@ func (s *supervisor) run(ctx, running context.Context) error {
 	s.checkpoints.recorder.Close()
 	s.states.enter(Stopped, err) // no command is accepted after this
 	s.commands.complete(controlCommands,
-		wrongState(err, "outboxd stopped before the command finished", advice.Do("Start outboxd again.")))
+		wrongState(err, "outboxd stopped before the command finished", fault.Do("Start outboxd again.")))
 	return err
 }
 
@@ -334,7 +333,7 @@ func (s *supervisor) logAndCount(err error, progressed bool) {
 		leaseLoss := s.takeLeaseLoss(err)
 		fields := []zap.Field{zap.Error(err), zap.NamedError("lease_lost", leaseLoss)}
 		if f := fault.As(err); f != nil {
-			fields = append(fields, zap.String("code", f.Code), zap.Stringer("fix", message.Fix(f)))
+			fields = append(fields, zap.String("code", f.Code), zap.Stringer("fix", f.Fix.Advice()))
 		}
 		s.cfg.Log.Warn(MsgInterrupted, fields...)
 	}
@@ -346,9 +345,9 @@ func (s *supervisor) logAndCount(err error, progressed bool) {
 
 // failResume answers an operator's resume command, if one is waiting, with the error of the retry that it asked for.
 func (s *supervisor) failResume(cause error) {
-	next := advice.Detail("The instance keeps retrying.")
+	next := fault.Detail("The instance keeps retrying.")
 	if s.status.current().Paused != nil { // a paused instance does not give way
-		next = advice.Do("The connector stays paused. If only this instance has that error, stop it, and resume on the one that takes over.")
+		next = fault.Do("The connector stays paused. If only this instance has that error, stop it, and resume on the one that takes over.")
 	}
 	s.commands.complete(cmdResume, wrongState(cause, "the retry failed", next, seeStatus()))
 }
@@ -358,8 +357,8 @@ func (s *supervisor) waitToRetry(ctx context.Context, cause error) error {
 	delay := s.delayAfter(cause)
 	limit := s.cfg.StartTimeout
 	if limit > 0 && !s.startupComplete && time.Since(s.startedAt)+delay > limit {
-		return message.Failure(fault.CodeStartTimeout, cause, fmt.Sprintf("not started within %s", limit),
-			advice.Do("Fix the cause, or unset OUTBOXD_START_TIMEOUT to retry indefinitely."))
+		return fault.New(fault.CodeStartTimeout, fault.ExitFailure, cause, fmt.Sprintf("not started within %s", limit),
+			fault.Do("Fix the cause, or unset OUTBOXD_START_TIMEOUT to retry indefinitely."))
 	}
 	waiting, cancel := context.WithTimeout(ctx, delay)
 	defer cancel()
@@ -413,14 +412,14 @@ func (s *supervisor) hold(err error) {
 func (s *supervisor) logHold(f *fault.Error) {
 	log := s.cfg.Log.Error
 	if previous := fault.As(s.status.holdCause()); previous != nil {
-		if previous.Code == f.Code && previous.Found == f.Found {
+		if previous.Code == f.Code && previous.Summary() == f.Summary() {
 			log = s.cfg.Log.Debug
 		}
 	}
 	log("held: nothing is published until the cause is fixed",
 		zap.String("code", f.Code),
 		zap.String("found", strings.TrimPrefix(f.Error(), f.Code+": ")),
-		zap.Stringer("fix", message.OfStop(f).Advice), // a terminal shows all of it; JSON has only the steps
+		zap.Stringer("fix", display.OfStop(f).Advice), // a terminal shows all of it; JSON has only the steps
 		zap.Int("exit", f.Exit))
 }
 

@@ -54,9 +54,9 @@ func TestTopicReleaseKeepsRejectedAggregatesParked(t *testing.T) {
 			t.Fatalf("got %v, want a fault", err)
 		}
 		expect.Equal(t, "fault code", f.Code, fault.CodeEventRefused)
-		expect.Contains(t, "fix", f.Fix, "raise it")
-		expect.Contains(t, "fix", f.Fix, "parked release 't/")
-		expect.Contains(t, "finding", f.Found, "1 more")
+		expect.Contains(t, "fix", f.Fix.String(), "raise it")
+		expect.Contains(t, "fix", f.Fix.String(), "parked release 't/")
+		expect.Contains(t, "finding", f.Summary(), "1 more")
 		r.insert("bad", "b")
 		r.expectTopic("other events", "t", "1 3 6 8")
 		if got := r.savedEntries(); got != "t/:1 t/bad:3" {

@@ -8,8 +8,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/preset"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
@@ -34,7 +32,7 @@ func PolledTableValidator(c *config.Config, mayHavePoller func(*config.Config, *
 	return func(t *source.Table) error {
 		mapping, err := router.Describe(t)
 		if f := fault.As(err); f != nil {
-			message.SetFix(f, TenantAdvice(c, t, message.Fix(f)))
+			f.SetFix(TenantAdvice(c, t, f.Fix.Advice()))
 		}
 		if event, prefix := c.EventOf(t.Schema, t.Name); err == nil && lacksKey(event, t, &mapping) {
 			mapping.Warning = strings.TrimSpace(missingKeyWarning(prefix, t) + " " + mapping.Warning)
@@ -81,8 +79,8 @@ func suggestPreset(c *config.Config, t *source.Table, mapping *transform.Mapping
 	}
 
 	if f := fault.As(mappingErr); f != nil {
-		suggestion := advice.Do("Table %s looks like the outbox of %s: set %s. Otherwise:", t, fitting.Framework, setting)
-		message.SetFix(f, suggestion, message.Fix(f))
+		suggestion := fault.Do("Table %s looks like the outbox of %s: set %s. Otherwise:", t, fitting.Framework, setting)
+		f.SetFix(suggestion, f.Fix.Advice())
 		return
 	}
 
@@ -124,8 +122,8 @@ func WithTenantAdvice(c *config.Config, route RouteFunc) RouteFunc {
 			// The router has appended one message for each row before the rejected one.
 			rejected := rows[len(routed)-len(dst)].Table
 			const lead = "The other tenants share this table's settings, so give it its own"
-			if own, ok := ownSettings(c, rejected, lead, advice.Of(refusal.Advice, refusal.Fix)); ok {
-				refusal.Fix, refusal.Advice = own.String(), &own
+			if own, ok := ownSettings(c, rejected, lead, refusal.FullAdvice()); ok {
+				refusal.Fix, refusal.Advice = "", own
 			}
 		}
 		return routed, err
@@ -134,37 +132,37 @@ func WithTenantAdvice(c *config.Config, route RouteFunc) RouteFunc {
 
 // TenantAdvice adapts the router's fix for table t. For a tenant the result offers both its own settings and the
 // original fix, because it is unknown whether the other tenants have the same problem.
-func TenantAdvice(c *config.Config, t *source.Table, fix advice.Advice) advice.Advice {
+func TenantAdvice(c *config.Config, t *source.Table, fix fault.Advice) fault.Advice {
 	const lead = "If only this tenant differs, make its table like the others, or give it its own settings"
 	own, ok := ownSettings(c, t, lead, fix)
 	if !ok {
 		return fix
 	}
-	return advice.Join(own, advice.Do("If all tenants are like it:"), fix.Fix())
+	return fault.Join(own, fault.Do("If all tenants are like it:"), fix.Fix.Advice())
 }
 
 // ownSettings returns advice to give t an alias, which begins with lead, and then fix with the variables of that alias.
 // It returns false if t is no tenant or fix names no variable.
-func ownSettings(c *config.Config, t *source.Table, lead string, fix advice.Advice) (advice.Advice, bool) {
+func ownSettings(c *config.Config, t *source.Table, lead string, fix fault.Advice) (fault.Advice, bool) {
 	name := tenant.Name{Schema: t.Schema, Name: t.Name}
 	listedByName := slices.ContainsFunc(c.Tables, func(entry config.Table) bool {
 		return !entry.IsPattern() && entry.Matches(name)
 	})
 	if listedByName || !c.IsTenant(t.String()) {
-		return advice.Advice{}, false
+		return fault.Advice{}, false
 	}
 	_, sharedPrefix := c.EventOf(t.Schema, t.Name)
 	if !strings.Contains(fix.String(), sharedPrefix) {
-		return advice.Advice{}, false
+		return fault.Advice{}, false
 	}
 
 	own := config.Table{Schema: t.Schema, Name: t.Name, Alias: aliasFor(t)}
-	steps := advice.Do("%s: put %s=%s.%s first in OUTBOXD_TABLES.", lead, own.Alias, quoteForTables(t.Schema), quoteForTables(t.Name))
+	steps := fault.Do("%s: put %s=%s.%s first in OUTBOXD_TABLES.", lead, own.Alias, quoteForTables(t.Schema), quoteForTables(t.Name))
 	if sharedPrefix != config.Prefix { // the pattern has an alias
-		steps = advice.Join(steps, advice.Do("Repeat each %s variable with the prefix %s.", sharedPrefix, own.VariablePrefix()))
+		steps = fault.Join(steps, fault.Do("Repeat each %s variable with the prefix %s.", sharedPrefix, own.VariablePrefix()))
 	}
-	renamed := fix.Fix().Map(strings.NewReplacer(sharedPrefix, own.VariablePrefix()).Replace)
-	return advice.Join(steps, renamed), true
+	renamed := fix.Fix.Advice().Map(strings.NewReplacer(sharedPrefix, own.VariablePrefix()).Replace)
+	return fault.Join(steps, renamed), true
 }
 
 var notInAlias = regexp.MustCompile(`[^a-z0-9]+`)

@@ -67,7 +67,7 @@ func TestSuggestsPresetThatFits(t *testing.T) {
 			t.Fatal(err)
 		}
 		if f := fault.As(validate(textTable(c.table))); f != nil {
-			advice = f.Fix
+			advice = f.Fix.String()
 		}
 		if !strings.Contains(advice, c.want) {
 			t.Errorf("%s with %q: advice %q lacks %q", c.table, c.env, advice, c.want)
@@ -301,7 +301,7 @@ func TestSuggestedSettingNamesTheTable(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"shop_outbox", "Order Outbox", `a"b, $outbox`, "outbox.*"} {
 		err := missing.SuggestTable(fault.Config(fault.CodeTableMissing, "", nil, "absent"), []missing.Column{{Schema: "public", Table: name, Name: "payload"}}, "public", 1)
-		tables := configtest.Load(t, configtest.Pasted(t, fault.As(err).Fix)...).Tables
+		tables := configtest.Load(t, configtest.Pasted(t, fault.As(err).Fix.String())...).Tables
 		if len(tables) != 1 || tables[0].IsPattern() || !tables[0].Matches(tenant.Name{Schema: "public", Name: name}) {
 			t.Errorf("%s: the setting selects %v", name, tables)
 		}

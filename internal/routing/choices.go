@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/preset"
@@ -20,7 +20,7 @@ import (
 type Choice struct {
 	Table *source.Table
 	Found string
-	Fix   advice.Advice
+	Fix   fault.Advice
 	// Variable is the setting's global name, and Default is the value that keeps the default's records.
 	Variable, Default string
 }
@@ -72,9 +72,9 @@ func choicesOf(c *config.Config, router *transform.Router, t *source.Table, poll
 	}
 
 	if fitting, found := preset.Match(t); found && event.Preset == "" && key == "" {
-		suggestion := advice.Do("If it is the outbox of %s, set %sPRESET=%s. Otherwise:", fitting.Framework, prefix, fitting.Name)
+		suggestion := fault.Do("If it is the outbox of %s, set %sPRESET=%s. Otherwise:", fitting.Framework, prefix, fitting.Name)
 		for i := range choices {
-			choices[i].Fix = advice.Join(suggestion, choices[i].Fix)
+			choices[i].Fix = fault.Join(suggestion, choices[i].Fix)
 		}
 	}
 	return choices
@@ -112,19 +112,19 @@ func keyChoice(prefix string, t *source.Table, pollerKey string, mayHavePoller b
 	}
 	switch candidates := columnsNamed(t, keyNames); {
 	case pollerKey == config.None:
-		choice.Fix = advice.Run("The poller's records have no key of an aggregate either. To go on without one, set:", cmdline.Setting(variable, pollerKey))
+		choice.Fix = fault.Run("The poller's records have no key of an aggregate either. To go on without one, set:", cmdline.Setting(variable, pollerKey))
 		return choice
 	case pollerKey != "":
-		choice.Fix = advice.Run("To keep the poller's key, set:", cmdline.Setting(variable, pollerKey))
+		choice.Fix = fault.Run("To keep the poller's key, set:", cmdline.Setting(variable, pollerKey))
 		return choice
 	case mayHavePoller:
-		choice.Fix = advice.Do("If a poller has published the table, keep the poller's key.")
+		choice.Fix = fault.Do("If a poller has published the table, keep the poller's key.")
 	case len(candidates) == 1:
-		choice.Fix = advice.Do("If column %q identifies the aggregate, set %s.", candidates[0], cmdline.Setting(variable, candidates[0]))
+		choice.Fix = fault.Do("If column %q identifies the aggregate, set %s.", candidates[0], cmdline.Setting(variable, candidates[0]))
 	}
-	choice.Fix = advice.Join(choice.Fix,
-		advice.Do("To keep an aggregate's events in order, set %s to %s.", variable, possibleKeys(t)),
-		advice.Do("If the events need no order, set %s, which makes the event id the key.", cmdline.Setting(variable, config.None)))
+	choice.Fix = fault.Join(choice.Fix,
+		fault.Do("To keep an aggregate's events in order, set %s to %s.", variable, possibleKeys(t)),
+		fault.Do("If the events need no order, set %s, which makes the event id the key.", cmdline.Setting(variable, config.None)))
 	return choice
 }
 
@@ -144,16 +144,16 @@ func topicColumns(t *source.Table, used []string) (names []string) {
 }
 
 func topicChoice(prefix string, t *source.Table, template string, columns []string) Choice {
-	var fix advice.Advice
+	var fix fault.Advice
 	for _, column := range columns {
-		fix = advice.Join(fix, advice.Do("If column %q names each event's topic, set %s.", column, cmdline.Setting(prefix+"TOPIC", "{column:"+column+"}")))
+		fix = fault.Join(fix, fault.Do("If column %q names each event's topic, set %s.", column, cmdline.Setting(prefix+"TOPIC", "{column:"+column+"}")))
 	}
 	// This template stands for the default in every table, even in one without an aggregate type.
 	const defaultTopic = "outbox.event.{aggregate_type}"
 	return Choice{
 		Table:    t,
 		Found:    fmt.Sprintf("column %q of table %s may name the topic, but the events would go to %s, which outboxd would create", columns[0], t, template),
-		Fix:      advice.Join(fix, advice.Do("To keep the default topic, set %s.", cmdline.Setting(prefix+"TOPIC", defaultTopic))),
+		Fix:      fault.Join(fix, fault.Do("To keep the default topic, set %s.", cmdline.Setting(prefix+"TOPIC", defaultTopic))),
 		Variable: config.Prefix + "TOPIC",
 		Default:  defaultTopic,
 	}
@@ -195,7 +195,7 @@ func scoped(c *config.Config, all []*source.Table, alike []Choice) (merged []Cho
 			} else if entry.Schema != "" {
 				listed = quoteForTables(entry.Schema) + "." + listed
 			}
-			choice.Fix = advice.Join(advice.Do("%s: write %s=%s for it in OUTBOXD_TABLES.", lead, own.Alias, listed),
+			choice.Fix = fault.Join(fault.Do("%s: write %s=%s for it in OUTBOXD_TABLES.", lead, own.Alias, listed),
 				choice.Fix.Map(strings.NewReplacer(prefix, own.VariablePrefix()).Replace))
 		}
 		merged = append(merged, choice)

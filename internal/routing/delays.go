@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/preset"
 	"github.com/outboxd/outboxd/internal/contract/creation"
@@ -79,14 +79,13 @@ func (d *Delays) Refusal(row *source.Row, fromTable bool) *sink.Refusal {
 	if due.IsZero() || !due.After(time.Now()) {
 		return nil
 	}
-	fix := advice.Join(
-		advice.Do("outboxd does not schedule messages. It publishes this one at the first retry, restart or `outboxd parked release` after that time."),
-		advice.Do("To publish other events meanwhile, set OUTBOXD_ON_REJECT=dead-letter."))
+	fix := fault.Join(
+		fault.Do("outboxd does not schedule messages. It publishes this one at the first retry, restart or `outboxd parked release` after that time."),
+		fault.Do("To publish other events meanwhile, set OUTBOXD_ON_REJECT=dead-letter."))
 	return &sink.Refusal{
 		Reason: ReasonNotDue,
 		Detail: fmt.Sprintf("the message in %s is delayed until %s", row.Table, due.UTC().Format(time.RFC3339)),
-		Fix:    fix.String(),
-		Advice: &fix,
+		Advice: fix,
 	}
 }
 

@@ -40,7 +40,7 @@ func TestWhichMigrationsAreRefused(t *testing.T) {
 	} {
 		cfg := configtest.Load(t, strings.Fields(c.env)...)
 		refusal := refusalOf(cfg, textTable("outbox id payload "+c.before), textTable("outbox id payload "+c.after))
-		if (refusal != nil) != (c.want != "") || (refusal != nil && !strings.Contains(refusal.Found, c.want)) {
+		if (refusal != nil) != (c.want != "") || (refusal != nil && !strings.Contains(refusal.Summary(), c.want)) {
 			t.Errorf("%+v: got %v", c, refusal)
 		}
 	}
@@ -51,7 +51,7 @@ func TestFixOfAnAddedKeyLeavesOtherTablesAlone(t *testing.T) {
 	before, after := textTable("outbox id payload"), textTable("outbox id payload aggregate_id")
 	other := textTable("bills id payload aggregate_id")
 	cfg := configtest.Load(t, "OUTBOXD_TABLES=outbox,bills")
-	fix := refusalOf(cfg, before, after).Fix
+	fix := refusalOf(cfg, before, after).Fix.String()
 	require.Equal(t, "the fix gives the table an alias", strings.Contains(fix, "write public_outbox= before its name"), true)
 
 	aliased := []string{"OUTBOXD_TABLES=public_outbox=outbox,bills"}

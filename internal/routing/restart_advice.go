@@ -4,8 +4,8 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -20,12 +20,12 @@ func WithRestartAdvice(route RouteFunc) RouteFunc {
 	return func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
 		routed, err := route(rows, dst)
 		if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
-			restart := message.RestartFix
+			restart := cmdline.RestartFix
 			if slices.Contains(schemaReasons, refusal.Reason) {
-				restart = advice.Do("If you change a variable, restart outboxd, and any standby.")
+				restart = fault.Do("If you change a variable, restart outboxd, and any standby.")
 			}
-			fix := advice.Join(advice.Of(refusal.Advice, refusal.Fix), restart)
-			refusal.Fix, refusal.Advice = fix.String(), &fix
+			fix := fault.Join(refusal.FullAdvice(), restart)
+			refusal.Fix, refusal.Advice = "", fix
 		}
 		return routed, err
 	}

@@ -7,9 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/source"
 )
@@ -36,16 +34,16 @@ func RequireZones(ctx context.Context, c *config.Config, serverZones func(contex
 		}
 
 		variable := prefix + "COLUMN_TIMESTAMP_ZONE"
-		local := advice.Do("If the application writes the server's local time, set %s.", cmdline.Setting(variable, zones[0].String()))
+		local := fault.Do("If the application writes the server's local time, set %s.", cmdline.Setting(variable, zones[0].String()))
 		if slices.ContainsFunc(zones, func(z *time.Location) bool { return z.String() != zones[0].String() }) {
 			// The zone has daylight saving time, and the server has no name for it.
-			local = advice.Do("If the application writes the server's local time, set %s to that zone's name, such as Europe/Berlin.", variable)
+			local = fault.Do("If the application writes the server's local time, set %s to that zone's name, such as Europe/Berlin.", variable)
 		}
-		return message.Config(fault.CodeTableUnusable, nil,
+		return fault.New(fault.CodeTableUnusable, fault.ExitConfig, nil,
 			fmt.Sprintf("timestamp column %q of table %s has no time zone, and the server is not in UTC", mapping.Timestamp, t),
-			advice.Detail("The records' timestamps could be off by hours."),
+			fault.Detail("The records' timestamps could be off by hours."),
 			local,
-			advice.Do("If it writes UTC, set %s.", cmdline.Setting(variable, "UTC")))
+			fault.Do("If it writes UTC, set %s.", cmdline.Setting(variable, "UTC")))
 	}
 	return nil
 }

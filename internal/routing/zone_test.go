@@ -39,7 +39,7 @@ func TestTimestampWithoutZoneNeedsOneUnlessTheServerIsInUTC(t *testing.T) {
 			return c.server, nil
 		}
 		f := fault.As(RequireZones(t.Context(), configtest.Load(t, strings.Fields(c.env)...), serverZones, table))
-		if (f != nil) != (c.want != "") || (f != nil && !strings.Contains(f.Fix, c.want)) {
+		if (f != nil) != (c.want != "") || (f != nil && !strings.Contains(f.Fix.String(), c.want)) {
 			t.Errorf("%s: got %+v, want a fix with %q", c.name, f, c.want)
 		}
 	}

@@ -6,13 +6,10 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/awsauth"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/deadletter"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
@@ -44,7 +41,7 @@ func (p *Parts) sasl() *connection.SASL {
 		Mechanism:      settings.Mechanism,
 		Username:       settings.Username,
 		Password:       settings.Password,
-		Advice:         &settings.PasswordFix,
+		PasswordFix:    settings.PasswordFix,
 		Extensions:     settings.OAuth.Extensions,
 		AllowPlaintext: settings.AllowPlaintext,
 	}
@@ -127,9 +124,9 @@ func (p *Parts) NewDeadLetters() *deadletter.Log {
 		Validate: func(ctx context.Context) error {
 			// If the topic cannot be inspected, the write that follows reports that.
 			t, _ := kafka.Inspect(ctx, p.SinkConfig(), p.DeadLetterTopic)
-			if r := kafka.CheckDeadLetterRetention(p.SinkConfig(), t); r.Status == preflight.Fail {
-				return message.Config(fault.CodeServerSetting, nil, "cannot park an event: "+r.Found,
-					advice.Risk("Publishing waits and nothing is skipped."), finding.Fix(r))
+			if r := kafka.CheckDeadLetterRetention(p.SinkConfig(), t); r.Status == preflight.StatusFail {
+				return fault.New(fault.CodeServerSetting, fault.ExitConfig, nil, "cannot park an event: "+r.Found,
+					fault.Risk("Publishing waits and nothing is skipped."), r.Fix.Advice())
 			}
 			return nil
 		},

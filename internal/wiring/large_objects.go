@@ -12,10 +12,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
@@ -212,9 +210,9 @@ func (l *LargeObjects) Column(t *source.Table) int {
 }
 
 func (l *LargeObjects) refuse(t *source.Table, grant string) error {
-	return message.Refused(nil, l.headline(t), l.conversion(t),
-		advice.SQL("If the application deletes its rows, or outboxd may not read them, also let it read the objects. This grants all of that user's newer ones:", grant),
-		advice.Do("Then start outboxd. It publishes the waiting events with their payloads, in their order."))
+	return fault.New(fault.CodeEventRefused, fault.ExitRefused, nil, l.headline(t), l.conversion(t),
+		fault.SQL("If the application deletes its rows, or outboxd may not read them, also let it read the objects. This grants all of that user's newer ones:", grant),
+		fault.Do("Then start outboxd. It publishes the waiting events with their payloads, in their order."))
 }
 
 // warn reports, once, a table whose numbers may have been published.
@@ -223,9 +221,9 @@ func (l *LargeObjects) warn(t *source.Table) {
 		return
 	}
 	l.table(t).reported = true
-	l.report(finding.Warn("record.preview", l.headline(t), l.conversion(t),
-		advice.Do("If the numbers were published, send those rows again with `outboxd replay --id ID` or `outboxd replay --since TIME`. They arrive after newer events. With `outboxd dev`, delete the topic and restart it instead."),
-		advice.Do("The numbers stay in the topic, so have consumers skip those records without storing their ids.")))
+	l.report(preflight.Warn("record.preview", l.headline(t), l.conversion(t),
+		fault.Do("If the numbers were published, send those rows again with `outboxd replay --id ID` or `outboxd replay --since TIME`. They arrive after newer events. With `outboxd dev`, delete the topic and restart it instead."),
+		fault.Do("The numbers stay in the topic, so have consumers skip those records without storing their ids.")))
 }
 
 func (l *LargeObjects) headline(t *source.Table) string {
@@ -233,16 +231,16 @@ func (l *LargeObjects) headline(t *source.Table) string {
 }
 
 // conversion returns the steps that put the payloads into their rows.
-func (l *LargeObjects) conversion(t *source.Table) advice.Advice {
+func (l *LargeObjects) conversion(t *source.Table) fault.Advice {
 	quote := func(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
 	convert := fmt.Sprintf("UPDATE %s.%s o SET %s = convert_from(lo_get(m.oid), 'UTF8') FROM pg_largeobject_metadata m WHERE o.%[3]s = m.oid::text",
 		quote(t.Schema), quote(t.Name), quote(t.Columns[l.Column(t)].Name))
 	if id, _, _ := routing.IDColumns(l.parts.Config)(t); id != "" {
 		convert += " RETURNING o." + quote(id)
 	}
-	return advice.Join(
-		advice.Detail("Hibernate stores a String with @Lob that way."),
-		advice.Risk("Nothing is lost while the objects exist, so do not delete them or run vacuumlo until outboxd has published their events."),
-		advice.Do("Remove @Lob. Use a plain String or @JdbcTypeCode(SqlTypes.LONGVARCHAR) for a text column, and @JdbcTypeCode(SqlTypes.JSON) for json or jsonb."),
-		advice.SQL("Once that is deployed, suspend any purging, and copy the payloads into their rows as the application's user:", convert+";"))
+	return fault.Join(
+		fault.Detail("Hibernate stores a String with @Lob that way."),
+		fault.Risk("Nothing is lost while the objects exist, so do not delete them or run vacuumlo until outboxd has published their events."),
+		fault.Do("Remove @Lob. Use a plain String or @JdbcTypeCode(SqlTypes.LONGVARCHAR) for a text column, and @JdbcTypeCode(SqlTypes.JSON) for json or jsonb."),
+		fault.SQL("Once that is deployed, suspend any purging, and copy the payloads into their rows as the application's user:", convert+";"))
 }

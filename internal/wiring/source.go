@@ -12,7 +12,6 @@ import (
 	"github.com/outboxd/outboxd/internal/config/preset"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -214,7 +213,7 @@ func WarnUnlessCurrent(ctx context.Context, db Database, log *zap.Logger) {
 		return
 	}
 	for _, warning := range check(ctx) {
-		finding.Log(log, warning)
+		preflight.Log(log, warning)
 	}
 }
 

@@ -9,10 +9,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -42,21 +39,21 @@ func CheckACLs(ctx context.Context, cfg Config, id, topic, operations string) pr
 	missing := permissions[topic].Missing(operations)
 	switch {
 	case !permissions[topic].Reported:
-		return finding.Caveat(id, fmt.Sprintf("the broker does not report the allowed operations on topic %q", topic))
+		return preflight.Caveat(id, fmt.Sprintf("the broker does not report the allowed operations on topic %q", topic))
 	case len(missing) == 0:
 		allowed := strings.Join(strings.Fields(operations), " and ")
-		return finding.OK(id, fmt.Sprintf("%s on topic %q is allowed", allowed, topic))
+		return preflight.OK(id, fmt.Sprintf("%s on topic %q is allowed", allowed, topic))
 	}
-	return finding.Fail(id, fmt.Sprintf("the ACL to %s topic %q is missing", strings.Join(missing, " and "), topic),
+	return preflight.Fail(id, fmt.Sprintf("the ACL to %s topic %q is missing", strings.Join(missing, " and "), topic),
 		cfg.cluster().GrantFix(strings.Join(missing, " "), kafkaconn.Topic, topic))
 }
 
 // writeFix returns the fix that allows writing to a topic. Write implies Describe.
-func (c Config) writeFix(topic string) advice.Advice {
+func (c Config) writeFix(topic string) fault.Advice {
 	return c.cluster().GrantFix("Write", kafkaconn.Topic, topic)
 }
 
-func (c Config) transactionalIDFix() advice.Advice {
+func (c Config) transactionalIDFix() fault.Advice {
 	return c.cluster().GrantFix("Write", kafkaconn.TransactionalID, c.TransactionalID)
 }
 
@@ -66,7 +63,7 @@ func (c Config) fatal(err error) error {
 	eventHubsCodec := errors.Is(err, sarama.ErrUnsupportedForMessageFormat) && c.cluster().EventHubs()
 	switch {
 	case errors.Is(err, sarama.ErrTransactionalIDAuthorizationFailed):
-		return message.Config(fault.CodeGrantMissing, err,
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, err,
 			fmt.Sprintf("the Write ACL on transactional ID %q is missing", c.TransactionalID), c.transactionalIDFix())
 	case eventHubsCodec, errors.Is(err, sarama.ErrUnsupportedCompressionType):
 		return fault.Config(fault.CodeAccessDenied, "Set OUTBOXD_KAFKA_COMPRESSION=none.",
@@ -75,7 +72,7 @@ func (c Config) fatal(err error) error {
 		return fault.Config(fault.CodeGrantMissing, kafkaconn.IAMClusterGrant+".",
 			err, "the IAM policy does not allow idempotent writes")
 	case errors.Is(err, sarama.ErrClusterAuthorizationFailed):
-		return message.Config(fault.CodeGrantMissing, err,
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, err,
 			"the Write ACL on topics is missing or, before Kafka 3.0, IdempotentWrite on the cluster",
 			c.writeFix(c.TopicPrefix+"*"))
 	}

@@ -9,8 +9,6 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 )
 
@@ -58,19 +56,19 @@ func createFault(cfg Config, name string, err error) error {
 	createMinimal := cfg.cluster().CreateCommand(cfg.topicSpec(name).Minimal())
 	switch {
 	case kafkaconn.Denied(err):
-		return message.Config(fault.CodeGrantMissing, err, fmt.Sprintf("the ACL to create topic %q is missing", name),
-			advice.Run("Have an administrator create it:", CreateCommand(cfg, name)),
-			advice.Do("Or let outboxd create it."),
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, err, fmt.Sprintf("the ACL to create topic %q is missing", name),
+			fault.Run("Have an administrator create it:", CreateCommand(cfg, name)),
+			fault.Do("Or let outboxd create it."),
 			cfg.cluster().GrantFix("Create Describe", kafkaconn.Topic, name))
 	case kafkaconn.SettingsRejected(err) && name == cfg.DeadLetterTopic:
-		return message.Config(fault.CodeServerSetting, err, refused,
-			advice.Do("If the brokers limit retention, parked events would expire: set OUTBOXD_ON_REJECT=stop."),
-			advice.Run("Otherwise set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that they allow, or have an administrator allow this topic:", createMinimal))
+		return fault.New(fault.CodeServerSetting, fault.ExitConfig, err, refused,
+			fault.Do("If the brokers limit retention, parked events would expire: set OUTBOXD_ON_REJECT=stop."),
+			fault.Run("Otherwise set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that they allow, or have an administrator allow this topic:", createMinimal))
 	case kafkaconn.SettingsRejected(err):
-		return message.Config(fault.CodeServerSetting, err, refused,
-			advice.Run(useAllowedValues+", or have an administrator allow this topic:", createMinimal))
+		return fault.New(fault.CodeServerSetting, fault.ExitConfig, err, refused,
+			fault.Run(useAllowedValues+", or have an administrator allow this topic:", createMinimal))
 	case errors.Is(err, sarama.ErrInvalidPartitions), errors.Is(err, sarama.ErrInvalidReplicationFactor):
-		return message.Config(fault.CodeServerSetting, err, refused, advice.Do(useAllowedValues+"."))
+		return fault.New(fault.CodeServerSetting, fault.ExitConfig, err, refused, fault.Do(useAllowedValues+"."))
 	}
 	return fmt.Errorf("create topic %q: %w", name, err)
 }

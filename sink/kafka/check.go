@@ -13,10 +13,8 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
 )
@@ -51,7 +49,7 @@ func Check(ctx context.Context, cfg Config) []preflight.Result {
 	} else if err := probeIdempotentWrite(broker); kafkaconn.Denied(err) {
 		err = cfg.fatal(err)
 		if cfg.TopicPrefix != "" && !cfg.cluster().UsesIAM() { // the fix is the Write ACL on just these topics
-			err = finding.About(cfg.TopicPrefix+"*", err)
+			err = preflight.About(cfg.TopicPrefix+"*", err)
 		}
 		results = append(results, preflight.Failed("kafka.acl.idempotent_write", err))
 	}
@@ -60,17 +58,17 @@ func Check(ctx context.Context, cfg Config) []preflight.Result {
 
 // checkReachable connects to each broker and returns the first that responds, or nil.
 func checkReachable(conf *sarama.Config, addresses []string) (first *sarama.Broker, r preflight.Result) {
-	r = preflight.Result{ID: "kafka.reachable", Status: preflight.OK}
+	r = preflight.Result{ID: "kafka.reachable", Status: preflight.StatusOK}
 	var failures []string
-	var fixes []advice.Advice
+	var fixes []fault.Advice
 	brokers, errs := connectAll(conf, addresses)
 	for i, b := range brokers {
 		switch err := errs[i]; {
 		case err != nil:
 			failures = append(failures, err.Error())
 			fix := blocker.ConnectionFix(err,
-				advice.Do("Check that each address in OUTBOXD_KAFKA_BROKERS is a Kafka listener that this host can reach."))
-			if !slices.ContainsFunc(fixes, func(other advice.Advice) bool { return other.String() == fix.String() }) {
+				fault.Do("Check that each address in OUTBOXD_KAFKA_BROKERS is a Kafka listener that this host can reach."))
+			if !slices.ContainsFunc(fixes, func(other fault.Advice) bool { return other.String() == fix.String() }) {
 				fixes = append(fixes, fix)
 			}
 		case first == nil:
@@ -81,13 +79,13 @@ func checkReachable(conf *sarama.Config, addresses []string) (first *sarama.Brok
 	}
 	r.Found = fmt.Sprintf("%d of %d brokers respond", len(addresses)-len(failures), len(addresses))
 	if len(failures) > 0 {
-		r.Status, r.Err = preflight.Warn, errors.Join(errs...)
+		r.Status, r.Err = preflight.StatusWarn, errors.Join(errs...)
 		r.Found += ": " + strings.Join(slices.Compact(failures), "; ")
 	}
 	if first == nil {
-		r.Status = preflight.Fail
+		r.Status = preflight.StatusFail
 	}
-	finding.Advise(&r, fixes...)
+	r.Add(fixes...)
 	return first, r
 }
 
@@ -118,12 +116,12 @@ func checkAdvertised(addresses []string, conf *sarama.Config, r preflight.Result
 	if len(failures) == 0 {
 		return r
 	}
-	r.Status, r.Err = preflight.Warn, errors.Join(r.Err, failures[0])
+	r.Status, r.Err = preflight.StatusWarn, errors.Join(r.Err, failures[0])
 	if len(failures) == len(addresses) {
-		r.Status = preflight.Fail
+		r.Status = preflight.StatusFail
 	}
 	r.Found += fmt.Sprintf(", but %d of %d advertised addresses do not: %v", len(failures), len(addresses), failures[0])
-	finding.Advise(&r, blocker.ConnectionFix(failures[0], blocker.BrokersFix))
+	r.Add(blocker.ConnectionFix(failures[0], blocker.BrokersFix))
 	return r
 }
 
@@ -146,17 +144,17 @@ func checkTransactionalID(ctx context.Context, b *sarama.Broker, conf *sarama.Co
 	}
 	switch {
 	case err == nil:
-		return finding.OK(check, fmt.Sprintf("transactional ID %q has a coordinator, %s, and may be used", id, coordinator))
+		return preflight.OK(check, fmt.Sprintf("transactional ID %q has a coordinator, %s, and may be used", id, coordinator))
 	case errors.Is(err, sarama.ErrConsumerCoordinatorNotAvailable):
-		return finding.Warn(check, fmt.Sprintf("transactional ID %q has no coordinator yet", id),
-			advice.Do("Run check again shortly."),
-			advice.Do("If this persists, the brokers cannot create topic __transaction_state: check that there are at least transaction.state.log.replication.factor of them."))
+		return preflight.Warn(check, fmt.Sprintf("transactional ID %q has no coordinator yet", id),
+			fault.Do("Run check again shortly."),
+			fault.Do("If this persists, the brokers cannot create topic __transaction_state: check that there are at least transaction.state.log.replication.factor of them."))
 	}
 	fix := blocker.ConnectionFix(err, blocker.BrokersFix)
 	if kafkaconn.Denied(err) {
 		fix = cfg.transactionalIDFix()
 	}
-	r := finding.Fail(check, fmt.Sprintf("cannot find the coordinator of transactional ID %q: %v", id, err), fix)
+	r := preflight.Fail(check, fmt.Sprintf("cannot find the coordinator of transactional ID %q: %v", id, err), fix)
 	r.Err = err
 	return r
 }

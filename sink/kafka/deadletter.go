@@ -7,9 +7,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -27,7 +26,7 @@ func CheckDeadLetterTopic(ctx context.Context, cfg Config) []preflight.Result {
 			if cfg.CreateDeadLetterTopic {
 				operations += " Create"
 			}
-			r = finding.Fail(r.ID, r.Found, cfg.cluster().GrantFix(operations, kafkaconn.Topic, name))
+			r = preflight.Fail(r.ID, r.Found, cfg.cluster().GrantFix(operations, kafkaconn.Topic, name))
 			r.Err = err
 		}
 		return []preflight.Result{r}
@@ -38,7 +37,7 @@ func CheckDeadLetterTopic(ctx context.Context, cfg Config) []preflight.Result {
 		r = CheckDeadLetterRetention(cfg, topic)
 	} else {
 		r = checkDeadLetterCreation(ctx, cfg)
-		if r.Status == preflight.Fail {
+		if r.Status == preflight.StatusFail {
 			return []preflight.Result{r}
 		}
 	}
@@ -51,12 +50,12 @@ func checkDeadLetterCreation(ctx context.Context, cfg Config) preflight.Result {
 	missing := fmt.Sprintf("topic %q does not exist", name)
 	switch {
 	case !cfg.CreateDeadLetterTopic:
-		return finding.Fail(deadLetterCheckID, missing, advice.Run("", "outboxd setup", CreateCommand(cfg, name)))
+		return preflight.Fail(deadLetterCheckID, missing, fault.Run("", "outboxd setup", CreateCommand(cfg, name)))
 	case cfg.cluster().CreationDenied(ctx, name):
-		return finding.Fail(deadLetterCheckID, missing+", and the ACL to create it is missing",
+		return preflight.Fail(deadLetterCheckID, missing+", and the ACL to create it is missing",
 			cfg.cluster().GrantFix("Read Write Create", kafkaconn.Topic, name))
 	}
-	return finding.OK(deadLetterCheckID, missing+"; run will create it")
+	return preflight.OK(deadLetterCheckID, missing+"; run will create it")
 }
 
 // CheckDeadLetterRetention reports whether cfg.DeadLetterTopic, as described by Inspect, keeps every record.
@@ -65,15 +64,15 @@ func CheckDeadLetterRetention(cfg Config, t Topic) preflight.Result {
 	repair := cfg.cluster().RepairCommand(kafkaconn.DeadLetterTopic(name, cfg.TopicReplication, cfg.MaxMessageBytes))
 	switch {
 	case t.Compacted:
-		return finding.Fail(deadLetterCheckID,
+		return preflight.Fail(deadLetterCheckID,
 			fmt.Sprintf("topic %q is compacted: Kafka would keep only the last parked event of each aggregate", name),
-			advice.Run("Check OUTBOXD_DEAD_LETTER_TOPIC for a mistyped name. If the topic is used only for dead letters:", repair))
+			fault.Run("Check OUTBOXD_DEAD_LETTER_TOPIC for a mistyped name. If the topic is used only for dead letters:", repair))
 	case t.RetentionLimits != "":
-		return finding.Warn(deadLetterCheckID,
+		return preflight.Warn(deadLetterCheckID,
 			fmt.Sprintf("topic %q has %s: Kafka deletes parked events beyond that", name, t.RetentionLimits),
-			advice.Run("", repair))
+			fault.Run("", repair))
 	}
-	return finding.OK(deadLetterCheckID, fmt.Sprintf("topic %q exists", name))
+	return preflight.OK(deadLetterCheckID, fmt.Sprintf("topic %q exists", name))
 }
 
 // ensureDeadLetterTopic creates the dead-letter topic if it is missing and that is allowed.
@@ -116,13 +115,13 @@ func (p *deadLetterProbe) usable(ctx context.Context) bool {
 
 	for _, r := range results {
 		// An operator who has chosen to park events has accepted warnings such as a retention limit.
-		if r.Status == preflight.OK || (r.Status == preflight.Warn && p.cfg.ParkRejected) {
+		if r.Status == preflight.StatusOK || (r.Status == preflight.StatusWarn && p.cfg.ParkRejected) {
 			continue
 		}
 		if r.Found != p.logged {
 			p.logged = r.Found
 			p.log.Warn("a missing topic blocks all events, because its events cannot be parked in the dead-letter topic",
-				zap.String("detail", r.Found), zap.Stringer("fix", finding.Fix(r)))
+				zap.String("detail", r.Found), zap.Stringer("fix", r.Fix.Advice()))
 		}
 		return false
 	}

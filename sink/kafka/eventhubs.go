@@ -4,8 +4,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 )
 
@@ -40,13 +38,13 @@ func CheckFeatures(cfg Config) error {
 	}
 	switch {
 	case cfg.TransactionalID != "":
-		return message.Config(fault.CodeConfig, nil, "exactly-once delivery is not supported on Azure Event Hubs",
-			advice.Detail("It reports no leader epochs, which outboxd needs to confirm that a transaction is complete."),
-			advice.Do("Set OUTBOXD_DELIVERY=at-least-once."))
+		return fault.New(fault.CodeConfig, fault.ExitConfig, nil, "exactly-once delivery is not supported on Azure Event Hubs",
+			fault.Detail("It reports no leader epochs, which outboxd needs to confirm that a transaction is complete."),
+			fault.Do("Set OUTBOXD_DELIVERY=at-least-once."))
 	case cfg.ParkRejected:
-		return message.Config(fault.CodeConfig, nil, "dead letters are not supported on Azure Event Hubs",
-			advice.Detail("Its retention is limited, so it would delete parked events."),
-			advice.Do("Set OUTBOXD_ON_REJECT=stop."))
+		return fault.New(fault.CodeConfig, fault.ExitConfig, nil, "dead letters are not supported on Azure Event Hubs",
+			fault.Detail("Its retention is limited, so it would delete parked events."),
+			fault.Do("Set OUTBOXD_ON_REJECT=stop."))
 	}
 	return nil
 }

@@ -9,9 +9,8 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
@@ -44,7 +43,7 @@ func topicFix(name string) string {
 // badTopic returns the refusal of a topic's name. change says which setting to change.
 func badTopic(detail, change string) *sink.Refusal {
 	r := &sink.Refusal{Reason: ReasonBadTopic, Detail: detail}
-	setFix(r, advice.Join(advice.Do("%s", change), message.RestartFix))
+	r.Advice = fault.Join(fault.Do("%s", change), cmdline.RestartFix)
 	return r
 }
 
@@ -97,7 +96,7 @@ func (v *validator) validate(m *sink.Message) *sink.Refusal {
 	}
 	if size := m.Size(); size > v.maxBytes {
 		r := &sink.Refusal{Reason: ReasonTooLarge, Detail: tooLargeDetail(size, "the limit", v.maxBytes)}
-		setFix(r, v.tooLargeFix(m.Topic, size))
+		r.Advice = v.tooLargeFix(m.Topic, size)
 		return r
 	}
 	ms := m.Timestamp.UnixMilli()
@@ -115,22 +114,20 @@ func (v *validator) validate(m *sink.Message) *sink.Refusal {
 const maxEventBytes = 90 << 20
 
 // tooLargeFix returns the steps that publish a record above MaxMessageBytes.
-func (v *validator) tooLargeFix(topic string, size int) advice.Advice {
-	smaller := advice.Do("Write a smaller event in its place, and then skip this one.")
+func (v *validator) tooLargeFix(topic string, size int) fault.Advice {
+	smaller := fault.Do("Write a smaller event in its place, and then skip this one.")
 	mebibytes := (size + 1<<20 - 1) >> 20 // rounded up
 	switch {
 	case v.fixedLimit:
-		return advice.Join(advice.Do("The limit cannot be raised on Azure Event Hubs."), smaller)
+		return fault.Join(fault.Do("The limit cannot be raised on Azure Event Hubs."), smaller)
 	case size > maxEventBytes:
-		return advice.Join(advice.Do("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES cannot exceed %d MiB.", maxEventBytes>>20), smaller)
+		return fault.Join(fault.Do("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES cannot exceed %d MiB.", maxEventBytes>>20), smaller)
 	}
 	raise := v.cluster.AlterCommand(topic, "max.message.bytes="+kafkaconn.MaxMessageBytes(mebibytes<<20))
-	return advice.Join(
-		advice.Run("Raise the topic's limit, unless it is higher already:", raise),
-		advice.Do("Then restart outboxd, and any standby, with OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=%dMiB.", mebibytes))
+	return fault.Join(
+		fault.Run("Raise the topic's limit, unless it is higher already:", raise),
+		fault.Do("Then restart outboxd, and any standby, with OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=%dMiB.", mebibytes))
 }
-
-func setFix(r *sink.Refusal, fix advice.Advice) { r.Fix, r.Advice = fix.String(), &fix }
 
 // ValidTopicName reports whether Kafka accepts name as the name of a topic.
 func ValidTopicName(name string) bool { return checkTopicName(name) == nil }
@@ -184,7 +181,7 @@ func (c Config) reject(cause error, m *sink.Message) error {
 	case producer.IsTooLarge(cause):
 		setting := "max.message.bytes=" + kafkaconn.MaxMessageBytes(c.MaxMessageBytes)
 		r.Reason = ReasonTooLarge
-		setFix(r, advice.Run("Raise the topic's max.message.bytes:", AlterCommand(c, m.Topic, setting)))
+		r.Advice = fault.Run("Raise the topic's max.message.bytes:", AlterCommand(c, m.Topic, setting))
 		r.Detail = fmt.Sprintf("the record is %s, more than the broker accepts", cmdline.Size(m.Size()))
 		if limit, ok := c.Limits.topics.Configured(m.Topic); ok {
 			r.Detail = tooLargeDetail(m.Size(), "the topic's limit", limit)
@@ -193,17 +190,17 @@ func (c Config) reject(cause error, m *sink.Message) error {
 		r = badTopic(cause.Error(), topicNameFix)
 	case errors.Is(cause, sarama.ErrTopicAuthorizationFailed):
 		r.Reason = ReasonNotAuthorized
-		setFix(r, c.writeFix(m.Topic))
+		r.Advice = c.writeFix(m.Topic)
 		r.TopicWide = true
 	case errors.Is(cause, topics.ErrParkEarly): // the topic may still be created, and other topics need not wait
 		r.Reason = ReasonUnknownTopic
-		setFix(r, c.missingTopicFix(m.Topic))
+		r.Advice = c.missingTopicFix(m.Topic)
 		r.TopicWide = true
 		r.Early = true
 		r.Detail = fmt.Sprintf("topic %q does not exist", m.Topic)
 	case errors.Is(cause, sarama.ErrUnknownTopicOrPartition):
 		r.Reason = ReasonUnknownTopic
-		setFix(r, c.missingTopicFix(m.Topic))
+		r.Advice = c.missingTopicFix(m.Topic)
 		r.TopicWide = true
 		r.Detail = fmt.Sprintf("topic %q still does not exist after %s (OUTBOXD_REJECT_AFTER)", m.Topic, c.RejectAfter)
 	case errors.Is(cause, sarama.ErrPolicyViolation):
@@ -214,7 +211,7 @@ func (c Config) reject(cause error, m *sink.Message) error {
 		r.Fix = "Check the broker's log. A compacted topic rejects records without a key."
 	case errors.Is(cause, sarama.ErrInvalidTimestamp):
 		r.Reason = ReasonBadTimestamp
-		setFix(r, c.timestampFix(m))
+		r.Advice = c.timestampFix(m)
 		r.Detail = fmt.Sprintf("timestamp %s: %v", m.Timestamp.UTC().Format(time.RFC3339), cause)
 	default:
 		return fmt.Errorf("publish to topic %q: %w", m.Topic, cause)
@@ -223,28 +220,28 @@ func (c Config) reject(cause error, m *sink.Message) error {
 	return fmt.Errorf("publish event %q of table %s to topic %q: %w", cmdline.EventID(m.ID), m.Table, m.Topic, r)
 }
 
-func (c Config) missingTopicFix(topic string) advice.Advice {
+func (c Config) missingTopicFix(topic string) fault.Advice {
 	text := "Only if the topic is new, restart outboxd with OUTBOXD_KAFKA_CREATE_TOPICS=true, or create it with:"
 	if c.CreateTopics {
 		text = "Only if the topic is new, create it with:"
 	}
-	return advice.Join(message.DeletedTopicFix, advice.Run(text, CreateCommand(c, topic)))
+	return fault.Join(cmdline.DeletedTopicFix, fault.Run(text, CreateCommand(c, topic)))
 }
 
-func (c Config) timestampFix(m *sink.Message) advice.Advice {
+func (c Config) timestampFix(m *sink.Message) fault.Advice {
 	if m.Timestamp.IsZero() || m.DefaultTimestamp { // the producer has tried the current time
-		return advice.Run("The topic rejects this host's current time too. Correct the clock of this host or the broker, or use the broker's:",
+		return fault.Run("The topic rejects this host's current time too. Correct the clock of this host or the broker, or use the broker's:",
 			AlterCommand(c, m.Topic, "message.timestamp.type=LogAppendTime"))
 	}
 	limit := "message.timestamp.before.max.ms"
 	if m.Timestamp.After(time.Now()) {
 		limit = "message.timestamp.after.max.ms"
 	}
-	return advice.Join(
-		advice.Do("If OUTBOXD_COLUMN_TIMESTAMP holds local time, set OUTBOXD_COLUMN_TIMESTAMP_ZONE and restart. An event that is parked already keeps its timestamp."),
-		advice.Run("Otherwise check the database's clock, or lift the topic's limit:",
+	return fault.Join(
+		fault.Do("If OUTBOXD_COLUMN_TIMESTAMP holds local time, set OUTBOXD_COLUMN_TIMESTAMP_ZONE and restart. An event that is parked already keeps its timestamp."),
+		fault.Run("Otherwise check the database's clock, or lift the topic's limit:",
 			AlterCommand(c, m.Topic, fmt.Sprintf("%s=%d", limit, int64(math.MaxInt64)))),
-		advice.Do("Before Kafka 3.6, that setting is message.timestamp.difference.max.ms."))
+		fault.Do("Before Kafka 3.6, that setting is message.timestamp.difference.max.ms."))
 }
 
 // tooLargeDetail compares a record's size with a limit, in exact bytes if the rounded figures are equal.

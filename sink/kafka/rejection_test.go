@@ -52,7 +52,7 @@ func TestValidatorRejectsWhatNoBrokerAccepts(t *testing.T) {
 		case c.reason == "":
 		case r == nil:
 			t.Errorf("%s: not rejected", c.name)
-		case r.Reason != c.reason || !strings.Contains(r.Detail, c.detail) || r.Fix == "":
+		case r.Reason != c.reason || !strings.Contains(r.Detail, c.detail) || r.FullAdvice().String() == "":
 			t.Errorf("%s: %+v, want %s and %q", c.name, r, c.reason, c.detail)
 		}
 	}
@@ -99,7 +99,7 @@ func TestTooLargeDetailRoundsUnlessSizesWouldLookEqual(t *testing.T) {
 func TestClassNameInTopicSuggestsClassname(t *testing.T) {
 	t.Parallel()
 	for topic, want := range map[string]bool{`outbox.event.App\Models\Order`: true, "Admin::User": true, "a.Events$Placed": true, "two words": false} {
-		if r := Validate(Config{}, &sink.Message{Topic: topic}); r == nil || strings.Contains(r.Fix, "|classname") != want {
+		if r := Validate(Config{}, &sink.Message{Topic: topic}); r == nil || strings.Contains(r.FullAdvice().String(), "|classname") != want {
 			t.Errorf("%s: %+v", topic, r)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/contract/capability"
@@ -60,7 +60,7 @@ type capabilities struct {
 	sink *Sink
 }
 
-func (c capabilities) Waiting() (what string, fix advice.Advice) { return c.sink.waiting() }
+func (c capabilities) Waiting() (what string, fix fault.Advice) { return c.sink.waiting() }
 
 func (c capabilities) ReportOffsets(ends capability.Ends) {
 	c.SetEnds(eventEnds{ends, c.sink.stateTopics})
@@ -233,13 +233,13 @@ func (s *Sink) Waiting() (what, fix string) {
 	return what, steps.String()
 }
 
-func (s *Sink) waiting() (what string, fix advice.Advice) {
+func (s *Sink) waiting() (what string, fix fault.Advice) {
 	reason := cmp.Or(s.topics.Blocker(), s.producer.Blocker())
 	if reason == nil && s.txn != nil {
 		reason = s.txn.Blocker()
 	}
 	if reason == nil {
-		return "", advice.Advice{}
+		return "", fault.Advice{}
 	}
 	return reason.What, reason.Fix
 }

@@ -8,9 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
@@ -117,7 +115,7 @@ func validateBroker(response *sarama.ApiVersionsResponse, codec sarama.Compressi
 }
 
 func checkVersion(b *sarama.Broker, codec sarama.CompressionCodec) preflight.Result {
-	r := preflight.Result{ID: "kafka.version", Status: preflight.OK}
+	r := preflight.Result{ID: "kafka.version", Status: preflight.StatusOK}
 	response, err := apiVersions(b)
 	if err != nil {
 		return preflight.Failed(r.ID, fmt.Errorf("request API versions: %w", err))
@@ -127,15 +125,15 @@ func checkVersion(b *sarama.Broker, codec sarama.CompressionCodec) preflight.Res
 	case err != nil:
 		return preflight.Failed(r.ID, err)
 	case version.newerThanTested():
-		r.Status = preflight.Warn
+		r.Status = preflight.StatusWarn
 		r.Found = fmt.Sprintf("metadata.version up to %d: newer than %s", version.metadataVersion, testedVersions)
-		finding.Advise(&r, advice.Do("outboxd is tested with %s. Your brokers have the APIs it needs; test this version before relying on it.", testedVersions))
+		r.Add(fault.Do("outboxd is tested with %s. Your brokers have the APIs it needs; test this version before relying on it.", testedVersions))
 	case version.metadataVersion > 0:
 		r.Found = "one of the tested versions, " + testedVersions
 	case version.since28:
 		r.Found = "the brokers have the APIs of Kafka 2.8 or later"
 	default:
-		return finding.Caveat(r.ID, "the brokers have the APIs that outboxd needs, but are not one of the tested versions, "+testedVersions)
+		return preflight.Caveat(r.ID, "the brokers have the APIs that outboxd needs, but are not one of the tested versions, "+testedVersions)
 	}
 	return r
 }

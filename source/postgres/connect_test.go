@@ -85,7 +85,7 @@ func TestPoolerIsDiagnosed(t *testing.T) {
 		_, err = s.Acquire(ctx, nil)
 		cancel()
 		f := fault.As(err)
-		if f == nil || f.Exit != fault.ExitConfig || !strings.Contains(f.Found, "PgBouncer") || !strings.Contains(f.Fix, "the database server itself") {
+		if f == nil || f.Exit != fault.ExitConfig || !strings.Contains(f.Summary(), "PgBouncer") || !strings.Contains(f.Fix.String(), "the database server itself") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -101,7 +101,7 @@ func TestOldServerIsDiagnosed(t *testing.T) {
 	if _, err := s.Acquire(t.Context(), nil); !fault.Is(err, fault.CodeServerSetting) {
 		t.Errorf("acquire: %v", err)
 	}
-	if r := s.Check(t.Context())[0]; !strings.Contains(r.Found, "PostgreSQL 13") || !strings.Contains(r.Found, "needs PostgreSQL 14") || len(r.Fix) == 0 {
+	if r := s.Check(t.Context())[0]; !strings.Contains(r.Found, "PostgreSQL 13") || !strings.Contains(r.Found, "needs PostgreSQL 14") || len(r.FixLines()) == 0 {
 		t.Errorf("check: %+v", r)
 	}
 }

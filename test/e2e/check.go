@@ -48,7 +48,7 @@ func ParseCheck(output string) (results []CheckLine) {
 // ProblemIn returns the first failure with an ID in check's output, or else the first warning, or else the zero CheckLine.
 func ProblemIn(output, id string) CheckLine {
 	results := ParseCheck(output)
-	for _, status := range []preflight.Status{preflight.Fail, preflight.Warn} {
+	for _, status := range []preflight.Status{preflight.StatusFail, preflight.StatusWarn} {
 		if i := slices.IndexFunc(results, func(r CheckLine) bool { return r.ID == id && r.Status == status }); i >= 0 {
 			return results[i]
 		}
@@ -73,7 +73,7 @@ func (f *Fixture) Problem(id string) CheckLine {
 func (f *Fixture) Reported(id string) (text string) {
 	f.T.Helper()
 	p := harness.Start(f.T, f.CommandWithArgs("check", "--json"))
-	var results []preflight.Result
+	var results []preflight.JSON
 	if err := json.Unmarshal([]byte(p.Stdout()), &results); err != nil {
 		f.T.Fatalf("check --json: %v\n%s", err, p.Log())
 	}
@@ -98,7 +98,7 @@ func (f *Fixture) CheckFix(id string) string {
 func (f *Fixture) RequireFix(output, id string) string {
 	f.T.Helper()
 	r := ProblemIn(output, id)
-	if r.Status != preflight.Fail || r.Fix == "" {
+	if r.Status != preflight.StatusFail || r.Fix == "" {
 		f.T.Fatalf("check prints no fix for %s:\n%s", id, output)
 	}
 	return r.Fix

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -107,7 +107,7 @@ func PrintedFix(t *testing.T, p *harness.Process, pattern string) string {
 // fixOf returns the fix of a log line, without the pointer to `outboxd help`.
 func fixOf(fields map[string]any) string {
 	fix, _ := fields["fix"].(string)
-	fix, _, _ = strings.Cut(fix, message.Pointer(""))
+	fix, _, _ = strings.Cut(fix, display.Pointer(""))
 	return strings.TrimSpace(fix)
 }
 

@@ -7,7 +7,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/contract/capability"
@@ -87,7 +86,7 @@ func (c cluster) completeGrant(err error, topics []string) error {
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	message.SetFix(denial, c.GrantFix(routing.ComparisonACLs, kafkaconn.Topic, slices.Compact(names)...))
+	denial.SetFix(c.GrantFix(routing.ComparisonACLs, kafkaconn.Topic, slices.Compact(names)...))
 	return denial
 }
 

@@ -6,8 +6,6 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // A candidate is one row of a group. It may have been added twice, from its table and from the log.
@@ -161,10 +159,10 @@ func (f *gapFinder) checkRepeatedID(g *group, row *candidate, earlier []candidat
 	if !slices.ContainsFunc(earlier, disagrees) {
 		return nil
 	}
-	return message.Config(fault.CodeTableUnusable, nil,
+	return fault.New(fault.CodeTableUnusable, fault.ExitConfig, nil,
 		fmt.Sprintf("several rows of %s have the id %q, and only some of them are in Kafka", f.names[row.table], printable(g.id)),
-		advice.Detail("Nothing was changed."),
-		advice.Do("Set OUTBOXD_COLUMN_ID to a unique column, or use `outboxd checkpoint set`."))
+		fault.Detail("Nothing was changed."),
+		fault.Do("Set OUTBOXD_COLUMN_ID to a unique column, or use `outboxd checkpoint set`."))
 }
 
 // addAbsentRow writes an absent row to the file of its key. sameIDRecord may be nil.

@@ -189,8 +189,8 @@ func (s *rowSearch) runUnlessRuledOut(ctx context.Context) error {
 		return err
 	case fault.ExitCode(err) == fault.ExitConfig:
 		s.ruledOut[name] = true
-		if cause := fault.As(err); s.RuledOut != nil && !s.causes[cause.Found] {
-			s.causes[cause.Found] = true
+		if cause := fault.As(err); s.RuledOut != nil && !s.causes[cause.Summary()] {
+			s.causes[cause.Summary()] = true
 			s.RuledOut(cause)
 		}
 		return s.findReferences(ctx)

@@ -8,7 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/source"
@@ -42,9 +41,9 @@ var (
 var errGaveUp = errors.New("the UPDATE keeps failing")
 
 var (
-	connectFix = advice.Run("Check that the database is reachable, and run:", "outboxd check")
-	updateFix  = advice.Do("Fix the constraint, trigger or value that makes the assignment in OUTBOXD_MARK_DELIVERED fail.")
-	lockFix    = advice.Do("End the transaction that holds a lock on the table, and check that the poller is stopped.")
+	connectFix = fault.Run("Check that the database is reachable, and run:", "outboxd check")
+	updateFix  = fault.Do("Fix the constraint, trigger or value that makes the assignment in OUTBOXD_MARK_DELIVERED fail.")
+	lockFix    = fault.Do("End the transaction that holds a lock on the table, and check that the poller is stopped.")
 )
 
 // updater is the goroutine that takes batches from the queue and marks them.

@@ -22,8 +22,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
@@ -165,11 +163,11 @@ type failureLog struct {
 
 // report counts err, and logs it if it is the first of its kind. If err is a fault, its code and its advice replace the
 // arguments kind and fix.
-func (l *failureLog) report(kind, what string, fix advice.Advice, err error, fields ...zap.Field) {
+func (l *failureLog) report(kind, what string, fix fault.Advice, err error, fields ...zap.Field) {
 	l.worker.errors.Add(1)
 	if f := fault.As(err); f != nil {
 		kind = f.Code
-		fix = message.Fix(f)
+		fix = f.Fix.Advice()
 		fields = append(fields, zap.String("code", f.Code))
 	}
 	if l.logged[kind] {

@@ -7,8 +7,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
 
@@ -110,13 +108,13 @@ func (r *run) noteNamedBreaks(ctx context.Context, proof Proof) error {
 
 // unknownName lists the names that can be given up. obstacle, unless it is nil, has prevented a survey.
 func unknownName(name string, offers []evidence.Offer, obstacle *fault.Error) error {
-	fix := advice.Do("Remove the flag: nothing is waiting to be given up.")
+	fix := fault.Do("Remove the flag: nothing is waiting to be given up.")
 	if len(offers) > 0 {
-		fix = advice.Join(advice.Detail("A name changes when more rows are found missing."), evidence.Advise(offers, ""))
+		fix = fault.Join(fault.Detail("A name changes when more rows are found missing."), evidence.Advise(offers, ""))
 	}
 	if obstacle != nil {
-		fix = advice.Join(advice.Detail("The tables were not searched for a loss that only a dry run has seen: %s.", message.Parts(obstacle).Headline), fix)
+		fix = fault.Join(fault.Detail("The tables were not searched for a loss that only a dry run has seen: %s.", obstacle.Found), fix)
 	}
-	return message.Config(fault.CodeConfig, nil, fmt.Sprintf("--give-up %.64q names none of the rows that are kept", name),
-		advice.Detail("Nothing was deleted."), noRisk, fix)
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil, fmt.Sprintf("--give-up %.64q names none of the rows that are kept", name),
+		fault.Detail("Nothing was deleted."), noRisk, fix)
 }

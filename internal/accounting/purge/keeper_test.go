@@ -145,8 +145,8 @@ func TestGivingUpAStoredLossNeedsNoDatabase(t *testing.T) {
 
 	_, err := Run(t.Context(), c, Options{GiveUp: []string{name + "0"}, OnlyGiveUp: true})
 	require.Equal(t, "an outdated name is refused", fault.Is(err, fault.CodeConfig), true)
-	expect.Contains(t, "the fix", fault.As(err).Fix, "--give-up "+name)
-	expect.Contains(t, "the refusal", fault.As(err).Found, "the server is read-only")
+	expect.Contains(t, "the fix", fault.As(err).Fix.String(), "--give-up "+name)
+	expect.Contains(t, "the refusal", fault.As(err).Summary(), "the server is read-only")
 
 	_, err = Run(t.Context(), c, Options{GiveUp: []string{name}, OnlyGiveUp: true})
 	require.NoError(t, "give up", err)

@@ -6,8 +6,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
@@ -19,22 +17,22 @@ func isMissing(o evidence.Objection) bool { return o.Reason == evidence.ReasonMi
 // MissingError returns the failure of a complete purge that knows of missing events, or nil. That is the only alarm of a
 // scheduled purge.
 func MissingError(results []*TableResult) error {
-	var details advice.Advice
+	var details fault.Advice
 	for _, r := range results {
 		if r.hasMissing {
-			details = advice.Join(details, advice.Detail("Kafka has no record for %d of the old rows of %s.", r.Kept[Missing], r.Table))
+			details = fault.Join(details, fault.Detail("Kafka has no record for %d of the old rows of %s.", r.Kept[Missing], r.Table))
 		}
 		for _, o := range r.otherLosses {
-			details = advice.Join(details, advice.Detail("Kafka lacks %s.", o.Events))
+			details = fault.Join(details, fault.Detail("Kafka lacks %s.", o.Events))
 		}
 	}
 	if len(details.Details) == 0 {
 		return nil
 	}
-	return message.Failure(fault.CodeVerifyDiffers, nil, "events are missing from Kafka", details,
-		advice.Detail("The other rows are purged as usual."),
-		advice.Risk("Do not delete the rows without a record: they may be the only copy of their events."),
-		advice.Run("This command lists the missing events, and prints the one that publishes them:", "outboxd verify"))
+	return fault.New(fault.CodeVerifyDiffers, fault.ExitFailure, nil, "events are missing from Kafka", details,
+		fault.Detail("The other rows are purged as usual."),
+		fault.Risk("Do not delete the rows without a record: they may be the only copy of their events."),
+		fault.Run("This command lists the missing events, and prints the one that publishes them:", "outboxd verify"))
 }
 
 // reportOtherLosses adds to the first result the topics' losses that no old row has shown, as when the rows of the lost

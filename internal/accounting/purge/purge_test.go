@@ -401,7 +401,7 @@ func TestDroppingGivesUpAtTheFirstLockTimeout(t *testing.T) {
 	if code := fault.ExitCode(err); code != fault.ExitFailure {
 		t.Fatalf("exit code of %v: got %d, want %d", err, code, fault.ExitFailure)
 	}
-	if !strings.Contains(fault.As(err).Found, "session 4711") {
+	if !strings.Contains(fault.As(err).Summary(), "session 4711") {
 		t.Fatalf("got %v, want a failure that names the session", err)
 	}
 	expect.Equal(t, "attempts to drop", len(db.drops), 1)

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
@@ -418,12 +416,12 @@ func (r *run) prove(ctx context.Context, listed ...evidence.Candidates) (Proof, 
 		}
 		lacksLedger := proof.Covers(t.name) && !proof.Recorded(t.name)
 		if lacksLedger && r.Boundary.IsZero() {
-			return nil, message.Config(fault.CodeDecisionNeeded, nil,
+			return nil, fault.New(fault.CodeDecisionNeeded, fault.ExitConfig, nil,
 				fmt.Sprintf("the checkpoint does not record which rows of %s were left unpublished, so none is proven delivered", t.name),
-				advice.Detail("Nothing was deleted."), noRisk,
-				advice.Do("Choose a TIME after this connector's first start and after any gap, and check the later rows with `outboxd verify --wait --allow-repeats --since TIME` while Kafka still has their records."),
-				advice.Do("If that passes, run the purge again with the same --since TIME. Older rows are kept."),
-				advice.Do("Both commands accept --from-id ID instead."))
+				fault.Detail("Nothing was deleted."), noRisk,
+				fault.Do("Choose a TIME after this connector's first start and after any gap, and check the later rows with `outboxd verify --wait --allow-repeats --since TIME` while Kafka still has their records."),
+				fault.Do("If that passes, run the purge again with the same --since TIME. Older rows are kept."),
+				fault.Do("Both commands accept --from-id ID instead."))
 		}
 	}
 	r.lastProof = proof
@@ -560,15 +558,15 @@ func (r *run) drop(ctx context.Context, t *target, p source.Partition, proven so
 	return "", err
 }
 
-var noRisk = advice.Risk("No data is at risk.")
+var noRisk = fault.Risk("No data is at risk.")
 
 // tableInUse explains the lock timeout of a drop. The source's fault, if there is one, names the session.
 func tableInUse(t *target, p source.Partition, err error) error {
-	holder := advice.Advice{Headline: fmt.Sprintf("table %s is in use by another session", t.name)}
+	holder := fault.Advice{Found: fmt.Sprintf("table %s is in use by another session", t.name)}
 	if f := fault.As(err); f != nil {
-		holder = message.Parts(f)
+		holder = f.Advice
 	}
-	return message.Failure(fault.CodeNotReached, nil, fmt.Sprintf("%s, so partition %s was not dropped", holder.Headline, p.Name),
-		advice.Do("Run the command again when that session's transaction has ended, or now without --drop-partitions, which does not lock the table."),
+	return fault.New(fault.CodeNotReached, fault.ExitFailure, nil, fmt.Sprintf("%s, so partition %s was not dropped", holder.Found, p.Name),
+		fault.Do("Run the command again when that session's transaction has ended, or now without --drop-partitions, which does not lock the table."),
 		holder, noRisk)
 }

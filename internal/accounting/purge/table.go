@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -126,8 +124,8 @@ func requireSameResult(proof Proof, t *table, seen []evidence.Sighting) error {
 }
 
 func otherSettings(proof Proof, t *table) error {
-	return message.Config(fault.CodeConfig, nil, "the rows of "+t.name+" cannot be compared with their records, because "+proof.OtherSettings(t.Table()).Found,
-		noRisk, advice.Do("%s", evidence.OtherSettingsFix))
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil, "the rows of "+t.name+" cannot be compared with their records, because "+proof.OtherSettings(t.Table()).Found,
+		noRisk, fault.Do("%s", evidence.OtherSettingsFix))
 }
 
 // deleteRows deletes rows in one transaction, and counts those that stay in kept.
@@ -153,9 +151,9 @@ func (t *table) retryLocks(ctx context.Context, statement func() error) error {
 			return err
 		}
 		if attempt == lockAttempts {
-			return message.Failure(fault.CodeNotReached, err,
+			return fault.New(fault.CodeNotReached, fault.ExitFailure, err,
 				fmt.Sprintf("another session holds a lock on %s, and purging gave way %d times", t.name, lockAttempts),
-				noRisk, advice.Do("Purging can continue when that session's transaction has ended."))
+				noRisk, fault.Do("Purging can continue when that session's transaction has ended."))
 		}
 		if err := retry.Sleep(ctx, lockPause); err != nil {
 			return err

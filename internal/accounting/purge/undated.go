@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
@@ -88,8 +88,8 @@ func UndatedCommand(tableFlag func(*source.Table) string, t *source.Table, archi
 //
 // It does not suggest an UPDATE. The ledger bounds rows by their creation times, and a row with a recent one would
 // look missing if its record has expired.
-func UndatedFix(commands ...string) advice.Advice {
-	return advice.Join(
-		advice.Do("Rows without a creation time are published, but never become old enough to be purged. Have every insert set that column, or give it a default."),
-		advice.Run("To delete the delivered ones, purge the delivered rows of every age. None of them can be replayed afterwards:", commands...))
+func UndatedFix(commands ...string) fault.Advice {
+	return fault.Join(
+		fault.Do("Rows without a creation time are published, but never become old enough to be purged. Have every insert set that column, or give it a default."),
+		fault.Run("To delete the delivered ones, purge the delivered rows of every age. None of them can be replayed afterwards:", commands...))
 }

@@ -12,8 +12,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -377,10 +375,10 @@ func (w *Worker) isTenant(table string) bool { return w.IsTenant != nil && w.IsT
 func (w *Worker) reportFailure(err error, previous string) (cause string) {
 	w.hooks.Failed()
 	cause = fault.CodeUnexpected
-	fix := advice.Do("If the database or a broker is unreachable, purging continues when it is back.")
+	fix := fault.Do("If the database or a broker is unreachable, purging continues when it is back.")
 	if f := fault.As(err); f != nil {
 		cause = f.Code
-		fix = message.Fix(f)
+		fix = f.Fix.Advice()
 	}
 	if cause != previous {
 		w.log.Error("cannot purge delivered rows; they are kept, and publishing is not affected",
@@ -401,15 +399,15 @@ func (w *Worker) warn(t *table, kept Counts, proof Proof) {
 	if obstacle := proof.Obstacle(table); obstacle != "" {
 		once("no row can be purged", zap.String("reason", obstacle))
 	}
-	var waiver advice.Advice
+	var waiver fault.Advice
 	if command := w.connector.waiverCommand(t, w.age); command != "" {
-		waiver = advice.Run(WaiverText, command)
+		waiver = fault.Run(WaiverText, command)
 	}
 	needsNoWarning := map[Reason]bool{Reason(evidence.ReasonAltered): t.alteredOnPurpose, Missing: len(t.keptFor) > 0}
 	w.warnOfOffers(t, proof)
 	for _, reason := range []Reason{Reason(evidence.ReasonAltered), Missing, Unverified} {
 		if kept[reason] > 0 && !needsNoWarning[reason] {
-			once("some rows are not purged, because "+keptWarnings[reason], zap.Stringer("fix", advice.Join(advice.Do("%s", keptFixes[reason]), waiver)))
+			once("some rows are not purged, because "+keptWarnings[reason], zap.Stringer("fix", fault.Join(fault.Do("%s", keptFixes[reason]), waiver)))
 		}
 	}
 }

@@ -7,8 +7,6 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
@@ -25,9 +23,9 @@ func (e *executor) requireAheadTopics() error {
 	if len(missing) == 0 || e.cfg.Kafka.CreateTopics || areSkipped {
 		return nil
 	}
-	return message.Config(fault.CodeSetupNeeded, nil,
+	return fault.New(fault.CodeSetupNeeded, fault.ExitConfig, nil,
 		fmt.Sprintf("topic %q does not exist, so its missing events cannot be published ahead of the parked ones", missing[0]),
-		nothingChanged, rowsAreSafe, advice.Run("To create it and publish them, run this, without OUTBOXD_ON_REJECT=skip:", e.commandWith(e.Choices)))
+		nothingChanged, rowsAreSafe, fault.Run("To create it and publish them, run this, without OUTBOXD_ON_REJECT=skip:", e.commandWith(e.Choices)))
 }
 
 // publishAhead publishes the rows that go Ahead, if there are any, and returns how many of them the tables still had.

@@ -9,7 +9,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/source"
@@ -127,7 +126,7 @@ func requireRepairable(positionFault *fault.Error) error {
 	}
 	// A source that suspects the position to be another server's says so with a second fault, wrapped in the first.
 	if fault.Is(positionFault.Err, fault.CodeForeign) {
-		return message.Config(fault.CodeDecisionNeeded, nil, "the checkpoint may be another server's", message.Fix(positionFault))
+		return fault.New(fault.CodeDecisionNeeded, fault.ExitConfig, nil, "the checkpoint may be another server's", positionFault.Fix.Advice())
 	}
 	return nil
 }

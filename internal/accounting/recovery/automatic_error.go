@@ -7,8 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/config"
 )
 
@@ -16,32 +15,32 @@ import (
 // the engine's original fault. begun says whether this attempt may have changed something.
 func AutomaticError(c *config.Config, lost *fault.Error, recoveryErr error, begun bool) error {
 	// stopped returns the original fault, extended by why it was not repaired.
-	stopped := func(reason string, parts ...advice.Advice) error {
-		original := message.Parts(lost)
-		f := message.Position(lost.Code, nil, original.Headline, advice.Advice{Details: original.Details},
-			advice.Detail("The automatic recovery has stopped: %s.", reason), advice.Join(parts...))
+	stopped := func(reason string, parts ...fault.Advice) error {
+		original := lost.Advice
+		f := fault.New(lost.Code, fault.ExitPosition, nil, original.Found, fault.Advice{Details: original.Details},
+			fault.Detail("The automatic recovery has stopped: %s.", reason), fault.Join(parts...))
 		begunEarlier := lost.Code == fault.CodeUnfinished
 		if (begun || begunEarlier) && !c.Source.MySQL() {
-			message.Add(f, advice.Detail("Slot %q may have been created again, and then retains WAL until the recovery is finished.", c.Postgres.Slot))
+			f.Add(fault.Detail("Slot %q may have been created again, and then retains WAL until the recovery is finished.", c.Postgres.Slot))
 		}
 		return f
 	}
 
 	// Trouble with a file or with disk space needs an operator, even if the error is not a fault.
 	if failure := spill.Failure(recoveryErr, ""); failure != nil {
-		why := message.Of(failure)
-		return stopped(why.Headline, rowsAreSafe, advice.Advice{Details: why.Details}, why.Fix())
+		why := display.Of(failure)
+		return stopped(why.Found, rowsAreSafe, fault.Advice{Details: why.Details}, why.Fix.Advice())
 	}
 	if pathErr, ok := errors.AsType[*fs.PathError](recoveryErr); ok { // recoveryErr may blame the server that was being read
 		return stopped(pathErr.Error(),
-			advice.Do("Make sure that the directory is writable and has room. TMPDIR selects the one for temporary files."))
+			fault.Do("Make sure that the directory is writable and has room. TMPDIR selects the one for temporary files."))
 	}
 	if full, ok := errors.AsType[spaceError](recoveryErr); ok {
 		reason := full.error
 		if f := fault.As(reason); f != nil && f.Code == fault.CodeNotReached && f.Err != nil { // the database did respond
 			reason = f.Err
 		}
-		return stopped(reason.Error(), rowsAreSafe, advice.Do("%s", full.fix))
+		return stopped(reason.Error(), rowsAreSafe, fault.Do("%s", full.fix))
 	}
 
 	recoveryFault := fault.As(recoveryErr)
@@ -54,8 +53,8 @@ func AutomaticError(c *config.Config, lost *fault.Error, recoveryErr error, begu
 	if recoveryFault.Exit == fault.ExitRefused || recoveryFault.Exit == fault.ExitPosition {
 		return recoveryFault
 	}
-	why := message.Of(recoveryFault)
-	return stopped(why.Headline, why.Advice)
+	why := display.Of(recoveryFault)
+	return stopped(why.Found, why.Advice)
 }
 
 // isTemporary reports whether another attempt may succeed without an operator.

@@ -11,8 +11,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/source"
@@ -40,7 +38,7 @@ func Run(ctx context.Context, cfg *config.Config, conn Connector, o Options, log
 		}
 	}
 	if f := fault.As(err); f != nil && f.Code == fault.CodeUnfinished && o.Choices != (Choices{}) {
-		message.SetFix(f, continueWith(o.commandWith(o.Choices)))
+		f.SetFix(continueWith(o.commandWith(o.Choices)))
 	}
 	return c.report, err
 }
@@ -186,11 +184,11 @@ func (c *commandRun) fillGap(ctx context.Context, lease source.Lease) error {
 	if report.Vanished == 0 || c.AcceptGapReason != "" {
 		return nil
 	}
-	return message.Failure(fault.CodeVerifyDiffers, nil,
+	return fault.New(fault.CodeVerifyDiffers, fault.ExitFailure, nil,
 		fmt.Sprintf("the recovery finished, but %d of the missing rows were deleted before they could be published", report.Vanished),
-		advice.Risk("Those events are not in Kafka."),
-		advice.Do("Insert them again from a backup or from the application's data."),
-		advice.Do("The connector continues from the new position."))
+		fault.Risk("Those events are not in Kafka."),
+		fault.Do("Insert them again from a backup or from the application's data."),
+		fault.Do("The connector continues from the new position."))
 }
 
 // isOutdated reports whether an instance has read rows since the diagnosis, and the preview could not see them in the
@@ -213,9 +211,9 @@ func (c *commandRun) confirm(plan *Report) error {
 	}
 	for _, change := range plan.Changes {
 		if !slices.Contains(c.confirmed.Changes, change) {
-			return message.Config(fault.CodeDecisionNeeded, nil, "the plan has changed since it was confirmed",
-				advice.Detail("It would now also %s.", change), nothingChanged, rowsAreSafe,
-				advice.Run("To see the new plan, run:", c.commandWith(c.Choices)))
+			return fault.New(fault.CodeDecisionNeeded, fault.ExitConfig, nil, "the plan has changed since it was confirmed",
+				fault.Detail("It would now also %s.", change), nothingChanged, rowsAreSafe,
+				fault.Run("To see the new plan, run:", c.commandWith(c.Choices)))
 		}
 	}
 	return nil

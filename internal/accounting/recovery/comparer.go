@@ -12,8 +12,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/capability"
@@ -218,8 +216,8 @@ func (c *comparer) addTableRows(ctx context.Context) error {
 
 	rowsLackTimes := previous.Table != nil && !anyCreationTime
 	if rowsLackTimes && c.omitsOlderRows() {
-		return message.Config(fault.CodeConfig, nil, "--since needs a creation time, which the outbox rows do not have", nothingChanged,
-			advice.Do("Omit --since, pass `--since 1970-01-01` to select every row, or name the column in OUTBOXD_COLUMN_TIMESTAMP."))
+		return fault.New(fault.CodeConfig, fault.ExitConfig, nil, "--since needs a creation time, which the outbox rows do not have", nothingChanged,
+			fault.Do("Omit --since, pass `--since 1970-01-01` to select every row, or name the column in OUTBOXD_COLUMN_TIMESTAMP."))
 	}
 	return nil
 }

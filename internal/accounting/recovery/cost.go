@@ -7,9 +7,9 @@ import (
 	"os"
 	"slices"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 )
@@ -23,7 +23,7 @@ type work struct {
 	compared int64 // those of them that it would compare with Kafka
 	// These are about the table with the most of the latter.
 	why string
-	fix advice.Advice
+	fix fault.Advice
 }
 
 // estimateWork derives the work from the checkpoint and from each table's estimated rows.
@@ -41,17 +41,17 @@ func (f *forecaster) estimateWork(g *gap, estimates map[string]int64) (w work) {
 }
 
 var (
-	keepFewerRows     = advice.Do("To shorten it, keep fewer rows, as with a lower OUTBOXD_PURGE_AFTER.")
-	purgeContinuously = advice.Do("To shorten it, let OUTBOXD_PURGE_AFTER delete the old rows.")
+	keepFewerRows     = fault.Do("To shorten it, keep fewer rows, as with a lower OUTBOXD_PURGE_AFTER.")
+	purgeContinuously = fault.Do("To shorten it, let OUTBOXD_PURGE_AFTER delete the old rows.")
 )
 
 func (f *forecaster) workFor(g *gap, table string, rows int64) work {
-	all := func(why string, fix advice.Advice) work { return work{all: rows, compared: rows, why: why, fix: fix} }
+	all := func(why string, fix fault.Advice) work { return work{all: rows, compared: rows, why: why, fix: fix} }
 	switch rules := &g.rules.Evidence; {
 	case f.cfg.HasPatterns():
 		return all("OUTBOXD_TABLES has a pattern", keepFewerRows)
 	case !f.diagnosis.state.CountsAllRows() || f.diagnosis.hasSkippedLog():
-		return all("the checkpoint has not counted all the rows that were read", advice.Do("That ends with the next recovery."))
+		return all("the checkpoint has not counted all the rows that were read", fault.Do("That ends with the next recovery."))
 	case g.audit.LacksKeys(table):
 		return all(table+" has neither an integer id nor a creation time", keepFewerRows)
 	case !rules.MayFollowSkimmed(g.tables[table], routing.CountedColumns(f.cfg)(g.tables[table]).ID):
@@ -71,7 +71,7 @@ func (f *forecaster) workFor(g *gap, table string, rows int64) work {
 	case f.cfg.Maintenance.PurgeAfter == nil:
 		w.fix = purgeContinuously
 	case uneven:
-		w.fix = advice.Do("That is normal after an upgrade from 0.6.0 or earlier, and ends once the rows from before it have been purged.")
+		w.fix = fault.Do("That is normal after an upgrade from 0.6.0 or earlier, and ends once the rows from before it have been purged.")
 	}
 	return w
 }
@@ -91,7 +91,7 @@ func (f *forecaster) addCost(ctx context.Context, g *gap, w work) {
 
 	needed := w.compared * spill.BytesPerRow
 	if free, known := spill.Room(os.TempDir()); known && free < needed {
-		f.found.add(advice.Do("Set TMPDIR to a directory with that much room, on a disk."),
+		f.found.add(fault.Do("Set TMPDIR to a directory with that much room, on a disk."),
 			"it needs up to %d MB of temporary files, and %s has %d MB free", needed/1e6+1, os.TempDir(), free/1e6)
 	}
 	if w.compared >= slowRows {

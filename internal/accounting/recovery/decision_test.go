@@ -189,8 +189,8 @@ func TestOneRefusalNamesEveryFlag(t *testing.T) {
 	if refusal == nil {
 		t.Fatalf("error = %v, want a fault", err)
 	}
-	if want := "`outboxd recover --accept-gap '" + acceptedLoss + "' --allow-reorder "; !strings.Contains(refusal.Fix, want) {
-		t.Fatalf("%s: %q does not suggest %s", refusal.Found, refusal.Fix, want)
+	if want := "`outboxd recover --accept-gap '" + acceptedLoss + "' --allow-reorder "; !strings.Contains(refusal.Fix.String(), want) {
+		t.Fatalf("%s: %q does not suggest %s", refusal.Summary(), refusal.Fix, want)
 	}
 	rows, err := planCommand(t, w, Choices{AcceptGapReason: acceptedLoss, AllowReorder: true})
 	must(t, err)

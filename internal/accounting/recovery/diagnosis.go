@@ -6,8 +6,7 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
@@ -25,11 +24,11 @@ type diagnosis struct {
 }
 
 // leaveOutCopyFix returns the alternative to publishing the rows of a table that may have been replaced, if there is one.
-func (d *diagnosis) leaveOutCopyFix() advice.Advice {
-	if d.bypassed || (d.positionFault != nil && message.LeavesOutCopy(message.Fix(d.positionFault).Commands()...)) {
-		return message.LeaveOutCopyFix()
+func (d *diagnosis) leaveOutCopyFix() fault.Advice {
+	if d.bypassed || (d.positionFault != nil && cmdline.LeavesOutCopy(d.positionFault.Fix.Advice().Commands()...)) {
+		return cmdline.LeaveOutCopyFix()
 	}
-	return advice.Advice{}
+	return fault.Advice{}
 }
 
 // newDiagnosis returns a diagnosis that has not examined the position.
@@ -131,12 +130,12 @@ func (d diagnoser) validate(ctx context.Context, at source.Position) (failure *f
 	case !isUnreadableLog(err):
 		return nil, err
 	case command.IsForeign(failure) && !d.NewServer:
-		found := message.Parts(failure)
-		return nil, message.Position(failure.Code, failure.Err, found.Headline,
-			advice.Advice{Details: found.Details}, nothingChanged,
-			advice.Risk("Nothing is lost if a setting is wrong."),
-			advice.Do("Check OUTBOXD_SOURCE_URL, OUTBOXD_NAME and OUTBOXD_CHECKPOINT."),
-			advice.Run("If this server replaces the checkpoint's, after an upgrade or a move, run:", "outboxd recover --new-server"))
+		found := failure.Advice
+		return nil, fault.New(failure.Code, fault.ExitPosition, failure.Err, found.Found,
+			fault.Advice{Details: found.Details}, nothingChanged,
+			fault.Risk("Nothing is lost if a setting is wrong."),
+			fault.Do("Check OUTBOXD_SOURCE_URL, OUTBOXD_NAME and OUTBOXD_CHECKPOINT."),
+			fault.Run("If this server replaces the checkpoint's, after an upgrade or a move, run:", "outboxd recover --new-server"))
 	}
 	return failure, nil
 }

@@ -8,8 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
@@ -23,8 +21,8 @@ func stableExtents(ctx context.Context, cluster collect.Topics, topics []string,
 	extents, missing, err := collect.StableTopics(cluster, stableTimeout).Extents(ctx, topics, since)
 	for _, e := range extents {
 		if e.Stable < e.End {
-			return nil, nil, message.Failure(fault.CodeWrongState, nil, fmt.Sprintf("an open Kafka transaction hides the end of partition %s/%d", e.Topic, e.Partition),
-				nothingChanged, advice.Do("Try again when it has ended."))
+			return nil, nil, fault.New(fault.CodeWrongState, fault.ExitFailure, nil, fmt.Sprintf("an open Kafka transaction hides the end of partition %s/%d", e.Topic, e.Partition),
+				nothingChanged, fault.Do("Try again when it has ended."))
 		}
 	}
 	return extents, missing, err

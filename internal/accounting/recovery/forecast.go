@@ -12,8 +12,6 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/command"
@@ -71,7 +69,7 @@ func predict(ctx context.Context, c *config.Config, conn Connector, o ForecastOp
 	// A fault in the configuration would stop a real recovery too.
 	failure := fault.As(err)
 	if failure != nil && failure.Exit == fault.ExitConfig && !isTemporary(failure) {
-		f.addCertain(message.Fix(failure), message.Parts(failure).Headline)
+		f.addCertain(failure.Fix.Advice(), failure.Found)
 		err = nil
 	}
 	return Forecast{Obstacles: f.found, Unfinished: f.unfinished, Slow: f.slow}, err
@@ -104,13 +102,13 @@ type forecaster struct {
 	unfinished bool // the scan or the dry run has reached its limit
 }
 
-func (f *forecaster) addCertain(fix advice.Advice, found string) {
+func (f *forecaster) addCertain(fix fault.Advice, found string) {
 	f.found = append(f.found, Obstacle{Found: found, Advice: fix, Certain: true})
 }
 
 func (f *forecaster) run(ctx context.Context) error {
 	if f.cfg.Postgres.MessagePrefix != "" {
-		f.addCertain(advice.Do("Write the events to an outbox table."), "no table keeps the logical messages")
+		f.addCertain(fault.Do("Write the events to an outbox table."), "no table keeps the logical messages")
 		return nil
 	}
 	if err := f.load(ctx); err != nil {
@@ -124,7 +122,7 @@ func (f *forecaster) run(ctx context.Context) error {
 		return err
 	}
 	if err := requireTempDir(); err != nil {
-		f.addCertain(advice.Do("Mount a writable directory at /tmp, or name one in TMPDIR."), err.Error())
+		f.addCertain(fault.Do("Mount a writable directory at /tmp, or name one in TMPDIR."), err.Error())
 		return nil
 	}
 	if scanned.all {
@@ -215,11 +213,11 @@ func (f *forecaster) load(ctx context.Context) error {
 	f.planner = newPlanner(f.job, f.diagnosis)
 
 	if nextStreak(f.diagnosis.state.Streak(), f.diagnosis).Recoveries > maxStreak {
-		f.found.add(advice.Do("Find what keeps dropping the slot or removing the log."),
+		f.found.add(fault.Do("Find what keeps dropping the slot or removing the log."),
 			"the position was lost %d times in quick succession, so the next loss needs `outboxd recover`", maxStreak)
 	}
 	if f.diagnosis.hasSkippedLog() {
-		f.found.add(advice.Run("To examine it, run:", "outboxd recover"), "an earlier gap has not been examined")
+		f.found.add(fault.Run("To examine it, run:", "outboxd recover"), "an earlier gap has not been examined")
 	}
 
 	// The log can have a row shortly before queries see it. If the checkpoint is brand new, wait, or its last rows

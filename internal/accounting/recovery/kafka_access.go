@@ -6,8 +6,6 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 )
 
@@ -32,7 +30,7 @@ func requireWriteACL(ctx context.Context, acls kafkaconn.Cluster, g *gap) error 
 	if len(denied) == 0 || len(denied) < len(g.topics) {
 		return nil
 	}
-	return message.Config(fault.CodeGrantMissing, nil, fmt.Sprintf("the ACL to write to topic %q is missing", denied[0]),
+	return fault.New(fault.CodeGrantMissing, fault.ExitConfig, nil, fmt.Sprintf("the ACL to write to topic %q is missing", denied[0]),
 		nothingChanged, acls.GrantFix("Write", kafkaconn.Topic, denied...))
 }
 
@@ -48,10 +46,10 @@ func offerSettingsACL(ctx context.Context, acls kafkaconn.Cluster, g *gap, err e
 		return err
 	}
 	decision := fault.As(err)
-	message.SetFix(decision,
-		advice.Detail("outboxd may not read the topics' settings, which can rule out compaction."),
+	decision.SetFix(
+		fault.Detail("outboxd may not read the topics' settings, which can rule out compaction."),
 		acls.GrantFix("DescribeConfigs", kafkaconn.Topic, denied...),
-		advice.Do("Then try again."),
-		message.Fix(decision))
+		fault.Do("Then try again."),
+		decision.Fix.Advice())
 	return err
 }

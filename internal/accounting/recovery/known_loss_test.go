@@ -42,7 +42,7 @@ func TestAdviceOfAutomaticRecoveryCoversAKnownLoss(t *testing.T) {
 	if refusal == nil {
 		t.Fatalf("error = %v, want a fault", err)
 	}
-	match := regexp.MustCompile("`outboxd recover --since (\\S+)").FindStringSubmatch(refusal.Fix)
+	match := regexp.MustCompile("`outboxd recover --since (\\S+)").FindStringSubmatch(refusal.Fix.String())
 	if match == nil {
 		t.Fatalf("%q suggests no --since", refusal.Fix)
 	}

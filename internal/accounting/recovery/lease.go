@@ -9,8 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
@@ -74,17 +72,17 @@ func (j *job) underLease(ctx context.Context, patience time.Duration, steps func
 // underBorrowedLease asks the holder of the lease to lend it, and then plans and carries out the recovery.
 func (c *commandRun) underBorrowedLease(ctx context.Context) error {
 	patience := command.LeasePatience
-	ifHeld := advice.Join(
-		advice.Detail("It has kept or taken the lease, although this command has asked for that."),
-		advice.Do("If `outboxd status` shows a recovery, wait until that has ended."),
-		advice.Do("Otherwise stop every instance. One of 0.8.0 or earlier does not lend its lease, nor does one on another node of a multi-primary cluster."))
+	ifHeld := fault.Join(
+		fault.Detail("It has kept or taken the lease, although this command has asked for that."),
+		fault.Do("If `outboxd status` shows a recovery, wait until that has ended."),
+		fault.Do("Otherwise stop every instance. One of 0.8.0 or earlier does not lend its lease, nor does one on another node of a multi-primary cluster."))
 	sign, err := c.signOfOtherSettings(ctx)
 	if err != nil {
 		return command.DatabaseError(err)
 	}
 	if sign != "" {
-		ifHeld = advice.Join(advice.Detail("It was not asked to lend the lease, because %s.", sign),
-			advice.Do("Check that this command has that instance's settings. If you mean to change them, stop every instance."))
+		ifHeld = fault.Join(fault.Detail("It was not asked to lend the lease, because %s.", sign),
+			fault.Do("Check that this command has that instance's settings. If you mean to change them, stop every instance."))
 	} else {
 		c.Borrow()
 		c.onWaiting = func(holder string) { c.log.Info("asking for the lease", zap.String("holder", holder)) }
@@ -92,7 +90,7 @@ func (c *commandRun) underBorrowedLease(ctx context.Context) error {
 	}
 	err = c.underLease(ctx, patience, c.diagnoseAndFill)
 	if fault.Is(err, fault.CodeLeaseHeld) {
-		message.SetFix(fault.As(err), nothingChanged, ifHeld, advice.Run("Then run:", c.commandWith(c.Choices)))
+		fault.As(err).SetFix(nothingChanged, ifHeld, fault.Run("Then run:", c.commandWith(c.Choices)))
 	}
 	return err
 }

@@ -7,8 +7,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -26,7 +24,7 @@ type Obstacle struct {
 	// Found says what is wrong.
 	Found string
 	// Advice is what can be done before the position is lost.
-	Advice advice.Advice
+	Advice fault.Advice
 	// Certain is false if the obstacle may or may not exist by the time that the position is lost.
 	Certain bool
 	// Passing means that the obstacle goes away by itself: it is the normal state of a new or upgraded connector.
@@ -36,7 +34,7 @@ type Obstacle struct {
 type obstacles []Obstacle
 
 // add adds an obstacle that is not certain. fix is noFix if nothing can be done beforehand.
-func (o *obstacles) add(fix advice.Advice, format string, args ...any) {
+func (o *obstacles) add(fix fault.Advice, format string, args ...any) {
 	*o = append(*o, Obstacle{Found: fmt.Sprintf(format, args...), Advice: fix})
 }
 
@@ -48,12 +46,12 @@ func (o obstacles) texts() (found []string) {
 }
 
 var (
-	noFix       advice.Advice
-	deletionFix = advice.Join(
-		advice.Do("Delete rows only by their age, and keep them for longer than an outage can last, as OUTBOXD_PURGE_AFTER does."),
-		advice.Do("Such a job is recognized once a delivered row has stayed for 10 minutes."),
-		advice.Do("Otherwise use OUTBOXD_ON_LOST_POSITION=stop."))
-	verifyFix = advice.Run("Run this command, and follow its advice:", "outboxd verify")
+	noFix       fault.Advice
+	deletionFix = fault.Join(
+		fault.Do("Delete rows only by their age, and keep them for longer than an outage can last, as OUTBOXD_PURGE_AFTER does."),
+		fault.Do("Such a job is recognized once a delivered row has stayed for 10 minutes."),
+		fault.Do("Otherwise use OUTBOXD_ON_LOST_POSITION=stop."))
+	verifyFix = fault.Run("Run this command, and follow its advice:", "outboxd verify")
 )
 
 // losses are the reasons why a gap may hold events that no recovery can publish, or that consumers will ignore.
@@ -93,7 +91,7 @@ func (r *review) findLosses(ctx context.Context) (found losses, err error) {
 		err := r.CheckCluster(ctx)
 		switch {
 		case fault.Is(err, fault.CodePositionLost):
-			found.add(noFix, "%s, so first check OUTBOXD_KAFKA_BROKERS", message.Parts(fault.As(err)).Headline)
+			found.add(noFix, "%s, so first check OUTBOXD_KAFKA_BROKERS", fault.As(err).Found)
 		case err != nil:
 			return found, command.SearchError(err)
 		}
@@ -141,7 +139,7 @@ func idReuseLosses(g *gap) (found obstacles) {
 		reused = g.selector.WithSameIDRecord
 	}
 	if reused.Count > 0 {
-		found.add(advice.Do("Use ids that never repeat."),
+		found.add(fault.Do("Use ids that never repeat."),
 			"%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", reused.Count, reused.ID, reused.Topic)
 	}
 	if extra := g.Extra; otherHistory && extra.Count > 0 {
@@ -159,7 +157,7 @@ func (r *review) tableOnlyLosses() (found obstacles) {
 		return nil
 	}
 	if len(g.vanished) > 0 {
-		found.add(advice.Do("Let the connector run until it has noticed that."),
+		found.add(fault.Do("Let the connector run until it has noticed that."),
 			"dropped or renamed since the checkpoint: %s; the events that a dropped table received in the gap are gone",
 			tenant.Some(g.vanished))
 	}
@@ -213,7 +211,7 @@ func deletionObstacles(audit *evidence.Audit, app evidence.Application, compared
 			o.Certain = true
 		case evidence.NoRowsToExamine:
 			o.Found = "an outbox table is empty, or has only rows from before the first start: if the application deletes its rows, their events in a gap are gone"
-			o.Advice = advice.Do("Wait for its next event. Remove an unused table from OUTBOXD_TABLES.")
+			o.Advice = fault.Do("Wait for its next event. Remove an unused table from OUTBOXD_TABLES.")
 			o.Passing = true
 		}
 		found.obstacles = append(found.obstacles, o)
@@ -240,12 +238,12 @@ func (r *review) unattendedObstacles() (found obstacles) {
 		found.add(noFix, "the publication needs a repair too: %s", repair)
 	}
 	if rows := g.selector.WithSameIDRecord; rows.Count > 0 {
-		found.add(advice.Do("Use ids that are unique within a topic."),
+		found.add(fault.Do("Use ids that are unique within a topic."),
 			"%d missing rows have the id of a different event in Kafka, such as %.64q in topic %q: a failover may have undone that event, and consumers that deduplicate will ignore the new one",
 			rows.Count, rows.ID, rows.Topic)
 	}
 	if rows := g.AcrossTables; rows.Count > 0 {
-		found.add(advice.Do("Write each aggregate's events to one table."),
+		found.add(fault.Do("Write each aggregate's events to one table."),
 			"missing events of one key are in different tables, such as %.64q in topic %q, so their order is unknown",
 			rows.ID, rows.Topic)
 	}

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
@@ -27,7 +27,7 @@ type Options struct {
 	// HolderDiffers is check.HolderDiffers. It may be nil.
 	HolderDiffers func(context.Context, *config.Config, capability.HeldLabels) (string, error)
 	// AwaitsTopics is called when the command begins to wait for someone to create topics.
-	AwaitsTopics func(advice.Advice)
+	AwaitsTopics func(fault.Advice)
 	Progress     func(what string, done, total int64)
 	// Publish runs an engine on the source until the saved position is no longer an intent. It passes the number of
 	// delivered events to progress.

@@ -3,8 +3,8 @@ package recovery
 import (
 	"time"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -34,7 +34,7 @@ type Report struct {
 	TopicCommands []string `json:"-"`
 
 	// Afterwards is what is left for the operator to do once the plan is carried out.
-	Afterwards advice.Advice `json:"-"`
+	Afterwards fault.Advice `json:"-"`
 
 	ParkedEvents int `json:"-"` // in those entries
 	// TopicsCompared means that the result of no recovery being needed rests on a comparison with Kafka.
@@ -43,6 +43,6 @@ type Report struct {
 
 // Advice that several of the recovery's faults share.
 var (
-	nothingChanged = advice.Detail("Nothing was changed.")
-	rowsAreSafe    = advice.Risk("Nothing is lost while the table keeps its rows.")
+	nothingChanged = fault.Detail("Nothing was changed.")
+	rowsAreSafe    = fault.Risk("Nothing is lost while the table keeps its rows.")
 )

@@ -140,7 +140,7 @@ func TestRecoveryAfterRestoreAsksBeforeReordering(t *testing.T) {
 					}
 					return
 				}
-				if f := fault.As(err); f == nil || !strings.Contains(f.Fix, "--allow-reorder") {
+				if f := fault.As(err); f == nil || !strings.Contains(f.Fix.String(), "--allow-reorder") {
 					t.Fatalf("error = %v, want a refusal that suggests --allow-reorder", err)
 				}
 				expect.Equal(t, "overtaken rows", report.Overtaken.Count, c.overtaken)

@@ -10,9 +10,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/reusedids"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
@@ -34,7 +32,7 @@ type refusal struct {
 	insteadText  string   // introduces it
 	insteadFirst bool     // the alternative gives up nothing that the lost log had, and so is the better choice
 
-	afterwards advice.Advice // how to avoid the next refusal
+	afterwards fault.Advice // how to avoid the next refusal
 }
 
 func (f *refusal) hasReasons() bool { return f.code != "" }
@@ -119,11 +117,11 @@ func (r *review) run(ctx context.Context) (err error) {
 	if !f.hasReasons() {
 		return nil
 	}
-	var reasons advice.Advice
+	var reasons fault.Advice
 	for _, found := range f.found {
-		reasons = advice.Join(reasons, advice.Detail("Reason: %s.", found))
+		reasons = fault.Join(reasons, fault.Detail("Reason: %s.", found))
 	}
-	return message.Config(f.code, nil, "the recovery needs a decision", reasons, nothingChanged, r.risk(), r.fixOf(f))
+	return fault.New(f.code, fault.ExitConfig, nil, "the recovery needs a decision", reasons, nothingChanged, r.risk(), r.fixOf(f))
 }
 
 // findRewound returns the id counters that the database has taken back.
@@ -252,7 +250,7 @@ func remainderEffect(found int64) string {
 	return fmt.Sprintf("publishes every missing event that can still be found (%d), and continues without any that are lost", found)
 }
 
-var orderFix = advice.Do("So that later recoveries need no operator, then apply the fix that `outboxd check` prints for table.recovery.")
+var orderFix = fault.Do("So that later recoveries need no operator, then apply the fix that `outboxd check` prints for table.recovery.")
 
 // reviewOrder adds the decisions about order to f. rows has the ordering conflicts among the rows that one command
 // would publish, and flags has that command's flags, in which reviewOrder sets --allow-reorder if it is needed.
@@ -301,24 +299,24 @@ func (r *review) reviewUnattended(f *refusal) {
 }
 
 // fixOf suggests how to proceed. The command that publishes the most comes first.
-func (r *review) fixOf(f *refusal) advice.Advice {
+func (r *review) fixOf(f *refusal) fault.Advice {
 	g := r.gap
-	fix := []advice.Advice{r.rewound.Fix()} // first, because the application may be writing already
+	fix := []fault.Advice{r.rewound.Fix()} // first, because the application may be writing already
 	environment := ""
 	if f.orderBy != "" {
 		environment = "OUTBOXD_SNAPSHOT_ORDER_BY=" + cmdline.ShellQuote(f.orderBy) + " "
-		fix = append(fix, advice.Do("If existing columns reflect the commit order, name them in OUTBOXD_SNAPSHOT_ORDER_BY. A column that is added now orders only later rows."))
+		fix = append(fix, fault.Do("If existing columns reflect the commit order, name them in OUTBOXD_SNAPSHOT_ORDER_BY. A column that is added now orders only later rows."))
 	}
 
 	if len(f.effects) == 0 {
 		f.effects = []string{"carries out the plan, which --dry-run shows"}
 	}
-	commands := []advice.Advice{advice.Run("This command "+strings.Join(f.effects, ". It ")+":", environment+r.commandWith(f.next))}
+	commands := []fault.Advice{fault.Run("This command "+strings.Join(f.effects, ". It ")+":", environment+r.commandWith(f.next))}
 	if f.instead != nil {
 		if g.Ambiguous.Count == 0 { // only the rows that the alternative leaves out needed an order
 			environment = ""
 		}
-		commands = append(commands, advice.Run(f.insteadText+":", environment+r.commandWith(*f.instead)))
+		commands = append(commands, fault.Run(f.insteadText+":", environment+r.commandWith(*f.instead)))
 	}
 	if f.insteadFirst {
 		slices.Reverse(commands)
@@ -330,12 +328,12 @@ func (r *review) fixOf(f *refusal) advice.Advice {
 		if g.Overtaken.Count > 0 { // the other commands would put old events behind newer ones
 			place = 0
 		}
-		commands = slices.Insert(commands, place, advice.Run(MovedText(g.movedAt)+", run:", r.commandWith(flags)))
+		commands = slices.Insert(commands, place, fault.Run(MovedText(g.movedAt)+", run:", r.commandWith(flags)))
 	}
 	if g.selector.Counts.FromTable > 0 && !r.requestsEarlierRows() {
 		commands = append(commands, g.diagnosis.leaveOutCopyFix())
 	}
-	return advice.Join(append(slices.Concat(fix, commands), f.afterwards)...)
+	return fault.Join(append(slices.Concat(fix, commands), f.afterwards)...)
 }
 
 // MovedText introduces the recovery that leaves out the rows from before evidence.Audit.MovedAt. It ends with a clause.
@@ -344,13 +342,13 @@ func MovedText(at time.Time) string {
 }
 
 // risk says whether the gap may hold events that no recovery can publish.
-func (r *review) risk() advice.Advice {
+func (r *review) risk() fault.Advice {
 	switch {
 	case len(r.losses.obstacles) == 0:
 		return rowsAreSafe
 	case r.gap.intent.SavedAt.IsZero():
-		return advice.Risk("Events that were not yet published may be lost.")
+		return fault.Risk("Events that were not yet published may be lost.")
 	}
 	savedAt := r.gap.intent.SavedAt.UTC().Format("2006-01-02 15:04 UTC")
-	return advice.Risk("Events that were not published by %s may be lost.", savedAt)
+	return fault.Risk("Events that were not published by %s may be lost.", savedAt)
 }

@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -87,11 +85,11 @@ func (s *Source) Acquire(context.Context, func(string)) (source.Lease, error) {
 
 // Interrupted returns the fault for an attempt that cannot continue but can be repeated.
 func Interrupted(cause error) error {
-	return message.Failure(fault.CodeUnfinished, cause, "the recovery was interrupted", rowsAreSafe, continueWith("outboxd recover"))
+	return fault.New(fault.CodeUnfinished, fault.ExitFailure, cause, "the recovery was interrupted", rowsAreSafe, continueWith("outboxd recover"))
 }
 
-func continueWith(command string) advice.Advice {
-	return advice.Run("To continue without duplicates, run:", command)
+func continueWith(command string) fault.Advice {
+	return fault.Run("To continue without duplicates, run:", command)
 }
 
 // borrowedLease is a lease that the engine cannot release, because the recovery still needs it afterwards.

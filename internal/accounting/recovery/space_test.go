@@ -18,7 +18,6 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
@@ -31,7 +30,7 @@ func requireSays(t *testing.T, err error, parts ...string) {
 	if fault.As(err) == nil {
 		t.Fatalf("got %v, want a fault", err)
 	}
-	text := fmt.Sprintf("%v %v", err, message.Fix(fault.As(err)))
+	text := fmt.Sprintf("%v %v", err, fault.As(err).Fix.Advice())
 	for _, part := range parts {
 		if !strings.Contains(text, part) {
 			t.Errorf("the message lacks %q: %s", part, text)

@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
 
@@ -20,11 +18,11 @@ const (
 // requireShortStreak returns a fault if the position keeps getting lost, which a further recovery would not cure.
 func requireShortStreak(streak evidence.Streak) error {
 	if streak.Recoveries > maxStreak {
-		return message.Config(fault.CodeDecisionNeeded, nil,
+		return fault.New(fault.CodeDecisionNeeded, fault.ExitConfig, nil,
 			fmt.Sprintf("the position was lost %d times in a row, each within %.0f minutes of a recovery", streak.Recoveries, stableTime.Minutes()),
 			rowsAreSafe,
-			advice.Do("Find what keeps dropping the slot or removing the log, or raise the retention limit."),
-			advice.Run("Then run:", "outboxd recover"))
+			fault.Do("Find what keeps dropping the slot or removing the log, or raise the retention limit."),
+			fault.Run("Then run:", "outboxd recover"))
 	}
 	return nil
 }

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
@@ -90,11 +88,11 @@ func (s *Source) checkNoneVanished() error {
 	if s.Planned() >= s.required {
 		return nil
 	}
-	return message.Position(fault.CodeUnfinished, errRowsVanished,
+	return fault.New(fault.CodeUnfinished, fault.ExitPosition, errRowsVanished,
 		fmt.Sprintf("automatic recovery has stopped, and %d events are not in Kafka", s.required-s.Planned()),
-		advice.Do("Stop whatever deletes undelivered rows."),
-		advice.Run("To publish the remaining ones, run:", "outboxd recover"),
-		advice.Do("Insert the others again from a backup or from the application's data."))
+		fault.Do("Stop whatever deletes undelivered rows."),
+		fault.Run("To publish the remaining ones, run:", "outboxd recover"),
+		fault.Do("Insert the others again from a backup or from the application's data."))
 }
 
 // CheckOrder fails if the order of the rows to publish is ambiguous. The comparison has checked that for the rows of
@@ -249,9 +247,9 @@ func (t *tieChecker) add(row *source.Listed) error {
 
 // ambiguousOrder returns the fault for a row whose order within its aggregate is unknown.
 func ambiguousOrder(topic, id string) error {
-	return message.Config(fault.CodeSnapshotOrder, nil, describeTie(topic, id), rowsAreSafe,
-		advice.Do("Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, or to the key if order does not matter. A column that is added now orders only later rows."),
-		advice.Run("Then run:", "outboxd recover"))
+	return fault.New(fault.CodeSnapshotOrder, fault.ExitConfig, nil, describeTie(topic, id), rowsAreSafe,
+		fault.Do("Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, or to the key if order does not matter. A column that is added now orders only later rows."),
+		fault.Run("Then run:", "outboxd recover"))
 }
 
 func describeTie(topic, id string) string {

@@ -10,9 +10,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -83,7 +81,7 @@ func (c *commandRun) planTopics(ctx context.Context, g *gap, report *Report) (de
 		case mayCreate:
 			deleted.toCreate = append(deleted.toCreate, restored)
 			report.Changes = append(report.Changes, fmt.Sprintf("create the deleted topic %s, the default retention and no compaction", restored))
-			report.Afterwards = advice.Join(report.Afterwards, advice.Run(
+			report.Afterwards = fault.Join(report.Afterwards, fault.Run(
 				fmt.Sprintf("outboxd cannot know the earlier settings of topic %q. If it had any of its own, such as retention.ms or cleanup.policy, restore them now:", topic),
 				c.Creator.AlterCommand(topic, "NAME=VALUE")))
 		default:
@@ -102,11 +100,11 @@ func (c *commandRun) planTopics(ctx context.Context, g *gap, report *Report) (de
 		report.Doubts = append(report.Doubts, topicIsMissing(unknown))
 		return deleted, nil
 	}
-	return deleted, message.Config(fault.CodeSetupNeeded, nil, topicIsMissing(unknown), nothingChanged, rowsAreSafe,
-		advice.Do("If an instance is publishing, first pause it, and resume it after the recovery. Otherwise newer events may get to the topic first."),
-		advice.Run("To publish the missing events, create their topics:",
+	return deleted, fault.New(fault.CodeSetupNeeded, fault.ExitConfig, nil, topicIsMissing(unknown), nothingChanged, rowsAreSafe,
+		fault.Do("If an instance is publishing, first pause it, and resume it after the recovery. Otherwise newer events may get to the topic first."),
+		fault.Run("To publish the missing events, create their topics:",
 			"outboxd setup --topics "+cmdline.ShellWord(strings.Join(unknown, ","))),
-		advice.Run("Then run:", c.commandWith(c.Choices)), c.adviseWithoutTopics(ctx, c.diagnosis))
+		fault.Run("Then run:", c.commandWith(c.Choices)), c.adviseWithoutTopics(ctx, c.diagnosis))
 }
 
 // skipsRejected reports whether the operator has chosen to get the connector going again without the rejected events.
@@ -120,14 +118,14 @@ func topicIsMissing(topics []string) string {
 }
 
 // adviseWithoutTopics says how to go on if the topics are not to be created.
-func (j *job) adviseWithoutTopics(ctx context.Context, d *diagnosis) advice.Advice {
+func (j *job) adviseWithoutTopics(ctx context.Context, d *diagnosis) fault.Advice {
 	losses, _ := command.LoadLosses(ctx, j.Store) // it only adds to the advice
 	without := evidence.AdviseGivingUp(evidence.MissingOffers(d.state.Offers(losses, j.Today)), "")
 	if !d.cannotRun() {
 		return without
 	}
 	// One event with a senseless topic must not keep the connector down.
-	return advice.Join(without, advice.Run("To continue without those events, and without any other that is rejected, run:",
+	return fault.Join(without, fault.Run("To continue without those events, and without any other that is rejected, run:",
 		"OUTBOXD_ON_REJECT=skip "+j.commandWith(j.Choices)))
 }
 
@@ -149,7 +147,7 @@ func (e *executor) restoreTopics(ctx context.Context) error {
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), command.LoadTimeout) // also after Ctrl-C
 	defer cancel()
-	outcome := advice.Detail("Nothing is published until the recovery has finished.")
+	outcome := fault.Detail("Nothing is published until the recovery has finished.")
 	// While none of the topics exists, no event can overtake a missing one. The connector can then go on as before.
 	if absent, err := e.absent(ctx, topics); !d.cannotRun() && err == nil && len(absent) == len(topics) {
 		if err := e.save(ctx, e.loaded); err != nil {
@@ -158,12 +156,12 @@ func (e *executor) restoreTopics(ctx context.Context) error {
 		e.undone = true
 		outcome = nothingChanged
 	}
-	var ownFix advice.Advice
+	var ownFix fault.Advice
 	if f := fault.As(cause); f != nil {
-		ownFix = message.Fix(f)
+		ownFix = f.Fix.Advice()
 	}
-	return message.Config(fault.CodeSetupNeeded, cause, topicIsMissing(topics), outcome, rowsAreSafe, ownFix,
-		advice.Run("Do not create the topic beforehand, or newer events may get there first. To try again, run:", e.commandWith(e.Choices)),
+	return fault.New(fault.CodeSetupNeeded, fault.ExitConfig, cause, topicIsMissing(topics), outcome, rowsAreSafe, ownFix,
+		fault.Run("Do not create the topic beforehand, or newer events may get there first. To try again, run:", e.commandWith(e.Choices)),
 		e.adviseWithoutTopics(ctx, d))
 }
 
@@ -177,7 +175,7 @@ func (e *executor) createOrAwaitTopics(ctx context.Context) error {
 		return nil
 	}
 
-	e.AwaitsTopics(advice.Run(
+	e.AwaitsTopics(fault.Run(
 		fmt.Sprintf("Publishing is paused, and outboxd may not create topics. Within %s, have an administrator run this, adding any settings that the topic had of its own:", topicPatience),
 		e.report.TopicCommands...))
 	waiting, cancel := context.WithTimeout(ctx, topicPatience)

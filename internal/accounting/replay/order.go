@@ -5,9 +5,7 @@ import (
 	"hash/maphash"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 )
 
@@ -127,7 +125,7 @@ func txIDsMayDispute(sortKey sortkey.Key) bool {
 }
 
 func orderError(row *routedRow, reason string) error {
-	return message.Config(fault.CodeSnapshotOrder, nil,
+	return fault.New(fault.CodeSnapshotOrder, fault.ExitConfig, nil,
 		fmt.Sprintf("the rows of table %s cannot be replayed in order: %s", row.table.name, reason), nothingSent,
-		advice.Do("Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, or replay the events one at a time with --id."))
+		fault.Do("Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, or replay the events one at a time with --id."))
 }

@@ -10,11 +10,10 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
@@ -264,8 +263,8 @@ func (p *plan) add(ctx context.Context, row *routedRow, key sortkey.Key) error {
 		row.refusal = kafka.Validate(p.producer, m)
 	}
 	if refusal := row.refusal; refusal != nil {
-		return message.Refused(nil, fmt.Sprintf("event %q of %s cannot be replayed: %s", cmdline.EventID(row.id), row.table.name, refusal.Detail),
-			nothingSent, advice.Of(refusal.Advice, refusal.Fix), advice.Do("Or leave the event out with --where."))
+		return fault.New(fault.CodeEventRefused, fault.ExitRefused, nil, fmt.Sprintf("event %q of %s cannot be replayed: %s", cmdline.EventID(row.id), row.table.name, refusal.Detail),
+			nothingSent, refusal.FullAdvice(), fault.Do("Or leave the event out with --where."))
 	}
 
 	p.report.Replayable++

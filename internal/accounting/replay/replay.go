@@ -28,8 +28,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
@@ -136,9 +134,9 @@ func (r *Report) checkComplete() error {
 	if len(found) == 0 {
 		return nil
 	}
-	return message.Failure(fault.CodeReplayIncomplete, nil, strings.Join(found, ", and "),
-		advice.Detail("The other events are not affected. The output says why an event is held back."),
-		advice.Do("An id must match exactly (0x… if it is binary), and its row must still exist and match the other selectors."))
+	return fault.New(fault.CodeReplayIncomplete, fault.ExitFailure, nil, strings.Join(found, ", and "),
+		fault.Detail("The other events are not affected. The output says why an event is held back."),
+		fault.Do("An id must match exactly (0x… if it is binary), and its row must still exist and match the other selectors."))
 }
 
 // Held counts the selected rows that are held back, and so not sent, for one reason.
@@ -149,7 +147,7 @@ type Held struct {
 	Examples []string `json:"examples"` // the first few event ids
 }
 
-var nothingSent = advice.Detail("Nothing was sent.")
+var nothingSent = fault.Detail("Nothing was sent.")
 
 // Run publishes delivered rows again. The report is nil if the rows could not be read, and may accompany an error
 // otherwise.

@@ -8,9 +8,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/command"
@@ -120,23 +118,23 @@ func publishAndWait(ctx context.Context, producer sink.Sink, batch []sink.Messag
 // interrupted explains why sending ended early.
 func (r *Report) interrupted(err error, producer capability.BlockerAdvisor) error {
 	stopped := fmt.Sprintf("the replay stopped after at least %d of %d events", r.Sent, r.Replayable)
-	again := advice.Join(advice.Risk("No event is lost."), advice.Do("The same command sends all selected events again."))
+	again := fault.Join(fault.Risk("No event is lost."), fault.Do("The same command sends all selected events again."))
 	refusal, rejected := errors.AsType[*sink.Refusal](err)
 	switch {
 	case rejected && refusal.Message != nil:
-		return message.Refused(nil, stopped,
-			advice.Detail("Topic %q rejects event %q: %s.", refusal.Message.Topic, cmdline.EventID(refusal.Message.ID), refusal.Detail),
-			advice.Of(refusal.Advice, refusal.Fix), again)
+		return fault.New(fault.CodeEventRefused, fault.ExitRefused, nil, stopped,
+			fault.Detail("Topic %q rejects event %q: %s.", refusal.Message.Topic, cmdline.EventID(refusal.Message.ID), refusal.Detail),
+			refusal.FullAdvice(), again)
 	case fault.As(err) != nil:
 		return err
 	case errors.Is(err, context.DeadlineExceeded):
 		what, fix := producer.Waiting()
-		if len(fix.Steps) == 0 {
-			fix = advice.Do(command.BrokersFix)
+		if len(fix.Fix) == 0 {
+			fix = fault.Do(command.BrokersFix)
 		}
-		return message.Failure(fault.CodeNotReached, nil, stopped+": "+cmp.Or(what, command.BrokersUnreachable), fix, again)
+		return fault.New(fault.CodeNotReached, fault.ExitFailure, nil, stopped+": "+cmp.Or(what, command.BrokersUnreachable), fix, again)
 	}
-	return message.Failure(fault.CodeReplayIncomplete, err, stopped, again)
+	return fault.New(fault.CodeReplayIncomplete, fault.ExitFailure, err, stopped, again)
 }
 
 // topicNeeds is what the records of a replay require of their topic.
@@ -169,21 +167,21 @@ func checkTarget(ctx context.Context, cfg kafka.Config, name string, needs topic
 	// If the permissions cannot be read, go ahead: without the ACL, Kafka rejects the first batch anyway.
 	permissions, _ := cluster.Permissions(ctx, name)
 	if inspectionDenied || len(permissions[name].Missing("Write")) > 0 {
-		return message.Config(fault.CodeGrantMissing, nil, fmt.Sprintf("the ACL to write to topic %q is missing", name),
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, nil, fmt.Sprintf("the ACL to write to topic %q is missing", name),
 			nothingSent, cluster.GrantFix("Write", kafkaconn.Topic, name))
 	}
 
 	switch {
 	case topic.Partitions == 0:
-		return message.Config(fault.CodeSetupNeeded, nil, fmt.Sprintf("topic %q does not exist", name),
-			nothingSent, advice.Run("Check the name. To create the topic, run:", kafka.CreateCommand(cfg, name)))
+		return fault.New(fault.CodeSetupNeeded, fault.ExitConfig, nil, fmt.Sprintf("topic %q does not exist", name),
+			nothingSent, fault.Run("Check the name. To create the topic, run:", kafka.CreateCommand(cfg, name)))
 	case topic.Partitions < needs.partitions:
-		return message.Refused(nil,
+		return fault.New(fault.CodeEventRefused, fault.ExitRefused, nil,
 			fmt.Sprintf("an event specifies partition %d, but topic %q has %d partitions", needs.partitions-1, name, topic.Partitions),
-			nothingSent, advice.Run("To add partitions, run:", kafka.PartitionsCommand(cfg, name, needs.partitions)))
+			nothingSent, fault.Run("To add partitions, run:", kafka.PartitionsCommand(cfg, name, needs.partitions)))
 	case topic.Compacted && needs.keyless:
-		return message.Refused(nil, fmt.Sprintf("topic %q is compacted, so it rejects the events without a key", name),
-			nothingSent, advice.Do("Replay to another topic with --to-topic."))
+		return fault.New(fault.CodeEventRefused, fault.ExitRefused, nil, fmt.Sprintf("topic %q is compacted, so it rejects the events without a key", name),
+			nothingSent, fault.Do("Replay to another topic with --to-topic."))
 	}
 	if allowCompacted {
 		return nil
@@ -193,12 +191,12 @@ func checkTarget(ctx context.Context, cfg kafka.Config, name string, needs topic
 	const allow = "replay to another topic with --to-topic, or pass --allow-compacted if the selection ends with each key's newest event"
 	switch {
 	case topic.Compacted:
-		return message.Config(fault.CodeDecisionNeeded, nil, fmt.Sprintf("topic %q is compacted: %s", name, replaces),
-			nothingSent, advice.Do("Either %s.", allow))
+		return fault.New(fault.CodeDecisionNeeded, fault.ExitConfig, nil, fmt.Sprintf("topic %q is compacted: %s", name, replaces),
+			nothingSent, fault.Do("Either %s.", allow))
 	case topic.MaxBytes == 0: // its settings could not be read
-		return message.Config(fault.CodeDecisionNeeded, nil, fmt.Sprintf("the cleanup policy of topic %q cannot be read", name),
-			advice.Detail("If it is compacted, %s.", replaces), nothingSent,
-			cluster.GrantFix("DescribeConfigs", kafkaconn.Topic, name), advice.Do("Otherwise %s.", allow))
+		return fault.New(fault.CodeDecisionNeeded, fault.ExitConfig, nil, fmt.Sprintf("the cleanup policy of topic %q cannot be read", name),
+			fault.Detail("If it is compacted, %s.", replaces), nothingSent,
+			cluster.GrantFix("DescribeConfigs", kafkaconn.Topic, name), fault.Do("Otherwise %s.", allow))
 	}
 	return nil
 }

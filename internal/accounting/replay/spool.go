@@ -8,8 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -56,9 +54,9 @@ func (s *spool) add(m *sink.Message) error {
 	}
 	size := s.file.Size() + int64(len(s.tail))
 	if err := s.flush(); err != nil {
-		return message.Config(fault.CodeConfig, err, "cannot write the selected events to a temporary file in "+spill.Dir(s.file.Dir),
-			advice.Detail("It needs about %d bytes for each selected event. The first %d took %d MB.", size/int64(s.count), s.count, size/1e6),
-			nothingSent, spill.Fix(s.file.Dir), advice.Do("Or select fewer events."))
+		return fault.New(fault.CodeConfig, fault.ExitConfig, err, "cannot write the selected events to a temporary file in "+spill.Dir(s.file.Dir),
+			fault.Detail("It needs about %d bytes for each selected event. The first %d took %d MB.", size/int64(s.count), s.count, size/1e6),
+			nothingSent, spill.Fix(s.file.Dir), fault.Do("Or select fewer events."))
 	}
 	return nil
 }

@@ -10,8 +10,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -89,16 +87,16 @@ func (c *Checker) CheckPosition(ctx context.Context, at source.Position) error {
 }
 
 func (c *Checker) divergedError(reused []string, rewound Rewound) error {
-	var reasons, relayLog advice.Advice
+	var reasons, relayLog fault.Advice
 	for _, found := range slices.Concat(reused, rewound.Found) {
-		reasons = advice.Join(reasons, advice.Detail("Reason: %s.", found))
+		reasons = fault.Join(reasons, fault.Detail("Reason: %s.", found))
 	}
 	if c.Config.Source.MySQL() {
-		relayLog = advice.Do("If this server is still applying its relay log (SHOW REPLICA STATUS), wait and start again.")
+		relayLog = fault.Do("If this server is still applying its relay log (SHOW REPLICA STATUS), wait and start again.")
 	}
-	return message.Position(fault.CodeDiverged, nil, "the server has changed, and lacks events that were published after the checkpoint", reasons,
-		advice.Risk("Those events stay in Kafka. Consumers may discard new events that get their ids."),
-		relayLog, rewound.Fix(), advice.Run("To continue on this server, run:", "outboxd recover"))
+	return fault.New(fault.CodeDiverged, fault.ExitPosition, nil, "the server has changed, and lacks events that were published after the checkpoint", reasons,
+		fault.Risk("Those events stay in Kafka. Consumers may discard new events that get their ids."),
+		relayLog, rewound.Fix(), fault.Run("To continue on this server, run:", "outboxd recover"))
 }
 
 // Findings are what a recovery has learned from comparing the tables with Kafka.
@@ -163,7 +161,7 @@ func WarnUnchecked(log *zap.Logger, err error) {
 type Rewound struct {
 	Found      []string // a clause for each table
 	Statements []string // that raise the counters
-	otherSteps advice.Advice
+	otherSteps fault.Advice
 }
 
 // RaiseCounters introduces Rewound.Statements. It says "once" because MySQL's statement could lower the counter if it ran
@@ -171,11 +169,11 @@ type Rewound struct {
 const RaiseCounters = "First, so that new rows do not get the ids of published events, run this once as the table's owner, before the application writes again:"
 
 // Fix returns the steps that raise the counters.
-func (r *Rewound) Fix() advice.Advice {
+func (r *Rewound) Fix() fault.Advice {
 	if len(r.Statements) == 0 {
 		return r.otherSteps
 	}
-	return advice.Join(advice.SQL(RaiseCounters, r.Statements...), r.otherSteps)
+	return fault.Join(fault.SQL(RaiseCounters, r.Statements...), r.otherSteps)
 }
 
 func (r *Rewound) add(t *numberedTable, published int64) {
@@ -189,8 +187,8 @@ func (r *Rewound) add(t *numberedTable, published int64) {
 		r.Statements = append(r.Statements, t.Raise(published)+";")
 	}
 	if t.Raise == nil || t.rowAhead > 0 { // a row above the column's counter suggests that the ids come from another one
-		r.otherSteps = advice.Join(r.otherSteps,
-			advice.Do("If the application takes the ids of %s from a counter in the database, first raise that above %d.", t.name, published))
+		r.otherSteps = fault.Join(r.otherSteps,
+			fault.Do("If the application takes the ids of %s from a counter in the database, first raise that above %d.", t.name, published))
 	}
 }
 

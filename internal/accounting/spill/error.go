@@ -6,8 +6,6 @@ import (
 	"os"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // fileError is a failure of the file system. It is no fault, so that a running instance can retry.
@@ -39,8 +37,8 @@ func Failure(err error, dir string) *fault.Error {
 		return nil
 	}
 	// The files fill up while the tables are read, so the number of rows is not known yet.
-	return message.Failure(fault.CodeUnexpected, failure, "the temporary files in "+Dir(dir)+" cannot be used",
-		advice.Detail("They need 200 to 300 bytes for each row that is compared, or up to 3 GB for 10 million, and more with schemas."),
+	return fault.New(fault.CodeUnexpected, fault.ExitFailure, failure, "the temporary files in "+Dir(dir)+" cannot be used",
+		fault.Detail("They need 200 to 300 bytes for each row that is compared, or up to 3 GB for 10 million, and more with schemas."),
 		Fix(dir))
 }
 
@@ -48,9 +46,9 @@ func Failure(err error, dir string) *fault.Error {
 func Dir(dir string) string { return cmp.Or(dir, os.TempDir()) }
 
 // Fix says how to choose another directory. dir is the value of --temp-dir.
-func Fix(dir string) advice.Advice {
+func Fix(dir string) fault.Advice {
 	if dir != "" {
-		return advice.Do("Pass --temp-dir with a writable directory that has room, and try again.")
+		return fault.Do("Pass --temp-dir with a writable directory that has room, and try again.")
 	}
-	return advice.Do("Set TMPDIR to a writable directory that has room, and try again.")
+	return fault.Do("Set TMPDIR to a writable directory that has room, and try again.")
 }

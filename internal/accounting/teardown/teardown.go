@@ -17,8 +17,6 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
@@ -106,17 +104,17 @@ func (r *Report) Undelivered() string {
 
 // refusal returns the fault for a teardown that would abandon events.
 func (r *Report) refusal() error {
-	f := message.Config(fault.CodeDecisionNeeded, nil, r.Undelivered(), advice.Detail("Nothing was removed."))
+	f := fault.New(fault.CodeDecisionNeeded, fault.ExitConfig, nil, r.Undelivered(), fault.Detail("Nothing was removed."))
 	if r.Pending > 0 {
-		message.Add(f, advice.Run("Stop the writers, and run the connector until this command passes:", "outboxd verify --wait --allow-repeats"))
+		f.Add(fault.Run("Stop the writers, and run the connector until this command passes:", "outboxd verify --wait --allow-repeats"))
 	}
 	if r.Parked > 0 {
-		message.Add(f, advice.Run("Start the connector, and release or drop the entries that this command then shows:", "outboxd parked list"))
+		f.Add(fault.Run("Start the connector, and release or drop the entries that this command then shows:", "outboxd parked list"))
 	}
 	if r.WhyUnknown != "" || r.Rejected != "" {
-		message.Add(f, advice.Run("To see what the connector needs to continue, run:", "outboxd check"))
+		f.Add(fault.Run("To see what the connector needs to continue, run:", "outboxd check"))
 	}
-	message.Add(f, advice.Do("Or pass --abandon, and those events will never be published."))
+	f.Add(fault.Do("Or pass --abandon, and those events will never be published."))
 	return f
 }
 
@@ -331,8 +329,8 @@ func (t *teardown) step(ctx context.Context, what string, do func(context.Contex
 	if fault.As(err) != nil { // it has its own fix
 		return err
 	}
-	return message.Failure(fault.CodeUnfinished, err, "the teardown stopped while "+what,
-		advice.Run("To remove the rest, run:", "outboxd teardown"))
+	return fault.New(fault.CodeUnfinished, fault.ExitFailure, err, "the teardown stopped while "+what,
+		fault.Run("To remove the rest, run:", "outboxd teardown"))
 }
 
 // teardownPrefix begins the position of an unfinished teardown. The source's last position follows it, and ties a

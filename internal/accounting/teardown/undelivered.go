@@ -9,7 +9,6 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
@@ -56,7 +55,7 @@ func (t *teardown) suspectCheckpointElsewhere(ctx context.Context) (reason strin
 	// Search the other stores. If the search itself fails, go on: a connector with a checkpoint file can be removed
 	// while the brokers are down.
 	if err := t.CheckMoved(ctx); fault.Is(err, fault.CodeStartChoice) { // another store has it
-		return message.Parts(fault.As(err)).Headline, true
+		return fault.As(err).Found, true
 	}
 
 	// An error here means that the connector has used another cluster, or that this could not be ruled out.
@@ -72,7 +71,7 @@ func (t *teardown) handleScanError(ctx context.Context, r *Report, err error) er
 		if command.IsForeign(failure) { // this may be the wrong server, so not even --abandon may remove anything
 			return err
 		}
-		r.WhyUnknown = cmp.Or(r.WhyUnknown, message.Parts(failure).Headline)
+		r.WhyUnknown = cmp.Or(r.WhyUnknown, failure.Found)
 		return nil
 	}
 

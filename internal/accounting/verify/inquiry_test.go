@@ -106,7 +106,7 @@ func TestUnusableTemporaryDirectoryIsExplained(t *testing.T) {
 	usable := t.TempDir()
 	t.Setenv("TMPDIR", filepath.Join(usable, "absent"))
 	_, err := Run(t.Context(), w.Config, connectorOf(w), Options{})
-	if f := fault.As(spill.Explain(err, "")); f == nil || !strings.Contains(f.Fix, "TMPDIR") {
+	if f := fault.As(spill.Explain(err, "")); f == nil || !strings.Contains(f.Fix.String(), "TMPDIR") {
 		t.Fatalf("got %v, want a fault whose fix names TMPDIR", err)
 	}
 	t.Setenv("TMPDIR", usable)

@@ -11,7 +11,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
@@ -138,7 +139,7 @@ func (s *statuses) prove(ctx context.Context) error {
 	}
 
 	s.resumability = s.resumabilityAfter(err)
-	s.mayBeReplaced = message.LeavesOutCopy(message.Cause(err).Commands()...)
+	s.mayBeReplaced = cmdline.LeavesOutCopy(display.Cause(err).Commands()...)
 	if s.resumability.state == resumeUnknown {
 		// A successful proof would have given the connector s.wait to deliver the rows. Allow the rest of that time:
 		// the connector may be about to start, or another program may be publishing this outbox.

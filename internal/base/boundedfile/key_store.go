@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"regexp"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 )
 
@@ -35,10 +35,10 @@ func rejectKeyStore(path string, data []byte) error {
 
 // PEMFix returns the commands that convert a key store, if err is ReadPEM's error for one, and otherwise usual.
 // They write to the current directory, because a mounted secret is read-only.
-func PEMFix(err error, usual string) advice.Advice {
+func PEMFix(err error, usual string) fault.Advice {
 	e, ok := errors.AsType[keyStoreError](err)
 	if !ok {
-		return advice.Do("%s", usual)
+		return fault.Do("%s", usual)
 	}
 	output := func(extension string) string { return cmdline.ShellWord(filepath.Base(e.path) + extension) }
 	store := cmdline.ShellWord(e.path)
@@ -51,9 +51,9 @@ func PEMFix(err error, usual string) advice.Advice {
 	commands = append(commands,
 		"openssl pkcs12 -nokeys -clcerts -in "+store+" -out "+output(".crt"),
 		"openssl pkcs12 -nokeys -cacerts -in "+store+" >>"+output(".crt"))
-	return advice.Join(
-		advice.Run("Export its certificates, and name the .crt file in its place:", commands...),
-		advice.Run("If it has the client's key, export that too, and name the result as the key file:",
+	return fault.Join(
+		fault.Run("Export its certificates, and name the .crt file in its place:", commands...),
+		fault.Run("If it has the client's key, export that too, and name the result as the key file:",
 			"openssl pkcs12 -nocerts -nodes -in "+store+" -out "+output(".key")),
-		advice.Do("If OpenSSL calls the store's algorithm unsupported, add -legacy."))
+		fault.Do("If OpenSSL calls the store's algorithm unsupported, add -legacy."))
 }

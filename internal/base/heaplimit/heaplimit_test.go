@@ -22,7 +22,7 @@ func TestCheckRejectsRowsAboveTheMemoryLimit(t *testing.T) {
 	}
 	debug.SetMemoryLimit(80 << 20)
 	err := fault.As(Check(100 << 20))
-	if err == nil || err.Exit != fault.ExitConfig || !strings.Contains(err.Found, "needs 100 MiB") || !strings.Contains(err.Found, "needs 156 MiB") {
+	if err == nil || err.Exit != fault.ExitConfig || !strings.Contains(err.Summary(), "needs 100 MiB") || !strings.Contains(err.Summary(), "needs 156 MiB") {
 		t.Errorf("100 of 80 MiB: %v", err)
 	}
 }

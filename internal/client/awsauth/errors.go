@@ -14,13 +14,11 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
-var fixMissing = advice.Join(
-	advice.Do("Give outboxd an IAM role (EKS Pod Identity or IRSA, an ECS task role, an EC2 instance profile), or set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, in the environment (not in --env-file)."),
-	advice.Do("In a container on EC2, the metadata hop limit must be at least 2."))
+var fixMissing = fault.Join(
+	fault.Do("Give outboxd an IAM role (EKS Pod Identity or IRSA, an ECS task role, an EC2 instance profile), or set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, in the environment (not in --env-file)."),
+	fault.Do("In a container on EC2, the metadata hop limit must be at least 2."))
 
 // explain converts an error from the SDK's credential chain to a *fault.Error if an operator must act, and otherwise
 // to a plain error, which callers retry. The result does not quote a successful response or a program's output,
@@ -56,13 +54,13 @@ func explain(err error) error {
 	case temporary:
 		// Retried, whichever service failed.
 	case service == imds.ServiceID: // the SDK tries EC2's metadata service last, when nothing else is configured
-		return message.Config(fault.CodeConfig, err, "no AWS credentials were found", fixMissing)
+		return fault.New(fault.CodeConfig, fault.ExitConfig, err, "no AWS credentials were found", fixMissing)
 	case status >= 400:
-		return message.Config(fault.CodeAccessDenied, err, "AWS refused to issue credentials",
-			advice.Do("Check that the role exists and that its trust policy admits this identity."),
-			advice.Run("With an SSO profile, run:", "aws sso login"))
+		return fault.New(fault.CodeAccessDenied, fault.ExitConfig, err, "AWS refused to issue credentials",
+			fault.Do("Check that the role exists and that its trust policy admits this identity."),
+			fault.Run("With an SSO profile, run:", "aws sso login"))
 	case !sentRequest && !timedOut: // the cause is local, such as a file or a setting
-		return message.Config(fault.CodeConfig, err, "the AWS credentials cannot be read", fixMissing)
+		return fault.New(fault.CodeConfig, fault.ExitConfig, err, "the AWS credentials cannot be read", fixMissing)
 	}
 	return fmt.Errorf("get AWS credentials: %w", err)
 }

@@ -10,9 +10,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
@@ -48,9 +46,9 @@ const AnyTopic = "*"
 // `outboxd setup` does, so that an administrator is asked only once.
 //
 // An ACL on AnyTopic would cover the whole cluster, so the fix asks for the topics' names instead.
-func (c Cluster) GrantFix(operations, resource string, names ...string) advice.Advice {
+func (c Cluster) GrantFix(operations, resource string, names ...string) fault.Advice {
 	if resource == Topic && slices.Contains(names, AnyTopic) {
-		return advice.Run("Replace TOPICS by a list of the event topics, and grant the ACLs that this prints:",
+		return fault.Run("Replace TOPICS by a list of the event topics, and grant the ACLs that this prints:",
 			"outboxd setup --dry-run --topics TOPICS")
 	}
 	if resource == Topic {
@@ -59,11 +57,11 @@ func (c Cluster) GrantFix(operations, resource string, names ...string) advice.A
 	grants := c.grants(operations, resource, names)
 	switch {
 	case c.UsesIAM(), c.EventHubs():
-		return advice.Do("%s.", strings.Join(grants, ". "))
+		return fault.Do("%s.", strings.Join(grants, ". "))
 	case c.TLS != nil, c.SASL != nil:
-		return advice.Run("To allow it, add a Kafka administrator's --command-config and run:", strings.Join(grants, " && "))
+		return fault.Run("To allow it, add a Kafka administrator's --command-config and run:", strings.Join(grants, " && "))
 	}
-	return advice.Run("To allow it, run:", strings.Join(grants, " && "))
+	return fault.Run("To allow it, run:", strings.Join(grants, " && "))
 }
 
 // grants returns the commands or instructions that allow the operations on all of names.
@@ -108,7 +106,7 @@ func Covers(name, topic string) bool {
 
 // readFault returns the fault for a topic that may not be read.
 func (c Cluster) readFault(topic string, err error) error {
-	return message.Config(fault.CodeGrantMissing, err, fmt.Sprintf("the ACL to read topic %q is missing", topic),
+	return fault.New(fault.CodeGrantMissing, fault.ExitConfig, err, fmt.Sprintf("the ACL to read topic %q is missing", topic),
 		c.GrantFix("Read", Topic, topic))
 }
 

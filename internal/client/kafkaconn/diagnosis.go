@@ -15,8 +15,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
@@ -39,10 +37,10 @@ func (d *dialer) diagnose(ctx context.Context, address string, err error) error 
 			err, "broker %s requires TLS", address)
 	case len(mechanism.enabled) > 0:
 		enabled := strings.Join(mechanism.enabled, ", ")
-		return message.Config(fault.CodeAccessDenied, nil,
+		return fault.New(fault.CodeAccessDenied, fault.ExitConfig, nil,
 			fmt.Sprintf("broker %s does not support SASL mechanism %s", address, mechanism.requested),
-			advice.Detail("It offers %s.", enabled),
-			advice.Do("Set OUTBOXD_KAFKA_SASL_MECHANISM to one of: %s.", enabled))
+			fault.Detail("It offers %s.", enabled),
+			fault.Do("Set OUTBOXD_KAFKA_SASL_MECHANISM to one of: %s.", enabled))
 	case errors.Is(err, errSASLDisabled):
 		return fault.Config(fault.CodeConfig,
 			"Unset the OUTBOXD_KAFKA_SASL_* variables, or point OUTBOXD_KAFKA_BROKERS at a SASL listener.",
@@ -89,13 +87,13 @@ func (d *dialer) diagnoseHandshake(ctx context.Context, address string, err erro
 	var invalid x509.CertificateInvalidError
 	switch {
 	case errors.As(err, new(x509.UnknownAuthorityError)) && d.TLS.CAFile != "":
-		return message.Config(fault.CodeConfig, err,
+		return fault.New(fault.CodeConfig, fault.ExitConfig, err,
 			fmt.Sprintf("OUTBOXD_KAFKA_TLS_CA_FILE lacks the CA that signed the certificate of broker %s", address),
-			advice.Detail("File %q is for another cluster, or out of date.", d.TLS.CAFile), caFileFix)
+			fault.Detail("File %q is for another cluster, or out of date.", d.TLS.CAFile), caFileFix)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired && d.TLS.CAFile != "" && !presented(err, invalid.Cert):
-		return message.Config(fault.CodeConfig, err,
+		return fault.New(fault.CodeConfig, fault.ExitConfig, err,
 			"the CA's certificate in OUTBOXD_KAFKA_TLS_CA_FILE has expired or is not valid yet",
-			caFileFix, advice.Do("If it is current, correct this host's clock."))
+			caFileFix, fault.Do("If it is current, correct this host's clock."))
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return fault.Config(fault.CodeConfig,
 			"Set OUTBOXD_KAFKA_TLS_CA_FILE to the certificate of the CA that signed the brokers' certificates.",
@@ -119,7 +117,7 @@ func (d *dialer) diagnoseHandshake(ctx context.Context, address string, err erro
 	return fmt.Errorf("broker %s: %w", address, err)
 }
 
-var caFileFix = advice.Do("Add the current certificate of the brokers' CA to OUTBOXD_KAFKA_TLS_CA_FILE. A running instance rereads the file for each connection.")
+var caFileFix = fault.Do("Add the current certificate of the brokers' CA to OUTBOXD_KAFKA_TLS_CA_FILE. A running instance rereads the file for each connection.")
 
 // presented reports whether the broker sent cert in the handshake that failed with err.
 func presented(err error, cert *x509.Certificate) bool {
@@ -164,16 +162,16 @@ func (c Cluster) credentialsFault(address string, err error) error {
 		return fault.Config(fault.CodeAccessDenied, fix,
 			err, "broker %s rejected %s authentication", address, sasl.Mechanism)
 	}
-	password := advice.Do("Check the password in OUTBOXD_KAFKA_SASL_PASSWORD or its file.")
-	if sasl.Advice != nil && len(sasl.Advice.Steps) > 0 {
-		password = *sasl.Advice
+	password := fault.Do("Check the password in OUTBOXD_KAFKA_SASL_PASSWORD or its file.")
+	if len(sasl.PasswordFix.Fix) > 0 {
+		password = sasl.PasswordFix
 	}
-	fix := advice.Join(password,
-		advice.Do("Then check OUTBOXD_KAFKA_SASL_USERNAME, and that the user has %s credentials in Kafka.", sasl.Mechanism))
+	fix := fault.Join(password,
+		fault.Do("Then check OUTBOXD_KAFKA_SASL_USERNAME, and that the user has %s credentials in Kafka.", sasl.Mechanism))
 	if c.EventHubs() {
-		fix = advice.Do("Set OUTBOXD_KAFKA_SASL_USERNAME to the literal text '%s', and OUTBOXD_KAFKA_SASL_PASSWORD(_FILE) to the namespace's whole connection string.", eventHubsUser)
+		fix = fault.Do("Set OUTBOXD_KAFKA_SASL_USERNAME to the literal text '%s', and OUTBOXD_KAFKA_SASL_PASSWORD(_FILE) to the namespace's whole connection string.", eventHubsUser)
 	}
-	return message.Config(fault.CodeAccessDenied, err,
+	return fault.New(fault.CodeAccessDenied, fault.ExitConfig, err,
 		fmt.Sprintf("broker %s rejected %s authentication for user %q", address, sasl.Mechanism, sasl.Username), fix)
 }
 

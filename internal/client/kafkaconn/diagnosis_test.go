@@ -38,7 +38,7 @@ func TestTLSAlertOfTokenEndpointIsNotBlamedOnBroker(t *testing.T) {
 	sasl := connection.SASL{Mechanism: connection.OAuthBearer, Tokens: tokens, AllowPlaintext: true}
 	err = newDialer(t.Context(), clusterAt("broker", sasl)).diagnose(t.Context(), "broker:9092", err)
 	if f := fault.As(err); f != nil {
-		t.Errorf("got the fault %q, want a temporary error", f.Found)
+		t.Errorf("got the fault %q, want a temporary error", f.Summary())
 	}
 	if !strings.Contains(err.Error(), "request an access token") {
 		t.Errorf("%q does not name the token request", err)
@@ -112,8 +112,8 @@ func TestStaleCAFileIsNotBlamedOnBroker(t *testing.T) {
 			if f == nil {
 				t.Fatalf("got %v, want a fault", err)
 			}
-			expect.Contains(t, "found", f.Found, c.found)
-			expect.Contains(t, "fix", f.Fix, c.fix)
+			expect.Contains(t, "found", f.Summary(), c.found)
+			expect.Contains(t, "fix", f.Fix.String(), c.fix)
 			if c.fix == addCA {
 				expect.NoError(t, "connect after the fix", connectTrusting(ca))
 			}

@@ -17,7 +17,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
@@ -225,7 +224,7 @@ func tlsConfig(settings *connection.TLS, address string) (*tls.Config, error) {
 }
 
 func pemFault(variables string, err error) error {
-	return message.Config(fault.CodeConfig, err, "cannot load "+variables,
+	return fault.New(fault.CodeConfig, fault.ExitConfig, err, "cannot load "+variables,
 		boundedfile.PEMFix(err, "Point "+variables+" at readable PEM files. A key must not have a passphrase."))
 }
 

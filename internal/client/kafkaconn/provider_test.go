@@ -104,7 +104,7 @@ func TestMSKRejectionsAreClassified(t *testing.T) {
 		go rejectAuthentication(peer, c.reason)
 		_, err := authenticate(t.Context(), connection.Security{SASL: &sasl}, near, "broker:9098", time.Minute)
 		err = newDialer(t.Context(), clusterAt("broker", sasl)).diagnose(t.Context(), "broker:9098", err)
-		if f := fault.As(err); err == nil || !strings.Contains(err.Error(), c.reason) || (f == nil) != (c.fix == "") || f != nil && !strings.Contains(f.Fix, c.fix) {
+		if f := fault.As(err); err == nil || !strings.Contains(err.Error(), c.reason) || (f == nil) != (c.fix == "") || f != nil && !strings.Contains(f.Fix.String(), c.fix) {
 			t.Errorf("%s: %#v", c.reason, err)
 		}
 		if slices.Equal(tokens.refused, []string{"token"}) != c.refused {

@@ -11,7 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/sink"
 )
@@ -162,7 +161,7 @@ func (c *Cache) decide(ctx context.Context, sel selector) error {
 	if loaded.problem == nil || loaded.problemFinal {
 		return nil
 	}
-	fix := fmt.Sprintf("%s Otherwise its events are rejected after %s (OUTBOXD_REJECT_AFTER).", loaded.problem.Fix, c.options.RejectAfter)
+	fix := fmt.Sprintf("%s Otherwise its events are rejected after %s (OUTBOXD_REJECT_AFTER).", loaded.problem.FullAdvice().String(), c.options.RejectAfter)
 	return unavailable(fix, nil, "%s", loaded.problem.Detail)
 }
 
@@ -185,7 +184,7 @@ func (c *Cache) refresh(ctx context.Context, refreshAt *time.Time, reload func(c
 	}
 
 	c.options.Log.Warn("cannot check for a newer schema; using the cached one",
-		zap.String("found", failure.Found), zap.Stringer("fix", message.Fix(failure)))
+		zap.String("found", failure.Summary()), zap.Stringer("fix", failure.Fix.Advice()))
 	c.refreshAfter = time.Now().Add(refreshInterval)
 	// This subject waits longer than the others, in case only its requests fail.
 	*refreshAt = time.Now().Add(2 * refreshInterval)

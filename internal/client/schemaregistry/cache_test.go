@@ -83,7 +83,7 @@ func (r *rig) encode(x *Encoder, subject, payload string) string {
 			return refusal.Error()
 		}
 		if err := r.cache.Fetch(r.t.Context(), err); fault.Is(err, fault.CodeSchemaUnavailable) {
-			return "waits: " + fault.As(err).Found
+			return "waits: " + fault.As(err).Summary()
 		} else if err != nil {
 			r.t.Fatal(err)
 		}
@@ -175,7 +175,7 @@ func TestPinnedVersion(t *testing.T) {
 
 // Karapace gives the same answer for a subject that is missing and for one that the user may not read.
 func TestFixForAMissingSubjectNamesThePermission(t *testing.T) {
-	fix := selector{subject: "s"}.problem(nil, errNotFound).Fix
+	fix := selector{subject: "s"}.problem(nil, errNotFound).Advice.Fix.String()
 	if !strings.Contains(fix, "Register the schema") || !strings.Contains(fix, "read access") {
 		t.Errorf("the fix lacks a remedy: %s", fix)
 	}

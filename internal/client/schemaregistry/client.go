@@ -18,7 +18,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry/codec"
 )
 
@@ -232,7 +231,7 @@ func (c *Client) open() (*sr.Client, error) {
 	if err != nil {
 		const fix = "Point OUTBOXD_SCHEMA_REGISTRY_TLS_CA_FILE, _CERT_FILE and _KEY_FILE at readable PEM files. " +
 			"A key must not have a passphrase."
-		return nil, message.Failure(fault.CodeSchemaUnavailable, err, "cannot load the TLS files for the Schema Registry",
+		return nil, fault.New(fault.CodeSchemaUnavailable, fault.ExitFailure, err, "cannot load the TLS files for the Schema Registry",
 			boundedfile.PEMFix(err, fix))
 	}
 

@@ -26,7 +26,7 @@ func requireFault(t *testing.T, err error, texts ...string) {
 	if !fault.Is(err, fault.CodeSchemaUnavailable) {
 		t.Fatalf("got %v, want schema_unavailable", err)
 	}
-	all := err.Error() + " " + fault.As(err).Fix
+	all := err.Error() + " " + fault.As(err).Fix.String()
 	for _, text := range texts {
 		if !strings.Contains(all, text) {
 			t.Errorf("no %q in: %s", text, all)

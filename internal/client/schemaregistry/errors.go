@@ -103,13 +103,7 @@ func isRequestFailure(err error) bool {
 
 // unavailable returns the fault for a schema that cannot be had at present. Unlike most faults, it is retried.
 func unavailable(fix string, cause error, found string, args ...any) *fault.Error {
-	return &fault.Error{
-		Code:  fault.CodeSchemaUnavailable,
-		Exit:  fault.ExitFailure,
-		Found: fmt.Sprintf(found, args...),
-		Fix:   fix,
-		Err:   cause,
-	}
+	return fault.New(fault.CodeSchemaUnavailable, fault.ExitFailure, cause, fmt.Sprintf(found, args...), fault.Text(fix))
 }
 
 // lookupFailed is requestFailed, except that it returns errNotFound if the item does not exist. Only the registry's own

@@ -14,7 +14,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
@@ -171,7 +171,7 @@ const ReasonReusedID = "reused_id"
 
 // Standstill describes a log that has stopped growing although the application may be writing, as on a stopped replica.
 type Standstill struct {
-	advice.Advice
+	fault.Advice
 	Since time.Time // when it was noticed
 	// Partial means that the log still gets some commits, which may be all that matter. It can then last for good.
 	Partial bool

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/source"
 )
@@ -82,12 +82,12 @@ func (c *OrderConflict) Error() string {
 }
 
 // Fix says how to choose an order. command is the command line that failed.
-func (c *OrderConflict) Fix(command string) advice.Advice {
+func (c *OrderConflict) Fix(command string) fault.Advice {
 	with := func(order string) string {
 		return "OUTBOXD_SNAPSHOT_ORDER_BY=" + cmdline.ShellWord(order) + " " + command
 	}
-	return advice.Join(
-		advice.Risk("Nothing is lost."),
-		advice.Run("If the application takes its ids from pools, run:", with(c.Time)),
-		advice.Run("If it draws each id when it inserts the row, run:", with(c.ID)))
+	return fault.Join(
+		fault.Risk("Nothing is lost."),
+		fault.Run("If the application takes its ids from pools, run:", with(c.Time)),
+		fault.Run("If it draws each id when it inserts the row, run:", with(c.ID)))
 }

@@ -21,8 +21,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // rotationTime is the time after a password changes in the file during which it most likely changes on the server too.
@@ -40,7 +38,7 @@ type Account struct {
 	// Read returns the configured credentials, whether or not a server accepts them.
 	Read Reader
 	// PasswordFix says where the password comes from, in place of CheckPassword. It may be empty.
-	PasswordFix advice.Advice
+	PasswordFix fault.Advice
 
 	servers *Servers
 
@@ -186,16 +184,16 @@ func (a *Account) try(s *server, at Attempt, c Credentials) error {
 }
 
 // CheckPassword is the first step of the fix for a refused password. An Account replaces it if it knows more.
-var CheckPassword = advice.Do("Check the user and password in OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD.")
+var CheckPassword = fault.Do("Check the user and password in OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD.")
 
 // namePassword puts PasswordFix in the fault of a refused password.
 func (a *Account) namePassword(err error) error {
 	f := fault.As(err)
-	if f == nil || len(a.PasswordFix.Steps) == 0 {
+	if f == nil || len(a.PasswordFix.Fix) == 0 {
 		return err
 	}
-	if steps := message.Fix(f).Steps; len(steps) > 0 && steps[0].Text == CheckPassword.Steps[0].Text {
-		message.SetFix(f, a.PasswordFix, advice.Advice{Steps: steps[1:]})
+	if steps := f.Fix; len(steps) > 0 && steps[0].Text == CheckPassword.Fix[0].Text {
+		f.SetFix(a.PasswordFix, fault.Advice{Fix: steps[1:]})
 	}
 	return err
 }
@@ -271,7 +269,7 @@ func (a *Account) recordDenial(at Attempt, c Credentials, err error) {
 
 func errorFields(err error) []zap.Field {
 	if f := fault.As(err); f != nil {
-		return []zap.Field{zap.Error(err), zap.String("code", f.Code), zap.Stringer("fix", message.Fix(f))}
+		return []zap.Field{zap.Error(err), zap.String("code", f.Code), zap.Stringer("fix", f.Fix.Advice())}
 	}
 	return []zap.Field{zap.Error(err)}
 }

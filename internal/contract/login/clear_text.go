@@ -4,8 +4,6 @@ import (
 	"net"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // RDSBundle is the address of the CA certificates of RDS and Aurora.
@@ -30,8 +28,8 @@ func ClearTextRefusal(iam bool, verified, unverified string) error {
 	if iam {
 		secret, file = "IAM token", "is a copy of "+RDSBundle
 	}
-	return message.Config(fault.CodeConfig, nil, "the database asks for the "+secret+" in clear text, but the source URL does not verify the server",
-		advice.Risk("The %s was not sent. Whoever can intercept the connection could have read it.", secret),
-		advice.Do("Add %s to OUTBOXD_SOURCE_URL, where FILE %s.", verified, file),
-		advice.Do("If you trust the network, add %s instead.", unverified))
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil, "the database asks for the "+secret+" in clear text, but the source URL does not verify the server",
+		fault.Risk("The %s was not sent. Whoever can intercept the connection could have read it.", secret),
+		fault.Do("Add %s to OUTBOXD_SOURCE_URL, where FILE %s.", verified, file),
+		fault.Do("If you trust the network, add %s instead.", unverified))
 }

@@ -4,7 +4,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // AboutURL adapts the error of a connection that used OUTBOXD_SETUP_URL or OUTBOXD_MAINTENANCE_URL. Connection errors
@@ -24,6 +23,6 @@ func AboutURL(purpose string, err error) error {
 		"OUTBOXD_SOURCE_PASSWORD", variable,
 		"source URL", purpose+" URL")
 	rewritten := *f
-	message.Set(&rewritten, message.Parts(f).Map(names.Replace))
+	rewritten.Advice = f.Advice.Map(names.Replace)
 	return &rewritten
 }

@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 const (
@@ -112,17 +110,17 @@ func (s *server) standingRefusal(c Credentials, factor, policyUser string) error
 
 // recordRefusal remembers that the server has refused c with err, and returns the error to report while that stands.
 // fix is Account.PasswordFix.
-func (s *server) recordRefusal(c Credentials, factor string, err error, fix advice.Advice) error {
+func (s *server) recordRefusal(c Credentials, factor string, err error, fix fault.Advice) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if f := fault.As(err); f != nil && s.locking[c.User] {
-		if len(fix.Steps) == 0 {
-			fix = advice.Do("Put the right password in its file.")
+		if len(fix.Fix) == 0 {
+			fix = fault.Do("Put the right password in its file.")
 		}
-		err = message.Config(f.Code, f.Err, message.Parts(f).Headline,
-			advice.Detail("The password is not tried again because the server would lock the account."),
+		err = fault.New(f.Code, fault.ExitConfig, f.Err, f.Found,
+			fault.Detail("The password is not tried again because the server would lock the account."),
 			fix,
-			advice.Do("If it is not in a file, or you correct the account on the server instead, restart outboxd."))
+			fault.Do("If it is not in a file, or you correct the account on the server instead, restart outboxd."))
 	}
 	s.refusals[c] = refusal{factor: factor, at: time.Now(), err: err}
 	return err

@@ -10,9 +10,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 )
 
@@ -56,24 +54,24 @@ func SuggestTable(err error, columns []Column, defaultSchema string, configured 
 		names = append(names, fmt.Sprintf("and %d more", more))
 	}
 
-	suggestion := advice.Do("The columns of an outbox were found in %s. To publish such a table, name it in OUTBOXD_TABLES.", strings.Join(names, ", "))
+	suggestion := fault.Do("The columns of an outbox were found in %s. To publish such a table, name it in OUTBOXD_TABLES.", strings.Join(names, ", "))
 	if len(names) == 1 && configured == 1 {
-		suggestion = advice.Do("Table %s has the columns of an outbox. If that is the one, set %s.", names[0], cmdline.Setting("OUTBOXD_TABLES", names[0]))
+		suggestion = fault.Do("Table %s has the columns of an outbox. If that is the one, set %s.", names[0], cmdline.Setting("OUTBOXD_TABLES", names[0]))
 	}
 	f := *fault.As(err)
-	message.Set(&f, advice.Join(suggestion, message.Parts(&f)))
+	f.Advice = fault.Join(suggestion, f.Advice)
 	return suggestionError{&f, suggestion}
 }
 
 type suggestionError struct {
 	error
-	suggestion advice.Advice
+	suggestion fault.Advice
 }
 
 func (e suggestionError) Unwrap() error { return e.error }
 
 // Suggestion returns what SuggestTable has added to err.
-func Suggestion(err error) (_ advice.Advice, ok bool) {
+func Suggestion(err error) (_ fault.Advice, ok bool) {
 	e, ok := errors.AsType[suggestionError](err)
 	return e.suggestion, ok
 }

@@ -38,7 +38,7 @@ func TestSuggestTable(t *testing.T) {
 			suggestion, ok := Suggestion(err)
 			expect.Equal(t, "has a suggestion", ok, c.want != "")
 			expect.Contains(t, "suggestion", suggestion.String(), c.want)
-			expect.Equal(t, "fix", fault.As(err).Fix, strings.TrimSpace(suggestion.String()+" Create it."))
+			expect.Equal(t, "fix", fault.As(err).Fix.String(), strings.TrimSpace(suggestion.String()+" Create it."))
 		})
 	}
 }

@@ -13,8 +13,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 )
@@ -55,22 +53,22 @@ const (
 // with tables of its own. If such a copy ran, it would move the checkpoint past the original's unread events.
 func Replaced(connector string, removed []string) *fault.Error {
 	tables := tenant.Some(removed) // an abbreviated list, for the message
-	return message.Position(fault.CodeForeign, nil,
+	return fault.New(fault.CodeForeign, fault.ExitPosition, nil,
 		fmt.Sprintf("the checkpoint of connector %q belongs to %s, but OUTBOXD_SOURCE_URL and OUTBOXD_TABLES select other tables", connector, tables),
-		advice.Detail("Nothing was changed."),
-		advice.Do("For a second connector, set another OUTBOXD_NAME."),
-		advice.Do("To replace this connector's tables, it must first run with both the old and the new ones, or it would skip the old ones' unread events."),
-		advice.Do("Add %s to OUTBOXD_TABLES, and start it.", tables),
-		advice.Do("Once the application writes only to the new ones and `outboxd verify --wait --allow-repeats` passes, remove the old ones from OUTBOXD_TABLES, and restart it."))
+		fault.Detail("Nothing was changed."),
+		fault.Do("For a second connector, set another OUTBOXD_NAME."),
+		fault.Do("To replace this connector's tables, it must first run with both the old and the new ones, or it would skip the old ones' unread events."),
+		fault.Do("Add %s to OUTBOXD_TABLES, and start it.", tables),
+		fault.Do("Once the application writes only to the new ones and `outboxd verify --wait --allow-repeats` passes, remove the old ones from OUTBOXD_TABLES, and restart it."))
 }
 
 // SlotTaken returns the fault for a first start on the Postgres slot of another connector.
 func SlotTaken(slot, owner string) error {
-	return message.Config(fault.CodeNameTaken, nil,
+	return fault.New(fault.CodeNameTaken, fault.ExitConfig, nil,
 		fmt.Sprintf("slot %q belongs to connector %q, which would miss the events that this one reads", slot, owner),
-		advice.Detail("Nothing was changed."),
-		advice.Do("To continue as that connector, set OUTBOXD_NAME=%s.", owner),
-		advice.Do("For a second connector, set another OUTBOXD_POSTGRES_SLOT and OUTBOXD_POSTGRES_PUBLICATION."))
+		fault.Detail("Nothing was changed."),
+		fault.Do("To continue as that connector, set OUTBOXD_NAME=%s.", owner),
+		fault.Do("For a second connector, set another OUTBOXD_POSTGRES_SLOT and OUTBOXD_POSTGRES_PUBLICATION."))
 }
 
 // TemporaryName returns the name under which `outboxd dev` takes its lease and labels its sessions. No connector can
@@ -83,8 +81,8 @@ const ConnectorInterval = 2 * time.Second
 // Published returns the fault with which `outboxd dev` refuses a table that a connector already publishes. evidence
 // says how that connector was noticed, such as `"shop" is running`.
 func Published(evidence string) error {
-	return message.Config(fault.CodeNameTaken, nil,
+	return fault.New(fault.CodeNameTaken, fault.ExitConfig, nil,
 		"a connector already publishes this outbox, and outboxd dev would repeat its events: "+evidence,
-		advice.Do("Point OUTBOXD_SOURCE_URL at a development database."),
-		advice.Do("If that connector was only a trial of outboxd, stop it, and use `outboxd teardown` to remove it."))
+		fault.Do("Point OUTBOXD_SOURCE_URL at a development database."),
+		fault.Do("If that connector was only a trial of outboxd, stop it, and use `outboxd teardown` to remove it."))
 }

@@ -21,7 +21,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 )
 
@@ -80,7 +80,7 @@ type Key struct {
 	MayHideUpdates bool
 
 	// Fix tells the operator how to get a Proven order for the table's future rows.
-	Fix advice.Advice
+	Fix fault.Advice
 }
 
 // IsByCommit reports whether the row with that rank is sorted by its commit time.

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -79,8 +79,8 @@ func Dated(mode source.Start) source.Start {
 
 // Ask returns the step that has an operator choose what becomes of the existing rows. lead begins its sentence, as in
 // "Otherwise set".
-func Ask(lead string) advice.Advice {
-	return advice.Do("%s OUTBOXD_START=%s to publish the existing rows first, or OUTBOXD_START=%s to skip them. The choice ends with that day, so it can stay set.",
+func Ask(lead string) fault.Advice {
+	return fault.Do("%s OUTBOXD_START=%s to publish the existing rows first, or OUTBOXD_START=%s to skip them. The choice ends with that day, so it can stay set.",
 		lead, Dated(source.StartSnapshot), Dated(source.StartNow))
 }
 

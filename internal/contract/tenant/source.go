@@ -4,14 +4,14 @@ import (
 	"context"
 	"errors"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 )
 
 // Problem says why rows of a tenant are not published. Found describes the cause, and Fix what the operator can do.
 type Problem struct {
 	Table, Found string
-	Fix          advice.Advice
+	Fix          fault.Advice
 }
 
 // Equal reports whether two problems say the same.

@@ -23,9 +23,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -138,10 +136,10 @@ func (p *Parker) Open(ctx context.Context, event checkpoint.Refused, m *sink.Mes
 // cannotParkAhead returns the fault for a rejected event that a recovery publishes ahead of the parked ones. e is the
 // entry that it would open.
 func cannotParkAhead(e *Entry, refusal *sink.Refusal) error {
-	return message.Refused(refusal, fmt.Sprintf("cannot park event %q in %s", e.Event, e.Table),
-		advice.Detail("Later events are parked already, and may be released before it."), e.fix,
-		advice.Run("Then run the recovery again:", "outboxd recover"),
-		advice.Run("To continue without this event, and without any other that is rejected, run:", "OUTBOXD_ON_REJECT=skip outboxd recover"))
+	return fault.New(fault.CodeEventRefused, fault.ExitRefused, refusal, fmt.Sprintf("cannot park event %q in %s", e.Event, e.Table),
+		fault.Detail("Later events are parked already, and may be released before it."), e.fix,
+		fault.Run("Then run the recovery again:", "outboxd recover"),
+		fault.Run("To continue without this event, and without any other that is rejected, run:", "OUTBOXD_ON_REJECT=skip outboxd recover"))
 }
 
 // checkLimits returns a fault if the checkpoint has no room for the new entry e.
@@ -149,16 +147,16 @@ func (p *Parker) checkLimits(e *Entry, refusal *sink.Refusal) error {
 	cannotPark := fmt.Sprintf("cannot park event %q in %s", e.Event, e.Table)
 	if n := len(e.ID); n > checkpoint.MaxParkedIDBytes { // every later save would fail
 		id := cmdline.ShellQuote(cmdline.EventID(e.Event))
-		return message.Refused(refusal, cannotPark,
-			advice.Detail("Its topic and key take %d bytes; the checkpoint allows %d.", n, checkpoint.MaxParkedIDBytes),
-			advice.Run("Skip the event:", "outboxd skip --id "+id+" --reason TEXT"),
-			advice.Do("If its topic is being released, add --skip %s --reason TEXT to that `outboxd parked release`.", id))
+		return fault.New(fault.CodeEventRefused, fault.ExitRefused, refusal, cannotPark,
+			fault.Detail("Its topic and key take %d bytes; the checkpoint allows %d.", n, checkpoint.MaxParkedIDBytes),
+			fault.Run("Skip the event:", "outboxd skip --id "+id+" --reason TEXT"),
+			fault.Do("If its topic is being released, add --skip %s --reason TEXT to that `outboxd parked release`.", id))
 	}
 	if n := len(p.registry.byID); n >= p.cfg.MaxEntries {
-		return message.Refused(refusal, cannotPark,
-			advice.Detail("OUTBOXD_PARK_MAX is reached with %d parked aggregates.", n),
-			advice.Do("Raise OUTBOXD_PARK_MAX and restart, then release or drop the entries shown by `outboxd parked list`."),
-			advice.Do("A held instance accepts a release or a drop without a restart."))
+		return fault.New(fault.CodeEventRefused, fault.ExitRefused, refusal, cannotPark,
+			fault.Detail("OUTBOXD_PARK_MAX is reached with %d parked aggregates.", n),
+			fault.Do("Raise OUTBOXD_PARK_MAX and restart, then release or drop the entries shown by `outboxd parked list`."),
+			fault.Do("A held instance accepts a release or a drop without a restart."))
 	}
 	return nil
 }
@@ -180,22 +178,22 @@ func (p *Parker) logOpened(e *Entry) {
 
 // Fix returns the steps that get an entry's events published. The last is the entry's release, unless that is automatic.
 // It may be called from any goroutine.
-func (p *Parker) Fix(e *checkpoint.Parked) advice.Advice {
+func (p *Parker) Fix(e *checkpoint.Parked) fault.Advice {
 	fix := p.registry.fixOf(e.ID)
-	if len(fix.Steps) == 0 && e.Reason == sink.ReasonUnknownTopic {
-		fix = advice.Join(message.DeletedTopicFix, advice.Run("To create it, run:", "outboxd setup --topics "+cmdline.ShellWord(e.Topic)))
+	if len(fix.Fix) == 0 && e.Reason == sink.ReasonUnknownTopic {
+		fix = fault.Join(cmdline.DeletedTopicFix, fault.Run("To create it, run:", "outboxd setup --topics "+cmdline.ShellWord(e.Topic)))
 	}
 	release := ReleaseCommand(e.ID)
 	switch {
 	case p.awaitsTopic(e) && p.cfg.Policy == Skip:
-		return advice.Join(fix, advice.Do("If the topic is created within OUTBOXD_REJECT_AFTER, the events are released automatically."))
+		return fault.Join(fix, fault.Do("If the topic is created within OUTBOXD_REJECT_AFTER, the events are released automatically."))
 	case p.awaitsTopic(e):
-		return advice.Join(fix, advice.Do("Once the topic exists, the events are released automatically."))
-	case len(fix.Steps) == 0: // the event was parked before this instance loaded the checkpoint
-		return advice.Join(advice.Run("Fix the cause. This command says how:", "outboxd help "+cmdline.ShellWord(e.Reason)),
-			advice.Run("Then release the events. If one is still rejected, that prints the exact fix:", release))
+		return fault.Join(fix, fault.Do("Once the topic exists, the events are released automatically."))
+	case len(fix.Fix) == 0: // the event was parked before this instance loaded the checkpoint
+		return fault.Join(fault.Run("Fix the cause. This command says how:", "outboxd help "+cmdline.ShellWord(e.Reason)),
+			fault.Run("Then release the events. If one is still rejected, that prints the exact fix:", release))
 	}
-	return advice.Join(fix, advice.Run("Then run:", release))
+	return fault.Join(fix, fault.Run("Then run:", release))
 }
 
 // ReleaseCommand returns the command line that releases an entry.
@@ -312,11 +310,11 @@ func RequireLog(entries []checkpoint.Parked, hasLog bool) error {
 	if len(entries) == 0 || hasLog {
 		return nil
 	}
-	return message.Config(fault.CodeConfig, nil,
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 		fmt.Sprintf("%d entries are parked, but this sink has no dead-letter topic", len(entries)),
-		advice.Detail("Later events would overtake them."),
-		advice.Do("Set OUTBOXD_SINK=kafka again, and release or drop the entries."),
-		advice.Run("To see them, run:", "outboxd parked list"))
+		fault.Detail("Later events would overtake them."),
+		fault.Do("Set OUTBOXD_SINK=kafka again, and release or drop the entries."),
+		fault.Run("To see them, run:", "outboxd parked list"))
 }
 
 func dropCommand(id string) string {
@@ -324,8 +322,8 @@ func dropCommand(id string) string {
 }
 
 func notParked(id string) error {
-	return message.Config(fault.CodeConfig, nil, fmt.Sprintf("nothing is parked as %.300q", id),
-		advice.Run("To see the entries, run:", "outboxd parked list"))
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil, fmt.Sprintf("nothing is parked as %.300q", id),
+		fault.Run("To see the entries, run:", "outboxd parked list"))
 }
 
 func asRefusal(err error) *sink.Refusal {
@@ -333,4 +331,4 @@ func asRefusal(err error) *sink.Refusal {
 	return refusal
 }
 
-func fixOf(refusal *sink.Refusal) advice.Advice { return advice.Of(refusal.Advice, refusal.Fix) }
+func fixOf(refusal *sink.Refusal) fault.Advice { return refusal.FullAdvice() }

@@ -8,8 +8,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -20,8 +19,8 @@ import (
 //	keyless    neither        blocks nothing, because an event without a key has no order
 type Entry struct {
 	checkpoint.Parked
-	durable bool          // its first letter is acknowledged; until then it stays out of checkpoints
-	fix     advice.Advice // of its latest rejection; the checkpoint does not store it
+	durable bool         // its first letter is acknowledged; until then it stays out of checkpoints
+	fix     fault.Advice // of its latest rejection; the checkpoint does not store it
 }
 
 // WaitsFor returns the id of the rejected event that a new member of e waits for. It returns "" if the new member is
@@ -40,7 +39,7 @@ func (e *Entry) LetterError(err error) error {
 	if refusal == nil {
 		return err
 	}
-	return message.Refused(err,
+	return fault.New(fault.CodeEventRefused, fault.ExitRefused, err,
 		fmt.Sprintf("the dead-letter topic rejected a write for event %q in %s", e.Event, e.Table),
 		fixOf(refusal))
 }
@@ -157,13 +156,13 @@ func (r *Registry) aggregateEntry(m *sink.Message) *Entry {
 }
 
 // fixOf returns Entry.fix, which is empty if there is no such entry. It may be called from any goroutine.
-func (r *Registry) fixOf(id string) advice.Advice {
+func (r *Registry) fixOf(id string) fault.Advice {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if e := r.byID[id]; e != nil {
 		return e.fix
 	}
-	return advice.Advice{}
+	return fault.Advice{}
 }
 
 // update runs change, which modifies entries, under the lock.

@@ -13,9 +13,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink"
 )
@@ -125,11 +123,11 @@ func (r *release) releaseEntry(ctx context.Context) error {
 	}
 
 	if r.entry.Events > 0 { // the entry has counted more letters than the topic holds
-		return message.Config(fault.CodeConfig, nil,
+		return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 			fmt.Sprintf("%d dead letters of %q are missing from the dead-letter topic", r.entry.Events, r.id),
-			advice.Detail("The entry stays parked."),
-			advice.Do("Check OUTBOXD_DEAD_LETTER_TOPIC: if it changed, the events are still in the previous topic."),
-			advice.Run("Only if retention deleted them, unblock later events:", dropCommand(r.id)))
+			fault.Detail("The entry stays parked."),
+			fault.Do("Check OUTBOXD_DEAD_LETTER_TOPIC: if it changed, the events are still in the previous topic."),
+			fault.Run("Only if retention deleted them, unblock later events:", dropCommand(r.id)))
 	}
 	if err := r.parker.removeAndSave(ctx, r.publisher, r.entry); err != nil {
 		return err
@@ -146,9 +144,9 @@ func (r *release) checkSkipID(letters []Letter) error {
 	if cmdline.SameEvent(first, r.skipID) {
 		return nil
 	}
-	return message.Config(fault.CodeConfig, nil,
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 		fmt.Sprintf("the first parked event of %q is %q, not %.64q", r.id, cmdline.EventID(first), r.skipID),
-		advice.Run("To see its events, run:", "outboxd parked show "+cmdline.ShellQuote(r.id)))
+		fault.Run("To see its events, run:", "outboxd parked show "+cmdline.ShellQuote(r.id)))
 }
 
 // releaseLetters consumes the letters of one read.
@@ -412,25 +410,25 @@ func (r *release) stillParkedError() error {
 		more = fmt.Sprintf(" and %d more", n)
 	}
 	cause := r.stillParked[first]
-	return message.Refused(cause.Err,
+	return fault.New(fault.CodeEventRefused, fault.ExitRefused, cause.Err,
 		fmt.Sprintf("released %q except for aggregates with a rejected event, which stay parked as %q%s", r.id, first, more),
-		advice.Advice{Details: message.Parts(cause).Details}, message.Fix(cause))
+		fault.Advice{Details: cause.Advice.Details}, cause.Fix.Advice())
 }
 
 // stillRejected returns the fault for an event of e that was rejected again, with err.
 func stillRejected(e *Entry, event string, err error) *fault.Error {
 	refusal := asRefusal(err)
-	fix := advice.Do("Fix the cause, then release it again.")
-	if refusal != nil && refusal.Fix != "" {
-		fix = advice.Join(fixOf(refusal), advice.Do("Then release it again."))
+	fix := fault.Do("Fix the cause, then release it again.")
+	if refusal != nil && refusal.FullAdvice().String() != "" {
+		fix = fault.Join(fixOf(refusal), fault.Do("Then release it again."))
 	}
 	if refusal == nil || !refusal.TopicWide {
 		skip := ReleaseCommand(e.ID) + " --skip " + cmdline.ShellQuote(cmdline.EventID(event)) + " --reason TEXT"
-		fix = advice.Join(advice.Detail("A release sends the event as it was inserted, even if its row has been updated since."), fix,
-			advice.Do("To publish a repaired event instead, first insert it as a new row. Consumers get it after the events that are parked behind this one."),
-			advice.Run("Then, or if the event is not needed, skip it and release the rest:", skip))
+		fix = fault.Join(fault.Detail("A release sends the event as it was inserted, even if its row has been updated since."), fix,
+			fault.Do("To publish a repaired event instead, first insert it as a new row. Consumers get it after the events that are parked behind this one."),
+			fault.Run("Then, or if the event is not needed, skip it and release the rest:", skip))
 	}
-	return message.Refused(err, fmt.Sprintf("event %q is still rejected, so %q stays parked", cmdline.EventID(event), e.ID), fix)
+	return fault.New(fault.CodeEventRefused, fault.ExitRefused, err, fmt.Sprintf("event %q is still rejected, so %q stays parked", cmdline.EventID(event), e.ID), fix)
 }
 
 // replayBatch collects the letters of a Replay.

@@ -12,8 +12,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/sink"
 )
@@ -99,11 +97,11 @@ func (w *topicWatcher) applyPendingPolicies(ctx context.Context) {
 func (w *topicWatcher) check(ctx context.Context, entry checkpoint.Parked) {
 	exists, err := w.topics.Found(ctx, entry.Topic)
 	if refusal := asRefusal(err); refusal != nil {
-		cause := message.Refused(refusal, fmt.Sprintf("event %q in %s was rejected", entry.Event, entry.Table),
-			advice.Detail("%d events stay parked as %q.", entry.Events, entry.ID),
+		cause := fault.New(fault.CodeEventRefused, fault.ExitRefused, refusal, fmt.Sprintf("event %q in %s was rejected", entry.Event, entry.Table),
+			fault.Detail("%d events stay parked as %q.", entry.Events, entry.ID),
 			fixOf(refusal),
-			advice.Do("Once the topic exists, restart outboxd; the events are then released automatically."),
-			advice.Run("Or drop them while outboxd runs:", dropCommand(entry.ID)))
+			fault.Do("Once the topic exists, restart outboxd; the events are then released automatically."),
+			fault.Run("Or drop them while outboxd runs:", dropCommand(entry.ID)))
 		w.applyPolicy(ctx, entry, cause)
 	}
 	if exists { // if not, or if the brokers could not be asked, the next poll tries again
@@ -189,7 +187,7 @@ func (w *topicWatcher) recordRelease(entry checkpoint.Parked, n int, err error) 
 		return // an operator released it first
 	default:
 		logger.Warn("topic now exists, but some of its events could not be published and stay parked",
-			append(fields, zap.Stringer("fix", message.Fix(f)))...)
+			append(fields, zap.Stringer("fix", f.Fix.Advice()))...)
 	}
 	w.parker.autoReleases.put(autoRelease{
 		entry:        entry,

@@ -9,8 +9,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/debezium"
@@ -92,10 +90,10 @@ func (c *Cutover) createSlot(ctx context.Context, db wiring.Database, s capabili
 		return false, c.handover.Source.Judge(ctx, prepared)
 	}
 	if saved.Position != "" && saved.Position.Kind() != source.CutoverKind {
-		return false, message.Config(fault.CodeNameTaken, nil,
+		return false, fault.New(fault.CodeNameTaken, fault.ExitConfig, nil,
 			fmt.Sprintf("%q already has a checkpoint in %s", c.Parts.Name, c.Parts.Checkpoint),
-			advice.Do("If `outboxd setup --start now` saved it, stop the connector and continue with --apply."),
-			advice.Do("Otherwise check OUTBOXD_NAME and OUTBOXD_CHECKPOINT."))
+			fault.Do("If `outboxd setup --start now` saved it, stop the connector and continue with --apply."),
+			fault.Do("Otherwise check OUTBOXD_NAME and OUTBOXD_CHECKPOINT."))
 	}
 
 	if err := c.saveUnfinished(ctx, s, ""); err != nil {
@@ -155,9 +153,9 @@ func (c *Cutover) Plan(ctx context.Context, offset debezium.Offset, driverAdvanc
 	isOrdinary := saved.Position != "" && saved.Position.Unfinished() == nil
 	if isOrdinary && fault.Is(err, fault.CodeUnfinished) {
 		f := fault.As(err)
-		message.SetFix(f,
-			advice.Do("If outboxd has already taken over, only drop slot %q. Otherwise:", c.handover.Slot),
-			message.Fix(f))
+		f.SetFix(
+			fault.Do("If outboxd has already taken over, only drop slot %q. Otherwise:", c.handover.Slot),
+			f.Fix.Advice())
 	}
 	return lsn, overlaps, command.DatabaseError(err)
 }
@@ -181,18 +179,18 @@ func (c *Cutover) Apply(ctx context.Context, lsn string) (checkpoint.Checkpoint,
 // again at the end of the WAL, and skip the events up to there.
 func (c *Cutover) CheckRollback(ctx context.Context) error {
 	names := c.Parts.Postgres
-	return c.requireOldSlot(ctx, advice.Join(
-		advice.Do("Do not resume the connector as it is: it would skip events."),
-		advice.Do("Set plugin.name=pgoutput, slot.name=%s, publication.name=%s and publication.autocreate.mode=disabled in its configuration, then run this command with the changed file.",
+	return c.requireOldSlot(ctx, fault.Join(
+		fault.Do("Do not resume the connector as it is: it would skip events."),
+		fault.Do("Set plugin.name=pgoutput, slot.name=%s, publication.name=%s and publication.autocreate.mode=disabled in its configuration, then run this command with the changed file.",
 			names.Slot, names.Publication)))
 }
 
-var oldSlotFix = advice.Join(
-	advice.Do("If --apply has already dropped it, the cutover is complete: start `outboxd run`."),
-	advice.Do("Otherwise check slot.name and OUTBOXD_SOURCE_URL."))
+var oldSlotFix = fault.Join(
+	fault.Do("If --apply has already dropped it, the cutover is complete: start `outboxd run`."),
+	fault.Do("Otherwise check slot.name and OUTBOXD_SOURCE_URL."))
 
 // requireOldSlot fails with fix if the connector's slot does not exist.
-func (c *Cutover) requireOldSlot(ctx context.Context, fix advice.Advice) error {
+func (c *Cutover) requireOldSlot(ctx context.Context, fix fault.Advice) error {
 	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 	exists, err := c.handover.SlotExists(ctx)
@@ -200,7 +198,7 @@ func (c *Cutover) requireOldSlot(ctx context.Context, fix advice.Advice) error {
 		return command.DatabaseError(err)
 	}
 	if !exists {
-		return message.Config(fault.CodeConfig, nil,
+		return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 			fmt.Sprintf("the connector's slot %q does not exist in this database", c.handover.Slot), fix)
 	}
 	return nil

@@ -18,7 +18,6 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
@@ -31,15 +30,15 @@ func TestMeasuredKeyReplacesTheGuess(t *testing.T) {
 	c := configtest.Load(t, "OUTBOXD_TOPIC=t")
 	results := report{mappingResult(c, c, table)}
 	const found = `public.outbox: id "id", key "id", value "payload", topic t, headers id; not published: ref, partition_key`
-	expect.Equal(t, "status", results[0].Status, preflight.Warn)
+	expect.Equal(t, "status", results[0].Status, preflight.StatusWarn)
 	expect.Equal(t, "finding", results[0].Found, found)
-	expect.Contains(t, "fix", results[0].Fix[0], "OUTBOXD_COLUMN_AGGREGATE_ID=partition_key")
+	expect.Contains(t, "fix", results[0].FixLines()[0], "OUTBOXD_COLUMN_AGGREGATE_ID=partition_key")
 
 	settled := configtest.Load(t, "OUTBOXD_TOPIC=t", "OUTBOXD_COLUMN_AGGREGATE_ID=ref")
 	results.addPoller(c, []*source.Table{table}, poller.Report{Settled: map[string]*config.Config{"public.outbox": settled}})
 	expect.Equal(t, "results", len(results), 1)
 	expect.Equal(t, "finding after a comparison", results[0].Found, found)
-	expect.Equal(t, "fixes after a comparison", len(results[0].Fix), 0)
+	expect.Equal(t, "fixes after a comparison", len(results[0].FixLines()), 0)
 }
 
 // Later, a missing topic may have been deleted, and creating it would let new events overtake the lost ones.
@@ -56,7 +55,7 @@ func TestOnlyAKnownFirstStartIsToldToCreateEveryTopic(t *testing.T) {
 	} {
 		load := func() (checkpoint.Checkpoint, error) { return checkpoint.Checkpoint{Position: c.position}, c.err }
 		r := missingTopicResults(t.Context(), wiring.New(configtest.Load(t)), "outbox.event.order", load)[0]
-		expect.Equal(t, name, strings.Contains(finding.Fix(r).String(), "OUTBOXD_KAFKA_CREATE_TOPICS"), c.want)
+		expect.Equal(t, name, strings.Contains(r.Fix.String(), "OUTBOXD_KAFKA_CREATE_TOPICS"), c.want)
 	}
 }
 
@@ -121,7 +120,7 @@ func TestCheckReportsStoreContents(t *testing.T) {
 	expectResults(c, "OK checkpoint.writable", "FAIL checkpoint.place checkpoint_unreadable")
 	c.Checkpoint.Path = filepath.Join(t.TempDir(), "absent", "checkpoint")
 	expectResults(c, "FAIL checkpoint.writable…absent")
-	if r := checkOnlyStore(t, c); len(r[0].Fix) != 1 {
+	if r := checkOnlyStore(t, c); len(r[0].FixLines()) != 1 {
 		t.Errorf("%+v", r)
 	}
 	expectResults(configtest.Load(t, "OUTBOXD_CHECKPOINT=kafka:checkpoints"), "FAIL kafka.checkpoint_topic…127.0.0.1:1")
@@ -132,7 +131,7 @@ func TestCheckReportsStoreContents(t *testing.T) {
 func TestCheckWaitsForATransaction(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
-	for fails, want := range map[int]preflight.Status{0: preflight.OK, 3: preflight.OK, 1000: preflight.Warn} {
+	for fails, want := range map[int]preflight.Status{0: preflight.StatusOK, 3: preflight.StatusOK, 1000: preflight.StatusWarn} {
 		synctest.Test(t, func(t *testing.T) {
 			s := &busyStore{loads: fails}
 			state := storeState{store: s}
@@ -143,7 +142,7 @@ func TestCheckWaitsForATransaction(t *testing.T) {
 				t.Fatalf("%sresults = %+v, want one", when, results)
 			}
 			expect.Equal(t, when+"status", results[0].Status, want)
-			expect.Equal(t, when+"has one fix", len(results[0].Fix) == 1, want == preflight.Warn)
+			expect.Equal(t, when+"has one fix", len(results[0].FixLines()) == 1, want == preflight.StatusWarn)
 		})
 	}
 }
@@ -178,15 +177,15 @@ func TestCheckAlwaysNamesAFix(t *testing.T) {
 			}
 			for _, r := range results {
 				check := fmt.Sprintf("%s at %s, %s: ", scheme, address, r.ID)
-				expect.Equal(t, check+"status", r.Status, preflight.Fail)
+				expect.Equal(t, check+"status", r.Status, preflight.StatusFail)
 				if strings.ContainsAny(r.Found, "\n\t") {
 					t.Errorf("%sfinding %q has a newline or a tab", check, r.Found)
 				}
-				if len(r.Fix) != 1 {
+				if len(r.FixLines()) != 1 {
 					t.Errorf("%sfixes = %q, want one", check, r.Fix)
 					continue
 				}
-				expect.Contains(t, check+"fix", r.Fix[0], "OUTBOXD_")
+				expect.Contains(t, check+"fix", r.FixLines()[0], "OUTBOXD_")
 			}
 		}
 	}

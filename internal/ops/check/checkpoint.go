@@ -13,13 +13,10 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
@@ -62,9 +59,9 @@ type checkpointLoader func() (checkpoint.Checkpoint, error)
 
 // checkStore checks the checkpoint store and its contents. db is nil if the database failed its own checks.
 func checkStore(ctx context.Context, p *wiring.Parts, state storeState, traces func() carryover.Traces, db wiring.Database) []preflight.Result {
-	usable := finding.OK("checkpoint.writable", p.Checkpoint.String()+" is writable")
+	usable := preflight.OK("checkpoint.writable", p.Checkpoint.String()+" is writable")
 	if p.Checkpoint.Topic != "" {
-		usable = finding.OK(checkpointTopicCheck, p.Checkpoint.String()+" has one partition and is compacted, or can be created")
+		usable = preflight.OK(checkpointTopicCheck, p.Checkpoint.String()+" has one partition and is compacted, or can be created")
 	}
 	if state.checkErr != nil {
 		return []preflight.Result{preflight.Failed(usable.ID, state.checkErr)}
@@ -83,8 +80,8 @@ func checkCheckpoint(ctx context.Context, p *wiring.Parts, state storeState, tra
 	saved, err := state.saved, state.loadErr
 	switch {
 	case errors.Is(err, checkpoint.ErrOpen):
-		return []preflight.Result{finding.Warn(checkpointCheck, err.Error(),
-			advice.Do("Run check again. A transaction left open by a killed instance ends at the next start, or after %s (OUTBOXD_TRANSACTION_TIMEOUT).", p.Transaction.Timeout))}
+		return []preflight.Result{preflight.Warn(checkpointCheck, err.Error(),
+			fault.Do("Run check again. A transaction left open by a killed instance ends at the next start, or after %s (OUTBOXD_TRANSACTION_TIMEOUT).", p.Transaction.Timeout))}
 	case !state.readable():
 		return []preflight.Result{preflight.Failed(checkpointCheck, err)}
 	}
@@ -93,11 +90,11 @@ func checkCheckpoint(ctx context.Context, p *wiring.Parts, state storeState, tra
 	// A changed setting may have left the connector's state in another store or under another name. The search
 	// looks for it, which needs the database. It calls warn only if there is no position, so its warnings belong in the
 	// result for a first start.
-	firstStart := finding.OK(checkpointCheck, "none: the next start is the first, with OUTBOXD_START="+p.Start)
+	firstStart := preflight.OK(checkpointCheck, "none: the next start is the first, with OUTBOXD_START="+p.Start)
 	warn := func(found, fix string) {
-		firstStart.Status = preflight.Warn
+		firstStart.Status = preflight.StatusWarn
 		firstStart.Found += "; " + found
-		finding.Advise(&firstStart, advice.Do("%s", fix))
+		firstStart.Add(fault.Do("%s", fix))
 	}
 	if db != nil {
 		search := carryover.Search{Parts: p, Source: db}
@@ -152,43 +149,43 @@ func checkSavedPosition(ctx context.Context, store checkpoint.Store, p *wiring.P
 // checkpointResult describes a valid checkpoint and flags whatever keeps events from being published.
 // A rejected event is only a warning: if a start depends on a passing check, a failure would prevent the retry.
 func checkpointResult(saved checkpoint.Checkpoint) preflight.Result {
-	r := preflight.Result{Status: preflight.OK, ID: checkpointCheck}
-	flag := func(status preflight.Status, found string, fix ...advice.Advice) {
+	r := preflight.Result{Status: preflight.StatusOK, ID: checkpointCheck}
+	flag := func(status preflight.Status, found string, fix ...fault.Advice) {
 		r.Status = status
 		r.Found += found + "; "
-		finding.Advise(&r, fix...)
+		r.Add(fix...)
 	}
 
 	if saved.Paused != nil {
-		flag(preflight.Warn, fmt.Sprintf("paused by %s since %s", saved.Paused.By, saved.Paused.At.Format(time.RFC3339)),
-			advice.Run("To continue, run:", "outboxd resume"))
+		flag(preflight.StatusWarn, fmt.Sprintf("paused by %s since %s", saved.Paused.By, saved.Paused.At.Format(time.RFC3339)),
+			fault.Run("To continue, run:", "outboxd resume"))
 	}
 	if len(saved.Parked) > 0 {
-		flag(preflight.Warn, fmt.Sprintf("parked entries in the dead-letter topic: %d", len(saved.Parked)),
-			advice.Run("To see the causes, run:", "outboxd parked list"),
-			advice.Run("Once they are fixed, run:", "outboxd parked release --all"))
+		flag(preflight.StatusWarn, fmt.Sprintf("parked entries in the dead-letter topic: %d", len(saved.Parked)),
+			fault.Run("To see the causes, run:", "outboxd parked list"),
+			fault.Run("Once they are fixed, run:", "outboxd parked release --all"))
 	}
 	if at := saved.Refused; at != nil && !at.Skip { // publishing has stopped there, and no skip was requested
 		skip := cmdline.SkipCommand(at.ID)
 		switch {
 		case at.Behind == "": // an event was rejected; otherwise a log entry cannot be read
-			flag(preflight.Warn,
+			flag(preflight.StatusWarn,
 				fmt.Sprintf("publishing stopped at event %q in %s (%s)", cmdline.EventID(at.ID), at.Table, at.Reason),
-				advice.Do("Nothing is lost. Fix the cause in the connector's last log line and restart it."),
-				advice.Run("To skip the event instead, run:", skip))
+				fault.Do("Nothing is lost. Fix the cause in the connector's last log line and restart it."),
+				fault.Run("To skip the event instead, run:", skip))
 		case at.Reason == capability.ReasonReusedID:
-			flag(preflight.Warn, fmt.Sprintf("publishing stopped because new events of %s have the ids of published ones", at.Table),
-				advice.Do("Nothing is lost. Follow the fix in the connector's last log line, which each start prints again."))
+			flag(preflight.StatusWarn, fmt.Sprintf("publishing stopped because new events of %s have the ids of published ones", at.Table),
+				fault.Do("Nothing is lost. Follow the fix in the connector's last log line, which each start prints again."))
 		case at.Table == "": // the server cannot send the transaction
-			flag(preflight.Fail,
+			flag(preflight.StatusFail,
 				fmt.Sprintf("publishing stopped at the transaction at %s, which cannot be read (%s)", at.ID, at.Reason),
-				advice.Run("If the outbox keeps its rows, run:", "outboxd recover"),
-				advice.Run("Otherwise, to continue without that transaction, run:", skip))
+				fault.Run("If the outbox keeps its rows, run:", "outboxd recover"),
+				fault.Run("Otherwise, to continue without that transaction, run:", skip))
 		default:
-			flag(preflight.Fail,
+			flag(preflight.StatusFail,
 				fmt.Sprintf("publishing stopped at %s, where rows of %s cannot be read (%s)", at.ID, at.Table, at.Reason),
-				advice.Do("Follow the fix in the connector's last log line."),
-				advice.Run("To continue without that transaction, run:", skip))
+				fault.Do("Follow the fix in the connector's last log line."),
+				fault.Run("To continue without that transaction, run:", skip))
 		}
 	}
 
@@ -205,7 +202,7 @@ func checkResume(ctx context.Context, p *wiring.Parts, db wiring.Database, saved
 		return nil
 	}
 	results := db.Capabilities().CheckResume(ctx, saved.Position)
-	failed := slices.ContainsFunc(results, func(r preflight.Result) bool { return r.Status == preflight.Fail })
+	failed := slices.ContainsFunc(results, func(r preflight.Result) bool { return r.Status == preflight.StatusFail })
 	if !failed && db.Capabilities().ServerChanged(saved.Position) {
 		// Any other error would not stop a start.
 		if err := ops.CheckIDs(ctx, p, saved, zap.NewNop()); fault.Is(err, fault.CodeDiverged) {
@@ -250,8 +247,8 @@ func checkKnownLosses(saved checkpoint.Checkpoint, db wiring.Database) (results 
 	if len(lost.Children) > 0 {
 		err := fmt.Errorf("rows in %s %w", strings.Join(lost.Children, ", "), errRowsInChildren)
 		results = append(results, withFix(preflight.Failed(checkpointCheck, err),
-			advice.Do("Follow the fix of pg.inheritance. If there is none, the rows were moved, detached or deleted."),
-			advice.Run("To accept that, and to publish any that are now in an outbox table, run:", "outboxd recover")))
+			fault.Do("Follow the fix of pg.inheritance. If there is none, the rows were moved, detached or deleted."),
+			fault.Run("To accept that, and to publish any that are now in an outbox table, run:", "outboxd recover")))
 	}
 	if len(lost.Tables) > 0 {
 		results = append(results, bypassResult(lost.Tables))
@@ -263,9 +260,9 @@ func checkKnownLosses(saved checkpoint.Checkpoint, db wiring.Database) (results 
 // not become ready.
 func bypassResult(tables []string) preflight.Result {
 	names := strings.Join(tables, ", ")
-	return finding.WithSubject(names, finding.Fail(checkpointCheck,
+	return preflight.WithSubject(names, preflight.Fail(checkpointCheck,
 		fmt.Sprintf("rows reached %s without passing through the log, so no instance becomes ready", names),
-		advice.Run("To publish them, run:", "outboxd recover"), message.LeaveOutCopyFix()))
+		fault.Run("To publish them, run:", "outboxd recover"), cmdline.LeaveOutCopyFix()))
 }
 
 // checkParkedSink fails if entries are parked and the sink cannot release them, which a start refuses.
@@ -289,7 +286,7 @@ func checkHiddenTenants(ctx context.Context, db wiring.Database, at source.Posit
 	if err == nil {
 		return nil
 	}
-	return []preflight.Result{finding.Of(preflight.Warn, "table.tenants", err)}
+	return []preflight.Result{preflight.Of(preflight.StatusWarn, "table.tenants", err)}
 }
 
 // withinHalfTheTime runs check with half of the time that ctx has left, so that the later checks still get their turn.
@@ -314,7 +311,7 @@ func withinHalfTheTime(ctx context.Context, check func(context.Context) []prefli
 	if i < 0 {
 		return results
 	}
-	return append(results[:i], finding.Warn(results[i].ID,
+	return append(results[:i], preflight.Warn(results[i].ID,
 		fmt.Sprintf("the existing rows could not be examined in %s, so the start may still refuse them", limit.Round(time.Second)),
-		advice.Do("Watch the log of the next start, which examines them without a time limit before it publishes any.")))
+		fault.Do("Watch the log of the next start, which examines them without a time limit before it publishes any.")))
 }

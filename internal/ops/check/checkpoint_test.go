@@ -25,7 +25,7 @@ func TestTableThatIsTooLargeToExamineIsOnlyAWarning(t *testing.T) {
 		if len(results) != 1 {
 			t.Fatalf("results = %+v, want one", results)
 		}
-		expect.Equal(t, "status", results[0].Status, preflight.Warn)
+		expect.Equal(t, "status", results[0].Status, preflight.StatusWarn)
 		if ctx.Err() != nil {
 			t.Error("no time is left for the other checks")
 		}
@@ -41,7 +41,7 @@ func TestRefusalOfExistingRowsOutlastsATimeout(t *testing.T) {
 			<-ctx.Done()
 			return []preflight.Result{preflight.Failed("pg.first_start", fault.Config(fault.CodeStartChoice, "", nil, "it has rows"))}
 		})
-		expect.Equal(t, "status", results[0].Status, preflight.Fail)
+		expect.Equal(t, "status", results[0].Status, preflight.StatusFail)
 	})
 }
 

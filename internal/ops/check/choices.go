@@ -8,10 +8,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/routing"
@@ -84,7 +81,7 @@ func (s newStart) choices(found poller.Report) []routing.Choice {
 // failures returns a failure for each of the choices.
 func failures(choices []routing.Choice) (results []preflight.Result) {
 	for _, choice := range choices {
-		results = append(results, finding.Fail(mappingCheck, choice.Found, choice.Fix))
+		results = append(results, preflight.Fail(mappingCheck, choice.Found, choice.Fix))
 	}
 	return results
 }
@@ -102,16 +99,16 @@ func (all *report) addChoices(s newStart, found poller.Report) {
 			settled = s.config
 		}
 		var clauses []string
-		var fix advice.Advice
+		var fix fault.Advice
 		for _, choice := range own {
-			clauses, fix = append(clauses, choice.Found), advice.Join(fix, choice.Fix)
+			clauses, fix = append(clauses, choice.Found), fault.Join(fix, choice.Fix)
 			if chosen, err := settled.WithEvent(t.Schema, t.Name, map[string]string{choice.Variable: choice.Default}); err == nil {
 				settled = chosen
 			}
 		}
 		r := mappingResult(s.config, settled, t)
-		r.Status, r.Found = preflight.Fail, strings.Join(append(clauses, r.Found), "; ")
-		all.add(withFix(r, fix, finding.Fix(r)))
+		r.Status, r.Found = preflight.StatusFail, strings.Join(append(clauses, r.Found), "; ")
+		all.add(withFix(r, fix, r.Fix.Advice()))
 	}
 }
 
@@ -175,15 +172,15 @@ func (s newStart) withPollersPartitioner(results []preflight.Result, found polle
 
 // partitionerFailure is for records that were partitioned with actual. conflict is a topic whose keys that would move.
 func (s newStart) partitionerFailure(found, actual, conflict string) preflight.Result {
-	keep := advice.Do("Set %s=%s to keep those keys on their partitions.", partitionerVariable, actual)
+	keep := fault.Do("Set %s=%s to keep those keys on their partitions.", partitionerVariable, actual)
 	switch {
 	case !s.first:
-		keep = advice.Do("That partitioner would move the keys of the other tables. To keep all keys in place, give the new table a connector of its own with %s.", actual)
+		keep = fault.Do("That partitioner would move the keys of the other tables. To keep all keys in place, give the new table a connector of its own with %s.", actual)
 	case conflict != "":
-		keep = advice.Do("That partitioner would move the keys of topic %q.", conflict)
+		keep = fault.Do("That partitioner would move the keys of topic %q.", conflict)
 	}
-	return finding.Fail(partitionerCheckID, found, keep,
-		advice.Do("To move them, stop the earlier producer, let the consumers catch up, and set %s=%s.", partitionerVariable, s.config.Kafka.Partitioner))
+	return preflight.Fail(partitionerCheckID, found, keep,
+		fault.Do("To move them, stop the earlier producer, let the consumers catch up, and set %s=%s.", partitionerVariable, s.config.Kafka.Partitioner))
 }
 
 // maxShownChoices limits the failures in one fault. Each tenant of a pattern may have its own.
@@ -193,11 +190,11 @@ const maxShownChoices = 10
 func choiceError(failures []preflight.Result, other *fault.Error) error {
 	failures = failures[:min(len(failures), maxShownChoices)]
 	if other == nil {
-		other = message.Config(fault.CodeStartChoice, nil, failures[0].Found, finding.Fix(failures[0]))
+		other = fault.New(fault.CodeStartChoice, fault.ExitConfig, nil, failures[0].Found, failures[0].Fix.Advice())
 		failures = failures[1:]
 	}
 	for _, r := range failures {
-		message.Add(other, advice.Detail("Also, %s.", r.Found), finding.Fix(r))
+		other.Add(fault.Detail("Also, %s.", r.Found), r.Fix.Advice())
 	}
 	return other
 }

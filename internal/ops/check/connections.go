@@ -6,10 +6,9 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -47,11 +46,11 @@ func checkConnections(ctx context.Context, c *config.Config, db wiring.Database,
 	} {
 		if use.wanted && limit.Allowed < use.needs {
 			found := fmt.Sprintf("the user's connection limit is %d, and %s needs %d", limit.Allowed, use.name, use.needs)
-			return []preflight.Result{finding.Fail(id, found, advice.SQL("", limit.Raise))}
+			return []preflight.Result{preflight.Fail(id, found, fault.SQL("", limit.Raise))}
 		}
 	}
 	found := fmt.Sprintf("the user's connection limit is %d, and an instance needs up to %d", limit.Allowed, enough)
-	return []preflight.Result{finding.Warn(id, found, advice.SQL("", limit.Raise))}
+	return []preflight.Result{preflight.Warn(id, found, fault.SQL("", limit.Raise))}
 }
 
 func countTrue(conditions ...bool) (n int) {

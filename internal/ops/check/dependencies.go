@@ -95,9 +95,9 @@ func (all report) explains(r preflight.Result) bool {
 // A condition selects results.
 type condition func(preflight.Result) bool
 
-func passed(r preflight.Result) bool { return r.Status == preflight.OK }
+func passed(r preflight.Result) bool { return r.Status == preflight.StatusOK }
 
-func failed(r preflight.Result) bool { return r.Status == preflight.Fail }
+func failed(r preflight.Result) bool { return r.Status == preflight.StatusFail }
 
 // hasFault selects the results that were made from a fault with one of the codes.
 func hasFault(codes ...string) condition {

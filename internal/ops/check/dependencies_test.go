@@ -11,7 +11,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -39,7 +38,7 @@ func TestPassesDoNotContradictALostPosition(t *testing.T) {
 		results := []preflight.Result{c.problem}
 		for _, id := range []string{"pg.tables", publicationCheck, slotCheck, checkpointCheck} {
 			if id != c.problem.ID {
-				results = append(results, finding.OK(id, "fine"))
+				results = append(results, preflight.OK(id, "fine"))
 			}
 		}
 		var ids []string
@@ -68,7 +67,7 @@ func TestOneCauseGivesOneFailure(t *testing.T) {
 		"an outage and another publication": {
 			report{noResponse(brokersCheck), failedWith(checkpointCheck, fault.CodeConfig)}, "kafka.reachable checkpoint.place"},
 		"a missing ACL and a missing privilege": {
-			report{failedWith(checkpointCheck, fault.CodeGrantMissing), finding.Fail(checkpointACLCheck, "denied")},
+			report{failedWith(checkpointCheck, fault.CodeGrantMissing), preflight.Fail(checkpointACLCheck, "denied")},
 			"checkpoint.place kafka.acl.checkpoint"},
 		"a mistyped publication": {
 			report{failedWith(publicationCheck, fault.CodePublicationLost), failedWith(checkpointCheck, fault.CodeConfig)},
@@ -76,9 +75,9 @@ func TestOneCauseGivesOneFailure(t *testing.T) {
 		"an outage and bypassed rows": {
 			report{noResponse(brokersCheck), bypassResult([]string{"outbox"})}, "kafka.reachable checkpoint.place"},
 		"one broker of several is down": {
-			report{finding.Warn(brokersCheck, "one is down"), noResponse(checkpointTopicCheck)}, "kafka.reachable kafka.checkpoint_topic"},
+			report{preflight.Warn(brokersCheck, "one is down"), noResponse(checkpointTopicCheck)}, "kafka.reachable kafka.checkpoint_topic"},
 		"a missing topic and a missing ACL": {
-			report{failedWith(checkpointTopicCheck, fault.CodeSetupNeeded), finding.Fail(checkpointACLCheck, "denied")},
+			report{failedWith(checkpointTopicCheck, fault.CodeSetupNeeded), preflight.Fail(checkpointACLCheck, "denied")},
 			"kafka.checkpoint_topic kafka.acl.checkpoint"},
 		"a dropped publication": {
 			report{failedWith(publicationCheck, fault.CodePublicationLost), failedWith(checkpointCheck, fault.CodePublicationLost)},
@@ -87,7 +86,7 @@ func TestOneCauseGivesOneFailure(t *testing.T) {
 			report{failedWith(publicationCheck, fault.CodePublicationLost), asRecoverable(failedWith(checkpointCheck, fault.CodePublicationLost))},
 			"pg.publication checkpoint.place"},
 		"a text that looks like a code": {
-			report{finding.OK(slotCheck, "fine"), finding.Fail(checkpointCheck, "position_lost: is a name")}, "pg.slot checkpoint.place"},
+			report{preflight.OK(slotCheck, "fine"), preflight.Fail(checkpointCheck, "position_lost: is a name")}, "pg.slot checkpoint.place"},
 	} {
 		var ids []string
 		for _, r := range c.found.shown() {
@@ -104,7 +103,7 @@ func TestNoFailureDependsOnItself(t *testing.T) {
 	follow = func(path ...string) {
 		for _, d := range dependencies[path[len(path)-1]] {
 			switch {
-			case d.omit(finding.OK("", "")) && !d.omit(finding.Fail("", "")): // it omits only passes
+			case d.omit(preflight.OK("", "")) && !d.omit(preflight.Fail("", "")): // it omits only passes
 			case slices.Contains(path, d.on):
 				t.Errorf("%v leads back to %s", path, d.on)
 			default:

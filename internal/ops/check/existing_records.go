@@ -10,11 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
@@ -80,13 +79,13 @@ func comparePartitioner(
 	case len(names) == 0 && topics.namedByRows && len(topics.own) == 0:
 		err = errors.New("the topic names come from the rows, and no row was read")
 	case len(names) == 0:
-		return []preflight.Result{finding.OK(partitionerCheckID, notCompared+"no event topic with several partitions was found")}
+		return []preflight.Result{preflight.OK(partitionerCheckID, notCompared+"no event topic with several partitions was found")}
 	case len(samples) == len(names) && !slices.ContainsFunc(samples, mayHaveKeys):
-		return []preflight.Result{finding.OK(partitionerCheckID, notCompared+"the topics have no records with keys")}
+		return []preflight.Result{preflight.OK(partitionerCheckID, notCompared+"the topics have no records with keys")}
 	default:
 		err = cmp.Or(samplingFailure(samples), errTooFewKeys)
 	}
-	r := finding.Caveat(partitionerCheckID, notCompared+err.Error())
+	r := preflight.Caveat(partitionerCheckID, notCompared+err.Error())
 	r.Err = err
 	return []preflight.Result{r}
 }
@@ -136,13 +135,13 @@ func sampleResults(c *config.Config, own []string, samples []kafkaconn.KeySample
 	found := fmt.Sprintf("%s explains the sampled keys of %s", configured, strings.Join(explained, ", "))
 	compared := len(explained) + len(results) // so far, each result is about one topic
 	if compared == existing {
-		return append(results, finding.OK(partitionerCheckID, found))
+		return append(results, preflight.OK(partitionerCheckID, found))
 	}
 	found += fmt.Sprintf("; topics not compared: %d", existing-compared)
 	if failure := samplingFailure(samples); failure != nil {
 		found += "; " + failure.Error()
 	}
-	return append(results, finding.Caveat(partitionerCheckID, found))
+	return append(results, preflight.Caveat(partitionerCheckID, found))
 }
 
 // movedBy returns one of the connector's own topics whose records fit a known partitioner, but not p, or "".
@@ -158,17 +157,17 @@ func movedBy(p partitioner.Partitioner, own []string, samples []kafkaconn.KeySam
 // otherPartitioner warns that a topic's records were partitioned with actual instead of configured. conflict is a topic
 // whose keys actual would move, or "".
 func otherPartitioner(s kafkaconn.KeySample, configured, actual partitioner.Partitioner, isOwn bool, conflict string) preflight.Result {
-	r := finding.Warn(partitionerCheckID,
+	r := preflight.Warn(partitionerCheckID,
 		fmt.Sprintf("topic %q has records that were partitioned with %s: %s", s.Topic, actual, movedKeys(s, configured)))
 	r.Err = &partitionerMismatch{s.Topic, actual, conflict}
 	if conflict != "" {
-		finding.Advise(&r, advice.Do("That partitioner would move the keys of topic %q. Let the consumers catch up before outboxd replaces the producer.", conflict))
+		r.Add(fault.Do("That partitioner would move the keys of topic %q. Let the consumers catch up before outboxd replaces the producer.", conflict))
 	} else {
-		finding.Advise(&r, advice.Do("Set OUTBOXD_KAFKA_PARTITIONER=%s to keep those keys on their partitions.", actual),
-			advice.Do("If outboxd has already published, stop it and let the consumers catch up first."))
+		r.Add(fault.Do("Set OUTBOXD_KAFKA_PARTITIONER=%s to keep those keys on their partitions.", actual),
+			fault.Do("If outboxd has already published, stop it and let the consumers catch up first."))
 	}
 	if !isOwn {
-		finding.Advise(&r, advice.Do("Change nothing if this connector does not publish to that topic."))
+		r.Add(fault.Do("Change nothing if this connector does not publish to that topic."))
 	}
 	return r
 }
@@ -189,10 +188,10 @@ func (m *partitionerMismatch) Error() string {
 func unknownPartitioner(s kafkaconn.KeySample, configured partitioner.Partitioner, byKey bool) preflight.Result {
 	found := fmt.Sprintf("no known partitioner explains the records of topic %q", s.Topic)
 	if !byKey {
-		return finding.Caveat(partitionerCheckID, found)
+		return preflight.Caveat(partitionerCheckID, found)
 	}
-	return finding.Warn(partitionerCheckID, found+": "+movedKeys(s, configured),
-		advice.Do("Partitions were added, or the producer has its own rule. Let the consumers catch up before outboxd replaces that producer."))
+	return preflight.Warn(partitionerCheckID, found+": "+movedKeys(s, configured),
+		fault.Do("Partitions were added, or the producer has its own rule. Let the consumers catch up before outboxd replaces that producer."))
 }
 
 func movedKeys(s kafkaconn.KeySample, p partitioner.Partitioner) string {
@@ -236,11 +235,11 @@ func compareCodecs(p *wiring.Parts, samples []kafkaconn.KeySample) (results []pr
 		}
 	}
 	for _, theirs := range slices.Sorted(maps.Keys(topics)) {
-		results = append(results, finding.Warn("kafka.compression",
+		results = append(results, preflight.Warn("kafka.compression",
 			fmt.Sprintf("recent records of %s have compression %s, but outboxd writes %s, which KafkaJS, kafka-python and aiokafka cannot read as installed",
 				strings.Join(topics[theirs], ", "), theirs, ours),
-			advice.Do("Set OUTBOXD_KAFKA_COMPRESSION=%s.", theirs),
-			advice.Do("Change nothing if every consumer of this connector's topics reads %s.", ours)))
+			fault.Do("Set OUTBOXD_KAFKA_COMPRESSION=%s.", theirs),
+			fault.Do("Change nothing if every consumer of this connector's topics reads %s.", ours)))
 	}
 	return results
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 )
@@ -58,9 +57,9 @@ func TestUnexplainedKeysAreAWarningOnlyIfOutboxdMovesThem(t *testing.T) {
 		roundRobin.Add(fmt.Append(nil, i), i%6)
 	}
 	for settings, want := range map[string]preflight.Status{
-		"TOPIC=orders":            preflight.Warn,
-		"TOPIC=order{event_type}": preflight.OK,
-		"TOPIC=orders COLUMN_PLACEMENT=shard:partition": preflight.OK,
+		"TOPIC=orders":            preflight.StatusWarn,
+		"TOPIC=order{event_type}": preflight.StatusOK,
+		"TOPIC=orders COLUMN_PLACEMENT=shard:partition": preflight.StatusOK,
 	} {
 		c := configWith(t, settings)
 		results := sampleResults(c, configuredTopics(c).own, []kafkaconn.KeySample{roundRobin}, 1)
@@ -86,8 +85,8 @@ func TestPartitionerIsNotAdvisedIfItMovesTheKeysOfAnOwnTopic(t *testing.T) {
 	samples := []kafkaconn.KeySample{sample("orders", partitioner.CRC32), sample("invoices", partitioner.Named(c.Kafka.Partitioner))}
 	for own, want := range map[string]string{"orders": "[OUTBOXD_KAFKA_PARTITIONER=crc32]", "orders invoices": "[]", "invoices": "[]"} {
 		r := sampleResults(c, strings.Fields(own), samples, 2)[0]
-		expect.Equal(t, own+": status", r.Status, preflight.Warn)
-		expect.Equal(t, own+": settings", fmt.Sprint(configtest.Pasted(t, finding.Fix(r).String())), want)
+		expect.Equal(t, own+": status", r.Status, preflight.StatusWarn)
+		expect.Equal(t, own+": settings", fmt.Sprint(configtest.Pasted(t, r.Fix.String())), want)
 	}
 }
 
@@ -114,12 +113,12 @@ func TestCodecIsFlaggedIfItIsNewToTheTopic(t *testing.T) {
 			expect.Equal(t, c.name+": warnings", len(results), 0)
 			continue
 		}
-		if len(results) != 1 || results[0].Status != preflight.Warn {
+		if len(results) != 1 || results[0].Status != preflight.StatusWarn {
 			t.Errorf("%s: got %v, want one warning", c.name, results)
 			continue
 		}
-		expect.Equal(t, c.name+": fix", results[0].Fix[0], "Set OUTBOXD_KAFKA_COMPRESSION="+c.advised+".")
-		fixed := configtest.Load(t, configtest.Pasted(t, results[0].Fix[0])...)
+		expect.Equal(t, c.name+": fix", results[0].FixLines()[0], "Set OUTBOXD_KAFKA_COMPRESSION="+c.advised+".")
+		fixed := configtest.Load(t, configtest.Pasted(t, results[0].FixLines()[0])...)
 		expect.Equal(t, c.name+": warnings after the fix", len(compareCodecs(wiring.New(fixed), samples)), 0)
 	}
 }
@@ -137,8 +136,8 @@ func TestPartitionerHasACaveatIfSomeKeysWereNotCompared(t *testing.T) {
 		plain  bool
 	}{"empty": {empty, true}, "few keys": {few, false}, "unreadable": {unreadable, false}} {
 		results := comparePartitioner(t.Context(), c, configuredTopics(c), []string{"orders"}, []kafkaconn.KeySample{test.sample}, nil)
-		expect.Equal(t, name+": status", results[0].Status, preflight.OK)
-		expect.Equal(t, name+": only named", finding.IsPlainPass(results[0]), test.plain)
+		expect.Equal(t, name+": status", results[0].Status, preflight.StatusOK)
+		expect.Equal(t, name+": only named", results[0].IsPlainPass(), test.plain)
 	}
 }
 

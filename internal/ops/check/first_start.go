@@ -157,7 +157,7 @@ func logExistingRecords(results []preflight.Result, log *zap.Logger) {
 		switch {
 		case failed(r):
 		case errors.Is(r.Err, errTooFewKeys): // usual after a trial, and nothing that an operator could change
-		case r.Status == preflight.OK:
+		case r.Status == preflight.StatusOK:
 			log.Info("partitioner", zap.String("check", r.ID), zap.String("found", r.Found))
 		default:
 			logKafkaWarning(log, r)

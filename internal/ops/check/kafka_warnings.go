@@ -13,11 +13,9 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/deadletter"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
@@ -43,19 +41,19 @@ func LogKafkaWarnings(ctx context.Context, p *wiring.Parts, log *zap.Logger) {
 		return store.Load(ctx)
 	}
 	for _, r := range append(results, kafkaWarnings(ctx, p, load)...) {
-		if r.Status != preflight.OK {
+		if r.Status != preflight.StatusOK {
 			logKafkaWarning(log, r)
 		}
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		log.Warn("the Kafka settings were not fully checked, because the brokers are slow",
-			zap.Stringer("fix", advice.Run("", "outboxd check")))
+			zap.Stringer("fix", fault.Run("", "outboxd check")))
 	}
 }
 
 func logKafkaWarning(log *zap.Logger, r preflight.Result) {
 	log.Warn("a Kafka setting needs attention",
-		zap.String("check", r.ID), zap.String("found", r.Found), zap.Stringer("fix", finding.Fix(r)))
+		zap.String("check", r.ID), zap.String("found", r.Found), zap.Stringer("fix", r.Fix.Advice()))
 }
 
 // kafkaWarnings returns risks that do not prevent a start. Other checks report unreachable brokers and missing ACLs.
@@ -82,10 +80,10 @@ func autoCreateWarning(ctx context.Context, p *wiring.Parts) []preflight.Result 
 	if !p.PublishesToKafka() || p.Kafka.CreateTopics || !topicsVary(p.Config) || !kafka.BrokersAutoCreate(ctx, p.SinkConfig()) {
 		return nil
 	}
-	return []preflight.Result{finding.Warn("kafka.create_topics",
+	return []preflight.Result{preflight.Warn("kafka.create_topics",
 		fmt.Sprintf("the brokers have auto.create.topics.enable=true, but outboxd does not use it: an event for a new topic is rejected after %s, and OUTBOXD_ON_REJECT=%s applies",
 			p.Kafka.RejectAfter, p.OnReject),
-		advice.Do("Set OUTBOXD_KAFKA_CREATE_TOPICS=true, or create each topic before its first event."))}
+		fault.Do("Set OUTBOXD_KAFKA_CREATE_TOPICS=true, or create each topic before its first event."))}
 }
 
 // topicsVary reports whether any topic name is computed rather than fixed.
@@ -103,7 +101,7 @@ func deadLetterWarnings(ctx context.Context, p *wiring.Parts, load checkpointLoa
 	}
 	warnings := singleReplica(ctx, p.Cluster(), p.DeadLetterTopic, t)
 	if t.Partitions > 0 && t.MaxBytes == 0 { // it exists, but its settings are unknown
-		warnings = append(warnings, finding.Warn("kafka.dead_letter_settings",
+		warnings = append(warnings, preflight.Warn("kafka.dead_letter_settings",
 			fmt.Sprintf("cannot read the settings of topic %q: if it has a retention limit or is compacted, Kafka deletes parked events", p.DeadLetterTopic),
 			p.Cluster().GrantFix("DescribeConfigs", kafkaconn.Topic, p.DeadLetterTopic)))
 	}
@@ -115,7 +113,7 @@ func deadLetterWarnings(ctx context.Context, p *wiring.Parts, load checkpointLoa
 	}
 	err = deadletter.ValidateEntries(ctx, p.Cluster(), p.DeadLetterTopic, saved.Parked)
 	if fault.As(err) != nil {
-		warnings = append(warnings, finding.Of(preflight.Warn, "kafka.parked_events", err))
+		warnings = append(warnings, preflight.Of(preflight.StatusWarn, "kafka.parked_events", err))
 	}
 	return warnings
 }
@@ -127,10 +125,10 @@ func singleReplica(ctx context.Context, cluster kafkaconn.Cluster, name string, 
 	if t.Replicas != 1 || t.Brokers < 2 || cluster.AutoMQ(ctx, name) {
 		return nil
 	}
-	return []preflight.Result{finding.Warn(replicationCheck,
+	return []preflight.Result{preflight.Warn(replicationCheck,
 		fmt.Sprintf("topic %q has one replica in a cluster of %d brokers: one failed disk loses its records", name, t.Brokers),
-		advice.Do("Add replicas with Kafka's partition reassignment tool; do not recreate the topic."),
-		advice.Do("For new topics, set OUTBOXD_KAFKA_TOPIC_REPLICATION=%d.", min(t.Brokers, 3)))}
+		fault.Do("Add replicas with Kafka's partition reassignment tool; do not recreate the topic."),
+		fault.Do("For new topics, set OUTBOXD_KAFKA_TOPIC_REPLICATION=%d.", min(t.Brokers, 3)))}
 }
 
 // weakReplication warns of the settings under which replicated topics can lose records that they have acknowledged.
@@ -145,7 +143,7 @@ func weakReplication(ctx context.Context, cluster kafkaconn.Cluster, topics []st
 
 func replicationWarnings(cluster kafkaconn.Cluster, replicated []kafkaconn.Replication) (warnings []preflight.Result) {
 	var unclean, oneInSync []string
-	var firstStep advice.Advice
+	var firstStep fault.Advice
 	for _, t := range replicated {
 		if t.UncleanElection {
 			unclean = append(unclean, t.Topic)
@@ -153,7 +151,7 @@ func replicationWarnings(cluster kafkaconn.Cluster, replicated []kafkaconn.Repli
 		if t.MinInSync == 1 {
 			oneInSync = append(oneInSync, t.Topic)
 			if t.Replicas == 2 {
-				firstStep = advice.Do("Add a third replica first, with Kafka's partition reassignment tool. With two, publishing would wait whenever one is down.")
+				firstStep = fault.Do("Add a third replica first, with Kafka's partition reassignment tool. With two, publishing would wait whenever one is down.")
 			}
 		}
 	}
@@ -166,7 +164,7 @@ func replicationWarnings(cluster kafkaconn.Cluster, replicated []kafkaconn.Repli
 		warning := settingWarning(cluster, oneInSync,
 			kafkaconn.MinInSyncSetting+"=1, so Kafka acknowledges records that only one broker has, and loses them if that broker fails",
 			kafkaconn.MinInSyncSetting+"=2")
-		warnings = append(warnings, withFix(warning, firstStep, finding.Fix(warning)))
+		warnings = append(warnings, withFix(warning, firstStep, warning.Fix.Advice()))
 	}
 	return warnings
 }
@@ -181,10 +179,10 @@ func settingWarning(cluster kafkaconn.Cluster, topics []string, risk, safeSettin
 	for _, topic := range topics {
 		commands = append(commands, cluster.AlterCommand(topic, safeSetting))
 	}
-	return finding.Warn(replicationCheck, subject+" "+risk,
-		advice.Run("", commands...),
+	return preflight.Warn(replicationCheck, subject+" "+risk,
+		fault.Run("", commands...),
 		// From Kafka 4.1, a cluster stores a min.insync.replicas that overrides the one in the brokers' files.
-		advice.Run("For new topics, change the cluster's default. That also affects every existing topic without its own value:",
+		fault.Run("For new topics, change the cluster's default. That also affects every existing topic without its own value:",
 			cluster.Command("kafka-configs.sh", "--alter", "--entity-type", "brokers", "--entity-default", "--add-config", safeSetting)))
 }
 
@@ -227,9 +225,9 @@ func largeSegments(ctx context.Context, cluster kafkaconn.Cluster, topic string)
 	}
 
 	preferred := kafkaconn.CheckpointTopic(topic, 0).Preferred[sizeSetting] // whatever the replication
-	return []preflight.Result{finding.Warn("kafka.checkpoint_segments",
+	return []preflight.Result{preflight.Warn("kafka.checkpoint_segments",
 		fmt.Sprintf("topic %q keeps up to %s of old checkpoints before Kafka compacts them, which can slow down a start or a takeover", topic, cmdline.Size(size)),
-		advice.Run("Use this size, or the smallest that the brokers allow:", cluster.AlterCommand(topic, sizeSetting+"="+preferred)))}
+		fault.Run("Use this size, or the smallest that the brokers allow:", cluster.AlterCommand(topic, sizeSetting+"="+preferred)))}
 }
 
 // checkTenantIsolation warns if an event of one tenant can stop them all.
@@ -240,7 +238,7 @@ func checkTenantIsolation(p *wiring.Parts) []preflight.Result {
 	if p.Cluster().EventHubs() { // it cannot keep dead letters
 		return nil
 	}
-	return []preflight.Result{finding.Warn("table.tenants",
+	return []preflight.Result{preflight.Warn("table.tenants",
 		"with OUTBOXD_ON_REJECT=stop, one tenant that lacks its topic or a column stops all tenants",
-		advice.Do("To park such events while the other tenants continue, set OUTBOXD_ON_REJECT=dead-letter."))}
+		fault.Do("To park such events while the other tenants continue, set OUTBOXD_ON_REJECT=dead-letter."))}
 }

@@ -27,7 +27,7 @@ func TestWeakReplicationIsReported(t *testing.T) {
 		warnings := replicationWarnings(kafkaconn.Cluster{Brokers: []string{"127.0.0.1:1"}}, []kafkaconn.Replication{c.topic})
 		expect.Equal(t, name+": warnings", len(warnings), min(1, len(c.fix)))
 		for _, warning := range warnings {
-			expect.Contains(t, name+": the fix", strings.Join(warning.Fix, "\n"), c.fix)
+			expect.Contains(t, name+": the fix", strings.Join(warning.FixLines(), "\n"), c.fix)
 		}
 	}
 }

@@ -4,10 +4,9 @@ import (
 	"context"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
@@ -33,11 +32,11 @@ func checkMove(ctx context.Context, p *wiring.Parts, saved checkpoint.Checkpoint
 	if move == "" {
 		return nil
 	}
-	return []preflight.Result{finding.Warn(mappingCheck, "a start would change where the events go, because "+move,
-		advice.Do("If that is a mistake, correct the settings: consumers of the earlier topic or key would miss events, or get them out of order."),
+	return []preflight.Result{preflight.Warn(mappingCheck, "a start would change where the events go, because "+move,
+		fault.Do("If that is a mistake, correct the settings: consumers of the earlier topic or key would miss events, or get them out of order."),
 		// The order survives a rollback, or a mirror that lacks its end, only if the missing events precede any new one.
-		advice.Run("If this rolls back a wrong deploy or fails over to a mirror, stop every instance first. Then run this command with these settings, and follow its advice before you start one:", "outboxd verify"),
-		advice.Do("After a deliberate move, purging keeps the earlier rows until you give them up, as this command then explains."))}
+		fault.Run("If this rolls back a wrong deploy or fails over to a mirror, stop every instance first. Then run this command with these settings, and follow its advice before you start one:", "outboxd verify"),
+		fault.Do("After a deliberate move, purging keeps the earlier rows until you give them up, as this command then explains."))}
 }
 
 // checkKeptRows reports the rows that purging keeps until an operator acts, in one result for all tables.
@@ -67,9 +66,9 @@ func checkKeptRows(ctx context.Context, m wiring.Maintenance, store capability.S
 	case len(offers) == 0:
 		return nil
 	case len(evidence.MissingOffers(offers)) > 0:
-		return []preflight.Result{finding.Warn(id, "some events are missing from their topic, so their rows are not purged", fix)}
+		return []preflight.Result{preflight.Warn(id, "some events are missing from their topic, so their rows are not purged", fix)}
 	case m.Parts.Maintenance.PurgeAfter != nil:
-		return []preflight.Result{finding.Warn(id, moved, fix)}
+		return []preflight.Result{preflight.Warn(id, moved, fix)}
 	}
-	return []preflight.Result{finding.Caveat(id, moved, fix)}
+	return []preflight.Result{preflight.Caveat(id, moved, fix)}
 }

@@ -10,11 +10,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/purge"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/routing"
@@ -68,9 +65,9 @@ func checkSpotChecks(ctx context.Context, c *config.Config, db wiring.Database, 
 	if c.LogShowsUpdates() || c.IgnoresUpdates() {
 		return nil
 	}
-	report := finding.Caveat
+	report := preflight.Caveat
 	if c.Maintenance.HasWorker() {
-		report = finding.Warn
+		report = preflight.Warn
 	}
 	for _, t := range tables {
 		id := t.Column(routing.CountedColumns(c)(t).ID)
@@ -81,8 +78,8 @@ func checkSpotChecks(ctx context.Context, c *config.Config, db wiring.Database, 
 		if unindexed, ok := errors.AsType[*capability.UnindexedError](err); ok {
 			results = append(results, report("table.purge",
 				fmt.Sprintf("no index of %s begins with %q, so spot checks for updated rows are off, and an update that consumers never receive can go unnoticed", t, t.Columns[id].Name),
-				advice.SQL("", unindexed.CreateIndex),
-				advice.Do("Or, if updates need not be noticed, set OUTBOXD_ON_UPDATE=ignore.")))
+				fault.SQL("", unindexed.CreateIndex),
+				fault.Do("Or, if updates need not be noticed, set OUTBOXD_ON_UPDATE=ignore.")))
 		}
 	}
 	return results
@@ -97,15 +94,15 @@ func checkPurge(ctx context.Context, c *config.Config, t source.MaintainedTable)
 	}
 	results := ops.PurgeColumnWarnings(ctx, c, t)
 	if len(results) > 0 && !intendsPurging(c.Maintenance) {
-		results[0] = finding.Caveat(id, results[0].Found, finding.Fix(results[0]))
+		results[0] = preflight.Caveat(id, results[0].Found, results[0].Fix.Advice())
 	}
 	if createIndex != "" {
 		found := fmt.Sprintf("no index orders the rows of %s by age, so each pass of OUTBOXD_PURGE_AFTER reads the whole table", t.Table())
-		results = append(results, finding.Warn(id, found, advice.SQL("", createIndex)))
+		results = append(results, preflight.Warn(id, found, fault.SQL("", createIndex)))
 	}
 	results = append(results, checkUndated(ctx, c, t)...)
 	if len(results) == 0 {
-		return []preflight.Result{finding.OK(id, fmt.Sprintf("%s can be purged", t.Table()))}
+		return []preflight.Result{preflight.OK(id, fmt.Sprintf("%s can be purged", t.Table()))}
 	}
 	return results
 }
@@ -127,9 +124,9 @@ func checkUndated(ctx context.Context, c *config.Config, t source.MaintainedTabl
 	case undated.Rows == 0:
 		return nil
 	}
-	report := finding.Caveat
+	report := preflight.Caveat
 	if intendsPurging(c.Maintenance) {
-		report = finding.Warn
+		report = preflight.Warn
 	}
 	found := fmt.Sprintf("%s has %s, which purging by age never deletes", t.Table(), purge.DescribeUndated(undated))
 	return []preflight.Result{report(id, found, purge.UndatedFix(purge.UndatedCommand(ops.PurgeTableFlag(c), t.Table(), "")))}
@@ -158,7 +155,7 @@ func purgeObstacle(settings config.Maintenance, t source.MaintainedTable, err er
 	case intendsPurging(settings):
 		return warningFor(id, err)
 	case fault.Is(err, fault.CodeGrantMissing):
-		return finding.Caveat(id, fmt.Sprintf("%s: purging is off, and the user may not purge", t.Table()), message.Fix(fault.As(err)))
+		return preflight.Caveat(id, fmt.Sprintf("%s: purging is off, and the user may not purge", t.Table()), fault.As(err).Fix.Advice())
 	}
 	r := purgeCaveat(err)
 	r.Found = fmt.Sprintf("%s: %s", t.Table(), r.Found)
@@ -192,14 +189,14 @@ func checkMarking(ctx context.Context, c *config.Config, t source.MaintainedTabl
 	if err := poller.TryMarking(ctx, c, t, c.Maintenance.MarkDelivered); err != nil {
 		return preflight.Failed(id, err)
 	}
-	return finding.OK(id, fmt.Sprintf("%s can be marked with OUTBOXD_MARK_DELIVERED", t.Table()))
+	return preflight.OK(id, fmt.Sprintf("%s can be marked with OUTBOXD_MARK_DELIVERED", t.Table()))
 }
 
 // purgeCaveat describes the error that a purge would get, while no setting asks for one.
 func purgeCaveat(err error) preflight.Result {
 	const id, wouldFail = "table.purge", "purging is off, and `outboxd purge` would fail: "
 	if f := fault.As(err); f != nil {
-		return finding.Caveat(id, wouldFail+f.Found, message.Fix(f))
+		return preflight.Caveat(id, wouldFail+f.Summary(), f.Fix.Advice())
 	}
-	return finding.Caveat(id, wouldFail+err.Error())
+	return preflight.Caveat(id, wouldFail+err.Error())
 }

@@ -11,10 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
@@ -50,10 +48,10 @@ func previews(ctx context.Context, p *wiring.Parts, newest newestRows, checkTopi
 	switch {
 	case newest.err != nil:
 		oneLine := strings.Join(strings.Fields(newest.err.Error()), " ")
-		results = append(results, finding.OK(previewCheck,
+		results = append(results, preflight.OK(previewCheck,
 			"not shown: cannot read the newest row (only previews and snapshots need to): "+oneLine))
 	case len(newest.rows) == 0:
-		results = append(results, finding.OK(previewCheck, "not shown: the tables are empty"))
+		results = append(results, preflight.OK(previewCheck, "not shown: the tables are empty"))
 	}
 	return results
 }
@@ -70,7 +68,7 @@ func previewRow(
 ) []preflight.Result {
 	if !router.Selects(&row) {
 		found := fmt.Sprintf("not shown: the newest row of %s does not match OUTBOXD_FILTER_REGEX", row.Table)
-		return []preflight.Result{finding.OK(previewCheck, found)}
+		return []preflight.Result{preflight.OK(previewCheck, found)}
 	}
 	m, err := router.Message(ctx, committedAt(row, now))
 	if err != nil {
@@ -84,12 +82,12 @@ func previewRow(
 	if schema := router.Schemas.Describe(m.Value); schema != "" {
 		parts = append(parts, "the value is encoded with "+schema)
 	}
-	record := advice.Advice{Headline: fmt.Sprintf("the newest row of %s would be", row.Table), Details: parts}
+	lead := fmt.Sprintf("the newest row of %s would be:", row.Table)
 	results := []preflight.Result{{
-		Status: preflight.OK,
+		Status: preflight.StatusOK,
 		ID:     previewCheck,
-		Found:  record.Headline + ": " + strings.Join(parts, ", "),
-		Advice: &record, // a terminal shows a line for each part
+		Found:  lead + " " + strings.Join(parts, ", "),
+		Lines:  append([]string{lead}, parts...),
 	}}
 	if m.Timestamp.After(now.Add(maxClockSkew)) {
 		results = append(results, futureTimestamp(row.Table, m.Timestamp.Sub(now)))
@@ -118,7 +116,7 @@ func committedAt(row source.Row, at time.Time) source.Row {
 func checkLargeObjects(ctx context.Context, p *wiring.Parts, newest []source.Row) (results []preflight.Result) {
 	objects := p.FindLargeObjects(func(r preflight.Result) { results = append(results, r) })
 	if err := objects.Resolve(ctx, newest); fault.Is(err, fault.CodeEventRefused) {
-		results = append(results, finding.Of(preflight.Fail, previewCheck, err))
+		results = append(results, preflight.Of(preflight.StatusFail, previewCheck, err))
 	}
 	return results // other checks report an unreachable database
 }
@@ -133,16 +131,16 @@ func delayRefusal(c *config.Config, row source.Row, now time.Time) *sink.Refusal
 const maxClockSkew = 5 * time.Minute
 
 func futureTimestamp(t *source.Table, ahead time.Duration) preflight.Result {
-	return finding.Warn(timestampCheck,
+	return preflight.Warn(timestampCheck,
 		fmt.Sprintf("the timestamp of the newest row of %s is %s in the future; by default Kafka 4 rejects records more than an hour ahead", t, ahead.Round(time.Minute)),
-		advice.Do("Set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes, or unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time."))
+		fault.Do("Set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes, or unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time."))
 }
 
 // forOneTenant returns the router's error with advice that does not break the other tenants.
 func forOneTenant(c *config.Config, t *source.Table, err error) error {
 	if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
-		fix := routing.TenantAdvice(c, t, advice.Of(refusal.Advice, refusal.Fix))
-		refusal.Fix, refusal.Advice = fix.String(), &fix
+		fix := routing.TenantAdvice(c, t, refusal.FullAdvice())
+		refusal.Fix, refusal.Advice = "", fix
 	}
 	return err
 }
@@ -152,19 +150,19 @@ func forOneTenant(c *config.Config, t *source.Table, err error) error {
 // row of its subject.
 func rejectedPreview(t *source.Table, err error) preflight.Result {
 	if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
-		status := preflight.Warn
+		status := preflight.StatusWarn
 		if refusal.Reason == schemaregistry.ReasonBadSchema {
-			status = preflight.Fail
+			status = preflight.StatusFail
 		}
 		found := fmt.Sprintf("the newest row of %s would be rejected: %s", t, refusal.Detail)
-		return finding.New(status, previewCheck, found, advice.Of(refusal.Advice, refusal.Fix).Fix())
+		return preflight.New(status, previewCheck, found, refusal.FullAdvice().Fix.Advice())
 	}
 	if fault.As(err) != nil {
-		r := finding.Of(preflight.Fail, previewCheck, err)
+		r := preflight.Of(preflight.StatusFail, previewCheck, err)
 		r.Found = fmt.Sprintf("the newest row of %s would wait for its schema: %s", t, r.Found)
 		return r
 	}
-	return finding.Warn(previewCheck, fmt.Sprintf("the newest row of %s would be rejected: %v", t, err))
+	return preflight.Warn(previewCheck, fmt.Sprintf("the newest row of %s would be rejected: %v", t, err))
 }
 
 // recordParts describes each part of a record. It includes the value only if showPayload is set.

@@ -5,10 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -20,8 +19,8 @@ type report []preflight.Result
 func (all *report) add(results ...preflight.Result) {
 	for _, r := range results {
 		i := -1
-		if subject := finding.Subject(r); subject != "" {
-			i = all.index(r.ID, func(other preflight.Result) bool { return finding.Subject(other) == subject })
+		if subject := r.Subject(); subject != "" {
+			i = all.index(r.ID, func(other preflight.Result) bool { return other.Subject() == subject })
 		}
 		switch {
 		case i < 0:
@@ -61,7 +60,7 @@ func (all report) anyFailed() bool { return slices.ContainsFunc(all, failed) }
 // adviseForSink applies command.FixForSink to each result.
 func (all report) adviseForSink(c *config.Config) {
 	for i, r := range all {
-		if fix := finding.Fix(r); command.NeedsOtherFix(c, fix) {
+		if fix := r.Fix.Advice(); command.NeedsOtherFix(c, fix) {
 			all[i] = withFix(r, command.FixForSink(c, fix))
 		}
 	}
@@ -77,7 +76,7 @@ func (all report) shown() (results []preflight.Result) {
 			r.Found = strings.Join(strings.Fields(r.Found), " ")
 		}
 		if !passed(r) && len(r.Fix) == 0 {
-			finding.Advise(&r, defaultFix(r.ID))
+			r.Add(defaultFix(r.ID))
 		}
 		results = append(results, r)
 	}
@@ -87,14 +86,13 @@ func (all report) shown() (results []preflight.Result) {
 // warningFor is preflight.Failed for an error that does not prevent a start.
 func warningFor(id string, err error) preflight.Result {
 	r := preflight.Failed(id, err)
-	r.Status = preflight.Warn
+	r.Status = preflight.StatusWarn
 	return r
 }
 
 // withFix returns r with other steps.
-func withFix(r preflight.Result, fix ...advice.Advice) preflight.Result {
-	r.Fix, r.Advice = nil, nil
-	finding.Advise(&r, fix...)
+func withFix(r preflight.Result, fix ...fault.Advice) preflight.Result {
+	r.SetFix(fix...)
 	return r
 }
 
@@ -115,14 +113,14 @@ func condense(results []preflight.Result, entries int) (kept []preflight.Result)
 	}
 	total := map[kind]int{}
 	for _, r := range results {
-		total[kind{r.ID, r.Status, finding.IsPlainPass(r)}]++
+		total[kind{r.ID, r.Status, r.IsPlainPass()}]++
 	}
 
 	seen := map[kind]int{}
 	for _, r := range results {
-		k := kind{r.ID, r.Status, finding.IsPlainPass(r)}
+		k := kind{r.ID, r.Status, r.IsPlainPass()}
 		limit := entries + extraPassesShown
-		if r.Status != preflight.OK {
+		if r.Status != preflight.StatusOK {
 			limit = entries + extraProblemsShown
 		}
 		seen[k]++
@@ -145,23 +143,23 @@ func group(id string) string {
 }
 
 // defaultFix returns general advice for a check that ended with an error which has none.
-func defaultFix(id string) advice.Advice {
+func defaultFix(id string) fault.Advice {
 	const checkAddress = "Check host and port in OUTBOXD_SOURCE_URL: %s must listen there and be reachable from this host."
 	switch id {
 	case pgReachableCheck:
-		return advice.Do(checkAddress, "a PostgreSQL primary")
+		return fault.Do(checkAddress, "a PostgreSQL primary")
 	case mysqlReachableCheck:
-		return advice.Do(checkAddress, "a MySQL or MariaDB server")
+		return fault.Do(checkAddress, "a MySQL or MariaDB server")
 	}
 	switch group(id) {
 	case "pg", "mysql":
-		return advice.Do("The database in OUTBOXD_SOURCE_URL was reached, but this check failed with the error above. See the server's log, then run `outboxd check` again.")
+		return fault.Do("The database in OUTBOXD_SOURCE_URL was reached, but this check failed with the error above. See the server's log, then run `outboxd check` again.")
 	case "table":
-		return advice.Do("Check that OUTBOXD_MAINTENANCE_URL, or OUTBOXD_SOURCE_URL if that is not set, reaches the primary, then run `outboxd check` again.")
+		return fault.Do("Check that OUTBOXD_MAINTENANCE_URL, or OUTBOXD_SOURCE_URL if that is not set, reaches the primary, then run `outboxd check` again.")
 	case "kafka":
-		return advice.Do("Check OUTBOXD_KAFKA_BROKERS: Kafka must listen there and be reachable from this host.")
+		return fault.Do("Check OUTBOXD_KAFKA_BROKERS: Kafka must listen there and be reachable from this host.")
 	case "checkpoint":
-		return advice.Do("Check that the store in OUTBOXD_CHECKPOINT can be read and written.")
+		return fault.Do("Check that the store in OUTBOXD_CHECKPOINT can be read and written.")
 	}
-	return advice.Do("Run `outboxd check` again.")
+	return fault.Do("Run `outboxd check` again.")
 }

@@ -5,16 +5,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 )
 
 func TestPassesOfManyTenantsDoNotDisplaceACaveat(t *testing.T) {
 	t.Parallel()
-	results := slices.Repeat([]preflight.Result{finding.OK("table.purge", "it can be purged")}, 10)
-	caveat := finding.Caveat("table.purge", "the user may not purge", advice.SQL("", "GRANT DELETE ON last.outbox TO relay"))
+	results := slices.Repeat([]preflight.Result{preflight.OK("table.purge", "it can be purged")}, 10)
+	caveat := preflight.Caveat("table.purge", "the user may not purge", fault.SQL("", "GRANT DELETE ON last.outbox TO relay"))
 	kept := condense(append(results, caveat), 1)
 	expect.Equal(t, "the last result", kept[len(kept)-1].Found, caveat.Found)
 }
@@ -22,17 +21,17 @@ func TestPassesOfManyTenantsDoNotDisplaceACaveat(t *testing.T) {
 func TestResultsAboutAStartReplaceEarlierOnes(t *testing.T) {
 	t.Parallel()
 	results := report{
-		finding.OK("only", "on"),
-		finding.Fail(publicationCheck, "it lacks a table"),
-		finding.OK("several", "count"),
-		finding.WithSubject("a", finding.Warn("several", "a is denied")),
+		preflight.OK("only", "on"),
+		preflight.Fail(publicationCheck, "it lacks a table"),
+		preflight.OK("several", "count"),
+		preflight.WithSubject("a", preflight.Warn("several", "a is denied")),
 	}
 	results.revise(
-		finding.Warn("only", "unused"),
-		finding.OK(publicationCheck, "the table will be added"),
-		finding.WithSubject("a", finding.Fail("several", "a waits")),
-		finding.WithSubject("b", finding.Fail("several", "b waits")),
-		finding.WithSubject("b", finding.Warn("several", "b is denied")))
+		preflight.Warn("only", "unused"),
+		preflight.OK(publicationCheck, "the table will be added"),
+		preflight.WithSubject("a", preflight.Fail("several", "a waits")),
+		preflight.WithSubject("b", preflight.Fail("several", "b waits")),
+		preflight.WithSubject("b", preflight.Warn("several", "b is denied")))
 	var got []string
 	for _, r := range results {
 		got = append(got, string(r.Status)+" "+r.Found)

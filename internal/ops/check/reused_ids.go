@@ -5,10 +5,9 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
@@ -34,10 +33,10 @@ func checkReusedIDs(ctx context.Context, c *config.Config, db capability.Source,
 			return append(results, preflight.Failed(reusedIDsCheck, err))
 		}
 		if counter := counters[0]; !counter.Hidden && counter.Raise != nil && counter.Reached < highest {
-			results = append(results, finding.Fail(reusedIDsCheck,
+			results = append(results, preflight.Fail(reusedIDsCheck,
 				fmt.Sprintf("the ids of %s have gone back to %d, and those up to %d were already published, so its next event would stop publishing", t, counter.Reached, highest),
-				advice.SQL("Before the application writes again, run this once as the table's owner:", counter.Raise(highest)+";"),
-				advice.Do("Or, if no consumer remembers the earlier ids, as in a test system, set OUTBOXD_ON_REUSED_IDS=publish.")))
+				fault.SQL("Before the application writes again, run this once as the table's owner:", counter.Raise(highest)+";"),
+				fault.Do("Or, if no consumer remembers the earlier ids, as in a test system, set OUTBOXD_ON_REUSED_IDS=publish.")))
 		}
 	}
 	return results

@@ -8,11 +8,10 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -109,8 +108,8 @@ func tryRecentRows(ctx context.Context, p *wiring.Parts, samples []capability.Ro
 // topicProblems returns the results that are about a missing topic or ACL, as warnings: the row may be an old one.
 func topicProblems(results []preflight.Result) (problems []preflight.Result) {
 	for _, r := range results {
-		if !passed(r) && finding.Subject(r) != "" {
-			r.Status = preflight.Warn
+		if !passed(r) && r.Subject() != "" {
+			r.Status = preflight.StatusWarn
 			problems = append(problems, r)
 		}
 	}
@@ -121,12 +120,12 @@ func topicProblems(results []preflight.Result) (problems []preflight.Result) {
 func rejectedRows(c *config.Config, s capability.RowSample, refusals []*sink.Refusal) preflight.Result {
 	newest := refusals[0]
 	_ = forOneTenant(c, s.Table(), newest) // it changes the refusal
-	r := finding.Warn(previewCheck, fmt.Sprintf("%d of %d recent rows of %s would be rejected: %s",
+	r := preflight.Warn(previewCheck, fmt.Sprintf("%d of %d recent rows of %s would be rejected: %s",
 		len(refusals), len(s.Recent), s.Table(), newest.Detail))
 	if newest.Reason == transform.ReasonNullKey && len(refusals) < len(s.Recent) {
-		finding.Advise(&r, advice.Do("If each kind of event has a key of its own, keep their order with a column for it; see %s",
+		r.Add(fault.Do("If each kind of event has a key of its own, keep their order with a column for it; see %s",
 			cmdline.Manual("migrate/polling-relay.md#the-key")))
 	}
-	finding.Advise(&r, advice.Of(newest.Advice, newest.Fix).Fix())
+	r.Add(newest.FullAdvice().Fix.Advice())
 	return r
 }

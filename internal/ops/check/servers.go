@@ -10,7 +10,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
 	"github.com/outboxd/outboxd/preflight"
@@ -104,7 +103,7 @@ func (s *serverChecks) checkTopic(ctx context.Context, m *sink.Message) []prefli
 		return nil
 	}
 	results := report(topicResults(ctx, s.parts, m, s.loaded))
-	grantsTopic := func(r preflight.Result) bool { return failed(r) && kafkaconn.Covers(finding.Subject(r), m.Topic) }
+	grantsTopic := func(r preflight.Result) bool { return failed(r) && kafkaconn.Covers(r.Subject(), m.Topic) }
 	if results.has(writeCheck, grantsTopic) && slices.ContainsFunc(slices.Concat(s.brokers(), s.eventACLs()), grantsTopic) {
 		return nil
 	}
@@ -120,7 +119,7 @@ func checkRegistry(ctx context.Context, p *wiring.Parts) []preflight.Result {
 		return []preflight.Result{preflight.Failed(registryCheck, err)}
 	}
 	found := fmt.Sprintf("the Schema Registry at %s responds", strings.Join(p.Registry.URLs, ", "))
-	return []preflight.Result{finding.OK(registryCheck, found)}
+	return []preflight.Result{preflight.OK(registryCheck, found)}
 }
 
 // checkDeadLetters checks that events can be parked.
@@ -139,8 +138,8 @@ func checkDeadLetters(ctx context.Context, p *wiring.Parts) []preflight.Result {
 	// Rejected events are not parked, so the dead-letter topic has only one use: with exactly-once delivery, events
 	// wait there while their own topic is missing. A start does not need that, so a failure is only a warning.
 	for i := range results {
-		if r := &results[i]; r.Status != preflight.OK {
-			r.Status = preflight.Warn
+		if r := &results[i]; r.Status != preflight.StatusOK {
+			r.Status = preflight.StatusWarn
 			r.Found += "; until this is fixed, a missing topic blocks all topics"
 		}
 	}

@@ -56,7 +56,7 @@ func TestCheckWaitsForAllServersAtOnce(t *testing.T) {
 	}
 	for i, r := range results {
 		expect.Equal(t, "id", r.ID, want[i])
-		expect.Equal(t, r.ID+": status", r.Status, preflight.Fail)
+		expect.Equal(t, r.ID+": status", r.Status, preflight.StatusFail)
 		if strings.Contains(r.Found, "timeout") || strings.Contains(r.Found, "deadline") {
 			t.Errorf("%s waited alone: %s", r.ID, r.Found)
 		}

@@ -10,10 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
@@ -62,17 +60,17 @@ func withAllGrants(ctx context.Context, p *wiring.Parts, db wiring.Database, fai
 		return failure
 	}
 	// The failure is about the first unusable table, which may have another problem.
-	steps := slices.Clone(finding.Fix(failure).Steps)
+	steps := slices.Clone(failure.Fix)
 	if fault.Is(failure.Err, fault.CodeGrantMissing) { // its statement is among the grants
-		steps = slices.DeleteFunc(steps, func(step advice.Step) bool { return step.SQL })
+		steps = slices.DeleteFunc(steps, func(step fault.Step) bool { return step.SQL })
 	}
-	return withFix(failure, advice.Advice{Steps: steps}, advice.SQL("", grants...))
+	return withFix(failure, fault.Advice{Fix: steps}, fault.SQL("", grants...))
 }
 
 // preventsLaterChecks reports whether r is a failure after which the database cannot be examined any further. A
 // publication that lacks a table is not one, so that the table's privileges are reported along with it.
 func preventsLaterChecks(r preflight.Result) bool {
-	return r.Status == preflight.Fail && r.ID != publicationCheck
+	return r.Status == preflight.StatusFail && r.ID != publicationCheck
 }
 
 // newCheckedSource returns a source that reports each usable table that it validates.
@@ -103,7 +101,7 @@ func checkZones(ctx context.Context, p *wiring.Parts, db wiring.Database, tables
 // that remain under settled.
 func mappingResult(c, settled *config.Config, t *source.Table) preflight.Result {
 	m, _ := routing.Describe(c, t) // it is usable
-	r := finding.OK(mappingCheck, fmt.Sprintf("%s: id %q, key %q, value %q, topic %s, headers %s",
+	r := preflight.OK(mappingCheck, fmt.Sprintf("%s: id %q, key %q, value %q, topic %s, headers %s",
 		m.Table, m.ID, cmp.Or(m.AggregateID, m.ID), m.Payload, m.Topic, cmp.Or(strings.Join(m.Headers, ","), "none")))
 	if m.Filter != "" {
 		r.Found += ", only rows whose " + m.Filter
@@ -112,11 +110,11 @@ func mappingResult(c, settled *config.Config, t *source.Table) preflight.Result 
 		r.Found += "; not published: " + strings.Join(unused, ", ")
 	}
 	if warning := routing.Warning(settled, t); warning != "" {
-		r.Status = preflight.Warn
-		finding.Advise(&r, advice.Do("%s", warning))
+		r.Status = preflight.StatusWarn
+		r.Add(fault.Do("%s", warning))
 	}
 	for _, hint := range routing.ColumnHints(settled, t) {
-		finding.Advise(&r, advice.Do("%s", hint))
+		r.Add(fault.Do("%s", hint))
 	}
-	return finding.WithSubject(t.String(), r)
+	return preflight.WithSubject(t.String(), r)
 }

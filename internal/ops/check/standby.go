@@ -13,14 +13,11 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/ahead"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/routing"
@@ -119,7 +116,7 @@ func (s *standby) checkStart(ctx context.Context, store checkpoint.Store) ([]pre
 	})
 	results = slices.DeleteFunc(results, func(r preflight.Result) bool {
 		stopsStart := []string{pgFirstStartCheck, mysqlFirstStartCheck, publicationCheck, slotCheck, standbyNamesCheck}
-		return r.Status != preflight.Fail || !slices.Contains(stopsStart, r.ID)
+		return r.Status != preflight.StatusFail || !slices.Contains(stopsStart, r.ID)
 	})
 	start, err := findNewStart(ctx, s.parts.Config, s.db, s.saved.Position, s.tables)
 	if err != nil {
@@ -139,9 +136,9 @@ func (s *standby) checkFollowedTenants(ctx context.Context) []preflight.Result {
 	if len(grants) == 0 {
 		return nil
 	}
-	return []preflight.Result{finding.Fail("table.tenants",
+	return []preflight.Result{preflight.Fail("table.tenants",
 		fmt.Sprintf("the user may not read %d of the tenants that the active instance publishes", len(grants)),
-		advice.SQL("", grants...))}
+		fault.SQL("", grants...))}
 }
 
 // checkServers returns what would keep this instance from opening the sink, saving the checkpoint or parking an event.
@@ -156,7 +153,7 @@ func (s *standby) checkServers(ctx context.Context) (problems []preflight.Result
 	}
 	for _, r := range results {
 		switch {
-		case r.Status != preflight.Fail:
+		case r.Status != preflight.StatusFail:
 		case r.ID == brokersCheck, r.ID == registryCheck:
 			return nil, errors.New(r.Found) // not r.Err, which may be a fault
 		case r.ID == transactionalIDCheck, r.ID == idempotentWriteCheck:
@@ -256,9 +253,9 @@ func checkAnyTopicExists(ctx context.Context, p *wiring.Parts, pattern string, l
 		prefix, _, _ := strings.Cut(pattern, "*")
 		return checkCreation(ctx, p, prefix+"*")
 	}
-	return []preflight.Result{finding.Warn(topicCheck,
+	return []preflight.Result{preflight.Warn(topicCheck,
 		fmt.Sprintf("no topic that the user may see matches %q, so every event would be rejected", pattern),
-		advice.Do("Create each topic with `outboxd setup --topics TOPIC`, or correct OUTBOXD_TOPIC."))}
+		fault.Do("Create each topic with `outboxd setup --topics TOPIC`, or correct OUTBOXD_TOPIC."))}
 }
 
 // checkNewestRow follows a table's newest row, which stands for its next events, to its topic.
@@ -322,7 +319,7 @@ func (s *standby) hasRejected(table string) bool {
 // a test that could not be made. If there are only those, the error is no fault.
 func standbyError(problems []preflight.Result) error {
 	var found []string
-	var fix advice.Advice
+	var fix fault.Advice
 	for _, r := range problems {
 		text := r.Found
 		if f := fault.As(r.Err); f != nil { // the message shows only one code
@@ -332,19 +329,19 @@ func standbyError(problems []preflight.Result) error {
 			continue
 		}
 		found = append(found, text)
-		fix = advice.Join(fix, finding.Fix(r))
+		fix = fault.Join(fix, r.Fix.Advice())
 	}
 	switch {
 	case len(found) == 0:
 		return nil
-	case len(fix.Steps) == 0:
+	case len(fix.Fix) == 0:
 		return errors.New(strings.Join(found, "; "))
 	}
 	for _, other := range found[1:] {
-		fix = advice.Join(fix, advice.Detail("Also, %s.", other))
+		fix = fault.Join(fix, fault.Detail("Also, %s.", other))
 	}
-	return message.Config(fault.CodeSetupNeeded, nil, found[0], fix,
-		advice.Do("If you change a setting, restart this instance. Otherwise it becomes ready by itself."))
+	return fault.New(fault.CodeSetupNeeded, fault.ExitConfig, nil, found[0], fix,
+		fault.Do("If you change a setting, restart this instance. Otherwise it becomes ready by itself."))
 }
 
 // checkChangedTopics returns, for Run, what would keep a standby with these settings from becoming ready beside the
@@ -355,7 +352,7 @@ func checkChangedTopics(ctx context.Context, p *wiring.Parts, holder holderLabel
 			continue
 		}
 		for _, r := range checkAnyTopicExists(ctx, p, routing.TopicPattern(e), load) {
-			r.Status = preflight.Warn
+			r.Status = preflight.StatusWarn
 			warnings = append(warnings, r)
 		}
 	}

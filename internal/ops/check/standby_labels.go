@@ -142,7 +142,7 @@ const (
 // that is unknown, it keeps only the failures, because a working connector can have warnings.
 func (d difference) own(results ...preflight.Result) []preflight.Result {
 	return slices.DeleteFunc(results, func(r preflight.Result) bool {
-		return d == same || r.Status == preflight.OK || (d == unknown && r.Status == preflight.Warn)
+		return d == same || r.Status == preflight.StatusOK || (d == unknown && r.Status == preflight.StatusWarn)
 	})
 }
 

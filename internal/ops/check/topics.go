@@ -11,13 +11,11 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
@@ -46,12 +44,12 @@ func checkEventACLs(ctx context.Context, p *wiring.Parts) (results []preflight.R
 
 func shortfallResult(p *wiring.Parts, shortfall *kafkaconn.Shortfall) preflight.Result {
 	fix := p.Cluster().GrantFix("Write", kafkaconn.Topic, shortfall.Names...)
-	r := finding.Fail(writeCheck, shortfall.String(), fix)
+	r := preflight.Fail(writeCheck, shortfall.String(), fix)
 	if !shortfall.Certain { // the connector may never use the topics that lack the ACL
-		r.Status = preflight.Warn
+		r.Status = preflight.StatusWarn
 		r.Found += "; events would be rejected, unless each new topic has its own"
 	}
-	return finding.WithSubject(shortfall.Names[0], r)
+	return preflight.WithSubject(shortfall.Names[0], r)
 }
 
 func checkCheckpointACLs(ctx context.Context, p *wiring.Parts) preflight.Result {
@@ -68,13 +66,13 @@ func checkCreation(ctx context.Context, p *wiring.Parts, name string) []prefligh
 		return nil
 	}
 
-	r := finding.Fail(writeCheck,
+	r := preflight.Fail(writeCheck,
 		fmt.Sprintf("OUTBOXD_KAFKA_CREATE_TOPICS is true, but the ACL to create %q is missing", name),
 		conn.GrantFix("Create", kafkaconn.Topic, name))
 	if strings.HasSuffix(name, "*") {
-		r.Status = preflight.Warn
+		r.Status = preflight.StatusWarn
 	}
-	return []preflight.Result{finding.WithSubject("creating "+name, r)} // the Write ACL has the same id
+	return []preflight.Result{preflight.WithSubject("creating "+name, r)} // the Write ACL has the same id
 }
 
 // isMissing reports whether kafka.Inspect found that the topic does not exist.
@@ -83,8 +81,8 @@ func isMissing(t kafka.Topic) bool { return t.Partitions == 0 }
 // topicResults checks the topic that m, the message made from a table's newest row, would be sent to.
 func topicResults(ctx context.Context, p *wiring.Parts, m *sink.Message, load checkpointLoader) []preflight.Result {
 	cfg := p.SinkConfig()
-	if acl := kafka.CheckACLs(ctx, cfg, writeCheck, m.Topic, "Write"); acl.Status != preflight.OK {
-		return []preflight.Result{finding.WithSubject(m.Topic, acl)}
+	if acl := kafka.CheckACLs(ctx, cfg, writeCheck, m.Topic, "Write"); acl.Status != preflight.StatusOK {
+		return []preflight.Result{preflight.WithSubject(m.Topic, acl)}
 	}
 	topic, err := kafka.Inspect(ctx, cfg, m.Topic)
 	if err != nil {
@@ -94,20 +92,20 @@ func topicResults(ctx context.Context, p *wiring.Parts, m *sink.Message, load ch
 		return missingTopicResults(ctx, p, m.Topic, load)
 	}
 	if m.Pinned && m.Partition >= topic.Partitions {
-		return []preflight.Result{finding.Warn(topicCheck,
+		return []preflight.Result{preflight.Warn(topicCheck,
 			fmt.Sprintf("the newest row specifies partition %d, but topic %q has %d partitions", m.Partition, m.Topic, topic.Partitions),
-			advice.Run("", kafka.PartitionsCommand(cfg, m.Topic, m.Partition+1)),
-			advice.Do("Or remove the partition from OUTBOXD_COLUMN_PLACEMENT."))}
+			fault.Run("", kafka.PartitionsCommand(cfg, m.Topic, m.Partition+1)),
+			fault.Do("Or remove the partition from OUTBOXD_COLUMN_PLACEMENT."))}
 	}
 
-	results := []preflight.Result{finding.OK(topicCheck, describeDestination(cfg, m, topic))}
+	results := []preflight.Result{preflight.OK(topicCheck, describeDestination(cfg, m, topic))}
 	results = append(results, singleReplica(ctx, p.Cluster(), m.Topic, topic)...)
 	if topic.Retention > 0 && time.Since(m.Timestamp) > topic.Retention {
-		results = append(results, finding.Warn("kafka.retention",
+		results = append(results, preflight.Warn("kafka.retention",
 			fmt.Sprintf("the newest row's timestamp is %s, but topic %q retains records for only %s: Kafka may delete such a record immediately",
 				m.Timestamp.UTC().Format(time.RFC3339), m.Topic, topic.Retention),
-			advice.Do("Unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time."),
-			advice.Run("", kafka.AlterCommand(cfg, m.Topic, "retention.ms=-1"))))
+			fault.Do("Unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time."),
+			fault.Run("", kafka.AlterCommand(cfg, m.Topic, "retention.ms=-1"))))
 	}
 	return results
 }
@@ -134,31 +132,31 @@ func missingTopicResults(ctx context.Context, p *wiring.Parts, name string, load
 			return denial
 		}
 		found := fmt.Sprintf("topic %q does not exist; it will be created for its first event", name)
-		return []preflight.Result{finding.OK(topicCheck, found)}
+		return []preflight.Result{preflight.OK(topicCheck, found)}
 	}
 
-	r := finding.Warn(topicCheck,
+	r := preflight.Warn(topicCheck,
 		fmt.Sprintf("topic %q does not exist: its events would wait for it and then be rejected", name),
-		advice.Run("To create it, run:", "outboxd setup --topics "+cmdline.ShellWord(name)),
-		advice.Run("If outboxd may not create topics, add a Kafka administrator's --command-config and run:",
+		fault.Run("To create it, run:", "outboxd setup --topics "+cmdline.ShellWord(name)),
+		fault.Run("If outboxd may not create topics, add a Kafka administrator's --command-config and run:",
 			kafka.CreateCommand(p.SinkConfig(), name)))
 	saved, err := load()
 	isFirstStart := errors.Is(err, checkpoint.ErrNone) || (err == nil && saved.Intent())
 	if isFirstStart && !slices.Contains(configuredTopics(p.Config).own, name) { // a row has named it
-		finding.Advise(&r, advice.Do("check sees only the topics of recent rows. Create those of older rows too, or set OUTBOXD_KAFKA_CREATE_TOPICS=true."))
+		r.Add(fault.Do("check sees only the topics of recent rows. Create those of older rows too, or set OUTBOXD_KAFKA_CREATE_TOPICS=true."))
 	}
 	if stopsAtMissingTopic(p.Config, load) {
-		r.Status = preflight.Fail
+		r.Status = preflight.StatusFail
 	}
-	return []preflight.Result{finding.WithSubject(name, r)}
+	return []preflight.Result{preflight.WithSubject(name, r)}
 }
 
 // suspectDeletion adds to the results for missing topics that they may have been deleted. It is for a connector that has
 // already run with these settings.
 func suspectDeletion(results []preflight.Result) {
 	for i, r := range results {
-		if r.ID == topicCheck && finding.Subject(r) != "" {
-			results[i] = withFix(r, message.DeletedTopicFix, finding.Fix(r))
+		if r.ID == topicCheck && r.Subject() != "" {
+			results[i] = withFix(r, cmdline.DeletedTopicFix, r.Fix.Advice())
 		}
 	}
 }

@@ -4,21 +4,18 @@ import (
 	"go/ast"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 )
 
-const (
-	advicePackage  = module + "internal/base/advice"
-	messagePackage = module + "internal/base/message"
-)
+const faultPackage = module + "fault"
 
-// isAdvice reports whether e is an advice.Advice, a pointer to one, or a slice of them.
+// isAdvice reports whether e is an fault.Advice, a pointer to one, or a slice of them.
 func (s scope) isAdvice(e ast.Expr) bool {
-	return strings.TrimLeft(s.info.TypeOf(e).String(), "*[]") == advicePackage+".Advice"
+	return strings.TrimLeft(s.info.TypeOf(e).String(), "*[]") == faultPackage+".Advice"
 }
 
 // advice works out the value of an expression, as far as the source shows it.
-func (s scope) advice(e ast.Expr) advice.Advice {
+func (s scope) advice(e ast.Expr) fault.Advice {
 	switch e := e.(type) {
 	case *ast.UnaryExpr:
 		return s.advice(e.X)
@@ -35,9 +32,9 @@ func (s scope) advice(e ast.Expr) advice.Advice {
 		if !strings.HasPrefix(s.info.TypeOf(e).String(), "[]") {
 			break
 		}
-		var all advice.Advice
+		var all fault.Advice
 		for _, element := range e.Elts {
-			all = advice.Join(all, s.advice(element))
+			all = fault.Join(all, s.advice(element))
 		}
 		return all
 	case *ast.CallExpr:
@@ -45,30 +42,32 @@ func (s scope) advice(e ast.Expr) advice.Advice {
 			return result
 		}
 	}
-	return advice.Do("%s", placeholder(e))
+	return fault.Do("%s", placeholder(e))
 }
 
-func (s scope) adviceOfCall(call *ast.CallExpr) (result advice.Advice, known bool) {
+func (s scope) adviceOfCall(call *ast.CallExpr) (result fault.Advice, known bool) {
 	function := s.callee(call)
 	if function == nil {
 		return result, false
 	}
 	switch function.FullName() {
-	case advicePackage + ".Detail":
-		return advice.Detail("%s", s.format(call, 0)), true
-	case advicePackage + ".Risk":
-		return advice.Risk("%s", s.format(call, 0)), true
-	case advicePackage + ".Do":
-		return advice.Do("%s", s.format(call, 0)), true
-	case advicePackage + ".Run":
-		return advice.Run(s.text(call.Args[0]), s.commands(call)...), true
-	case advicePackage + ".SQL":
-		return advice.SQL(s.text(call.Args[0]), s.commands(call)...), true
-	case advicePackage + ".Join":
+	case faultPackage + ".Detail":
+		return fault.Detail("%s", s.format(call, 0)), true
+	case faultPackage + ".Risk":
+		return fault.Risk("%s", s.format(call, 0)), true
+	case faultPackage + ".Do":
+		return fault.Do("%s", s.format(call, 0)), true
+	case faultPackage + ".Text":
+		return fault.Text(s.text(call.Args[0])), true
+	case faultPackage + ".Run":
+		return fault.Run(s.text(call.Args[0]), s.commands(call)...), true
+	case faultPackage + ".SQL":
+		return fault.SQL(s.text(call.Args[0]), s.commands(call)...), true
+	case faultPackage + ".Join":
 		return s.parts(call, 0), true
 	}
 	declaration := s.functions[function]
-	if declaration == nil || s.depth == maxDepth || function.Pkg().Path() == advicePackage || function.Pkg().Path() == messagePackage {
+	if declaration == nil || s.depth == maxDepth || function.Pkg().Path() == faultPackage {
 		return result, false
 	}
 	last, ok := declaration.Body.List[len(declaration.Body.List)-1].(*ast.ReturnStmt)
@@ -87,9 +86,9 @@ func (s scope) commands(call *ast.CallExpr) []string {
 }
 
 // parts joins a call's arguments, beginning with the one at first.
-func (s scope) parts(call *ast.CallExpr, first int) (all advice.Advice) {
+func (s scope) parts(call *ast.CallExpr, first int) (all fault.Advice) {
 	for _, argument := range call.Args[first:] {
-		all = advice.Join(all, s.advice(argument))
+		all = fault.Join(all, s.advice(argument))
 	}
 	return all
 }

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // A site is a fault and the file that creates it.
@@ -23,7 +22,7 @@ type site struct {
 // listed for each call of that helper.
 func (p *program) sites() (all []site) {
 	for _, f := range p.files {
-		if strings.HasPrefix(module+f.path, messagePackage+"/") {
+		if strings.HasPrefix(module+f.path, faultPackage+"/") {
 			continue
 		}
 		for _, declaration := range f.syntax.Decls {
@@ -45,7 +44,7 @@ func (p *program) isHelper(function *ast.FuncDecl) bool {
 	for parameter := range p.info.Defs[function.Name].(*types.Func).Signature().Params().Variables() {
 		marked.arguments[parameter] = []string{marker}
 	}
-	return slices.ContainsFunc(marked.faultsIn(function), func(f *fault.Error) bool { return f.Code == marker || f.Found == marker })
+	return slices.ContainsFunc(marked.faultsIn(function), func(f *fault.Error) bool { return f.Code == marker || f.Summary() == marker })
 }
 
 func (s scope) faultsIn(root ast.Node) (all []*fault.Error) {
@@ -53,7 +52,7 @@ func (s scope) faultsIn(root ast.Node) (all []*fault.Error) {
 		switch node := node.(type) {
 		case *ast.CompositeLit:
 			switch s.info.TypeOf(node).String() {
-			case module + "fault.Error":
+			case faultPackage + ".Error":
 				all = append(all, s.literal(node))
 			case module + "sink.Refusal":
 				all = append(all, s.refusal(node))
@@ -72,29 +71,17 @@ func (s scope) faultsOfCall(call *ast.CallExpr) []*fault.Error {
 	}
 	// construct reads the arguments that begin with the fix.
 	construct := func(code string, exit, fix int) []*fault.Error {
-		return []*fault.Error{{Code: code, Exit: exit, Fix: s.text(call.Args[fix]), Err: s.cause(call.Args[fix+1]), Found: s.format(call, fix+2)}}
-	}
-	// compose reads the arguments that begin with the cause.
-	compose := func(code string, exit, cause int) []*fault.Error {
-		return []*fault.Error{message.New(code, exit, s.cause(call.Args[cause]), s.text(call.Args[cause+1]), s.parts(call, cause+2))}
+		return []*fault.Error{fault.New(code, exit, s.cause(call.Args[fix+1]), s.format(call, fix+2), fault.Text(s.text(call.Args[fix])))}
 	}
 	switch function.FullName() {
-	case messagePackage + ".New":
+	case faultPackage + ".New":
 		exit, _ := strconv.Atoi(s.text(call.Args[1]))
-		return compose(s.text(call.Args[0]), exit, 2)
-	case messagePackage + ".Config":
-		return compose(s.text(call.Args[0]), fault.ExitConfig, 1)
-	case messagePackage + ".Position":
-		return compose(s.text(call.Args[0]), fault.ExitPosition, 1)
-	case messagePackage + ".Failure":
-		return compose(s.text(call.Args[0]), fault.ExitFailure, 1)
-	case messagePackage + ".Refused":
-		return compose(fault.CodeEventRefused, fault.ExitRefused, 0)
-	case module + "fault.Config":
+		return []*fault.Error{fault.New(s.text(call.Args[0]), exit, s.cause(call.Args[2]), s.text(call.Args[3]), s.parts(call, 4))}
+	case faultPackage + ".Config":
 		return construct(s.text(call.Args[0]), fault.ExitConfig, 1)
-	case module + "fault.Position":
+	case faultPackage + ".Position":
 		return construct(s.text(call.Args[0]), fault.ExitPosition, 1)
-	case module + "fault.Refused":
+	case faultPackage + ".Refused":
 		return construct(fault.CodeEventRefused, fault.ExitRefused, 0)
 	}
 	if declaration := s.functions[function]; s.depth < maxDepth && declaration != nil && s.isHelper(declaration) {
@@ -118,7 +105,7 @@ func (s scope) refusal(literal *ast.CompositeLit) *fault.Error {
 	const headline = "an event was rejected"
 	cause := fmt.Errorf("%s: %s", s.text(fields["Reason"]), s.text(fields["Detail"]))
 	if fields["Advice"] != nil {
-		return message.Refused(cause, headline, s.advice(fields["Advice"]))
+		return fault.New(fault.CodeEventRefused, fault.ExitRefused, cause, headline, s.advice(fields["Advice"]))
 	}
 	return fault.Refused(s.text(fields["Fix"]), cause, headline)
 }
@@ -126,7 +113,7 @@ func (s scope) refusal(literal *ast.CompositeLit) *fault.Error {
 func (s scope) literal(literal *ast.CompositeLit) *fault.Error {
 	fields := fieldsOf(literal)
 	exit, _ := strconv.Atoi(s.text(fields["Exit"])) // 0 if it is not a constant
-	return &fault.Error{Code: s.text(fields["Code"]), Exit: exit, Found: s.text(fields["Found"]), Fix: s.text(fields["Fix"]), Err: s.cause(fields["Err"])}
+	return fault.New(s.text(fields["Code"]), exit, s.cause(fields["Err"]), s.text(fields["Found"]))
 }
 
 func (s scope) cause(e ast.Expr) error {

@@ -13,8 +13,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -50,24 +49,21 @@ var (
 
 // wordingProblems returns the parts of a fault that would be shown badly.
 func wordingProblems(f *fault.Error) (problems []string) {
-	a := advice.Advice{Headline: f.Found, Steps: advice.Of(nil, f.Fix).Steps}
-	if f.Advice != nil {
-		a = *f.Advice
-	}
-	if secondClause.MatchString(a.Headline) {
-		problems = append(problems, "a headline is one clause, so use advice.Detail: "+a.Headline)
+	a := f.Advice
+	if secondClause.MatchString(a.Found) {
+		problems = append(problems, "a headline is one clause, so use fault.Detail: "+a.Found)
 	}
 	sentences := slices.Clone(a.Details)
-	for _, step := range a.Steps {
+	for _, step := range a.Fix {
 		sentences = append(sentences, step.Text)
 	}
 	for _, text := range sentences {
 		switch {
 		case text == "":
 		case commandInSentence.MatchString(text):
-			problems = append(problems, "use advice.Run or advice.SQL: "+text)
+			problems = append(problems, "use fault.Run or fault.SQL: "+text)
 		case riskInSentence.MatchString(text):
-			problems = append(problems, "use advice.Risk: "+text)
+			problems = append(problems, "use fault.Risk: "+text)
 		case !wholeSentence.MatchString(text):
 			problems = append(problems, "not a whole sentence: "+text)
 		}
@@ -79,8 +75,8 @@ func compareGolden(t *testing.T, code string, sites []site) {
 	t.Helper()
 	var texts []string
 	for _, s := range sites {
-		if s.fault.Code == code && !isPlaceholder(s.fault.Found) {
-			texts = append(texts, fmt.Sprintf("# %s\n%s", s.path, message.Of(s.fault).Text("Failed")))
+		if s.fault.Code == code && !isPlaceholder(s.fault.Summary()) {
+			texts = append(texts, fmt.Sprintf("# %s\n%s", s.path, display.Of(s.fault).Text("Failed")))
 		}
 	}
 	if len(texts) == 0 {

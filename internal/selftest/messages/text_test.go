@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 )
 
 // A scope works out the text of expressions, as far as the source shows it.
@@ -18,7 +18,7 @@ type scope struct {
 	// arguments has the texts of the enclosing function's parameters: one each, or any number for a variadic one.
 	arguments map[types.Object][]string
 	// passed has the values of its parameters that are advice.
-	passed map[types.Object]advice.Advice
+	passed map[types.Object]fault.Advice
 	depth  int
 }
 
@@ -99,7 +99,7 @@ func (s scope) result(call *ast.CallExpr) (text string, known bool) {
 
 // enter returns the scope of the called function's body.
 func (s scope) enter(call *ast.CallExpr) scope {
-	inner := scope{s.program, map[types.Object][]string{}, map[types.Object]advice.Advice{}, s.depth + 1}
+	inner := scope{s.program, map[types.Object][]string{}, map[types.Object]fault.Advice{}, s.depth + 1}
 	parameters := s.callee(call).Signature().Params()
 	for i, text := range s.texts(call, 0) {
 		parameter := parameters.At(min(i, parameters.Len()-1))
@@ -108,7 +108,7 @@ func (s scope) enter(call *ast.CallExpr) scope {
 	for i, argument := range call.Args {
 		if s.isAdvice(argument) {
 			parameter := parameters.At(min(i, parameters.Len()-1))
-			inner.passed[parameter] = advice.Join(inner.passed[parameter], s.advice(argument))
+			inner.passed[parameter] = fault.Join(inner.passed[parameter], s.advice(argument))
 		}
 	}
 	return inner

@@ -17,8 +17,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 const (
@@ -70,7 +68,7 @@ type ActionError struct {
 	Found string `json:"found,omitempty"`
 	Fix   string `json:"fix,omitempty"`
 	// Advice has Found, without its cause, and Fix in parts. An older release does not send it.
-	Advice *advice.Advice `json:"advice,omitempty"`
+	Advice *fault.Advice `json:"advice,omitempty"`
 }
 
 // Fault returns the fault that the action ended with, or nil if it was another error.
@@ -78,10 +76,10 @@ func (e ActionError) Fault() *fault.Error {
 	if e.Code == "" {
 		return nil
 	}
-	f := &fault.Error{Code: e.Code, Exit: e.Exit, Found: e.Found, Fix: e.Fix}
+	f := fault.New(e.Code, e.Exit, nil, e.Found, fault.Text(e.Fix))
 	if e.Advice != nil {
-		message.Set(f, *e.Advice)
-		if cause, ok := strings.CutPrefix(e.Found, f.Found+causeSeparator); ok {
+		f.Advice = *e.Advice
+		if cause, ok := strings.CutPrefix(e.Found, f.Summary()+causeSeparator); ok {
 			f.Err = errors.New(cause)
 		}
 	}
@@ -103,10 +101,10 @@ func (s *Server) actionHandler() http.Handler {
 		intended := r.Header.Get(NameHeader)
 		actual := s.cfg.Instance().Name
 		if intended != "" && intended != actual {
-			writeActionError(w, message.Config(fault.CodeConfig, nil,
+			writeActionError(w, fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 				fmt.Sprintf("this is connector %q, but the command is for %.64q", actual, intended),
-				advice.Detail("Nothing was done."),
-				advice.Do("Check OUTBOXD_HTTP_ADDR and any port forwarding, or run the command with the environment of that connector.")))
+				fault.Detail("Nothing was done."),
+				fault.Do("Check OUTBOXD_HTTP_ADDR and any port forwarding, or run the command with the environment of that connector.")))
 			return
 		}
 
@@ -240,8 +238,8 @@ func writeActionError(w http.ResponseWriter, err error) {
 	status := http.StatusInternalServerError
 	if f := fault.As(err); f != nil {
 		status = http.StatusConflict
-		parts := message.Parts(f)
-		body = ActionError{Error: err.Error(), Code: f.Code, Exit: f.Exit, Found: parts.Found(), Fix: f.Fix, Advice: &parts}
+		parts := f.Advice
+		body = ActionError{Error: err.Error(), Code: f.Code, Exit: f.Exit, Found: parts.Summary(), Fix: f.Fix.String(), Advice: &parts}
 		if f.Err != nil {
 			body.Found += causeSeparator + f.Err.Error()
 		}

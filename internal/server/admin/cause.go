@@ -12,8 +12,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
@@ -63,20 +62,20 @@ func nothingPublished(cause string, since, now time.Time) string {
 // refusal describes a fault that keeps the sink or the store from working, such as a refused login.
 func refusal(in Instance) *summary {
 	s := &summary{}
-	var cause advice.Advice
+	var cause fault.Advice
 	switch saveFault := fault.As(in.SaveErr); {
-	case in.Blocker != "" && in.BlockerFix.Headline != "":
+	case in.Blocker != "" && in.BlockerFix.Found != "":
 		cause = in.BlockerFix
 		s.details = sentences(blockerText(in))
 	case saveFault != nil:
-		cause = message.Cause(saveFault)
-		s.details = slices.Concat(message.Of(saveFault).Details,
+		cause = display.Cause(saveFault)
+		s.details = slices.Concat(display.Of(saveFault).Details,
 			sentences("The checkpoint cannot be saved, and reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved"))
 	default:
 		return nil
 	}
-	s.headline = sentence(cause.Headline)
-	s.todo = thenContinues(cause.Fix())
+	s.headline = sentence(cause.Found)
+	s.todo = thenContinues(cause.Fix.Advice())
 	return s
 }
 
@@ -95,17 +94,17 @@ func kafkaOutage(in Instance, now time.Time) *summary {
 	}
 	if in.PausePending {
 		s.details = append(s.details, "A pause is waiting to be saved, and until then no standby takes over.")
-		s.todo = advice.Join(kafkaFix(o.Err), advice.Run("Or cancel the pause:", "outboxd resume"))
+		s.todo = fault.Join(kafkaFix(o.Err), fault.Run("Or cancel the pause:", "outboxd resume"))
 	}
 	return s
 }
 
 // kafkaFix returns the fix for an error of a connection to Kafka. A fault, as for a stale CA file, has its own.
-func kafkaFix(err error) advice.Advice {
+func kafkaFix(err error) fault.Advice {
 	if f := fault.As(err); f != nil {
-		return message.Fix(f)
+		return f.Fix.Advice()
 	}
-	return advice.Do("Check that the brokers are running and reachable from this host.")
+	return fault.Do("Check that the brokers are running and reachable from this host.")
 }
 
 func produceThrottle(in Instance, now time.Time) *summary {
@@ -120,7 +119,7 @@ func produceThrottle(in Instance, now time.Time) *summary {
 	return &summary{
 		headline: fmt.Sprintf("Kafka is throttling outboxd; publishing is %s behind.", in.Lag(now).Round(time.Second)),
 		details:  throttleDetails(t),
-		todo:     advice.Do(quotaFix, "producer_byte_rate"),
+		todo:     fault.Do(quotaFix, "producer_byte_rate"),
 	}
 }
 
@@ -131,7 +130,7 @@ func fetchThrottle(in Instance) *summary {
 	return &summary{
 		headline: "Kafka is throttling outboxd while it reads its checkpoint or dead letters.",
 		details:  throttleDetails(in.FetchThrottle),
-		todo:     advice.Do(quotaFix, "consumer_byte_rate"),
+		todo:     fault.Do(quotaFix, "consumer_byte_rate"),
 	}
 }
 
@@ -159,7 +158,7 @@ func databaseCause(in Instance, now time.Time) *summary {
 	return &summary{
 		headline: nothingPublished(cause, in.InactiveSince, now),
 		details:  sentences("Last error: " + in.Err.Error()),
-		todo:     thenContinues(advice.Do("%s", fix)),
+		todo:     thenContinues(fault.Do("%s", fix)),
 	}
 }
 

@@ -8,9 +8,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
@@ -19,8 +18,8 @@ import (
 //
 // A safe suggested command is listed before the last resorts, and no last resort is ever highlighted.
 type Explanation struct {
-	Details []string      `json:"details"` // sentences
-	Steps   []advice.Step `json:"steps"`
+	Details []string    `json:"details"` // sentences
+	Steps   fault.Steps `json:"steps"`
 	// Next is the first command of the steps that is not a last resort, or "". The page highlights it.
 	Next string `json:"next"`
 }
@@ -31,13 +30,13 @@ var lastResort = regexp.MustCompile(
 	`\boutboxd (skip|parked drop|parked release .* --skip|checkpoint (set|delete)|teardown|recover --new-server|purge --give-up)\b` +
 		`|^SELECT pg_drop_replication_slot|^DROP `)
 
-func isLastResort(step advice.Step) bool {
-	return slices.ContainsFunc(step.Commands, lastResort.MatchString) || message.LeavesOutCopy(step.Commands...)
+func isLastResort(step fault.Step) bool {
+	return slices.ContainsFunc(step.Commands, lastResort.MatchString) || cmdline.LeavesOutCopy(step.Commands...)
 }
 
 // explain merges a summary and the suggested commands. failure may be nil.
 func explain(s summary, suggested []Command, failure *Failure) *Explanation {
-	e := &Explanation{Details: append([]string{}, s.details...), Steps: append([]advice.Step{}, s.todo.Steps...)}
+	e := &Explanation{Details: append([]string{}, s.details...), Steps: append(fault.Steps{}, s.todo.Fix...)}
 	for _, c := range commandsBeyond(s.todo, suggested) {
 		e.Steps = insertByRisk(e.Steps, c.step())
 	}
@@ -48,17 +47,17 @@ func explain(s summary, suggested []Command, failure *Failure) *Explanation {
 		}
 	}
 	if failure != nil && failure.Code != "" {
-		e.Steps = append(e.Steps, advice.Step{Text: message.Pointer(failure.Code)})
+		e.Steps = append(e.Steps, fault.Step{Text: display.Pointer(failure.Code)})
 	}
 	return e
 }
 
-func (c Command) step() advice.Step {
-	return advice.Step{Text: "This command " + c.Description + ":", Commands: []string{c.Run}}
+func (c Command) step() fault.Step {
+	return fault.Step{Text: "This command " + c.Description + ":", Commands: []string{c.Run}}
 }
 
 // insertByRisk adds a safe step before any last resort among steps, and a last resort at the end.
-func insertByRisk(steps []advice.Step, step advice.Step) []advice.Step {
+func insertByRisk(steps fault.Steps, step fault.Step) fault.Steps {
 	at := slices.IndexFunc(steps, isLastResort)
 	if at < 0 || isLastResort(step) {
 		at = len(steps)
@@ -67,37 +66,37 @@ func insertByRisk(steps []advice.Step, step advice.Step) []advice.Step {
 }
 
 // commandsBeyond returns the suggested commands that todo does not give already.
-func commandsBeyond(todo advice.Advice, suggested []Command) []Command {
+func commandsBeyond(todo fault.Advice, suggested []Command) []Command {
 	given := todo.Commands()
 	return slices.DeleteFunc(slices.Clone(suggested), func(c Command) bool { return slices.Contains(given, c.Run) })
 }
 
 // Text returns the state, what happened and what to do, as lines. adapt may change the commands to suit the reader.
-func (s *Status) Text(now time.Time, adapt func(advice.Advice) advice.Advice) string {
+func (s *Status) Text(now time.Time, adapt func(fault.Advice) fault.Advice) string {
 	if s.Headline == "" { // the oldest release sends only the sentence
 		return s.Sentence + "\n"
 	}
 	a := adapt(s.advice())
-	return s.stateSentence(now) + "\n" + message.Wrap(s.Headline) + message.Wrap(a.Details...) + message.Format(a.Steps)
+	return s.stateSentence(now) + "\n" + display.Wrap(s.Headline) + display.Wrap(a.Details...) + display.Format(a.Fix)
 }
 
 // advice returns the explanation. For an older release it has the texts as they are, and then the commands.
-func (s *Status) advice() advice.Advice {
+func (s *Status) advice() fault.Advice {
 	if e := s.Explanation; e != nil {
-		return advice.Advice{Details: e.Details, Steps: e.Steps}
+		return fault.Advice{Details: e.Details, Fix: e.Steps}
 	}
-	a := advice.Of(nil, s.Todo)
+	a := fault.Text(s.Todo)
 	if s.Detail != "" {
 		a.Details = []string{s.Detail}
 	}
 	for _, c := range s.Commands {
-		a.Steps = append(a.Steps, c.step())
+		a.Fix = append(a.Fix, c.step())
 	}
 	return a
 }
 
 // sentence returns the same information as Text, on one line.
-func (s *Status) sentence(todo advice.Advice, now time.Time) string {
+func (s *Status) sentence(todo fault.Advice, now time.Time) string {
 	parts := []string{s.stateSentence(now), s.Headline}
 	if s.Detail != "" {
 		parts = append(parts, s.Detail)
@@ -148,9 +147,9 @@ func repairCommands(f *fault.Error) (commands []Command) {
 	if f == nil {
 		return nil
 	}
-	for _, step := range message.Fix(f).Steps {
+	for _, step := range f.Fix {
 		for _, command := range step.Commands {
-			if !step.SQL && !lastResort.MatchString(command) && !message.LeavesOutCopy(command) {
+			if !step.SQL && !lastResort.MatchString(command) && !cmdline.LeavesOutCopy(command) {
 				commands = append(commands, Command{command, "is part of the fix"})
 			}
 		}

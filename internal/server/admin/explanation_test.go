@@ -10,9 +10,8 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
@@ -24,10 +23,10 @@ func held(err error, at *checkpoint.Refused) Status {
 
 func TestHeldStatusSaysWhatHappenedTheRiskAndTheCommand(t *testing.T) {
 	t.Parallel()
-	s := held(message.Position(fault.CodePositionLost, nil, `slot "shop" is gone`,
-		advice.Detail("The application deletes its rows."),
-		advice.Risk("Events that were not published by 04:31 may be lost."),
-		advice.Run("To continue without them:", "outboxd recover --accept-gap 'slot  lost'")), nil)
+	s := held(fault.New(fault.CodePositionLost, fault.ExitPosition, nil, `slot "shop" is gone`,
+		fault.Detail("The application deletes its rows."),
+		fault.Risk("Events that were not published by 04:31 may be lost."),
+		fault.Run("To continue without them:", "outboxd recover --accept-gap 'slot  lost'")), nil)
 	const want = `shop is held since 2026-11-30T11:59:00Z (1m0s).
 Publishing stopped: slot "shop" is gone (position_lost).
 The application deletes its rows.
@@ -46,7 +45,7 @@ Learn more: outboxd help position_lost
 	}
 }
 
-func unchanged(a advice.Advice) advice.Advice { return a }
+func unchanged(a fault.Advice) fault.Advice { return a }
 
 func TestTextOfAnOlderInstanceIsShownAsItIs(t *testing.T) {
 	t.Parallel()
@@ -60,18 +59,18 @@ func TestTextOfAnOlderInstanceIsShownAsItIs(t *testing.T) {
 
 func TestFaultOfAnActionKeepsItsParts(t *testing.T) {
 	t.Parallel()
-	sent := message.Config(fault.CodeGrantMissing, errors.New("denied: 42501"), "a privilege is missing",
-		advice.Detail("One. Two: three."), advice.Risk("Nothing is lost."), advice.SQL("As the owner:", "GRANT x"))
+	sent := fault.New(fault.CodeGrantMissing, fault.ExitConfig, errors.New("denied: 42501"), "a privilege is missing",
+		fault.Detail("One. Two: three."), fault.Risk("Nothing is lost."), fault.SQL("As the owner:", "GRANT x"))
 	rec := httptest.NewRecorder()
 	writeActionError(rec, sent)
 	var body ActionError
 	require.NoError(t, "decode", json.Unmarshal(rec.Body.Bytes(), &body))
-	expect.Equal(t, "message", message.Of(body.Fault()).Text("Failed"), message.Of(sent).Text("Failed"))
+	expect.Equal(t, "message", display.Of(body.Fault()).Text("Failed"), display.Of(sent).Text("Failed"))
 	expect.Equal(t, "error", body.Fault().Error(), sent.Error())
 
 	body.Advice = nil // as an older release sends it
 	expect.Equal(t, "error without the parts", body.Fault().Error(), sent.Error())
-	expect.Equal(t, "fix without the parts", body.Fault().Fix, sent.Fix)
+	expect.Equal(t, "fix without the parts", body.Fault().Fix.String(), sent.Fix.String())
 }
 
 func TestCommandThatLosesNothingIsFirstAndHighlighted(t *testing.T) {
@@ -81,19 +80,19 @@ func TestCommandThatLosesNothingIsFirstAndHighlighted(t *testing.T) {
 		commands []string
 	}{
 		"lost position": {
-			held(message.Position(fault.CodePositionLost, nil, "the slot is gone", advice.Run("", "outboxd recover")), nil),
+			held(fault.New(fault.CodePositionLost, fault.ExitPosition, nil, "the slot is gone", fault.Run("", "outboxd recover")), nil),
 			[]string{"outboxd recover"},
 		},
 		"rejected event": {
-			held(message.Refused(nil, "too large", advice.Do("Raise the limit."), advice.Run("To skip the event, so that it is never published:", "outboxd skip --id '7'")), &checkpoint.Refused{ID: "7"}),
+			held(fault.New(fault.CodeEventRefused, fault.ExitRefused, nil, "too large", fault.Do("Raise the limit."), fault.Run("To skip the event, so that it is never published:", "outboxd skip --id '7'")), &checkpoint.Refused{ID: "7"}),
 			[]string{"outboxd resume", "outboxd skip --id '7'"},
 		},
 		"another server": {
-			held(message.Position(fault.CodeForeign, nil, "another server", advice.Run("If it was moved, run:", "outboxd recover --new-server")), nil),
+			held(fault.New(fault.CodeForeign, fault.ExitPosition, nil, "another server", fault.Run("If it was moved, run:", "outboxd recover --new-server")), nil),
 			[]string{"outboxd resume", "outboxd recover --new-server"},
 		},
 		"missing grant": {
-			held(message.Config(fault.CodeGrantMissing, nil, "no privilege", advice.SQL("", `GRANT SELECT ON outbox TO "relay"`)), nil),
+			held(fault.New(fault.CodeGrantMissing, fault.ExitConfig, nil, "no privilege", fault.SQL("", `GRANT SELECT ON outbox TO "relay"`)), nil),
 			[]string{`GRANT SELECT ON outbox TO "relay";`, "outboxd resume"},
 		},
 	} {

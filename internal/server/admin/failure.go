@@ -9,7 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
@@ -37,19 +37,19 @@ func summarizeFailure(in Instance, now time.Time) summary {
 		return summary{headline: lead + " because of an error.", details: sentences("Last error: "+in.Err.Error(), next)}
 	}
 
-	m := message.OfStop(f)
-	cause := failureCause(in, f.Code, m.Headline)
+	m := display.OfStop(f)
+	cause := failureCause(in, f.Code, m.Found)
 	details := m.Details
 	switch {
 	case in.OnlyRejected() && in.exceedsOwnLimit(): // the headline has both sizes, which is all that the cause says
 		details = nil
-	case cause != m.Headline && !in.OnlyRejected(): // the fault says something that the headline does not
-		details = slices.Concat(sentences(m.Headline), details)
+	case cause != m.Found && !in.OnlyRejected(): // the fault says something that the headline does not
+		details = slices.Concat(sentences(m.Found), details)
 	}
 	return summary{
 		headline: fmt.Sprintf("%s: %s (%s).", lead, cause, f.Code),
 		details:  slices.Concat(details, []string{next, m.Risk}),
-		todo:     m.Fix(),
+		todo:     m.Fix.Advice(),
 	}
 }
 

@@ -9,8 +9,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -26,16 +25,16 @@ type Instance struct {
 	PauseWarning  string // a sentence on what a pause costs the database
 	MaxEventBytes int    // the configured size limit; 0 if there is none
 
-	ParkedFix    advice.Advice // gets the oldest parked entry published
-	RetentionFix advice.Advice // raises the database's limit on the log that it retains
+	ParkedFix    fault.Advice // gets the oldest parked entry published
+	RetentionFix fault.Advice // raises the database's limit on the log that it retains
 	// FixForSink replaces the steps that do not work with the sink. It may be nil.
-	FixForSink func(advice.Advice) advice.Advice
+	FixForSink func(fault.Advice) fault.Advice
 
 	Positions     Positions        // with their text for people, which the engine cannot produce
 	Snapshot      *source.Snapshot // nil unless the initial snapshot is in progress
 	StoppedAtSize int              // the bytes of key, value and headers of the event in StoppedAt; 0 if unknown
 	// Missing describes the published events that Kafka is known to lack, or is nil. They do not affect readiness.
-	Missing *advice.Advice
+	Missing *fault.Advice
 	// MarkedElsewhere is when a new row was last found marked by another program, or zero unless that keeps happening.
 	MarkedElsewhere time.Time
 
@@ -50,7 +49,7 @@ func (in Instance) forSink(s summary, suggested []Command) (summary, []Command) 
 	}
 	s.todo = in.FixForSink(s.todo)
 	return s, slices.DeleteFunc(suggested, func(c Command) bool {
-		return !slices.Contains(in.FixForSink(advice.Run("", c.Run)).Commands(), c.Run)
+		return !slices.Contains(in.FixForSink(fault.Run("", c.Run)).Commands(), c.Run)
 	})
 }
 
@@ -119,7 +118,7 @@ func (in Instance) captureUnknown() bool {
 // takeoverCause says why a standby is not known to be able to publish, or returns "".
 func (in Instance) takeoverCause() string {
 	if f := fault.As(in.TakeoverErr); f != nil {
-		return "this standby could not publish if it took over: " + f.Found
+		return "this standby could not publish if it took over: " + f.Summary()
 	}
 	if in.TakeoverErr != nil {
 		return "this standby may not be able to take over: " + in.TakeoverErr.Error()
@@ -158,15 +157,15 @@ func (u unpublished) cause() string {
 }
 
 func (u unpublished) summary() summary {
-	keepRows := advice.Do("Do not delete the rows.")
+	keepRows := fault.Do("Do not delete the rows.")
 	s := summary{
 		headline: "Some committed rows are not being published.",
 		details: sentences(u.cause(), "They count as missing, and are neither purged nor marked",
 			"Other rows are still published, so later events of their aggregates overtake them"),
-		todo: advice.Join(keepRows, advice.Run("To publish them, run:", "outboxd recover"), message.LeaveOutCopyFix()),
+		todo: fault.Join(keepRows, fault.Run("To publish them, run:", "outboxd recover"), cmdline.LeaveOutCopyFix()),
 	}
 	if len(u.Children) > 0 {
-		s.todo = advice.Join(keepRows, advice.Run("Follow the fix that this command prints:", "outboxd check"))
+		s.todo = fault.Join(keepRows, fault.Run("Follow the fix that this command prints:", "outboxd check"))
 	}
 	if len(u.Tenants) > 0 {
 		s.details = sentences(u.cause(), "The other tables are still published")

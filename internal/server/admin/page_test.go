@@ -18,7 +18,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
@@ -26,7 +25,7 @@ const markup = `</script><script>alert(1)</script><img src=x onerror=alert(2)>`
 
 func TestPolicyAllowsOnlyTheEmbeddedStyleAndScript(t *testing.T) {
 	t.Parallel()
-	rec := send(newServer(Instance{Name: markup, Status: pipeline.Status{State: pipeline.Active, Since: now, Blocker: markup, BlockerFix: advice.Run(markup, markup)}}), "GET", "127.0.0.1", "/")
+	rec := send(newServer(Instance{Name: markup, Status: pipeline.Status{State: pipeline.Active, Since: now, Blocker: markup, BlockerFix: fault.Run(markup, markup)}}), "GET", "127.0.0.1", "/")
 	body, policy := rec.Body.String(), rec.Header().Get("Content-Security-Policy")
 	for _, tag := range []string{"style", "script"} {
 		parts := regexp.MustCompile(`(?s)<`+tag+`>(.*?)</`+tag+`>`).FindAllStringSubmatch(body, -1)

@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
@@ -81,7 +79,7 @@ func (l Limits) rolloutReadiness(in Instance, now time.Time) readiness {
 		// Of the following reasons, the last that applies is reported.
 		result.Reason = cmp.Or(blockerText(in), waitText(in, now))
 		if f := fault.As(in.SchemaErr); f != nil {
-			result.Reason = "waiting for a schema: " + f.Found
+			result.Reason = "waiting for a schema: " + f.Summary()
 		}
 		if w := in.SourceWait; w != nil {
 			result.Reason = "waiting for " + w.For
@@ -135,7 +133,7 @@ func (l Limits) rolloutReadiness(in Instance, now time.Time) readiness {
 type stall struct {
 	cause  string // a short clause, for the headline
 	reason string // the same with durations and errors
-	fix    advice.Advice
+	fix    fault.Advice
 }
 
 // stall returns nil if an active instance is making progress. It looks from the end of the pipeline to its start,
@@ -179,7 +177,7 @@ func (l Limits) saveStall(in Instance, now time.Time) *stall {
 		s := &stall{
 			cause:  "the checkpoint cannot be saved",
 			reason: fmt.Sprintf("no checkpoint saved for %s, %s unsaved: %v", idle, unsaved, in.SaveErr),
-			fix:    thenContinues(advice.Do(storeFix)),
+			fix:    thenContinues(fault.Do(storeFix)),
 		}
 		if unreachable(in.SaveErr) {
 			s.cause = checkpointBrokerDown
@@ -218,7 +216,7 @@ func (l Limits) sinkStall(in Instance, now time.Time) *stall {
 	s := &stall{
 		cause:  "the sink is not acknowledging events",
 		reason: fmt.Sprintf("no acknowledgement from the sink for %s, %s in flight", idle, inFlight),
-		fix:    thenContinues(advice.Do("Check that the destination is reachable and accepts writes.")),
+		fix:    thenContinues(fault.Do("Check that the destination is reachable and accepts writes.")),
 	}
 	if in.Blocker != "" {
 		s.reason += ": " + in.Blocker
@@ -240,14 +238,14 @@ func (l Limits) batchStall(in Instance, now time.Time) *stall {
 	if f := fault.As(in.SchemaErr); f != nil {
 		return &stall{
 			cause:  "a schema is not available",
-			reason: fmt.Sprintf("waiting for a schema for %s: %s", idle, f.Found),
-			fix:    thenContinues(message.Fix(f)),
+			reason: fmt.Sprintf("waiting for a schema for %s: %s", idle, f.Summary()),
+			fix:    thenContinues(f.Fix.Advice()),
 		}
 	}
 	return &stall{
 		cause:  "a batch has not reached the sink",
 		reason: fmt.Sprintf("a batch read %s ago has not reached the sink", idle),
-		fix:    advice.Do("Check the latest warnings in the log. If there are none, restart outboxd and report a bug."),
+		fix:    fault.Do("Check the latest warnings in the log. If there are none, restart outboxd and report a bug."),
 	}
 }
 
@@ -262,7 +260,7 @@ func (l Limits) sourceStall(in Instance, now time.Time) *stall {
 		return &stall{
 			cause:  "waiting for " + wait.For,
 			reason: fmt.Sprintf("waiting for %s for %s", wait.For, idle),
-			fix:    thenContinues(advice.Of(nil, wait.Fix)),
+			fix:    thenContinues(fault.Text(wait.Fix)),
 		}
 	}
 
@@ -273,7 +271,7 @@ func (l Limits) sourceStall(in Instance, now time.Time) *stall {
 	return &stall{
 		cause:  "the database is not sending data",
 		reason: fmt.Sprintf("no data from the source for %s", idle),
-		fix:    thenContinues(advice.Do("Check that the database is reachable.")),
+		fix:    thenContinues(fault.Do("Check that the database is reachable.")),
 	}
 }
 

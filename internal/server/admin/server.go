@@ -30,7 +30,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
@@ -46,7 +45,7 @@ var monitoringPaths = []string{"/livez", "/readyz", "/metrics"}
 type Config struct {
 	Instance func() Instance
 	// ParkedFix gives Instance.ParkedFix for one or more entries. It may ask the brokers, so no probe calls it. It may be nil.
-	ParkedFix    func([]checkpoint.Parked) advice.Advice
+	ParkedFix    func([]checkpoint.Parked) fault.Advice
 	Activity     func() Activity // may be nil
 	Source, Sink string          // descriptions for the page, without secrets
 	Tables       []string        // for the page

@@ -234,7 +234,7 @@ func TestStartAndShutdown(t *testing.T) {
 	}
 
 	_, err = newServer(Instance{}).Start(addr.String())
-	if f := fault.As(err); f == nil || f.Code != fault.CodeConfig || !strings.Contains(f.Fix, "OUTBOXD_HTTP_ADDR") {
+	if f := fault.As(err); f == nil || f.Code != fault.CodeConfig || !strings.Contains(f.Fix.String(), "OUTBOXD_HTTP_ADDR") {
 		t.Errorf("address in use: %v", err)
 	}
 	if err := s.Shutdown(t.Context()); err != nil {

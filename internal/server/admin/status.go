@@ -297,8 +297,8 @@ func newFailure(err error) *Failure {
 	f := &Failure{Text: err.Error()}
 	if e := fault.As(err); e != nil {
 		f.Code = e.Code
-		f.Found = e.Found
-		f.Fix = e.Fix
+		f.Found = e.Summary()
+		f.Fix = e.Fix.String()
 	}
 	return f
 }

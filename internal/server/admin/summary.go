@@ -10,8 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
@@ -20,15 +19,15 @@ import (
 const retentionWarning = 4 * time.Hour
 
 // thenContinues completes a fix after which the operator need do nothing more.
-func thenContinues(fix advice.Advice) advice.Advice {
-	return advice.Join(fix, advice.Do("Publishing then continues automatically."))
+func thenContinues(fix fault.Advice) fault.Advice {
+	return fault.Join(fix, fault.Do("Publishing then continues automatically."))
 }
 
 // summary describes an Instance to an operator.
 type summary struct {
-	headline string        // one short sentence; error texts and other text of unbounded length belong in details
-	details  []string      // sentences
-	todo     advice.Advice // empty if there is nothing to do beyond the suggested commands
+	headline string       // one short sentence; error texts and other text of unbounded length belong in details
+	details  []string     // sentences
+	todo     fault.Advice // empty if there is nothing to do beyond the suggested commands
 }
 
 // after returns the given sentences, followed by the summary's headline and details.
@@ -87,7 +86,7 @@ func summarizeStandby(in Instance) summary {
 		return summary{
 			headline: "Standing by, but could not publish if it took over.",
 			details:  append(faultDetails(f, "Nothing is lost."), "Do not stop "+cmp.Or(in.Holder, "the active instance")+".", speaksForItself),
-			todo:     message.Fix(f),
+			todo:     f.Fix.Advice(),
 		}
 	}
 	return summary{
@@ -107,11 +106,11 @@ func (l Limits) summarizeRecovery(in Instance, now time.Time) summary {
 	}
 	switch {
 	case in.KafkaOutage != nil:
-		s.todo = advice.Join(advice.Do("Kafka is unreachable."), thenContinues(kafkaFix(in.KafkaOutage.Err)))
+		s.todo = fault.Join(fault.Do("Kafka is unreachable."), thenContinues(kafkaFix(in.KafkaOutage.Err)))
 	case l.recoveryStalled(in, now):
-		s.todo = advice.Join(
-			advice.Do("This step has not advanced for %s.", now.Sub(in.Recovery.AdvancedAt).Round(time.Second)),
-			advice.Do("Look for a long transaction or query in the database, and for warnings in the log."))
+		s.todo = fault.Join(
+			fault.Do("This step has not advanced for %s.", now.Sub(in.Recovery.AdvancedAt).Round(time.Second)),
+			fault.Do("Look for a long transaction or query in the database, and for warnings in the log."))
 	}
 	return s
 }
@@ -183,18 +182,18 @@ func summarizeActive(in Instance, stalled *stall, now time.Time) summary {
 			headline: "Publishing, but the checkpoint cannot be saved.",
 			details: sentences("Last error: "+in.SaveErr.Error(),
 				"Reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved."),
-			todo: advice.Do(storeFix),
+			todo: fault.Do(storeFix),
 		}
 	case schemaFault != nil:
 		return summary{
 			headline: "Waiting for a schema from the Schema Registry.",
 			details:  faultDetails(schemaFault, ""),
-			todo:     thenContinues(message.Fix(schemaFault)),
+			todo:     thenContinues(schemaFault.Fix.Advice()),
 		}
 	case in.SourceWait != nil:
 		return summary{
 			headline: "Waiting for " + in.SourceWait.For + ".",
-			todo:     thenContinues(advice.Of(nil, in.SourceWait.Fix)),
+			todo:     thenContinues(fault.Text(in.SourceWait.Fix)),
 		}
 	case in.Blocker != "":
 		headline := fmt.Sprintf("Waiting for the sink to accept %s.", plural(in.InFlightEvents, "event"))
@@ -221,7 +220,7 @@ func summarizePublishing(in Instance, now time.Time) summary {
 	}
 	switch {
 	case logExpiry(in) != "":
-		return summary{headline: logExpiry(in), details: progress.after(), todo: advice.Do("Find the cause of the delay.")}
+		return summary{headline: logExpiry(in), details: progress.after(), todo: fault.Do("Find the cause of the delay.")}
 	case in.unpublished().any():
 		return in.unpublished().summary()
 	case in.Standstill != nil && !in.Standstill.Partial:
@@ -239,7 +238,7 @@ func summarizePublishing(in Instance, now time.Time) summary {
 			headline: "Publishing, but something else marks new rows as sent.",
 			details: progress.before("No event is lost, but if it is a poller, events are published twice and out of order.",
 				fmt.Sprintf("The last such row was found %s ago.", now.Sub(in.MarkedElsewhere).Round(time.Second))),
-			todo: advice.Do("Stop the poller, and keep deployments and schedulers from starting it again."),
+			todo: fault.Do("Stop the poller, and keep deployments and schedulers from starting it again."),
 		}
 	}
 	return progress
@@ -269,7 +268,7 @@ func whyParked(entries []checkpoint.Parked) []string {
 func summarizeProgress(in Instance, now time.Time) summary {
 	switch snapshot := in.Snapshot; {
 	case in.Standstill != nil:
-		return summary{headline: sentence(in.Standstill.Headline), details: in.Standstill.Details, todo: in.Standstill.Fix()}
+		return summary{headline: sentence(in.Standstill.Found), details: in.Standstill.Details, todo: in.Standstill.Fix.Advice()}
 	case snapshot != nil:
 		return summary{
 			headline: fmt.Sprintf("Publishing the initial snapshot: %d of about %d rows read.",
@@ -306,9 +305,9 @@ func (s summary) withLogExpiry(in Instance) summary {
 		s.details = append(slices.Clone(s.details), expiry)
 	}
 	if in.isPaused() {
-		s.todo = advice.Run("", "outboxd resume")
+		s.todo = fault.Run("", "outboxd resume")
 	}
-	s.todo = advice.Join(s.todo, in.RetentionFix)
+	s.todo = fault.Join(s.todo, in.RetentionFix)
 	return s
 }
 
@@ -319,9 +318,9 @@ func (s summary) withMissing(in Instance) summary {
 	}
 	s.details = slices.Concat(s.details, in.Missing.Details)
 	given := s.todo.Commands()
-	for _, step := range in.Missing.Steps {
+	for _, step := range in.Missing.Fix {
 		if !slices.Contains(given, step.Commands[0]) { // the fix for a missing topic has `outboxd verify` too
-			s.todo.Steps = append(slices.Clip(s.todo.Steps), step)
+			s.todo.Fix = append(slices.Clip(s.todo.Fix), step)
 		}
 	}
 	return s
@@ -344,25 +343,25 @@ func (s summary) withUncaptured(in Instance) summary {
 		s.details = append(s.details, uncapturedRisk)
 	}
 	switch {
-	case len(s.todo.Steps) > 0, in.State == pipeline.Recovering: // there is advice already, or the recovery will end it
+	case len(s.todo.Fix) > 0, in.State == pipeline.Recovering: // there is advice already, or the recovery will end it
 	case in.PositionErr != nil:
-		s.todo = advice.Run("If this lasts, run:", "outboxd check")
+		s.todo = fault.Run("If this lasts, run:", "outboxd check")
 	case in.State == pipeline.Standby:
-		s.todo = advice.Join(advice.Do("Restart the other instances with this OUTBOXD_TABLES."),
-			advice.Run("Then, before the application uses the new tables, run:", "outboxd verify --wait --allow-repeats"))
+		s.todo = fault.Join(fault.Do("Restart the other instances with this OUTBOXD_TABLES."),
+			fault.Run("Then, before the application uses the new tables, run:", "outboxd verify --wait --allow-repeats"))
 	case in.State == pipeline.Paused:
-		s.todo = advice.Join(advice.Run("", "outboxd resume"), advice.Do(waitUntilReady))
+		s.todo = fault.Join(fault.Run("", "outboxd resume"), fault.Do(waitUntilReady))
 	default:
-		s.todo = advice.Join(advice.Do(waitUntilReady),
-			advice.Do("If this lasts, the log names the transaction or the slot that it waits for."))
+		s.todo = fault.Join(fault.Do(waitUntilReady),
+			fault.Do("If this lasts, the log names the transaction or the slot that it waits for."))
 	}
 	return s
 }
 
 // faultDetails returns what a fault says, except for its steps. risk applies if it states none of its own.
 func faultDetails(f *fault.Error, risk string) []string {
-	m := message.Of(f)
-	return slices.Concat(sentences(m.Headline), m.Details, sentences(cmp.Or(message.Parts(f).Risk, risk)))
+	m := display.Of(f)
+	return slices.Concat(sentences(m.Found), m.Details, sentences(cmp.Or(f.Advice.Risk, risk)))
 }
 
 // sentences makes a sentence of each clause that is not empty.
@@ -375,7 +374,7 @@ func sentences(clauses ...string) (all []string) {
 	return all
 }
 
-func sentence(clause string) string { return message.Sentence(oneLine(clause)) }
+func sentence(clause string) string { return display.Sentence(oneLine(clause)) }
 
 func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
 

@@ -8,7 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -33,7 +32,7 @@ const (
 )
 
 func TestSummaryOfEachState(t *testing.T) {
-	missing := advice.Join(advice.Detail("Missing: some."), advice.Run("", "outboxd verify"))
+	missing := fault.Join(fault.Detail("Missing: some."), fault.Run("", "outboxd verify"))
 	t.Parallel()
 	type texts struct{ headline, detail, todo string }
 	const recovers = " Publishing then continues automatically."
@@ -50,7 +49,7 @@ func TestSummaryOfEachState(t *testing.T) {
 			texts{"Publishing is interrupted because of an error.", "Last error: disk full. The current retry is waiting for the sink to open (7s so far).", ""}},
 		"slow save": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now, Wait: waitFor("a save")}},
 			texts{"Waiting for a save.", "That has taken 7s so far. Caught up with the database.", ""}},
-		"blocked commit": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, Wait: waitFor("a commit"), Blocker: "no coordinator", BlockerFix: advice.Do("Start it.")}},
+		"blocked commit": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, Wait: waitFor("a commit"), Blocker: "no coordinator", BlockerFix: fault.Do("Start it.")}},
 			texts{"No coordinator.", "Waiting for a commit.", "Start it." + recovers}},
 		"draining slowly": {Instance{Status: pipeline.Status{State: pipeline.Draining, Wait: waitFor("a save")}},
 			texts{"Stopping, with 0 events in flight.", "Waiting for a save (7s so far). The wait ends after OUTBOXD_DRAIN_TIMEOUT.", ""}},
@@ -64,10 +63,10 @@ func TestSummaryOfEachState(t *testing.T) {
 		"snapshot": {Instance{Snapshot: &source.Snapshot{Table: "public.outbox", Rows: 1000, Estimate: 3000}, Status: pipeline.Status{State: pipeline.Active, LastRead: now}},
 			texts{"Publishing the initial snapshot: 1000 of about 3000 rows read.", "Reading public.outbox; the log is read afterwards.", ""}},
 		"parked": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now, ParkedEvents: 9,
-			Parked: []checkpoint.Parked{{Table: "outbox", Event: "7", Reason: "null_key", Since: ago(time.Hour)}}}, ParkedFix: advice.Do("Release it.")},
+			Parked: []checkpoint.Parked{{Table: "outbox", Event: "7", Reason: "null_key", Since: ago(time.Hour)}}}, ParkedFix: fault.Do("Release it.")},
 			texts{"Publishing, with 9 events parked.", "The cause at 2026-11-30T11:00:00Z: event 7 in outbox has no key. Later events do not wait for it, because it has no usable topic or key.", "Release it."}},
 		"stopped replica": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now,
-			Standstill: &capability.Standstill{Advice: advice.Join(advice.Advice{Headline: "replication has stopped"}, advice.Do("Start it."))}}},
+			Standstill: &capability.Standstill{Advice: fault.Join(fault.Advice{Found: "replication has stopped"}, fault.Do("Start it."))}}},
 			texts{"Replication has stopped.", "", "Start it."}},
 		"a refused login keeps the checkpoint from being saved": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now,
 			SaveErr: fault.Config(fault.CodeAccessDenied, "Correct the password.", nil, "the broker rejected the login")}},
@@ -93,16 +92,16 @@ func TestSummaryOfEachState(t *testing.T) {
 		"stuck sink": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 5}},
 			texts{"Publishing is stalled: the sink is not acknowledging events.", "No acknowledgement from the sink for 1m2s, 5 events in flight.",
 				"Check that the destination is reachable and accepts writes." + recovers}},
-		"blocked briefly": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 5, LastDelivered: now, Blocker: "no topic", BlockerFix: advice.Do("Create it.")}},
+		"blocked briefly": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 5, LastDelivered: now, Blocker: "no topic", BlockerFix: fault.Do("Create it.")}},
 			texts{"No topic.", "Waiting for the sink to accept 5 events.", "Create it." + recovers}},
-		"blocked": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 5, Blocker: "no topic", BlockerFix: advice.Do("Create it.")}},
+		"blocked": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 5, Blocker: "no topic", BlockerFix: fault.Do("Create it.")}},
 			texts{"Publishing is stalled: the sink is not acknowledging events.", "No acknowledgement from the sink for 1m2s, 5 events in flight: no topic.", "Create it." + recovers}},
 		"saves fail": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, SaveErr: diskFull, UnsavedEvents: 1}},
 			texts{"Publishing is stalled: the checkpoint cannot be saved.", "No checkpoint saved for 1m2s, 1 event unsaved: disk full.", "Fix the checkpoint store." + recovers}},
 		"one save failed": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, SaveErr: diskFull, UnsavedEvents: 1, LastSaved: now}},
 			texts{"Publishing, but the checkpoint cannot be saved.", "Last error: disk full. Reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved.", "Fix the checkpoint store."}},
 		"draining": {Instance{Status: pipeline.Status{State: pipeline.Draining, InFlightEvents: 4}}, texts{"Stopping, with 4 events in flight.", "", ""}},
-		"draining and blocked": {Instance{Status: pipeline.Status{State: pipeline.Draining, InFlightEvents: 4, Blocker: "no topic", BlockerFix: advice.Do("Create it.")}},
+		"draining and blocked": {Instance{Status: pipeline.Status{State: pipeline.Draining, InFlightEvents: 4, Blocker: "no topic", BlockerFix: fault.Do("Create it.")}},
 			texts{"Stopping, with 4 events in flight.", "4 events waiting: no topic. The wait ends after OUTBOXD_DRAIN_TIMEOUT.", "Create it."}},
 		"retrying": {Instance{Status: pipeline.Status{State: pipeline.Waiting, Err: errors.New("dial:\n\trefused")}},
 			texts{"Publishing is interrupted because of an error.", "Last error: dial: refused. Retrying automatically.", ""}},

@@ -4,28 +4,28 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/source"
 )
 
 // retentionFix returns admin.Instance.RetentionFix.
-func retentionFix(c *config.Config, r source.Retention) advice.Advice {
+func retentionFix(c *config.Config, r source.Retention) fault.Advice {
 	if r.Limit == nil {
-		return advice.Advice{}
+		return fault.Advice{}
 	}
 	const managed = "On a managed service, change that parameter in its settings."
 	if c.Source.MySQL() {
-		return advice.Join(
-			advice.SQL("To gain time, keep the binlog a week longer, if the database's disk has room for that:",
+		return fault.Join(
+			fault.SQL("To gain time, keep the binlog a week longer, if the database's disk has room for that:",
 				"SET GLOBAL binlog_expire_logs_seconds = @@global.binlog_expire_logs_seconds + 604800"),
-			advice.Do(managed))
+			fault.Do(managed))
 	}
 	const gained, gibibyte = 12 * time.Hour, 1 << 30
 	limit := r.Bytes + max(0, r.Limit.Left)
 	raised := (limit+max(limit, int64(r.Limit.Shrink*gained.Seconds())))/gibibyte + 1
-	return advice.Join(
-		advice.SQL(fmt.Sprintf("To gain time, raise the limit, but only if the database's disk has room for %d GiB of WAL:", raised),
+	return fault.Join(
+		fault.SQL(fmt.Sprintf("To gain time, raise the limit, but only if the database's disk has room for %d GiB of WAL:", raised),
 			fmt.Sprintf("ALTER SYSTEM SET max_slot_wal_keep_size = '%dGB'", raised), "SELECT pg_reload_conf()"),
-		advice.Do(managed))
+		fault.Do(managed))
 }

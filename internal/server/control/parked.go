@@ -8,8 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/server/admin"
 )
@@ -25,7 +23,7 @@ type ParkedEntry struct {
 	Since  time.Time `json:"since"`
 	Events int       `json:"events"` // a lower bound
 	// Steps get the events published. An older release does not send them.
-	Steps []advice.Step `json:"steps,omitempty"`
+	Steps fault.Steps `json:"steps,omitempty"`
 }
 
 // ParkedEvent is one event of a ParkedEntry.
@@ -86,8 +84,8 @@ func (c commands) showParked(ctx context.Context, _ admin.Call, a ParkedArgument
 	}
 	entry := c.findParked(a.ID)
 	if entry == nil {
-		return ParkedDetails{}, message.Config(fault.CodeConfig, nil, fmt.Sprintf("nothing is parked as %.300q", a.ID),
-			advice.Run("For the IDs, run:", "outboxd parked list"))
+		return ParkedDetails{}, fault.New(fault.CodeConfig, fault.ExitConfig, nil, fmt.Sprintf("nothing is parked as %.300q", a.ID),
+			fault.Run("For the IDs, run:", "outboxd parked list"))
 	}
 
 	letters, _, err := c.engine.DeadLetters.Read(ctx, entry, maxShownEvents)
@@ -141,7 +139,7 @@ func (c commands) findParked(id string) *checkpoint.Parked {
 	return nil
 }
 
-func parkedEntry(p checkpoint.Parked, fix advice.Advice) ParkedEntry {
+func parkedEntry(p checkpoint.Parked, fix fault.Advice) ParkedEntry {
 	return ParkedEntry{
 		ID:     p.ID,
 		Topic:  p.Topic,
@@ -151,7 +149,7 @@ func parkedEntry(p checkpoint.Parked, fix advice.Advice) ParkedEntry {
 		Detail: p.Detail,
 		Since:  p.Since,
 		Events: p.Events,
-		Steps:  fix.Steps,
+		Steps:  fix.Fix,
 	}
 }
 

@@ -6,9 +6,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -35,21 +34,21 @@ type parkedFixes struct {
 }
 
 // oldest implements admin.Config.ParkedFix. It names no entry, because an id may reveal a hidden key.
-func (p parkedFixes) oldest(entries []checkpoint.Parked) advice.Advice {
+func (p parkedFixes) oldest(entries []checkpoint.Parked) fault.Advice {
 	oldest := slices.MinFunc(entries, func(a, b checkpoint.Parked) int { return a.Since.Compare(b.Since) })
 	fix := p.of(context.Background(), oldest)[0]
-	switch last := &fix.Steps[len(fix.Steps)-1]; {
+	switch last := &fix.Fix[len(fix.Fix)-1]; {
 	case endsWithRelease(fix, &oldest):
 		last.Commands = []string{"outboxd parked release --all"}
 	case oldest.Reason == kafka.ReasonBadTopic:
-		*last = advice.Step{Text: "Then drop them, as this command shows:", Commands: []string{"outboxd parked list"}}
+		*last = fault.Step{Text: "Then drop them, as this command shows:", Commands: []string{"outboxd parked list"}}
 	}
 	return fix
 }
 
 // of returns the fix of each entry.
-func (p parkedFixes) of(ctx context.Context, entries ...checkpoint.Parked) []advice.Advice {
-	fixes := make([]advice.Advice, len(entries))
+func (p parkedFixes) of(ctx context.Context, entries ...checkpoint.Parked) []fault.Advice {
+	fixes := make([]fault.Advice, len(entries))
 	var missing []string
 	for i := range entries {
 		fixes[i] = p.engine.ParkedFix(&entries[i])
@@ -71,9 +70,9 @@ func (p parkedFixes) of(ctx context.Context, entries ...checkpoint.Parked) []adv
 		switch release := parking.ReleaseCommand(e.ID); {
 		case !exists || e.Reason != sink.ReasonUnknownTopic:
 		case isShort:
-			fixes[i] = advice.Join(advice.Do("The topic exists now, so it need not be created."), message.DeletedTopicFix, advice.Run("Then run:", release))
+			fixes[i] = fault.Join(fault.Do("The topic exists now, so it need not be created."), cmdline.DeletedTopicFix, fault.Run("Then run:", release))
 		default:
-			fixes[i] = advice.Run("The topic exists now. To publish the parked events, run:", release)
+			fixes[i] = fault.Run("The topic exists now. To publish the parked events, run:", release)
 		}
 	}
 	return fixes
@@ -101,12 +100,12 @@ func (p parkedFixes) created(ctx context.Context, topics []string) (isShort map[
 }
 
 // withoutRelease replaces the last step of a fix, for an entry whose letters no setting can make acceptable.
-func withoutRelease(fix advice.Advice, e *checkpoint.Parked) advice.Advice {
-	return advice.Join(advice.Advice{Steps: fix.Steps[:len(fix.Steps)-1]},
-		advice.Do("The parked events keep their topic, so a release cannot publish them. Insert them again as new rows."),
-		advice.Run("Then run:", "outboxd parked drop "+cmdline.ShellQuote(e.ID)+" --reason 'inserted again'"))
+func withoutRelease(fix fault.Advice, e *checkpoint.Parked) fault.Advice {
+	return fault.Join(fault.Advice{Fix: fix.Fix[:len(fix.Fix)-1]},
+		fault.Do("The parked events keep their topic, so a release cannot publish them. Insert them again as new rows."),
+		fault.Run("Then run:", "outboxd parked drop "+cmdline.ShellQuote(e.ID)+" --reason 'inserted again'"))
 }
 
-func endsWithRelease(fix advice.Advice, e *checkpoint.Parked) bool {
-	return slices.Equal(fix.Steps[len(fix.Steps)-1].Commands, []string{parking.ReleaseCommand(e.ID)})
+func endsWithRelease(fix fault.Advice, e *checkpoint.Parked) bool {
+	return slices.Equal(fix.Fix[len(fix.Fix)-1].Commands, []string{parking.ReleaseCommand(e.ID)})
 }

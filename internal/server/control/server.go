@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -117,7 +117,7 @@ func observe(c *config.Config, version string, e *pipeline.Engine, recent *activ
 		PauseWarning: pauseWarning(c),
 	}
 	in.Err = command.ErrorForSink(c, in.Err)
-	in.FixForSink = func(fix advice.Advice) advice.Advice { return command.FixForSink(c, fix) }
+	in.FixForSink = func(fix fault.Advice) fault.Advice { return command.FixForSink(c, fix) }
 	in.RetentionFix = retentionFix(c, in.Retention)
 	in.Positions = describePositions(in.Status)
 	if s, ok := e.Source.(source.Snapshotter); ok {

@@ -29,9 +29,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/ahead"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/wiring"
 )
 
@@ -115,11 +113,11 @@ func (s Search) source() (wiring.Database, error) {
 }
 
 var (
-	nothingLost    = advice.Risk("Nothing is lost.")
-	nothingChanged = advice.Detail("Nothing was changed.")
+	nothingLost    = fault.Risk("Nothing is lost.")
+	nothingChanged = fault.Detail("Nothing was changed.")
 )
 
 // startChoice returns the fault for a start that would abandon state.
-func startChoice(headline string, parts ...advice.Advice) error {
-	return message.Config(fault.CodeStartChoice, nil, headline, nothingLost, advice.Join(parts...))
+func startChoice(headline string, parts ...fault.Advice) error {
+	return fault.New(fault.CodeStartChoice, fault.ExitConfig, nil, headline, nothingLost, fault.Join(parts...))
 }

@@ -12,8 +12,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/sink"
@@ -52,8 +50,8 @@ func findDeadLetters(ctx context.Context, p *wiring.Parts, parked []checkpoint.P
 		if holds(ctx, p.For(&other), newest) {
 			headline := fmt.Sprintf("the parked events of connector %q are in topic %q, but OUTBOXD_DEAD_LETTER_TOPIC is %q",
 				p.Name, topic, p.DeadLetterTopic)
-			return message.Config(fault.CodeConfig, nil, headline, nothingLost,
-				advice.Do("Set OUTBOXD_DEAD_LETTER_TOPIC=%s again, and release or drop the entries (`outboxd parked list`) before you change it.", topic))
+			return fault.New(fault.CodeConfig, fault.ExitConfig, nil, headline, nothingLost,
+				fault.Do("Set OUTBOXD_DEAD_LETTER_TOPIC=%s again, and release or drop the entries (`outboxd parked list`) before you change it.", topic))
 		}
 	}
 	return nil
@@ -87,7 +85,7 @@ func (s Search) NoteDeletion(ctx context.Context, log *zap.Logger) {
 	if err != nil && (found || p.MayPark()) {
 		log.Warn("cannot note the deletion in the dead-letter topic, so a first start under this name may be refused",
 			zap.Error(err),
-			zap.Stringer("fix", advice.Run("Before that start, run:", "outboxd checkpoint delete --parked")))
+			zap.Stringer("fix", fault.Run("Before that start, run:", "outboxd checkpoint delete --parked")))
 	}
 }
 

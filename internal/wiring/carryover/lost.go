@@ -11,9 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -60,11 +58,11 @@ func findForgottenLetters(ctx context.Context, p *wiring.Parts) error {
 
 	headline := fmt.Sprintf("connector %q has no checkpoint in %s, but has parked events in topic %q",
 		p.Name, p.Checkpoint, p.DeadLetterTopic)
-	return message.Position(fault.CodePositionLost, nil, headline,
-		advice.Detail("Those that were not released would be lost."), nothingChanged,
-		advice.Do("Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT."),
-		advice.Run("If the checkpoint is lost, publish the events that Kafka lacks:", "outboxd recover"),
-		advice.Run("To start over without the parked events, set another OUTBOXD_DEAD_LETTER_TOPIC, or run:",
+	return fault.New(fault.CodePositionLost, fault.ExitPosition, nil, headline,
+		fault.Detail("Those that were not released would be lost."), nothingChanged,
+		fault.Do("Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT."),
+		fault.Run("If the checkpoint is lost, publish the events that Kafka lacks:", "outboxd recover"),
+		fault.Run("To start over without the parked events, set another OUTBOXD_DEAD_LETTER_TOPIC, or run:",
 			"outboxd checkpoint delete --parked"))
 }
 
@@ -83,9 +81,9 @@ func rejectBlindResume(ctx context.Context, p *wiring.Parts) error {
 	}
 	headline := fmt.Sprintf("connector %q has no checkpoint in %s, and may have parked events in topic %q, which it may not read",
 		p.Name, p.Checkpoint, p.DeadLetterTopic)
-	return message.Position(fault.CodePositionLost, nil, headline, nothingChanged,
+	return fault.New(fault.CodePositionLost, fault.ExitPosition, nil, headline, nothingChanged,
 		p.Cluster().GrantFix("Read", kafkaconn.Topic, p.DeadLetterTopic),
-		advice.Run("If you know that no event is parked, continue from the slot:", "outboxd checkpoint set --to slot"))
+		fault.Run("If you know that no event is parked, continue from the slot:", "outboxd checkpoint set --to slot"))
 }
 
 // findOtherCluster returns a fault if the connector's slot has been read, but the Kafka cluster has neither its
@@ -109,10 +107,10 @@ func (s Search) findOtherCluster(ctx context.Context) error {
 
 	headline := fmt.Sprintf("slot %q has been read before, but this Kafka cluster has neither the checkpoint of %q nor any event",
 		p.Postgres.Slot, p.Name)
-	return message.Position(fault.CodePositionLost, nil, headline, nothingChanged,
-		advice.Do("Check OUTBOXD_KAFKA_BROKERS."),
-		advice.Do("For a second connector, set another OUTBOXD_NAME; to move this one, see %s.", cmdline.Manual("migrate/moving.md")),
-		advice.Run("If the checkpoint is lost, continue from the slot:", "outboxd checkpoint set --to slot"))
+	return fault.New(fault.CodePositionLost, fault.ExitPosition, nil, headline, nothingChanged,
+		fault.Do("Check OUTBOXD_KAFKA_BROKERS."),
+		fault.Do("For a second connector, set another OUTBOXD_NAME; to move this one, see %s.", cmdline.Manual("migrate/moving.md")),
+		fault.Run("If the checkpoint is lost, continue from the slot:", "outboxd checkpoint set --to slot"))
 }
 
 // firstWrittenTopic returns an event topic that matches and to which anything was ever written, or "".

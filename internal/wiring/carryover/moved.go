@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -22,7 +22,7 @@ func findMoved(ctx context.Context, p *wiring.Parts, stores []otherStore) error 
 	headline := fmt.Sprintf("connector %q has no checkpoint in %s, but saved one in %s at %s",
 		p.Name, p.Checkpoint, from.Checkpoint, saved.SavedAt.Format(time.RFC3339))
 	return startChoice(headline,
-		advice.Detail("OUTBOXD_CHECKPOINT, OUTBOXD_DELIVERY or OUTBOXD_SINK has changed."),
+		fault.Detail("OUTBOXD_CHECKPOINT, OUTBOXD_DELIVERY or OUTBOXD_SINK has changed."),
 		ifAnotherMariaDB(saved.Position, "set another OUTBOXD_NAME"),
 		copyFix(p, from, ""))
 }
@@ -45,21 +45,21 @@ func findNewer(ctx context.Context, p *wiring.Parts, own checkpoint.Checkpoint, 
 	}
 	return startChoice(
 		fmt.Sprintf("connector %q has a newer checkpoint in %s than in %s", p.Name, from.Checkpoint, p.Checkpoint),
-		advice.Detail("OUTBOXD_CHECKPOINT or OUTBOXD_DELIVERY has changed."),
+		fault.Detail("OUTBOXD_CHECKPOINT or OUTBOXD_DELIVERY has changed."),
 		copyFix(p, from, " --yes"))
 }
 
 // copyFix says what to do about a checkpoint that is saved in the store of from. flags is appended to the suggested
 // copy command.
-func copyFix(p, from *wiring.Parts, flags string) advice.Advice {
-	fix := advice.Join(
-		advice.Run("To carry it over, run:", "outboxd checkpoint copy --from "+storeWord(from)+flags),
-		advice.Run("If it is obsolete, run:", deleteCommand(from)))
+func copyFix(p, from *wiring.Parts, flags string) fault.Advice {
+	fix := fault.Join(
+		fault.Run("To carry it over, run:", "outboxd checkpoint copy --from "+storeWord(from)+flags),
+		fault.Run("If it is obsolete, run:", deleteCommand(from)))
 	switch {
 	case p.Prints() && from.Checkpoint.Topic != "":
-		return advice.Join(advice.Do("To print events while that connector goes on publishing them to Kafka, set another OUTBOXD_NAME."), fix)
+		return fault.Join(fault.Do("To print events while that connector goes on publishing them to Kafka, set another OUTBOXD_NAME."), fix)
 	case p.PublishesToKafka() && from.Checkpoint.Path != "":
-		return advice.Join(fix, advice.Do("It is obsolete if it was saved with OUTBOXD_SINK=stdout, because those events are not in Kafka."))
+		return fault.Join(fix, fault.Do("It is obsolete if it was saved with OUTBOXD_SINK=stdout, because those events are not in Kafka."))
 	}
 	return fix
 }

@@ -10,8 +10,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -95,11 +93,11 @@ func (s Search) CheckInstance(ctx context.Context) error {
 }
 
 func savedElsewhere(p *wiring.Parts) error {
-	return message.Position(fault.CodeForeign, nil,
+	return fault.New(fault.CodeForeign, fault.ExitPosition, nil,
 		fmt.Sprintf("an instance of connector %q is active, but its checkpoint is not in %s", p.Name, p.Checkpoint),
-		advice.Detail("It uses another Kafka cluster or another store."), nothingChanged,
-		advice.Do("For a second connector, set another OUTBOXD_NAME."),
-		advice.Do("For a standby, use the active instance's OUTBOXD_KAFKA_BROKERS and OUTBOXD_CHECKPOINT, and restart."))
+		fault.Detail("It uses another Kafka cluster or another store."), nothingChanged,
+		fault.Do("For a second connector, set another OUTBOXD_NAME."),
+		fault.Do("For a standby, use the active instance's OUTBOXD_KAFKA_BROKERS and OUTBOXD_CHECKPOINT, and restart."))
 }
 
 // activity returns what the server shows of the connector. A fault of the server counts as no activity.

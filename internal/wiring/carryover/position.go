@@ -9,7 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -52,11 +51,11 @@ func isMariaDB(at source.Position) bool { return at.Kind() == "maria" }
 
 // ifAnotherMariaDB returns a step that offers fix in case onThisServer has mistaken another server's position for
 // this one's. That can happen only with MariaDB, so it returns nothing for any other position.
-func ifAnotherMariaDB(at source.Position, fix string) advice.Advice {
+func ifAnotherMariaDB(at source.Position, fix string) fault.Advice {
 	if !isMariaDB(at) {
-		return advice.Advice{}
+		return fault.Advice{}
 	}
-	return advice.Do("If that checkpoint belongs to another MariaDB server, leave it alone and %s.", fix)
+	return fault.Do("If that checkpoint belongs to another MariaDB server, leave it alone and %s.", fix)
 }
 
 // sourceFor returns the source that p configures. If at names a Postgres slot, that one replaces the configured slot.

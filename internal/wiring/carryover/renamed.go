@@ -9,7 +9,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
@@ -197,11 +196,11 @@ func checkPredecessor(ctx context.Context, p, other *wiring.Parts, warn Warner) 
 
 	return startChoice(
 		fmt.Sprintf("connector %q has no checkpoint, but %q has published %s and is stopped", p.Name, other.Name, table),
-		advice.Detail("OUTBOXD_NAME, or the table that its default derives from, has changed."),
+		fault.Detail("OUTBOXD_NAME, or the table that its default derives from, has changed."),
 		ifAnotherMariaDB(saved.Position, "give this connector a topic of its own in OUTBOXD_CHECKPOINT"),
-		advice.Do("To continue from its checkpoint, set %s and start again.", settings),
-		advice.Run("If it is obsolete, run:", settings+" outboxd teardown"),
-		advice.Do("To add a second connector for the table, start it while %s is running, or give it a topic of its own in OUTBOXD_CHECKPOINT.", other.Name))
+		fault.Do("To continue from its checkpoint, set %s and start again.", settings),
+		fault.Run("If it is obsolete, run:", settings+" outboxd teardown"),
+		fault.Do("To add a second connector for the table, start it while %s is running, or give it a topic of its own in OUTBOXD_CHECKPOINT.", other.Name))
 }
 
 // checkSharedSlot returns a fault if p names the Postgres slot of the other connector, whose position is at.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/source"
 )
@@ -25,8 +25,8 @@ func (s Search) rejectTrial(ctx context.Context, own checkpoint.Checkpoint) erro
 		return err
 	}
 	return startChoice(fmt.Sprintf("slot %q has been read before, but connector %q has no checkpoint in %s", p.Postgres.Slot, p.Name, p.Checkpoint),
-		advice.Detail("The stdout sink would take the slot's events, and the connector that has read it would never get them."),
+		fault.Detail("The stdout sink would take the slot's events, and the connector that has read it would never get them."),
 		nothingChanged,
-		advice.Do("For a trial, set OUTBOXD_NAME=try, and unset any OUTBOXD_POSTGRES_SLOT."),
-		advice.Do("If the slot is this connector's and its checkpoint is lost, set OUTBOXD_START=resume."))
+		fault.Do("For a trial, set OUTBOXD_NAME=try, and unset any OUTBOXD_POSTGRES_SLOT."),
+		fault.Do("If the slot is this connector's and its checkpoint is lost, set OUTBOXD_START=resume."))
 }

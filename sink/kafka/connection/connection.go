@@ -9,7 +9,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 )
 
@@ -75,9 +75,8 @@ type SASL struct {
 	// loopback address.
 	AllowPlaintext bool
 
-	// Advice says how to correct a rejected Password. Only outboxd sets it. Its type is internal, and may change in any
-	// release.
-	Advice *advice.Advice
+	// PasswordFix says how to correct a rejected Password. It may be empty.
+	PasswordFix fault.Advice
 }
 
 // Tokens is a source of OAuth access tokens.

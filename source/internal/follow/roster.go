@@ -11,9 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
@@ -117,7 +115,7 @@ func (r *Roster) Block(table tenant.Name, cause *fault.Error) { r.block(table, c
 func (r *Roster) block(table tenant.Name, cause *fault.Error, retryAt time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	p := tenant.Problem{Table: tenant.Format(table), Found: cause.Found, Fix: message.Fix(cause)}
+	p := tenant.Problem{Table: tenant.Format(table), Found: cause.Summary(), Fix: cause.Fix.Advice()}
 	if !r.blocked[table].Equal(p) {
 		r.log.Error("not ready: a table matches OUTBOXD_TABLES but cannot be published yet; do not delete its rows; the other tables continue",
 			zap.String("table", p.Table), zap.String("code", cause.Code),
@@ -204,9 +202,9 @@ func (r *Roster) ReportLost(table tenant.Name) {
 	p := tenant.Problem{
 		Table: tenant.Format(table),
 		Found: "rows of " + tenant.Format(table) + " were deleted or dropped before they could be published, so their events may be missing from Kafka",
-		Fix: advice.Join(
-			advice.Do("Have the application write those events again if they are needed, then restart outboxd to clear this report."),
-			advice.Do("To prevent it, see %s.", cmdline.Manual("connect/tenants.md"))),
+		Fix: fault.Join(
+			fault.Do("Have the application write those events again if they are needed, then restart outboxd to clear this report."),
+			fault.Do("To prevent it, see %s.", cmdline.Manual("connect/tenants.md"))),
 	}
 	r.log.Error("not ready: "+p.Found, zap.String("table", p.Table), zap.Stringer("fix", p.Fix))
 	r.lost[table] = p

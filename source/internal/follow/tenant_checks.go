@@ -7,9 +7,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/preflight"
 )
@@ -22,10 +19,10 @@ func RequireWithinLimit(tenants int) error {
 	if tenants <= tenant.Limit {
 		return nil
 	}
-	return message.Config(fault.CodeConfig, nil,
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 		fmt.Sprintf("the patterns in OUTBOXD_TABLES match more than %d tables, the limit for one connector", tenant.Limit),
-		advice.Risk("Nothing is lost."),
-		advice.Do("Divide the tables between connectors with narrower patterns."))
+		fault.Risk("Nothing is lost."),
+		fault.Do("Divide the tables between connectors with narrower patterns."))
 }
 
 // RequireAll returns the first obstacle to publishing all the tenants.
@@ -77,18 +74,18 @@ func CheckTenants[T ~tenant.Name](s *tenant.Selector, tenants []T, examine func(
 	results.Add(CheckID, fmt.Sprintf("tables that match a pattern: %d of at most %d", len(tenants), tenant.Limit), nil)
 	if unmatched := tenant.Unmatched(s, tenants); unmatched != nil {
 		found := "no table that the user can see matches " + strings.Join(unmatched, " or ")
-		results = append(results, finding.Warn(CheckID, found, advice.Do(unmatchedFix)))
+		results = append(results, preflight.Warn(CheckID, found, fault.Do(unmatchedFix)))
 	}
 	if err := RequireWithinLimit(len(tenants)); err != nil {
-		return append(results, finding.Of(preflight.Warn, CheckID, err))
+		return append(results, preflight.Of(preflight.StatusWarn, CheckID, err))
 	}
-	return append(results, obstacles(preflight.Warn, tenants, examine)...)
+	return append(results, obstacles(preflight.StatusWarn, tenants, examine)...)
 }
 
 // CheckWaiting returns a failure for each tenant that a start would have to add and cannot. The other tables would be
 // published, but the instance would not be ready.
 func CheckWaiting[T any](tenants []T, examine func(T) error) []preflight.Result {
-	return obstacles(preflight.Fail, tenants, examine)
+	return obstacles(preflight.StatusFail, tenants, examine)
 }
 
 // obstacles returns a result with the status for each tenant that has a fault. Any other error ends the list.
@@ -96,7 +93,7 @@ func obstacles[T any](status preflight.Status, tenants []T, examine func(T) erro
 	for _, t := range tenants {
 		err := examine(t)
 		if fault.As(err) != nil {
-			results = append(results, finding.Of(status, CheckID, finding.About(fmt.Sprint(t), err)))
+			results = append(results, preflight.Of(status, CheckID, preflight.About(fmt.Sprint(t), err)))
 		} else if err != nil {
 			return append(results, preflight.Failed(CheckID, err))
 		}
@@ -110,14 +107,14 @@ func obstacles[T any](status preflight.Status, tenants []T, examine func(T) erro
 func CheckNamesakes[T ~tenant.Name](namesakes []T, err error) []preflight.Result {
 	const id = "table.unconfigured"
 	if err != nil {
-		return []preflight.Result{finding.Warn(id, err.Error(), advice.Do("Run outboxd check again."))}
+		return []preflight.Result{preflight.Warn(id, err.Error(), fault.Do("Run outboxd check again."))}
 	}
 	if len(namesakes) == 0 {
 		return nil
 	}
-	return []preflight.Result{finding.Warn(id,
+	return []preflight.Result{preflight.Warn(id,
 		"not in OUTBOXD_TABLES, but with the name and columns of an outbox table: "+tenant.Some(Names(namesakes)),
-		advice.Do("Unless another connector publishes them, add them to OUTBOXD_TABLES, or use a pattern such as tenant_*.outbox."))}
+		fault.Do("Unless another connector publishes them, add them to OUTBOXD_TABLES, or use a pattern such as tenant_*.outbox."))}
 }
 
 // WithTenantOrderFix corrects the advice in the fault that says that a table's rows have no usable sort order. The
@@ -127,8 +124,8 @@ func WithTenantOrderFix(err error) error {
 		return err
 	}
 	f := *fault.As(err)
-	message.SetFix(&f,
-		advice.Do("Its first rows must be read from the table."),
-		advice.Do("Give it a primary key in the order of its events, or restart with OUTBOXD_SNAPSHOT_ORDER_BY set to that order."))
+	f.SetFix(
+		fault.Do("Its first rows must be read from the table."),
+		fault.Do("Give it a primary key in the order of its events, or restart with OUTBOXD_SNAPSHOT_ORDER_BY set to that order."))
 	return &f
 }

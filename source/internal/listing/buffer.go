@@ -6,8 +6,6 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 )
@@ -20,11 +18,11 @@ const (
 
 // NoRowIDError reports that an action, such as "purging", is impossible because no column identifies a table's rows.
 func NoRowIDError(table, action string) error {
-	return message.Config(fault.CodeTableUnusable, nil,
+	return fault.New(fault.CodeTableUnusable, fault.ExitConfig, nil,
 		fmt.Sprintf("the event id of table %s is a JSON member, and %s needs a column that identifies each row", table, action),
-		advice.Detail("Nothing was changed."),
-		advice.Do("Set OUTBOXD_COLUMN_ROW_ID to a unique column, such as the primary key."),
-		advice.Do("Purging and marking then take rows that were skipped or parked before the change for delivered."))
+		fault.Detail("Nothing was changed."),
+		fault.Do("Set OUTBOXD_COLUMN_ROW_ID to a unique column, such as the primary key."),
+		fault.Do("Purging and marking then take rows that were skipped or parked before the change for delivered."))
 }
 
 // Buffer copies one table's query results out of the driver's buffers, and passes them to Emit a slice at a time.

@@ -7,8 +7,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // Column is what an assignment needs to know about a column of the table.
@@ -163,10 +161,10 @@ func (d Dialect) assignable(name, table string, columns []Column) (Column, error
 			return c, nil
 		}
 	}
-	return Column{}, message.Config(fault.CodeConfig, nil,
+	return Column{}, fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 		fmt.Sprintf("OUTBOXD_MARK_DELIVERED assigns column %q, which table %s does not have", name, table),
-		advice.Detail("Its columns are %s.", strings.Join(names, ", ")),
-		advice.Do("Correct OUTBOXD_MARK_DELIVERED, or add the column."))
+		fault.Detail("Its columns are %s.", strings.Join(names, ", ")),
+		fault.Do("Correct OUTBOXD_MARK_DELIVERED, or add the column."))
 }
 
 func (d Dialect) mentionsAny(expression string, columns []Column) bool {

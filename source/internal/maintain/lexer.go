@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 )
 
 // Dialect selects the rules for names and strings.
@@ -160,5 +160,5 @@ func (d Dialect) ParseTableName(written string) (schema, name string, err error)
 		return tokens[0].value, tokens[2].value, nil
 	}
 	return "", "", UnusableArchiveError(`"`+written+`"`, "is not a valid name", nil,
-		advice.Do("Write --archive-to as name or schema.name, and quote a part with special characters as in SQL."))
+		fault.Do("Write --archive-to as name or schema.name, and quote a part with special characters as in SQL."))
 }

@@ -12,16 +12,14 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // OtherDatabaseError reports that the maintenance session is not in the database that the source reads.
 func OtherDatabaseError() error {
-	return message.Config(fault.CodeConfig, nil,
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 		"OUTBOXD_MAINTENANCE_URL reaches another server or database than OUTBOXD_SOURCE_URL, so the checkpoint proves nothing about its rows",
-		advice.Detail("Nothing was changed."),
-		advice.Do("Set OUTBOXD_MAINTENANCE_URL to the hosts and database of OUTBOXD_SOURCE_URL."))
+		fault.Detail("Nothing was changed."),
+		fault.Do("Set OUTBOXD_MAINTENANCE_URL to the hosts and database of OUTBOXD_SOURCE_URL."))
 }
 
 // ReadOnlyError reports that the session is on a replica.
@@ -33,17 +31,17 @@ func ReadOnlyError() error {
 
 // NoCreationColumnError reports that the age of a table's rows is unknown.
 func NoCreationColumnError(table string) error {
-	return message.Config(fault.CodeTableUnusable, nil,
+	return fault.New(fault.CodeTableUnusable, fault.ExitConfig, nil,
 		fmt.Sprintf("table %s has no creation time column, so the age of its rows is unknown", table),
-		advice.Detail("Nothing was deleted."),
-		advice.Do("Name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP, or use an age of 0s to purge all delivered rows."))
+		fault.Detail("Nothing was deleted."),
+		fault.Do("Name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP, or use an age of 0s to purge all delivered rows."))
 }
 
 // NoIDIndexError reports that marking each batch of rows would scan the table. The names are quoted.
 func NoIDIndexError(table, id, createIndex string) error {
-	return message.Config(fault.CodeTableUnusable, nil,
+	return fault.New(fault.CodeTableUnusable, fault.ExitConfig, nil,
 		fmt.Sprintf("no index of table %s starts with the id column %s, so marking would scan the table for each batch", table, id),
-		advice.SQL("", createIndex))
+		fault.SQL("", createIndex))
 }
 
 // GrantError reports missing privileges. action is a verb such as "purge".
@@ -51,16 +49,16 @@ func GrantError(user, action, table string, grants []string, cause error) error 
 	if f := fault.As(cause); f != nil {
 		cause = f.Err
 	}
-	return message.Config(fault.CodeGrantMissing, cause,
+	return fault.New(fault.CodeGrantMissing, fault.ExitConfig, cause,
 		fmt.Sprintf("user %s lacks a privilege to %s %s", user, action, table),
-		advice.SQL("", grants...))
+		fault.SQL("", grants...))
 }
 
 // UnusableArchiveError reports an archive table that cannot take the rows. problem is a predicate, such as "is a view".
-func UnusableArchiveError(archive, problem string, cause error, parts ...advice.Advice) error {
-	return message.Config(fault.CodeTableUnusable, cause, fmt.Sprintf("archive table %s %s", archive, problem),
-		advice.Risk("No row was lost."), advice.Join(parts...))
+func UnusableArchiveError(archive, problem string, cause error, parts ...fault.Advice) error {
+	return fault.New(fault.CodeTableUnusable, fault.ExitConfig, cause, fmt.Sprintf("archive table %s %s", archive, problem),
+		fault.Risk("No row was lost."), fault.Join(parts...))
 }
 
 // OtherArchive is the fix for an archive table that cannot be repaired.
-var OtherArchive = advice.Do("Name a separate, ordinary table in --archive-to.")
+var OtherArchive = fault.Do("Name a separate, ordinary table in --archive-to.")

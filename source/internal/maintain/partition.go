@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/source"
 )
@@ -85,9 +83,9 @@ func StillHolding(before, now []Holder) []Holder {
 
 // InUseFault returns the error for a table that could not be locked. by names the sessions that use the table, and is
 // empty if none is known.
-func InUseFault(table, by string, parts ...advice.Advice) error {
+func InUseFault(table, by string, parts ...fault.Advice) error {
 	by = cmp.Or(by, "another session")
-	return message.Failure(fault.CodeNotReached, source.ErrLockTimeout, fmt.Sprintf("table %s is in use by %s", table, by), parts...)
+	return fault.New(fault.CodeNotReached, fault.ExitFailure, source.ErrLockTimeout, fmt.Sprintf("table %s is in use by %s", table, by), parts...)
 }
 
 // WhenFree calls locked, which takes the exclusive lock on a table that dropping a partition needs, at most once.

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 )
 
@@ -334,6 +333,6 @@ func (t TableInfo) conflictError() error {
 	key, _ := t.IntegerKey()
 	times := t.creationColumns()
 	conflict := &creation.OrderConflict{Time: spell(times[0]), ID: spell(key)}
-	return message.Config(fault.CodeSnapshotOrder, conflict,
+	return fault.New(fault.CodeSnapshotOrder, fault.ExitConfig, conflict,
 		fmt.Sprintf("the rows of table %s cannot be published in order", t.Name), conflict.Fix("outboxd run"))
 }

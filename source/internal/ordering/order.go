@@ -11,8 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
@@ -232,7 +230,7 @@ func UnknownError(table, reason string) error {
 func (o Order) TieError(table string) error {
 	err := UnknownError(table, "it has no integer key in commit order, and some rows have the same "+strings.Join(o.Unique, ", "))
 	if f := fault.As(err); o.byCounter != "" {
-		message.SetFix(f, advice.Do("Set %s, a column that the database numbers, unless it was added after these rows. Otherwise:", o.byCounter), message.Fix(f))
+		f.SetFix(fault.Do("Set %s, a column that the database numbers, unless it was added after these rows. Otherwise:", o.byCounter), f.Fix.Advice())
 	}
 	return err
 }

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
@@ -209,19 +209,19 @@ const AddedCounter = "outbox_seq"
 // OrderFix returns the advice for a table that key does not put in order, for sortkey.Key.Fix. If the table has no
 // counter, the advice includes statement, the SQL that adds the column AddedCounter. A counter shows the commit order
 // only if the application locks an aggregate before it inserts its event.
-func (t TableInfo) OrderFix(key sortkey.Key, statement string) advice.Advice {
-	lockFirst := advice.Join(
-		advice.Do("Have the application lock the aggregate before it inserts the event."),
-		advice.Do("That takes effect once the earlier rows are purged, or their records have expired."))
+func (t TableInfo) OrderFix(key sortkey.Key, statement string) fault.Advice {
+	lockFirst := fault.Join(
+		fault.Do("Have the application lock the aggregate before it inserts the event."),
+		fault.Do("That takes effect once the earlier rows are purged, or their records have expired."))
 	switch {
 	case key.Basis == sortkey.Counter:
-		return advice.Join(lockFirst,
-			advice.Do("Also let the database assign %s.", key.Name),
-			advice.Do("Or set OUTBOXD_SNAPSHOT_ORDER_BY to a column that reflects the commit order, such as the aggregate's version."))
+		return fault.Join(lockFirst,
+			fault.Do("Also let the database assign %s.", key.Name),
+			fault.Do("Or set OUTBOXD_SNAPSHOT_ORDER_BY to a column that reflects the commit order, such as the aggregate's version."))
 	case key.Basis == sortkey.AssignedID, key.Basis == sortkey.Time && !key.Coarse: // drawn at the insert, as a counter is
-		return advice.Join(lockFirst, advice.Do("If it does that already, the table needs another order."), t.counterFix(statement))
+		return fault.Join(lockFirst, fault.Do("If it does that already, the table needs another order."), t.counterFix(statement))
 	}
-	return advice.Join(advice.Do("Make sure that the application locks the aggregate before it inserts the event."), t.counterFix(statement))
+	return fault.Join(fault.Do("Make sure that the application locks the aggregate before it inserts the event."), t.counterFix(statement))
 }
 
 // counterSetting returns the setting that sorts by a column which the database numbers, or "" if there is none.
@@ -239,17 +239,17 @@ func (t TableInfo) counterOutsideKey() string {
 	return t.counterSetting()
 }
 
-func (t TableInfo) counterFix(statement string) advice.Advice {
-	everyTable := advice.Do("The setting applies to every table of the connector, so each needs the column, future tenants too.")
+func (t TableInfo) counterFix(statement string) fault.Advice {
+	everyTable := fault.Do("The setting applies to every table of the connector, so each needs the column, future tenants too.")
 	if setting := t.counterSetting(); setting != "" {
-		return advice.Join(
-			advice.Do("Set %s, a column that the database numbers.", setting),
+		return fault.Join(
+			fault.Do("Set %s, a column that the database numbers.", setting),
 			everyTable)
 	}
-	return advice.Join(
-		advice.Do("Add a column that numbers the rows, and set OUTBOXD_SNAPSHOT_ORDER_BY=%s.", AddedCounter),
-		advice.Do("It orders only the rows that are written afterwards."),
+	return fault.Join(
+		fault.Do("Add a column that numbers the rows, and set OUTBOXD_SNAPSHOT_ORDER_BY=%s.", AddedCounter),
+		fault.Do("It orders only the rows that are written afterwards."),
 		everyTable,
-		advice.Do("The application's inserts must name their columns."),
-		advice.SQL("This blocks writes while it rebuilds the table:", statement))
+		fault.Do("The application's inserts must name their columns."),
+		fault.SQL("This blocks writes while it rebuilds the table:", statement))
 }

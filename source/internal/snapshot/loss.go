@@ -6,8 +6,6 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 )
 
@@ -96,9 +94,9 @@ func (c *Cursor) RequireNoLoss() error {
 	if loss == "" {
 		return nil
 	}
-	return message.Position(fault.CodeDecisionNeeded, nil, loss,
-		advice.Detail("They were deleted or changed while the snapshot was interrupted. Those that it sent after its last checkpoint may be in Kafka."),
-		advice.Risk("Their events may be lost. The table has the only copy of the other unpublished rows."),
-		advice.Do("Stop whatever deletes them. If the lost events are needed, insert them again from a backup or from the application's data."),
-		advice.Run("Then run this command, which shows what can still be published and asks for a decision:", "outboxd recover"))
+	return fault.New(fault.CodeDecisionNeeded, fault.ExitPosition, nil, loss,
+		fault.Detail("They were deleted or changed while the snapshot was interrupted. Those that it sent after its last checkpoint may be in Kafka."),
+		fault.Risk("Their events may be lost. The table has the only copy of the other unpublished rows."),
+		fault.Do("Stop whatever deletes them. If the lost events are needed, insert them again from a backup or from the application's data."),
+		fault.Run("Then run this command, which shows what can still be published and asks for a decision:", "outboxd recover"))
 }

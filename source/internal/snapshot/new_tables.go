@@ -4,8 +4,6 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
@@ -59,13 +57,13 @@ func ChooseStart(
 }
 
 func addedRowsError(table, filter string) error {
-	refusal := message.Config(fault.CodeStartChoice, nil,
+	refusal := fault.New(fault.CodeStartChoice, fault.ExitConfig, nil,
 		fmt.Sprintf("table %s is new in OUTBOXD_TABLES and already has rows", table),
 		startchoice.Ask("For the new tables alone, set"))
 	if filter != "" {
-		message.Add(refusal, advice.Do("OUTBOXD_SNAPSHOT_WHERE is still set, and a snapshot leaves out the rows that it does not select. Remove it, unless it is meant for this table too."))
+		refusal.Add(fault.Do("OUTBOXD_SNAPSHOT_WHERE is still set, and a snapshot leaves out the rows that it does not select. Remove it, unless it is meant for this table too."))
 	}
-	message.Add(refusal, advice.Do("If the table was not meant to be published, remove it from OUTBOXD_TABLES."))
+	refusal.Add(fault.Do("If the table was not meant to be published, remove it from OUTBOXD_TABLES."))
 	return refusal
 }
 
@@ -79,12 +77,12 @@ func AddOutlook(err error, trySnapshot func() error) {
 	refusal := fault.As(err)
 	switch obstacle := trySnapshot(); {
 	case obstacle == nil:
-		message.Add(refusal, advice.Detail("With the present key and columns, a snapshot needs no sort order."))
+		refusal.Add(fault.Detail("With the present key and columns, a snapshot needs no sort order."))
 	case fault.As(obstacle) == nil:
-		message.Add(refusal, advice.Detail("Whether a snapshot of them needs a sort order is unknown, because they could not all be examined."))
+		refusal.Add(fault.Detail("Whether a snapshot of them needs a sort order is unknown, because they could not all be examined."))
 	default:
 		f := fault.As(obstacle)
-		message.Add(refusal, advice.Detail("A snapshot of them all needs more, because %s.", f.Found), advice.Do("For a snapshot, also do this:"), message.Fix(f))
+		refusal.Add(fault.Detail("A snapshot of them all needs more, because %s.", f.Summary()), fault.Do("For a snapshot, also do this:"), f.Fix.Advice())
 	}
 }
 

@@ -17,8 +17,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/sink"
@@ -213,8 +211,8 @@ func TestPageFormatsDurations(t *testing.T) {
 }
 
 func TestPageShowsTheFixOfAnError(t *testing.T) {
-	lost := message.Position(fault.CodePositionLost, nil, `slot "orders" is gone`,
-		advice.Do("Check the URL."), advice.Run("If it is right, run:", "outboxd recover"))
+	lost := fault.New(fault.CodePositionLost, fault.ExitPosition, nil, `slot "orders" is gone`,
+		fault.Do("Check the URL."), fault.Run("If it is right, run:", "outboxd recover"))
 	b := visit(t, serve(t, func() admin.Instance {
 		return admin.Instance{Name: "orders", Version: "1.0.0", Status: pipeline.Status{State: "held", Since: time.Now().Add(-time.Minute), Err: lost}}
 	}))
@@ -245,7 +243,7 @@ func TestPageShowsHeadlineAndCommandsOfEachState(t *testing.T) {
 			[]string{"Held", "next automatic retry", "Raise max.message.bytes", "outboxd skip --id '" + strings.ReplaceAll(markup, "'", `'\''`) + "'", "outboxd resume", "retries now"}},
 		{"paused", "warn", "Publishing is paused.", admin.Instance{PauseWarning: "Watch the disk.", Status: pipeline.Status{State: "paused", Paused: &checkpoint.Paused{By: "ann@box", Why: markup, At: time.Now()}}},
 			[]string{"Paused", "Paused by ann@box", markup, "Watch the disk.", "outboxd resume"}},
-		{"blocked", "warn", "A partition accepts no writes.", admin.Instance{Status: pipeline.Status{State: "active", LastRead: time.Now(), LastDelivered: time.Now(), InFlightEvents: 9, Blocker: "a partition accepts no writes", BlockerFix: advice.Do("Check its brokers."),
+		{"blocked", "warn", "A partition accepts no writes.", admin.Instance{Status: pipeline.Status{State: "active", LastRead: time.Now(), LastDelivered: time.Now(), InFlightEvents: 9, Blocker: "a partition accepts no writes", BlockerFix: fault.Do("Check its brokers."),
 			OldestInFlight: &sink.Unanswered{Topic: "orders", ID: markup, Since: time.Now().Add(-9 * time.Second), Tries: 5, Err: "NOT_ENOUGH_REPLICAS"}}},
 			[]string{"Longest in flight", "for orders/0", "5 failed attempts", "NOT_ENOUGH_REPLICAS", markup}},
 		{"parked", "warn", "Publishing, with 9 events parked.", admin.Instance{Status: pipeline.Status{State: "active", LastRead: time.Now(), CaughtUp: true, ParkedEvents: 9, Parked: []checkpoint.Parked{

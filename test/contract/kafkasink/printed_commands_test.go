@@ -55,14 +55,14 @@ func TestPrintedCommandsLiftRejections(t *testing.T) {
 
 			var refusal *sink.Refusal
 			harness.Eventually(t, "the event is rejected", func() bool { return errors.As(publish(), &refusal) })
-			if !strings.Contains(refusal.Fix, c.printed) {
-				t.Fatalf("the fix is %q", refusal.Fix)
+			if !strings.Contains(refusal.FullAdvice().String(), c.printed) {
+				t.Fatalf("the fix is %q", refusal.FullAdvice().String())
 			}
 			// The fix names the setting that older brokers have instead.
 			if strings.HasSuffix(c.printed, ".max.ms=") && !harness.AtLeast(t, "kafka", "3.6") {
-				refusal.Fix = strings.Replace(refusal.Fix, c.printed, "message.timestamp.difference.max.ms=", 1)
+				refusal.Fix = strings.Replace(refusal.FullAdvice().String(), c.printed, "message.timestamp.difference.max.ms=", 1)
 			}
-			harness.RunKafkaFix(t, refusal.Fix)
+			harness.RunKafkaFix(t, refusal.FullAdvice().String())
 			harness.Eventually(t, "the event is accepted", func() bool { return publish() == nil })
 		})
 	}

@@ -316,10 +316,10 @@ func TestCheckReportsReachableBrokers(t *testing.T) {
 		brokers []string
 		want    []preflight.Status
 	}{
-		{"all up", brokers, []preflight.Status{preflight.OK, preflight.OK}},
-		{"one down", append([]string{deadAddress}, brokers...), []preflight.Status{preflight.Warn, preflight.OK}},
-		{"all down", []string{deadAddress}, []preflight.Status{preflight.Fail}},
-		{"no address", []string{"kafka"}, []preflight.Status{preflight.Fail}},
+		{"all up", brokers, []preflight.Status{preflight.StatusOK, preflight.StatusOK}},
+		{"one down", append([]string{deadAddress}, brokers...), []preflight.Status{preflight.StatusWarn, preflight.StatusOK}},
+		{"all down", []string{deadAddress}, []preflight.Status{preflight.StatusFail}},
+		{"no address", []string{"kafka"}, []preflight.Status{preflight.StatusFail}},
 	} {
 		results := kafka.Check(testContext(t), kafka.Config{Brokers: c.brokers})
 		var got []preflight.Status

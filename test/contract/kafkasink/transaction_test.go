@@ -571,11 +571,11 @@ func TestCheckReportsTransactionalID(t *testing.T) {
 	with := kafka.Config{Brokers: l.brokers, TransactionalID: l.id}
 	// A cluster has no coordinator at its first lookup.
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.FindCoordinator}, Err: kerr.CoordinatorNotAvailable, Count: 1})
-	if found, s := status(with); s != preflight.OK || !strings.Contains(found, l.id) {
+	if found, s := status(with); s != preflight.StatusOK || !strings.Contains(found, l.id) {
 		t.Errorf("%s %s", s, found)
 	}
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.FindCoordinator}, Err: kerr.TransactionalIDAuthorizationFailed, Count: 1})
-	if found, s := status(with); s != preflight.Fail {
+	if found, s := status(with); s != preflight.StatusFail {
 		t.Errorf("%s %s", s, found)
 	}
 	if found, _ := status(kafka.Config{Brokers: l.brokers}); found != "" {

@@ -54,7 +54,7 @@ func TestRejectsOldBrokersAndWarnsAboutUntestedOnes(t *testing.T) {
 			switch {
 			case c.refused == "" && err != nil:
 				t.Fatal(err)
-			case c.refused != "" && (f == nil || f.Exit != fault.ExitConfig || !strings.Contains(f.Found, c.refused)):
+			case c.refused != "" && (f == nil || f.Exit != fault.ExitConfig || !strings.Contains(f.Summary(), c.refused)):
 				t.Fatalf("Open: %v", err)
 			}
 			warnings := 0
@@ -66,11 +66,11 @@ func TestRejectsOldBrokersAndWarnsAboutUntestedOnes(t *testing.T) {
 			if warned := warnings == 1; warned != c.warned || warnings > 1 {
 				t.Errorf("%d warnings", warnings)
 			}
-			want := preflight.OK
+			want := preflight.StatusOK
 			if c.refused != "" {
-				want = preflight.Fail
+				want = preflight.StatusFail
 			} else if c.warned {
-				want = preflight.Warn
+				want = preflight.StatusWarn
 			}
 			results := kafka.Check(testContext(t), cfg)
 			if r := results[len(results)-1]; r.ID != "kafka.version" || r.Status != want {

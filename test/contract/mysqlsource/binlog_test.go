@@ -423,7 +423,7 @@ func TestStatementFormatInsertStops(t *testing.T) {
 					return
 				}
 				read, err := readUntilError(t, st)
-				if f := fault.As(err); f == nil || f.Code != fault.CodeStatementLogged || f.Exit != fault.ExitRefused || f.Fix == "" {
+				if f := fault.As(err); f == nil || f.Code != fault.CodeStatementLogged || f.Exit != fault.ExitRefused || f.Fix.String() == "" {
 					t.Errorf("ended with %v", err)
 				}
 				if len(read) > 1 {
@@ -560,7 +560,7 @@ func TestRejectsViewsAndVersionedTables(t *testing.T) {
 			d := newDatabase(t, server, "CREATE TABLE events (id INT)")
 			d.exec(t, statement)
 			_, err := newSource(t, d.config()).Acquire(t.Context(), nil)
-			if f := fault.As(err); f == nil || f.Code != fault.CodeTableUnusable || f.Exit != fault.ExitConfig || f.Fix == "" {
+			if f := fault.As(err); f == nil || f.Code != fault.CodeTableUnusable || f.Exit != fault.ExitConfig || f.Fix.String() == "" {
 				t.Errorf("%s: %v", statement, err)
 			}
 		}

@@ -97,7 +97,7 @@ func TestDuplicateServerID(t *testing.T) {
 		}
 		connectReplica(t, c, at)
 		_, err := readUntilError(t, first)
-		if f := fault.As(err); f == nil || f.Code != fault.CodeServerID || f.Exit != fault.ExitConfig || f.Fix == "" {
+		if f := fault.As(err); f == nil || f.Code != fault.CodeServerID || f.Exit != fault.ExitConfig || f.Fix.String() == "" {
 			t.Errorf("ended with %v", err)
 		}
 	})
@@ -298,21 +298,21 @@ func TestRejectsReplicaWithoutLogUpdates(t *testing.T) {
 			if f == nil || f.Code != fault.CodeGrantMissing {
 				t.Fatalf("without REPLICATION CLIENT: %v", err)
 			}
-			replica.Exec(t, f.Fix)
+			replica.Exec(t, f.Fix.String())
 		}
 		_, err := s.Acquire(t.Context(), nil)
-		if f := fault.As(err); f == nil || f.Code != fault.CodeServerSetting || f.Exit != fault.ExitConfig || !hasFix(s.Check(t.Context()), f.Fix) {
+		if f := fault.As(err); f == nil || f.Code != fault.CodeServerSetting || f.Exit != fault.ExitConfig || !hasFix(s.Check(t.Context()), f.Fix.String()) {
 			t.Errorf("Acquire on the replica: %v", err)
 		}
 		replica.Exec(t, "SET GLOBAL read_only = OFF")
 		sourcesuite.Acquire(t, s)
-		if r := resultOf(t, s, "mysql.replica"); r.Status != preflight.Warn || !strings.Contains(r.Fix[1], "updates = ON") {
+		if r := resultOf(t, s, "mysql.replica"); r.Status != preflight.StatusWarn || !strings.Contains(r.FixLines()[1], "updates = ON") {
 			t.Errorf("check: %+v", r)
 		}
 		harness.Setenv(t, "OUTBOXD_TEST_MYSQL_OPTIONS", "--log-slave-updates")
 		harness.Ctl(t, "stop", replica.Service())
 		harness.Ctl(t, "start", replica.Service())
-		if r := resultOf(t, s, "mysql.replica"); r.Status != preflight.OK {
+		if r := resultOf(t, s, "mysql.replica"); r.Status != preflight.StatusOK {
 			t.Errorf("check after the fix: %+v", r)
 		}
 	})

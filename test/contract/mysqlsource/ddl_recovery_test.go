@@ -20,7 +20,7 @@ import (
 // runPrintedSQL runs the statements in a fix and returns them.
 func (d database) runPrintedSQL(t *testing.T, f *fault.Error) []string {
 	t.Helper()
-	statements := regexp.MustCompile("(CREATE TABLE|GRANT SELECT ON) `[^;]+;").FindAllString(f.Fix, -1)
+	statements := regexp.MustCompile("(CREATE TABLE|GRANT SELECT ON) `[^;]+;").FindAllString(f.Fix.String(), -1)
 	if len(statements) == 0 {
 		t.Fatalf("no SQL in %q", f.Fix)
 	}
@@ -40,7 +40,7 @@ func printedPosition(t *testing.T, s *mysql.Source, err error, n int) source.Pos
 	if f == nil {
 		t.Fatalf("got %v, want an error with a fix", err)
 	}
-	commands := regexp.MustCompile(`outboxd checkpoint set --to '([^']+)'`).FindAllStringSubmatch(f.Fix, -1)
+	commands := regexp.MustCompile(`outboxd checkpoint set --to '([^']+)'`).FindAllStringSubmatch(f.Fix.String(), -1)
 	if len(commands) <= n {
 		t.Fatalf("%v: no command in %q", f, f.Fix)
 	}
@@ -156,11 +156,11 @@ func TestSchemaUnknownRecovery(t *testing.T) {
 		d.exec(t, "ALTER TABLE outbox ADD x INT FIRST")
 		d.emit(t, "outbox", 2)
 		f := streamStops(t, s, at, fault.CodeSchemaUnknown)
-		if plan := planRestart(t, s, at); plan.Complete || !strings.Contains(f.Fix, "As a last resort, run this command, which publishes the unread events from the table as it is now: `outboxd recover`") {
+		if plan := planRestart(t, s, at); plan.Complete || !strings.Contains(f.Fix.String(), "As a last resort, run this command, which publishes the unread events from the table as it is now: `outboxd recover`") {
 			t.Errorf("plan %+v, fix: %s", plan, f.Fix)
 		}
 		template := strings.Fields(d.runPrintedSQL(t, f)[0])[2]
-		if f := streamStops(t, s, at, fault.CodeSchemaUnknown); !strings.Contains(f.Fix, template) {
+		if f := streamStops(t, s, at, fault.CodeSchemaUnknown); !strings.Contains(f.Fix.String(), template) {
 			t.Errorf("a template with the wrong columns is not named: %s", f.Fix)
 		}
 		d.exec(t, "ALTER TABLE "+template+" DROP x")
@@ -187,7 +187,7 @@ func TestAmbiguousColumnChangeStops(t *testing.T) {
 			d.emit(t, "outbox", 1)
 			d.exec(t, "ALTER TABLE outbox "+change)
 			expectIDs(t, s, at, "1")
-			if f := streamStops(t, s, withoutColumnLists(t, at), fault.CodeSchemaUnknown); !strings.Contains(f.Found, "outbox") {
+			if f := streamStops(t, s, withoutColumnLists(t, at), fault.CodeSchemaUnknown); !strings.Contains(f.Summary(), "outbox") {
 				t.Errorf("%s: %v", change, f)
 			}
 		}

@@ -66,7 +66,7 @@ func readEveryWay(t *testing.T, d database, w session) {
 	insert()
 	s := newSource(t, d.config())
 	for _, r := range s.Check(t.Context()) {
-		if r.Status == preflight.Fail {
+		if r.Status == preflight.StatusFail {
 			t.Fatalf("check: %+v", r)
 		}
 	}

@@ -20,7 +20,7 @@ func wantNamedFirst(t *testing.T, err error, setting string) {
 	if f == nil {
 		t.Fatalf("got %v, want an error with a fix", err)
 	}
-	if !strings.Contains(riskyAdvice.Split(f.Fix, 2)[0], setting) {
+	if !strings.Contains(riskyAdvice.Split(f.Fix.String(), 2)[0], setting) {
 		t.Errorf("%v\nthe fix does not name %s first: %s", err, setting, f.Fix)
 	}
 }
@@ -59,12 +59,12 @@ func TestPermanentConnectionErrors(t *testing.T) {
 				}
 				_, err := s.Acquire(t.Context(), nil)
 				f := fault.As(err)
-				if f == nil || f.Exit != fault.ExitConfig || !strings.Contains(f.Fix, want) {
+				if f == nil || f.Exit != fault.ExitConfig || !strings.Contains(f.Fix.String(), want) {
 					t.Fatalf("acquire: %v", err)
 				}
-				harness.Eventually(t, "check prints the fix", func() bool { return hasFix(s.Check(t.Context()), f.Fix) })
-				if strings.HasPrefix(f.Fix, "ALTER ") {
-					w.exec(t, f.Fix)
+				harness.Eventually(t, "check prints the fix", func() bool { return hasFix(s.Check(t.Context()), f.Fix.String()) })
+				if strings.HasPrefix(f.Fix.String(), "ALTER ") {
+					w.exec(t, f.Fix.String())
 					begin(t, s)
 				}
 			})
@@ -85,7 +85,7 @@ func TestTooManyConnections(t *testing.T) {
 		if _, err := s.Acquire(t.Context(), nil); err == nil || fault.As(err) != nil || !strings.Contains(err.Error(), "Too many connections") {
 			t.Errorf("acquire: %v", err)
 		}
-		if r := resultOf(t, s, "mysql.reachable"); r.Status != preflight.Fail || !strings.Contains(strings.Join(r.Fix, " "), "max_connections") {
+		if r := resultOf(t, s, "mysql.reachable"); r.Status != preflight.StatusFail || !strings.Contains(strings.Join(r.FixLines(), " "), "max_connections") {
 			t.Errorf("check: %+v", r)
 		}
 	})

@@ -132,7 +132,7 @@ func TestFilePositionSurvivesGTIDModeChanges(t *testing.T) {
 	s := newSource(t, d.config())
 	found := func() preflight.Result { return resultOf(t, s, "mysql.gtid") }
 	var up []string
-	for _, line := range found().Fix { // use the steps that check prints
+	for _, line := range found().FixLines() { // use the steps that check prints
 		if step := statement.FindString(line); step != "" {
 			up = append(up, step)
 		}
@@ -158,7 +158,7 @@ func TestFilePositionSurvivesGTIDModeChanges(t *testing.T) {
 			t.Fatal(err)
 		}
 		if step == up[len(up)-1] { // a connector that starts now uses GTIDs
-			if r := found(); r.Status != preflight.OK {
+			if r := found(); r.Status != preflight.StatusOK {
 				t.Errorf("after %q: %+v", up, r)
 			}
 			fresh := d.config()
@@ -209,7 +209,7 @@ func TestGTIDModeChangedWhileStopped(t *testing.T) {
 			w.exec(t, step)
 		}
 		_, err := readUntilError(t, sourcesuite.Open(t, s, at))
-		if f := fault.As(err); f == nil || f.Code != fault.CodeServerSetting || !strings.Contains(f.Fix, "SET GLOBAL gtid_mode = "+c.back+";") {
+		if f := fault.As(err); f == nil || f.Code != fault.CodeServerSetting || !strings.Contains(f.Fix.String(), "SET GLOBAL gtid_mode = "+c.back+";") {
 			t.Fatalf("after %q: %v", c.steps, err)
 		}
 		w.exec(t, "SET GLOBAL gtid_mode = "+c.back)

@@ -31,10 +31,10 @@ func TestBinlogInInnoDBIsRefused(t *testing.T) {
 		_ = lease.Release(t.Context())
 	}
 	f := fault.As(err)
-	if f == nil || f.Code != fault.CodeServerSetting || !strings.Contains(f.Found, "binlog_storage_engine") {
+	if f == nil || f.Code != fault.CodeServerSetting || !strings.Contains(f.Summary(), "binlog_storage_engine") {
 		t.Fatalf("acquire: %v", err)
 	}
-	if r := resultOf(t, s, "mysql.binlog"); !hasFix([]preflight.Result{r}, f.Fix) {
+	if r := resultOf(t, s, "mysql.binlog"); !hasFix([]preflight.Result{r}, f.Fix.String()) {
 		t.Errorf("check: %+v", r)
 	}
 

@@ -42,17 +42,17 @@ func TestLeastPrivilege(t *testing.T) {
 				break
 			}
 			f := fault.As(err)
-			if f == nil || f.Code != fault.CodeGrantMissing || f.Exit != fault.ExitConfig || !strings.HasPrefix(f.Fix, "GRANT ") {
+			if f == nil || f.Code != fault.CodeGrantMissing || f.Exit != fault.ExitConfig || !strings.HasPrefix(f.Fix.String(), "GRANT ") {
 				t.Fatalf("with %q: %v; %+v", granted, err, f)
 			}
-			if !hasFix(s.Check(t.Context()), f.Fix) {
+			if !hasFix(s.Check(t.Context()), f.Fix.String()) {
 				t.Errorf("check does not name %s", f.Fix)
 			}
-			granted = append(granted, f.Fix)
+			granted = append(granted, f.Fix.String())
 			if len(granted) > 5 {
 				t.Fatalf("too many grants: %q", granted)
 			}
-			w.exec(t, f.Fix)
+			w.exec(t, f.Fix.String())
 		}
 		defer func() { _ = lease.Release(context.Background()) }()
 		account := fmt.Sprintf("'%s'@'%%';", l.name)
@@ -63,7 +63,7 @@ func TestLeastPrivilege(t *testing.T) {
 		equal(t, granted, "GRANT SELECT ON `"+d.name+"`.`outbox` TO "+account,
 			"GRANT REPLICATION SLAVE, "+client+" ON *.* TO "+account)
 		for _, r := range s.Check(t.Context()) {
-			if r.Status == preflight.Fail {
+			if r.Status == preflight.StatusFail {
 				t.Errorf("check: %+v", r)
 			}
 		}
@@ -92,13 +92,13 @@ func resultOf(t *testing.T, s *mysql.Source, id string) preflight.Result {
 			return r
 		}
 	}
-	return preflight.Result{Status: preflight.OK}
+	return preflight.Result{Status: preflight.StatusOK}
 }
 
 func hasFix(results []preflight.Result, fix string) bool {
 	for _, r := range results {
-		for _, f := range r.Fix {
-			if r.Status == preflight.Fail && f == fix {
+		for _, f := range r.FixLines() {
+			if r.Status == preflight.StatusFail && f == fix {
 				return true
 			}
 		}
@@ -183,12 +183,12 @@ func TestPrintedFixesCorrectSettings(t *testing.T) {
 				s := newSource(t, d.config())
 				found := func() preflight.Result { return resultOf(t, s, c.id) }
 				r := found()
-				if r.Status == preflight.OK || len(r.Fix) == 0 {
+				if r.Status == preflight.StatusOK || len(r.FixLines()) == 0 {
 					t.Fatalf("%s is %s: %+v", c.variable, c.value, r)
 				}
-				fix := r.Fix[0]
+				fix := r.FixLines()[0]
 				w.exec(t, fix)
-				if r := found(); r.Status != preflight.OK {
+				if r := found(); r.Status != preflight.StatusOK {
 					t.Errorf("after %s: %+v", fix, r)
 				}
 			})

@@ -77,13 +77,13 @@ func TestPermanentRefusals(t *testing.T) {
 				_ = lease.Release(t.Context())
 			}
 			f := fault.As(err)
-			if f == nil || f.Code != fault.CodeServerSetting || !strings.Contains(f.Fix, c.fix) {
+			if f == nil || f.Code != fault.CodeServerSetting || !strings.Contains(f.Fix.String(), c.fix) {
 				t.Fatalf("acquire: %v", err)
 			}
-			if _, err := s.Setup(t.Context()); fault.As(err) == nil || fault.As(err).Fix != f.Fix {
+			if _, err := s.Setup(t.Context()); fault.As(err) == nil || fault.As(err).Fix.String() != f.Fix.String() {
 				t.Errorf("setup: %v", err)
 			}
-			if r := resultOf(t, s, c.id); !hasFix([]preflight.Result{r}, f.Fix) {
+			if r := resultOf(t, s, c.id); !hasFix([]preflight.Result{r}, f.Fix.String()) {
 				t.Errorf("check %s: %+v", c.id, r)
 			}
 		})
@@ -95,7 +95,7 @@ func TestProxySQLIsAWarning(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t, "mysql", smallTable)
 	s := d.proxied(t, replacing("select @@version_comment limit 1", "SELECT '(ProxySQL)'"))
-	if r := resultOf(t, s, "mysql.proxy"); r.Status != preflight.Warn || !strings.Contains(strings.Join(r.Fix, " "), "fast_forward") {
+	if r := resultOf(t, s, "mysql.proxy"); r.Status != preflight.StatusWarn || !strings.Contains(strings.Join(r.FixLines(), " "), "fast_forward") {
 		t.Errorf("check: %+v", r)
 	}
 	sourcesuite.Open(t, s, begin(t, s))
@@ -160,7 +160,7 @@ func TestCheckLeavesTheLeaseAlone(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = lease.Release(t.Context()) }()
-		if r := resultOf(t, newSource(t, d.config()), "mysql.lease"); r.ID == "" || r.Status != preflight.OK || !lease.Valid() {
+		if r := resultOf(t, newSource(t, d.config()), "mysql.lease"); r.ID == "" || r.Status != preflight.StatusOK || !lease.Valid() {
 			t.Errorf("check: %+v; the lease is valid: %t", r, lease.Valid())
 		}
 	})
@@ -174,7 +174,7 @@ func TestRequiredSecureTransport(t *testing.T) {
 	user := d.newAccount(t, "")
 	d.session(t).setGlobal(t, "require_secure_transport", "ON")
 	_, err := newSource(t, user.config(d, true, "ssl-mode=DISABLED")).Acquire(t.Context(), nil)
-	if f := fault.As(err); f == nil || !strings.Contains(f.Fix, "ssl-mode=REQUIRED") {
+	if f := fault.As(err); f == nil || !strings.Contains(f.Fix.String(), "ssl-mode=REQUIRED") {
 		t.Errorf("without TLS: %v", err)
 	}
 	begin(t, newSource(t, user.config(d, true, "")))
@@ -203,7 +203,7 @@ func TestWarnsOfMySQLGaleraNodeWithoutLogUpdates(t *testing.T) {
 		}
 		return nil
 	}})
-	if r := resultOf(t, s, "mysql.replica"); r.Status != preflight.Warn {
+	if r := resultOf(t, s, "mysql.replica"); r.Status != preflight.StatusWarn {
 		t.Errorf("check: %+v", r)
 	}
 }

@@ -91,7 +91,7 @@ func TestLabelBeyondTheBMP(t *testing.T) {
 			return
 		}
 		read, err := readUntilError(t, st)
-		if f := fault.As(err); len(read) > 0 || f == nil || f.Code != fault.CodeSchemaUnknown || !strings.Contains(f.Found, `"e"`) {
+		if f := fault.As(err); len(read) > 0 || f == nil || f.Code != fault.CodeSchemaUnknown || !strings.Contains(f.Summary(), `"e"`) {
 			t.Errorf("%d rows, %v", len(read), err)
 		}
 	})
@@ -241,7 +241,7 @@ func TestSchemaChangedWhileStopped(t *testing.T) {
 					return
 				}
 				read, err := readUntilError(t, st)
-				if f := fault.As(err); len(read) > 0 || f == nil || f.Code != fault.CodeSchemaUnknown || f.Fix == "" {
+				if f := fault.As(err); len(read) > 0 || f == nil || f.Code != fault.CodeSchemaUnknown || f.Fix.String() == "" {
 					t.Errorf("%d rows, %v", len(read), err)
 				}
 			})

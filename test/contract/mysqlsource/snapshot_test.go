@@ -250,7 +250,7 @@ func TestSnapshotOrder(t *testing.T) {
 				}
 				at, err := sourcesuite.TryBegin(t, s, source.StartSnapshot)
 				if c.want == nil {
-					if f := fault.As(err); f == nil || f.Code != c.code || f.Exit != fault.ExitConfig || f.Fix == "" {
+					if f := fault.As(err); f == nil || f.Code != c.code || f.Exit != fault.ExitConfig || f.Fix.String() == "" {
 						t.Errorf("want %s: %v", c.code, err)
 					}
 					return

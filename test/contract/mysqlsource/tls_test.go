@@ -144,11 +144,11 @@ func (l account) requireFailure(t *testing.T, err error, why, code string) {
 		t.Fatal("the connection succeeded")
 	}
 	text := err.Error()
-	if f := fault.As(err); (f == nil) != (code == "") || f != nil && (f.Code != code || f.Fix == "") || !strings.Contains(text, why) {
+	if f := fault.As(err); (f == nil) != (code == "") || f != nil && (f.Code != code || f.Fix.String() == "") || !strings.Contains(text, why) {
 		t.Errorf("unexpected error: %v", err)
 	}
 	if f := fault.As(err); f != nil {
-		text += f.Found + f.Fix
+		text += f.Summary() + f.Fix.String()
 	}
 	for _, secret := range []string{l.password, url.QueryEscape(l.password), url.PathEscape(l.password), l.password[12:]} {
 		if strings.Contains(text, secret) {

@@ -196,7 +196,7 @@ func streamStops(t *testing.T, s source.Source, at source.Position, code string)
 		}
 	}
 	f := fault.As(err)
-	if f == nil || f.Code != code || f.Exit != fault.ExitPosition || f.Fix == "" {
+	if f == nil || f.Code != code || f.Exit != fault.ExitPosition || f.Fix.String() == "" {
 		t.Fatalf("open at %s: %v", at, err)
 	}
 	return f
@@ -211,7 +211,7 @@ func (d database) applyFix(t *testing.T, s *mysql.Source, lost source.Position, 
 	if f.Code == fault.CodeForeign {
 		command = "`outboxd recover --new-server`"
 	}
-	if !strings.Contains(f.Fix, command) || strings.Contains(f.Fix, "checkpoint set") {
+	if !strings.Contains(f.Fix.String(), command) || strings.Contains(f.Fix.String(), "checkpoint set") {
 		t.Errorf("%v\nthe fix does not name just %s: %s", f, command, f.Fix)
 	}
 	plan := planRestart(t, s, lost)

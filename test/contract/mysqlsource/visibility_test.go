@@ -165,12 +165,12 @@ func TestVisibilityNeedsGTIDs(t *testing.T) {
 	s := newSource(t, d.visibilityConfig())
 	_, err := s.Acquire(t.Context(), nil)
 	requireNamesSetting(t, err, "gtid_mode")
-	for _, line := range resultOf(t, s, "mysql.visibility").Fix {
+	for _, line := range resultOf(t, s, "mysql.visibility").FixLines() {
 		if step := statement.FindString(line); step != "" {
 			d.exec(t, step)
 		}
 	}
-	if r := resultOf(t, s, "mysql.visibility"); r.Status != preflight.OK {
+	if r := resultOf(t, s, "mysql.visibility"); r.Status != preflight.StatusOK {
 		t.Fatalf("after the printed fix: %+v", r)
 	}
 	sourcesuite.Acquire(t, s)
@@ -198,14 +198,14 @@ func TestVisibilityNeedsCommitsByGroupLeader(t *testing.T) {
 	s := newSource(t, c)
 	_, err := s.Acquire(t.Context(), nil)
 	requireNamesSetting(t, err, variable)
-	if r := resultOf(t, s, "mysql.visibility"); r.Status != preflight.Fail {
+	if r := resultOf(t, s, "mysql.visibility"); r.Status != preflight.StatusFail {
 		t.Errorf("check: %+v", r)
 	}
 }
 
 func requireNamesSetting(t *testing.T, err error, setting string) {
 	t.Helper()
-	if f := fault.As(err); f == nil || f.Code != fault.CodeServerSetting || !strings.Contains(f.Fix, setting) {
+	if f := fault.As(err); f == nil || f.Code != fault.CodeServerSetting || !strings.Contains(f.Fix.String(), setting) {
 		t.Fatalf("got %v, want a refusal that names %s", err, setting)
 	}
 }

@@ -223,7 +223,7 @@ func TestSkipsStatementFormatInsert(t *testing.T) {
 			t.Fatalf("ended with %v", err)
 		}
 		equal(t, sourcesuite.IDs(read), "1")
-		command := regexp.MustCompile("`outboxd checkpoint set --to '([^`]+)'`").FindStringSubmatch(f.Fix)
+		command := regexp.MustCompile("`outboxd checkpoint set --to '([^`]+)'`").FindStringSubmatch(f.Fix.String())
 		if command == nil {
 			t.Fatalf("no command in %s", f.Fix)
 		}

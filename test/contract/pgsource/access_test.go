@@ -85,7 +85,7 @@ func TestLeastPrivilege(t *testing.T) {
 		if f == nil || f.Exit != fault.ExitConfig {
 			t.Fatalf("after %q: %v", applied, err)
 		}
-		sql := strings.TrimPrefix(f.Fix, "As a superuser: ")
+		sql := strings.TrimPrefix(f.Fix.String(), "As a superuser: ")
 		applied = append(applied, sql)
 		for one := range strings.SplitSeq(strings.TrimSuffix(sql, ";"), "; ") { // as psql would
 			d.Exec(t, one)
@@ -131,10 +131,10 @@ func TestRowLevelSecurity(t *testing.T) {
 			if f == nil || f.Code != fault.CodeGrantMissing {
 				t.Fatalf("begin: %v", err)
 			}
-			if found := fmt.Sprint(s.CheckFirst(t.Context(), source.First{Mode: mode})); !strings.Contains(found, f.Fix) {
+			if found := fmt.Sprint(s.CheckFirst(t.Context(), source.First{Mode: mode})); !strings.Contains(found, f.Fix.String()) {
 				t.Errorf("check finds %s", found)
 			}
-			repair, _, _ := strings.Cut(strings.TrimPrefix(f.Fix, "As a superuser: "), "; If you cannot")
+			repair, _, _ := strings.Cut(strings.TrimPrefix(f.Fix.String(), "As a superuser: "), "; If you cannot")
 			d.Exec(t, repair)
 			at, err := s.Begin(t.Context(), source.First{Mode: mode})
 			if mode == source.StartAuto {
@@ -186,7 +186,7 @@ func TestReplicationPrivilegeIsTestedByConnecting(t *testing.T) {
 	name, address := d.role(t, "")
 	c.URL = address
 	_, err := start(t, newSource(t, c))
-	if f := fault.As(err); f == nil || f.Code != fault.CodeGrantMissing || !strings.Contains(f.Fix, `GRANT rds_replication TO "`+name+`"`) {
+	if f := fault.As(err); f == nil || f.Code != fault.CodeGrantMissing || !strings.Contains(f.Fix.String(), `GRANT rds_replication TO "`+name+`"`) {
 		t.Errorf("on RDS: %v", err)
 	}
 }

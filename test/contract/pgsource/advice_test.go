@@ -38,14 +38,14 @@ func TestMistypedSettings(t *testing.T) {
 		c.mistype(&cfg)
 		s := newSource(t, cfg)
 		all := fmt.Sprint(s.Check(t.Context()))
-		fix := asFault(t, s.Judge(t.Context(), at)).Fix
+		fix := asFault(t, s.Judge(t.Context(), at)).Fix.String()
 		if all += fix; !strings.Contains(fix, c.want) || strings.Contains(all, "pg_drop") || strings.Contains(all, "checkpoint delete") {
 			t.Errorf("%s: %s", name, all)
 		}
 	}
 	// A mistyped checkpoint store looks like a first start.
 	_, err := newProcess(t, d.config()).Begin(t.Context(), source.First{Mode: source.StartSnapshot})
-	if before, _, _ := strings.Cut(asFault(t, err).Fix, "drop"); !strings.Contains(before, "OUTBOXD_CHECKPOINT") {
+	if before, _, _ := strings.Cut(asFault(t, err).Fix.String(), "drop"); !strings.Contains(before, "OUTBOXD_CHECKPOINT") {
 		t.Errorf("checkpoint: %s", before)
 	}
 }
@@ -59,9 +59,9 @@ func TestConnectionErrorsNameTheCause(t *testing.T) {
 		c.URL += params
 		_, err := start(t, newSource(t, c))
 		f := fault.As(err)
-		if f == nil || f.Exit != fault.ExitConfig || !strings.Contains(f.Fix, cause) {
+		if f == nil || f.Exit != fault.ExitConfig || !strings.Contains(f.Fix.String(), cause) {
 			t.Errorf("%q: %v", params, err)
-		} else if results := fmt.Sprint(newSource(t, c).Check(t.Context())); !strings.Contains(results, f.Fix) {
+		} else if results := fmt.Sprint(newSource(t, c).Check(t.Context())); !strings.Contains(results, f.Fix.String()) {
 			t.Errorf("%q: check: %s", params, results)
 		}
 	}
@@ -90,7 +90,7 @@ func TestPatroniIsDetected(t *testing.T) {
 		t.Errorf("with Patroni: %s", results)
 	}
 	d.Exec(t, `SELECT pg_drop_replication_slot($1)`, d.slot)
-	if fix := asFault(t, s.Judge(t.Context(), at)).Fix; !strings.Contains(fix, entry) {
+	if fix := asFault(t, s.Judge(t.Context(), at)).Fix.String(); !strings.Contains(fix, entry) {
 		t.Errorf("slot dropped: %s", fix)
 	}
 }

@@ -153,13 +153,13 @@ func (m *migration) hasLast(ids []string) bool {
 func (m *migration) applyFix(t *testing.T, err error) {
 	t.Helper()
 	f := asFault(t, err)
-	if f.Code != fault.CodePublicationLost || !strings.Contains(f.Fix, "`outboxd recover`") || !strings.Contains(f.Found, "after LSN ") {
+	if f.Code != fault.CodePublicationLost || !strings.Contains(f.Fix.String(), "`outboxd recover`") || !strings.Contains(f.Summary(), "after LSN ") {
 		t.Fatalf("no gap or no fix: %v; %s", f, f.Fix)
 	}
 	if err := newSource(t, m.config()).Judge(t.Context(), m.at); fault.As(err) == nil {
 		t.Errorf("Judge does not report the loss: %v", err)
 	}
-	for _, sql := range fixSQL.FindAllString(f.Fix, -1) {
+	for _, sql := range fixSQL.FindAllString(f.Fix.String(), -1) {
 		m.Exec(t, sql)
 	}
 	if _, err := m.source.Locate(t.Context(), "current", m.at); err != nil {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
@@ -169,7 +168,7 @@ func TestMaintenanceOfTableWithoutKey(t *testing.T) {
 	m.Refused(err, fault.CodeTableUnusable, "replica identity")
 	_, err = table.Marker(t.Context(), "done_at = now()", nil)
 	m.Refused(err, fault.CodeTableUnusable, "replica identity")
-	steps := message.Fix(fault.As(err)).Steps
+	steps := fault.As(err).Fix
 	m.Run(steps[len(steps)-1].Commands...)
 
 	// Rewriting the table gives row 2 the location of row 1, and they have the same xmin.

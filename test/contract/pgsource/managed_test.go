@@ -33,7 +33,7 @@ func TestManagedWALLevel(t *testing.T) {
 			d.Imitate(t, m)
 			s := newSource(t, d.config())
 			_, err := s.Setup(t.Context())
-			fix, results := asFault(t, err).Fix, fmt.Sprint(s.Check(t.Context()))
+			fix, results := asFault(t, err).Fix.String(), fmt.Sprint(s.Check(t.Context()))
 			if !strings.Contains(fix, want[m.Name]) || !strings.Contains(results, fix) || !strings.Contains(results, "the server is "+m.Name) {
 				t.Errorf("setup: %s\ncheck: %s", fix, results)
 			}
@@ -55,7 +55,7 @@ func TestManagedLimits(t *testing.T) {
 		}
 	}
 	_, err := sourcesuite.List(t, s, source.Listing{Since: time.Now()})
-	expect(asFault(t, err).Fix, "track_commit_timestamp to on")
+	expect(asFault(t, err).Fix.String(), "track_commit_timestamp to on")
 
 	d.Exec(t, `SELECT pg_create_physical_replication_slot('filler' || i) FROM generate_series(1, current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots)) i`)
 	expect(s.Check(t.Context()), "max_replication_slots to 50")
@@ -76,5 +76,5 @@ func TestManagedLimits(t *testing.T) {
 		}
 	}
 	_, err = s.Acquire(t.Context(), nil)
-	expect(asFault(t, err).Fix, "max_wal_senders to 50")
+	expect(asFault(t, err).Fix.String(), "max_wal_senders to 50")
 }

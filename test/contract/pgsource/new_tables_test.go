@@ -61,7 +61,7 @@ func TestNewTableWithRowsNeedsStartChoice(t *testing.T) {
 			d.Exec(t, `DELETE FROM more`)
 			c.AutoSetup = false
 			_, err := newProcess(t, c).Open(t.Context(), at)
-			if f := fault.As(err); f == nil || f.Code != fault.CodeSetupNeeded || !strings.Contains(f.Fix, "ADD TABLE") {
+			if f := fault.As(err); f == nil || f.Code != fault.CodeSetupNeeded || !strings.Contains(f.Fix.String(), "ADD TABLE") {
 				t.Fatalf("without auto setup: %v", err)
 			}
 			c.AutoSetup = true
@@ -104,8 +104,8 @@ func TestNewPartitionedTable(t *testing.T) {
 			if c.prepare != nil {
 				_, err := newProcess(t, after).Open(t.Context(), at)
 				f := asFault(t, err)
-				statement, _, _ := strings.Cut(f.Fix, ";")
-				if f.Code != fault.CodeNameTaken || !strings.Contains(f.Fix, "checkpoint set --to slot") {
+				statement, _, _ := strings.Cut(f.Fix.String(), ";")
+				if f.Code != fault.CodeNameTaken || !strings.Contains(f.Fix.String(), "checkpoint set --to slot") {
 					t.Fatalf("open: %v, fix: %s", err, f.Fix)
 				}
 				d.Exec(t, statement)

@@ -36,7 +36,7 @@ func TestSlotRecreatedByAnotherClient(t *testing.T) {
 		if err == nil {
 			_ = stream.Close(context.Background())
 		}
-		if f := fault.As(err); f == nil || f.Code != fault.CodePositionLost || !strings.Contains(f.Found, "recreated") {
+		if f := fault.As(err); f == nil || f.Code != fault.CodePositionLost || !strings.Contains(f.Summary(), "recreated") {
 			t.Errorf("%s the creation: %v", when, err)
 		}
 	}

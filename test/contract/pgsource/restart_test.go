@@ -156,7 +156,7 @@ func TestRestartRefusals(t *testing.T) {
 		_, planErr := s.PlanRestart(t.Context(), at, false)
 		_, err := s.Restart(t.Context())
 		for _, err := range []error{planErr, err} {
-			if f := asFault(t, err); f.Code != code || !strings.Contains(f.Found+f.Fix, mention) {
+			if f := asFault(t, err); f.Code != code || !strings.Contains(f.Summary()+f.Fix.String(), mention) {
 				t.Errorf("want %s with %q: %v; %s", code, mention, f, f.Fix)
 			}
 		}
@@ -167,7 +167,7 @@ func TestRestartRefusals(t *testing.T) {
 
 	mistyped := d.config()
 	mistyped.Publication = "typo"
-	if _, err := newSource(t, mistyped).PlanRestart(t.Context(), at, true); !strings.Contains(asFault(t, err).Fix, "OUTBOXD_POSTGRES_PUBLICATION") {
+	if _, err := newSource(t, mistyped).PlanRestart(t.Context(), at, true); !strings.Contains(asFault(t, err).Fix.String(), "OUTBOXD_POSTGRES_PUBLICATION") {
 		t.Errorf("a mistyped publication: %v", err)
 	}
 

@@ -295,7 +295,7 @@ func TestSnapshotOrder(t *testing.T) {
 			s := newSource(t, cfg)
 			at, err := sourcesuite.TryBegin(t, s, source.StartSnapshot)
 			if c.want == nil {
-				if f := fault.As(err); f == nil || f.Code != c.code || f.Exit != fault.ExitConfig || f.Fix == "" {
+				if f := fault.As(err); f == nil || f.Code != c.code || f.Exit != fault.ExitConfig || f.Fix.String() == "" {
 					t.Errorf("want %s: %v", c.code, err)
 				}
 				if n := d.Int(t, `SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1`, d.slot); n > 0 {
@@ -367,7 +367,7 @@ func TestSnapshotRejectsExistingSlot(t *testing.T) {
 	}
 	other := newProcess(t, d.config())
 	_, err := other.Begin(ctx, source.First{Mode: source.StartSnapshot})
-	if f := fault.As(err); f == nil || f.Code != fault.CodeStartChoice || !strings.Contains(f.Fix, "pg_drop_replication_slot") {
+	if f := fault.As(err); f == nil || f.Code != fault.CodeStartChoice || !strings.Contains(f.Fix.String(), "pg_drop_replication_slot") {
 		t.Errorf("existing slot: %v", err)
 	}
 	// Follow the printed fix.

@@ -31,7 +31,7 @@ func TestWaitForStandby(t *testing.T) {
 	if n := d.Int(t, `SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1`, d.slot); n != 0 {
 		t.Error("the refused start left a slot, which retains WAL")
 	}
-	d.Exec(t, asFault(t, err).Fix)
+	d.Exec(t, asFault(t, err).Fix.String())
 	t.Cleanup(func() { _, _ = d.SQL().Exec(`REVOKE pg_read_all_stats FROM cdc`) })
 	at, err := s.Begin(t.Context(), source.First{Mode: source.StartNow})
 	if err != nil {
@@ -154,7 +154,7 @@ func TestStreamLeavesWhenItBecomesSynchronousStandby(t *testing.T) {
 	})
 	_, err := s.Open(t.Context(), at)
 	f := fault.As(err)
-	if f == nil || strings.Contains(f.Fix, "ALTER SYSTEM") || !strings.Contains(f.Fix, "OUTBOXD_POSTGRES_WAIT_FOR_STANDBY") { // that would override Patroni
+	if f == nil || strings.Contains(f.Fix.String(), "ALTER SYSTEM") || !strings.Contains(f.Fix.String(), "OUTBOXD_POSTGRES_WAIT_FOR_STANDBY") { // that would override Patroni
 		t.Errorf("the next stream: %+v", err)
 	}
 }

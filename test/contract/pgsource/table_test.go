@@ -73,7 +73,7 @@ func TestPublicationWithoutViaRootIsRejected(t *testing.T) {
 	defer func() { _ = lease.Release(t.Context()) }()
 	_, err = s.Begin(t.Context(), source.First{Mode: source.StartNow})
 	f := asFault(t, err)
-	repair, _, _ := strings.Cut(f.Fix, ";")
+	repair, _, _ := strings.Cut(f.Fix.String(), ";")
 	if f.Code != fault.CodeNameTaken || !strings.HasPrefix(repair, "ALTER PUBLICATION") {
 		t.Fatalf("begin: %v, fix: %s", err, f.Fix)
 	}
@@ -139,7 +139,7 @@ func TestUnloggedTableIsRejected(t *testing.T) {
 	if f.Code != fault.CodeTableUnusable {
 		t.Fatalf("acquire: %v", err)
 	}
-	d.Exec(t, f.Fix)
+	d.Exec(t, f.Fix.String())
 	r := open(t, d.config())
 	d.Exec(t, insert(1))
 	r.expect(t, "1")
@@ -158,10 +158,10 @@ func TestUnloggedAndForeignPartitionsAreRejected(t *testing.T) {
 	s := newSource(t, d.config())
 	_, err := sourcesuite.TryBegin(t, s, source.StartSnapshot)
 	f := asFault(t, err)
-	if f.Code != fault.CodeTableUnusable || !strings.Contains(f.Found, "outbox_1") || !strings.Contains(f.Found, "outbox_2") {
+	if f.Code != fault.CodeTableUnusable || !strings.Contains(f.Summary(), "outbox_1") || !strings.Contains(f.Summary(), "outbox_2") {
 		t.Fatalf("begin: %v", err)
 	}
-	for statement := range strings.SplitSeq(f.Fix, "; ") {
+	for statement := range strings.SplitSeq(f.Fix.String(), "; ") {
 		d.Exec(t, statement)
 	}
 	at, err := s.Begin(t.Context(), source.First{Mode: source.StartAuto})

@@ -74,7 +74,7 @@ func TestPromotedServer(t *testing.T) {
 			t.Errorf("%v, %s", ids, at)
 		}
 		_, err = s.Open(t.Context(), at)
-		if f := fault.As(err); f == nil || f.Code != fault.CodeDiverged || !strings.Contains(f.Found, "former primary") {
+		if f := fault.As(err); f == nil || f.Code != fault.CodeDiverged || !strings.Contains(f.Summary(), "former primary") {
 			t.Errorf("the former primary: %v", err)
 		}
 	})
@@ -82,11 +82,11 @@ func TestPromotedServer(t *testing.T) {
 		_, err := after.Open(t.Context(), past)
 		f := fault.As(err)
 		lsn := string(past)[strings.LastIndex(string(past), "=")+1:]
-		if f == nil || f.Code != fault.CodeDiverged || f.Exit != fault.ExitPosition || !strings.Contains(f.Found, lsn) || strings.Count(f.Found, "/") < 2 {
+		if f == nil || f.Code != fault.CodeDiverged || f.Exit != fault.ExitPosition || !strings.Contains(f.Summary(), lsn) || strings.Count(f.Summary(), "/") < 2 {
 			t.Fatalf("open: %v", err)
 		}
 		plan, err := after.PlanRestart(t.Context(), past, true)
-		if err != nil || !plan.Complete || !strings.Contains(f.Fix, "checkpoint set --to "+postgres.DescribePosition(plan.From)) {
+		if err != nil || !plan.Complete || !strings.Contains(f.Fix.String(), "checkpoint set --to "+postgres.DescribePosition(plan.From)) {
 			t.Fatalf("%+v, %v; the fix is %s", plan, err, f.Fix)
 		}
 		sourcesuite.RequireUnread(t, after, plan.From, "4")
@@ -110,7 +110,7 @@ func TestPromotedServer(t *testing.T) {
 		})
 		_, err := after.Open(t.Context(), common)
 		f := fault.As(err)
-		if f == nil || f.Code != fault.CodePositionLost || !strings.Contains(f.Found, "promoted") {
+		if f == nil || f.Code != fault.CodePositionLost || !strings.Contains(f.Summary(), "promoted") {
 			t.Fatalf("open: %v", err)
 		}
 		promoted.repair(t, after, common, f)

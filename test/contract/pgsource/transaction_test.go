@@ -151,7 +151,7 @@ func TestTwoPhaseSlotIsRejected(t *testing.T) {
 	}
 	defer func() { _ = lease.Release(t.Context()) }()
 	_, err = s.Begin(t.Context(), source.First{Mode: source.StartNow})
-	if f := fault.As(err); f == nil || f.Code != fault.CodeServerSetting || !strings.Contains(f.Found, "two-phase") {
+	if f := fault.As(err); f == nil || f.Code != fault.CodeServerSetting || !strings.Contains(f.Summary(), "two-phase") {
 		t.Errorf("begin: %v", err)
 	}
 }

@@ -114,11 +114,11 @@ func TestOpenValidatesStoredPosition(t *testing.T) {
 				exit = fault.ExitConfig
 			}
 			f := fault.As(err)
-			if f == nil || f.Code != c.code || f.Exit != exit || f.Fix == "" {
+			if f == nil || f.Code != c.code || f.Exit != exit || f.Fix.String() == "" {
 				t.Fatalf("open: %v", err)
 			}
 			for _, text := range append(c.mentions, "`outboxd recover") {
-				if !strings.Contains(f.Error()+f.Fix, text) {
+				if !strings.Contains(f.Error()+f.Fix.String(), text) {
 					t.Errorf("%q is not in %v; %s", text, f, f.Fix)
 				}
 			}
@@ -147,13 +147,13 @@ var fixSQL = regexp.MustCompile(`ALTER [^;]+`)
 // repair follows the fix of the fault that lost caused, and expects rows to arrive again.
 func (d database) repair(t *testing.T, s *postgres.Source, lost source.Position, f *fault.Error) {
 	t.Helper()
-	for _, sql := range fixSQL.FindAllString(f.Fix, -1) {
+	for _, sql := range fixSQL.FindAllString(f.Fix.String(), -1) {
 		d.Exec(t, sql)
 	}
-	if !strings.Contains(f.Fix, "`outboxd recover") {
+	if !strings.Contains(f.Fix.String(), "`outboxd recover") {
 		t.Errorf("the fix does not name recover: %s", f.Fix)
 	}
-	if strings.Contains(f.Fix, "another OUTBOXD_POSTGRES_SLOT") {
+	if strings.Contains(f.Fix.String(), "another OUTBOXD_POSTGRES_SLOT") {
 		c := d.config()
 		c.Slot = harness.Unique("slot")
 		s = newProcess(t, c)

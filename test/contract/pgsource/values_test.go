@@ -314,7 +314,7 @@ func TestGeneratedColumns(t *testing.T) {
 		if err == nil || !strings.Contains(fmt.Sprint(err), `column "key" (generated)`) {
 			t.Fatalf("acquire: %v", err)
 		}
-		if f := asFault(t, err); !strings.Contains(f.Fix, fix) {
+		if f := asFault(t, err); !strings.Contains(f.Fix.String(), fix) {
 			t.Errorf("fix: %s", f.Fix)
 		}
 	}

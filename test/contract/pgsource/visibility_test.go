@@ -127,15 +127,15 @@ func TestVisibilityRefusals(t *testing.T) {
 	d.withAbsentStandby(t)
 	s := newSource(t, d.visibilityConfig())
 	passes := func() bool {
-		return slices.ContainsFunc(s.Check(t.Context()), func(r preflight.Result) bool { return r.ID == "pg.visibility" && r.Status == preflight.OK })
+		return slices.ContainsFunc(s.Check(t.Context()), func(r preflight.Result) bool { return r.ID == "pg.visibility" && r.Status == preflight.StatusOK })
 	}
 	requireRefusal := func(err error, code, cause string) string {
 		t.Helper()
 		f := asFault(t, err)
-		if f.Code != code || !strings.Contains(f.Found, cause) || passes() {
+		if f.Code != code || !strings.Contains(f.Summary(), cause) || passes() {
 			t.Fatalf("want %s about %s and a failed check, got %v", code, cause, err)
 		}
-		return f.Fix
+		return f.Fix.String()
 	}
 
 	d.Exec(t, "REVOKE EXECUTE ON FUNCTION pg_sleep FROM PUBLIC")

@@ -256,7 +256,7 @@ func expectOrderRefusal(t testing.TB, what string, err error) {
 		t.Errorf("%s: got %v, want the fault %s", what, err, fault.CodeSnapshotOrder)
 		return
 	}
-	if fix := fault.As(err).Fix; !strings.Contains(fix, "OUTBOXD_SNAPSHOT_ORDER_BY=created_at ") {
+	if fix := fault.As(err).Fix.String(); !strings.Contains(fix, "OUTBOXD_SNAPSHOT_ORDER_BY=created_at ") {
 		t.Errorf("%s: the fix does not name the column: %s", what, fix)
 	}
 }

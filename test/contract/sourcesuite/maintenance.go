@@ -202,7 +202,7 @@ func archivesAtomically(m Maintained) {
 	m.Run("CREATE TABLE old_rows (note text, created_at date, id bigint PRIMARY KEY)",
 		"INSERT INTO old_rows (id) VALUES (2)")
 	if err := refusal("old_rows"); strings.Contains(err.Error(), "no privilege") { // MySQL hides the table
-		m.Apply(fault.As(err).Fix)
+		m.Apply(fault.As(err).Fix.String())
 	}
 	m.Apply(m.Refused(refusal("old_rows"), fault.CodeTableUnusable, "lacks columns"))
 	if err := refusal("old_rows"); err != nil {

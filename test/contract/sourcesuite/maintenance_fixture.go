@@ -98,7 +98,7 @@ func (m Maintained) Refused(err error, code, text string) string {
 	if !strings.Contains(err.Error(), text) {
 		m.T.Fatalf("the fault does not mention %q: %v", text, err)
 	}
-	return fault.As(err).Fix
+	return fault.As(err).Fix.String()
 }
 
 // Apply executes the statements of a fix.

@@ -20,7 +20,7 @@ func TestAdviceProtectsAnotherApplicationsTopic(t *testing.T) {
 		p.put(t, "order-1", []byte("{}"))
 		_, err := p.open(t, name).Load(testContext(t))
 		f := fault.As(err)
-		if f == nil || !strings.HasPrefix(f.Fix, "Check OUTBOXD_CHECKPOINT") || strings.Contains(f.Fix, "delete it") || strings.Contains(f.Fix, "--alter") {
+		if f == nil || !strings.HasPrefix(f.Fix.String(), "Check OUTBOXD_CHECKPOINT") || strings.Contains(f.Fix.String(), "delete it") || strings.Contains(f.Fix.String(), "--alter") {
 			t.Errorf("%d partitions: %#v", partitions, f)
 		}
 	}
@@ -50,7 +50,7 @@ func TestPrintedCommandsLetTheTopicAcceptSaves(t *testing.T) {
 				return err != nil
 			})
 			expectFault(t, err, fault.CodeServerSetting, fault.ExitConfig, "--add-config "+setting)
-			harness.RunKafkaFix(t, fault.As(err).Fix)
+			harness.RunKafkaFix(t, fault.As(err).Fix.String())
 			harness.Eventually(t, "a save succeeds", func() bool { return trySave() == nil })
 			expect(t, p.open(t, name), at("1"))
 		})

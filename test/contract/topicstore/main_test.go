@@ -224,12 +224,12 @@ func expectNone(t *testing.T, s checkpoint.Store) {
 func expectFault(t *testing.T, err error, code string, exit int, contains ...string) {
 	t.Helper()
 	f := fault.As(err)
-	if f == nil || f.Code != code || f.Exit != exit || f.Fix == "" {
+	if f == nil || f.Code != code || f.Exit != exit || f.Fix.String() == "" {
 		t.Fatalf("got %v, want a fault %s with exit %d", err, code, exit)
 	}
 	for _, part := range contains {
-		if !strings.Contains(f.Found, part) && !strings.Contains(f.Fix, part) {
-			t.Errorf("%q, fix %q: want it to contain %q", f.Found, f.Fix, part)
+		if !strings.Contains(f.Summary(), part) && !strings.Contains(f.Fix.String(), part) {
+			t.Errorf("%q, fix %q: want it to contain %q", f.Summary(), f.Fix, part)
 		}
 	}
 }

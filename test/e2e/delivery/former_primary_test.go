@@ -156,7 +156,7 @@ func TestIdleServerWithChannelWaitsForAnInsert(t *testing.T) {
 			for range 5 {
 				server.Exec(t, "FLUSH BINARY LOGS")
 			}
-			expect.Equal(t, "the check of an idle server", f.Problem("mysql.replica").Status, preflight.Warn)
+			expect.Equal(t, "the check of an idle server", f.Problem("mysql.replica").Status, preflight.StatusWarn)
 			e2e.RequireText(t, f.RunProcess(0, "purge", "--older-than", "1d", "--dry-run").Log(), mayBeReplica, true)
 			e2e.RequireText(t, f.AnswerInTerminal("no", "purge", "--older-than", "1d"), mayBeReplica, true)
 			p := f.StartActive()

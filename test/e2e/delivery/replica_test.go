@@ -46,7 +46,7 @@ func TestReplicaIsWatchedAndNotWrittenTo(t *testing.T) {
 		harness.Eventually(t, "the status reports it", func() bool { return strings.Contains(fmt.Sprint(p.Status()["headline"]), stopped) })
 		e2e.RequireText(t, f.Run(0, "status"), "Caught up", false)
 		expect.Equal(t, "ready", e2e.IsReady(p, "/readyz"), true)
-		expect.Equal(t, "the check of a stopped replica", f.Problem("mysql.replica").Status, preflight.Warn)
+		expect.Equal(t, "the check of a stopped replica", f.Problem("mysql.replica").Status, preflight.StatusWarn)
 		e2e.RequireText(t, f.RunProcess(0, "verify").Log(), stopped, true)
 		harness.Eventually(t, "the lag grows", func() bool { lag, _ := p.Metric("outboxd_lag_seconds"); return lag > 0 })
 		for _, statement := range f.StatusCommands() {

@@ -43,7 +43,7 @@ func TestNoCommitIsAcknowledgedInPlaceOfAStandby(t *testing.T) {
 		p.Stop(t)
 		p = f.Start() // an instance that has never worked waits too
 		requireWaiting(p)
-		expect.Equal(t, "the check", f.Problem("pg.synchronous_standbys").Status, preflight.Fail)
+		expect.Equal(t, "the check", f.Problem("pg.synchronous_standbys").Status, preflight.StatusFail)
 		f.Verify(0)
 		commit := func(seq int) (wait func()) {
 			return sourcesuite.InBackground(t, f.DB.SQL(), fmt.Sprintf(

@@ -51,7 +51,7 @@ func (p plainTable) waitRecords(n int) {
 // publishWith applies a setting that the stop has printed, and publishes the rest of the log.
 func (p plainTable) publishWith(setting string, records int) {
 	p.Set(setting)
-	if problem := p.Problem("table.mapping"); problem.Status == preflight.Fail {
+	if problem := p.Problem("table.mapping"); problem.Status == preflight.StatusFail {
 		p.T.Errorf("check still fails: %+v", problem)
 	}
 	running := p.StartActive()
@@ -75,7 +75,7 @@ func TestAddedAggregateTypeStopsUntilTheTopicIsChosen(t *testing.T) {
 
 		restarted := p.Start()
 		e2e.RequireExit(t, restarted, 4, "event_refused", "would change the topic")
-		expect.Equal(t, "check", p.Problem("table.mapping").Status, preflight.Fail)
+		expect.Equal(t, "check", p.Problem("table.mapping").Status, preflight.StatusFail)
 		for _, command := range []string{"recover --all-missing --yes", "replay --id 1 --yes"} {
 			e2e.RequireText(t, p.RunProcess(4, strings.Fields(command)...).Log(), "would change the topic", true)
 		}

@@ -222,7 +222,7 @@ func requireFailure(f *e2e.Fixture, id string) e2e.CheckLine {
 	f.T.Helper()
 	out := f.Run(2, "check")
 	for _, r := range e2e.ParseCheck(out) {
-		if r.Status == preflight.Fail && strings.HasSuffix(r.ID, id) {
+		if r.Status == preflight.StatusFail && strings.HasSuffix(r.ID, id) {
 			return r
 		}
 	}

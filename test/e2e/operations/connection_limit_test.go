@@ -56,10 +56,10 @@ func TestConnectionLimitIsChecked(t *testing.T) {
 	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
 		f := newLimitedFixture(t, v, 3)
 		problem := f.Problem(connectionsCheck(f))
-		expect.Equal(t, "the status", problem.Status, preflight.Fail)
+		expect.Equal(t, "the status", problem.Status, preflight.StatusFail)
 
 		plain := f.CopyWith("OUTBOXD_START="+harness.DatedNow, "OUTBOXD_PURGE_AFTER=", "OUTBOXD_MARK_DELIVERED=")
-		expect.Equal(t, "the status of a connector that only publishes", plain.Problem(connectionsCheck(f)).Status, preflight.Warn)
+		expect.Equal(t, "the status of a connector that only publishes", plain.Problem(connectionsCheck(f)).Status, preflight.StatusWarn)
 
 		f.Paste(problem.Commands...)
 		expect.Equal(t, "the status after the fix", f.Problem(connectionsCheck(f)).Status, "")
@@ -72,7 +72,7 @@ func TestWaitingForVisibilityNeedsAnotherConnection(t *testing.T) {
 	f := newLimitedFixture(t, e2e.On("mariadb"), 4)
 	f.Env["OUTBOXD_WAIT_FOR_VISIBILITY"] = "true"
 	problem := f.Problem(connectionsCheck(f))
-	expect.Equal(t, "the status", problem.Status, preflight.Fail)
+	expect.Equal(t, "the status", problem.Status, preflight.StatusFail)
 	f.Paste(problem.Commands...)
 	requirePurgingAndMarking(t, f)
 }

@@ -72,7 +72,7 @@ func withProductionUser(f *e2e.Fixture) {
 func pasteFailures(f *e2e.Fixture) {
 	f.T.Helper()
 	for _, r := range e2e.ParseCheck(f.Run(2, "check")) {
-		if r.Status == preflight.Fail {
+		if r.Status == preflight.StatusFail {
 			f.Paste(r.Commands...)
 		}
 	}

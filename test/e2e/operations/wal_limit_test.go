@@ -16,15 +16,15 @@ func TestWALLimitIsOneLineWithAWorkingFix(t *testing.T) {
 	const id = "pg.wal_limit"
 	f := e2e.NewFixture(t, e2e.On("postgres"))
 	f.ResetSystemLater()
-	if line := f.Problem(id); line.Status != preflight.Warn || line.Fix != "" {
+	if line := f.Problem(id); line.Status != preflight.StatusWarn || line.Fix != "" {
 		t.Errorf("want a warning without steps, got %+v", line)
 	}
 
-	var results []preflight.Result
+	var results []preflight.JSON
 	if err := json.Unmarshal([]byte(harness.Start(t, f.CommandWithArgs("check", "--json")).Stdout()), &results); err != nil {
 		t.Fatal(err)
 	}
-	i := slices.IndexFunc(results, func(r preflight.Result) bool { return r.ID == id })
+	i := slices.IndexFunc(results, func(r preflight.JSON) bool { return r.ID == id })
 	if i < 0 || len(results[i].Fix) < 2 {
 		t.Fatalf("no statements for %s in %+v", id, results)
 	}

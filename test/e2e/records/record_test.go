@@ -221,7 +221,7 @@ func TestUnusedColumnsAreNamedWithTheirSettings(t *testing.T) {
 	for _, setting := range columnSetting.FindAllStringSubmatch(strings.ReplaceAll(mapping.Fix, "To use", "to use"), -1) {
 		f.Env[setting[1]] = setting[2]
 	}
-	if rest := f.Problem("table.mapping"); rest.Status == preflight.Warn || rest.Status == preflight.Fail {
+	if rest := f.Problem("table.mapping"); rest.Status == preflight.StatusWarn || rest.Status == preflight.StatusFail {
 		t.Errorf("the printed settings leave a warning: %s", rest.Fix)
 	}
 

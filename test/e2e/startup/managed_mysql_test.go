@@ -148,15 +148,15 @@ func (h *hostedFixture) setGlobal(name, value string) {
 }
 
 // problems runs check and returns its failures and warnings about the database.
-func (h *hostedFixture) problems() (results []preflight.Result) {
+func (h *hostedFixture) problems() (results []preflight.JSON) {
 	h.T.Helper()
 	p := harness.Start(h.T, h.CommandWithArgs("check", "--json"))
 	p.Wait(h.T)
 	if err := json.Unmarshal([]byte(p.Stdout()), &results); err != nil {
 		h.T.Fatalf("check printed %q: %v", p.Stdout(), err)
 	}
-	return slices.DeleteFunc(results, func(r preflight.Result) bool {
-		return r.Status == preflight.OK || r.ID == h.warning || !strings.HasPrefix(r.ID, "mysql.") && !strings.HasPrefix(r.ID, "table.")
+	return slices.DeleteFunc(results, func(r preflight.JSON) bool {
+		return r.Status == preflight.StatusOK || r.ID == h.warning || !strings.HasPrefix(r.ID, "mysql.") && !strings.HasPrefix(r.ID, "table.")
 	})
 }
 

@@ -221,7 +221,7 @@ func TestTenantInExceptClauseIsReported(t *testing.T) {
 			t.Errorf("the fix does not change the EXCEPT clause: %s", fix)
 		}
 		problem := f.Problem("table.tenants")
-		if problem.Status != preflight.Fail || !strings.Contains(problem.Found, "EXCEPT") {
+		if problem.Status != preflight.StatusFail || !strings.Contains(problem.Found, "EXCEPT") {
 			t.Errorf("check does not report the clause: %+v", problem)
 		}
 		f.Write(f.Outbox("other"), 1)

@@ -96,7 +96,7 @@ func TestTenantWaitsForItsFix(t *testing.T) {
 		f.WaitLast()
 		harness.Eventually(t, "check fails with "+fix, func() bool { // on MySQL only the checkpoint shows the tenant
 			r := f.Problem("table.tenants")
-			return r.Status == preflight.Fail && strings.Contains(r.Fix, fix)
+			return r.Status == preflight.StatusFail && strings.Contains(r.Fix, fix)
 		})
 		f.Run(2, "verify")
 		p.Stop(t)

@@ -160,14 +160,14 @@ func TestAuthenticationFailureNamesCauseAndFix(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			err := connect(t, c.address, c.security)
 			f := fault.As(err)
-			if f == nil || f.Code != c.code || !strings.Contains(err.Error(), c.says) || f.Fix == "" {
+			if f == nil || f.Code != c.code || !strings.Contains(err.Error(), c.says) || f.Fix.String() == "" {
 				t.Fatalf("got %v, want %s with %q", err, c.code, c.says)
 			}
 			if !strings.Contains(err.Error(), c.address) && strings.Contains(err.Error(), "broker") && !strings.Contains(err.Error(), "brokers") {
 				t.Errorf("the broker is not named: %v", err)
 			}
 			for _, secret := range []string{name + "-pw", "plain-pw", e.secret.Load().(string)} {
-				if strings.Contains(err.Error()+f.Fix, secret) {
+				if strings.Contains(err.Error()+f.Fix.String(), secret) {
 					t.Errorf("the error contains a secret: %v", err)
 				}
 			}

@@ -65,7 +65,7 @@ func TestGaleraStopsWhereGTIDsDiffer(t *testing.T) {
 	proxy.Refuse()
 	proxy.Cut()
 	c.wantExit(p, 3, "diverged", proxy.Addr(), "`outboxd recover`")
-	if r := c.check(addrs, "checkpoint.place"); r.Status != preflight.Fail {
+	if r := c.check(addrs, "checkpoint.place"); r.Status != preflight.StatusFail {
 		t.Errorf("check: %+v", r)
 	}
 
@@ -98,7 +98,7 @@ func TestGaleraSettings(t *testing.T) {
 	for _, node := range []*harness.MySQL{a, b, third} {
 		cleanup(t, node, "SET GLOBAL wsrep_gtid_mode = OFF, GLOBAL wsrep_gtid_domain_id = 0")
 		r := c.check(hosts(node), "mysql.galera_gtid")
-		if r.Status != preflight.Warn {
+		if r.Status != preflight.StatusWarn {
 			t.Fatalf("with the default settings: %+v", r)
 		}
 		for _, fix := range r.Fix {
@@ -107,7 +107,7 @@ func TestGaleraSettings(t *testing.T) {
 			}
 		}
 	}
-	if r := c.check(hosts(a), "mysql.galera_gtid"); r.Status != preflight.OK {
+	if r := c.check(hosts(a), "mysql.galera_gtid"); r.Status != preflight.StatusOK {
 		t.Fatalf("after the fix: %+v", r)
 	}
 	p := c.active(hosts(a, b))
@@ -131,7 +131,7 @@ func TestGaleraNodeMissingFromURL(t *testing.T) {
 	c.wantEvents(p, 1)
 	c.insert(b, 5)
 	c.wantExit(c.start(hosts(b)), 2, "OUTBOXD_SOURCE_URL", a.Addr())
-	for addrs, want := range map[string]preflight.Status{hosts(b): preflight.Warn, hosts(b, a, third): preflight.OK} {
+	for addrs, want := range map[string]preflight.Status{hosts(b): preflight.StatusWarn, hosts(b, a, third): preflight.StatusOK} {
 		if r := c.check(addrs, "mysql.cluster_hosts"); r.Status != want {
 			t.Errorf("with %s: %+v", addrs, r)
 		}

@@ -133,15 +133,15 @@ func (c *connector) savedPosition(addrs string) string {
 }
 
 // check returns one result of `outboxd check`.
-func (c *connector) check(addrs, id string) preflight.Result {
+func (c *connector) check(addrs, id string) preflight.JSON {
 	c.t.Helper()
 	p := c.start(addrs, "check", "--json")
 	p.Wait(c.t)
-	var results []preflight.Result
+	var results []preflight.JSON
 	if err := json.Unmarshal([]byte(p.Stdout()), &results); err != nil {
 		c.t.Fatal(err)
 	}
-	i := slices.IndexFunc(results, func(r preflight.Result) bool { return r.ID == id })
+	i := slices.IndexFunc(results, func(r preflight.JSON) bool { return r.ID == id })
 	if i < 0 {
 		c.t.Fatalf("check reports no %s: %+v", id, results)
 	}

@@ -193,7 +193,7 @@ func (f *fixture) recover(flags ...string) {
 // advice returns the fixes that `outboxd check` prints about Patroni and failover.
 func (f *fixture) advice() (fixes []string) {
 	f.t.Helper()
-	var results []preflight.Result
+	var results []preflight.JSON
 	if err := json.Unmarshal([]byte(f.start("check", "--json").Stdout()), &results); err != nil {
 		f.t.Fatal(err)
 	}

@@ -9,10 +9,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/preset"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
@@ -37,7 +36,7 @@ type comparison struct {
 	key         string    // the value for Report.Keys, if the table has no key column
 	partitioner string    // the poller's, if it is another
 	differences []string  // clauses
-	unsolved    []advice.Advice
+	unsolved    []fault.Advice
 	remarks     []string // differences that need no change
 }
 
@@ -71,18 +70,18 @@ func (c *comparison) result() preflight.Result {
 	t := c.table
 	if len(c.differences) == 0 {
 		found := fmt.Sprintf("consumers would get the same records as from the poller, for %d recent rows of %s", len(c.pairs), t)
-		return finding.OK(recordCheck, strings.Join(append([]string{found}, c.remarks...), "; "))
+		return preflight.OK(recordCheck, strings.Join(append([]string{found}, c.remarks...), "; "))
 	}
-	r := finding.Warn(recordCheck, fmt.Sprintf("the records of %s would differ from the poller's: %s",
+	r := preflight.Warn(recordCheck, fmt.Sprintf("the records of %s would differ from the poller's: %s",
 		t, strings.Join(slices.Concat(c.differences, c.remarks), "; ")))
 	event, prefix := c.config.EventOf(t.Schema, t.Name)
 	if fitting, found := preset.Match(t); found && event.Preset == "" && len(c.unsolved) > 0 {
-		finding.Advise(&r, advice.Run(fmt.Sprintf("The table looks like the outbox of %s, so set this and check again:", fitting.Framework),
-			lines(prefix, []setting{{"PRESET", fitting.Name}})...), advice.Do("If the records still differ:"))
-		finding.Advise(&r, c.unsolved...)
+		r.Add(fault.Run(fmt.Sprintf("The table looks like the outbox of %s, so set this and check again:", fitting.Framework),
+			lines(prefix, []setting{{"PRESET", fitting.Name}})...), fault.Do("If the records still differ:"))
+		r.Add(c.unsolved...)
 		return r
 	}
-	finding.Advise(&r, c.unsolved...)
+	r.Add(c.unsolved...)
 	settings := lines(prefix, c.changes)
 	if c.partitioner != "" { // all tables share it
 		settings = append(settings, lines(config.Prefix, []setting{{"KAFKA_PARTITIONER", c.partitioner}})...)
@@ -92,7 +91,7 @@ func (c *comparison) result() preflight.Result {
 		if len(c.unsolved) > 0 {
 			text = "To make the other parts equal, set:"
 		}
-		finding.Advise(&r, advice.Run(text, settings...))
+		r.Add(fault.Run(text, settings...))
 	}
 	return r
 }
@@ -225,7 +224,7 @@ func (c *comparison) compareKeys() {
 		}
 		_, prefix := c.config.EventOf(c.table.Schema, c.table.Name)
 		c.differences = append(c.differences, "its key is not outboxd's, and is the same in all sampled records, which fits "+abridged(names))
-		c.unsolved = append(c.unsolved, advice.Do("Equal keys do not show where they come from. Set %sCOLUMN_AGGREGATE_ID to the column that the poller uses.", prefix))
+		c.unsolved = append(c.unsolved, fault.Do("Equal keys do not show where they come from. Set %sCOLUMN_AGGREGATE_ID to the column that the poller uses.", prefix))
 		return
 	}
 
@@ -234,7 +233,7 @@ func (c *comparison) compareKeys() {
 		difference = "its key is " + strings.Join(several, " in some records and ") + " in others"
 	}
 	c.differences = append(c.differences, difference)
-	c.unsolved = append(c.unsolved, advice.Do("Another key moves events to other partitions, so give the table a column with the poller's key."), seePage("#the-key"))
+	c.unsolved = append(c.unsolved, fault.Do("Another key moves events to other partitions, so give the table a column with the poller's key."), seePage("#the-key"))
 }
 
 // keyMembers returns a few members of the payloads that have all the keys between them, or nil.

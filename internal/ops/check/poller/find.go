@@ -9,7 +9,6 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
@@ -39,8 +38,8 @@ func Log(ctx context.Context, p *wiring.Parts, db wiring.Database, log *zap.Logg
 	samples, _ := db.Capabilities().SampleRows(ctx, SortBy(p.Config)) // publishing needs no SELECT privilege
 	found := Find(ctx, p, db, samples, false)
 	for _, r := range found.Results() {
-		if r.Status != preflight.OK {
-			finding.Log(log, r)
+		if r.Status != preflight.StatusOK {
+			preflight.Log(log, r)
 		}
 	}
 	return found

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink"
 )
@@ -53,11 +53,11 @@ func (c *comparison) compareHeaders() {
 // adviseOnHeaders adds the advice for headers that no setting was found for. It prints no constant, because one value
 // in all sampled records may be chance, or a secret.
 func (c *comparison) adviseOnHeaders(names []string) {
-	c.unsolved = append(c.unsolved, advice.Do("check found no column for %s.", quoted(names)))
+	c.unsolved = append(c.unsolved, fault.Do("check found no column for %s.", quoted(names)))
 	_, prefix := c.config.EventOf(c.table.Schema, c.table.Name)
 	for _, name := range names[:min(len(names), maxShownNames)] {
 		if plainAlias.MatchString(name) && !c.varies(headerText(name)) {
-			c.unsolved = append(c.unsolved, advice.Do("If the poller sets %q to a constant, add %s:header=VALUE to %sCOLUMN_PLACEMENT.", name, name, prefix))
+			c.unsolved = append(c.unsolved, fault.Do("If the poller sets %q to a constant, add %s:header=VALUE to %sCOLUMN_PLACEMENT.", name, name, prefix))
 		}
 	}
 	c.unsolved = append(c.unsolved, seePage("#headers"))

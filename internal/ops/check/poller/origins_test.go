@@ -9,7 +9,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
@@ -86,7 +85,7 @@ func TestFindsTimesUUIDsAndNestedMembers(t *testing.T) {
 		expect.Equal(t, name, strings.ReplaceAll(strings.Join(settings, " "), config.Prefix, ""), c.want)
 		after := c.examine(t, false, settings...).Records[0]
 		expect.Contains(t, name, after.Found, "the same records")
-		expect.Equal(t, name+": status", after.Status, preflight.OK)
+		expect.Equal(t, name+": status", after.Status, preflight.StatusOK)
 		expect.Equal(t, name+": mentions the spelling", strings.Contains(after.Found, `"time" in another way`), strings.Contains(name, "a time") && name != "a time in milliseconds")
 	}
 }
@@ -103,7 +102,7 @@ func TestNamesTheMemberThatDiffers(t *testing.T) {
 	// Without a zone, the column does not say which instant it is.
 	tm = team{columns: append(timeColumn("timestamp", ""), sentAt("sent_at")), record: stamped("%q", asGo)}
 	r = tm.examine(t, false).Records[0]
-	expect.Contains(t, "fix", finding.Fix(r).String(), `no column gives "time"`)
+	expect.Contains(t, "fix", r.Fix.String(), `no column gives "time"`)
 	expect.Equal(t, "settings", fmt.Sprint(printed(t, r)), "[]")
 }
 
@@ -111,10 +110,10 @@ func TestAdvisesAConstantHeaderWithoutItsValue(t *testing.T) {
 	t.Parallel()
 	tm := team{columns: []column{sentAt("sent_at")}, record: header("source", func(int) string { return "hunter2" })}
 	r := tm.examine(t, false).Records[0]
-	expect.Contains(t, "fix", finding.Fix(r).String(), "source:header=VALUE")
+	expect.Contains(t, "fix", r.Fix.String(), "source:header=VALUE")
 	expect.Lacks(t, "result", fmt.Sprint(r), "hunter2")
 	expect.Contains(t, "with the constant", tm.examine(t, false, "OUTBOXD_COLUMN_PLACEMENT=source:header=hunter2").Records[0].Found, "the same records")
 
 	tm.record = header("source", func(id int) string { return fmt.Sprint("host-", id) })
-	expect.Lacks(t, "fix for a header that varies", finding.Fix(tm.examine(t, false).Records[0]).String(), "VALUE")
+	expect.Lacks(t, "fix for a header that varies", tm.examine(t, false).Records[0].Fix.String(), "VALUE")
 }

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 )
 
@@ -42,7 +42,7 @@ func (c *comparison) comparePartitions() {
 		c.partitioner = names[i]
 		return
 	}
-	c.unsolved = append(c.unsolved, advice.Do("check cannot tell how the poller chooses a partition. "+
+	c.unsolved = append(c.unsolved, fault.Do("check cannot tell how the poller chooses a partition. "+
 		"Set OUTBOXD_KAFKA_PARTITIONER to that of its client, or let the consumers catch up before you start outboxd."))
 }
 

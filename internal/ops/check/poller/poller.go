@@ -17,14 +17,12 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
@@ -38,7 +36,7 @@ const (
 )
 
 // whyMissing is the advice for marked rows whose records were not found.
-var whyMissing = advice.Do("Make sure that OUTBOXD_TOPIC names the poller's topic for every row. " +
+var whyMissing = fault.Do("Make sure that OUTBOXD_TOPIC names the poller's topic for every row. " +
 	"If it does, the poller changes some payloads, or also marks rows that it has not sent.")
 
 // Topic describes a topic that exists.
@@ -82,12 +80,12 @@ func (r Report) Results() []preflight.Result {
 // Advise puts the settings in front of the fix of a first start that refuses a table's existing rows, and reports
 // whether err is such a refusal.
 func (r Report) Advise(err error) bool {
-	if r.Start == nil || r.Start.Status == preflight.OK || !fault.Is(err, fault.CodeStartChoice) {
+	if r.Start == nil || r.Start.Status == preflight.StatusOK || !fault.Is(err, fault.CodeStartChoice) {
 		return false
 	}
 	refusal := fault.As(err)
-	message.SetFix(refusal, advice.Do("%s", message.Sentence(r.Start.Found)), advice.Advice{Steps: finding.Fix(*r.Start).Steps},
-		advice.Do("The choice of OUTBOXD_START below is only for a table without a poller."), message.Fix(refusal))
+	refusal.SetFix(fault.Do("%s", display.Sentence(r.Start.Found)), r.Start.Fix.Advice(),
+		fault.Do("The choice of OUTBOXD_START below is only for a table without a poller."), refusal.Fix.Advice())
 	return true
 }
 
@@ -185,13 +183,13 @@ func (r *Report) compareRecords(c *config.Config, t polled, marks []mark, showPa
 func (t polled) notCompared() preflight.Result {
 	found := fmt.Sprintf("the records of %s were not compared with a poller's, because ", t.table)
 	if t.readErr != nil {
-		return finding.Caveat(recordCheck, found+"the topics could not be read")
+		return preflight.Caveat(recordCheck, found+"the topics could not be read")
 	}
 	found += "none of its recent rows was found in the topics"
 	if t.hasUnusedTopics() {
-		return finding.Caveat(recordCheck, found)
+		return preflight.Caveat(recordCheck, found)
 	}
-	return finding.Warn(recordCheck, found, whyMissing, seePage("#the-value"))
+	return preflight.Warn(recordCheck, found, whyMissing, seePage("#the-value"))
 }
 
 // startResult warns of what the first start would do with the rows of tables, which are some of all that were sampled.
@@ -208,8 +206,8 @@ func startResult(c *config.Config, tables []polled, sampled int) preflight.Resul
 		return otherWhere != where || otherAssignment != assignment || (other.refusal == nil) != (t.refusal == nil)
 	}
 	if len(tables) < sampled || slices.ContainsFunc(tables, differs) {
-		return finding.Warn(markCheck, found,
-			advice.Do("The tables are not marked alike, so give each a connector of its own."), seePage(""))
+		return preflight.Warn(markCheck, found,
+			fault.Do("The tables are not marked alike, so give each a connector of its own."), seePage(""))
 	}
 
 	var settings []setting
@@ -219,25 +217,25 @@ func startResult(c *config.Config, tables []polled, sampled int) preflight.Resul
 	if c.Snapshot.Where == "" {
 		settings = append(settings, setting{"SNAPSHOT_WHERE", where})
 	}
-	r := finding.Warn(markCheck, found)
+	r := preflight.Warn(markCheck, found)
 	switch {
 	case t.refusal != nil:
-		finding.Advise(&r, advice.Run("To publish only the other rows, set:", lines(config.Prefix, settings)...),
-			advice.Do("outboxd cannot go on marking, so a poller would send its rows again. %s", message.Sentence(t.refusal.Found)))
+		r.Add(fault.Run("To publish only the other rows, set:", lines(config.Prefix, settings)...),
+			fault.Do("outboxd cannot go on marking, so a poller would send its rows again. %s", display.Sentence(t.refusal.Summary())))
 	case c.Maintenance.MarkDelivered != "":
-		finding.Advise(&r, advice.Run("To publish only the other rows, set:", lines(config.Prefix, settings)...))
+		r.Add(fault.Run("To publish only the other rows, set:", lines(config.Prefix, settings)...))
 	default:
 		settings = append(settings, setting{"MARK_DELIVERED", assignment})
-		finding.Advise(&r, advice.Run("To publish only the other rows and go on marking, set:", lines(config.Prefix, settings)...))
+		r.Add(fault.Run("To publish only the other rows and go on marking, set:", lines(config.Prefix, settings)...))
 		if cleared := t.clearedColumns(c); len(cleared) > 0 {
-			finding.Advise(&r, advice.Do("Only unsent rows have a value in %s. If the poller clears that and also selects by it, add the assignment of NULL to the mark.",
+			r.Add(fault.Do("Only unsent rows have a value in %s. If the poller clears that and also selects by it, add the assignment of NULL to the mark.",
 				strings.Join(cleared, ", ")))
 		}
 	}
 	if others := t.otherStatuses(t.rows); len(others) > 0 {
-		finding.Advise(&r, advice.Do("The condition selects the rows with any other status, even failed ones. The sampled rows have %s.", strings.Join(others, ", ")))
+		r.Add(fault.Do("The condition selects the rows with any other status, even failed ones. The sampled rows have %s.", strings.Join(others, ", ")))
 	}
-	finding.Advise(&r, advice.Do("Stop the poller before you start outboxd; see %s", cmdline.Manual(page)))
+	r.Add(fault.Do("Stop the poller before you start outboxd; see %s", cmdline.Manual(page)))
 	return r
 }
 
@@ -253,25 +251,25 @@ func (t polled) clearedColumns(c *config.Config) []string {
 // unconfirmedResult names a column that may be the mark, and says why no settings are printed.
 func unconfirmedResult(c *config.Config, t polled) preflight.Result {
 	m := t.possible[0]
-	r := finding.Warn(markCheck, fmt.Sprintf("column %q of %s may mark the rows that a poller has sent%s", m.column.Name, t.table, startRisk(c)))
+	r := preflight.Warn(markCheck, fmt.Sprintf("column %q of %s may mark the rows that a poller has sent%s", m.column.Name, t.table, startRisk(c)))
 	if t.hasUnusedTopics() { // no consumer has had the rows from there
 		found := fmt.Sprintf("column %q of %s is named like a poller's mark, but the topics have never had a record", m.column.Name, t.table)
-		return finding.Caveat(markCheck, found, advice.Do("If the table has a poller, set OUTBOXD_TOPIC to its topics."), seePage(""))
+		return preflight.Caveat(markCheck, found, fault.Do("If the table has a poller, set OUTBOXD_TOPIC to its topics."), seePage(""))
 	}
 	switch {
 	case fault.As(t.readErr) != nil:
-		finding.Advise(&r, advice.Do("check prints the settings once it may read the topics."), message.Fix(fault.As(t.readErr)))
+		r.Add(fault.Do("check prints the settings once it may read the topics."), fault.As(t.readErr).Fix.Advice())
 	case t.readErr != nil:
-		finding.Advise(&r, advice.Do("check prints the settings once it can read the topics, so run it again."))
+		r.Add(fault.Do("check prints the settings once it can read the topics, so run it again."))
 	case !slices.ContainsFunc(t.events, m.isOn):
-		finding.Advise(&r, advice.Do("No recent row is marked. check prints the settings once the poller has caught up."))
+		r.Add(fault.Do("No recent row is marked. check prints the settings once the poller has caught up."))
 	case m.assignable() && !m.allFound(t.events):
-		finding.Advise(&r, advice.Do("check has not found the record of every marked row."), whyMissing)
+		r.Add(fault.Do("check has not found the record of every marked row."), whyMissing)
 	case m.assignable():
-		finding.Advise(&r, advice.Do("check cannot tell which values mean that a row is sent."))
+		r.Add(fault.Do("check cannot tell which values mean that a row is sent."))
 	}
-	finding.Advise(&r, advice.Do("If the column is the application's own data, change nothing."),
-		advice.Do("To write the settings yourself, see %s", cmdline.Manual(page)))
+	r.Add(fault.Do("If the column is the application's own data, change nothing."),
+		fault.Do("To write the settings yourself, see %s", cmdline.Manual(page)))
 	return r
 }
 
@@ -286,7 +284,7 @@ func startRisk(c *config.Config) string {
 	return ""
 }
 
-func seePage(section string) advice.Advice { return advice.Do("See %s", cmdline.Manual(page+section)) }
+func seePage(section string) fault.Advice { return fault.Do("See %s", cmdline.Manual(page+section)) }
 
 // setting is a variable, without its prefix, and its value.
 type setting struct{ name, value string }

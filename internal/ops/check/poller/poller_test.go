@@ -12,13 +12,11 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -140,7 +138,7 @@ func printed(t *testing.T, results ...preflight.Result) []string {
 	t.Helper()
 	var file []string
 	for _, r := range results {
-		file = append(file, finding.Fix(r).Commands()...)
+		file = append(file, r.Fix.Advice().Commands()...)
 	}
 	return configtest.Pasted(t, strings.Join(file, "\n"), "OUTBOXD_START=snapshot")
 }
@@ -207,7 +205,7 @@ func TestRecognizesTheMark(t *testing.T) {
 	} {
 		got := silent
 		if start := c.examine(t, false).Start; start != nil {
-			got = map[preflight.Status]string{preflight.OK: tip, preflight.Warn: named}[start.Status]
+			got = map[preflight.Status]string{preflight.StatusOK: tip, preflight.StatusWarn: named}[start.Status]
 			if settings := printed(t, *start); len(settings) > 0 {
 				got = strings.NewReplacer("OUTBOXD_SNAPSHOT_WHERE=", "", "OUTBOXD_MARK_DELIVERED=", "").Replace(strings.Join(settings, " | "))
 				got = regexp.MustCompile(`snapshot:[\d-]{10}$`).ReplaceAllString(got, "snapshot:DATE")
@@ -220,9 +218,9 @@ func TestRecognizesTheMark(t *testing.T) {
 func TestNamesTheOtherStatuses(t *testing.T) {
 	t.Parallel()
 	tm := team{columns: []column{text("status", "sent", "pending").except("failed", func(id int) bool { return id == rows })}}
-	expect.Contains(t, "fix", finding.Fix(*tm.examine(t, false).Start).String(), "failed, pending")
+	expect.Contains(t, "fix", tm.examine(t, false).Start.Fix.String(), "failed, pending")
 	tm.columns = []column{sentAt("sent_at"), number("status", "9", "0").except("4", func(id int) bool { return id == rows })}
-	expect.Contains(t, "fix for a code", finding.Fix(*tm.examine(t, false).Start).String(), "0, 4")
+	expect.Contains(t, "fix for a code", tm.examine(t, false).Start.Fix.String(), "0, 4")
 }
 
 func wrap(format string) func(int, *kafkaconn.Record) {
@@ -263,7 +261,7 @@ func TestPrintedSettingsMakeTheRecordsEqual(t *testing.T) {
 		expect.Lacks(t, want, fmt.Sprint(records), "s257")
 		after := tm.examine(t, false, settings...).Records[0]
 		expect.Contains(t, want, after.Found, "the same records", "200 recent rows")
-		expect.Equal(t, want+": status", after.Status, preflight.OK)
+		expect.Equal(t, want+": status", after.Status, preflight.StatusOK)
 	}
 }
 
@@ -286,7 +284,7 @@ func TestOnlyShowsWhatNoSettingMakesEqual(t *testing.T) {
 		tm.columns = []column{sentAt("sent_at")}
 		r := tm.examine(t, false).Records[0]
 		expect.Contains(t, "found", r.Found, want)
-		expect.Equal(t, want+": status", r.Status, preflight.Warn)
+		expect.Equal(t, want+": status", r.Status, preflight.StatusWarn)
 		expect.Equal(t, want+": settings", fmt.Sprint(printed(t, r)), "[]")
 		expect.Lacks(t, want, fmt.Sprint(r), "s257")
 	}
@@ -339,7 +337,7 @@ func TestConditionIsEnoughToCompare(t *testing.T) {
 	settings := printed(t, tm.examine(t, false).Results()...)
 	expect.Equal(t, "settings", fmt.Sprint(settings), "[OUTBOXD_COLUMN_AGGREGATE_ID=key]")
 	after := tm.examine(t, false, settings...).Results()
-	if len(after) != 1 || after[0].Status != preflight.OK {
+	if len(after) != 1 || after[0].Status != preflight.StatusOK {
 		t.Errorf("with those settings: %+v, want one result that passes", after)
 	}
 	expect.Equal(t, "results without pairs", len(tm.examine(t, false, "OUTBOXD_TOPIC=other").Results()), 0)
@@ -360,9 +358,9 @@ func TestAdviceToStartWithASnapshotHasALastDay(t *testing.T) {
 	start := team{columns: []column{sentAt("sent_at")}}.examine(t, false, "OUTBOXD_START=auto").Start
 	expect.Contains(t, "lines to paste", fmt.Sprint(printed(t, *start)), "OUTBOXD_START=snapshot:")
 
-	refusal := message.Config(fault.CodeStartChoice, nil, "it has rows")
+	refusal := fault.New(fault.CodeStartChoice, fault.ExitConfig, nil, "it has rows")
 	Report{Start: start}.Advise(refusal)
-	expect.Contains(t, "the fix of a refusal", refusal.Fix, "OUTBOXD_START=snapshot:")
+	expect.Contains(t, "the fix of a refusal", refusal.Fix.String(), "OUTBOXD_START=snapshot:")
 }
 
 func TestRecordsOfAnEarlierSwitchAreNoDifference(t *testing.T) {
@@ -379,7 +377,7 @@ func TestSaysIfItHasComparedNothing(t *testing.T) {
 	t.Parallel()
 	r := team{columns: []column{sentAt("sent_at")}}.examine(t, false, "OUTBOXD_TOPIC=other", "OUTBOXD_SNAPSHOT_WHERE=sent_at IS NULL").Records[0]
 	expect.Contains(t, "found", r.Found, "not compared")
-	expect.Equal(t, "status", r.Status, preflight.Warn)
+	expect.Equal(t, "status", r.Status, preflight.StatusWarn)
 }
 
 // A read that has run out of time lacks the records of some partitions.
@@ -388,7 +386,7 @@ func TestUnfinishedReadShowsNothing(t *testing.T) {
 	tm := team{columns: []column{sentAt("sent_at")}, readErr: context.DeadlineExceeded, inTopic: func(id int) bool { return id%4 != 0 }}
 	first := tm.examine(t, false)
 	expect.Equal(t, "results on the records", len(first.Records), 0)
-	expect.Contains(t, "fix", finding.Fix(*first.Start).String(), "run it again")
+	expect.Contains(t, "fix", first.Start.Fix.String(), "run it again")
 
 	records := tm.examine(t, false, "OUTBOXD_SNAPSHOT_WHERE=sent_at IS NULL").Records
 	if len(records) != 1 || !strings.Contains(records[0].Found, "because the topics could not be read") {

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/sink"
 )
@@ -40,9 +40,9 @@ func (c *comparison) compareValues(showPayload bool) {
 			}
 		}
 	}
-	fix := advice.Do("check found no format that makes the values equal.")
+	fix := fault.Do("check found no format that makes the values equal.")
 	if len(unexplained) > 0 {
-		fix = advice.Do("check found no format that makes the values equal, because no column gives %s as the poller writes it.", quoted(unexplained))
+		fix = fault.Do("check found no format that makes the values equal, because no column gives %s as the poller writes it.", quoted(unexplained))
 	}
 	c.unsolved = append(c.unsolved, fix, seePage("#the-value"))
 }

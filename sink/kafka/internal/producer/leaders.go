@@ -9,7 +9,7 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
 )
@@ -182,7 +182,7 @@ func (p *Producer) reportLeaderless(err error) {
 	fix := blocker.ConnectionFix(err, blocker.BrokersFix)
 	first := p.leaderlessReason.Set("cannot reach the leaders of all partitions: "+err.Error(), fix)
 	if first {
-		p.log.Warn(message.After(fix, "cannot reach the leaders of all partitions; their events are waiting"),
+		p.log.Warn(display.After(fix, "cannot reach the leaders of all partitions; their events are waiting"),
 			zap.Error(err), zap.Stringer("fix", fix))
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 )
 
@@ -250,9 +250,9 @@ func (p *Producer) reportPossibleDuplicates(b *batch, err error, c *completions)
 		p.log.Warn("Kafka may have lost events that it had acknowledged, as after an unclean leader election",
 			zap.String("topic", b.partition.topic),
 			zap.Int32("partition", b.partition.index),
-			zap.Stringer("fix", advice.Join(
-				advice.Run("To find them, run:", "outboxd verify --wait --allow-repeats"),
-				advice.Run("To check the topic's replication settings, run:", "outboxd check"))),
+			zap.Stringer("fix", fault.Join(
+				fault.Run("To find them, run:", "outboxd verify --wait --allow-repeats"),
+				fault.Run("To check the topic's replication settings, run:", "outboxd check"))),
 			zap.Error(err))
 	}
 	if p.cfg.TransactionalID != "" {

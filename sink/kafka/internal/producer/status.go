@@ -9,7 +9,7 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
@@ -21,7 +21,7 @@ func (p *Producer) Blocker() *blocker.Reason {
 	return cmp.Or(p.leaderlessReason.Get(), p.stalledReason.Get(), p.brokerWait(time.Now()))
 }
 
-var silentFix = advice.Do("Check that the broker and the partition's other replicas are running and not overloaded. Publishing resumes automatically.")
+var silentFix = fault.Do("Check that the broker and the partition's other replicas are running and not overloaded. Publishing resumes automatically.")
 
 // brokerWait describes a batch that has waited long for its leader, or returns nil.
 func (p *Producer) brokerWait(now time.Time) *blocker.Reason {
@@ -80,9 +80,9 @@ func (p *Producer) reportStall(b *batch, err error) {
 		return
 	}
 
-	fix := advice.Do("Check the broker's log. Publishing resumes automatically.")
+	fix := fault.Do("Check the broker's log. Publishing resumes automatically.")
 	if errors.Is(err, sarama.ErrNotEnoughReplicas) || errors.Is(err, sarama.ErrNotEnoughReplicasAfterAppend) {
-		fix = advice.Do("Restore as many in-sync replicas as the topic's min.insync.replicas requires. Publishing resumes automatically.")
+		fix = fault.Do("Restore as many in-sync replicas as the topic's min.insync.replicas requires. Publishing resumes automatically.")
 	}
 	p.stalledPartition = part
 	what := fmt.Sprintf("partition %d of topic %q accepts no events: %v", part.index, part.topic, err)

@@ -16,9 +16,9 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
@@ -184,8 +184,8 @@ func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 	case notFound && c.cfg.Create:
 		c.create(ctx, topic)
 	case notFound:
-		c.warn(topic, "topic does not exist, waiting for it", "", advice.Join(message.DeletedTopicFix,
-			advice.Run("Create it. If outboxd may create topics, restart it with OUTBOXD_KAFKA_CREATE_TOPICS=true, or run:",
+		c.warn(topic, "topic does not exist, waiting for it", "", fault.Join(cmdline.DeletedTopicFix,
+			fault.Run("Create it. If outboxd may create topics, restart it with OUTBOXD_KAFKA_CREATE_TOPICS=true, or run:",
 				"outboxd setup --topics "+topic)))
 	case !expired:
 		c.warn(topic, "not authorized to look up topic, retrying for OUTBOXD_REJECT_AFTER", "",
@@ -203,9 +203,9 @@ func (c *Cache) create(ctx context.Context, topic string) {
 		c.log.Info("topic created", zap.String("topic", topic))
 	}
 	if err != nil {
-		fix := advice.Do("Create it, or allow outboxd to. Check OUTBOXD_KAFKA_TOPIC_PARTITIONS and OUTBOXD_KAFKA_TOPIC_REPLICATION.")
+		fix := fault.Do("Create it, or allow outboxd to. Check OUTBOXD_KAFKA_TOPIC_PARTITIONS and OUTBOXD_KAFKA_TOPIC_REPLICATION.")
 		if kafkaconn.Denied(err) {
-			fix = advice.Join(advice.Do("Create it, or let outboxd create it."),
+			fix = fault.Join(fault.Do("Create it, or let outboxd create it."),
 				c.cfg.Cluster.GrantFix("Create", kafkaconn.Topic, topic))
 		}
 		c.warn(topic, "cannot create topic, waiting for it", err.Error(), fix)
@@ -240,7 +240,7 @@ func (c *Cache) found(topic string) {
 
 // warn records why a topic is unavailable, and logs the message unless it repeats the last one.
 // The detail is not compared, because it can contain an ephemeral port.
-func (c *Cache) warn(topic, symptom, detail string, fix advice.Advice) {
+func (c *Cache) warn(topic, symptom, detail string, fix fault.Advice) {
 	reason := blocker.Reason{What: fmt.Sprintf("%s: %q", symptom, topic), Fix: fix}
 	fields := []zap.Field{zap.String("topic", topic)}
 	if detail != "" {
@@ -254,7 +254,7 @@ func (c *Cache) warn(topic, symptom, detail string, fix advice.Advice) {
 		t.reason = reason
 	})
 	if !repeated {
-		c.log.Warn(message.After(fix, symptom), append(fields, zap.Stringer("fix", fix))...)
+		c.log.Warn(display.After(fix, symptom), append(fields, zap.Stringer("fix", fix))...)
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 )
 
@@ -63,6 +63,6 @@ func retentionOf(settings map[string]string) Retention {
 }
 
 // DescribeFix returns the fix that lets outboxd read a topic's settings.
-func (c *Cache) DescribeFix(topic string) advice.Advice {
+func (c *Cache) DescribeFix(topic string) fault.Advice {
 	return c.cfg.Cluster.GrantFix("DescribeConfigs", kafkaconn.Topic, topic)
 }

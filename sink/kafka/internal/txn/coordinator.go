@@ -11,8 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
@@ -28,7 +27,7 @@ const (
 	reportAfter = 2 * time.Second
 )
 
-var coordinatorFix = advice.Do("Check that the brokers are running and that topic __transaction_state has enough in-sync replicas. Publishing resumes automatically.")
+var coordinatorFix = fault.Do("Check that the brokers are running and that topic __transaction_state has enough in-sync replicas. Publishing resumes automatically.")
 
 // errTransactionalIDNotFound is TRANSACTIONAL_ID_NOT_FOUND, which sarama does not define.
 const errTransactionalIDNotFound sarama.KError = 105
@@ -178,12 +177,12 @@ func (m *Manager) request(ctx context.Context, operation string, send func(*sara
 		if errors.Is(err, sarama.ErrConcurrentTransactions) { // the last transaction's markers are being written
 			delay = pollDelay(markerPollInterval, start)
 			describe := m.cfg.Cluster.Command("kafka-transactions.sh", "describe", "--transactional-id", m.cfg.ID)
-			fix = advice.Join(
-				advice.Run("Check that the partitions of the last transaction have enough in-sync replicas. To list them, run:", describe),
-				advice.Do("Publishing resumes automatically."))
+			fix = fault.Join(
+				fault.Run("Check that the partitions of the last transaction have enough in-sync replicas. To list them, run:", describe),
+				fault.Do("Publishing resumes automatically."))
 		}
 		if errors.Is(err, sarama.ErrUnknownTopicOrPartition) { // of a topic that the transaction is to write
-			fix = message.DeletedTopicFix
+			fix = cmdline.DeletedTopicFix
 		}
 		if time.Since(start) >= reportAfter {
 			m.reportCoordinator(address, operation, err, fix)
@@ -227,7 +226,7 @@ func (m *Manager) reportIfSlow(address, operation string, do func()) {
 }
 
 // reportCoordinator makes Blocker report a request that does not succeed, and logs that once. address may be empty.
-func (m *Manager) reportCoordinator(address, operation string, err error, fix advice.Advice) {
+func (m *Manager) reportCoordinator(address, operation string, err error, fix fault.Advice) {
 	name := "the transaction coordinator"
 	if address != "" {
 		name += " (broker " + address + ")"

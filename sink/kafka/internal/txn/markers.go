@@ -10,7 +10,7 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
 
@@ -127,7 +127,7 @@ func (m *Manager) leaderEpochsBeforeEnd(ctx context.Context, partitions leaderEp
 	return current, err
 }
 
-var leaderFix = advice.Do("Start the brokers that hold its replicas. Nothing is lost while events wait. Only if every replica is destroyed, delete the topic, which also deletes the records of its other partitions.")
+var leaderFix = fault.Do("Start the brokers that hold its replicas. Nothing is lost while events wait. Only if every replica is destroyed, delete the topic, which also deletes the records of its other partitions.")
 
 // awaitLeaders returns readLeaderEpochs once every partition has a leader. It fails after the transaction timeout.
 func (m *Manager) awaitLeaders(ctx context.Context, partitions leaderEpochs) (leaderEpochs, error) {

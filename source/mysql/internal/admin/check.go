@@ -6,8 +6,6 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
@@ -46,7 +44,7 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 		passed = all.Add(id, found, err)
 		result := &all[len(all)-1]
 		if fix := client.RetriedErrorFix(err); fix != "" && len(result.Fix) == 0 {
-			finding.Advise(result, advice.Do("%s", fix))
+			result.Add(fault.Do("%s", fix))
 		}
 		return passed
 	}

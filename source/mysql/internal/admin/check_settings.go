@@ -7,27 +7,26 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
 )
 
 // warnIf returns a warning with found and fix if the condition holds, and otherwise a pass that says ok.
-func warnIf(condition bool, id, ok, found string, fix ...advice.Advice) preflight.Result {
+func warnIf(condition bool, id, ok, found string, fix ...fault.Advice) preflight.Result {
 	if condition {
-		return finding.Warn(id, found, fix...)
+		return preflight.Warn(id, found, fix...)
 	}
-	return finding.OK(id, ok)
+	return preflight.OK(id, ok)
 }
 
 // forProduction shortens a warning that a server gets with its own defaults, and so every new user. The text of check
 // then has one line, and `outboxd help ID` has the statements. Fix keeps them for scripts. On a hosted server the steps
 // stay, because they differ from those in the help.
 func forProduction(server *client.Server, r preflight.Result) preflight.Result {
-	if r.Status == preflight.Warn && server.Provider == client.ProviderSelfManaged {
-		r.Advice = &advice.Advice{}
+	if r.Status == preflight.StatusWarn && server.Provider == client.ProviderSelfManaged {
+		r.Caveat = true
 	}
 	return r
 }
@@ -51,19 +50,19 @@ func checkSettings(server *client.Server, wantsFile bool) []preflight.Result {
 
 func checkGTIDs(server *client.Server, wantsFile bool) preflight.Result {
 	if wantsFile { // the operator has accepted what a failover then costs
-		return finding.Caveat(prereq.GTIDCheck, "OUTBOXD_MYSQL_POSITION asks for a file and offset, so a failover needs a recovery")
+		return preflight.Caveat(prereq.GTIDCheck, "OUTBOXD_MYSQL_POSITION asks for a file and offset, so a failover needs a recovery")
 	}
 	return forProduction(server, warnIf(!server.GTIDMode, prereq.GTIDCheck,
 		"GTIDs are on",
 		"gtid_mode is not ON, so publishing cannot continue by itself after a failover",
 		server.EnableGTIDsFix(),
-		advice.Do("If this connector has run before, its checkpoint must then be converted. The next check shows how.")))
+		fault.Do("If this connector has run before, its checkpoint must then be converted. The next check shows how.")))
 }
 
-func rowMetadataFix(server *client.Server) advice.Advice {
+func rowMetadataFix(server *client.Server) fault.Advice {
 	fix := server.SetVariable("binlog_row_metadata", "FULL")
 	if server.Provider == client.ProviderAzure {
-		fix = advice.Join(fix, advice.Do("If Azure refuses that change, let outboxd catch up before you alter an outbox table with sql_log_bin=0."))
+		fix = fault.Join(fix, fault.Do("If Azure refuses that change, let outboxd catch up before you alter an outbox table with sql_log_bin=0."))
 	}
 	return fix
 }
@@ -102,7 +101,7 @@ func checkRetention(ctx context.Context, q *client.Session) preflight.Result {
 func serverRetention(server *client.Server, text string, err error) preflight.Result {
 	seconds, parseErr := strconv.ParseInt(text, 10, 64)
 	if err != nil || parseErr != nil {
-		return finding.Warn(retentionCheck, "the binlog retention could not be determined", advice.SQL("", "SHOW VARIABLES LIKE '%expire_logs%'"))
+		return preflight.Warn(retentionCheck, "the binlog retention could not be determined", fault.SQL("", "SHOW VARIABLES LIKE '%expire_logs%'"))
 	}
 
 	const week = 7 * 24 * 60 * 60
@@ -112,38 +111,38 @@ func serverRetention(server *client.Server, text string, err error) preflight.Re
 	switch {
 	case seconds == 0 && onAzure:
 		found := "binlog_expire_logs_seconds is 0, so Azure purges the binlog as soon as it has no reader"
-		return finding.Warn(retentionCheck, found, keepLonger)
+		return preflight.Warn(retentionCheck, found, keepLonger)
 	case seconds == 0:
-		return finding.OK(retentionCheck, "the server keeps its binlog until it is purged manually")
+		return preflight.OK(retentionCheck, "the server keeps its binlog until it is purged manually")
 	case retention < minRetention:
 		found := fmt.Sprintf("the server keeps its binlog for %s: events that it purges while outboxd is stopped are lost", retention)
-		return finding.Warn(retentionCheck, found, keepLonger)
+		return preflight.Warn(retentionCheck, found, keepLonger)
 	case onAzure:
 		found := fmt.Sprintf("the server keeps its binlog for %s, unless Azure's accelerated logs are enabled", retention)
-		return finding.Caveat(retentionCheck, found)
+		return preflight.Caveat(retentionCheck, found)
 	}
-	return finding.OK(retentionCheck, fmt.Sprintf("the server keeps its binlog for %s", retention))
+	return preflight.OK(retentionCheck, fmt.Sprintf("the server keeps its binlog for %s", retention))
 }
 
 // rdsRetention evaluates the result of a query for "binlog retention hours", which is "" if unset.
 func rdsRetention(server *client.Server, text string, err error) preflight.Result {
-	keepLonger := advice.SQL("", "CALL mysql.rds_set_configuration('binlog retention hours', 168)")
+	keepLonger := fault.SQL("", "CALL mysql.rds_set_configuration('binlog retention hours', 168)")
 	hours, parseErr := strconv.Atoi(text)
 	switch {
 	case err != nil:
 		found := fmt.Sprintf("this user cannot read \"binlog retention hours\"; unless it is set, %s purges binlogs that outboxd has not read", server.Provider)
 		grant := fmt.Sprintf("GRANT SELECT ON mysql.rds_configuration TO %s;", server.QuotedAccount())
-		return finding.Warn(retentionCheck, found, advice.SQL("", grant))
+		return preflight.Warn(retentionCheck, found, fault.SQL("", grant))
 	case parseErr != nil:
 		found := fmt.Sprintf("\"binlog retention hours\" is not set, so %s purges the binlog as soon as it can",
 			server.Provider)
-		return finding.Warn(retentionCheck, found, keepLonger)
+		return preflight.Warn(retentionCheck, found, keepLonger)
 	case time.Duration(hours)*time.Hour < minRetention:
 		found := fmt.Sprintf("%s keeps the binlog for %d hours: events that it purges while outboxd is stopped are lost",
 			server.Provider, hours)
-		return finding.Warn(retentionCheck, found, keepLonger)
+		return preflight.Warn(retentionCheck, found, keepLonger)
 	}
-	return finding.OK(retentionCheck, fmt.Sprintf("%s keeps the binlog for %d hours", server.Provider, hours))
+	return preflight.OK(retentionCheck, fmt.Sprintf("%s keeps the binlog for %d hours", server.Provider, hours))
 }
 
 // checkCluster reports whether standbys and failover work in a multi-primary cluster. hosts is the number in the URL.
@@ -156,7 +155,7 @@ func checkCluster(server *client.Server, hosts int) []preflight.Result {
 	allHosts := warnIf(hosts < nodes, "mysql.cluster_hosts",
 		fmt.Sprintf("the lease is checked on all %d hosts of the URL", hosts),
 		"the source URL omits nodes of a multi-primary cluster: two instances on different nodes could both publish",
-		advice.Do("List every node in OUTBOXD_SOURCE_URL (mysql://user@node1,node2,node3/database), or run only one instance."))
+		fault.Do("List every node in OUTBOXD_SOURCE_URL (mysql://user@node1,node2,node3/database), or run only one instance."))
 	if !server.MariaDB {
 		return []preflight.Result{allHosts}
 	}
@@ -168,7 +167,7 @@ func checkCluster(server *client.Server, hosts int) []preflight.Result {
 	sharedGTIDs := warnIf(!cluster.SharedGTIDs, "mysql.galera_gtid",
 		"this node uses cluster-wide GTIDs",
 		"wsrep_gtid_mode is OFF or wsrep_gtid_domain_id equals gtid_domain_id: if the nodes' GTIDs drift apart, outboxd stops instead of failing over",
-		advice.Do("Make these changes on every node, while nothing writes."),
+		fault.Do("Make these changes on every node, while nothing writes."),
 		server.SetVariable("wsrep_gtid_domain_id", domain),
 		server.SetVariable("wsrep_gtid_mode", "ON"))
 	return []preflight.Result{allHosts, sharedGTIDs}

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
@@ -25,11 +24,11 @@ func TestAdviceForProductionIsOneLine(t *testing.T) {
 		defaults := &client.Server{Provider: c.provider, RowImage: "FULL", RowMetadata: "MINIMAL"}
 		var ids []string
 		for _, r := range checkSettings(defaults, c.wantsFile) {
-			if r.Status == preflight.OK {
+			if r.Status == preflight.StatusOK {
 				continue
 			}
 			ids = append(ids, r.ID)
-			if steps := finding.Fix(r).Steps; len(r.Fix) == 0 || (len(steps) > 0) != c.steps {
+			if steps := r.Fix; len(r.FixLines()) == 0 || (len(steps) > 0) != c.steps {
 				t.Errorf("%+v: %s has the fix %q and the steps %v", c, r.ID, r.Fix, steps)
 			}
 		}
@@ -48,13 +47,13 @@ func TestWarnsOfShortRDSRetention(t *testing.T) {
 		want  preflight.Status
 		fix   string
 	}{
-		"not set":    {"", nil, preflight.Warn, call},
-		"unreadable": {"", errors.New("denied"), preflight.Warn, "GRANT SELECT ON mysql.rds_configuration"},
-		"short":      {"12", nil, preflight.Warn, call},
-		"long":       {"168", nil, preflight.OK, ""},
+		"not set":    {"", nil, preflight.StatusWarn, call},
+		"unreadable": {"", errors.New("denied"), preflight.StatusWarn, "GRANT SELECT ON mysql.rds_configuration"},
+		"short":      {"12", nil, preflight.StatusWarn, call},
+		"long":       {"168", nil, preflight.StatusOK, ""},
 	} {
 		r := rdsRetention(&client.Server{Provider: client.ProviderRDS}, c.hours, c.err)
-		if r.Status != c.want || r.Found == "" || (r.Status == preflight.Warn) != (r.Fix != nil) || !strings.Contains(strings.Join(r.Fix, " "), c.fix) {
+		if r.Status != c.want || r.Found == "" || (r.Status == preflight.StatusWarn) != (r.FixLines() != nil) || !strings.Contains(strings.Join(r.FixLines(), " "), c.fix) {
 			t.Errorf("%s: %+v", name, r)
 		}
 	}
@@ -68,11 +67,11 @@ func TestWarnsOfShortRetention(t *testing.T) {
 		seconds  string
 		want     preflight.Status
 	}{
-		{client.ProviderSelfManaged, "0", preflight.OK}, {client.ProviderSelfManaged, "3600", preflight.Warn}, {client.ProviderSelfManaged, "2592000", preflight.OK}, {client.ProviderSelfManaged, "", preflight.Warn},
-		{client.ProviderCloudSQL, "3600", preflight.Warn}, {client.ProviderAzure, "0", preflight.Warn}, {client.ProviderAzure, "604800", preflight.OK},
+		{client.ProviderSelfManaged, "0", preflight.StatusOK}, {client.ProviderSelfManaged, "3600", preflight.StatusWarn}, {client.ProviderSelfManaged, "2592000", preflight.StatusOK}, {client.ProviderSelfManaged, "", preflight.StatusWarn},
+		{client.ProviderCloudSQL, "3600", preflight.StatusWarn}, {client.ProviderAzure, "0", preflight.StatusWarn}, {client.ProviderAzure, "604800", preflight.StatusOK},
 	} {
 		v := client.Server{Provider: c.provider}
-		if r := serverRetention(&v, c.seconds, nil); r.Status != c.want || r.Found == "" || (r.Status == preflight.Warn) != (r.Fix != nil) {
+		if r := serverRetention(&v, c.seconds, nil); r.Status != c.want || r.Found == "" || (r.Status == preflight.StatusWarn) != (r.FixLines() != nil) {
 			t.Errorf("%s, %q: %+v", c.provider, c.seconds, r)
 		}
 	}

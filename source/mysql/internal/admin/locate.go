@@ -6,8 +6,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -57,10 +55,10 @@ func (l *Locator) Locate(ctx context.Context, text string, stored source.Positio
 	}
 
 	if mysnapshot.IsUnfinished(stored) && at.Snapshot == nil {
-		return "", message.Config(fault.CodeStartChoice, nil,
+		return "", fault.New(fault.CodeStartChoice, fault.ExitConfig, nil,
 			"the initial snapshot is in progress, and that position would skip its remaining rows",
-			advice.Do("Wait for the snapshot to finish."),
-			advice.Run("Or, to skip its remaining rows, first run:", "outboxd checkpoint delete"))
+			fault.Do("Wait for the snapshot to finish."),
+			fault.Run("Or, to skip its remaining rows, first run:", "outboxd checkpoint delete"))
 	}
 	validator := position.Validator{Client: l.Client}
 	if _, err := validator.Validate(ctx, q, at); err != nil {
@@ -87,20 +85,20 @@ func (l *Locator) locateCurrent(ctx context.Context, q *client.Session, stored s
 		return stored, nil
 	}
 
-	tryLater := advice.Join(
-		advice.Risk("Nothing was changed."),
-		advice.Run("Start outboxd, let it catch up, stop it, and run:", "outboxd checkpoint set --to current"))
+	tryLater := fault.Join(
+		fault.Risk("Nothing was changed."),
+		fault.Run("Start outboxd, let it catch up, stop it, and run:", "outboxd checkpoint set --to current"))
 	switch {
 	case start.At.Snapshot != nil:
-		return "", message.Config(fault.CodeWrongState, nil, "the initial snapshot is in progress", tryLater)
+		return "", fault.New(fault.CodeWrongState, fault.ExitConfig, nil, "the initial snapshot is in progress", tryLater)
 	case start.At.NeedsXAPrepare():
-		return "", message.Config(fault.CodeWrongState, nil, "an XA transaction with outbox rows is undecided",
-			advice.Do("Commit or roll back the transactions that XA RECOVER lists."), tryLater)
+		return "", fault.New(fault.CodeWrongState, fault.ExitConfig, nil, "an XA transaction with outbox rows is undecided",
+			fault.Do("Commit or roll back the transactions that XA RECOVER lists."), tryLater)
 	}
 
 	at, err := position.WithGTIDs(ctx, l.Client, q, start.At)
 	if errors.Is(err, position.ErrAnonymous) {
-		return "", message.Config(fault.CodeWrongState, nil, "transactions without a GTID follow the checkpoint", tryLater)
+		return "", fault.New(fault.CodeWrongState, fault.ExitConfig, nil, "transactions without a GTID follow the checkpoint", tryLater)
 	}
 	if err != nil {
 		return "", err

@@ -4,8 +4,6 @@ import (
 	"context"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
@@ -140,10 +138,10 @@ func (o OwnerCheck) rejectReplaced(
 
 	f := ownership.Replaced(o.Connector, remaining)
 	if anyHidden {
-		message.Add(f, advice.Do("If the old tables were dropped, grant this user SELECT on their database, so that it can see that."))
+		f.Add(fault.Do("If the old tables were dropped, grant this user SELECT on their database, so that it can see that."))
 	}
 	if !positionValid {
-		message.Add(f, position.FixNewServer("If the database was moved to this server, run"))
+		f.Add(position.FixNewServer("If the database was moved to this server, run"))
 	}
 	return f
 }

@@ -5,10 +5,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -24,7 +21,7 @@ func (c *Checker) checkReplica(ctx context.Context, q *client.Session) []preflig
 	if stopped := c.checkCurrent(ctx, q); stopped != nil {
 		return stopped
 	}
-	return []preflight.Result{finding.OK(prereq.ReplicaCheck, "the binlog includes all writes on this server")}
+	return []preflight.Result{preflight.OK(prereq.ReplicaCheck, "the binlog includes all writes on this server")}
 }
 
 // CheckCurrent implements capability.Source.CheckCurrent.
@@ -49,9 +46,9 @@ func (c *Checker) checkCurrent(ctx context.Context, q *client.Session) []preflig
 
 const replicaHarm = "A change on a replica is an errant transaction, and replication breaks when the primary changes the same row."
 
-var replicaFix = advice.Join(
-	advice.Do("Set OUTBOXD_SOURCE_URL, and any OUTBOXD_MAINTENANCE_URL, to the primary."),
-	advice.Do("Or keep reading from the replica, and unset OUTBOXD_PURGE_AFTER and OUTBOXD_MARK_DELIVERED."))
+var replicaFix = fault.Join(
+	fault.Do("Set OUTBOXD_SOURCE_URL, and any OUTBOXD_MAINTENANCE_URL, to the primary."),
+	fault.Do("Or keep reading from the replica, and unset OUTBOXD_PURGE_AFTER and OUTBOXD_MARK_DELIVERED."))
 
 // examineReplica fails if q's server is proven to be a replica whose writes do not reach its primary. If it may be one,
 // the result is the doubt. A connection is examined again whenever it rereads the tables, but only if a channel runs.
@@ -68,10 +65,10 @@ func (m *Maintainer) examineReplica(ctx context.Context, q *client.Session, tena
 		q.Unshare()
 		if replicated, _ := m.Client.LastWriteWasReplicated(ctx, r); replicated { // an error proves nothing
 			const found = "the server may be a stopped replica, because it has had no write of its own since it replicated"
-			fix := advice.Join(advice.Detail(replicaHarm),
-				advice.Do("If it has been promoted, no action is needed: an instance purges and marks again after the first write."), replicaFix)
-			doubt.Warning = new(finding.Warn(prereq.ReplicaCheck, found, fix))
-			doubt.Wait = message.Config(fault.CodeServerSetting, nil, found, fix)
+			fix := fault.Join(fault.Detail(replicaHarm),
+				fault.Do("If it has been promoted, no action is needed: an instance purges and marks again after the first write."), replicaFix)
+			doubt.Warning = new(preflight.Warn(prereq.ReplicaCheck, found, fix))
+			doubt.Wait = fault.New(fault.CodeServerSetting, fault.ExitConfig, nil, found, fix)
 		}
 		return doubt, nil
 	}
@@ -86,23 +83,23 @@ func (m *Maintainer) examineReplica(ctx context.Context, q *client.Session, tena
 		case err != nil:
 			return doubt, err
 		case origin == client.AnotherServer:
-			return doubt, message.Config(fault.CodeServerSetting, nil,
-				"the server is a replica, so rows are not purged or marked on it", advice.Detail(replicaHarm), replicaFix)
+			return doubt, fault.New(fault.CodeServerSetting, fault.ExitConfig, nil,
+				"the server is a replica, so rows are not purged or marked on it", fault.Detail(replicaHarm), replicaFix)
 		case origin == client.UnknownOrigin:
 			const found = "the server may be a replica, because it replicates from another and has had no recent insert into the outbox"
-			fix := advice.Join(advice.Detail(replicaHarm),
-				advice.Do("If it is the outbox's primary, no action is needed: an instance purges and marks after the next insert."), replicaFix)
-			doubt.Warning = new(finding.Warn(prereq.ReplicaCheck, found, fix))
-			doubt.Wait = message.Config(fault.CodeServerSetting, nil, found, fix)
+			fix := fault.Join(fault.Detail(replicaHarm),
+				fault.Do("If it is the outbox's primary, no action is needed: an instance purges and marks after the next insert."), replicaFix)
+			doubt.Warning = new(preflight.Warn(prereq.ReplicaCheck, found, fix))
+			doubt.Wait = fault.New(fault.CodeServerSetting, fault.ExitConfig, nil, found, fix)
 			if again { // a worker waits only when it logs in
 				return doubt, doubt.Wait
 			}
 			return doubt, nil
 		}
 	}
-	doubt.Warning = new(finding.Warn(prereq.ReplicaCheck,
+	doubt.Warning = new(preflight.Warn(prereq.ReplicaCheck,
 		"rows are purged or marked on a server that replicates from another, which may not receive those changes",
-		advice.Detail(replicaHarm), advice.Do("If it is the outbox's primary, no action is needed."), replicaFix))
+		fault.Detail(replicaHarm), fault.Do("If it is the outbox's primary, no action is needed."), replicaFix))
 	return doubt, nil
 }
 

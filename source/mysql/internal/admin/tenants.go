@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
@@ -66,7 +65,7 @@ func (t Tenants) FindWaiting(ctx context.Context, at source.Position) (all []ten
 		}
 		err := examiner.RequireJoinable(ctx, q, table)
 		if f := fault.As(err); f != nil {
-			all = append(all, tenant.Waiting{Problem: tenant.Problem{Table: name, Found: f.Found, Fix: message.Fix(f)}})
+			all = append(all, tenant.Waiting{Problem: tenant.Problem{Table: name, Found: f.Summary(), Fix: f.Fix.Advice()}})
 		} else if err != nil {
 			return nil, err
 		}

@@ -11,12 +11,9 @@ import (
 	"time"
 
 	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
@@ -119,10 +116,10 @@ func (q *Session) RequireLogged(ctx context.Context, tables ...sqltext.TableName
 	}
 	for _, t := range tables {
 		if !status.logs(t.Schema) {
-			return message.Config(fault.CodeServerSetting, nil,
+			return fault.New(fault.CodeServerSetting, fault.ExitConfig, nil,
 				fmt.Sprintf("the server does not log the database of %s (binlog_do_db %q, binlog_ignore_db %q)", t, status.doDB, status.ignoreDB),
-				advice.Do("In the server's configuration, add the database to binlog_do_db or remove it from binlog_ignore_db, and restart the server."),
-				advice.Run("If outboxd has published this table before, then run this command, which publishes the rows that were not logged:", "outboxd recover"))
+				fault.Do("In the server's configuration, add the database to binlog_do_db or remove it from binlog_ignore_db, and restart the server."),
+				fault.Run("If outboxd has published this table before, then run this command, which publishes the rows that were not logged:", "outboxd recover"))
 		}
 	}
 	return nil

@@ -116,7 +116,7 @@ func TestClearPasswordGoesToARemoteServerOnlyUnderAChosenMode(t *testing.T) {
 			if sent := strings.Contains(got, "hunter2"); sent != (c.refusal == "") {
 				t.Fatalf("the password was sent: %v; the error: %v", sent, err)
 			}
-			if f := fault.As(err); c.refusal != "" && (!fault.Is(err, fault.CodeConfig) || !strings.Contains(f.Found+f.Fix, c.refusal)) {
+			if f := fault.As(err); c.refusal != "" && (!fault.Is(err, fault.CodeConfig) || !strings.Contains(f.Summary()+f.Fix.String(), c.refusal)) {
 				t.Errorf("the error lacks %q: %v", c.refusal, err)
 			}
 		})

@@ -32,7 +32,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/base/lockguard"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/source/internal/readahead"
 	"github.com/outboxd/outboxd/source/internal/silent"
@@ -87,7 +86,7 @@ type Client struct {
 func New(cfg Config, log *zap.Logger) (*Client, error) {
 	e, err := parseURL(cfg.URL)
 	if err != nil {
-		return nil, message.Config(fault.CodeConfig, nil, "the source URL "+err.Error(),
+		return nil, fault.New(fault.CodeConfig, fault.ExitConfig, nil, "the source URL "+err.Error(),
 			boundedfile.PEMFix(err, "Set OUTBOXD_SOURCE_URL to "+urlSyntax+"."))
 	}
 	if cfg.IAMToken != nil {

@@ -11,8 +11,6 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/contract/missing"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
@@ -42,8 +40,8 @@ const (
 func Explain(err error) error {
 	switch ErrorCode(err) {
 	case mysql.ER_ACCESS_DENIED_ERROR, mysql.ER_DBACCESS_DENIED_ERROR, mysql.ER_ACCESS_DENIED_NO_PASSWORD_ERROR:
-		return message.Config(fault.CodeAccessDenied, err, "database authentication failed", login.CheckPassword,
-			advice.Do("Then check that the user may connect from this host, and whether it requires TLS."))
+		return fault.New(fault.CodeAccessDenied, fault.ExitConfig, err, "database authentication failed", login.CheckPassword,
+			fault.Do("Then check that the user may connect from this host, and whether it requires TLS."))
 
 	case mysql.ER_PLUGIN_IS_NOT_LOADED: // MySQL 8.4 also sends it for some users that do not exist
 		const fix = "Check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER. If it is right, change the account to an authentication plugin that the server loads (caching_sha2_password on MySQL)."
@@ -54,8 +52,8 @@ func Explain(err error) error {
 		return fault.Config(fault.CodeAccessDenied, fix, err, "no user of this server may connect from this host")
 
 	case mysql.ER_HOST_IS_BLOCKED:
-		return message.Config(fault.CodeAccessDenied, err, "the server has blocked this host (max_connect_errors)",
-			advice.Run("As an administrator, run:", "mysqladmin flush-hosts"))
+		return fault.New(fault.CodeAccessDenied, fault.ExitConfig, err, "the server has blocked this host (max_connect_errors)",
+			fault.Run("As an administrator, run:", "mysqladmin flush-hosts"))
 
 	case codeMySQLAccountLocked, codeMariaDBAccountLocked:
 		const fix = "Check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER. If it is right, unlock the account."
@@ -135,9 +133,9 @@ func explainUnsupported(err error) error {
 	switch my.Code {
 	case mysql.ER_UNKNOWN_ERROR: // also sent for temporary failures
 		if says("pxc_strict_mode") {
-			return message.Config(fault.CodeServerSetting, err, "Percona XtraDB Cluster forbids a statement that outboxd needs",
-				advice.Detail("Percona intends the mode MASTER for clusters that write to one node."),
-				advice.SQL("", "SET GLOBAL pxc_strict_mode = 'MASTER'; -- on every node and in its configuration file"))
+			return fault.New(fault.CodeServerSetting, fault.ExitConfig, err, "Percona XtraDB Cluster forbids a statement that outboxd needs",
+				fault.Detail("Percona intends the mode MASTER for clusters that write to one node."),
+				fault.SQL("", "SET GLOBAL pxc_strict_mode = 'MASTER'; -- on every node and in its configuration file"))
 		}
 	case codeProxySQLHostgroupLocked:
 		if says("locked to hostgroup") {
@@ -322,10 +320,10 @@ func IsUnreadableBinlog(err error) bool {
 // SchemaUnknownError reports that the columns of unread rows cannot be determined, for the given reason. evidence holds
 // the facts that distinguish this change of the table from a later one, such as the coordinates of its statement.
 func SchemaUnknownError(t sqltext.TableName, why string, evidence ...any) error {
-	f := message.Position(fault.CodeSchemaUnknown, nil, "the binlog does not fully describe the columns of unread rows",
-		advice.Detail("The definition of table %s cannot be used instead: %s.", t, why),
-		advice.Do("Set binlog_row_metadata=FULL to have future rows logged with their column names."),
-		advice.Run("As a last resort, run this command, which publishes the unread events from the table as it is now:", "outboxd recover"))
+	f := fault.New(fault.CodeSchemaUnknown, fault.ExitPosition, nil, "the binlog does not fully describe the columns of unread rows",
+		fault.Detail("The definition of table %s cannot be used instead: %s.", t, why),
+		fault.Do("Set binlog_row_metadata=FULL to have future rows logged with their column names."),
+		fault.Run("As a last resort, run this command, which publishes the unread events from the table as it is now:", "outboxd recover"))
 	return SchemaChangeError{error: f, ID: fmt.Sprint(t, evidence)}
 }
 

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 )
 
 // Provider is the service that hosts the server. It determines how settings are changed: no provider allows SET GLOBAL.
@@ -44,27 +43,27 @@ func detectProvider(version, basedir string, variables map[string]string) Provid
 }
 
 // SetVariable returns instructions for changing a server variable permanently.
-func (v *Server) SetVariable(name, value string) advice.Advice {
+func (v *Server) SetVariable(name, value string) fault.Advice {
 	switch v.Provider {
 	case ProviderRDS, ProviderAurora:
 		return v.setParameter(name, value)
 	case ProviderCloudSQL: // whose flags take values in lower case
-		return advice.Run("", fmt.Sprintf("gcloud sql instances patch INSTANCE --database-flags=%s=%s # add the flags that are already set: this replaces them all", name, strings.ToLower(value)))
+		return fault.Run("", fmt.Sprintf("gcloud sql instances patch INSTANCE --database-flags=%s=%s # add the flags that are already set: this replaces them all", name, strings.ToLower(value)))
 	case ProviderAzure:
-		return advice.Run("", fmt.Sprintf("az mysql flexible-server parameter set --resource-group GROUP --server-name SERVER --name %s --value %s", name, value))
+		return fault.Run("", fmt.Sprintf("az mysql flexible-server parameter set --resource-group GROUP --server-name SERVER --name %s --value %s", name, value))
 	}
 	quoted := value
 	if _, err := strconv.Atoi(value); err != nil {
 		quoted = "'" + value + "'"
 	}
 	if v.MariaDB {
-		return advice.SQL("", fmt.Sprintf("SET GLOBAL %s = %s; -- and %[1]s = %[3]s under [mysqld] in its configuration file", name, quoted, value))
+		return fault.SQL("", fmt.Sprintf("SET GLOBAL %s = %s; -- and %[1]s = %[3]s under [mysqld] in its configuration file", name, quoted, value))
 	}
-	return advice.SQL("", fmt.Sprintf("SET PERSIST %s = %s", name, quoted))
+	return fault.SQL("", fmt.Sprintf("SET PERSIST %s = %s", name, quoted))
 }
 
 // setParameter is SetVariable for a parameter group of RDS or Aurora.
-func (v *Server) setParameter(name, value string) advice.Advice {
+func (v *Server) setParameter(name, value string) fault.Advice {
 	group := "the instance's custom DB parameter group"
 	instance := "the instance"
 	if v.Provider == ProviderAurora {
@@ -77,14 +76,14 @@ func (v *Server) setParameter(name, value string) advice.Advice {
 	case "binlog_order_commits":
 		value = map[string]string{"ON": "1", "OFF": "0"}[value]
 	}
-	return advice.Do("Set %s to %s in %s, and reboot %s if its status is pending-reboot.", name, value, group, instance)
+	return fault.Do("Set %s to %s in %s, and reboot %s if its status is pending-reboot.", name, value, group, instance)
 }
 
 // EnableGTIDsFix returns the remaining steps to gtid_mode=ON. The mode changes only one step at a time.
-func (v *Server) EnableGTIDsFix() advice.Advice {
-	steps := []advice.Advice{
+func (v *Server) EnableGTIDsFix() fault.Advice {
+	steps := []fault.Advice{
 		v.SetVariable("enforce_gtid_consistency", "WARN"),
-		advice.Do("Wait until the application has run its usual workload, and change any statement that the error log reports as violating GTID consistency. The next step rejects those."),
+		fault.Do("Wait until the application has run its usual workload, and change any statement that the error log reports as violating GTID consistency. The next step rejects those."),
 		v.SetVariable("enforce_gtid_consistency", "ON"),
 	}
 	if v.gtidModeName == "OFF" {
@@ -93,31 +92,31 @@ func (v *Server) EnableGTIDsFix() advice.Advice {
 	if v.gtidModeName != "ON_PERMISSIVE" {
 		steps = append(steps, v.SetVariable("gtid_mode", "ON_PERMISSIVE"))
 	}
-	return advice.Join(advice.Join(steps...),
-		advice.Do("Wait until no transaction without a GTID remains (the status variable Ongoing_anonymous_transaction_count is 0), and the replicas and any running outboxd have caught up."),
+	return fault.Join(fault.Join(steps...),
+		fault.Do("Wait until no transaction without a GTID remains (the status variable Ongoing_anonymous_transaction_count is 0), and the replicas and any running outboxd have caught up."),
 		v.SetVariable("gtid_mode", "ON"))
 }
 
 // enableBinlogFix returns instructions for enabling the binlog.
-func (v *Server) enableBinlogFix() advice.Advice {
+func (v *Server) enableBinlogFix() fault.Advice {
 	switch v.Provider {
 	case ProviderRDS:
-		return advice.Run("", "aws rds modify-db-instance --db-instance-identifier INSTANCE --backup-retention-period 7 --apply-immediately # automated backups enable the binlog; this causes an outage")
+		return fault.Run("", "aws rds modify-db-instance --db-instance-identifier INSTANCE --backup-retention-period 7 --apply-immediately # automated backups enable the binlog; this causes an outage")
 	case ProviderAurora:
 		return v.SetVariable("binlog_format", "ROW")
 	case ProviderCloudSQL:
-		return advice.Run("", "gcloud sql instances patch INSTANCE --enable-bin-log # needs automated backups, and restarts the instance")
+		return fault.Run("", "gcloud sql instances patch INSTANCE --enable-bin-log # needs automated backups, and restarts the instance")
 	case ProviderAzure:
-		return advice.Do("Point OUTBOXD_SOURCE_URL at the primary of a Flexible Server, whose binlog is always on.")
+		return fault.Do("Point OUTBOXD_SOURCE_URL at the primary of a Flexible Server, whose binlog is always on.")
 	}
-	return advice.Do("Start the server with --log-bin.")
+	return fault.Do("Start the server with --log-bin.")
 }
 
 // LogUpdatesFix returns instructions for reading from a server that logs replicated changes.
-func (v *Server) LogUpdatesFix() advice.Advice {
-	fix := advice.Do("Point OUTBOXD_SOURCE_URL at the primary.")
+func (v *Server) LogUpdatesFix() fault.Advice {
+	fix := fault.Do("Point OUTBOXD_SOURCE_URL at the primary.")
 	if v.Provider == ProviderSelfManaged {
-		fix = advice.Join(fix, advice.Do("Or set %s = ON in this server's configuration and restart it.", v.LogUpdatesVariable()))
+		fix = fault.Join(fix, fault.Do("Or set %s = ON in this server's configuration and restart it.", v.LogUpdatesVariable()))
 	}
 	return fix
 }

@@ -64,7 +64,7 @@ func TestRecognizesAWSEndpoints(t *testing.T) {
 
 // Enforcement rejects some of an application's statements, so the operator must be able to find them first.
 func TestGTIDStepsWarnBeforeEnforcing(t *testing.T) {
-	steps := (&Server{gtidModeName: "OFF"}).EnableGTIDsFix().Steps
+	steps := (&Server{gtidModeName: "OFF"}).EnableGTIDsFix().Fix
 	if steps[0].String() != "SET PERSIST enforce_gtid_consistency = 'WARN';" || steps[2].String() != "SET PERSIST enforce_gtid_consistency = 'ON';" {
 		t.Errorf("got %v", steps)
 	}

@@ -12,8 +12,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
@@ -122,19 +120,19 @@ func (q *Session) queryServer(ctx context.Context) (Server, error) {
 		if v.Provider == ProviderAurora && innoDBReadOnly {
 			return v, auroraReaderError(q.Addr)
 		}
-		return v, message.Config(fault.CodeServerSetting, nil, "the binary log is off (log_bin)", v.enableBinlogFix())
+		return v, fault.New(fault.CodeServerSetting, fault.ExitConfig, nil, "the binary log is off (log_bin)", v.enableBinlogFix())
 	}
 	// Since MariaDB 12.3, InnoDB can store the binlog. Its events then have no file and offset, which positions,
 	// snapshots and scans need. The variable is empty by default.
 	if engine := optional["binlog_storage_engine"]; engine != "" {
-		return v, message.Config(fault.CodeServerSetting, nil,
+		return v, fault.New(fault.CodeServerSetting, fault.ExitConfig, nil,
 			fmt.Sprintf("binlog_storage_engine is %q, but outboxd can read only the traditional binlog files", engine),
-			advice.Do("Remove binlog_storage_engine from the server's configuration and restart it, or read from a replica that does not set it."),
-			advice.Run("If this connector has run before, then run:", "outboxd recover"))
+			fault.Do("Remove binlog_storage_engine from the server's configuration and restart it, or read from a replica that does not set it."),
+			fault.Run("If this connector has run before, then run:", "outboxd recover"))
 	}
 	if format != "ROW" {
-		return v, message.Config(fault.CodeServerSetting, nil, fmt.Sprintf(`binlog_format is %q, but outboxd needs "ROW"`, format),
-			advice.Detail("Applications must reconnect after it is changed."),
+		return v, fault.New(fault.CodeServerSetting, fault.ExitConfig, nil, fmt.Sprintf(`binlog_format is %q, but outboxd needs "ROW"`, format),
+			fault.Detail("Applications must reconnect after it is changed."),
 			v.SetVariable("binlog_format", "ROW"))
 	}
 	alreadyWarned := v.RowImage == q.client.Server.RowImage // q.client.Server is the previous result
@@ -316,9 +314,9 @@ func (v *Server) requireConnections() error {
 		need++ // to validate the position or look up columns
 	}
 	if limit := v.maxConnections; limit > 0 && limit < need {
-		return message.Config(fault.CodeServerSetting, nil, fmt.Sprintf("max_user_connections is %d for this user", limit),
-			advice.Detail("outboxd needs at least %d, and more for snapshots and standbys.", need),
-			advice.SQL("", v.ConnectionLimit().Raise))
+		return fault.New(fault.CodeServerSetting, fault.ExitConfig, nil, fmt.Sprintf("max_user_connections is %d for this user", limit),
+			fault.Detail("outboxd needs at least %d, and more for snapshots and standbys.", need),
+			fault.SQL("", v.ConnectionLimit().Raise))
 	}
 	return nil
 }
@@ -342,7 +340,7 @@ func (v *Server) RequireLogging() error {
 	if !v.ReadOnly || !v.SkipsReplicated {
 		return nil
 	}
-	return message.Config(fault.CodeServerSetting, nil,
+	return fault.New(fault.CodeServerSetting, fault.ExitConfig, nil,
 		fmt.Sprintf("the server is a replica and does not log replicated changes (%s is off)", v.LogUpdatesVariable()),
 		v.LogUpdatesFix())
 }
@@ -387,16 +385,16 @@ func (v *Server) monitorPrivilege() string {
 func (v *Server) privilegeError(err error, privileges ...string) error {
 	switch ErrorCode(err) {
 	case mysql.ER_SPECIFIC_ACCESS_DENIED_ERROR, mysql.ER_ACCESS_DENIED_ERROR, mysql.ER_TABLEACCESS_DENIED_ERROR:
-		return message.Config(fault.CodeGrantMissing, ServerCause(err), fmt.Sprintf("the user lacks the %s privilege", strings.Join(privileges, " privilege and the ")),
-			advice.SQL("", fmt.Sprintf("GRANT %s ON *.* TO %s", strings.Join(privileges, ", "), v.QuotedAccount())))
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, ServerCause(err), fmt.Sprintf("the user lacks the %s privilege", strings.Join(privileges, " privilege and the ")),
+			fault.SQL("", fmt.Sprintf("GRANT %s ON *.* TO %s", strings.Join(privileges, ", "), v.QuotedAccount())))
 	}
 	return err
 }
 
 // SelectDeniedError reports a missing SELECT privilege. err may be nil, and more completes the headline.
 func (v *Server) SelectDeniedError(t sqltext.TableName, err error, more string) error {
-	return message.Config(fault.CodeGrantMissing, ServerCause(err), fmt.Sprintf("the user has no SELECT privilege on %s%s", t, more),
-		advice.SQL("", fmt.Sprintf("GRANT SELECT ON %s TO %s", t, v.QuotedAccount())))
+	return fault.New(fault.CodeGrantMissing, fault.ExitConfig, ServerCause(err), fmt.Sprintf("the user has no SELECT privilege on %s%s", t, more),
+		fault.SQL("", fmt.Sprintf("GRANT SELECT ON %s TO %s", t, v.QuotedAccount())))
 }
 
 // Cluster describes a server's membership in a Galera cluster or a multi-primary Group Replication group. Every node of

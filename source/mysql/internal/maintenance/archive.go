@@ -10,7 +10,6 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
@@ -65,13 +64,13 @@ func (a *archive) requireInnoDB(ctx context.Context) error {
 			return fault.Config(fault.CodeTableMissing, "Create the table, or correct OUTBOXD_TABLES.", nil, "table %s does not exist", name)
 		case engine == "": // no such table is visible
 			return maintain.UnusableArchiveError(a.name.String(), "does not exist, or the user has no privilege on it", nil,
-				advice.SQL("", fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s LIKE %s", a.name, a.outbox.name), a.grant))
+				fault.SQL("", fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s LIKE %s", a.name, a.outbox.name), a.grant))
 		case engine == "VIEW":
 			return maintain.UnusableArchiveError(a.name.String(), "is a view", nil, maintain.OtherArchive)
 		case engine != "InnoDB":
 			return maintain.UnusableArchiveError(a.name.String(),
 				fmt.Sprintf("cannot be filled atomically, because %s uses the %s engine", name, engine), nil,
-				advice.SQL("", fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB", name)))
+				fault.SQL("", fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB", name)))
 		}
 	}
 	return nil
@@ -104,7 +103,7 @@ func (a *archive) archivedColumns(ctx context.Context) (string, error) {
 	if len(fixes) > 0 {
 		return "", maintain.UnusableArchiveError(a.name.String(),
 			fmt.Sprintf("lacks columns of %s, or has them with less precision: %s", a.outbox.name, table.NameList(unusable)), nil,
-			advice.SQL("", fmt.Sprintf("ALTER TABLE %s %s", a.name, strings.Join(fixes, ", "))))
+			fault.SQL("", fmt.Sprintf("ALTER TABLE %s %s", a.name, strings.Join(fixes, ", "))))
 	}
 	return table.NameList(copied), nil
 }
@@ -141,13 +140,13 @@ func (a *archive) explainRejection(err error) error {
 	problem := "rejects a row of " + a.outbox.name.String()
 	switch code := rejection.Code; {
 	case code == mysql.ER_DUP_ENTRY, code == mysql.ER_NO_DEFAULT_FOR_FIELD, code == mysql.ER_NO_PARTITION_FOR_GIVEN_VALUE:
-		fix := advice.Do("Remove the conflicting row or the constraint from the archive table, then run the command again.")
+		fix := fault.Do("Remove the conflicting row or the constraint from the archive table, then run the command again.")
 		return maintain.UnusableArchiveError(a.name.String(), problem, err, fix)
 
 	case code == mysql.ER_TRUNCATED_WRONG_VALUE_FOR_FIELD, code == mysql.WARN_DATA_TRUNCATED,
 		strings.HasPrefix(rejection.State, "22"): // the SQLSTATE class "data exception"
 		// The server's message is left out, because it may quote the payload.
-		fix := advice.Do("Give its columns the types of the outbox table's, then run the command again.")
+		fix := fault.Do("Give its columns the types of the outbox table's, then run the command again.")
 		return maintain.UnusableArchiveError(a.name.String(), fmt.Sprintf("%s (error %d)", problem, code), nil, fix)
 	}
 	return err

@@ -8,7 +8,7 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
@@ -90,12 +90,12 @@ func (t *maintained) lockBlindly(ctx context.Context, work func() error, grants 
 	if err := blameLongTransactions(); err != nil {
 		return err
 	}
-	var fix advice.Advice
+	var fix fault.Advice
 	switch {
 	case len(grants) > 0:
-		fix = advice.SQL("To have the session named, and to give way to it without delaying inserts:", grants...)
+		fix = fault.SQL("To have the session named, and to give way to it without delaying inserts:", grants...)
 	case transactionsHidden:
-		fix = advice.SQL("To have the session named:", "GRANT PROCESS ON *.* TO "+t.account)
+		fix = fault.SQL("To have the session named:", "GRANT PROCESS ON *.* TO "+t.account)
 	}
 	return maintain.InUseFault(t.name.String(), "", fix)
 }

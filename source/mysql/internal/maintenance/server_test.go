@@ -351,8 +351,8 @@ func wantFault(t *testing.T, err error, code string, texts ...string) {
 		t.Fatalf("the error is %v, want a fault with code %s", err, code)
 	}
 	for _, text := range texts {
-		if !strings.Contains(f.Found+"\n"+f.Fix, text) {
-			t.Errorf("the fault says %q with the fix %q, want %q in it", f.Found, f.Fix, text)
+		if !strings.Contains(f.Summary()+"\n"+f.Fix.String(), text) {
+			t.Errorf("the fault says %q with the fix %q, want %q in it", f.Summary(), f.Fix, text)
 		}
 	}
 }

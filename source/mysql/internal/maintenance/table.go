@@ -10,8 +10,6 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
@@ -87,9 +85,9 @@ func (t *maintained) requireKey() error {
 	if t.key.Name != "" {
 		return nil
 	}
-	return message.Config(fault.CodeTableUnusable, nil,
+	return fault.New(fault.CodeTableUnusable, fault.ExitConfig, nil,
 		fmt.Sprintf("table %s has no primary key or NOT NULL unique key of integers, strings or times, which purging and marking need", t.name),
-		advice.SQL("", fmt.Sprintf("ALTER TABLE %s ADD PRIMARY KEY (%s)", t.name, t.outbox.IDSQL())))
+		fault.SQL("", fmt.Sprintf("ALTER TABLE %s ADD PRIMARY KEY (%s)", t.name, t.outbox.IDSQL())))
 }
 
 func (t *maintained) Table() *source.Table { return t.outbox.Table }

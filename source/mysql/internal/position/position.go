@@ -22,9 +22,7 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
@@ -143,10 +141,10 @@ func (p Position) CheckCommitTime(found time.Time) error {
 		return nil
 	}
 	name := cmp.Or(p.LastGTID, fmt.Sprintf("%s:%d", p.File, p.LastOffset))
-	return message.Position(fault.CodeDiverged, nil,
+	return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
 		fmt.Sprintf("the last transaction before the checkpoint (%s) was committed at %s, but on this server at %s",
 			name, p.LastCommit.Format(time.RFC3339Nano), found.Format(time.RFC3339Nano)),
-		advice.Detail("The server was reset or rebuilt, or is a different server."),
+		fault.Detail("The server was reset or rebuilt, or is a different server."),
 		FixIfReset)
 }
 

@@ -9,8 +9,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
 
@@ -29,7 +27,7 @@ func (v Validator) Validate(ctx context.Context, q *client.Session, at Position)
 	at = at.On(server)
 	switch {
 	case at.MariaDB != server.MariaDB:
-		return Start{}, message.Position(fault.CodeForeign, nil,
+		return Start{}, fault.New(fault.CodeForeign, fault.ExitPosition, nil,
 			fmt.Sprintf("the checkpoint is from %s, but the server is %s", flavorName(at.MariaDB), flavorName(server.MariaDB)),
 			fixIfReplaced)
 	case at.MariaDB && (at.Galera.inCluster() || server.Cluster.GaleraUUID != ""):
@@ -39,12 +37,12 @@ func (v Validator) Validate(ctx context.Context, q *client.Session, at Position)
 	case at.ByGTID:
 		return v.validateGTIDs(ctx, q, at)
 	case at.ServerUUID != server.UUID:
-		return Start{}, message.Position(fault.CodeForeign, nil,
+		return Start{}, fault.New(fault.CodeForeign, fault.ExitPosition, nil,
 			fmt.Sprintf("the checkpoint's file and offset belong to server %s, but this is %s", at.ServerUUID, server.UUID),
-			advice.Detail("The address now leads to another server, or the connector name was reused."),
+			fault.Detail("The address now leads to another server, or the connector name was reused."),
 			FixOtherServer,
 			FixNewServer("If the database was rebuilt or moved, or this server replaced it in a failover, run"),
-			advice.Do("Then enable GTIDs, so that the next failover works."))
+			fault.Do("Then enable GTIDs, so that the next failover works."))
 	}
 	// What remains is a file and offset on this MySQL server.
 	return StartAtOffset(at), v.validateFile(ctx, q, at)
@@ -67,12 +65,12 @@ func (v Validator) validateGTIDs(ctx context.Context, q *client.Session, at Posi
 		return Start{}, v.notExecutedError(at, sets.executed, sets.common)
 	}
 	if !sets.retainsUnread {
-		return Start{}, message.Position(fault.CodePositionLost, nil, "MySQL purged binlogs that outboxd had not read yet",
-			advice.Detail("The transactions %s are gone, and the checkpoint is %s.", sets.purgedUnread, at.GTIDs),
+		return Start{}, fault.New(fault.CodePositionLost, fault.ExitPosition, nil, "MySQL purged binlogs that outboxd had not read yet",
+			fault.Detail("The transactions %s are gone, and the checkpoint is %s.", sets.purgedUnread, at.GTIDs),
 			fixIfSameServer)
 	}
 	if !v.Client.Server.GTIDMode {
-		return Start{}, message.Config(fault.CodeServerSetting, nil, "the checkpoint uses GTIDs, but the server's gtid_mode is not ON",
+		return Start{}, fault.New(fault.CodeServerSetting, fault.ExitConfig, nil, "the checkpoint uses GTIDs, but the server's gtid_mode is not ON",
 			fixCheckServer, FixGTIDModeOff)
 	}
 
@@ -155,20 +153,20 @@ func (v Validator) notExecutedError(at Position, executed, common string) error 
 	fix := FixIfReset
 	var cause error
 	if common != "" {
-		fix = advice.Join(
-			advice.Do("If this server is still applying its relay log (SHOW REPLICA STATUS), wait and start again."),
-			advice.Do("If its commits are waiting for a semi-synchronous replica, connect one and start again."),
+		fix = fault.Join(
+			fault.Do("If this server is still applying its relay log (SHOW REPLICA STATUS), wait and start again."),
+			fault.Do("If its commits are waiting for a semi-synchronous replica, connect one and start again."),
 			FixOtherServer,
 			FixRecover("If this server was reset or lost those transactions in a failover, run"),
-			advice.Do("Published events that this server lacks remain in Kafka."))
+			fault.Do("Published events that this server lacks remain in Kafka."))
 	} else if !strings.Contains(at.GTIDs, v.Client.Server.UUID) { // no transaction of at originated on this server
 		fix = fixIfReplaced
 		cause = fault.Position(fault.CodeForeign, "", nil, "the server and the checkpoint have no transaction in common")
 	}
-	return message.Position(fault.CodeDiverged, cause,
+	return fault.New(fault.CodeDiverged, fault.ExitPosition, cause,
 		fmt.Sprintf("the server (%s) has not executed all transactions up to the checkpoint (%s)", v.Client.Server.UUID, at.GTIDs),
-		advice.Detail("It is a different server, was reset, lost transactions in a failover, or has commits waiting for a replica."),
-		advice.Detail("It has executed %s.", cmp.Or(executed, "no transaction")),
+		fault.Detail("It is a different server, was reset, lost transactions in a failover, or has commits waiting for a replica."),
+		fault.Detail("It has executed %s.", cmp.Or(executed, "no transaction")),
 		fix)
 }
 
@@ -180,9 +178,9 @@ func (v Validator) validateFile(ctx context.Context, q *client.Session, at Posit
 		return err
 	}
 	if at.NeedsXAPrepare() && !hasFile(files, at.XAFile) {
-		return message.Position(fault.CodePositionLost, nil,
+		return fault.New(fault.CodePositionLost, fault.ExitPosition, nil,
 			fmt.Sprintf("binlog %s is gone, and it held an undecided XA transaction with outbox rows, prepared at offset %d", at.XAFile, at.XAOffset),
-			advice.Do("If XA RECOVER still lists that transaction, commit it or roll it back."),
+			fault.Do("If XA RECOVER still lists that transaction, commit it or roll it back."),
 			FixRecover("Then run"))
 	}
 
@@ -193,13 +191,13 @@ func (v Validator) validateFile(ctx context.Context, q *client.Session, at Posit
 	}
 	i := indexOfFile(files, at.File)
 	if i < 0 {
-		return message.Position(fault.CodePositionLost, nil, fmt.Sprintf("binlog %s is gone (the oldest is %s)", at.File, files[0].Name),
-			advice.Detail("It was purged, or the server was reset."), fix)
+		return fault.New(fault.CodePositionLost, fault.ExitPosition, nil, fmt.Sprintf("binlog %s is gone (the oldest is %s)", at.File, files[0].Name),
+			fault.Detail("It was purged, or the server was reset."), fix)
 	}
 	if files[i].Size < at.Offset {
-		return message.Position(fault.CodeDiverged, nil,
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
 			fmt.Sprintf("the checkpoint is at %s:%d, but the file ends at %d", at.File, at.Offset, files[i].Size),
-			advice.Detail("The server lost the end of its binlog or was reset."), fix)
+			fault.Detail("The server lost the end of its binlog or was reset."), fix)
 	}
 	return nil
 }

@@ -9,8 +9,6 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
@@ -89,12 +87,12 @@ func (v Validator) requireNodeInURL(saved Galera) error {
 	if !holdsLease || slices.Contains(v.Client.Addrs(), saved.addr) {
 		return nil
 	}
-	return message.Config(fault.CodeConfig, nil,
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 		fmt.Sprintf("the checkpoint was saved on Galera node %s, which the source URL omits", saved.addr),
-		advice.Detail("Another instance could be active there unnoticed."),
-		advice.Risk("No events are lost."),
-		advice.Do("Add %s to the hosts in OUTBOXD_SOURCE_URL, even if that node is down.", saved.addr),
-		advice.Do("If it is gone permanently, remove it after the next event is published."))
+		fault.Detail("Another instance could be active there unnoticed."),
+		fault.Risk("No events are lost."),
+		fault.Do("Add %s to the hosts in OUTBOXD_SOURCE_URL, even if that node is down.", saved.addr),
+		fault.Do("If it is gone permanently, remove it after the next event is published."))
 }
 
 // validateOffsetOnNode returns a fault unless the position's file, offset, GTIDs and time all fit this server.
@@ -116,7 +114,7 @@ func (v Validator) validateOffsetOnNode(ctx context.Context, q *client.Session, 
 		return err
 	}
 	if !same {
-		return message.Position(fault.CodeDiverged, nil,
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
 			fmt.Sprintf("the binlog at %s was written at another time than the checkpoint's", at.Coordinates()), fixIfSameServer)
 	}
 	return nil
@@ -128,11 +126,11 @@ func otherGaleraNode(saved Galera, addr string, cause error) error {
 	if saved.addr != "" {
 		node += " (" + saved.addr + ")"
 	}
-	return message.Position(fault.CodeDiverged, cause, "the checkpoint cannot be matched to the binlog of "+addr,
-		advice.Detail("Galera nodes can give one GTID to different transactions, so outboxd stopped before skipping any event."),
-		advice.Do("Put %s first in OUTBOXD_SOURCE_URL and make sure it is running.", node),
+	return fault.New(fault.CodeDiverged, fault.ExitPosition, cause, "the checkpoint cannot be matched to the binlog of "+addr,
+		fault.Detail("Galera nodes can give one GTID to different transactions, so outboxd stopped before skipping any event."),
+		fault.Do("Put %s first in OUTBOXD_SOURCE_URL and make sure it is running.", node),
 		FixRecover("If that node or its binlog is gone, run"),
-		advice.Run("This command lists the settings that Galera failover needs:", "outboxd check"))
+		fault.Run("This command lists the settings that Galera failover needs:", "outboxd check"))
 }
 
 // findCommit looks up the GTID of the position's last commit in this node's binlog. It returns the position

@@ -12,8 +12,6 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
@@ -56,8 +54,8 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 	case offsetFits:
 		return StartAtOffset(at), nil
 	case onServer == nil:
-		return Start{}, message.Position(fault.CodeForeign, mismatch, fmt.Sprintf("the server never logged the checkpoint's GTIDs %q", at.GTIDs),
-			advice.Detail("The address now leads to another server, or this one was reset or lost transactions in a failover."),
+		return Start{}, fault.New(fault.CodeForeign, fault.ExitPosition, mismatch, fmt.Sprintf("the server never logged the checkpoint's GTIDs %q", at.GTIDs),
+			fault.Detail("The address now leads to another server, or this one was reset or lost transactions in a failover."),
 			FixOtherServer,
 			FixNewServer("If this server was reset or rebuilt, or lost those transactions in a failover, run"))
 	case !canFailOver:
@@ -149,9 +147,9 @@ func (v Validator) checkGTIDsAtOffset(ctx context.Context, q *client.Session, at
 			return nil
 		}
 	}
-	return message.Position(fault.CodeForeign, nil,
+	return fault.New(fault.CodeForeign, fault.ExitPosition, nil,
 		fmt.Sprintf("the server has GTIDs %q at %s:%d, but the checkpoint has %q", text, at.File, at.Offset, at.GTIDs),
-		advice.Detail("The address now leads to another server, or this one was reset."),
+		fault.Detail("The address now leads to another server, or this one was reset."),
 		fixIfReplaced)
 }
 
@@ -300,7 +298,7 @@ func (v Validator) findCommitTime(ctx context.Context, q *client.Session, at Pos
 		return time.Time{}, err
 	}
 	if window.last.IsZero() { // the scan saw no event of the transaction
-		return time.Time{}, message.Position(fault.CodeDiverged, nil,
+		return time.Time{}, fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
 			fmt.Sprintf("the last transaction before the checkpoint (%s) is missing from %s, which should contain it", at.LastGTID, file),
 			FixOtherServer,
 			FixRecover("If this server lost it in a failover, run"))
@@ -331,8 +329,8 @@ func (v Validator) checkNotPurged(ctx context.Context, at Position, oldest strin
 	}
 	for from, sequence := range purged {
 		if sequence > read[from.domain] {
-			return message.Position(fault.CodePositionLost, cause, "MariaDB purged binlogs that outboxd had not read yet",
-				advice.Detail("The transaction %d-%d-%d is gone, and the checkpoint is %s.", from.domain, from.server, sequence, at.GTIDs),
+			return fault.New(fault.CodePositionLost, fault.ExitPosition, cause, "MariaDB purged binlogs that outboxd had not read yet",
+				fault.Detail("The transaction %d-%d-%d is gone, and the checkpoint is %s.", from.domain, from.server, sequence, at.GTIDs),
 				fixIfSameServer)
 		}
 	}

@@ -5,9 +5,6 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -51,7 +48,7 @@ func (in *Inspector) InspectEnginesOn(ctx context.Context, q *client.Session) (e
 	}
 	for _, t := range in.Tables.CatalogTenants() {
 		if engine := engines[t]; engine != "" {
-			e.Warnings = append(e.Warnings, finding.Of(preflight.Warn, follow.CheckID, engineError(t, engine)))
+			e.Warnings = append(e.Warnings, preflight.Of(preflight.StatusWarn, follow.CheckID, engineError(t, engine)))
 		}
 		if mustWait(engines[t]) {
 			e.Unfit = append(e.Unfit, t)
@@ -94,13 +91,13 @@ func (in *Inspector) EngineTest(ctx context.Context, catalog client.Catalog) fun
 }
 
 func engineError(t sqltext.TableName, engine string) error {
-	var deleteRows advice.Advice
+	var deleteRows fault.Advice
 	if engine == blackhole {
-		deleteRows = advice.Do("To keep the table empty, have the application delete each row in the transaction that inserts it.")
+		deleteRows = fault.Do("To keep the table empty, have the application delete each row in the transaction that inserts it.")
 	}
-	return message.Config(fault.CodeTableUnusable, nil, fmt.Sprintf("table %s uses the %s engine, which has no transactions", t, engine),
-		advice.Detail("Its events would be published even if the application rolled back."),
-		advice.Detail("Converting it loses no event, but does not take back those that were rolled back before."),
-		advice.SQL("", fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB", t)),
+	return fault.New(fault.CodeTableUnusable, fault.ExitConfig, nil, fmt.Sprintf("table %s uses the %s engine, which has no transactions", t, engine),
+		fault.Detail("Its events would be published even if the application rolled back."),
+		fault.Detail("Converting it loses no event, but does not take back those that were rolled back before."),
+		fault.SQL("", fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB", t)),
 		deleteRows)
 }

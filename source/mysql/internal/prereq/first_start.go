@@ -5,8 +5,6 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -17,15 +15,15 @@ import (
 
 // NothingToResumeError is the fault of a first start with a setting that means source.StartResume.
 func NothingToResumeError(setting source.Start) error {
-	return message.Position(fault.CodePositionLost, nil, fmt.Sprintf("%s, but there is no checkpoint", startchoice.WhyResume(setting)),
-		advice.Do("If outboxd replaces Debezium, keep that setting: any other value would lose or repeat events. Stop the connector, and repeat your `outboxd import-debezium` command with --apply, which saves its offset as the checkpoint."),
+	return fault.New(fault.CodePositionLost, fault.ExitPosition, nil, fmt.Sprintf("%s, but there is no checkpoint", startchoice.WhyResume(setting)),
+		fault.Do("If outboxd replaces Debezium, keep that setting: any other value would lose or repeat events. Stop the connector, and repeat your `outboxd import-debezium` command with --apply, which saves its offset as the checkpoint."),
 		position.FixCheckName,
 		position.FixRecover("If this is not the first start, restore the checkpoint with `outboxd checkpoint copy`, or run"),
 		fixReadAgain,
 		startchoice.Ask("For any other first start, set"))
 }
 
-var fixReadAgain = advice.Run("If the checkpoint is lost and the application deletes its rows, read the binlog again. That repeats the events in it that outboxd or another relay has sent:",
+var fixReadAgain = fault.Run("If the checkpoint is lost and the application deletes its rows, read the binlog again. That repeats the events in it that outboxd or another relay has sent:",
 	"outboxd checkpoint set --to oldest")
 
 // RequireNewConnector refuses a first start that may be none, and would then pass over events.
@@ -49,15 +47,15 @@ func (in *Inspector) RequireNewConnector(ctx context.Context, q *client.Session,
 		return mysnapshot.HasRowsError(t)
 	}
 
-	refusal := message.Config(fault.CodeStartChoice, nil,
+	refusal := fault.New(fault.CodeStartChoice, fault.ExitConfig, nil,
 		fmt.Sprintf("connector %q has no checkpoint, but may have run before", in.Connector),
-		advice.Detail("Table %s has had rows, and topic %q has had records.", t, topic),
-		advice.Risk("If the checkpoint was lost, a first start would pass over the events written since."),
+		fault.Detail("Table %s has had rows, and topic %q has had records.", t, topic),
+		fault.Risk("If the checkpoint was lost, a first start would pass over the events written since."),
 		position.FixCheckName)
 	if hasRows {
-		message.Add(refusal, position.FixRecover("If the checkpoint is lost and the table keeps its rows, run"))
+		refusal.Add(position.FixRecover("If the checkpoint is lost and the table keeps its rows, run"))
 	}
-	message.Add(refusal, fixReadAgain, startchoice.Ask("If this is the first start, set"))
+	refusal.Add(fixReadAgain, startchoice.Ask("If this is the first start, set"))
 	return refusal
 }
 

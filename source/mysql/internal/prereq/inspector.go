@@ -11,10 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
@@ -40,7 +37,7 @@ type Inspector struct {
 // RequireStartable returns an error if the server or a table rules out streaming, and logs lesser problems.
 func (in *Inspector) RequireStartable(ctx context.Context, q *client.Session) error {
 	for _, warning := range CheckProxy(ctx, q) {
-		finding.Log(in.Log, warning)
+		preflight.Log(in.Log, warning)
 	}
 	if err := in.RequireBasics(ctx, q); err != nil {
 		return err
@@ -148,7 +145,7 @@ func (in *Inspector) CheckVisibility(ctx context.Context, q *client.Session) (re
 	const id = "mysql.visibility"
 	err := in.requireVisibility(ctx, q)
 	if err != nil && !q.Server().MariaDB { // the fault itself only refers to the steps that enable GTIDs
-		return append(results, finding.Fail(id, err.Error(), fixKeepReading, q.Server().EnableGTIDsFix()))
+		return append(results, preflight.Fail(id, err.Error(), fixKeepReading, q.Server().EnableGTIDsFix()))
 	}
 	results.Add(id, "the server can prove that a commit is visible", err)
 	return results
@@ -156,13 +153,13 @@ func (in *Inspector) CheckVisibility(ctx context.Context, q *client.Session) (re
 
 // fixKeepReading is advice for enabling GTIDs. The connector must read the transactions without GTIDs beforehand,
 // because the server does not send them once gtid_mode is ON.
-var fixKeepReading = advice.Do("If the connector has run before, keep it running without OUTBOXD_WAIT_FOR_VISIBILITY until gtid_mode is ON.")
+var fixKeepReading = fault.Do("If the connector has run before, keep it running without OUTBOXD_WAIT_FOR_VISIBILITY until gtid_mode is ON.")
 
 // VisibilityNeedsGTIDsError is the fault of OUTBOXD_WAIT_FOR_VISIBILITY on a MySQL server without GTIDs.
 func VisibilityNeedsGTIDsError() error {
-	return message.Config(fault.CodeServerSetting, nil,
+	return fault.New(fault.CodeServerSetting, fault.ExitConfig, nil,
 		"OUTBOXD_WAIT_FOR_VISIBILITY is set, but gtid_mode is not ON, so the server cannot prove that a commit is visible",
-		advice.Run("Set gtid_mode to ON with the steps that this command prints:", "outboxd check"),
+		fault.Run("Set gtid_mode to ON with the steps that this command prints:", "outboxd check"),
 		fixKeepReading)
 }
 
@@ -205,11 +202,11 @@ func RequireReadable(ctx context.Context, q *client.Session, t sqltext.TableName
 		return fault.Config(fault.CodeTableMissing, fix, client.ServerCause(err),
 			"table %s does not exist, and neither does its database", t)
 	case client.IsMissingTable(err):
-		return message.Config(fault.CodeTableMissing, err, fmt.Sprintf("table %s does not exist", t),
+		return fault.New(fault.CodeTableMissing, fault.ExitConfig, err, fmt.Sprintf("table %s does not exist", t),
 			position.FixUseNewName("If the table was renamed,", connector),
-			advice.Do("Unread events are then published from the binlog."),
-			advice.Do("If the application's migrations create it, start outboxd again after they have run."),
-			advice.Do("Otherwise create the table, or correct OUTBOXD_TABLES."))
+			fault.Do("Unread events are then published from the binlog."),
+			fault.Do("If the application's migrations create it, start outboxd again after they have run."),
+			fault.Do("Otherwise create the table, or correct OUTBOXD_TABLES."))
 	case code == mysql.ER_TABLEACCESS_DENIED_ERROR || code == mysql.ER_DBACCESS_DENIED_ERROR:
 		return q.Server().SelectDeniedError(t, err, ", or the application's migrations have not created it yet, or its name is mistyped in OUTBOXD_TABLES or OUTBOXD_SOURCE_URL")
 	case err != nil:
@@ -226,13 +223,13 @@ func requirePlainTable(ctx context.Context, q *client.Session, t sqltext.TableNa
 	}
 	switch {
 	case strings.HasSuffix(kind, "VIEW"):
-		return message.Config(fault.CodeTableUnusable, nil, fmt.Sprintf("%s is a view, and the binlog has rows only for its base table", t),
+		return fault.New(fault.CodeTableUnusable, fault.ExitConfig, nil, fmt.Sprintf("%s is a view, and the binlog has rows only for its base table", t),
 			position.FixUseNewName("Find the view's base table,", connector))
 	case kind == "SYSTEM VERSIONED":
-		return message.Config(fault.CodeTableUnusable, nil,
+		return fault.New(fault.CodeTableUnusable, fault.ExitConfig, nil,
 			fmt.Sprintf("%s is system-versioned, so each update is also logged as an insert", t),
-			advice.Detail("Check OUTBOXD_TABLES first: dropping versioning deletes the table's history."),
-			advice.SQL("", fmt.Sprintf("ALTER TABLE %s DROP SYSTEM VERSIONING", t)))
+			fault.Detail("Check OUTBOXD_TABLES first: dropping versioning deletes the table's history."),
+			fault.SQL("", fmt.Sprintf("ALTER TABLE %s DROP SYSTEM VERSIONING", t)))
 	}
 	return nil
 }

@@ -5,9 +5,6 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -20,16 +17,16 @@ const ReplicaCheck = "mysql.replica"
 
 // UnloggedReplica describes a writable replica that does not log replicated changes. The application may write to it
 // and the channel be unrelated, so unlike a read-only one, it is not always useless.
-func UnloggedReplica(v *client.Server) advice.Advice {
-	return advice.Join(
-		advice.Advice{Headline: fmt.Sprintf("the server is a replica and does not log replicated changes (%s is off)", v.LogUpdatesVariable())},
-		advice.Detail("Only events that are written on this server are published, and none from its primary."),
+func UnloggedReplica(v *client.Server) fault.Advice {
+	return fault.Join(
+		fault.Advice{Found: fmt.Sprintf("the server is a replica and does not log replicated changes (%s is off)", v.LogUpdatesVariable())},
+		fault.Detail("Only events that are written on this server are published, and none from its primary."),
 		v.LogUpdatesFix())
 }
 
 // UnloggedReplicaWarning is UnloggedReplica as the result of a check.
 func UnloggedReplicaWarning(v *client.Server) preflight.Result {
-	return finding.Warn(ReplicaCheck, UnloggedReplica(v).Headline+": only local writes are published", v.LogUpdatesFix())
+	return preflight.Warn(ReplicaCheck, UnloggedReplica(v).Found+": only local writes are published", v.LogUpdatesFix())
 }
 
 // RequireOwnWrites refuses a first start on an UnloggedReplica, unless the operator has chosen how to start.
@@ -42,22 +39,22 @@ func (in *Inspector) RequireOwnWrites(ctx context.Context, q *client.Session, mo
 		return err
 	}
 	problem := UnloggedReplica(q.Server())
-	return message.Config(fault.CodeServerSetting, nil, problem.Headline, problem,
+	return fault.New(fault.CodeServerSetting, fault.ExitConfig, nil, problem.Found, problem,
 		startchoice.Ask("If the application writes its events only on this server, set"))
 }
 
 // StoppedReplica describes a replica that receives nothing from its primary.
-func StoppedReplica() advice.Advice {
-	return advice.Join(
-		advice.Advice{Headline: "the database is a replica whose replication has stopped"},
-		advice.Detail("Events that are committed on its primary wait there, and outboxd cannot see them."),
-		advice.SQL("On the replica, find out why, remove the cause, and start it:", "SHOW REPLICA STATUS", "START REPLICA"),
-		advice.Do("If the server has been promoted, leave it stopped: this warning ends with its first write."))
+func StoppedReplica() fault.Advice {
+	return fault.Join(
+		fault.Advice{Found: "the database is a replica whose replication has stopped"},
+		fault.Detail("Events that are committed on its primary wait there, and outboxd cannot see them."),
+		fault.SQL("On the replica, find out why, remove the cause, and start it:", "SHOW REPLICA STATUS", "START REPLICA"),
+		fault.Do("If the server has been promoted, leave it stopped: this warning ends with its first write."))
 }
 
 // StoppedReplicaWarning is StoppedReplica as the result of a check.
 func StoppedReplicaWarning() preflight.Result {
-	return finding.Warn(ReplicaCheck, StoppedReplica().Headline, StoppedReplica())
+	return preflight.Warn(ReplicaCheck, StoppedReplica().Found, StoppedReplica())
 }
 
 // IsStoppedReplica reports whether the tables' replication has stopped on q's server, which c must have described. A

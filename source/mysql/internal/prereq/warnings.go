@@ -4,8 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
@@ -17,7 +16,7 @@ func CheckProxy(ctx context.Context, q *client.Session) []preflight.Result {
 		return nil
 	}
 	found := fmt.Sprintf("%s is %s: unless it forwards replication and keeps each connection on one server session, outboxd cannot read the binlog or hold its lease", q.Addr, name)
-	return []preflight.Result{finding.Warn("mysql.proxy", found, advice.Do("%s", fix))}
+	return []preflight.Result{preflight.Warn("mysql.proxy", found, fault.Do("%s", fix))}
 }
 
 // GTIDCheck is the id of the results about GTIDs.
@@ -25,6 +24,6 @@ const GTIDCheck = "mysql.gtid"
 
 // FileCheckpointWarning is for a checkpoint that could be converted to GTIDs.
 func FileCheckpointWarning() preflight.Result {
-	return finding.Warn(GTIDCheck, "GTIDs are on, but the checkpoint is still a file and offset, which a failover can invalidate",
-		advice.Run("To convert it without skipping or repeating an event, stop every instance and run:", "outboxd checkpoint set --to current"))
+	return preflight.Warn(GTIDCheck, "GTIDs are on, but the checkpoint is still a file and offset, which a failover can invalidate",
+		fault.Run("To convert it without skipping or repeating an event, stop every instance and run:", "outboxd checkpoint set --to current"))
 }

@@ -13,8 +13,6 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/internal/monotime"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -298,9 +296,9 @@ const errSameServerID = 4052
 // serverError converts the errors that a retry cannot fix into faults.
 func (d *Dump) serverError(err error) error {
 	if d.server.MariaDB && client.IsTruncatedBinlog(err) { // MySQL repairs such a file during recovery
-		return message.Position(fault.CodePositionLost, err,
+		return fault.New(fault.CodePositionLost, fault.ExitPosition, err,
 			fmt.Sprintf("binlog %s ends in the middle of an event", d.Decoder.Progress().Read.File),
-			advice.Detail("The server crashed while writing it. Rows committed just before the crash may be missing from the binlog."),
+			fault.Detail("The server crashed while writing it. Rows committed just before the crash may be missing from the binlog."),
 			position.FixRecover("Run"))
 	}
 	if modeErr := gtidModeError(&d.server, err); modeErr != nil {
@@ -333,16 +331,16 @@ func gtidModeError(server *client.Server, err error) error {
 			continue
 		}
 		const afterwards = "When outboxd has published an event committed after that change"
-		fix := advice.Join(
-			advice.SQL("", "SET GLOBAL gtid_mode = "+c.mode+"_PERMISSIVE"),
-			advice.SQL(afterwards+":", "SET GLOBAL gtid_mode = "+c.mode))
+		fix := fault.Join(
+			fault.SQL("", "SET GLOBAL gtid_mode = "+c.mode+"_PERMISSIVE"),
+			fault.SQL(afterwards+":", "SET GLOBAL gtid_mode = "+c.mode))
 		switch {
 		case server.Provider.IsAWS():
-			fix = advice.Join(server.SetVariable("gtid_mode", c.mode+"_PERMISSIVE"), advice.Do("%s, set it to %s again.", afterwards, c.mode))
+			fix = fault.Join(server.SetVariable("gtid_mode", c.mode+"_PERMISSIVE"), fault.Do("%s, set it to %s again.", afterwards, c.mode))
 		case server.Provider != client.ProviderSelfManaged:
 			fix = position.FixStartOver(string(server.Provider) + " does not allow changing gtid_mode back, so run")
 		}
-		return message.Config(fault.CodeServerSetting, err,
+		return fault.New(fault.CodeServerSetting, fault.ExitConfig, err,
 			fmt.Sprintf("the binlog has transactions %s GTIDs at the checkpoint, and the server does not send them while gtid_mode is %s", c.preposition, c.mode),
 			fix)
 	}

@@ -15,7 +15,7 @@ func TestGTIDModeFixMatchesProvider(t *testing.T) {
 	for provider, want := range map[client.Provider]string{
 		client.ProviderSelfManaged: "SET GLOBAL gtid_mode = ON_PERMISSIVE", client.ProviderRDS: "gtid-mode to ON_PERMISSIVE", client.ProviderAzure: "outboxd recover",
 	} {
-		if f := fault.As(gtidModeError(&client.Server{Provider: provider}, refusal)); f == nil || !strings.Contains(f.Fix, want) {
+		if f := fault.As(gtidModeError(&client.Server{Provider: provider}, refusal)); f == nil || !strings.Contains(f.Fix.String(), want) {
 			t.Errorf("%q: %+v", provider, f)
 		}
 	}

@@ -8,8 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
@@ -22,10 +20,10 @@ func (v *Validator) FollowRenames(ctx context.Context, start position.Start) (po
 	}
 	if at.Tables != start.At.Tables {
 		if at.Snapshot != nil {
-			return at, message.Config(fault.CodeStartChoice, nil,
+			return at, fault.New(fault.CodeStartChoice, fault.ExitConfig, nil,
 				"an outbox table was renamed during the initial snapshot of "+start.At.Tables,
-				advice.Risk("Nothing is lost."),
-				advice.Do("Restore the table's old name, in the database and in OUTBOXD_TABLES, until the snapshot is complete."))
+				fault.Risk("Nothing is lost."),
+				fault.Do("Restore the table's old name, in the database and in OUTBOXD_TABLES, until the snapshot is complete."))
 		}
 		v.Log.Info("OUTBOXD_TABLES lists a renamed table; continuing from its checkpoint",
 			zap.String("before", start.At.Tables), zap.String("now", at.Tables))
@@ -83,12 +81,12 @@ func (v *Validator) rejectMissingRename(ctx context.Context, at position.Positio
 			return err
 		}
 		if !exists {
-			return message.Config(fault.CodeStartChoice, nil,
+			return fault.New(fault.CodeStartChoice, fault.ExitConfig, nil,
 				fmt.Sprintf("OUTBOXD_TABLES lists %s instead of %s, which is gone, and the binlog shows no rename", added[0], old),
-				advice.Detail("Events written to either since %s would be skipped.", at.Coordinates()),
-				advice.Risk("Nothing is lost yet."),
-				advice.Run("To publish the events of both tables from the checkpoint on, run:", v.Tables.Adopt(at, old, added[0]).SetCommand()),
-				advice.Run(fmt.Sprintf("To leave them out and start %s as a new table, run:", added[0]), v.Tables.Without(at, old).SetCommand()))
+				fault.Detail("Events written to either since %s would be skipped.", at.Coordinates()),
+				fault.Risk("Nothing is lost yet."),
+				fault.Run("To publish the events of both tables from the checkpoint on, run:", v.Tables.Adopt(at, old, added[0]).SetCommand()),
+				fault.Run(fmt.Sprintf("To leave them out and start %s as a new table, run:", added[0]), v.Tables.Without(at, old).SetCommand()))
 		}
 	}
 	return nil

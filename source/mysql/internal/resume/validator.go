@@ -9,8 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -95,13 +93,13 @@ func ParseStored(from source.Position) (position.Position, error) {
 
 	kind := from.Kind()
 	if kind != "" && kind != "my" && kind != "maria" { // the prefixes of MySQL's and MariaDB's positions
-		return at, message.Position(fault.CodeForeign, err,
+		return at, fault.New(fault.CodeForeign, fault.ExitPosition, err,
 			fmt.Sprintf("the checkpoint belongs to another kind of database (%s), but the source is MySQL or MariaDB", kind),
-			advice.Do("Use another OUTBOXD_NAME and a separate OUTBOXD_CHECKPOINT for the new connector, or switch back to the old source."),
+			fault.Do("Use another OUTBOXD_NAME and a separate OUTBOXD_CHECKPOINT for the new connector, or switch back to the old source."),
 			position.FixNewServer("If the outbox was moved to this database, run"))
 	}
-	return at, message.Position(fault.CodeCheckpointUnreadable, err, "the stored position cannot be parsed",
-		advice.Do("Use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`."),
+	return at, fault.New(fault.CodeCheckpointUnreadable, fault.ExitPosition, err, "the stored position cannot be parsed",
+		fault.Do("Use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`."),
 		position.FixRecover("If it is damaged, run"))
 }
 
@@ -164,9 +162,9 @@ func (v *Validator) requireLoggedSince(ctx context.Context, q *client.Session, a
 	case err != nil && !fault.Is(err, fault.CodeGrantMissing): // a command that only reads may lack the privilege
 		return err
 	case at.Filtered:
-		return message.Position(fault.CodePublicationLost, nil,
+		return fault.New(fault.CodePublicationLost, fault.ExitPosition, nil,
 			"the binlog lacks the rows that were written while binlog_do_db or binlog_ignore_db excluded them",
-			advice.Run("Run this command, which publishes those rows from the table:", "outboxd recover"))
+			fault.Run("Run this command, which publishes those rows from the table:", "outboxd recover"))
 	}
 	return nil
 }

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -143,7 +143,7 @@ func (s *Tables) RequireTenantAccess(ctx context.Context, pos source.Position) e
 	for _, t := range Except(tenants, s.Names) { // each was either dropped or hidden from this user
 		_, err := s.client.Catalog().TableExists(ctx, t)
 		if fault.Is(err, fault.CodeGrantMissing) {
-			return finding.About(t.String(), s.client.Server.SelectDeniedError(t, nil, ""))
+			return preflight.About(t.String(), s.client.Server.SelectDeniedError(t, nil, ""))
 		}
 		if err != nil {
 			return err

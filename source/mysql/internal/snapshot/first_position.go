@@ -8,7 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
@@ -172,7 +171,7 @@ func RequireEmpty(ctx context.Context, q *client.Session, tables []sqltext.Table
 
 // HasRowsError is the fault of a first start that finds rows, although OUTBOXD_START does not say what to do with them.
 func HasRowsError(t sqltext.TableName) error {
-	return message.Config(fault.CodeStartChoice, nil, fmt.Sprintf("table %s already has rows, and this is the first start", t),
+	return fault.New(fault.CodeStartChoice, fault.ExitConfig, nil, fmt.Sprintf("table %s already has rows, and this is the first start", t),
 		position.FixCheckName,
 		position.FixRecover("If its checkpoint was lost, run"),
 		startchoice.Ask("On a first start, set"))

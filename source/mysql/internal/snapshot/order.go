@@ -9,8 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
@@ -64,10 +62,10 @@ func (p planner) requireInnoDB(ctx context.Context, q *client.Session, t sqltext
 		return err
 	}
 	if engine != "InnoDB" && !p.cfg.BestEffort {
-		return message.Config(fault.CodeTableUnusable, nil,
+		return fault.New(fault.CodeTableUnusable, fault.ExitConfig, nil,
 			fmt.Sprintf("table %s uses the %s engine, which has no consistent snapshots", t, engine),
-			advice.SQL("", fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB", t)),
-			advice.Do("Or set OUTBOXD_START=%s to skip the existing rows.", startchoice.Dated(source.StartNow)))
+			fault.SQL("", fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB", t)),
+			fault.Do("Or set OUTBOXD_START=%s to skip the existing rows.", startchoice.Dated(source.StartNow)))
 	}
 	return nil
 }

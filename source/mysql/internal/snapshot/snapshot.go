@@ -10,7 +10,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
@@ -302,8 +301,8 @@ func WithSnapshotFix(from source.Position, err error) error {
 		return err
 	}
 	stop := &fault.Error{Code: f.Code, Exit: f.Exit}
-	message.Set(stop, message.Parts(f))
-	message.SetFix(stop, position.FixRecover("The initial snapshot is unfinished, so the transaction cannot be skipped. Run"))
+	stop.Advice = f.Advice
+	stop.SetFix(position.FixRecover("The initial snapshot is unfinished, so the transaction cannot be skipped. Run"))
 	return stop
 }
 

@@ -5,7 +5,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -36,7 +36,7 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 		return nil, err
 	}
 	for _, warning := range engines.Warnings {
-		finding.Log(s.Log, warning)
+		preflight.Log(s.Log, warning)
 	}
 	if err := s.checkReplica(ctx); err != nil {
 		return nil, err
@@ -54,7 +54,7 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 		return nil, err
 	}
 	if s.Tables.CanConvertToGTIDs(start.At) {
-		finding.Log(s.Log, prereq.FileCheckpointWarning())
+		preflight.Log(s.Log, prereq.FileCheckpointWarning())
 	}
 
 	// Take the tables that are no longer configured, and the dropped tenants, out of the position.

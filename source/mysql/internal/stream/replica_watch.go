@@ -9,7 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
@@ -57,10 +56,10 @@ func (w *replicaWatch) check(ctx context.Context, c *client.Client, q *client.Se
 
 // report stores a standstill and logs its warning, unless it is known.
 func (w *replicaWatch) report(s capability.Standstill, warning preflight.Result) {
-	if known := w.standstill.Load(); known == nil || known.Headline != s.Headline {
+	if known := w.standstill.Load(); known == nil || known.Found != s.Found {
 		s.Since = time.Now()
 		w.standstill.Store(&s)
-		finding.Log(w.log, warning)
+		preflight.Log(w.log, warning)
 	}
 }
 

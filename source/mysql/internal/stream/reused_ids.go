@@ -10,9 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -98,9 +96,9 @@ func (c *idCheck) firstRow(ctx context.Context, row source.Row, counter position
 	// later than this one, the skip does not cover it, and the stream stops there again.
 	id := idOf(&row, column)
 	skip := position.Counter{From: min(id, cmp.Or(counter.From, id)), RaisedTo: uint64(highest) + 1}
-	var futile advice.Advice
+	var futile fault.Advice
 	if skip == counter {
-		futile = advice.Detail("The skip has passed over nothing, because the rows have not been replaced by copies.")
+		futile = fault.Detail("The skip has passed over nothing, because the rows have not been replaced by copies.")
 	}
 	skippable := &source.SkippableError{
 		ID:     fmt.Sprintf("%s:%d", row.Table, id),
@@ -108,15 +106,15 @@ func (c *idCheck) firstRow(ctx context.Context, row source.Row, counter position
 		Reason: capability.ReasonReusedID,
 		Behind: p.dump.Decoder.PositionSkipping(name, skip),
 	}
-	return message.Refused(skippable,
+	return fault.New(fault.CodeEventRefused, fault.ExitRefused, skippable,
 		fmt.Sprintf("a new event of %s has the id %d, but ids up to %d were already published", row.Table, id, highest),
-		advice.Detail("The table was truncated or replaced, or its AUTO_INCREMENT was lowered. Consumers that deduplicate by id would discard the new events."),
+		fault.Detail("The table was truncated or replaced, or its AUTO_INCREMENT was lowered. Consumers that deduplicate by id would discard the new events."),
 		futile,
-		advice.Risk("Nothing is lost. The new events have not been published."),
-		advice.SQL("If the table still has their rows, give them new ids. Run this in one session, as the table's owner:",
+		fault.Risk("Nothing is lost. The new events have not been published."),
+		fault.SQL("If the table still has their rows, give them new ids. Run this in one session, as the table's owner:",
 			insertAgain(name, numbered, others, skip)...),
-		advice.Run("Then skip the originals:", cmdline.SkipCommand(skippable.ID)),
-		advice.Do("Or, if they are old events from a dump, or no consumer remembers the earlier ids, publish them unchanged: set OUTBOXD_ON_REUSED_IDS=publish.")), nil
+		fault.Run("Then skip the originals:", cmdline.SkipCommand(skippable.ID)),
+		fault.Do("Or, if they are old events from a dump, or no consumer remembers the earlier ids, publish them unchanged: set OUTBOXD_ON_REUSED_IDS=publish.")), nil
 }
 
 // idOf returns 0 for a value that no counter gives.

@@ -4,8 +4,6 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/amend"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -79,16 +77,16 @@ func (t *transaction) failIfUnamended() {
 	const risk = "None of its events has been published."
 	switch {
 	case changes.Patched != nil:
-		t.failAtCommit = message.Position(fault.CodePublicationLost, nil,
+		t.failAtCommit = fault.New(fault.CodePublicationLost, fault.ExitPosition, nil,
 			fmt.Sprintf("transaction %s updated its own row of %s, and the binlog has only a part of the new JSON value", &t.header, changes.Patched),
-			advice.Risk(risk),
-			advice.Do("Make the application insert complete rows, or remove PARTIAL_JSON from its sessions' binlog_row_value_options."),
+			fault.Risk(risk),
+			fault.Do("Make the application insert complete rows, or remove PARTIAL_JSON from its sessions' binlog_row_value_options."),
 			position.FixRecover("Then run"))
 	case changes.Late != nil:
-		t.failAtCommit = message.Position(fault.CodePublicationLost, nil,
+		t.failAtCommit = fault.New(fault.CodePublicationLost, fault.ExitPosition, nil,
 			fmt.Sprintf("transaction %s updated its own rows of %s, which exceed OUTBOXD_BUFFER_BYTES", &t.header, changes.Late),
-			advice.Risk(risk),
-			advice.Do("Raise OUTBOXD_BUFFER_BYTES until the transaction's outbox rows fit."),
+			fault.Risk(risk),
+			fault.Do("Raise OUTBOXD_BUFFER_BYTES until the transaction's outbox rows fit."),
 			position.FixRecover("Or run"))
 	}
 }

@@ -8,8 +8,6 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -204,9 +202,9 @@ func (c *cursor) checkFileCreated(created uint32) error {
 	}
 	if c.at.FileCreated > 0 {
 		format := func(seconds uint32) string { return time.Unix(int64(seconds), 0).UTC().Format(time.RFC3339) }
-		return message.Position(fault.CodeDiverged, nil,
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
 			fmt.Sprintf("binlog %s was created at %s, but the checkpoint's was created at %s", c.read.File, format(created), format(c.at.FileCreated)),
-			advice.Detail("The server was reset or rebuilt, or is a different server."),
+			fault.Detail("The server was reset or rebuilt, or is a different server."),
 			position.FixIfReset)
 	}
 
@@ -265,9 +263,9 @@ func isSameGTID(a, b *binlog.GTID) bool {
 // checkNotPastStart fails if the skipped transaction that just ended spans the start position.
 func (c *cursor) checkNotPastStart() error {
 	if c.skipsInStartFile() && c.read.Offset > c.skipUntil.Offset {
-		return message.Position(fault.CodeDiverged, nil,
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
 			fmt.Sprintf("the checkpoint, %s, is inside a transaction that ends at %d", c.skipUntil, c.read.Offset),
-			advice.Detail("The server was reset or rebuilt."),
+			fault.Detail("The server was reset or rebuilt."),
 			position.FixRecover("Run"))
 	}
 	return nil

@@ -9,8 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -153,7 +151,7 @@ func (t *ddlTracker) followAlter(s ddlStatement) {
 		if s.ddl.ImportsRows && !s.beforeStart {
 			warnAt(t.log, s.end,
 				"a partition or tablespace was moved into an outbox table; any rows it contained are not published",
-				advice.Run("If it was not empty, insert the missing events again. This command finds them:", "outboxd verify"),
+				fault.Run("If it was not empty, insert the missing events again. This command finds them:", "outboxd verify"),
 				zap.Stringer("table", o.TableName))
 			t.unlogged.report(o, s.explicit)
 		}
@@ -164,7 +162,7 @@ func (t *ddlTracker) followAlter(s ddlStatement) {
 // Event IDs may then repeat, because a new table starts its own AUTO_INCREMENT. If a backup is loaded into that table,
 // its rows are published like any other inserts.
 func (t *ddlTracker) warnIfRecreated(s ddlStatement) {
-	fix := advice.Do("If consumers deduplicate by event ID, set the new table's AUTO_INCREMENT above the last published ID before the application writes to it. If this is a dump being loaded, its rows are published again.")
+	fix := fault.Do("If consumers deduplicate by event ID, set the new table's AUTO_INCREMENT above the last published ID before the application writes to it. If this is a dump being loaded, its rows are published again.")
 
 	for i := range t.tables.outboxes {
 		o := &t.tables.outboxes[i]
@@ -187,7 +185,7 @@ func (t *ddlTracker) warnIfRecreated(s ddlStatement) {
 }
 
 // warnAt logs a warning about the event that ends at the given coordinates.
-func warnAt(log *zap.Logger, end binlog.Coordinates, text string, fix advice.Advice, fields ...zap.Field) {
+func warnAt(log *zap.Logger, end binlog.Coordinates, text string, fix fault.Advice, fields ...zap.Field) {
 	fields = append(fields, zap.String("file", end.File), zap.Uint64("position", end.Offset), zap.Stringer("fix", fix))
 	log.Warn(text, fields...)
 }
@@ -325,9 +323,9 @@ func (t *ddlTracker) checkLogged(aliases []outbox, end binlog.Coordinates) (fail
 			return failAtCommit, err
 		}
 		if !logged {
-			failAtCommit = message.Position(fault.CodePositionLost, nil,
+			failAtCommit = fault.New(fault.CodePositionLost, fault.ExitPosition, nil,
 				fmt.Sprintf("%s was renamed to %s at %s, and binlog_do_db or binlog_ignore_db excludes that database", alias.aliasOf, alias.TableName, end),
-				advice.Detail("Rows inserted there cannot be published."),
+				fault.Detail("Rows inserted there cannot be published."),
 				position.FixRecover("Move the table back, and then run"))
 		}
 	}

@@ -42,7 +42,7 @@ func TestRenameIntoFilteredDatabaseStops(t *testing.T) {
 	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
 	d.Lookup.IsLogged = func(sqltext.TableName) (bool, error) { return false, nil }
 	f := fault.As(feed(d, l.AnonymousGTID(), l.Query("RENAME TABLE outbox TO ignored.outbox")))
-	if f == nil || f.Code != fault.CodePositionLost || !strings.Contains(f.Fix, "outboxd recover") || d.cursor.at.Offset != 4 {
+	if f == nil || f.Code != fault.CodePositionLost || !strings.Contains(f.Fix.String(), "outboxd recover") || d.cursor.at.Offset != 4 {
 		t.Errorf("%v at %d", f, d.cursor.at.Offset)
 	}
 }

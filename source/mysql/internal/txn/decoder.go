@@ -8,8 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
@@ -234,8 +232,8 @@ func (d *Decoder) begin(e *binlog.Event) error {
 	tx.open(e, c.read)
 	err := tx.parseGTID(e)
 	if err == nil && e.Type == binlog.EventAnonymousGTID && c.at.ByGTID {
-		err = message.Config(fault.CodeServerSetting, nil, fmt.Sprintf("the transaction at %s has no GTID", c.read),
-			advice.Detail("The server's gtid_mode is no longer ON, but the checkpoint uses GTIDs."),
+		err = fault.New(fault.CodeServerSetting, fault.ExitConfig, nil, fmt.Sprintf("the transaction at %s has no GTID", c.read),
+			fault.Detail("The server's gtid_mode is no longer ON, but the checkpoint uses GTIDs."),
 			position.FixGTIDModeOff)
 	}
 	if err != nil {
@@ -401,7 +399,7 @@ func (d *Decoder) abandonTorn() error {
 	d.log.Warn("a binlog file ends inside a transaction, which the server rolled back after a crash; unless sync_binlog is 1, rows committed just before it may be missing from the binlog",
 		zap.String("file", d.tx.header.start.File),
 		zap.Uint64("position", d.tx.header.start.Offset),
-		zap.Stringer("fix", advice.Run("To compare the table with Kafka, run:", "outboxd verify")))
+		zap.Stringer("fix", fault.Run("To compare the table with Kafka, run:", "outboxd verify")))
 	d.dropPending()
 	d.tx.close()
 	return nil

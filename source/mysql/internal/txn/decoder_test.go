@@ -523,7 +523,7 @@ func TestDecodeUnknownEvents(t *testing.T) {
 func TestStopsWhenGTIDsAreTurnedOff(t *testing.T) {
 	t.Parallel()
 	l := &binlogtest.Log{Offset: 4}
-	if f := fault.As(feed(testDecoder(byGTID), l.AnonymousGTID())); f == nil || f.Code != fault.CodeServerSetting || f.Fix == "" {
+	if f := fault.As(feed(testDecoder(byGTID), l.AnonymousGTID())); f == nil || f.Code != fault.CodeServerSetting || f.Fix.String() == "" {
 		t.Errorf("gtid_mode was turned off: %v", f)
 	}
 }
@@ -563,7 +563,7 @@ func TestDecodeUpdates(t *testing.T) {
 			if f := fault.As(err); (f == nil) != (c.code == "") || f != nil && f.Code != c.code || f == nil && err != nil {
 				t.Errorf("updates %s: %v", name, err)
 			} else if f != nil {
-				equal(t, "fix", f.Fix, "Updates are never published. If this one is intended, set OUTBOXD_ON_UPDATE to ignore or warn. "+
+				equal(t, "fix", f.Fix.String(), "Updates are never published. If this one is intended, set OUTBOXD_ON_UPDATE to ignore or warn. "+
 					"To continue without this transaction and any outbox rows in it, run `"+d.afterTransaction().SetCommand()+"`.")
 			}
 			if rows, _ := take(t, d); len(rows) > 0 {

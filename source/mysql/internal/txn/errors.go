@@ -6,9 +6,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -27,25 +25,25 @@ func (d *Decoder) Classify(err error) error {
 	}
 
 	if d.startsMidway(err) {
-		return message.Position(fault.CodeDiverged, err,
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, err,
 			fmt.Sprintf("the binlog cannot be read from the checkpoint, %s", d.cursor.at.Coordinates()),
-			advice.Detail("It is inside an event or a transaction, the binlog is damaged, or the server was reset."),
-			advice.Do("If the checkpoint was set manually, set it to the end of a transaction, as listed by SHOW BINLOG EVENTS."),
+			fault.Detail("It is inside an event or a transaction, the binlog is damaged, or the server was reset."),
+			fault.Do("If the checkpoint was set manually, set it to the end of a transaction, as listed by SHOW BINLOG EVENTS."),
 			position.FixRecover("Otherwise run"))
 	}
 
 	if d.serverCannotRead(err) { // the damaged event may be in a later transaction, so skipping this one is no fix
-		return message.Position(fault.CodePositionLost, err, fmt.Sprintf("the server cannot read its own binlog after %s", d.cursor.read),
-			advice.Detail("The file is damaged. Nothing has been skipped."),
-			advice.SQL("Read from another server of the replication group, or start a new file:", "FLUSH BINARY LOGS"),
+		return fault.New(fault.CodePositionLost, fault.ExitPosition, err, fmt.Sprintf("the server cannot read its own binlog after %s", d.cursor.read),
+			fault.Detail("The file is damaged. Nothing has been skipped."),
+			fault.SQL("Read from another server of the replication group, or start a new file:", "FLUSH BINARY LOGS"),
 			position.FixRecover("Then run"))
 	}
 
 	if d.isPermanent(err) {
-		return d.stopInside(message.Refused(err, fmt.Sprintf("the binlog cannot be decoded near %s", d.cursor.read),
-			advice.Detail("Nothing has been skipped."),
-			advice.Do("If the binlog is damaged, read from another server of the replication group."),
-			advice.Do("If it is intact, upgrade outboxd or report this error.")))
+		return d.stopInside(fault.New(fault.CodeEventRefused, fault.ExitRefused, err, fmt.Sprintf("the binlog cannot be decoded near %s", d.cursor.read),
+			fault.Detail("Nothing has been skipped."),
+			fault.Do("If the binlog is damaged, read from another server of the replication group."),
+			fault.Do("If it is intact, upgrade outboxd or report this error.")))
 	}
 	return err
 }
@@ -129,16 +127,16 @@ func (d *Decoder) stopAtCommit(f fault.Error) error {
 	}
 
 	after := d.afterTransaction()
-	fix := advice.Run(withoutTransaction+", run:", after.SetCommand())
+	fix := fault.Run(withoutTransaction+", run:", after.SetCommand())
 	if isSkippable { // the operator can also skip the transaction by its ID
 		skippable := *cause
 		skippable.Behind = after.Encode() // where reading resumes in that case
 		f.Err = &skippable
-		fix = advice.Join(
-			advice.Run(withoutTransaction+", run:", cmdline.SkipCommand(cause.ID)),
-			advice.Run("Or move the checkpoint past it:", after.SetCommand()))
+		fix = fault.Join(
+			fault.Run(withoutTransaction+", run:", cmdline.SkipCommand(cause.ID)),
+			fault.Run("Or move the checkpoint past it:", after.SetCommand()))
 	}
-	message.Add(&f, fix)
+	f.Add(fix)
 	return &f
 }
 
@@ -151,9 +149,9 @@ func (d *Decoder) stopInside(f *fault.Error) error {
 
 	stop := *f
 	if after, known := d.findTransactionEnd(); known {
-		message.Add(&stop, advice.Run(withoutTransaction+", run:", after.SetCommand()))
+		stop.Add(fault.Run(withoutTransaction+", run:", after.SetCommand()))
 	} else {
-		message.Add(&stop, advice.Do("%s, pass the position of its end, which mysqlbinlog shows, to `outboxd checkpoint set`.", withoutTransaction))
+		stop.Add(fault.Do("%s, pass the position of its end, which mysqlbinlog shows, to `outboxd checkpoint set`.", withoutTransaction))
 	}
 	return &stop
 }
@@ -175,9 +173,9 @@ func (d *Decoder) incident() error {
 	c := &d.cursor
 	tx := &d.tx
 	if !d.incidentPrecedesStart() && !d.renamesOnly {
-		return message.Position(fault.CodePositionLost, nil,
+		return fault.New(fault.CodePositionLost, fault.ExitPosition, nil,
 			fmt.Sprintf("the server reports at %s that changes are missing from its binlog", c.read),
-			advice.Detail("Outbox rows may be among them."),
+			fault.Detail("Outbox rows may be among them."),
 			position.FixRecover("Run"))
 	}
 

@@ -42,7 +42,7 @@ func TestUndecodableEventStops(t *testing.T) {
 		l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
 		d.Lookup.TransactionEnd = func(binlog.Coordinates) (uint64, error) { return 9000, nil }
 		f := fault.As(d.Classify(feed(d, l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap(), event(l))))
-		if f == nil || f.Exit != fault.ExitRefused || !strings.Contains(f.Fix, "&pos=9000") || d.cursor.at.Offset != 4 {
+		if f == nil || f.Exit != fault.ExitRefused || !strings.Contains(f.Fix.String(), "&pos=9000") || d.cursor.at.Offset != 4 {
 			t.Errorf("%s: %#v at %d", name, f, d.cursor.at.Offset)
 		}
 		if err := d.Classify(errors.New("connection lost")); fault.As(err) != nil {

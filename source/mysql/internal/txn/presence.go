@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
@@ -77,12 +75,12 @@ func (c *tableCache) checkPresence(now time.Time, cur *cursor) error {
 		}
 
 		if p.hasVanished() && !at.Coordinates().Before(p.missingAt) { // the rows up to missingAt have been read
-			return message.Position(fault.CodeTableMissing, nil,
+			return fault.New(fault.CodeTableMissing, fault.ExitPosition, nil,
 				fmt.Sprintf("table %s is gone and the binlog does not show why (sql_log_bin=0?)", o.TableName),
-				advice.Detail("Rows inserted under another name since %s are not published.", p.lastSeen.Coordinates()),
+				fault.Detail("Rows inserted under another name since %s are not published.", p.lastSeen.Coordinates()),
 				position.FixUseNewName("If it was renamed,", c.connector),
-				advice.Do("If it was dropped, create it."),
-				advice.Run("Then read the gap again with:", p.lastSeen.ForAnyTables().SetCommand()))
+				fault.Do("If it was dropped, create it."),
+				fault.Run("Then read the gap again with:", p.lastSeen.ForAnyTables().SetCommand()))
 		}
 	}
 	return nil

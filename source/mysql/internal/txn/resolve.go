@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -240,29 +238,29 @@ func (c *tableCache) fromTemplate(o *outbox, m *binlog.TableMap, cause client.Sc
 	definitions, err := c.lookup.Columns(name, time.Time{})
 
 	const alter = "the template, with outboxd stopped, to have the columns that the rows were written with, in the same order."
-	var prepare advice.Advice
+	var prepare fault.Advice
 	switch {
 	case err == nil:
 		layout, err := m.ResolveWith(definitions, false, c.charsets.named)
 		if !errors.As(err, new(binlog.MismatchError)) {
 			return &table{Layout: layout, lookupID: m.ID}, err
 		}
-		prepare = advice.Do("The template %s does not match: %v. Alter %s", name, err, alter)
+		prepare = fault.Do("The template %s does not match: %v. Alter %s", name, err, alter)
 	case fault.As(err) != nil: // the template is missing, or the user may not read it
 		grant := fmt.Sprintf("GRANT SELECT ON %s TO %s", name, c.server.QuotedAccount())
-		prepare = advice.Join(
-			advice.SQL("Create an empty template:", append(c.createTemplateSQL(o, name), grant)...),
-			advice.Do("If the columns have changed, alter %s", alter))
+		prepare = fault.Join(
+			fault.SQL("Create an empty template:", append(c.createTemplateSQL(o, name), grant)...),
+			fault.Do("If the columns have changed, alter %s", alter))
 	default:
 		return nil, err
 	}
 
 	unreadable := *fault.As(cause)
-	message.SetFix(&unreadable,
-		advice.Risk("Nothing is lost."),
+	unreadable.SetFix(
+		fault.Risk("Nothing is lost."),
 		prepare,
-		advice.Do("Restart outboxd, and drop the template when it has caught up."),
-		message.Fix(&unreadable))
+		fault.Do("Restart outboxd, and drop the template when it has caught up."),
+		unreadable.Fix.Advice())
 	nameOnly := binlog.Layout{Table: &source.Table{Schema: m.Schema, Name: m.Table}}
 	return &table{Layout: nameOnly, lookupID: m.ID, whyUnreadable: &unreadable}, nil
 }

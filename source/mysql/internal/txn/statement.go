@@ -10,8 +10,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -136,11 +134,11 @@ func (d *Decoder) followDDL(s loggedStatement) error {
 	}
 
 	if errors.Is(err, errReplacedByView) {
-		return message.Position(fault.CodeTableUnusable, nil,
+		return fault.New(fault.CodeTableUnusable, fault.ExitPosition, nil,
 			fmt.Sprintf("%s was replaced by a view at %s, and the binlog has inserts only under the name of the base table", ddl.View, d.cursor.read),
-			advice.Risk("Nothing is lost."),
+			fault.Risk("Nothing is lost."),
 			position.FixUseNewName("Find the view's base table,", d.tables.connector),
-			advice.Run("Then run:", d.afterTransaction().ForAnyTables().SetCommand()))
+			fault.Run("Then run:", d.afterTransaction().ForAnyTables().SetCommand()))
 	}
 	return err
 }
@@ -179,10 +177,10 @@ func (d *Decoder) failIfOutboxInsert(s loggedStatement) {
 	}
 
 	skippable := &source.SkippableError{ID: d.cursor.read.String(), Table: name.String(), Reason: fault.CodeStatementLogged}
-	d.tx.failAtCommit = message.New(fault.CodeStatementLogged, fault.ExitRefused, skippable,
+	d.tx.failAtCommit = fault.New(fault.CodeStatementLogged, fault.ExitRefused, skippable,
 		fmt.Sprintf("an insert into %s at %s was logged as a statement, so its rows are not in the binlog", name, d.cursor.read),
-		advice.Do("Stop the session that sets binlog_format=STATEMENT."),
-		advice.Run("Then run this command, which publishes its rows from the table:", "outboxd recover"))
+		fault.Do("Stop the session that sets binlog_format=STATEMENT."),
+		fault.Run("Then run this command, which publishes its rows from the table:", "outboxd recover"))
 }
 
 // reportStatementFormat handles a change that was logged as a statement. The statement may write to an outbox table
@@ -213,9 +211,9 @@ func (d *Decoder) reportStatementFormat(s loggedStatement) {
 	}
 	warnAt(d.log, d.cursor.read,
 		"a change was logged as a statement (binlog_format=STATEMENT); outbox rows that it writes through a trigger, a function or a view are lost",
-		advice.Join(
-			advice.Do("Make the session that sets binlog_format=STATEMENT or MIXED use ROW."),
-			advice.Run("If it can reach an outbox table through a trigger, function or view, run:", "outboxd verify")),
+		fault.Join(
+			fault.Do("Make the session that sets binlog_format=STATEMENT or MIXED use ROW."),
+			fault.Run("If it can reach an outbox table through a trigger, function or view, run:", "outboxd verify")),
 		fields...)
 }
 

@@ -10,8 +10,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -139,11 +137,11 @@ func (d *Decoder) xaPrepare(e *binlog.Event) error {
 		d.cursor.unrelatedXA.Add(id)
 		return d.commit()
 	case tx.overflowed || tx.bufferedBytes+d.xa.bytes() > tx.bufferLimit:
-		return message.Refused(nil,
+		return fault.New(fault.CodeEventRefused, fault.ExitRefused, nil,
 			fmt.Sprintf("the outbox rows of %d prepared XA transactions exceed OUTBOXD_BUFFER_BYTES", len(d.xa.prepared)+1),
-			advice.Detail("The last is %s at %s.", id, d.cursor.read),
-			advice.Do("Commit or roll back the prepared XA transactions (XA RECOVER lists them), raise OUTBOXD_BUFFER_BYTES, or write outbox rows in ordinary transactions."),
-			advice.Run("To skip the outbox rows of this one permanently, run:", d.afterTransaction().SetCommand()))
+			fault.Detail("The last is %s at %s.", id, d.cursor.read),
+			fault.Do("Commit or roll back the prepared XA transactions (XA RECOVER lists them), raise OUTBOXD_BUFFER_BYTES, or write outbox rows in ordinary transactions."),
+			fault.Run("To skip the outbox rows of this one permanently, run:", d.afterTransaction().SetCommand()))
 	}
 
 	// Move the rows from the batch to the tracker, in place of any earlier prepare with this ID.
@@ -224,19 +222,19 @@ func (d *Decoder) findPrepared(id string) (*PreparedXA, error) {
 	prepared, err := d.Lookup.FindPrepared(id, decided)
 
 	if errors.Is(err, ErrPrepareNotFound) {
-		return nil, message.Position(fault.CodePositionLost, nil,
+		return nil, fault.New(fault.CodePositionLost, fault.ExitPosition, nil,
 			fmt.Sprintf("XA transaction %s was committed at %s, but its prepare has been purged from the binlog", id, d.cursor.read),
-			advice.Detail("Its outbox rows, if any, cannot be read from the binlog."),
+			fault.Detail("Its outbox rows, if any, cannot be read from the binlog."),
 			position.FixRecover("Run"))
 	}
 
 	// The lookup runs another decoder, whose xaPrepare may find the rows too large for the buffer. That fault's command
 	// would move the checkpoint back to the prepare, so replace it with one that skips the decision.
 	if isBufferOverflow(err) {
-		return nil, message.Refused(nil,
+		return nil, fault.New(fault.CodeEventRefused, fault.ExitRefused, nil,
 			fmt.Sprintf("the outbox rows of XA transaction %s, committed at %s, exceed OUTBOXD_BUFFER_BYTES", id, d.cursor.read),
-			advice.Do("Raise OUTBOXD_BUFFER_BYTES."),
-			advice.Run("To skip its outbox rows permanently, run:", d.afterTransaction().SetCommand()))
+			fault.Do("Raise OUTBOXD_BUFFER_BYTES."),
+			fault.Run("To skip its outbox rows permanently, run:", d.afterTransaction().SetCommand()))
 	}
 	return prepared, err
 }

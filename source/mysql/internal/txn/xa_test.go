@@ -310,7 +310,7 @@ func TestLooksUpEarlierPrepares(t *testing.T) {
 		before := len(s.groups)
 		s.decide('d', "COMMIT")
 		err := feed(d, s.groups[before].events...)
-		if f := fault.As(err); f == nil || f.Code != fault.CodePositionLost || !strings.Contains(f.Fix, "outboxd recover") {
+		if f := fault.As(err); f == nil || f.Code != fault.CodePositionLost || !strings.Contains(f.Fix.String(), "outboxd recover") {
 			t.Errorf("%s: %v", name, err)
 		}
 		if !slices.Equal(lookups, []string{strings.ToLower(binlogtest.XAName('d'))}) {

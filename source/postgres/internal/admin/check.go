@@ -6,8 +6,6 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
@@ -75,7 +73,7 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 		return results
 	}
 	results = append(results, c.checkTenants(ctx, db)...)
-	results = append(results, c.checkChildren(ctx, db, preflight.Warn)...)
+	results = append(results, c.checkChildren(ctx, db, preflight.StatusWarn)...)
 	results = append(results, c.checkDefaultPartitions(ctx, db)...)
 	results = append(results, tableWarnings...)
 	results = append(results, serverWarnings...)
@@ -95,7 +93,7 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 		err = c.requireFailoverSlot(ctx, p)
 	}
 	if results.Add("pg.slot", slotState, err) && service.Managed() {
-		finding.Advise(&results[len(results)-1], advice.Do("%s", service.SlotLoss))
+		results[len(results)-1].Add(fault.Do("%s", service.SlotLoss))
 	}
 	results = append(results, checkWALLimit(ctx, db))
 
@@ -124,14 +122,14 @@ func checkWALLimit(ctx context.Context, db *catalog.Conn) preflight.Result {
 	}
 	if limit != "-1" {
 		found := "the slot retains at most " + limit + " of WAL; beyond that the position is lost"
-		return preflight.Result{Status: preflight.OK, ID: id, Found: found}
+		return preflight.Result{Status: preflight.StatusOK, ID: id, Found: found}
 	}
-	r := finding.Warn(id, "max_slot_wal_keep_size is unlimited, so the disk can fill while outboxd is stopped",
-		advice.Do("Monitor the free space. If the application keeps its undelivered rows, set OUTBOXD_ON_LOST_POSITION=recover and a limit in MB that fits the disk."),
+	r := preflight.Warn(id, "max_slot_wal_keep_size is unlimited, so the disk can fill while outboxd is stopped",
+		fault.Do("Monitor the free space. If the application keeps its undelivered rows, set OUTBOXD_ON_LOST_POSITION=recover and a limit in MB that fits the disk."),
 		db.Provider().Set("max_slot_wal_keep_size", "10240"))
 	// Every default server gets this warning, and the right fix depends on the application. So the steps are only in
 	// the JSON form, and the text leaves them to `outboxd help`.
-	r.Advice = &advice.Advice{}
+	r.Caveat = true
 	return r
 }
 
@@ -184,16 +182,16 @@ func (c *Checker) checkPublicationScope(ctx context.Context, db *catalog.Conn, p
 		return []preflight.Result{preflight.Failed(follow.CheckID, err)}
 	}
 	const risk = "a new tenant's rows are not in the log until its table is added, and those that the application deletes before then are lost"
-	addAtOnce := advice.Do("If the application deletes rows, add each new table to the publication in the transaction that creates it.")
+	addAtOnce := fault.Do("If the application deletes rows, add each new table to the publication in the transaction that creates it.")
 	var found string
-	var fix advice.Advice
+	var fix fault.Advice
 	switch {
 	case pub == nil && timescale:
 		found = "the database has TimescaleDB, so the publication will list its tables; " + risk
 		fix = addAtOnce
 	case pub == nil && db.PgConn().ParameterStatus("is_superuser") != "on":
 		found = "unless the publication has all tables, " + risk
-		fix = advice.SQL("Before the first start, as a superuser:", db.CreatePublicationSQL(nil))
+		fix = fault.SQL("Before the first start, as a superuser:", db.CreatePublicationSQL(nil))
 	case pub == nil:
 		return nil
 	case !pub.AllTables:
@@ -201,15 +199,15 @@ func (c *Checker) checkPublicationScope(ctx context.Context, db *catalog.Conn, p
 		fix = addAtOnce
 	case timescale:
 		found = fmt.Sprintf("publication %q has all tables, so TimescaleDB may refuse to create a hypertable", pub.Name)
-		fix = advice.Join(
-			advice.Do("If the application deletes its rows, pause its writes until the last step has finished."),
-			advice.Do("Let outboxd catch up, and stop it."),
-			advice.SQL("As a superuser, run:", "DROP PUBLICATION "+pgsql.Quote(pub.Name), db.CreateListPublicationSQL(c.Tables.All())),
-			advice.Run("Then run:", "outboxd recover"))
+		fix = fault.Join(
+			fault.Do("If the application deletes its rows, pause its writes until the last step has finished."),
+			fault.Do("Let outboxd catch up, and stop it."),
+			fault.SQL("As a superuser, run:", "DROP PUBLICATION "+pgsql.Quote(pub.Name), db.CreateListPublicationSQL(c.Tables.All())),
+			fault.Run("Then run:", "outboxd recover"))
 	default:
 		return nil
 	}
-	return []preflight.Result{finding.Warn(follow.CheckID, found, fix)}
+	return []preflight.Result{preflight.Warn(follow.CheckID, found, fix)}
 }
 
 // checkChildren returns a result for each unpublished child. It is a warning if the child is empty, and otherwise has
@@ -225,7 +223,7 @@ func (c *Checker) checkChildren(ctx context.Context, db *catalog.Conn, withRows 
 		if err != nil {
 			return append(results, preflight.Failed(id, err))
 		}
-		result := finding.WithSubject(child.Table().String(), finding.Warn(id, problem, fix))
+		result := preflight.WithSubject(child.Table().String(), preflight.Warn(id, problem, fix))
 		if hasRows {
 			result.Status = withRows
 		}
@@ -236,11 +234,11 @@ func (c *Checker) checkChildren(ctx context.Context, db *catalog.Conn, withRows 
 
 // explainChild describes an unpublished child, with a fix that loses none of its rows. hasRows is also true if the
 // child cannot be read.
-func explainChild(ctx context.Context, db *catalog.Conn, child catalog.ChildTable) (problem string, fix advice.Advice, hasRows bool, err error) {
+func explainChild(ctx context.Context, db *catalog.Conn, child catalog.ChildTable) (problem string, fix fault.Advice, hasRows bool, err error) {
 	problem, fix = child.Explain()
 	hasRows, err = db.MayHaveRows(ctx, child)
 	if err != nil {
-		return "", advice.Advice{}, false, err
+		return "", fault.Advice{}, false, err
 	}
 	if !hasRows {
 		return problem, fix, false, nil
@@ -253,7 +251,7 @@ func explainChild(ctx context.Context, db *catalog.Conn, child catalog.ChildTabl
 func (c *Checker) checkDefaultPartitions(ctx context.Context, db *catalog.Conn) (results []preflight.Result) {
 	filled, err := db.FilledDefaultPartitions(ctx, c.Tables.All(), nil) // nil: omit none
 	if err != nil {
-		return []preflight.Result{finding.Warn("pg.partitions", err.Error(), advice.Do("Run outboxd check again."))}
+		return []preflight.Result{preflight.Warn("pg.partitions", err.Error(), fault.Do("Run outboxd check again."))}
 	}
 	for _, p := range filled {
 		results = append(results, prereq.DefaultPartitionWarning(p))
@@ -350,7 +348,7 @@ func (c *Checker) CheckResume(ctx context.Context, saved source.Position) []pref
 	if err := c.Bypasses.QueueForCheck(ctx, db, known, known.Tables(c.Tables.All())); err != nil {
 		results.Add("pg.partitions", "", err)
 	}
-	return slices.Concat(results, c.checkNewTenants(ctx, db, appeared), c.checkChildren(ctx, db, preflight.Fail))
+	return slices.Concat(results, c.checkNewTenants(ctx, db, appeared), c.checkChildren(ctx, db, preflight.StatusFail))
 }
 
 // loadKnownAndLatest decodes saved. If it is a pair, latest is the position of the added tables. Otherwise the two

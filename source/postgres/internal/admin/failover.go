@@ -4,10 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
@@ -62,7 +61,7 @@ func (f failoverState) slotWarnings() (warnings []preflight.Result) {
 	// other slot than ours, then the configuration lists ours.
 	copiesOurSlot := f.standbys.HaveSlots && !f.standbys.OtherSlots
 	if f.patroni && !copiesOurSlot {
-		warnings = append(warnings, finding.Warn("pg.patroni",
+		warnings = append(warnings, preflight.Warn("pg.patroni",
 			fmt.Sprintf("Patroni manages this server and drops inactive slots that its configuration does not list; unread events in slot %q would be lost",
 				slot),
 			fixes.Patroni(slot)))
@@ -70,25 +69,25 @@ func (f failoverState) slotWarnings() (warnings []preflight.Result) {
 	if f.standbys.Connected == 0 || f.standbys.HaveSlots {
 		return warnings
 	}
-	var fix advice.Advice
+	var fix fault.Advice
 	switch {
 	case f.patroni && f.objects.Failover:
-		fix = advice.Do("Patroni does not copy failover slots: set sync_replication_slots and hot_standby_feedback under postgresql.parameters, or use an ordinary slot as in %s.", cmdline.Manual("connect/patroni.md"))
+		fix = fault.Do("Patroni does not copy failover slots: set sync_replication_slots and hot_standby_feedback under postgresql.parameters, or use an ordinary slot as in %s.", cmdline.Manual("connect/patroni.md"))
 	case f.patroni:
-		fix = advice.Do("After the first start, add this with patronictl edit-config: `slots: {%q: {type: logical, database: %q, plugin: pgoutput}}`.",
+		fix = fault.Do("After the first start, add this with patronictl edit-config: `slots: {%q: {type: logical, database: %q, plugin: pgoutput}}`.",
 			slot, f.database)
 	case f.objects.Failover:
-		fix = advice.Do("On each standby, set sync_replication_slots = on, hot_standby_feedback = on, primary_slot_name, and a dbname in primary_conninfo. The copy appears after the first start.")
+		fix = fault.Do("On each standby, set sync_replication_slots = on, hot_standby_feedback = on, primary_slot_name, and a dbname in primary_conninfo. The copy appears after the first start.")
 	case f.settings.Version >= prereq.MinFailoverVersion:
-		fix = advice.Do("If a standby may be promoted, set OUTBOXD_POSTGRES_FAILOVER_SLOT=true and have the standbys synchronize slots.")
+		fix = fault.Do("If a standby may be promoted, set OUTBOXD_POSTGRES_FAILOVER_SLOT=true and have the standbys synchronize slots.")
 	default:
-		fix = advice.Do("If a standby may be promoted, copy the slot with Patroni or pg_failover_slots, or upgrade to PostgreSQL 17 for failover slots.")
+		fix = fault.Do("If a standby may be promoted, copy the slot with Patroni or pg_failover_slots, or upgrade to PostgreSQL 17 for failover slots.")
 	}
-	warning := finding.Warn(failoverCheck,
+	warning := preflight.Warn(failoverCheck,
 		fmt.Sprintf("the server has standbys, but none reports a copy of slot %q, so a failover would need a recovery", slot), fix)
 	if !f.patroni && !f.objects.Failover { // nothing is meant to copy the slot
 		warning.Err = capability.ErrFailoverLosesPosition
-		finding.Advise(&warning, advice.Do("Or keep the outbox rows for a while, and set OUTBOXD_ON_LOST_POSITION=recover."))
+		warning.Add(fault.Do("Or keep the outbox rows for a while, and set OUTBOXD_ON_LOST_POSITION=recover."))
 	}
 	return append(warnings, warning)
 }
@@ -100,21 +99,21 @@ func (f failoverState) commitWarnings() []preflight.Result {
 	expectsFailover := f.waitForStandby || hasCandidate
 	serverWaits := f.objects.Failover && f.standbys.Awaited // it sends a commit only once a standby has it
 
-	synchronousFix := advice.Do("Name a standby in synchronous_standby_names.")
+	synchronousFix := fault.Do("Name a standby in synchronous_standby_names.")
 	if f.patroni {
-		synchronousFix = advice.Do("Add this with patronictl edit-config: `synchronous_mode: true`.")
+		synchronousFix = fault.Do("Add this with patronictl edit-config: `synchronous_mode: true`.")
 	}
 	switch {
 	case !expectsFailover, serverWaits:
 		return nil
 	case f.settings.SynchronousStandbys == "":
-		return []preflight.Result{finding.Warn(failoverCheck,
+		return []preflight.Result{preflight.Warn(failoverCheck,
 			"no standby is synchronous, so a failover can lose committed rows, including published ones",
 			synchronousFix)}
 	case !f.waitForStandby:
-		return []preflight.Result{finding.Warn(failoverCheck,
+		return []preflight.Result{preflight.Warn(failoverCheck,
 			"events are published before the synchronous standby has them, so a failover can undo a published event",
-			advice.Do("Set OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true."))}
+			fault.Do("Set OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true."))}
 	}
 	return nil
 }

@@ -8,8 +8,6 @@ import (
 	"github.com/jackc/pglogrepl"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -56,9 +54,9 @@ func (h Handover) SlotExists(ctx context.Context) (bool, error) {
 	return exists, client.Wrap(err, "look up slot %q", h.Slot)
 }
 
-var catchUp = advice.Join(
-	advice.Risk("Nothing was changed, and nothing is lost."),
-	advice.Do("Resume the connector, wait until it has published a new event, stop it, and run this command again."))
+var catchUp = fault.Join(
+	fault.Risk("Nothing was changed, and nothing is lost."),
+	fault.Do("Resume the connector, wait until it has published a new event, stop it, and run this command again."))
 
 // Start returns the LSN from which outboxd's slot continues without a gap, and whether the other reader may have
 // published events after it. Start fails if the reader is running, or if events may lie between the two slots.
@@ -74,9 +72,9 @@ func (h Handover) Start(ctx context.Context, progress ReaderProgress) (lsn strin
 		return "", false, err
 	}
 	if newSlot == nil {
-		return "", false, message.Config(fault.CodeSetupNeeded, nil, fmt.Sprintf("the new slot %q does not exist", db.Slot),
-			advice.Detail("Nothing was changed."),
-			advice.Do("Run this command with --prepare instead of --apply, while the connector is running."))
+		return "", false, fault.New(fault.CodeSetupNeeded, fault.ExitConfig, nil, fmt.Sprintf("the new slot %q does not exist", db.Slot),
+			fault.Detail("Nothing was changed."),
+			fault.Do("Run this command with --prepare instead of --apply, while the connector is running."))
 	}
 	newStart, err := confirmedLSN(ctx, *h.Dialer, "")
 	if err != nil {
@@ -103,17 +101,17 @@ func (h Handover) Start(ctx context.Context, progress ReaderProgress) (lsn strin
 	// events.
 	gap := fmt.Sprintf("the connector stopped at %s, before the new slot begins at %s", published, newStart)
 	if oldSlot.Confirmed > published {
-		return "", false, message.Config(fault.CodeUnfinished, nil,
+		return "", false, fault.New(fault.CodeUnfinished, fault.ExitConfig, nil,
 			fmt.Sprintf("%s, and its slot was moved to %s, so the WAL in between cannot be checked for events", gap, oldSlot.Confirmed),
 			catchUp)
 	}
 	n, err := h.countUnpublished(ctx, db, progress, published, newStart)
 	if err != nil {
-		return "", false, message.Config(fault.CodeUnfinished, err,
+		return "", false, fault.New(fault.CodeUnfinished, fault.ExitConfig, err,
 			gap+", and the WAL in between could not be checked for events", catchUp)
 	}
 	if n > 0 {
-		return "", false, message.Config(fault.CodeUnfinished, nil,
+		return "", false, fault.New(fault.CodeUnfinished, fault.ExitConfig, nil,
 			fmt.Sprintf("%s, and may not have published the events in between (%d)", gap, n), catchUp)
 	}
 	return newStart.String(), false, nil
@@ -134,10 +132,10 @@ func awaitInactive(ctx context.Context, d *session.Dialer, db *catalog.Conn, nam
 		case slot == nil, slot.ActivePID == 0, d.IsOwn(slot.ActiveApp):
 			return slot, nil
 		case time.Now().After(deadline):
-			return nil, message.Config(fault.CodeNameTaken, nil,
+			return nil, fault.New(fault.CodeNameTaken, fault.ExitConfig, nil,
 				fmt.Sprintf("the slot's previous reader is still running: slot %q is in use by pid %d (application %q)", name, slot.ActivePID, slot.ActiveApp),
-				advice.Detail("Nothing was changed."),
-				advice.Do("Stop that connector or program, and run this command again."))
+				fault.Detail("Nothing was changed."),
+				fault.Do("Stop that connector or program, and run this command again."))
 		}
 		if err := retry.Sleep(ctx, 50*time.Millisecond); err != nil {
 			return nil, err
@@ -227,7 +225,7 @@ func (h Handover) DropSlot(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
-	return message.Failure(fault.CodeUnfinished, err,
+	return fault.New(fault.CodeUnfinished, fault.ExitFailure, err,
 		fmt.Sprintf("the checkpoint was saved, but slot %q was not dropped and retains WAL", h.Slot),
-		advice.SQL("Make sure that the connector is stopped, then run this command again, or:", fixes.DropSlotSQL(h.Slot)))
+		fault.SQL("Make sure that the connector is stopped, then run this command again, or:", fixes.DropSlotSQL(h.Slot)))
 }

@@ -10,8 +10,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -146,10 +144,10 @@ func (l *Locator) positionAt(ctx context.Context, c session.Conns, lsn pglogrepl
 	// An unfinished snapshot must be noticed even if Load, which also queries the catalog, has failed.
 	if old, err := position.Parse(stored); err == nil && old.Snapshot != nil {
 		if old.LSN != lsn {
-			return pos, message.Config(fault.CodeStartChoice, nil,
+			return pos, fault.New(fault.CodeStartChoice, fault.ExitConfig, nil,
 				fmt.Sprintf("the initial snapshot is in progress and is tied to position %s", old.LSN),
-				advice.Do("Let the snapshot finish first."),
-				advice.Run("Or, to skip its remaining rows, run this command first:", "outboxd checkpoint delete"))
+				fault.Do("Let the snapshot finish first."),
+				fault.Run("Or, to skip its remaining rows, run this command first:", "outboxd checkpoint delete"))
 		}
 		pos.Snapshot = old.Snapshot
 	}
@@ -228,18 +226,18 @@ func confirmedLSN(ctx context.Context, d session.Dialer, limit string) (pglogrep
 	case err != nil:
 		return 0, client.Wrap(err, "look up slot %q", db.Slot)
 	case plugin != "pgoutput":
-		return 0, message.Config(fault.CodeNameTaken, nil,
+		return 0, fault.New(fault.CodeNameTaken, fault.ExitConfig, nil,
 			fmt.Sprintf("slot %q uses the plugin %q, but outboxd reads only pgoutput", db.Slot, plugin),
-			advice.Do("If it is Debezium's, use `outboxd import-debezium` with that plugin.name and follow the steps that it prints."),
-			advice.Do("Otherwise pause writes to the outbox, let the other relay publish the remaining events, and stop it."),
-			advice.Run("Before writes resume, set another OUTBOXD_POSTGRES_SLOT and run:", "outboxd setup --start now"))
+			fault.Do("If it is Debezium's, use `outboxd import-debezium` with that plugin.name and follow the steps that it prints."),
+			fault.Do("Otherwise pause writes to the outbox, let the other relay publish the remaining events, and stop it."),
+			fault.Run("Before writes resume, set another OUTBOXD_POSTGRES_SLOT and run:", "outboxd setup --start now"))
 	case pastLimit:
-		return 0, message.Position(fault.CodePositionLost, nil,
+		return 0, fault.New(fault.CodePositionLost, fault.ExitPosition, nil,
 			fmt.Sprintf("slot %q is at %s, past the last position that its reader processed (%s)", db.Slot, confirmed, limit),
-			advice.Detail("If it was moved or recreated, rows committed in between may never have been published."),
-			advice.Do("If Debezium has only just been stopped, wait until it has saved its offset, and run this command again."),
-			advice.Do("Otherwise compare the rows committed since then with the topics, for example with `outboxd verify --since 24h`, and insert the missing ones again."),
-			advice.Run("Then this command resumes from the slot anyway:", "outboxd checkpoint set --to slot"))
+			fault.Detail("If it was moved or recreated, rows committed in between may never have been published."),
+			fault.Do("If Debezium has only just been stopped, wait until it has saved its offset, and run this command again."),
+			fault.Do("Otherwise compare the rows committed since then with the topics, for example with `outboxd verify --since 24h`, and insert the missing ones again."),
+			fault.Run("Then this command resumes from the slot anyway:", "outboxd checkpoint set --to slot"))
 	}
 	return confirmed, nil
 }

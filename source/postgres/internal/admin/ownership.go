@@ -6,9 +6,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
@@ -73,15 +71,15 @@ func (o *OwnerCheck) findConflict(ctx context.Context, pos position.Position) er
 	}
 	oldPrefix := cmdline.Setting("OUTBOXD_POSTGRES_MESSAGE_PREFIX", pos.MessagePrefix)
 	if pos.MessagePrefix != "" && prefix != "" && pos.MessagePrefix != prefix {
-		return message.Position(fault.CodeForeign, nil,
+		return fault.New(fault.CodeForeign, fault.ExitPosition, nil,
 			fmt.Sprintf("the checkpoint of connector %q belongs to the messages with prefix %q, but the settings name %q", o.Name, pos.MessagePrefix, prefix),
-			advice.Detail("Nothing was changed."),
-			advice.Do("A new prefix needs a connector of its own, or this one would skip the old prefix's unread messages."),
-			advice.Do("Start this one with %s again.", oldPrefix),
-			advice.Do("Start a second one with the new prefix, another OUTBOXD_NAME, OUTBOXD_TABLES=none and OUTBOXD_START=auto, and with a slot and a publication of its own if the settings name them."),
-			advice.Do("Then let the application use the new prefix."),
-			advice.Do("Once the old messages are published, unset this connector's prefix."),
-			advice.Run("If it has no tables, stop it instead, and run this command with its settings:", "outboxd teardown"))
+			fault.Detail("Nothing was changed."),
+			fault.Do("A new prefix needs a connector of its own, or this one would skip the old prefix's unread messages."),
+			fault.Do("Start this one with %s again.", oldPrefix),
+			fault.Do("Start a second one with the new prefix, another OUTBOXD_NAME, OUTBOXD_TABLES=none and OUTBOXD_START=auto, and with a slot and a publication of its own if the settings name them."),
+			fault.Do("Then let the application use the new prefix."),
+			fault.Do("Once the old messages are published, unset this connector's prefix."),
+			fault.Run("If it has no tables, stop it instead, and run this command with its settings:", "outboxd teardown"))
 	}
 	replaced, err := o.replacedTables(ctx, db, pos)
 	if err != nil {
@@ -92,7 +90,7 @@ func (o *OwnerCheck) findConflict(ctx context.Context, pos position.Position) er
 	}
 	f := ownership.Replaced(o.Name, replaced)
 	if pos.MessagePrefix != "" && prefix == "" {
-		message.Add(f, advice.Do("For the messages, set %s instead of adding a table, and unset it at the later restart.", oldPrefix))
+		f.Add(fault.Do("For the messages, set %s instead of adding a table, and unset it at the later restart.", oldPrefix))
 	}
 	return f
 }
@@ -107,12 +105,12 @@ func (o *OwnerCheck) rejectOtherDatabase(ctx context.Context, db *catalog.Conn, 
 	if slot == nil || slot.Database != pos.Database {
 		return nil
 	}
-	return message.Position(fault.CodeForeign, nil,
+	return fault.New(fault.CodeForeign, fault.ExitPosition, nil,
 		fmt.Sprintf("the checkpoint of connector %q belongs to slot %q in database %q, but the settings name database %q", o.Name, pos.Slot, pos.Database, database),
-		advice.Detail("Nothing was changed."),
-		advice.Do("For a second connector, set another OUTBOXD_NAME."),
-		advice.Do("Otherwise go back to database %q in OUTBOXD_SOURCE_URL.", pos.Database),
-		advice.Do("If the outbox was moved, see %s for `outboxd recover --new-server`.", cmdline.Manual("migrate/moving.md")))
+		fault.Detail("Nothing was changed."),
+		fault.Do("For a second connector, set another OUTBOXD_NAME."),
+		fault.Do("Otherwise go back to database %q in OUTBOXD_SOURCE_URL.", pos.Database),
+		fault.Do("If the outbox was moved, see %s for `outboxd recover --new-server`.", cmdline.Manual("migrate/moving.md")))
 }
 
 // replacedTables describes the inputs of pos that the settings would replace with others. An input is a table, a

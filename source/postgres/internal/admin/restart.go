@@ -9,9 +9,7 @@ import (
 	"github.com/jackc/pglogrepl"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -187,10 +185,10 @@ func (r *Restarter) inspectRestart(ctx context.Context, db *catalog.Conn) (state
 			return state, err
 		}
 		if slot.ActivePID != 0 && !r.Dialer.IsOwn(slot.ActiveApp) {
-			return state, message.Config(fault.CodeNameTaken, nil,
+			return state, fault.New(fault.CodeNameTaken, fault.ExitConfig, nil,
 				fmt.Sprintf("slot %q is in use by pid %d (application %q)", db.Slot, slot.ActivePID, slot.ActiveApp),
-				advice.Detail("Nothing was changed."),
-				advice.Do("Stop that application if the slot is this connector's. Otherwise set another OUTBOXD_POSTGRES_SLOT."))
+				fault.Detail("Nothing was changed."),
+				fault.Do("Stop that application if the slot is this connector's. Otherwise set another OUTBOXD_POSTGRES_SLOT."))
 		}
 	}
 
@@ -211,7 +209,7 @@ func (r *Restarter) rejectChildrenWithRows(ctx context.Context, db *catalog.Conn
 		return err
 	}
 	var problems []string
-	var steps advice.Advice
+	var steps fault.Advice
 	for _, child := range children {
 		problem, fix, hasRows, err := explainChild(ctx, db, child)
 		if err != nil {
@@ -219,13 +217,13 @@ func (r *Restarter) rejectChildrenWithRows(ctx context.Context, db *catalog.Conn
 		}
 		if hasRows {
 			problems = append(problems, problem)
-			steps = advice.Join(steps, fix)
+			steps = fault.Join(steps, fix)
 		}
 	}
 	if len(problems) == 0 {
 		return nil
 	}
-	return prereq.ChildrenError(problems, advice.Detail("Nothing was changed."), steps)
+	return prereq.ChildrenError(problems, fault.Detail("Nothing was changed."), steps)
 }
 
 // describeRestart returns a plan with the changes that Restart makes.
@@ -304,10 +302,10 @@ func rejectMisnamedPublication(ctx context.Context, db *catalog.Conn, state serv
 	if name == "" || name == db.Publication {
 		return nil
 	}
-	return message.Config(fault.CodeConfig, nil,
+	return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 		fmt.Sprintf("the checkpoint belongs to publication %q, but the settings name %q", name, db.Publication),
-		advice.Detail("Nothing was changed."),
-		advice.Do("Set %s.", cmdline.Setting("OUTBOXD_POSTGRES_PUBLICATION", name)))
+		fault.Detail("Nothing was changed."),
+		fault.Do("Set %s.", cmdline.Setting("OUTBOXD_POSTGRES_PUBLICATION", name)))
 }
 
 // planFromSlot proposes a position in a readable slot. It returns an empty plan if the slot or the publication is not

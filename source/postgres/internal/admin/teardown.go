@@ -11,8 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -92,15 +90,15 @@ func (t *Teardown) Inspect(ctx context.Context, last source.Position) (slot, pub
 	return slot, publication, nil
 }
 
-var nothingRemoved = advice.Detail("Nothing was removed.")
+var nothingRemoved = fault.Detail("Nothing was removed.")
 
 // ownPosition parses last and verifies that it belongs to the server and the slot. If last is empty or malformed, there
 // is nothing to verify, and the result is the zero position.
 func ownPosition(c session.Conns, last source.Position) (position.Position, error) {
-	fix := advice.Join(
+	fix := fault.Join(
 		nothingRemoved,
-		advice.Do("Correct OUTBOXD_SOURCE_URL and OUTBOXD_POSTGRES_SLOT."),
-		advice.Do("If the checkpoint's server is gone, `outboxd checkpoint delete` removes only the checkpoint."))
+		fault.Do("Correct OUTBOXD_SOURCE_URL and OUTBOXD_POSTGRES_SLOT."),
+		fault.Do("If the checkpoint's server is gone, `outboxd checkpoint delete` removes only the checkpoint."))
 	last = snapshot.KnownPosition(last)
 	pos, parseErr := position.Parse(last)
 	id := c.Repl.Identity
@@ -108,10 +106,10 @@ func ownPosition(c session.Conns, last source.Position) (position.Position, erro
 	here := position.Position{System: id.System, Database: id.Database, Slot: c.DB.Slot}
 	switch {
 	case kind != "" && kind != "pg":
-		return pos, message.Position(fault.CodeForeign, nil,
+		return pos, fault.New(fault.CodeForeign, fault.ExitPosition, nil,
 			fmt.Sprintf("the checkpoint belongs to another kind of database (%s), but the source is PostgreSQL", kind), fix)
 	case parseErr == nil && !resume.InSameSlot(pos, here):
-		return pos, message.Position(fault.CodeForeign, nil,
+		return pos, fault.New(fault.CodeForeign, fault.ExitPosition, nil,
 			fmt.Sprintf("the checkpoint belongs to slot %q in database %q of cluster %s, but the settings name slot %q in %q of cluster %s",
 				pos.Slot, pos.Database, pos.System, c.DB.Slot, id.Database, id.System), fix)
 	}
@@ -143,11 +141,11 @@ func (t *Teardown) inspectSlot(ctx context.Context, db *catalog.Conn) (*catalog.
 	case slot.TwoPhase:
 		leftover.Keep = "it decodes two-phase commits, so another application created it"
 	case slot.ActivePID != 0 && slot.ActiveApp != "" && slot.ActiveApp != t.Dialer.Client.Application:
-		return nil, nil, message.Config(fault.CodeNameTaken, nil,
+		return nil, nil, fault.New(fault.CodeNameTaken, fault.ExitConfig, nil,
 			fmt.Sprintf("slot %q is in use by pid %d (application %q)", db.Slot, slot.ActivePID, slot.ActiveApp),
-			advice.Detail("The slot was not dropped."),
-			advice.Run("If that application has taken it over, remove only the checkpoint, with:", "outboxd checkpoint delete"),
-			advice.Do("Otherwise stop the application and run teardown again."))
+			fault.Detail("The slot was not dropped."),
+			fault.Run("If that application has taken it over, remove only the checkpoint, with:", "outboxd checkpoint delete"),
+			fault.Do("Otherwise stop the application and run teardown again."))
 	}
 	return slot, leftover, nil
 }
@@ -269,15 +267,15 @@ func (t *Teardown) CheckOwner(ctx context.Context, dropper *Teardown) error {
 	owner := asOwner.publicationOwner
 	switch {
 	case asSource.serverStarted != asOwner.serverStarted, asSource.database != asOwner.database:
-		return message.Config(fault.CodeConfig, nil,
+		return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 			"OUTBOXD_MAINTENANCE_URL names another server or database than OUTBOXD_SOURCE_URL",
-			nothingRemoved, advice.Do("Correct OUTBOXD_MAINTENANCE_URL."))
+			nothingRemoved, fault.Do("Correct OUTBOXD_MAINTENANCE_URL."))
 	case !asOwner.allowed:
-		return message.Config(fault.CodeGrantMissing, nil,
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, nil,
 			fmt.Sprintf("role %q may not drop publication %q, which role %q owns", role, name, owner),
 			nothingRemoved,
-			advice.Do("Set OUTBOXD_MAINTENANCE_URL to a URL of role %q.", owner),
-			advice.SQL("Or pass --keep-publication, and afterwards run as that role:", "DROP PUBLICATION "+pgsql.Quote(name)))
+			fault.Do("Set OUTBOXD_MAINTENANCE_URL to a URL of role %q.", owner),
+			fault.SQL("Or pass --keep-publication, and afterwards run as that role:", "DROP PUBLICATION "+pgsql.Quote(name)))
 	}
 	return nil
 }

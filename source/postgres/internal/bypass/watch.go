@@ -21,7 +21,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -187,7 +187,7 @@ func (w *Watch) WarnOfDefaultPartitions(ctx context.Context, db *catalog.Conn, t
 	filled, err := db.FilledDefaultPartitions(ctx, tables, w.warnedDefaults)
 	for _, p := range filled {
 		w.warnedDefaults[p.OID] = true
-		finding.Log(w.log, prereq.DefaultPartitionWarning(p))
+		preflight.Log(w.log, prereq.DefaultPartitionWarning(p))
 	}
 	return err
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
@@ -18,7 +18,7 @@ import (
 // UnpublishedColumn is a column that the stream does not include. Its Fix is an alternative to other steps.
 type UnpublishedColumn struct {
 	Name, Reason string
-	Fix          advice.Advice
+	Fix          fault.Advice
 }
 
 // attribute is a column as the catalog and the publication describe it.
@@ -155,14 +155,14 @@ func (a attribute) explainUnpublished(publication string) UnpublishedColumn {
 	switch {
 	case a.Generated == "s" && a.ServerVersion >= 180000:
 		column.Reason = "generated"
-		column.Fix = advice.SQL(fmt.Sprintf("Or, for %q:", a.Name),
+		column.Fix = fault.SQL(fmt.Sprintf("Or, for %q:", a.Name),
 			fmt.Sprintf("ALTER PUBLICATION %s SET (publish_generated_columns = stored)", quoted))
 	case a.Generated != "":
 		column.Reason = "generated"
-		column.Fix = advice.Do("Or, for %q: make it an ordinary column that a trigger fills.", a.Name)
+		column.Fix = fault.Do("Or, for %q: make it an ordinary column that a trigger fills.", a.Name)
 	default:
 		column.Reason = "not in the publication's column list"
-		column.Fix = advice.Do("Or, for %q: remove the table's column list from publication %s.", a.Name, quoted)
+		column.Fix = fault.Do("Or, for %q: remove the table's column list from publication %s.", a.Name, quoted)
 	}
 	return column
 }

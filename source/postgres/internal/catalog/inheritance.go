@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -41,23 +41,23 @@ func (c ChildTable) isConfigured(configured []pgsql.Table) bool {
 
 // Explain says why the table's rows are not published. Its fix is enough if the table is empty, or if the connector has
 // not started yet. Otherwise see RescueChild.
-func (c ChildTable) Explain() (problem string, fix advice.Advice) {
+func (c ChildTable) Explain() (problem string, fix fault.Advice) {
 	t, parent := c.Table(), c.parent()
 	switch {
 	case c.Foreign && !c.Partition:
 		problem = fmt.Sprintf("table %s inherits from %s and is a foreign table, so its rows are not in the WAL", t, parent)
-		fix = advice.SQL("", c.disinheritSQL())
+		fix = fault.SQL("", c.disinheritSQL())
 	case !c.Partition:
 		problem = fmt.Sprintf("table %s inherits from %s, but its rows are logged under its own name", t, parent)
-		fix = advice.Join(
-			advice.Do("Add %s to OUTBOXD_TABLES (OUTBOXD_START decides what happens to its existing rows).", t),
-			advice.SQL("Or, if its rows are not events:", c.disinheritSQL()))
+		fix = fault.Join(
+			fault.Do("Add %s to OUTBOXD_TABLES (OUTBOXD_START decides what happens to its existing rows).", t),
+			fault.SQL("Or, if its rows are not events:", c.disinheritSQL()))
 	case c.Foreign:
 		problem = fmt.Sprintf("partition %s of %s is a foreign table, so its rows are not in the WAL", t, parent)
-		fix = advice.SQL("", fmt.Sprintf("ALTER TABLE %s DETACH PARTITION %s", parent, t))
+		fix = fault.SQL("", fmt.Sprintf("ALTER TABLE %s DETACH PARTITION %s", parent, t))
 	default:
 		problem = fmt.Sprintf("partition %s of %s is unlogged, so its rows are not in the WAL", t, parent)
-		fix = advice.SQL("", fmt.Sprintf("ALTER TABLE %s SET LOGGED", t))
+		fix = fault.SQL("", fmt.Sprintf("ALTER TABLE %s SET LOGGED", t))
 	}
 	return problem, fix
 }
@@ -124,17 +124,17 @@ func (c ChildTable) disinheritSQL() string {
 }
 
 // RescueChild says how to publish the rows that a child has received since the first start.
-func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (advice.Advice, error) {
-	thenRecover := advice.Run("Then run:", "outboxd recover")
+func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (fault.Advice, error) {
+	thenRecover := fault.Run("Then run:", "outboxd recover")
 	t, parent := child.Table(), child.parent()
 	switch {
 	case !child.Foreign && child.Partition: // an unlogged partition
-		return advice.Join(advice.SQL("", fmt.Sprintf("ALTER TABLE %s SET LOGGED", t)), thenRecover), nil
+		return fault.Join(fault.SQL("", fmt.Sprintf("ALTER TABLE %s SET LOGGED", t)), thenRecover), nil
 	case !child.Foreign: // an ordinary inheritance child
 		prepare, err := c.prepareChild(ctx, child)
-		return advice.Join(prepare,
-			advice.Do("Add %s to OUTBOXD_TABLES and restart with OUTBOXD_START=%s, which publishes its rows.", t, startchoice.Dated(source.StartSnapshot)),
-			advice.SQL("Or, if its rows are not events:", child.disinheritSQL()),
+		return fault.Join(prepare,
+			fault.Do("Add %s to OUTBOXD_TABLES and restart with OUTBOXD_START=%s, which publishes its rows.", t, startchoice.Dated(source.StartSnapshot)),
+			fault.SQL("Or, if its rows are not events:", child.disinheritSQL()),
 			thenRecover), err
 	}
 
@@ -143,11 +143,11 @@ func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (advice.Advice
 		FROM pg_class WHERE oid = $2`
 	var bound, columns string
 	if err := c.QueryRow(ctx, query, parent.String(), child.OID).Scan(&bound, &columns); err != nil {
-		return advice.Advice{}, client.Wrap(err, "describe table %s", t)
+		return fault.Advice{}, client.Wrap(err, "describe table %s", t)
 	}
 	if !child.Partition { // insert the rows into the parent, which puts them in the WAL
-		return advice.Join(
-			advice.SQL("", "BEGIN", child.disinheritSQL(),
+		return fault.Join(
+			fault.SQL("", "BEGIN", child.disinheritSQL(),
 				fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE SELECT %[2]s FROM %s", parent, columns, t),
 				"COMMIT"),
 			thenRecover), nil
@@ -156,8 +156,8 @@ func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (advice.Advice
 	// Copying before the ATTACH keeps the rows out of the stream, so those that were published earlier are not sent
 	// again. The name is shortened, because an identifier has at most 63 bytes.
 	local := pgsql.Table{Schema: child.Schema, Name: fmt.Sprintf("%.50s_local", child.Name)}
-	return advice.Join(
-		advice.SQL("Replace it with a local copy:", "BEGIN",
+	return fault.Join(
+		fault.SQL("Replace it with a local copy:", "BEGIN",
 			fmt.Sprintf("ALTER TABLE %s DETACH PARTITION %s", parent, t),
 			fmt.Sprintf("CREATE TABLE %s (LIKE %s INCLUDING ALL EXCLUDING IDENTITY)", local, parent),
 			fmt.Sprintf("INSERT INTO %s (%s) SELECT %[2]s FROM %s", local, columns, t),
@@ -169,7 +169,7 @@ func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (advice.Advice
 // prepareChild returns the statements that make an inheritance child usable as an outbox table. A child inherits
 // neither its parent's primary key, nor its privileges, nor its place in the publication. The result is empty if
 // nothing is needed.
-func (c *Conn) prepareChild(ctx context.Context, child ChildTable) (advice.Advice, error) {
+func (c *Conn) prepareChild(ctx context.Context, child ChildTable) (fault.Advice, error) {
 	// The second column is the parent's primary key, if the child has none.
 	const query = `
 		SELECT quote_ident(current_user),
@@ -183,7 +183,7 @@ func (c *Conn) prepareChild(ctx context.Context, child ChildTable) (advice.Advic
 	var published bool
 	row := c.QueryRow(ctx, query, child.OID, c.Publication, child.Schema, child.Name)
 	if err := row.Scan(&role, &missingKey, &published); err != nil {
-		return advice.Advice{}, client.Wrap(err, "describe table %s", child.Table())
+		return fault.Advice{}, client.Wrap(err, "describe table %s", child.Table())
 	}
 
 	var statements []string
@@ -197,9 +197,9 @@ func (c *Conn) prepareChild(ctx context.Context, child ChildTable) (advice.Advic
 		statements = append(statements, fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE ONLY %s", pgsql.Quote(c.Publication), child.Table()))
 	}
 	if statements == nil {
-		return advice.Advice{}, nil
+		return fault.Advice{}, nil
 	}
-	return advice.SQL("", slices.Concat([]string{"BEGIN"}, statements, []string{"COMMIT"})...), nil
+	return fault.SQL("", slices.Concat([]string{"BEGIN"}, statements, []string{"COMMIT"})...), nil
 }
 
 // storedColumns is an expression for the quoted list of the columns of table $1 that an INSERT can set.

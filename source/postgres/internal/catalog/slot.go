@@ -11,8 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -116,10 +114,10 @@ func (c *Conn) RequireFreeSlot(ctx context.Context) error {
 	if used < limit {
 		return nil
 	}
-	return message.Config(fault.CodeServerSetting, nil,
+	return fault.New(fault.CodeServerSetting, fault.ExitConfig, nil,
 		fmt.Sprintf("no replication slot is free: max_replication_slots is %d", limit),
 		c.Provider().SetAndRestart("max_replication_slots", strconv.Itoa(limit+10)),
-		advice.Do("Or drop a slot whose reader has been retired, not just stopped (SELECT slot_name FROM pg_replication_slots WHERE NOT active)."))
+		fault.Do("Or drop a slot whose reader has been retired, not just stopped (SELECT slot_name FROM pg_replication_slots WHERE NOT active)."))
 }
 
 // InactiveSlotFor returns an inactive slot whose name starts with prefix and whose publication of the same name

@@ -10,8 +10,6 @@ import (
 	"github.com/jackc/pglogrepl"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -72,9 +70,9 @@ func (c *Conn) RequireStandbyProgress(ctx context.Context) error {
 	if granted {
 		return nil
 	}
-	return message.Config(fault.CodeGrantMissing, nil,
+	return fault.New(fault.CodeGrantMissing, fault.ExitConfig, nil,
 		fmt.Sprintf("OUTBOXD_POSTGRES_WAIT_FOR_STANDBY is set, but role %q may not see the standbys' progress", c.Role()),
-		advice.SQL("", "GRANT pg_read_all_stats TO "+pgsql.Quote(c.Role())))
+		fault.SQL("", "GRANT pg_read_all_stats TO "+pgsql.Quote(c.Role())))
 }
 
 // Standbys is what any role can learn about a primary's standbys.

@@ -11,9 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
@@ -60,11 +58,11 @@ func (c *Conn) resolveTable(ctx context.Context, t pgsql.Table, connector string
 
 	switch {
 	case len(matches) == 0:
-		return name, false, message.Config(fault.CodeTableMissing, nil,
+		return name, false, fault.New(fault.CodeTableMissing, fault.ExitConfig, nil,
 			fmt.Sprintf("table %s does not exist in database %q", t, c.Database()),
-			advice.Do("If the application's migrations create the table, start outboxd again after they have run."),
-			advice.Do(`Otherwise check the database in OUTBOXD_SOURCE_URL, then create the table, or correct OUTBOXD_TABLES (quote a name with capitals or dots: "My Outbox").`),
-			advice.Do("If the table was renamed, set OUTBOXD_NAME=%s to keep the connector's name.", cmdline.ShellQuote(connector)))
+			fault.Do("If the application's migrations create the table, start outboxd again after they have run."),
+			fault.Do(`Otherwise check the database in OUTBOXD_SOURCE_URL, then create the table, or correct OUTBOXD_TABLES (quote a name with capitals or dots: "My Outbox").`),
+			fault.Do("If the table was renamed, set OUTBOXD_NAME=%s to keep the connector's name.", cmdline.ShellQuote(connector)))
 	case len(matches) > 1:
 		return name, false, fault.Config(fault.CodeConfig, "Add the schema in OUTBOXD_TABLES.", nil,
 			"table %s is ambiguous: it matches %s", t, pgsql.Join(names, " and "))
@@ -72,9 +70,9 @@ func (c *Conn) resolveTable(ctx context.Context, t pgsql.Table, connector string
 		return name, false, fault.Config(fault.CodeTableUnusable, "Name an ordinary table in OUTBOXD_TABLES.", nil,
 			"%s is a view or a foreign table, so its rows are not in the WAL", t)
 	case matches[0].Unlogged:
-		return name, false, message.Config(fault.CodeTableUnusable, nil,
+		return name, false, fault.New(fault.CodeTableUnusable, fault.ExitConfig, nil,
 			fmt.Sprintf("table %s is unlogged, so its rows are not in the WAL", t),
-			advice.SQL("", fmt.Sprintf("ALTER TABLE %s SET LOGGED", names[0])))
+			fault.SQL("", fmt.Sprintf("ALTER TABLE %s SET LOGGED", names[0])))
 	}
 	return names[0], matches[0].Kind == "p", nil
 }
@@ -207,22 +205,22 @@ func (c *Conn) RequireSelect(ctx context.Context, tables []pgsql.Table) error {
 		}
 	}
 
-	var fix advice.Advice
+	var fix fault.Advice
 	if len(grants) > 0 {
-		fix = advice.SQL("", grants...)
+		fix = fault.SQL("", grants...)
 	}
 	if len(secured) > 0 {
-		fix = advice.Join(fix, c.Provider().BypassRowSecurity(c.Role()))
+		fix = fault.Join(fix, c.Provider().BypassRowSecurity(c.Role()))
 	}
 	switch {
 	// A tenant is read whatever OUTBOXD_START is, so its message does not name that setting.
 	case len(denied) > 0 && c.Tenants.Has(denied[0]):
-		return message.Config(fault.CodeGrantMissing, nil, fmt.Sprintf("role %q may not read %s", c.Role(), denied[0]), fix)
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, nil, fmt.Sprintf("role %q may not read %s", c.Role(), denied[0]), fix)
 	case len(denied) > 0:
-		return message.Config(fault.CodeGrantMissing, nil,
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, nil,
 			fmt.Sprintf("role %q may not read %s, which OUTBOXD_START=auto and snapshot require", c.Role(), denied[0]), fix)
 	case len(secured) > 0:
-		return message.Config(fault.CodeGrantMissing, nil,
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, nil,
 			fmt.Sprintf("OUTBOXD_START=auto and snapshot read %s, and row-level security may hide rows from role %q", secured[0], c.Role()), fix)
 	}
 	return nil

@@ -5,8 +5,6 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -63,7 +61,7 @@ func (c *Conn) hypertableError(t pgsql.Table, columns string) error {
 	plain := pgsql.Table{Schema: t.Schema, Name: fmt.Sprintf("%.50s_plain", t.Name)}
 
 	// The copy is filled under another name, so that a publication of all tables does not send its rows as events.
-	replace := advice.SQL("Replace it with an ordinary table:", "BEGIN",
+	replace := fault.SQL("Replace it with an ordinary table:", "BEGIN",
 		fmt.Sprintf("LOCK TABLE %s", t),
 		fmt.Sprintf("CREATE TABLE %s (LIKE %s INCLUDING ALL)", plain, t),
 		fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE SELECT %[2]s FROM %s", plain, columns, t),
@@ -71,10 +69,10 @@ func (c *Conn) hypertableError(t pgsql.Table, columns string) error {
 		fmt.Sprintf("ALTER TABLE %s RENAME TO %s", plain, pgsql.Quote(t.Name)),
 		fmt.Sprintf("GRANT SELECT ON %s TO %s", t, pgsql.Quote(c.Role())),
 		"COMMIT")
-	return message.Config(fault.CodeTableUnusable, nil,
+	return fault.New(fault.CodeTableUnusable, fault.ExitConfig, nil,
 		fmt.Sprintf("table %s is a TimescaleDB hypertable, whose rows are logged under the names of its chunks and cannot be published", t),
-		advice.Risk("Do not delete its rows."),
+		fault.Risk("Do not delete its rows."),
 		replace,
-		advice.Do("Give it the old table's owner and privileges, and continue its id sequence if that is an identity."),
-		advice.Run("If this connector has run before, then run this command, which publishes the rows that Kafka lacks:", "outboxd recover"))
+		fault.Do("Give it the old table's owner and privileges, and continue its id sequence if that is an identity."),
+		fault.Run("If this connector has run before, then run this command, which publishes the rows that Kafka lacks:", "outboxd recover"))
 }

@@ -14,8 +14,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/contract/missing"
@@ -63,8 +61,8 @@ func explain(err error, p fixes.Provider) error {
 		return fault.Config(fault.CodeConfig, fix, missing.Database(pg), "the database does not exist")
 	case insufficientPrivilege:
 		if strings.Contains(pg.Hint, OutputPluginsSetting) { // no grant helps
-			return PluginNotAllowedError(pg, advice.Do("Add pgoutput to %s in the server's configuration, and reload it.", OutputPluginsSetting),
-				advice.SQL("To see the list, run as a superuser:", "SHOW "+OutputPluginsSetting))
+			return PluginNotAllowedError(pg, fault.Do("Add pgoutput to %s in the server's configuration, and reload it.", OutputPluginsSetting),
+				fault.SQL("To see the list, run as a superuser:", "SHOW "+OutputPluginsSetting))
 		}
 		const fix = "Grant the privilege named in the message to outboxd's role."
 		return fault.Config(fault.CodeGrantMissing, fix, err, "a privilege is missing")
@@ -84,13 +82,13 @@ func explain(err error, p fixes.Provider) error {
 const OutputPluginsSetting = "output_plugin_libraries"
 
 // PluginNotAllowedError reports that OutputPluginsSetting lacks pgoutput. cause may be nil.
-func PluginNotAllowedError(cause error, fix ...advice.Advice) error {
-	return message.Config(fault.CodeServerSetting, cause, OutputPluginsSetting+" does not list pgoutput, which outboxd needs", fix...)
+func PluginNotAllowedError(cause error, fix ...fault.Advice) error {
+	return fault.New(fault.CodeServerSetting, fault.ExitConfig, cause, OutputPluginsSetting+" does not list pgoutput, which outboxd needs", fix...)
 }
 
 func authenticationError(p fixes.Provider, cause error) error {
-	return message.Config(fault.CodeAccessDenied, cause, "database authentication failed", login.CheckPassword,
-		advice.Do("Then check the client certificate if the server requires one, and %s.", p.AccessRules()))
+	return fault.New(fault.CodeAccessDenied, fault.ExitConfig, cause, "database authentication failed", login.CheckPassword,
+		fault.Do("Then check the client certificate if the server requires one, and %s.", p.AccessRules()))
 }
 
 // explainConnect extends explain with the errors of a connection attempt.
@@ -104,25 +102,25 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 	pg, fromServer := errors.AsType[*pgconn.PgError](err)
 	badParameter := RejectedParameter(err)
 	denied := PermissionDenied(err) && !badParameter
-	var addRule advice.Advice
+	var addRule fault.Advice
 	if fromServer && !p.Managed() {
 		addRule = hbaFix(c, pg)
 	}
 
 	switch {
 	case errors.Is(err, errMySQLServer) && !MultipleHosts(c): // with several hosts, another may be right
-		return message.Config(fault.CodeConfig, nil,
+		return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 			fmt.Sprintf("the server at %s is MySQL or MariaDB, but the source URL is for PostgreSQL", net.JoinHostPort(c.Host, fmt.Sprint(c.Port))),
-			advice.Do("Start OUTBOXD_SOURCE_URL with mysql://, or give it PostgreSQL's port, usually 5432."),
-			advice.Run("Then run:", "outboxd check"))
+			fault.Do("Start OUTBOXD_SOURCE_URL with mysql://, or give it PostgreSQL's port, usually 5432."),
+			fault.Run("Then run:", "outboxd check"))
 
 	case denied && replication && pg.Routine != "CheckMyDatabase": // that routine requires CONNECT
-		return message.Config(fault.CodeGrantMissing, cause, fmt.Sprintf("role %q may not replicate", c.User), p.GrantReplication(c.User))
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, cause, fmt.Sprintf("role %q may not replicate", c.User), p.GrantReplication(c.User))
 
 	case denied:
-		return message.Config(fault.CodeGrantMissing, cause,
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, cause,
 			fmt.Sprintf("role %q may not connect to database %q", c.User, c.Database),
-			advice.SQL("", fmt.Sprintf("GRANT CONNECT ON DATABASE %s TO %s", pgsql.Quote(c.Database), pgsql.Quote(c.User))))
+			fault.SQL("", fmt.Sprintf("GRANT CONNECT ON DATABASE %s TO %s", pgsql.Quote(c.Database), pgsql.Quote(c.User))))
 
 	case requiresTLS(c) && strings.Contains(err.Error(), "server refused TLS connection"): // pgx has no type for it
 		const fix = "Enable ssl on the server, or use sslmode=prefer to allow an unencrypted connection."
@@ -133,15 +131,15 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 		if !p.Managed() {
 			fix += " If the server has no TLS or still rejects the connection, check " + p.AccessRules() + "."
 		}
-		return message.Config(fault.CodeAccessDenied, err, "the server rejected the unencrypted connection", advice.Do("%s", fix), addRule)
+		return fault.New(fault.CodeAccessDenied, fault.ExitConfig, err, "the server rejected the unencrypted connection", fault.Do("%s", fix), addRule)
 
-	case len(addRule.Steps) > 0:
-		return message.Config(fault.CodeAccessDenied, err, "no line of pg_hba.conf admits this connection", addRule)
+	case len(addRule.Fix) > 0:
+		return fault.New(fault.CodeAccessDenied, fault.ExitConfig, err, "no line of pg_hba.conf admits this connection", addRule)
 
 	case NoFreeWalsender(err):
-		return message.Config(fault.CodeServerSetting, capability.BusyError{Err: err}, "no replication connection is free: max_wal_senders is exhausted",
-			advice.Risk("Nothing is lost."),
-			FreeWalsenderFix(advice.Do("Raise max_wal_senders and restart the server, standbys first.")))
+		return fault.New(fault.CodeServerSetting, fault.ExitConfig, capability.BusyError{Err: err}, "no replication connection is free: max_wal_senders is exhausted",
+			fault.Risk("Nothing is lost."),
+			FreeWalsenderFix(fault.Do("Raise max_wal_senders and restart the server, standbys first.")))
 
 	case badParameter && strings.Contains(pg.Message, "idle_session_timeout"): // set by outboxd; added in PostgreSQL 14
 		return TooOld("13 or older")
@@ -161,10 +159,10 @@ var noHBAEntry = regexp.MustCompile(`^no pg_hba\.conf entry for host "([\da-f.:]
 
 // hbaFix returns the steps that add a line to pg_hba.conf, or none if pg is another error. The line also admits logical
 // replication, which connects to a database.
-func hbaFix(c *pgconn.Config, pg *pgconn.PgError) advice.Advice {
+func hbaFix(c *pgconn.Config, pg *pgconn.PgError) fault.Advice {
 	match := noHBAEntry.FindStringSubmatch(pg.Message)
 	if match == nil {
-		return advice.Advice{}
+		return fault.Advice{}
 	}
 	kind, address := "host", " "+match[1]+"/32"
 	switch {
@@ -177,14 +175,14 @@ func hbaFix(c *pgconn.Config, pg *pgconn.PgError) advice.Advice {
 		kind = "hostssl"
 	}
 	line := fmt.Sprintf("%s %s %s%s scram-sha-256", kind, pgsql.Quote(cmp.Or(c.Database, c.User)), pgsql.Quote(c.User), address)
-	return advice.Join(
-		advice.Run("To admit the connection as it is, add this line to pg_hba.conf, also on the standbys:", line),
-		advice.SQL("Then, as a superuser:", "SELECT pg_reload_conf()"))
+	return fault.Join(
+		fault.Run("To admit the connection as it is, add this line to pg_hba.conf, also on the standbys:", line),
+		fault.SQL("Then, as a superuser:", "SELECT pg_reload_conf()"))
 }
 
 // FreeWalsenderFix returns the fix for NoFreeWalsender, given how to raise the limit.
-func FreeWalsenderFix(raise advice.Advice) advice.Advice {
-	return advice.Join(raise, advice.Do("Or stop an unused reader (SELECT pid, application_name FROM pg_stat_replication)."))
+func FreeWalsenderFix(raise fault.Advice) fault.Advice {
+	return fault.Join(raise, fault.Do("Or stop an unused reader (SELECT pid, application_name FROM pg_stat_replication)."))
 }
 
 // TooOld reports an unsupported server version.

@@ -43,7 +43,7 @@ func TestConnectionErrorsNameTheProvidersFix(t *testing.T) {
 		err = explainConnect(cfg, false, c.cause)
 		code, text := "", err.Error()
 		if f := fault.As(err); f != nil {
-			code, text = f.Code, f.Fix
+			code, text = f.Code, f.Fix.String()
 		}
 		if code != c.code || !strings.Contains(text, c.want) {
 			t.Errorf("%s: code %q: %s", c.address, code, text)
@@ -53,7 +53,7 @@ func TestConnectionErrorsNameTheProvidersFix(t *testing.T) {
 
 func TestPoolerIsRecognizedByName(t *testing.T) {
 	t.Parallel()
-	if err := rejectPoolerHost("ep-a-1-pooler.eu-central-1.aws.neon.tech"); !IsPooler(err) || !strings.Contains(fault.As(err).Fix, "remove -pooler") {
+	if err := rejectPoolerHost("ep-a-1-pooler.eu-central-1.aws.neon.tech"); !IsPooler(err) || !strings.Contains(fault.As(err).Fix.String(), "remove -pooler") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -14,8 +14,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -67,20 +65,20 @@ func (c Client) useIAM(cfg *pgconn.Config) error {
 // explainIAM is explainConnect for a connection with a token.
 func explainIAM(c *pgconn.Config, replication bool, cause error) error {
 	rejected := HasCode(cause, invalidAuthorization, invalidPassword)
-	enableIAM := advice.Join(
-		advice.Do("Enable IAM database authentication on the instance or cluster."),
-		advice.SQL("", "GRANT rds_iam TO "+pgsql.Quote(c.User)),
-		advice.Do("Allow rds-db:connect for this user in the IAM policy, and connect to the RDS endpoint itself, not to a DNS alias."))
+	enableIAM := fault.Join(
+		fault.Do("Enable IAM database authentication on the instance or cluster."),
+		fault.SQL("", "GRANT rds_iam TO "+pgsql.Quote(c.User)),
+		fault.Do("Allow rds-db:connect for this user in the IAM policy, and connect to the RDS endpoint itself, not to a DNS alias."))
 
 	switch {
 	case rejected && replication:
-		return message.Config(fault.CodeAccessDenied, cause,
+		return fault.New(fault.CodeAccessDenied, fault.ExitConfig, cause,
 			fmt.Sprintf("IAM authentication failed for the replication connection of role %q", c.User),
-			advice.Do("Set rds.iam_auth_for_replication to 1 in the DB parameter group (Aurora and Multi-AZ clusters: the DB cluster parameter group), which needs no restart."),
-			advice.Do("If it is set, take these steps."),
+			fault.Do("Set rds.iam_auth_for_replication to 1 in the DB parameter group (Aurora and Multi-AZ clusters: the DB cluster parameter group), which needs no restart."),
+			fault.Do("If it is set, take these steps."),
 			enableIAM)
 	case rejected:
-		return message.Config(fault.CodeAccessDenied, cause, fmt.Sprintf("IAM authentication failed for role %q", c.User), enableIAM)
+		return fault.New(fault.CodeAccessDenied, fault.ExitConfig, cause, fmt.Sprintf("IAM authentication failed for role %q", c.User), enableIAM)
 	case certificateRejected(cause):
 		const fix = "Download " + login.RDSBundle + ", set sslrootcert to its path, and connect to the RDS endpoint itself."
 		return fault.Config(fault.CodeConfig, fix, cause, "the server's certificate is not accepted")

@@ -13,7 +13,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
-	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // sessionSettings are the startup parameters of every session. They override the defaults of server, database and role.
@@ -102,7 +101,7 @@ func parseError(sourceURL string, err error) error {
 				"the file given as %s starts with a byte order mark", name)
 		}
 		if _, err := boundedfile.ReadPEM(path); err != nil && len(content) > 0 {
-			return message.Config(fault.CodeConfig, err, "the file given as "+name+" cannot be used",
+			return fault.New(fault.CodeConfig, fault.ExitConfig, err, "the file given as "+name+" cannot be used",
 				boundedfile.PEMFix(err, "Point "+name+" at a PEM file."))
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
@@ -26,13 +26,13 @@ type Provider struct {
 	sharesHosts bool     // another provider has the same hosts, so the signature must hold too
 	pooler      string   // part of the host names of its poolers
 
-	admin       string                          // the most privileged user
-	replication func(role string) advice.Advice // lets the role, whose name is quoted, replicate
-	set         string                          // a sentence, without its period, on how to set parameter %s to %s
-	setCommand  string                          // the shell command that set introduces, which then takes the %s, or ""
-	restart     string                          // follows set if the parameter needs a restart
-	special     map[string]string               // replaces set and restart for some parameters
-	access      string                          // what to check in place of pg_hba.conf
+	admin       string                         // the most privileged user
+	replication func(role string) fault.Advice // lets the role, whose name is quoted, replicate
+	set         string                         // a sentence, without its period, on how to set parameter %s to %s
+	setCommand  string                         // the shell command that set introduces, which then takes the %s, or ""
+	restart     string                         // follows set if the parameter needs a restart
+	special     map[string]string              // replaces set and restart for some parameters
+	access      string                         // what to check in place of pg_hba.conf
 }
 
 // SignaturesSQL returns an expression for the names of the providers whose signature the server has, joined by commas.
@@ -77,33 +77,33 @@ func IsPooler(host string) bool {
 func (p Provider) Managed() bool { return p.Name != "" }
 
 // Set explains how to change a server parameter that needs no restart. value is a number, a size or a keyword.
-func (p Provider) Set(name, value string) advice.Advice {
+func (p Provider) Set(name, value string) fault.Advice {
 	if p.Managed() {
 		return p.setOnService(name, value, "")
 	}
-	return advice.SQL("", alterSystem(name, value), "SELECT pg_reload_conf()")
+	return fault.SQL("", alterSystem(name, value), "SELECT pg_reload_conf()")
 }
 
 // SetList is Set for a list of names. ALTER SYSTEM would take one literal with commas for one name.
-func (p Provider) SetList(name string, values []string) advice.Advice {
+func (p Provider) SetList(name string, values []string) fault.Advice {
 	if p.Managed() {
 		return p.setOnService(name, strings.Join(values, ","), "")
 	}
-	return advice.SQL("", fmt.Sprintf("ALTER SYSTEM SET %s = %s", name, pgsql.Literals(values)), "SELECT pg_reload_conf()")
+	return fault.SQL("", fmt.Sprintf("ALTER SYSTEM SET %s = %s", name, pgsql.Literals(values)), "SELECT pg_reload_conf()")
 }
 
 // SetAndRestart is Set for a parameter that needs a restart.
-func (p Provider) SetAndRestart(name, value string) advice.Advice {
+func (p Provider) SetAndRestart(name, value string) fault.Advice {
 	if p.Managed() {
 		return p.setOnService(name, value, p.restart)
 	}
-	return advice.Join(advice.SQL("", alterSystem(name, value)), advice.Do("Then restart the server."))
+	return fault.Join(fault.SQL("", alterSystem(name, value)), fault.Do("Then restart the server."))
 }
 
 // Raise explains how to raise a parameter of a managed server, whose new value the operator must choose.
-func (p Provider) Raise(name string) advice.Advice {
+func (p Provider) Raise(name string) fault.Advice {
 	if p.setCommand != "" { // a command with a gap cannot be pasted
-		return advice.Do("Use `%s` with a larger size.", fmt.Sprintf(p.setCommand, name, "SIZE"))
+		return fault.Do("Use `%s` with a larger size.", fmt.Sprintf(p.setCommand, name, "SIZE"))
 	}
 	return p.setOnService(name, "a larger size", "")
 }
@@ -116,18 +116,18 @@ func alterSystem(name, value string) string {
 }
 
 // setOnService explains how to change a parameter of a managed server. restart continues the sentence.
-func (p Provider) setOnService(name, value, restart string) advice.Advice {
+func (p Provider) setOnService(name, value, restart string) fault.Advice {
 	switch {
 	case p.special[name] != "":
-		return advice.Do("%s", p.special[name])
+		return fault.Do("%s", p.special[name])
 	case p.setCommand != "":
-		return advice.Run(p.set+restart+":", fmt.Sprintf(p.setCommand, name, value))
+		return fault.Run(p.set+restart+":", fmt.Sprintf(p.setCommand, name, value))
 	}
-	return advice.Do("%s%s.", fmt.Sprintf(p.set, name, value), restart)
+	return fault.Do("%s%s.", fmt.Sprintf(p.set, name, value), restart)
 }
 
 // GrantReplication explains how to let a role replicate.
-func (p Provider) GrantReplication(role string) advice.Advice {
+func (p Provider) GrantReplication(role string) fault.Advice {
 	if p.Managed() {
 		return p.replication(pgsql.Quote(role))
 	}
@@ -136,10 +136,10 @@ func (p Provider) GrantReplication(role string) advice.Advice {
 
 // BypassRowSecurity explains how to let a role see all rows. A table's owner does, unless row-level security is forced.
 // Whether a service's administrator may grant BYPASSRLS depends on the service and the server's version.
-func (p Provider) BypassRowSecurity(role string) advice.Advice {
-	return advice.Join(
-		advice.SQL("As "+cmp.Or(p.admin, "a superuser")+":", "ALTER ROLE "+pgsql.Quote(role)+" BYPASSRLS"),
-		advice.Do("If you cannot, grant the table's owner to %s instead.", pgsql.Quote(role)))
+func (p Provider) BypassRowSecurity(role string) fault.Advice {
+	return fault.Join(
+		fault.SQL("As "+cmp.Or(p.admin, "a superuser")+":", "ALTER ROLE "+pgsql.Quote(role)+" BYPASSRLS"),
+		fault.Do("If you cannot, grant the table's owner to %s instead.", pgsql.Quote(role)))
 }
 
 // AccessRules names what, besides credentials, decides whether a user may log in.
@@ -158,18 +158,18 @@ const (
 
 var rdsHosts = []string{".rds.amazonaws.com"}
 
-func rdsReplication(role string) advice.Advice {
-	return advice.SQL("As the master user:", "GRANT rds_replication TO "+role)
+func rdsReplication(role string) fault.Advice {
+	return fault.SQL("As the master user:", "GRANT rds_replication TO "+role)
 }
 
-func alterRoleAs(admin string) func(role string) advice.Advice {
-	return func(role string) advice.Advice {
-		return advice.SQL("As "+admin+":", "ALTER ROLE "+role+" REPLICATION")
+func alterRoleAs(admin string) func(role string) fault.Advice {
+	return func(role string) fault.Advice {
+		return fault.SQL("As "+admin+":", "ALTER ROLE "+role+" REPLICATION")
 	}
 }
 
-func neonReplication(role string) advice.Advice {
-	return advice.Do("Use a role that was created in the Neon Console, CLI or API instead of %s: only those may replicate.", role)
+func neonReplication(role string) fault.Advice {
+	return fault.Do("Use a role that was created in the Neon Console, CLI or API instead of %s: only those may replicate.", role)
 }
 
 // providers lists the managed services in order of precedence, for a server that has several signatures.

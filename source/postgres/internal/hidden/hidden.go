@@ -13,8 +13,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -126,18 +124,18 @@ func (u Updates) RequireUnmarkedOn(ctx context.Context, db *catalog.Conn, at sou
 	if err != nil {
 		return err
 	}
-	return message.Position(fault.CodePublicationLost, nil,
+	return fault.New(fault.CodePublicationLost, fault.ExitPosition, nil,
 		fmt.Sprintf("a transaction inserted a row of %s and then updated it, and the stream from publication %q lacked that update", updated, db.Publication),
-		advice.Risk("Consumers have received such rows as they were inserted. The table has the committed values."),
-		advice.Do("Make the application insert complete rows."),
+		fault.Risk("Consumers have received such rows as they were inserted. The table has the committed values."),
+		fault.Do("Make the application insert complete rows."),
 		widen,
-		advice.Run("After either, publish the waiting events from the table, and list the rows that differ from their records:", "outboxd recover", "outboxd verify"),
-		advice.Do("If consumers are meant to get the rows as they were inserted, set OUTBOXD_ON_UPDATE=ignore instead."))
+		fault.Run("After either, publish the waiting events from the table, and list the rows that differ from their records:", "outboxd recover", "outboxd verify"),
+		fault.Do("If consumers are meant to get the rows as they were inserted, set OUTBOXD_ON_UPDATE=ignore instead."))
 }
 
 // wideningStep says how to publish updates. It prints the statement only if the application's updates still work after
 // it: every table has a replica identity, and no row filter, column list or generated column could be at odds with that.
-func wideningStep(ctx context.Context, db *catalog.Conn) (advice.Advice, error) {
+func wideningStep(ctx context.Context, db *catalog.Conn) (fault.Advice, error) {
 	const query = `
 		SELECT p.pubupdate,
 		       concat('insert, update', CASE WHEN p.pubdelete THEN ', delete' END, CASE WHEN p.pubtruncate THEN ', truncate' END),
@@ -158,14 +156,14 @@ func wideningStep(ctx context.Context, db *catalog.Conn) (advice.Advice, error) 
 	err := db.QueryRow(ctx, query, db.Publication).Scan(&hasUpdates, &operations, &isSafe)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows): // a recovery creates it again
-		return advice.Advice{}, nil
+		return fault.Advice{}, nil
 	case err != nil:
-		return advice.Advice{}, client.Wrap(err, "read publication %q", db.Publication)
+		return fault.Advice{}, client.Wrap(err, "read publication %q", db.Publication)
 	case hasUpdates:
-		return advice.Do("Or rely on the publication, which includes updates now."), nil
+		return fault.Do("Or rely on the publication, which includes updates now."), nil
 	case !isSafe:
-		return advice.Do("Or add update to the publication's publish option. First give each of its tables a primary key without generated columns that suits any row filter and column list, or the application's UPDATE of that table will fail."), nil
+		return fault.Do("Or add update to the publication's publish option. First give each of its tables a primary key without generated columns that suits any row filter and column list, or the application's UPDATE of that table will fail."), nil
 	}
-	return advice.SQL("Or publish updates, as the publication's owner. The application's UPDATE of a published table then fails if a migration leaves it without a primary key:",
+	return fault.SQL("Or publish updates, as the publication's owner. The application's UPDATE of a published table then fails if a migration leaves it without a primary key:",
 		fmt.Sprintf("ALTER PUBLICATION %s SET (publish = %s)", pgsql.Quote(db.Publication), pgsql.Literal(operations))), nil
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -95,7 +95,7 @@ func (d *deleter) explainDelete(err error) error {
 	}
 	if client.HasCode(err, "23505", "23502", "23514") { // unique, NOT NULL, and check or partition constraint
 		const fix = "Remove the conflicting row or the constraint from the archive table, then run the command again."
-		return maintain.UnusableArchiveError(d.archive.name.String(), "rejects a row of "+d.name.String(), err, advice.Do(fix))
+		return maintain.UnusableArchiveError(d.archive.name.String(), "rejects a row of "+d.name.String(), err, fault.Do(fix))
 	}
 	return d.explainWrite(err, "purge", append(d.grants("SELECT, DELETE"), d.archive.grants...)) // it copies every column
 }
@@ -125,7 +125,7 @@ func (t *maintained) openArchive(ctx context.Context, written string) (*archive,
 	var canUseSchema bool
 	err = t.db.QueryRow(ctx, query, a.name.Schema, a.name.Name).Scan(&oid, &canUseSchema)
 	if errors.Is(err, pgx.ErrNoRows) {
-		fix := advice.SQL("", fmt.Sprintf("CREATE TABLE %s (LIKE %s)", a.name, t.name), a.grants[0])
+		fix := fault.SQL("", fmt.Sprintf("CREATE TABLE %s (LIKE %s)", a.name, t.name), a.grants[0])
 		return nil, maintain.UnusableArchiveError(a.name.String(), "does not exist", nil, fix)
 	}
 	if err != nil {
@@ -202,7 +202,7 @@ func (t *maintained) archivedColumns(ctx context.Context, name pgsql.Table, oid 
 
 	if len(fixes) > 0 {
 		problem := fmt.Sprintf("lacks columns of %s, or has them with other types: %s", t.name, strings.Join(unusable, ", "))
-		fix := advice.SQL("", fmt.Sprintf("ALTER TABLE %s %s", name, strings.Join(fixes, ", ")))
+		fix := fault.SQL("", fmt.Sprintf("ALTER TABLE %s %s", name, strings.Join(fixes, ", ")))
 		return "", maintain.UnusableArchiveError(name.String(), problem, nil, fix)
 	}
 	return strings.Join(list, ", "), nil

@@ -147,7 +147,7 @@ func expectFix(t *testing.T, err error, part string) {
 	require.ErrorText(t, err, "")
 	require.Equal(t, "is a fault: "+err.Error(), fault.As(err) != nil, part != "")
 	if part != "" {
-		expect.Contains(t, "the fix", fault.As(err).Fix, part)
+		expect.Contains(t, "the fix", fault.As(err).Fix.String(), part)
 	}
 }
 
@@ -228,7 +228,7 @@ func TestDeleteWithArchive(t *testing.T) {
 			s.Fail("EXPLAIN", "42501", "permission denied")
 			_, err := s.open().Deleter(t.Context(), archive)
 			require.Fault(t, err, fault.CodeGrantMissing)
-			expect.Equal(t, "the fix grants USAGE", strings.Contains(fault.As(err).Fix, "GRANT USAGE"), wanted)
+			expect.Equal(t, "the fix grants USAGE", strings.Contains(fault.As(err).Fix.String(), "GRANT USAGE"), wanted)
 		})
 	}
 

@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -160,9 +158,9 @@ func (t *maintained) DropPartition(ctx context.Context, listed source.Partition,
 	}
 	if p.OtherOwner != "" {
 		role := pgsql.Quote(t.db.Role())
-		return message.Config(fault.CodeGrantMissing, nil,
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, nil,
 			fmt.Sprintf("role %s may not drop partition %s, which belongs to %s", role, p.quoted(), pgsql.Quote(p.OtherOwner)),
-			advice.SQL("Use the owner in OUTBOXD_MAINTENANCE_URL, or run:", fmt.Sprintf("GRANT %s TO %s", pgsql.Quote(p.OtherOwner), role)))
+			fault.SQL("Use the owner in OUTBOXD_MAINTENANCE_URL, or run:", fmt.Sprintf("GRANT %s TO %s", pgsql.Quote(p.OtherOwner), role)))
 	}
 
 	// WhenFree waits until no long transaction uses the table, because inserts would queue behind a waiting DROP.

@@ -10,8 +10,6 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/listing"
@@ -185,10 +183,10 @@ func (t *maintained) explainWrite(err error, action string, grants []string) err
 	if !lacksReplicaIdentity(err) {
 		return t.explain(err, action, grants)
 	}
-	return message.Config(fault.CodeTableUnusable, err,
+	return fault.New(fault.CodeTableUnusable, fault.ExitConfig, err,
 		fmt.Sprintf("cannot %s %s: a publication includes its updates or deletes, and its replica identity is insufficient for that", action, t.name),
-		advice.Do("Add a primary key."),
-		advice.SQL("Or, for the table and for each partition that it has, run:", fmt.Sprintf("ALTER TABLE %s REPLICA IDENTITY FULL", t.name)))
+		fault.Do("Add a primary key."),
+		fault.SQL("Or, for the table and for each partition that it has, run:", fmt.Sprintf("ALTER TABLE %s REPLICA IDENTITY FULL", t.name)))
 }
 
 // lacksReplicaIdentity recognizes that refusal. Its SQLSTATEs have other uses, so the message must match too.

@@ -20,8 +20,7 @@ import (
 	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/amend"
@@ -446,10 +445,10 @@ func (d *Decoder) logicalMessage(r *reader, owned bool) error {
 
 	table, err := d.messages.parse(d.batch.retain(content, owned))
 	if err != nil {
-		return message.Refused(nil,
+		return fault.New(fault.CodeEventRefused, fault.ExitRefused, nil,
 			fmt.Sprintf("the message with prefix %q at %s, event %d of transaction %s, %v", prefix, lsn, d.nextIndex, d.tx.ID, err),
-			advice.Do("Fix the code that writes the message."),
-			advice.Do("To skip this one, see `outboxd help event_refused`."))
+			fault.Do("Fix the code that writes the message."),
+			fault.Do("To skip this one, see `outboxd help event_refused`."))
 	}
 	values := d.batch.newValues(len(table.Columns))
 	for i := range values {

@@ -9,8 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/amend"
 )
@@ -66,11 +64,11 @@ func (d *Decoder) amendRow(r *reader, rel relation) (own bool, _ error) {
 	if d.editor.Changes().Late == nil || d.editor.Lenient {
 		return own, nil
 	}
-	return own, message.Position(fault.CodePublicationLost, nil,
+	return own, fault.New(fault.CodePublicationLost, fault.ExitPosition, nil,
 		fmt.Sprintf("transaction %s updated its own row of %s after more than %d events or %d MiB", d.tx.ID, rel.table, holdRows, holdBytes>>20),
-		advice.Risk("The first events of the transaction have been published without that update. The table has the committed values."),
-		advice.Do("Make the application insert complete rows, or write smaller transactions."),
-		advice.Run("Then run this command, which publishes the committed rows from the table:", "outboxd recover"))
+		fault.Risk("The first events of the transaction have been published without that update. The table has the committed values."),
+		fault.Do("Make the application insert complete rows, or write smaller transactions."),
+		fault.Run("Then run this command, which publishes the committed rows from the table:", "outboxd recover"))
 }
 
 // readUpdate reads the rest of an Update message into u: an optional old tuple, and the new one.

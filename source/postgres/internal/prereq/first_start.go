@@ -8,8 +8,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
@@ -37,10 +35,10 @@ func (in *Inspector) InspectFirstStart(ctx context.Context, db *catalog.Conn, fi
 	case slot != nil:
 		return slot, cmp.Or(validate.SlotUsable(db.Objects, slot, database), in.rejectSharedSlot(slot))
 	case first.Mode == source.StartResume:
-		return nil, message.Position(fault.CodePositionLost, nil,
+		return nil, fault.New(fault.CodePositionLost, fault.ExitPosition, nil,
 			fmt.Sprintf("%s, but there is neither a checkpoint nor slot %q", startchoice.WhyResume(in.cfg.New), db.Slot),
 			fixes.CheckNames,
-			advice.Do("If they are, and outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints."),
+			fault.Do("If they are, and outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints."),
 			fixes.Recover("If this is not the first start, run"),
 			startchoice.Ask("For any other first start, set"))
 	}
@@ -83,10 +81,10 @@ func rejectRenamedTable(ctx context.Context, db *catalog.Conn, tables []pgsql.Ta
 	if slot == "" {
 		return nil
 	}
-	return message.Config(fault.CodeStartChoice, nil,
+	return fault.New(fault.CodeStartChoice, fault.ExitConfig, nil,
 		fmt.Sprintf("this is the first start of connector %q, but inactive slot %q already follows table %s and may hold unpublished events", connector, slot, tables[0]),
-		advice.Do("If that slot is outboxd's and the table was renamed, set OUTBOXD_NAME=%s to continue without loss.", strings.ReplaceAll(slot, "_", "-")),
-		advice.Do("If it is another program's, or for an additional connector, set OUTBOXD_NAME to a name that does not begin with the database's."))
+		fault.Do("If that slot is outboxd's and the table was renamed, set OUTBOXD_NAME=%s to continue without loss.", strings.ReplaceAll(slot, "_", "-")),
+		fault.Do("If it is another program's, or for an additional connector, set OUTBOXD_NAME to a name that does not begin with the database's."))
 }
 
 // RejectUnpublishedChildren prevents a start that would skip the rows of child tables. A query of an outbox table also
@@ -101,7 +99,7 @@ func RejectUnpublishedChildren(ctx context.Context, db *catalog.Conn, tables, co
 		return nil
 	}
 	problems := make([]string, len(children))
-	steps := make([]advice.Advice, len(children))
+	steps := make([]fault.Advice, len(children))
 	for i, child := range children {
 		problems[i], steps[i] = child.Explain()
 	}
@@ -109,12 +107,12 @@ func RejectUnpublishedChildren(ctx context.Context, db *catalog.Conn, tables, co
 }
 
 // ChildrenError returns the fault for unpublished children, given a clause about each.
-func ChildrenError(problems []string, parts ...advice.Advice) error {
-	var others advice.Advice
+func ChildrenError(problems []string, parts ...fault.Advice) error {
+	var others fault.Advice
 	for _, problem := range problems[1:] {
-		others = advice.Join(others, advice.Detail("Also, %s.", problem))
+		others = fault.Join(others, fault.Detail("Also, %s.", problem))
 	}
-	return message.Config(fault.CodeTableUnusable, nil, problems[0], others, advice.Join(parts...))
+	return fault.New(fault.CodeTableUnusable, fault.ExitConfig, nil, problems[0], others, fault.Join(parts...))
 }
 
 // ResumeIfRead returns first, but with StartResume instead of StartSnapshot if the connector's slot has been read. The
@@ -153,19 +151,19 @@ func RequireAdoptable(name string, slot *catalog.Slot, first source.First) error
 	readByOtherProgram := slot.ActivePID != 0 && !strings.HasPrefix(slot.ActiveApp, session.ApplicationPrefix)
 	if first.Mode == source.StartResume && readByOtherProgram {
 		// That program would move the slot past the first position.
-		return message.Position(fault.CodePositionLost, nil,
+		return fault.New(fault.CodePositionLost, fault.ExitPosition, nil,
 			fmt.Sprintf("there is no checkpoint to resume from, and another program is reading slot %q (pid %d)", name, slot.ActivePID),
-			advice.Detail("Nothing was changed."),
-			advice.Do("Check OUTBOXD_POSTGRES_SLOT."),
-			advice.Do("If outboxd replaces Debezium, stop the connector, and repeat your `outboxd import-debezium` command with --apply, which saves its offset as the checkpoint."),
-			advice.Do("Otherwise stop that program, and start outboxd again."))
+			fault.Detail("Nothing was changed."),
+			fault.Do("Check OUTBOXD_POSTGRES_SLOT."),
+			fault.Do("If outboxd replaces Debezium, stop the connector, and repeat your `outboxd import-debezium` command with --apply, which saves its offset as the checkpoint."),
+			fault.Do("Otherwise stop that program, and start outboxd again."))
 	}
 	if first.Mode == source.StartSnapshot && !first.Intended { // the slot is older than the first start
-		return message.Config(fault.CodeStartChoice, nil,
+		return fault.New(fault.CodeStartChoice, fault.ExitConfig, nil,
 			fmt.Sprintf("OUTBOXD_START=snapshot must create slot %q to read the rows as of that moment, but the slot already exists", name),
 			fixes.CheckNames,
-			advice.Do("If they are, set OUTBOXD_START=resume to continue from the slot's position, without the earlier rows."),
-			advice.SQL("Only if this is the first start, and the table still has every row written since the slot was created, drop it and start again:", fixes.DropSlotSQL(name)))
+			fault.Do("If they are, set OUTBOXD_START=resume to continue from the slot's position, without the earlier rows."),
+			fault.SQL("Only if this is the first start, and the table still has every row written since the slot was created, drop it and start again:", fixes.DropSlotSQL(name)))
 	}
 	return nil
 }
@@ -180,10 +178,10 @@ func rejectSlotWithoutCheckpoint(name string, slot *catalog.Slot, first source.F
 	case first.Mode == source.StartNow: // the operator has asked to start without a checkpoint
 		return nil
 	}
-	return message.Position(fault.CodePositionLost, nil,
+	return fault.New(fault.CodePositionLost, fault.ExitPosition, nil,
 		fmt.Sprintf("delivery is exactly-once, and slot %q exists without a checkpoint", name),
-		advice.Detail("It is unknown which events after its position %s were delivered.", slot.Confirmed),
+		fault.Detail("It is unknown which events after its position %s were delivered.", slot.Confirmed),
 		fixes.CheckNames,
 		fixes.Recover("If they are, restore the checkpoint, or run"),
-		advice.Run("This command loses nothing either, but duplicates the events already delivered after the slot's position:", "outboxd checkpoint set --to slot"))
+		fault.Run("This command loses nothing either, but duplicates the events already delivered after the slot's position:", "outboxd checkpoint set --to slot"))
 }

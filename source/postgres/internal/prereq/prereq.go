@@ -16,10 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -102,7 +99,7 @@ func (in *Inspector) CheckServer(ctx context.Context, db *catalog.Conn) (warning
 	case settings.InRecovery:
 		return nil, catalog.ErrStandby
 	case settings.WALLevel != "logical":
-		return nil, message.Config(fault.CodeServerSetting, nil,
+		return nil, fault.New(fault.CodeServerSetting, fault.ExitConfig, nil,
 			fmt.Sprintf(`wal_level is %q, logical decoding needs "logical"`, settings.WALLevel),
 			db.Provider().SetAndRestart("wal_level", "logical"))
 	case in.StandbyNames().Tolerated && settings.CountsAsStandby(in.dialer.Client.Application):
@@ -128,9 +125,9 @@ func (in *Inspector) LoadAndCheckTables(ctx context.Context, db *catalog.Conn) (
 	}
 	in.tables.Set(slices.Concat(tables, tenants.Names()))
 	if partitioned && db.IsPostgres14() { // always warn, because the catalog does not show whether this has happened
-		warnings = append(warnings, finding.Warn("pg.partitions",
+		warnings = append(warnings, preflight.Warn("pg.partitions",
 			"an outbox table is partitioned, and PostgreSQL 14 can silently skip the rows of a partition that is created, written to and attached in one transaction",
-			advice.Do("Add partitions with CREATE TABLE … PARTITION OF, or upgrade to PostgreSQL 15 or newer.")))
+			fault.Do("Add partitions with CREATE TABLE … PARTITION OF, or upgrade to PostgreSQL 15 or newer.")))
 	}
 	if in.cfg.Validate == nil {
 		return warnings, nil
@@ -162,9 +159,9 @@ func mentionUnpublished(err error, columns []catalog.UnpublishedColumn) error {
 	names := make([]string, len(columns))
 	for i, c := range columns {
 		names[i] = fmt.Sprintf("column %q (%s)", c.Name, c.Reason)
-		message.Add(&f, c.Fix)
+		f.Add(c.Fix)
 	}
-	message.Add(&f, advice.Detail("The replication stream does not include %s.", strings.Join(names, ", ")))
+	f.Add(fault.Detail("The replication stream does not include %s.", strings.Join(names, ", ")))
 	return &f
 }
 
@@ -239,9 +236,9 @@ func (in *Inspector) RequireVisibility(ctx context.Context, db *catalog.Conn) er
 	}
 	if client.PermissionDenied(err) {
 		const functions = "pg_sleep, pg_xact_status, pg_current_snapshot, pg_snapshot_xmax, pg_snapshot_xip, pg_visible_in_snapshot"
-		return message.Config(fault.CodeGrantMissing, err,
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, err,
 			fmt.Sprintf("OUTBOXD_WAIT_FOR_VISIBILITY is set, but role %q may not call the functions that it needs", db.Role()),
-			advice.SQL("", "GRANT EXECUTE ON FUNCTION "+functions+" TO "+pgsql.Quote(db.Role())))
+			fault.SQL("", "GRANT EXECUTE ON FUNCTION "+functions+" TO "+pgsql.Quote(db.Role())))
 	}
 	return err
 }
@@ -264,15 +261,15 @@ func RequireVisibilitySettings(ctx context.Context, db *catalog.Conn, applicatio
 	if err != nil {
 		return err
 	}
-	return message.Config(fault.CodeServerSetting, standbyMatchCause(settings),
+	return fault.New(fault.CodeServerSetting, fault.ExitConfig, standbyMatchCause(settings),
 		"OUTBOXD_WAIT_FOR_VISIBILITY is set, but synchronous_standby_names matches outboxd, so a commit and outboxd could wait for each other forever",
 		fix)
 }
 
 // DefaultPartitionWarning describes the risk of moving rows out of a default partition.
 func DefaultPartitionWarning(p catalog.Partition) preflight.Result {
-	return finding.Warn("pg.partitions",
+	return preflight.Warn("pg.partitions",
 		fmt.Sprintf("default partition %s of %s has rows; they are published, but moving them to another partition, as pg_partman's partition_data_proc does, publishes them again after later events",
 			p.Table(), p.Root()),
-		advice.Do("Create partitions ahead of time, and purge or move these rows. The manual shows how (%s).", cmdline.Manual("connect/postgres.md#default-partitions")))
+		fault.Do("Create partitions ahead of time, and purge or move these rows. The manual shows how (%s).", cmdline.Manual("connect/postgres.md#default-partitions")))
 }

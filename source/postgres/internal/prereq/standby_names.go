@@ -6,10 +6,7 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 )
@@ -47,11 +44,11 @@ func (n StandbyNames) RequireUnmatched(ctx context.Context, db *catalog.Conn) er
 	if err != nil {
 		return err
 	}
-	return message.Config(fault.CodeServerSetting, standbyMatchCause(settings), "synchronous_standby_names matches outboxd",
-		advice.Detail("If outboxd read the log, the server could acknowledge commits that no real standby has."),
-		advice.Risk("Nothing is lost: outboxd waits, and reads the log once the setting no longer matches it."),
+	return fault.New(fault.CodeServerSetting, fault.ExitConfig, standbyMatchCause(settings), "synchronous_standby_names matches outboxd",
+		fault.Detail("If outboxd read the log, the server could acknowledge commits that no real standby has."),
+		fault.Risk("Nothing is lost: outboxd waits, and reads the log once the setting no longer matches it."),
 		fix,
-		advice.Do("Or set OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true, with which outboxd confirms only what a real standby has."))
+		fault.Do("Or set OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true, with which outboxd confirms only what a real standby has."))
 }
 
 // standbyMatchCause makes an instance wait instead of exiting, because Patroni sets * only while it has no standby.
@@ -63,19 +60,19 @@ func standbyMatchCause(s catalog.Settings) error {
 // is returned even with an error.
 func StandbyMatchWarning(ctx context.Context, db *catalog.Conn) (preflight.Result, error) {
 	fix, err := standbyMatchFix(ctx, db)
-	return finding.Warn(StandbyMatchCheck,
+	return preflight.Warn(StandbyMatchCheck,
 		"synchronous_standby_names matches outboxd, so it can act as a synchronous standby, and commits may wait for Kafka",
 		fix), err
 }
 
-func standbyMatchFix(ctx context.Context, db *catalog.Conn) (advice.Advice, error) {
+func standbyMatchFix(ctx context.Context, db *catalog.Conn) (fault.Advice, error) {
 	if p := db.Provider(); p.Managed() {
-		return advice.Do("Ask %s support to list only the real standbys in synchronous_standby_names.", p.Name), nil
+		return fault.Do("Ask %s support to list only the real standbys in synchronous_standby_names.", p.Name), nil
 	}
 	patroni, err := db.ManagedByPatroni(ctx)
 	if patroni { // ALTER SYSTEM would override its choice of standbys
-		return advice.Do("Bring a standby back: Patroni's synchronous_mode_strict uses '*' while there is none."), err
+		return fault.Do("Bring a standby back: Patroni's synchronous_mode_strict uses '*' while there is none."), err
 	}
-	return advice.SQL("List only the real standbys, with their names in place of these:",
+	return fault.SQL("List only the real standbys, with their names in place of these:",
 		"ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby_a, standby_b)'", "SELECT pg_reload_conf()"), err
 }

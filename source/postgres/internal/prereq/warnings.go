@@ -5,7 +5,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -16,7 +15,7 @@ type Warnings struct{ logged sync.Map }
 // Log logs r, unless a warning with its id stands.
 func (w *Warnings) Log(log *zap.Logger, r preflight.Result) {
 	if _, repeated := w.logged.LoadOrStore(r.ID, true); !repeated {
-		finding.Log(log, r)
+		preflight.Log(log, r)
 	}
 }
 

@@ -7,19 +7,19 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/preflight"
 )
 
 func TestWarningIsRepeatedOnlyIfItsCauseReturns(t *testing.T) {
 	t.Parallel()
 	core, logs := observer.New(zap.WarnLevel)
 	log := zap.New(core)
-	match := finding.Warn(StandbyMatchCheck, "the names match")
+	match := preflight.Warn(StandbyMatchCheck, "the names match")
 	var w Warnings
 
 	w.Log(log, match)
 	w.Log(log, match)
-	w.Log(log, finding.Warn("pg.partitions", "another problem"))
+	w.Log(log, preflight.Warn("pg.partitions", "another problem"))
 	expect.Equal(t, "lines for two problems", logs.Len(), 2)
 
 	w.Clear(StandbyMatchCheck)

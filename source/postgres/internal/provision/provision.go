@@ -16,8 +16,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -62,6 +60,6 @@ func (p Provisioner) FirstPosition(ctx context.Context, id replconn.Identity) (p
 
 // setupNeeded returns the fault for a missing object that the operator must create with statements.
 func setupNeeded(kind, name string, statements ...string) error {
-	return message.Config(fault.CodeSetupNeeded, nil,
-		fmt.Sprintf("%s %q does not exist and OUTBOXD_AUTO_SETUP is false", kind, name), advice.SQL("", statements...))
+	return fault.New(fault.CodeSetupNeeded, fault.ExitConfig, nil,
+		fmt.Sprintf("%s %q does not exist and OUTBOXD_AUTO_SETUP is false", kind, name), fault.SQL("", statements...))
 }

@@ -8,9 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
@@ -73,7 +71,7 @@ func (p Provisioner) createPublication(ctx context.Context) error {
 		_, err = p.DB.Exec(ctx, p.DB.CreateListPublicationSQL(p.Tables))
 	}
 	if client.PermissionDenied(err) {
-		return message.Config(fault.CodeGrantMissing, err,
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, err,
 			fmt.Sprintf("role %q may not create publication %q", p.DB.Role(), name), p.asCreator(statement))
 	}
 	if err != nil {
@@ -121,11 +119,11 @@ func (p Provisioner) handOverPublication(ctx context.Context) error {
 
 // asCreator returns the step that runs statement, which creates the publication, and says who must. With
 // tenants it may publish all tables, which takes a superuser.
-func (p Provisioner) asCreator(statement string) advice.Advice {
+func (p Provisioner) asCreator(statement string) fault.Advice {
 	if p.DB.Tenants != nil {
-		return advice.SQL("As a superuser:", statement)
+		return fault.SQL("As a superuser:", statement)
 	}
-	return advice.SQL("As the owner of the tables, with CREATE on the database:", statement)
+	return fault.SQL("As the owner of the tables, with CREATE on the database:", statement)
 }
 
 // RejectSlotWithoutPublication fails if the slot exists but the publication does not. Creating it now would not help:
@@ -150,12 +148,12 @@ func (p Provisioner) RejectSlotWithoutPublication(ctx context.Context, slot *cat
 		return err
 	}
 	if other != "" {
-		return message.Position(fault.CodePublicationLost, nil,
+		return fault.New(fault.CodePublicationLost, fault.ExitPosition, nil,
 			fmt.Sprintf("slot %q exists and publication %q does not, but publication %q does", p.DB.Slot, p.DB.Publication, other),
-			advice.Do("If the slot belongs with that publication, set %s to continue without loss.", cmdline.Setting("OUTBOXD_POSTGRES_PUBLICATION", other)),
+			fault.Do("If the slot belongs with that publication, set %s to continue without loss.", cmdline.Setting("OUTBOXD_POSTGRES_PUBLICATION", other)),
 			fixes.Recover("Otherwise check OUTBOXD_POSTGRES_SLOT, and if that is correct, run"))
 	}
-	return message.Position(fault.CodePublicationLost, nil,
+	return fault.New(fault.CodePublicationLost, fault.ExitPosition, nil,
 		fmt.Sprintf("slot %q exists without publication %q, and a slot cannot use a publication that is newer than itself", p.DB.Slot, p.DB.Publication),
 		fixes.CheckNamesAndRecover)
 }
@@ -184,10 +182,10 @@ func (p Provisioner) CheckPublication(ctx context.Context) (string, error) {
 	case slot != nil && p.lacksOnlyTenants(pub):
 		return fmt.Sprintf("%q does not include the newest tenants yet", name), nil // the check of the tenants reports any obstacle
 	case pub.Missing(p.Tables) != "":
-		return "", message.Config(fault.CodeNameTaken, nil,
+		return "", fault.New(fault.CodeNameTaken, fault.ExitConfig, nil,
 			fmt.Sprintf("publication %q does not include %s", name, pub.Missing(p.Tables)),
-			advice.SQL("If it is this connector's and the table is new in OUTBOXD_TABLES, run this, as the next start does if it is allowed to:", pub.RepairSQL(p.Tables)),
-			advice.Do("Otherwise set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION."))
+			fault.SQL("If it is this connector's and the table is new in OUTBOXD_TABLES, run this, as the next start does if it is allowed to:", pub.RepairSQL(p.Tables)),
+			fault.Do("Otherwise set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION."))
 	}
 	return fmt.Sprintf("%q includes the outbox tables", name), nil
 }
@@ -208,7 +206,7 @@ func (p Provisioner) checkCreatePrivileges(ctx context.Context) error {
 			return err
 		}
 		if !ok {
-			return message.Config(fault.CodeGrantMissing, nil,
+			return fault.New(fault.CodeGrantMissing, fault.ExitConfig, nil,
 				fmt.Sprintf("role %q may not create publication %q: it must own %s and have CREATE on the database", p.DB.Role(), p.DB.Publication, t),
 				p.asCreator(statement))
 		}
@@ -291,7 +289,7 @@ func (p Provisioner) RequirePublishable(ctx context.Context, pub *catalog.Public
 	if allowed && p.AutoSetup {
 		return nil
 	}
-	return message.Config(fault.CodeGrantMissing, nil,
+	return fault.New(fault.CodeGrantMissing, fault.ExitConfig, nil,
 		fmt.Sprintf("publication %q does not include %s, and outboxd may not add it", pub.Name, t),
 		fixes.AsOwner(pub.RepairSQL(one)))
 }
@@ -305,15 +303,15 @@ func (p Provisioner) requireAlterable(pub *catalog.Publication, added []pgsql.Ta
 		return err
 	}
 	if !p.AutoSetup {
-		return message.Config(fault.CodeSetupNeeded, nil,
+		return fault.New(fault.CodeSetupNeeded, fault.ExitConfig, nil,
 			fmt.Sprintf("publication %q does not include %s, and OUTBOXD_AUTO_SETUP is false", pub.Name, pub.Missing(added)),
-			advice.SQL("", pub.RepairSQL(added)))
+			fault.SQL("", pub.RepairSQL(added)))
 	}
 	return nil
 }
 
 func (p Provisioner) mayNotAddError(pub *catalog.Publication, added []pgsql.Table, cause error) error {
-	return message.Config(fault.CodeGrantMissing, cause,
+	return fault.New(fault.CodeGrantMissing, fault.ExitConfig, cause,
 		fmt.Sprintf("publication %q does not include %s, and role %q may not add it", pub.Name, pub.Missing(added), p.DB.Role()),
 		fixes.AsOwner(pub.RepairSQL(added)))
 }
@@ -321,13 +319,13 @@ func (p Provisioner) mayNotAddError(pub *catalog.Publication, added []pgsql.Tabl
 // notViaRootError rejects a publication without publish_via_partition_root. Changing that is left to the operator,
 // because it invalidates a saved checkpoint.
 func (p Provisioner) notViaRootError(pub *catalog.Publication) error {
-	return message.Config(fault.CodeNameTaken, nil,
+	return fault.New(fault.CodeNameTaken, fault.ExitConfig, nil,
 		fmt.Sprintf("publication %q publishes the rows of table %s under the names of its partitions", pub.Name, pub.ByPartition[0]),
-		advice.SQL("", pub.RepairSQL(p.Tables)),
-		advice.Do("If slot %q exists, rows committed before that are not read: compare the table with Kafka.", p.DB.Slot),
-		advice.Run("If a checkpoint exists, do this with the previous OUTBOXD_TABLES, and run:", "outboxd checkpoint set --to slot"),
-		advice.Do("Then add the table."),
-		advice.Do("Or, if the publication belongs to another application, set another OUTBOXD_NAME."))
+		fault.SQL("", pub.RepairSQL(p.Tables)),
+		fault.Do("If slot %q exists, rows committed before that are not read: compare the table with Kafka.", p.DB.Slot),
+		fault.Run("If a checkpoint exists, do this with the previous OUTBOXD_TABLES, and run:", "outboxd checkpoint set --to slot"),
+		fault.Do("Then add the table."),
+		fault.Do("Or, if the publication belongs to another application, set another OUTBOXD_NAME."))
 }
 
 // rejectExcluded returns a fault if the EXCEPT clause of pub keeps one of tables out. That is someone's decision, so
@@ -337,9 +335,9 @@ func rejectExcluded(pub *catalog.Publication, tables []pgsql.Table) error {
 	if len(pub.Excluded) == 0 || len(unlisted) == 0 {
 		return nil
 	}
-	return message.Config(fault.CodeSetupNeeded, nil,
+	return fault.New(fault.CodeSetupNeeded, fault.ExitConfig, nil,
 		fmt.Sprintf("publication %q excludes %s in its EXCEPT clause", pub.Name, unlisted[0]),
-		advice.SQL("As a superuser:", pub.RepairSQL(tables)))
+		fault.SQL("As a superuser:", pub.RepairSQL(tables)))
 }
 
 // CheckRepairPrivileges returns a fault if the role may not do what RepairPublication would.
@@ -358,9 +356,9 @@ func (p Provisioner) CheckRepairPrivileges(ctx context.Context, pub *catalog.Pub
 	if allowed {
 		return nil
 	}
-	return message.Config(fault.CodeGrantMissing, nil,
+	return fault.New(fault.CodeGrantMissing, fault.ExitConfig, nil,
 		fmt.Sprintf("publication %q does not publish the inserts into %s, and role %q may not alter it", pub.Name, pgsql.Join(p.Tables, ", "), p.DB.Role()),
-		advice.SQL("As the owner of the publication and the tables:", statements...))
+		fault.SQL("As the owner of the publication and the tables:", statements...))
 }
 
 // RepairPublication creates the publication if pub is nil, or else makes it publish the inserts into all tables. It

@@ -8,8 +8,6 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
@@ -179,10 +177,10 @@ func (l *tableList) commitTimeSQL() (string, error) {
 		return "pg_xact_commit_timestamp(xmin)", nil
 	}
 	if l.hasTimeBounds() && !l.outbox.HasCreated() {
-		return "", message.Config(fault.CodeConfig, nil, fmt.Sprintf("table %s has no creation time column", l.name),
-			advice.Do("Omit --since and --until. Or use --from-id and --to-id if ids increase."),
-			advice.Do("Or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP."),
-			advice.Do("Or, for future rows, have Postgres record commit times."),
+		return "", fault.New(fault.CodeConfig, fault.ExitConfig, nil, fmt.Sprintf("table %s has no creation time column", l.name),
+			fault.Do("Omit --since and --until. Or use --from-id and --to-id if ids increase."),
+			fault.Do("Or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP."),
+			fault.Do("Or, for future rows, have Postgres record commit times."),
 			l.db.Provider().SetAndRestart("track_commit_timestamp", "on"))
 	}
 	return untracked, nil
@@ -276,7 +274,7 @@ func (l *tableList) explain(err error) error {
 	hasInput := l.hasIDRange() || len(l.listing.IDs) > 0 || l.listing.Where != "" || l.order.Custom
 	switch {
 	case client.PermissionDenied(err):
-		return message.Config(fault.CodeGrantMissing, err, fmt.Sprintf("role %q may not read %s", l.db.Role(), l.name),
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, err, fmt.Sprintf("role %q may not read %s", l.db.Role(), l.name),
 			fixes.GrantSelect(l.db.Provider(), l.name, l.db.Role(), l.db.ColumnList(l.name)))
 	case hasInput && client.HasCode(err, badInputClasses...):
 		return l.invalidSelectionError(err)

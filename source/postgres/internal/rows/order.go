@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
@@ -66,8 +66,8 @@ func (l *tableList) refineByHeaders(ctx context.Context) error {
 	// Advise commit times only if rows are not marked. Otherwise they would not help for long: once a marked row is
 	// deleted, the statistics show more updates than there are marked rows, and the headers are no longer trusted.
 	if !h.anyMarked && !l.tracksCommits {
-		key.Fix = advice.Join(
-			advice.Do("Have Postgres record commit times, which orders the rows that are written afterwards."),
+		key.Fix = fault.Join(
+			fault.Do("Have Postgres record commit times, which orders the rows that are written afterwards."),
 			l.db.Provider().SetAndRestart("track_commit_timestamp", "on"))
 	}
 	key.HasTxIDs = true            // an unmarked row's xmin is the transaction that inserted it

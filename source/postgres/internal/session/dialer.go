@@ -10,7 +10,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/lockguard"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/source/internal/lease"
@@ -131,14 +130,14 @@ func (d Dialer) rewordForProvider(ctx context.Context, f *fault.Error) {
 		return
 	}
 	if f.Code == fault.CodeGrantMissing {
-		message.SetFix(f, provider.GrantReplication(db.Role()))
+		f.SetFix(provider.GrantReplication(db.Role()))
 		return
 	}
 	var limit int
 	if err := db.QueryRow(ctx, "SELECT current_setting('max_wal_senders')::int").Scan(&limit); err != nil {
 		return // the general fix stays
 	}
-	message.SetFix(f, client.FreeWalsenderFix(provider.SetAndRestart("max_wal_senders", strconv.Itoa(limit+10))))
+	f.SetFix(client.FreeWalsenderFix(provider.SetAndRestart("max_wal_senders", strconv.Itoa(limit+10))))
 }
 
 // PinHost makes later connections go to db's server, if the URL lists several hosts.

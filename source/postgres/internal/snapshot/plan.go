@@ -5,8 +5,6 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/ordering"
@@ -152,8 +150,8 @@ func RequireEmpty(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) e
 	if table == "" {
 		return nil
 	}
-	return message.Config(fault.CodeStartChoice, nil,
+	return fault.New(fault.CodeStartChoice, fault.ExitConfig, nil,
 		fmt.Sprintf("table %s already has rows, and this is the first start", table),
-		advice.Do("If this connector has run before, check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS."),
+		fault.Do("If this connector has run before, check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS."),
 		startchoice.Ask("Otherwise set"))
 }

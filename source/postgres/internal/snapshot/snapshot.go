@@ -24,7 +24,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
@@ -332,7 +331,7 @@ func (c Config) explain(db *catalog.Conn, t pgsql.Table, err error) error {
 	hasCustomSQL := c.Where != "" || c.OrderBy != ""
 	switch {
 	case client.PermissionDenied(err):
-		return message.Config(fault.CodeGrantMissing, err,
+		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, err,
 			fmt.Sprintf("role %q may not read %s, which OUTBOXD_START=snapshot requires", db.Role(), t),
 			fixes.GrantSelect(db.Provider(), t, db.Role(), db.ColumnList(t)))
 	case syntaxOrData && hasCustomSQL:

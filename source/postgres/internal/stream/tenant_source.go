@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
@@ -100,7 +99,7 @@ func (t tenantSource) whyWaiting(ctx context.Context, db *catalog.Conn, table pg
 	w := tenant.Waiting{Problem: tenant.Problem{Table: session.EventTableName(table)}}
 	err := t.examiner.RequireJoinable(ctx, db, table)
 	if f := fault.As(err); f != nil {
-		w.Found, w.Fix = f.Found, message.Fix(f)
+		w.Found, w.Fix = f.Summary(), f.Fix.Advice()
 		return w, nil
 	}
 	if err != nil {

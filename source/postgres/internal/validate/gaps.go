@@ -6,8 +6,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
@@ -29,11 +28,11 @@ type gap struct {
 }
 
 // orLeaveOut returns the step that follows the advice to recover, if the table's rows may be a copy.
-func (g gap) orLeaveOut() advice.Advice {
+func (g gap) orLeaveOut() fault.Advice {
 	if !g.mayBeReplaced {
-		return advice.Advice{}
+		return fault.Advice{}
 	}
-	return message.LeaveOutCopyFix()
+	return cmdline.LeaveOutCopyFix()
 }
 
 // gapFinder compares a position with the catalog.
@@ -159,19 +158,19 @@ func (f gapFinder) faultFor(gaps []gap, tenants *tenant.Selector) error {
 		return f.stopAllTablesFault(gaps[i])
 	}
 	first := interruption.Problems[0]
-	return message.Position(fault.CodePublicationLost, interruption, first.Found, first.Fix)
+	return fault.New(fault.CodePublicationLost, fault.ExitPosition, interruption, first.Found, first.Fix)
 }
 
 func (f gapFinder) stopAllTablesFault(g gap) error {
 	if g.foundEarlier {
-		return message.Position(fault.CodePublicationLost, nil, g.cause+", so its events may be missing from Kafka", fixes.Recover("Run"))
+		return fault.New(fault.CodePublicationLost, fault.ExitPosition, nil, g.cause+", so its events may be missing from Kafka", fixes.Recover("Run"))
 	}
 	fix := fixes.Recover("Run")
 	if g.repair != nil {
-		fix = advice.Join(advice.SQL("", g.repair...), fixes.Recover("Then run"))
+		fix = fault.Join(fault.SQL("", g.repair...), fixes.Recover("Then run"))
 	}
-	return message.Position(fault.CodePublicationLost, nil, g.cause,
-		advice.Detail("Rows committed after LSN %s, the last validated position, may be missing from Kafka.", cmp.Or(f.pos.Validated, f.pos.LSN)),
+	return fault.New(fault.CodePublicationLost, fault.ExitPosition, nil, g.cause,
+		fault.Detail("Rows committed after LSN %s, the last validated position, may be missing from Kafka.", cmp.Or(f.pos.Validated, f.pos.LSN)),
 		fix, g.orLeaveOut())
 }
 
@@ -181,10 +180,10 @@ func (g gap) asProblem() tenant.Problem {
 	return tenant.Problem{
 		Table: tenant.Format(g.table),
 		Found: g.cause + ", so its events may be missing from Kafka",
-		Fix: advice.Join(
-			advice.Do("Do not delete its rows. Stop every instance."),
+		Fix: fault.Join(
+			fault.Do("Do not delete its rows. Stop every instance."),
 			fixes.AsOwner(g.repair...),
-			advice.Run("To publish the missing rows, run:", "outboxd recover"),
+			fault.Run("To publish the missing rows, run:", "outboxd recover"),
 			g.orLeaveOut()),
 	}
 }

@@ -6,8 +6,6 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
@@ -30,13 +28,13 @@ func Load(ctx context.Context, db *catalog.Conn, stored source.Position, configu
 
 func explainUnreadable(stored source.Position, cause error) error {
 	if kind := stored.Kind(); kind != "" && kind != "pg" {
-		return message.Position(fault.CodeForeign, cause,
+		return fault.New(fault.CodeForeign, fault.ExitPosition, cause,
 			fmt.Sprintf("the checkpoint belongs to another kind of database (%s), but the source is PostgreSQL", kind),
-			advice.Do("Use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT for the new connector, or go back to the old source."),
+			fault.Do("Use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT for the new connector, or go back to the old source."),
 			fixes.NewServer)
 	}
-	return message.Position(fault.CodeCheckpointUnreadable, cause, "the stored position cannot be read",
-		advice.Run("Use the source and the outboxd version that wrote this checkpoint, or inspect it with:", "outboxd checkpoint show"),
+	return fault.New(fault.CodeCheckpointUnreadable, fault.ExitPosition, cause, "the stored position cannot be read",
+		fault.Run("Use the source and the outboxd version that wrote this checkpoint, or inspect it with:", "outboxd checkpoint show"),
 		fixes.Recover("If it is damaged, run"))
 }
 

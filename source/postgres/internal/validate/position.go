@@ -22,9 +22,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -104,19 +102,19 @@ func firstValidation(pos position.Position, current position.Validation) positio
 
 // checkIdentity verifies that pos belongs to this cluster, database and slot.
 func (v Validator) checkIdentity(pos position.Position) error {
-	newConnector := advice.Do("Or, for a new connector, use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT.")
+	newConnector := fault.Do("Or, for a new connector, use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT.")
 	id := v.Repl.Identity
 	if id.System != pos.System {
-		return message.Position(fault.CodeForeign, nil,
+		return fault.New(fault.CodeForeign, fault.ExitPosition, nil,
 			fmt.Sprintf("the checkpoint belongs to database cluster %s, but the server is %s", pos.System, id.System),
-			advice.Detail("Either the address now points to another server, or the connector's name was reused."),
-			advice.Do("Point OUTBOXD_SOURCE_URL at the server this connector has been reading."),
+			fault.Detail("Either the address now points to another server, or the connector's name was reused."),
+			fault.Do("Point OUTBOXD_SOURCE_URL at the server this connector has been reading."),
 			newConnector, fixes.NewServer)
 	}
 	if id.Database != pos.Database || v.DB.Slot != pos.Slot {
-		return message.Position(fault.CodeForeign, nil,
+		return fault.New(fault.CodeForeign, fault.ExitPosition, nil,
 			fmt.Sprintf("the checkpoint belongs to slot %q in database %q, but the settings name slot %q in %q", pos.Slot, pos.Database, v.DB.Slot, id.Database),
-			advice.Do("To lose nothing, go back to database %q in OUTBOXD_SOURCE_URL and to OUTBOXD_POSTGRES_SLOT=%s as before.", pos.Database, pos.Slot),
+			fault.Do("To lose nothing, go back to database %q in OUTBOXD_SOURCE_URL and to OUTBOXD_POSTGRES_SLOT=%s as before.", pos.Database, pos.Slot),
 			newConnector, fixes.NewServer)
 	}
 	return nil
@@ -133,36 +131,36 @@ func (v Validator) checkHistory(ctx context.Context, end pglogrepl.LSN, slot *ca
 		if end >= pos.LSN {
 			return nil
 		}
-		return message.Position(fault.CodeDiverged, nil,
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
 			fmt.Sprintf("the checkpoint at %s is past the end of the server's WAL at %s", pos.LSN, end),
-			advice.Detail("The server was restored to an earlier state."),
+			fault.Detail("The server was restored to an earlier state."),
 			fixes.CheckHostAndRecover)
 	}
 	if timeline < pos.Timeline {
-		return message.Position(fault.CodeDiverged, nil,
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
 			fmt.Sprintf("the server is on timeline %d at %s, but the checkpoint is on the newer timeline %d at %s", timeline, end, pos.Timeline, pos.LSN),
-			advice.Detail("The server is a former primary or an older backup."),
-			advice.Do("Point OUTBOXD_SOURCE_URL at the server that was promoted."),
+			fault.Detail("The server is a former primary or an older backup."),
+			fault.Do("Point OUTBOXD_SOURCE_URL at the server that was promoted."),
 			fixes.Recover("To continue with this one instead, run"))
 	}
 
 	branch, err := v.Repl.SwitchPoint(ctx, pos.Timeline)
 	switch {
 	case client.HasCode(err, undefinedFile):
-		return message.Position(fault.CodeDiverged, err,
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, err,
 			fmt.Sprintf("the server is on timeline %d at %s, the checkpoint is on timeline %d at %s, and the timeline history file is missing", timeline, end, pos.Timeline, pos.LSN),
 			fixes.CheckHostAndRecover)
 	case err != nil:
 		return err
 	case branch == 0:
-		return message.Position(fault.CodeDiverged, nil,
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
 			fmt.Sprintf("the server is on timeline %d, which does not descend from timeline %d of the checkpoint at %s", timeline, pos.Timeline, pos.LSN),
-			advice.Detail("Its WAL ends at %s.", end),
+			fault.Detail("Its WAL ends at %s.", end),
 			fixes.CheckHostAndRecover)
 	case pos.LSN > branch:
-		return message.Position(fault.CodeDiverged, nil,
+		return fault.New(fault.CodeDiverged, fault.ExitPosition, nil,
 			fmt.Sprintf("the server left timeline %d at %s for timeline %d, and the checkpoint on timeline %d is past that, at %s", pos.Timeline, branch, timeline, pos.Timeline, pos.LSN),
-			advice.Detail("Rows that were published do not exist on this server."),
+			fault.Detail("Rows that were published do not exist on this server."),
 			divergenceFix(slot, branch))
 	}
 	return nil
@@ -170,13 +168,13 @@ func (v Validator) checkHistory(ctx context.Context, end pglogrepl.LSN, slot *ca
 
 // divergenceFix explains how to continue on a history that lacks the checkpoint. Everything up to shared is in both
 // histories, so it has been published.
-func divergenceFix(slot *catalog.Slot, shared pglogrepl.LSN) advice.Advice {
+func divergenceFix(slot *catalog.Slot, shared pglogrepl.LSN) fault.Advice {
 	slotIsReadable := slot != nil && !slot.Invalidated && slot.Confirmed != 0
 	if !slotIsReadable || slot.Confirmed > shared {
 		return fixes.CheckHostAndRecover
 	}
-	return advice.Join(fixes.CheckHostAndRecover,
-		advice.Run("This command loses nothing either. It resumes with what this server has committed since it was promoted:",
+	return fault.Join(fixes.CheckHostAndRecover,
+		fault.Run("This command loses nothing either. It resumes with what this server has committed since it was promoted:",
 			"outboxd checkpoint set --to "+shared.String()))
 }
 
@@ -209,21 +207,21 @@ func (v Validator) SharedHistory(ctx context.Context, pos position.Position) (pg
 func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos position.Position) error {
 	name := v.DB.Slot
 	if slot == nil {
-		detail := advice.Detail("The checkpoint at %s refers to it.", pos.LSN)
+		detail := fault.Detail("The checkpoint at %s refers to it.", pos.LSN)
 		if v.Repl.Identity.Timeline != pos.Timeline {
-			detail = advice.Detail("The server was promoted since the checkpoint at %s: a slot stays on the old primary unless it is a failover slot (PostgreSQL 17) or was copied.", pos.LSN)
+			detail = fault.Detail("The server was promoted since the checkpoint at %s: a slot stays on the old primary unless it is a failover slot (PostgreSQL 17) or was copied.", pos.LSN)
 		}
 		hint := v.slotLossHint(ctx)
-		return message.Position(fault.CodePositionLost, v.Repl.SlotError(ctx), fmt.Sprintf("slot %q is gone", name),
+		return fault.New(fault.CodePositionLost, fault.ExitPosition, v.Repl.SlotError(ctx), fmt.Sprintf("slot %q is gone", name),
 			detail, fixes.CheckHostAndRecover, hint)
 	}
 
 	err := SlotUsable(v.DB.Objects, slot, pos.Database)
 	if fault.Is(err, fault.CodeNameTaken) {
-		return message.Config(fault.CodeNameTaken, err,
+		return fault.New(fault.CodeNameTaken, fault.ExitConfig, err,
 			fmt.Sprintf("the checkpoint at %s belongs to slot %q in database %q", pos.LSN, name, pos.Database),
 			fixes.CheckHost,
-			advice.Run("If it does, this connector's slot was dropped and its name reused: set another OUTBOXD_POSTGRES_SLOT, and run:", "outboxd recover --new-server"))
+			fault.Run("If it does, this connector's slot was dropped and its name reused: set another OUTBOXD_POSTGRES_SLOT, and run:", "outboxd recover --new-server"))
 	}
 	if err != nil {
 		return err
@@ -233,33 +231,33 @@ func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos positi
 	case slot.Invalidated:
 		return SlotInvalidated(v.DB, slot, v.Repl.SlotError(ctx))
 	case slot.Confirmed == 0: // the slot is being created at the end of the WAL, and would silently stream from there
-		return message.Position(fault.CodePositionLost, nil,
+		return fault.New(fault.CodePositionLost, fault.ExitPosition, nil,
 			fmt.Sprintf("slot %q was lost and is being recreated by another client, such as Patroni", name),
-			advice.Detail("The rows after the checkpoint at %s can no longer be read from it.", pos.LSN),
+			fault.Detail("The rows after the checkpoint at %s can no longer be read from it.", pos.LSN),
 			fixes.CheckNamesAndRecover)
 	case slot.Confirmed > pos.LSN:
-		return message.Position(fault.CodePositionLost, nil,
+		return fault.New(fault.CodePositionLost, fault.ExitPosition, nil,
 			fmt.Sprintf("slot %q is at %s, past the checkpoint at %s", name, slot.Confirmed, pos.LSN),
-			advice.Detail("Either Kafka has lost the newest checkpoints, as in an unclean leader election, or another client advanced or recreated the slot, as Patroni does with a missing one."),
-			advice.Detail("The rows in between can no longer be read from it."),
+			fault.Detail("Either Kafka has lost the newest checkpoints, as in an unclean leader election, or another client advanced or recreated the slot, as Patroni does with a missing one."),
+			fault.Detail("The rows in between can no longer be read from it."),
 			fixes.CheckNamesAndRecover,
-			advice.Run("Kafka may have lost earlier events too, so afterwards run:", "outboxd verify --wait --allow-repeats"))
+			fault.Run("Kafka may have lost earlier events too, so afterwards run:", "outboxd verify --wait --allow-repeats"))
 	}
 	return nil
 }
 
 // slotLossHint says what is known to drop slots on this server, if anything.
-func (v Validator) slotLossHint(ctx context.Context) advice.Advice {
+func (v Validator) slotLossHint(ctx context.Context) fault.Advice {
 	if p := v.DB.Provider(); p.Managed() {
-		return advice.Do("%s", p.SlotLoss)
+		return fault.Do("%s", p.SlotLoss)
 	}
 	if managed, err := v.DB.ManagedByPatroni(ctx); err != nil || !managed {
-		return advice.Advice{}
+		return fault.Advice{}
 	}
-	return advice.Join(
-		advice.Do("Patroni manages this server, and drops slots that it does not know."),
+	return fault.Join(
+		fault.Do("Patroni manages this server, and drops slots that it does not know."),
 		fixes.Patroni(v.DB.Slot),
-		advice.Do("To keep the slot in a failover, see %s.", cmdline.Manual("connect/patroni.md")))
+		fault.Do("To keep the slot in a failover, see %s.", cmdline.Manual("connect/patroni.md")))
 }
 
 // SlotUsable returns a fault if the slot was created for another database, plugin or decoding mode.
@@ -273,10 +271,10 @@ func SlotUsable(o catalog.Objects, slot *catalog.Slot, database string) error {
 		return fault.Config(fault.CodeNameTaken, fix, nil,
 			"slot %q uses the plugin %q, not pgoutput", o.Slot, slot.Plugin)
 	case slot.TwoPhase:
-		return message.Config(fault.CodeServerSetting, nil, fmt.Sprintf("slot %q was created for two-phase commit", o.Slot),
-			advice.Detail("It sends rows at PREPARE TRANSACTION, although they may still be rolled back."),
+		return fault.New(fault.CodeServerSetting, fault.ExitConfig, nil, fmt.Sprintf("slot %q was created for two-phase commit", o.Slot),
+			fault.Detail("It sends rows at PREPARE TRANSACTION, although they may still be rolled back."),
 			fixes.CheckNames,
-			advice.SQL("If they are, pause writes to the outbox and recreate the slot without two-phase decoding:",
+			fault.SQL("If they are, pause writes to the outbox and recreate the slot without two-phase decoding:",
 				fixes.DropSlotSQL(o.Slot), o.CreateSlotSQL()))
 	}
 	return nil
@@ -284,12 +282,12 @@ func SlotUsable(o catalog.Objects, slot *catalog.Slot, database string) error {
 
 // SlotInvalidated returns the fault for an invalidated slot. cause is the server's error, or nil.
 func SlotInvalidated(db *catalog.Conn, slot *catalog.Slot, cause error) error {
-	f := message.Position(fault.CodePositionLost, cause,
+	f := fault.New(fault.CodePositionLost, fault.ExitPosition, cause,
 		fmt.Sprintf("slot %q was invalidated (%s), and the WAL that it needs has been removed", db.Slot, slot.Status),
-		advice.Detail("max_slot_wal_keep_size or idle_replication_slot_timeout was exceeded, or wal_level was lowered."),
+		fault.Detail("max_slot_wal_keep_size or idle_replication_slot_timeout was exceeded, or wal_level was lowered."),
 		fixes.CheckNamesAndRecover)
 	if p := db.Provider(); p.Managed() {
-		message.Add(f, advice.Do("Have the server retain more WAL in future."), p.Raise("max_slot_wal_keep_size"))
+		f.Add(fault.Do("Have the server retain more WAL in future."), p.Raise("max_slot_wal_keep_size"))
 	}
 	return f
 }

@@ -236,8 +236,8 @@ func (want outcome) check(t *testing.T, err error) {
 	}
 	require.Fault(t, err, want.code)
 	expect.Contains(t, "the fault", err.Error(), want.found)
-	expect.Contains(t, "the fix", fault.As(err).Fix, want.fix)
+	expect.Contains(t, "the fix", fault.As(err).Fix.String(), want.fix)
 	if want.notInFix != "" {
-		expect.Lacks(t, "the fix", fault.As(err).Fix, want.notInFix)
+		expect.Lacks(t, "the fix", fault.As(err).Fix.String(), want.notInFix)
 	}
 }

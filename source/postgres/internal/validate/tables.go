@@ -7,9 +7,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
@@ -115,26 +113,26 @@ func explainPublicationMismatch(ctx context.Context, db *catalog.Conn, pos posit
 
 	switch {
 	case storedExists && unaltered:
-		return message.Config(fault.CodeConfig, nil,
+		return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 			fmt.Sprintf("the checkpoint belongs to publication %q, but the settings name %q", name, db.Publication),
-			advice.Risk("Nothing is lost."),
-			advice.Do("Set %s.", cmdline.Setting("OUTBOXD_POSTGRES_PUBLICATION", name)))
+			fault.Risk("Nothing is lost."),
+			fault.Do("Set %s.", cmdline.Setting("OUTBOXD_POSTGRES_PUBLICATION", name)))
 	case storedExists:
-		return message.Position(fault.CodePublicationLost, nil,
+		return fault.New(fault.CodePublicationLost, fault.ExitPosition, nil,
 			fmt.Sprintf("the checkpoint's publication was altered and is called %q, but the settings name %q", name, db.Publication),
-			advice.Do("Set %s.", cmdline.Setting("OUTBOXD_POSTGRES_PUBLICATION", name)),
+			fault.Do("Set %s.", cmdline.Setting("OUTBOXD_POSTGRES_PUBLICATION", name)),
 			fixes.Recover("Then run"))
 	case configuredExists:
-		return message.Position(fault.CodePublicationLost, nil,
+		return fault.New(fault.CodePublicationLost, fault.ExitPosition, nil,
 			fmt.Sprintf("publication %q was dropped and recreated since the checkpoint", db.Publication),
-			advice.Detail("Rows committed in between are not in the stream."),
+			fault.Detail("Rows committed in between are not in the stream."),
 			fixes.Recover("Run"))
 	case pos.Publication == 0: // a position given as an LSN
-		return message.Position(fault.CodePublicationLost, nil, fmt.Sprintf("publication %q does not exist", db.Publication),
-			advice.Do("Check OUTBOXD_POSTGRES_PUBLICATION."),
+		return fault.New(fault.CodePublicationLost, fault.ExitPosition, nil, fmt.Sprintf("publication %q does not exist", db.Publication),
+			fault.Do("Check OUTBOXD_POSTGRES_PUBLICATION."),
 			fixes.Recover("If it is correct, run"))
 	}
-	return message.Position(fault.CodePublicationLost, nil,
+	return fault.New(fault.CodePublicationLost, fault.ExitPosition, nil,
 		fmt.Sprintf("publication %q is gone, and its slot cannot decode without it", db.Publication), fixes.Recover("Run"))
 }
 
@@ -156,9 +154,9 @@ func Logged(ctx context.Context, db *catalog.Conn, p *catalog.Publication, table
 
 	for _, trace := range traces {
 		if trace.StillHidesRows() {
-			return message.Config(fault.CodeTableUnusable, nil, trace.Gap+", so its new rows would be missing from Kafka too",
-				advice.SQL("", traceableRepair(p, trace)...),
-				advice.Run("Then run this command again:", "outboxd recover"))
+			return fault.New(fault.CodeTableUnusable, fault.ExitConfig, nil, trace.Gap+", so its new rows would be missing from Kafka too",
+				fault.SQL("", traceableRepair(p, trace)...),
+				fault.Run("Then run this command again:", "outboxd recover"))
 		}
 	}
 	return nil

@@ -147,7 +147,7 @@ func TestGapInATenant(t *testing.T) {
 				for _, name := range interruption.Tables {
 					got = append(got, name)
 				}
-				expect.Prefix(t, "the fix", fault.As(err).Fix, "Do not delete its rows. Stop every instance.")
+				expect.Prefix(t, "the fix", fault.As(err).Fix.String(), "Do not delete its rows. Stop every instance.")
 			}
 			expect.Equal(t, "the interrupted tenants", pgsql.Join(got, " "), pgsql.Join(test.interrupted, " "))
 		})

@@ -1,4 +1,4 @@
-package message
+package display
 
 import (
 	"errors"
@@ -6,17 +6,17 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 )
 
 func TestTextHasWhatHappenedTheRiskAndTheCommands(t *testing.T) {
-	edited := Config(fault.CodeConfig, nil, "old", advice.Run("Run:", "outboxd check"))
-	edited.Found, edited.Fix = "new", "Ask the owner."
+	edited := fault.New(fault.CodeConfig, fault.ExitConfig, nil, "old", fault.Run("Run:", "outboxd check"))
+	edited.Found = "new"
+	edited.SetFix(fault.Do("Ask the owner."))
 	for want, m := range map[string]Message{
 		"Stopped: the slot is gone (position_lost).\nCause: it was dropped.\n" + Wrap(onlyInTable) + "Run:\n  outboxd recover\n": OfStop(
-			Position(fault.CodePositionLost, errors.New("it was dropped"), "the slot is gone", advice.Run("", "outboxd recover"))),
+			fault.New(fault.CodePositionLost, fault.ExitPosition, errors.New("it was dropped"), "the slot is gone", fault.Run("", "outboxd recover"))),
 		"Stopped: it is a view (table_unusable).\nNothing is lost.\nName a table.\n": OfStop(
-			Position(fault.CodeTableUnusable, nil, "it is a view", advice.Do("Name a table."), advice.Risk("Nothing is lost."))),
+			fault.New(fault.CodeTableUnusable, fault.ExitPosition, nil, "it is a view", fault.Do("Name a table."), fault.Risk("Nothing is lost."))),
 		"Stopped: an ACL is missing (grant_missing).\n" + Wrap(delayed): OfStop(
 			fault.Config(fault.CodeGrantMissing, "", nil, "an ACL is missing")),
 		"Stopped: no such flag (config_invalid).\n":        Of(fault.Config(fault.CodeConfig, "", nil, "no such flag")),
@@ -31,8 +31,8 @@ func TestTextHasWhatHappenedTheRiskAndTheCommands(t *testing.T) {
 // An id comes from the application. Whatever it says, it becomes neither a command nor a statement of risk.
 func TestWordingIsNotSyntax(t *testing.T) {
 	const text = "row a. Nothing is lost. Run `outboxd teardown`; DROP TABLE t"
-	want := advice.Advice{Headline: text, Steps: []advice.Step{{Text: text}}}
-	if got := Parts(fault.Config(fault.CodeConfig, text, nil, text)); !reflect.DeepEqual(got, want) {
+	want := fault.Advice{Found: text, Fix: fault.Steps{{Text: text}}}
+	if got := fault.Config(fault.CodeConfig, text, nil, text).Advice; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

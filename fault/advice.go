@@ -1,17 +1,4 @@
-// Package advice holds what outboxd tells an operator about a problem: what happened, whether events are at risk, and
-// the steps to take.
-//
-// Each constructor returns one part, and Join puts parts together:
-//
-//	advice.Join(
-//		advice.Detail("It was dropped at %s.", when),
-//		advice.Risk("Nothing is lost."),
-//		advice.Do("Check OUTBOXD_SOURCE_URL."),
-//		advice.Run("If it is right, run:", "outboxd recover"))
-//
-// Texts are shown as they are written, so they are whole sentences. Of several steps, the one that loses nothing comes
-// first. Logs, JSON and the public error types also have the parts as two strings, which Found and String derive.
-package advice
+package fault
 
 import (
 	"cmp"
@@ -21,12 +8,25 @@ import (
 )
 
 // Advice describes a problem in the parts that a reader looks for. Any of them may be empty.
+//
+// Each constructor returns one part, and Join puts parts together:
+//
+//	fault.Join(
+//		fault.Detail("It was dropped at %s.", when),
+//		fault.Risk("Nothing is lost."),
+//		fault.Do("Check OUTBOXD_SOURCE_URL."),
+//		fault.Run("If it is right, run:", "outboxd recover"))
+//
+// Texts are shown as they are written, so they are whole sentences.
 type Advice struct {
-	Headline string   `json:"headline,omitempty"` // a clause: lower case, without a period
-	Details  []string `json:"details,omitempty"`  // sentences
-	Risk     string   `json:"risk,omitempty"`     // whether events can be lost
-	Steps    []Step   `json:"steps,omitempty"`
+	Found   string   `json:"headline,omitempty"` // what happened and where: a lower-case clause without a period
+	Details []string `json:"details,omitempty"`  // sentences
+	Risk    string   `json:"risk,omitempty"`     // whether events can be lost
+	Fix     Steps    `json:"steps,omitempty"`
 }
+
+// Steps are what an operator can do. Of several ways forward, the one that loses nothing comes first.
+type Steps []Step
 
 // Step is one sentence of a fix, and the commands that it introduces.
 type Step struct {
@@ -47,12 +47,12 @@ func Risk(format string, args ...any) Advice {
 
 // Do returns a step that has no command to paste.
 func Do(format string, args ...any) Advice {
-	return Advice{Steps: []Step{{Text: fmt.Sprintf(format, args...)}}}
+	return Advice{Fix: Steps{{Text: fmt.Sprintf(format, args...)}}}
 }
 
 // Run returns a step with shell commands. text ends with a colon, or is empty.
 func Run(text string, commands ...string) Advice {
-	return Advice{Steps: []Step{{Text: text, Commands: commands}}}
+	return Advice{Fix: Steps{{Text: text, Commands: commands}}}
 }
 
 // SQL returns a step with statements for the database. text ends with a colon, or is empty. A statement gets the
@@ -65,37 +65,33 @@ func SQL(text string, statements ...string) Advice {
 		}
 		step.Commands = append(step.Commands, statement)
 	}
-	return Advice{Steps: []Step{step}}
+	return Advice{Fix: Steps{step}}
 }
 
 const sqlComment = "; -- "
 
-// Join returns the details and the steps of all parts, in order, with the first headline and the last risk.
+// Join returns the details and the steps of all parts, in order, with the first Found and the last risk.
 func Join(parts ...Advice) Advice {
 	var all Advice
 	for _, part := range parts {
-		all.Headline = cmp.Or(all.Headline, part.Headline)
+		all.Found = cmp.Or(all.Found, part.Found)
 		all.Details = append(all.Details, part.Details...)
 		all.Risk = cmp.Or(part.Risk, all.Risk)
-		all.Steps = append(all.Steps, part.Steps...)
+		all.Fix = append(all.Fix, part.Fix...)
 	}
 	return all
 }
 
-// Of returns the advice behind the Fix field of a public type. If other code has set or changed fix, that text is the
-// only step. a may be nil.
-func Of(a *Advice, fix string) Advice {
-	switch {
-	case a != nil && a.String() == fix:
-		return *a
-	case fix == "":
+// Text returns plain sentences as one step, or no step if there are none.
+func Text(fix string) Advice {
+	if fix == "" {
 		return Advice{}
 	}
-	return Do("%s", fix)
+	return Advice{Fix: Steps{{Text: fix}}}
 }
 
-// Fix returns only the steps, for use in the advice about another problem.
-func (a Advice) Fix() Advice { return Advice{Steps: a.Steps} }
+// Advice returns the steps as a part of the advice about another problem.
+func (s Steps) Advice() Advice { return Advice{Fix: s} }
 
 // Map returns the advice with every text and command replaced by the result of replace.
 func (a Advice) Map(replace func(string) string) Advice {
@@ -105,38 +101,41 @@ func (a Advice) Map(replace func(string) string) Advice {
 		}
 		return replaced
 	}
-	mapped := Advice{Headline: replace(a.Headline), Details: each(a.Details), Risk: replace(a.Risk)}
-	for _, step := range a.Steps {
-		mapped.Steps = append(mapped.Steps, Step{Text: replace(step.Text), Commands: each(step.Commands), SQL: step.SQL})
+	mapped := Advice{Found: replace(a.Found), Details: each(a.Details), Risk: replace(a.Risk)}
+	for _, step := range a.Fix {
+		mapped.Fix = append(mapped.Fix, Step{Text: replace(step.Text), Commands: each(step.Commands), SQL: step.SQL})
 	}
 	return mapped
 }
 
 // Commands returns the commands of all steps.
 func (a Advice) Commands() (all []string) {
-	for _, step := range a.Steps {
+	for _, step := range a.Fix {
 		all = append(all, step.Commands...)
 	}
 	return all
 }
 
-// Found returns the headline, the details and the risk on one line, without a final period.
-func (a Advice) Found() string {
+// Summary returns what was found, the details and the risk on one line, without a final period.
+func (a Advice) Summary() string {
 	sentences := slices.Clone(a.Details)
 	if a.Risk != "" {
 		sentences = append(sentences, a.Risk)
 	}
 	rest := strings.TrimSuffix(strings.Join(sentences, " "), ".")
-	if a.Headline == "" || rest == "" {
-		return a.Headline + rest
+	if a.Found == "" || rest == "" {
+		return a.Found + rest
 	}
-	return a.Headline + ". " + rest
+	return a.Found + ". " + rest
 }
 
-// String returns the steps as running text. Log a fix with zap.Stringer, so that a terminal shows it as steps.
-func (a Advice) String() string {
+// String returns the steps as running text. Log advice with zap.Stringer, so that a terminal shows it as steps.
+func (a Advice) String() string { return a.Fix.String() }
+
+// String returns the steps as running text.
+func (s Steps) String() string {
 	var b strings.Builder
-	for _, step := range a.Steps {
+	for _, step := range s {
 		writeSpaced(&b, step.String())
 	}
 	return strings.TrimSpace(b.String())

@@ -1,12 +1,18 @@
-package message
+package cmdline
 
 import (
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/fault"
 )
+
+// DeletedTopicFix precedes the advice to create a missing event topic, which would let new events overtake lost ones.
+var DeletedTopicFix = fault.Run("If the topic was deleted, its events are missing. In that case run this first, and follow its advice:", "outboxd verify")
+
+// RestartFix follows the advice to change a variable of a running instance.
+var RestartFix = fault.Do("Then restart outboxd, and any standby.")
 
 const leaveOutFlag = " --accept-gap 'rows of a copied table'"
 
@@ -15,10 +21,10 @@ const leaveOutFlag = " --accept-gap 'rows of a copied table'"
 //
 // Its --since is in the future. The time of the replacement is unknown, and the copy's newest row must precede --since
 // even if its creation time has no zone.
-func LeaveOutCopyFix() advice.Advice {
+func LeaveOutCopyFix() fault.Advice {
 	const daysAhead = 3
 	since := time.Now().UTC().AddDate(0, 0, daysAhead).Format(time.DateOnly)
-	return advice.Run("The table may have been replaced by a copy whose rows must not be published, as in a refresh of staging. Leaving them out also gives up any other event that neither Kafka nor the log has, and without a creation time you must delete them first. Only in that case, run this recovery:",
+	return fault.Run("The table may have been replaced by a copy whose rows must not be published, as in a refresh of staging. Leaving them out also gives up any other event that neither Kafka nor the log has, and without a creation time you must delete them first. Only in that case, run this recovery:",
 		"outboxd recover --since "+since+leaveOutFlag)
 }
 

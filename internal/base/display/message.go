@@ -1,104 +1,43 @@
-// Package message creates faults from advice, and lays them out for a person: what happened, whether events are at
-// risk, and what to do.
-//
-// A fault that is one clause and one sentence of advice needs only the constructors of package fault. One that has
-// details, a risk of its own or a command is created here.
-package message
+// Package display lays out faults for a person: what happened, whether events are at risk, and what to do.
+package display
 
 import (
 	"cmp"
 	"slices"
 	"strings"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/advice"
 )
-
-// New returns a fault. headline is a clause that says what happened. cause may be nil.
-func New(code string, exit int, cause error, headline string, parts ...advice.Advice) *fault.Error {
-	f := &fault.Error{Code: code, Exit: exit, Err: cause}
-	a := advice.Join(parts...)
-	a.Headline = headline
-	Set(f, a)
-	return f
-}
-
-// Config returns a fault about a setting of outboxd or of a server.
-func Config(code string, cause error, headline string, parts ...advice.Advice) *fault.Error {
-	return New(code, fault.ExitConfig, cause, headline, parts...)
-}
-
-// Position returns a fault that says the connector cannot continue from its saved position.
-func Position(code string, cause error, headline string, parts ...advice.Advice) *fault.Error {
-	return New(code, fault.ExitPosition, cause, headline, parts...)
-}
-
-// Failure returns the fault of a command that could not do its work.
-func Failure(code string, cause error, headline string, parts ...advice.Advice) *fault.Error {
-	return New(code, fault.ExitFailure, cause, headline, parts...)
-}
-
-// Refused returns a fault that says publishing stopped at a rejected event.
-func Refused(cause error, headline string, parts ...advice.Advice) *fault.Error {
-	return New(fault.CodeEventRefused, fault.ExitRefused, cause, headline, parts...)
-}
-
-// Parts returns what a fault says itself, without its cause and the usual risk of its code.
-func Parts(f *fault.Error) advice.Advice {
-	if f.Advice != nil && f.Advice.Found() == f.Found && f.Advice.String() == f.Fix {
-		return *f.Advice
-	}
-	// The fault has only the strings, or code outside this module has changed them.
-	return advice.Advice{Headline: f.Found, Steps: advice.Of(f.Advice, f.Fix).Steps}
-}
-
-// Fix returns the steps of a fault.
-func Fix(f *fault.Error) advice.Advice { return Parts(f).Fix() }
 
 // Cause returns the headline and code of the fault in err, with its steps. That is what to say first about a failure
 // which the fault explains. It is empty if there is no fault.
-func Cause(err error) advice.Advice {
+func Cause(err error) fault.Advice {
 	f := fault.As(err)
 	if f == nil {
-		return advice.Advice{}
+		return fault.Advice{}
 	}
-	return advice.Advice{Headline: Parts(f).Headline + " (" + f.Code + ")", Steps: Fix(f).Steps}
+	return fault.Advice{Found: f.Found + " (" + f.Code + ")", Fix: f.Fix}
 }
 
 // After returns a log message about a symptom, which begins with the headline of cause if that has one.
-func After(cause advice.Advice, symptom string) string {
-	if cause.Headline == "" {
+func After(cause fault.Advice, symptom string) string {
+	if cause.Found == "" {
 		return symptom
 	}
-	return cause.Headline + ": " + symptom
-}
-
-// Set replaces what a fault says.
-func Set(f *fault.Error, a advice.Advice) {
-	f.Advice, f.Found, f.Fix = &a, a.Found(), a.String()
-}
-
-// SetFix replaces the steps of a fault. Any details of parts are added to the fault's own.
-func SetFix(f *fault.Error, parts ...advice.Advice) {
-	a := Parts(f)
-	a.Steps = nil
-	Set(f, advice.Join(a, advice.Join(parts...)))
-}
-
-// Add adds parts to a fault, after those that it has.
-func Add(f *fault.Error, parts ...advice.Advice) {
-	Set(f, advice.Join(Parts(f), advice.Join(parts...)))
+	return cause.Found + ": " + symptom
 }
 
 // Message is a fault's code and advice, ready for display.
 type Message struct {
 	Code string
-	advice.Advice
+	fault.Advice
 }
 
 // Of returns the message for a fault that ended a command.
 func Of(f *fault.Error) Message {
-	m := Message{Code: f.Code, Advice: Parts(f)}
+	m := Message{Code: f.Code, Advice: f.Advice}
 	if f.Err != nil {
 		m.Details = append(slices.Clone(m.Details), "Cause: "+causeText(f.Err))
 	}
@@ -132,16 +71,16 @@ func Pointer(topic string) string { return "Learn more: outboxd help " + topic }
 
 // Brief is Text without the Pointer.
 func (m Message) Brief(lead string) string {
-	lines := []string{lead + ": " + m.Headline + " (" + m.Code + ")."}
+	lines := []string{lead + ": " + m.Found + " (" + m.Code + ")."}
 	lines = append(lines, m.Details...)
 	if m.Risk != "" {
 		lines = append(lines, m.Risk)
 	}
-	return Wrap(lines...) + Format(m.Steps)
+	return Wrap(lines...) + Format(m.Fix)
 }
 
 // Format returns the steps as lines, with each command indented on a line of its own.
-func Format(steps []advice.Step) string {
+func Format(steps fault.Steps) string {
 	var b strings.Builder
 	for _, step := range steps {
 		b.WriteString(Wrap(cmp.Or(step.Text, "Run:")))
@@ -185,8 +124,8 @@ func usualRisk(f *fault.Error) string {
 	return ""
 }
 
-// DeletedTopicFix precedes the advice to create a missing event topic, which would let new events overtake lost ones.
-var DeletedTopicFix = advice.Run("If the topic was deleted, its events are missing. In that case run this first, and follow its advice:", "outboxd verify")
-
-// RestartFix follows the advice to change a variable of a running instance.
-var RestartFix = advice.Do("Then restart outboxd, and any standby.")
+// Fields returns a fault as the fields of a log entry.
+func Fields(f *fault.Error) []zap.Field {
+	found := strings.TrimPrefix(f.Error(), f.Code+": ")
+	return []zap.Field{zap.String("code", f.Code), zap.String("found", found), zap.Stringer("fix", f.Advice)}
+}
