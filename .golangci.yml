@@ -325,8 +325,8 @@ linters:
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/internal/base/
-            - github.com/outboxd/outboxd/internal/contract/creation$
-            - github.com/outboxd/outboxd/internal/contract/sortkey$
+            - github.com/outboxd/outboxd/source/creation$
+            - github.com/outboxd/outboxd/source/sortkey$
             - github.com/outboxd/outboxd/internal/evidence
             - github.com/outboxd/outboxd/internal/accounting/
         admin: # presents the engine's status over HTTP, and knows no implementation

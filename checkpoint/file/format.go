@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/storeformat"
+	"github.com/outboxd/outboxd/checkpoint/internal/storeformat"
 	"github.com/outboxd/outboxd/source"
 )
 

@@ -1,8 +1,8 @@
 package topic
 
 import (
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // variable is the setting that selects this store. Errors name it.

@@ -10,7 +10,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/storeformat"
+	"github.com/outboxd/outboxd/checkpoint/internal/storeformat"
 	"github.com/outboxd/outboxd/source"
 )
 

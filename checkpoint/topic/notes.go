@@ -8,9 +8,9 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/checkpoint/internal/storeformat"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/storeformat"
 	"github.com/outboxd/outboxd/source"
 )
 

@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/storeformat"
+	"github.com/outboxd/outboxd/checkpoint/internal/storeformat"
 )
 
 // Save is Store.Save under the lease.

@@ -52,9 +52,9 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // Store is the checkpoint.Store of one connector. It connects on demand and keeps the connection. It is not safe for

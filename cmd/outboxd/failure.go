@@ -15,7 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/lockguard"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/source/creation"
 )
 
 const unexpectedFix = "If a server was unreachable, check its address and that it is running, then try again. Otherwise report this error with the preceding log lines."

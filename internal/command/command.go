@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // Timeout bounds every command except run and verify.

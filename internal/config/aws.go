@@ -6,7 +6,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/contract/login"
+	"github.com/outboxd/outboxd/source/login"
 )
 
 // MSKIAM is the SASL mechanism for Amazon MSK with IAM access control.

@@ -19,9 +19,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/login"
 )
 
 // Config is the validated configuration, with defaults applied. It holds only values: package wiring makes the objects

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // loadTableOverrides loads the overrides of each table that has an alias. It returns the definitions of their

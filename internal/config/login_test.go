@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/contract/login"
+	"github.com/outboxd/outboxd/source/login"
 )
 
 func passwordOf(l Login) (string, error) {

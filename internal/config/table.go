@@ -9,7 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // Table identifies an outbox table. Schema and Name are unquoted and case-sensitive.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/client/partitioner"
+	"github.com/outboxd/outboxd/sink/kafka/partitioner"
 )
 
 // Prefix starts the name of every variable.

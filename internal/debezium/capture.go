@@ -8,7 +8,7 @@ import (
 	"unicode"
 
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // A capture determines which tables the connector captures, that is, reads from the log. It only reads options: unlike

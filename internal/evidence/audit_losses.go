@@ -3,9 +3,9 @@ package evidence
 import (
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/creation"
 )
 
 // loss is what the periods, the breaks and the loss note show about a row that has no record.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/source/creation"
 )
 
 // verdictNotes collects what an Audit's verdicts show about the connector as a whole.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
+	"github.com/outboxd/outboxd/source/creation"
 )
 
 // MaxErased is how many deleted rows are taken for single cases, such as an erasure on a customer's request, rather

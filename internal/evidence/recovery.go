@@ -4,10 +4,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/sortkey"
 )
 
 // RecoveryRules are the evidence that only a recovery has.

@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/sortkey"
 )
 
 // SkimLimits keeps the next attempt of a recovery from skimming the rows that follow a missing one. The attempts share

@@ -10,8 +10,8 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/sortkey"
 )
 
 // The rows 1 to 10 were read, and the first eight are skimmed. The table is sorted by its version, which is 10 times the

@@ -10,7 +10,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // Bounds of the delay between two inspections that find something missing.

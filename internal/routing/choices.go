@@ -9,9 +9,9 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/preset"
-	"github.com/outboxd/outboxd/internal/contract/creation"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/transform"
 )
 

@@ -13,10 +13,10 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/preset"
-	"github.com/outboxd/outboxd/internal/contract/creation"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // ReasonNotDue is the sink.Refusal.Reason for a message that its framework has delayed.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // ComparisonACLs are the operations on the event topics that verify and recover need. Without DescribeConfigs they

@@ -10,8 +10,8 @@ import (
 
 	"github.com/outboxd/outboxd/internal/client/awsauth"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/source/login"
 )
 
 // Parts makes the parts of one connector. It owns what they share: the state of the database logins, and the identity

@@ -12,8 +12,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/source/mysql"
 )
 

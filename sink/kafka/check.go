@@ -14,9 +14,9 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // Check reports which brokers respond, whether their version is supported, and whether the principal may produce. It

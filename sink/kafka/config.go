@@ -12,12 +12,12 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 	"github.com/outboxd/outboxd/sink/kafka/internal/txn"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
+	"github.com/outboxd/outboxd/sink/kafka/partitioner"
 )
 
 // Config configures the sink. Only Brokers is required.

@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // eventHubsMessageBytes leaves room in a request to Event Hubs for one record's framing.

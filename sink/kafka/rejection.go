@@ -11,10 +11,10 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // Values of sink.Refusal.Reason.

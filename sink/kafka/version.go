@@ -8,9 +8,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // requiredAPIs lists, for each request that the sink needs, the oldest version with the necessary features and the

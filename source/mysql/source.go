@@ -9,11 +9,10 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/login"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
+	"github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/source/mysql/internal/admin"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -23,6 +22,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/stream"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // Source implements source.Source and its optional interfaces.

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/sortkey"
 )
 
 // A Shape is a kind of ids.

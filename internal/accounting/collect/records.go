@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // Records is the name under which AddRecords reports its progress.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // stableInterval is how often StableTopics looks whether a transaction has ended.

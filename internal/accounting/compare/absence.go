@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/accounting/spill"
-	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source/creation"
 )
 
 // Statuses supplies what the connector knows about the rows. An absent event need not be lost, so its finding combines

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source/sortkey"
 )
 
 // entry encodes and decodes the fields of one entry of a temporary file. An integer is a varint, and a byte string

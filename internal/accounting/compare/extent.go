@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source/creation"
 )
 
 const (

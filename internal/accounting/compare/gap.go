@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/accounting/spill"
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source/sortkey"
 )
 
 // Absence is a row that has no record, or that an unfinished resend has yet to repeat.

@@ -4,9 +4,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/accounting/spill"
-	"github.com/outboxd/outboxd/internal/contract/creation"
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/sortkey"
 )
 
 // A series is the events of one key whose ranks can be compared: those of one table, or those of the log.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/source/sortkey"
 )
 
 // Sorting identifies the rows of a table that are sorted in one way: by commit time, or else by the table's sort key.

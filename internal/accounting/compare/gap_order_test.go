@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/source/sortkey"
 )
 
 // A star marks a record that a recovery has written.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source/sortkey"
 )
 
 // gapRow is a row of the aggregate "k", ranked by its numeric id unless tied is set. Its value defaults to its id.

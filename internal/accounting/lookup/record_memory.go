@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/creation"
 )
 
 // Boundary is an operator's statement that this connector has been responsible for every row from some point on. The

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/creation"
 )
 
 // East of UTC, a row from before the boundary has a later wall time than the boundary has in UTC.

@@ -7,10 +7,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/sortkey"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // A mode is what differs between the command, an automatic recovery and a forecast, in the steps that they share.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // deniedTopics returns those of the compared topics on which an operation is known to be denied.

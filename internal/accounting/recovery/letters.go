@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // forgottenLetters holds the events in the dead-letter topic of a connector whose checkpoint is gone. The checkpoint

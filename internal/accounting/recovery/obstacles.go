@@ -8,8 +8,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // An Obstacle is a reason why a recovery needs an operator. Publishing the rows that Kafka lacks may not be enough: if

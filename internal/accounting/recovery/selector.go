@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
-	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source/creation"
 )
 
 // Rules are the inputs of a Selector.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/contract/summary"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // The hashes of crc32 use all 32 bits.

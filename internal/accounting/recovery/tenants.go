@@ -7,7 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // tenantChanges says how the database's tenants differ from those of the lost position.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/source/sortkey"
 )
 
 // keySet is a set of record keys, distinguished by table and topic. It holds 64-bit hashes; a collision can only

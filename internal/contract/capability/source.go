@@ -15,12 +15,12 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/login"
+	"github.com/outboxd/outboxd/source/sortkey"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // Source has the capabilities of a built-in source. A field is nil only where its comment says so.

@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // withoutAdded returns the configuration without the entries of OUTBOXD_TABLES that the next start adds, and those

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/deadletter"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
 	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 const (

@@ -5,11 +5,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/internal/wiring"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // The brokers are checked only while they acknowledge no events. Each check counts against a request_percentage quota.

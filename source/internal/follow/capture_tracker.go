@@ -5,9 +5,9 @@ import (
 	"sync"
 
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // Contents are the tables that a position lists, and the patterns that it follows.

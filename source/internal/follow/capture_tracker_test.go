@@ -4,9 +4,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 var (

@@ -7,8 +7,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // CheckID is the id of the checks of tenants.

@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/source/creation"
 )
 
 var winterNoon = time.Date(2026, 1, 15, 12, 0, 0, 0, time.UTC)

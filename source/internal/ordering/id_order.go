@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/source/creation"
 )
 
 // IDOrder says whether a table's integer key follows the order in which an aggregate's events were written. A snapshot

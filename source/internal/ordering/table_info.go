@@ -6,9 +6,9 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/contract/creation"
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/sortkey"
 )
 
 // ColumnType classifies a column for Choose.

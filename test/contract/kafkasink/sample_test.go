@@ -9,8 +9,8 @@ import (
 	"github.com/IBM/sarama"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/internal/client/partitioner"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
+	"github.com/outboxd/outboxd/sink/kafka/partitioner"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 

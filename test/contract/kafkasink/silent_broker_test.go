@@ -17,9 +17,9 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	topicstore "github.com/outboxd/outboxd/checkpoint/topic"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 

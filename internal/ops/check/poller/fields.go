@@ -9,8 +9,8 @@ import (
 	"uuid"
 
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/creation"
 )
 
 // maxDepth is the most names in the path of a member.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/creation"
 )
 
 const sentWords = "sent|published|processed|delivered|dispatched|relayed|forwarded|produced|emitted|handled|completed|done|acked|acknowledged"

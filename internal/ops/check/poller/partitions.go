@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/client/partitioner"
+	"github.com/outboxd/outboxd/sink/kafka/partitioner"
 )
 
 // conclusiveOdds are those against an unrelated partitioner placing all keys alike, from which on that is no chance.

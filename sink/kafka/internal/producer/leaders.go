@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/base/display"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // noLookupDue is the leader finder's delay when it has nothing to retry.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka/partitioner"
 )
 
 // partition is the queue and producer state of one partition. It is guarded by Producer.mu.

@@ -11,8 +11,8 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 const (

@@ -10,9 +10,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // Blocker tells the operator why events are waiting. It describes a partition that has no leader, accepts no records

@@ -8,8 +8,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 const (

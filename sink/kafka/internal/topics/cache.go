@@ -20,9 +20,9 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // ErrParkEarly is the cause passed to Config.Reject for a message that should be parked until its own topic exists.

@@ -13,9 +13,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 const (

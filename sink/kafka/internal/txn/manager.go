@@ -38,10 +38,10 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // Config configures a Manager.

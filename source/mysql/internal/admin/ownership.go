@@ -5,7 +5,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -13,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/resume"
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // OwnerCheck implements ownership.Source, which keeps a connector from using the checkpoint of another one with the

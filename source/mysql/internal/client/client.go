@@ -32,9 +32,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/base/lockguard"
-	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/source/internal/readahead"
 	"github.com/outboxd/outboxd/source/internal/silent"
+	"github.com/outboxd/outboxd/source/login"
 )
 
 // Timeouts of sessions and dumps.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/login"
+	"github.com/outboxd/outboxd/source/login"
 )
 
 // ShareSession makes c share a session with the other clients that were given kept, while one of them calls KeepSession.

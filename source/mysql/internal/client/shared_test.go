@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/login"
+	"github.com/outboxd/outboxd/source/login"
 )
 
 // lendSharedSession returns a client, and its shared session, which is in use.

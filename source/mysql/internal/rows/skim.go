@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/creation"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"math/rand/v2"
 
-	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
+	"github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/maintenance"

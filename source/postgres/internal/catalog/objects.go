@@ -3,8 +3,8 @@ package catalog
 import (
 	"fmt"
 
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // Objects names a connector's slot and publication.

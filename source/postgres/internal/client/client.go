@@ -26,8 +26,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/base/lockguard"
-	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/source/internal/silent"
+	"github.com/outboxd/outboxd/source/login"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/login"
+	"github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 

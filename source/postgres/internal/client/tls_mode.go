@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/outboxd/outboxd/internal/contract/login"
+	"github.com/outboxd/outboxd/source/login"
 )
 
 // noClearPassword is the value of libpq's require_auth that allows every method but the password in clear text.

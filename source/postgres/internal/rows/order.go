@@ -5,9 +5,9 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
+	"github.com/outboxd/outboxd/source/sortkey"
 )
 
 // chooseOrder sets l.order or, for a listing that needs no order, l.rankByTime. A command such as a recovery needs each

@@ -23,8 +23,6 @@ import (
 	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -38,6 +36,8 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/resume"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
+	"github.com/outboxd/outboxd/source/sortkey"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // Reader reads the tables and the log of one source.

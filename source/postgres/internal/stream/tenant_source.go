@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -14,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // tenantSource tells the engine and the commands about the tenants.

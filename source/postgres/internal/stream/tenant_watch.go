@@ -8,7 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -18,6 +17,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
 	"github.com/outboxd/outboxd/source/postgres/internal/provision"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // tenantWatch prepares the waiting tenants for one stream, and notices when the tenants change. The stream passes over

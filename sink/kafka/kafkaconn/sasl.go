@@ -18,8 +18,8 @@ import (
 	"github.com/xdg-go/scram"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/source/login"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"math"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/source/creation"
 )
 
 func TestTrust(t *testing.T) {

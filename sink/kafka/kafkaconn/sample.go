@@ -8,7 +8,7 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"github.com/outboxd/outboxd/internal/client/partitioner"
+	"github.com/outboxd/outboxd/sink/kafka/partitioner"
 )
 
 // The limits of SampleKeys.
