@@ -106,7 +106,7 @@ type Refused struct {
 	Reason string `json:"reason"` // sink.Refusal.Reason
 	Skip   bool   `json:"skip,omitempty"`
 	Why    string `json:"why,omitempty"` // the operator's reason for Skip
-	// Behind is set instead of Tx and Row when publishing stopped at a source.SkippableError.
+	// Behind is set instead of Tx and Row when publishing stopped at a database.SkippableError.
 	// It is the position at which to continue if the operator skips it.
 	Behind source.Position `json:"behind,omitempty"`
 }

@@ -12,18 +12,18 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 )
 
-// leasedStore implements capability.Store. It passes its lease to the Store's methods, which fences them. The lease is
+// leasedStore implements checkpoint.FullStore. It passes its lease to the Store's methods, which fences them. The lease is
 // nil until Under sets one.
 type leasedStore struct {
 	*Store
-	lease fence.Lease
+	lease checkpoint.Lease
 }
 
-func (s leasedStore) Under(lease fence.Lease) capability.Store { return leasedStore{s.Store, lease} }
+func (s leasedStore) Under(lease checkpoint.Lease) checkpoint.FullStore {
+	return leasedStore{s.Store, lease}
+}
 
 func (s leasedStore) Load(ctx context.Context) (checkpoint.Checkpoint, error) {
 	return s.load(ctx, s.lease)
@@ -52,7 +52,7 @@ func (s *Store) sharedTemp() string { return s.path + ".tmp" }
 func (s *Store) fencedTemp() string { return s.path + ".tmp-" + rand.Text() }
 
 // takeOver revokes the unfinished changes of earlier holders, once for each lease.
-func (s *Store) takeOver(lease fence.Lease) error {
+func (s *Store) takeOver(lease checkpoint.Lease) error {
 	if lease == nil || lease == s.fencedFor {
 		return nil
 	}
@@ -61,7 +61,7 @@ func (s *Store) takeOver(lease fence.Lease) error {
 		return s.dirError(err)
 	}
 	// If the lease was lost before the listing, names may include a successor's files, which must not be removed.
-	if err := fence.Check(lease); err != nil {
+	if err := checkpoint.CheckLease(lease); err != nil {
 		return err
 	}
 	for _, name := range names {
@@ -77,10 +77,10 @@ func (s *Store) takeOver(lease fence.Lease) error {
 	return nil
 }
 
-// checkHolder returns fence.ErrLeaseLost if lease is invalid, or if another instance has saved since this store last
+// checkHolder returns checkpoint.ErrLeaseLost if lease is invalid, or if another instance has saved since this store last
 // loaded or saved. A checkpoint that has vanished or is damaged may be replaced.
-func (s *Store) checkHolder(lease fence.Lease) error {
-	if err := fence.Check(lease); err != nil {
+func (s *Store) checkHolder(lease checkpoint.Lease) error {
+	if err := checkpoint.CheckLease(lease); err != nil {
 		return err
 	}
 	if s.fencedFor == nil || lease != s.fencedFor { // without a load or save under this lease, nothing can be compared
@@ -97,7 +97,7 @@ func (s *Store) checkHolder(lease fence.Lease) error {
 		return nil
 	}
 	if _, decodeErr := decode(data); decodeErr == nil { // an intact checkpoint that this store does not know
-		return fmt.Errorf("another instance has saved: %w", fence.ErrLeaseLost)
+		return fmt.Errorf("another instance has saved: %w", checkpoint.ErrLeaseLost)
 	}
 	return nil
 }
@@ -116,7 +116,7 @@ func (s *Store) removeTemp(temp string) error {
 
 // removeFenced removes the store's files by moving them into a temporary directory. A successor can revoke that by
 // removing the directory, whereas it could not stop a delayed unlink.
-func (s *Store) removeFenced(lease fence.Lease) (err error) {
+func (s *Store) removeFenced(lease checkpoint.Lease) (err error) {
 	temp := s.fencedTemp()
 	if err := s.disk.mkdir(temp, s.path); err != nil {
 		return err
@@ -135,5 +135,5 @@ func (s *Store) removeFenced(lease fence.Lease) (err error) {
 		}
 	}
 	// ErrNotExist may also have meant that a successor has removed the directory, and that the files remain.
-	return fence.Check(lease)
+	return checkpoint.CheckLease(lease)
 }

@@ -11,15 +11,13 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 )
 
 type lease struct{ lost bool }
 
 func (l *lease) Valid() bool { return !l.lost }
 
-func underNewLease(s *Store) capability.Store { return s.Capabilities().Under(&lease{}) }
+func underNewLease(s *Store) checkpoint.FullStore { return s.Capabilities().Under(&lease{}) }
 
 // freezingDisk calls freeze once, before an operation.
 type freezingDisk struct {
@@ -56,14 +54,14 @@ func (d *freezingDisk) rename(from, to string) error {
 
 func TestLateWriteOfFormerHolderHasNoEffect(t *testing.T) {
 	t.Parallel()
-	save := func(ctx context.Context, s capability.Store) error { return s.Save(ctx, at("stale")) }
-	remove := func(ctx context.Context, s capability.Store) error { return s.Delete(ctx) }
-	note := func(ctx context.Context, s capability.Store) error {
-		return s.SavePurgeNote(ctx, capability.PurgeNote{At: time.Unix(1, 0)})
+	save := func(ctx context.Context, s checkpoint.FullStore) error { return s.Save(ctx, at("stale")) }
+	remove := func(ctx context.Context, s checkpoint.FullStore) error { return s.Delete(ctx) }
+	note := func(ctx context.Context, s checkpoint.FullStore) error {
+		return s.SavePurgeNote(ctx, checkpoint.PurgeNote{At: time.Unix(1, 0)})
 	}
 	for _, c := range []struct {
 		name, frozenAt string
-		write          func(context.Context, capability.Store) error
+		write          func(context.Context, checkpoint.FullStore) error
 	}{
 		{"save", "list", save}, {"save", "write", save}, {"save", "rename", save},
 		{"delete", "list", remove}, {"delete", "mkdir", remove}, {"delete", "rename", remove},
@@ -80,7 +78,7 @@ func TestLateWriteOfFormerHolderHasNoEffect(t *testing.T) {
 			s.disk = &freezingDisk{op: c.frozenAt, freeze: sync.OnceFunc(func() {
 				former.lost = true
 				ctx, successor := t.Context(), underNewLease(New(path, name))
-				if err := errors.Join(successor.Save(ctx, at("new")), successor.SavePurgeNote(ctx, capability.PurgeNote{At: purged})); err != nil {
+				if err := errors.Join(successor.Save(ctx, at("new")), successor.SavePurgeNote(ctx, checkpoint.PurgeNote{At: purged})); err != nil {
 					t.Error(err)
 				}
 			})}
@@ -109,8 +107,8 @@ func TestFormerHolderWithValidLookingLeaseCannotSave(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 {
-		if err := former.Save(ctx, at("stale")); !errors.Is(err, fence.ErrLeaseLost) {
-			t.Errorf("Save: %v, want %v", err, fence.ErrLeaseLost)
+		if err := former.Save(ctx, at("stale")); !errors.Is(err, checkpoint.ErrLeaseLost) {
+			t.Errorf("Save: %v, want %v", err, checkpoint.ErrLeaseLost)
 		}
 	}
 	if got, err := former.Load(ctx); err != nil || !got.Equal(at("new")) {
@@ -134,7 +132,7 @@ func TestTakeoverRemovesOnlyTemporaryFiles(t *testing.T) {
 		write(t, path, []byte("x"))
 	}
 	ctx, leased := t.Context(), underNewLease(s)
-	if err := errors.Join(leased.Save(ctx, at("1")), leased.SavePurgeNote(ctx, capability.PurgeNote{At: time.Now()}), leased.Delete(ctx)); err != nil {
+	if err := errors.Join(leased.Save(ctx, at("1")), leased.SavePurgeNote(ctx, checkpoint.PurgeNote{At: time.Now()}), leased.Delete(ctx)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := leased.Load(ctx); !errors.Is(err, checkpoint.ErrNone) {

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/checkpointtest"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 )
 
 // A ledger only appends fields to the released form, and a file whose ledger was altered is rejected.
@@ -74,7 +74,7 @@ func TestLossNoteLastsUntilDelete(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "checkpoint")
 	store := New(path, "orders").Capabilities()
-	expect := func(s capability.Store, want string) {
+	expect := func(s checkpoint.FullStore, want string) {
 		t.Helper()
 		if got, err := s.LoadLossNote(t.Context()); err != nil || got != want {
 			t.Fatalf("got %q, %v; want %q", got, err, want)

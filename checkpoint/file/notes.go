@@ -11,11 +11,10 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 )
 
 // purgeNote is the format of the file PATH.purged, where PATH is the checkpoint file. It keeps purged rows from being
-// taken later for rows that the application has deleted. See capability.PurgeNote.
+// taken later for rows that the application has deleted. See checkpoint.PurgeNote.
 type purgeNote struct {
 	Name     string    `json:"name"`
 	PurgedAt time.Time `json:"purged_at"`
@@ -26,7 +25,7 @@ func (s *Store) purgeNotePath() string { return s.path + ".purged" }
 
 // SavePurgeTime records when outboxd last deleted rows. It writes a file beside the checkpoint, so it needs no lease.
 func (s *Store) SavePurgeTime(ctx context.Context, at time.Time) error {
-	return s.Capabilities().SavePurgeNote(ctx, capability.PurgeNote{At: at})
+	return s.Capabilities().SavePurgeNote(ctx, checkpoint.PurgeNote{At: at})
 }
 
 // PurgeTime returns the time last passed to SavePurgeTime, or zero if there is none.
@@ -35,8 +34,8 @@ func (s *Store) PurgeTime(ctx context.Context) (time.Time, error) {
 	return note.At, err
 }
 
-// SavePurgeNote implements capability.Store.
-func (s leasedStore) SavePurgeNote(ctx context.Context, note capability.PurgeNote) error {
+// SavePurgeNote implements checkpoint.FullStore.
+func (s leasedStore) SavePurgeNote(ctx context.Context, note checkpoint.PurgeNote) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -47,27 +46,27 @@ func (s leasedStore) SavePurgeNote(ctx context.Context, note capability.PurgeNot
 	return s.writeNote(s.purgeNotePath(), data)
 }
 
-// LoadPurgeNote implements capability.Store. It returns the zero note if this connector has saved none.
-func (s leasedStore) LoadPurgeNote(ctx context.Context) (capability.PurgeNote, error) {
+// LoadPurgeNote implements checkpoint.FullStore. It returns the zero note if this connector has saved none.
+func (s leasedStore) LoadPurgeNote(ctx context.Context) (checkpoint.PurgeNote, error) {
 	if err := ctx.Err(); err != nil {
-		return capability.PurgeNote{}, err
+		return checkpoint.PurgeNote{}, err
 	}
 	data, err := s.disk.read(s.purgeNotePath())
 	if errors.Is(err, fs.ErrNotExist) {
-		return capability.PurgeNote{}, nil
+		return checkpoint.PurgeNote{}, nil
 	}
 	if err != nil {
-		return capability.PurgeNote{}, s.unreadablePurgeNote(err)
+		return checkpoint.PurgeNote{}, s.unreadablePurgeNote(err)
 	}
 
 	var note purgeNote
 	if err := json.Unmarshal(data, &note); err != nil {
-		return capability.PurgeNote{}, s.unreadablePurgeNote(err)
+		return checkpoint.PurgeNote{}, s.unreadablePurgeNote(err)
 	}
 	if note.Name != s.name { // left by a connector that used this path earlier
-		return capability.PurgeNote{}, nil
+		return checkpoint.PurgeNote{}, nil
 	}
-	return capability.PurgeNote{At: note.PurgedAt, Cutoff: note.Cutoff}, nil
+	return checkpoint.PurgeNote{At: note.PurgedAt, Cutoff: note.Cutoff}, nil
 }
 
 func (s *Store) unreadablePurgeNote(cause error) error {
@@ -85,7 +84,7 @@ type storedAttachNote struct {
 
 func (s *Store) attachNotePath() string { return s.path + ".attached" }
 
-// SaveAttachNote implements capability.Store, which describes the note.
+// SaveAttachNote implements checkpoint.FullStore, which describes the note.
 func (s leasedStore) SaveAttachNote(ctx context.Context, text string) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -120,7 +119,7 @@ type storedLossNote struct {
 
 func (s *Store) lossNotePath() string { return s.path + ".losses" }
 
-// SaveLossNote implements capability.Store.
+// SaveLossNote implements checkpoint.FullStore.
 func (s leasedStore) SaveLossNote(ctx context.Context, text string) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -129,7 +128,7 @@ func (s leasedStore) SaveLossNote(ctx context.Context, text string) error {
 	return s.writeNote(s.lossNotePath(), data)
 }
 
-// LoadLossNote implements capability.Store.
+// LoadLossNote implements checkpoint.FullStore.
 func (s leasedStore) LoadLossNote(ctx context.Context) (string, error) {
 	if err := ctx.Err(); err != nil {
 		return "", err

@@ -34,8 +34,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 )
 
 // variable is the setting that selects this store. Errors name it.
@@ -52,7 +50,7 @@ type Store struct {
 	// ownershipChecked is set once the file is known to be absent or to belong to this connector, so that Save never
 	// overwrites a checkpoint it has not checked.
 	ownershipChecked bool
-	fencedFor        fence.Lease       // the lease under which takeOver last ran
+	fencedFor        checkpoint.Lease  // the lease under which takeOver last ran
 	knownHash        [sha256.Size]byte // of the checkpoint last read or written; see checkHolder
 }
 
@@ -66,7 +64,7 @@ func New(path, name string) *Store {
 // may be transient.
 func (s *Store) Load(ctx context.Context) (checkpoint.Checkpoint, error) { return s.load(ctx, nil) }
 
-func (s *Store) load(ctx context.Context, lease fence.Lease) (checkpoint.Checkpoint, error) {
+func (s *Store) load(ctx context.Context, lease checkpoint.Lease) (checkpoint.Checkpoint, error) {
 	if err := ctx.Err(); err != nil {
 		return checkpoint.Checkpoint{}, err
 	}
@@ -103,7 +101,7 @@ func (s *Store) load(ctx context.Context, lease fence.Lease) (checkpoint.Checkpo
 // in which case a machine crash may leave either one.
 func (s *Store) Save(ctx context.Context, c checkpoint.Checkpoint) error { return s.save(ctx, nil, c) }
 
-func (s *Store) save(ctx context.Context, lease fence.Lease, c checkpoint.Checkpoint) error {
+func (s *Store) save(ctx context.Context, lease checkpoint.Lease, c checkpoint.Checkpoint) error {
 	if c.Name != s.name {
 		return s.foreign(c.Name)
 	}
@@ -136,7 +134,7 @@ func (s *Store) save(ctx context.Context, lease fence.Lease, c checkpoint.Checkp
 // same file, so there are none if the file is corrupt.
 func (s *Store) Salvage(ctx context.Context) ([]checkpoint.Parked, error) { return s.salvage(ctx, nil) }
 
-func (s *Store) salvage(ctx context.Context, lease fence.Lease) ([]checkpoint.Parked, error) {
+func (s *Store) salvage(ctx context.Context, lease checkpoint.Lease) ([]checkpoint.Parked, error) {
 	c, err := s.load(ctx, lease)
 	if fault.Is(err, fault.CodeCheckpointUnreadable) {
 		s.ownershipChecked = true
@@ -149,7 +147,7 @@ func (s *Store) salvage(ctx context.Context, lease fence.Lease) ([]checkpoint.Pa
 // It removes a corrupt file, but not another connector's.
 func (s *Store) Delete(ctx context.Context) error { return s.delete(ctx, nil) }
 
-func (s *Store) delete(ctx context.Context, lease fence.Lease) error {
+func (s *Store) delete(ctx context.Context, lease checkpoint.Lease) error {
 	_, err := s.load(ctx, lease)
 	missingOrCorrupt := errors.Is(err, checkpoint.ErrNone) || fault.Is(err, fault.CodeCheckpointUnreadable)
 	if err != nil && !missingOrCorrupt {
@@ -166,7 +164,7 @@ func (s *Store) delete(ctx context.Context, lease fence.Lease) error {
 	return nil
 }
 
-func (s *Store) removeFiles(lease fence.Lease) error {
+func (s *Store) removeFiles(lease checkpoint.Lease) error {
 	if lease != nil {
 		return s.removeFenced(lease)
 	}
@@ -194,7 +192,7 @@ func (s *Store) Check(ctx context.Context) error {
 
 // Capabilities returns what outboxd itself uses beyond the exported methods. The result is an internal type, which
 // may change in any release.
-func (s *Store) Capabilities() capability.Store { return leasedStore{Store: s} }
+func (s *Store) Capabilities() checkpoint.FullStore { return leasedStore{Store: s} }
 
 // Close does nothing: no file is kept open.
 func (s *Store) Close() error { return nil }
@@ -203,7 +201,7 @@ func (s *Store) Close() error { return nil }
 //
 // If lease is nil, the temporary file is named temp. Otherwise temp is ignored, and the file gets a name that the
 // lease's next holder removes, so that a late rename by this instance fails.
-func (s *Store) replace(lease fence.Lease, temp, path string, data []byte) error {
+func (s *Store) replace(lease checkpoint.Lease, temp, path string, data []byte) error {
 	if lease != nil {
 		temp = s.fencedTemp()
 	} else if err := s.removeIfExists(temp); err != nil { // an interrupted save may have left it
@@ -220,7 +218,7 @@ func (s *Store) replace(lease fence.Lease, temp, path string, data []byte) error
 	return s.disk.syncDir(s.dir())
 }
 
-func (s *Store) writeAndRename(lease fence.Lease, temp, path string, data []byte) error {
+func (s *Store) writeAndRename(lease checkpoint.Lease, temp, path string, data []byte) error {
 	if err := s.disk.write(temp, path, data); err != nil {
 		return err
 	}

@@ -1,16 +1,13 @@
 package topic
 
-import (
-	"github.com/outboxd/outboxd/sink/kafka/connection"
-	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
-)
+import "github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 
 // variable is the setting that selects this store. Errors name it.
 const variable = "OUTBOXD_CHECKPOINT"
 
 // Config locates the checkpoint. Conn, Topic and Name are required.
 type Config struct {
-	Conn  connection.Config
+	Conn  kafkaconn.Cluster
 	Topic string
 	Name  string // the connector's name; must not contain a slash
 	// CreateTopic lets Save create the topic if it does not exist.

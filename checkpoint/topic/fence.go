@@ -11,7 +11,6 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 )
 
 // writer is a producer whose writes may still arrive.
@@ -22,7 +21,7 @@ type writer struct {
 
 // tenure identifies one lease over one topic. Earlier writers are fenced once for each tenure.
 type tenure struct {
-	lease fence.Lease
+	lease checkpoint.Lease
 	topic topicID
 }
 
@@ -71,7 +70,7 @@ func (s *scan) claims(name string) map[string]writer {
 }
 
 // mustFence reports whether there is a lease under which the earlier writers have not been fenced yet.
-func (p *producer) mustFence(lease fence.Lease, ses *session) bool {
+func (p *producer) mustFence(lease checkpoint.Lease, ses *session) bool {
 	if lease == nil || !ses.topic.exists {
 		return false
 	}
@@ -80,7 +79,7 @@ func (p *producer) mustFence(lease fence.Lease, ses *session) bool {
 
 // takeOver fences the given writers, and resets p for a new tenure. It returns the result of fenceWriters. A
 // writer's records may have arrived between the scan that found it and its fence.
-func (p *producer) takeOver(lease fence.Lease, ses *session, kind string, writers map[string]writer) (fences []int64, err error) {
+func (p *producer) takeOver(lease checkpoint.Lease, ses *session, kind string, writers map[string]writer) (fences []int64, err error) {
 	if p.inDoubt > 0 { // p never learned the outcome of its last batch, which may still arrive
 		writers[claimKey(ses.cfg.Name, kind, p.id)] = p.writer
 	}
@@ -94,9 +93,9 @@ func (p *producer) takeOver(lease fence.Lease, ses *session, kind string, writer
 
 // fenceWriters raises each writer's epoch with a batch that deletes its claim. It returns the offset of each batch, or
 // -1 where none was needed.
-func fenceWriters(lease fence.Lease, ses *session, writers map[string]writer) (offsets []int64, _ error) {
+func fenceWriters(lease checkpoint.Lease, ses *session, writers map[string]writer) (offsets []int64, _ error) {
 	// If the lease has been lost, writers may include this instance's successor, which must not be fenced.
-	if err := fence.Check(lease); err != nil {
+	if err := checkpoint.CheckLease(lease); err != nil {
 		return nil, err
 	}
 	for claim, earlier := range writers {
@@ -114,7 +113,7 @@ func fenceWriters(lease fence.Lease, ses *session, writers map[string]writer) (o
 }
 
 // errFenced is the result of every save between a takeover by another instance and the next load.
-var errFenced = fmt.Errorf("another instance has taken over: %w", fence.ErrLeaseLost)
+var errFenced = fmt.Errorf("another instance has taken over: %w", checkpoint.ErrLeaseLost)
 
 func isFenced(err error) bool {
 	return errors.Is(err, sarama.ErrInvalidProducerEpoch) || errors.Is(err, sarama.ErrProducerFenced)

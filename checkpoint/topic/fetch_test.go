@@ -7,7 +7,6 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
@@ -24,7 +23,7 @@ func sessionReturning(t *testing.T, block *sarama.FetchResponseBlock) *session {
 		"ApiVersionsRequest": sarama.NewMockApiVersionsResponse(t),
 		"FetchRequest":       sarama.NewMockWrapper(response),
 	})
-	s := newSession(Config{Conn: connection.Config{Brokers: []string{broker.Addr()}}, Topic: "checkpoints"})
+	s := newSession(Config{Conn: kafkaconn.Cluster{Brokers: []string{broker.Addr()}}, Topic: "checkpoints"})
 	var err error
 	if s.leader, err = kafkaconn.NewFetcher(s.conf, broker.Addr()); err != nil {
 		t.Fatal(err)

@@ -15,7 +15,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
@@ -33,14 +32,14 @@ type Summary struct {
 var ErrNoTopic = errors.New("the topic does not exist")
 
 // Names returns the sorted names of all topics that the user may describe, whatever they hold.
-func Names(ctx context.Context, conn connection.Config) ([]string, error) {
+func Names(ctx context.Context, conn kafkaconn.Cluster) ([]string, error) {
 	counts, err := kafkaconn.Cluster(conn).PartitionCounts(ctx)
 	return slices.Sorted(maps.Keys(counts)), err
 }
 
 // List returns the connectors in a checkpoint topic, sorted by name. It reads the whole topic, and needs only the
 // Read ACL. Unlike Load, it does not wait for an open transaction, but reports the checkpoint before it.
-func List(ctx context.Context, conn connection.Config, topic string) ([]Summary, error) {
+func List(ctx context.Context, conn kafkaconn.Cluster, topic string) ([]Summary, error) {
 	s := Open(Config{Conn: conn, Topic: topic}, zap.NewNop())
 	defer s.Close() //nolint:errcheck // nothing was written
 	var all *table

@@ -10,7 +10,6 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/internal/storeformat"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -79,7 +78,7 @@ func (s *Store) loadNote(ctx context.Context, kind string) (value []byte, err er
 // SavePurgeNote records when outboxd last deleted outbox rows, under the key NAME/purged in the checkpoint topic. The
 // record has the form of a checkpoint: saved_at holds the time of the purge, and position holds the cutoff, which is
 // the latest creation time of the deleted rows.
-func (s leasedStore) SavePurgeNote(ctx context.Context, note capability.PurgeNote) error {
+func (s leasedStore) SavePurgeNote(ctx context.Context, note checkpoint.PurgeNote) error {
 	c := checkpoint.Checkpoint{Name: s.cfg.Name, SavedAt: note.At}
 	if !note.Cutoff.IsZero() {
 		c.Position = source.Position(storeformat.Time(note.Cutoff))
@@ -88,25 +87,25 @@ func (s leasedStore) SavePurgeNote(ctx context.Context, note capability.PurgeNot
 }
 
 // LoadPurgeNote returns the zero note if none was saved.
-func (s leasedStore) LoadPurgeNote(ctx context.Context) (capability.PurgeNote, error) {
+func (s leasedStore) LoadPurgeNote(ctx context.Context) (checkpoint.PurgeNote, error) {
 	value, err := s.loadNote(ctx, kindPurged)
 	if err != nil {
-		return capability.PurgeNote{}, err
+		return checkpoint.PurgeNote{}, err
 	}
 	if value == nil {
-		return capability.PurgeNote{}, nil
+		return checkpoint.PurgeNote{}, nil
 	}
 
 	note, _, err := s.decode(kindPurged, value)
 	if err != nil {
 		// decode's fault is worded for a damaged checkpoint, so only its cause is kept.
-		return capability.PurgeNote{}, fault.New(fault.CodeConfig, fault.ExitConfig, fault.As(err).Err,
+		return checkpoint.PurgeNote{}, fault.New(fault.CodeConfig, fault.ExitConfig, fault.As(err).Err,
 			fmt.Sprintf("cannot read the time of the last purge from record %q of topic %q", key(s.cfg.Name, kindPurged), s.cfg.Topic),
 			fault.Risk("The checkpoint is not affected."),
 			fault.Do("The next purge that deletes rows replaces the record."))
 	}
 	cutoff, _ := time.Parse(time.RFC3339Nano, string(note.Position)) // zero if there is none
-	return capability.PurgeNote{At: note.SavedAt, Cutoff: cutoff}, nil
+	return checkpoint.PurgeNote{At: note.SavedAt, Cutoff: cutoff}, nil
 }
 
 // saveTextNote writes a note whose text is in the record's Ledger field, because that field has a checksum.
@@ -136,7 +135,7 @@ func (s leasedStore) LoadAttachNote(ctx context.Context) (string, error) {
 	return "", nil
 }
 
-// SaveLossNote implements capability.Store. The note's key is NAME/losses.
+// SaveLossNote implements checkpoint.FullStore. The note's key is NAME/losses.
 func (s leasedStore) SaveLossNote(ctx context.Context, text string) error {
 	return s.saveTextNote(ctx, kindLosses, text)
 }
@@ -149,7 +148,7 @@ type searchedNote struct {
 	value []byte
 }
 
-// LoadLossNote implements capability.Store.
+// LoadLossNote implements checkpoint.FullStore.
 func (s leasedStore) LoadLossNote(ctx context.Context) (string, error) {
 	if err := s.withSession(ctx, s.searchLossNote); err != nil || s.lossNote.value == nil {
 		return "", err

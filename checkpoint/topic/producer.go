@@ -9,8 +9,8 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 )
 
 // producer is an idempotent producer that keeps saves in order when requests fail. A batch without a response may be in
@@ -34,7 +34,7 @@ type producer struct {
 // send appends the records atomically, after everything sent before, and returns the offset of the first. After an
 // error they may or may not be in the log. kind is the kind of record that the producer's claim names, such as
 // kindCheckpoint.
-func (p *producer) send(ctx context.Context, lease fence.Lease, ses *session, kind string, records ...*sarama.Record) (offset int64, err error) {
+func (p *producer) send(ctx context.Context, lease checkpoint.Lease, ses *session, kind string, records ...*sarama.Record) (offset int64, err error) {
 	if err := p.prepare(ctx, lease, ses, kind); err != nil {
 		return 0, err
 	}
@@ -42,7 +42,7 @@ func (p *producer) send(ctx context.Context, lease fence.Lease, ses *session, ki
 }
 
 // sendLast is send for the last batch of a producer ID, which also deletes its claim.
-func (p *producer) sendLast(ctx context.Context, lease fence.Lease, ses *session, kind string, records ...*sarama.Record) error {
+func (p *producer) sendLast(ctx context.Context, lease checkpoint.Lease, ses *session, kind string, records ...*sarama.Record) error {
 	if err := p.prepare(ctx, lease, ses, kind); err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func (p *producer) sendLast(ctx context.Context, lease fence.Lease, ses *session
 
 // prepare makes the producer ready for its next batch. It checks the lease, which may be nil, only after the claim is
 // written: if the lease is still valid then, its next holder is certain to find the claim.
-func (p *producer) prepare(ctx context.Context, lease fence.Lease, ses *session, kind string) error {
+func (p *producer) prepare(ctx context.Context, lease checkpoint.Lease, ses *session, kind string) error {
 	if !p.hasID {
 		if err := p.init(ctx, ses); err != nil {
 			return err
@@ -75,7 +75,7 @@ func (p *producer) prepare(ctx context.Context, lease fence.Lease, ses *session,
 		}
 		p.claimed = true
 	}
-	return fence.Check(lease)
+	return checkpoint.CheckLease(lease)
 }
 
 // resolveInDoubt ensures that a batch in doubt is either already in the log or never will be. It sends a filler batch

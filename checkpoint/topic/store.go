@@ -52,8 +52,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
@@ -188,7 +186,7 @@ func (s *Store) LedgerLimit() int { return int(s.maxBatchBytes.Load() / 2) }
 // SavePurgeTime records when outboxd last deleted rows. It writes a record of its own, so it needs no lease.
 // It never creates the topic.
 func (s *Store) SavePurgeTime(ctx context.Context, at time.Time) error {
-	return s.unleased().SavePurgeNote(ctx, capability.PurgeNote{At: at})
+	return s.unleased().SavePurgeNote(ctx, checkpoint.PurgeNote{At: at})
 }
 
 // PurgeTime returns the time last passed to SavePurgeTime, or zero if there is none. It may read the whole topic.
@@ -199,7 +197,7 @@ func (s *Store) PurgeTime(ctx context.Context) (at time.Time, err error) {
 
 // Capabilities returns what outboxd itself uses beyond the exported methods. The result is an internal type, which
 // may change in any release.
-func (s *Store) Capabilities() capability.Store { return s.unleased() }
+func (s *Store) Capabilities() checkpoint.FullStore { return s.unleased() }
 
 // Close closes the connection.
 func (s *Store) Close() error {
@@ -210,14 +208,16 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// leasedStore is a Store whose calls are made under a lease, and so are fenced. It implements capability.Store, and
+// leasedStore is a Store whose calls are made under a lease, and so are fenced. It implements checkpoint.FullStore, and
 // does the reading and writing. The exported methods of Store call it without a lease.
 type leasedStore struct {
 	*Store
-	lease fence.Lease // nil: the calls are not fenced
+	lease checkpoint.Lease // nil: the calls are not fenced
 }
 
-func (s leasedStore) Under(lease fence.Lease) capability.Store { return leasedStore{s.Store, lease} }
+func (s leasedStore) Under(lease checkpoint.Lease) checkpoint.FullStore {
+	return leasedStore{s.Store, lease}
+}
 
 func (s *Store) unleased() leasedStore { return leasedStore{Store: s} }
 
@@ -245,7 +245,7 @@ func mayRetry(ctx context.Context, err error) bool {
 		return false
 	}
 	// In these two cases another instance may have saved, and a second attempt could overwrite that.
-	overtaken := errors.Is(err, errChanged) || errors.Is(err, fence.ErrLeaseLost)
+	overtaken := errors.Is(err, errChanged) || errors.Is(err, checkpoint.ErrLeaseLost)
 	return !overtaken && fault.As(err) == nil
 }
 

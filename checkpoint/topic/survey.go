@@ -6,12 +6,11 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 )
 
-var _ capability.TopicSurveyor = leasedStore{}
+var _ checkpoint.TopicSurveyor = leasedStore{}
 
-// Survey implements capability.TopicSurveyor.
+// Survey implements checkpoint.TopicSurveyor.
 func (s leasedStore) Survey(ctx context.Context, topics []string) map[string][]checkpoint.Checkpoint {
 	tables := map[string]*table{}
 	for _, topic := range topics {

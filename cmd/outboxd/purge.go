@@ -20,7 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // purgeOptions holds the flags of `outboxd purge`. The strings are flags as typed, which are converted into the fields
@@ -278,11 +278,11 @@ var keptReasons = map[purge.Reason]string{
 	purge.Missing:                        "Kafka has no record with their payloads",
 	purge.Earlier:                        "they were, or may have been, published before a move, and have no record here",
 
-	source.DoubtFiltered: "may have been omitted by the publication's row filter",
-	source.DoubtUnlogged: "the connector has not read them from the log",
-	source.DoubtAttached: "may have been in a table before it was attached as a partition",
-	purge.NoID:           "the id is NULL",
-	purge.Locked:         "locked or changed by another session; run the command again",
+	database.DoubtFiltered: "may have been omitted by the publication's row filter",
+	database.DoubtUnlogged: "the connector has not read them from the log",
+	database.DoubtAttached: "may have been in a table before it was attached as a partition",
+	purge.NoID:             "the id is NULL",
+	purge.Locked:           "locked or changed by another session; run the command again",
 }
 
 // purgeText lists for each table what was deleted, and why the other old rows were kept.

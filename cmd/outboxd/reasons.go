@@ -6,7 +6,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/purge"
 	"github.com/outboxd/outboxd/internal/accounting/replay"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // statusOfReason returns the status and the reason that a person reads for a reason in the JSON of purge or replay. Those
@@ -24,7 +24,7 @@ var reasonStatuses = map[evidence.Reason]string{
 	evidence.ReasonEarlier:        "delivered (earlier settings)",
 	evidence.ReasonAltered:        "delivered (altered)",
 	evidence.ReasonNeverRead:      "unknown (not read from the log)",
-	source.DoubtFiltered:          "unknown (row filter)",
+	database.DoubtFiltered:        "unknown (row filter)",
 	evidence.Reason(purge.NoID):   "unknown (no id)",
 	evidence.Reason(purge.Locked): "delivered (locked)",
 	replay.BehindPending:          "delivered (behind a pending event)",

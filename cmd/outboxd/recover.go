@@ -9,18 +9,18 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
 	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/base/display"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/internal/wiring"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 func newRecoverCommand(p *process) *cobra.Command {
@@ -93,7 +93,7 @@ func (p *process) recover(ctx context.Context, o recovery.Options) error {
 		bar.finish()
 		_, _ = fmt.Fprint(escaped(p.stderr), display.Format(next.Fix)) // the fault at the end of the wait repeats it
 	}
-	o.Publish = func(ctx context.Context, from source.Source, store capability.Store, progress func(int64)) error {
+	o.Publish = func(ctx context.Context, from database.Source, store checkpoint.FullStore, progress func(int64)) error {
 		return app.PublishRecovery(ctx, p.parts, from, store, progress, p.log)
 	}
 

@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -30,7 +29,7 @@ func newSetupCommand(p *process) *cobra.Command {
 			if mode, _, _ := strings.Cut(o.Start, ":"); mode != "now" && mode != "snapshot" {
 				return usageError("setup --start %s: expected now or snapshot", o.Start)
 			}
-			if _, err := startchoice.Parse(o.Start); err != nil {
+			if _, err := source.ParseStart(o.Start); err != nil {
 				return usageError("setup --start %s %v", o.Start, err)
 			}
 			return nil

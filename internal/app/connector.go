@@ -22,8 +22,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/ops/check"
@@ -37,6 +35,7 @@ import (
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -52,7 +51,7 @@ type Options struct {
 	// This package sets the remaining fields before it calls EngineConfig.
 	metrics  *metrics.Metrics // counts the sink's retries and schema fallbacks; may be nil
 	warnings *kafkaWarnings   // logs risky Kafka settings in the background; if nil, opening the sink waits for that
-	stream   capability.StreamOptions
+	stream   database.StreamOptions
 	oldRows  bool // a recovery publishes rows that may predate the current version of their schema
 }
 
@@ -61,7 +60,7 @@ type Connector struct {
 	parts    *wiring.Parts
 	version  string
 	log      *zap.Logger
-	store    capability.Store
+	store    checkpoint.FullStore
 	engine   *pipeline.Engine
 	brokers  control.BrokerWatch
 	metrics  *metrics.Metrics
@@ -182,11 +181,11 @@ func (conn *Connector) newMissingWatch() *missingWatch {
 }
 
 // streamOptions returns the options of the engine's source.
-func (conn *Connector) streamOptions(watcher *alteration.Watcher) capability.StreamOptions {
+func (conn *Connector) streamOptions(watcher *alteration.Watcher) database.StreamOptions {
 	c := conn.parts.Config
-	o := capability.StreamOptions{Labels: check.LeaseLabels(c), UsedTopic: carryover.UsedTopic(conn.parts)}
+	o := database.StreamOptions{Labels: check.LeaseLabels(c), UsedTopic: carryover.UsedTopic(conn.parts)}
 	if c.PublishesToKafka() {
-		o.Offer = func() capability.Signal { return conn.engine.Offer() }
+		o.Offer = func() database.Signal { return conn.engine.Offer() }
 	}
 	if !c.IgnoresUpdates() && c.LogShowsUpdates() {
 		o.Updates = watcher
@@ -308,7 +307,7 @@ func (conn *Connector) Status() pipeline.Status {
 // inspect implements pipeline.Config.Inspect: it returns how this instance's tables differ from those of the stored
 // checkpoint. It only reads, so it works while another instance holds the lease. It has a store and a source of its
 // own, because the engine's are in use.
-func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, error) {
+func (conn *Connector) inspect(ctx context.Context) (database.TableChanges, error) {
 	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 
@@ -318,13 +317,13 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 	saved, err := command.LoadCommitted(ctx, store)
 	switch {
 	case errors.Is(err, checkpoint.ErrNone):
-		return capability.TableChanges{}, pipeline.NoPositionError(fmt.Sprintf("there is no checkpoint in %s, which all instances must share", p.Checkpoint))
+		return database.TableChanges{}, pipeline.NoPositionError(fmt.Sprintf("there is no checkpoint in %s, which all instances must share", p.Checkpoint))
 	case err != nil:
-		return capability.TableChanges{}, err
+		return database.TableChanges{}, err
 	case saved.Intent():
-		return capability.TableChanges{}, pipeline.NoPositionError("the first start has not saved a position yet")
+		return database.TableChanges{}, pipeline.NoPositionError("the first start has not saved a position yet")
 	case saved.Position.Kind() == source.RecoveryKind:
-		return capability.TableChanges{}, pipeline.NoPositionError("a recovery has not finished yet")
+		return database.TableChanges{}, pipeline.NoPositionError("a recovery has not finished yet")
 	}
 
 	// The brokers have just answered. During a takeover, the warnings would use up the connections that are kept for it.
@@ -334,14 +333,14 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 
 	db, err := p.NewSource(nil, zap.NewNop())
 	if err != nil {
-		return capability.TableChanges{}, err
+		return database.TableChanges{}, err
 	}
 	defer db.Capabilities().ReuseConnections()()
 	if err := (carryover.Search{Parts: p, Source: db}).CheckOwner(ctx, saved.Position); err != nil {
-		return capability.TableChanges{}, err
+		return database.TableChanges{}, err
 	}
 	if err := conn.judgeUnlessStreamed(ctx, db, saved.Position); err != nil {
-		return capability.TableChanges{}, err
+		return database.TableChanges{}, err
 	}
 
 	changes := db.Capabilities().Capture.Compare(saved.Position)
@@ -359,7 +358,7 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 // as long as it reads the log. A validation takes a replication connection, which MariaDB notes in its error log.
 func (conn *Connector) judgeUnlessStreamed(ctx context.Context, db wiring.Database, at source.Position) error {
 	if conn.judged {
-		if activity, _ := db.Capabilities().Ownership.Activity(ctx); activity == ownership.Reading { // or else Judge fails
+		if activity, _ := db.Capabilities().Ownership.Activity(ctx); activity == database.Reading { // or else Judge fails
 			_, err := db.Covered(ctx, at) // resolves the tables' names, as Judge would
 			return err
 		}

@@ -9,8 +9,6 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -23,7 +21,7 @@ import (
 
 // EngineConfig returns the configuration of an engine that has no hooks and no background workers. Its Source
 // is a wiring.Database. It opens no connection, and the caller closes store.
-func EngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.Config, error) {
+func EngineConfig(p *wiring.Parts, store checkpoint.FullStore, o Options) (pipeline.Config, error) {
 	router, schemas, err := newEngineRouter(p, o)
 	if err != nil {
 		return pipeline.Config{}, err
@@ -91,7 +89,7 @@ func EngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.
 		MaxParkedEntries: p.ParkMax,
 
 		Store:               store,
-		StoreUnder:          func(lease fence.Lease) checkpoint.Store { return store.Under(lease) },
+		StoreUnder:          func(lease checkpoint.Lease) checkpoint.Store { return store.Under(lease) },
 		CheckpointInterval:  p.Checkpoint.Interval,
 		CheckpointMaxEvents: p.Checkpoint.MaxEvents,
 

@@ -9,15 +9,14 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/wiring"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // A store that is not bound with Under saves unfenced, and nothing else would show that.
 
-type lostLease struct{ source.Lease }
+type lostLease struct{ database.Lease }
 
 func (lostLease) Valid() bool { return false }
 
@@ -31,8 +30,8 @@ func TestEngineSavesAreFenced(t *testing.T) {
 	}
 
 	err = cfg.StoreUnder(lostLease{}).Save(t.Context(), checkpoint.Checkpoint{Name: c.Name, Position: "here"})
-	if !errors.Is(err, fence.ErrLeaseLost) {
-		t.Errorf("save: error = %v, want %v", err, fence.ErrLeaseLost)
+	if !errors.Is(err, checkpoint.ErrLeaseLost) {
+		t.Errorf("save: error = %v, want %v", err, checkpoint.ErrLeaseLost)
 	}
 	if _, err := store.Load(t.Context()); !errors.Is(err, checkpoint.ErrNone) {
 		t.Errorf("load afterwards: error = %v, want %v", err, checkpoint.ErrNone)
@@ -44,11 +43,11 @@ func TestWorkersPurgeNoteIsFenced(t *testing.T) {
 	c := configtest.Load(t)
 	w := &workers{parts: wiring.New(c)}
 	purging, _ := ops.PurgeConnector(w.maintenance(zap.NewNop()), nil) // as in newWorkers, before there is a lease
-	var lease source.Lease = lostLease{}
+	var lease database.Lease = lostLease{}
 	w.lease.Store(&lease)
 
-	if err := purging.Announce(t.Context(), time.Now()); !errors.Is(err, fence.ErrLeaseLost) {
-		t.Errorf("save: error = %v, want %v", err, fence.ErrLeaseLost)
+	if err := purging.Announce(t.Context(), time.Now()); !errors.Is(err, checkpoint.ErrLeaseLost) {
+		t.Errorf("save: error = %v, want %v", err, checkpoint.ErrLeaseLost)
 	}
 	note, err := wiring.New(c).NewStore(zap.NewNop()).LoadPurgeNote(t.Context())
 	if err != nil {

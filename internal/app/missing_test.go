@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // noteStore counts how often its loss note is loaded.
@@ -58,7 +58,7 @@ func TestMissingWatchReadsTheNoteOnlyDuringAnAlarm(t *testing.T) {
 		expect.Equal(t, "loads of a healthy connector", loadsInADay()+store.loads.Load(), 0)
 
 		var found evidence.Incidents
-		found.Add("outbox", "orders", &source.Candidate{ID: []byte("7")})
+		found.Add("outbox", "orders", &database.Candidate{ID: []byte("7")})
 		var losses evidence.Losses
 		losses.Add(&found)
 		require.NoError(t, "save as the purger", watchedNote{store, w}.SaveLossNote(t.Context(), losses.Encode()))

@@ -13,12 +13,11 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
 	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // recoveryPollInterval is how often RunRecovery reads the engine's status.
@@ -27,7 +26,7 @@ const recoveryPollInterval = 20 * time.Millisecond
 // PublishRecovery publishes the events that a recovery has found missing. Package recovery offers them as a source,
 // from, whose positions are of source.RecoveryKind. An engine runs on that source until it has saved an ordinary
 // position again. If ctx ends first, the engine drains. progress receives the number of delivered events.
-func PublishRecovery(ctx context.Context, p *wiring.Parts, from source.Source, store capability.Store, progress func(int64), log *zap.Logger) error {
+func PublishRecovery(ctx context.Context, p *wiring.Parts, from database.Source, store checkpoint.FullStore, progress func(int64), log *zap.Logger) error {
 	cfg, err := recoveryEngineConfig(p, store, Options{Log: log})
 	if err != nil {
 		return err
@@ -36,7 +35,7 @@ func PublishRecovery(ctx context.Context, p *wiring.Parts, from source.Source, s
 }
 
 // recoveryEngineConfig is EngineConfig for an engine that publishes old rows and logs only warnings and errors.
-func recoveryEngineConfig(p *wiring.Parts, store capability.Store, o Options) (pipeline.Config, error) {
+func recoveryEngineConfig(p *wiring.Parts, store checkpoint.FullStore, o Options) (pipeline.Config, error) {
 	o.oldRows = true
 	if o.Log.Level() < zap.WarnLevel {
 		o.Log = o.Log.WithOptions(zap.IncreaseLevel(zap.WarnLevel))
@@ -45,7 +44,7 @@ func recoveryEngineConfig(p *wiring.Parts, store capability.Store, o Options) (p
 }
 
 // RunRecovery is PublishRecovery for an engine that is already configured.
-func RunRecovery(ctx context.Context, cfg pipeline.Config, from source.Source, progress func(int64)) error {
+func RunRecovery(ctx context.Context, cfg pipeline.Config, from database.Source, progress func(int64)) error {
 	cfg.Source = from
 	cfg.Recovering = true
 	cfg.IgnorePause = true
@@ -99,7 +98,7 @@ func reasonToAbandon(ctx context.Context, status pipeline.Status) error {
 		return status.Err
 	case ctx.Err() != nil:
 		return recovery.Interrupted(ctx.Err())
-	case errors.Is(status.SaveErr, fence.ErrLeaseLost): // the engine has only borrowed the lease, and cannot give it up
+	case errors.Is(status.SaveErr, checkpoint.ErrLeaseLost): // the engine has only borrowed the lease, and cannot give it up
 		return recovery.Interrupted(status.SaveErr)
 	}
 	return nil
@@ -196,7 +195,7 @@ func (a autoRecoverer) Recover(
 			}
 			report(progress)
 		},
-		Publish: func(ctx context.Context, from source.Source, store capability.Store, delivered func(int64)) error {
+		Publish: func(ctx context.Context, from database.Source, store checkpoint.FullStore, delivered func(int64)) error {
 			cfg, err := recoveryEngineConfig(a.parts, store, a.options)
 			if err != nil {
 				return err

@@ -8,12 +8,12 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/accounting/lookup"
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/accounting/marking"
 	"github.com/outboxd/outboxd/internal/accounting/purge"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -21,7 +21,7 @@ import (
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // markingGrace is how long marking continues after the lease has ended, or after the drain timeout in a shutdown.
@@ -35,8 +35,8 @@ const markingGrace = 5 * time.Second
 type workers struct {
 	parts *wiring.Parts
 	log   *zap.Logger
-	feed  *pipeline.Feed               // reports the engine's leases and saved checkpoints
-	lease atomic.Pointer[source.Lease] // under which the workers are running and save their notes, or nil
+	feed  *pipeline.Feed                 // reports the engine's leases and saved checkpoints
+	lease atomic.Pointer[database.Lease] // under which the workers are running and save their notes, or nil
 
 	session   *maintenance.Session  // closed after each lease, so that it does not outlast a change of the primary
 	purger    *purge.Worker         // nil unless rows are purged
@@ -127,7 +127,7 @@ func (w *workers) maintenance(log *zap.Logger) wiring.Maintenance {
 	return wiring.Maintenance{Parts: w.parts, Log: log, Lease: w.currentLease}
 }
 
-func (w *workers) currentLease() fence.Lease {
+func (w *workers) currentLease() checkpoint.Lease {
 	if lease := w.lease.Load(); lease != nil {
 		return *lease
 	}
@@ -210,7 +210,7 @@ func (w *workers) checkSettings(ctx context.Context) (err error) {
 // runDuringEachLease runs the workers each time that the engine acquires the lease, until the engine has exited.
 func (w *workers) runDuringEachLease(untilStop, untilDeadline context.Context, engineExited <-chan struct{}) {
 	for {
-		var lease source.Lease
+		var lease database.Lease
 		select {
 		case lease = <-w.feed.Leases():
 		case <-engineExited:
@@ -231,7 +231,7 @@ func (w *workers) runDuringEachLease(untilStop, untilDeadline context.Context, e
 //  1. The marker's Run updates the rows that are still in its queue.
 //  2. In a shutdown, its Finish also searches the table for delivered rows that never got into the queue, if there may
 //     be any. A program that polls the table can then take over without publishing them again.
-func (w *workers) runDuring(untilStop, untilDeadline context.Context, lease source.Lease, engineExited <-chan struct{}) {
+func (w *workers) runDuring(untilStop, untilDeadline context.Context, lease database.Lease, engineExited <-chan struct{}) {
 	for _, comparer := range w.comparers { // `outboxd recover` may have had the lease in between
 		comparer.Reset()
 	}

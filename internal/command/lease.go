@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // LeasePatience is how long a command may wait for the lease. It is long enough for two holders that go away by
@@ -19,14 +19,14 @@ const releaseTimeout = 5 * time.Second
 // errLeaseHeld cancels the wait for the lease.
 var errLeaseHeld = errors.New("another instance holds the lease")
 
-// Leaser is the part of a source.Source that grants the lease.
+// Leaser is the part of a database.Source that grants the lease.
 type Leaser interface {
-	Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error)
+	Acquire(ctx context.Context, waiting func(holder string)) (database.Lease, error)
 }
 
 // AcquireLease waits for the lease, and fails if one other instance keeps it for longer than patience. The wait starts
 // over when the holder changes, because several held instances may take the lease in turn.
-func AcquireLease(ctx context.Context, db Leaser, patience time.Duration) (source.Lease, error) {
+func AcquireLease(ctx context.Context, db Leaser, patience time.Duration) (database.Lease, error) {
 	acquireCtx, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
 
@@ -54,7 +54,7 @@ func AcquireLease(ctx context.Context, db Leaser, patience time.Duration) (sourc
 }
 
 // ReleaseLease releases the lease even if ctx has ended.
-func ReleaseLease(ctx context.Context, lease source.Lease) error {
+func ReleaseLease(ctx context.Context, lease database.Lease) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
 	return lease.Release(ctx)

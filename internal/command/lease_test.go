@@ -7,16 +7,16 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // contendedSource has a lease that each of holders keeps for 15 s, and that is then free.
 type contendedSource struct {
-	source.Source
+	database.Source
 	holders []string
 }
 
-func (s contendedSource) Acquire(ctx context.Context, waiting func(string)) (source.Lease, error) {
+func (s contendedSource) Acquire(ctx context.Context, waiting func(string)) (database.Lease, error) {
 	for _, holder := range s.holders {
 		waiting(holder)
 		select {

@@ -9,13 +9,14 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // ValidatePosition returns the error that a start from the saved position would get. If db is nil, it checks nothing.
 //
 // A running instance may have saved a later position since the checkpoint was loaded. That one is then validated
 // instead, because the server is free to discard the log at the earlier one.
-func ValidatePosition(ctx context.Context, store checkpoint.Store, db source.PositionValidator, saved source.Position) error {
+func ValidatePosition(ctx context.Context, store checkpoint.Store, db database.PositionValidator, saved source.Position) error {
 	if db == nil {
 		return nil
 	}

@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/login"
 )
@@ -77,7 +76,7 @@ type Config struct {
 }
 
 // StartMode returns what OUTBOXD_START means at this moment.
-func (c *Config) StartMode() source.Start { return startchoice.Mode(source.Start(c.Start)) }
+func (c *Config) StartMode() source.Start { return source.Mode(source.Start(c.Start)) }
 
 // Source identifies the database to read and the credentials to use.
 type Source struct {

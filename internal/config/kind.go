@@ -13,7 +13,7 @@ import (
 	_ "time/tzdata" // the container image has no zoneinfo files
 
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
+	"github.com/outboxd/outboxd/source"
 )
 
 // A kind parses one type of value for a Variable. The argument field of its constructor selects where in the Config the
@@ -109,7 +109,7 @@ func choice(field func(*Config) *string, expected []string) kind {
 
 func startSetting() kind {
 	return kind{"auto, now, snapshot, resume, now:YYYY-MM-DD, snapshot:YYYY-MM-DD", func(c *Config, v string) error {
-		setting, err := startchoice.Parse(v)
+		setting, err := source.ParseStart(v)
 		if err == nil {
 			c.Start = string(setting)
 		}

@@ -10,8 +10,8 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/wiring"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // rejectCheckpoints keeps `outboxd dev` away from an outbox that a real connector publishes. It returns a fault if a
@@ -40,7 +40,7 @@ func rejectCheckpoints(ctx context.Context, p *wiring.Parts) error {
 		// Added lists the configured tables that the position does not cover.
 		notCovered := db.Capabilities().Capture.Compare(saved.Position).Added
 		if len(notCovered) < len(p.Tables) {
-			return ownership.Published(fmt.Sprintf("%q has a checkpoint in %s", saved.Name, p.Checkpoint))
+			return database.Published(fmt.Sprintf("%q has a checkpoint in %s", saved.Name, p.Checkpoint))
 		}
 	}
 	return nil

@@ -16,8 +16,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/missing"
 	"github.com/outboxd/outboxd/internal/wiring"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -131,7 +131,7 @@ func isFatal(err error) bool {
 func isPast(deadline time.Time) bool { return !deadline.IsZero() && !time.Now().Before(deadline) }
 
 func startTimeout(limit time.Duration, cause error) error {
-	suggestion, _ := missing.Suggestion(cause)
+	suggestion, _ := database.TableSuggestion(cause)
 	return fault.New(fault.CodeStartTimeout, fault.ExitFailure, cause, fmt.Sprintf("not publishing within %s", limit), suggestion,
 		fault.Do("Fix the cause, or unset OUTBOXD_START_TIMEOUT to wait indefinitely."))
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/missing"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var errNoTable = fault.Config(fault.CodeTableMissing, "Start outboxd again.", nil, "table outbox does not exist")
@@ -35,8 +35,8 @@ func TestOnlyRepeatedRowsSlowTheRounds(t *testing.T) {
 
 func TestWaitingWarnsOnlyIfTheUserMustAct(t *testing.T) {
 	t.Parallel()
-	noDatabase := fault.Config(fault.CodeConfig, "Start outboxd again.", missing.Database(errors.New("3D000")), "no database")
-	otherTable := missing.SuggestTable(errNoTable, []missing.Column{{Table: "shop_outbox", Name: "payload"}}, "", 1)
+	noDatabase := fault.Config(fault.CodeConfig, "Start outboxd again.", database.MissingDatabase(errors.New("3D000")), "no database")
+	otherTable := database.SuggestTable(errNoTable, []database.CatalogColumn{{Table: "shop_outbox", Name: "payload"}}, "", 1)
 	core, logs := observer.New(zap.InfoLevel)
 	progress := progressLog{log: zap.New(core)}
 	for _, err := range []error{noDatabase, errNoTable, errNoTable, otherTable, otherTable} {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/missing"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 func announce(log *zap.Logger, c *config.Config, ignored []string) {
@@ -88,11 +88,11 @@ func explain(err error) (found string, fix fault.Advice) {
 		return err.Error(), fix
 	}
 	said := f.Advice
-	suggestion, hasSuggestion := missing.Suggestion(err)
+	suggestion, hasSuggestion := database.TableSuggestion(err)
 	switch {
 	case f.Code == fault.CodePublicationLost:
 		return "an outbox table was recreated, or its publication was changed", fix
-	case f.Code == fault.CodeTableMissing || missing.IsDatabase(err):
+	case f.Code == fault.CodeTableMissing || database.IsMissingDatabase(err):
 		// Their own fixes ask for a restart, which is not needed here.
 		if hasSuggestion {
 			fix = fault.Join(suggestion, fault.Do("Then start outboxd dev again."))

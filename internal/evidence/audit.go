@@ -4,10 +4,10 @@ import (
 	"math"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // An Audit gives verdicts on rows that have been compared with Kafka. A Proof assumes that every row before the position
@@ -49,9 +49,9 @@ type auditedTable struct {
 type Row struct {
 	Table   string
 	ID      []byte    // the raw value of its id column
-	Created time.Time // as source.Listed.Made
+	Created time.Time // as database.Listed.Made
 	Traits  Traits    // set by AddRow or AddLogRow
-	// Rank orders the rows of a table, as source.Listed.Rank does. If InLog is set, it orders the rows of the log.
+	// Rank orders the rows of a table, as database.Listed.Rank does. If InLog is set, it orders the rows of the log.
 	Rank  int64
 	InLog bool
 
@@ -117,12 +117,12 @@ func (a *Audit) Found(p *Proof, row Row) {
 
 // RecentRows selects about the given number of the newest rows that were read from a table, and all later ones. It
 // selects all rows, as the zero Selection does, if no more than that were read, or if the table LacksKeys.
-func (a *Audit) RecentRows(t *source.Table, rows int64) keyrange.Selection {
+func (a *Audit) RecentRows(t *source.Table, rows int64) database.Selection {
 	from := a.census.RecentFrom(t, rows)
 	if from == math.MinInt64 {
-		return keyrange.Selection{}
+		return database.Selection{}
 	}
-	var keys keyrange.Set
+	var keys database.KeyRangeSet
 	keys.AddRange(from, math.MaxInt64)
 	return a.census.Selection(t.String(), &keys)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // sparse has so many holes that the tally merges its first rows into spans which are not exact.
@@ -465,7 +466,7 @@ func TestRecentRowsAreTheLastReadOnesAndAllLater(t *testing.T) {
 		a := c.audit(c.proof(), evidence.Cleanup{})
 		for rows, want := range map[int64]string{2: "4-6 recent", 5: "1-6 recent"} {
 			recent := a.RecentRows(c.table, rows)
-			expect.Equal(t, "rows", c.describe(func(row source.Listed) string { return when(selects(recent, row), "recent") }), want)
+			expect.Equal(t, "rows", c.describe(func(row database.Listed) string { return when(selects(recent, row), "recent") }), want)
 			expect.Equal(t, "the selection has no ranges", recent.Ranges == nil, rows == 5)
 		}
 	})

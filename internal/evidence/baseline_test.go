@@ -8,16 +8,17 @@ import (
 
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // suspiciousWorld is a listedWorld whose log has a statement-logged change.
 type suspiciousWorld struct {
 	listedWorld
-	source.StartReporter // CurrentRows is not called
+	database.StartReporter // CurrentRows is not called
 }
 
-func (suspiciousWorld) Starts() []source.TableStart {
-	return []source.TableStart{{Table: "outbox", Unknown: true, Supplement: true}}
+func (suspiciousWorld) Starts() []database.TableStart {
+	return []database.TableStart{{Table: "outbox", Unknown: true, Supplement: true}}
 }
 
 func TestBaselineClearsOnlyRowsThatPrecedeIt(t *testing.T) {
@@ -33,7 +34,7 @@ func TestBaselineClearsOnlyRowsThatPrecedeIt(t *testing.T) {
 	holding := func(ids, inLog []int) listedWorld {
 		db := listedWorld{world: &world{extra: rowsOf(inLog)}}
 		for _, row := range rowsOf(ids) {
-			db.rows = append(db.rows, source.Listed{Row: row})
+			db.rows = append(db.rows, database.Listed{Row: row})
 		}
 		return db
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/sink"
 )
 
 // onKafka gives the connector a cluster, without which its offsets show nothing.
@@ -18,7 +18,7 @@ func onKafka(c *connector) { c.do(useCluster("x"), restart) }
 // acknowledgeIn lets a partition of a topic append a batch. The offset to is the one after it.
 func acknowledgeIn(topic string, partition int32, from, to int64) step {
 	return func(c *connector) {
-		c.recorder.Acknowledged(capability.Acknowledgement{Topic: topic, Partition: partition, From: from, To: to, EndBefore: c.recorder.End(topic, partition)})
+		c.recorder.Acknowledged(sink.Acknowledgement{Topic: topic, Partition: partition, From: from, To: to, EndBefore: c.recorder.End(topic, partition)})
 	}
 }
 
@@ -35,14 +35,14 @@ func findShort(partitions ...int32) step { return findAt(0, partitions...) }
 func findAt(watermark int64, partitions ...int32) step {
 	return func(c *connector) {
 		p := c.proof()
-		short := capability.Shortfall{Topic: c.settings.Place, Watermarks: map[int32]int64{}}
+		short := sink.Shortfall{Topic: c.settings.Place, Watermarks: map[int32]int64{}}
 		for _, partition := range partitions {
 			if p.Ends(c.losses)[short.Topic][partition] > watermark {
 				short.Watermarks[partition] = watermark
 			}
 		}
 		if len(short.Watermarks) > 0 {
-			p.NoteShort(c.losses, []capability.Shortfall{short})
+			p.NoteShort(c.losses, []sink.Shortfall{short})
 		}
 	}
 }
@@ -142,7 +142,7 @@ func TestEndThatIsLearnedAfterABatchWasSentIsNoBreak(t *testing.T) {
 	t.Parallel()
 	scenario(t, "another instance was active", serial, history{onKafka, publish("1"), acknowledge(0, 0, 200)}, func(t *testing.T, c *connector) {
 		c.do(func(c *connector) {
-			c.recorder.Acknowledged(capability.Acknowledgement{Topic: "a", From: 100, To: 110, EndBefore: 100})
+			c.recorder.Acknowledged(sink.Acknowledgement{Topic: "a", From: 100, To: 110, EndBefore: 100})
 		})
 		expect.Equal(t, "offers", kindsOf(c.offers()), "")
 		expect.Equal(t, "the end", c.recorder.End("a", 0), 200)

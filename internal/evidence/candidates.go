@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -37,8 +37,8 @@ const (
 // The census covers the spans that hold the candidates, if an index serves their keys. That can only clear them. If it
 // finds a surplus, or a candidate is in no span, the whole table is counted.
 type Candidates struct {
-	Table source.MaintainedTable
-	Rows  []source.Candidate
+	Table database.MaintainedTable
+	Rows  []database.Candidate
 }
 
 // rowCount is the result of counting one table's rows, or those of some spans.
@@ -53,12 +53,12 @@ type rowCount struct {
 	room     int // the most hashes that included may have
 }
 
-func hashCandidate(row *source.Candidate) uint64 {
+func hashCandidate(row *database.Candidate) uint64 {
 	return extendHash(uint64(row.Created.UnixMicro()), maphash.Bytes(contentSeed, row.ID))
 }
 
 // servesFor reports whether the count can replace a new one for a row.
-func (c *rowCount) servesFor(table string, row *source.Candidate, traits tally.Traits) bool {
+func (c *rowCount) servesFor(table string, row *database.Candidate, traits tally.Traits) bool {
 	_, included := slices.BinarySearch(c.included, hashCandidate(row))
 	if !included && !time.Now().Before(c.expires) {
 		return false
@@ -70,7 +70,7 @@ func (c *rowCount) servesFor(table string, row *source.Candidate, traits tally.T
 }
 
 // VerdictFor returns the status of a row without a look at Kafka.
-func (p *Proof) VerdictFor(t *source.Table, candidate *source.Candidate) Verdict {
+func (p *Proof) VerdictFor(t *source.Table, candidate *database.Candidate) Verdict {
 	name, traits, hasKey := p.keyCensus.CandidateTraits(t, candidate)
 	row := Row{Table: name, ID: candidate.ID, Created: candidate.Created, Traits: traits}
 	e := p.evidence(row)
@@ -84,7 +84,7 @@ func (p *Proof) VerdictFor(t *source.Table, candidate *source.Candidate) Verdict
 // evidenceOfNeverRead returns the tally's evidence that a row before the position was not read, or Inconclusive.
 // It never returns Read. That would need the row's contents, because a swapped table can have other rows under the
 // same ids.
-func (p *Proof) evidenceOfNeverRead(t *source.Table, candidate *source.Candidate, row Row) tally.Finding {
+func (p *Proof) evidenceOfNeverRead(t *source.Table, candidate *database.Candidate, row Row) tally.Finding {
 	if count := p.counts[row.Table]; count != nil {
 		_, row.Traits, _ = count.census.CandidateTraits(t, candidate)
 		if found, final := count.findingFor(row); final {
@@ -182,7 +182,7 @@ func (p *Prover) roomToRemember() int {
 
 // keyedRow is a candidate with its key in the tally.
 type keyedRow struct {
-	*source.Candidate
+	*database.Candidate
 	traits tally.Traits
 }
 
@@ -204,7 +204,7 @@ func (p *Proof) needingCount(candidates Candidates) (rows []keyedRow) {
 }
 
 // clearBySpans counts the spans that hold some rows, and reports whether that makes a count of the table needless.
-func (p *Prover) clearBySpans(ctx context.Context, proof *Proof, table source.MaintainedTable, rows []keyedRow) (cleared bool, _ error) {
+func (p *Prover) clearBySpans(ctx context.Context, proof *Proof, table database.MaintainedTable, rows []keyedRow) (cleared bool, _ error) {
 	name := table.Table().String()
 	count, err := proof.countSpans(ctx, table, rows, p.roomToRemember())
 	if count == nil {
@@ -237,15 +237,15 @@ func (p *Prover) clearBySpans(ctx context.Context, proof *Proof, table source.Ma
 }
 
 // countSpans is countTable for the spans that hold some rows. It returns nil if they cannot be counted by themselves.
-func (p *Proof) countSpans(ctx context.Context, table source.MaintainedTable, rows []keyedRow, room int) (*rowCount, error) {
-	reader, ok := table.(capability.RangeReader)
+func (p *Proof) countSpans(ctx context.Context, table database.MaintainedTable, rows []keyedRow, room int) (*rowCount, error) {
+	reader, ok := table.(database.RangeReader)
 	if !ok {
 		return nil, nil
 	}
 	t := table.Table()
 	name := t.String()
 	keys := make([]int64, len(rows))
-	unseen := make(map[uint64]*source.Candidate, len(rows))
+	unseen := make(map[uint64]*database.Candidate, len(rows))
 	for i, row := range rows {
 		keys[i], _ = p.keyCensus.Key(name, row.ID, row.traits)
 		unseen[hashCandidate(row.Candidate)] = row.Candidate
@@ -257,7 +257,7 @@ func (p *Proof) countSpans(ctx context.Context, table source.MaintainedTable, ro
 
 	defer p.finishCount(count, time.Now())
 	for _, run := range count.runs {
-		complete, err := p.readRun(ctx, reader, t, run, func(row *source.Candidate) {
+		complete, err := p.readRun(ctx, reader, t, run, func(row *database.Candidate) {
 			delete(unseen, hashCandidate(row))
 			p.addToCount(count, t, name, row)
 		})
@@ -273,8 +273,8 @@ func (p *Proof) countSpans(ctx context.Context, table source.MaintainedTable, ro
 }
 
 // readRun visits each row of a run once. It gives up if no index serves, or if a whole page has the same key.
-func (p *Proof) readRun(ctx context.Context, reader capability.RangeReader, t *source.Table, run tally.Run, visit func(*source.Candidate)) (complete bool, _ error) {
-	keyOf := func(row *source.Candidate) int64 {
+func (p *Proof) readRun(ctx context.Context, reader database.RangeReader, t *source.Table, run tally.Run, visit func(*database.Candidate)) (complete bool, _ error) {
+	keyOf := func(row *database.Candidate) int64 {
 		key, _ := p.keyCensus.CandidateKey(t, row)
 		return key
 	}
@@ -283,7 +283,7 @@ func (p *Proof) readRun(ctx context.Context, reader capability.RangeReader, t *s
 		if !ok {
 			return false, nil
 		}
-		rows, ok, err := reader.ReadRange(ctx, capability.ColumnRange{Column: column, First: first, Last: last}, countPageSize)
+		rows, ok, err := reader.ReadRange(ctx, database.ColumnRange{Column: column, First: first, Last: last}, countPageSize)
 		if !ok || err != nil {
 			return false, err
 		}
@@ -310,16 +310,16 @@ func (p *Proof) readRun(ctx context.Context, reader capability.RangeReader, t *s
 
 // countTable lists the id and the creation time of every row of a table, and counts them. It remembers up to room
 // of them.
-func (p *Proof) countTable(ctx context.Context, table source.MaintainedTable, room int) (*rowCount, error) {
+func (p *Proof) countTable(ctx context.Context, table database.MaintainedTable, room int) (*rowCount, error) {
 	t := table.Table()
 	name := t.String()
 	count := p.newCount(t, room)
 	defer p.finishCount(count, time.Now())
 
-	var page source.CandidatePage
+	var page database.CandidatePage
 	for !page.Done {
 		var err error
-		page, err = table.Candidates(ctx, source.CandidateQuery{After: page.Next, Limit: countPageSize})
+		page, err = table.Candidates(ctx, database.CandidateQuery{After: page.Next, Limit: countPageSize})
 		if err != nil {
 			return nil, err
 		}
@@ -336,7 +336,7 @@ func (p *Proof) newCount(t *source.Table, room int) *rowCount {
 	return &rowCount{census: audit.census, room: room}
 }
 
-func (p *Proof) addToCount(count *rowCount, t *source.Table, name string, row *source.Candidate) {
+func (p *Proof) addToCount(count *rowCount, t *source.Table, name string, row *database.Candidate) {
 	standing := p.standingOf(name, row)
 	count.census.AddCandidate(t, row, standing)
 	if standing == tally.Doubtful { // it may hide a surplus, which a later count could reveal
@@ -356,7 +356,7 @@ func (p *Proof) finishCount(count *rowCount, began time.Time) {
 }
 
 // standingOf is standing for a candidate, about which the source may have a doubt of its own.
-func (p *Proof) standingOf(table string, row *source.Candidate) tally.Standing {
+func (p *Proof) standingOf(table string, row *database.Candidate) tally.Standing {
 	match := p.state.ledger.Lookup(table, row.ID, row.Created)
 	standing := p.standing(table, row.ID, match)
 	if standing == tally.Ordinary && (match.InGap || row.Doubt != "") {

@@ -13,27 +13,27 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // candidateTable lists its rows on one page.
 type candidateTable struct {
-	source.MaintainedTable
+	database.MaintainedTable
 	table  *source.Table
-	rows   []source.Candidate
+	rows   []database.Candidate
 	counts int
 }
 
 func (c *candidateTable) Table() *source.Table { return c.table }
 
-func (c *candidateTable) Candidates(context.Context, source.CandidateQuery) (source.CandidatePage, error) {
+func (c *candidateTable) Candidates(context.Context, database.CandidateQuery) (database.CandidatePage, error) {
 	c.counts++
-	return source.CandidatePage{Rows: c.rows, Done: true}, nil
+	return database.CandidatePage{Rows: c.rows, Done: true}, nil
 }
 
-func (c *candidateTable) rowOf(row source.Candidate) source.Row {
+func (c *candidateTable) rowOf(row database.Candidate) source.Row {
 	return source.Row{Table: c.table, Tx: &source.Tx{CommitAt: row.Created}, Values: []source.Value{
 		{Data: row.ID, State: source.Present}, {Data: []byte(row.Created.Format(time.DateTime)), State: source.Present},
 	}}
@@ -47,19 +47,19 @@ func TestPurgeAndVerifyAgreeOnABypassedRow(t *testing.T) {
 	counted := func(*source.Table) Columns { return Columns{ID: "id", Created: "created"} }
 	for name, c := range map[string]struct {
 		kind     source.Kind
-		bypassed source.Candidate
+		bypassed database.Candidate
 	}{
-		"a text id with a later time":        {source.Text, source.Candidate{ID: []byte("x"), Created: at(201)}},
-		"a text id among the delivered rows": {source.Text, source.Candidate{ID: []byte("x"), Created: at(3)}},
-		"an id in a hole of a merged span":   {source.Number, source.Candidate{ID: []byte("3"), Created: at(3)}},
-		"a reused id with a new time":        {source.Number, source.Candidate{ID: []byte("200"), Created: at(201)}},
+		"a text id with a later time":        {source.Text, database.Candidate{ID: []byte("x"), Created: at(201)}},
+		"a text id among the delivered rows": {source.Text, database.Candidate{ID: []byte("x"), Created: at(3)}},
+		"an id in a hole of a merged span":   {source.Number, database.Candidate{ID: []byte("3"), Created: at(3)}},
+		"a reused id with a new time":        {source.Number, database.Candidate{ID: []byte("200"), Created: at(201)}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			db := &candidateTable{table: &source.Table{Name: "outbox", Columns: []source.Column{{Name: "id", Kind: c.kind}, {Name: "created", Kind: source.Time}}}}
 			counter := tally.NewCounter(tally.Tally{}, counted)
 			for id := 2; id <= 200; id += 2 {
-				row := source.Candidate{ID: []byte(strconv.Itoa(id)), Created: at(id)}
+				row := database.Candidate{ID: []byte(strconv.Itoa(id)), Created: at(id)}
 				counter.Add([]source.Row{db.rowOf(row)})
 				if string(row.ID) != string(c.bypassed.ID) {
 					db.rows = append(db.rows, row)
@@ -102,7 +102,7 @@ func TestCountIsRepeatedOnlyForARowThatItLacks(t *testing.T) {
 		counted := func(*source.Table) Columns { return Columns{ID: "id", Created: "created"} }
 		counter := tally.NewCounter(tally.Tally{}, counted)
 		for id := 2; id <= 2000; id += 2 {
-			row := source.Candidate{ID: []byte(strconv.Itoa(id)), Created: time.Now().Add(time.Duration(id) * time.Second)}
+			row := database.Candidate{ID: []byte(strconv.Itoa(id)), Created: time.Now().Add(time.Duration(id) * time.Second)}
 			counter.Add([]source.Row{db.rowOf(row)})
 			db.rows = append(db.rows, row)
 		}
@@ -111,8 +111,8 @@ func TestCountIsRepeatedOnlyForARowThatItLacks(t *testing.T) {
 		cfg := (&world{loads: []checkpoint.Checkpoint{saved}}).config()
 		cfg.Counted = counted
 		prover := New(cfg)
-		isDelivered := func(row source.Candidate) bool {
-			p, err := prover.Prove(t.Context(), Candidates{Table: db, Rows: []source.Candidate{row}})
+		isDelivered := func(row database.Candidate) bool {
+			p, err := prover.Prove(t.Context(), Candidates{Table: db, Rows: []database.Candidate{row}})
 			require.NoError(t, "prove", err)
 			return p.VerdictFor(db.table, &row).Status == Delivered
 		}
@@ -122,7 +122,7 @@ func TestCountIsRepeatedOnlyForARowThatItLacks(t *testing.T) {
 		}
 		expect.Equal(t, "counts", db.counts, 1)
 
-		bypassed := source.Candidate{ID: []byte("21"), Created: db.rows[9].Created}
+		bypassed := database.Candidate{ID: []byte("21"), Created: db.rows[9].Created}
 		db.rows = append(db.rows, bypassed)
 		expect.Equal(t, "a row that has bypassed the log since is delivered", isDelivered(bypassed), false)
 		expect.Equal(t, "its neighbor is delivered", isDelivered(db.rows[10]), false)
@@ -141,8 +141,8 @@ type indexedTable struct {
 func byIDAndCreated(*source.Table) Columns { return Columns{ID: "id", Created: "created"} }
 
 // rowNumber returns row n of an indexedTable. Six consecutive numbers have the same creation time.
-func rowNumber(n int) source.Candidate {
-	return source.Candidate{ID: []byte(strconv.Itoa(n)), Created: time.Date(1999, 1, 2, 12, 0, 10*(n/6), 0, time.UTC)}
+func rowNumber(n int) database.Candidate {
+	return database.Candidate{ID: []byte(strconv.Itoa(n)), Created: time.Date(1999, 1, 2, 12, 0, 10*(n/6), 0, time.UTC)}
 }
 
 // newIndexedTable returns a table with the even numbers below 2*rows. The connector has read them all.
@@ -156,7 +156,7 @@ func newIndexedTable(id source.Kind, rows int) *indexedTable {
 	return db
 }
 
-func (db *indexedTable) stream(rows ...source.Candidate) {
+func (db *indexedTable) stream(rows ...database.Candidate) {
 	for _, row := range rows {
 		db.counter.Add([]source.Row{db.rowOf(row)})
 	}
@@ -164,11 +164,11 @@ func (db *indexedTable) stream(rows ...source.Candidate) {
 	db.saved.Tally = db.counter.Encode(db.saved.Ledger)
 }
 
-func (db *indexedTable) ReadRange(_ context.Context, r capability.ColumnRange, limit int) (rows []source.Candidate, ok bool, _ error) {
+func (db *indexedTable) ReadRange(_ context.Context, r database.ColumnRange, limit int) (rows []database.Candidate, ok bool, _ error) {
 	if db.onRead != nil {
 		db.onRead()
 	}
-	compare := func(row source.Candidate, value string) int {
+	compare := func(row database.Candidate, value string) int {
 		if r.Column == "id" {
 			return cmp.Or(cmp.Compare(len(row.ID), len(value)), cmp.Compare(string(row.ID), value))
 		}
@@ -186,12 +186,12 @@ func (db *indexedTable) ReadRange(_ context.Context, r capability.ColumnRange, l
 }
 
 // delivered returns a function that proves some rows with the same Prover each time, and counts the delivered ones.
-func (db *indexedTable) delivered(t *testing.T) func(rows ...source.Candidate) int {
+func (db *indexedTable) delivered(t *testing.T) func(rows ...database.Candidate) int {
 	cfg := (&world{}).config()
 	cfg.Counted, cfg.Store = byIDAndCreated, nil
 	cfg.Next = func(context.Context, checkpoint.Checkpoint) (checkpoint.Checkpoint, error) { return db.saved, nil }
 	prover := New(cfg)
-	return func(rows ...source.Candidate) (n int) {
+	return func(rows ...database.Candidate) (n int) {
 		p, err := prover.Prove(t.Context(), Candidates{Table: db, Rows: rows})
 		require.NoError(t, "prove", err)
 		for i := range rows {
@@ -294,7 +294,7 @@ func TestTableIsCountedIfAWholePageHasOneKey(t *testing.T) {
 	t.Parallel()
 	db := newIndexedTable(source.Text, 0)
 	for n := range countPageSize + 1 {
-		db.rows = append(db.rows, source.Candidate{ID: []byte(strconv.Itoa(n)), Created: rowNumber(0).Created})
+		db.rows = append(db.rows, database.Candidate{ID: []byte(strconv.Itoa(n)), Created: rowNumber(0).Created})
 	}
 	db.stream(db.rows[:countPageSize]...)
 	expect.Equal(t, "delivered rows", db.delivered(t)(db.rows[0]), 0)

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source/creation"
@@ -24,7 +24,7 @@ const minKept = 10 * time.Minute
 // nothing.
 type Cleanup struct {
 	PurgeAfter *time.Duration // OUTBOXD_PURGE_AFTER
-	Purged     capability.PurgeNote
+	Purged     checkpoint.PurgeNote
 }
 
 // isPurging reports whether continuous purging is on and has deleted rows.

@@ -8,7 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
 )
@@ -60,7 +59,7 @@ func (w week) examine(t *testing.T) (signs []Deletion, erased int64, audit *Audi
 		first = 301
 	}
 	if w.cleanup == "purge" {
-		cleanup = Cleanup{PurgeAfter: new(now.Sub(at(first))), Purged: capability.PurgeNote{At: now, Cutoff: at(first)}}
+		cleanup = Cleanup{PurgeAfter: new(now.Sub(at(first))), Purged: checkpoint.PurgeNote{At: now, Cutoff: at(first)}}
 	}
 	audit = NewAudit(newProof(checkpoint.Checkpoint{}, &state, counted), cleanup)
 	audit.AddTable(table)

@@ -20,7 +20,7 @@
 // At first nobody knows which rows a gap has, so it applies to every row. If a query then finds that the table ends at
 // row 500, the gap is limited to the rows up to 500, and row 501 can be proven delivered. This is called sealing it.
 //
-// A report (source.TableStart) is a source's notice of rows that it will not publish. A table's first report has the
+// A report (database.TableStart) is a source's notice of rows that it will not publish. A table's first report has the
 // rows that were left out, and later ones are about rows that never were in the log. Both become exclusions.
 //
 // An exclusion is "accepted" once a recovery has shown its rows to an operator, who left them unpublished.

@@ -5,10 +5,10 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // A Fact is something that has happened to a connector's rows. After Skipped{Table: "outbox", ID: []byte("7")}, for
@@ -16,11 +16,11 @@ import (
 type Fact interface{ applyTo(*State) }
 
 // Started is one of a source's reports about a table: that publishing has started, that some rows were left out of it,
-// or that rows may have arrived without being logged. source.TableStart says which flags mean which.
-type Started source.TableStart
+// or that rows may have arrived without being logged. database.TableStart says which flags mean which.
+type Started database.TableStart
 
 func (f Started) applyTo(s *State) {
-	s.ledger.Start(source.TableStart(f))
+	s.ledger.Start(database.TableStart(f))
 	// The ledger records which rows were left out, and the tally how many.
 	if !f.LeftOut.Empty() && !f.Unknown {
 		rows := s.tally.LeftOut[f.Table]
@@ -38,7 +38,7 @@ type TakenOver struct{ Tables []string }
 
 func (f TakenOver) applyTo(s *State) {
 	for _, name := range slices.Concat(f.Tables, s.ledger.RecordedTables()) {
-		s.ledger.Start(source.TableStart{Table: name, Unknown: true})
+		s.ledger.Start(database.TableStart{Table: name, Unknown: true})
 	}
 }
 
@@ -67,7 +67,7 @@ type Gap struct {
 
 func (f Gap) applyTo(s *State) { s.ledger.AddGap(f.Reason, f.Tables...) }
 
-// SkippedLogEntry is the Gap that an operator makes by skipping a source.SkippableError. Its transaction may have
+// SkippedLogEntry is the Gap that an operator makes by skipping a database.SkippableError. Its transaction may have
 // rows of any table.
 type SkippedLogEntry struct {
 	Entry *checkpoint.Refused
@@ -77,7 +77,7 @@ type SkippedLogEntry struct {
 func (f SkippedLogEntry) applyTo(s *State) {
 	// That skip passes over only rows that were replaced by copies, which a gap would put in doubt. An original that is
 	// still in the table was not counted, like any other row that was never read.
-	if f.Entry.Reason == capability.ReasonReusedID {
+	if f.Entry.Reason == database.ReasonReusedID {
 		return
 	}
 	gap := Gap{Reason: "skipped log entry " + f.Entry.ID + ": " + cmp.Or(f.Why, f.Entry.Reason)}
@@ -97,7 +97,7 @@ type Remapped struct {
 
 func (f Remapped) applyTo(s *State) { s.ledger.Remap(f.Tables, f.AnyParked) }
 
-// Sealed gives the rows that each table has now, as source.StartReporter.CurrentRows returns them.
+// Sealed gives the rows that each table has now, as database.StartReporter.CurrentRows returns them.
 //
 // An exclusion such as a Gap does not know its rows, so at first it applies to every row, even a future one. Sealed
 // limits it to the rows that exist now, so that later ones can count as delivered. The call of CurrentRows must

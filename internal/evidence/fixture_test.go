@@ -1,12 +1,5 @@
 package evidence_test
 
-// This file has the fixture of the scenario tests. A scenario is a history, such as
-//
-//	publish("1-3"), bypass("4"), wait(time.Hour)
-//
-// which a real Recorder writes to a checkpoint. The test then asks what a command would ask, and gets an answer such as
-// "1-3 delivered, 4 missing/unlogged". The clock is that of package synctest, so waiting takes no time.
-
 import (
 	"cmp"
 	"context"
@@ -28,6 +21,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -53,22 +47,22 @@ type connector struct {
 	shape shape
 
 	tables   []*source.Table
-	table    *source.Table   // the one that steps and questions are about
-	rows     []source.Listed // of all tables, by Rank, which is the row's number
-	inserts  int             // gives each row its own payload
+	table    *source.Table     // the one that steps and questions are about
+	rows     []database.Listed // of all tables, by Rank, which is the row's number
+	inserts  int               // gives each row its own payload
 	log      []source.Row
 	position int // how many events of the log have been passed
 
-	reports    []source.TableStart // that the engine has yet to take
-	logReports []source.TableStart // that a scan of the log makes
-	uncovered  string              // a table whose snapshot is unfinished
-	invalid    error               // what is wrong with the position
-	onList     func() error        // called before the tables are listed
-	onSeal     func() error        // called before the source determines the current rows
-	doubted    []int               // the rows that the source suspects of having bypassed the log
-	listings   int                 // how often purging has counted the table
-	seals      int                 // how often the source has determined the current rows
-	unbounded  bool                // it then finds too many, and no bound
+	reports    []database.TableStart // that the engine has yet to take
+	logReports []database.TableStart // that a scan of the log makes
+	uncovered  string                // a table whose snapshot is unfinished
+	invalid    error                 // what is wrong with the position
+	onList     func() error          // called before the tables are listed
+	onSeal     func() error          // called before the source determines the current rows
+	doubted    []int                 // the rows that the source suspects of having bypassed the log
+	listings   int                   // how often purging has counted the table
+	seals      int                   // how often the source has determined the current rows
+	unbounded  bool                  // it then finds too many, and no bound
 
 	settings  evidence.Settings
 	mapping   evidence.Mapping
@@ -128,7 +122,7 @@ func (c *connector) use(name string) {
 	}
 	c.table = &source.Table{Name: name, Columns: []source.Column{id, {Name: "created", Kind: source.Time}, {Name: "payload"}}}
 	c.tables = append(c.tables, c.table)
-	c.reports = append(c.reports, source.TableStart{Table: name})
+	c.reports = append(c.reports, database.TableStart{Table: name})
 }
 
 func settingsFor(topic string) evidence.Settings {
@@ -164,7 +158,7 @@ func (c *connector) columns(t *source.Table) (id, created string, _ error) {
 }
 
 func (c *connector) readTables() *evidence.Tables {
-	return &evidence.Tables{DB: database{c: c}, Columns: c.columns, Counted: c.counted, Selects: c.isEvent}
+	return &evidence.Tables{DB: fakeDatabase{c: c}, Columns: c.columns, Counted: c.counted, Selects: c.isEvent}
 }
 
 // logger returns a logger whose warnings and errors replace those in c.logged.
@@ -176,7 +170,7 @@ func (c *connector) logger() *zap.Logger {
 
 func (c *connector) newRecorder() {
 	c.recorder = evidence.NewRecorder(evidence.RecorderConfig{
-		Reporter: stream{c}, Scanner: database{c: c}, Tables: c.readTables(), Counted: c.counted, Today: c.today(), Log: c.logger(),
+		Reporter: stream{c}, Scanner: fakeDatabase{c: c}, Tables: c.readTables(), Counted: c.counted, Today: c.today(), Log: c.logger(),
 		Validated: func() []*source.Table { return c.tables },
 		Mappings: func() map[string]evidence.Mapping {
 			mappings := map[string]evidence.Mapping{}
@@ -251,36 +245,36 @@ func (c *connector) write(rows string, age time.Duration) (written []source.Row)
 		}
 		written = append(written, row)
 
-		listed := source.Listed{Row: row, Rank: int64(n)}
+		listed := database.Listed{Row: row, Rank: int64(n)}
 		if c.counted(c.table).Created != "" {
 			listed.Made = created
 		}
 		listed.Tx = &source.Tx{CommitAt: listed.Made}
 		c.rows = append(c.rows, listed)
 	}
-	slices.SortStableFunc(c.rows, func(a, b source.Listed) int { return cmp.Compare(a.Rank, b.Rank) })
+	slices.SortStableFunc(c.rows, func(a, b database.Listed) int { return cmp.Compare(a.Rank, b.Rank) })
 	return written
 }
 
-func (c *connector) rowsOf(t *source.Table) []source.Listed {
-	return slices.DeleteFunc(slices.Clone(c.rows), func(row source.Listed) bool { return row.Table != t })
+func (c *connector) rowsOf(t *source.Table) []database.Listed {
+	return slices.DeleteFunc(slices.Clone(c.rows), func(row database.Listed) bool { return row.Table != t })
 }
 
 // selected returns those of the current table's rows that have one of some numbers.
-func (c *connector) selected(rows string) []source.Listed {
+func (c *connector) selected(rows string) []database.Listed {
 	wanted := numbers(rows)
-	return slices.DeleteFunc(c.rowsOf(c.table), func(row source.Listed) bool { return !slices.Contains(wanted, int(row.Rank)) })
+	return slices.DeleteFunc(c.rowsOf(c.table), func(row database.Listed) bool { return !slices.Contains(wanted, int(row.Rank)) })
 }
 
-func setOf(rows []source.Listed) (set source.RowSet) {
+func setOf(rows []database.Listed) (set source.RowSet) {
 	for _, row := range rows {
 		set.Add(row.Values[0].Data, row.Made)
 	}
 	return set
 }
 
-func candidateOf(row source.Listed) *source.Candidate {
-	return &source.Candidate{ID: row.Values[0].Data, Created: row.Made}
+func candidateOf(row database.Listed) *database.Candidate {
+	return &database.Candidate{ID: row.Values[0].Data, Created: row.Made}
 }
 
 // insert commits rows, which then wait in the log.
@@ -305,7 +299,7 @@ func backdate(rows string, age time.Duration) step { return func(c *connector) {
 func remove(rows string) step {
 	return func(c *connector) {
 		gone := numbers(rows)
-		c.rows = slices.DeleteFunc(c.rows, func(row source.Listed) bool { return row.Table == c.table && slices.Contains(gone, int(row.Rank)) })
+		c.rows = slices.DeleteFunc(c.rows, func(row database.Listed) bool { return row.Table == c.table && slices.Contains(gone, int(row.Rank)) })
 	}
 }
 
@@ -396,12 +390,12 @@ func sealAll(c *connector) { c.recorder.Apply(evidence.Sealed{outbox: setOf(c.ro
 
 // suspect reports a change by which rows can bypass the log, such as a table swap.
 func suspect(c *connector) {
-	c.reports = append(c.reports, source.TableStart{Table: c.table.Name, Unknown: true, Supplement: true})
+	c.reports = append(c.reports, database.TableStart{Table: c.table.Name, Unknown: true, Supplement: true})
 }
 
 // suspectInLog is suspect for a change that the connector has yet to read.
 func suspectInLog(c *connector) {
-	c.logReports = append(c.logReports, source.TableStart{Table: c.table.Name, Unknown: true, Supplement: true})
+	c.logReports = append(c.logReports, database.TableStart{Table: c.table.Name, Unknown: true, Supplement: true})
 }
 
 // unlistable makes every listing of the tables fail, so that a period has only bounds, as that of a large table does.
@@ -500,7 +494,7 @@ func kindsOf(offers []evidence.Offer) string {
 }
 
 func (c *connector) proverConfig() evidence.Config {
-	db := database{c: c}
+	db := fakeDatabase{c: c}
 	return evidence.Config{Log: db, DeadLetters: db, Store: store{c: c}, Columns: c.columns, Counted: c.counted, Today: c.today()}
 }
 
@@ -514,7 +508,7 @@ func (c *connector) proof(listed ...evidence.Candidates) *evidence.Proof {
 
 // proofWithoutLog returns the proof of a command that finds the position lost.
 func (c *connector) proofWithoutLog() *evidence.Proof {
-	p, err := evidence.WithoutLog(c.t.Context(), c.saved, c.state(), c.counted, database{c: c}, evidence.PositionLost)
+	p, err := evidence.WithoutLog(c.t.Context(), c.saved, c.state(), c.counted, fakeDatabase{c: c}, evidence.PositionLost)
 	require.NoError(c.t, "prove", err)
 	p.CompareWith(c.t.Context(), c.today())
 	p.Consult(func() *evidence.Losses { return c.losses }, true)
@@ -525,13 +519,13 @@ func (c *connector) proofWithoutLog() *evidence.Proof {
 func (c *connector) statuses() string {
 	table := maintained{c: c}
 	p := c.proof(evidence.Candidates{Table: table, Rows: table.all()})
-	return c.describe(func(row source.Listed) string { return label(p.VerdictFor(c.table, candidateOf(row))) })
+	return c.describe(func(row database.Listed) string { return label(p.VerdictFor(c.table, candidateOf(row))) })
 }
 
 // kept returns the objections to purging, if Kafka shows the same about each row.
 func (c *connector) kept(record evidence.Record) string {
 	p, seen := c.proof(), evidence.Sighting{Record: record, Location: evidence.Location{Topic: c.settings.Place}}
-	return c.describe(func(row source.Listed) string {
+	return c.describe(func(row database.Listed) string {
 		o := p.ObjectionToPurging(c.losses, c.table, candidateOf(row), seen)
 		return words(string(o.Reason), when(o.Waivable, "waivable"), when(o.Lost, "newly"))
 	})
@@ -559,7 +553,7 @@ func (c *connector) audit(p *evidence.Proof, cleanup evidence.Cleanup) *audit {
 	return a
 }
 
-func (c *connector) rowOf(listed source.Listed) evidence.Row {
+func (c *connector) rowOf(listed database.Listed) evidence.Row {
 	return evidence.Row{
 		Table: listed.Table.Name, ID: listed.Values[0].Data, Created: listed.Made, Rank: listed.Rank,
 		Location: evidence.Location{Topic: c.settings.Place},
@@ -623,9 +617,9 @@ func describe(rows []evidence.Row, answer func(evidence.Row) string) string {
 }
 
 // describe is that function for the rows of the current table.
-func (c *connector) describe(answer func(source.Listed) string) string {
+func (c *connector) describe(answer func(database.Listed) string) string {
 	var rows []evidence.Row
-	byRank := map[int64]source.Listed{}
+	byRank := map[int64]database.Listed{}
 	for _, listed := range c.rowsOf(c.table) {
 		rows = append(rows, c.rowOf(listed))
 		byRank[listed.Rank] = listed
@@ -636,7 +630,7 @@ func (c *connector) describe(answer func(source.Listed) string) string {
 // stream is the engine's source.
 type stream struct{ c *connector }
 
-func (s stream) Starts() (reports []source.TableStart) {
+func (s stream) Starts() (reports []database.TableStart) {
 	reports, s.c.reports = s.c.reports, nil
 	return reports
 }
@@ -658,31 +652,31 @@ func (s stream) CurrentRows(context.Context) (map[string]source.RowSet, error) {
 	return current, nil
 }
 
-// database is a command's source, and the dead-letter topic.
-type database struct {
-	source.Lister
-	source.StartReporter
+// fakeDatabase is a command's source, and the dead-letter topic.
+type fakeDatabase struct {
+	database.Lister
+	database.StartReporter
 	c *connector
 }
 
-func (d database) Starts() []source.TableStart { return d.c.logReports }
+func (d fakeDatabase) Starts() []database.TableStart { return d.c.logReports }
 
-func (d database) Judge(context.Context, source.Position) error { return d.c.invalid }
+func (d fakeDatabase) Judge(context.Context, source.Position) error { return d.c.invalid }
 
 // Mark gives a change that only logReports has a place in the log, so that a checkpoint has not passed it.
-func (d database) Mark(context.Context) (string, error) {
+func (d fakeDatabase) Mark(context.Context) (string, error) {
 	return string(positionAfter(len(d.c.log) + len(d.c.logReports))), nil
 }
 
-func (database) Passed(at source.Position, logEnd string) (bool, error) {
+func (fakeDatabase) Passed(at source.Position, logEnd string) (bool, error) {
 	return eventsBefore(at) >= eventsBefore(source.Position(logEnd)), nil
 }
 
-func (d database) Unread(_ context.Context, from source.Position, _ string, take func([]source.Row) error) error {
+func (d fakeDatabase) Unread(_ context.Context, from source.Position, _ string, take func([]source.Row) error) error {
 	return take(d.c.log[eventsBefore(from):])
 }
 
-func (d database) Covered(context.Context, source.Position) (names []string, _ error) {
+func (d fakeDatabase) Covered(context.Context, source.Position) (names []string, _ error) {
 	for _, t := range d.c.tables {
 		if t.Name != d.c.uncovered {
 			names = append(names, t.Name)
@@ -691,7 +685,7 @@ func (d database) Covered(context.Context, source.Position) (names []string, _ e
 	return names, nil
 }
 
-func (d database) List(ctx context.Context, listing source.Listing, take func([]source.Listed) error) error {
+func (d fakeDatabase) List(ctx context.Context, listing database.Listing, take func([]database.Listed) error) error {
 	require.Equal(d.c.t, "the listing names its columns", listing.Columns != nil, true)
 	if d.c.onList != nil {
 		if err := cmp.Or(d.c.onList(), ctx.Err()); err != nil {
@@ -708,7 +702,7 @@ func (d database) List(ctx context.Context, listing source.Listing, take func([]
 	return nil
 }
 
-func (d database) ParkedEvents(_ context.Context, entries []checkpoint.Parked, visit func(string, []byte)) (incomplete []string, _ error) {
+func (d fakeDatabase) ParkedEvents(_ context.Context, entries []checkpoint.Parked, visit func(string, []byte)) (incomplete []string, _ error) {
 	for _, id := range d.c.parked {
 		if id == "" {
 			incomplete = append(incomplete, entries[0].ID)
@@ -721,29 +715,29 @@ func (d database) ParkedEvents(_ context.Context, entries []checkpoint.Parked, v
 
 // maintained is the current table, as purging sees it.
 type maintained struct {
-	source.MaintainedTable
+	database.MaintainedTable
 	c *connector
 }
 
 func (m maintained) Table() *source.Table { return m.c.table }
 
-func (m maintained) all() (rows []source.Candidate) {
+func (m maintained) all() (rows []database.Candidate) {
 	for _, row := range m.c.rowsOf(m.c.table) {
 		candidate := candidateOf(row)
-		candidate.Doubt = when(slices.Contains(m.c.doubted, int(row.Rank)), source.DoubtAttached)
+		candidate.Doubt = when(slices.Contains(m.c.doubted, int(row.Rank)), database.DoubtAttached)
 		rows = append(rows, *candidate)
 	}
 	return rows
 }
 
-func (m maintained) Candidates(context.Context, source.CandidateQuery) (source.CandidatePage, error) {
+func (m maintained) Candidates(context.Context, database.CandidateQuery) (database.CandidatePage, error) {
 	m.c.listings++
 	if m.c.onList != nil {
 		if err := m.c.onList(); err != nil {
-			return source.CandidatePage{}, err
+			return database.CandidatePage{}, err
 		}
 	}
-	return source.CandidatePage{Rows: m.all(), Done: true}, nil
+	return database.CandidatePage{Rows: m.all(), Done: true}, nil
 }
 
 type store struct {

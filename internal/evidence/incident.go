@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // maxListedLosses is how many ranges of ids an incident lists if it has bounds to fall back on. The list is exact, but
@@ -90,7 +91,7 @@ type Incidents struct {
 type tableTopic struct{ table, topic string }
 
 // Add adds a row.
-func (s *Incidents) Add(table, topic string, row *source.Candidate) {
+func (s *Incidents) Add(table, topic string, row *database.Candidate) {
 	if s.byTopic == nil {
 		s.byTopic = map[tableTopic]*incident{}
 	}

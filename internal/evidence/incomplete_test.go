@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // A row counts as delivered unless the log, the dead-letter topic or a count of the table says otherwise. These tests
@@ -70,13 +71,13 @@ type pagedTable struct {
 	err error
 }
 
-func (p *pagedTable) Candidates(_ context.Context, q source.CandidateQuery) (source.CandidatePage, error) {
+func (p *pagedTable) Candidates(_ context.Context, q database.CandidateQuery) (database.CandidatePage, error) {
 	i, _ := strconv.Atoi(q.After)
 	isLast := i == len(p.rows)-1
 	if isLast && p.err != nil {
-		return source.CandidatePage{}, p.err
+		return database.CandidatePage{}, p.err
 	}
-	return source.CandidatePage{Rows: p.rows[i : i+1], Next: strconv.Itoa(i + 1), Done: isLast}, nil
+	return database.CandidatePage{Rows: p.rows[i : i+1], Next: strconv.Itoa(i + 1), Done: isLast}, nil
 }
 
 // proveWithBypassedRow makes a proof for a table of which the connector has read the even ids up to 200. Its last page
@@ -84,8 +85,8 @@ func (p *pagedTable) Candidates(_ context.Context, q source.CandidateQuery) (sou
 func proveWithBypassedRow(t *testing.T, db *pagedTable) (*Proof, error) {
 	db.table = &source.Table{Name: "outbox", Columns: []source.Column{{Name: "id", Kind: source.Number}, {Name: "created", Kind: source.Time}}}
 	counted := func(*source.Table) Columns { return Columns{ID: "id", Created: "created"} }
-	rowWith := func(id int) source.Candidate {
-		return source.Candidate{ID: []byte(strconv.Itoa(id)), Created: time.Date(2026, 1, 2, 12, 0, 30*id, 0, time.UTC)}
+	rowWith := func(id int) database.Candidate {
+		return database.Candidate{ID: []byte(strconv.Itoa(id)), Created: time.Date(2026, 1, 2, 12, 0, 30*id, 0, time.UTC)}
 	}
 	counter := tally.NewCounter(tally.Tally{}, counted)
 	for id := 2; id <= 200; id += 2 {

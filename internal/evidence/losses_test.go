@@ -12,11 +12,12 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // A lostRow is made up from its number, so that a test can lose thousands. Row n was created n seconds after some time.
-func (c *connector) lostRow(n int) *source.Candidate {
-	row := &source.Candidate{ID: c.idOf(n)}
+func (c *connector) lostRow(n int) *database.Candidate {
+	row := &database.Candidate{ID: c.idOf(n)}
 	if c.counted(c.table).Created != "" {
 		row.Created = time.Date(1999, 1, 1, 0, 0, n, 0, time.UTC)
 	}
@@ -172,7 +173,7 @@ func TestLossOfARowWithAnExtremeTimeIsStored(t *testing.T) {
 	t.Parallel()
 	for _, year := range []int{-1, 0, 9999, 10000} {
 		var found evidence.Incidents
-		found.Add(outbox, "a", &source.Candidate{ID: []byte("1"), Created: time.Date(year, 2, 1, 0, 0, 0, 0, time.UTC)})
+		found.Add(outbox, "a", &database.Candidate{ID: []byte("1"), Created: time.Date(year, 2, 1, 0, 0, 0, 0, time.UTC)})
 		var l evidence.Losses
 		l.Add(&found)
 		stored, err := evidence.ParseLosses(l.Encode())
@@ -186,7 +187,7 @@ func TestOnlyALossThatMayNotBeListedHasMany(t *testing.T) {
 	var found evidence.Incidents
 	for n := range 1001 {
 		expect.Equal(t, "topics with many rows", len(found.TopicsWithMany(outbox)), 0)
-		found.Add(outbox, "a", &source.Candidate{ID: []byte(strconv.Itoa(n))})
+		found.Add(outbox, "a", &database.Candidate{ID: []byte(strconv.Itoa(n))})
 	}
 	expect.Equal(t, "the topic has many", found.TopicsWithMany(outbox)["a"], true)
 	expect.Equal(t, "another table's topics", len(found.TopicsWithMany("other")), 0)
@@ -296,7 +297,7 @@ func TestIncidentsAreKeptByTableAndTopic(t *testing.T) {
 	t.Parallel()
 	var found evidence.Incidents
 	expect.Equal(t, "there is none at first", found.IsEmpty(), true)
-	found.Add(outbox, "a", &source.Candidate{ID: []byte("1")})
+	found.Add(outbox, "a", &database.Candidate{ID: []byte("1")})
 	expect.Equal(t, "there is none", found.IsEmpty(), false)
 	expect.Equal(t, "the topic has one", found.Has(outbox, "a"), true)
 	expect.Equal(t, "another topic has one", found.Has(outbox, "b"), false)
@@ -305,7 +306,7 @@ func TestIncidentsAreKeptByTableAndTopic(t *testing.T) {
 
 func TestRowWithoutAKeyMayBeWithinTheBoundsOfALoss(t *testing.T) {
 	t.Parallel()
-	for name, row := range map[string]*source.Candidate{"no time": {ID: []byte("11")}, "no integer id": {ID: []byte("x"), Created: time.Date(1999, 1, 1, 0, 1, 0, 0, time.UTC)}} {
+	for name, row := range map[string]*database.Candidate{"no time": {ID: []byte("11")}, "no integer id": {ID: []byte("x"), Created: time.Date(1999, 1, 1, 0, 1, 0, 0, time.UTC)}} {
 		scenario(t, name, serial, history{loseMany("10-2010/2")}, func(t *testing.T, c *connector) {
 			o := c.proof().ObjectionToPurging(c.losses, c.table, row, evidence.Sighting{Record: evidence.MayBeGone})
 			expect.Equal(t, "objection", o.Reason, evidence.ReasonMissing)

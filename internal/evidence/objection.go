@@ -6,6 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // An Objection says why a row whose insert was delivered must be neither purged nor marked. The zero value is none.
@@ -34,14 +35,14 @@ type Sighting struct {
 
 // IgnoresAbsence reports whether ObjectionTo is the same for a row whether or not it lacks a record. A search for that
 // record then need not be thorough.
-func (p *Proof) IgnoresAbsence(t *source.Table, row *source.Candidate, _ string) bool {
+func (p *Proof) IgnoresAbsence(t *source.Table, row *database.Candidate, _ string) bool {
 	v := p.provenanceOf(t, row.ID, row.Created, time.Time{})
 	return v.elsewhere || v.altered == source.Member
 }
 
 // ObjectionTo returns the objection to purging or marking a row, given what Kafka shows about it. Only the findings that
 // it names can let a row go. Any other keeps it.
-func (p *Proof) ObjectionTo(t *source.Table, row *source.Candidate, seen Sighting) Objection {
+func (p *Proof) ObjectionTo(t *source.Table, row *database.Candidate, seen Sighting) Objection {
 	if seen.Record == Present { // if it was updated, that was undone, or the row was replayed
 		return Objection{}
 	}
@@ -78,7 +79,7 @@ func (p *Proof) ObjectionTo(t *source.Table, row *source.Candidate, seen Sightin
 }
 
 // isForeign reports whether another program may have published a row that the connector is not known to have read.
-func (p *Proof) isForeign(t *source.Table, row *source.Candidate, v provenance) bool {
+func (p *Proof) isForeign(t *source.Table, row *database.Candidate, v provenance) bool {
 	name, traits, _ := p.keyCensus.CandidateTraits(t, row)
 	return v.foreign && p.keyCensus.Find(name, row.ID, traits) != tally.Read
 }
@@ -101,7 +102,7 @@ type keeping struct {
 	givenUp   bool
 }
 
-func (p *Proof) keepingOf(l *Losses, t *source.Table, candidate *source.Candidate, topic string) keeping {
+func (p *Proof) keepingOf(l *Losses, t *source.Table, candidate *database.Candidate, topic string) keeping {
 	places := p.placesOf(t)
 	row := Row{Table: places.name, ID: candidate.ID, Created: candidate.Created, Location: Location{Topic: topic}}
 	i, b := p.lossesOf(l, t, row)
@@ -153,14 +154,14 @@ func (t *tablePlaces) keepingOf(l *Losses, row Row) (k keeping) {
 }
 
 // PurgingIgnoresAbsence is IgnoresAbsence for ObjectionToPurging. topic is where the row's record belongs.
-func (p *Proof) PurgingIgnoresAbsence(l *Losses, t *source.Table, row *source.Candidate, topic string) bool {
+func (p *Proof) PurgingIgnoresAbsence(l *Losses, t *source.Table, row *database.Candidate, topic string) bool {
 	return p.keepingOf(l, t, row, topic).excused || p.IgnoresAbsence(t, row, topic)
 }
 
 // ObjectionToPurging is ObjectionTo, but asks for more proof, because deleting is final. A row without a record may go
 // only if it was published to today's place, its topic has not broken since, and it was never seen to be missing. Or else
 // an operator must have given it up.
-func (p *Proof) ObjectionToPurging(l *Losses, t *source.Table, row *source.Candidate, seen Sighting) Objection {
+func (p *Proof) ObjectionToPurging(l *Losses, t *source.Table, row *database.Candidate, seen Sighting) Objection {
 	lacksRecord := []Record{Absent, NoTopic, Overdue, MayBeGone, Superseded, Hidden, NotSearched}
 	if !slices.Contains(lacksRecord, seen.Record) { // the periods and the loss note excuse nothing else
 		return p.ObjectionTo(t, row, seen)
@@ -185,7 +186,7 @@ func (p *Proof) ObjectionToPurging(l *Losses, t *source.Table, row *source.Candi
 
 // NoteCopy remembers that a row which is about to be purged shows its topic to be a copy, and reports whether that has
 // changed the note. Without it, nothing would show later that the copy lacks its end.
-func (p *Proof) NoteCopy(l *Losses, t *source.Table, row *source.Candidate, seen Sighting) bool {
+func (p *Proof) NoteCopy(l *Losses, t *source.Table, row *database.Candidate, seen Sighting) bool {
 	places := p.placesOf(t)
 	if own, _ := places.find(row.ID, row.Created); own == nil || l.isPeriodGivenUp(own.key) {
 		return false
@@ -197,7 +198,7 @@ func (p *Proof) NoteCopy(l *Losses, t *source.Table, row *source.Candidate, seen
 }
 
 // WentElsewhere reports whether a row was published to an earlier place.
-func (p *Proof) WentElsewhere(t *source.Table, row *source.Candidate) bool {
+func (p *Proof) WentElsewhere(t *source.Table, row *database.Candidate) bool {
 	own, _ := p.placesOf(t).find(row.ID, row.Created)
 	return own != nil
 }

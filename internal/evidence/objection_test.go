@@ -8,7 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // everyRecord has the columns of objectionTable.
@@ -114,7 +114,7 @@ func abbreviate(o Objection) string {
 	return text
 }
 
-var fifthRow = &source.Candidate{ID: []byte("5")}
+var fifthRow = &database.Candidate{ID: []byte("5")}
 
 // situationOf returns a proof and a loss note in which some facts hold for fifthRow.
 func situationOf(t *testing.T, facts string) (*Proof, *Losses) {

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // The prefixes of an Offer's name.
@@ -219,7 +220,7 @@ func AdviseGivingUp(offers []Offer, flags string) (steps fault.Advice) {
 
 // MayKeep adds to keys the periods and incidents of which a table may still have rows, given its first ones. It adds
 // every open break, whose alarm lasts even without rows.
-func (s *State) MayKeep(l *Losses, table string, first []source.Candidate, keys map[string]bool) {
+func (s *State) MayKeep(l *Losses, table string, first []database.Candidate, keys map[string]bool) {
 	for _, b := range s.openBreaks(l) {
 		keys[b.key()] = true
 	}
@@ -228,7 +229,7 @@ func (s *State) MayKeep(l *Losses, table string, first []source.Candidate, keys 
 		if ledger.HasBound(&rows) {
 			rows = ledger.BoundsOf(&rows)
 		}
-		return slices.ContainsFunc(first, func(row source.Candidate) bool {
+		return slices.ContainsFunc(first, func(row database.Candidate) bool {
 			return ledger.Contains(&rows, row.ID, row.Created) != source.NotMember
 		})
 	}

@@ -13,9 +13,9 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ends"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -197,7 +197,7 @@ func (s *State) Ends(ctx context.Context, today Today) Ends {
 
 // NoteShort adds a break to the note for each topic that is short of its Ends. It reports whether that has changed the
 // note. It is for a caller without the lease, who cannot change the checkpoint.
-func (p *Proof) NoteShort(l *Losses, short []capability.Shortfall) (changed bool) {
+func (p *Proof) NoteShort(l *Losses, short []sink.Shortfall) (changed bool) {
 	for _, topic := range short {
 		for _, b := range p.state.breaksAt(topic, p.state.tally.Bounds) {
 			changed = l.addBreak(b) || changed
@@ -208,7 +208,7 @@ func (p *Proof) NoteShort(l *Losses, short []capability.Shortfall) (changed bool
 
 // WentBack means that a recovery has found some topics short of their Ends. Each gets a break, and its ends are lowered
 // to the high watermarks, so that the recovery's own events raise no second alarm.
-type WentBack []capability.Shortfall
+type WentBack []sink.Shortfall
 
 func (f WentBack) applyTo(s *State) {
 	for _, topic := range f {
@@ -220,7 +220,7 @@ func (f WentBack) applyTo(s *State) {
 
 // breaksAt returns the breaks that a shortfall shows: more partitions of the topic's last one, a new one, or both in that
 // order. bounds gives the rows that were read from a table.
-func (s *State) breaksAt(short capability.Shortfall, bounds func(table string) source.RowSet) []*topicBreak {
+func (s *State) breaksAt(short sink.Shortfall, bounds func(table string) source.RowSet) []*topicBreak {
 	t := s.offsets.ends.Topic(short.Topic)
 	breaks := []*topicBreak{s.newBreak(t, bounds)}
 	if last := s.offsets.breakIn(short.Topic); last != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var firstMove = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
@@ -50,7 +51,7 @@ func boundsUpTo(last int) source.RowSet { return boundedBy(int64(last)) }
 func keptReasons(p *Proof, l *Losses, history string, record Record) string {
 	var reasons []string
 	for i := range history {
-		row := &source.Candidate{ID: []byte(strconv.Itoa(10*i + 5))}
+		row := &database.Candidate{ID: []byte(strconv.Itoa(10*i + 5))}
 		reason := p.ObjectionToPurging(l, publishedTable, row, Sighting{Record: record}).Reason
 		reasons = append(reasons, map[Reason]string{"": "gone", ReasonEarlier: "earlier", ReasonMissing: "missing"}[reason])
 	}
@@ -173,7 +174,7 @@ func TestCopyThatLacksItsEnd(t *testing.T) {
 			row := rowWith(id)
 			row.Location.Committed, row.Location.Partition = c.committed, c.partition
 			if c.purged {
-				p.NoteCopy(&l, publishedTable, &source.Candidate{ID: row.ID}, Sighting{Record: Present, Location: row.Location})
+				p.NoteCopy(&l, publishedTable, &database.Candidate{ID: row.ID}, Sighting{Record: Present, Location: row.Location})
 			} else {
 				audit.Found(p, row)
 			}
@@ -212,7 +213,7 @@ func TestEarlierPlaceOutlastsTheLedgersLimit(t *testing.T) {
 
 	var l Losses
 	reasonFor := func(created time.Time) Reason {
-		return p.ObjectionToPurging(&l, publishedTable, &source.Candidate{ID: []byte("5"), Created: created}, Sighting{Record: MayBeGone}).Reason
+		return p.ObjectionToPurging(&l, publishedTable, &database.Candidate{ID: []byte("5"), Created: created}, Sighting{Record: MayBeGone}).Reason
 	}
 	expect.Equal(t, "an earlier row", reasonFor(firstMove), ReasonEarlier)
 	expect.Equal(t, "a later row", reasonFor(firstMove.Add(time.Second)), "")
@@ -227,7 +228,7 @@ func TestNamesDoNotChange(t *testing.T) {
 	t.Parallel()
 	var l Losses
 	var found Incidents
-	found.Add(publishedTable.String(), "b", &source.Candidate{ID: []byte("15"), Created: firstMove})
+	found.Add(publishedTable.String(), "b", &database.Candidate{ID: []byte("15"), Created: firstMove})
 	l.Add(&found)
 	stored, err := ParseLosses(l.Encode())
 	require.NoError(t, "parse", err)

@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -287,7 +288,7 @@ func (p *Proof) Obstacle(table string) string {
 // validate fails if the checkpoint's position is unusable. Nothing would then follow for the rows before it. The
 // exception is a problem that concerns only some tenants. validate then succeeds, and adds those tables to
 // p.bypassSuspects, so that none of their rows counts as delivered.
-func (p *Proof) validate(ctx context.Context, log source.PositionValidator) error {
+func (p *Proof) validate(ctx context.Context, log database.PositionValidator) error {
 	err := log.Judge(ctx, p.Checkpoint.Position)
 	interruption := tenant.InterruptionIn(err)
 	if interruption == nil {
@@ -306,7 +307,7 @@ func (p *Proof) validate(ctx context.Context, log source.PositionValidator) erro
 //
 // A scan would not find a row that has bypassed the log, although it was never published. So if that part of the log
 // shows that a table may have such rows, as after a table swap, the table is added to p.bypassSuspects.
-func (p *Proof) scanPending(ctx context.Context, log source.LogScanner, logEnd string) error {
+func (p *Proof) scanPending(ctx context.Context, log database.LogScanner, logEnd string) error {
 	// These describe the table of the previous row, and are looked up again only when the table changes.
 	var (
 		table    *source.Table
@@ -345,8 +346,8 @@ func (p *Proof) scanPending(ctx context.Context, log source.LogScanner, logEnd s
 
 // noteBypassReports records what a scan has found out about rows that are not in the log. A source queues these
 // findings with its reports of table starts, and Starts empties that queue.
-func (p *Proof) noteBypassReports(log source.LogScanner) {
-	reporter, ok := log.(source.StartReporter)
+func (p *Proof) noteBypassReports(log database.LogScanner) {
+	reporter, ok := log.(database.StartReporter)
 	if !ok {
 		return
 	}

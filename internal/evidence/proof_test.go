@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var (
@@ -79,7 +80,7 @@ func (w *world) Covered(context.Context, source.Position) ([]string, error) {
 func (w *world) Unread(_ context.Context, from source.Position, _ string, take func([]source.Row) error) error {
 	w.calls = append(w.calls, "unread")
 	if offset(from) < w.released {
-		return source.ErrAdvanced
+		return database.ErrAdvanced
 	}
 	rows := slices.Clone(w.extra)
 	for n := offset(from) + 1; n <= w.end; n++ {
@@ -122,7 +123,7 @@ const delivered Reason = ""
 func requireStatus(t *testing.T, p *Proof, table string, want ...Reason) {
 	t.Helper()
 	for i, status := range want {
-		if got := p.VerdictFor(&source.Table{Name: table}, &source.Candidate{ID: []byte(strconv.Itoa(i + 1))}).Reason; got != status {
+		if got := p.VerdictFor(&source.Table{Name: table}, &database.Candidate{ID: []byte(strconv.Itoa(i + 1))}).Reason; got != status {
 			t.Errorf("row %d of %s is %q, want %q", i+1, table, got, status)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var (
@@ -188,7 +189,7 @@ func TestObjections(t *testing.T) {
 				record.Altered, record.AlteredByRelease = row, c.byRelease
 			}
 		})
-		if got := p.ObjectionTo(publishedTable, &source.Candidate{ID: []byte(c.id)}, Sighting{Record: c.record}); got != c.want {
+		if got := p.ObjectionTo(publishedTable, &database.Candidate{ID: []byte(c.id)}, Sighting{Record: c.record}); got != c.want {
 			t.Errorf("%+v: got %+v", c, got)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -24,9 +25,9 @@ const (
 
 // Log is the part of a source that a Prover uses.
 type Log interface {
-	source.LogScanner
-	source.PositionValidator
-	// Mark returns a token for the place where the log ends now, as in source.Lister.
+	database.LogScanner
+	database.PositionValidator
+	// Mark returns a token for the place where the log ends now, as in database.Lister.
 	Mark(ctx context.Context) (string, error)
 	// Passed reports whether a position is at or after such a log end.
 	Passed(at source.Position, logEnd string) (bool, error)
@@ -41,7 +42,7 @@ type Config struct {
 	Log         Log
 	Tenants     tenant.Source // nil if there are no patterns
 	DeadLetters DeadLetters   // reads the parked events; nil if the sink has no dead-letter topic
-	// Columns returns a table's id column and creation time column, as in source.Listing.
+	// Columns returns a table's id column and creation time column, as in database.Listing.
 	Columns func(*source.Table) (id, created string, err error)
 	// Counted returns the columns by which the tally counts rows, as in RecorderConfig.
 	Counted ColumnsFunc
@@ -131,7 +132,7 @@ func (p *Prover) proveFromStore(ctx context.Context, logEnd string) (*Proof, err
 			}
 			continue
 		}
-		serverIsAhead := errors.Is(err, source.ErrAdvanced) // it has released the log at saved.Position
+		serverIsAhead := errors.Is(err, database.ErrAdvanced) // it has released the log at saved.Position
 		mayBeStale := serverIsAhead || fault.ExitCode(err) == fault.ExitPosition
 		if !mayBeStale || attempt == maxAttempts {
 			return proof, err
@@ -266,7 +267,7 @@ func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, logEn
 	if scanErr == nil && !passed {
 		scanErr = proof.scanPending(ctx, p.cfg.Log, logEnd)
 	}
-	if errors.Is(scanErr, source.ErrAdvanced) {
+	if errors.Is(scanErr, database.ErrAdvanced) {
 		return nil, scanErr
 	}
 	// If a table is removed from the Postgres publication, the log silently omits its rows while the position moves on.

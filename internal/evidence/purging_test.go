@@ -11,10 +11,10 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -96,7 +96,7 @@ func TestSourcesDoubtKeepsARow(t *testing.T) {
 	} {
 		scenario(t, tc.name, tc.shape, tc.history, func(t *testing.T, c *connector) {
 			row := candidateOf(c.rows[0])
-			row.Doubt = source.DoubtAttached
+			row.Doubt = database.DoubtAttached
 			expect.Equal(t, "verdict", label(c.proof().VerdictFor(c.table, row)), tc.want)
 		})
 	}
@@ -121,8 +121,8 @@ func TestVerdictForAnIDWithoutARow(t *testing.T) {
 
 func TestProofReportsWhatTheUnreadLogShows(t *testing.T) {
 	t.Parallel()
-	child := source.TableStart{Table: "child", Unknown: true, Supplement: true, LeftOut: source.RowSet{Partial: true}}
-	inLog := func(report source.TableStart) step {
+	child := database.TableStart{Table: "child", Unknown: true, Supplement: true, LeftOut: source.RowSet{Partial: true}}
+	inLog := func(report database.TableStart) step {
 		return func(c *connector) { c.logReports = append(c.logReports, report) }
 	}
 	for _, tc := range []struct {
@@ -134,8 +134,8 @@ func TestProofReportsWhatTheUnreadLogShows(t *testing.T) {
 		{name: "nothing"},
 		{name: "a table swap", history: history{suspectInLog}, bypassed: true, awaits: true},
 		{name: "a swap that was read", history: history{suspect}, awaits: true},
-		{name: "an adopted table", history: history{inLog(source.TableStart{Table: outbox, Unknown: true})}},
-		{name: "more left-out rows", history: history{inLog(source.TableStart{Table: outbox, Supplement: true})}},
+		{name: "an adopted table", history: history{inLog(database.TableStart{Table: outbox, Unknown: true})}},
+		{name: "more left-out rows", history: history{inLog(database.TableStart{Table: outbox, Supplement: true})}},
 		{name: "a child table", history: history{inLog(child)}, children: "child"},
 		{name: "a child table that was read", history: history{apply(evidence.Started(child))}, children: "child"},
 	} {
@@ -377,7 +377,7 @@ func TestSearchIsThoroughUnlessTheAbsenceChangesNothing(t *testing.T) {
 	h := history{publish("1"), moveTo("b"), publish("2-4"), alter("2"), lose("3")}
 	scenario(t, "a moved, an altered, a lost and a plain row", serial, h, func(t *testing.T, c *connector) {
 		p := c.proof()
-		got := c.describe(func(listed source.Listed) string {
+		got := c.describe(func(listed database.Listed) string {
 			row := candidateOf(listed)
 			return words(when(p.IgnoresAbsence(c.table, row, "b"), "marking"), when(p.PurgingIgnoresAbsence(c.losses, c.table, row, "b"), "purging"),
 				when(p.WentElsewhere(c.table, row), "elsewhere"))
@@ -568,7 +568,7 @@ func TestCommandWaitsOnlyForACheckpointThatMayMove(t *testing.T) {
 
 // failingScan is a log whose scans fail. It takes a step before each of them.
 type failingScan struct {
-	database
+	fakeDatabase
 	before step
 	err    error
 	scans  *int
@@ -593,19 +593,19 @@ func TestScanIsRepeatedOnlyIfThatCanHelp(t *testing.T) {
 		scans     int
 		wantError string
 	}{
-		{"the connector keeps releasing the log", advance, source.ErrAdvanced, 0, 30, source.ErrAdvanced.Error()},
+		{"the connector keeps releasing the log", advance, database.ErrAdvanced, 0, 30, database.ErrAdvanced.Error()},
 		{"the position keeps looking lost", advance, lost, 0, 30, "lost"},
 		{"it is lost, and stays", stay, lost, 0, 1, "lost"},
-		{"another instance has released the log", stay, source.ErrAdvanced, 0, 1, "not the connector's current one"},
-		{"a tenant is interrupted too", interrupt(outbox), source.ErrAdvanced, 0, 1, "not the connector's current one"},
-		{"the position is invalid too", func(c *connector) { c.invalid = lost }, source.ErrAdvanced, 0, 1, "lost"},
+		{"another instance has released the log", stay, database.ErrAdvanced, 0, 1, "not the connector's current one"},
+		{"a tenant is interrupted too", interrupt(outbox), database.ErrAdvanced, 0, 1, "not the connector's current one"},
+		{"the position is invalid too", func(c *connector) { c.invalid = lost }, database.ErrAdvanced, 0, 1, "lost"},
 		{"the server has no room", stay, noRoom, 0, 1, "no room"},
 		{"it has none after a long wait", stay, noRoom, time.Second, 2, "no room"},
 		{"waiting does not help with another error", advance, errDenied, time.Second, 1, errDenied.Error()},
 	} {
 		scenario(t, tc.name, serial, history{insert("1-40")}, func(t *testing.T, c *connector) {
 			cfg, scans := c.proverConfig(), 0
-			cfg.Log, cfg.LongWait = failingScan{database{c: c}, tc.before, tc.err, &scans}, tc.longWait
+			cfg.Log, cfg.LongWait = failingScan{fakeDatabase{c: c}, tc.before, tc.err, &scans}, tc.longWait
 			_, err := evidence.New(cfg).Prove(t.Context())
 			expect.ErrorText(t, err, tc.wantError)
 			expect.Equal(t, "scans", scans, tc.scans)
@@ -648,12 +648,12 @@ func TestBoundsOfALossDoNotExcuseAnotherTopic(t *testing.T) {
 // indexed is a maintained table whose ranges can be read.
 type indexed struct {
 	maintained
-	read   *[]capability.ColumnRange
+	read   *[]database.ColumnRange
 	serves bool
 	err    error
 }
 
-func (i indexed) ReadRange(_ context.Context, r capability.ColumnRange, _ int) ([]source.Candidate, bool, error) {
+func (i indexed) ReadRange(_ context.Context, r database.ColumnRange, _ int) ([]database.Candidate, bool, error) {
 	*i.read = append(*i.read, r)
 	return i.all(), i.serves, i.err
 }
@@ -671,13 +671,13 @@ func TestTableIsCountedOnlyIfNoIndexServesItsSpans(t *testing.T) {
 		{"the query fails", true, errDenied, 0},
 	} {
 		scenario(t, tc.name, serial, history{publish(sparse)}, func(t *testing.T, c *connector) {
-			var ranges []capability.ColumnRange
+			var ranges []database.ColumnRange
 			table := indexed{maintained{c: c}, &ranges, tc.serves, tc.err}
 			_, err := evidence.New(c.proverConfig()).Prove(t.Context(), evidence.Candidates{Table: table, Rows: table.all()[:1]})
 			expect.ErrorIs(t, err, tc.err)
 			expect.Equal(t, "counts of the table", c.listings, tc.counts)
 			require.Equal(t, "queries of a range", len(ranges), 1)
-			expect.Equal(t, "the range", ranges[0], capability.ColumnRange{Column: "id", First: "2", Last: "200"})
+			expect.Equal(t, "the range", ranges[0], database.ColumnRange{Column: "id", First: "2", Last: "200"})
 		})
 	}
 }

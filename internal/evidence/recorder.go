@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -28,8 +29,8 @@ const (
 // RecorderConfig configures a Recorder. Only Log is required.
 type RecorderConfig struct {
 	// Reporter and Scanner are the engine's source. Reporter queues the reports and queries the tables' current rows.
-	Reporter source.StartReporter
-	Scanner  source.LogScanner
+	Reporter database.StartReporter
+	Scanner  database.LogScanner
 	Tables   *Tables
 	// Counted names the columns by which rows are counted. If it is nil, no tally is saved.
 	Counted ColumnsFunc
@@ -79,7 +80,7 @@ type Recorder struct {
 	encodingStale bool   // state.ledger has changed since encodedLedger was made
 
 	// The source hands over each report only once, so it is kept here until a checkpoint with it has been saved.
-	unsavedReports []source.TableStart
+	unsavedReports []database.TableStart
 	reportCount    int // the number ever taken; it shows whether one arrived while mu was not held
 
 	unsavedAltered ledger.Ledger // what Alter has recorded since the last save
@@ -216,7 +217,7 @@ func (r *Recorder) addMissingTables(ctx context.Context, at source.Position) {
 	r.takeReportsLocked()
 	for _, name := range tables {
 		if !r.state.ledger.EnsureTable(name).Recorded {
-			r.state.ledger.Start(source.TableStart{Table: name, Unknown: true}) // excludes the existing rows
+			r.state.ledger.Start(database.TableStart{Table: name, Unknown: true}) // excludes the existing rows
 			r.encodingStale = true
 			r.cfg.Log.Info("starting the table's ledger; its existing rows are older than the ledger and count as unverified", zap.String("table", name))
 		}
@@ -400,7 +401,7 @@ func (r *Recorder) ForgetTables(at source.Position, gone func(table string) bool
 			r.encodingStale = true
 		}
 	}
-	r.unsavedReports = slices.DeleteFunc(r.unsavedReports, func(report source.TableStart) bool { return gone(report.Table) })
+	r.unsavedReports = slices.DeleteFunc(r.unsavedReports, func(report database.TableStart) bool { return gone(report.Table) })
 	leftOut := maps.Clone(r.state.tally.LeftOut)
 	maps.DeleteFunc(leftOut, func(table string, _ tally.LeftOut) bool { return gone(table) })
 	r.state.tally.LeftOut = leftOut
@@ -424,7 +425,7 @@ func (r *Recorder) Alter(table string, ids [][]byte) {
 
 // NotePurged says that purging has deleted a table's rows between two others, apart from a few, so that the tally needs
 // no detail there. If after is nil, they begin with the table's first row.
-func (r *Recorder) NotePurged(table *source.Table, after, before *source.Candidate) {
+func (r *Recorder) NotePurged(table *source.Table, after, before *database.Candidate) {
 	r.tally.mergePurged(table, after, before)
 }
 

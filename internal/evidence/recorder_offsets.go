@@ -6,19 +6,19 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/sink"
 )
 
-// End implements capability.Ends.
+// End implements sink.Ends.
 func (r *Recorder) End(topic string, partition int32) int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.state.offsets.ends.Topic(topic).End(partition)
 }
 
-// Acknowledged implements capability.Ends. A batch below its partition's end breaks the topic.
-func (r *Recorder) Acknowledged(batch capability.Acknowledgement) {
+// Acknowledged implements sink.Ends. A batch below its partition's end breaks the topic.
+func (r *Recorder) Acknowledged(batch sink.Acknowledgement) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	o := &r.state.offsets
@@ -35,7 +35,7 @@ func (r *Recorder) Acknowledged(batch capability.Acknowledgement) {
 }
 
 // breakLocked records that a batch was acknowledged below end.
-func (r *Recorder) breakLocked(batch capability.Acknowledgement, end int64) {
+func (r *Recorder) breakLocked(batch sink.Acknowledgement, end int64) {
 	log := r.cfg.Log.With(zap.String("topic", batch.Topic), zap.Int32("partition", batch.Partition),
 		zap.Int64("offset", batch.From), zap.Int64("end", end), zap.Stringer("fix", verifyFix))
 	if r.cfg.Today.OffsetsUntrusted {
@@ -44,7 +44,7 @@ func (r *Recorder) breakLocked(batch capability.Acknowledgement, end int64) {
 		return
 	}
 
-	short := capability.Shortfall{Topic: batch.Topic, Watermarks: map[int32]int64{batch.Partition: batch.From}}
+	short := sink.Shortfall{Topic: batch.Topic, Watermarks: map[int32]int64{batch.Partition: batch.From}}
 	for _, b := range r.state.breaksAt(short, r.tally.readSoFar) {
 		if !slices.ContainsFunc(r.state.offsets.breaks, b.isSame) {
 			log.Error("the topic's offsets have gone back, so it has lost records; publishing goes on, and purging keeps the rows that have none")

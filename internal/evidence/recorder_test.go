@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // The table is emptied and its ids restart. The new rows 1 and 2 are passed over, and row 3 is read.
@@ -57,12 +58,12 @@ func TestRowsOfAGapAreNotTakenForEarlierOnesWithTheirIDs(t *testing.T) {
 
 // coveredTables is a source that counts the calls of Covered.
 type coveredTables struct {
-	source.LogScanner
-	source.StartReporter
+	database.LogScanner
+	database.StartReporter
 	calls int
 }
 
-func (*coveredTables) Starts() []source.TableStart { return nil }
+func (*coveredTables) Starts() []database.TableStart { return nil }
 
 func (c *coveredTables) Covered(context.Context, source.Position) ([]string, error) {
 	c.calls++

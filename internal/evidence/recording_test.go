@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 func narrow(c *connector) { c.recorder.NarrowGaps(c.t.Context()) }
@@ -107,7 +108,7 @@ func TestSealing(t *testing.T) {
 		{"it is repeated for another table", serial, failed(in("other"), adopt, seal), "1 unknown/unverified, 2 delivered"},
 		{
 			"a table is adopted again during the query", serial,
-			history{publish("1"), adopt, duringSeal(publish("2"), func(c *connector) { c.reports = []source.TableStart{{Table: outbox, Unknown: true}} }), seal},
+			history{publish("1"), adopt, duringSeal(publish("2"), func(c *connector) { c.reports = []database.TableStart{{Table: outbox, Unknown: true}} }), seal},
 			"1-2 unknown/unverified",
 		},
 		{"a suspected gap waits for its census", serial, history{publish("1"), suspect, seal, publish("2")}, "1-2 unknown/gap"},
@@ -231,7 +232,7 @@ func TestCommandFindsOnlyCertainBypasses(t *testing.T) {
 		{"a row was not", serial, history{publish("1"), bypass("2")}, outbox},
 		{"it may precede the tally", serial, history{publish("1"), upgrade}, ""},
 		{"the user may not read the table", serial, history{bypass("1"), failListing(fault.Config(fault.CodeGrantMissing, "", nil, "denied"))}, ""},
-		{"the connector has moved on", serial, history{bypass("1"), failListing(source.ErrAdvanced)}, ""},
+		{"the connector has moved on", serial, history{bypass("1"), failListing(database.ErrAdvanced)}, ""},
 		{"no column identifies the rows", serial, history{bypass("1"), useMapping(evidence.Mapping{RowID: "new"})}, ""},
 	} {
 		scenario(t, tc.name, tc.shape, tc.history, func(t *testing.T, c *connector) {
@@ -500,7 +501,7 @@ func TestSavedReportIsNotAppliedAgain(t *testing.T) {
 // The engine saves only now and then, so each method must take the source's reports by itself.
 func TestReportCountsBeforeTheNextSave(t *testing.T) {
 	t.Parallel()
-	adopted := func(c *connector) { c.reports = append(c.reports, source.TableStart{Table: outbox, Unknown: true}) }
+	adopted := func(c *connector) { c.reports = append(c.reports, database.TableStart{Table: outbox, Unknown: true}) }
 	atOnce := func(steps ...step) step {
 		return func(c *connector) {
 			for _, s := range steps {
@@ -663,7 +664,7 @@ func TestWitnessesAreSoughtOnlyInTheirTablesAndOnce(t *testing.T) {
 		c.do(apply(evidence.Started{Table: outbox, LeftOut: setOf(c.rows)}), truncate)
 		var asked []string
 		tables := c.readTables()
-		tables.Only = func(names []string) (source.Lister, error) {
+		tables.Only = func(names []string) (database.Lister, error) {
 			asked = append(asked, names...)
 			return tables.DB, nil
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sortkey"
 )
 
@@ -102,7 +103,7 @@ func (r *Recovery) ensureTable(name string) *recoveredTable {
 }
 
 // AddRow is Audit.AddRow, for a listing that is in order.
-func (r *Recovery) AddRow(row *Row, listed *source.Listed) {
+func (r *Recovery) AddRow(row *Row, listed *database.Listed) {
 	r.Audit.AddRow(row, &listed.Row)
 	s := r.skimming[row.Table]
 	if s == nil {

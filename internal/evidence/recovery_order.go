@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/sink"
 )
 
 // recoveryOrder is where recoveries depart from the order in which an engine publishes. The JSON form is stored.
@@ -39,7 +39,7 @@ func (s *stretch) contains(partition int32, offset int64) bool {
 	return r[0] <= offset && (offset < r[1] || s.Open)
 }
 
-func (s *stretch) extend(batch capability.Acknowledgement) {
+func (s *stretch) extend(batch sink.Acknowledgement) {
 	r, ok := s.Offsets[batch.Partition]
 	if !ok {
 		r[0] = batch.From
@@ -70,7 +70,7 @@ func (o *recoveryOrder) last(topic string) *stretch {
 }
 
 // addRecovered adds a batch of a recovery's engine to the open stretch of its topic, if there is one.
-func (o *recoveryOrder) addRecovered(batch capability.Acknowledgement) {
+func (o *recoveryOrder) addRecovered(batch sink.Acknowledgement) {
 	if s := o.last(batch.Topic); s != nil && s.Open {
 		s.extend(batch)
 	}
@@ -78,7 +78,7 @@ func (o *recoveryOrder) addRecovered(batch capability.Acknowledgement) {
 
 // addReleased adds a batch of events that a recovery has parked. end is that of its partition before it. The topic's last
 // stretch takes the batch unless another event has been published in between.
-func (o *recoveryOrder) addReleased(batch capability.Acknowledgement, end int64) {
+func (o *recoveryOrder) addReleased(batch sink.Acknowledgement, end int64) {
 	s := o.last(batch.Topic)
 	if s != nil {
 		if r, ok := s.Offsets[batch.Partition]; ok && r[1] != end && !s.Open {

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // A plan says what a recovery finds, and what its operator chooses.
@@ -45,7 +46,7 @@ func (c *connector) newRecovery(p plan) *recovery {
 	return &recovery{Recovery: evidence.NewRecovery(a, p.rules), plan: p, c: c}
 }
 
-func (r *recovery) add(listed source.Listed, inLog bool) {
+func (r *recovery) add(listed database.Listed, inLog bool) {
 	row := r.c.rowOf(listed)
 	if inLog {
 		r.AddLogRow(&row, &listed.Row)

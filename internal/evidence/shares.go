@@ -1,8 +1,8 @@
 package evidence
 
 import (
-	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // A Share says where some rows lie among all that were committed in a period.
@@ -12,18 +12,18 @@ type Share = tally.Share
 // those of a snapshot do.
 type Locator struct {
 	census *tally.Census
-	keys   map[string]*keyrange.Set // by table
+	keys   map[string]*database.KeyRangeSet // by table
 }
 
 // NewLocator returns a Locator without rows.
 func (a *Audit) NewLocator() *Locator {
-	return &Locator{census: a.census, keys: map[string]*keyrange.Set{}}
+	return &Locator{census: a.census, keys: map[string]*database.KeyRangeSet{}}
 }
 
 // Add adds a row that the audit has given its traits.
 func (l *Locator) Add(row Row) {
 	if l.keys[row.Table] == nil {
-		l.keys[row.Table] = &keyrange.Set{}
+		l.keys[row.Table] = &database.KeyRangeSet{}
 	}
 	key, _ := l.census.Key(row.Table, row.ID, row.Traits)
 	l.keys[row.Table].Add(key)

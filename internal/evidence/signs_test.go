@@ -9,7 +9,6 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 )
 
@@ -39,7 +38,7 @@ type deleter struct {
 }
 
 func (d deleter) audit(c *connector) (*audit, evidence.Application) {
-	cleanup := evidence.Cleanup{Purged: capability.PurgeNote{At: d.purged.time(), Cutoff: d.cutoff.time()}}
+	cleanup := evidence.Cleanup{Purged: checkpoint.PurgeNote{At: d.purged.time(), Cutoff: d.cutoff.time()}}
 	if d.purgeAfter != 0 {
 		cleanup.PurgeAfter = &d.purgeAfter
 	}

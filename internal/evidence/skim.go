@@ -6,12 +6,10 @@ import (
 	"math"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/keyrange"
-	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Skim spares a recovery the search for most of a table's records in Kafka. To skim a row is to count it in the census,
@@ -24,10 +22,10 @@ import (
 // Rows that were left out at the start are skimmed too. Either kind is only an assumption until ConfirmSkim has passed.
 //
 // If only some rows are events, selects reports which, and filter names the columns that it needs.
-func (r *Recovery) Skim(table *source.Table, scan capability.Scan, filter []string, selects func(*source.Row) bool) (keyrange.Selection, error) {
+func (r *Recovery) Skim(table *source.Table, scan database.Scan, filter []string, selects func(*source.Row) bool) (database.Selection, error) {
 	s := r.newTableSkim(table)
 	if s == nil || !s.maySkim {
-		return keyrange.Selection{}, nil // all rows
+		return database.Selection{}, nil // all rows
 	}
 	var columns []int
 	for i, column := range table.Columns {
@@ -42,7 +40,7 @@ func (r *Recovery) Skim(table *source.Table, scan capability.Scan, filter []stri
 		toList.AddRange(min(s.recentFrom, s.limit.key), math.MaxInt64)
 		toList.Ranges() // saves memory: it sorts the set, after which adding a key in that range stores nothing
 	}
-	err := scan(columns, func(listed *source.Listed) error {
+	err := scan(columns, func(listed *database.Listed) error {
 		if filter != nil && !selects(&listed.Row) {
 			return nil
 		}
@@ -86,7 +84,7 @@ type tableSkim struct {
 
 	// These describe the skimmed rows.
 	rows  int64
-	ids   *summary.Builder // nil unless they are integers
+	ids   *source.IDBitmapBuilder // nil unless they are integers
 	order skimmedOrder
 	// leftOutExamples has up to two left-out rows, whose verdicts CheckSkim tests in place of all the others'. Under
 	// true is one that the ledger is known to include, and under false one that is only within its bounds.
@@ -119,7 +117,7 @@ func (r *Recovery) newTableSkim(table *source.Table) *tableSkim {
 	s.leftOutExamples = map[bool]Row{}
 	s.order = newSkimmedOrder(table, counted, r.Rules.OrderBy)
 	if table.Columns[s.idColumn].Kind == source.Number {
-		s.ids = &summary.Builder{}
+		s.ids = &source.IDBitmapBuilder{}
 	}
 	return s
 }
@@ -154,7 +152,7 @@ func (s *tableSkim) treatmentOf(spot *tally.Spot, match ledger.Match) treatment 
 }
 
 // countSkimmed adds a row to the audit's totals and to the census, as comparing it would. It then notes what CheckSkim needs.
-func (s *tableSkim) countSkimmed(listed *source.Listed, row Row, spot *tally.Spot, match ledger.Match, how treatment) {
+func (s *tableSkim) countSkimmed(listed *database.Listed, row Row, spot *tally.Spot, match ledger.Match, how treatment) {
 	s.audit.ensureTable(s.name).count(match)
 	row.Traits = s.Count(spot, listed.Tx.CommitAt, s.proof.standing(s.name, row.ID, match))
 	if how == skimmedAsRead {
@@ -170,13 +168,13 @@ func (s *tableSkim) countSkimmed(listed *source.Listed, row Row, spot *tally.Spo
 	}
 }
 
-func (s *tableSkim) classify(listed *source.Listed) (tally.Spot, treatment) {
+func (s *tableSkim) classify(listed *database.Listed) (tally.Spot, treatment) {
 	spot := s.Locate(&listed.Row)
 	return spot, s.treatmentOf(&spot, s.proof.lookUp(Row{Table: s.name, ID: spot.ID, Created: listed.Made}))
 }
 
 // WasSkimmed reports whether Skim has counted a row that its scan has seen.
-func (r *Recovery) WasSkimmed(table string, listed *source.Listed) bool {
+func (r *Recovery) WasSkimmed(table string, listed *database.Listed) bool {
 	s := r.skimming[table]
 	if s == nil {
 		return false
@@ -195,7 +193,7 @@ func (r *Recovery) SkimmedRows() (rows int64) {
 
 // keySet has the tally's keys of some rows: their integer ids, or else their creation times.
 type keySet struct {
-	keyrange.Set
+	database.KeyRangeSet
 	anyWithoutKey bool
 }
 
@@ -205,9 +203,9 @@ func (k *keySet) add(spot *tally.Spot) {
 }
 
 // selection selects at least the rows in the set. No range can select a row without a key, so it then selects all.
-func (s *tableSkim) selection(keys *keySet) keyrange.Selection {
+func (s *tableSkim) selection(keys *keySet) database.Selection {
 	if keys.anyWithoutKey {
-		return keyrange.Selection{}
+		return database.Selection{}
 	}
-	return s.audit.census.Selection(s.name, &keys.Set)
+	return s.audit.census.Selection(s.name, &keys.KeyRangeSet)
 }

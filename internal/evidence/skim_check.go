@@ -4,9 +4,8 @@ import (
 	"errors"
 	"math"
 
-	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // The reasons for which a comparison with skimmed rows must be repeated.
@@ -51,7 +50,7 @@ func (s *tableSkim) holds() bool {
 // Say that 900 rows were read among the ids 1 to 1000, and that purging has left 500. The count cannot show whether one
 // of those has bypassed the log, but its lack of a record does.
 func (r *Recovery) ConfirmSkim(search func(*Unconfirmed) error) error {
-	u := &Unconfirmed{recovery: r, Tables: map[string]keyrange.Selection{}}
+	u := &Unconfirmed{recovery: r, Tables: map[string]database.Selection{}}
 	for name, s := range r.skimming {
 		if keys, rows, surplus := s.Unconfirmed(); rows > 0 {
 			u.Tables[name] = r.Audit.census.Selection(name, &keys)
@@ -69,7 +68,7 @@ func (r *Recovery) ConfirmSkim(search func(*Unconfirmed) error) error {
 
 // Unconfirmed describes the skimmed rows that only their records can account for.
 type Unconfirmed struct {
-	Tables  map[string]keyrange.Selection // each has them, and maybe other rows
+	Tables  map[string]database.Selection // each has them, and maybe other rows
 	Rows    int64
 	Surplus bool // some of them were certainly not read
 
@@ -77,7 +76,7 @@ type Unconfirmed struct {
 }
 
 // TraitsOf returns the traits of a row, if it is one of them.
-func (u *Unconfirmed) TraitsOf(table string, listed *source.Listed) (_ Traits, ok bool) {
+func (u *Unconfirmed) TraitsOf(table string, listed *database.Listed) (_ Traits, ok bool) {
 	s := u.recovery.skimming[table]
 	if s == nil {
 		return Traits{}, false

@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sortkey"
 )
 
@@ -96,7 +97,7 @@ func (o *skimmedOrder) has(column int) bool {
 	return slices.ContainsFunc(o.columns, func(c skimmedColumn) bool { return c.index == column })
 }
 
-func (o *skimmedOrder) add(listed *source.Listed) {
+func (o *skimmedOrder) add(listed *database.Listed) {
 	for i := range o.columns {
 		if c := &o.columns[i]; c.isExceededBy(listed) {
 			c.highest = append(c.highest[:0], listed.Values[c.index].Data...)
@@ -105,7 +106,7 @@ func (o *skimmedOrder) add(listed *source.Listed) {
 }
 
 // isExceededBy reports whether a row's value is higher than any so far. The text of a time sorts like the time.
-func (c *skimmedColumn) isExceededBy(listed *source.Listed) bool {
+func (c *skimmedColumn) isExceededBy(listed *database.Listed) bool {
 	value := listed.Values[c.index].Data
 	if c.Kind != source.Number || len(value) == 0 || len(c.highest) == 0 {
 		return bytes.Compare(value, c.highest) > 0
@@ -121,13 +122,13 @@ func (c *skimmedColumn) isExceededBy(listed *source.Listed) bool {
 func isNatural(number []byte) bool { return number[0] != '-' && bytes.IndexByte(number, '.') < 0 }
 
 // isFollowedBy reports whether a row has a higher value in the named column than every skimmed row.
-func (o *skimmedOrder) isFollowedBy(listed *source.Listed, column string) bool {
+func (o *skimmedOrder) isFollowedBy(listed *database.Listed, column string) bool {
 	i := slices.IndexFunc(o.columns, func(c skimmedColumn) bool { return c.Name == column })
 	return i >= 0 && o.columns[i].isExceededBy(listed)
 }
 
 // mayPrecedeSkimmed reports whether a skimmed row could sort after a listed one.
-func (r *Recovery) mayPrecedeSkimmed(s *tableSkim, row Row, listed *source.Listed) bool {
+func (r *Recovery) mayPrecedeSkimmed(s *tableSkim, row Row, listed *database.Listed) bool {
 	sortKey := r.Rules.SortKey(row.Table)
 	column, _ := strconv.Unquote(sortKey.Name)
 	switch {

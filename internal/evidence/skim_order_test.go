@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sortkey"
 )
 
@@ -50,9 +51,9 @@ func TestMissingRowThatMayPrecedeSkimmedOnesLowersTheLimits(t *testing.T) {
 			SortKey: func(string) sortkey.Key { return sortkey.Key{Basis: sortkey.Custom} },
 		})
 		missing := rowWith(11, version)
-		_, err = recovery.Skim(table, func(_ []int, take func(*source.Listed) error) error {
+		_, err = recovery.Skim(table, func(_ []int, take func(*database.Listed) error) error {
 			for _, row := range append(read[:10:10], missing) {
-				require.NoError(t, "take a row", take(&source.Listed{Row: row}))
+				require.NoError(t, "take a row", take(&database.Listed{Row: row}))
 			}
 			return nil
 		}, nil, nil)
@@ -60,7 +61,7 @@ func TestMissingRowThatMayPrecedeSkimmedOnesLowersTheLimits(t *testing.T) {
 		require.Equal(t, "skimmed rows", recovery.SkimmedRows(), 8)
 
 		row := Row{Table: table.String(), ID: []byte("11"), Rank: 1} // it sorts before the rows 9 and 10
-		recovery.AddRow(&row, &source.Listed{Row: missing, Rank: row.Rank})
+		recovery.AddRow(&row, &database.Listed{Row: missing, Rank: row.Rank})
 		recovery.Settle(row, recovery.Examine(row, Absent), Published)
 		expect.Equal(t, fmt.Sprint("the limits are lowered for version ", version), len(limits) > 0, wantLowered)
 	}

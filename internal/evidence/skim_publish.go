@@ -1,17 +1,16 @@
 package evidence
 
 import (
-	"github.com/outboxd/outboxd/internal/contract/keyrange"
-	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // RowsToPublish selects at least the rows that were settled as Published, and the late ones. It spares the listing from
 // which they are published most of the skimmed rows.
-func (r *Recovery) RowsToPublish(table string) keyrange.Selection {
+func (r *Recovery) RowsToPublish(table string) database.Selection {
 	s := r.skimming[table]
 	if s == nil || !s.maySkim {
-		return keyrange.Selection{}
+		return database.Selection{}
 	}
 	return s.selection(&s.toPublish)
 }
@@ -31,7 +30,7 @@ func (r *Recovery) notePublishedAfterSkim(row Row) {
 
 // AddIfLate takes a row that was not compared, and reports whether it is late: committed after the scan, rather than
 // skimmed. RowsToPublish then selects it. Without SkimmedIDs, the answer can be MaybeMember.
-func (r *Recovery) AddIfLate(table string, listed *source.Listed) (late source.Membership) {
+func (r *Recovery) AddIfLate(table string, listed *database.Listed) (late source.Membership) {
 	s := r.skimming[table]
 	if s == nil {
 		return source.Member
@@ -47,8 +46,8 @@ func (r *Recovery) AddIfLate(table string, listed *source.Listed) (late source.M
 	return source.Member
 }
 
-// SkimmedIDs returns the ids of a table's skimmed rows, or nil unless they are integers that summary.Builder can hold.
-func (r *Recovery) SkimmedIDs(table string) *summary.IDs {
+// SkimmedIDs returns the ids of a table's skimmed rows, or nil unless they are integers that source.IDBitmapBuilder can hold.
+func (r *Recovery) SkimmedIDs(table string) *source.IDBitmap {
 	if s := r.skimming[table]; s != nil && s.ids != nil {
 		return s.ids.IDs()
 	}

@@ -10,10 +10,10 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sortkey"
 )
 
@@ -48,10 +48,10 @@ func (c *connector) skim(p skimPlan, limits evidence.SkimLimits) *skimming {
 	s.Audit.ByCommit = func(evidence.Row) bool { return p.byCommit }
 	selection, err := s.Skim(c.table, c.scan, nil, nil)
 	require.NoError(c.t, "skim", err)
-	s.skimmed = c.describe(func(row source.Listed) string { return when(s.WasSkimmed(outbox, &row), "skimmed") })
-	skimmed := slices.DeleteFunc(slices.Clone(c.rows), func(row source.Listed) bool { return !s.WasSkimmed(outbox, &row) })
+	s.skimmed = c.describe(func(row database.Listed) string { return when(s.WasSkimmed(outbox, &row), "skimmed") })
+	skimmed := slices.DeleteFunc(slices.Clone(c.rows), func(row database.Listed) bool { return !s.WasSkimmed(outbox, &row) })
 	expect.Equal(c.t, "the number of skimmed rows", s.SkimmedRows(), int64(len(skimmed)))
-	isAmong := func(rows string, row source.Listed) bool { return slices.Contains(numbers(rows), int(row.Rank)) }
+	isAmong := func(rows string, row database.Listed) bool { return slices.Contains(numbers(rows), int(row.Rank)) }
 
 	for _, listed := range c.rows {
 		isListed := selects(selection, listed) && !s.WasSkimmed(outbox, &listed) && !isAmong(p.unlisted, listed)
@@ -73,7 +73,7 @@ func (c *connector) skim(p skimPlan, limits evidence.SkimLimits) *skimming {
 
 	s.err = s.ConfirmSkim(func(u *evidence.Unconfirmed) error {
 		var rows int64
-		s.unconfirmed = c.describe(func(listed source.Listed) string {
+		s.unconfirmed = c.describe(func(listed database.Listed) string {
 			traits, ok := u.TraitsOf(outbox, &listed)
 			expect.Equal(c.t, fmt.Sprint("row ", listed.Rank, " is selected for the search"), selects(u.Tables[outbox], listed), ok)
 			if !ok {
@@ -94,7 +94,7 @@ func (c *connector) skim(p skimPlan, limits evidence.SkimLimits) *skimming {
 }
 
 // scan passes the rows in reverse order, with only some of their columns.
-func (c *connector) scan(columns []int, take func(*source.Listed) error) error {
+func (c *connector) scan(columns []int, take func(*database.Listed) error) error {
 	for _, row := range slices.Backward(c.rows) {
 		values := make([]source.Value, len(row.Values))
 		for _, i := range columns {
@@ -108,12 +108,12 @@ func (c *connector) scan(columns []int, take func(*source.Listed) error) error {
 	return nil
 }
 
-func selects(s keyrange.Selection, row source.Listed) bool {
+func selects(s database.Selection, row database.Listed) bool {
 	key := row.Rank
 	if s.Times {
 		key = row.Made.UnixMicro()
 	}
-	return s.Column == "" || slices.ContainsFunc(s.Ranges, func(r keyrange.Range) bool { return r.First <= key && key <= r.Last })
+	return s.Column == "" || slices.ContainsFunc(s.Ranges, func(r database.KeyRange) bool { return r.First <= key && key <= r.Last })
 }
 
 // String describes the attempt as in "1-8 skimmed; too far".
@@ -241,7 +241,7 @@ func TestSkimmedRowsStayDeliveredOrLeftOut(t *testing.T) {
 			attempt := c.skim(skimPlan{key: key, missing: "1-3 11"}, evidence.SkimLimits{})
 			require.NoError(t, "skim", attempt.err)
 			toPublish := attempt.RowsToPublish(outbox)
-			expect.Equal(t, "rows to publish", c.describe(func(row source.Listed) string { return when(selects(toPublish, row), "selected") }), "11 selected")
+			expect.Equal(t, "rows to publish", c.describe(func(row database.Listed) string { return when(selects(toPublish, row), "selected") }), "11 selected")
 
 			attempt.finish()
 			c.do(insert("12"))
@@ -393,7 +393,7 @@ func TestListingAfterASkimHasTheRowsThatCommitMeanwhile(t *testing.T) {
 			selection, err := r.Skim(c.table, c.scan, nil, nil)
 			require.NoError(t, "skim", err)
 			c.do(insert("11"))
-			expect.Equal(t, "rows", c.describe(func(row source.Listed) string { return when(selects(selection, row), "listed") }), want)
+			expect.Equal(t, "rows", c.describe(func(row database.Listed) string { return when(selects(selection, row), "listed") }), want)
 			expect.Equal(t, "all rows are listed for publishing", r.RowsToPublish(outbox).Column == "", r.SkimmedRows() == 0)
 		})
 	}

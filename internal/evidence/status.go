@@ -60,7 +60,7 @@ type rowEvidence struct {
 	LeftOutInDoubt bool
 	// MayPredateStart means that the row could have been left out by a start that the ledger does not record.
 	MayPredateStart bool
-	// Doubt, if not "", says why the row may never have entered the log; see source.Candidate.
+	// Doubt, if not "", says why the row may never have entered the log; see database.Candidate.
 	Doubt string
 
 	// Elsewhere means that the row was published to another place than today's, so that Record is MayBeGone. Altered is

@@ -6,6 +6,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var (
@@ -42,7 +43,7 @@ func TestDecide(t *testing.T) {
 		"lost by Kafka":                              {rowEvidence{Side: BeforePosition, Record: Absent, Tally: tally.Read}, Verdict{Status: Missing, Reason: ReasonVanished}},
 		"never logged":                               {rowEvidence{Side: BeforePosition, Tally: tally.NeverRead}, Verdict{Status: Missing, Reason: ReasonNeverRead}},
 		"perhaps never logged":                       {rowEvidence{Side: BeforePosition, Record: MayBeGone, Tally: tally.Surplus}, Verdict{Reason: ReasonNeverRead}},
-		"attached":                                   {rowEvidence{Side: BeforePosition, Doubt: source.DoubtAttached}, Verdict{Reason: source.DoubtAttached}},
+		"attached":                                   {rowEvidence{Side: BeforePosition, Doubt: database.DoubtAttached}, Verdict{Reason: database.DoubtAttached}},
 		"no checkpoint":                              {rowEvidence{Record: Absent, Ledger: unverified}, Verdict{Reason: ReasonNoPosition}},
 		"in the log":                                 {rowEvidence{Side: AfterPosition, Record: Absent, Ledger: atStart}, Verdict{Status: Pending, Reason: ReasonPending}},
 		"in the log, and compacted":                  {rowEvidence{Side: AfterPosition, Record: Superseded}, Verdict{Status: Delivered}},
@@ -53,7 +54,7 @@ func TestDecide(t *testing.T) {
 		"has a skipped row's id":                     {rowEvidence{Side: PositionLost, Ledger: skipped, Tally: tally.Reused}, Verdict{Status: Missing, Reason: ReasonNeverRead}},
 		"may have a skipped row's id":                {rowEvidence{Side: PositionLost, Ledger: skipped, Tally: tally.MaybeReused}, Verdict{Reason: ReasonSkipped}},
 		"left out":                                   {rowEvidence{Side: PositionLost, Ledger: atStart, Tally: tally.NeverRead}, Verdict{Status: Excluded, Reason: ReasonLeftOut, AtStart: true}},
-		"left out, and attached":                     {rowEvidence{Side: BeforePosition, Ledger: atStart, Doubt: source.DoubtAttached}, Verdict{Status: Excluded, Reason: ReasonLeftOut}},
+		"left out, and attached":                     {rowEvidence{Side: BeforePosition, Ledger: atStart, Doubt: database.DoubtAttached}, Verdict{Status: Excluded, Reason: ReasonLeftOut}},
 		"has a left-out row's id":                    {rowEvidence{Side: PositionLost, Ledger: reusedID, Tally: tally.NeverRead}, Verdict{Status: Missing, Reason: ReasonNeverRead}},
 		"may have a left-out row's id":               {rowEvidence{Side: PositionLost, Ledger: atStart, LeftOutInDoubt: true}, Verdict{Reason: ReasonLeftOut}},
 		"within the bounds of left-out rows":         {rowEvidence{Side: PositionLost, Ledger: bounded, Tally: tally.NeverRead}, Verdict{Status: Excluded, Reason: ReasonLeftOut, AtStart: true}},

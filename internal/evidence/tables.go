@@ -11,32 +11,32 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // TableLog is the part of a source that Tables uses.
 type TableLog interface {
-	source.Lister
-	source.LogScanner
+	database.Lister
+	database.LogScanner
 }
 
 // Tables reads the outbox tables for a Recorder, to compare them with the tally. It needs a source of its own.
 type Tables struct {
 	DB      TableLog
-	Columns func(*source.Table) (id, created string, err error) // as in source.Listing
+	Columns func(*source.Table) (id, created string, err error) // as in database.Listing
 	Counted ColumnsFunc                                         // the columns by which the tally counts rows
 	Selects func(*source.Row) bool                              // reports whether a row is an event
-	First   capability.ListFirst                                // may be nil
+	First   database.ListFirst                                  // may be nil
 	// Only returns a source that has just some of the tables. If it is nil, DB is used.
-	Only func(tables []string) (source.Lister, error)
+	Only func(tables []string) (database.Lister, error)
 }
 
 // witnesses returns, for each table in ids, the row with that id as a witness. It omits a table that lacks the row.
 func (ts Tables) witnesses(ctx context.Context, ids map[string]int64) (_ map[string]tally.Witness, err error) {
-	var db source.Lister = ts.DB
+	var db database.Lister = ts.DB
 	if ts.Only != nil {
 		db, err = ts.Only(slices.Collect(maps.Keys(ids)))
 		if err != nil {
@@ -45,12 +45,12 @@ func (ts Tables) witnesses(ctx context.Context, ids map[string]int64) (_ map[str
 	}
 
 	// The listing looks for every id in every table.
-	listing := source.Listing{Columns: ts.Columns}
+	listing := database.Listing{Columns: ts.Columns}
 	for _, id := range ids {
 		listing.IDs = append(listing.IDs, strconv.FormatInt(id, 10))
 	}
 	found := map[string]tally.Witness{}
-	err = db.List(ctx, listing, func(rows []source.Listed) error {
+	err = db.List(ctx, listing, func(rows []database.Listed) error {
 		table := rows[0].Table.String()
 		id, wanted := ids[table]
 		if !wanted {
@@ -112,7 +112,7 @@ func (ts Tables) unaccounted(ctx context.Context, at checkpoint.Checkpoint) (map
 // meanwhile advanced past the position.
 func (ts Tables) Bypassed(ctx context.Context, at checkpoint.Checkpoint) (tables []string, _ error) {
 	unaccounted, err := ts.unaccounted(ctx, at)
-	if fault.As(err) != nil || errors.Is(err, source.ErrAdvanced) {
+	if fault.As(err) != nil || errors.Is(err, database.ErrAdvanced) {
 		return nil, nil //nolint:nilerr // as documented
 	}
 	for _, name := range slices.Sorted(maps.Keys(unaccounted)) {
@@ -170,7 +170,7 @@ func (ts Tables) proofOf(at checkpoint.Checkpoint, state *State) *Proof {
 // pending events into p. It fails if a batch of rows could take the number of events beyond limit.
 func (ts Tables) scanLogAndList(ctx context.Context, p *Proof, limit int, take func(Row, *source.Row)) error {
 	scanned, events := false, 0
-	return ts.DB.List(ctx, source.Listing{Columns: ts.Columns}, func(rows []source.Listed) error {
+	return ts.DB.List(ctx, database.Listing{Columns: ts.Columns}, func(rows []database.Listed) error {
 		// The listing's snapshot of the tables is fixed by now. So if the log is read up to its current end, every
 		// listed row that follows the position is found there.
 		if !scanned {
@@ -344,7 +344,7 @@ func (ts Tables) refuseTooManyRows(ctx context.Context) error {
 		return nil
 	}
 	events := 0
-	err := ts.First(ctx, ts.Columns, maxListedRows+1, func(rows []source.Listed) error {
+	err := ts.First(ctx, ts.Columns, maxListedRows+1, func(rows []database.Listed) error {
 		for i := range rows {
 			if ts.Selects(&rows[i].Row) {
 				events++

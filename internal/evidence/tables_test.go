@@ -13,15 +13,16 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // listedWorld is a world whose table has rows.
 type listedWorld struct {
 	*world
-	rows []source.Listed
+	rows []database.Listed
 }
 
-func (w listedWorld) List(_ context.Context, _ source.Listing, take func([]source.Listed) error) error {
+func (w listedWorld) List(_ context.Context, _ database.Listing, take func([]database.Listed) error) error {
 	for batch := range slices.Chunk(w.rows, 1000) {
 		if err := take(batch); err != nil {
 			return err
@@ -30,9 +31,9 @@ func (w listedWorld) List(_ context.Context, _ source.Listing, take func([]sourc
 	return nil
 }
 
-func (w listedWorld) listFirst(ctx context.Context, _ func(*source.Table) (string, string, error), limit int, take func([]source.Listed) error) error {
+func (w listedWorld) listFirst(ctx context.Context, _ func(*source.Table) (string, string, error), limit int, take func([]database.Listed) error) error {
 	w.rows = w.rows[:min(limit, len(w.rows))]
-	return w.List(ctx, source.Listing{}, take)
+	return w.List(ctx, database.Listing{}, take)
 }
 
 // A start with new settings must not read a large backlog twice, only to find that its rows are too many to list.
@@ -48,7 +49,7 @@ func TestPublishedReadsTheLogOnlyIfTheRowsFit(t *testing.T) {
 	} {
 		db := listedWorld{world: &world{}}
 		for id := range c.rows {
-			db.rows = append(db.rows, source.Listed{Row: source.Row{Table: outbox, Tx: &source.Tx{}, Values: []source.Value{{Data: []byte(strconv.Itoa(id))}}}})
+			db.rows = append(db.rows, database.Listed{Row: source.Row{Table: outbox, Tx: &source.Tx{}, Values: []source.Value{{Data: []byte(strconv.Itoa(id))}}}})
 		}
 		tables := Tables{
 			DB: db, First: db.listFirst,
@@ -105,13 +106,13 @@ func TestUnaccountedIsCertainOnlyOfUnexplainedRows(t *testing.T) {
 		"ids that were read are reused": {read: "1 2 3 1", present: "1 2 3"},
 	} {
 		var l ledger.Ledger
-		l.Start(source.TableStart{Table: "outbox"})
+		l.Start(database.TableStart{Table: "outbox"})
 		if c.excluded != "" {
 			var set source.RowSet
 			set.Add([]byte(c.excluded), time.Time{})
 			l.Exclude("outbox", c.kind, "", set)
 		}
-		l.Start(source.TableStart{Table: "outbox", Unknown: true, Supplement: true})
+		l.Start(database.TableStart{Table: "outbox", Unknown: true, Supplement: true})
 		counter := tally.NewCounter(tally.Tally{Partial: c.partial}, columns)
 		counter.Add(rowsOf(c.read))
 		at, read := savedAt(0), counter.Copy()
@@ -119,7 +120,7 @@ func TestUnaccountedIsCertainOnlyOfUnexplainedRows(t *testing.T) {
 		at.Tally = read.Encode(at.Ledger)
 		db := listedWorld{world: &world{}}
 		for _, row := range rowsOf(c.present) {
-			db.rows = append(db.rows, source.Listed{Row: row})
+			db.rows = append(db.rows, database.Listed{Row: row})
 		}
 		tables := Tables{
 			DB: db, Counted: columns, Selects: func(*source.Row) bool { return true },

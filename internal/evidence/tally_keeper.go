@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // tallyKeeper provides the tally for each checkpoint.
@@ -174,7 +175,7 @@ func (k *tallyKeeper) restart(table string) {
 }
 
 // mergePurged is tally.Counter.MergePurged. It applies to the positions that have yet to be read.
-func (k *tallyKeeper) mergePurged(table *source.Table, after, before *source.Candidate) {
+func (k *tallyKeeper) mergePurged(table *source.Table, after, before *database.Candidate) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.counter != nil {

@@ -1,6 +1,6 @@
 package evidence
 
-import "github.com/outboxd/outboxd/source"
+import "github.com/outboxd/outboxd/source/database"
 
 // Verdict is a row's status, and the reason for it. A row that an operator has skipped, for example, is Excluded with
 // ReasonSkipped. decide gives every verdict.
@@ -57,7 +57,7 @@ const (
 	ReasonUnverified Reason = "unverified" // older than the ledger, with no other reason to doubt it
 
 	// ReasonNeverRead means that the connector has never read the row and is not going to, as when it bypassed the log.
-	ReasonNeverRead Reason = source.DoubtUnlogged
+	ReasonNeverRead Reason = database.DoubtUnlogged
 
 	// These are given only after a comparison with Kafka, or if the position is not valid.
 	ReasonVanished    Reason = "vanished"     // the connector read it, but its topic has no trace of it

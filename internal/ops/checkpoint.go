@@ -15,12 +15,12 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Editor changes a connector's checkpoint. Its methods take the lease, so they fail if an instance is active.
@@ -37,8 +37,8 @@ type Editor struct {
 
 // WithStore calls do with the connector's source and store, while holding the lease. The store's saves are fenced by
 // that lease. It fails if the store has the checkpoint of another connector on the same server.
-func (e Editor) WithStore(ctx context.Context, do func(context.Context, wiring.Database, capability.Store) error) error {
-	return e.withLease(ctx, func(ctx context.Context, db wiring.Database, lease source.Lease) (err error) {
+func (e Editor) WithStore(ctx context.Context, do func(context.Context, wiring.Database, checkpoint.FullStore) error) error {
+	return e.withLease(ctx, func(ctx context.Context, db wiring.Database, lease database.Lease) (err error) {
 		store := e.Parts.NewStore(e.Log).Under(lease)
 		defer func() { err = errors.Join(err, store.Close()) }()
 		return do(ctx, db, store)
@@ -46,7 +46,7 @@ func (e Editor) WithStore(ctx context.Context, do func(context.Context, wiring.D
 }
 
 // withLease is WithStore for a caller that opens its stores itself. That caller must fence each one with Store.Under.
-func (e Editor) withLease(ctx context.Context, do func(context.Context, wiring.Database, source.Lease) error) (err error) {
+func (e Editor) withLease(ctx context.Context, do func(context.Context, wiring.Database, database.Lease) error) (err error) {
 	db := e.db
 	if db == nil {
 		db, err = e.Parts.NewSource(e.mappings.Collector(e.Parts.Config), e.Log)
@@ -89,7 +89,7 @@ func (e Editor) TakeOver(ctx context.Context, text string) (checkpoint.Checkpoin
 func (e Editor) setPosition(ctx context.Context, text string, fact factFunc) (saved checkpoint.Checkpoint, err error) {
 	p := e.Parts
 	e.mappings = &routing.Mappings{}
-	err = e.WithStore(ctx, func(ctx context.Context, db wiring.Database, s capability.Store) error {
+	err = e.WithStore(ctx, func(ctx context.Context, db wiring.Database, s checkpoint.FullStore) error {
 		current, err := command.InspectStore(ctx, s, p.Config)
 		if err != nil {
 			return err
@@ -161,7 +161,7 @@ func requireWholeTransaction(c checkpoint.Checkpoint) error {
 // set.
 func (e Editor) DeleteCheckpoint(ctx context.Context, discardParked bool) error {
 	p := e.Parts
-	return e.WithStore(ctx, func(ctx context.Context, _ wiring.Database, s capability.Store) error {
+	return e.WithStore(ctx, func(ctx context.Context, _ wiring.Database, s checkpoint.FullStore) error {
 		current, err := command.InspectStore(ctx, s, p.Config)
 		if err != nil {
 			return err
@@ -204,7 +204,7 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *wiring.Parts, replace bo
 			"%s is already the store to copy from", to.Checkpoint)
 	}
 
-	err = e.withLease(ctx, func(ctx context.Context, _ wiring.Database, lease source.Lease) (err error) {
+	err = e.withLease(ctx, func(ctx context.Context, _ wiring.Database, lease database.Lease) (err error) {
 		origin := from.NewStore(e.Log).Under(lease)
 		defer func() { err = errors.Join(err, origin.Close()) }()
 		saved, err = command.LoadCheckpoint(ctx, origin, from.Config)
@@ -253,7 +253,7 @@ func copyNote(ctx context.Context, load func(context.Context) (string, error), s
 // copyTo saves original in target, which is the store in to.Checkpoint.
 func (e Editor) copyTo(
 	ctx context.Context,
-	target capability.Store,
+	target checkpoint.FullStore,
 	to *wiring.Parts,
 	original checkpoint.Checkpoint,
 	replace bool,
@@ -309,7 +309,7 @@ type factFunc func(tables []string) evidence.Fact
 // tables, and the entry covers every row until the connector starts and seals it.
 func (e Editor) recordInLedger(
 	ctx context.Context,
-	db source.StartReporter,
+	db database.StartReporter,
 	s checkpoint.Store,
 	c *checkpoint.Checkpoint,
 	fact factFunc,
@@ -329,7 +329,7 @@ func (e Editor) recordInLedger(
 }
 
 // currentRows returns the rows of each table, or nil if they cannot be read in time.
-func (e Editor) currentRows(ctx context.Context, db source.StartReporter) map[string]source.RowSet {
+func (e Editor) currentRows(ctx context.Context, db database.StartReporter) map[string]source.RowSet {
 	ctx, cancel := context.WithTimeout(ctx, currentRowsTimeout)
 	defer cancel()
 	current, err := db.CurrentRows(ctx)

@@ -13,7 +13,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/evidence/evidencetest"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -113,7 +112,7 @@ func TestCopyCarriesLedgerAndPurgeTime(t *testing.T) {
 	origin := wiring.New(from).NewStore(zap.NewNop())
 	target := wiring.New(to).NewStore(zap.NewNop())
 	c := checkpoint.Checkpoint{Name: from.Name, Position: "here", SavedAt: time.Now()}
-	note := capability.PurgeNote{At: time.Unix(2, 0).UTC(), Cutoff: time.Unix(1, 0).UTC()}
+	note := checkpoint.PurgeNote{At: time.Unix(2, 0).UTC(), Cutoff: time.Unix(1, 0).UTC()}
 	withLedger := c
 	withLedger.Ledger = "{}"
 	// The target has the copy that a version without a ledger would make.

@@ -11,10 +11,8 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/wiring"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
@@ -26,20 +24,20 @@ func TestEditorSavesAreFenced(t *testing.T) {
 	save(t, c, "here")
 	db := sourcetest.NewFake()
 
-	loseLeaseAndSave := func(ctx context.Context, _ wiring.Database, store capability.Store) error {
+	loseLeaseAndSave := func(ctx context.Context, _ wiring.Database, store checkpoint.FullStore) error {
 		db.LoseLease(true)
 		return store.Save(ctx, checkpoint.Checkpoint{Name: c.Name, Position: "there"})
 	}
 	err := editor(db, c, "", zap.NewNop()).WithStore(t.Context(), loseLeaseAndSave)
-	if !errors.Is(err, fence.ErrLeaseLost) {
-		t.Errorf("error = %v, want %v", err, fence.ErrLeaseLost)
+	if !errors.Is(err, checkpoint.ErrLeaseLost) {
+		t.Errorf("error = %v, want %v", err, checkpoint.ErrLeaseLost)
 	}
 	assertPosition(t, c, "here")
 }
 
 // leaseLostAtWrite is valid until a save has created its temporary file beside path.
 type leaseLostAtWrite struct {
-	source.Lease
+	database.Lease
 	path string
 }
 
@@ -53,10 +51,10 @@ func (leaseLostAtWrite) Release(context.Context) error { return nil }
 // leasedDatabase always grants the same lease.
 type leasedDatabase struct {
 	fakeDatabase
-	lease source.Lease
+	lease database.Lease
 }
 
-func (d leasedDatabase) Acquire(context.Context, func(string)) (source.Lease, error) {
+func (d leasedDatabase) Acquire(context.Context, func(string)) (database.Lease, error) {
 	return d.lease, nil
 }
 
@@ -68,8 +66,8 @@ func TestTargetOfCopyIsFenced(t *testing.T) {
 	db := leasedDatabase{lease: leaseLostAtWrite{path: to.Checkpoint.Path}}
 
 	saved, copied, err := Editor{Parts: wiring.New(from), Log: zap.NewNop(), db: db}.CopyCheckpoint(t.Context(), wiring.New(to), false)
-	if !errors.Is(err, fence.ErrLeaseLost) {
-		t.Errorf("error = %v, want %v", err, fence.ErrLeaseLost)
+	if !errors.Is(err, checkpoint.ErrLeaseLost) {
+		t.Errorf("error = %v, want %v", err, checkpoint.ErrLeaseLost)
 	}
 	expect.Equal(t, "loaded position", saved.Position, "here")
 	expect.Equal(t, "copied", copied, false)

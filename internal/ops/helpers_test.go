@@ -12,10 +12,10 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
@@ -31,20 +31,20 @@ type unusedAbilities struct{ wiring.Database }
 
 func (fakeDatabase) Judge(context.Context, source.Position) error { return nil }
 
-func (fakeDatabase) Starts() []source.TableStart { return nil }
+func (fakeDatabase) Starts() []database.TableStart { return nil }
 
 func (fakeDatabase) CurrentRows(context.Context) (map[string]source.RowSet, error) { return nil, nil }
 
 func (fakeDatabase) Newest(context.Context) ([]source.Row, error) { return nil, nil }
 
-func (fakeDatabase) Capabilities() capability.Source {
-	noRows := func(context.Context, func(*source.Table) string) ([]capability.RowSample, error) { return nil, nil }
-	return capability.Source{SampleRows: noRows}
+func (fakeDatabase) Capabilities() database.Capabilities {
+	noRows := func(context.Context, func(*source.Table) string) ([]database.RowSample, error) { return nil, nil }
+	return database.Capabilities{SampleRows: noRows}
 }
 
 func (fakeDatabase) Check(context.Context) []preflight.Result { return nil }
 
-func (fakeDatabase) CheckFirst(context.Context, source.First) []preflight.Result { return nil }
+func (fakeDatabase) CheckFirst(context.Context, database.First) []preflight.Result { return nil }
 
 func (fakeDatabase) Statements() []string { return nil }
 

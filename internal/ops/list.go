@@ -12,7 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/wiring"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // listConcurrency is how many topics are read at once. Each takes two connections, whose rate some providers limit.
@@ -27,7 +27,7 @@ type TopicListing struct {
 
 // List reads the named checkpoint topics. Without names, it reads the configured topic and those with default names.
 func List(ctx context.Context, p *wiring.Parts, names []string) ([]TopicListing, error) {
-	conn := connection.Config(p.Cluster())
+	conn := kafkaconn.Cluster(p.Cluster())
 	existing, err := command.WhileUnreachable(ctx, func() ([]string, error) { return topic.Names(ctx, conn) })
 	if err != nil {
 		return nil, command.BrokersError(err)
@@ -68,7 +68,7 @@ func checkpointTopics(existing []string, configured string) []string {
 }
 
 // listTopic reads one topic. If that does not exist, it is an error unless optional is set.
-func listTopic(ctx context.Context, conn connection.Config, name string, optional bool) TopicListing {
+func listTopic(ctx context.Context, conn kafkaconn.Cluster, name string, optional bool) TopicListing {
 	connectors, err := command.WhileUnreachable(ctx, func() ([]topic.Summary, error) {
 		connectors, err := topic.List(ctx, conn, name)
 		switch {

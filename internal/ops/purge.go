@@ -13,7 +13,6 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/purge"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -21,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -68,7 +68,7 @@ func Purge(ctx context.Context, p *wiring.Parts, o PurgeOptions, log *zap.Logger
 	}
 	connector, comparer := PurgeConnector(wiring.Maintenance{Parts: p, Log: log}, prover)
 	if filterErr != nil { // a survey would find the omitted rows missing
-		connector.Open = func(context.Context) (source.Maintenance, error) { return nil, filterErr }
+		connector.Open = func(context.Context) (database.Maintenance, error) { return nil, filterErr }
 	}
 	comparer.Thorough = true
 	if o.Warned {
@@ -136,7 +136,7 @@ func uncompared(cause string, fix fault.Advice) preflight.Result {
 
 // PurgeColumnWarnings returns a warning if purging may not read a table's published columns. Its Deleter must have
 // been called.
-func PurgeColumnWarnings(ctx context.Context, c *config.Config, t source.MaintainedTable) []preflight.Result {
+func PurgeColumnWarnings(ctx context.Context, c *config.Config, t database.MaintainedTable) []preflight.Result {
 	denial := fault.As(lookup.CheckColumns(ctx, c, t))
 	if denial == nil || denial.Code != fault.CodeGrantMissing || !c.PublishesToKafka() {
 		return nil
@@ -167,7 +167,7 @@ func WarnBeforePurge(ctx context.Context, p *wiring.Parts, only *config.Table, l
 	}
 	defer session.Close()
 	var warnings []preflight.Result
-	if warning := capability.ReplicaDoubtOf(session).Warning; warning != nil {
+	if warning := database.ReplicaDoubtOf(session).Warning; warning != nil {
 		preflight.Log(log, *warning)
 	}
 	for _, t := range session.Tables() {

@@ -15,8 +15,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -24,6 +22,7 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Recover replaces an unusable position, and publishes the rows that Kafka lacks. The results are those of recovery.Run.
@@ -114,8 +113,8 @@ func recoveryConnector(p *wiring.Parts, log *zap.Logger, labels ...string) (reco
 		}
 		return collectMapping(t)
 	}
-	signal := capability.NoSignal
-	options := capability.StreamOptions{Labels: labels, Offer: func() capability.Signal { return signal }}
+	signal := database.NoSignal
+	options := database.StreamOptions{Labels: labels, Offer: func() database.Signal { return signal }}
 	db, err := p.NewStreamSource(validate, options, log)
 	if err != nil {
 		return recovery.Connector{}, err
@@ -131,10 +130,10 @@ func recoveryConnector(p *wiring.Parts, log *zap.Logger, labels ...string) (reco
 		ACLs:         p.Cluster(),
 		Letters:      p.NewDeadLetters(),
 		Today:        p.Today(),
-		Borrow:       func() { signal = capability.Borrowing },
+		Borrow:       func() { signal = database.Borrowing },
 		IsPublishing: func(ctx context.Context) bool {
 			activity, err := db.Capabilities().Ownership.Activity(ctx)
-			return err == nil && activity == ownership.Reading
+			return err == nil && activity == database.Reading
 		},
 		Creator:      topicCreator{p},
 		CheckOwner:   search.CheckOwner,
@@ -144,7 +143,7 @@ func recoveryConnector(p *wiring.Parts, log *zap.Logger, labels ...string) (reco
 		},
 		CreationClocks: func(ctx context.Context) (map[string]creation.Clock, error) { return p.CreationClocks(ctx, log) },
 		Bypassed:       func(ctx context.Context, at checkpoint.Checkpoint) ([]string, error) { return p.Bypassed(ctx, at, log) },
-		Lister:         func(table string) (source.Lister, error) { return p.NewLister([]string{table}, log) },
+		Lister:         func(table string) (database.Lister, error) { return p.NewLister([]string{table}, log) },
 		AddColumns:     p.FindNewColumns().AddTo,
 		Verify:         func(ctx context.Context, o verify.Options) (compare.Report, error) { return Verify(ctx, p, o, log) },
 		Fence:          func(ctx context.Context) error { return fenceProducer(ctx, p, log) },

@@ -7,16 +7,17 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/replay"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sortkey"
 )
 
@@ -47,7 +48,7 @@ func Replay(ctx context.Context, p *wiring.Parts, o replay.Options, log *zap.Log
 	})
 
 	return replay.Run(ctx, p.Config, replay.Connector{
-		Open: func() (source.Lister, *sortkey.Keys, error) {
+		Open: func() (database.Lister, *sortkey.Keys, error) {
 			db, err := selected.NewSource(nil, log)
 			if err != nil {
 				return nil, nil, err
@@ -65,7 +66,7 @@ func Replay(ctx context.Context, p *wiring.Parts, o replay.Options, log *zap.Log
 			defer prover.Close() //nolint:errcheck // the store was only read
 			return prover.Prove(ctx)
 		},
-		Purged: func(ctx context.Context) capability.PurgeNote {
+		Purged: func(ctx context.Context) checkpoint.PurgeNote {
 			store := p.NewStore(log)
 			defer store.Close() //nolint:errcheck // it was only read
 			note, _ := store.LoadPurgeNote(ctx)

@@ -18,8 +18,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -28,6 +26,7 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/login"
 )
 
@@ -59,7 +58,7 @@ func Setup(ctx context.Context, p *wiring.Parts, o SetupOptions, log *zap.Logger
 	allowed.Start = cmp.Or(o.Start, p.Start)
 	s := setup{parts: p.For(&allowed), autoSetup: p.AutoSetup, log: log, mappings: &routing.Mappings{}}
 	var err error
-	s.connector, err = s.parts.NewStreamSource(s.mappings.Collector(p.Config), capability.StreamOptions{UsedTopic: carryover.UsedTopic(s.parts)}, log)
+	s.connector, err = s.parts.NewStreamSource(s.mappings.Collector(p.Config), database.StreamOptions{UsedTopic: carryover.UsedTopic(s.parts)}, log)
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +137,7 @@ func (s *setup) apply(ctx context.Context, o SetupOptions) error {
 		return nil
 	}
 	editor := Editor{Parts: s.parts, Log: s.log, db: s.connector}
-	return editor.WithStore(ctx, func(ctx context.Context, _ wiring.Database, store capability.Store) error {
+	return editor.WithStore(ctx, func(ctx context.Context, _ wiring.Database, store checkpoint.FullStore) error {
 		return s.begin(ctx, store, o)
 	})
 }
@@ -186,7 +185,7 @@ func (s *setup) report(created bool, what string) {
 //
 // It first saves an intent, and only then creates anything on the server. After a crash, the intent tells the next
 // attempt that those objects are its own (invariant I6 in package pipeline).
-func (s *setup) begin(ctx context.Context, store capability.Store, o SetupOptions) error {
+func (s *setup) begin(ctx context.Context, store checkpoint.FullStore, o SetupOptions) error {
 	saved, err := command.LoadCheckpoint(ctx, store, s.parts.Config)
 	if err != nil && !errors.Is(err, checkpoint.ErrNone) {
 		return err
@@ -214,7 +213,7 @@ func (s *setup) begin(ctx context.Context, store capability.Store, o SetupOption
 			return fmt.Errorf("save intent: %w", err)
 		}
 	}
-	start := source.First{Mode: startchoice.FirstMode(source.Start(o.Start), hadIntent), Intended: hadIntent, ExactlyOnce: s.parts.Delivery == config.ExactlyOnce}
+	start := database.First{Mode: source.FirstMode(source.Start(o.Start), hadIntent), Intended: hadIntent, ExactlyOnce: s.parts.Delivery == config.ExactlyOnce}
 	pos, err := s.connector.Begin(ctx, start)
 	if err != nil {
 		if fault.Is(err, fault.CodeStartChoice) || start.Mode == source.StartResume && fault.As(err) != nil {
@@ -289,7 +288,7 @@ func (s *setup) dryRun(o SetupOptions) {
 	}
 	s.listACLs(o.Topics)
 	if o.Start != "" {
-		s.add("-- then %s in %s", s.describeStart(startchoice.Mode(source.Start(o.Start))), s.parts.Checkpoint)
+		s.add("-- then %s in %s", s.describeStart(source.Mode(source.Start(o.Start))), s.parts.Checkpoint)
 	}
 	for _, t := range o.Topics {
 		WarnOfTopicName(t, s.log)

@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
@@ -76,10 +77,10 @@ func TestSetupCreatesFirstPositionOnce(t *testing.T) {
 // refusingDatabase fails Begin and records its argument.
 type refusingDatabase struct {
 	fakeDatabase
-	received *source.First
+	received *database.First
 }
 
-func (d refusingDatabase) Begin(_ context.Context, first source.First) (source.Position, error) {
+func (d refusingDatabase) Begin(_ context.Context, first database.First) (source.Position, error) {
 	*d.received = first
 	return "", fault.Position(fault.CodePositionLost, "", nil, "the slot has no checkpoint")
 }
@@ -94,12 +95,12 @@ func TestRefusedSetupLeavesNoIntent(t *testing.T) {
 		if intended {
 			save(t, c, "")
 		}
-		db := refusingDatabase{fakeDatabase{Fake: sourcetest.NewFake(), created: false}, new(source.First)}
+		db := refusingDatabase{fakeDatabase{Fake: sourcetest.NewFake(), created: false}, new(database.First)}
 		s := setup{parts: wiring.New(c), log: zap.NewNop(), connector: db, admin: db}
 		if err := s.apply(t.Context(), SetupOptions{Start: "snapshot"}); !fault.Is(err, fault.CodePositionLost) {
 			t.Fatal(err)
 		}
-		if want := (source.First{Mode: source.StartSnapshot, Intended: intended, ExactlyOnce: true}); *db.received != want {
+		if want := (database.First{Mode: source.StartSnapshot, Intended: intended, ExactlyOnce: true}); *db.received != want {
 			t.Errorf("Begin received %+v, want %+v", *db.received, want)
 		}
 		_, found := show(t, c)

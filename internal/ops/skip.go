@@ -10,7 +10,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -24,7 +23,7 @@ import (
 func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Refused, err error) {
 	p := e.Parts
 	e.mappings = &routing.Mappings{}
-	err = e.WithStore(ctx, func(ctx context.Context, db wiring.Database, s capability.Store) error {
+	err = e.WithStore(ctx, func(ctx context.Context, db wiring.Database, s checkpoint.FullStore) error {
 		saved, err := command.LoadCheckpoint(ctx, s, p.Config)
 		switch {
 		case errors.Is(err, checkpoint.ErrNone), err == nil && saved.Refused == nil:

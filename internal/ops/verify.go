@@ -9,9 +9,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
-	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Verify compares the connector's topics with the outbox rows or, if o.Against is set, with another relay's topics.
@@ -42,7 +42,7 @@ func Verify(ctx context.Context, p *wiring.Parts, o verify.Options, log *zap.Log
 		TablesAddedSince: func(at source.Position) []string { return db.Capabilities().Capture.Compare(at).Added },
 		MayBeRunning: func(ctx context.Context) bool {
 			activity, err := db.Capabilities().Ownership.Activity(ctx)
-			return err != nil || activity == ownership.Reading
+			return err != nil || activity == database.Reading
 		},
 	}, o)
 }

@@ -11,9 +11,10 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
-type validLease struct{ source.Lease }
+type validLease struct{ database.Lease }
 
 func (validLease) Valid() bool { return true }
 
@@ -24,7 +25,7 @@ func (instantSink) Publish(_ context.Context, _ []sink.Message, done func(error)
 
 // repeatingStream returns the same batch forever.
 type repeatingStream struct {
-	source.Stream
+	database.Stream
 	batch source.Batch
 }
 

@@ -2,45 +2,44 @@ package pipeline
 
 import (
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/sink"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // sourceCapabilities has the optional interfaces of a source, as streamHandle and sinkHandle have those of a stream and
 // a sink. The engine makes each type assertion once, when it gets the part. A nil field is not implemented.
 type sourceCapabilities struct {
-	validator source.PositionValidator
-	retention source.RetentionQuerier
-	starts    source.StartReporter
-	scanner   source.LogScanner
+	validator database.PositionValidator
+	retention database.RetentionQuerier
+	starts    database.StartReporter
+	scanner   database.LogScanner
 }
 
-func sourceCapabilitiesOf(s source.Source) (c sourceCapabilities) {
-	c.validator, _ = s.(source.PositionValidator)
-	c.retention, _ = s.(source.RetentionQuerier)
-	c.starts, _ = s.(source.StartReporter)
-	c.scanner, _ = s.(source.LogScanner)
+func sourceCapabilitiesOf(s database.Source) (c sourceCapabilities) {
+	c.validator, _ = s.(database.PositionValidator)
+	c.retention, _ = s.(database.RetentionQuerier)
+	c.starts, _ = s.(database.StartReporter)
+	c.scanner, _ = s.(database.LogScanner)
 	return c
 }
 
 // streamHandle is an open stream with its capabilities.
 type streamHandle struct {
-	source.Stream
-	lastReceived source.LastReceivedReporter
-	bytes        source.ByteCounter
-	retention    source.RetentionReporter
-	wait         source.WaitReporter
-	finisher     capability.Finisher
+	database.Stream
+	lastReceived database.LastReceivedReporter
+	bytes        database.ByteCounter
+	retention    database.RetentionReporter
+	wait         database.WaitReporter
+	finisher     database.Finisher
 }
 
-func newStreamHandle(s source.Stream) *streamHandle {
+func newStreamHandle(s database.Stream) *streamHandle {
 	h := &streamHandle{Stream: s}
-	h.lastReceived, _ = s.(source.LastReceivedReporter)
-	h.bytes, _ = s.(source.ByteCounter)
-	h.retention, _ = s.(source.RetentionReporter)
-	h.wait, _ = s.(source.WaitReporter)
-	h.finisher, _ = s.(capability.Finisher)
+	h.lastReceived, _ = s.(database.LastReceivedReporter)
+	h.bytes, _ = s.(database.ByteCounter)
+	h.retention, _ = s.(database.RetentionReporter)
+	h.wait, _ = s.(database.WaitReporter)
+	h.finisher, _ = s.(database.Finisher)
 	return h
 }
 
@@ -54,14 +53,14 @@ type sinkHandle struct {
 	blocker   sink.BlockerReporter
 	oldest    sink.OldestInFlightReporter
 	copier    sink.Copier
-	pacer     capability.Sink // paces the sink's requests
-	advisor   capability.BlockerAdvisor
-	offsets   capability.OffsetReporter
+	pacer     sink.Pacer // paces the sink's requests
+	advisor   sink.BlockerAdvisor
+	offsets   sink.OffsetReporter
 }
 
 // builtInSink is implemented by the Kafka sink. Config cannot carry a sink's capabilities as it does those of the
 // source, because the engine opens its sinks itself.
-type builtInSink interface{ Capabilities() capability.Sink }
+type builtInSink interface{ Capabilities() sink.Pacer }
 
 func newSinkHandle(s sink.Sink, exactlyOnce bool) *sinkHandle {
 	h := &sinkHandle{Sink: s}
@@ -76,8 +75,8 @@ func newSinkHandle(s sink.Sink, exactlyOnce bool) *sinkHandle {
 	}
 	if builtIn, ok := s.(builtInSink); ok {
 		h.pacer = builtIn.Capabilities()
-		h.advisor, _ = h.pacer.(capability.BlockerAdvisor)
-		h.offsets, _ = h.pacer.(capability.OffsetReporter)
+		h.advisor, _ = h.pacer.(sink.BlockerAdvisor)
+		h.offsets, _ = h.pacer.(sink.OffsetReporter)
 		h.pacer.AnnounceWaits() // promises that the engine calls expectWait, so the sink may space out its requests
 	}
 	return h

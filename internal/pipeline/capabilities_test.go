@@ -3,20 +3,19 @@ package pipeline
 import (
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/sink"
 )
 
 // capableSink adds the capabilities of the Kafka sink to another.
 type capableSink struct {
 	sink.Sink
-	capabilities capability.Sink
+	capabilities sink.Pacer
 }
 
-func (s capableSink) Capabilities() capability.Sink { return s.capabilities }
+func (s capableSink) Capabilities() sink.Pacer { return s.capabilities }
 
 type waitRecorder struct {
-	capability.Sink
+	sink.Pacer
 	announced bool
 }
 

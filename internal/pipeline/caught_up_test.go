@@ -5,17 +5,16 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/sink"
 )
 
 type caughtUpRecorder struct{ caughtUp atomic.Bool }
 
-func (r *caughtUpRecorder) SetCaughtUp(caughtUp bool)    { r.caughtUp.Store(caughtUp) }
-func (*caughtUpRecorder) Throttle() *capability.Throttle { return nil }
-func (*caughtUpRecorder) SetDraining(bool)               {}
-func (*caughtUpRecorder) AnnounceWaits()                 {}
-func (*caughtUpRecorder) ExpectWait()                    {}
+func (r *caughtUpRecorder) SetCaughtUp(caughtUp bool) { r.caughtUp.Store(caughtUp) }
+func (*caughtUpRecorder) Throttle() *sink.Throttle    { return nil }
+func (*caughtUpRecorder) SetDraining(bool)            {}
+func (*caughtUpRecorder) AnnounceWaits()              {}
+func (*caughtUpRecorder) ExpectWait()                 {}
 
 // Otherwise the sink takes the live events of a database with a slow clock for a backlog, and delays them.
 func TestEngineTellsSinkThatItHasCaughtUp(t *testing.T) {

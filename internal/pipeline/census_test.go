@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
@@ -17,16 +18,16 @@ type failingTables struct {
 	failures int
 }
 
-func (f *failingTables) List(_ context.Context, _ source.Listing, take func([]source.Listed) error) error {
+func (f *failingTables) List(_ context.Context, _ database.Listing, take func([]database.Listed) error) error {
 	if f.failures > 0 {
 		f.failures--
 		return errors.New("the session was terminated")
 	}
-	var rows []source.Listed
+	var rows []database.Listed
 	for _, id := range idRange(1, 3) {
 		values := make([]source.Value, len(sourcetest.Table.Columns))
 		values[0].Data = []byte(id)
-		rows = append(rows, source.Listed{Row: source.Row{Table: sourcetest.Table, Tx: &source.Tx{}, Values: values}})
+		rows = append(rows, database.Listed{Row: source.Row{Table: sourcetest.Table, Tx: &source.Tx{}, Values: values}})
 	}
 	return take(rows)
 }
@@ -55,7 +56,7 @@ func (r *rig) suspectRows(db *failingTables) {
 	r.start()
 	r.insertEach("a", "a")
 	r.expectExclusions(outbox, "-,-")
-	s.report(source.TableStart{Table: outbox, Unknown: true, Supplement: true})
+	s.report(database.TableStart{Table: outbox, Unknown: true, Supplement: true})
 	r.source.LoseLease(false)
 }
 

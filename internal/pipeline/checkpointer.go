@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -218,7 +218,7 @@ func (k *checkpointer) recordSaved(c checkpoint.Checkpoint) {
 // resave saves a loaded checkpoint again before anything is published, so that the next lease holder can detect that
 // this instance was active even if it saves nothing else. It runs after the stream is open, because a failed start must
 // not overwrite the time of the last real save.
-func (k *checkpointer) resave(ctx context.Context, lease source.Lease) error {
+func (k *checkpointer) resave(ctx context.Context, lease database.Lease) error {
 	if !k.needsResave {
 		return nil
 	}
@@ -238,7 +238,7 @@ func (k *checkpointer) resave(ctx context.Context, lease source.Lease) error {
 }
 
 // saveSettled saves the settled position and the parked entries if either has changed.
-func (k *checkpointer) saveSettled(ctx context.Context, lease source.Lease) error {
+func (k *checkpointer) saveSettled(ctx context.Context, lease database.Lease) error {
 	if k.settled.pos == k.last.Position && !k.parkedChanged() {
 		return nil
 	}
@@ -246,7 +246,7 @@ func (k *checkpointer) saveSettled(ctx context.Context, lease source.Lease) erro
 }
 
 // savePosition performs a routine save of pos and waits for it.
-func (k *checkpointer) savePosition(ctx context.Context, lease source.Lease, pos source.Position) error {
+func (k *checkpointer) savePosition(ctx context.Context, lease database.Lease, pos source.Position) error {
 	if !lease.Valid() {
 		return errLeaseLost
 	}
@@ -307,7 +307,7 @@ func (k *checkpointer) write(ctx context.Context, store leasedStore, c checkpoin
 	if err == nil {
 		return nil
 	}
-	if errors.Is(err, fence.ErrLeaseLost) {
+	if errors.Is(err, checkpoint.ErrLeaseLost) {
 		// The store has found that another instance took over, although the lease may still seem valid. Release it, so
 		// that the engine acquires a new one and reloads the checkpoint before it saves again.
 		releaseLease(ctx, store.lease)

@@ -10,8 +10,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // commandKind is a bit set, so that one value can select several kinds.
@@ -185,7 +185,7 @@ func requireCheckpoint(s *Status) error {
 var afterRecovery = fault.Do("A recovery is running. When it has ended, send the command to the active instance.")
 
 func askHolder(holder string) fault.Advice {
-	if capability.IsBorrower(holder) {
+	if database.IsBorrower(holder) {
 		return afterRecovery
 	}
 	return fault.Do("Send the command to the active instance, last seen as %s.", holder)

@@ -8,25 +8,24 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // Config configures an Engine. Schemas, DeadLetters, Transactions and Hooks are optional.
 type Config struct {
 	Name   string // of the connector
-	Source source.Source
+	Source database.Source
 	// Capture tells which tables a position of Source includes. It may be nil.
-	Capture capability.Capture
+	Capture database.Capture
 	// Tenants follows the tables that match Source's patterns. It is nil if there are none.
 	Tenants tenant.Source
-	// Standstill is capability.Source.Standstill. It may be nil.
-	Standstill func() *capability.Standstill
+	// Standstill is database.Capabilities.Standstill. It may be nil.
+	Standstill func() *database.Standstill
 	// OpenSink creates a sink. It is called again after a sink has failed, and may run concurrently with Source.Open.
 	OpenSink func(ctx context.Context) (sink.Sink, error)
 
@@ -34,7 +33,7 @@ type Config struct {
 	Store checkpoint.Store
 	// StoreUnder returns Store bound to a lease, so that a late save cannot overwrite that of the next holder. It is
 	// nil for a store that cannot do this, and the engine then saves to Store itself.
-	StoreUnder func(fence.Lease) checkpoint.Store
+	StoreUnder func(checkpoint.Lease) checkpoint.Store
 	// VerifyCheckpoint returns an error if the engine must not start from what it has loaded. If the store has no
 	// checkpoint, found is false and loaded is zero. It may be nil.
 	VerifyCheckpoint func(ctx context.Context, loaded checkpoint.Checkpoint, found bool) error
@@ -82,7 +81,7 @@ type Config struct {
 	// Inspect verifies that the stored checkpoint is this connector's, validates its position, and compares its tables
 	// with the configured ones. It needs no lease, and runs beside the engine while that is a standby or paused. It may
 	// be nil.
-	Inspect func(context.Context) (capability.TableChanges, error)
+	Inspect func(context.Context) (database.TableChanges, error)
 	// CheckStandby returns a fault if this instance could not publish where the active one can, and any other error if
 	// it cannot tell. It runs after Inspect while the engine is a standby. It may be nil.
 	CheckStandby func(context.Context) error

@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // copyingSink leaves the completion of each batch to the test.
@@ -25,7 +26,7 @@ func (s *copyingSink) PublishCopy(_ context.Context, _ []sink.Message, done func
 	return s.releases
 }
 
-type heldLease struct{ source.Lease }
+type heldLease struct{ database.Lease }
 
 func (heldLease) Valid() bool { return true }
 

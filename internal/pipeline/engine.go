@@ -9,10 +9,10 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Engine runs one connector. The supervisor does the work, and the methods here send it commands or read its status.
@@ -131,8 +131,8 @@ func (e *Engine) Status() Status {
 	return s
 }
 
-// Offer implements capability.StreamOptions.Offer.
-func (e *Engine) Offer() capability.Signal { return e.supervisor.inspector.offer() }
+// Offer implements database.StreamOptions.Offer.
+func (e *Engine) Offer() database.Signal { return e.supervisor.inspector.offer() }
 
 // Parked returns the parked entries, sorted by ID.
 func (e *Engine) Parked() []checkpoint.Parked { return slices.Clone(e.parked.Entries()) }
@@ -195,6 +195,6 @@ func (e *Engine) Ledger() *evidence.State { return e.status.recorder.Ledger() }
 func (e *Engine) DropGivenUp(l *evidence.Losses) { e.status.recorder.DropGivenUp(l) }
 
 // NotePurged is [evidence.Recorder.NotePurged].
-func (e *Engine) NotePurged(table *source.Table, after, before *source.Candidate) {
+func (e *Engine) NotePurged(table *source.Table, after, before *database.Candidate) {
 	e.status.recorder.NotePurged(table, after, before)
 }

@@ -3,8 +3,8 @@ package pipeline
 import (
 	"errors"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -16,7 +16,7 @@ var (
 	errLending = errors.New("`outboxd recover` waits for the lease")
 	// errPaused ends an attempt that finds a pause in the checkpoint.
 	errPaused    = errors.New("paused")
-	errLeaseLost = fence.ErrLeaseLost
+	errLeaseLost = checkpoint.ErrLeaseLost
 	// errSessionEnded stops the reader when the session ends. It is never the reason for that end.
 	errSessionEnded = errors.New("session ended")
 	// errRejectedLate ends a session whose sink rejected an event after accepting it. The next session resends the

@@ -7,19 +7,19 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Feed reports an engine's durable progress to background workers, without ever waiting for them.
 // It is safe for concurrent use. The methods that a session calls do nothing on a nil Feed.
 type Feed struct {
-	leases    chan source.Lease
+	leases    chan database.Lease
 	delivered *deliveryLog // nil without a DeliveryReceiver
 	waiting   atomic.Int32 // the number of calls of NextSaved that have not returned
 
 	// Only the supervisor's goroutine uses these.
-	sessionLease  source.Lease // of the latest session
-	reportedLease source.Lease // the latest one sent to leases
+	sessionLease  database.Lease // of the latest session
+	reportedLease database.Lease // the latest one sent to leases
 
 	mu      sync.Mutex
 	latest  checkpoint.Checkpoint
@@ -28,7 +28,7 @@ type Feed struct {
 
 // NewFeed returns the Feed of the engine that will be built from c, which it modifies. receiver may be nil.
 func NewFeed(c *Config, receiver DeliveryReceiver) *Feed {
-	f := &Feed{leases: make(chan source.Lease, 1), changed: make(chan struct{})}
+	f := &Feed{leases: make(chan database.Lease, 1), changed: make(chan struct{})}
 	if receiver != nil {
 		f.delivered = &deliveryLog{receiver: receiver, hasher: evidence.NewHasher(c.Published)}
 	}
@@ -50,7 +50,7 @@ func NewFeed(c *Config, receiver DeliveryReceiver) *Feed {
 
 // Leases yields each lease once, when the engine first becomes active under it. A lease that nobody has received is
 // replaced by the next.
-func (f *Feed) Leases() <-chan source.Lease { return f.leases }
+func (f *Feed) Leases() <-chan database.Lease { return f.leases }
 
 // NextSaved returns the checkpoint that the engine last saved or resumed from. It blocks while that is equal to
 // previous, which is zero at first.
@@ -91,7 +91,7 @@ func (f *Feed) saved(c checkpoint.Checkpoint) {
 
 // sessionStarted makes from, the stored checkpoint, the latest one. It returns the deliveryLog in which the session
 // must record the acknowledged events, or nil if nobody receives them.
-func (f *Feed) sessionStarted(lease source.Lease, from checkpoint.Checkpoint) *deliveryLog {
+func (f *Feed) sessionStarted(lease database.Lease, from checkpoint.Checkpoint) *deliveryLog {
 	if f == nil {
 		return nil
 	}
@@ -104,7 +104,7 @@ func (f *Feed) sessionStarted(lease source.Lease, from checkpoint.Checkpoint) *d
 }
 
 // activated sends lease to Leases, unless it has done so before.
-func (f *Feed) activated(lease source.Lease) {
+func (f *Feed) activated(lease database.Lease) {
 	if f == nil || lease == f.reportedLease {
 		return
 	}

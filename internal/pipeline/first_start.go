@@ -10,9 +10,9 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // firstStart obtains and saves the initial position of a connector that has none:
@@ -37,7 +37,7 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 			fault.Do("A plain restart begins as OUTBOXD_START says."))
 	}
 
-	mode := startchoice.FirstMode(cfg.Start, intentSaved)
+	mode := source.FirstMode(cfg.Start, intentSaved)
 	// StartResume requires a checkpoint, so Begin will create nothing and needs no intent.
 	savesIntent := mode != source.StartResume && !intentSaved
 	if savesIntent {
@@ -55,7 +55,7 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 	s.checkpoints.recorder.Reset() // forgets what an unfinished attempt has recorded about the tables' rows
 	s.costlyAttempt = true
 	done := s.status.waitFor(waitFirstStart)
-	pos, err := cfg.Source.Begin(beginCtx, source.First{
+	pos, err := cfg.Source.Begin(beginCtx, database.First{
 		Mode:        mode,
 		Intended:    intentSaved,
 		ExactlyOnce: s.isExactlyOnce(),

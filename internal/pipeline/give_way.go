@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -42,7 +42,7 @@ type leaseWatch struct {
 	status    *statusBoard
 	commands  *commandQueue
 	inspector *inspector
-	lease     capability.SignalingLease
+	lease     database.SignalingLease
 	ended     <-chan struct{} // the lease's Done
 
 	sessionsWhenGaveWay uint64 // as in supervisor
@@ -50,7 +50,7 @@ type leaseWatch struct {
 
 // startLeaseWatch starts the watch of a new lease.
 func (s *supervisor) startLeaseWatch(wasStandby bool) {
-	lease, ok := s.lease.(capability.SignalingLease)
+	lease, ok := s.lease.(database.SignalingLease)
 	if !ok || s.cfg.SinkOutage == nil {
 		return
 	}
@@ -69,7 +69,7 @@ func (s *supervisor) startLeaseWatch(wasStandby bool) {
 // run returns when the lease has ended.
 func (w leaseWatch) run(wasStandby bool) {
 	ctx := context.Background() // the lease's end interrupts its calls
-	if wasStandby && w.lease.Signaled(ctx, capability.GaveWay) {
+	if wasStandby && w.lease.Signaled(ctx, database.GaveWay) {
 		w.cfg.Log.Info("took over the lease: its previous holder cannot reach Kafka, and has given way")
 	}
 
@@ -107,7 +107,7 @@ func (w leaseWatch) run(wasStandby bool) {
 //
 // The bootstrap brokers may respond although the addresses that they advertise are out of reach. That shows when the
 // checkpoint is read. An instance that has read it never gives way for this reason, so the lease cannot move to and fro.
-func (w leaseWatch) findOutage(held time.Duration) (offers []capability.Signal, outage error) {
+func (w leaseWatch) findOutage(held time.Duration) (offers []database.Signal, outage error) {
 	status := w.status.snapshot()
 	if outage := w.cfg.SinkOutage(status); outage != nil {
 		return acceptableOffers(status), outage
@@ -116,7 +116,7 @@ func (w leaseWatch) findOutage(held time.Duration) (offers []capability.Signal, 
 	if w.inspector.everReadCheckpoint() || !hasFailed && held < firstLoadPatience {
 		return nil, nil
 	}
-	return []capability.Signal{capability.CanContinue}, errors.Join(errNeverLoaded, status.Err)
+	return []database.Signal{database.CanContinue}, errors.Join(errNeverLoaded, status.Err)
 }
 
 // acceptableOffers returns the offers to which a holder gives way.
@@ -124,11 +124,11 @@ func (w leaseWatch) findOutage(held time.Duration) (offers []capability.Signal, 
 // Before a first start there is no checkpoint for a standby to read. But if the holder knows of one, a standby that
 // finds none is looking in another file or cluster. It would make a first start of its own, and could pass over the
 // events that are waiting.
-func acceptableOffers(holder Status) []capability.Signal {
+func acceptableOffers(holder Status) []database.Signal {
 	if holder.Saved == "" {
-		return []capability.Signal{capability.CanContinue, capability.ReachesKafka}
+		return []database.Signal{database.CanContinue, database.ReachesKafka}
 	}
-	return []capability.Signal{capability.CanContinue}
+	return []database.Signal{database.CanContinue}
 }
 
 func triesToPublish(s State) bool { return s == Starting || s == Waiting || s == Active }
@@ -138,7 +138,7 @@ func triesToPublish(s State) bool { return s == Starting || s == Waiting || s ==
 //
 // A command that has arrived since the watch decided fails once this instance is a standby.
 func (s *supervisor) giveWay(running context.Context, cause cutOffError) {
-	lease, ok := s.lease.(capability.SignalingLease)
+	lease, ok := s.lease.(database.SignalingLease)
 	if !ok || isLost(s.lease) { // it has gone since the watch decided
 		return
 	}

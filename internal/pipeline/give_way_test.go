@@ -16,9 +16,8 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/sink"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
@@ -30,7 +29,7 @@ type pairedSource struct {
 	log *observer.ObservedLogs
 
 	mu        sync.Mutex
-	signal    capability.Signal // of the other instance
+	signal    database.Signal // of the other instance
 	outage    error
 	reads     int // of the signals
 	openSinks int
@@ -39,7 +38,7 @@ type pairedSource struct {
 }
 
 type pairedLease struct {
-	source.Lease
+	database.Lease
 	s *pairedSource
 }
 
@@ -81,7 +80,7 @@ func (s *pairedSource) sinkOutage(Status) (err error) {
 }
 
 // during lets d pass with the given outage and signal.
-func (s *pairedSource) during(d time.Duration, outage error, signal capability.Signal) {
+func (s *pairedSource) during(d time.Duration, outage error, signal database.Signal) {
 	s.locked(func() { s.outage, s.signal = outage, signal })
 	time.Sleep(d)
 }
@@ -95,14 +94,14 @@ func (s *pairedSource) expectGaveWay(t *testing.T, label string, want bool) {
 }
 
 func (s *pairedSource) borrowed() (borrowed bool) {
-	s.locked(func() { borrowed = s.signal == capability.Borrowing })
+	s.locked(func() { borrowed = s.signal == database.Borrowing })
 	return borrowed
 }
 
-func (s *pairedSource) Acquire(ctx context.Context, waiting func(string)) (source.Lease, error) {
+func (s *pairedSource) Acquire(ctx context.Context, waiting func(string)) (database.Lease, error) {
 	if s.borrowed() {
 		s.locked(func() { s.lent = append(s.lent, s.openSinks) })
-		waiting(capability.Borrower)
+		waiting(database.Borrower)
 	}
 	for s.borrowed() {
 		if err := retry.Sleep(ctx, time.Second); err != nil {
@@ -116,7 +115,7 @@ func (s *pairedSource) Acquire(ctx context.Context, waiting func(string)) (sourc
 	return pairedLease{lease, s}, nil
 }
 
-func (l pairedLease) Signaled(_ context.Context, signals ...capability.Signal) (signaled bool) {
+func (l pairedLease) Signaled(_ context.Context, signals ...database.Signal) (signaled bool) {
 	l.s.locked(func() {
 		l.s.reads++
 		signaled = slices.Contains(signals, l.s.signal)
@@ -144,7 +143,7 @@ func TestHolderGivesWayOnceOutageAndOfferHaveLasted(t *testing.T) {
 	inBothModes(t, func(t *testing.T, r *rig) {
 		other := r.pair()
 		r.startWithEventInFlight()
-		other.during(29*time.Second, errNoBroker, capability.CanContinue)
+		other.during(29*time.Second, errNoBroker, database.CanContinue)
 		other.expectGaveWay(t, "after 29 s", false)
 		time.Sleep(15 * time.Second)
 		other.expectGaveWay(t, "after 44 s", true)
@@ -160,32 +159,32 @@ func TestHolderKeepsTheLease(t *testing.T) {
 	t.Parallel()
 	for name, scenario := range map[string]func(*rig, *pairedSource){
 		"without an offer, as beside a release": func(_ *rig, other *pairedSource) {
-			other.during(time.Hour, errNoBroker, capability.NoSignal)
+			other.during(time.Hour, errNoBroker, database.NoSignal)
 		},
 		"from a standby that may have another checkpoint": func(_ *rig, other *pairedSource) {
-			other.during(time.Hour, errNoBroker, capability.ReachesKafka)
+			other.during(time.Hour, errNoBroker, database.ReachesKafka)
 		},
 		"while a broker responds": func(_ *rig, other *pairedSource) {
-			other.during(time.Hour, nil, capability.CanContinue)
+			other.during(time.Hour, nil, database.CanContinue)
 		},
 		"through one general outage after another": func(_ *rig, other *pairedSource) {
 			for range 10 {
-				other.during(15*time.Second, errNoBroker, capability.CanContinue)
-				other.during(time.Minute, errNoBroker, capability.NoSignal)
-				other.during(15*time.Second, errNoBroker, capability.CanContinue)
-				other.during(2*time.Second, nil, capability.CanContinue)
+				other.during(15*time.Second, errNoBroker, database.CanContinue)
+				other.during(time.Minute, errNoBroker, database.NoSignal)
+				other.during(15*time.Second, errNoBroker, database.CanContinue)
+				other.during(2*time.Second, nil, database.CanContinue)
 			}
 		},
 		"while a pause is not saved": func(r *rig, other *pairedSource) {
 			r.store.FailSave(errNoBroker)
-			other.during(0, errNoBroker, capability.CanContinue)
+			other.during(0, errNoBroker, database.CanContinue)
 			expect.Equal(r.t, "paused", r.pause() == nil, false)
 			time.Sleep(time.Hour)
 			expect.Equal(r.t, "the status shows it", r.engine.Status().PausePending, true)
 		},
 		"while paused": func(r *rig, other *pairedSource) {
 			require.NoError(r.t, "pause", r.pause())
-			other.during(time.Hour, errNoBroker, capability.CanContinue)
+			other.during(time.Hour, errNoBroker, database.CanContinue)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -206,7 +205,7 @@ func TestCancelingAPendingPauseLetsTheHolderGiveWay(t *testing.T) {
 		other := r.pair()
 		r.startWithEventInFlight()
 		r.store.FailSave(errNoBroker)
-		other.during(0, errNoBroker, capability.CanContinue)
+		other.during(0, errNoBroker, database.CanContinue)
 		expect.Equal(t, "paused", r.pause() == nil, false)
 		_ = r.resume() // its retry fails
 		time.Sleep(10 * time.Second)
@@ -219,7 +218,7 @@ func TestHolderWithNothingToRepeatGivesWayAtOnce(t *testing.T) {
 	inBothModes(t, func(t *testing.T, r *rig) {
 		other := r.pair()
 		r.store.FailLoad(errNoBroker)
-		other.during(0, errNoBroker, capability.ReachesKafka)
+		other.during(0, errNoBroker, database.ReachesKafka)
 		r.start()
 		time.Sleep(2 * time.Second)
 		other.expectGaveWay(t, "after a start", true)
@@ -233,9 +232,9 @@ func TestHolderThatHasNeverReadTheCheckpointGivesWayToAStandbyThatHas(t *testing
 		other := r.pair()
 		r.store.FailLoad(errNoBroker)
 		r.start()
-		other.during(time.Hour, nil, capability.ReachesKafka)
+		other.during(time.Hour, nil, database.ReachesKafka)
 		other.expectGaveWay(t, "to a standby that has not read it either", false)
-		other.during(2*time.Second, nil, capability.CanContinue)
+		other.during(2*time.Second, nil, database.CanContinue)
 		other.expectGaveWay(t, "to one that has", true)
 		require.NoError(t, "stop", r.shutDown())
 	})
@@ -248,7 +247,7 @@ func TestHolderThatHasReadTheCheckpointKeepsTheLeaseWhileItsPartitionIsAway(t *t
 		time.Sleep(time.Second)
 		r.store.FailLoad(errNoBroker)
 		r.source.LoseLease(false)
-		other.during(time.Hour, nil, capability.CanContinue)
+		other.during(time.Hour, nil, database.CanContinue)
 		other.expectGaveWay(t, "in the end", false)
 		_ = r.shutDown() // it cannot save
 	})
@@ -259,7 +258,7 @@ func TestHolderThatHasGivenWayDoesSoAgainAtOnce(t *testing.T) {
 	inBothModes(t, func(t *testing.T, r *rig) {
 		other := r.pair()
 		r.startWithEventInFlight()
-		other.during(time.Minute, errNoBroker, capability.CanContinue)
+		other.during(time.Minute, errNoBroker, database.CanContinue)
 		r.source.FreeLease()
 		time.Sleep(3 * time.Second)
 		other.locked(func() { expect.Equal(t, "times that it gave way", len(other.gaveWay), 2) })
@@ -272,18 +271,18 @@ func TestHolderThatHasReadACheckpointNeedsAStandbyThatHasToo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		other := r.pair()
-		other.during(0, errNoBroker, capability.ReachesKafka)
+		other.during(0, errNoBroker, database.ReachesKafka)
 		r.start()
 		time.Sleep(time.Hour)
 		other.expectGaveWay(t, "to a standby without the checkpoint", false)
-		other.during(2*time.Second, errNoBroker, capability.CanContinue)
+		other.during(2*time.Second, errNoBroker, database.CanContinue)
 		other.expectGaveWay(t, "to one with it", true)
 		require.NoError(t, "stop", r.shutDown())
 	})
 }
 
 func TestHealthyHolderOnlyAsksWhyItHasTakenOver(t *testing.T) {
-	for signal, lines := range map[capability.Signal]int{capability.GaveWay: 1, capability.CanContinue: 0} {
+	for signal, lines := range map[database.Signal]int{database.GaveWay: 1, database.CanContinue: 0} {
 		t.Run(string(signal), func(t *testing.T) {
 			inBothModes(t, func(t *testing.T, r *rig) {
 				other := r.pair()

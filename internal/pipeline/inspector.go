@@ -9,7 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -35,9 +35,9 @@ var errNotInspected = errors.New("the checkpoint has not been read yet")
 // An inspection reads the checkpoint once. A series is the inspections from a call of start to the next start or
 // stop. An inspector is safe for concurrent use.
 type inspector struct {
-	inspect   func(context.Context) (capability.TableChanges, error) // nil: nothing is inspected
-	requested chan struct{}                                          // tells run to begin a series of inspections
-	standby   standbyCheck                                           // follows each inspection of a standby
+	inspect   func(context.Context) (database.TableChanges, error) // nil: nothing is inspected
+	requested chan struct{}                                        // tells run to begin a series of inspections
+	standby   standbyCheck                                         // follows each inspection of a standby
 
 	mu     sync.Mutex
 	cancel context.CancelFunc // of the current series; may be nil
@@ -56,7 +56,7 @@ type inspector struct {
 	loaded bool // the supervisor has got an answer from the store, if only that there is no checkpoint
 }
 
-func newInspector(inspect func(context.Context) (capability.TableChanges, error)) *inspector {
+func newInspector(inspect func(context.Context) (database.TableChanges, error)) *inspector {
 	in := &inspector{inspect: inspect, requested: make(chan struct{}, 1)}
 	in.assume(nil, errNotInspected)
 	return in
@@ -136,16 +136,16 @@ func (in *inspector) everReadCheckpoint() bool {
 }
 
 // offer returns what a standby tells the holder of the lease.
-func (in *inspector) offer() capability.Signal {
+func (in *inspector) offer() database.Signal {
 	if !in.standby.mayPublish() {
-		return capability.NoSignal
+		return database.NoSignal
 	}
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.sawCheckpoint {
-		return capability.CanContinue
+		return database.CanContinue
 	}
-	return capability.ReachesKafka
+	return database.ReachesKafka
 }
 
 // run performs a series of inspections after each start, until ctx ends.
@@ -212,7 +212,7 @@ func (in *inspector) notePass(series context.Context, began time.Time, err error
 }
 
 // record stores the result of an inspection, unless its series has ended.
-func (in *inspector) record(series context.Context, changes capability.TableChanges, err error) {
+func (in *inspector) record(series context.Context, changes database.TableChanges, err error) {
 	if err == nil {
 		in.noteUnconfigured(changes.Removed) // only to update in.removable
 	}

@@ -8,14 +8,14 @@ import (
 	"testing/synctest"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 func TestInspectionFollowsTheHolderAndThePosition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		results := make(chan error)
-		in := newInspector(func(context.Context) (capability.TableChanges, error) { return capability.TableChanges{}, <-results })
+		in := newInspector(func(context.Context) (database.TableChanges, error) { return database.TableChanges{}, <-results })
 		go in.run(t.Context())
 		expect := func(label string, want error) {
 			t.Helper()

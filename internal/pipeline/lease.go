@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/fence"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // acquireLease blocks until this instance holds a valid lease (I9).
@@ -34,7 +34,7 @@ func (s *supervisor) acquireLease(ctx context.Context) error {
 
 // waitForLease stands by while another instance holds the lease. It fails if the holder is a different connector that
 // merely has the same name. As a standby, this instance would report ready although nobody publishes its tables.
-func (s *supervisor) waitForLease(ctx context.Context) (source.Lease, error) {
+func (s *supervisor) waitForLease(ctx context.Context) (database.Lease, error) {
 	defer s.status.waitFor(waitLease)()
 	var warming sync.WaitGroup
 	defer warming.Wait()
@@ -121,11 +121,11 @@ func (s *supervisor) takeLeaseLoss(sessionErr error) error {
 		return nil
 	}
 	s.loggedLoss = s.lease.Done()
-	return fence.Cause(s.lease)
+	return checkpoint.LossCause(s.lease)
 }
 
 // isLost reports whether a lease has ended, or cannot be trusted at the moment.
-func isLost(lease source.Lease) bool {
+func isLost(lease database.Lease) bool {
 	select {
 	case <-lease.Done():
 		return true
@@ -135,7 +135,7 @@ func isLost(lease source.Lease) bool {
 }
 
 // releaseLease tries for a second to release a lease, even if ctx has ended.
-func releaseLease(ctx context.Context, lease source.Lease) {
+func releaseLease(ctx context.Context, lease database.Lease) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	_ = lease.Release(ctx) // on failure the server expires it

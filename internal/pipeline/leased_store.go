@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // leasedStore is the checkpoint store under one lease. Its writes are fenced: they have no effect once the next holder
@@ -14,11 +14,11 @@ import (
 // still fenced by the one under which it began.
 type leasedStore struct {
 	store checkpoint.Store
-	lease source.Lease
+	lease database.Lease
 	feed  *Feed // tells background workers about each save; may be nil
 }
 
-func newLeasedStore(c *Config, lease source.Lease) leasedStore {
+func newLeasedStore(c *Config, lease database.Lease) leasedStore {
 	s := leasedStore{store: c.Store, lease: lease, feed: c.feed}
 	if c.StoreUnder != nil {
 		s.store = c.StoreUnder(lease)

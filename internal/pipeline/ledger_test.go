@@ -19,6 +19,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/evidence/evidencetest"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
@@ -30,11 +31,11 @@ const sealRetryInterval = 10 * time.Minute
 // reportingSource adds the interfaces of the ledger to a rig's source. Its table holds every row that the rig inserted.
 type reportingSource struct {
 	*sourcetest.Fake
-	source.LogScanner // only Covered is called
-	r                 *rig
+	database.LogScanner // only Covered is called
+	r                   *rig
 
 	mu      sync.Mutex
-	starts  []source.TableStart
+	starts  []database.TableStart
 	unknown bool // Begin adopts an existing position
 	adding  bool // no position covers the table
 	rowsErr error
@@ -60,17 +61,17 @@ func (s *reportingSource) locked(do func()) {
 	do()
 }
 
-func (s *reportingSource) report(start source.TableStart) {
+func (s *reportingSource) report(start database.TableStart) {
 	s.locked(func() { s.starts = append(s.starts, start) })
 }
 
-func (s *reportingSource) Begin(ctx context.Context, first source.First) (source.Position, error) {
+func (s *reportingSource) Begin(ctx context.Context, first database.First) (source.Position, error) {
 	s.Forget()
-	s.report(source.TableStart{Table: outbox, LeftOut: s.rows(), Unknown: s.unknown})
+	s.report(database.TableStart{Table: outbox, LeftOut: s.rows(), Unknown: s.unknown})
 	return s.Fake.Begin(ctx, first)
 }
 
-func (s *reportingSource) Starts() (starts []source.TableStart) {
+func (s *reportingSource) Starts() (starts []database.TableStart) {
 	s.locked(func() { starts, s.starts = s.starts, nil })
 	return starts
 }
@@ -197,7 +198,7 @@ func TestLedgerRecordsSkipCommands(t *testing.T) {
 		}
 		r.expectExclusions(outbox, "-,skipped,-")
 		r.source.FailAt(4, &fault.Error{Code: fault.CodeStatementLogged, Exit: fault.ExitRefused, Found: "text",
-			Err: &source.SkippableError{ID: "log:7", Table: "public.other", Reason: "statement_logged", Behind: "fake:4"}})
+			Err: &database.SkippableError{ID: "log:7", Table: "public.other", Reason: "statement_logged", Behind: "fake:4"}})
 		r.insert("unreadable")
 		time.Sleep(time.Second)
 		if err := r.skip("log:7"); err != nil {
@@ -261,7 +262,7 @@ func TestLedgerDescribesOnlyTheFirstStartThatFinished(t *testing.T) {
 		r.store.FailSave(errors.New("disk full"))
 		r.insert("a")
 		r.start()
-		s.report(source.TableStart{Table: "public.abandoned"})
+		s.report(database.TableStart{Table: "public.abandoned"})
 		r.insert("a")
 		r.store.FailSave(nil)
 		r.expectExclusions(outbox, "left_out,left_out,-")
@@ -278,7 +279,7 @@ func TestStartOfAddedTableSurvivesFailedSave(t *testing.T) {
 		r.insert("a")
 		time.Sleep(5 * time.Second)
 		r.failSaves(func() {
-			s.report(source.TableStart{Table: "public.more", LeftOut: s.rows()})
+			s.report(database.TableStart{Table: "public.more", LeftOut: s.rows()})
 			r.insert("a")
 		})
 		r.expectExclusions("public.more", "left_out,-")
@@ -292,7 +293,7 @@ func TestUnsavedStartDoesNotVouchForAnotherInstance(t *testing.T) {
 		s := r.withLedger()
 		r.start()
 		r.source.LoseLease(true)
-		s.report(source.TableStart{Table: "public.more"})
+		s.report(database.TableStart{Table: "public.more"})
 		time.Sleep(time.Second)
 		r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:0", SavedAt: time.Now()})
 		r.source.FreeLease()
@@ -360,10 +361,10 @@ func TestAdoptsOnlyCoveredTablesOnRequest(t *testing.T) {
 		r.start()
 		r.expectExclusions(outbox, "unverified,unverified")
 		s.locked(func() { s.adding = false })
-		r.source.BreakStream(source.ErrReopen)
+		r.source.BreakStream(database.ErrReopen)
 		r.expectExclusions(outbox, "unverified,-")
 		r.insert("a")
-		r.source.BreakStream(source.ErrReopen)
+		r.source.BreakStream(database.ErrReopen)
 		r.expectExclusions(outbox, "unverified,-,-")
 		s.expectScans(1)
 		_ = r.shutDown()

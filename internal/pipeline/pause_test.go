@@ -12,7 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 func TestPauseSavesAndResumeHasNoDuplicates(t *testing.T) {
@@ -164,12 +164,12 @@ func TestPausedInstanceTrustsItsLastStream(t *testing.T) {
 	inBothModes(t, func(t *testing.T, r *rig) {
 		results := make(chan error)
 		r.configure = func(c *Config) {
-			c.Inspect = func(ctx context.Context) (capability.TableChanges, error) {
+			c.Inspect = func(ctx context.Context) (database.TableChanges, error) {
 				select {
 				case err := <-results:
-					return capability.TableChanges{}, err
+					return database.TableChanges{}, err
 				case <-ctx.Done():
-					return capability.TableChanges{}, ctx.Err()
+					return database.TableChanges{}, ctx.Err()
 				}
 			}
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // sendFunc is a sink's Publish or Try, bound to the session's publishing context.
@@ -29,7 +30,7 @@ type copyFunc func(messages []sink.Message, done func([]sink.Message, error)) (r
 // sent, and the sink's callback settles the ticket: it records whether the batch was acknowledged.
 type publisher struct {
 	sink       *sinkHandle
-	lease      source.Lease
+	lease      database.Lease
 	tracker    *tracker
 	counter    *deliveryCounter
 	status     *statusBoard

@@ -9,10 +9,10 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // finalPositionTimeout limits the wait for a stream's final position. It is less than readerExitTimeout.
@@ -28,8 +28,8 @@ const finalPositionTimeout = time.Second
 //	                an operation never interrupts a batch that is being published.
 //	publishing      is for calls to the sink. It outlives ctx, so that the events in flight can still be delivered.
 type reader struct {
-	stream     source.Stream
-	finisher   capability.Finisher    // may be nil
+	stream     database.Stream
+	finisher   database.Finisher      // may be nil
 	filter     func(*source.Row) bool // may be nil
 	addColumns func(context.Context, []source.Row) error
 	route      routeFunc

@@ -8,11 +8,12 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // idleStream has no batches. It reports each call of Next to onNext.
 type idleStream struct {
-	source.Stream
+	database.Stream
 	onNext func()
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Recoverer does what `outboxd recover` does, but without an operator. When the database no longer has the log at the
@@ -85,7 +86,7 @@ func (s *supervisor) isRecoverable(err error) bool {
 	return fault.Is(err, fault.CodePositionLost) || fault.Is(err, fault.CodeUnfinished)
 }
 
-// recoverPosition makes one attempt, and returns source.ErrReopen if the next session can follow at once.
+// recoverPosition makes one attempt, and returns database.ErrReopen if the next session can follow at once.
 func (s *supervisor) recoverPosition(ctx context.Context, lost *fault.Error) error {
 	if s.recentlyRefused() {
 		return s.refusedRecovery.err
@@ -133,7 +134,7 @@ func (s *supervisor) recoverPosition(ctx context.Context, lost *fault.Error) err
 		}
 		return inRecovery.wrap(err)
 	}
-	return source.ErrReopen // recovered, or someone else has taken over the work
+	return database.ErrReopen // recovered, or someone else has taken over the work
 }
 
 // recentlyRefused reports whether it is too early to repeat an attempt that was refused.

@@ -12,7 +12,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/sink"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const saveRetryInterval = time.Second
@@ -28,8 +28,8 @@ type saver struct {
 	tracker     *tracker
 	counter     *deliveryCounter
 	status      *statusBoard
-	lease       source.Lease
-	stream      source.Stream
+	lease       database.Lease
+	stream      database.Stream
 	committer   sink.Committer // nil with at-least-once delivery
 
 	result  chan saveResult    // of the running save; nil if there is none

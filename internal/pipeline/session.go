@@ -11,9 +11,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -40,7 +40,7 @@ type session struct {
 	cfg     *Config
 	states  *stateMachine
 	parker  *parking.Parker
-	lease   source.Lease
+	lease   database.Lease
 	stream  *streamHandle
 	sink    *sinkHandle
 	tracker *tracker
@@ -439,7 +439,7 @@ func closeAndLog(ctx context.Context, c interface{ Close(context.Context) error 
 
 // positionField returns the logger's field for a position. The encoded form can be hundreds of characters long, so it
 // prefers the short one that describer gives. describer may be nil.
-func positionField(describer capability.Capture, at source.Position) zap.Field {
+func positionField(describer database.Capture, at source.Position) zap.Field {
 	text := string(at)
 	if describer != nil {
 		text = cmp.Or(describer.Describe(at), text)

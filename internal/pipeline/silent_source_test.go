@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
@@ -25,14 +26,14 @@ func (s *silentSource) call(ctx context.Context, method string) error {
 	return ctx.Err()
 }
 
-func (s *silentSource) Begin(ctx context.Context, first source.First) (source.Position, error) {
+func (s *silentSource) Begin(ctx context.Context, first database.First) (source.Position, error) {
 	if err := s.call(ctx, "Begin"); err != nil {
 		return "", err
 	}
 	return s.Fake.Begin(ctx, first)
 }
 
-func (s *silentSource) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+func (s *silentSource) Open(ctx context.Context, from source.Position) (database.Stream, error) {
 	if err := s.call(ctx, "Open"); err != nil {
 		return nil, err
 	}

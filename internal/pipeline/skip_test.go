@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 func TestStoredSkipOmitsOnlyThatEvent(t *testing.T) {
@@ -173,7 +174,7 @@ func TestSkipsUnreadableLogRecord(t *testing.T) {
 					r := create(t)
 					r.hold = hold
 					r.source.FailAt(2, &fault.Error{Code: fault.CodeStatementLogged, Exit: fault.ExitRefused, Found: "text",
-						Err: &source.SkippableError{ID: "log:7", Table: "outbox", Reason: "statement_logged", Behind: "fake:2"}})
+						Err: &database.SkippableError{ID: "log:7", Table: "outbox", Reason: "statement_logged", Behind: "fake:2"}})
 					r.start()
 					for _, key := range []string{"a", "b", "c"} {
 						r.insert(key)
@@ -233,7 +234,7 @@ func TestUnreadableLogRecordIsReportedAfterEarlierEvents(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBothModes(t, func(t *testing.T, r *rig) {
 				r.source.FailAt(3, &fault.Error{Code: fault.CodeStatementLogged, Exit: fault.ExitRefused, Found: "text",
-					Err: &source.SkippableError{ID: "log:7", Table: "outbox", Reason: "statement_logged", Behind: "fake:3"}})
+					Err: &database.SkippableError{ID: "log:7", Table: "outbox", Reason: "statement_logged", Behind: "fake:3"}})
 				r.start()
 				r.insert("a")
 				time.Sleep(5 * time.Second)
@@ -260,7 +261,7 @@ func TestRepeatedSkipDoesNotMoveThePosition(t *testing.T) {
 	inBothModes(t, func(t *testing.T, r *rig) {
 		r.hold = true
 		r.source.FailAt(2, &fault.Error{Code: fault.CodeStatementLogged, Exit: fault.ExitRefused, Found: "text",
-			Err: &source.SkippableError{ID: "log:7", Table: "outbox", Reason: "statement_logged", Behind: "fake:2"}})
+			Err: &database.SkippableError{ID: "log:7", Table: "outbox", Reason: "statement_logged", Behind: "fake:2"}})
 		r.start()
 		r.insert("a")
 		r.insert("logged as text")

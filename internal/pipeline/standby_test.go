@@ -19,7 +19,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // scriptedCheck is a Config.CheckStandby that takes a second.
@@ -64,13 +64,13 @@ func (r *rig) startStandby(added ...string) *scriptedCheck {
 func (r *rig) startStandbyWith(check *scriptedCheck, added ...string) *scriptedCheck {
 	r.configure = func(c *Config) {
 		c.CheckStandby, c.KeepWarm = check.check, check.keepWarm
-		c.Inspect = func(context.Context) (capability.TableChanges, error) {
+		c.Inspect = func(context.Context) (database.TableChanges, error) {
 			check.mu.Lock()
 			defer check.mu.Unlock()
 			if errors.Is(check.err, checkpoint.ErrNone) {
-				return capability.TableChanges{}, check.err
+				return database.TableChanges{}, check.err
 			}
-			return capability.TableChanges{Added: added}, nil
+			return database.TableChanges{Added: added}, nil
 		}
 	}
 	r.source.LoseLease(true)
@@ -142,12 +142,12 @@ func TestStandbyOffersAndWarns(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		checkErr, kafkaErr error
-		offer              capability.Signal
+		offer              database.Signal
 		warnings           int
 	}{
-		"healthy":                     {offer: capability.CanContinue},
-		"before the first start":      {checkErr: fmt.Errorf("read: %w", checkpoint.ErrNone), offer: capability.ReachesKafka},
-		"without the registry":        {checkErr: errors.New("the registry does not respond"), offer: capability.CanContinue, warnings: 1},
+		"healthy":                     {offer: database.CanContinue},
+		"before the first start":      {checkErr: fmt.Errorf("read: %w", checkpoint.ErrNone), offer: database.ReachesKafka},
+		"without the registry":        {checkErr: errors.New("the registry does not respond"), offer: database.CanContinue, warnings: 1},
 		"with a fault":                {checkErr: errNoGrant, warnings: 1},
 		"with a wrong port":           {checkErr: errNoBroker, kafkaErr: errNoBroker, warnings: 1},
 		"cut off after it has passed": {kafkaErr: errNoBroker, warnings: 1},
@@ -166,7 +166,7 @@ func TestStandbyOffersAndWarns(t *testing.T) {
 
 				check.kafkaErr.Store(nil)
 				check.answer(nil)
-				expect.Equal(t, "offer after the repair", r.engine.Offer(), capability.CanContinue)
+				expect.Equal(t, "offer after the repair", r.engine.Offer(), database.CanContinue)
 				expect.Equal(t, "warnings", log.FilterLevelExact(zap.WarnLevel).Len(), c.warnings)
 				expect.Equal(t, "ends of a warning", log.FilterMessage("this standby can take over now").Len(), c.warnings)
 				require.NoError(t, "stop", r.shutDown())

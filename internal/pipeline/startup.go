@@ -10,9 +10,9 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -46,7 +46,7 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 	}
 	s.checkpoints.discardUnfinishedParking()
 	stream, err := s.openSinkAndSource(ctx, attempt)
-	if gap, ok := errors.AsType[*capability.LogGapError](err); ok {
+	if gap, ok := errors.AsType[*database.LogGapError](err); ok {
 		return nil, cmp.Or(s.saveMarked(attempt, gap.Mark), err)
 	}
 	if err != nil {
@@ -97,7 +97,7 @@ func (s *supervisor) startupSteps() []startupStep {
 // openSinkAndSource opens the stream and, unless there is one, the sink. It does both at once: opening a sink without
 // transactions fences and sends nothing, and no row is read before both are open. If both fail, it returns the sink's
 // error.
-func (s *supervisor) openSinkAndSource(ctx, attempt context.Context) (source.Stream, error) {
+func (s *supervisor) openSinkAndSource(ctx, attempt context.Context) (database.Stream, error) {
 	if s.sinkUnavailable { // the database must not open a stream in vain at each retry
 		if err := s.openSink(attempt); err != nil {
 			return nil, err
@@ -128,7 +128,7 @@ func (s *supervisor) openSinkAndSource(ctx, attempt context.Context) (source.Str
 }
 
 // openSource opens the stream at the settled position.
-func (s *supervisor) openSource(attempt context.Context) (source.Stream, error) {
+func (s *supervisor) openSource(attempt context.Context) (database.Stream, error) {
 	if !s.lease.Valid() { // another instance may have taken over, and Open would disconnect its stream
 		return nil, inLease.wrap(errLeaseLost)
 	}
@@ -139,7 +139,7 @@ func (s *supervisor) openSource(attempt context.Context) (source.Stream, error) 
 
 	defer s.status.waitFor(waitOpenStream)()
 	s.costlyAttempt = true
-	var stream source.Stream
+	var stream database.Stream
 	open := s.whileLeased(func(ctx context.Context) (err error) {
 		stream, err = s.cfg.Source.Open(ctx, at)
 		if err != nil {
@@ -275,7 +275,7 @@ func (s *supervisor) canFailLater(problem error) bool {
 	if s.isRecoverable(problem) {
 		return true
 	}
-	if errors.As(problem, new(*capability.LogGapError)) { // the position is this server's, and must get its mark
+	if errors.As(problem, new(*database.LogGapError)) { // the position is this server's, and must get its mark
 		return true
 	}
 	if s.isExactlyOnce() { // the next step would fence a producer that may be another connector's

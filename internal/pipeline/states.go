@@ -7,7 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // State is what the engine is doing.
@@ -117,7 +117,7 @@ func (m *stateMachine) pause(p checkpoint.Paused) {
 // standBy enters Standby and fails the pending commands. holder is the instance or the command that has the lease.
 // wasLastActive says that this instance was the last to publish.
 func (m *stateMachine) standBy(holder string, wasLastActive bool) {
-	borrowed := capability.IsBorrower(holder)
+	borrowed := database.IsBorrower(holder)
 	m.inspector.standby.enable(borrowed, wasLastActive)
 	m.inspector.restart()
 	m.status.update(func(s *Status) {

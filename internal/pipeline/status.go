@@ -6,10 +6,10 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -43,17 +43,17 @@ type Status struct {
 
 	// Wait is what the engine has been waiting for, if that has taken more than five seconds. It is nil while the engine
 	// is a standby, paused or held. It must not be modified.
-	Wait *source.Wait
+	Wait *database.Wait
 
 	Blocker    string       // what blocks the events in flight or their commit, if the sink knows
 	BlockerFix fault.Advice // what the operator can do about Blocker
 
-	Throttle *capability.Throttle // a recent pause that a broker asked for, or nil
+	Throttle *sink.Throttle // a recent pause that a broker asked for, or nil
 
-	SchemaErr  error        // why the next event cannot be encoded yet; nil unless it waits for a schema
-	SourceWait *source.Wait // why the stream holds back what it has received, or nil
+	SchemaErr  error          // why the next event cannot be encoded yet; nil unless it waits for a schema
+	SourceWait *database.Wait // why the stream holds back what it has received, or nil
 
-	Standstill *capability.Standstill // why the stream's log does not get the application's commits, or nil
+	Standstill *database.Standstill // why the stream's log does not get the application's commits, or nil
 
 	OldestInFlight *sink.Unanswered // oldest event in flight, or nil
 
@@ -77,7 +77,7 @@ type Status struct {
 	SaveErr         error     // error of the last save; nil if it succeeded
 	WindowFull      bool      // CheckpointMaxEvents is reached, so reading has stopped
 
-	Retention source.Retention // log that the server retains for this connector; zero if unknown
+	Retention database.Retention // log that the server retains for this connector; zero if unknown
 
 	Unpublished evidence.Unpublished // tables with rows that are known not to be published; must not be modified
 	Tenants     []tenant.Problem     // problems of the tables that match a pattern; must not be modified

@@ -4,10 +4,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -19,10 +19,10 @@ type statusBoard struct {
 	parked    *parking.Registry
 	recorder  *evidence.Recorder // may be nil
 	tenants   tenant.Source      // may be nil
-	capture   capability.Capture // may be nil
+	capture   database.Capture   // may be nil
 	inspector *inspector         // takes the place of capture in a standby or a paused instance, which has no stream
 
-	standstill func() *capability.Standstill // may be nil
+	standstill func() *database.Standstill // may be nil
 
 	mu      sync.Mutex // acquired before the tracker's and the registry's locks
 	status  Status
@@ -30,7 +30,7 @@ type statusBoard struct {
 	sink    *sinkHandle   // of the current or last session
 	stream  *streamHandle // nil between sessions
 
-	waits []*source.Wait // in the order in which they began; see waitFor
+	waits []*database.Wait // in the order in which they began; see waitFor
 
 	readSuspendedAt time.Time // when the reader began an operation; zero outside of one
 }

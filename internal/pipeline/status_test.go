@@ -14,7 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/sinktest"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // The start and the end of a run are logged by the caller of Run, not by the engine.
@@ -155,7 +155,7 @@ func TestLagGrowsWhileStreamHoldsBack(t *testing.T) {
 	board.update(func(s *Status) { s.setState(Active) })
 	board.batchPublished("", true)
 	now := time.Now()
-	stream.wait = &source.Wait{Since: now.Add(-time.Minute)}
+	stream.wait = &database.Wait{Since: now.Add(-time.Minute)}
 	s := board.snapshot()
 	expect.Equal(t, "while waiting: CaughtUp", s.CaughtUp, false)
 	expect.Equal(t, "while waiting: lag", s.Lag(now), time.Minute)
@@ -169,11 +169,11 @@ func TestLagGrowsWhileStreamHoldsBack(t *testing.T) {
 }
 
 type waitingStream struct {
-	source.Stream
-	wait *source.Wait
+	database.Stream
+	wait *database.Wait
 }
 
-func (s *waitingStream) Waiting() *source.Wait { return s.wait }
+func (s *waitingStream) Waiting() *database.Wait { return s.wait }
 
 func TestRetentionIsPolledBetweenSessions(t *testing.T) {
 	t.Parallel()

@@ -15,9 +15,8 @@ import (
 	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/base/timers"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -62,12 +61,12 @@ type supervisor struct {
 	parker      *parking.Parker
 	inspector   *inspector
 
-	lease            source.Lease // nil if there is none
-	sink             *sinkHandle  // nil if none is open
-	leftover         *publisher   // of a session that lost the lease while the sink still had its batches
-	checkpointLoaded bool         // the checkpoint was loaded under the current lease
-	sinkUnavailable  bool         // the last attempt to open a sink failed
-	costlyAttempt    bool         // the current attempt has asked the database to validate a position or provide one
+	lease            database.Lease // nil if there is none
+	sink             *sinkHandle    // nil if none is open
+	leftover         *publisher     // of a session that lost the lease while the sink still had its batches
+	checkpointLoaded bool           // the checkpoint was loaded under the current lease
+	sinkUnavailable  bool           // the last attempt to open a sink failed
+	costlyAttempt    bool           // the current attempt has asked the database to validate a position or provide one
 
 	leasedAt time.Time                    // when the lease was last acquired
 	mark     atomic.Pointer[positionMark] // set by Engine.MarkPosition, from any goroutine
@@ -160,7 +159,7 @@ func (s *supervisor) runAttempt(ctx, running context.Context) (exit bool, _ erro
 		if f != nil && !errors.As(f, new(cutOffError)) {
 			s.cfg.Log.Warn(msgUnacknowledged, zap.Error(f))
 		}
-	case errors.Is(err, source.ErrReopen):
+	case errors.Is(err, database.ErrReopen):
 		// This is no failure, so the next session follows at once.
 	case s.shouldHold(f, held):
 		s.hold(err)
@@ -251,7 +250,7 @@ func (s *supervisor) takeOverFrom(ctx context.Context, session *session, err err
 		s.saveStoppedAt(ctx, session.reader.exceptions.stoppedAt)
 	}
 	// The source may have stopped at a log record that it cannot read, but that an operator can skip.
-	if at, ok := errors.AsType[*source.SkippableError](err); ok && fault.As(err) != nil {
+	if at, ok := errors.AsType[*database.SkippableError](err); ok && fault.As(err) != nil {
 		s.saveStoppedAt(ctx, &checkpoint.Refused{ID: at.ID, Table: at.Table, Reason: at.Reason, Behind: at.Behind})
 	}
 }
@@ -284,7 +283,7 @@ func (s *supervisor) isFatal(f *fault.Error) bool {
 		return true
 	case f.Code == fault.CodeServerID: // each retry would disconnect the other replica
 		return true
-	case s.streamOpened, errors.As(f, new(capability.BusyError)):
+	case s.streamOpened, errors.As(f, new(database.BusyError)):
 		return false
 	}
 
@@ -475,7 +474,7 @@ func (s *supervisor) queryRetention(ctx context.Context) {
 		return
 	case err != nil:
 		s.cfg.Log.Debug("query log retention", zap.Error(err))
-		retention = source.Retention{} // the previous value is stale
+		retention = database.Retention{} // the previous value is stale
 	}
 	s.status.update(func(status *Status) { status.Retention = retention })
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
@@ -28,7 +28,7 @@ type watchedSource struct {
 	acquires, judges, opens atomic.Int32
 }
 
-func (s *watchedSource) Acquire(ctx context.Context, waiting func(string)) (source.Lease, error) {
+func (s *watchedSource) Acquire(ctx context.Context, waiting func(string)) (database.Lease, error) {
 	s.acquires.Add(1)
 	if err := s.acquireErr.Load(); err != nil {
 		return nil, *err
@@ -41,7 +41,7 @@ func (s *watchedSource) Judge(context.Context, source.Position) error {
 	return s.judgeErr
 }
 
-func (s *watchedSource) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+func (s *watchedSource) Open(ctx context.Context, from source.Position) (database.Stream, error) {
 	s.opens.Add(1)
 	time.Sleep(s.openTime)
 	return s.Fake.Open(ctx, from)
@@ -65,7 +65,7 @@ func TestInspectedStandbyValidatesOnlyInOpen(t *testing.T) {
 		var verifications atomic.Int32
 		var warm atomic.Bool
 		watched := r.watchSource(func(c *Config) {
-			c.Inspect = func(context.Context) (capability.TableChanges, error) { return capability.TableChanges{}, nil }
+			c.Inspect = func(context.Context) (database.TableChanges, error) { return database.TableChanges{}, nil }
 			c.VerifyCheckpoint = func(context.Context, checkpoint.Checkpoint, bool) error {
 				verifications.Add(1)
 				return nil
@@ -98,11 +98,11 @@ func TestStandbyWhoseLastInspectionFailedDoesNotFenceAnotherConnector(t *testing
 	inBothModes(t, func(t *testing.T, r *rig) {
 		var inspections atomic.Int32
 		watched := r.watchSource(func(c *Config) {
-			c.Inspect = func(context.Context) (_ capability.TableChanges, err error) {
+			c.Inspect = func(context.Context) (_ database.TableChanges, err error) {
 				if inspections.Add(1) > 1 {
 					err = errors.New("no broker")
 				}
-				return capability.TableChanges{}, err
+				return database.TableChanges{}, err
 			}
 		})
 		watched.judgeErr = fault.Position(fault.CodeForeign, "", nil, "another server")

@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // longWait is the time after which the status and the log say what the engine is waiting for.
@@ -32,14 +32,14 @@ const (
 
 // waitFor records that the caller is waiting for something, until it calls done.
 func (b *statusBoard) waitFor(what string) (done func()) {
-	wait := &source.Wait{For: what, Since: time.Now()}
+	wait := &database.Wait{For: what, Since: time.Now()}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.waits = append(b.waits, wait)
 	return func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		b.waits = slices.DeleteFunc(b.waits, func(w *source.Wait) bool { return w == wait })
+		b.waits = slices.DeleteFunc(b.waits, func(w *database.Wait) bool { return w == wait })
 	}
 }
 
@@ -57,7 +57,7 @@ func (b *statusBoard) fillWait(s *Status) {
 	}
 	// The tracker of an earlier session may still count events that will never be acknowledged.
 	if oldest := s.OldestInFlight; oldest != nil && b.stream != nil && time.Since(oldest.Since) > longWait {
-		s.Wait = &source.Wait{For: waitSink, Since: oldest.Since}
+		s.Wait = &database.Wait{For: waitSink, Since: oldest.Since}
 		return
 	}
 	for _, wait := range slices.Backward(b.waits) {

@@ -12,9 +12,9 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/contract/missing"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/transform"
 )
@@ -300,7 +300,7 @@ func TestHintsFollowTheFormOfAName(t *testing.T) {
 func TestSuggestedSettingNamesTheTable(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"shop_outbox", "Order Outbox", `a"b, $outbox`, "outbox.*"} {
-		err := missing.SuggestTable(fault.Config(fault.CodeTableMissing, "", nil, "absent"), []missing.Column{{Schema: "public", Table: name, Name: "payload"}}, "public", 1)
+		err := database.SuggestTable(fault.Config(fault.CodeTableMissing, "", nil, "absent"), []database.CatalogColumn{{Schema: "public", Table: name, Name: "payload"}}, "public", 1)
 		tables := configtest.Load(t, configtest.Pasted(t, fault.As(err).Fix.String())...).Tables
 		if len(tables) != 1 || tables[0].IsPattern() || !tables[0].Matches(tenant.Name{Schema: "public", Name: name}) {
 			t.Errorf("%s: the setting selects %v", name, tables)

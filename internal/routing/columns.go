@@ -6,14 +6,14 @@ import (
 	"sync"
 
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
-// IDColumns returns a function for source.Listing.Columns, which names a table's id and timestamp columns. It is safe
+// IDColumns returns a function for database.Listing.Columns, which names a table's id and timestamp columns. It is safe
 // for concurrent use.
 func IDColumns(c *config.Config) func(*source.Table) (id, created string, err error) {
 	type columns struct{ id, created string }
@@ -60,10 +60,10 @@ func MappedColumns(c *config.Config, t *source.Table) ([]string, error) {
 	return router.UsedColumns(t)
 }
 
-// EventColumns returns the function for capability.Amending. It ignores errors, because validation reports an unusable
+// EventColumns returns the function for database.Amending. It ignores errors, because validation reports an unusable
 // table.
-func EventColumns(c *config.Config) func(*source.Table) capability.EventColumns {
-	return func(t *source.Table) (columns capability.EventColumns) {
+func EventColumns(c *config.Config) func(*source.Table) database.EventColumns {
+	return func(t *source.Table) (columns database.EventColumns) {
 		router, err := NewRouter(c)
 		if err != nil {
 			return columns

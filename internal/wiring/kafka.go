@@ -14,7 +14,6 @@ import (
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
@@ -23,21 +22,21 @@ func (p *Parts) Cluster() kafkaconn.Cluster {
 	return kafkaconn.Cluster{Brokers: p.Kafka.Brokers, Security: p.security}
 }
 
-func (p *Parts) newSecurity() connection.Security {
-	out := connection.Security{SASL: p.sasl()}
+func (p *Parts) newSecurity() kafkaconn.Security {
+	out := kafkaconn.Security{SASL: p.sasl()}
 	if s := &p.Kafka.Security; s.TLS {
-		out.TLS = &connection.TLS{CAFile: s.CAFile, CertFile: s.CertFile, KeyFile: s.KeyFile, ServerName: s.ServerName}
+		out.TLS = &kafkaconn.TLS{CAFile: s.CAFile, CertFile: s.CertFile, KeyFile: s.KeyFile, ServerName: s.ServerName}
 	}
 	return out
 }
 
 // sasl returns nil if no mechanism is configured.
-func (p *Parts) sasl() *connection.SASL {
+func (p *Parts) sasl() *kafkaconn.SASL {
 	settings := &p.Kafka.Security
 	if settings.Mechanism == "" {
 		return nil
 	}
-	out := &connection.SASL{
+	out := &kafkaconn.SASL{
 		Mechanism:      settings.Mechanism,
 		Username:       settings.Username,
 		Password:       settings.Password,
@@ -47,14 +46,14 @@ func (p *Parts) sasl() *connection.SASL {
 	}
 	switch settings.Mechanism {
 	case config.MSKIAM:
-		out.Mechanism = connection.OAuthBearer
+		out.Mechanism = kafkaconn.OAuthBearer
 		out.Tokens = awsauth.MSKTokens{Signer: p.signer, Brokers: p.Kafka.Brokers}
 		out.AWSIAM = true
-	case connection.OAuthBearer:
+	case kafkaconn.OAuthBearer:
 		if oauth := &settings.OAuth; oauth.TokenFile != "" {
-			out.Tokens = connection.TokenFile(oauth.TokenFile)
+			out.Tokens = kafkaconn.TokenFile(oauth.TokenFile)
 		} else {
-			out.Tokens = &connection.ClientCredentials{
+			out.Tokens = &kafkaconn.ClientCredentials{
 				URL:    oauth.TokenURL,
 				ID:     oauth.ClientID,
 				Secret: oauth.ClientSecret,

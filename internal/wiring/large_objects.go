@@ -13,10 +13,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/transform"
 )
@@ -53,7 +53,7 @@ type LargeObjects struct {
 type numericTable struct {
 	misses   int // lookups of Confirm in vain
 	reported bool
-	unseen   []capability.NumericPayload // the last one, if Resolve has to look it up again
+	unseen   []database.NumericPayload // the last one, if Resolve has to look it up again
 }
 
 // FindLargeObjects returns a LargeObjects that connects only when it needs to.
@@ -101,7 +101,7 @@ func (l *LargeObjects) resolveTable(ctx context.Context, t *source.Table, rows [
 	}
 	mapping, _ := l.router.Describe(t)
 	idColumn, column := t.Column(mapping.RowID), l.Column(t)
-	payloads := make([]capability.NumericPayload, len(rows))
+	payloads := make([]database.NumericPayload, len(rows))
 	for i, row := range rows {
 		payloads[i].Number, _ = numberIn(row, column)
 		payloads[i].XID = row.Tx.XID
@@ -122,7 +122,7 @@ func (l *LargeObjects) resolveTable(ctx context.Context, t *source.Table, rows [
 	}
 	state.unseen = nil
 	if last := payloads[len(rows)-1]; last.Unseen && !last.IsObject {
-		state.unseen = []capability.NumericPayload{{Number: last.Number, ID: bytes.Clone(last.ID), XID: last.XID}}
+		state.unseen = []database.NumericPayload{{Number: last.Number, ID: bytes.Clone(last.ID), XID: last.XID}}
 	}
 	for i, p := range payloads {
 		switch {

@@ -9,10 +9,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Maintenance gives purging and marking their database session, and their notes in the checkpoint store.
@@ -23,11 +22,11 @@ type Maintenance struct {
 	Source Database
 	// Lease returns the instance's current lease, under which notes are saved, or nil if it has none. A CLI command
 	// never holds one, and leaves the field nil.
-	Lease func() fence.Lease
+	Lease func() checkpoint.Lease
 }
 
 // Open opens a maintenance session as the maintenance user, and verifies that it is on the source's database.
-func (m Maintenance) Open(ctx context.Context) (_ source.Maintenance, err error) {
+func (m Maintenance) Open(ctx context.Context) (_ database.Maintenance, err error) {
 	writer := m.Source
 	if writer == nil {
 		if writer, err = m.Parts.NewSource(nil, m.Log); err != nil {
@@ -35,7 +34,7 @@ func (m Maintenance) Open(ctx context.Context) (_ source.Maintenance, err error)
 		}
 	}
 	// With a separate maintenance URL, Maintain needs the connector's own source to compare the two databases.
-	var reader source.Source
+	var reader database.Source
 	if m.Parts.Maintenance.Login.URL != "" {
 		reader = writer
 		writer, err = m.Parts.AsMaintenanceUser().NewSource(nil, m.Log)
@@ -45,7 +44,7 @@ func (m Maintenance) Open(ctx context.Context) (_ source.Maintenance, err error)
 	}
 
 	session, err := writer.Maintain(ctx, reader)
-	if noteUser, ok := session.(capability.AttachNoteUser); ok { // only an open Postgres session is one
+	if noteUser, ok := session.(database.AttachNoteUser); ok { // only an open Postgres session is one
 		noteUser.UseAttachNote(m.loadAttachNote, m.saveAttachNote)
 	}
 	return session, err
@@ -64,7 +63,7 @@ func (m Maintenance) OffersWithRows(ctx context.Context, state *evidence.State, 
 	defer session.Close()
 	keys := map[string]bool{}
 	for _, t := range session.Tables() {
-		page, err := t.Candidates(ctx, source.CandidateQuery{Limit: firstRows})
+		page, err := t.Candidates(ctx, database.CandidateQuery{Limit: firstRows})
 		if err != nil {
 			return nil, err
 		}
@@ -74,7 +73,7 @@ func (m Maintenance) OffersWithRows(ctx context.Context, state *evidence.State, 
 }
 
 // newStore returns a store under the current lease. It is opened for one load or save, because notes are seldom used.
-func (m Maintenance) newStore() capability.Store {
+func (m Maintenance) newStore() checkpoint.FullStore {
 	store := m.Parts.NewStore(m.Log)
 	if m.Lease == nil {
 		return store
@@ -97,7 +96,7 @@ func (m Maintenance) saveAttachNote(ctx context.Context, text string) error {
 // LossStore gives purging its loss note. It has a connection only during a call, and is not safe for concurrent use.
 type LossStore struct {
 	maintenance Maintenance
-	reader      capability.Store // it remembers how far it has searched
+	reader      checkpoint.FullStore // it remembers how far it has searched
 }
 
 // LossStore does not connect.
@@ -123,7 +122,7 @@ func (m Maintenance) SavePurgeNote(ctx context.Context, cutoff time.Time) error 
 	ctx, cancel := context.WithTimeout(ctx, purgeNoteTimeout)
 	defer cancel()
 	store := m.newStore()
-	err := store.SavePurgeNote(ctx, capability.PurgeNote{At: time.Now(), Cutoff: cutoff})
+	err := store.SavePurgeNote(ctx, checkpoint.PurgeNote{At: time.Now(), Cutoff: cutoff})
 	if err := errors.Join(err, store.Close()); err != nil {
 		return fmt.Errorf("record the purge in %s: %w", m.Parts.Checkpoint, err)
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/client/awsauth"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source/login"
 )
 
@@ -23,7 +23,7 @@ type Parts struct {
 	maintenanceUser, setupUser *user
 
 	signer   *awsauth.Signer // nil unless the database or Kafka uses IAM
-	security connection.Security
+	security kafkaconn.Security
 }
 
 // user is a database URL with the state that its connections share.

@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -127,7 +128,7 @@ func (p *Parts) NewEngineTables(log *zap.Logger) (*evidence.Tables, error) {
 		First:   db.Capabilities().ListFirst,
 	}
 	if p.HasPatterns() {
-		tables.Only = func(names []string) (source.Lister, error) { return p.NewLister(names, log) }
+		tables.Only = func(names []string) (database.Lister, error) { return p.NewLister(names, log) }
 	}
 	return tables, nil
 }
@@ -142,7 +143,7 @@ func (p *Parts) Bypassed(ctx context.Context, at checkpoint.Checkpoint, log *zap
 }
 
 // NewLister returns a source that has only some of the tables, which are named as by source.Table.String.
-func (p *Parts) NewLister(tables []string, log *zap.Logger) (source.Lister, error) {
+func (p *Parts) NewLister(tables []string, log *zap.Logger) (database.Lister, error) {
 	only := *p.Config
 	only.Tables = nil
 	for _, text := range tables {

@@ -10,11 +10,11 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/config/preset"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/source/postgres"
 )
@@ -22,24 +22,24 @@ import (
 // Database is a source with the abilities that operator commands and workers need. The Postgres and MySQL
 // sources have them all.
 type Database interface {
-	source.Source
-	source.PositionValidator
-	source.StartReporter
-	source.LogScanner
-	source.Lister
-	source.Sampler
-	source.Restarter
-	source.Maintainer
+	database.Source
+	database.PositionValidator
+	database.StartReporter
+	database.LogScanner
+	database.Lister
+	database.Sampler
+	database.Restarter
+	database.Maintainer
 
 	// Capabilities returns the abilities that have no exported method.
-	Capabilities() capability.Source
+	Capabilities() database.Capabilities
 	// CreationZones returns, by table, the time zones that its creation times may be in.
 	CreationZones(ctx context.Context) (map[string][]*time.Location, error)
 	// Check verifies the prerequisites of every run. It is read-only and safe beside a running instance.
 	Check(ctx context.Context) []preflight.Result
 	// CheckFirst verifies the additional prerequisites of a first start. Call it after Check has passed.
 	// It is read-only too.
-	CheckFirst(ctx context.Context, first source.First) []preflight.Result
+	CheckFirst(ctx context.Context, first database.First) []preflight.Result
 	// Locate parses and validates a position given by an operator. stored is the checkpoint's current position. The
 	// caller must hold the lease.
 	Locate(ctx context.Context, text string, stored source.Position) (source.Position, error)
@@ -52,11 +52,11 @@ type Database interface {
 // NewSource returns the configured source, for a caller that publishes nothing from the log. validate, if not nil, is
 // called with the definition of each outbox table, and may reject it.
 func (p *Parts) NewSource(validate func(*source.Table) error, log *zap.Logger) (Database, error) {
-	return p.NewStreamSource(validate, capability.StreamOptions{Amending: capability.Amending{Lenient: true}}, log)
+	return p.NewStreamSource(validate, database.StreamOptions{Amending: database.Amending{Lenient: true}}, log)
 }
 
 // NewStreamSource is NewSource for a source that takes the lease and reads the log.
-func (p *Parts) NewStreamSource(validate func(*source.Table) error, o capability.StreamOptions, log *zap.Logger) (Database, error) {
+func (p *Parts) NewStreamSource(validate func(*source.Table) error, o database.StreamOptions, log *zap.Logger) (Database, error) {
 	var db Database
 	var err error
 	switch p.Source.Scheme {
@@ -113,7 +113,7 @@ func (p *Parts) NewPostgres(log *zap.Logger) (*postgres.Source, error) {
 
 // NewTemporarySource is NewSource for `outboxd dev`. The source keeps no state on the server.
 func (p *Parts) NewTemporarySource(validate func(*source.Table) error, log *zap.Logger) (Database, error) {
-	var temporary source.Source
+	var temporary database.Source
 	var err error
 	if p.Source.MySQL() {
 		temporary, err = mysql.NewTemporary(p.mysqlConfig(validate), log.Named("mysql"))
@@ -124,10 +124,10 @@ func (p *Parts) NewTemporarySource(validate func(*source.Table) error, log *zap.
 		return nil, err
 	}
 	db := temporary.(Database) // both embed their usual source
-	db.Capabilities().Init(p.user.account, p.user.session, capability.StreamOptions{
+	db.Capabilities().Init(p.user.account, p.user.session, database.StreamOptions{
 		HostIDs:    p.hasHostIDs,
 		Aggregates: p.aggregates,
-		Amending:   capability.Amending{Columns: routing.EventColumns(p.Config), Lenient: true},
+		Amending:   database.Amending{Columns: routing.EventColumns(p.Config), Lenient: true},
 	})
 	return db, nil
 }
@@ -218,7 +218,7 @@ func WarnUnlessCurrent(ctx context.Context, db Database, log *zap.Logger) {
 }
 
 // CreationClocks returns a creation.Clock for each table, by source.Table.String, and logs the zones that it assumes.
-// A row's creation time (source.Listed.Made or source.Candidate.Created) may be stored without a time zone. A command
+// A row's creation time (database.Listed.Made or database.Candidate.Created) may be stored without a time zone. A command
 // needs the table's clock to compare such a value with an instant:
 //
 //	clock.Instant(row.Made)              // when the row was created, in the configured or the most likely zone
@@ -245,7 +245,7 @@ func (p *Parts) aggregateColumns(t *source.Table) ([]string, bool) {
 	return router.AggregateColumns(t)
 }
 
-// aggregates implements capability.StreamOptions.Aggregates. Consumers see the order of one topic and key.
+// aggregates implements database.StreamOptions.Aggregates. Consumers see the order of one topic and key.
 func (p *Parts) aggregates(t *source.Table) func(*source.Row) string {
 	event, _ := p.EventOf(t.Schema, t.Name)
 	router, err := routing.NewRouter(p.Config)

@@ -3,10 +3,10 @@ package wiring
 import (
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/file"
 	"github.com/outboxd/outboxd/checkpoint/topic"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // NewStore returns the configured checkpoint store, under no lease. The instance that holds the lease saves through the
@@ -14,7 +14,7 @@ import (
 //
 // Code that only reads the checkpoint while the engine runs must not use Under. The first load under a lease fences all
 // earlier writers, and would thus lock out the engine.
-func (p *Parts) NewStore(log *zap.Logger) capability.Store {
+func (p *Parts) NewStore(log *zap.Logger) checkpoint.FullStore {
 	if p.Checkpoint.Topic == "" {
 		return file.New(p.Checkpoint.Path, p.Name).Capabilities()
 	}
@@ -24,7 +24,7 @@ func (p *Parts) NewStore(log *zap.Logger) capability.Store {
 // CheckpointTopic returns the settings of the checkpoint topic.
 func (p *Parts) CheckpointTopic() topic.Config {
 	return topic.Config{
-		Conn:        connection.Config(p.Cluster()),
+		Conn:        kafkaconn.Cluster(p.Cluster()),
 		Topic:       p.Checkpoint.Topic,
 		Name:        p.Name,
 		CreateTopic: p.AutoSetup,

@@ -12,7 +12,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 	"github.com/outboxd/outboxd/sink/kafka/internal/txn"
@@ -25,7 +24,7 @@ type Config struct {
 	// Brokers are the bootstrap brokers, as host:port.
 	Brokers []string
 	// Security configures TLS, SASL and the client id. The default is neither TLS nor SASL.
-	Security connection.Security
+	Security kafkaconn.Security
 	// Compression is none, gzip, snappy, lz4 or zstd. The default is lz4.
 	Compression string
 	// Partitioner assigns keys to partitions as another client does: murmur2 (Java), crc32 (librdkafka) or fnv1a

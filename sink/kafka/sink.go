@@ -19,7 +19,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
@@ -52,9 +51,9 @@ type Sink struct {
 
 // Capabilities returns what outboxd itself uses beyond the exported methods. The result is an internal type, which
 // may change in any release.
-func (s *Sink) Capabilities() capability.Sink { return capabilities{s.producer, s} }
+func (s *Sink) Capabilities() sink.Pacer { return capabilities{s.producer, s} }
 
-// capabilities implements capability.Sink, capability.BlockerAdvisor and capability.OffsetReporter.
+// capabilities implements sink.Pacer, sink.BlockerAdvisor and sink.OffsetReporter.
 type capabilities struct {
 	*producer.Producer
 	sink *Sink
@@ -62,17 +61,17 @@ type capabilities struct {
 
 func (c capabilities) Waiting() (what string, fix fault.Advice) { return c.sink.waiting() }
 
-func (c capabilities) ReportOffsets(ends capability.Ends) {
+func (c capabilities) ReportOffsets(ends sink.Ends) {
 	c.SetEnds(eventEnds{ends, c.sink.stateTopics})
 }
 
 // eventEnds passes on the acknowledgements of the event topics. The other two have their own ways to notice a loss.
 type eventEnds struct {
-	capability.Ends
+	sink.Ends
 	stateTopics []string
 }
 
-func (e eventEnds) Acknowledged(batch capability.Acknowledgement) {
+func (e eventEnds) Acknowledged(batch sink.Acknowledgement) {
 	if !slices.Contains(e.stateTopics, batch.Topic) {
 		e.Ends.Acknowledged(batch)
 	}

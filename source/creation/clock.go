@@ -19,7 +19,7 @@ const (
 const ZoneMargin = eastmost - westmost + time.Hour
 
 // Clock converts between instants and the values of a creation time column. A value is the column's wall time read as
-// UTC, as in source.Listed.Made and source.Candidate.Created: in a column that is written in +02:00, the instant
+// UTC, as in database.Listed.Made and database.Candidate.Created: in a column that is written in +02:00, the instant
 // 12:00Z has the value 14:00Z. The zero Clock is that of a column that holds instants.
 //
 // If a column's type has no time zone and none is configured, the zone has to be guessed; see Assume. The result of

@@ -7,8 +7,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
@@ -54,7 +54,7 @@ type Config struct {
 	OnUpdate source.OnUpdate
 	// WaitForVisibility makes a stream hold back each transaction until other sessions on the server can see it.
 	WaitForVisibility bool
-	// Columns is as in source.Listing. If it is nil, the Source cannot describe rows for source.StartReporter.
+	// Columns is as in database.Listing. If it is nil, the Source cannot describe rows for database.StartReporter.
 	Columns func(*source.Table) (id, created string, err error)
 	// TimeZone returns the zone of a table's timestamps that have none, or nil if it must be assumed. It may be nil.
 	TimeZone func(*source.Table) *time.Location
@@ -96,7 +96,7 @@ func (c Config) decoder(log *zap.Logger) txn.Config {
 	return txn.Config{
 		Connector:   c.Name,
 		OnUpdate:    c.OnUpdate,
-		Amending:    new(capability.Amending),
+		Amending:    new(database.Amending),
 		BufferLimit: int(cmp.Or(c.Hold, defaultHold)),
 		Logger:      log,
 	}

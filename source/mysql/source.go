@@ -8,9 +8,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/source/mysql/internal/admin"
@@ -25,7 +25,7 @@ import (
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
-// Source implements source.Source and its optional interfaces.
+// Source implements database.Source and its optional interfaces.
 type Source struct {
 	client    *client.Client
 	streamer  *stream.Streamer
@@ -41,16 +41,16 @@ type Source struct {
 }
 
 var (
-	_ source.Source            = (*Source)(nil)
-	_ source.PositionValidator = (*Source)(nil)
-	_ source.Snapshotter       = (*Source)(nil)
-	_ source.RetentionQuerier  = (*Source)(nil)
-	_ source.Sampler           = (*Source)(nil)
-	_ source.Lister            = (*Source)(nil)
-	_ source.LogScanner        = (*Source)(nil)
-	_ source.StartReporter     = (*Source)(nil)
-	_ source.Restarter         = (*Source)(nil)
-	_ source.Maintainer        = (*Source)(nil)
+	_ database.Source            = (*Source)(nil)
+	_ database.PositionValidator = (*Source)(nil)
+	_ database.Snapshotter       = (*Source)(nil)
+	_ database.RetentionQuerier  = (*Source)(nil)
+	_ database.Sampler           = (*Source)(nil)
+	_ database.Lister            = (*Source)(nil)
+	_ database.LogScanner        = (*Source)(nil)
+	_ database.StartReporter     = (*Source)(nil)
+	_ database.Restarter         = (*Source)(nil)
+	_ database.Maintainer        = (*Source)(nil)
 )
 
 // New validates cfg without connecting.
@@ -118,77 +118,77 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	return s, nil
 }
 
-// Acquire implements source.Source.
-func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+// Acquire implements database.Source.
+func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (database.Lease, error) {
 	return s.streamer.Acquire(ctx, waiting)
 }
 
-// Begin implements source.Source. The server stores nothing about its readers, so source.StartResume always fails.
-func (s *Source) Begin(ctx context.Context, first source.First) (source.Position, error) {
+// Begin implements database.Source. The server stores nothing about its readers, so source.StartResume always fails.
+func (s *Source) Begin(ctx context.Context, first database.First) (source.Position, error) {
 	return s.streamer.Begin(ctx, first)
 }
 
-// Open implements source.Source.
-func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+// Open implements database.Source.
+func (s *Source) Open(ctx context.Context, from source.Position) (database.Stream, error) {
 	return s.streamer.Open(ctx, from)
 }
 
-// Judge implements source.PositionValidator. It also runs the checks that Open leaves to the stream's first events.
+// Judge implements database.PositionValidator. It also runs the checks that Open leaves to the stream's first events.
 func (s *Source) Judge(ctx context.Context, from source.Position) error {
 	return s.streamer.Validator().ValidateCheckpoint(ctx, from)
 }
 
-// Snapshot implements source.Snapshotter.
-func (s *Source) Snapshot() *source.Snapshot {
+// Snapshot implements database.Snapshotter.
+func (s *Source) Snapshot() *database.Snapshot {
 	return s.snapshots.Progress.Load()
 }
 
-// Kept implements source.RetentionQuerier.
-func (s *Source) Kept(ctx context.Context, from source.Position) (source.Retention, error) {
+// Kept implements database.RetentionQuerier.
+func (s *Source) Kept(ctx context.Context, from source.Position) (database.Retention, error) {
 	return s.streamer.Retention(ctx, from)
 }
 
-// List implements source.Lister. All tables are read in one consistent snapshot. Its transaction is read-only and its
-// session accepts one statement at a time, so source.Listing.Where cannot change anything.
-func (s *Source) List(ctx context.Context, what source.Listing, emit func([]source.Listed) error) error {
+// List implements database.Lister. All tables are read in one consistent snapshot. Its transaction is read-only and its
+// session accepts one statement at a time, so database.Listing.Where cannot change anything.
+func (s *Source) List(ctx context.Context, what database.Listing, emit func([]database.Listed) error) error {
 	return s.rows.ListSkimming(ctx, what, nil, emit)
 }
 
-// Newest implements source.Sampler. The newest row is the last by primary key, which needs no table scan.
+// Newest implements database.Sampler. The newest row is the last by primary key, which needs no table scan.
 // Without a primary key it is any row.
 func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
 	return s.rows.NewestRows(ctx)
 }
 
-// Mark implements source.Lister: it returns the current end of the log. Without GTIDs it needs a replication
+// Mark implements database.Lister: it returns the current end of the log. Without GTIDs it needs a replication
 // privilege, and fails if the user lacks it.
 func (s *Source) Mark(ctx context.Context) (string, error) {
 	return s.rows.LogEnd(ctx)
 }
 
-// Passed implements source.Lister: it reports whether at has reached logEnd, a result of Mark. It is false during a
+// Passed implements database.Lister: it reports whether at has reached logEnd, a result of Mark. It is false during a
 // snapshot, while tables are added, and if the two are from different Galera nodes. With MySQL's GTIDs it is also false
 // while an earlier XA transaction is undecided.
 func (s *Source) Passed(at source.Position, logEnd string) (bool, error) {
 	return s.rows.HasPassed(at, logEnd)
 }
 
-// Covered implements source.LogScanner. A renamed table is covered once a stream has saved its new name.
+// Covered implements database.LogScanner. A renamed table is covered once a stream has saved its new name.
 func (s *Source) Covered(ctx context.Context, at source.Position) ([]string, error) {
 	return s.rows.CoveredTables(ctx, at)
 }
 
-// Unread implements source.LogScanner. Updates are ignored, whatever Config.OnUpdate says.
+// Unread implements database.LogScanner. Updates are ignored, whatever Config.OnUpdate says.
 func (s *Source) Unread(ctx context.Context, from source.Position, logEnd string, take func([]source.Row) error) error {
 	return s.rows.ScanLog(ctx, from, logEnd, take)
 }
 
-// Starts implements source.StartReporter.
-func (s *Source) Starts() []source.TableStart {
+// Starts implements database.StartReporter.
+func (s *Source) Starts() []database.TableStart {
 	return s.streamer.TakeStarts()
 }
 
-// CurrentRows implements source.StartReporter. The sets include the rows of open transactions.
+// CurrentRows implements database.StartReporter. The sets include the rows of open transactions.
 func (s *Source) CurrentRows(ctx context.Context) (map[string]source.RowSet, error) {
 	return s.rows.CurrentRows(ctx)
 }
@@ -206,7 +206,7 @@ func (s *Source) Check(ctx context.Context) []preflight.Result {
 }
 
 // CheckFirst checks whether a first start would succeed. Like Check, it changes nothing.
-func (s *Source) CheckFirst(ctx context.Context, first source.First) []preflight.Result {
+func (s *Source) CheckFirst(ctx context.Context, first database.First) []preflight.Result {
 	return s.checker.CheckFirst(ctx, first)
 }
 
@@ -226,13 +226,13 @@ func (s *Source) Locate(ctx context.Context, text string, stored source.Position
 	return s.locator.Locate(ctx, text, stored)
 }
 
-// PlanRestart implements source.Restarter. The server has no objects to replace, so the plan always has a position.
-// Only the first events after it are checked; source.LogScanner.Unread finds what lies further on.
-func (s *Source) PlanRestart(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
+// PlanRestart implements database.Restarter. The server has no objects to replace, so the plan always has a position.
+// Only the first events after it are checked; database.LogScanner.Unread finds what lies further on.
+func (s *Source) PlanRestart(ctx context.Context, lost source.Position, useLog bool) (database.Restart, error) {
 	return s.restarter.Plan(ctx, lost, useLog)
 }
 
-// Restart implements source.Restarter. It changes nothing.
+// Restart implements database.Restarter. It changes nothing.
 func (s *Source) Restart(ctx context.Context) (source.Position, error) {
 	return s.restarter.Restart(ctx)
 }
@@ -242,8 +242,8 @@ type embedsSource interface{ self() *Source }
 
 func (s *Source) self() *Source { return s }
 
-// Maintain implements source.Maintainer.
-func (s *Source) Maintain(ctx context.Context, reader source.Source) (source.Maintenance, error) {
+// Maintain implements database.Maintainer.
+func (s *Source) Maintain(ctx context.Context, reader database.Source) (database.Maintenance, error) {
 	if other, ok := reader.(embedsSource); ok {
 		return s.maintainer.Open(ctx, other.self().maintainer)
 	}
@@ -252,9 +252,9 @@ func (s *Source) Maintain(ctx context.Context, reader source.Source) (source.Mai
 
 // Capabilities returns what outboxd itself uses beyond the exported methods. The result is an internal type, which
 // may change in any release.
-func (s *Source) Capabilities() capability.Source {
-	return capability.Source{
-		Init: func(account *login.Account, session *login.Kept, o capability.StreamOptions) {
+func (s *Source) Capabilities() database.Capabilities {
+	return database.Capabilities{
+		Init: func(account *login.Account, session *login.Kept, o database.StreamOptions) {
 			s.client.UseAccount(account)
 			s.client.ShareSession(session)
 			s.streamer.SetOptions(o)
@@ -263,7 +263,7 @@ func (s *Source) Capabilities() capability.Source {
 			s.checker.Inspector.UsedTopic = o.UsedTopic
 			s.checker.Inspector.Snapshot.Aggregates = o.Aggregates
 		},
-		ConnectionLimit: func(context.Context) (capability.ConnectionLimit, error) {
+		ConnectionLimit: func(context.Context) (database.ConnectionLimit, error) {
 			return s.client.Server.ConnectionLimit(), nil
 		},
 		ReuseConnections: s.client.ReuseSessions,
@@ -280,9 +280,9 @@ func (s *Source) Capabilities() capability.Source {
 		ServerChanged:     func(at source.Position) bool { return position.ServerChanged(at, &s.client.Server) },
 		CounterMayBeReset: position.CounterMayBeReset,
 		SpaceFix:          client.SpaceFix,
-		PlanRestart: func(ctx context.Context, lost source.Position, useLog bool) (capability.Restart, error) {
+		PlanRestart: func(ctx context.Context, lost source.Position, useLog bool) (database.RestartPlan, error) {
 			plan, err := s.PlanRestart(ctx, lost, useLog)
-			return capability.Restart{Restart: plan}, err
+			return database.RestartPlan{Restart: plan}, err
 		},
 
 		ListSkimming: s.rows.ListSkimming,

@@ -5,8 +5,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/temporary"
 )
 
@@ -16,9 +16,9 @@ import (
 // Acquire fails with fault.CodeNameTaken if the connector that cfg names is running. If the commit order of the
 // existing rows is unknown, the snapshot guesses it. A stream ends with fault.CodeTableMissing when a table is renamed,
 // or is dropped and not created again.
-func NewTemporary(cfg Config, log *zap.Logger) (source.Source, error) {
+func NewTemporary(cfg Config, log *zap.Logger) (database.Source, error) {
 	connector := cfg.Name
-	cfg.Name = ownership.TemporaryName(connector)
+	cfg.Name = database.TemporaryName(connector)
 	cfg.ServerID = 0 // derive it from the temporary name
 	cfg.Snapshot.bestEffort = true
 	s, err := New(cfg, log)
@@ -34,10 +34,10 @@ type temporarySource struct {
 	temporary *temporary.Source
 }
 
-func (s *temporarySource) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+func (s *temporarySource) Acquire(ctx context.Context, waiting func(holder string)) (database.Lease, error) {
 	return s.temporary.Acquire(ctx, waiting)
 }
 
-func (s *temporarySource) Begin(ctx context.Context, first source.First) (source.Position, error) {
+func (s *temporarySource) Begin(ctx context.Context, first database.First) (source.Position, error) {
 	return s.temporary.Begin(ctx, first)
 }

@@ -55,8 +55,8 @@ type Config struct {
 	New source.Start
 	// Snapshot configures the initial snapshot and the snapshots of tables that are added later.
 	Snapshot Snapshot
-	// Columns returns the names of a table's id and creation time columns, as source.Listing.Columns does. If it is
-	// nil, the Source cannot report which rows a start has left out (see source.StartReporter).
+	// Columns returns the names of a table's id and creation time columns, as database.Listing.Columns does. If it is
+	// nil, the Source cannot report which rows a start has left out (see database.StartReporter).
 	Columns func(*source.Table) (id, created string, err error)
 	// TimeZone, if not nil, returns the zone in which a table's timestamps without a time zone are written. A nil
 	// result means that the zone is not known, and must be assumed.

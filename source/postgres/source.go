@@ -8,9 +8,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/source/postgres/internal/admin"
@@ -27,7 +27,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/stream"
 )
 
-// Source implements source.Source for PostgreSQL.
+// Source implements database.Source for PostgreSQL.
 type Source struct {
 	// What the parts below share.
 	dialer    *session.Dialer
@@ -50,16 +50,16 @@ type Source struct {
 }
 
 var (
-	_ source.Source            = (*Source)(nil)
-	_ source.PositionValidator = (*Source)(nil)
-	_ source.Snapshotter       = (*Source)(nil)
-	_ source.RetentionQuerier  = (*Source)(nil)
-	_ source.Sampler           = (*Source)(nil)
-	_ source.Lister            = (*Source)(nil)
-	_ source.LogScanner        = (*Source)(nil)
-	_ source.Restarter         = (*Source)(nil)
-	_ source.StartReporter     = (*Source)(nil)
-	_ source.Maintainer        = (*Source)(nil)
+	_ database.Source            = (*Source)(nil)
+	_ database.PositionValidator = (*Source)(nil)
+	_ database.Snapshotter       = (*Source)(nil)
+	_ database.RetentionQuerier  = (*Source)(nil)
+	_ database.Sampler           = (*Source)(nil)
+	_ database.Lister            = (*Source)(nil)
+	_ database.LogScanner        = (*Source)(nil)
+	_ database.Restarter         = (*Source)(nil)
+	_ database.StartReporter     = (*Source)(nil)
+	_ database.Maintainer        = (*Source)(nil)
 )
 
 // New validates cfg and returns a Source. It does not connect.
@@ -126,60 +126,60 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	return s, nil
 }
 
-// Acquire implements source.Source. If the URL lists several hosts, all later connections go to the one that holds the
+// Acquire implements database.Source. If the URL lists several hosts, all later connections go to the one that holds the
 // lease, which is the first primary among them.
-func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (database.Lease, error) {
 	held, err := s.streamer.Acquire(ctx, waiting)
 	if err != nil {
-		return nil, err // a nil *lease.Lease would be a non-nil source.Lease
+		return nil, err // a nil *lease.Lease would be a non-nil database.Lease
 	}
 	return held, nil
 }
 
-// Begin implements source.Source. It runs all checks, then creates the publication, then the slot.
-func (s *Source) Begin(ctx context.Context, first source.First) (source.Position, error) {
+// Begin implements database.Source. It runs all checks, then creates the publication, then the slot.
+func (s *Source) Begin(ctx context.Context, first database.First) (source.Position, error) {
 	return s.streamer.Begin(ctx, first)
 }
 
-// Open implements source.Source.
-func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+// Open implements database.Source.
+func (s *Source) Open(ctx context.Context, from source.Position) (database.Stream, error) {
 	return s.streamer.Open(ctx, from)
 }
 
-// Judge implements source.PositionValidator: it returns an error if a stream cannot continue from the position. It
+// Judge implements database.PositionValidator: it returns an error if a stream cannot continue from the position. It
 // needs no lease, and accepts a position that a running instance has passed.
 func (s *Source) Judge(ctx context.Context, from source.Position) error {
 	return s.streamer.Validate(ctx, from)
 }
 
-// Snapshot implements source.Snapshotter.
-func (s *Source) Snapshot() *source.Snapshot {
+// Snapshot implements database.Snapshotter.
+func (s *Source) Snapshot() *database.Snapshot {
 	return s.snapshots.Progress().Load()
 }
 
-// Kept implements source.RetentionQuerier: it measures the WAL that the slot retains. That grows even while no stream
+// Kept implements database.RetentionQuerier: it measures the WAL that the slot retains. That grows even while no stream
 // is open, so the engine calls Kept then.
-func (s *Source) Kept(ctx context.Context, _ source.Position) (source.Retention, error) {
+func (s *Source) Kept(ctx context.Context, _ source.Position) (database.Retention, error) {
 	return s.streamer.Retention(ctx)
 }
 
-// Starts implements source.StartReporter.
-func (s *Source) Starts() []source.TableStart {
+// Starts implements database.StartReporter.
+func (s *Source) Starts() []database.TableStart {
 	return s.streamer.TakeStarts()
 }
 
-// List implements source.Lister. It reads all tables in one read-only transaction.
-func (s *Source) List(ctx context.Context, listing source.Listing, emit func([]source.Listed) error) error {
+// List implements database.Lister. It reads all tables in one read-only transaction.
+func (s *Source) List(ctx context.Context, listing database.Listing, emit func([]database.Listed) error) error {
 	return s.reader.List(ctx, listing, emit)
 }
 
-// Mark implements source.Lister: it returns the current end of the WAL. That is the end of what is inserted rather than
+// Mark implements database.Lister: it returns the current end of the WAL. That is the end of what is inserted rather than
 // flushed, because an asynchronous commit is visible before it is flushed.
 func (s *Source) Mark(ctx context.Context) (string, error) {
 	return s.reader.LogEnd(ctx)
 }
 
-// Passed implements source.Lister: it reports whether at has reached a result of Mark.
+// Passed implements database.Lister: it reports whether at has reached a result of Mark.
 func (s *Source) Passed(at source.Position, mark string) (bool, error) {
 	return s.reader.HasPassed(at, mark)
 }
@@ -190,25 +190,25 @@ func (s *Source) Horizon(ctx context.Context) (xid uint32, relations []uint32, e
 	return s.reader.Horizon(ctx)
 }
 
-// Covered implements source.LogScanner.
+// Covered implements database.LogScanner.
 func (s *Source) Covered(ctx context.Context, at source.Position) ([]string, error) {
 	return s.reader.CoveredTables(ctx, at)
 }
 
-// Unread implements source.LogScanner: it passes the log's rows to take, starting at from and up to at least mark. It
+// Unread implements database.LogScanner: it passes the log's rows to take, starting at from and up to at least mark. It
 // reads a temporary copy of the slot. If the server cannot create one, it reads the slot itself, provided that the slot
 // is inactive; an instance that starts meanwhile waits for the slot.
 func (s *Source) Unread(ctx context.Context, from source.Position, mark string, take func([]source.Row) error) error {
 	return s.reader.ScanLog(ctx, from, mark, take)
 }
 
-// Newest implements source.Sampler. It returns the row with the highest key, which the index finds without scanning the
+// Newest implements database.Sampler. It returns the row with the highest key, which the index finds without scanning the
 // table, or an arbitrary row if the table has no key.
 func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
 	return s.reader.NewestRows(ctx)
 }
 
-// CurrentRows implements source.StartReporter.
+// CurrentRows implements database.StartReporter.
 func (s *Source) CurrentRows(ctx context.Context) (map[string]source.RowSet, error) {
 	return s.reader.CurrentRows(ctx)
 }
@@ -226,7 +226,7 @@ func (s *Source) Check(ctx context.Context) []preflight.Result {
 }
 
 // CheckFirst tests the conditions of a first start, in the same order as Begin. Like Check, it changes nothing.
-func (s *Source) CheckFirst(ctx context.Context, first source.First) []preflight.Result {
+func (s *Source) CheckFirst(ctx context.Context, first database.First) []preflight.Result {
 	return s.checker.CheckFirst(ctx, first)
 }
 
@@ -261,14 +261,14 @@ func (s *Source) Behind(ctx context.Context, lsn uint64) (int64, error) {
 	return s.locator.Behind(ctx, lsn)
 }
 
-// PlanRestart implements source.Restarter. It reads the log from the position that it proposes, because the catalog
+// PlanRestart implements database.Restarter. It reads the log from the position that it proposes, because the catalog
 // does not show whether a slot can decode it. If Restart would be refused, the plan is returned with that fault.
-func (s *Source) PlanRestart(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
+func (s *Source) PlanRestart(ctx context.Context, lost source.Position, useLog bool) (database.Restart, error) {
 	plan, err := s.restarter.Plan(ctx, lost, useLog)
 	return plan.Restart, err
 }
 
-// Restart implements source.Restarter, even if Config.AutoSetup is false. It repairs the publication before it drops
+// Restart implements database.Restarter, even if Config.AutoSetup is false. It repairs the publication before it drops
 // the slot, so a missing privilege leaves the slot as it was.
 func (s *Source) Restart(ctx context.Context) (source.Position, error) {
 	return s.restarter.Restart(ctx)
@@ -286,8 +286,8 @@ type embedsSource interface{ self() *Source }
 
 func (s *Source) self() *Source { return s }
 
-// Maintain implements source.Maintainer.
-func (s *Source) Maintain(ctx context.Context, reader source.Source) (source.Maintenance, error) {
+// Maintain implements database.Maintainer.
+func (s *Source) Maintain(ctx context.Context, reader database.Source) (database.Maintenance, error) {
 	if reader == nil {
 		return s.maintainer.Open(ctx)
 	}
@@ -314,9 +314,9 @@ func Coordinates(pos source.Position) (lsn uint64, err error) { return resume.Co
 
 // Capabilities returns what outboxd itself uses beyond the exported methods. The result is an internal type, which may
 // change in any release.
-func (s *Source) Capabilities() capability.Source {
-	return capability.Source{
-		Init: func(account *login.Account, session *login.Kept, o capability.StreamOptions) {
+func (s *Source) Capabilities() database.Capabilities {
+	return database.Capabilities{
+		Init: func(account *login.Account, session *login.Kept, o database.StreamOptions) {
 			s.dialer.Client.Account = account
 			s.dialer.Kept = cmp.Or(session, s.dialer.Kept)
 			s.dialer.Awaited = o.Awaited

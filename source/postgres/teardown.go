@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Teardown removes a connector's slot and publication. Its methods work even if the outbox tables no longer exist.
@@ -25,7 +26,7 @@ type Leftover struct {
 }
 
 // Acquire is like Source.Acquire, but does not check the prerequisites for streaming.
-func (t Teardown) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+func (t Teardown) Acquire(ctx context.Context, waiting func(holder string)) (database.Lease, error) {
 	held, err := t.Source.streamer.AcquireUnchecked(ctx, waiting)
 	if err != nil {
 		return nil, err

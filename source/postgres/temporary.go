@@ -7,8 +7,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/temporary"
 )
@@ -19,11 +19,11 @@ import (
 //
 // Begin fails with fault.CodeNameTaken if a permanent slot seems to read the tables. If the commit order of the
 // existing rows is unknown, a snapshot guesses it.
-func NewTemporary(cfg Config, log *zap.Logger) (source.Source, error) {
+func NewTemporary(cfg Config, log *zap.Logger) (database.Source, error) {
 	connectorSlot := cfg.Slot
 	cfg.Slot = "outboxd_dev_" + strings.ToLower(rand.Text()[:12])
 	cfg.Publication = catalog.TemporaryPublicationPrefix + cfg.Name
-	cfg.Name = ownership.TemporaryName(cfg.Name)
+	cfg.Name = database.TemporaryName(cfg.Name)
 	cfg.AutoSetup = true
 	cfg.Failover = false
 	cfg.Snapshot.bestEffort = true
@@ -50,10 +50,10 @@ type temporarySource struct {
 	temporary *temporary.Source
 }
 
-func (s *temporarySource) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+func (s *temporarySource) Acquire(ctx context.Context, waiting func(holder string)) (database.Lease, error) {
 	return s.temporary.Acquire(ctx, waiting)
 }
 
-func (s *temporarySource) Begin(ctx context.Context, first source.First) (source.Position, error) {
+func (s *temporarySource) Begin(ctx context.Context, first database.First) (source.Position, error) {
 	return s.temporary.Begin(ctx, first)
 }

@@ -15,9 +15,10 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
-// Fake is a scriptable source.Source backed by an append-only log of transactions. Its
+// Fake is a scriptable database.Source backed by an append-only log of transactions. Its
 // scripting methods are safe for concurrent use. It also records contract violations by
 // its caller; see Broken.
 type Fake struct {
@@ -129,8 +130,8 @@ func (f *Fake) FailOpen(err error) { f.set(&f.openErr, err) }
 // FailKept makes Kept fail with err until FailKept(nil).
 func (f *Fake) FailKept(err error) { f.set(&f.keptErr, err) }
 
-// Kept implements source.RetentionQuerier. It reports one byte for each transaction after from.
-func (f *Fake) Kept(_ context.Context, from source.Position) (source.Retention, error) {
+// Kept implements database.RetentionQuerier. It reports one byte for each transaction after from.
+func (f *Fake) Kept(_ context.Context, from source.Position) (database.Retention, error) {
 	n, err := parsePosition(from)
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -140,7 +141,7 @@ func (f *Fake) Kept(_ context.Context, from source.Position) (source.Retention, 
 	if f.keptErr != nil {
 		err = f.keptErr
 	}
-	return source.Retention{AskedAt: time.Now(), Bytes: int64(len(f.log) - n)}, err
+	return database.Retention{AskedAt: time.Now(), Bytes: int64(len(f.log) - n)}, err
 }
 
 // FailBegin makes Begin fail with err.
@@ -198,8 +199,8 @@ func (f *Fake) recordViolation(format string, args ...any) {
 	f.violations = append(f.violations, fmt.Sprintf(format, args...))
 }
 
-// Acquire implements source.Source.
-func (f *Fake) Acquire(ctx context.Context, waiting func(string)) (source.Lease, error) {
+// Acquire implements database.Source.
+func (f *Fake) Acquire(ctx context.Context, waiting func(string)) (database.Lease, error) {
 	notified := false
 	for {
 		f.mu.Lock()
@@ -230,8 +231,8 @@ func (f *Fake) Forget() {
 	f.begun = false
 }
 
-// Begin implements source.Source. The first call fixes the start position at the end of the log.
-func (f *Fake) Begin(_ context.Context, first source.First) (source.Position, error) {
+// Begin implements database.Source. The first call fixes the start position at the end of the log.
+func (f *Fake) Begin(_ context.Context, first database.First) (source.Position, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.beginErr != nil {
@@ -247,8 +248,8 @@ func (f *Fake) Begin(_ context.Context, first source.First) (source.Position, er
 	return position(f.first), nil
 }
 
-// Open implements source.Source.
-func (f *Fake) Open(_ context.Context, from source.Position) (source.Stream, error) {
+// Open implements database.Source.
+func (f *Fake) Open(_ context.Context, from source.Position) (database.Stream, error) {
 	n, err := parsePosition(from)
 	if err != nil {
 		return nil, fault.Position(fault.CodeCheckpointUnreadable, "", err, "unrecognized position format")

@@ -8,13 +8,14 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Subject is a source under test with a way to write to its database. The
 // outbox table has the columns id, aggregate_id and payload, and is empty.
 type Subject struct {
 	// New returns another Source for the same database and connector, as another process would have.
-	New func(t *testing.T) source.Source
+	New func(t *testing.T) database.Source
 	// Commit writes rows in one transaction, one per id.
 	Commit func(t *testing.T, ids ...string)
 	// KeepsPlace is true if the server stores the position that Begin establishes, as a replication slot does.
@@ -23,7 +24,7 @@ type Subject struct {
 	Rollback func(t *testing.T, ids ...string)
 }
 
-// Run tests the source.Source contract. It calls newSubject once for each case, and each
+// Run tests the database.Source contract. It calls newSubject once for each case, and each
 // Subject must have a separate database.
 func Run(t *testing.T, newSubject func(t *testing.T) Subject) {
 	for _, c := range []struct {
@@ -48,7 +49,7 @@ func Run(t *testing.T, newSubject func(t *testing.T) Subject) {
 const caseTimeout = 5 * time.Minute
 
 // open acquires the lease and opens a stream at from, or at Begin's position if from is empty.
-func open(t *testing.T, s source.Source, from source.Position) (source.Stream, source.Position) {
+func open(t *testing.T, s database.Source, from source.Position) (database.Stream, source.Position) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	defer cancel()
@@ -58,7 +59,7 @@ func open(t *testing.T, s source.Source, from source.Position) (source.Stream, s
 	}
 	t.Cleanup(func() { release(t, lease) })
 	if from == "" {
-		from, err = s.Begin(ctx, source.First{Mode: source.StartNow})
+		from, err = s.Begin(ctx, database.First{Mode: source.StartNow})
 		if err != nil {
 			t.Fatalf("begin: %v", err)
 		}
@@ -70,7 +71,7 @@ func open(t *testing.T, s source.Source, from source.Position) (source.Stream, s
 	return stream, from
 }
 
-func release(t *testing.T, l source.Lease) {
+func release(t *testing.T, l database.Lease) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), caseTimeout)
 	defer cancel()
@@ -79,7 +80,7 @@ func release(t *testing.T, l source.Lease) {
 	}
 }
 
-func closeStream(t *testing.T, s source.Stream) {
+func closeStream(t *testing.T, s database.Stream) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), caseTimeout)
 	defer cancel()
@@ -89,7 +90,7 @@ func closeStream(t *testing.T, s source.Stream) {
 }
 
 // collect reads at least n rows, up to a position, and returns their IDs and that position.
-func collect(t *testing.T, s source.Stream, n int) (ids []string, last source.Position) {
+func collect(t *testing.T, s database.Stream, n int) (ids []string, last source.Position) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	defer cancel()
@@ -274,7 +275,7 @@ func testExclusiveLease(t *testing.T, s Subject) {
 	}
 
 	waits := make(chan string, 10)
-	got := make(chan source.Lease, 1)
+	got := make(chan database.Lease, 1)
 	go func() {
 		l, err := s.New(t).Acquire(ctx, func(holder string) { waits <- holder })
 		if err != nil {
@@ -328,14 +329,14 @@ func testAutoWithRows(t *testing.T, s Subject) {
 		t.Fatal(err)
 	}
 	defer release(t, lease)
-	if _, err := src.Begin(ctx, source.First{Mode: source.StartAuto}); !fault.Is(err, fault.CodeStartChoice) {
+	if _, err := src.Begin(ctx, database.First{Mode: source.StartAuto}); !fault.Is(err, fault.CodeStartChoice) {
 		t.Errorf("auto with rows: %v", err)
 	}
-	if _, err := src.Begin(ctx, source.First{Mode: source.StartResume}); fault.ExitCode(err) != fault.ExitPosition {
+	if _, err := src.Begin(ctx, database.First{Mode: source.StartResume}); fault.ExitCode(err) != fault.ExitPosition {
 		t.Errorf("resume without a checkpoint: %v", err)
 	}
 	// Intended tells the source that an earlier first start did not finish, and may have left objects on the server.
-	if _, err := src.Begin(ctx, source.First{Mode: source.StartNow, Intended: true}); err != nil {
+	if _, err := src.Begin(ctx, database.First{Mode: source.StartNow, Intended: true}); err != nil {
 		t.Errorf("now after that: %v", err)
 	}
 }
@@ -351,7 +352,7 @@ func testInterruptedFirstStart(t *testing.T, s Subject) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := src.Begin(ctx, source.First{Mode: source.StartNow}); err != nil {
+	if _, err := src.Begin(ctx, database.First{Mode: source.StartNow}); err != nil {
 		t.Fatal(err)
 	}
 	want := []string{"2"}
@@ -359,7 +360,7 @@ func testInterruptedFirstStart(t *testing.T, s Subject) {
 	if s.KeepsPlace {
 		want = []string{"1", "2"}
 	}
-	at, err := src.Begin(ctx, source.First{Mode: source.StartNow, Intended: true})
+	at, err := src.Begin(ctx, database.First{Mode: source.StartNow, Intended: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,18 +12,19 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/file"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/evidence/evidencetest"
 	"github.com/outboxd/outboxd/internal/routing"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sortkey"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
@@ -42,7 +43,7 @@ var Outbox = &source.Table{Schema: "public", Name: "outbox", Columns: []source.C
 type World struct {
 	*sourcetest.Fake // grants the lease
 	Config           *config.Config
-	Store            capability.Store
+	Store            checkpoint.FullStore
 	// Key is the table's sort key. A listing sorts by the creation time if its Basis is sortkey.Time, and otherwise by the id.
 	// With sortkey.None, all rows tie.
 	Key sortkey.Key
@@ -54,7 +55,7 @@ type World struct {
 	RowsListed, RecordsRead int
 
 	t       *testing.T
-	table   []source.Listed
+	table   []database.Listed
 	log     []source.Row
 	read    int                // the checkpoint is after this many rows of the log
 	lost    bool               // the log after the checkpoint cannot be read
@@ -122,16 +123,16 @@ func (w *World) Add(e Event) {
 	}
 	row.Tx = &source.Tx{CommitAt: e.Created} // the table does not show the commit
 	id, _ := strconv.ParseInt(e.ID, 10, 64)
-	w.table = append(w.table, source.Listed{Row: row, Made: e.Created, Rank: id})
+	w.table = append(w.table, database.Listed{Row: row, Made: e.Created, Rank: id})
 }
 
 // Delete deletes rows, as the application would.
 func (w *World) Delete(ids ...int) {
-	w.DeleteFunc(func(row source.Listed) bool { return slices.Contains(ids, int(row.Rank)) })
+	w.DeleteFunc(func(row database.Listed) bool { return slices.Contains(ids, int(row.Rank)) })
 }
 
 // DeleteFunc deletes the rows that match.
-func (w *World) DeleteFunc(match func(source.Listed) bool) {
+func (w *World) DeleteFunc(match func(database.Listed) bool) {
 	w.table = slices.DeleteFunc(w.table, match)
 }
 
@@ -198,23 +199,23 @@ func rowsBefore(at source.Position) int {
 	return n
 }
 
-// List implements source.Lister. It ignores Where and IDs.
-func (w *World) List(ctx context.Context, what source.Listing, take func([]source.Listed) error) error {
+// List implements database.Lister. It ignores Where and IDs.
+func (w *World) List(ctx context.Context, what database.Listing, take func([]database.Listed) error) error {
 	return w.ListSkimming(ctx, what, nil, take)
 }
 
-// ListSkimming implements capability.ListSkimming.
-func (w *World) ListSkimming(_ context.Context, what source.Listing, skim capability.Skimmer, take func([]source.Listed) error) (err error) {
+// ListSkimming implements database.ListSkimming.
+func (w *World) ListSkimming(_ context.Context, what database.Listing, skim database.Skimmer, take func([]database.Listed) error) (err error) {
 	if _, _, err := what.Columns(w.Table); err != nil {
 		return err
 	}
-	var selection keyrange.Selection
+	var selection database.Selection
 	if skim != nil {
 		if selection, err = skim(w.Table, w.scan); err != nil {
 			return err
 		}
 	}
-	var rows []source.Listed
+	var rows []database.Listed
 	for _, row := range w.table {
 		if !isSelected(&row, selection) || !isWithinBounds(&row, what) {
 			continue
@@ -227,7 +228,7 @@ func (w *World) ListSkimming(_ context.Context, what source.Listing, skim capabi
 	if len(rows) == 0 {
 		return nil
 	}
-	slices.SortStableFunc(rows, func(a, b source.Listed) int { return cmp.Compare(a.Rank, b.Rank) })
+	slices.SortStableFunc(rows, func(a, b database.Listed) int { return cmp.Compare(a.Rank, b.Rank) })
 	for i := range rows {
 		if (!what.Ordered && w.Key.Basis != sortkey.Time) || w.Key.Basis == sortkey.None {
 			rows[i].Rank = 0
@@ -237,23 +238,23 @@ func (w *World) ListSkimming(_ context.Context, what source.Listing, skim capabi
 	return take(rows)
 }
 
-func isSelected(row *source.Listed, selection keyrange.Selection) bool {
+func isSelected(row *database.Listed, selection database.Selection) bool {
 	key := row.Rank
 	if selection.Times {
 		key = row.Made.UnixMicro()
 	}
-	return selection.Column == "" || slices.ContainsFunc(selection.Ranges, func(r keyrange.Range) bool { return r.First <= key && key <= r.Last })
+	return selection.Column == "" || slices.ContainsFunc(selection.Ranges, func(r database.KeyRange) bool { return r.First <= key && key <= r.Last })
 }
 
-func isWithinBounds(row *source.Listed, what source.Listing) bool {
+func isWithinBounds(row *database.Listed, what database.Listing) bool {
 	inPeriod := !row.Made.Before(what.Since) && (what.Until.IsZero() || row.Made.Before(what.Until))
 	from, fromErr := strconv.ParseInt(what.FromID, 10, 64)
 	to, toErr := strconv.ParseInt(what.ToID, 10, 64)
 	return inPeriod && (fromErr != nil || row.Rank >= from) && (toErr != nil || row.Rank <= to)
 }
 
-// scan implements capability.Scan. It begins in the middle, because a server may return the rows in any order.
-func (w *World) scan(columns []int, take func(*source.Listed) error) error {
+// scan implements database.Scan. It begins in the middle, because a server may return the rows in any order.
+func (w *World) scan(columns []int, take func(*database.Listed) error) error {
 	values := slices.Repeat([]source.Value{{State: source.Absent}}, len(w.Table.Columns))
 	for i := range w.table {
 		row := w.table[(i+len(w.table)/2)%len(w.table)]
@@ -268,20 +269,20 @@ func (w *World) scan(columns []int, take func(*source.Listed) error) error {
 	return nil
 }
 
-// EstimateRows implements capability.EstimateRows.
+// EstimateRows implements database.EstimateRows.
 func (w *World) EstimateRows(context.Context) (map[string]int64, error) {
 	return map[string]int64{w.Table.String(): int64(len(w.table))}, nil
 }
 
-// Mark implements source.Lister. It returns the end of the log.
+// Mark implements database.Lister. It returns the end of the log.
 func (w *World) Mark(context.Context) (string, error) { return string(position(len(w.log))), nil }
 
-// Passed implements source.Lister.
+// Passed implements database.Lister.
 func (w *World) Passed(at source.Position, logEnd string) (bool, error) {
 	return rowsBefore(at) >= rowsBefore(source.Position(logEnd)), nil
 }
 
-// Judge implements source.PositionValidator.
+// Judge implements database.PositionValidator.
 func (w *World) Judge(context.Context, source.Position) error {
 	if w.lost {
 		return fault.Position(fault.CodePositionLost, "Run `outboxd recover`.", nil, "the log is gone")
@@ -289,7 +290,7 @@ func (w *World) Judge(context.Context, source.Position) error {
 	return nil
 }
 
-// Unread implements source.LogScanner.
+// Unread implements database.LogScanner.
 func (w *World) Unread(ctx context.Context, from source.Position, _ string, take func([]source.Row) error) error {
 	if err := w.Judge(ctx, from); err != nil {
 		return err
@@ -297,26 +298,26 @@ func (w *World) Unread(ctx context.Context, from source.Position, _ string, take
 	return take(w.log[rowsBefore(from):])
 }
 
-// Covered implements source.LogScanner.
+// Covered implements database.LogScanner.
 func (w *World) Covered(context.Context, source.Position) ([]string, error) {
 	return []string{Outbox.String()}, nil
 }
 
-// PlanRestart implements source.Restarter.
-func (w *World) PlanRestart(_ context.Context, at source.Position, _ bool) (source.Restart, error) {
+// PlanRestart implements database.Restarter.
+func (w *World) PlanRestart(_ context.Context, at source.Position, _ bool) (database.Restart, error) {
 	if w.lost {
-		return source.Restart{Changes: []string{`create slot "outboxd"`}}, nil
+		return database.Restart{Changes: []string{`create slot "outboxd"`}}, nil
 	}
-	return source.Restart{From: at, Complete: true}, nil
+	return database.Restart{From: at, Complete: true}, nil
 }
 
-// Restart implements source.Restarter. It always fails, because the tests only check what a recovery decides to do.
+// Restart implements database.Restarter. It always fails, because the tests only check what a recovery decides to do.
 func (w *World) Restart(context.Context) (source.Position, error) { return "", errors.ErrUnsupported }
 
-// Starts implements source.StartReporter.
-func (w *World) Starts() []source.TableStart { return nil }
+// Starts implements database.StartReporter.
+func (w *World) Starts() []database.TableStart { return nil }
 
-// CurrentRows implements source.StartReporter. No command calls it.
+// CurrentRows implements database.StartReporter. No command calls it.
 func (w *World) CurrentRows(context.Context) (map[string]source.RowSet, error) {
 	return nil, errors.ErrUnsupported
 }
@@ -339,9 +340,9 @@ func (w *World) Extents(_ context.Context, _ []string, since time.Time) (_ []kaf
 }
 
 // ShortTopics implements collect.Topics.
-func (w *World) ShortTopics(_ context.Context, ends map[string][]int64, _ func(string) bool) ([]capability.Shortfall, error) {
+func (w *World) ShortTopics(_ context.Context, ends map[string][]int64, _ func(string) bool) ([]sink.Shortfall, error) {
 	if watermark := int64(len(w.records)); len(ends[topic]) > 0 && watermark < ends[topic][0] {
-		return []capability.Shortfall{{Topic: topic, Watermarks: map[int32]int64{0: watermark}}}, nil
+		return []sink.Shortfall{{Topic: topic, Watermarks: map[int32]int64{0: watermark}}}, nil
 	}
 	return nil, nil
 }

@@ -7,7 +7,7 @@
 // the rows recorded in the ledger, which keeps them from being purged or marked.
 //
 // Such a publication also hides an update in the inserting transaction, which is part of writing the event. If the
-// Sampler finds one, it stops publishing; see [capability.HiddenUpdates].
+// Sampler finds one, it stops publishing; see [database.HiddenUpdates].
 package alteration
 
 import (
@@ -17,9 +17,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // warningInterval limits how often the warning is repeated.
@@ -27,7 +27,7 @@ const warningInterval = time.Minute
 
 // Watcher receives the altered rows. It is safe for concurrent use.
 type Watcher struct {
-	// RowID returns a table's id column and creation time column, as source.Listing.Columns does.
+	// RowID returns a table's id column and creation time column, as database.Listing.Columns does.
 	RowID     func(*source.Table) (id, created string, err error)
 	Published evidence.PublishedFunc
 	// Record is evidence.Recorder.Alter.
@@ -38,16 +38,16 @@ type Watcher struct {
 	warnedAt time.Time
 }
 
-var _ capability.UpdateWatcher = (*Watcher)(nil)
+var _ database.UpdateWatcher = (*Watcher)(nil)
 
-// Columns implements capability.UpdateWatcher.
+// Columns implements database.UpdateWatcher.
 func (w *Watcher) Columns(t *source.Table) (id string, published []string) {
 	id, _, _ = w.RowID(t) // validation reports an unusable table
 	published, _ = w.Published(t)
 	return id, published
 }
 
-// Altered implements capability.UpdateWatcher.
+// Altered implements database.UpdateWatcher.
 func (w *Watcher) Altered(table string, ids [][]byte) {
 	w.Record(table, ids)
 

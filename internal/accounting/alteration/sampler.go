@@ -13,8 +13,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -58,7 +58,7 @@ type Sampler struct {
 	Stop    func(table string, sentAt time.Time)
 
 	watcher *Watcher
-	reread  capability.Reread
+	reread  database.Reread
 	columns func(*source.Table) Columns
 	wake    chan struct{}
 
@@ -102,7 +102,7 @@ type rowKey struct{ table, id string }
 func (s sample) key() rowKey { return rowKey{s.layout.name, s.id} }
 
 // NewSampler returns a Sampler that reports to watcher.
-func NewSampler(watcher *Watcher, reread capability.Reread, columns func(*source.Table) Columns) *Sampler {
+func NewSampler(watcher *Watcher, reread database.Reread, columns func(*source.Table) Columns) *Sampler {
 	return &Sampler{
 		watcher: watcher,
 		reread:  reread,
@@ -264,7 +264,7 @@ func (s *Sampler) findChanged(ctx context.Context, samples []sample, tables int,
 	}
 	for l := range ids {
 		rows, err := s.reread(ctx, l.reread.table, ids[l])
-		if errors.As(err, new(*capability.UnindexedError)) { // `outboxd check` reports that
+		if errors.As(err, new(*database.UnindexedError)) { // `outboxd check` reports that
 			continue
 		}
 		if err != nil {
@@ -409,7 +409,7 @@ func (l *layout) describe(row *source.Row) (_ sample, ok bool) {
 		kind:   hash(row, l.kind) + maphash.String(seed, l.name),
 		size:   int(row.Size),
 
-		hasPayload: l.payload != nil && !capability.IsEmptyPayload(row.Values[l.payload[0]]),
+		hasPayload: l.payload != nil && !database.IsEmptyPayload(row.Values[l.payload[0]]),
 	}, true
 }
 

@@ -18,11 +18,11 @@ import (
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/partitioner"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/transform"
 )
 
@@ -50,8 +50,8 @@ type Collector struct {
 	format      *recordFormat           // of table
 	instants    map[string]bool         // caches holdsInstants
 
-	oldest time.Time    // oldest record timestamp among the listed rows
-	times  keyrange.Set // the likely timestamps of their records, in Unix seconds
+	oldest time.Time            // oldest record timestamp among the listed rows
+	times  database.KeyRangeSet // the likely timestamps of their records, in Unix seconds
 
 	cleanups map[string]compare.Cleanup // by topic
 

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Rows match their records in every format, even with a binary id and a renamed position header.
@@ -59,7 +60,7 @@ func TestVerifyMatchesEveryRecordFormat(t *testing.T) {
 				r := kafkaconn.Record{Topic: m.Topic, Offset: int64(1 - n), Timestamp: m.Timestamp, Key: m.Key, Value: m.Value}
 				r.Headers = append(r.Headers, m.Headers...)
 				records = append(records, r)
-				e, err := v.CollectRow(&source.Listed{Row: row})
+				e, err := v.CollectRow(&database.Listed{Row: row})
 				if err != nil {
 					t.Fatal(err)
 				}

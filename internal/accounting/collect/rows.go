@@ -17,12 +17,13 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 )
 
-// A ColumnsFunc names a table's id and creation time columns, for source.Listing.Columns.
+// A ColumnsFunc names a table's id and creation time columns, for database.Listing.Columns.
 type ColumnsFunc = func(*source.Table) (id, created string, err error)
 
-// Columns returns a function for source.Listing.Columns that passes each table to visit. A table that lacks the
+// Columns returns a function for database.Listing.Columns that passes each table to visit. A table that lacks the
 // required columns is an error, unless it is a tenant, whose columns matter only if it has a row.
 func Columns(c *config.Config, visit func(*source.Table)) ColumnsFunc {
 	columns := routing.IDColumns(c)
@@ -52,7 +53,7 @@ func (c *Collector) TopicOf(row *source.Row) (string, error) {
 
 // CollectRow returns the event that a row should have produced. If the router rejects the row, the event has only the
 // parts that are known. The row counts toward the results of Topics and Oldest.
-func (c *Collector) CollectRow(listed *source.Listed) (compare.Event, error) {
+func (c *Collector) CollectRow(listed *database.Listed) (compare.Event, error) {
 	message, rejection, err := c.route(listed.Row)
 	if err != nil {
 		return compare.Event{}, err

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
-	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // A Reach says how far FindRecords has looked. Each includes those before it.
@@ -114,8 +114,8 @@ type search struct {
 
 type partitionSearch struct {
 	kafkaconn.Extent
-	selected keyrange.Set     // the offsets of all reaches so far
-	added    []keyrange.Range // those of them whose records the comparison has
+	selected database.KeyRangeSet // the offsets of all reaches so far
+	added    []database.KeyRange  // those of them whose records the comparison has
 }
 
 // widen goes through the reaches before Everywhere. done means that no row needs its record any more.
@@ -185,7 +185,7 @@ func (s *search) selectReach(ctx context.Context, reach Reach, shares []evidence
 
 func (s *search) selectRowTimes(ctx context.Context, margin time.Duration) error {
 	// Each period costs two requests, so those that are less than WideMargin apart are joined. They are in Unix seconds.
-	var periods []keyrange.Range
+	var periods []database.KeyRange
 	for _, r := range s.times.Ranges() {
 		if n := len(periods); n > 0 && r.First-periods[n-1].Last < int64(WideMargin.Seconds()) {
 			periods[n-1].Last = r.Last
@@ -281,12 +281,12 @@ func (p *partitionSearch) selectOffsets(from, to int64) {
 func (s *search) addSelected(ctx context.Context) error {
 	// A fetch also returns the rest of a batch, which must be told from the records of the next range. So the first read
 	// has the first new range of each partition, the second read has the second, and so on.
-	var reads []map[kafkaconn.PartitionID]keyrange.Range
+	var reads []map[kafkaconn.PartitionID]database.KeyRange
 	for id, p := range s.partitions {
 		selected := slices.Clone(p.selected.Ranges())
 		for i, r := range without(selected, p.added) {
 			if i == len(reads) {
-				reads = append(reads, map[kafkaconn.PartitionID]keyrange.Range{})
+				reads = append(reads, map[kafkaconn.PartitionID]database.KeyRange{})
 			}
 			reads[i][id] = r
 		}
@@ -318,7 +318,7 @@ func (s *search) addSelected(ctx context.Context) error {
 func (s *search) addRest(ctx context.Context) error {
 	s.comparison.SetExtents(s.withCleanup(ctx, s.extents), nil)
 	return s.read(ctx, s.extents, s.comparison, func(r *kafkaconn.Record) error {
-		hasRecord := func(added keyrange.Range) bool { return added.First <= r.Offset && r.Offset <= added.Last }
+		hasRecord := func(added database.KeyRange) bool { return added.First <= r.Offset && r.Offset <= added.Last }
 		if slices.ContainsFunc(s.partitions[r.PartitionID()].added, hasRecord) {
 			s.comparison.Describe(s.ParseRecord(r))
 			return nil
@@ -329,11 +329,11 @@ func (s *search) addRest(ctx context.Context) error {
 
 // without returns the offsets of all that are not in some: 1–9 without 4–5 is 1–3 and 6–9. Both are in order, and each
 // range of some is within one of all.
-func without(all, some []keyrange.Range) (rest []keyrange.Range) {
+func without(all, some []database.KeyRange) (rest []database.KeyRange) {
 	for _, r := range all {
 		for ; len(some) > 0 && some[0].Last <= r.Last; some = some[1:] {
 			if r.First < some[0].First {
-				rest = append(rest, keyrange.Range{First: r.First, Last: some[0].First - 1})
+				rest = append(rest, database.KeyRange{First: r.First, Last: some[0].First - 1})
 			}
 			r.First = some[0].Last + 1
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/transform"
 )
 
@@ -93,12 +94,12 @@ func (a *Aggregates) Condition(describe func() ([]*source.Table, error)) (string
 }
 
 // DescribeTables returns the tables that db lists, by a listing without rows.
-func DescribeTables(ctx context.Context, db source.Lister, columns ColumnsFunc) (tables []*source.Table, _ error) {
-	describe := source.Listing{Where: "1 = 0", Columns: func(t *source.Table) (id, created string, err error) {
+func DescribeTables(ctx context.Context, db database.Lister, columns ColumnsFunc) (tables []*source.Table, _ error) {
+	describe := database.Listing{Where: "1 = 0", Columns: func(t *source.Table) (id, created string, err error) {
 		tables = append(tables, t)
 		return columns(t)
 	}}
-	err := db.List(ctx, describe, func([]source.Listed) error { return nil })
+	err := db.List(ctx, describe, func([]database.Listed) error { return nil })
 	return tables, err
 }
 

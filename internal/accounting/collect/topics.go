@@ -8,8 +8,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/routing"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
@@ -20,7 +20,7 @@ type Topics interface {
 	Topics(ctx context.Context) ([]string, error)
 	Extents(ctx context.Context, topics []string, since time.Time) (_ []kafkaconn.Extent, missing []string, _ error)
 	ReadRetained(ctx context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error, expired func(kafkaconn.Extent)) error
-	ShortTopics(ctx context.Context, ends map[string][]int64, ifDeleted func(topic string) bool) ([]capability.Shortfall, error)
+	ShortTopics(ctx context.Context, ends map[string][]int64, ifDeleted func(topic string) bool) ([]sink.Shortfall, error)
 	// Cleanup returns a topic's cleanup policy, as far as its settings may be read.
 	Cleanup(ctx context.Context, topic string) compare.Cleanup
 	// EncodeFunc returns the function that encodes a payload with the schema of its record.

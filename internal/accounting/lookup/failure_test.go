@@ -11,17 +11,18 @@ import (
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // oneRow is a table with the row 1. If err is set, the row cannot be read.
 type oneRow struct {
-	source.MaintainedTable
+	database.MaintainedTable
 	err error
 }
 
 func (oneRow) Table() *source.Table { return accountingtest.Outbox }
 
-func (o oneRow) ReadRows(_ context.Context, _ []source.Candidate, _ []string, visit func(int, *source.Row) error) error {
+func (o oneRow) ReadRows(_ context.Context, _ []database.Candidate, _ []string, visit func(int, *source.Row) error) error {
 	if o.err != nil {
 		return o.err
 	}
@@ -45,7 +46,7 @@ func TestComparisonThatFailsIsAnError(t *testing.T) {
 			registry := func() *schemaregistry.Client { return &schemaregistry.Client{} }
 			comparer := NewRowComparer(c, collect.NewTopics(kafka.Config{Brokers: c.Kafka.Brokers}, registry, nil)) // its broker refuses connections
 			comparer.RuledOut = func(cause *fault.Error) { t.Errorf("later rows are not compared: %v", cause) }
-			records, err := comparer.Compare(t.Context(), table, []source.Candidate{{ID: []byte("1")}}, nil)
+			records, err := comparer.Compare(t.Context(), table, []database.Candidate{{ID: []byte("1")}}, nil)
 			if err == nil {
 				t.Errorf("got the records %v and no error", records)
 			}

@@ -5,9 +5,9 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // LargeObjects recognizes the payloads that are only the number of a Postgres large object.
@@ -30,7 +30,7 @@ func (s *rowSearch) noteNumber(index int, row *source.Row) {
 // findReferences is confirmReferences for rows that no comparison has read.
 func (s *rowSearch) findReferences(ctx context.Context) error {
 	table := s.table.Table()
-	reader, ok := s.table.(capability.RowReader)
+	reader, ok := s.table.(database.RowReader)
 	if !ok || s.LargeObjects == nil || s.LargeObjects.Column(table) < 0 {
 		return nil
 	}

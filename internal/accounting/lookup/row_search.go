@@ -13,12 +13,12 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // These numbers are choices, except where a comment names their source.
@@ -54,9 +54,9 @@ const (
 // rowSearch is one call of RowComparer.Compare.
 type rowSearch struct {
 	*RowComparer
-	table     source.MaintainedTable
+	table     database.MaintainedTable
 	state     *tableState
-	rows      []source.Candidate
+	rows      []database.Candidate
 	ignores   func(row int, topic string) bool // may be nil
 	optional  []bool                           // its results
 	records   []evidence.Record                // the result for each row
@@ -437,7 +437,7 @@ func (s *rowSearch) compare(ctx context.Context, rows []int, room int, find func
 // A statement cannot be stopped, so the rest of its rows are read in vain. If payloads are large, the next statements
 // therefore ask for only as many rows as have fitted.
 func (s *rowSearch) addRows(ctx context.Context, indexes []int, room int, search *recordSearch) (postponed []int, _ error) {
-	reader, ok := s.table.(capability.RowReader)
+	reader, ok := s.table.(database.RowReader)
 	if !ok {
 		return nil, fmt.Errorf("the values of %s cannot be read", s.table.Table())
 	}
@@ -450,7 +450,7 @@ func (s *rowSearch) addRows(ctx context.Context, indexes []int, room int, search
 	defer cancel()
 	read := 0
 	for batch := range slices.Chunk(indexes, s.rowsPerRead) {
-		rows := make([]source.Candidate, len(batch))
+		rows := make([]database.Candidate, len(batch))
 		for i, index := range batch {
 			rows[i] = s.rows[index]
 		}
@@ -482,7 +482,7 @@ func (s *rowSearch) addRow(index int, row *source.Row, search *recordSearch) err
 	s.noteNumber(index, row)
 	created := s.rows[index].Created
 	row.Tx.CommitAt = created
-	event, err := search.collector.CollectRow(&source.Listed{Row: *row, Made: created, Rank: int64(index)})
+	event, err := search.collector.CollectRow(&database.Listed{Row: *row, Made: created, Rank: int64(index)})
 	if err != nil || event.Rejection != "" {
 		return err
 	}

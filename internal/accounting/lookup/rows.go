@@ -11,11 +11,10 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // settingsLifetime is how long a missing ACL or a topic's cleanup policy is assumed to stay as it is. It is a choice:
@@ -103,9 +102,9 @@ func (c *RowComparer) Reset() {
 }
 
 // CheckColumns returns a fault if a RowComparer could not read the published columns of a table.
-func CheckColumns(ctx context.Context, c *config.Config, table source.MaintainedTable) error {
+func CheckColumns(ctx context.Context, c *config.Config, table database.MaintainedTable) error {
 	names, err := routing.MappedColumns(c, table.Table())
-	if checker, ok := table.(capability.ColumnChecker); ok && err == nil {
+	if checker, ok := table.(database.ColumnChecker); ok && err == nil {
 		return checker.CheckReadable(ctx, names)
 	}
 	return err
@@ -113,7 +112,7 @@ func CheckColumns(ctx context.Context, c *config.Config, table source.Maintained
 
 // Compare implements maintenance.CompareFunc. Purging and marking need no right to read the event topics or the
 // payloads. So wherever the set-up rules out a comparison, the result is evidence.NotSearched rather than an error.
-func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable, rows []source.Candidate, optional func(row int, topic string) bool) ([]evidence.Sighting, error) {
+func (c *RowComparer) Compare(ctx context.Context, table database.MaintainedTable, rows []database.Candidate, optional func(row int, topic string) bool) ([]evidence.Sighting, error) {
 	s := c.newSearch(table, rows, optional)
 	remembered := maps.Clone(c.cleanups)
 	if err := s.runUnlessRuledOut(ctx); err != nil {
@@ -147,7 +146,7 @@ func (s *rowSearch) noticeCompaction(ctx context.Context, remembered map[string]
 	return noticed
 }
 
-func (c *RowComparer) newSearch(table source.MaintainedTable, rows []source.Candidate, optional func(int, string) bool) *rowSearch {
+func (c *RowComparer) newSearch(table database.MaintainedTable, rows []database.Candidate, optional func(int, string) bool) *rowSearch {
 	if time.Now().After(c.expires) {
 		c.expires = time.Now().Add(settingsLifetime)
 		c.ruledOut = map[string]bool{}

@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // schemaPrefix begins a value that names schema 1.
@@ -48,7 +49,7 @@ type countedReads struct {
 	rows int
 }
 
-func (c *countedReads) ReadRows(ctx context.Context, rows []source.Candidate, columns []string, visit func(int, *source.Row) error) error {
+func (c *countedReads) ReadRows(ctx context.Context, rows []database.Candidate, columns []string, visit func(int, *source.Row) error) error {
 	c.rows += len(rows)
 	return c.outbox.ReadRows(ctx, rows, columns, visit)
 }
@@ -68,9 +69,9 @@ func TestComparesInBoundedMemoryWithoutADirectory(t *testing.T) {
 
 			payload := `"` + strings.Repeat("x", c.payloadBytes-2) + `"`
 			lost, updated := 7*(c.rows/2), 7*(c.rows-1)
-			var rows []source.Candidate
+			var rows []database.Candidate
 			for row := 0; len(rows) < c.rows; row += 7 { // every seventh row has the same key
-				rows = append(rows, source.Candidate{ID: []byte(strconv.Itoa(row)), Created: createdAt(row), Fingerprint: uint64(row)})
+				rows = append(rows, database.Candidate{ID: []byte(strconv.Itoa(row)), Created: createdAt(row), Fingerprint: uint64(row)})
 				o.payloads[row] = payload
 				if row != lost {
 					o.produce(row, createdAt(row), schemaPrefix+strconv.Itoa(len(payload)))

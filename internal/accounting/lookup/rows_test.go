@@ -18,11 +18,12 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/partitioner"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -48,7 +49,7 @@ var stamps = map[string]func(row int) time.Time{
 
 // outbox is a table that got a row each second, and the topic with their records.
 type outbox struct {
-	source.MaintainedTable
+	database.MaintainedTable
 	t        *testing.T
 	comparer *RowComparer
 
@@ -123,7 +124,7 @@ func (o *outbox) ageMemory() {
 
 func (o *outbox) Table() *source.Table { return plainTable }
 
-func (o *outbox) ReadRows(_ context.Context, rows []source.Candidate, _ []string, visit func(int, *source.Row) error) error {
+func (o *outbox) ReadRows(_ context.Context, rows []database.Candidate, _ []string, visit func(int, *source.Row) error) error {
 	for i, c := range rows {
 		number := int(c.Fingerprint)
 		texts := []string{string(c.ID), "order", keyOf(number), "made", "first"}
@@ -155,10 +156,10 @@ func (o *outbox) compare(first, end int, inLedger ...int) (records []evidence.Re
 
 func (o *outbox) sight(first, end int, inLedger ...int) []evidence.Sighting {
 	o.t.Helper()
-	var rows []source.Candidate
+	var rows []database.Candidate
 	var altered []bool
 	for row := first; row < end; row++ {
-		rows = append(rows, source.Candidate{ID: fmt.Appendf(nil, o.idFormat, row), Created: createdAt(row), Fingerprint: uint64(row)})
+		rows = append(rows, database.Candidate{ID: fmt.Appendf(nil, o.idFormat, row), Created: createdAt(row), Fingerprint: uint64(row)})
 		altered = append(altered, slices.Contains(inLedger, row))
 	}
 	seen, err := o.comparer.Compare(o.t.Context(), o, rows, func(row int, _ string) bool { return altered[row] })
@@ -193,10 +194,10 @@ func (fakeKafka) EncodeFunc(context.Context) compare.EncodeFunc { return nil }
 func (fakeKafka) Topics(context.Context) ([]string, error) { return nil, nil }
 
 // ShortTopics confirms every topic that it is asked about.
-func (k fakeKafka) ShortTopics(_ context.Context, ends map[string][]int64, ifDeleted func(string) bool) (short []capability.Shortfall, _ error) {
+func (k fakeKafka) ShortTopics(_ context.Context, ends map[string][]int64, ifDeleted func(string) bool) (short []sink.Shortfall, _ error) {
 	for _, topic := range slices.Sorted(maps.Keys(ends)) {
 		if !k.deleted || ifDeleted(topic) {
-			short = append(short, capability.Shortfall{Topic: topic})
+			short = append(short, sink.Shortfall{Topic: topic})
 		}
 	}
 	return short, nil

@@ -10,16 +10,17 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // ShortTopics returns the topics that are short of their ends, among those in which the rows of the last call of Compare
 // may belong. That call has listed their high watermarks, so a request is sent only to confirm a loss. If the set-up has
 // ruled out the comparison, it lists those of every topic in ends.
-func (c *RowComparer) ShortTopics(ctx context.Context, table source.MaintainedTable, rows []source.Candidate, ends evidence.Ends) ([]capability.Shortfall, error) {
+func (c *RowComparer) ShortTopics(ctx context.Context, table database.MaintainedTable, rows []database.Candidate, ends evidence.Ends) ([]sink.Shortfall, error) {
 	if !c.ruledOut[table.Table().String()] {
 		suspects := maps.Clone(ends)
 		maps.DeleteFunc(suspects, func(topic string, ends []int64) bool { return !c.looksShort(topic, ends) })
@@ -39,7 +40,7 @@ func (c *RowComparer) ShortTopics(ctx context.Context, table source.MaintainedTa
 }
 
 // AllShortTopics is ShortTopics for every topic in ends, whether or not it has rows.
-func (c *RowComparer) AllShortTopics(ctx context.Context, ends evidence.Ends) ([]capability.Shortfall, error) {
+func (c *RowComparer) AllShortTopics(ctx context.Context, ends evidence.Ends) ([]sink.Shortfall, error) {
 	return c.topics.ShortTopics(ctx, ends, func(string) bool { return true })
 }
 
@@ -70,8 +71,8 @@ func (c *RowComparer) noteWatermarks(search *recordSearch) {
 }
 
 // topicsOf returns the topics in which some rows belong. It returns none if their columns may not be read.
-func (c *RowComparer) topicsOf(ctx context.Context, table source.MaintainedTable, rows []source.Candidate) (map[string]bool, error) {
-	reader, ok := table.(capability.RowReader)
+func (c *RowComparer) topicsOf(ctx context.Context, table database.MaintainedTable, rows []database.Candidate) (map[string]bool, error) {
+	reader, ok := table.(database.RowReader)
 	if err := CheckColumns(ctx, c.cfg, table); !ok || fault.ExitCode(err) == fault.ExitConfig {
 		return nil, nil //nolint:nilnil // documented
 	} else if err != nil {

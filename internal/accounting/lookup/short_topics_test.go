@@ -10,7 +10,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const orders = "outbox.event.order"
@@ -19,7 +19,7 @@ const orders = "outbox.event.order"
 func (o *outbox) askedAbout(ends evidence.Ends) (topics string) {
 	o.t.Helper()
 	o.compare(0, 1)
-	short, err := o.comparer.ShortTopics(o.t.Context(), o, []source.Candidate{{ID: []byte("0")}}, ends)
+	short, err := o.comparer.ShortTopics(o.t.Context(), o, []database.Candidate{{ID: []byte("0")}}, ends)
 	require.NoError(o.t, "find the short topics", err)
 	for _, s := range short {
 		topics += s.Topic + " "

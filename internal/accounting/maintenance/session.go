@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -33,7 +33,7 @@ type Session struct {
 	// Warn receives the warning of a login that may have reached a replica.
 	Warn func(preflight.Result)
 
-	open    func(context.Context) (source.Maintenance, error)
+	open    func(context.Context) (database.Maintenance, error)
 	expired atomic.Bool
 
 	turn     chan struct{} // has an element during a call; it guards the fields below
@@ -44,13 +44,13 @@ type Session struct {
 
 // connection lasts from one login to the next.
 type connection struct {
-	source.Maintenance
+	database.Maintenance
 	closed atomic.Bool
 	denied bool // it has lacked a privilege, and on MySQL some grants apply only to later logins
 }
 
 // NewSession returns a Session that logs in with open. It does not connect.
-func NewSession(open func(context.Context) (source.Maintenance, error)) *Session {
+func NewSession(open func(context.Context) (database.Maintenance, error)) *Session {
 	return &Session{Warn: func(preflight.Result) {}, open: open, turn: make(chan struct{}, 1)}
 }
 
@@ -107,12 +107,12 @@ func (s *Session) load(ctx context.Context) error {
 }
 
 // logIn opens a session, unless the server may be a stopped replica.
-func (s *Session) logIn(ctx context.Context) (source.Maintenance, error) {
+func (s *Session) logIn(ctx context.Context) (database.Maintenance, error) {
 	opened, err := s.open(ctx)
 	if err != nil {
 		return nil, err
 	}
-	doubt := capability.ReplicaDoubtOf(opened)
+	doubt := database.ReplicaDoubtOf(opened)
 	if doubt.Wait != nil {
 		opened.Close()
 		return nil, doubt.Wait
@@ -127,7 +127,7 @@ func (s *Session) reopen(ctx context.Context) (ok bool) {
 	if !s.isOpen() || s.conn.denied {
 		return false
 	}
-	lasting, ok := s.conn.Maintenance.(capability.LastingSession)
+	lasting, ok := s.conn.Maintenance.(database.LastingSession)
 	if !ok {
 		return false
 	}
@@ -160,7 +160,7 @@ func (s *Session) inTurn(ctx context.Context, call func(context.Context) error) 
 // SharedTable is a table of a Session. It works only on the connection that has described it, so that a row is deleted
 // on the server on which it was listed. Partitions and DropPartition must not be called.
 type SharedTable struct {
-	source.MaintainedTable
+	database.MaintainedTable
 	Name string // as by source.Table.String
 
 	session *Session
@@ -170,20 +170,20 @@ type SharedTable struct {
 // IsOpen reports whether the table's connection is.
 func (t *SharedTable) IsOpen() bool { return !t.conn.closed.Load() }
 
-// Do runs call in a turn of its own. A source.Marker of the table must be used in this way.
+// Do runs call in a turn of its own. A database.Marker of the table must be used in this way.
 func (t *SharedTable) Do(ctx context.Context, call func(context.Context) error) error {
 	return t.session.inTurn(ctx, func(ctx context.Context) error {
 		if !t.IsOpen() {
 			return errReplaced
 		}
 		err := call(ctx)
-		if err == nil || errors.Is(err, source.ErrLockTimeout) {
+		if err == nil || errors.Is(err, database.ErrLockTimeout) {
 			return err
 		}
 		if fault.Is(err, fault.CodeGrantMissing) {
 			t.conn.denied = true
 		}
-		if lasting, ok := t.conn.Maintenance.(capability.LastingSession); !ok || !lasting.Survives(err) {
+		if lasting, ok := t.conn.Maintenance.(database.LastingSession); !ok || !lasting.Survives(err) {
 			t.session.close()
 		}
 		return err
@@ -199,23 +199,23 @@ func get[T any](ctx context.Context, t *SharedTable, call func(context.Context) 
 	return result, err
 }
 
-// Candidates implements source.MaintainedTable.
-func (t *SharedTable) Candidates(ctx context.Context, q source.CandidateQuery) (source.CandidatePage, error) {
-	return get(ctx, t, func(ctx context.Context) (source.CandidatePage, error) { return t.MaintainedTable.Candidates(ctx, q) })
+// Candidates implements database.MaintainedTable.
+func (t *SharedTable) Candidates(ctx context.Context, q database.CandidateQuery) (database.CandidatePage, error) {
+	return get(ctx, t, func(ctx context.Context) (database.CandidatePage, error) { return t.MaintainedTable.Candidates(ctx, q) })
 }
 
-// ReadRows implements capability.RowReader.
-func (t *SharedTable) ReadRows(ctx context.Context, rows []source.Candidate, columns []string, visit func(int, *source.Row) error) error {
-	reader, ok := t.MaintainedTable.(capability.RowReader)
+// ReadRows implements database.RowReader.
+func (t *SharedTable) ReadRows(ctx context.Context, rows []database.Candidate, columns []string, visit func(int, *source.Row) error) error {
+	reader, ok := t.MaintainedTable.(database.RowReader)
 	if !ok {
 		return fmt.Errorf("the rows of %s cannot be examined", t.Name)
 	}
 	return t.Do(ctx, func(ctx context.Context) error { return reader.ReadRows(ctx, rows, columns, visit) })
 }
 
-// CheckReadable implements capability.ColumnChecker.
+// CheckReadable implements database.ColumnChecker.
 func (t *SharedTable) CheckReadable(ctx context.Context, columns []string) (denial error) {
-	checker, ok := t.MaintainedTable.(capability.ColumnChecker)
+	checker, ok := t.MaintainedTable.(database.ColumnChecker)
 	if !ok {
 		return nil
 	}
@@ -226,9 +226,9 @@ func (t *SharedTable) CheckReadable(ctx context.Context, columns []string) (deni
 	return errors.Join(err, denial)
 }
 
-// ReadRange implements capability.RangeReader.
-func (t *SharedTable) ReadRange(ctx context.Context, r capability.ColumnRange, limit int) (rows []source.Candidate, ok bool, err error) {
-	reader, ok := t.MaintainedTable.(capability.RangeReader)
+// ReadRange implements database.RangeReader.
+func (t *SharedTable) ReadRange(ctx context.Context, r database.ColumnRange, limit int) (rows []database.Candidate, ok bool, err error) {
+	reader, ok := t.MaintainedTable.(database.RangeReader)
 	if !ok {
 		return nil, false, nil
 	}
@@ -239,33 +239,33 @@ func (t *SharedTable) ReadRange(ctx context.Context, r capability.ColumnRange, l
 	return rows, ok, err
 }
 
-// CountUndated implements capability.UndatedCounter.
-func (t *SharedTable) CountUndated(ctx context.Context, examine int) (capability.Undated, error) {
-	counter, ok := t.MaintainedTable.(capability.UndatedCounter)
+// CountUndated implements database.UndatedCounter.
+func (t *SharedTable) CountUndated(ctx context.Context, examine int) (database.Undated, error) {
+	counter, ok := t.MaintainedTable.(database.UndatedCounter)
 	if !ok {
-		return capability.Undated{}, nil
+		return database.Undated{}, nil
 	}
-	return get(ctx, t, func(ctx context.Context) (capability.Undated, error) { return counter.CountUndated(ctx, examine) })
+	return get(ctx, t, func(ctx context.Context) (database.Undated, error) { return counter.CountUndated(ctx, examine) })
 }
 
-// Marker implements source.MaintainedTable.
-func (t *SharedTable) Marker(ctx context.Context, assignment string, mapped []string) (source.Marker, error) {
-	return get(ctx, t, func(ctx context.Context) (source.Marker, error) {
+// Marker implements database.MaintainedTable.
+func (t *SharedTable) Marker(ctx context.Context, assignment string, mapped []string) (database.Marker, error) {
+	return get(ctx, t, func(ctx context.Context) (database.Marker, error) {
 		return t.MaintainedTable.Marker(ctx, assignment, mapped)
 	})
 }
 
-// Deleter implements source.MaintainedTable.
-func (t *SharedTable) Deleter(ctx context.Context, archive string) (source.Deleter, error) {
-	d, err := get(ctx, t, func(ctx context.Context) (source.Deleter, error) { return t.MaintainedTable.Deleter(ctx, archive) })
+// Deleter implements database.MaintainedTable.
+func (t *SharedTable) Deleter(ctx context.Context, archive string) (database.Deleter, error) {
+	d, err := get(ctx, t, func(ctx context.Context) (database.Deleter, error) { return t.MaintainedTable.Deleter(ctx, archive) })
 	return sharedDeleter{table: t, deleter: d}, err
 }
 
 type sharedDeleter struct {
 	table   *SharedTable
-	deleter source.Deleter
+	deleter database.Deleter
 }
 
-func (d sharedDeleter) Delete(ctx context.Context, rows []source.Candidate) (int, error) {
+func (d sharedDeleter) Delete(ctx context.Context, rows []database.Candidate) (int, error) {
 	return get(ctx, d.table, func(ctx context.Context) (int, error) { return d.deleter.Delete(ctx, rows) })
 }

@@ -10,34 +10,34 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var errLost = errors.New("connection reset")
 
 // server is a database with one table, and each session on it.
 type server struct {
-	source.MaintainedTable
+	database.MaintainedTable
 	readOnly               bool
 	logins, logouts, loads int
 }
 
-func (s *server) open(context.Context) (source.Maintenance, error) {
+func (s *server) open(context.Context) (database.Maintenance, error) {
 	s.logins++
 	return s, nil
 }
 
-func (s *server) Reopen(context.Context) (source.Maintenance, error) {
+func (s *server) Reopen(context.Context) (database.Maintenance, error) {
 	if s.readOnly {
 		return nil, errors.New("read-only")
 	}
 	return s, nil
 }
 
-func (s *server) Tables() []source.MaintainedTable {
+func (s *server) Tables() []database.MaintainedTable {
 	s.loads++
-	return []source.MaintainedTable{s}
+	return []database.MaintainedTable{s}
 }
 
 func (s *server) Close()                { s.logouts++ }
@@ -71,7 +71,7 @@ func TestConnectionIsReplacedOnlyIfThatCanHelp(t *testing.T) {
 		err                error
 		readOnly, replaced bool
 	}{
-		"a lock timeout":        {err: source.ErrLockTimeout},
+		"a lock timeout":        {err: database.ErrLockTimeout},
 		"a violated constraint": {err: errors.New("refused")},
 		"a lost connection":     {err: errLost, replaced: true},
 		"a missing privilege":   {err: fault.Config(fault.CodeGrantMissing, "", nil, "denied"), replaced: true},
@@ -118,15 +118,15 @@ func TestStopInterruptsOnlyASlowCall(t *testing.T) {
 // replica is a server that may be a replica.
 type replica struct {
 	server
-	doubt capability.ReplicaDoubt
+	doubt database.ReplicaDoubt
 }
 
-func (r *replica) ReplicaDoubt() capability.ReplicaDoubt { return r.doubt }
+func (r *replica) ReplicaDoubt() database.ReplicaDoubt { return r.doubt }
 
 func TestWorkersWaitUntilAFormerReplicaHasAWrite(t *testing.T) {
 	t.Parallel()
-	db := &replica{doubt: capability.ReplicaDoubt{Wait: errors.New("it may be a stopped replica")}}
-	s := NewSession(func(context.Context) (source.Maintenance, error) { return db, nil })
+	db := &replica{doubt: database.ReplicaDoubt{Wait: errors.New("it may be a stopped replica")}}
+	s := NewSession(func(context.Context) (database.Maintenance, error) { return db, nil })
 	_, err := s.Tables(t.Context())
 	expect.Equal(t, "the error", err, db.doubt.Wait)
 	expect.Equal(t, "logouts", db.logouts, 1)

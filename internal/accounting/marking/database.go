@@ -8,22 +8,24 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
-// database prepares the tables of the session for marking. It belongs to one goroutine.
-type database struct {
+// markedTables prepares the tables of the session for marking. It belongs to one goroutine.
+type markedTables struct {
 	cfg    *Config
 	tables map[string]table // by name: the tables that have been prepared
 }
 
-func newDatabase(cfg *Config) *database { return &database{cfg: cfg, tables: map[string]table{}} }
+func newMarkedTables(cfg *Config) *markedTables {
+	return &markedTables{cfg: cfg, tables: map[string]table{}}
+}
 
 // openTable validates the assignment for a table, unless it has done so for the same definition. If the table was
 // found, the result has a SharedTable even after an error.
-func (d *database) openTable(ctx context.Context, name string) (t table, _ error) {
+func (d *markedTables) openTable(ctx context.Context, name string) (t table, _ error) {
 	all, err := d.cfg.Session.Tables(ctx)
 	if err != nil {
 		return t, err
@@ -55,14 +57,14 @@ func (d *database) openTable(ctx context.Context, name string) (t table, _ error
 // table is an outbox table with the marker that applies the assignment to its rows.
 type table struct {
 	*maintenance.SharedTable
-	marker source.Marker
+	marker database.Marker
 	mapped []string // the published columns
 	hasher *evidence.Hasher
 }
 
 // marks is the result of table.mark.
 type marks struct {
-	source.MarkResult
+	database.MarkResult
 	// converted means that a row with other content was delivered with other column types than the table has, so its
 	// definition may be out of date.
 	converted bool
@@ -73,7 +75,7 @@ type marks struct {
 // mark marks those of the rows that still have the content that was delivered. A row with other content was either
 // updated, and stays unmarked, or is a new one with an old id, and is queued when its own event has been delivered.
 func (t table) mark(ctx context.Context, rows []row) (result marks, err error) {
-	marker, ok := t.marker.(capability.CheckedMarker)
+	marker, ok := t.marker.(database.CheckedMarker)
 	if !ok {
 		return result, fmt.Errorf("the rows of %s cannot be examined", t.Table())
 	}
@@ -105,7 +107,7 @@ func (t table) mark(ctx context.Context, rows []row) (result marks, err error) {
 }
 
 // contents returns the content of each candidate by its Key, unless the row has changed since it was listed.
-func (t table) contents(ctx context.Context, candidates []source.Candidate) (map[string]evidence.Content, error) {
+func (t table) contents(ctx context.Context, candidates []database.Candidate) (map[string]evidence.Content, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	contents := make(map[string]evidence.Content, len(candidates))

@@ -11,7 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -67,7 +67,7 @@ func (s *sweeper) sweepWhenDue(ctx context.Context) (next time.Time, _ error) {
 
 // sweep emits the delivered, unmarked rows of every table. One table's failure does not keep it from the others.
 func (s *sweeper) sweep(ctx context.Context) error {
-	db := newDatabase(&s.worker.cfg)
+	db := newMarkedTables(&s.worker.cfg)
 	s.worker.cfg.Session.Expire() // an earlier definition could make rows look updated
 	opening, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -79,11 +79,11 @@ func (s *sweeper) sweep(ctx context.Context) error {
 }
 
 // sweepTable lists a table's unmarked rows, and emits the delivered ones after every rowsPerProof.
-func (s *sweeper) sweepTable(ctx context.Context, db *database, name string) error {
+func (s *sweeper) sweepTable(ctx context.Context, db *markedTables, name string) error {
 	counts := map[evidence.Reason]int{}
 	s.changed = map[string]bool{}
-	var rows []source.Candidate
-	var page source.CandidatePage
+	var rows []database.Candidate
+	var page database.CandidatePage
 	for !page.Done {
 		var err error
 		page, err = listUnmarked(ctx, db, name, page.Next)
@@ -116,14 +116,14 @@ func (s *sweeper) sweepTable(ctx context.Context, db *database, name string) err
 
 // revisitChanged requests another sweep if a row in s.changed is still unmarked. Usually none is, because the change
 // was the updater's own mark. Under steady writes every sweep meets such rows, so they must not cause the next.
-func (s *sweeper) revisitChanged(ctx context.Context, db *database, name string) (err error) {
-	var page source.CandidatePage
+func (s *sweeper) revisitChanged(ctx context.Context, db *markedTables, name string) (err error) {
+	var page database.CandidatePage
 	for len(s.changed) > 0 && !page.Done {
 		page, err = listUnmarked(ctx, db, name, page.Next)
 		if err != nil {
 			return err
 		}
-		if slices.ContainsFunc(page.Rows, func(row source.Candidate) bool { return s.changed[string(row.ID)] }) {
+		if slices.ContainsFunc(page.Rows, func(row database.Candidate) bool { return s.changed[string(row.ID)] }) {
 			s.worker.queue.requestSweep()
 			break
 		}
@@ -131,19 +131,19 @@ func (s *sweeper) revisitChanged(ctx context.Context, db *database, name string)
 	return nil
 }
 
-func listUnmarked(ctx context.Context, db *database, name, after string) (source.CandidatePage, error) {
+func listUnmarked(ctx context.Context, db *markedTables, name, after string) (database.CandidatePage, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	t, err := db.openTable(ctx, name)
 	if err != nil {
-		return source.CandidatePage{}, err
+		return database.CandidatePage{}, err
 	}
-	return t.Candidates(ctx, source.CandidateQuery{Unmarked: t.marker, After: after, Limit: pageSize})
+	return t.Candidates(ctx, database.CandidateQuery{Unmarked: t.marker, After: after, Limit: pageSize})
 }
 
 // emitDelivered emits those of the listed rows that are proven delivered. It adds every row to counts, under the reason
 // of its verdict.
-func (s *sweeper) emitDelivered(ctx context.Context, db *database, table string, rows []source.Candidate, counts map[evidence.Reason]int) error {
+func (s *sweeper) emitDelivered(ctx context.Context, db *markedTables, table string, rows []database.Candidate, counts map[evidence.Reason]int) error {
 	t, err := db.openTable(ctx, table)
 	if err != nil {
 		return err
@@ -156,7 +156,7 @@ func (s *sweeper) emitDelivered(ctx context.Context, db *database, table string,
 		return err
 	}
 
-	var delivered []source.Candidate
+	var delivered []database.Candidate
 	for _, row := range rows {
 		if verdict := proof.VerdictFor(t.Table(), &row); verdict.Status != evidence.Delivered {
 			counts[verdict.Reason]++
@@ -176,7 +176,7 @@ func (s *sweeper) screen(
 	ctx context.Context,
 	t table,
 	proof *evidence.Proof,
-	delivered []source.Candidate,
+	delivered []database.Candidate,
 	counts map[evidence.Reason]int,
 ) (rows []row, _ error) {
 	// The contents are read first, so that a row which changes during the comparison is not marked.

@@ -10,7 +10,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -50,14 +50,14 @@ var (
 type updater struct {
 	worker   *Worker
 	queue    *queue
-	db       *database
+	db       *markedTables
 	failures failureLog
 
 	consecutiveFailures int
 }
 
 func newUpdater(w *Worker) *updater {
-	return &updater{worker: w, queue: w.queue, db: newDatabase(&w.cfg), failures: failureLog{worker: w}}
+	return &updater{worker: w, queue: w.queue, db: newMarkedTables(&w.cfg), failures: failureLog{worker: w}}
 }
 
 // run marks batches until stop is closed or ctx ends. stop lets a running statement finish: an interrupted one would
@@ -150,7 +150,7 @@ func (u *updater) drain(ctx context.Context) (complete bool) {
 func (u *updater) attempt(ctx context.Context, b *batch) bool {
 	o := u.try(ctx, b)
 	// The session may only be out of date: a proxy has closed it while it was idle, or a table is new or has changed.
-	unexpected := o.err != nil && !o.unfitTenant && !errors.Is(o.err, source.ErrLockTimeout)
+	unexpected := o.err != nil && !o.unfitTenant && !errors.Is(o.err, database.ErrLockTimeout)
 	if o.converted || (unexpected && !b.failed) {
 		u.worker.marked.Add(uint64(o.Marked))
 		u.worker.cfg.Session.Expire()
@@ -168,7 +168,7 @@ func (u *updater) attempt(ctx context.Context, b *batch) bool {
 		u.queue.done()
 		u.queue.requestSweep() // the sweep will meet the same error, and report it
 	default:
-		if !errors.Is(o.err, source.ErrLockTimeout) {
+		if !errors.Is(o.err, database.ErrLockTimeout) {
 			u.worker.cfg.Session.Expire()
 		}
 		u.handleFailure(ctx, b, o.err, o.prepared)
@@ -216,7 +216,7 @@ func (u *updater) handleFailure(ctx context.Context, b *batch, err error, prepar
 	case !prepared:
 		u.failures.report("connect", "cannot mark delivered rows", connectFix, err, table)
 		u.queue.done(whole)
-	case errors.Is(err, source.ErrLockTimeout):
+	case errors.Is(err, database.ErrLockTimeout):
 		u.failures.report("lock", "cannot mark delivered rows", lockFix, err, table)
 		u.queue.done(isolate(whole, lockedDelays)...)
 	case len(b.rows) == 1 && b.failed: // isolate has narrowed the failure to this row
@@ -231,7 +231,7 @@ func (u *updater) handleFailure(ctx context.Context, b *batch, err error, prepar
 
 // handleSuccess ends an attempt at b whose UPDATE worked. It schedules a retry for the rows that were locked, and for
 // those that were not found, because their transaction may not be visible yet.
-func (u *updater) handleSuccess(b *batch, result source.MarkResult) {
+func (u *updater) handleSuccess(b *batch, result database.MarkResult) {
 	u.consecutiveFailures = 0
 	u.worker.marked.Add(uint64(result.Marked))
 

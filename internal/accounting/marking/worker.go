@@ -94,7 +94,7 @@ func (w *Worker) MarkedElsewhere() time.Time { return w.rival.lastSeen(time.Now(
 func (w *Worker) Validate(ctx context.Context) (conclusive bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, validateTimeout)
 	defer cancel()
-	db := newDatabase(&w.cfg)
+	db := newMarkedTables(&w.cfg)
 	tables, err := w.cfg.Session.Tables(ctx)
 	conclusive = err == nil
 

@@ -22,6 +22,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence/evidencetest"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var outbox = &source.Table{Schema: "public", Name: "outbox"}
@@ -33,7 +34,7 @@ type fakeRow struct {
 
 // rig is a worker with a fake database, whose row with id n is rows[n]. It runs in a synctest bubble.
 type rig struct {
-	source.MaintainedTable // the methods that marking does not call
+	database.MaintainedTable // the methods that marking does not call
 	evidence.Log
 
 	t        *testing.T
@@ -76,7 +77,7 @@ func (r *rig) set(change func()) {
 	change()
 }
 
-func (r *rig) open(context.Context) (_ source.Maintenance, err error) {
+func (r *rig) open(context.Context) (_ database.Maintenance, err error) {
 	r.set(func() {
 		if r.statements, err = r.statements+1, r.openErr; err == nil {
 			r.sessions++
@@ -87,25 +88,25 @@ func (r *rig) open(context.Context) (_ source.Maintenance, err error) {
 	return r, err
 }
 
-func (r *rig) Close()                           { r.set(func() { r.sessions-- }) }
-func (r *rig) Tables() []source.MaintainedTable { return []source.MaintainedTable{r} }
-func (r *rig) Table() *source.Table             { return outbox }
+func (r *rig) Close()                             { r.set(func() { r.sessions-- }) }
+func (r *rig) Tables() []database.MaintainedTable { return []database.MaintainedTable{r} }
+func (r *rig) Table() *source.Table               { return outbox }
 
 var errDisconnected = errors.New("connection reset")
 
 func (r *rig) Survives(err error) bool { return !errors.Is(err, errDisconnected) }
 
-func (r *rig) Reopen(context.Context) (_ source.Maintenance, err error) {
+func (r *rig) Reopen(context.Context) (_ database.Maintenance, err error) {
 	r.set(func() { err = r.openErr })
 	return r, err
 }
 
-func (r *rig) Marker(context.Context, string, []string) (_ source.Marker, err error) {
+func (r *rig) Marker(context.Context, string, []string) (_ database.Marker, err error) {
 	r.set(func() { err = r.markerErr })
 	return fakeMarker{r: r}, err
 }
 
-func (r *rig) Candidates(_ context.Context, q source.CandidateQuery) (page source.CandidatePage, _ error) {
+func (r *rig) Candidates(_ context.Context, q database.CandidateQuery) (page database.CandidatePage, _ error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.statements++
@@ -113,14 +114,14 @@ func (r *rig) Candidates(_ context.Context, q source.CandidateQuery) (page sourc
 	end := min(first+q.Limit, len(r.rows))
 	for i := first; i < end; i++ {
 		if row := r.rows[i]; !row.marked && !row.invisible {
-			page.Rows = append(page.Rows, source.Candidate{ID: fmt.Append(nil, i), Key: strconv.Itoa(i), Doubt: row.doubt})
+			page.Rows = append(page.Rows, database.Candidate{ID: fmt.Append(nil, i), Key: strconv.Itoa(i), Doubt: row.doubt})
 		}
 	}
 	page.Next, page.Done = strconv.Itoa(end), end == len(r.rows)
 	return page, nil
 }
 
-func (r *rig) ReadRows(_ context.Context, rows []source.Candidate, _ []string, visit func(int, *source.Row) error) (err error) {
+func (r *rig) ReadRows(_ context.Context, rows []database.Candidate, _ []string, visit func(int, *source.Row) error) (err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i, row := range rows {
@@ -132,11 +133,11 @@ func (r *rig) ReadRows(_ context.Context, rows []source.Candidate, _ []string, v
 }
 
 type fakeMarker struct {
-	source.Marker
+	database.Marker
 	r *rig
 }
 
-func (m fakeMarker) MarkIf(_ context.Context, ids [][]byte, accept func([]byte, *source.Row) bool) (result source.MarkResult, _ error) {
+func (m fakeMarker) MarkIf(_ context.Context, ids [][]byte, accept func([]byte, *source.Row) bool) (result database.MarkResult, _ error) {
 	time.Sleep(time.Millisecond)
 	r := m.r
 	r.mu.Lock()
@@ -337,7 +338,7 @@ func TestCatchesUpAfterAnOutageThatOverflowsTheQueue(t *testing.T) {
 		"server down": func(r *rig) { r.openErr, r.disconnected = errors.New("connection refused"), true },
 		"privilege":   func(r *rig) { r.markerErr, r.markErr = denied, denied },
 		"trigger":     func(r *rig) { r.markErr = errors.New("updates are forbidden") },
-		"table lock":  func(r *rig) { r.markErr = source.ErrLockTimeout },
+		"table lock":  func(r *rig) { r.markErr = database.ErrLockTimeout },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withRig(t, func(t *testing.T, r *rig) {
@@ -374,7 +375,7 @@ func TestCatchesUpAfterAnOutageThatOverflowsTheQueue(t *testing.T) {
 func TestSweepMarksOnlyProvenRows(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.insert(2, fakeRow{})
-		r.insert(1, fakeRow{doubt: source.DoubtFiltered})
+		r.insert(1, fakeRow{doubt: database.DoubtFiltered})
 		r.insert(rowsPerProof+pageSize, fakeRow{})
 		r.facts = append(r.facts, evidence.Skipped{Table: outbox.String(), ID: []byte("1")})
 		r.inSnapshot = true
@@ -461,7 +462,7 @@ func TestValidateRefusesOnlyAnInvalidAssignment(t *testing.T) {
 			{conclusive: true},
 			{markerErr: invalid, want: invalid, conclusive: true},
 			{markerErr: fault.Config(fault.CodeGrantMissing, "", nil, "denied")},
-			{markerErr: source.ErrLockTimeout},
+			{markerErr: database.ErrLockTimeout},
 			{openErr: errors.New("connection refused")},
 			{openErr: fault.Config(fault.CodeConfig, "", nil, "wrong password")},
 		} {

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Boundary is an operator's statement that this connector has been responsible for every row from some point on. The
@@ -36,7 +36,7 @@ func (b Boundary) inZoneOf(clock creation.Clock) Boundary {
 }
 
 // includes reports whether a row is known to satisfy every bound that is set.
-func (b Boundary) includes(row *source.Candidate) bool {
+func (b Boundary) includes(row *database.Candidate) bool {
 	if b.IsZero() {
 		return false
 	}
@@ -48,7 +48,7 @@ func (b Boundary) includes(row *source.Candidate) bool {
 }
 
 // widen makes b include a row. It prefers the id, if that is an integer, because that needs no margin.
-func (b *Boundary) widen(row *source.Candidate) {
+func (b *Boundary) widen(row *database.Candidate) {
 	if _, err := strconv.ParseInt(string(row.ID), 10, 64); err == nil || row.Created.IsZero() {
 		if b.FromID == "" || !atLeast(row.ID, b.FromID) {
 			b.FromID = cmdline.EventID(row.ID)

@@ -5,12 +5,13 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
-// LossStore holds the loss note, as a capability.Store does.
+// LossStore holds the loss note, as a checkpoint.FullStore does.
 type LossStore interface {
 	LoadLossNote(ctx context.Context) (string, error)
 	SaveLossNote(ctx context.Context, text string) error
@@ -67,7 +68,7 @@ func (k *keeper) update(ctx context.Context, change func() bool) error {
 
 // objections returns the objection to deleting each of a table's delivered rows. Whatever must outlast those rows or
 // their records is in the note by then.
-func (k *keeper) objections(ctx context.Context, proof Proof, t *table, rows []source.Candidate) ([]evidence.Objection, error) {
+func (k *keeper) objections(ctx context.Context, proof Proof, t *table, rows []database.Candidate) ([]evidence.Objection, error) {
 	isCurrent := len(rows) > 0 && !k.losses.IsEmpty() // it decides how far to search
 	if isCurrent {
 		if err := k.load(ctx); err != nil {
@@ -115,12 +116,12 @@ func (k *keeper) objections(ctx context.Context, proof Proof, t *table, rows []s
 
 // look returns what Kafka shows about some rows, and notes the breaks of their topics. A short search will do for the
 // topics in lacksMany.
-func (k *keeper) look(ctx context.Context, proof Proof, t *table, rows []source.Candidate, lacksMany map[string]bool) (seen []evidence.Sighting, err error) {
+func (k *keeper) look(ctx context.Context, proof Proof, t *table, rows []database.Candidate, lacksMany map[string]bool) (seen []evidence.Sighting, err error) {
 	if last := proof.LastBreak(); last != k.lastBreak {
 		k.connector.Offsets.Forget()
 		k.lastBreak = last
 	}
-	optional := func(table *source.Table, row *source.Candidate, topic string) bool {
+	optional := func(table *source.Table, row *database.Candidate, topic string) bool {
 		return lacksMany[topic] || proof.PurgingIgnoresAbsence(&k.losses, table, row, topic)
 	}
 	err = t.retryLocks(ctx, func() (err error) {
@@ -134,7 +135,7 @@ func (k *keeper) look(ctx context.Context, proof Proof, t *table, rows []source.
 }
 
 // noteBreaks saves a break for each topic of the rows that is short of its ends.
-func (k *keeper) noteBreaks(ctx context.Context, proof Proof, t *table, rows []source.Candidate) error {
+func (k *keeper) noteBreaks(ctx context.Context, proof Proof, t *table, rows []database.Candidate) error {
 	ends := proof.Ends(&k.losses)
 	isWrongPlace := proof.OtherSettings(t.Table()).OtherPlace // it may name a topic that was deleted on purpose
 	if len(rows) == 0 || len(ends) == 0 || isWrongPlace {
@@ -148,7 +149,7 @@ func (k *keeper) noteBreaks(ctx context.Context, proof Proof, t *table, rows []s
 }
 
 // allShortTopics returns every topic that is short of its ends, unless the note has that.
-func (k *keeper) allShortTopics(ctx context.Context, proof Proof) ([]capability.Shortfall, error) {
+func (k *keeper) allShortTopics(ctx context.Context, proof Proof) ([]sink.Shortfall, error) {
 	ends := proof.Ends(&k.losses)
 	if len(ends) == 0 {
 		return nil, nil
@@ -157,7 +158,7 @@ func (k *keeper) allShortTopics(ctx context.Context, proof Proof) ([]capability.
 }
 
 // object returns the objection to each row, as the note is now.
-func (k *keeper) object(proof Proof, t *table, rows []source.Candidate, seen []evidence.Sighting) []evidence.Objection {
+func (k *keeper) object(proof Proof, t *table, rows []database.Candidate, seen []evidence.Sighting) []evidence.Objection {
 	objections := make([]evidence.Objection, len(rows))
 	for i := range rows {
 		objections[i] = proof.ObjectionToPurging(&k.losses, t.Table(), &rows[i], seen[i])
@@ -168,7 +169,7 @@ func (k *keeper) object(proof Proof, t *table, rows []source.Candidate, seen []e
 func isLost(o evidence.Objection) bool { return o.Lost }
 
 // noteCopies saves how far the topics reach that were copied from an earlier place.
-func (k *keeper) noteCopies(ctx context.Context, proof Proof, t *table, rows []source.Candidate, seen []evidence.Sighting) error {
+func (k *keeper) noteCopies(ctx context.Context, proof Proof, t *table, rows []database.Candidate, seen []evidence.Sighting) error {
 	var copied []int
 	for i := range rows {
 		if !seen[i].Location.Committed.IsZero() && proof.WentElsewhere(t.Table(), &rows[i]) {
@@ -223,8 +224,8 @@ func (k *keeper) survey(ctx context.Context) error {
 // findMissing returns the rows of every age that are missing, and that the note does not account for.
 func (k *keeper) findMissing(ctx context.Context) (found evidence.Incidents, err error) {
 	for _, t := range k.tables() {
-		for page := (source.CandidatePage{}); !page.Done; {
-			page, _, err = readPaced(ctx, t, source.CandidateQuery{After: page.Next}, workerWindow)
+		for page := (database.CandidatePage{}); !page.Done; {
+			page, _, err = readPaced(ctx, t, database.CandidateQuery{After: page.Next}, workerWindow)
 			if err != nil {
 				return found, err
 			}
@@ -237,7 +238,7 @@ func (k *keeper) findMissing(ctx context.Context) (found evidence.Incidents, err
 }
 
 // surveyRows adds the missing ones among some rows to found.
-func (k *keeper) surveyRows(ctx context.Context, t *table, rows []source.Candidate, found *evidence.Incidents) error {
+func (k *keeper) surveyRows(ctx context.Context, t *table, rows []database.Candidate, found *evidence.Incidents) error {
 	if len(rows) == 0 {
 		return nil
 	}
@@ -245,7 +246,7 @@ func (k *keeper) surveyRows(ctx context.Context, t *table, rows []source.Candida
 	if err != nil || proof.HasOtherSettings(t.Table()) {
 		return err
 	}
-	rows = slices.DeleteFunc(rows, func(row source.Candidate) bool {
+	rows = slices.DeleteFunc(rows, func(row database.Candidate) bool {
 		reason := reasonToKeep(proof.VerdictFor(t.Table(), &row), &row)
 		return reason != "" && reason != Unverified // not even a Boundary lets it go
 	})

@@ -16,7 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // newPublishedDB returns a table of old rows that all have their records.
@@ -139,7 +139,7 @@ func TestGivingUpAStoredLossNeedsNoDatabase(t *testing.T) {
 	name := db.mustPurge().Offers[0].Name
 	c := db.connector()
 	c.Prove = func(context.Context, ...evidence.Candidates) (Proof, error) { return nil, errReset }
-	c.Open = func(context.Context) (source.Maintenance, error) {
+	c.Open = func(context.Context) (database.Maintenance, error) {
 		return nil, fault.Config(fault.CodeServerSetting, "Use the primary.", nil, "the server is read-only")
 	}
 

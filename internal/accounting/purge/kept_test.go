@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var errReset = errors.New("connection reset")
@@ -24,7 +25,7 @@ var failingSteps = map[string]func(*Connector){
 		c.Prove = func(context.Context, ...evidence.Candidates) (Proof, error) { return nil, errReset }
 	},
 	"comparison": func(c *Connector) {
-		c.Compare = func(_ context.Context, _ source.MaintainedTable, rows []source.Candidate, _ func(int, string) bool) ([]evidence.Sighting, error) {
+		c.Compare = func(_ context.Context, _ database.MaintainedTable, rows []database.Candidate, _ func(int, string) bool) ([]evidence.Sighting, error) {
 			return make([]evidence.Sighting, len(rows)), errReset
 		}
 	},
@@ -90,9 +91,9 @@ func TestFailedDropIsNotReportedAsDone(t *testing.T) {
 // nullIDs is a fakeDB whose rows have no id.
 type nullIDs struct{ *fakeDB }
 
-func (n nullIDs) Tables() []source.MaintainedTable { return []source.MaintainedTable{n} }
+func (n nullIDs) Tables() []database.MaintainedTable { return []database.MaintainedTable{n} }
 
-func (n nullIDs) Candidates(ctx context.Context, q source.CandidateQuery) (source.CandidatePage, error) {
+func (n nullIDs) Candidates(ctx context.Context, q database.CandidateQuery) (database.CandidatePage, error) {
 	page, err := n.fakeDB.Candidates(ctx, q)
 	for i := range page.Rows {
 		page.Rows[i].ID = nil
@@ -105,7 +106,7 @@ func TestRowWithoutAnIDIsKept(t *testing.T) {
 	t.Parallel()
 	db := nullIDs{newFakeDB(t, delivered)}
 	results, err := Run(t.Context(), Connector{
-		Open:   func(context.Context) (source.Maintenance, error) { return db, nil },
+		Open:   func(context.Context) (database.Maintenance, error) { return db, nil },
 		Prove:  func(context.Context, ...evidence.Candidates) (Proof, error) { return db, nil },
 		Losses: db,
 	}, Options{

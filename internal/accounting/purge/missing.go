@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/sink"
 )
 
 // isMissing reports whether a row lacks its record, and nobody has given it up. A waivable objection is about a row that
@@ -46,7 +46,7 @@ func (r *run) reportOtherLosses(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	short = slices.DeleteFunc(short, func(s capability.Shortfall) bool { return s.Deleted }) // no row is known to belong there
+	short = slices.DeleteFunc(short, func(s sink.Shortfall) bool { return s.Deleted }) // no row is known to belong there
 	if err := k.update(ctx, func() bool { return proof.NoteShort(&k.losses, short) }); err != nil {
 		return err
 	}

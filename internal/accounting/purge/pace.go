@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // A statement that takes a core for tens of milliseconds delays the application's commits and the stream's events. So a
@@ -19,7 +19,7 @@ const (
 //
 // A sweep passes over young rows, but not over all of them: after an empty page, for which the source has examined many
 // times pacedPage rows, it stops at the next one. Any old row beyond is left to a later sweep.
-func readPaced(ctx context.Context, t *table, q source.CandidateQuery, limit int) (window source.CandidatePage, cost time.Duration, _ error) {
+func readPaced(ctx context.Context, t *table, q database.CandidateQuery, limit int) (window database.CandidatePage, cost time.Duration, _ error) {
 	began := time.Now()
 	var paused time.Duration
 	var earlierRows int

@@ -18,10 +18,11 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -39,7 +40,7 @@ const (
 // Connector gives access to the connector whose rows are purged.
 type Connector struct {
 	// Open opens a maintenance session.
-	Open func(ctx context.Context) (source.Maintenance, error)
+	Open func(ctx context.Context) (database.Maintenance, error)
 	// Prove is evidence.Prover.Prove.
 	Prove func(ctx context.Context, listed ...evidence.Candidates) (Proof, error)
 	// Stored is evidence.Prover.Stored. A Worker does not use it.
@@ -60,22 +61,22 @@ type Connector struct {
 // Offsets finds the topics that are short of their ends.
 type Offsets interface {
 	// ShortTopics and Forget are those of the lookup.RowComparer behind Connector.Compare.
-	ShortTopics(context.Context, source.MaintainedTable, []source.Candidate, evidence.Ends) ([]capability.Shortfall, error)
+	ShortTopics(context.Context, database.MaintainedTable, []database.Candidate, evidence.Ends) ([]sink.Shortfall, error)
 	Forget()
 	// AllShortTopics looks at every topic, including those that were deleted.
-	AllShortTopics(context.Context, evidence.Ends) ([]capability.Shortfall, error)
+	AllShortTopics(context.Context, evidence.Ends) ([]sink.Shortfall, error)
 }
 
 // Proof is the part of an *evidence.Proof that purging uses.
 type Proof interface {
-	VerdictFor(table *source.Table, row *source.Candidate) evidence.Verdict
-	PurgingIgnoresAbsence(_ *evidence.Losses, _ *source.Table, _ *source.Candidate, topic string) bool
-	ObjectionToPurging(*evidence.Losses, *source.Table, *source.Candidate, evidence.Sighting) evidence.Objection
-	WentElsewhere(*source.Table, *source.Candidate) bool
-	NoteCopy(*evidence.Losses, *source.Table, *source.Candidate, evidence.Sighting) bool
+	VerdictFor(table *source.Table, row *database.Candidate) evidence.Verdict
+	PurgingIgnoresAbsence(_ *evidence.Losses, _ *source.Table, _ *database.Candidate, topic string) bool
+	ObjectionToPurging(*evidence.Losses, *source.Table, *database.Candidate, evidence.Sighting) evidence.Objection
+	WentElsewhere(*source.Table, *database.Candidate) bool
+	NoteCopy(*evidence.Losses, *source.Table, *database.Candidate, evidence.Sighting) bool
 	Offers(*evidence.Losses) []evidence.Offer
 	Ends(*evidence.Losses) evidence.Ends
-	NoteShort(*evidence.Losses, []capability.Shortfall) bool
+	NoteShort(*evidence.Losses, []sink.Shortfall) bool
 	LastBreak() string
 	HasOtherSettings(*source.Table) bool
 	OtherSettings(*source.Table) evidence.Mismatch
@@ -106,7 +107,7 @@ const (
 )
 
 // reasonToKeep returns why a row must stay, or "" if it may be deleted.
-func reasonToKeep(v evidence.Verdict, row *source.Candidate) Reason {
+func reasonToKeep(v evidence.Verdict, row *database.Candidate) Reason {
 	switch {
 	case row.ID == nil:
 		return NoID

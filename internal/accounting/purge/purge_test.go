@@ -20,15 +20,16 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // fakeDB is a session with one table, and the proof for its rows. It fails the test if a row is deleted without a proof
 // that was made after the row was listed.
 type fakeDB struct {
-	source.MaintainedTable
+	database.MaintainedTable
 	*evidence.Proof         // of an empty checkpoint; it applies the loss note
 	t                       *testing.T
 	rows                    map[int]*fakeRow // by id
@@ -50,7 +51,7 @@ type fakeDB struct {
 	examined, logins        int
 	refusals                int
 	compared, noteLoads     int
-	drops                   []source.Digest
+	drops                   []database.Digest
 	turns                   atomic.Int64 // orders a test's reads before a worker's next pass, for the race detector
 }
 
@@ -78,7 +79,7 @@ func newFakeDB(t *testing.T, statuses ...evidence.Reason) *fakeDB {
 
 func (db *fakeDB) connector() Connector {
 	return Connector{
-		Open:     func(context.Context) (source.Maintenance, error) { db.logins++; return db, nil },
+		Open:     func(context.Context) (database.Maintenance, error) { db.logins++; return db, nil },
 		Announce: func(context.Context, time.Time) error { db.announced = true; return nil },
 		Compare:  db.compare,
 		Losses:   db,
@@ -101,7 +102,7 @@ func (db *fakeDB) row(id []byte) *fakeRow {
 	return db.rows[n]
 }
 
-func (db *fakeDB) compare(_ context.Context, _ source.MaintainedTable, rows []source.Candidate, _ func(int, string) bool) (seen []evidence.Sighting, _ error) {
+func (db *fakeDB) compare(_ context.Context, _ database.MaintainedTable, rows []database.Candidate, _ func(int, string) bool) (seen []evidence.Sighting, _ error) {
 	db.compared += len(rows)
 	for _, c := range rows {
 		row := db.row(c.ID)
@@ -110,17 +111,17 @@ func (db *fakeDB) compare(_ context.Context, _ source.MaintainedTable, rows []so
 	return seen, nil
 }
 
-func (db *fakeDB) ShortTopics(context.Context, source.MaintainedTable, []source.Candidate, evidence.Ends) ([]capability.Shortfall, error) {
+func (db *fakeDB) ShortTopics(context.Context, database.MaintainedTable, []database.Candidate, evidence.Ends) ([]sink.Shortfall, error) {
 	return nil, nil
 }
 
-func (db *fakeDB) AllShortTopics(context.Context, evidence.Ends) ([]capability.Shortfall, error) {
+func (db *fakeDB) AllShortTopics(context.Context, evidence.Ends) ([]sink.Shortfall, error) {
 	return nil, nil
 }
 
 func (db *fakeDB) Forget() {}
 
-func (db *fakeDB) ObjectionToPurging(l *evidence.Losses, t *source.Table, row *source.Candidate, seen evidence.Sighting) evidence.Objection {
+func (db *fakeDB) ObjectionToPurging(l *evidence.Losses, t *source.Table, row *database.Candidate, seen evidence.Sighting) evidence.Objection {
 	return cmp.Or(db.row(row.ID).objection, db.Proof.ObjectionToPurging(l, t, row, seen))
 }
 
@@ -136,33 +137,33 @@ func (db *fakeDB) SaveLossNote(_ context.Context, text string) error {
 	return db.noteErr
 }
 
-func (db *fakeDB) HasOtherSettings(*source.Table) bool                     { return db.otherSettings }
-func (db *fakeDB) Covers(string) bool                                      { return true }
-func (db *fakeDB) Recorded(string) bool                                    { return !db.unrecorded }
-func (db *fakeDB) Obstacle(string) string                                  { return "" }
-func (db *fakeDB) CheckMapping(*source.Table) error                        { return db.mappingErr }
-func (db *fakeDB) Tables() []source.MaintainedTable                        { return []source.MaintainedTable{db} }
-func (db *fakeDB) Close()                                                  {}
-func (db *fakeDB) Table() *source.Table                                    { return &source.Table{Name: "outbox"} }
-func (db *fakeDB) Deleter(context.Context, string) (source.Deleter, error) { return db, nil }
+func (db *fakeDB) HasOtherSettings(*source.Table) bool                       { return db.otherSettings }
+func (db *fakeDB) Covers(string) bool                                        { return true }
+func (db *fakeDB) Recorded(string) bool                                      { return !db.unrecorded }
+func (db *fakeDB) Obstacle(string) string                                    { return "" }
+func (db *fakeDB) CheckMapping(*source.Table) error                          { return db.mappingErr }
+func (db *fakeDB) Tables() []database.MaintainedTable                        { return []database.MaintainedTable{db} }
+func (db *fakeDB) Close()                                                    {}
+func (db *fakeDB) Table() *source.Table                                      { return &source.Table{Name: "outbox"} }
+func (db *fakeDB) Deleter(context.Context, string) (database.Deleter, error) { return db, nil }
 
 func (db *fakeDB) OtherSettings(*source.Table) evidence.Mismatch {
 	return evidence.Mismatch{Found: "the settings differ", OtherPlace: db.otherPlace, Outdated: db.hadSettings}
 }
 
-func (db *fakeDB) Reopen(context.Context) (source.Maintenance, error) { return db, nil }
-func (db *fakeDB) Survives(err error) bool                            { return errors.Is(err, errRefused) }
-func (db *fakeDB) MissingAgeIndex() string                            { return "" }
-func (db *fakeDB) KeyFollowsAge() bool                                { return !db.unordered }
+func (db *fakeDB) Reopen(context.Context) (database.Maintenance, error) { return db, nil }
+func (db *fakeDB) Survives(err error) bool                              { return errors.Is(err, errRefused) }
+func (db *fakeDB) MissingAgeIndex() string                              { return "" }
+func (db *fakeDB) KeyFollowsAge() bool                                  { return !db.unordered }
 
-func (db *fakeDB) Candidates(_ context.Context, q source.CandidateQuery) (source.CandidatePage, error) {
+func (db *fakeDB) Candidates(_ context.Context, q database.CandidateQuery) (database.CandidatePage, error) {
 	db.turns.Add(1)
 	if db.disconnected {
 		db.disconnected = false
-		return source.CandidatePage{}, errReset
+		return database.CandidatePage{}, errReset
 	}
 	after, _ := strconv.Atoi(q.After)
-	page := source.CandidatePage{Next: q.After}
+	page := database.CandidatePage{Next: q.After}
 	limit := db.examined + 20*pacedPage
 	for id := after + 1; id <= db.maxID; id++ {
 		row := db.rows[id]
@@ -192,13 +193,13 @@ func (db *fakeDB) Candidates(_ context.Context, q source.CandidateQuery) (source
 		}
 		db.listed++
 		row.listed, page.Next = true, strconv.Itoa(id)
-		page.Rows = append(page.Rows, source.Candidate{ID: []byte(page.Next), Created: row.created, Doubt: row.doubt, Fingerprint: uint64(id)})
+		page.Rows = append(page.Rows, database.Candidate{ID: []byte(page.Next), Created: row.created, Doubt: row.doubt, Fingerprint: uint64(id)})
 	}
 	page.Done, page.Resumable = true, !db.unordered
 	return page, nil
 }
 
-func (db *fakeDB) Delete(_ context.Context, rows []source.Candidate) (deleted int, err error) {
+func (db *fakeDB) Delete(_ context.Context, rows []database.Candidate) (deleted int, err error) {
 	if db.deletes++; db.deleteErr != nil {
 		return 0, db.deleteErr
 	}
@@ -218,11 +219,11 @@ func (db *fakeDB) Delete(_ context.Context, rows []source.Candidate) (deleted in
 	return deleted, nil
 }
 
-func (db *fakeDB) Partitions(context.Context, time.Duration) ([]source.Partition, error) {
-	return []source.Partition{{Name: "all"}}, nil
+func (db *fakeDB) Partitions(context.Context, time.Duration) ([]database.Partition, error) {
+	return []database.Partition{{Name: "all"}}, nil
 }
 
-func (db *fakeDB) DropPartition(_ context.Context, _ source.Partition, proven source.Digest) (err error) {
+func (db *fakeDB) DropPartition(_ context.Context, _ database.Partition, proven database.Digest) (err error) {
 	if db.drops = append(db.drops, proven); len(db.dropErrs) > 0 {
 		err, db.dropErrs = db.dropErrs[0], db.dropErrs[1:]
 	}
@@ -241,7 +242,7 @@ func (db *fakeDB) run(o Options) (TableResult, error) {
 func TestBoundaryOverridesOnlyUnverified(t *testing.T) {
 	t.Parallel()
 	db := newFakeDB(t, evidence.ReasonUnverified, evidence.ReasonUnverified, evidence.ReasonUnverified, evidence.ReasonUnverified, evidence.ReasonPending, evidence.ReasonParked, evidence.ReasonSkipped, evidence.ReasonLeftOut, evidence.ReasonGap)
-	db.unrecorded, db.rows[3].doubt = true, source.DoubtAttached
+	db.unrecorded, db.rows[3].doubt = true, database.DoubtAttached
 	if _, err := db.run(Options{}); !fault.Is(err, fault.CodeDecisionNeeded) {
 		t.Fatalf("without a boundary: got %v, want %s", err, fault.CodeDecisionNeeded)
 	}
@@ -329,7 +330,7 @@ func TestBoundaryIncludes(t *testing.T) {
 		{Boundary{FromID: "0x80ff"}, "\x81\x00", noon, true},
 		{Boundary{FromID: "0x80ff"}, "\x80\xfe", noon, false},
 	} {
-		if got := c.includes(&source.Candidate{ID: []byte(c.id), Created: c.created}); got != c.want {
+		if got := c.includes(&database.Candidate{ID: []byte(c.id), Created: c.created}); got != c.want {
 			t.Errorf("%+v includes %q at %v: %t", c.Boundary, c.id, c.created, got)
 		}
 	}
@@ -350,7 +351,7 @@ func TestLockTimeoutIsReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFakeDB(t, delivered)
-		db.deleteErr = source.ErrLockTimeout
+		db.deleteErr = database.ErrLockTimeout
 		if _, err := db.run(Options{}); !fault.Is(err, fault.CodeNotReached) {
 			t.Errorf("got %v, want %s", err, fault.CodeNotReached)
 		}
@@ -360,21 +361,21 @@ func TestLockTimeoutIsReported(t *testing.T) {
 
 func TestPartitionIsDroppedOnlyIfProvenOrEmptied(t *testing.T) {
 	t.Parallel()
-	full := source.Digest{Rows: 2, Sum: 3}
+	full := database.Digest{Rows: 2, Sum: 3}
 	for name, c := range map[string]struct {
 		second   evidence.Reason
 		archive  string
 		dropErrs []error
-		drops    []source.Digest
+		drops    []database.Digest
 		dropped  bool
 		deleted  int64
 	}{
-		"proven":            {delivered, "", nil, []source.Digest{full}, true, 2},
+		"proven":            {delivered, "", nil, []database.Digest{full}, true, 2},
 		"unproven":          {evidence.ReasonPending, "", nil, nil, false, 1},
-		"archive":           {delivered, "archive", nil, []source.Digest{{}}, true, 2},
+		"archive":           {delivered, "archive", nil, []database.Digest{{}}, true, 2},
 		"archive, unproven": {evidence.ReasonParked, "archive", nil, nil, false, 1},
-		"changed":           {delivered, "", []error{source.ErrPartitionChanged, source.ErrPartitionChanged}, []source.Digest{full, {}}, false, 2},
-		"too large":         {delivered, "", []error{source.ErrPartitionChanged}, []source.Digest{full, {}}, true, 2},
+		"changed":           {delivered, "", []error{database.ErrPartitionChanged, database.ErrPartitionChanged}, []database.Digest{full, {}}, false, 2},
+		"too large":         {delivered, "", []error{database.ErrPartitionChanged}, []database.Digest{full, {}}, true, 2},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			db := newFakeDB(t, delivered, c.second)
@@ -396,7 +397,7 @@ func TestPartitionIsDroppedOnlyIfProvenOrEmptied(t *testing.T) {
 func TestDroppingGivesUpAtTheFirstLockTimeout(t *testing.T) {
 	t.Parallel()
 	db := newFakeDB(t, delivered)
-	db.dropErrs = []error{&fault.Error{Found: "session 4711 is using table outbox", Err: source.ErrLockTimeout}}
+	db.dropErrs = []error{&fault.Error{Found: "session 4711 is using table outbox", Err: database.ErrLockTimeout}}
 	got, err := db.run(Options{DropPartitions: true})
 	if code := fault.ExitCode(err); code != fault.ExitFailure {
 		t.Fatalf("exit code of %v: got %d, want %d", err, code, fault.ExitFailure)
@@ -437,7 +438,7 @@ func TestRateLimitsDeletions(t *testing.T) {
 func TestIncludeLeftOutOverridesOnlyLeftOut(t *testing.T) {
 	t.Parallel()
 	db := newFakeDB(t, evidence.ReasonLeftOut, evidence.ReasonLeftOut, delivered, evidence.ReasonUnverified, evidence.ReasonPending, evidence.ReasonParked, evidence.ReasonSkipped, evidence.ReasonGap)
-	db.rows[2].doubt = source.DoubtAttached
+	db.rows[2].doubt = database.DoubtAttached
 	got, err := db.run(Options{IncludeLeftOut: true})
 	want := Counts{"left_out": 1, "unverified": 1, "pending": 1, "parked": 1, "skipped": 1, "gap": 1}
 	if err != nil {
@@ -574,7 +575,7 @@ const delivered evidence.Reason = ""
 func (db *fakeDB) CountTime() time.Duration { return 0 }
 
 // VerdictFor gives a row the status that goes with its reason.
-func (db *fakeDB) VerdictFor(_ *source.Table, row *source.Candidate) evidence.Verdict {
+func (db *fakeDB) VerdictFor(_ *source.Table, row *database.Candidate) evidence.Verdict {
 	reason := delivered
 	if row.ID != nil {
 		reason = db.row(row.ID).status

@@ -10,10 +10,10 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // commandWindow is the number of rows that one proof serves. It is large because a proof waits for a checkpoint or
@@ -54,8 +54,8 @@ type TableResult struct {
 	Note       string            `json:"note,omitempty"`
 	Partitions []PartitionResult `json:"partitions,omitempty"`
 	// Undated is nil unless the table has rows that never become old. UndatedCommand deletes them.
-	Undated        *capability.Undated `json:"undated,omitempty"`
-	UndatedCommand string              `json:"-"`
+	Undated        *database.Undated `json:"undated,omitempty"`
+	UndatedCommand string            `json:"-"`
 	// Waiver, unless it is "", is a command that deletes some of the altered, missing or unverified rows.
 	Waiver string `json:"-"`
 	// Offers can give up the rows that are missing, or that went to an earlier place.
@@ -164,17 +164,17 @@ type target struct {
 
 // provenWindow holds rows, and a proof that was made after they were listed. The proof may be nil if there are no rows.
 type provenWindow struct {
-	source.CandidatePage
+	database.CandidatePage
 	proof Proof
 }
 
 // open opens the session, and prepares its tables.
-func (r *run) open(ctx context.Context) (source.Maintenance, error) {
+func (r *run) open(ctx context.Context) (database.Maintenance, error) {
 	session, err := r.connector.Open(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if warning := capability.ReplicaDoubtOf(session).Warning; warning != nil {
+	if warning := database.ReplicaDoubtOf(session).Warning; warning != nil {
 		r.connector.Warn(*warning)
 	}
 	if err := r.prepare(ctx, session); err != nil {
@@ -185,7 +185,7 @@ func (r *run) open(ctx context.Context) (source.Maintenance, error) {
 }
 
 // prepare selects the tables and checks the privileges for all of them.
-func (r *run) prepare(ctx context.Context, session source.Maintenance) error {
+func (r *run) prepare(ctx context.Context, session database.Maintenance) error {
 	for _, m := range session.Tables() {
 		selected, err := r.Select(m.Table())
 		if err != nil {
@@ -214,7 +214,7 @@ func (r *run) selected() (tables []*table) {
 
 // purgeTable purges a table, either as a whole or partition by partition.
 func (r *run) purgeTable(ctx context.Context, t *target) error {
-	var partitions []source.Partition
+	var partitions []database.Partition
 	if r.DropPartitions {
 		err := t.retryLocks(ctx, func() (err error) {
 			partitions, err = t.Partitions(ctx, r.OlderThan)
@@ -247,7 +247,7 @@ func (r *run) purgeTable(ctx context.Context, t *target) error {
 // purgeRows deletes the proven rows of a partition, or of the table if that is "". It returns how many old rows remain.
 func (r *run) purgeRows(ctx context.Context, t *target, partition string) (remaining int64, err error) {
 	kept := Counts{}
-	err = r.forEachWindow(ctx, t, partition, kept, func(rows []source.Candidate) error {
+	err = r.forEachWindow(ctx, t, partition, kept, func(rows []database.Candidate) error {
 		if r.DryRun || len(rows) == 0 {
 			t.result.Deleted += int64(len(rows))
 			return nil
@@ -263,7 +263,7 @@ func (r *run) purgeRows(ctx context.Context, t *target, partition string) (remai
 
 // deleteAtRate deletes rows in batches, and counts those that stay in kept. With a rate, a batch has the rows of at
 // most a tenth of a second.
-func (r *run) deleteAtRate(ctx context.Context, t *target, rows []source.Candidate, kept Counts) error {
+func (r *run) deleteAtRate(ctx context.Context, t *target, rows []database.Candidate, kept Counts) error {
 	size := r.BatchSize
 	if r.Rate > 0 {
 		size = min(size, max(1, r.Rate/10))
@@ -309,8 +309,8 @@ func (r *run) announce(ctx context.Context) error {
 
 // forEachWindow passes the deletable rows of each window to take, and counts the others in kept. It lists the old rows
 // of a partition, or of the whole table if partition is "".
-func (r *run) forEachWindow(ctx context.Context, t *target, partition string, kept Counts, take func([]source.Candidate) error) error {
-	query := source.CandidateQuery{OlderThan: r.OlderThan, Partition: partition}
+func (r *run) forEachWindow(ctx context.Context, t *target, partition string, kept Counts, take func([]database.Candidate) error) error {
+	query := database.CandidateQuery{OlderThan: r.OlderThan, Partition: partition}
 	for {
 		window, err := r.nextWindow(ctx, t, query)
 		if err != nil {
@@ -334,7 +334,7 @@ func (r *run) forEachWindow(ctx context.Context, t *target, partition string, ke
 }
 
 // nextWindow returns the window that listAhead has left for a table, or else lists and proves one.
-func (r *run) nextWindow(ctx context.Context, t *target, query source.CandidateQuery) (*provenWindow, error) {
+func (r *run) nextWindow(ctx context.Context, t *target, query database.CandidateQuery) (*provenWindow, error) {
 	if first := t.listedAhead; first != nil {
 		t.listedAhead = nil
 		return first, nil
@@ -366,7 +366,7 @@ func (r *run) listAhead(ctx context.Context, tables []*target) error {
 	var listed []evidence.Candidates
 	rows := 0
 	for _, t := range tables {
-		window, err := r.list(ctx, t, source.CandidateQuery{OlderThan: r.OlderThan}, commandWindow-rows)
+		window, err := r.list(ctx, t, database.CandidateQuery{OlderThan: r.OlderThan}, commandWindow-rows)
 		if err != nil {
 			return err
 		}
@@ -392,7 +392,7 @@ func (r *run) listAhead(ctx context.Context, tables []*target) error {
 }
 
 // list reads a window of about limit rows, which has no proof yet.
-func (r *run) list(ctx context.Context, t *target, q source.CandidateQuery, limit int) (*provenWindow, error) {
+func (r *run) list(ctx context.Context, t *target, q database.CandidateQuery, limit int) (*provenWindow, error) {
 	q.Limit = pageSize
 	page, err := t.readWindow(ctx, &q, func(rowsSoFar int) bool {
 		r.Progress("old rows found", r.listed+int64(rowsSoFar))
@@ -439,8 +439,8 @@ func (r *run) ensureValidated(ctx context.Context) error {
 }
 
 // deletable returns the rows of a window that may be deleted, and counts the others in kept.
-func (r *run) deletable(ctx context.Context, t *target, window *provenWindow, kept Counts) ([]source.Candidate, error) {
-	var delivered, leftOut []source.Candidate
+func (r *run) deletable(ctx context.Context, t *target, window *provenWindow, kept Counts) ([]database.Candidate, error) {
+	var delivered, leftOut []database.Candidate
 	for _, row := range window.Rows {
 		verdict := window.proof.VerdictFor(t.Table(), &row)
 		switch reason := r.reasonWithBoundary(verdict, t, &row); {
@@ -471,7 +471,7 @@ func (r *run) deletable(ctx context.Context, t *target, window *provenWindow, ke
 }
 
 // reasonWithBoundary is reasonToKeep, unless the operator's Boundary overrides that.
-func (r *run) reasonWithBoundary(verdict evidence.Verdict, t *target, row *source.Candidate) Reason {
+func (r *run) reasonWithBoundary(verdict evidence.Verdict, t *target, row *database.Candidate) Reason {
 	reason := reasonToKeep(verdict, row)
 	if reason != Unverified {
 		return reason
@@ -493,7 +493,7 @@ func (r *run) reasonWithBoundary(verdict evidence.Verdict, t *target, row *sourc
 // must be kept, the other 999 are deleted, and whyKept says why the partition stays.
 //
 // whyKept is "" if the partition was dropped. After an error, it is still worth reporting.
-func (r *run) purgePartition(ctx context.Context, t *target, p source.Partition) (whyKept string, err error) {
+func (r *run) purgePartition(ctx context.Context, t *target, p database.Partition) (whyKept string, err error) {
 	// p.Keep is the source's reason never to drop the partition. With an archive, the partition must be emptied before
 	// it is dropped, because only a DELETE copies rows to the archive.
 	if p.Keep == "" && r.ArchiveTo == "" {
@@ -518,28 +518,28 @@ func (r *run) purgePartition(ctx context.Context, t *target, p source.Partition)
 	case remaining > 0:
 		return "it holds rows that must be kept", nil
 	}
-	return r.drop(ctx, t, p, source.Digest{}) // the digest of no rows
+	return r.drop(ctx, t, p, database.Digest{}) // the digest of no rows
 }
 
 // provePartition returns the digest of a partition's old, proven rows, and whether those are all of its old rows.
-func (r *run) provePartition(ctx context.Context, t *target, p source.Partition) (_ source.Digest, all bool, _ error) {
-	var proven source.Digest
+func (r *run) provePartition(ctx context.Context, t *target, p database.Partition) (_ database.Digest, all bool, _ error) {
+	var proven database.Digest
 	kept := Counts{}
-	err := r.forEachWindow(ctx, t, p.Name, kept, func(rows []source.Candidate) error {
+	err := r.forEachWindow(ctx, t, p.Name, kept, func(rows []database.Candidate) error {
 		for _, row := range rows {
 			proven.Add(row)
 		}
 		return nil
 	})
 	if err != nil {
-		return source.Digest{}, false, err
+		return database.Digest{}, false, err
 	}
 	return proven, len(kept) == 0, nil
 }
 
 // drop drops a partition that holds exactly the proven rows, or returns why it did not. A lock timeout ends the run,
 // because the application's inserts may wait during every further attempt.
-func (r *run) drop(ctx context.Context, t *target, p source.Partition, proven source.Digest) (whyKept string, _ error) {
+func (r *run) drop(ctx context.Context, t *target, p database.Partition, proven database.Digest) (whyKept string, _ error) {
 	var err error
 	if !r.DryRun {
 		if err := r.announce(ctx); err != nil {
@@ -548,9 +548,9 @@ func (r *run) drop(ctx context.Context, t *target, p source.Partition, proven so
 		err = t.DropPartition(ctx, p, proven)
 	}
 	switch {
-	case errors.Is(err, source.ErrLockTimeout):
+	case errors.Is(err, database.ErrLockTimeout):
 		return "the table is in use", tableInUse(t, p, err)
-	case errors.Is(err, source.ErrPartitionChanged):
+	case errors.Is(err, database.ErrPartitionChanged):
 		return "it holds rows that are too young, or that changed after they were proven", nil
 	case err == nil:
 		t.result.Deleted += proven.Rows
@@ -561,7 +561,7 @@ func (r *run) drop(ctx context.Context, t *target, p source.Partition, proven so
 var noRisk = fault.Risk("No data is at risk.")
 
 // tableInUse explains the lock timeout of a drop. The source's fault, if there is one, names the session.
-func tableInUse(t *target, p source.Partition, err error) error {
+func tableInUse(t *target, p database.Partition, err error) error {
 	holder := fault.Advice{Found: fmt.Sprintf("table %s is in use by another session", t.name)}
 	if f := fault.As(err); f != nil {
 		holder = f.Advice

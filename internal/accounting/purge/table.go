@@ -8,17 +8,16 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // table is an outbox table that can be purged. Its statements are repeated after a lock timeout.
 type table struct {
-	source.MaintainedTable
+	database.MaintainedTable
 	name       string
-	deleter    source.Deleter
-	undated    capability.Undated
+	deleter    database.Deleter
+	undated    database.Undated
 	waiver     Boundary        // would include the rows that were kept for a waivable objection
 	keptFor    map[string]bool // as in evidence.Objection
 	hasMissing bool            // see isMissing
@@ -26,12 +25,12 @@ type table struct {
 	alteredOnPurpose bool
 }
 
-func newTable(m source.MaintainedTable) *table {
+func newTable(m database.MaintainedTable) *table {
 	return &table{MaintainedTable: m, name: m.Table().String(), keptFor: map[string]bool{}}
 }
 
 // prepareTable checks that the rows of m can be deleted, and listed by age. archive may be "".
-func prepareTable(ctx context.Context, m source.MaintainedTable, age time.Duration, archive string) (*table, error) {
+func prepareTable(ctx context.Context, m database.MaintainedTable, age time.Duration, archive string) (*table, error) {
 	t := newTable(m)
 	err := t.retryLocks(ctx, func() (err error) {
 		t.deleter, err = m.Deleter(ctx, archive)
@@ -46,7 +45,7 @@ func prepareTable(ctx context.Context, m source.MaintainedTable, age time.Durati
 	return t, nil
 }
 
-func (t *table) Candidates(ctx context.Context, query source.CandidateQuery) (page source.CandidatePage, err error) {
+func (t *table) Candidates(ctx context.Context, query database.CandidateQuery) (page database.CandidatePage, err error) {
 	err = t.retryLocks(ctx, func() (err error) {
 		page, err = t.MaintainedTable.Candidates(ctx, query)
 		return err
@@ -54,9 +53,9 @@ func (t *table) Candidates(ctx context.Context, query source.CandidateQuery) (pa
 	return page, err
 }
 
-// ReadRange implements capability.RangeReader.
-func (t *table) ReadRange(ctx context.Context, r capability.ColumnRange, limit int) (rows []source.Candidate, ok bool, err error) {
-	reader, ok := t.MaintainedTable.(capability.RangeReader)
+// ReadRange implements database.RangeReader.
+func (t *table) ReadRange(ctx context.Context, r database.ColumnRange, limit int) (rows []database.Candidate, ok bool, err error) {
+	reader, ok := t.MaintainedTable.(database.RangeReader)
 	if !ok {
 		return nil, false, nil
 	}
@@ -69,7 +68,7 @@ func (t *table) ReadRange(ctx context.Context, r capability.ColumnRange, limit i
 
 // readWindow lists candidates page by page, and returns them as one page. Before each page but the first, goOn receives
 // the number of rows so far. It may change the query.
-func (t *table) readWindow(ctx context.Context, query *source.CandidateQuery, goOn func(rows int) bool) (window source.CandidatePage, _ error) {
+func (t *table) readWindow(ctx context.Context, query *database.CandidateQuery, goOn func(rows int) bool) (window database.CandidatePage, _ error) {
 	for {
 		page, err := t.Candidates(ctx, *query)
 		if err != nil {
@@ -87,7 +86,7 @@ func (t *table) readWindow(ctx context.Context, query *source.CandidateQuery, go
 
 // sift returns the rows to which there is no objection, or one that the boundary waives. It counts the others in kept,
 // and notes in t what would let them go. It overwrites rows.
-func (t *table) sift(rows []source.Candidate, objections []evidence.Objection, boundary Boundary, kept Counts) []source.Candidate {
+func (t *table) sift(rows []database.Candidate, objections []evidence.Objection, boundary Boundary, kept Counts) []database.Candidate {
 	passed := rows[:0]
 	for i, objection := range objections {
 		if objection.Reason == "" || (objection.Waivable && boundary.includes(&rows[i])) {
@@ -129,7 +128,7 @@ func otherSettings(proof Proof, t *table) error {
 }
 
 // deleteRows deletes rows in one transaction, and counts those that stay in kept.
-func (t *table) deleteRows(ctx context.Context, rows []source.Candidate, kept Counts) (deleted int, err error) {
+func (t *table) deleteRows(ctx context.Context, rows []database.Candidate, kept Counts) (deleted int, err error) {
 	err = t.retryLocks(ctx, func() (err error) {
 		deleted, err = t.deleter.Delete(ctx, rows)
 		return err
@@ -147,7 +146,7 @@ func (t *table) deleteRows(ctx context.Context, rows []source.Candidate, kept Co
 func (t *table) retryLocks(ctx context.Context, statement func() error) error {
 	for attempt := 1; ; attempt++ {
 		err := statement()
-		if !errors.Is(err, source.ErrLockTimeout) {
+		if !errors.Is(err, database.ErrLockTimeout) {
 			return err
 		}
 		if attempt == lockAttempts {

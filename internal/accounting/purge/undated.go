@@ -9,8 +9,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // How many rows a count of the undated ones may read. A Worker repeats its count with each new definition of a table.
@@ -22,18 +22,18 @@ const (
 // probe returns the error that a listing by age would get. Where it can, it counts the undated rows instead of listing
 // any, which fails for the same reasons. So a Worker learns of those rows without a further request.
 func (t *table) probe(ctx context.Context, age time.Duration) (err error) {
-	if counter, ok := t.MaintainedTable.(capability.UndatedCounter); ok && age > 0 {
+	if counter, ok := t.MaintainedTable.(database.UndatedCounter); ok && age > 0 {
 		t.undated, err = counter.CountUndated(ctx, workerSample)
 		return err
 	}
-	_, err = t.MaintainedTable.Candidates(ctx, source.CandidateQuery{OlderThan: age, StopAtYoung: true, Limit: 1})
+	_, err = t.MaintainedTable.Candidates(ctx, database.CandidateQuery{OlderThan: age, StopAtYoung: true, Limit: 1})
 	return err
 }
 
 // reportUndated adds a table's undated rows to its result. It follows the purge, which has removed the old rows among
 // which they were scattered.
 func (r *run) reportUndated(ctx context.Context, t *target) error {
-	if counter, ok := t.MaintainedTable.(capability.UndatedCounter); ok && r.OlderThan > 0 && !t.undated.Exact {
+	if counter, ok := t.MaintainedTable.(database.UndatedCounter); ok && r.OlderThan > 0 && !t.undated.Exact {
 		err := t.retryLocks(ctx, func() (err error) {
 			t.undated, err = counter.CountUndated(ctx, CommandSample)
 			return err
@@ -60,7 +60,7 @@ func (w *Worker) warnOfUndated(t *table) {
 }
 
 // DescribeUndated returns a phrase such as `3 rows with no creation time in "created_at"`.
-func DescribeUndated(u capability.Undated) string {
+func DescribeUndated(u database.Undated) string {
 	count := fmt.Sprintf("%d rows", u.Rows)
 	if u.Rows == 1 {
 		count = "1 row"

@@ -12,8 +12,8 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // undatedDB is a fakeDB that also has some undated rows.
@@ -23,24 +23,24 @@ type undatedDB struct {
 	counts, probes int
 }
 
-func (db *undatedDB) Tables() []source.MaintainedTable                   { return []source.MaintainedTable{db} }
-func (db *undatedDB) Reopen(context.Context) (source.Maintenance, error) { return db, nil }
+func (db *undatedDB) Tables() []database.MaintainedTable                   { return []database.MaintainedTable{db} }
+func (db *undatedDB) Reopen(context.Context) (database.Maintenance, error) { return db, nil }
 
-func (db *undatedDB) Candidates(ctx context.Context, q source.CandidateQuery) (source.CandidatePage, error) {
+func (db *undatedDB) Candidates(ctx context.Context, q database.CandidateQuery) (database.CandidatePage, error) {
 	if q.Limit == 1 {
 		db.probes++
 	}
 	return db.fakeDB.Candidates(ctx, q)
 }
 
-func (db *undatedDB) CountUndated(_ context.Context, examine int) (capability.Undated, error) {
+func (db *undatedDB) CountUndated(_ context.Context, examine int) (database.Undated, error) {
 	db.counts++
-	return capability.Undated{Column: "created_at", Rows: min(db.undated, int64(examine)), Exact: db.undated < int64(examine)}, nil
+	return database.Undated{Column: "created_at", Rows: min(db.undated, int64(examine)), Exact: db.undated < int64(examine)}, nil
 }
 
 func (db *undatedDB) connector() Connector {
 	c := db.fakeDB.connector()
-	c.Open = func(context.Context) (source.Maintenance, error) { return db, nil }
+	c.Open = func(context.Context) (database.Maintenance, error) { return db, nil }
 	c.TableFlag = func(t *source.Table) string { return t.Name }
 	return c
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -46,7 +46,7 @@ type Worker struct {
 	// IsTenant may be nil. A tenant that cannot be prepared for purging does not hold up the other tables.
 	IsTenant func(table string) bool
 	// NotePurged is evidence.Recorder.NotePurged. It may be nil.
-	NotePurged func(table *source.Table, after, before *source.Candidate)
+	NotePurged func(table *source.Table, after, before *database.Candidate)
 	Remember   maintenance.RememberFunc // may be nil
 
 	connector Connector
@@ -60,8 +60,8 @@ type Worker struct {
 	schedules   map[string]*schedule       // by table; they outlive its definition
 	keeper      *keeper
 	announcedAt time.Time
-	keptUpTo    map[string]*source.Candidate // by table; see notePurged
-	warned      map[string]bool              // by table and message, or by the name or a key of an offer
+	keptUpTo    map[string]*database.Candidate // by table; see notePurged
+	warned      map[string]bool                // by table and message, or by the name or a key of an offer
 }
 
 // NewWorker returns a Worker that purges the rows older than age. It does not connect.
@@ -82,7 +82,7 @@ func (w *Worker) purgeable() (tables []*table) {
 func (w *Worker) Run(ctx context.Context) {
 	w.described, w.tables = nil, nil
 	w.schedules = map[string]*schedule{}
-	w.keptUpTo = map[string]*source.Candidate{}
+	w.keptUpTo = map[string]*database.Candidate{}
 	w.announcedAt = time.Time{}
 	lastCause := "" // the cause that was last logged
 	maintenance.Repeat(ctx, maintenance.Job{
@@ -103,12 +103,12 @@ func (w *Worker) Run(ctx context.Context) {
 type workerTable struct {
 	*table
 	shared        *maintenance.SharedTable
-	keyFollowsAge bool // see capability.IndexAdvisor
+	keyFollowsAge bool // see database.IndexAdvisor
 }
 
 // window is the part of a scan that one pass handles.
 type window struct {
-	source.CandidatePage
+	database.CandidatePage
 	table *table
 	scan  *scan
 	began time.Time
@@ -191,10 +191,10 @@ func (w *Worker) list(ctx context.Context) (windows []window, rows int, err erro
 			return nil, 0, err
 		}
 		// Only a scan that stops at the first young row goes along an index on the creation time.
-		q := source.CandidateQuery{OlderThan: w.age, StopAtYoung: s.isTail || !t.keyFollowsAge, After: s.after}
+		q := database.CandidateQuery{OlderThan: w.age, StopAtYoung: s.isTail || !t.keyFollowsAge, After: s.after}
 		page, cost, err := readPaced(ctx, t.table, q, workerWindow-rows)
 		if err != nil {
-			if t.shared.IsOpen() && !errors.Is(err, source.ErrLockTimeout) {
+			if t.shared.IsOpen() && !errors.Is(err, database.ErrLockTimeout) {
 				w.schedules[t.name].fail()
 			}
 			return nil, 0, err
@@ -206,7 +206,7 @@ func (w *Worker) list(ctx context.Context) (windows []window, rows int, err erro
 }
 
 // hasIntegerIDs reports whether the tally counts some rows by their ids, rather than their creation times.
-func hasIntegerIDs(page source.CandidatePage) bool {
+func hasIntegerIDs(page database.CandidatePage) bool {
 	return len(page.Rows) > 0 && compare.NumberOf(page.Rows[0].ID) != compare.NoNumber
 }
 
@@ -224,7 +224,7 @@ func (w *Worker) reviewSkip(ctx context.Context, s *scan) error {
 
 // deletable returns the rows of a window that may be deleted, and counts the others. proof may be nil if the window is
 // empty.
-func (w *Worker) deletable(ctx context.Context, win window, proof Proof) (rows []source.Candidate, _ Counts, _ error) {
+func (w *Worker) deletable(ctx context.Context, win window, proof Proof) (rows []database.Candidate, _ Counts, _ error) {
 	t := win.table
 	kept := Counts{}
 	if len(win.Rows) == 0 {
@@ -280,7 +280,7 @@ func (w *Worker) requireCurrent(ctx context.Context, t *table) error {
 }
 
 // purge deletes rows of a window and advances its scan. kept counts the window's other rows.
-func (w *Worker) purge(ctx context.Context, win window, rows []source.Candidate, kept Counts) error {
+func (w *Worker) purge(ctx context.Context, win window, rows []database.Candidate, kept Counts) error {
 	t := win.table
 	if len(rows) > 0 {
 		if err := w.announceIfDue(ctx); err != nil {
@@ -308,7 +308,7 @@ func (w *Worker) purge(ctx context.Context, win window, rows []source.Candidate,
 
 // notePurged reports how far the tail has come, which has just deleted rows. If many rows stay, or one that was never
 // read, it reports only what follows them, because the tally must go on accounting for those.
-func (w *Worker) notePurged(win window, deleted []source.Candidate, kept Counts) {
+func (w *Worker) notePurged(win window, deleted []database.Candidate, kept Counts) {
 	if !win.scan.isTail || len(win.Rows) == 0 || w.NotePurged == nil {
 		return
 	}
@@ -361,7 +361,7 @@ func (w *Worker) prepareTables(ctx context.Context) error {
 		if w.schedules[t.name] == nil {
 			w.schedules[t.name] = newSchedule(w.age)
 		}
-		advisor, ok := m.MaintainedTable.(capability.IndexAdvisor)
+		advisor, ok := m.MaintainedTable.(database.IndexAdvisor)
 		tables = append(tables, &workerTable{table: t, shared: m, keyFollowsAge: ok && advisor.KeyFollowsAge()})
 	}
 	w.described = described

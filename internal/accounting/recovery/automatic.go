@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // handoverPatience is how long an automatic recovery waits for the lease. A standby usually takes it first, only to find
@@ -53,7 +54,7 @@ type automaticRun struct {
 }
 
 // recover takes the steps. It leaves every cause but an unusable position or an unfinished attempt to `outboxd recover`.
-func (a *automaticRun) recover(ctx context.Context, lease source.Lease) error {
+func (a *automaticRun) recover(ctx context.Context, lease database.Lease) error {
 	stored, err := command.InspectStore(ctx, a.Store, a.cfg)
 	if err != nil {
 		return command.DatabaseError(err)

@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Run is `outboxd recover`. It replaces an unusable position, and publishes the rows that Kafka lacks. The result is nil
@@ -60,7 +60,7 @@ func (c *commandRun) endOpenTransaction(ctx context.Context) error {
 	if _, err := command.LoadCommitted(ctx, c.Store); c.DryRun || !errors.Is(err, checkpoint.ErrOpen) {
 		return nil
 	}
-	err := c.underLease(ctx, command.LeasePatience, func(context.Context, source.Lease) error { return nil })
+	err := c.underLease(ctx, command.LeasePatience, func(context.Context, database.Lease) error { return nil })
 	if fault.Is(err, fault.CodeLeaseHeld) { // the holder ends it
 		return nil
 	}
@@ -115,7 +115,7 @@ func (c *commandRun) notNeeded() *Report {
 	return &Report{Name: c.cfg.Name, DryRun: c.DryRun, CheckpointAt: c.diagnosis.intent.SavedAt, TopicsCompared: c.topicsCompared}
 }
 
-func (c *commandRun) diagnoseAndFill(ctx context.Context, lease source.Lease) error {
+func (c *commandRun) diagnoseAndFill(ctx context.Context, lease database.Lease) error {
 	if err := c.diagnose(ctx); err != nil {
 		return command.DatabaseError(err)
 	}
@@ -128,7 +128,7 @@ func (c *commandRun) diagnoseAndFill(ctx context.Context, lease source.Lease) er
 
 // fillGap plans the recovery and carries it out. If lease is nil, it ends with the plan: a dry run reports that, and
 // a preview has it confirmed.
-func (c *commandRun) fillGap(ctx context.Context, lease source.Lease) error {
+func (c *commandRun) fillGap(ctx context.Context, lease database.Lease) error {
 	began := time.Now()
 	c.previews = lease == nil
 	loaded := c.diagnosis.stored.Checkpoint

@@ -13,12 +13,11 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // A comparer fills a gap, by feeding rows and records to a comparison.
@@ -172,7 +171,7 @@ func (c *comparer) requireSafeShortcut() error {
 // addTableRows lists the tables in snapshot order, and adds their rows.
 func (c *comparer) addTableRows(ctx context.Context) error {
 	g := c.gap
-	var listing source.Listing
+	var listing database.Listing
 	if c.sample != nil {
 		listing = c.sample.Listing
 	}
@@ -180,10 +179,10 @@ func (c *comparer) addTableRows(ctx context.Context) error {
 	listing.Transient = true
 	listing.Columns = g.columns
 
-	var previous source.Listed
+	var previous database.Listed
 	anyCreationTime := false
 	var listed int64
-	err := c.Capabilities.ListSkimming(ctx, listing, c.skimmer(), func(rows []source.Listed) error {
+	err := c.Capabilities.ListSkimming(ctx, listing, c.skimmer(), func(rows []database.Listed) error {
 		listed += int64(len(rows))
 		defer g.audit.Detach(rows[0].Table) // the listing reuses the memory of rows
 		name := rows[0].Table.String()
@@ -223,22 +222,22 @@ func (c *comparer) addTableRows(ctx context.Context) error {
 }
 
 // skimmer returns the function that selects the rows to list, or nil if that is all of them.
-func (c *comparer) skimmer() capability.Skimmer {
+func (c *comparer) skimmer() database.Skimmer {
 	if c.sample != nil && c.sample.recent.Column != "" {
-		return selecting(func(string) keyrange.Selection { return c.sample.recent })
+		return selecting(func(string) database.Selection { return c.sample.recent })
 	}
 	if !c.skims() {
 		return nil
 	}
-	return func(t *source.Table, scan capability.Scan) (_ keyrange.Selection, err error) {
+	return func(t *source.Table, scan database.Scan) (_ database.Selection, err error) {
 		var filter []string
 		if c.cfg.Filters() { // only its values show whether a row is an event
 			if filter, err = routing.MappedColumns(c.cfg, t); err != nil {
-				return keyrange.Selection{}, err
+				return database.Selection{}, err
 			}
 		}
-		counting := func(columns []int, take func(*source.Listed) error) error {
-			return scan(columns, func(row *source.Listed) error {
+		counting := func(columns []int, take func(*database.Listed) error) error {
+			return scan(columns, func(row *database.Listed) error {
 				c.collector.CountProgress(StepRows, collect.UnknownTotal)
 				return take(row)
 			})
@@ -247,14 +246,14 @@ func (c *comparer) skimmer() capability.Skimmer {
 	}
 }
 
-// selecting returns a capability.Skimmer that knows each table's selection already.
-func selecting(of func(table string) keyrange.Selection) capability.Skimmer {
-	return func(t *source.Table, _ capability.Scan) (keyrange.Selection, error) { return of(t.String()), nil }
+// selecting returns a database.Skimmer that knows each table's selection already.
+func selecting(of func(table string) database.Selection) database.Skimmer {
+	return func(t *source.Table, _ database.Scan) (database.Selection, error) { return of(t.String()), nil }
 }
 
 // addTableRow adds a row of a table. A row that cannot be turned into a record is added too; the engine handles its
 // rejection when the row is published.
-func (c *comparer) addTableRow(row *source.Listed) error {
+func (c *comparer) addTableRow(row *database.Listed) error {
 	event, err := c.collector.CollectRow(row)
 	if err != nil {
 		return err
@@ -297,7 +296,7 @@ func (c *comparer) addLogRows(ctx context.Context) error {
 				continue
 			}
 			rank++
-			event, err := c.collector.CollectRow(&source.Listed{Row: row, Made: row.Tx.CommitAt, Rank: rank})
+			event, err := c.collector.CollectRow(&database.Listed{Row: row, Made: row.Tx.CommitAt, Rank: rank})
 			if err != nil {
 				return err
 			}
@@ -310,9 +309,9 @@ func (c *comparer) addLogRows(ctx context.Context) error {
 		return nil
 	})
 	switch {
-	case errors.Is(err, source.ErrAdvanced) && c.previews: // an instance has published those rows; see isOutdated
+	case errors.Is(err, database.ErrAdvanced) && c.previews: // an instance has published those rows; see isOutdated
 		return nil
-	case errors.Is(err, source.ErrAdvanced):
+	case errors.Is(err, database.ErrAdvanced):
 		return fault.Config(fault.CodeLeaseHeld, "Stop every instance.", nil, "an instance reads the log without the lease")
 	case isUnreadableLog(err):
 		return fmt.Errorf("%w: %w", errLogUnreadable, err)

@@ -6,10 +6,9 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // searchUnconfirmed compares the skimmed rows that the tally cannot confirm with the records of their time. If retention
@@ -52,15 +51,15 @@ func addUnconfirmed(ctx context.Context, j *job, collector *collect.Collector, c
 			return evidence.ErrCannotSkim
 		}
 	}
-	skim := selecting(func(table string) keyrange.Selection {
+	skim := selecting(func(table string) database.Selection {
 		if rows, ok := unconfirmed.Tables[table]; ok {
 			return rows
 		}
-		return keyrange.None
+		return database.SelectNone
 	})
 	lacking := unconfirmed.Rows
-	listing := source.Listing{Transient: true, Columns: routing.IDColumns(j.cfg)}
-	err := j.Capabilities.ListSkimming(ctx, listing, skim, func(rows []source.Listed) error {
+	listing := database.Listing{Transient: true, Columns: routing.IDColumns(j.cfg)}
+	err := j.Capabilities.ListSkimming(ctx, listing, skim, func(rows []database.Listed) error {
 		name := rows[0].Table.String()
 		for i := range rows {
 			collector.CountProgress(StepRows, collect.UnknownTotal)

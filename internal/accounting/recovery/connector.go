@@ -12,29 +12,29 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Connector is everything outside the process that a recovery uses.
 type Connector struct {
 	DB interface {
 		Database
-		source.StartReporter
+		database.StartReporter
 	}
-	Capabilities capability.Source // of DB
-	Mappings     *routing.Mappings // of the tables that DB has validated
-	Store        capability.Store
+	Capabilities database.Capabilities // of DB
+	Mappings     *routing.Mappings     // of the tables that DB has validated
+	Store        checkpoint.FullStore
 	Kafka        collect.Topics
 	ACLs         kafkaconn.Cluster // only to ask for permissions, and to print the commands that grant them
 	Letters      Letters
 	Today        evidence.Today
 
-	// Borrow makes DB give the signal capability.Borrowing whenever it acquires the lease from now on.
+	// Borrow makes DB give the signal database.Borrowing whenever it acquires the lease from now on.
 	Borrow func()
 
 	// The other functions open connections of their own.
@@ -50,7 +50,7 @@ type Connector struct {
 	// Bypassed returns the tables with rows that never passed through the log, and so were never published.
 	Bypassed func(ctx context.Context, at checkpoint.Checkpoint) ([]string, error)
 	// Lister returns a database that has only one of the tables.
-	Lister func(table string) (source.Lister, error)
+	Lister func(table string) (database.Lister, error)
 	// AddColumns is as in pipeline.Config. It may be nil.
 	AddColumns func(context.Context, []source.Row) error
 	// Verify compares the tables with Kafka, as `outboxd verify` does. It needs no lease.

@@ -18,12 +18,12 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sortkey"
 )
 
@@ -47,16 +47,16 @@ func connectorOf(w *accountingtest.World) Connector {
 	return Connector{
 		DB: w, Mappings: &routing.Mappings{}, Store: w.Store, Kafka: w, Letters: noLetters{}, Today: routing.Today(w.Config, nil),
 		ACLs: kafkaconn.Cluster{Brokers: []string{"no address"}}, // so nothing is known to be denied
-		Capabilities: capability.Source{
+		Capabilities: database.Capabilities{
 			SortKeys: keys,
-			IDCounters: func(_ context.Context, columns []capability.IDColumn) ([]capability.IDCounter, error) {
-				return slices.Repeat([]capability.IDCounter{{Reached: math.MaxInt64}}, len(columns)), nil // it never goes back
+			IDCounters: func(_ context.Context, columns []database.IDColumn) ([]database.IDCounter, error) {
+				return slices.Repeat([]database.IDCounter{{Reached: math.MaxInt64}}, len(columns)), nil // it never goes back
 			},
 			ServerChanged: func(source.Position) bool { return false },
 			PlanRestart:   planRestartOf(w),
 			SpaceFix:      func(error) string { return "" },
-			ListFirst: func(ctx context.Context, columns func(*source.Table) (string, string, error), limit int, take func([]source.Listed) error) error {
-				return w.List(ctx, source.Listing{Columns: columns}, func(rows []source.Listed) error { return take(rows[:min(len(rows), limit)]) })
+			ListFirst: func(ctx context.Context, columns func(*source.Table) (string, string, error), limit int, take func([]database.Listed) error) error {
+				return w.List(ctx, database.Listing{Columns: columns}, func(rows []database.Listed) error { return take(rows[:min(len(rows), limit)]) })
 			},
 			ListSkimming: w.ListSkimming,
 			EstimateRows: w.EstimateRows,
@@ -68,17 +68,17 @@ func connectorOf(w *accountingtest.World) Connector {
 		IsPublishing:   func(context.Context) bool { return false },
 		Fence:          func(context.Context) error { return nil },
 		Bypassed:       w.Tables().Bypassed,
-		Lister:         func(string) (source.Lister, error) { return w, nil },
+		Lister:         func(string) (database.Lister, error) { return w, nil },
 		Verify: func(context.Context, verify.Options) (compare.Report, error) {
 			return compare.Report{}, errors.ErrUnsupported // no test has a deliberate move
 		},
 	}
 }
 
-func planRestartOf(db source.Restarter) func(context.Context, source.Position, bool) (capability.Restart, error) {
-	return func(ctx context.Context, lost source.Position, useLog bool) (capability.Restart, error) {
+func planRestartOf(db database.Restarter) func(context.Context, source.Position, bool) (database.RestartPlan, error) {
+	return func(ctx context.Context, lost source.Position, useLog bool) (database.RestartPlan, error) {
 		plan, err := db.PlanRestart(ctx, lost, useLog)
-		return capability.Restart{Restart: plan}, err
+		return database.RestartPlan{Restart: plan}, err
 	}
 }
 
@@ -221,7 +221,7 @@ func TestForecastReadsALimitedPartOfALargeTable(t *testing.T) {
 	conn := connectorOf(w)
 	listFirst, listed := conn.Capabilities.ListFirst, 0
 	conn.Capabilities.ListSkimming = nil // it would sort the table
-	conn.Capabilities.ListFirst = func(ctx context.Context, columns func(*source.Table) (string, string, error), limit int, take func([]source.Listed) error) error {
+	conn.Capabilities.ListFirst = func(ctx context.Context, columns func(*source.Table) (string, string, error), limit int, take func([]database.Listed) error) error {
 		listed += limit
 		must(t, listFirst(ctx, columns, limit, take))
 		return nil
@@ -241,7 +241,7 @@ func TestKnownLossIsComparedOnce(t *testing.T) {
 	w.Insert(7)
 	w.Deliver()
 	var found evidence.Incidents
-	found.Add(w.Table.String(), "", &source.Candidate{ID: []byte("6")})
+	found.Add(w.Table.String(), "", &database.Candidate{ID: []byte("6")})
 	var losses evidence.Losses
 	losses.Add(&found)
 	must(t, w.Store.SaveLossNote(t.Context(), losses.Encode()))

@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // A diagnosis is the result of the first step: what the store holds, and why that calls for a recovery.
@@ -125,7 +126,7 @@ func (d diagnoser) validate(ctx context.Context, at source.Position) (failure *f
 	err = d.tryPosition(ctx, at)
 	failure = fault.As(err)
 	switch {
-	case err == nil, errors.Is(err, source.ErrAdvanced): // ErrAdvanced: a running instance has read on
+	case err == nil, errors.Is(err, database.ErrAdvanced): // ErrAdvanced: a running instance has read on
 		return nil, nil
 	case !isUnreadableLog(err):
 		return nil, err

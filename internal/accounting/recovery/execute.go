@@ -12,17 +12,17 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // An executor takes the last step, which is the only one that changes anything.
 type executor struct {
 	*job
 	gap        *gap
-	lease      source.Lease
+	lease      database.Lease
 	report     *Report // receives the result
 	reason     string  // for the audit log
 	recoveries int64   // the length of the streak with this one; `outboxd recover` ends a streak by storing 0
@@ -155,7 +155,7 @@ func (e *executor) intentCheckpoint() checkpoint.Checkpoint {
 // save saves c with the current time, provided that the lease is still held.
 func (e *executor) save(ctx context.Context, c checkpoint.Checkpoint) error {
 	if !e.lease.Valid() {
-		return Interrupted(fence.Lost(e.lease))
+		return Interrupted(checkpoint.LeaseLost(e.lease))
 	}
 	c.SavedAt = time.Now().UTC()
 	return command.Unreachable(e.Store.Save(ctx, c), "the checkpoint could not be saved", command.BrokersFix)

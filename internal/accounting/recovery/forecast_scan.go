@@ -7,7 +7,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -55,7 +55,7 @@ func (f *forecaster) scan(ctx context.Context, limit int) (s scanResult, _ error
 	s = scanResult{gap: g, latest: map[string][]string{}}
 	ids := idReader{source: &Source{Columns: routing.IDColumns(f.cfg), Route: router.Route}}
 	listed := 0
-	err = f.Capabilities.ListFirst(ctx, g.columns, limit, func(rows []source.Listed) error {
+	err = f.Capabilities.ListFirst(ctx, g.columns, limit, func(rows []database.Listed) error {
 		listed += len(rows)
 		for i := range rows {
 			for _, value := range rows[i].Values {
@@ -98,7 +98,7 @@ func (f *forecaster) sampleOf(s scanResult) (rows sample) {
 		}
 	}
 
-	nothing := sample{Listing: source.Listing{Where: "1 = 0"}}
+	nothing := sample{Listing: database.Listing{Where: "1 = 0"}}
 	for name, t := range s.tables {
 		if routing.CountedColumns(f.cfg)(t).ID == "" { // without an id column, all its rows would be listed
 			return nothing

@@ -6,9 +6,9 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // A gap is the result of the second step: the inputs and the findings of one comparison of the tables and the readable
@@ -18,9 +18,9 @@ type gap struct {
 	diagnosis *diagnosis
 
 	// These say where the log continues.
-	intent     Intent             // takes the position's place in the checkpoint until the recovery has finished
-	restart    capability.Restart // what must change on the server
-	needsOwner bool               // only the maintenance user may repair the publication
+	intent     Intent               // takes the position's place in the checkpoint until the recovery has finished
+	restart    database.RestartPlan // what must change on the server
+	needsOwner bool                 // only the maintenance user may repair the publication
 
 	// These are known before the first row is read.
 	rules             Rules               // the operator's choices, for the selector

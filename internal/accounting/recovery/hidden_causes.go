@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -89,7 +90,7 @@ func (c *commandRun) isMove(ctx context.Context) (bool, error) {
 		tables = append(tables, t)
 		return routing.IDColumns(c.cfg)(t)
 	}
-	err := c.Capabilities.ListFirst(ctx, noteTable, 1, func([]source.Listed) error { return nil })
+	err := c.Capabilities.ListFirst(ctx, noteTable, 1, func([]database.Listed) error { return nil })
 	if err != nil && fault.As(err) == nil {
 		return false, command.DatabaseError(err)
 	}

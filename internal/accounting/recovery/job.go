@@ -8,7 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sortkey"
 	"github.com/outboxd/outboxd/source/tenant"
 )
@@ -70,7 +70,7 @@ func (j *job) entryOf(table string) string {
 // RENAME TABLE that swaps in a filled table. Each call covers only the scans since the previous call.
 func (j *job) takeBypassReport() bool {
 	reports := j.DB.Starts() // the source returns each report only once
-	return slices.ContainsFunc(reports, func(s source.TableStart) bool {
+	return slices.ContainsFunc(reports, func(s database.TableStart) bool {
 		return evidence.Started(s).MayHaveBypassedLog()
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Row 1 is left out, the topic has lost the month-old rows 2 and 3, and the rows 4 and 5 are in doubt. An automatic
@@ -31,8 +32,8 @@ func TestAdviceOfAutomaticRecoveryCoversAKnownLoss(t *testing.T) {
 	w.Insert(7)
 	w.LoseLog()
 	var found evidence.Incidents
-	found.Add(w.Table.String(), "", &source.Candidate{ID: []byte("2")})
-	found.Add(w.Table.String(), "", &source.Candidate{ID: []byte("3")})
+	found.Add(w.Table.String(), "", &database.Candidate{ID: []byte("2")})
+	found.Add(w.Table.String(), "", &database.Candidate{ID: []byte("3")})
 	var losses evidence.Losses
 	losses.Add(&found)
 	must(t, w.Store.SaveLossNote(t.Context(), losses.Encode()))

@@ -9,10 +9,10 @@ import (
 
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var errOldRowWritten = errors.New("an old row was written while the position was being replaced")
@@ -24,8 +24,8 @@ var errOldRowWritten = errors.New("an old row was written while the position was
 // backdated insert or an update. The attempt then ends, and the next one counts that row like the others.
 func findLateRows(ctx context.Context, cfg *config.Config, g *gap, src *Source, start source.Position) (evidence.RowIDs, error) {
 	late, ids := evidence.RowIDs{}, idReader{source: src}
-	listing := source.Listing{Where: writtenSinceListing(cfg, g), Columns: src.Columns}
-	err := src.eachEvent(ctx, listing, nil, start, func(row *source.Listed, logged evidence.RowIDs) error {
+	listing := database.Listing{Where: writtenSinceListing(cfg, g), Columns: src.Columns}
+	err := src.eachEvent(ctx, listing, nil, start, func(row *database.Listed, logged evidence.RowIDs) error {
 		table, id, err := ids.read(&row.Row)
 		if err != nil {
 			return err
@@ -73,7 +73,7 @@ const (
 
 // notAmong returns a Postgres condition that an index on the column can serve, for the rows whose ids are not in ids.
 // It returns "" if ids is nil or empty, or has too many holes.
-func notAmong(column string, ids *summary.IDs) string {
+func notAmong(column string, ids *source.IDBitmap) string {
 	if ids == nil || ids.Len() == 0 {
 		return ""
 	}

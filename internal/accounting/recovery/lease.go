@@ -8,18 +8,17 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // jobLeaser passes the holders of the lease to job.onWaiting too.
 type jobLeaser struct{ *job }
 
-func (l jobLeaser) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+func (l jobLeaser) Acquire(ctx context.Context, waiting func(holder string)) (database.Lease, error) {
 	return l.DB.Acquire(ctx, func(holder string) {
 		if l.onWaiting != nil {
 			l.onWaiting(holder)
@@ -29,14 +28,14 @@ func (l jobLeaser) Acquire(ctx context.Context, waiting func(holder string)) (so
 }
 
 // underLease acquires the lease, takes the steps for as long as it holds the lease, and releases it.
-func (j *job) underLease(ctx context.Context, patience time.Duration, steps func(context.Context, source.Lease) error) (err error) {
+func (j *job) underLease(ctx context.Context, patience time.Duration, steps func(context.Context, database.Lease) error) (err error) {
 	lease, err := command.AcquireLease(ctx, jobLeaser{j}, patience)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, command.ReleaseLease(ctx, lease)) }()
 
-	defer func(unfenced capability.Store) { j.Store = unfenced }(j.Store)
+	defer func(unfenced checkpoint.FullStore) { j.Store = unfenced }(j.Store)
 	j.Store = j.Store.Under(lease)
 
 	// The recovery's queries have no time limit, so only the lease's heartbeat notices a server that has gone silent.
@@ -64,7 +63,7 @@ func (j *job) underLease(ctx context.Context, patience time.Duration, steps func
 	leaseLost := leased.Err() != nil && ctx.Err() == nil
 	reportsLoss := errors.Is(err, errRowsVanished) || fault.Is(err, fault.CodeVerifyDiffers)
 	if leaseLost && !reportsLoss {
-		return Interrupted(fence.Lost(lease))
+		return Interrupted(checkpoint.LeaseLost(lease))
 	}
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // logStream is the last stage of a recovery. The recovery has compared the log with Kafka up to the transaction lastTx.
@@ -17,7 +18,7 @@ import (
 type logStream struct {
 	finalStream // takes over after lastTx, and yields nothing
 
-	log    source.Stream
+	log    database.Stream
 	at     Intent // the Intent that it was opened at
 	plan   *Plan
 	ids    idReader

@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // A planner takes the second step. It keeps what one comparison has taught for the next.
@@ -115,7 +116,7 @@ func (p *planner) planPosition(ctx context.Context, useLog bool) (*gap, error) {
 
 // continueIntent returns the intent with the source's answer added. An interrupted attempt may have replaced the position,
 // which now looks intact to the source. So a defect that the intent already records is never cleared.
-func (d *diagnosis) continueIntent(restart source.Restart) Intent {
+func (d *diagnosis) continueIntent(restart database.Restart) Intent {
 	intent := d.intent
 	intent.Start = restart.From
 	intent.Holes = intent.Holes || restart.Holes

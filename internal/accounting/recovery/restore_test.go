@@ -13,9 +13,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sortkey"
 )
 
@@ -27,8 +27,8 @@ type restoredServer struct {
 }
 
 // List gives the rows of the last minutes another payload than their ids have had before.
-func (s restoredServer) List(ctx context.Context, what source.Listing, take func([]source.Listed) error) error {
-	return s.World.List(ctx, what, func(rows []source.Listed) error {
+func (s restoredServer) List(ctx context.Context, what database.Listing, take func([]database.Listed) error) error {
+	return s.World.List(ctx, what, func(rows []database.Listed) error {
 		for _, row := range rows {
 			if time.Since(row.Made) < time.Hour/2 {
 				row.Values[row.Table.Column("payload")].Data = []byte("after the restore")
@@ -42,13 +42,13 @@ func (s restoredServer) Judge(context.Context, source.Position) error {
 	return fault.Position(s.code, "Run `outboxd recover`.", nil, "the server was restored")
 }
 
-func (s restoredServer) PlanRestart(context.Context, source.Position, bool) (source.Restart, error) {
-	return source.Restart{From: "fake1?0"}, nil
+func (s restoredServer) PlanRestart(context.Context, source.Position, bool) (database.Restart, error) {
+	return database.Restart{From: "fake1?0"}, nil
 }
 
 func (s restoredServer) Unread(ctx context.Context, _ source.Position, _ string, take func([]source.Row) error) error {
-	all := source.Listing{Ordered: true, Columns: func(*source.Table) (string, string, error) { return "id", "", nil }}
-	return s.List(ctx, all, func(listed []source.Listed) error {
+	all := database.Listing{Ordered: true, Columns: func(*source.Table) (string, string, error) { return "id", "", nil }}
+	return s.List(ctx, all, func(listed []database.Listed) error {
 		var rows []source.Row
 		for _, row := range listed {
 			if slices.Contains(s.logged, row.Rank) {
@@ -65,7 +65,7 @@ func (s restoredServer) plan(t *testing.T) (*Report, error) {
 	conn := connectorOf(s.World)
 	conn.DB = s
 	conn.Capabilities.PlanRestart = planRestartOf(s)
-	conn.Capabilities.ListSkimming = func(ctx context.Context, what source.Listing, _ capability.Skimmer, take func([]source.Listed) error) error {
+	conn.Capabilities.ListSkimming = func(ctx context.Context, what database.Listing, _ database.Skimmer, take func([]database.Listed) error) error {
 		return s.List(ctx, what, take)
 	}
 	return Run(t.Context(), s.Config, conn, Options{

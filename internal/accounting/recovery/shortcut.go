@@ -6,9 +6,8 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
-	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -76,8 +75,8 @@ func (s *shortcut) trim(extents []kafkaconn.Extent) {
 
 // A sample selects some rows, by recent unless that is the zero value.
 type sample struct {
-	source.Listing
-	recent keyrange.Selection
+	database.Listing
+	recent database.Selection
 }
 
 // A horizon is a moment in the history of Postgres tables, expressed as a transaction id.

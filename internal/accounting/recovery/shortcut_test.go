@@ -6,8 +6,8 @@ import (
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
+	"github.com/outboxd/outboxd/source"
 )
 
 // The hashes of crc32 use all 32 bits.
@@ -23,7 +23,7 @@ func TestTailIsReadInThePartitionOfALargeHash(t *testing.T) {
 
 func TestSecondListingSkipsOnlySummarizedIDs(t *testing.T) {
 	t.Parallel()
-	var ids summary.IDs
+	var ids source.IDBitmap
 	expect.Equal(t, "without ids", notAmong("id", &ids), "")
 	ids.AddRange(5, 9)
 	expect.Equal(t, "without holes", notAmong("id", &ids), "id < 5 OR id > 9")

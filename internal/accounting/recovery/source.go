@@ -6,31 +6,31 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Database is the source that is being recovered.
 type Database interface {
-	source.Source
-	source.PositionValidator
-	source.Lister
-	source.LogScanner
-	source.Restarter
+	database.Source
+	database.PositionValidator
+	database.Lister
+	database.LogScanner
+	database.Restarter
 }
 
-// Source is the source.Source through which a recovery publishes the missing events with an ordinary pipeline.Engine.
+// Source is the database.Source through which a recovery publishes the missing events with an ordinary pipeline.Engine.
 // By then the recovery has compared the rows with Kafka, and its Plan says which of them to publish.
 //
 // The engine starts from a saved Intent. The batches have Intents as their positions too, except for the last. That one
 // has the database position at which `outboxd run` continues.
 type Source struct {
 	DB      Database
-	Lease   source.Lease // held by the caller
+	Lease   database.Lease // held by the caller
 	Plan    *Plan
 	Columns func(*source.Table) (id, created string, err error)
 	// Route converts rows to messages. It must not be the engine's own router, which runs concurrently.
@@ -55,9 +55,9 @@ type Source struct {
 	required int64 // the stream fails if Planned ends up below this
 
 	// These are set if the comparison has skimmed rows, which the Plan then lacks.
-	listSkimming capability.ListSkimming
-	skim         capability.Skimmer // selects at least the rows to publish from the tables
-	late         evidence.RowIDs    // with Replaced, the result of findLateRows
+	listSkimming database.ListSkimming
+	skim         database.Skimmer // selects at least the rows to publish from the tables
+	late         evidence.RowIDs  // with Replaced, the result of findLateRows
 
 	startedAt time.Time    // serves as the commit time of the rows from the tables
 	planned   atomic.Int64 // see Planned
@@ -76,9 +76,9 @@ func (s *Source) tableAction() Action {
 
 // Acquire returns the caller's lease. It never acquires a new one: once the lease is lost, another instance may have
 // published, so the Plan may be out of date.
-func (s *Source) Acquire(context.Context, func(string)) (source.Lease, error) {
+func (s *Source) Acquire(context.Context, func(string)) (database.Lease, error) {
 	if !s.Lease.Valid() {
-		return nil, Interrupted(fence.Lost(s.Lease))
+		return nil, Interrupted(checkpoint.LeaseLost(s.Lease))
 	}
 	return borrowedLease{s.Lease}, nil
 }
@@ -93,21 +93,21 @@ func continueWith(command string) fault.Advice {
 }
 
 // borrowedLease is a lease that the engine cannot release, because the recovery still needs it afterwards.
-type borrowedLease struct{ source.Lease }
+type borrowedLease struct{ database.Lease }
 
-func (l borrowedLease) LossCause() error { return fence.Cause(l.Lease) }
+func (l borrowedLease) LossCause() error { return checkpoint.LossCause(l.Lease) }
 
 func (borrowedLease) Release(context.Context) error { return nil }
 
 // Begin fails, because the engine calls it only if the Intent has been deleted.
-func (s *Source) Begin(context.Context, source.First) (source.Position, error) {
+func (s *Source) Begin(context.Context, database.First) (source.Position, error) {
 	return "", Interrupted(errors.New("the checkpoint was deleted"))
 }
 
 // Open returns the stream for the next stage of the recovery. The first yields the rows of the tables, and ends with
-// source.ErrReopen, so that the engine calls Open again. The second yields the rows of the log, if there are any, and
+// database.ErrReopen, so that the engine calls Open again. The second yields the rows of the log, if there are any, and
 // the position that ends the recovery.
-func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+func (s *Source) Open(ctx context.Context, from source.Position) (database.Stream, error) {
 	if from.Kind() != source.RecoveryKind { // the recovery is over
 		return &finalStream{}, nil
 	}

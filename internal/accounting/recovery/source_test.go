@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var outbox = &source.Table{Name: "outbox", Columns: []source.Column{{Name: "id"}}}
@@ -27,13 +28,13 @@ func rowOf(id string) source.Row {
 	return source.Row{Table: outbox, Tx: &source.Tx{ID: "tx" + id}, Values: []source.Value{{Data: []byte(id), State: source.Present}}}
 }
 
-func (d *fakeDatabase) List(_ context.Context, _ source.Listing, take func([]source.Listed) error) error {
-	var rows []source.Listed
+func (d *fakeDatabase) List(_ context.Context, _ database.Listing, take func([]database.Listed) error) error {
+	var rows []database.Listed
 	for i, id := range d.table {
 		if d.tied {
 			i = 0
 		}
-		rows = append(rows, source.Listed{Row: rowOf(id), Rank: int64(i)})
+		rows = append(rows, database.Listed{Row: rowOf(id), Rank: int64(i)})
 	}
 	return take(rows)
 }
@@ -54,7 +55,7 @@ func (d *fakeDatabase) batchAfter(from source.Position) (b source.Batch) {
 	return b
 }
 
-func (d *fakeDatabase) Open(_ context.Context, from source.Position) (source.Stream, error) {
+func (d *fakeDatabase) Open(_ context.Context, from source.Position) (database.Stream, error) {
 	return &oneBatch{batch: d.batchAfter(from)}, nil
 }
 

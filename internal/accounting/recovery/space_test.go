@@ -19,8 +19,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/spill"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var errSlotGone = fault.Position(fault.CodePositionLost, "", nil, "the slot is gone")
@@ -90,7 +89,7 @@ func TestServersTemporaryLimitIsNamed(t *testing.T) {
 	must(t, err)
 	tooLarge := errors.New("temporary file size exceeds the limit")
 	conn := connectorOf(w)
-	conn.Capabilities.ListSkimming = func(context.Context, source.Listing, capability.Skimmer, func([]source.Listed) error) error {
+	conn.Capabilities.ListSkimming = func(context.Context, database.Listing, database.Skimmer, func([]database.Listed) error) error {
 		return tooLarge
 	}
 	conn.Capabilities.SpaceFix = func(err error) string {

@@ -8,9 +8,10 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
-// readTables reads the stream of the tables' rows to its end. source.ErrReopen says that they are all published.
+// readTables reads the stream of the tables' rows to its end. database.ErrReopen says that they are all published.
 func readTables(t *testing.T, s *Source, from source.Position) error {
 	t.Helper()
 	stream, err := s.Open(t.Context(), from)
@@ -27,7 +28,7 @@ var errReset = errors.New("connection reset")
 // cutListing is a database whose connection breaks after it has listed its rows, as if more were to follow.
 type cutListing struct{ *fakeDatabase }
 
-func (c cutListing) List(ctx context.Context, what source.Listing, take func([]source.Listed) error) error {
+func (c cutListing) List(ctx context.Context, what database.Listing, take func([]database.Listed) error) error {
 	return errors.Join(c.fakeDatabase.List(ctx, what, take), errReset)
 }
 
@@ -60,7 +61,7 @@ func TestAutomaticRecoveryStopsIfOneRowHasVanished(t *testing.T) {
 	s := newSource(t, db, map[string]Action{"1": FromTable, "2": FromTable})
 	s.required = 2
 	start := Intent{Start: "log1?0"}.Position()
-	expect.ErrorIs(t, readTables(t, s, start), source.ErrReopen)
+	expect.ErrorIs(t, readTables(t, s, start), database.ErrReopen)
 	db.table = db.table[1:]
 	expect.ErrorIs(t, readTables(t, s, start), errRowsVanished)
 }

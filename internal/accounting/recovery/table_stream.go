@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // tableStream is the first stage of a recovery, for the events that only the tables still have. It yields the selected
@@ -72,7 +72,7 @@ func (s *Source) openTables(from Intent) *tableStream {
 	return t
 }
 
-// sendTables passes the selected rows to b. It returns source.ErrReopen after the last.
+// sendTables passes the selected rows to b. It returns database.ErrReopen after the last.
 func (s *Source) sendTables(ctx context.Context, start source.Position, b *batcher) error {
 	if err := s.selectRows(ctx, start, b.add); err != nil {
 		return err
@@ -98,18 +98,18 @@ func (s *Source) checkNoneVanished() error {
 // CheckOrder fails if the order of the rows to publish is ambiguous. The comparison has checked that for the rows of
 // the Plan, so it is needed only if Replaced is set, for the rows that were committed before the new log began.
 func (s *Source) CheckOrder(ctx context.Context, start source.Position) error {
-	return s.selectRows(ctx, start, func(*source.Listed, string, []byte) error { return nil })
+	return s.selectRows(ctx, start, func(*database.Listed, string, []byte) error { return nil })
 }
 
 // A rowVisitor receives a listed row with its table's name and its id.
-type rowVisitor func(row *source.Listed, table string, id []byte) error
+type rowVisitor func(row *database.Listed, table string, id []byte) error
 
 // selectRows calls visit for each row to publish from the tables. start is where the log continues.
 func (s *Source) selectRows(ctx context.Context, start source.Position, visit rowVisitor) error {
 	ids := idReader{source: s}
 	ties := tieChecker{source: s}
 	s.planned.Store(0)
-	return s.eachEvent(ctx, source.Listing{Ordered: true, Columns: s.Columns}, s.skim, start, func(row *source.Listed, logged evidence.RowIDs) error {
+	return s.eachEvent(ctx, database.Listing{Ordered: true, Columns: s.Columns}, s.skim, start, func(row *database.Listed, logged evidence.RowIDs) error {
 		table, id, err := ids.read(&row.Row)
 		if err != nil {
 			return err
@@ -128,13 +128,13 @@ func (s *Source) selectRows(ctx context.Context, start source.Position, visit ro
 // in the log of a replaced slot, which begins at start.
 func (s *Source) eachEvent(
 	ctx context.Context,
-	listing source.Listing,
-	skim capability.Skimmer,
+	listing database.Listing,
+	skim database.Skimmer,
 	start source.Position,
-	visit func(row *source.Listed, logged evidence.RowIDs) error,
+	visit func(row *database.Listed, logged evidence.RowIDs) error,
 ) error {
 	var logged evidence.RowIDs
-	take := func(rows []source.Listed) (err error) {
+	take := func(rows []database.Listed) (err error) {
 		// The log is read only now that the listing's snapshot is fixed. So every listed row that was committed after
 		// start is found in the log.
 		if s.Replaced && s.late == nil && logged == nil {
@@ -213,12 +213,12 @@ func (s *Source) loggedRows(ctx context.Context, start source.Position) (evidenc
 // messages. Converting a row to a message is costly, so it is done only for rows that share a rank.
 type tieChecker struct {
 	source *Source
-	first  source.Listed // the first row with the current rank
-	keys   source.IDSet  // the topics and keys of the rows with that rank, once there are two
+	first  database.Listed // the first row with the current rank
+	keys   source.IDSet    // the topics and keys of the rows with that rank, once there are two
 }
 
 // check fails if an earlier row has the same rank and aggregate. It must be called in the order of the listing.
-func (t *tieChecker) check(row *source.Listed) error {
+func (t *tieChecker) check(row *database.Listed) error {
 	if row.Table != t.first.Table || row.Rank != t.first.Rank {
 		t.first = *row
 		t.keys = source.IDSet{}
@@ -231,7 +231,7 @@ func (t *tieChecker) check(row *source.Listed) error {
 }
 
 // add records the row's aggregate, and fails if it is recorded already. A row without a key has no aggregate.
-func (t *tieChecker) add(row *source.Listed) error {
+func (t *tieChecker) add(row *database.Listed) error {
 	messages, _ := t.source.Route([]source.Row{row.Row}, nil) // the engine handles an unroutable row
 	if len(messages) == 0 || messages[0].Key == nil {
 		return nil
@@ -283,7 +283,7 @@ type batcher struct {
 var errTablesChanged = errors.New("rows were deleted or changed while they were being published")
 
 // add appends a row unless it is already delivered, and sends the batch once it is full.
-func (b *batcher) add(listed *source.Listed, table string, id []byte) error {
+func (b *batcher) add(listed *database.Listed, table string, id []byte) error {
 	b.at.rows++
 	b.at.last = fingerprint(table, id)
 	switch {
@@ -333,7 +333,7 @@ func (b *batcher) flush() error {
 	return b.send(source.Batch{Rows: rows, Position: end.Position(), At: positionAfter})
 }
 
-// finish sends the last batch, which may be empty. It returns source.ErrReopen, so that the engine goes on to the log.
+// finish sends the last batch, which may be empty. It returns database.ErrReopen, so that the engine goes on to the log.
 func (b *batcher) finish() error {
 	if b.at.rows < b.resumeAt.rows {
 		return Interrupted(errTablesChanged)
@@ -342,7 +342,7 @@ func (b *batcher) finish() error {
 	if err := b.flush(); err != nil {
 		return err
 	}
-	return source.ErrReopen
+	return database.ErrReopen
 }
 
 // fingerprint returns a short hash that identifies a row.

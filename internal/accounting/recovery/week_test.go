@@ -9,13 +9,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sortkey"
 )
 
@@ -33,8 +33,8 @@ func newWeek(t *testing.T, events accountingtest.Week, purged int, env ...string
 	w.recentRows = int64(events.Events / 30)
 	w.Fill(w.World)
 	cutoff := w.Event(purged).Created
-	w.DeleteFunc(func(row source.Listed) bool { return row.Made.Before(cutoff) })
-	must(t, w.Store.SavePurgeNote(t.Context(), capability.PurgeNote{At: time.Now(), Cutoff: cutoff}))
+	w.DeleteFunc(func(row database.Listed) bool { return row.Made.Before(cutoff) })
+	must(t, w.Store.SavePurgeNote(t.Context(), checkpoint.PurgeNote{At: time.Now(), Cutoff: cutoff}))
 	w.LoseLog()
 	return w
 }
@@ -218,7 +218,7 @@ func (w *week) plantSomewhere(random *rand.Rand, purged int) {
 	}
 	if random.IntN(3) == 0 {
 		neighbor := w.Event(n + 1).ID
-		w.DeleteFunc(func(row source.Listed) bool { return string(row.Values[0].Data) == neighbor })
+		w.DeleteFunc(func(row database.Listed) bool { return string(row.Values[0].Data) == neighbor })
 	}
 	w.plant(e)
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sortkey"
 )
 
@@ -24,7 +24,7 @@ func (p *plan) findDeleted(ctx context.Context) (string, error) {
 		return "", nil
 	}
 	if !p.Since.IsZero() && !p.reachesBack {
-		err := p.list(ctx, source.Listing{Until: p.Since}, func(*source.Listed, *sortkey.Keys) error { return errOlderRow })
+		err := p.list(ctx, database.Listing{Until: p.Since}, func(*database.Listed, *sortkey.Keys) error { return errOlderRow })
 		if err == nil {
 			return "the period begins before the oldest row, and events whose rows were deleted cannot be replayed", nil
 		}

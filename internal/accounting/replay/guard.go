@@ -8,6 +8,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // The reasons for holding back a row that was itself delivered.
@@ -48,7 +49,7 @@ func (p *plan) newGuard(ctx context.Context, where string) (*guard, error) {
 }
 
 func (g *guard) verdictFor(row *routedRow) evidence.Verdict {
-	return g.proof.VerdictFor(row.Table, &source.Candidate{ID: row.id, Created: row.Made})
+	return g.proof.VerdictFor(row.Table, &database.Candidate{ID: row.id, Created: row.Made})
 }
 
 // check returns why a row must be held back, or "". Call it before redirecting the row's message to another topic,

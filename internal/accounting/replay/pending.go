@@ -8,6 +8,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sortkey"
 )
 
@@ -22,7 +23,7 @@ const idsPerListing = 5000
 
 // pendingIDs holds the ids of the rows in the log after the checkpoint. The proof has only their hashes.
 type pendingIDs struct {
-	byTable map[string][]string // as source.Listing.IDs takes them
+	byTable map[string][]string // as database.Listing.IDs takes them
 	count   int                 // of all rows, also those beyond maxPendingIDs
 }
 
@@ -73,7 +74,7 @@ func (p *plan) findAfterPending(ctx context.Context, g *guard, pending pendingID
 	if done || (err != nil && !fault.Is(err, fault.CodeConfig)) { // the ids of one table may not suit another
 		return err
 	}
-	return p.addAfterPending(ctx, g, source.Listing{Where: where})
+	return p.addAfterPending(ctx, g, database.Listing{Where: where})
 }
 
 // sortContestedRows is findAfterPending for rows that can be named by their ids. It reports whether they could.
@@ -102,7 +103,7 @@ func (p *plan) sortContestedRows(ctx context.Context, g *guard, pending pendingI
 	}
 
 	pendingKeys := keySet{}
-	err = p.listRouted(ctx, source.Listing{IDs: ids}, func(row *routedRow) {
+	err = p.listRouted(ctx, database.Listing{IDs: ids}, func(row *routedRow) {
 		delete(absent, [2]string{row.table.name, listingID(&row.Row, row.table.idColumn)})
 		if row.orderMatters() {
 			pendingKeys.add(row)
@@ -127,7 +128,7 @@ func (p *plan) sortContestedRows(ctx context.Context, g *guard, pending pendingI
 		return false, err
 	}
 	for some := range slices.Chunk(contested, idsPerListing) {
-		if err := p.addAfterPending(ctx, g, source.Listing{IDs: slices.Concat(ids, some)}); err != nil {
+		if err := p.addAfterPending(ctx, g, database.Listing{IDs: slices.Concat(ids, some)}); err != nil {
 			return false, err
 		}
 	}
@@ -135,7 +136,7 @@ func (p *plan) sortContestedRows(ctx context.Context, g *guard, pending pendingI
 }
 
 // addAfterPending sorts the rows of a listing, and adds those to g.afterPending that follow a pending row of their key.
-func (p *plan) addAfterPending(ctx context.Context, g *guard, what source.Listing) error {
+func (p *plan) addAfterPending(ctx context.Context, g *guard, what database.Listing) error {
 	what.Ordered = true
 	pendingKeys := keySet{}
 	return p.listRouted(ctx, what, func(row *routedRow) {
@@ -154,13 +155,13 @@ func (p *plan) addAfterPending(ctx context.Context, g *guard, what source.Listin
 }
 
 // listRouted is p.list for findAfterPending.
-func (p *plan) listRouted(ctx context.Context, what source.Listing, visit func(*routedRow)) error {
+func (p *plan) listRouted(ctx context.Context, what database.Listing, visit func(*routedRow)) error {
 	router, err := newRowRouter(p.cfg)
 	if err != nil {
 		return err
 	}
 	read := int64(0)
-	return p.list(ctx, what, func(listed *source.Listed, _ *sortkey.Keys) error {
+	return p.list(ctx, what, func(listed *database.Listed, _ *sortkey.Keys) error {
 		read++
 		if read%1000 == 0 {
 			p.Progress("finding pending rows", read, 0)

@@ -21,6 +21,7 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sortkey"
 )
 
@@ -33,7 +34,7 @@ type plan struct {
 	producer     kafka.Config
 	replayHeader sink.Header // added to each record
 
-	selection  source.Listing // has at least the selected rows
+	selection  database.Listing // has at least the selected rows
 	columns    func(*source.Table) (id, created string, err error)
 	ids        collect.RequestedIDs
 	aggregates *collect.Aggregates
@@ -92,7 +93,7 @@ func (p *plan) build(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.selection = source.Listing{
+	p.selection = database.Listing{
 		Since:   p.Since,
 		Until:   p.Until,
 		IDs:     p.IDs,
@@ -110,7 +111,7 @@ func (p *plan) build(ctx context.Context) error {
 	}
 
 	var read, outsidePeriod int64
-	err = p.list(ctx, p.selection, func(listed *source.Listed, keys *sortkey.Keys) error {
+	err = p.list(ctx, p.selection, func(listed *database.Listed, keys *sortkey.Keys) error {
 		read++
 		if read%1000 == 0 {
 			p.Progress("rows", read, 0)
@@ -137,7 +138,7 @@ func (p *plan) build(ctx context.Context) error {
 
 // addIfRequested routes a listed row, and passes it to add if it matches --id and --aggregate. ofAggregates is the
 // result of p.aggregates.Condition.
-func (p *plan) addIfRequested(ctx context.Context, listed *source.Listed, keys *sortkey.Keys, ofAggregates string) error {
+func (p *plan) addIfRequested(ctx context.Context, listed *database.Listed, keys *sortkey.Keys, ofAggregates string) error {
 	if listed.Tx.CommitAt.IsZero() { // the row has no creation time, but a format with an envelope needs a time
 		listed.Tx.CommitAt = p.report.StartedAt
 	}
@@ -172,7 +173,7 @@ func (p *plan) addIfRequested(ctx context.Context, listed *source.Listed, keys *
 // inPeriod reports whether a listed row was created between --since and --until. If the time zone of the creation times
 // is uncertain, the source lists the rows that are within the period in any plausible zone. Replaying all of those
 // would send hours of events that nobody asked for.
-func (p *plan) inPeriod(listed *source.Listed, clocks map[string]creation.Clock) bool {
+func (p *plan) inPeriod(listed *database.Listed, clocks map[string]creation.Clock) bool {
 	if listed.Made.IsZero() || clocks == nil {
 		return true
 	}
@@ -181,7 +182,7 @@ func (p *plan) inPeriod(listed *source.Listed, clocks map[string]creation.Clock)
 }
 
 // createdAt returns the instant of a row's creation time, or else its commit time, which may be zero too.
-func createdAt(listed *source.Listed, clocks map[string]creation.Clock) time.Time {
+func createdAt(listed *database.Listed, clocks map[string]creation.Clock) time.Time {
 	if listed.Made.IsZero() || clocks == nil {
 		return listed.Tx.CommitAt
 	}
@@ -189,10 +190,10 @@ func createdAt(listed *source.Listed, clocks map[string]creation.Clock) time.Tim
 }
 
 // A rowVisitor receives a listed row, and the sort keys of the listing's tables.
-type rowVisitor func(*source.Listed, *sortkey.Keys) error
+type rowVisitor func(*database.Listed, *sortkey.Keys) error
 
 // list calls visit for each row of the listing that passes the row filter. visit may call list again.
-func (p *plan) list(ctx context.Context, what source.Listing, visit rowVisitor) error {
+func (p *plan) list(ctx context.Context, what database.Listing, visit rowVisitor) error {
 	db, keys, err := p.Open()
 	if err != nil {
 		return err
@@ -200,7 +201,7 @@ func (p *plan) list(ctx context.Context, what source.Listing, visit rowVisitor) 
 	if what.Columns == nil {
 		what.Columns = p.columns
 	}
-	return db.List(ctx, what, func(listed []source.Listed) error {
+	return db.List(ctx, what, func(listed []database.Listed) error {
 		for i := range listed {
 			if !p.router.router.Selects(&listed[i].Row) {
 				continue

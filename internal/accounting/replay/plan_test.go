@@ -13,19 +13,20 @@ import (
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sortkey"
 )
 
-// database is a World whose listings select by id. It counts the rows that it lists.
-type database struct {
+// fakeTables is a World whose listings select by id. It counts the rows that it lists.
+type fakeTables struct {
 	*accountingtest.World
 	listed int
 	watch  func([]source.Row)
 }
 
-func (d *database) List(ctx context.Context, what source.Listing, take func([]source.Listed) error) error {
-	return d.World.List(ctx, what, func(rows []source.Listed) error {
-		rows = slices.DeleteFunc(rows, func(row source.Listed) bool {
+func (d *fakeTables) List(ctx context.Context, what database.Listing, take func([]database.Listed) error) error {
+	return d.World.List(ctx, what, func(rows []database.Listed) error {
+		rows = slices.DeleteFunc(rows, func(row database.Listed) bool {
 			return what.Where == "1 = 0" || (what.IDs != nil && !slices.Contains(what.IDs, string(row.Values[0].Data)))
 		})
 		d.listed += len(rows)
@@ -33,20 +34,20 @@ func (d *database) List(ctx context.Context, what source.Listing, take func([]so
 	})
 }
 
-func (d *database) Unread(ctx context.Context, from source.Position, logEnd string, take func([]source.Row) error) error {
+func (d *fakeTables) Unread(ctx context.Context, from source.Position, logEnd string, take func([]source.Row) error) error {
 	return d.World.Unread(ctx, from, logEnd, func(rows []source.Row) error {
 		d.watch(rows)
 		return take(rows)
 	})
 }
 
-func (d *database) plan(t *testing.T, o Options) (Report, error) {
+func (d *fakeTables) plan(t *testing.T, o Options) (Report, error) {
 	t.Helper()
 	var keys sortkey.Keys
 	keys.Set(accountingtest.Outbox.String(), d.Key)
 	prover := evidence.New(evidence.Config{Log: d, Store: d.Store, Columns: routing.IDColumns(d.Config), Counted: routing.CountedColumns(d.Config)})
 	conn := Connector{
-		Open: func() (source.Lister, *sortkey.Keys, error) { return d, &keys, nil },
+		Open: func() (database.Lister, *sortkey.Keys, error) { return d, &keys, nil },
 		Prove: func(ctx context.Context, watch func([]source.Row)) (*evidence.Proof, error) {
 			d.watch = watch
 			return prover.Prove(ctx)
@@ -64,14 +65,14 @@ func (d *database) plan(t *testing.T, o Options) (Report, error) {
 
 func planOf(t *testing.T, w *accountingtest.World) (Report, error) {
 	t.Helper()
-	return (&database{World: w}).plan(t, Options{Aggregates: []string{"a"}})
+	return (&fakeTables{World: w}).plan(t, Options{Aggregates: []string{"a"}})
 }
 
 // Row 50 was committed last, and is not selected.
 func TestPendingRowIsFoundWithoutListingTheTable(t *testing.T) {
 	t.Parallel()
 	for _, anotherIsDeleted := range []bool{false, true} {
-		d := &database{World: accountingtest.NewWorld(t)}
+		d := &fakeTables{World: accountingtest.NewWorld(t)}
 		for id := 1; id <= 100; id++ {
 			if id != 50 {
 				d.Insert(id)

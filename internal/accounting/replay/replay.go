@@ -27,15 +27,16 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sortkey"
 )
 
@@ -89,16 +90,16 @@ func (o Options) describe() string {
 type Connector struct {
 	// Open returns a source that lists the rows of the selected tables, and the keys by which it has sorted each. Each
 	// source has its own session, so one can list rows while another is still doing so.
-	Open func() (source.Lister, *sortkey.Keys, error)
+	Open func() (database.Lister, *sortkey.Keys, error)
 	// Clocks returns, by selected table, how to convert its creation times to instants.
 	Clocks func(context.Context) (map[string]creation.Clock, error)
 	// Prove returns the evidence of which rows were delivered. It covers the rows that were visible before the call.
 	// watch receives the pending rows.
 	Prove func(ctx context.Context, watch func([]source.Row)) (*evidence.Proof, error)
 	// Purged returns what outboxd has noted about its purging. It is zero if that is nothing, or cannot be read.
-	Purged func(context.Context) capability.PurgeNote
+	Purged func(context.Context) checkpoint.PurgeNote
 
-	// ServerZones is that of capability.Source.
+	// ServerZones is that of database.Capabilities.
 	ServerZones func(context.Context) ([]*time.Location, error)
 
 	Today   evidence.Today

@@ -11,7 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/sink"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 func TestReplaySpoolPreservesMessages(t *testing.T) {
@@ -82,7 +82,7 @@ func TestReplayTies(t *testing.T) {
 		{orders, 1, "t", []byte("b"), false},
 		{orders, 1, "t", []byte("a"), true},
 	} {
-		err := ties.add(&routedRow{Listed: &source.Listed{Rank: c.rank}, table: c.table, message: sink.Message{Topic: c.topic, Key: c.key}})
+		err := ties.add(&routedRow{Listed: &database.Listed{Rank: c.rank}, table: c.table, message: sink.Message{Topic: c.topic, Key: c.key}})
 		if fault.Is(err, fault.CodeSnapshotOrder) != c.ambiguous {
 			t.Errorf("row %d: error = %v, want it ambiguous: %t", i, err, c.ambiguous)
 		}

@@ -8,12 +8,13 @@ import (
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/transform"
 )
 
 // routedRow is a row that was listed from an outbox table, with the message that a replay would publish for it.
 type routedRow struct {
-	*source.Listed
+	*database.Listed
 	table   *tableInfo
 	id      []byte        // the value of table.idColumn, or else the event id
 	message sink.Message  // only the topic and key, as far as they are known, if refusal is set
@@ -58,7 +59,7 @@ func newRowRouter(c *config.Config) (*rowRouter, error) {
 
 // route converts a row. A rejection is not an error here, but is kept in the result, because it matters only if the
 // replay goes on to select the row.
-func (r *rowRouter) route(listed *source.Listed) (routedRow, error) {
+func (r *rowRouter) route(listed *database.Listed) (routedRow, error) {
 	if r.table == nil || r.table.Table != listed.Table {
 		mapping, err := r.router.Describe(listed.Table)
 		if err != nil {

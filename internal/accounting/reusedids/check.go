@@ -11,9 +11,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Checker compares the id counters with the published ids. It changes nothing.
@@ -22,11 +22,11 @@ type Checker struct {
 	Log    *zap.Logger
 	State  *evidence.State // of the checkpoint
 	DB     interface {
-		source.Lister
-		source.LogScanner
+		database.Lister
+		database.LogScanner
 	}
-	Counters capability.ReadIDCounters
-	Lister   func(table string) (source.Lister, error) // returns a database that has only one of the tables
+	Counters database.ReadIDCounters
+	Lister   func(table string) (database.Lister, error) // returns a database that has only one of the tables
 	Kafka    collect.Topics
 
 	// Patient permits reading whole topics if the checkpoint has no tally to say where the unsaved records begin.
@@ -41,8 +41,8 @@ func (c *Checker) CheckPosition(ctx context.Context, at source.Position) error {
 		return nil
 	}
 	definitions := map[string]*source.Table{}
-	noRows := source.Listing{Where: "1 = 0", Columns: collect.Columns(c.Config, func(t *source.Table) { definitions[t.String()] = t })}
-	if err := c.DB.List(ctx, noRows, func([]source.Listed) error { return nil }); err != nil {
+	noRows := database.Listing{Where: "1 = 0", Columns: collect.Columns(c.Config, func(t *source.Table) { definitions[t.String()] = t })}
+	if err := c.DB.List(ctx, noRows, func([]database.Listed) error { return nil }); err != nil {
 		return err
 	}
 	tables, err := c.readCounters(ctx, definitions)
@@ -52,8 +52,8 @@ func (c *Checker) CheckPosition(ctx context.Context, at source.Position) error {
 	if err := c.readUnsaved(ctx, tables, nil); err != nil {
 		return err
 	}
-	logErr := c.matchWithLog(ctx, tables, at)  // reported last, because the counters may decide without the log
-	if errors.Is(logErr, source.ErrAdvanced) { // an instance has passed this check, and is publishing
+	logErr := c.matchWithLog(ctx, tables, at)    // reported last, because the counters may decide without the log
+	if errors.Is(logErr, database.ErrAdvanced) { // an instance has passed this check, and is publishing
 		return nil
 	}
 	if err := c.findRowsAhead(ctx, tables); err != nil {

@@ -17,10 +17,10 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // sharedTopic adds another producer's records to those of a World.
@@ -72,12 +72,12 @@ func idsFrom(first, last int) (ids []int) {
 // The checkpoint is after the id 3, and Kafka has the events up to 6.
 func TestCheckIDs(t *testing.T) {
 	t.Parallel()
-	visible := func(id int64) capability.IDCounter { return capability.IDCounter{Reached: id} }
-	hidden := func(id int64) capability.IDCounter { return capability.IDCounter{Reached: id, Hidden: true} }
+	visible := func(id int64) database.IDCounter { return database.IDCounter{Reached: id} }
+	hidden := func(id int64) database.IDCounter { return database.IDCounter{Reached: id, Hidden: true} }
 	for name, c := range map[string]struct {
 		undone, deletesRows, noScan bool
 		written                     []int // on the promoted server
-		counter                     capability.IDCounter
+		counter                     database.IDCounter
 		old, recent                 []int
 		stops                       string // a part of the fault
 		warns, unknown              bool
@@ -126,9 +126,9 @@ func TestCheckIDs(t *testing.T) {
 			checker := Checker{
 				Config: promoted.Config, Log: zap.New(core), State: state, DB: promoted,
 				Kafka:  sharedTopic{World: former, old: c.old, recent: c.recent},
-				Lister: func(string) (source.Lister, error) { return promoted, nil },
-				Counters: func(context.Context, []capability.IDColumn) ([]capability.IDCounter, error) {
-					return []capability.IDCounter{c.counter}, nil
+				Lister: func(string) (database.Lister, error) { return promoted, nil },
+				Counters: func(context.Context, []database.IDColumn) ([]database.IDCounter, error) {
+					return []database.IDCounter{c.counter}, nil
 				},
 			}
 			if c.undone {

@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var errAllSeen = errors.New("every id was found in the log")
@@ -49,7 +50,7 @@ func (c *Checker) matchWithLog(ctx context.Context, tables []*numberedTable, at 
 			if !collector.Selects(&row) {
 				continue
 			}
-			event, err := collector.CollectRow(&source.Listed{Row: row})
+			event, err := collector.CollectRow(&database.Listed{Row: row})
 			if err != nil {
 				return err
 			}

@@ -10,14 +10,14 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // A numberedTable is a table with integer ids. Its counter has passed the id Reached, unless it is Hidden from this user.
 type numberedTable struct {
-	capability.IDCounter
+	database.IDCounter
 	name  string
 	saved int64 // the highest id before the checkpoint, or 0
 
@@ -30,12 +30,12 @@ type numberedTable struct {
 }
 
 func (c *Checker) readCounters(ctx context.Context, tables map[string]*source.Table) (numbered []*numberedTable, _ error) {
-	var columns []capability.IDColumn
+	var columns []database.IDColumn
 	for _, name := range slices.Sorted(maps.Keys(tables)) {
 		t := tables[name]
 		id := routing.CountedColumns(c.Config)(t).ID
 		if i := t.Column(id); i >= 0 && t.Columns[i].Kind == source.Number {
-			columns = append(columns, capability.IDColumn{Table: t, Name: id})
+			columns = append(columns, database.IDColumn{Table: t, Name: id})
 		}
 	}
 	if len(columns) == 0 {
@@ -109,13 +109,13 @@ func (c *Checker) eachEventBetween(ctx context.Context, t *numberedTable, from, 
 	if err != nil {
 		return err
 	}
-	listing := source.Listing{
+	listing := database.Listing{
 		FromID:    strconv.FormatInt(from, 10),
 		ToID:      strconv.FormatInt(to, 10),
 		Columns:   routing.IDColumns(c.Config),
 		Transient: true,
 	}
-	return db.List(ctx, listing, func(rows []source.Listed) error {
+	return db.List(ctx, listing, func(rows []database.Listed) error {
 		for i := range rows {
 			if !collector.Selects(&rows[i].Row) {
 				continue

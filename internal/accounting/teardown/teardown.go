@@ -19,10 +19,9 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/source/tenant"
 )
@@ -46,7 +45,7 @@ type Connector struct {
 	Tenants  tenant.Source      // nil without table patterns
 	Postgres *postgres.Teardown // nil for MySQL, where a connector has no objects on the server
 	Leaser   command.Leaser
-	Store    capability.Store
+	Store    checkpoint.FullStore
 
 	// Bypassed returns the tables with rows that never passed through the log, as evidence.Tables.Bypassed does.
 	Bypassed func(context.Context, checkpoint.Checkpoint) ([]string, error)
@@ -176,7 +175,7 @@ type teardown struct {
 	Connector
 	cfg    *config.Config
 	log    *zap.Logger
-	lease  source.Lease
+	lease  database.Lease
 	stored command.StoreContents // set by plan
 }
 
@@ -321,7 +320,7 @@ func (t *teardown) step(ctx context.Context, what string, do func(context.Contex
 	if t.lease.Valid() {
 		err = do(ctx)
 	} else {
-		err = fence.Lost(t.lease)
+		err = checkpoint.LeaseLost(t.lease)
 	}
 	if err == nil {
 		return nil

@@ -6,20 +6,20 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // Connector is everything outside the process that verify reads.
 type Connector struct {
 	DB interface {
-		source.Lister
+		database.Lister
 		evidence.Log
 	}
 	Tenants     tenant.Source // nil without table patterns
-	Store       capability.Store
+	Store       checkpoint.FullStore
 	Kafka       collect.Topics
 	DeadLetters evidence.DeadLetters // in Options.DeadLetter, if that is set
 	Today       evidence.Today

@@ -7,7 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // cutListing is a database whose connection breaks before it has listed a row.
@@ -15,7 +15,7 @@ type cutListing struct{ *accountingtest.World }
 
 var errReset = errors.New("connection reset")
 
-func (cutListing) List(context.Context, source.Listing, func([]source.Listed) error) error {
+func (cutListing) List(context.Context, database.Listing, func([]database.Listed) error) error {
 	return errReset
 }
 

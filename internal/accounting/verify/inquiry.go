@@ -20,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // The most events that are answered for one by one.
@@ -75,7 +76,7 @@ func (q *inquiry) addEvent(e *compare.Event) {
 }
 
 // addIgnored adds a row that is no event.
-func (q *inquiry) addIgnored(row *source.Listed) {
+func (q *inquiry) addIgnored(row *database.Listed) {
 	if q == nil || q.tooMany {
 		return
 	}

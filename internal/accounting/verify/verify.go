@@ -21,6 +21,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Options holds the options of Run.
@@ -190,7 +191,7 @@ func (v *verifier) addRows(ctx context.Context, audit *evidence.Audit, compariso
 	if err != nil {
 		return nil, err
 	}
-	listing := source.Listing{
+	listing := database.Listing{
 		Since:  v.Since,
 		Until:  v.Until,
 		FromID: v.FromID,
@@ -201,7 +202,7 @@ func (v *verifier) addRows(ctx context.Context, audit *evidence.Audit, compariso
 			v.inquiry.addTable(t)
 		}),
 	}
-	err = v.DB.List(ctx, listing, func(listed []source.Listed) error {
+	err = v.DB.List(ctx, listing, func(listed []database.Listed) error {
 		for i := range listed {
 			v.CountProgress("rows", collect.UnknownTotal)
 			row := &listed[i]

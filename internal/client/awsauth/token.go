@@ -39,7 +39,7 @@ func (s *Signer) RDSToken(ctx context.Context, addr, user string) (string, error
 	return strings.TrimPrefix(signed, "https://"), err
 }
 
-// MSKTokens supplies the OAUTHBEARER tokens for an MSK cluster. It implements connection.Tokens.
+// MSKTokens supplies the OAUTHBEARER tokens for an MSK cluster. It implements kafkaconn.Tokens.
 type MSKTokens struct {
 	Signer  *Signer
 	Brokers []string // host:port; they determine the region

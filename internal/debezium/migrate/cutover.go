@@ -10,11 +10,11 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 )
 
@@ -59,7 +59,7 @@ func (c *Cutover) Prepare(ctx context.Context) (lines []string, err error) {
 	allowed := *c.Parts.Config
 	allowed.AutoSetup = true // OUTBOXD_AUTO_SETUP restricts only run
 	editor := ops.Editor{Parts: c.Parts.For(&allowed), Log: c.Log}
-	err = editor.WithStore(ctx, func(ctx context.Context, db wiring.Database, s capability.Store) error {
+	err = editor.WithStore(ctx, func(ctx context.Context, db wiring.Database, s checkpoint.FullStore) error {
 		created, err := c.createSlot(ctx, db, s)
 		if err != nil {
 			return err
@@ -79,7 +79,7 @@ func (c *Cutover) Prepare(ctx context.Context) (lines []string, err error) {
 // It saves the unfinished cutover twice: before it creates the slot, and afterwards with the slot's first position.
 // Without the first save, a crash would leave a slot that `run` could adopt before the connector's position is taken
 // over. See invariant I6 in package pipeline.
-func (c *Cutover) createSlot(ctx context.Context, db wiring.Database, s capability.Store) (created bool, err error) {
+func (c *Cutover) createSlot(ctx context.Context, db wiring.Database, s checkpoint.FullStore) (created bool, err error) {
 	saved, err := command.LoadCheckpoint(ctx, s, c.Parts.Config)
 	noCheckpoint := errors.Is(err, checkpoint.ErrNone)
 	if err != nil && !noCheckpoint {
@@ -101,7 +101,7 @@ func (c *Cutover) createSlot(ctx context.Context, db wiring.Database, s capabili
 	}
 
 	// Begin creates the slot. Intended tells it that an interrupted attempt may have left one behind.
-	first, err := db.Begin(ctx, source.First{Mode: source.StartNow, Intended: !noCheckpoint})
+	first, err := db.Begin(ctx, database.First{Mode: source.StartNow, Intended: !noCheckpoint})
 	if err != nil {
 		return false, command.Unreachable(err, "the new slot was not created",
 			"Creating it waits for all open transactions. Let them end, then run this command again.")
@@ -112,7 +112,7 @@ func (c *Cutover) createSlot(ctx context.Context, db wiring.Database, s capabili
 }
 
 // saveUnfinished saves the unfinished cutover. first is the new slot's first position, or "" while there is no slot.
-func (c *Cutover) saveUnfinished(ctx context.Context, s capability.Store, first source.Position) error {
+func (c *Cutover) saveUnfinished(ctx context.Context, s checkpoint.FullStore, first source.Position) error {
 	position := source.Position(command.CutoverPrefix + url.QueryEscape(string(first)))
 	unfinished := checkpoint.Checkpoint{Name: c.Parts.Name, Position: position, SavedAt: time.Now().UTC()}
 	if err := s.Save(ctx, unfinished); err != nil {

@@ -16,7 +16,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -106,14 +105,14 @@ func slotBehind(ctx context.Context, p *wiring.Parts, lsn uint64, log *zap.Logge
 
 // CheckpointOffset converts the checkpoint to a Debezium offset. It fails if an instance is active.
 func CheckpointOffset(ctx context.Context, e ops.Editor) (o debezium.Offset, err error) {
-	err = e.WithStore(ctx, func(ctx context.Context, _ wiring.Database, s capability.Store) (err error) {
+	err = e.WithStore(ctx, func(ctx context.Context, _ wiring.Database, s checkpoint.FullStore) (err error) {
 		o, err = storedOffset(ctx, s, e.Parts.Config)
 		return err
 	})
 	return o, err
 }
 
-func storedOffset(ctx context.Context, s capability.Store, c *config.Config) (o debezium.Offset, err error) {
+func storedOffset(ctx context.Context, s checkpoint.FullStore, c *config.Config) (o debezium.Offset, err error) {
 	saved, err := command.LoadCheckpoint(ctx, s, c)
 	if errors.Is(err, checkpoint.ErrNone) {
 		return o, fault.Config(fault.CodeConfig, "Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT.", nil,

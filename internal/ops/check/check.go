@@ -20,11 +20,11 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Run verifies everything that a run needs, without changing anything. It returns an error only if the checks could
@@ -54,7 +54,7 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	defer disconnect()
 	results := checkSource(ctx, p, db, servers.loaded) // fills tables
 	if p.RecoversAutomatically() {                     // checkRecovery reports whether that would work
-		results = slices.DeleteFunc(results, func(r preflight.Result) bool { return errors.Is(r.Err, capability.ErrFailoverLosesPosition) })
+		results = slices.DeleteFunc(results, func(r preflight.Result) bool { return errors.Is(r.Err, database.ErrFailoverLosesPosition) })
 	}
 	for _, t := range tables {
 		results = append(results, mappingResult(p.Config, p.Config, t))
@@ -69,7 +69,7 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	// What the remaining checks need from the database.
 	stored := checkStore(ctx, p, servers.store(), servers.traces, workingDB)
 	var newest newestRows
-	var samples []capability.RowSample
+	var samples []database.RowSample
 	var holder holderLabels
 	var move []preflight.Result
 	if workingDB != nil {

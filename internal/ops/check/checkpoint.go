@@ -16,8 +16,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
@@ -25,6 +23,7 @@ import (
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -37,7 +36,7 @@ type storeState struct {
 }
 
 // readStore tests the store, and loads the checkpoint for all the checks that need it.
-func readStore(ctx context.Context, c *config.Config, store capability.Store) storeState {
+func readStore(ctx context.Context, c *config.Config, store checkpoint.FullStore) storeState {
 	s := storeState{store: store, checkErr: store.Check(ctx)}
 	if c.Checkpoint.Topic != "" && s.unreachable() {
 		s.loadErr = s.checkErr
@@ -117,9 +116,9 @@ func checkCheckpoint(ctx context.Context, p *wiring.Parts, state storeState, tra
 }
 
 // firstOf describes a connector's first start. intended means that it has a checkpoint without a position.
-func firstOf(c *config.Config, intended bool) source.First {
-	return source.First{
-		Mode:        startchoice.FirstMode(source.Start(c.Start), intended),
+func firstOf(c *config.Config, intended bool) database.First {
+	return database.First{
+		Mode:        source.FirstMode(source.Start(c.Start), intended),
 		Intended:    intended,
 		ExactlyOnce: c.Delivery == config.ExactlyOnce,
 	}
@@ -173,7 +172,7 @@ func checkpointResult(saved checkpoint.Checkpoint) preflight.Result {
 				fmt.Sprintf("publishing stopped at event %q in %s (%s)", cmdline.EventID(at.ID), at.Table, at.Reason),
 				fault.Do("Nothing is lost. Fix the cause in the connector's last log line and restart it."),
 				fault.Run("To skip the event instead, run:", skip))
-		case at.Reason == capability.ReasonReusedID:
+		case at.Reason == database.ReasonReusedID:
 			flag(preflight.StatusWarn, fmt.Sprintf("publishing stopped because new events of %s have the ids of published ones", at.Table),
 				fault.Do("Nothing is lost. Follow the fix in the connector's last log line, which each start prints again."))
 		case at.Table == "": // the server cannot send the transaction

@@ -8,10 +8,10 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // checkConnections fails if the database user may open too few connections for what is configured. It warns of a limit
@@ -23,13 +23,13 @@ func checkConnections(ctx context.Context, c *config.Config, db wiring.Database,
 	}
 	limit, err := db.Capabilities().ConnectionLimit(ctx)
 	gates := countTrue(c.WaitForVisibility, c.Postgres.WaitForStandby) // each has a connection of its own
-	enough := capability.InstanceConnections + gates
+	enough := database.InstanceConnections + gates
 	if err != nil || limit.Allowed == 0 || limit.Allowed >= enough { // other checks report an outage
 		return nil
 	}
 
 	ownLogin := countTrue(c.Maintenance.Login.URL != "") // the workers' connection may be another user's
-	purging := capability.InstanceConnections - ownLogin
+	purging := database.InstanceConnections - ownLogin
 	if c.Source.MySQL() { // a proof needs the fourth for as long as the instance runs
 		purging += gates
 	}

@@ -6,7 +6,6 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
@@ -40,7 +39,7 @@ func checkMove(ctx context.Context, p *wiring.Parts, saved checkpoint.Checkpoint
 }
 
 // checkKeptRows reports the rows that purging keeps until an operator acts, in one result for all tables.
-func checkKeptRows(ctx context.Context, m wiring.Maintenance, store capability.Store, saved checkpoint.Checkpoint) []preflight.Result {
+func checkKeptRows(ctx context.Context, m wiring.Maintenance, store checkpoint.FullStore, saved checkpoint.Checkpoint) []preflight.Result {
 	const id = "table.purge"
 	if saved.Position == "" {
 		return nil

@@ -11,13 +11,13 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/purge"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // checkMaintenance tests whether delivered rows can be purged and marked. If no setting asks for purging, an obstacle
@@ -43,7 +43,7 @@ func checkMaintenance(ctx context.Context, p *wiring.Parts, db wiring.Database, 
 		results.Add("table.maintenance", sameDatabase, nil)
 	}
 
-	if warning := capability.ReplicaDoubtOf(session).Warning; warning != nil && settings.HasWorker() {
+	if warning := database.ReplicaDoubtOf(session).Warning; warning != nil && settings.HasWorker() {
 		results = append(results, *warning)
 	}
 
@@ -75,7 +75,7 @@ func checkSpotChecks(ctx context.Context, c *config.Config, db wiring.Database, 
 			continue
 		}
 		_, err := db.Capabilities().Reread(ctx, &source.Table{Schema: t.Schema, Name: t.Name, Columns: t.Columns[id : id+1]}, nil)
-		if unindexed, ok := errors.AsType[*capability.UnindexedError](err); ok {
+		if unindexed, ok := errors.AsType[*database.UnindexedError](err); ok {
 			results = append(results, report("table.purge",
 				fmt.Sprintf("no index of %s begins with %q, so spot checks for updated rows are off, and an update that consumers never receive can go unnoticed", t, t.Columns[id].Name),
 				fault.SQL("", unindexed.CreateIndex),
@@ -86,7 +86,7 @@ func checkSpotChecks(ctx context.Context, c *config.Config, db wiring.Database, 
 }
 
 // checkPurge reports whether t can be purged, and whether its rows would be compared first.
-func checkPurge(ctx context.Context, c *config.Config, t source.MaintainedTable) []preflight.Result {
+func checkPurge(ctx context.Context, c *config.Config, t database.MaintainedTable) []preflight.Result {
 	const id = "table.purge"
 	createIndex, err := probePurge(ctx, c.Maintenance, t)
 	if err != nil {
@@ -108,9 +108,9 @@ func checkPurge(ctx context.Context, c *config.Config, t source.MaintainedTable)
 }
 
 // checkUndated reports the rows of t that purging by age never deletes. That is only a caveat unless rows are purged.
-func checkUndated(ctx context.Context, c *config.Config, t source.MaintainedTable) []preflight.Result {
+func checkUndated(ctx context.Context, c *config.Config, t database.MaintainedTable) []preflight.Result {
 	const id = "table.purge"
-	counter, ok := t.(capability.UndatedCounter)
+	counter, ok := t.(database.UndatedCounter)
 	purgesEveryAge := c.Maintenance.PurgeAfter != nil && *c.Maintenance.PurgeAfter <= 0
 	if !ok || purgesEveryAge || c.RefuseFilter("outboxd purge") != nil {
 		return nil
@@ -147,7 +147,7 @@ func checkPurgeACLs(ctx context.Context, p *wiring.Parts) []preflight.Result {
 }
 
 // purgeObstacle describes the error that a purge of t would get. How serious that is depends on the settings.
-func purgeObstacle(settings config.Maintenance, t source.MaintainedTable, err error) preflight.Result {
+func purgeObstacle(settings config.Maintenance, t database.MaintainedTable, err error) preflight.Result {
 	const id = "table.purge"
 	switch {
 	case settings.PurgeAfter != nil:
@@ -164,7 +164,7 @@ func purgeObstacle(settings config.Maintenance, t source.MaintainedTable, err er
 
 // probePurge returns the error that a purge of t would get, without deleting anything. createIndex is the statement for
 // a missing index, or "".
-func probePurge(ctx context.Context, settings config.Maintenance, t source.MaintainedTable) (createIndex string, _ error) {
+func probePurge(ctx context.Context, settings config.Maintenance, t database.MaintainedTable) (createIndex string, _ error) {
 	if _, err := t.Deleter(ctx, ""); err != nil { // validates the table and the privileges
 		return "", err
 	}
@@ -173,18 +173,18 @@ func probePurge(ctx context.Context, settings config.Maintenance, t source.Maint
 	}
 
 	// No row is this old. The query only shows that the table has a usable creation time column.
-	query := source.CandidateQuery{OlderThan: math.MaxInt64, StopAtYoung: true, Limit: 1}
+	query := database.CandidateQuery{OlderThan: math.MaxInt64, StopAtYoung: true, Limit: 1}
 	if _, err := t.Candidates(ctx, query); err != nil {
 		return "", err
 	}
-	if advisor, ok := t.(capability.IndexAdvisor); ok {
+	if advisor, ok := t.(database.IndexAdvisor); ok {
 		return advisor.MissingAgeIndex(), nil
 	}
 	return "", nil
 }
 
 // checkMarking reports whether OUTBOXD_MARK_DELIVERED is a valid assignment for t.
-func checkMarking(ctx context.Context, c *config.Config, t source.MaintainedTable) preflight.Result {
+func checkMarking(ctx context.Context, c *config.Config, t database.MaintainedTable) preflight.Result {
 	const id = "table.mark"
 	if err := poller.TryMarking(ctx, c, t, c.Maintenance.MarkDelivered); err != nil {
 		return preflight.Failed(id, err)

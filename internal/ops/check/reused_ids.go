@@ -7,15 +7,15 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // checkReusedIDs reports the tables whose next row would stop publishing, because it gets the id of a published event.
-func checkReusedIDs(ctx context.Context, c *config.Config, db capability.Source, saved checkpoint.Checkpoint, tables []*source.Table) (results []preflight.Result) {
+func checkReusedIDs(ctx context.Context, c *config.Config, db database.Capabilities, saved checkpoint.Checkpoint, tables []*source.Table) (results []preflight.Result) {
 	if db.CounterMayBeReset == nil || c.PublishesReusedIDs() || saved.Refused != nil { // checkpointResult reports a stop
 		return nil
 	}
@@ -28,7 +28,7 @@ func checkReusedIDs(ctx context.Context, c *config.Config, db capability.Source,
 		if column == "" || highest == 0 {
 			continue
 		}
-		counters, err := db.IDCounters(ctx, []capability.IDColumn{{Table: t, Name: column}})
+		counters, err := db.IDCounters(ctx, []database.IDColumn{{Table: t, Name: column}})
 		if err != nil {
 			return append(results, preflight.Failed(reusedIDsCheck, err))
 		}

@@ -11,7 +11,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -19,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/transform"
 )
 
@@ -27,7 +27,7 @@ const maxSampledTopics = 10
 
 // sampleRows reads the recent rows if the next start is the first. A connector that is running has tried them already.
 // The preview reports an error.
-func sampleRows(ctx context.Context, c *config.Config, db wiring.Database, state storeState) []capability.RowSample {
+func sampleRows(ctx context.Context, c *config.Config, db wiring.Database, state storeState) []database.RowSample {
 	isFirst := errors.Is(state.loadErr, checkpoint.ErrNone) || (state.loadErr == nil && state.saved.Intent())
 	if !isFirst {
 		return nil
@@ -35,7 +35,7 @@ func sampleRows(ctx context.Context, c *config.Config, db wiring.Database, state
 	return sampleFirstRows(ctx, c, db)
 }
 
-func sampleFirstRows(ctx context.Context, c *config.Config, db wiring.Database) []capability.RowSample {
+func sampleFirstRows(ctx context.Context, c *config.Config, db wiring.Database) []database.RowSample {
 	if c.StartMode() == source.StartResume {
 		return nil
 	}
@@ -43,7 +43,7 @@ func sampleFirstRows(ctx context.Context, c *config.Config, db wiring.Database) 
 	return samples
 }
 
-func recentRows(samples []capability.RowSample) (rows []source.Row) {
+func recentRows(samples []database.RowSample) (rows []source.Row) {
 	for _, s := range samples {
 		rows = append(rows, s.Recent...)
 	}
@@ -69,7 +69,7 @@ func (all *report) addPoller(c *config.Config, tables []*source.Table, found pol
 
 // tryRecentRows finds what a preview of each table's newest row cannot: a kind of event that would be rejected, or
 // whose topic is not ready. It does not encode for a Schema Registry.
-func tryRecentRows(ctx context.Context, p *wiring.Parts, samples []capability.RowSample, checkTopic topicChecker) (results []preflight.Result) {
+func tryRecentRows(ctx context.Context, p *wiring.Parts, samples []database.RowSample, checkTopic topicChecker) (results []preflight.Result) {
 	router, err := routing.NewRouter(p.Config)
 	if err != nil {
 		return nil // Run has already reported it
@@ -117,7 +117,7 @@ func topicProblems(results []preflight.Result) (problems []preflight.Result) {
 }
 
 // rejectedRows describes the recent rows of a table that cannot be published, by the newest of them.
-func rejectedRows(c *config.Config, s capability.RowSample, refusals []*sink.Refusal) preflight.Result {
+func rejectedRows(c *config.Config, s database.RowSample, refusals []*sink.Refusal) preflight.Result {
 	newest := refusals[0]
 	_ = forOneTenant(c, s.Table(), newest) // it changes the refusal
 	r := preflight.Warn(previewCheck, fmt.Sprintf("%d of %d recent rows of %s would be rejected: %s",

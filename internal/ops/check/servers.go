@@ -8,7 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/ahead"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
 	"github.com/outboxd/outboxd/preflight"
@@ -39,7 +38,7 @@ type serverChecks struct {
 
 // startServerChecks starts at once each check that reports an unreachable server, so that they time out together. The
 // others follow, and only if the brokers respond. That also keeps the connections few, whose rate some providers limit.
-func startServerChecks(ctx context.Context, steps *ahead.Group, p *wiring.Parts, store capability.Store) *serverChecks {
+func startServerChecks(ctx context.Context, steps *ahead.Group, p *wiring.Parts, store checkpoint.FullStore) *serverChecks {
 	s := &serverChecks{parts: p}
 	s.brokers = startIf(steps, p.PublishesToKafka(), func() []preflight.Result { return kafka.Check(ctx, p.SinkConfig()) })
 	s.registry = ahead.Start(steps, func() []preflight.Result { return checkRegistry(ctx, p) })

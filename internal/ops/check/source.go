@@ -11,12 +11,12 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/transform"
 )
 
@@ -36,7 +36,7 @@ func checkSource(ctx context.Context, p *wiring.Parts, db wiring.Database, load 
 	return results
 }
 
-func hasUnusablePosition(ctx context.Context, db source.PositionValidator, load checkpointLoader) bool {
+func hasUnusablePosition(ctx context.Context, db database.PositionValidator, load checkpointLoader) bool {
 	saved, _ := load() // checkStore reports an error
 	return saved.Position != "" && fault.ExitCode(db.Judge(ctx, saved.Position)) == fault.ExitPosition
 }
@@ -86,7 +86,7 @@ func newCheckedSource(p *wiring.Parts, report func(*source.Table), log *zap.Logg
 		report(t)
 		return nil
 	}
-	return p.NewStreamSource(validate, capability.StreamOptions{UsedTopic: carryover.UsedTopic(p)}, log)
+	return p.NewStreamSource(validate, database.StreamOptions{UsedTopic: carryover.UsedTopic(p)}, log)
 }
 
 // checkZones fails if a start would refuse a timestamp column for lack of its time zone.

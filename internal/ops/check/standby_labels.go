@@ -7,9 +7,9 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -22,7 +22,7 @@ const (
 )
 
 // LeaseLabels returns the labels by which a standby recognizes the settings that it shares with the active instance;
-// see capability.HeldLabels. Each has the settings on which one kind of check depends, and no secret.
+// see database.HeldLabels. Each has the settings on which one kind of check depends, and no secret.
 //
 // Two releases must spell a label alike, or an upgrade counts as a change of those settings. Some labels print
 // whole structs, so a new field of those, like any new setting, must go into a new label.
@@ -62,7 +62,7 @@ func publishingLabels(c *config.Config) []namedLabel {
 
 // HolderDiffers names the settings with which the holder of the lease publishes other records than c would, or returns "".
 // It is also "" if the holder does not tell.
-func HolderDiffers(ctx context.Context, c *config.Config, heldLabels capability.HeldLabels) (string, error) {
+func HolderDiffers(ctx context.Context, c *config.Config, heldLabels database.HeldLabels) (string, error) {
 	held, err := heldLabels(ctx, LeaseLabels(c))
 	if !slices.Contains(held, lenderLabel) {
 		return "", err

@@ -14,13 +14,13 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/purge"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/metrics"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // scrape returns /metrics with a sample of every metric. A connector without servers would omit many.
 func scrape() string {
 	now := time.Now()
-	status := pipeline.Status{State: pipeline.Held, Err: errors.New("held"), Retention: source.Retention{AskedAt: now, Limit: &source.Limit{}}}
+	status := pipeline.Status{State: pipeline.Held, Err: errors.New("held"), Retention: database.Retention{AskedAt: now, Limit: &database.Limit{}}}
 	m := metrics.New("orders", "v1", "commit", func() pipeline.Status { return status }, time.Now)
 	m.Certificate(func() (time.Time, bool) { return now, true })
 	m.Retried("reason")

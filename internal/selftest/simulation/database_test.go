@@ -16,8 +16,8 @@ var outbox = &source.Table{Schema: "public", Name: "outbox", Columns: []source.C
 	{Name: "event_type", Type: "text"}, {Name: "payload", Type: "jsonb", Kind: source.JSON}, {Name: "notes", Type: "text"},
 }}
 
-// database is the state of a server that behaves like Postgres. An LSN is a number of transactions.
-type database struct {
+// fakeDatabase is the state of a server that behaves like Postgres. An LSN is a number of transactions.
+type fakeDatabase struct {
 	rows       []*row   // by id, from 1; includes uncommitted and purged rows
 	log        [][]*row // a transaction without rows changed another table
 	lastRowLSN int
@@ -55,14 +55,14 @@ func (r *row) sourceRow(tx *source.Tx, index int) source.Row {
 }
 
 // row returns the row with the given id, or nil.
-func (db *database) row(id []byte) *row {
+func (db *fakeDatabase) row(id []byte) *row {
 	if n, _ := strconv.Atoi(string(id)); n >= 1 && n <= len(db.rows) {
 		return db.rows[n-1]
 	}
 	return nil
 }
 
-func (db *database) commit(rows []*row) {
+func (db *fakeDatabase) commit(rows []*row) {
 	db.log = append(db.log, rows)
 	for _, r := range rows {
 		r.lsn, r.committed, db.lastRowLSN = len(db.log), time.Now(), len(db.log)
@@ -71,7 +71,7 @@ func (db *database) commit(rows []*row) {
 }
 
 // transaction returns the rows of the transaction that follows lsn.
-func (db *database) transaction(lsn int) (rows []source.Row) {
+func (db *fakeDatabase) transaction(lsn int) (rows []source.Row) {
 	tx := &source.Tx{ID: strconv.Itoa(lsn + 1)}
 	for i, r := range db.log[lsn] {
 		tx.CommitAt, rows = r.committed, append(rows, r.sourceRow(tx, i))
@@ -79,23 +79,23 @@ func (db *database) transaction(lsn int) (rows []source.Row) {
 	return rows
 }
 
-func (db *database) notify() {
+func (db *fakeDatabase) notify() {
 	close(db.changed)
 	db.changed = make(chan struct{})
 }
 
-func (db *database) disconnectReader() {
+func (db *fakeDatabase) disconnectReader() {
 	db.reader = nil
 	db.notify()
 }
 
-func (db *database) dropSlot() {
+func (db *fakeDatabase) dropSlot() {
 	db.slot = nil
 	db.disconnectReader()
 }
 
 // createSlot replaces the slot with one at the end of the log.
-func (db *database) createSlot() position {
+func (db *fakeDatabase) createSlot() position {
 	db.dropSlot()
 	db.commit(nil)
 	db.slot = &slot{confirmed: len(db.log)}
@@ -103,7 +103,7 @@ func (db *database) createSlot() position {
 }
 
 // validate parses a position from which the log can be read.
-func (db *database) validate(from source.Position) (position, error) {
+func (db *fakeDatabase) validate(from source.Position) (position, error) {
 	at, err := parsePosition(from)
 	switch {
 	case err != nil:

@@ -14,12 +14,11 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/transform"
 )
 
@@ -47,7 +46,7 @@ func (p *process) engineConfig(store leasedStore) pipeline.Config {
 	w := p.w
 	c := pipeline.Config{
 		Name: connectorName, Source: p.newSource(), Store: store, OpenSink: p.openSink, Route: w.newRouter().Route,
-		StoreUnder: func(lease fence.Lease) checkpoint.Store { return store.under(lease) },
+		StoreUnder: func(lease checkpoint.Lease) checkpoint.Store { return store.under(lease) },
 		Mappings:   func() map[string]evidence.Mapping { return map[string]evidence.Mapping{outbox.String(): {RowID: "id"}} },
 		Counted:    tallyColumns,
 		Start:      w.Start, OnReject: w.OnReject, HoldOnStop: w.Hold, DeadLetters: p.newDeadLetters(), MaxParkedEntries: w.config.ParkMax,
@@ -92,7 +91,7 @@ func (w *world) runInstance(replica int) {
 }
 
 // inspect corresponds to that of app.Connector. After its success, a takeover fences without validating first.
-func (p *process) inspect(ctx context.Context) (unchanged capability.TableChanges, _ error) {
+func (p *process) inspect(ctx context.Context) (unchanged database.TableChanges, _ error) {
 	p.stagger(ctx, opLoad)
 	saved, err := newModelStore(p).Load(ctx)
 	switch {

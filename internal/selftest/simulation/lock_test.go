@@ -6,16 +6,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/testdata/bridge"
 )
 
 var errSessionEnded = errors.New("the server closed the session")
 
 // Acquire runs the real lease protocol on a modelled session.
-func (s *modelSource) Acquire(ctx context.Context, waiting func(string)) (source.Lease, error) {
+func (s *modelSource) Acquire(ctx context.Context, waiting func(string)) (database.Lease, error) {
 	session := &lockSession{p: s.p}
 	session.connected, session.disconnect = context.WithCancel(context.Background())
 	lease, err := bridge.AcquireLease(ctx, session, waiting, s.offer)
@@ -62,7 +61,7 @@ func (s *lockSession) TryLock(ctx context.Context) (holder string, sent time.Tim
 		if borrower := s.otherBorrower(); borrower != nil {
 			s.lastHeard = time.Now()
 			s.p.standby = true
-			holder = capability.Borrower + " in " + borrower.p.name
+			holder = database.Borrower + " in " + borrower.p.name
 			return nil
 		}
 		if db.holder.holds() {
@@ -108,10 +107,10 @@ func (s *lockSession) Heartbeat(ctx context.Context) (wanted bool, _ error) {
 	return wanted, err
 }
 
-// otherBorrower returns the other session that gives the signal capability.Borrowing, or nil. It needs the lock.
+// otherBorrower returns the other session that gives the signal database.Borrowing, or nil. It needs the lock.
 func (s *lockSession) otherBorrower() *lockSession {
 	for other, signal := range s.p.w.signals {
-		if other != s && signal == capability.Borrowing && time.Since(other.lastHeard) < bridge.LeaseIdleTimeout {
+		if other != s && signal == database.Borrowing && time.Since(other.lastHeard) < bridge.LeaseIdleTimeout {
 			return other
 		}
 	}
@@ -144,12 +143,12 @@ func (s *lockSession) breakOn(err error) error {
 	return err
 }
 
-func (s *lockSession) Give(ctx context.Context, signal capability.Signal) (granted bool, _ error) {
+func (s *lockSession) Give(ctx context.Context, signal database.Signal) (granted bool, _ error) {
 	err := s.p.call(ctx, opLock, func() error {
 		if s.cut || s.broken {
 			return errSessionEnded
 		}
-		if signal == capability.Borrowing && s.otherBorrower() != nil {
+		if signal == database.Borrowing && s.otherBorrower() != nil {
 			return nil
 		}
 		granted, s.lastHeard = true, time.Now()
@@ -160,12 +159,12 @@ func (s *lockSession) Give(ctx context.Context, signal capability.Signal) (grant
 	return granted && err == nil, s.breakOn(err)
 }
 
-func (s *lockSession) Withdraw(ctx context.Context, _ capability.Signal) error {
-	_, err := s.Give(ctx, capability.NoSignal)
+func (s *lockSession) Withdraw(ctx context.Context, _ database.Signal) error {
+	_, err := s.Give(ctx, database.NoSignal)
 	return err
 }
 
-func (s *lockSession) Signaled(ctx context.Context, signals []capability.Signal) (signaled bool, _ error) {
+func (s *lockSession) Signaled(ctx context.Context, signals []database.Signal) (signaled bool, _ error) {
 	err := s.renew(ctx, func() {
 		for other, signal := range s.p.w.signals {
 			signaled = signaled || slices.Contains(signals, signal) && time.Since(other.lastHeard) < bridge.LeaseIdleTimeout

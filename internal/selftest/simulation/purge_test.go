@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 func idColumns(*source.Table) (id, created string, err error) { return "id", "", nil }
@@ -27,7 +28,7 @@ func (p *process) purgeConnector(c evidence.Config) purge.Connector {
 	c.Counted = tallyColumns
 	prover := evidence.New(c)
 	return purge.Connector{
-		Open: func(context.Context) (source.Maintenance, error) { return maintenance{p: p}, nil },
+		Open: func(context.Context) (database.Maintenance, error) { return maintenance{p: p}, nil },
 		Prove: func(ctx context.Context, listed ...evidence.Candidates) (purge.Proof, error) {
 			return prover.Prove(ctx, listed...)
 		},
@@ -77,21 +78,21 @@ func (w *world) purgeCommand() {
 
 // maintenance is a session for purging, its only table and that table's Deleter.
 type maintenance struct {
-	source.MaintainedTable // nil; the methods for marking and partitions are not modelled
-	p                      *process
+	database.MaintainedTable // nil; the methods for marking and partitions are not modelled
+	p                        *process
 }
 
-func (m maintenance) Tables() []source.MaintainedTable                        { return []source.MaintainedTable{m} }
-func (m maintenance) Close()                                                  {}
-func (m maintenance) Table() *source.Table                                    { return outbox }
-func (m maintenance) Deleter(context.Context, string) (source.Deleter, error) { return m, nil }
+func (m maintenance) Tables() []database.MaintainedTable                        { return []database.MaintainedTable{m} }
+func (m maintenance) Close()                                                    {}
+func (m maintenance) Table() *source.Table                                      { return outbox }
+func (m maintenance) Deleter(context.Context, string) (database.Deleter, error) { return m, nil }
 
-func (m maintenance) Candidates(ctx context.Context, q source.CandidateQuery) (page source.CandidatePage, err error) {
+func (m maintenance) Candidates(ctx context.Context, q database.CandidateQuery) (page database.CandidatePage, err error) {
 	after, _ := strconv.Atoi(q.After)
 	err = m.p.call(ctx, opQuery, func() error {
 		for _, r := range m.p.w.db.rows[after:] {
 			if r.inTable() && len(page.Rows) < q.Limit {
-				page.Rows, after = append(page.Rows, source.Candidate{ID: r.values[0].Data, Created: r.created}), r.id
+				page.Rows, after = append(page.Rows, database.Candidate{ID: r.values[0].Data, Created: r.created}), r.id
 			}
 		}
 		return nil
@@ -100,7 +101,7 @@ func (m maintenance) Candidates(ctx context.Context, q source.CandidateQuery) (p
 	return page, err
 }
 
-func (m maintenance) Delete(ctx context.Context, rows []source.Candidate) (deleted int, err error) {
+func (m maintenance) Delete(ctx context.Context, rows []database.Candidate) (deleted int, err error) {
 	w := m.p.w
 	err = m.p.call(ctx, opDelete, func() error {
 		for _, candidate := range rows {

@@ -15,10 +15,10 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
 	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // recoverer is `outboxd recover`. It takes the steps of recovery.Run, which needs real connections, and replaces the
@@ -27,7 +27,7 @@ type recoverer struct {
 	*process
 	db    *modelSource
 	store leasedStore
-	lease source.Lease
+	lease database.Lease
 
 	onRequest bool // it compares even if the position is valid
 
@@ -45,7 +45,7 @@ type recoverer struct {
 func (w *world) recoverCommand(reason incident) {
 	p := w.newProcess("recover", operatorHost)
 	r := &recoverer{process: p, db: p.newSource(), store: newModelStore(p), onRequest: reason == recoverRequested}
-	r.db.offer = func() capability.Signal { return capability.Borrowing }
+	r.db.offer = func() database.Signal { return database.Borrowing }
 	p.exit(r.run(p.ctx))
 }
 
@@ -182,7 +182,7 @@ func (r *recoverer) compare(ctx context.Context, intent recovery.Intent, choices
 
 // listRows returns the rows of the table and of the log after from. A row that is in both counts as a row of the log.
 func (r *recoverer) listRows(ctx context.Context, from source.Position, audit *evidence.Audit) (all []evidence.Row, err error) {
-	err = r.db.List(ctx, source.Listing{}, func(rows []source.Listed) error {
+	err = r.db.List(ctx, database.Listing{}, func(rows []database.Listed) error {
 		for _, row := range rows {
 			o := evidence.Row{Table: outbox.String(), ID: row.Values[0].Data, Created: row.Made, Rank: row.Rank}
 			audit.AddRow(&o, &row.Row)

@@ -7,34 +7,34 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/testdata/bridge"
 )
 
 // modelSource is a process's client of the database. It follows source/postgres.
 type modelSource struct {
 	p        *process
-	db       *database
+	db       *fakeDatabase
 	progress bridge.SnapshotProgress
-	starts   []source.TableStart
-	offer    func() capability.Signal // nil in a command
+	starts   []database.TableStart
+	offer    func() database.Signal // nil in a command
 
 	// The result of a Begin that created the slot.
 	created      position
-	createdStart source.TableStart
+	createdStart database.TableStart
 }
 
 var (
-	_ recovery.Database    = (*modelSource)(nil)
-	_ evidence.Log         = (*modelSource)(nil)
-	_ source.StartReporter = (*modelSource)(nil)
+	_ recovery.Database      = (*modelSource)(nil)
+	_ evidence.Log           = (*modelSource)(nil)
+	_ database.StartReporter = (*modelSource)(nil)
 )
 
 func (p *process) newSource() *modelSource { return &modelSource{p: p, db: &p.w.db} }
 
-func (s *modelSource) Begin(ctx context.Context, first source.First) (source.Position, error) {
+func (s *modelSource) Begin(ctx context.Context, first database.First) (source.Position, error) {
 	at, start := s.created, s.createdStart
 	err := s.p.call(ctx, opBegin, func() error {
 		switch slot := s.db.slot; {
@@ -44,7 +44,7 @@ func (s *modelSource) Begin(ctx context.Context, first source.First) (source.Pos
 		case first.Mode == source.StartSnapshot:
 			return fault.Config(fault.CodeStartChoice, "", nil, "a snapshot must create the slot, but it exists")
 		default:
-			at, start = position{lsn: slot.confirmed}, source.TableStart{Table: outbox.String(), Unknown: true}
+			at, start = position{lsn: slot.confirmed}, database.TableStart{Table: outbox.String(), Unknown: true}
 			s.p.w.count(s.p.name, slotAdopted)
 		}
 		return nil
@@ -57,8 +57,8 @@ func (s *modelSource) Begin(ctx context.Context, first source.First) (source.Pos
 	return at.encode(), nil
 }
 
-func (s *modelSource) createSlot(mode source.Start) (position, source.TableStart) {
-	at, start := s.db.createSlot(), source.TableStart{Table: outbox.String()}
+func (s *modelSource) createSlot(mode source.Start) (position, database.TableStart) {
+	at, start := s.db.createSlot(), database.TableStart{Table: outbox.String()}
 	for _, r := range s.db.rows {
 		switch {
 		case !r.inTable():
@@ -73,7 +73,7 @@ func (s *modelSource) createSlot(mode source.Start) (position, source.TableStart
 	return at, start
 }
 
-func (s *modelSource) Starts() (starts []source.TableStart) {
+func (s *modelSource) Starts() (starts []database.TableStart) {
 	s.p.w.locked(func() { starts, s.starts = s.starts, nil })
 	return starts
 }
@@ -99,7 +99,7 @@ func (s *modelSource) Judge(ctx context.Context, from source.Position) error {
 }
 
 // Open takes the slot from any other reader, and confirms the position.
-func (s *modelSource) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+func (s *modelSource) Open(ctx context.Context, from source.Position) (database.Stream, error) {
 	var at position
 	log := &logStream{p: s.p, db: s.db}
 	err := s.p.call(ctx, opOpenStream, func() (err error) {
@@ -147,7 +147,7 @@ func (s *modelSource) Unread(ctx context.Context, from source.Position, mark str
 	err := s.p.call(ctx, opQuery, func() error {
 		at, err := s.db.validate(from)
 		if fault.As(err) != nil && s.db.slot != nil {
-			return source.ErrAdvanced
+			return database.ErrAdvanced
 		}
 		for lsn := at.lsn; lsn < end && err == nil; lsn++ {
 			rows = append(rows, s.db.transaction(lsn)...)
@@ -160,12 +160,12 @@ func (s *modelSource) Unread(ctx context.Context, from source.Position, mark str
 	return take(rows)
 }
 
-func (s *modelSource) List(ctx context.Context, _ source.Listing, take func([]source.Listed) error) error {
-	var rows []source.Listed
+func (s *modelSource) List(ctx context.Context, _ database.Listing, take func([]database.Listed) error) error {
+	var rows []database.Listed
 	err := s.p.call(ctx, opReadTable, func() error {
 		for _, r := range s.db.rows {
 			if r.inTable() {
-				rows = append(rows, source.Listed{Row: r.sourceRow(&source.Tx{CommitAt: r.created}, 0), Made: r.created, Rank: int64(r.id)})
+				rows = append(rows, database.Listed{Row: r.sourceRow(&source.Tx{CommitAt: r.created}, 0), Made: r.created, Rank: int64(r.id)})
 			}
 		}
 		return nil
@@ -176,14 +176,14 @@ func (s *modelSource) List(ctx context.Context, _ source.Listing, take func([]so
 	return take(rows)
 }
 
-func (s *modelSource) PlanRestart(ctx context.Context, lost source.Position, _ bool) (plan source.Restart, err error) {
+func (s *modelSource) PlanRestart(ctx context.Context, lost source.Position, _ bool) (plan database.Restart, err error) {
 	old, err := parsePosition(lost)
 	if err != nil {
 		return plan, err
 	}
 	err = s.p.call(ctx, opQuery, func() error {
 		if slot := s.db.slot; slot != nil {
-			plan = source.Restart{From: position{lsn: max(old.lsn, slot.confirmed)}.encode(), Complete: old.snapshot == nil && slot.confirmed <= old.lsn}
+			plan = database.Restart{From: position{lsn: max(old.lsn, slot.confirmed)}.encode(), Complete: old.snapshot == nil && slot.confirmed <= old.lsn}
 		}
 		return nil
 	})

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 )
 
 // storedCheckpoint is the state of the checkpoint store.
@@ -45,7 +44,7 @@ type modelStore struct {
 	p     *process
 	saves int
 
-	fencedFor fence.Lease // the lease under which it has fenced the earlier writers
+	fencedFor checkpoint.Lease // the lease under which it has fenced the earlier writers
 	claimed   bool
 	epoch     int // the takeovers before its claim
 }
@@ -55,12 +54,14 @@ var errSuperseded = errors.New("a later save has been appended")
 // leasedStore is a modelStore under a lease, which may be nil.
 type leasedStore struct {
 	*modelStore
-	lease fence.Lease
+	lease checkpoint.Lease
 }
 
 func newModelStore(p *process) leasedStore { return leasedStore{modelStore: &modelStore{p: p}} }
 
-func (s leasedStore) under(lease fence.Lease) leasedStore { return leasedStore{s.modelStore, lease} }
+func (s leasedStore) under(lease checkpoint.Lease) leasedStore {
+	return leasedStore{s.modelStore, lease}
+}
 
 // takeOver fences the earlier writers under a new lease, or after this client was fenced itself.
 func (s leasedStore) takeOver(ctx context.Context, loading bool) error {
@@ -70,7 +71,7 @@ func (s leasedStore) takeOver(ctx context.Context, loading bool) error {
 	if !needed {
 		return nil
 	}
-	if err := fence.Check(s.lease); err != nil {
+	if err := checkpoint.CheckLease(s.lease); err != nil {
 		return err
 	}
 	return s.p.call(ctx, opLoad, func() error {
@@ -100,7 +101,7 @@ func (s leasedStore) write(ctx context.Context, change func()) error {
 		s.saves++
 		number, epoch = s.saves, s.epoch
 	})
-	if err := fence.Check(s.lease); err != nil {
+	if err := checkpoint.CheckLease(s.lease); err != nil {
 		return err
 	}
 	return s.p.callOrAbandon(ctx, opSave, func() error {
@@ -109,7 +110,7 @@ func (s leasedStore) write(ctx context.Context, change func()) error {
 		}
 		if s.lease != nil && epoch != w.store.takeovers {
 			w.counts[staleSave]++
-			return fence.ErrLeaseLost
+			return checkpoint.ErrLeaseLost
 		}
 		change()
 		return nil

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/testdata/bridge"
 )
 
@@ -19,7 +20,7 @@ var errDisconnected = errors.New("the replication connection has ended")
 // logStream reads the log through the slot.
 type logStream struct {
 	p   *process
-	db  *database
+	db  *fakeDatabase
 	lsn int
 	// rest is the unread part of the transaction after lsn, once a batch has ended inside it.
 	rest []source.Row
@@ -114,7 +115,7 @@ func (s *logStream) Close(context.Context) error {
 }
 
 // startSnapshot runs the real snapshot stream on a modelled view.
-func (s *modelSource) startSnapshot(at position, log *logStream) source.Stream {
+func (s *modelSource) startSnapshot(at position, log *logStream) database.Stream {
 	s.p.w.locked(func() {
 		if s.p.w.counts[snapshot]++; at.snapshot.Done > 0 {
 			s.p.w.count(s.p.name, snapshotResumed)

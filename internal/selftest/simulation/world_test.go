@@ -9,8 +9,8 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // patience is how long the connector may take to catch up after the faults have ended.
@@ -25,12 +25,12 @@ type world struct {
 
 	// mu guards everything below, and the state of every process and connection. It is never held while time passes.
 	mu           sync.Mutex
-	db           database
+	db           fakeDatabase
 	kafka        cluster
 	store        storedCheckpoint
 	downUntil    map[server]time.Time
 	outages      []outage // of Kafka
-	signals      map[*lockSession]capability.Signal
+	signals      map[*lockSession]database.Signal
 	calm         bool // the faults have ended
 	largestBatch int
 	over         bool
@@ -49,7 +49,7 @@ type environment struct {
 
 func newWorld(env environment, seed uint64) *world {
 	w := &world{scenario: newScenario(seed), environment: env, seed: seed, start: time.Now(), downUntil: map[server]time.Time{}, counts: counts{}}
-	w.signals = map[*lockSession]capability.Signal{}
+	w.signals = map[*lockSession]database.Signal{}
 	w.db.changed = make(chan struct{})
 	w.kafka = cluster{topicMissing: w.MissingTopic, delivered: map[string]bool{}}
 	w.history = history.History{ExactlyOnce: w.ExactlyOnce, Events: make([]history.Event, 0, 512)}

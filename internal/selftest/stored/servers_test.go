@@ -10,22 +10,21 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/file"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/internal/base/release/storedtest"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 const checkpointTopic = "checkpoints"
 
 // openStore returns the real store on a copy of the fixture's files, or on a broker that has its records.
-func openStore(t *testing.T, f storedtest.Fixture) capability.Store {
+func openStore(t *testing.T, f storedtest.Fixture) checkpoint.FullStore {
 	t.Helper()
 	if f.Store == "topic" {
-		conn := connection.Config{Brokers: []string{startBroker(t, f.Checkpoints)}}
+		conn := kafkaconn.Cluster{Brokers: []string{startBroker(t, f.Checkpoints)}}
 		store := topic.Open(topic.Config{Conn: conn, Topic: checkpointTopic, Name: f.Name}, zap.NewNop())
 		t.Cleanup(func() { _ = store.Close() })
 		return store.Capabilities()

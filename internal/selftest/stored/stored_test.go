@@ -19,7 +19,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/release/storedtest"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -301,7 +300,7 @@ func savedAgain(saved checkpoint.Checkpoint, state *evidence.State) checkpoint.C
 	return again
 }
 
-func expectNotes(t *testing.T, f storedtest.Fixture, store capability.Store, state *evidence.State) {
+func expectNotes(t *testing.T, f storedtest.Fixture, store checkpoint.FullStore, state *evidence.State) {
 	t.Helper()
 	purged, err := store.LoadPurgeNote(t.Context())
 	require.NoError(t, "load the purge note", err)

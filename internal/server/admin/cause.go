@@ -13,8 +13,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/display"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/sink"
 )
 
 const (
@@ -134,7 +134,7 @@ func fetchThrottle(in Instance) *summary {
 	}
 }
 
-func throttleDetails(t *capability.Throttle) []string {
+func throttleDetails(t *sink.Throttle) []string {
 	return []string{fmt.Sprintf("Broker %s asked for a pause of %s, because a quota is exceeded.", t.Broker, t.Pause)}
 }
 

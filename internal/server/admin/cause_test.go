@@ -12,10 +12,10 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var errRefused = &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
@@ -31,7 +31,7 @@ func TestOutageNamesAPendingPause(t *testing.T) {
 func TestServerIsNamedAsTheCause(t *testing.T) {
 	t.Parallel()
 	brief, long := &Outage{ago(3 * time.Second), errRefused}, &Outage{ago(32 * time.Second), errRefused}
-	throttle := &capability.Throttle{Broker: "broker:9092", Pause: 5 * time.Second}
+	throttle := &sink.Throttle{Broker: "broker:9092", Pause: 5 * time.Second}
 	database := func(err error) Instance {
 		return Instance{Status: pipeline.Status{State: pipeline.Waiting, Err: err, ErrFromDatabase: true}}
 	}
@@ -77,7 +77,7 @@ func TestServerIsNamedAsTheCause(t *testing.T) {
 
 func TestServerDoesNotHideAnotherCause(t *testing.T) {
 	t.Parallel()
-	outage, throttle := &Outage{ago(time.Minute), errRefused}, &capability.Throttle{Broker: "broker:9092", Pause: time.Second}
+	outage, throttle := &Outage{ago(time.Minute), errRefused}, &sink.Throttle{Broker: "broker:9092", Pause: time.Second}
 	for want, r := range map[string]Instance{
 		"Publishing is paused.": {KafkaOutage: outage, Status: pipeline.Status{State: pipeline.Paused, Paused: &checkpoint.Paused{}}},
 		"(access_denied)":       {Status: pipeline.Status{State: pipeline.Waiting, Err: fault.Config(fault.CodeAccessDenied, "", errRefused, "no"), ErrFromDatabase: true}},
@@ -87,7 +87,7 @@ func TestServerDoesNotHideAnotherCause(t *testing.T) {
 		"Fix the checkpoint":    {Status: pipeline.Status{State: pipeline.Active, Throttle: throttle, SaveErr: syscall.ENOSPC}},
 		"holds the checkpoint":  {Status: pipeline.Status{State: pipeline.Active, SaveErr: errRefused}},
 		"are not published":     {KafkaOutage: outage, Status: pipeline.Status{State: pipeline.Active, Unpublished: evidence.Unpublished{Tables: []string{"outbox"}}}},
-		"will delete log":       {KafkaOutage: outage, Status: pipeline.Status{State: pipeline.Active, Retention: source.Retention{Limit: &source.Limit{Left: 60, Shrink: 1}}}},
+		"will delete log":       {KafkaOutage: outage, Status: pipeline.Status{State: pipeline.Active, Retention: database.Retention{Limit: &database.Limit{Left: 60, Shrink: 1}}}},
 	} {
 		r.Since, r.LastRead = now, now
 		if got := limits.status(r, now).Sentence; !strings.Contains(got, want) {

@@ -10,9 +10,9 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -30,16 +30,16 @@ type Instance struct {
 	// FixForSink replaces the steps that do not work with the sink. It may be nil.
 	FixForSink func(fault.Advice) fault.Advice
 
-	Positions     Positions        // with their text for people, which the engine cannot produce
-	Snapshot      *source.Snapshot // nil unless the initial snapshot is in progress
-	StoppedAtSize int              // the bytes of key, value and headers of the event in StoppedAt; 0 if unknown
+	Positions     Positions          // with their text for people, which the engine cannot produce
+	Snapshot      *database.Snapshot // nil unless the initial snapshot is in progress
+	StoppedAtSize int                // the bytes of key, value and headers of the event in StoppedAt; 0 if unknown
 	// Missing describes the published events that Kafka is known to lack, or is nil. They do not affect readiness.
 	Missing *fault.Advice
 	// MarkedElsewhere is when a new row was last found marked by another program, or zero unless that keeps happening.
 	MarkedElsewhere time.Time
 
-	KafkaOutage   *Outage              // nil unless no broker responds
-	FetchThrottle *capability.Throttle // nil unless reading the checkpoint or the dead letters waits for a quota
+	KafkaOutage   *Outage        // nil unless no broker responds
+	FetchThrottle *sink.Throttle // nil unless reading the checkpoint or the dead letters waits for a quota
 }
 
 // forSink applies FixForSink to what a status advises. It drops a suggested command that would be replaced.

@@ -10,7 +10,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/sink"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var now = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
@@ -78,7 +78,7 @@ func TestReadiness(t *testing.T) {
 func TestSourceWaitIsReported(t *testing.T) {
 	t.Parallel()
 	for waited, ready := range map[time.Duration]bool{2 * time.Second: true, time.Minute: false} {
-		wait := &source.Wait{For: "the standbys", Fix: "Start one.", Since: ago(waited)}
+		wait := &database.Wait{For: "the standbys", Fix: "Start one.", Since: ago(waited)}
 		s := limits.status(Instance{Status: pipeline.Status{State: pipeline.Active, Since: ago(time.Hour), LastRead: ago(waited), SourceWait: wait}}, now)
 		checkHeadline(t, s.Headline)
 		if s.Ready != ready || !strings.Contains(s.Headline, wait.For) || !strings.Contains(s.Blocked, wait.For) || !strings.HasPrefix(s.Todo, wait.Fix) {

@@ -11,8 +11,8 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/display"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // retentionWarning is how long before the database deletes unread log the status warns of it.
@@ -75,7 +75,7 @@ func (l Limits) summarize(in Instance, now time.Time) summary {
 }
 
 func summarizeStandby(in Instance) summary {
-	if capability.IsBorrower(in.Holder) {
+	if database.IsBorrower(in.Holder) {
 		return summary{
 			headline: "Standing by while `outboxd recover` publishes missing events.",
 			details: sentences("The lease is lent to "+in.Holder,

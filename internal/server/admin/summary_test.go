@@ -9,9 +9,8 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var (
@@ -37,7 +36,7 @@ func TestSummaryOfEachState(t *testing.T) {
 	type texts struct{ headline, detail, todo string }
 	const recovers = " Publishing then continues automatically."
 	diskFull := errors.New("disk full")
-	waitFor := func(what string) *source.Wait { return &source.Wait{For: what, Since: ago(7 * time.Second)} }
+	waitFor := func(what string) *database.Wait { return &database.Wait{For: what, Since: ago(7 * time.Second)} }
 	for name, tt := range map[string]struct {
 		instance Instance
 		want     texts
@@ -60,13 +59,13 @@ func TestSummaryOfEachState(t *testing.T) {
 		"caught up": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now}}, texts{"Caught up with the database.", "", ""}},
 		"lagging": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 12, CaughtUpAt: ago(3210 * time.Millisecond), LastDelivered: now}},
 			texts{"Publishing, 3.21s behind, with 12 events in flight.", "", ""}},
-		"snapshot": {Instance{Snapshot: &source.Snapshot{Table: "public.outbox", Rows: 1000, Estimate: 3000}, Status: pipeline.Status{State: pipeline.Active, LastRead: now}},
+		"snapshot": {Instance{Snapshot: &database.Snapshot{Table: "public.outbox", Rows: 1000, Estimate: 3000}, Status: pipeline.Status{State: pipeline.Active, LastRead: now}},
 			texts{"Publishing the initial snapshot: 1000 of about 3000 rows read.", "Reading public.outbox; the log is read afterwards.", ""}},
 		"parked": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now, ParkedEvents: 9,
 			Parked: []checkpoint.Parked{{Table: "outbox", Event: "7", Reason: "null_key", Since: ago(time.Hour)}}}, ParkedFix: fault.Do("Release it.")},
 			texts{"Publishing, with 9 events parked.", "The cause at 2026-11-30T11:00:00Z: event 7 in outbox has no key. Later events do not wait for it, because it has no usable topic or key.", "Release it."}},
 		"stopped replica": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now,
-			Standstill: &capability.Standstill{Advice: fault.Join(fault.Advice{Found: "replication has stopped"}, fault.Do("Start it."))}}},
+			Standstill: &database.Standstill{Advice: fault.Join(fault.Advice{Found: "replication has stopped"}, fault.Do("Start it."))}}},
 			texts{"Replication has stopped.", "", "Start it."}},
 		"a refused login keeps the checkpoint from being saved": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now,
 			SaveErr: fault.Config(fault.CodeAccessDenied, "Correct the password.", nil, "the broker rejected the login")}},
@@ -81,7 +80,7 @@ func TestSummaryOfEachState(t *testing.T) {
 		"missing during an outage": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now}, Missing: &missing, KafkaOutage: &Outage{now, errors.New("refused")}},
 			texts{"Kafka is unreachable; no events are pending.", "No broker responds: refused. Missing: some.",
 				"Check that the brokers are running and reachable from this host. Publishing then continues automatically. Run `outboxd verify`."}},
-		"retention limit is near": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUpAt: ago(time.Hour), LastRead: now, Retention: source.Retention{Limit: &source.Limit{Left: 72004, Shrink: 10}}, ParkedEvents: 9}},
+		"retention limit is near": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUpAt: ago(time.Hour), LastRead: now, Retention: database.Retention{Limit: &database.Limit{Left: 72004, Shrink: 10}}, ParkedEvents: 9}},
 			texts{"In 2h0m0s the database will delete log that outboxd still needs.", "Publishing, 1h0m0s behind, with 0 events in flight.",
 				"Find the cause of the delay."}},
 		"silent source": {Instance{Status: pipeline.Status{State: pipeline.Active}},

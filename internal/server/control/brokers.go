@@ -5,10 +5,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/internal/wiring"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
@@ -93,6 +93,6 @@ func (w *BrokerWatch) addTo(in *admin.Instance) {
 	}
 	in.KafkaOutage = (*admin.Outage)(w.outage(in.Status))
 	if t := monitor.FetchThrottle(); t != nil {
-		in.FetchThrottle = &capability.Throttle{Broker: t.Address, Pause: t.Pause}
+		in.FetchThrottle = &sink.Throttle{Broker: t.Address, Pause: t.Pause}
 	}
 }

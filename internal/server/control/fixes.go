@@ -6,11 +6,11 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // retentionFix returns admin.Instance.RetentionFix.
-func retentionFix(c *config.Config, r source.Retention) fault.Advice {
+func retentionFix(c *config.Config, r database.Retention) fault.Advice {
 	if r.Limit == nil {
 		return fault.Advice{}
 	}

@@ -8,7 +8,6 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/sink"
@@ -21,7 +20,7 @@ const topicLookupTimeout = 2 * time.Second
 // cluster is the part of kafkaconn.Cluster that parkedFixes uses.
 type cluster interface {
 	TopicIDs(ctx context.Context, names []string) (map[string]string, error)
-	ShortTopics(ctx context.Context, ends map[string][]int64, ifDeleted func(topic string) bool) ([]capability.Shortfall, error)
+	ShortTopics(ctx context.Context, ends map[string][]int64, ifDeleted func(topic string) bool) ([]sink.Shortfall, error)
 }
 
 // parkedFixes says how to get parked entries published.
@@ -94,7 +93,7 @@ func (p parkedFixes) created(ctx context.Context, topics []string) (isShort map[
 	short, err := p.brokers.ShortTopics(ctx, ends, func(string) bool { return true })
 	isShort = map[string]bool{}
 	for topic := range ids {
-		isShort[topic] = err != nil || slices.ContainsFunc(short, func(s capability.Shortfall) bool { return s.Topic == topic })
+		isShort[topic] = err != nil || slices.ContainsFunc(short, func(s sink.Shortfall) bool { return s.Topic == topic })
 	}
 	return isShort
 }

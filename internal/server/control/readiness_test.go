@@ -16,18 +16,19 @@ import (
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/sinktest"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
 // heartbeatSource is a source that keeps receiving heartbeats even if nothing reads it.
 type heartbeatSource struct{ *sourcetest.Fake }
 
-func (h heartbeatSource) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+func (h heartbeatSource) Open(ctx context.Context, from source.Position) (database.Stream, error) {
 	s, err := h.Fake.Open(ctx, from)
 	return heartbeatStream{s}, err
 }
 
-type heartbeatStream struct{ source.Stream }
+type heartbeatStream struct{ database.Stream }
 
 func (heartbeatStream) LastReceived() time.Time { return time.Now() }
 

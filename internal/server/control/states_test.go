@@ -28,6 +28,7 @@ import (
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/sinktest"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
@@ -45,7 +46,7 @@ type instance struct {
 	databaseHangs, databaseDown, kafkaDown, rejects atomic.Bool
 }
 
-func (in *instance) Acquire(ctx context.Context, waiting func(string)) (source.Lease, error) {
+func (in *instance) Acquire(ctx context.Context, waiting func(string)) (database.Lease, error) {
 	if in.databaseHangs.Load() {
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -105,7 +106,7 @@ func (*instance) Recover(ctx context.Context, _ source.Position, _ *fault.Error,
 func newInstance(t *testing.T) *instance {
 	t.Helper()
 	in := &instance{Fake: sourcetest.NewFake(), t: t}
-	at, err := in.Begin(t.Context(), source.First{})
+	at, err := in.Begin(t.Context(), database.First{})
 	require.NoError(t, "begin", err)
 	in.store.Put(checkpoint.Checkpoint{Name: "orders", Position: at, Parked: []checkpoint.Parked{
 		{ID: "orders/7", Topic: "orders", Key: []byte("7"), Table: "outbox", Event: "e7", Reason: "too_large", Since: time.Now(), Events: 1},

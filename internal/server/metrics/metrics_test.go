@@ -21,7 +21,7 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/marking"
 	"github.com/outboxd/outboxd/internal/accounting/purge"
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var start = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
@@ -196,7 +196,7 @@ func TestBuildInfo(t *testing.T) {
 func TestDocsListExactlyTheServedMetrics(t *testing.T) {
 	t.Parallel()
 	f := newFixture()
-	f.status = pipeline.Status{State: pipeline.Stopped, Err: errors.New("x"), Retention: source.Retention{AskedAt: start, Limit: &source.Limit{}}}
+	f.status = pipeline.Status{State: pipeline.Stopped, Err: errors.New("x"), Retention: database.Retention{AskedAt: start, Limit: &database.Limit{}}}
 	f.Certificate(func() (time.Time, bool) { return start.Add(time.Hour), true })
 	f.Marking(func() marking.Stats { return marking.Stats{} })
 	purged := f.PurgeHooks("orders")

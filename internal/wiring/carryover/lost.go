@@ -12,10 +12,10 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // mayBeLost reports whether Check must look for signs that the connector is not new, but has lost its checkpoint, so
@@ -75,7 +75,7 @@ func rejectBlindResume(ctx context.Context, p *wiring.Parts) error {
 		return nil
 	}
 	if mode == source.StartSnapshot {
-		if activity, err := (Search{Parts: p}).activity(ctx); err != nil || activity == ownership.NoActivity {
+		if activity, err := (Search{Parts: p}).activity(ctx); err != nil || activity == database.NoActivity {
 			return err
 		}
 	}
@@ -96,7 +96,7 @@ func (s Search) findOtherCluster(ctx context.Context) error {
 	}
 
 	activity, err := s.activity(ctx)
-	if err != nil || activity == ownership.NoActivity {
+	if err != nil || activity == database.NoActivity {
 		return err
 	}
 	prefix := p.SinkConfig().TopicPrefix

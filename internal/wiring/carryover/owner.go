@@ -11,9 +11,9 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // CheckOwner returns a fault if a stored position belongs to another connector that has the same name and server. Any
@@ -70,7 +70,7 @@ func (s Search) CheckInstance(ctx context.Context) error {
 	defer store.Close() //nolint:errcheck // it was only read
 	saved, err := command.LoadCommitted(ctx, store)
 	if errors.Is(err, checkpoint.ErrNone) {
-		if activity, err := s.activity(ctx); err != nil || activity != ownership.Reading {
+		if activity, err := s.activity(ctx); err != nil || activity != database.Reading {
 			return err
 		}
 		// An instance saves a checkpoint before it reads the log. One is reading, so if a load finds nothing even now,
@@ -101,14 +101,14 @@ func savedElsewhere(p *wiring.Parts) error {
 }
 
 // activity returns what the server shows of the connector. A fault of the server counts as no activity.
-func (s Search) activity(ctx context.Context) (ownership.Activity, error) {
+func (s Search) activity(ctx context.Context) (database.Activity, error) {
 	db, err := s.source()
 	if err != nil {
-		return ownership.NoActivity, err
+		return database.NoActivity, err
 	}
 	activity, err := db.Capabilities().Ownership.Activity(ctx)
 	if fault.As(err) != nil {
-		return ownership.NoActivity, nil //nolint:nilerr // the start reports a refused login or a missing privilege
+		return database.NoActivity, nil //nolint:nilerr // the start reports a refused login or a missing privilege
 	}
 	return activity, err
 }

@@ -11,10 +11,10 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // findRenamed returns a fault if a connector with another name has published one of p's tables, and is not running. If
@@ -102,7 +102,7 @@ func (s Search) ruleOut(ctx context.Context, neighbors []neighbor) (suspects []n
 	server := db.Capabilities().Ownership
 	mayCover, err := server.MayCover(ctx, positions)
 	var missing []string
-	if finder, ok := server.(ownership.TableFinder); ok && err == nil && len(oldNames) > 0 {
+	if finder, ok := server.(database.TableFinder); ok && err == nil && len(oldNames) > 0 {
 		missing, err = finder.MissingTables(ctx, p.Source.Database, oldNames)
 	}
 	switch {
@@ -212,7 +212,7 @@ func checkSharedSlot(ctx context.Context, p, other *wiring.Parts, at source.Posi
 	if err != nil || !ours {
 		return err
 	}
-	return ownership.SlotTaken(p.Postgres.Slot, other.Name)
+	return database.SlotTaken(p.Postgres.Slot, other.Name)
 }
 
 // sharedTable returns a table that the other connector has published and p would publish too, or "" if there is none.

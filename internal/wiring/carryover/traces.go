@@ -9,7 +9,6 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/wiring"
 )
 
@@ -65,7 +64,7 @@ func readElsewhere(ctx context.Context, p *wiring.Parts, own checkpoint.Checkpoi
 	return t
 }
 
-// survey is the result of capability.TopicSurveyor.Survey.
+// survey is the result of checkpoint.TopicSurveyor.Survey.
 type survey map[string][]checkpoint.Checkpoint
 
 func surveyTopics(ctx context.Context, p *wiring.Parts, topics []string) survey {
@@ -74,7 +73,7 @@ func surveyTopics(ctx context.Context, p *wiring.Parts, topics []string) survey 
 	}
 	store := inStore(p, topics[0], "").NewStore(zap.NewNop())
 	defer store.Close() //nolint:errcheck // it was only read
-	return store.(capability.TopicSurveyor).Survey(ctx, topics)
+	return store.(checkpoint.TopicSurveyor).Survey(ctx, topics)
 }
 
 // lacks reports whether a topic is known to have no checkpoint of the named connector.

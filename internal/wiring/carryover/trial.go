@@ -6,8 +6,8 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // rejectTrial returns a fault if a connector that only prints its events would adopt a slot that has been read. That is
@@ -21,7 +21,7 @@ func (s Search) rejectTrial(ctx context.Context, own checkpoint.Checkpoint) erro
 		return nil
 	}
 	activity, err := s.activity(ctx)
-	if err != nil || activity == ownership.NoActivity {
+	if err != nil || activity == database.NoActivity {
 		return err
 	}
 	return startChoice(fmt.Sprintf("slot %q has been read before, but connector %q has no checkpoint in %s", p.Postgres.Slot, p.Name, p.Checkpoint),

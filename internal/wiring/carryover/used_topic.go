@@ -6,17 +6,16 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
-// UsedTopic returns the option of that name in capability.StreamOptions. It is nil if the operator has vouched for the
+// UsedTopic returns the option of that name in database.StreamOptions. It is nil if the operator has vouched for the
 // first start with a dated choice, or if the sink shows nothing of an earlier run.
-func UsedTopic(p *wiring.Parts) capability.UsedTopic {
-	if !p.PublishesToKafka() || startchoice.IsDated(source.Start(p.Start)) {
+func UsedTopic(p *wiring.Parts) database.UsedTopic {
+	if !p.PublishesToKafka() || source.IsDated(source.Start(p.Start)) {
 		return nil
 	}
 	isOwn := func(topic string) bool {

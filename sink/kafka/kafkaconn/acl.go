@@ -11,7 +11,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 // Resource types for Grant, as flags of kafka-acls.sh.
@@ -158,7 +157,7 @@ func (c Cluster) principal() string {
 	switch {
 	case c.confluentCloud(): // the user name is an API key, which is not a principal
 		return "SERVICE-ACCOUNT-OR-POOL-ID"
-	case c.SASL != nil && c.SASL.Mechanism == connection.OAuthBearer:
+	case c.SASL != nil && c.SASL.Mechanism == OAuthBearer:
 		return "SUBJECT-OF-THE-TOKEN"
 	case c.SASL != nil:
 		return c.SASL.Username

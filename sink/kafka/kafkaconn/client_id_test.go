@@ -11,7 +11,6 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 func clientIDOf(request []byte) string {
@@ -43,14 +42,14 @@ func firstRequests(t *testing.T) (address string, ids <-chan string) {
 func TestEveryKindOfRequestHasTheClientID(t *testing.T) {
 	t.Parallel()
 	const id = "orders relay"
-	plain := &connection.SASL{Mechanism: connection.Plain, Username: "u", Password: func() (string, error) { return "p", nil }}
-	for _, sasl := range []*connection.SASL{nil, plain} {
+	plain := &SASL{Mechanism: Plain, Username: "u", Password: func() (string, error) { return "p", nil }}
+	for _, sasl := range []*SASL{nil, plain} {
 		for name, send := range map[string]func(Cluster){
 			"sarama":  func(c Cluster) { m := c.NewMonitor(t.Context()); m.Check(); m.Close() },
 			"produce": func(c Cluster) { _, _ = DialProduce(c.SaramaConfig(t.Context()), c.Brokers[0], MinProduceVersion) },
 		} {
 			address, ids := firstRequests(t)
-			send(Cluster{Brokers: []string{address}, Security: connection.Security{SASL: sasl, ClientID: id}})
+			send(Cluster{Brokers: []string{address}, Security: Security{SASL: sasl, ClientID: id}})
 			expect.Equal(t, name, <-ids, id)
 			for len(ids) > 0 {
 				expect.Equal(t, name+", diagnosing the disconnect", <-ids, id)
@@ -62,7 +61,7 @@ func TestEveryKindOfRequestHasTheClientID(t *testing.T) {
 	defer broker.Close()
 	broker.SetHandlerByMap(map[string]sarama.MockResponse{"ApiVersionsRequest": sarama.NewMockApiVersionsResponse(t).
 		SetApiKeys([]sarama.ApiVersionsResponseKey{{ApiKey: apiProduce, MaxVersion: MinProduceVersion}})})
-	cluster := Cluster{Brokers: []string{broker.Addr()}, Security: connection.Security{ClientID: id}}
+	cluster := Cluster{Brokers: []string{broker.Addr()}, Security: Security{ClientID: id}}
 	c, err := DialProduce(cluster.SaramaConfig(t.Context()), broker.Addr(), MinProduceVersion)
 	require.NoError(t, "dial", err)
 	defer c.conn.Close()

@@ -28,16 +28,18 @@ import (
 	"github.com/rcrowley/go-metrics"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 // Software is outboxd's name among Kafka's clients, and its default client id.
 const Software = "outboxd"
 
-func clientID(s connection.Security) string { return cmp.Or(s.ClientID, Software) }
+func clientID(s Security) string { return cmp.Or(s.ClientID, Software) }
 
 // Cluster is a Kafka cluster, identified by its connection settings.
-type Cluster connection.Config
+type Cluster struct {
+	Brokers []string // bootstrap brokers as host:port; at least one
+	Security
+}
 
 // Validate returns a *fault.Error if the broker list is invalid.
 func (c Cluster) Validate() error {

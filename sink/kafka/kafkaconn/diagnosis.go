@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 // diagnose converts an error caused by the TLS or SASL settings to a *fault.Error that names the setting. If the broker
@@ -131,7 +130,7 @@ func tlsDisabledFault(address string, err error) error {
 }
 
 // clientCertificateFault explains a TLS alert from the broker, which usually concerns the client certificate.
-func clientCertificateFault(settings *connection.TLS, address string, err error) error {
+func clientCertificateFault(settings *TLS, address string, err error) error {
 	if settings.CertFile == "" {
 		return fault.Config(fault.CodeAccessDenied,
 			"The broker probably requires one: set OUTBOXD_KAFKA_TLS_CERT_FILE and OUTBOXD_KAFKA_TLS_KEY_FILE.",
@@ -149,7 +148,7 @@ func clientCertificateFault(settings *connection.TLS, address string, err error)
 // credentialsFault returns the fault for rejected credentials, with a fix in the terms of the provider.
 func (c Cluster) credentialsFault(address string, err error) error {
 	sasl := c.SASL
-	if sasl.Mechanism == connection.OAuthBearer {
+	if sasl.Mechanism == OAuthBearer {
 		fix := "Check the token against the broker's settings (audience, issuer, scope, signing keys), and check the clocks."
 		switch {
 		case c.UsesIAM():
@@ -187,7 +186,7 @@ func (d *dialer) requiredMechanisms(ctx context.Context, address string) []strin
 }
 
 // probe runs request on a new, unauthenticated connection. If settings is nil, the connection has no TLS.
-func (d *dialer) probe(ctx context.Context, address string, settings *connection.TLS, request func(requester) error) error {
+func (d *dialer) probe(ctx context.Context, address string, settings *TLS, request func(requester) error) error {
 	c, err := dialTransport(ctx, address, settings)
 	if err != nil {
 		return err

@@ -20,7 +20,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 func TestTLSAlertOfTokenEndpointIsNotBlamedOnBroker(t *testing.T) {
@@ -29,13 +28,13 @@ func TestTLSAlertOfTokenEndpointIsNotBlamedOnBroker(t *testing.T) {
 	endpoint.TLS = &tls.Config{MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS11}
 	endpoint.StartTLS()
 	defer endpoint.Close()
-	tokens := &connection.ClientCredentials{URL: endpoint.URL, Secret: func() (string, error) { return "secret", nil }}
+	tokens := &ClientCredentials{URL: endpoint.URL, Secret: func() (string, error) { return "secret", nil }}
 	_, err := tokens.Token(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "remote error: tls: ") {
 		t.Fatalf("the token request returned %v, want a TLS alert", err)
 	}
 
-	sasl := connection.SASL{Mechanism: connection.OAuthBearer, Tokens: tokens, AllowPlaintext: true}
+	sasl := SASL{Mechanism: OAuthBearer, Tokens: tokens, AllowPlaintext: true}
 	err = newDialer(t.Context(), clusterAt("broker", sasl)).diagnose(t.Context(), "broker:9092", err)
 	if f := fault.As(err); f != nil {
 		t.Errorf("got the fault %q, want a temporary error", f.Summary())
@@ -95,7 +94,7 @@ func TestStaleCAFileIsNotBlamedOnBroker(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "ca.pem")
 			address := broker.Listener.Addr().String()
 			cluster := Cluster{Brokers: []string{address}}
-			cluster.TLS = &connection.TLS{CAFile: file}
+			cluster.TLS = &TLS{CAFile: file}
 			var trusted []byte
 			connectTrusting := func(cert *x509.Certificate) error {
 				trusted = append(trusted, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})...)

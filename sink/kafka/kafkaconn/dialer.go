@@ -18,7 +18,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 // dialTimeout covers the TCP connection, the TLS handshake and SASL authentication.
@@ -157,7 +156,7 @@ func (d *dialer) connectOnce(ctx context.Context, address string) (raw net.Conn,
 }
 
 // dialTransport opens a TCP connection and, unless settings is nil, performs the TLS handshake.
-func dialTransport(ctx context.Context, address string, settings *connection.TLS) (net.Conn, error) {
+func dialTransport(ctx context.Context, address string, settings *TLS) (net.Conn, error) {
 	// Keepalives hold NAT and firewall entries open and detect a dead peer.
 	tcp := net.Dialer{KeepAliveConfig: net.KeepAliveConfig{
 		Enable:   true,
@@ -193,7 +192,7 @@ func dialTransport(ctx context.Context, address string, settings *connection.TLS
 }
 
 // tlsConfig reads the certificate files and returns the configuration for a connection to address.
-func tlsConfig(settings *connection.TLS, address string) (*tls.Config, error) {
+func tlsConfig(settings *TLS, address string) (*tls.Config, error) {
 	conf := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: settings.ServerName}
 	if conf.ServerName == "" {
 		host, _, err := net.SplitHostPort(address)

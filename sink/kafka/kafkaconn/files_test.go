@@ -9,7 +9,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 func TestOversizedFilesAreRejected(t *testing.T) {
@@ -18,10 +17,10 @@ func TestOversizedFilesAreRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	errs := map[string]error{}
-	_, errs["CA"] = tlsConfig(&connection.TLS{CAFile: large}, "127.0.0.1:1")
-	_, errs["certificate"] = tlsConfig(&connection.TLS{CertFile: large, KeyFile: os.DevNull}, "127.0.0.1:1")
-	_, errs["key"] = tlsConfig(&connection.TLS{CertFile: os.DevNull, KeyFile: large}, "127.0.0.1:1")
-	_, errs["token"] = connection.TokenFile(large).Token(t.Context())
+	_, errs["CA"] = tlsConfig(&TLS{CAFile: large}, "127.0.0.1:1")
+	_, errs["certificate"] = tlsConfig(&TLS{CertFile: large, KeyFile: os.DevNull}, "127.0.0.1:1")
+	_, errs["key"] = tlsConfig(&TLS{CertFile: os.DevNull, KeyFile: large}, "127.0.0.1:1")
+	_, errs["token"] = TokenFile(large).Token(t.Context())
 	for file, err := range errs {
 		if !errors.Is(err, boundedfile.ErrTooLarge) || fault.ExitCode(err) != fault.ExitConfig {
 			t.Errorf("%s: %v", file, err)

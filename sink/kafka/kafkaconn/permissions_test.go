@@ -7,8 +7,6 @@ import (
 	"testing"
 
 	"github.com/IBM/sarama"
-
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 func allowing(operations string) Permissions {
@@ -59,7 +57,7 @@ func TestUnreportedPermissionsDenyNothing(t *testing.T) {
 
 func TestEventHubsNeedsNoOwnerToPublish(t *testing.T) {
 	t.Parallel()
-	c := clusterAt("shop.servicebus.windows.net", connection.SASL{Mechanism: connection.OAuthBearer})
+	c := clusterAt("shop.servicebus.windows.net", SASL{Mechanism: OAuthBearer})
 	if got := c.Grant("Write DescribeConfigs", Topic, "orders"); !strings.HasSuffix(got, "Data Sender") {
 		t.Error(got)
 	}

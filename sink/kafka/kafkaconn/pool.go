@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
-
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 const (
@@ -44,8 +42,8 @@ type pool struct {
 // or have the same client id and use neither TLS nor SASL.
 var pools = struct {
 	mu  sync.Mutex
-	all map[connection.Security]*pool
-}{all: map[connection.Security]*pool{}}
+	all map[Security]*pool
+}{all: map[Security]*pool{}}
 
 // ReuseConnections makes the clients of c and of its copies reuse each other's connections, until release is called.
 // That closes the idle ones.

@@ -13,7 +13,6 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 // pipeBroker answers each request with an error code of 0, on connections in memory.
@@ -178,7 +177,7 @@ func TestDoubtfulConnectionIsNotReused(t *testing.T) {
 func TestOtherCredentialsHaveAnotherPool(t *testing.T) {
 	t.Parallel()
 	as := func(user string) Cluster {
-		return Cluster{Security: connection.Security{SASL: &connection.SASL{Username: user}}}
+		return Cluster{Security: Security{SASL: &SASL{Username: user}}}
 	}
 	alice := as("alice")
 	release := alice.ReuseConnections()

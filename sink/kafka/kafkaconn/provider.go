@@ -7,8 +7,6 @@ import (
 	"strings"
 
 	"github.com/IBM/sarama"
-
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 // EventHubsRequestBytes is the largest request, with its size prefix, that is sent to Azure Event Hubs. The service
@@ -43,7 +41,7 @@ func (c Cluster) AutoMQ(ctx context.Context, topic string) (found bool) {
 // Amazon MSK accepts OAUTHBEARER only for IAM. So any token for MSK counts as IAM, even if outboxd only reads it from
 // a file, such as one that the program outboxd-msk-token writes.
 func (c Cluster) UsesIAM() bool {
-	if c.SASL == nil || c.SASL.Mechanism != connection.OAuthBearer {
+	if c.SASL == nil || c.SASL.Mechanism != OAuthBearer {
 		return false
 	}
 	if c.SASL.AWSIAM {

@@ -13,11 +13,10 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-func clusterAt(host string, sasl connection.SASL) Cluster {
-	return Cluster{Brokers: []string{host + ":9093"}, Security: connection.Security{SASL: &sasl}}
+func clusterAt(host string, sasl SASL) Cluster {
+	return Cluster{Brokers: []string{host + ":9093"}, Security: Security{SASL: &sasl}}
 }
 
 func TestEventHubsHostKeepsNegotiatedVersions(t *testing.T) {
@@ -37,14 +36,14 @@ func TestEventHubsHostKeepsNegotiatedVersions(t *testing.T) {
 
 func TestGrantUsesTheProvidersTerms(t *testing.T) {
 	t.Parallel()
-	oauth, scram := connection.SASL{Mechanism: connection.OAuthBearer}, connection.SASL{Mechanism: connection.ScramSHA512, Username: "app"}
+	oauth, scram := SASL{Mechanism: OAuthBearer}, SASL{Mechanism: ScramSHA512, Username: "app"}
 	const iam = "allow kafka-cluster:DescribeTopic, kafka-cluster:ReadData, kafka-cluster:WriteData on arn:aws:kafka:REGION:ACCOUNT:topic/CLUSTER/UUID/events.*"
 	for _, c := range []struct {
 		host string
-		sasl connection.SASL
+		sasl SASL
 		want string
 	}{
-		{"kafka.internal", connection.SASL{Mechanism: connection.OAuthBearer, AWSIAM: true}, iam},
+		{"kafka.internal", SASL{Mechanism: OAuthBearer, AWSIAM: true}, iam},
 		{"boot-a.c1.kafka-serverless.eu-west-1.amazonaws.com", oauth, iam},
 		{"b-1.shop.a.c2.kafka.eu-west-1.amazonaws.com", oauth, iam},
 		{"b-1.shop.a.c2.kafka.eu-west-1.amazonaws.com", scram, "--allow-principal User:app"},
@@ -99,10 +98,10 @@ func TestMSKRejectionsAreClassified(t *testing.T) {
 		{"[id]: Access denied", "kafka-cluster:Connect", true},
 	} {
 		tokens := &recordingTokens{}
-		sasl := connection.SASL{Mechanism: connection.OAuthBearer, Tokens: tokens, AWSIAM: true, AllowPlaintext: true}
+		sasl := SASL{Mechanism: OAuthBearer, Tokens: tokens, AWSIAM: true, AllowPlaintext: true}
 		near, peer := net.Pipe()
 		go rejectAuthentication(peer, c.reason)
-		_, err := authenticate(t.Context(), connection.Security{SASL: &sasl}, near, "broker:9098", time.Minute)
+		_, err := authenticate(t.Context(), Security{SASL: &sasl}, near, "broker:9098", time.Minute)
 		err = newDialer(t.Context(), clusterAt("broker", sasl)).diagnose(t.Context(), "broker:9098", err)
 		if f := fault.As(err); err == nil || !strings.Contains(err.Error(), c.reason) || (f == nil) != (c.fix == "") || f != nil && !strings.Contains(f.Fix.String(), c.fix) {
 			t.Errorf("%s: %#v", c.reason, err)
@@ -120,8 +119,8 @@ func TestChallengeAloneRefusesTheToken(t *testing.T) {
 	near, peer := net.Pipe()
 	const challenge = `{"status":"invalid_token"}`
 	go respondToAuthentication(peer, slices.Concat(make([]byte, 2+2), binary.BigEndian.AppendUint32(nil, uint32(len(challenge))), []byte(challenge), make([]byte, 8)))
-	sasl := &connection.SASL{Mechanism: connection.OAuthBearer, Tokens: tokens, AllowPlaintext: true}
-	_, err := authenticate(t.Context(), connection.Security{SASL: sasl}, near, "broker:9092", time.Minute)
+	sasl := &SASL{Mechanism: OAuthBearer, Tokens: tokens, AllowPlaintext: true}
+	_, err := authenticate(t.Context(), Security{SASL: sasl}, near, "broker:9092", time.Minute)
 	if err == nil || !slices.Equal(tokens.refused, []string{"token"}) {
 		t.Errorf("refused %q, error %v", tokens.refused, err)
 	}
@@ -137,7 +136,7 @@ func TestCreateCommandForHostedClustersIsOneCommand(t *testing.T) {
 		"b-1.shop.a.c2.kafka.eu-west-1.amazonaws.com":        false,
 		"kafka.internal": false,
 	} {
-		c := clusterAt(host, connection.SASL{})
+		c := clusterAt(host, SASL{})
 		got := c.CreateCommand(CheckpointTopic("checkpoints", 0))
 		if !strings.Contains(got, "--config cleanup.policy=compact") || strings.Contains(got, "||") == hosted || strings.Contains(got, "segment.bytes") == hosted {
 			t.Errorf("%s: %s", host, got)

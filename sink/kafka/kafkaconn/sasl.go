@@ -18,7 +18,6 @@ import (
 	"github.com/xdg-go/scram"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/source/login"
 )
 
@@ -32,7 +31,7 @@ const (
 // authenticate performs SASL authentication on a connection with no outstanding requests. It returns when to
 // reauthenticate, or the zero time if the session does not expire. A positive brokerTimeout bounds the exchange with
 // the broker, but not the time to obtain credentials.
-func authenticate(ctx context.Context, security connection.Security, c net.Conn, address string, brokerTimeout time.Duration) (time.Time, error) {
+func authenticate(ctx context.Context, security Security, c net.Conn, address string, brokerTimeout time.Duration) (time.Time, error) {
 	sasl := security.SASL
 	if security.TLS == nil { // the type of c does not tell, because the pool wraps it
 		if err := checkPlaintext(sasl, c.RemoteAddr(), address); err != nil {
@@ -59,7 +58,7 @@ func authenticate(ctx context.Context, security connection.Security, c net.Conn,
 	// delay the error that follows. Amazon MSK sends only the error.
 	authErr, isAuthErr := errors.AsType[authenticationError](err)
 	refused := challenged || (isAuthErr && authErr.blamesCredentials())
-	if sasl.Mechanism == connection.OAuthBearer && refused {
+	if sasl.Mechanism == OAuthBearer && refused {
 		sasl.Tokens.Refused(bearerToken(first))
 	}
 	if err != nil {
@@ -113,8 +112,8 @@ func reauthTime(lifetime time.Duration) time.Time {
 }
 
 // checkPlaintext refuses to send a reusable secret unencrypted to another host.
-func checkPlaintext(sasl *connection.SASL, remote net.Addr, address string) error {
-	sendsSecret := sasl.Mechanism == connection.Plain || sasl.Mechanism == connection.OAuthBearer
+func checkPlaintext(sasl *SASL, remote net.Addr, address string) error {
+	sendsSecret := sasl.Mechanism == Plain || sasl.Mechanism == OAuthBearer
 	if sasl.AllowPlaintext || !sendsSecret || login.Local(remote) {
 		return nil
 	}
@@ -127,8 +126,8 @@ func checkPlaintext(sasl *connection.SASL, remote net.Addr, address string) erro
 type exchangeStep func(challenge []byte) ([]byte, error)
 
 // startExchange returns the mechanism's initial message and the function that continues it.
-func startExchange(ctx context.Context, sasl *connection.SASL) ([]byte, exchangeStep, error) {
-	if sasl.Mechanism == connection.OAuthBearer {
+func startExchange(ctx context.Context, sasl *SASL) ([]byte, exchangeStep, error) {
+	if sasl.Mechanism == OAuthBearer {
 		return startOAuthBearer(ctx, sasl)
 	}
 	password, err := sasl.Password()
@@ -137,7 +136,7 @@ func startExchange(ctx context.Context, sasl *connection.SASL) ([]byte, exchange
 			"Check OUTBOXD_KAFKA_SASL_PASSWORD_FILE and the file it names.",
 			err, "cannot read the Kafka password")
 	}
-	if sasl.Mechanism == connection.Plain {
+	if sasl.Mechanism == Plain {
 		// PLAIN is a single message (RFC 4616): an empty authorization identity, the user and the password.
 		done := func([]byte) ([]byte, error) { return nil, nil }
 		return []byte("\x00" + sasl.Username + "\x00" + password), done, nil
@@ -145,9 +144,9 @@ func startExchange(ctx context.Context, sasl *connection.SASL) ([]byte, exchange
 	return startSCRAM(sasl, password)
 }
 
-func startSCRAM(sasl *connection.SASL, password string) ([]byte, exchangeStep, error) {
+func startSCRAM(sasl *SASL, password string) ([]byte, exchangeStep, error) {
 	hash := scram.SHA512
-	if sasl.Mechanism == connection.ScramSHA256 {
+	if sasl.Mechanism == ScramSHA256 {
 		hash = scram.SHA256
 	}
 	client, err := hash.NewClient(sasl.Username, password, "")
@@ -180,7 +179,7 @@ func bearerToken(message []byte) string {
 }
 
 // startOAuthBearer implements RFC 7628 with the extensions of KIP-342.
-func startOAuthBearer(ctx context.Context, sasl *connection.SASL) ([]byte, exchangeStep, error) {
+func startOAuthBearer(ctx context.Context, sasl *SASL) ([]byte, exchangeStep, error) {
 	token, err := sasl.Tokens.Token(ctx)
 	if err != nil {
 		return nil, nil, err

@@ -12,7 +12,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 // The peer address decides, because a broker may advertise a host other than the configured one.
@@ -25,16 +24,16 @@ func TestPlaintextSecretIsSentOnlyToLoopback(t *testing.T) {
 		remote          net.Addr
 		refused         bool
 	}{
-		{"PLAIN to loopback", connection.Plain, false, local, false},
-		{"PLAIN to a remote host", connection.Plain, false, remote, true},
-		{"PLAIN to a remote host, allowed", connection.Plain, true, remote, false},
-		{"OAUTHBEARER to a remote host", connection.OAuthBearer, false, remote, true},
-		{"SCRAM to a remote host", connection.ScramSHA512, false, remote, false},
-		{"PLAIN to IPv6 loopback", connection.Plain, false, &net.TCPAddr{IP: net.IPv6loopback}, false},
+		{"PLAIN to loopback", Plain, false, local, false},
+		{"PLAIN to a remote host", Plain, false, remote, true},
+		{"PLAIN to a remote host, allowed", Plain, true, remote, false},
+		{"OAUTHBEARER to a remote host", OAuthBearer, false, remote, true},
+		{"SCRAM to a remote host", ScramSHA512, false, remote, false},
+		{"PLAIN to IPv6 loopback", Plain, false, &net.TCPAddr{IP: net.IPv6loopback}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			s := connection.SASL{Mechanism: c.mechanism, AllowPlaintext: c.allow}
+			s := SASL{Mechanism: c.mechanism, AllowPlaintext: c.allow}
 			if err := checkPlaintext(&s, c.remote, "kafka:9092"); fault.Is(err, fault.CodeConfig) != c.refused {
 				t.Fatal(err)
 			}
@@ -58,8 +57,8 @@ func (c remoteConn) Write(b []byte) (int, error) {
 // The configured address is local, but the connection is not.
 func TestAuthenticateRefusesRemotePlaintextPeer(t *testing.T) {
 	t.Parallel()
-	sasl := &connection.SASL{Mechanism: connection.Plain, Password: func() (string, error) { return "secret", nil }}
-	if _, err := authenticate(t.Context(), connection.Security{SASL: sasl}, remoteConn{T: t}, "localhost:9092", 0); !fault.Is(err, fault.CodeConfig) {
+	sasl := &SASL{Mechanism: Plain, Password: func() (string, error) { return "secret", nil }}
+	if _, err := authenticate(t.Context(), Security{SASL: sasl}, remoteConn{T: t}, "localhost:9092", 0); !fault.Is(err, fault.CodeConfig) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -78,10 +77,10 @@ func (staysOpen) Close() error { return nil }
 // The pool wraps a connection, so its type does not show whether it is encrypted.
 func TestPooledConnectionToRemoteBrokerIsRenewedOnlyOverTLS(t *testing.T) {
 	t.Parallel()
-	for _, mechanism := range []string{connection.Plain, connection.OAuthBearer} {
-		for _, encryption := range []*connection.TLS{{}, nil} {
-			sasl := &connection.SASL{Mechanism: mechanism, Tokens: &recordingTokens{}, Password: func() (string, error) { return "secret", nil }}
-			d := newDialer(t.Context(), Cluster{Security: connection.Security{TLS: encryption, SASL: sasl}})
+	for _, mechanism := range []string{Plain, OAuthBearer} {
+		for _, encryption := range []*TLS{{}, nil} {
+			sasl := &SASL{Mechanism: mechanism, Tokens: &recordingTokens{}, Password: func() (string, error) { return "secret", nil }}
+			d := newDialer(t.Context(), Cluster{Security: Security{TLS: encryption, SASL: sasl}})
 			near, peer := net.Pipe()
 			go respondToAuthentication(staysOpen{peer}, make([]byte, 2+2+4+8)) // no error, reason, challenge or lifetime
 			pooled, _, err := new(pool).connect(t.Context(), "broker:9093", func(string) (net.Conn, time.Time, error) {
@@ -112,7 +111,7 @@ func TestOAuthBearerMessageFollowsRFC7628(t *testing.T) {
 		{nil, "n,,\x01auth=Bearer a.b.c\x01\x01"},
 		{map[string]string{"logicalCluster": "lkc-1", "identityPoolId": "pool-2"}, "n,,\x01auth=Bearer a.b.c\x01identityPoolId=pool-2\x01logicalCluster=lkc-1\x01\x01"},
 	} {
-		s := connection.SASL{Mechanism: connection.OAuthBearer, Tokens: connection.TokenFile(path), Extensions: c.extensions}
+		s := SASL{Mechanism: OAuthBearer, Tokens: TokenFile(path), Extensions: c.extensions}
 		if first, _, err := startExchange(t.Context(), &s); err != nil || string(first) != c.want {
 			t.Errorf("%v: %q, %v; want %q", c.extensions, first, err, c.want)
 		}
@@ -168,7 +167,7 @@ func TestReauthenticationDetectsDroppedConnection(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				d := newDialer(t.Context(), Cluster{Security: connection.Security{SASL: &connection.SASL{Mechanism: connection.Plain, AllowPlaintext: true, Password: func() (string, error) {
+				d := newDialer(t.Context(), Cluster{Security: Security{SASL: &SASL{Mechanism: Plain, AllowPlaintext: true, Password: func() (string, error) {
 					time.Sleep(c.credentialDelay)
 					return "", nil
 				}}}})

@@ -12,7 +12,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/sink"
 )
 
 const (
@@ -27,7 +27,7 @@ const (
 // A leader that has been replaced without knowing it answers with an old watermark, and has old metadata too. So a topic
 // that looks short is confirmed with the metadata of every broker, of which the highest leader epoch counts (KIP-320).
 // A new leader does not answer until its watermark has caught up (KIP-207).
-func (c Cluster) ShortTopics(ctx context.Context, ends map[string][]int64, ifDeleted func(topic string) bool) ([]capability.Shortfall, error) {
+func (c Cluster) ShortTopics(ctx context.Context, ends map[string][]int64, ifDeleted func(topic string) bool) ([]sink.Shortfall, error) {
 	conf := c.SaramaConfig(ctx)
 	conf.Net.ReadTimeout = shortfallTimeout
 	search := shortfallSearch{conf: conf, ends: ends, ifDeleted: ifDeleted}
@@ -142,7 +142,7 @@ type shortfallSearch struct {
 }
 
 // find returns those of the topics that are short, according to one view of the cluster.
-func (s shortfallSearch) find(topics []string, view *clusterView) (short []capability.Shortfall, _ error) {
+func (s shortfallSearch) find(topics []string, view *clusterView) (short []sink.Shortfall, _ error) {
 	partitionsOf := map[string]map[int32]ledPartition{}
 	byLeader := map[string][]ledPartition{}
 	for _, topic := range topics {
@@ -168,7 +168,7 @@ func (s shortfallSearch) find(topics []string, view *clusterView) (short []capab
 	}
 
 	for _, topic := range slices.Sorted(maps.Keys(partitionsOf)) {
-		found := capability.Shortfall{Topic: topic, Watermarks: map[int32]int64{}, Deleted: len(partitionsOf[topic]) == 0}
+		found := sink.Shortfall{Topic: topic, Watermarks: map[int32]int64{}, Deleted: len(partitionsOf[topic]) == 0}
 		for number, end := range s.ends[topic] {
 			id := PartitionID{topic, int32(number)}
 			if watermarks[id] >= end {

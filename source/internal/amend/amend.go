@@ -13,8 +13,8 @@ package amend
 import (
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Update is the log's record of one updated row. A column that the log omits is absent.
@@ -37,7 +37,7 @@ type Changes struct {
 // Editor follows one transaction at a time. The pending rows that its methods take are those of that transaction that
 // the decoder still holds, with consecutive Row.Index. It is not safe for concurrent use.
 type Editor struct {
-	capability.Amending
+	database.Amending
 
 	changes Changes
 	rows    history

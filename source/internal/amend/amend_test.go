@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var outbox = tableOf("id", "key", "payload", "status")
@@ -46,8 +46,8 @@ type transaction struct {
 
 func begin() *transaction {
 	tx := &transaction{}
-	tx.Columns = func(*source.Table) capability.EventColumns {
-		return capability.EventColumns{ID: "id", Payload: "payload", Published: []string{"id", "key", "payload"}}
+	tx.Columns = func(*source.Table) database.EventColumns {
+		return database.EventColumns{ID: "id", Payload: "payload", Published: []string{"id", "key", "payload"}}
 	}
 	return tx
 }

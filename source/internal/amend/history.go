@@ -4,8 +4,8 @@ import (
 	"hash/maphash"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -53,7 +53,7 @@ func (s payloadState) after(payload source.Value) payloadState {
 	switch {
 	case payload.State == source.Absent:
 		return s
-	case !capability.IsEmptyPayload(payload):
+	case !database.IsEmptyPayload(payload):
 		return filled
 	case s == unset:
 		return unset

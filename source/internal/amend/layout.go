@@ -3,12 +3,12 @@ package amend
 import (
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
-// layout locates the capability.EventColumns in one version of a table.
+// layout locates the database.EventColumns in one version of a table.
 type layout struct {
 	table       *source.Table
 	name        string
@@ -62,7 +62,7 @@ func (l *layout) isPatched(u Update) bool {
 
 // showsChange reports whether u by itself shows that a published column has changed, other than by an erasure.
 func (l *layout) showsChange(u Update) bool {
-	if l.payload >= 0 && capability.IsEmptyPayload(u.After[l.payload]) {
+	if l.payload >= 0 && database.IsEmptyPayload(u.After[l.payload]) {
 		return false
 	}
 	for i, before := range u.Before {

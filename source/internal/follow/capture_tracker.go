@@ -4,8 +4,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/tenant"
 )
@@ -19,7 +19,7 @@ type Contents struct {
 }
 
 // CaptureTracker tells the readiness check which tables are awaited: they are to be published, but not captured yet. It
-// is the part of capability.Capture that both databases share, and is safe for concurrent use.
+// is the part of database.Capture that both databases share, and is safe for concurrent use.
 //
 // Only the rows of the tables that a saved position lists are certain to be read from the log after a restart. Say that
 // it lists table A, and B is added to OUTBOXD_TABLES. The stream calls AwaitEntries with B. Awaited then returns B,
@@ -68,9 +68,9 @@ func (c Contents) lacking(names []string) []string {
 	return without(names, slices.Concat(Names(c.Tables), tenant.FormatPatterns(c.Patterns)))
 }
 
-// Changes implements capability.Capture.Compare: it returns the tables and patterns that the configuration has added to
+// Changes implements database.Capture.Compare: it returns the tables and patterns that the configuration has added to
 // or removed from a position. named are the tables that are configured by name, and tenants has the patterns.
-func (t *CaptureTracker) Changes(at source.Position, named []string, tenants *tenant.Selector) capability.TableChanges {
+func (t *CaptureTracker) Changes(at source.Position, named []string, tenants *tenant.Selector) database.TableChanges {
 	configured := slices.Concat(named, tenant.FormatPatterns(tenants.Encode()))
 
 	captured := t.capturedBy(at)
@@ -84,7 +84,7 @@ func (t *CaptureTracker) Changes(at source.Position, named []string, tenants *te
 	nonTenants := slices.DeleteFunc(slices.Clone(captured.Tables), tenants.Has)
 	stored := slices.Concat(tenant.FormatPatterns(storedPatterns), Names(nonTenants))
 
-	return capability.TableChanges{Added: captured.lacking(configured), Removed: without(stored, configured)}
+	return database.TableChanges{Added: captured.lacking(configured), Removed: without(stored, configured)}
 }
 
 // AwaitEntries replaces the awaited entries of OUTBOXD_TABLES.
@@ -103,7 +103,7 @@ func (t *CaptureTracker) AwaitTenants(names []string) {
 	t.cached = nil
 }
 
-// Awaited implements capability.Capture. It returns the awaited tables and patterns that saved does not capture.
+// Awaited implements database.Capture. It returns the awaited tables and patterns that saved does not capture.
 func (t *CaptureTracker) Awaited(saved source.Position) []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -117,7 +117,7 @@ func (t *CaptureTracker) Awaited(saved source.Position) []string {
 	return t.cached.awaited
 }
 
-// Names formats tables with tenant.Format, which is the notation of the names in capability.Capture.
+// Names formats tables with tenant.Format, which is the notation of the names in database.Capture.
 func Names[T ~tenant.Name](tables []T) []string {
 	names := make([]string, len(tables))
 	for i, t := range tables {

@@ -6,8 +6,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 )
@@ -43,7 +43,7 @@ type RowSummarizer interface {
 	// ScanFirst is Scan for the n rows with the lowest ids.
 	ScanFirst(ctx context.Context, n int, limit time.Duration, visit func(id []byte, created time.Time)) error
 	// Summarize summarizes all rows, or reports false if they must be listed. Its queries end at the deadline.
-	Summarize(ctx context.Context, deadline time.Time) (summary.Rows, bool)
+	Summarize(ctx context.Context, deadline time.Time) (source.RowSummary, bool)
 }
 
 // UnboundedRows returns the set that describes a table that cannot be read.
@@ -149,17 +149,17 @@ func addBound(ctx context.Context, r RowReader, set *source.RowSet) {
 //
 // Say that the filter is status = 'new'. Row 70 matches at the start, so it is not in the first report. The snapshot is
 // interrupted after row 50, and row 70 is updated to 'done'. The snapshot continues in a newer view, and omits row 70.
-func LeftOutOnResume(cursor *snapshot.Cursor, describe func(snapshot.Table) (string, source.RowSet, error)) ([]source.TableStart, error) {
+func LeftOutOnResume(cursor *snapshot.Cursor, describe func(snapshot.Table) (string, source.RowSet, error)) ([]database.TableStart, error) {
 	if !cursor.Reported { // there is no first report to add to
 		return nil, nil
 	}
-	var starts []source.TableStart
+	var starts []database.TableStart
 	for _, t := range cursor.Tables {
 		name, rows, err := describe(t)
 		if err != nil {
 			return nil, err
 		}
-		starts = append(starts, source.TableStart{Table: name, LeftOut: rows, Supplement: true})
+		starts = append(starts, database.TableStart{Table: name, LeftOut: rows, Supplement: true})
 	}
 	return starts, nil
 }

@@ -4,12 +4,11 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 
-	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/source"
 )
 
 // rowSetOf returns the set that results if the rows, of which there must be some, are added in the order of their ids.
-func rowSetOf(rows summary.Rows) (source.RowSet, error) {
+func rowSetOf(rows source.RowSummary) (source.RowSet, error) {
 	// An IDSet can be given whole ranges only in its stored form; see IDSet.MarshalText.
 	var ranges []byte
 	var count, previous, highest int64

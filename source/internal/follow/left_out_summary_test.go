@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -14,7 +13,7 @@ func TestSummaryGivesTheSameSetAsAScan(t *testing.T) {
 	t.Parallel()
 	for _, ranges := range []int64{1, 3, source.MaxRowSetSize - 1, source.MaxRowSetSize, source.MaxRowSetSize + 1} {
 		for _, length := range []int64{1, 2} {
-			rows := summary.Rows{Newest: time.Unix(1, 0)}
+			rows := source.RowSummary{Newest: time.Unix(1, 0)}
 			var want source.RowSet
 			for i := range ranges {
 				rows.IDs.AddRange(3*i, 3*i+length-1)

@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // slowTable times out after its first row.
@@ -73,9 +73,9 @@ func (unsummarizedTable) ScanFirst(_ context.Context, n int, _ time.Duration, vi
 	return nil
 }
 
-func (unsummarizedTable) Summarize(_ context.Context, deadline time.Time) (summary.Rows, bool) {
+func (unsummarizedTable) Summarize(_ context.Context, deadline time.Time) (source.RowSummary, bool) {
 	time.Sleep(time.Until(deadline))
-	return summary.Rows{}, false
+	return source.RowSummary{}, false
 }
 
 func (u unsummarizedTable) Scan(ctx context.Context, _ string, limit time.Duration, visit func([]byte, time.Time)) error {
@@ -96,8 +96,8 @@ func TestListingHasItsTimeAfterAFailedSummary(t *testing.T) {
 func TestQueueKeepsTheLastAttempt(t *testing.T) {
 	t.Parallel()
 	var q Starts
-	q.Add(source.TableStart{Table: "a", Unknown: true}, source.TableStart{Table: "b"})
-	q.Add(source.TableStart{Table: "a"})
+	q.Add(database.TableStart{Table: "a", Unknown: true}, database.TableStart{Table: "b"})
+	q.Add(database.TableStart{Table: "a"})
 	if starts := q.Take(); len(starts) != 2 || starts[1].Table != "a" || starts[1].Unknown || len(q.Take()) > 0 {
 		t.Errorf("%+v", starts)
 	}

@@ -11,7 +11,7 @@
 // second, and the next attempt follows when it is free or after 30 s. Any other session tries about once a second.
 //
 // The lease proves only that its holder reaches the database. So the sessions also carry signals, by which a standby
-// offers to publish and a holder gives way to it; see capability.Signal. The engine decides when. A command that borrows
+// offers to publish and a holder gives way to it; see database.Signal. The engine decides when. A command that borrows
 // the lease gives a signal too. The heartbeat and the attempts read that one in their own statements, so it costs a
 // healthy pair nothing.
 //
@@ -28,11 +28,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/base/timers"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/monotime"
 )
 
@@ -69,13 +68,13 @@ type Session interface {
 	// TryLock tries once to take the lock, without waiting on the server, and limits each query to
 	// QueryTimeout. On success holder is empty and sent is when the granted request was sent.
 	// Otherwise holder describes the session that has the lock. While another session gives the signal
-	// capability.Borrowing, it does not take the lock, and describes that session with Borrower.
+	// database.Borrowing, it does not take the lock, and describes that session with Borrower.
 	TryLock(ctx context.Context) (holder string, sent time.Time, err error)
 	// Idle watches the connection for d and reports whether it is still open. It returns early if
 	// the server closes the connection or ctx ends.
 	Idle(ctx context.Context, d time.Duration) (open bool)
 	// Heartbeat makes a round trip to the server, and reports whether another session gives the signal
-	// capability.Borrowing. An error ends the lease.
+	// database.Borrowing. An error ends the lease.
 	Heartbeat(ctx context.Context) (wanted bool, err error)
 	// Close ends the session, which frees the lock.
 	Close()
@@ -107,8 +106,8 @@ type Lease struct {
 type request func(context.Context) error
 
 var (
-	_ source.Lease        = (*Lease)(nil)
-	_ fence.LossExplainer = (*Lease)(nil)
+	_ database.Lease           = (*Lease)(nil)
+	_ checkpoint.LossExplainer = (*Lease)(nil)
 )
 
 // The causes of a loss, besides a failed heartbeat.
@@ -124,7 +123,7 @@ const CheckTimeout = 2 * time.Minute
 // Acquire polls until session holds the lock. It takes ownership of session and closes it on error
 // or when the lease ends. If waiting is not nil, it is called whenever the holder changes. If offered is not nil, the
 // session gives the signal that it returns, from before its first attempt.
-func Acquire(ctx context.Context, session Session, waiting func(holder string), offered func() capability.Signal) (*Lease, error) {
+func Acquire(ctx context.Context, session Session, waiting func(holder string), offered func() database.Signal) (*Lease, error) {
 	// The delay does not grow; the Backoff only adds jitter. Two instances may lock different nodes of a cluster at
 	// once, and then both give the lock up. The jitter keeps them from colliding again.
 	pauses := retry.NewBackoff(attemptInterval, attemptInterval)
@@ -289,7 +288,7 @@ func (l *Lease) heartbeat(ctx context.Context) error {
 	return nil
 }
 
-// LossCause implements fence.LossExplainer.
+// LossCause implements checkpoint.LossExplainer.
 func (l *Lease) LossCause() error {
 	select {
 	case <-l.done:
@@ -299,10 +298,10 @@ func (l *Lease) LossCause() error {
 	}
 }
 
-// Done implements source.Lease.
+// Done implements database.Lease.
 func (l *Lease) Done() <-chan struct{} { return l.done }
 
-// Valid implements source.Lease. It measures from when the heartbeat was sent, not from when the
+// Valid implements database.Lease. It measures from when the heartbeat was sent, not from when the
 // response was read: a process that resumes after a freeze may find an old response waiting.
 func (l *Lease) Valid() bool {
 	select {
@@ -316,7 +315,7 @@ func (l *Lease) Valid() bool {
 // Cancel gives up the lease without waiting for the session to close.
 func (l *Lease) Cancel() { l.cancel() }
 
-// Release implements source.Lease.
+// Release implements database.Lease.
 func (l *Lease) Release(ctx context.Context) error {
 	l.cancel()
 	select {
@@ -347,9 +346,9 @@ func Holder(instance, address, session string) string {
 	return fmt.Sprintf("%s (database session %s)", instance, session)
 }
 
-// Borrower is Holder for a command that gives the signal capability.Borrowing.
+// Borrower is Holder for a command that gives the signal database.Borrowing.
 func Borrower(process, address, session string) string {
-	command := capability.Borrower
+	command := database.Borrower
 	if process != "" {
 		command += " in " + process
 	} else if address != "" {

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/source/internal/lease"
 )
 
@@ -64,8 +64,8 @@ func acquire(t *testing.T, s *fakeSession, waiting func(string)) *lease.Lease {
 // expectCause requires a save under l to be refused with that cause.
 func expectCause(t *testing.T, l *lease.Lease, cause string) {
 	t.Helper()
-	err := fence.Check(l)
-	if !errors.Is(err, fence.ErrLeaseLost) || !strings.Contains(err.Error(), cause) {
+	err := checkpoint.CheckLease(l)
+	if !errors.Is(err, checkpoint.ErrLeaseLost) || !strings.Contains(err.Error(), cause) {
 		t.Errorf("got %v, want a lost lease and %q", err, cause)
 	}
 }

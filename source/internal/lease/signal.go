@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // handoverTime is how long a holder that has given way stays away from the lock. A standby polls ten times meanwhile.
@@ -16,24 +16,24 @@ const handoverTime = 5 * time.Second
 
 var errGaveWay = errors.New("this instance gave way to a standby")
 
-var _ capability.SignalingLease = (*Lease)(nil)
+var _ database.SignalingLease = (*Lease)(nil)
 
 // Signaler is the part of a Session that has the locks of the signals.
 type Signaler interface {
 	// Give takes a signal's lock without waiting. MySQL grants it to only one session at a time.
-	Give(ctx context.Context, s capability.Signal) (granted bool, err error)
+	Give(ctx context.Context, s database.Signal) (granted bool, err error)
 	// Withdraw releases a lock that Give has taken.
-	Withdraw(ctx context.Context, s capability.Signal) error
+	Withdraw(ctx context.Context, s database.Signal) error
 	// Signaled reports whether any session has the lock of one of the signals.
-	Signaled(ctx context.Context, signals []capability.Signal) (bool, error)
+	Signaled(ctx context.Context, signals []database.Signal) (bool, error)
 	// Unlock releases the labels and then the lease, and keeps the session with its signal.
 	Unlock(ctx context.Context) error
 }
 
 // offer keeps a standby's signal up to date. That takes a statement only when the signal changes.
 type offer struct {
-	wanted  func() capability.Signal // may be nil
-	given   capability.Signal
+	wanted  func() database.Signal // may be nil
+	given   database.Signal
 	retryAt time.Time
 }
 
@@ -50,7 +50,7 @@ func (o *offer) update(ctx context.Context, session Signaler) error {
 	ctx, cancel := context.WithTimeout(ctx, QueryTimeout)
 	defer cancel()
 	err := o.withdraw(ctx, session)
-	if err == nil && wanted != capability.NoSignal {
+	if err == nil && wanted != database.NoSignal {
 		var granted bool
 		granted, err = session.Give(ctx, wanted)
 		if granted {
@@ -73,18 +73,18 @@ func timedOut(ctx context.Context) bool {
 }
 
 func (o *offer) withdraw(ctx context.Context, session Signaler) error {
-	if o.given == capability.NoSignal {
+	if o.given == database.NoSignal {
 		return nil
 	}
 	err := session.Withdraw(ctx, o.given)
 	if err == nil {
-		o.given = capability.NoSignal
+		o.given = database.NoSignal
 	}
 	return err
 }
 
-// Signaled implements capability.SignalingLease.
-func (l *Lease) Signaled(ctx context.Context, signals ...capability.Signal) bool {
+// Signaled implements database.SignalingLease.
+func (l *Lease) Signaled(ctx context.Context, signals ...database.Signal) bool {
 	answer := make(chan bool, 1)
 	l.submit(ctx, func(held context.Context) error {
 		signaled, err := l.readSignals(held, signals)
@@ -102,7 +102,7 @@ func (l *Lease) Signaled(ctx context.Context, signals ...capability.Signal) bool
 
 // readSignals runs on the lease's goroutine. It is a round trip like a heartbeat, so it has the same time limit and
 // renews the lease. Otherwise a slow database would cost the lease sooner while Kafka is away.
-func (l *Lease) readSignals(ctx context.Context, signals []capability.Signal) (signaled bool, _ error) {
+func (l *Lease) readSignals(ctx context.Context, signals []database.Signal) (signaled bool, _ error) {
 	sent := time.Now()
 	ctx, cancel := l.limitRoundTrip(ctx)
 	defer cancel()
@@ -120,10 +120,10 @@ func (l *Lease) readSignals(ctx context.Context, signals []capability.Signal) (s
 	return false, nil // the heartbeat that follows shows whether the session has survived
 }
 
-// Wanted implements capability.SignalingLease.
+// Wanted implements database.SignalingLease.
 func (l *Lease) Wanted() bool { return l.wanted.Load() && l.Valid() }
 
-// GiveWay implements capability.SignalingLease. If a statement fails, closing the session releases the lease instead.
+// GiveWay implements database.SignalingLease. If a statement fails, closing the session releases the lease instead.
 func (l *Lease) GiveWay(ctx context.Context) {
 	defer context.AfterFunc(ctx, l.cancel)()
 	l.submit(ctx, func(context.Context) error { return errGaveWay })
@@ -141,7 +141,7 @@ func (l *Lease) GiveWay(ctx context.Context) {
 func (l *Lease) unlock(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, QueryTimeout)
 	defer cancel()
-	if _, err := l.session.Give(ctx, capability.GaveWay); err != nil {
+	if _, err := l.session.Give(ctx, database.GaveWay); err != nil {
 		return err
 	}
 	return l.session.Unlock(ctx)

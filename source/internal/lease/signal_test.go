@@ -14,7 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/lease"
 )
 
@@ -42,7 +42,7 @@ func (s *fakeSignaler) history() string {
 	return strings.Join(s.statements, "; ")
 }
 
-func (s *fakeSignaler) Give(ctx context.Context, signal capability.Signal) (bool, error) {
+func (s *fakeSignaler) Give(ctx context.Context, signal database.Signal) (bool, error) {
 	if s.firstGive.IsZero() {
 		s.firstGive = time.Now()
 	}
@@ -50,23 +50,23 @@ func (s *fakeSignaler) Give(ctx context.Context, signal capability.Signal) (bool
 	return err == nil && time.Since(s.firstGive) >= s.refuseFor, err
 }
 
-func (s *fakeSignaler) Withdraw(ctx context.Context, signal capability.Signal) error {
+func (s *fakeSignaler) Withdraw(ctx context.Context, signal database.Signal) error {
 	return s.run(ctx, "withdraw "+string(signal))
 }
 
-func (s *fakeSignaler) Signaled(ctx context.Context, signals []capability.Signal) (bool, error) {
+func (s *fakeSignaler) Signaled(ctx context.Context, signals []database.Signal) (bool, error) {
 	return true, s.run(ctx, fmt.Sprint("read ", signals))
 }
 
 func (s *fakeSignaler) Unlock(ctx context.Context) error { return s.run(ctx, "unlock") }
 
 // standBy returns the lease after a minute, in which the standby's offers were those of the map, by second.
-func standBy(t *testing.T, signaler *fakeSignaler, offers map[int]capability.Signal) *lease.Lease {
+func standBy(t *testing.T, signaler *fakeSignaler, offers map[int]database.Signal) *lease.Lease {
 	t.Helper()
 	began := time.Now()
-	var offer capability.Signal
+	var offer database.Signal
 	s := &pollingSession{fakeSession: fakeSession{Signaler: signaler}, freeAt: began.Add(time.Minute)}
-	l, err := lease.Acquire(t.Context(), s, nil, func() capability.Signal {
+	l, err := lease.Acquire(t.Context(), s, nil, func() database.Signal {
 		if next, changes := offers[int(time.Since(began).Seconds())]; changes {
 			offer = next
 		}
@@ -80,7 +80,7 @@ func standBy(t *testing.T, signaler *fakeSignaler, offers map[int]capability.Sig
 func TestOfferCostsStatementsOnlyWhenItChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &fakeSignaler{}
-		l := standBy(t, s, map[int]capability.Signal{1: "a", 2: "b", 20: capability.NoSignal, 40: "b"})
+		l := standBy(t, s, map[int]database.Signal{1: "a", 2: "b", 20: database.NoSignal, 40: "b"})
 		expect.Equal(t, "the answer", l.Signaled(t.Context(), "b"), true)
 		time.Sleep(time.Hour)
 		expect.Equal(t, "statements", s.history(), "give a; withdraw a; give b; withdraw b; give b; withdraw b; read [b]")
@@ -90,14 +90,14 @@ func TestOfferCostsStatementsOnlyWhenItChanges(t *testing.T) {
 func TestOfferThatAnotherStandbyHasIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &fakeSignaler{refuseFor: 8 * time.Second}
-		standBy(t, s, map[int]capability.Signal{0: "a"})
+		standBy(t, s, map[int]database.Signal{0: "a"})
 		expect.Equal(t, "statements", s.history(), "give a; give a; give a")
 	})
 }
 
 func TestDeniedSignalsDoNotCostTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := standBy(t, &fakeSignaler{err: errors.New("permission denied")}, map[int]capability.Signal{0: "a"})
+		l := standBy(t, &fakeSignaler{err: errors.New("permission denied")}, map[int]database.Signal{0: "a"})
 		expect.Equal(t, "the answer", l.Signaled(t.Context(), "a"), false)
 		time.Sleep(time.Minute)
 		expect.Equal(t, "valid", l.Valid(), true)
@@ -108,7 +108,7 @@ func TestDeniedSignalsDoNotCostTheLease(t *testing.T) {
 func TestUnansweredOfferClosesSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &fakeSession{Signaler: &fakeSignaler{latency: time.Hour}, holders: []string{"another"}}
-		_, err := lease.Acquire(t.Context(), s, nil, func() capability.Signal { return "a" })
+		_, err := lease.Acquire(t.Context(), s, nil, func() database.Signal { return "a" })
 		expect.Equal(t, "timed out", errors.Is(err, context.DeadlineExceeded), true)
 		expect.Equal(t, "closed", s.closed.Load(), true)
 	})
@@ -142,7 +142,7 @@ func TestGiveWayKeepsItsSignalForTheSuccessor(t *testing.T) {
 		l := acquire(t, s, nil)
 		go l.GiveWay(t.Context())
 		time.Sleep(4 * time.Second)
-		expect.Equal(t, "statements", signaler.history(), "give "+string(capability.GaveWay)+"; unlock")
+		expect.Equal(t, "statements", signaler.history(), "give "+string(database.GaveWay)+"; unlock")
 		expect.Equal(t, "valid", l.Valid(), false)
 		expect.Equal(t, "closed while a standby may look", s.closed.Load(), false)
 		time.Sleep(2 * time.Second)

@@ -6,8 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/ownership"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // YieldToConnector makes the lease of `outboxd dev` give way to a real connector that starts later. It calls reject in
@@ -20,7 +19,7 @@ func (l *Lease) YieldToConnector(reject func(context.Context) error) {
 		cancel()
 	}()
 	go func() {
-		for retry.Sleep(ctx, ownership.ConnectorInterval) == nil {
+		for retry.Sleep(ctx, database.ConnectorInterval) == nil {
 			if fault.Is(reject(ctx), fault.CodeNameTaken) {
 				l.Cancel()
 				return
@@ -30,12 +29,12 @@ func (l *Lease) YieldToConnector(reject func(context.Context) error) {
 }
 
 // WithCleanUp returns a lease whose Release first calls cleanUp. valid says whether the lease is still held then.
-func WithCleanUp(l source.Lease, cleanUp func(ctx context.Context, valid bool) error) source.Lease {
+func WithCleanUp(l database.Lease, cleanUp func(ctx context.Context, valid bool) error) database.Lease {
 	return &cleaningLease{Lease: l, cleanUp: cleanUp}
 }
 
 type cleaningLease struct {
-	source.Lease
+	database.Lease
 	cleanUp func(ctx context.Context, valid bool) error
 }
 

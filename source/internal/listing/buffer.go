@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 )
 
@@ -32,11 +33,11 @@ func NoRowIDError(table, action string) error {
 type Buffer struct {
 	Table  *source.Table
 	Decode snapshot.Decoder
-	Emit   func([]source.Listed) error
-	// Transient allows the memory of the rows to be reused once Emit has returned, as in source.Listing.
+	Emit   func([]database.Listed) error
+	// Transient allows the memory of the rows to be reused once Emit has returned, as in database.Listing.
 	Transient bool
 
-	rows      []source.Listed
+	rows      []database.Listed
 	data      []byte // the shared buffer, if Transient is set
 	dataBytes int    // the size of the rows' data
 
@@ -46,14 +47,14 @@ type Buffer struct {
 
 // Rows converts a whole result, in which nil means NULL.
 func Rows(t *source.Table, decode snapshot.Decoder, result [][][]byte) (rows []source.Row, _ error) {
-	buf := Buffer{Table: t, Decode: decode, Emit: func(listed []source.Listed) error {
+	buf := Buffer{Table: t, Decode: decode, Emit: func(listed []database.Listed) error {
 		for i := range listed {
 			rows = append(rows, listed[i].Row)
 		}
 		return nil
 	}}
 	for _, columns := range result {
-		if err := buf.Add(columns, source.Tx{}, source.Listed{}); err != nil {
+		if err := buf.Add(columns, source.Tx{}, database.Listed{}); err != nil {
 			return nil, err
 		}
 	}
@@ -72,7 +73,7 @@ func EachRow(t *source.Table, decode snapshot.Decoder, visit func(*source.Row)) 
 	}
 }
 
-// Rank returns source.Listed.Rank for the next row, given its values of Order.RankBy, where nil means NULL. The rank
+// Rank returns database.Listed.Rank for the next row, given its values of Order.RankBy, where nil means NULL. The rank
 // rises whenever the values differ from those of the previous call: two rows with the key a share rank 1, and a
 // following row with the key b has rank 2.
 func (l *Buffer) Rank(sortKey [][]byte) (int64, error) {
@@ -94,7 +95,7 @@ func (l *Buffer) Rank(sortKey [][]byte) (int64, error) {
 }
 
 // Add appends row, with its table, a copy of tx, and values copied from columns, where nil means NULL.
-func (l *Buffer) Add(columns [][]byte, tx source.Tx, row source.Listed) error {
+func (l *Buffer) Add(columns [][]byte, tx source.Tx, row database.Listed) error {
 	size := 0
 	for _, v := range columns {
 		size += len(v)
@@ -165,7 +166,7 @@ func (l *Buffer) Flush() error {
 		l.rows = rows[:0]
 		clear(rows[len(rows):cap(rows)])
 	} else {
-		l.rows = make([]source.Listed, 0, len(rows))
+		l.rows = make([]database.Listed, 0, len(rows))
 	}
 	return l.Emit(rows)
 }

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // SampleTimeout limits each query for a sample.
@@ -37,11 +37,11 @@ type Sampled struct {
 	IsIndexed func(column string) (bool, error)
 	// Read runs a query, given without its SELECT. Each row belongs to visit.
 	Read func(query string, visit func(source.Row)) error
-	// Defaults returns capability.RowSample.Defaults.
+	// Defaults returns database.RowSample.Defaults.
 	Defaults func() (map[string]string, error)
 }
 
-// Newest implements source.Sampler. The first named tables are those that OUTBOXD_TABLES names, and the tenants follow.
+// Newest implements database.Sampler. The first named tables are those that OUTBOXD_TABLES names, and the tenants follow.
 // After an error, the rows that were found before it are returned too.
 func Newest[Name any](tables []Name, named int, open func(Name) (Sampled, error)) (rows []source.Row, _ error) {
 	for _, name := range tables {
@@ -109,12 +109,12 @@ func (t Sampled) latest(n int, column string) []source.Row {
 	return rows
 }
 
-// SampleRows implements capability.SampleRows.
+// SampleRows implements database.SampleRows.
 func SampleRows[Name any](
 	tables []Name,
 	sortBy func(*source.Table) string,
 	open func(Name) (Sampled, error),
-) (samples []capability.RowSample, _ error) {
+) (samples []database.RowSample, _ error) {
 	for _, name := range tables {
 		if len(samples) == sampledTables {
 			break
@@ -134,7 +134,7 @@ func SampleRows[Name any](
 	return samples, nil
 }
 
-func (t Sampled) sample(sortBy string) (s capability.RowSample, err error) {
+func (t Sampled) sample(sortBy string) (s database.RowSample, err error) {
 	if s.Oldest, err = t.first(oldestRows, t.Key, "ASC"); err != nil || len(s.Oldest) == 0 {
 		return s, err
 	}

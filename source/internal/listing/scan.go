@@ -4,10 +4,11 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 )
 
-// ScanFunc returns the function that passes one row of a query to the take of a capability.Scan. The row begins with the
+// ScanFunc returns the function that passes one row of a query to the take of a database.Scan. The row begins with the
 // values of columns, where nil means NULL, and instant converts its creation time to an instant.
 //
 // A table may have millions of rows, so nothing is copied.
@@ -16,9 +17,9 @@ func ScanFunc(
 	columns []int,
 	decode snapshot.Decoder,
 	instant func(created time.Time) time.Time,
-	take func(*source.Listed) error,
+	take func(*database.Listed) error,
 ) func(values [][]byte, created time.Time) error {
-	row := source.Listed{Row: source.Row{Table: t, Tx: &source.Tx{}, Values: make([]source.Value, len(t.Columns))}}
+	row := database.Listed{Row: source.Row{Table: t, Tx: &source.Tx{}, Values: make([]source.Value, len(t.Columns))}}
 	for i := range row.Values {
 		row.Values[i].State = source.Absent
 	}

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/summary"
+	"github.com/outboxd/outboxd/source"
 )
 
 const (
@@ -24,7 +24,7 @@ type Summarizer struct {
 	Unique  bool   // a key on ID alone ensures that no two rows have the same id
 	Created string // the expression for the creation time, or ""
 
-	Bit    string                   // the word that has only the bit of ID; see summary.IDs.AddWord
+	Bit    string                   // the word that has only the bit of ID; see source.IDBitmap.AddWord
 	Micros func(time string) string // converts a time to Unix microseconds
 
 	// Select runs a query that is given without its SELECT. A failure must leave the transaction usable.
@@ -36,16 +36,16 @@ type Summarizer struct {
 //
 // If the first ids are consecutive, the database counts the rows, in the hope that all are. Otherwise it groups them into
 // the words of a bitmap, which takes longer.
-func (s Summarizer) Summarize() (summary.Rows, bool) {
+func (s Summarizer) Summarize() (source.RowSummary, bool) {
 	var count, first, last int64
 	probe := fmt.Sprintf("COUNT(*), COALESCE(MIN(id), 0), COALESCE(MAX(id), 0) FROM (SELECT %[1]s AS id FROM %[2]s ORDER BY %[1]s LIMIT %[3]d) probe",
 		s.ID, s.From, probeRows)
 	ok := s.each(probe, func(row *numbers) { count, first, last = row.next(), row.next(), row.next() })
 	switch {
 	case !ok, first < 0, count == probeRows && last-first > maxSpacing*probeRows:
-		return summary.Rows{}, false
+		return source.RowSummary{}, false
 	case count == 0:
-		return summary.Rows{}, true
+		return source.RowSummary{}, true
 	case s.Unique && last-first == count-1:
 		if rows, consecutive := s.byCount(); consecutive {
 			return rows, true
@@ -55,21 +55,21 @@ func (s Summarizer) Summarize() (summary.Rows, bool) {
 }
 
 // byCount summarizes rows whose ids are consecutive. It reports false for others.
-func (s Summarizer) byCount() (rows summary.Rows, _ bool) {
+func (s Summarizer) byCount() (rows source.RowSummary, _ bool) {
 	var first, last, count int64
 	ok := s.each(fmt.Sprintf("MIN(%[1]s), MAX(%[1]s), %[2]s FROM %[3]s", s.ID, s.totalsSQL(), s.From), func(row *numbers) {
 		first, last = row.next(), row.next()
 		count = s.addTotals(&rows, row)
 	})
 	if !ok || first < 0 || last-first != count-1 {
-		return summary.Rows{}, false
+		return source.RowSummary{}, false
 	}
 	rows.IDs.AddRange(first, last)
 	return rows, true
 }
 
-func (s Summarizer) byBitmap() (rows summary.Rows, _ bool) {
-	columns := fmt.Sprintf("%s >> %d, BIT_OR(%s), %s", s.ID, summary.WordShift, s.Bit, s.totalsSQL())
+func (s Summarizer) byBitmap() (rows source.RowSummary, _ bool) {
+	columns := fmt.Sprintf("%s >> %d, BIT_OR(%s), %s", s.ID, source.IDWordShift, s.Bit, s.totalsSQL())
 	var words, count int64
 	ok := s.each(fmt.Sprintf("%s FROM %s GROUP BY 1 ORDER BY 1 LIMIT %d", columns, s.From, maxWords), func(row *numbers) {
 		words++
@@ -89,7 +89,7 @@ func (s Summarizer) totalsSQL() string {
 }
 
 // addTotals extends the creation times of rows to those of a group, and returns the number of rows in the group.
-func (s Summarizer) addTotals(rows *summary.Rows, group *numbers) (count int64) {
+func (s Summarizer) addTotals(rows *source.RowSummary, group *numbers) (count int64) {
 	count = group.next()
 	if s.Created == "" {
 		return count

@@ -1,12 +1,15 @@
 package maintain
 
-import "github.com/outboxd/outboxd/source"
+import (
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
+)
 
 // RowsPerRead is the most rows whose values one statement reads.
 const RowsPerRead = 1000
 
 // IndexByKey returns the index of each row by its Key.
-func IndexByKey(rows []source.Candidate) map[string]int {
+func IndexByKey(rows []database.Candidate) map[string]int {
 	indexes := make(map[string]int, len(rows))
 	for i := range rows {
 		indexes[rows[i].Key] = i

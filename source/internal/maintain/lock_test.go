@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 func TestWhenFreeQueuesOnlyBehindBriefTransactions(t *testing.T) {
@@ -22,7 +22,7 @@ func TestWhenFreeQueuesOnlyBehindBriefTransactions(t *testing.T) {
 		"busy application":  {each: 100 * time.Millisecond, requests: 1},
 		"one slow moment":   {each: 1200 * time.Millisecond, requests: 1},
 		"dump":              {each: time.Hour, want: "in use by session 4711 (pg_dump)"},
-		"the lock is taken": {each: time.Millisecond, lockErr: source.ErrLockTimeout, requests: 1, want: "in use by another session"},
+		"the lock is taken": {each: time.Millisecond, lockErr: database.ErrLockTimeout, requests: 1, want: "in use by another session"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began, requests := time.Now(), 0
@@ -30,7 +30,7 @@ func TestWhenFreeQueuesOnlyBehindBriefTransactions(t *testing.T) {
 				return []Holder{{Transaction: fmt.Sprint(int64(time.Since(began) / c.each)), Session: "4711", Details: []string{"pg_dump", ""}}}, nil
 			}
 			err := WhenFree(t.Context(), "outbox", holders, func() error { requests++; return c.lockErr })
-			if requests != c.requests || errors.Is(err, source.ErrLockTimeout) != (c.want != "") || !strings.Contains(fmt.Sprint(err), c.want) {
+			if requests != c.requests || errors.Is(err, database.ErrLockTimeout) != (c.want != "") || !strings.Contains(fmt.Sprint(err), c.want) {
 				t.Errorf("%s: %d lock requests, error %v", name, requests, err)
 			}
 		})

@@ -1,4 +1,4 @@
-// Package maintain has the parts of source.Maintenance that do not depend on the database:
+// Package maintain has the parts of database.Maintenance that do not depend on the database:
 //
 //   - [Scan] lists candidates, a page at a time.
 //   - [UndatedCount] counts the rows that have no creation time.

@@ -3,7 +3,7 @@ package maintain
 import (
 	"slices"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // RowFinder calls found for each visible row that has one of the ids.
@@ -14,8 +14,8 @@ type RowFinder func(ids [][]byte, found func(id []byte, unmarked bool)) error
 //
 // Say that it was given 1 to 4, and marked only 1. find then looks up the others. Row 2 is marked already, which is
 // fine. Row 3 is unmarked, so the UPDATE must have skipped it as locked. Row 4 is not found, so it is missing.
-func Outcome(ids, updated [][]byte, find RowFinder) (source.MarkResult, error) {
-	result := source.MarkResult{Marked: len(updated)}
+func Outcome(ids, updated [][]byte, find RowFinder) (database.MarkResult, error) {
+	result := database.MarkResult{Marked: len(updated)}
 	done := make(map[string]bool, len(updated))
 	for _, id := range updated {
 		done[string(id)] = true
@@ -48,7 +48,7 @@ func Outcome(ids, updated [][]byte, find RowFinder) (source.MarkResult, error) {
 	return result, nil
 }
 
-// Selection collects the rows that capability.CheckedMarker.MarkIf has examined.
+// Selection collects the rows that database.CheckedMarker.MarkIf has examined.
 type Selection struct {
 	// Keys locate the accepted rows, and IDs are their ids.
 	Keys []string

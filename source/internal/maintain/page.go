@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // A page examines at most maxChunks times its limit, which counts as at least minChunk rows.
@@ -18,13 +18,13 @@ const (
 // Entry is a row that the server has sent, or the end of a range that it has examined.
 type Entry struct {
 	Cursor string // continues the scan after this entry
-	Row    source.Candidate
+	Row    database.Candidate
 	NoRow  bool // it only advances the scan
 }
 
 // RowsOf returns the rows of entries, each of which must have one.
-func RowsOf(entries []Entry) []source.Candidate {
-	rows := make([]source.Candidate, len(entries))
+func RowsOf(entries []Entry) []database.Candidate {
+	rows := make([]database.Candidate, len(entries))
 	for i := range entries {
 		rows[i] = entries[i].Row
 	}
@@ -32,13 +32,13 @@ func RowsOf(entries []Entry) []source.Candidate {
 }
 
 // Scan lists the rows that purging or marking may change, a page at a time. It implements
-// source.MaintainedTable.Candidates for any database, given a function that reads the table in chunks.
+// database.MaintainedTable.Candidates for any database, given a function that reads the table in chunks.
 //
 // The server sends only the selected rows: those that are unmarked, if Query has a marker, and no later than Cutoff.
 // While it finds many, the scan walks through the table. Where they are rare, the scan tries an index on that
 // condition. Both ways have the same order, and so the same cursors.
 type Scan struct {
-	Query source.CandidateQuery
+	Query database.CandidateQuery
 	// Now is the server's time, as the creation column would store it. It is needed only if Query has an age.
 	Now time.Time
 	// ByAge is set if Read returns the rows roughly from oldest to newest.
@@ -83,19 +83,19 @@ func (l ageLimits) isYoung(created time.Time) bool {
 
 // Page returns the page that s.Query selects. The page ends when it is full, at the end of the table, when it has
 // examined enough rows, or at the first young row if the query asks for that and the rows are in order of age.
-func (s Scan) Page() (source.CandidatePage, error) {
+func (s Scan) Page() (database.CandidatePage, error) {
 	q := s.Query
 	if q.Limit <= 0 || q.OlderThan < 0 {
-		return source.CandidatePage{}, errors.New("list rows: the limit must be positive, and the age must not be negative")
+		return database.CandidatePage{}, errors.New("list rows: the limit must be positive, and the age must not be negative")
 	}
 	ages := ageLimits{cutoff: s.Now.Add(-q.OlderThan), implausible: s.Now.Add(24 * time.Hour)}
 
-	page := source.CandidatePage{Next: q.After}
+	page := database.CandidatePage{Next: q.After}
 	chunks := newChunker(s)
 	for chunks.left > 0 {
 		entries, last, err := chunks.read(page.Next)
 		if err != nil {
-			return source.CandidatePage{}, err
+			return database.CandidatePage{}, err
 		}
 		for _, e := range entries {
 			switch {

@@ -11,10 +11,10 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
-// Values of source.Partition.Keep: the reasons why a purge does not drop a partition.
+// Values of database.Partition.Keep: the reasons why a purge does not drop a partition.
 const (
 	KeepNotRange  = "it is not a range partition on one time column or generated integer"
 	KeepUnbounded = "it has no upper bound"
@@ -30,7 +30,7 @@ func PartitionAge(olderThan time.Duration) time.Duration { return max(olderThan,
 // with those that were proven delivered, which here would keep the application waiting. Once the partition has been
 // emptied, it can be dropped.
 func TooLargeError(partition string) error {
-	return fmt.Errorf("partition %s is too large to compare under a lock: %w", partition, source.ErrPartitionChanged)
+	return fmt.Errorf("partition %s is too large to compare under a lock: %w", partition, database.ErrPartitionChanged)
 }
 
 const (
@@ -85,7 +85,7 @@ func StillHolding(before, now []Holder) []Holder {
 // empty if none is known.
 func InUseFault(table, by string, parts ...fault.Advice) error {
 	by = cmp.Or(by, "another session")
-	return fault.New(fault.CodeNotReached, fault.ExitFailure, source.ErrLockTimeout, fmt.Sprintf("table %s is in use by %s", table, by), parts...)
+	return fault.New(fault.CodeNotReached, fault.ExitFailure, database.ErrLockTimeout, fmt.Sprintf("table %s is in use by %s", table, by), parts...)
 }
 
 // WhenFree calls locked, which takes the exclusive lock on a table that dropping a partition needs, at most once.
@@ -111,7 +111,7 @@ func WhenFree(ctx context.Context, table string, holders func() ([]Holder, error
 	}
 
 	err := locked()
-	if !errors.Is(err, source.ErrLockTimeout) {
+	if !errors.Is(err, database.ErrLockTimeout) {
 		return err // nil if it has succeeded
 	}
 

@@ -5,10 +5,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 )
 
-// UndatedCount builds the query of a capability.UndatedCounter for any database, and interprets its result. Each query
+// UndatedCount builds the query of a database.UndatedCounter for any database, and interprets its result. Each query
 // returns one row, with the numbers of undated and of examined rows.
 type UndatedCount struct {
 	Column    string // of the creation time, unquoted
@@ -37,8 +37,8 @@ func countUndated(examined string) string {
 }
 
 // Result interprets the row of a query.
-func (c UndatedCount) Result(row [][]byte) capability.Undated {
+func (c UndatedCount) Result(row [][]byte) database.Undated {
 	undated, _ := strconv.ParseInt(string(row[0]), 10, 64)
 	examined, _ := strconv.Atoi(string(row[1]))
-	return capability.Undated{Column: c.Column, Rows: undated, Exact: examined < c.Examine}
+	return database.Undated{Column: c.Column, Rows: undated, Exact: examined < c.Examine}
 }

@@ -11,7 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
 	"github.com/outboxd/outboxd/source/internal/clause"
@@ -188,7 +187,7 @@ func orderByTime(times, key []Column, aggregate []string, known bool) Order {
 	return o
 }
 
-// ForListing is Choose for a command that lists rows in order (source.Listing.Ordered). Unlike a snapshot, it
+// ForListing is Choose for a command that lists rows in order (database.Listing.Ordered). Unlike a snapshot, it
 // accepts a table without a usable order: all its rows then tie, and By is only the key, if there is one. Ids that
 // contradict the creation times are still an error.
 func ForListing(t TableInfo, orderBy, quotes string) (Order, error) {
@@ -199,7 +198,7 @@ func ForListing(t TableInfo, orderBy, quotes string) (Order, error) {
 	return o, err
 }
 
-// TimeRank returns source.Listed.Rank in an unordered listing of a table for which TableInfo.OrderedByTime holds.
+// TimeRank returns database.Listed.Rank in an unordered listing of a table for which TableInfo.OrderedByTime holds.
 func TimeRank(created time.Time) int64 {
 	if created.IsZero() {
 		return 0
@@ -221,7 +220,7 @@ func (o Order) Clause() string {
 // UnknownError reports that a table has no usable sort order, for the given reason.
 func UnknownError(table, reason string) error {
 	return fault.Config(fault.CodeSnapshotOrder,
-		fmt.Sprintf("Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order (the key is appended automatically), or set OUTBOXD_START=%s to skip the existing rows.", startchoice.Dated(source.StartNow)), nil,
+		fmt.Sprintf("Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order (the key is appended automatically), or set OUTBOXD_START=%s to skip the existing rows.", source.Dated(source.StartNow)), nil,
 		"the rows of table %s cannot be published in order: %s", table, reason)
 }
 

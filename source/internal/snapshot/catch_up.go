@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // CatchUp returns the stream that lets added tables catch up with the known ones.
@@ -12,11 +13,11 @@ import (
 // Say that their snapshot was taken at 100 (from.New), and the known tables have reached 150 (from.Known) when it ends.
 // The added tables still lack their rows from 100 to 150, so the log is read again from 100. At 120 the position is
 // Pair{Known: 150, New: 120}. From 150 on, all tables share one ordinary position, and the stream ends with
-// source.ErrReopen.
+// database.ErrReopen.
 //
 // log must start at from.New and carry all tables. delivered identifies the rows to drop from it: those of the known
 // tables before from.Known. It is nil if log already omits them.
-func CatchUp(from Pair, log source.Stream, atOrAfter AtOrAfter, delivered func(*source.Row) bool) source.Stream {
+func CatchUp(from Pair, log database.Stream, atOrAfter AtOrAfter, delivered func(*source.Row) bool) database.Stream {
 	return &catchUpStream{
 		logStats:       logStats{log},
 		from:           from,
@@ -40,7 +41,7 @@ var _ reportingStream = (*catchUpStream)(nil)
 func (c *catchUpStream) Next(ctx context.Context) (source.Batch, error) {
 	switch {
 	case c.done:
-		return source.Batch{}, source.ErrReopen
+		return source.Batch{}, database.ErrReopen
 	case c.startsCaughtUp:
 		c.done = true
 		return source.Batch{Position: c.from.New}, nil

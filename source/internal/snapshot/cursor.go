@@ -20,7 +20,7 @@ type Cursor struct {
 	Where  string    `json:"where,omitempty"` // the SQL condition that selects the rows; "" for all
 	Done   int64     `json:"done"`            // number of rows read
 	Tables []Table   `json:"tables"`          // unfinished tables; the first is being read
-	// Reported is set if the source has told the engine which rows Where omits (source.TableStart), so that they do not
+	// Reported is set if the source has told the engine which rows Where omits (database.TableStart), so that they do not
 	// count as delivered. It must then do so again when it resumes the snapshot: a row may have been updated meanwhile
 	// so that Where no longer selects it.
 	Reported bool `json:"reported,omitempty"`

@@ -3,48 +3,48 @@ package snapshot
 import (
 	"time"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // reportingStream is a stream with all optional interfaces.
 type reportingStream interface {
-	source.Stream
-	source.LastReceivedReporter
-	source.ByteCounter
-	source.RetentionReporter
-	source.WaitReporter
+	database.Stream
+	database.LastReceivedReporter
+	database.ByteCounter
+	database.RetentionReporter
+	database.WaitReporter
 }
 
 // logStats is embedded in the streams of this package that wrap a stream of the database's log. It forwards the
 // optional statistics of that stream, and returns zero for those that the stream does not implement.
-type logStats struct{ log source.Stream }
+type logStats struct{ log database.Stream }
 
-// ReceivedBytes implements source.ByteCounter. Snapshot rows are not counted.
+// ReceivedBytes implements database.ByteCounter. Snapshot rows are not counted.
 func (s logStats) ReceivedBytes() uint64 {
-	if c, ok := s.log.(source.ByteCounter); ok {
+	if c, ok := s.log.(database.ByteCounter); ok {
 		return c.ReceivedBytes()
 	}
 	return 0
 }
 
-// Retention implements source.RetentionReporter.
-func (s logStats) Retention() source.Retention {
-	if r, ok := s.log.(source.RetentionReporter); ok {
+// Retention implements database.RetentionReporter.
+func (s logStats) Retention() database.Retention {
+	if r, ok := s.log.(database.RetentionReporter); ok {
 		return r.Retention()
 	}
-	return source.Retention{}
+	return database.Retention{}
 }
 
-// Waiting implements source.WaitReporter.
-func (s logStats) Waiting() *source.Wait {
-	if r, ok := s.log.(source.WaitReporter); ok {
+// Waiting implements database.WaitReporter.
+func (s logStats) Waiting() *database.Wait {
+	if r, ok := s.log.(database.WaitReporter); ok {
 		return r.Waiting()
 	}
 	return nil
 }
 
-func lastReceived(s source.Stream) time.Time {
-	if r, ok := s.(source.LastReceivedReporter); ok {
+func lastReceived(s database.Stream) time.Time {
+	if r, ok := s.(database.LastReceivedReporter); ok {
 		return r.LastReceived()
 	}
 	return time.Time{}

@@ -9,15 +9,16 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/monotime"
 )
 
 // Merge returns a stream that interleaves the snapshot of added tables with log, which supplies the known ones. It ends
-// with source.ErrReopen once the snapshot is complete and log has reached the boundary.
+// with database.ErrReopen once the snapshot is complete and log has reached the boundary.
 //
 // from.Known is where log starts. from.New, the position of the added tables, is empty unless an earlier stream found
 // the boundary. logEnd is the end of the log when it was opened; it may be empty if log reports CaughtUp promptly.
-func Merge(from Pair, log source.Stream, boundary Boundary, atOrAfter AtOrAfter, logEnd source.Position) source.Stream {
+func Merge(from Pair, log database.Stream, boundary Boundary, atOrAfter AtOrAfter, logEnd source.Position) database.Stream {
 	ctx, cancel := context.WithCancel(context.Background())
 	resumed := from.New != ""
 	m := &mergedStream{
@@ -41,13 +42,13 @@ func Merge(from Pair, log source.Stream, boundary Boundary, atOrAfter AtOrAfter,
 //
 // It also returns the snapshot: a stream of the rows that the tables hold at that position, whose last batch has
 // CaughtUp set. The stream is nil if there are no such rows to publish.
-type Boundary func(ctx context.Context) (source.Position, source.Stream, error)
+type Boundary func(ctx context.Context) (source.Position, database.Stream, error)
 
 const boundaryRetryInterval = 10 * time.Second
 
 // RetryBoundary retries find while its error is retryable. The known tables keep streaming meanwhile.
 func RetryBoundary(find Boundary, retryable func(error) bool, logger *zap.Logger) Boundary {
-	return func(ctx context.Context) (source.Position, source.Stream, error) {
+	return func(ctx context.Context) (source.Position, database.Stream, error) {
 		for {
 			pos, rows, err := find(ctx)
 			if err == nil {
@@ -79,7 +80,7 @@ type mergedStream struct {
 	readers      sync.WaitGroup
 
 	mu       sync.Mutex
-	snapshot source.Stream // nil until the boundary is found, or if there are no rows
+	snapshot database.Stream // nil until the boundary is found, or if there are no rows
 
 	// Used only by Next.
 	pos Pair // after the last batch returned; New is empty until the boundary is found
@@ -94,7 +95,7 @@ type mergedStream struct {
 
 var _ reportingStream = (*mergedStream)(nil)
 
-// nextResult is what one call of source.Stream.Next has returned.
+// nextResult is what one call of database.Stream.Next has returned.
 type nextResult struct {
 	batch source.Batch
 	err   error
@@ -120,7 +121,7 @@ func (m *mergedStream) readSnapshot(ctx context.Context, boundary Boundary, to c
 }
 
 // forward sends a stream's batches to a channel, up to and including its first error.
-func forward(ctx context.Context, from source.Stream, to chan<- nextResult) {
+func forward(ctx context.Context, from database.Stream, to chan<- nextResult) {
 	for {
 		b, err := from.Next(ctx)
 		sent := send(ctx, to, nextResult{b, err})
@@ -141,7 +142,7 @@ func send(ctx context.Context, to chan<- nextResult, r nextResult) bool {
 
 func (m *mergedStream) Next(ctx context.Context) (source.Batch, error) {
 	if m.done {
-		return source.Batch{}, source.ErrReopen
+		return source.Batch{}, database.ErrReopen
 	}
 
 	log, snapshot := m.allowedSides()

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/tenant"
 )
@@ -34,8 +33,8 @@ func ChooseStart(
 	firstNonEmpty func() (string, error),
 	chooseOrders func() error,
 ) (source.Start, error) {
-	switch mode := startchoice.Mode(configured); {
-	case mode == source.StartNow && startchoice.IsDated(configured):
+	switch mode := source.Mode(configured); {
+	case mode == source.StartNow && source.IsDated(configured):
 		return mode, nil
 	case mode == source.StartSnapshot:
 		return mode, chooseOrders()
@@ -59,7 +58,7 @@ func ChooseStart(
 func addedRowsError(table, filter string) error {
 	refusal := fault.New(fault.CodeStartChoice, fault.ExitConfig, nil,
 		fmt.Sprintf("table %s is new in OUTBOXD_TABLES and already has rows", table),
-		startchoice.Ask("For the new tables alone, set"))
+		source.Ask("For the new tables alone, set"))
 	if filter != "" {
 		refusal.Add(fault.Do("OUTBOXD_SNAPSHOT_WHERE is still set, and a snapshot leaves out the rows that it does not select. Remove it, unless it is meant for this table too."))
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // fakeStream yields the given batches, then returns err or blocks.
@@ -62,7 +63,7 @@ func TestMergeInterleavesLogAndSnapshot(t *testing.T) {
 			{Rows: rows(knownTable, 3, 3), Position: at(20)}, {Rows: rows(knownTable, 4, 4), Position: at(30)},
 		}}
 		hold := make(chan struct{})
-		boundary := func(context.Context) (source.Position, source.Stream, error) {
+		boundary := func(context.Context) (source.Position, database.Stream, error) {
 			<-hold
 			return at(10), &fakeStream{batches: []source.Batch{{Rows: rows(addedTable, 1, 1), Position: at(10)}, {Rows: rows(addedTable, 2, 2), Position: at(10), CaughtUp: true}}}, nil
 		}
@@ -89,7 +90,7 @@ func TestMergeInterleavesLogAndSnapshot(t *testing.T) {
 		for range 20 {
 			synctest.Wait()
 			err := next()
-			if errors.Is(err, source.ErrReopen) {
+			if errors.Is(err, database.ErrReopen) {
 				for _, row := range []string{"k3", "f1", "f2"} {
 					if !strings.Contains(got.String(), row) {
 						t.Errorf("%s is missing from %s", row, got.String())
@@ -138,7 +139,7 @@ func TestMergeEndsBetweenTransactions(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				log := &slowStream{fakeStream{batches: c.log}, 700 * time.Millisecond}
 				existing := &slowStream{fakeStream{batches: []source.Batch{{Rows: rows(addedTable, 1, 1), Position: at(10), CaughtUp: true}}}, time.Second}
-				boundary := func(context.Context) (source.Position, source.Stream, error) { return at(10), existing, nil }
+				boundary := func(context.Context) (source.Position, database.Stream, error) { return at(10), existing, nil }
 				s := Merge(c.at, log, boundary, atOrAfter, "")
 				var got strings.Builder
 				var err error
@@ -149,7 +150,7 @@ func TestMergeEndsBetweenTransactions(t *testing.T) {
 						fmt.Fprintf(&got, "%s%d ", r.Table.Name, r.Index)
 					}
 				}
-				if !errors.Is(err, source.ErrReopen) || got.String() != c.want {
+				if !errors.Is(err, database.ErrReopen) || got.String() != c.want {
 					t.Errorf("%v after %s, want %s", err, got.String(), c.want)
 				}
 				_ = s.Close(t.Context())
@@ -163,7 +164,7 @@ func TestMergeDoesNotStarveSnapshotOnBusyLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := &fakeStream{batches: []source.Batch{{Position: at(20)}, {Position: at(40)}}}
 		existing := &fakeStream{batches: []source.Batch{{Rows: rows(addedTable, 1, 1), Position: at(10), CaughtUp: true}}}
-		boundary := func(context.Context) (source.Position, source.Stream, error) { return at(10), existing, nil }
+		boundary := func(context.Context) (source.Position, database.Stream, error) { return at(10), existing, nil }
 		s := Merge(Pair{Known: at(15), New: at(10)}, log, boundary, atOrAfter, at(30))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -183,7 +184,7 @@ func TestMergeEndsBeforeAnotherTransaction(t *testing.T) {
 	for range 50 {
 		synctest.Test(t, func(t *testing.T) {
 			log := &fakeStream{batches: []source.Batch{{Rows: rows(knownTable, 2, 2), Position: at(30)}, {Rows: rows(knownTable, 3, 3)}}}
-			boundary := func(context.Context) (source.Position, source.Stream, error) { return at(20), nil, nil }
+			boundary := func(context.Context) (source.Position, database.Stream, error) { return at(20), nil, nil }
 			s := Merge(Pair{Known: at(15), New: at(20)}, log, boundary, atOrAfter, "")
 			n, err := 0, error(nil)
 			for err == nil {
@@ -191,7 +192,7 @@ func TestMergeEndsBeforeAnotherTransaction(t *testing.T) {
 				b, err = s.Next(t.Context())
 				n += len(b.Rows)
 			}
-			if !errors.Is(err, source.ErrReopen) || n != 1 {
+			if !errors.Is(err, database.ErrReopen) || n != 1 {
 				t.Errorf("%d rows, %v", n, err)
 			}
 			_ = s.Close(t.Context())
@@ -202,7 +203,7 @@ func TestMergeEndsBeforeAnotherTransaction(t *testing.T) {
 func TestResumedMergeKeepsPositionOfAddedTables(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := &fakeStream{batches: []source.Batch{{Rows: rows(knownTable, 1, 1), Position: at(5)}}}
-		boundary := func(context.Context) (source.Position, source.Stream, error) {
+		boundary := func(context.Context) (source.Position, database.Stream, error) {
 			time.Sleep(time.Second)
 			return at(10), nil, nil
 		}
@@ -234,7 +235,7 @@ func TestCatchUpDropsDeliveredRows(t *testing.T) {
 	if b.At(2) != at(40) || b.Position != at(50) {
 		t.Errorf("where the positions meet: %q, then %q", b.At(2), b.Position)
 	}
-	if _, err := s.Next(t.Context()); !errors.Is(err, source.ErrReopen) {
+	if _, err := s.Next(t.Context()); !errors.Is(err, database.ErrReopen) {
 		t.Errorf("after catching up: %v", err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/monotime"
 )
 
@@ -30,7 +31,7 @@ type Reader interface {
 }
 
 // Progress holds the status of the running snapshot, or nil. It outlives individual streams.
-type Progress = atomic.Pointer[source.Snapshot]
+type Progress = atomic.Pointer[database.Snapshot]
 
 // Config describes a Stream.
 type Config struct {
@@ -53,11 +54,11 @@ type Config struct {
 	// Log is the stream that follows the snapshot. It is open from the start, so that the server
 	// retains the log, and is closed with the Stream. It is nil for a snapshot of tables that are being
 	// added to an existing connector, whose log is read later. The last batch then has CaughtUp set.
-	Log source.Stream
+	Log database.Stream
 	// LogEnded, if not nil, is closed when Log fails. The Stream then reports that error without
 	// finishing the snapshot, because the server may discard a log that has no reader.
 	LogEnded <-chan struct{}
-	// Reopen makes the Stream end with source.ErrReopen instead of continuing with Log. It is set
+	// Reopen makes the Stream end with database.ErrReopen instead of continuing with Log. It is set
 	// when there are tables to add after the snapshot.
 	Reopen bool
 }
@@ -90,7 +91,7 @@ var _ reportingStream = (*Stream)(nil)
 func Start(cfg Config) *Stream {
 	now := time.Now()
 	c := cfg.Cursor
-	cfg.Progress.Store(&source.Snapshot{
+	cfg.Progress.Store(&database.Snapshot{
 		Table:    cfg.Reader.TableName(c.Tables[0]),
 		Rows:     c.Done,
 		Estimate: c.Done + cfg.Estimate,
@@ -123,7 +124,7 @@ func Start(cfg Config) *Stream {
 	return s
 }
 
-// Next implements source.Stream.
+// Next implements database.Stream.
 func (s *Stream) Next(ctx context.Context) (source.Batch, error) {
 	if !s.complete {
 		select {
@@ -141,20 +142,20 @@ func (s *Stream) Next(ctx context.Context) (source.Batch, error) {
 		}
 	}
 	if s.reopen {
-		return source.Batch{}, source.ErrReopen
+		return source.Batch{}, database.ErrReopen
 	}
 	return s.log.Next(ctx)
 }
 
-// Confirm implements source.Stream.
+// Confirm implements database.Stream.
 func (s *Stream) Confirm(pos source.Position) { s.log.Confirm(pos) }
 
-// LastReceived implements source.LastReceivedReporter.
+// LastReceived implements database.LastReceivedReporter.
 func (s *Stream) LastReceived() time.Time {
 	return monotime.Latest(s.lastReceived.Load(), lastReceived(s.log))
 }
 
-// Close implements source.Stream. It leaves an unfinished snapshot's view open if possible.
+// Close implements database.Stream. It leaves an unfinished snapshot's view open if possible.
 func (s *Stream) Close(ctx context.Context) error {
 	s.stopWriter()
 	s.reader.Interrupt(ctx, func(limit time.Duration) bool {

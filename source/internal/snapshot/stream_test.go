@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // fakeReader serves tables with the rows 1 to Through. If hang is set, it blocks after the last row.
@@ -56,7 +57,7 @@ func testConfig(r Reader) Config {
 	}
 }
 
-func mustNext(t *testing.T, s source.Stream) source.Batch {
+func mustNext(t *testing.T, s database.Stream) source.Batch {
 	t.Helper()
 	b, err := s.Next(t.Context())
 	if err != nil {
@@ -106,7 +107,7 @@ func TestStreamSkipsLateRows(t *testing.T) {
 	if last := s.LastReceived(); last == last.Round(0) {
 		t.Errorf("LastReceived = %s, without a monotonic clock reading", last)
 	}
-	if _, err := s.Next(t.Context()); !errors.Is(err, source.ErrReopen) {
+	if _, err := s.Next(t.Context()); !errors.Is(err, database.ErrReopen) {
 		t.Errorf("after the snapshot: %v, want ErrReopen", err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/monotime"
 )
 
@@ -70,7 +71,7 @@ func (w *Writer) verifiedCursor(ctx context.Context) (*Cursor, error) {
 	w.cfg.Progress.Store(nil)
 	select {
 	case w.batches <- source.Batch{Position: w.cfg.Position(cursor), Urgent: true}:
-		return nil, source.ErrReopen
+		return nil, database.ErrReopen
 	case <-w.closing:
 		return nil, ErrClosed
 	}

@@ -12,7 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // QueryTimeout is the limit for each query of a probe.
@@ -28,7 +28,7 @@ type Waiter struct {
 	Fix string // where to look for the cause of a long wait
 	Log *zap.Logger
 
-	wait     atomic.Pointer[source.Wait]
+	wait     atomic.Pointer[database.Wait]
 	warnedAt time.Time
 }
 
@@ -36,7 +36,7 @@ type Waiter struct {
 func (w *Waiter) Await(ctx context.Context, probe func(context.Context) (visible bool, err error)) error {
 	if w.wait.Load() == nil {
 		w.warnedAt = time.Now()
-		w.wait.Store(&source.Wait{For: "a commit to become visible", Fix: w.Fix, Since: w.warnedAt})
+		w.wait.Store(&database.Wait{For: "a commit to become visible", Fix: w.Fix, Since: w.warnedAt})
 	}
 	delay := retry.NewBackoff(250*time.Microsecond, 100*time.Millisecond)
 	for {
@@ -61,8 +61,8 @@ func (w *Waiter) Await(ctx context.Context, probe func(context.Context) (visible
 	}
 }
 
-// Waiting implements source.WaitReporter.
-func (w *Waiter) Waiting() *source.Wait {
+// Waiting implements database.WaitReporter.
+func (w *Waiter) Waiting() *database.Wait {
 	if wait := w.wait.Load(); wait != nil && time.Since(wait.Since) >= reportAfter {
 		return wait
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/sink"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -44,7 +44,7 @@ func busy(delivered func() uint64) admin.Instance {
 			State: "active", Since: now.Add(-26 * time.Hour),
 			InFlightEvents: 412, InFlightBytes: 388 << 10, UnsavedEvents: 950, OldestCommit: now.Add(-70 * time.Millisecond),
 			LastRead: now, LastDelivered: now.Add(-20 * time.Millisecond), LastSaved: now.Add(-700 * time.Millisecond),
-			Retention: source.Retention{Bytes: 18 << 20, AskedAt: now.Add(-2 * time.Second)}, EventsRead: delivered() + 412, EventsDelivered: delivered(), Sessions: 2,
+			Retention: database.Retention{Bytes: 18 << 20, AskedAt: now.Add(-2 * time.Second)}, EventsRead: delivered() + 412, EventsDelivered: delivered(), Sessions: 2,
 		},
 	}
 }

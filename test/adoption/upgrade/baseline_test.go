@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -52,7 +52,7 @@ func TestSuspicionAfterUpgradeSparesEarlierRows(t *testing.T) {
 // removeTally saves the checkpoint without its tally.
 func (o *trackedOutbox) removeTally() {
 	o.t.Helper()
-	o.withStore(func(s capability.Store) error {
+	o.withStore(func(s checkpoint.FullStore) error {
 		saved, err := s.Load(o.t.Context())
 		if err != nil {
 			return err

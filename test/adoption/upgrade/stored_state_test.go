@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -212,7 +212,7 @@ func TestPurgeCutoffIsHandedOver(t *testing.T) {
 			o.deliver(step.purges)
 			o.offline(step.purges, 0, "purge", "--older-than", "1ms", "--yes") // an age of zero has no cutoff
 			expect.Equal(t, "aggregates with rows after the purge", len(o.rows()), 0)
-			o.withStore(func(s capability.Store) error {
+			o.withStore(func(s checkpoint.FullStore) error {
 				note, err := s.LoadPurgeNote(t.Context())
 				if err == nil && note.Cutoff.IsZero() {
 					t.Errorf("the note of %s has no cutoff", step.purges)

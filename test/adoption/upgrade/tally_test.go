@@ -15,9 +15,8 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/file"
 	"github.com/outboxd/outboxd/checkpoint/topic"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -249,13 +248,13 @@ func (o *trackedOutbox) rows() map[string]int {
 }
 
 // withStore opens the checkpoint store for one call, which must succeed.
-func (o *trackedOutbox) withStore(call func(capability.Store) error) {
+func (o *trackedOutbox) withStore(call func(checkpoint.FullStore) error) {
 	o.t.Helper()
 	name := o.Env["OUTBOXD_NAME"]
 	kind, place, _ := strings.Cut(o.Env["OUTBOXD_CHECKPOINT"], ":")
 	store := file.New(filepath.Join(o.dir, place), name).Capabilities()
 	if kind == "kafka" {
-		store = topic.Open(topic.Config{Conn: connection.Config{Brokers: harness.Brokers(o.t)}, Topic: place, Name: name}, zap.NewNop()).Capabilities()
+		store = topic.Open(topic.Config{Conn: kafkaconn.Cluster{Brokers: harness.Brokers(o.t)}, Topic: place, Name: name}, zap.NewNop()).Capabilities()
 	}
 	defer store.Close()
 	if err := call(store); err != nil {
@@ -265,7 +264,7 @@ func (o *trackedOutbox) withStore(call func(capability.Store) error) {
 
 func (o *trackedOutbox) load() (saved checkpoint.Checkpoint) {
 	o.t.Helper()
-	o.withStore(func(s capability.Store) (err error) {
+	o.withStore(func(s checkpoint.FullStore) (err error) {
 		saved, err = s.Load(o.t.Context())
 		return err
 	})
@@ -285,12 +284,12 @@ func (o *trackedOutbox) exclusions(saved checkpoint.Checkpoint) []evidence.Exclu
 // saveAttachNote writes the attached record, as marking does for a partitioned table.
 func (o *trackedOutbox) saveAttachNote() {
 	o.t.Helper()
-	o.withStore(func(s capability.Store) error { return s.SaveAttachNote(o.t.Context(), attachNote) })
+	o.withStore(func(s checkpoint.FullStore) error { return s.SaveAttachNote(o.t.Context(), attachNote) })
 }
 
 func (o *trackedOutbox) expectAttachNote() {
 	o.t.Helper()
-	o.withStore(func(s capability.Store) error {
+	o.withStore(func(s checkpoint.FullStore) error {
 		text, err := s.LoadAttachNote(o.t.Context())
 		if err == nil && text != attachNote {
 			return fmt.Errorf("the attached record is %q, want %q", text, attachNote)

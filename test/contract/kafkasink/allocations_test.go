@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/support/harness"
 	"github.com/outboxd/outboxd/transform"
 )
@@ -29,11 +30,11 @@ type backlog struct {
 	next    int
 }
 
-func (b *backlog) Acquire(context.Context, func(string)) (source.Lease, error) { return b, nil }
-func (b *backlog) Begin(context.Context, source.First) (source.Position, error) {
+func (b *backlog) Acquire(context.Context, func(string)) (database.Lease, error) { return b, nil }
+func (b *backlog) Begin(context.Context, database.First) (source.Position, error) {
 	return "backlog1?0", nil
 }
-func (b *backlog) Open(context.Context, source.Position) (source.Stream, error) { return b, nil }
+func (b *backlog) Open(context.Context, source.Position) (database.Stream, error) { return b, nil }
 
 func (b *backlog) Done() <-chan struct{}         { return nil }
 func (b *backlog) Valid() bool                   { return true }

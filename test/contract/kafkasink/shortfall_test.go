@@ -14,7 +14,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
@@ -95,7 +95,7 @@ func (c *staleCluster) cutOffOthers() {
 }
 
 // shortTopics holds the partition against an end. It knows only the address of staleBroker.
-func (c *staleCluster) shortTopics(end int64) []capability.Shortfall {
+func (c *staleCluster) shortTopics(end int64) []sink.Shortfall {
 	ends := make([]int64, c.partition+1)
 	ends[c.partition] = end
 	cluster := kafkaconn.Cluster{Brokers: c.ListenAddrs()[:1]}
@@ -139,7 +139,7 @@ func TestStaleBrokerNeitherShowsNorHidesALoss(t *testing.T) {
 			}
 			expect.AtLeast(t, "stale answers", c.answers.Load(), 1)
 
-			want := []capability.Shortfall{{Topic: topic, Watermarks: map[int32]int64{c.partition: watermark}}}
+			want := []sink.Shortfall{{Topic: topic, Watermarks: map[int32]int64{c.partition: watermark}}}
 			expect.Equal(t, "the shortfall of a higher end", fmt.Sprint(c.shortTopics(watermark+1)), fmt.Sprint(want))
 		})
 	}

@@ -18,7 +18,6 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	topicstore "github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/sink/kafka"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -231,7 +230,7 @@ func TestCheckpointIsSavedAfterLeaderFreezes(t *testing.T) {
 	t.Parallel()
 	c := newFreezable(t)
 	store := topicstore.Open(topicstore.Config{
-		Conn: connection.Config{Brokers: c.addresses}, Topic: "saves", Name: "name", CreateTopic: true,
+		Conn: kafkaconn.Cluster{Brokers: c.addresses}, Topic: "saves", Name: "name", CreateTopic: true,
 	}, zap.NewNop())
 	defer store.Close()
 	save := func() error {

@@ -14,6 +14,7 @@ import (
 	"github.com/go-mysql-org/go-mysql/replication"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // BenchmarkRead compares this process's CPU time per row with that of go-mysql's reader, alternating between the two on
@@ -48,7 +49,7 @@ func BenchmarkRead(b *testing.B) {
 			d.exec(b, "INSERT INTO outbox VALUES (1000000, 'the end', '', '{}')")
 			var took [2]time.Duration
 			for b.Loop() {
-				for i, read := range []func(*testing.B, database, *sourceAt, string) int{readWithSource, readWithGoMySQL} {
+				for i, read := range []func(*testing.B, testDB, *sourceAt, string) int{readWithSource, readWithGoMySQL} {
 					began := cpu()
 					n := read(b, d, &sourceAt{s, at}, name)
 					took[i] += cpu() - began
@@ -81,11 +82,11 @@ func (s session) backlog(t testing.TB, table string, rows int) {
 }
 
 type sourceAt struct {
-	source source.Source
+	source database.Source
 	at     source.Position
 }
 
-func readWithSource(b *testing.B, _ database, s *sourceAt, _ string) (n int) {
+func readWithSource(b *testing.B, _ testDB, s *sourceAt, _ string) (n int) {
 	st, err := s.source.Open(b.Context(), s.at)
 	if err != nil {
 		b.Fatal(err)
@@ -103,7 +104,7 @@ func readWithSource(b *testing.B, _ database, s *sourceAt, _ string) (n int) {
 	}
 }
 
-func readWithGoMySQL(b *testing.B, d database, s *sourceAt, name string) (n int) {
+func readWithGoMySQL(b *testing.B, d testDB, s *sourceAt, name string) (n int) {
 	host, text, _ := net.SplitHostPort(d.addr)
 	port, _ := strconv.Atoi(text)
 	ended := make(chan struct{})

@@ -16,14 +16,14 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // openDatabase returns a new database and a stream at the end of the binlog.
-func openDatabase(t *testing.T, server, table string) (database, source.Stream) {
+func openDatabase(t *testing.T, server, table string) (testDB, database.Stream) {
 	t.Helper()
 	d := newDatabase(t, server, table)
 	s := newSource(t, d.config())

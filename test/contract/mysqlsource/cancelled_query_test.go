@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/support/mysqlproxy"
 )
 
@@ -40,7 +41,7 @@ func TestCancelledStatementIsNoFault(t *testing.T) {
 	})
 }
 
-func readOneRow(ctx context.Context, s source.Source, from source.Position) error {
+func readOneRow(ctx context.Context, s database.Source, from source.Position) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	lease, err := s.Acquire(ctx, nil)

@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
@@ -319,17 +320,17 @@ func TestRejectsReplicaWithoutLogUpdates(t *testing.T) {
 }
 
 // acquireAndBegin acquires the lease and creates the first position.
-func acquireAndBegin(t *testing.T, s *mysql.Source) (source.Lease, source.Position) {
+func acquireAndBegin(t *testing.T, s *mysql.Source) (database.Lease, source.Position) {
 	t.Helper()
 	lease := sourcesuite.Acquire(t, s)
-	at, err := s.Begin(t.Context(), source.First{Mode: source.StartAuto})
+	at, err := s.Begin(t.Context(), database.First{Mode: source.StartAuto})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return lease, at
 }
 
-func waitLeaseEnd(t *testing.T, lease source.Lease) {
+func waitLeaseEnd(t *testing.T, lease database.Lease) {
 	t.Helper()
 	select {
 	case <-lease.Done():

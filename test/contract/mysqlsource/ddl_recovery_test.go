@@ -13,12 +13,13 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 )
 
 // runPrintedSQL runs the statements in a fix and returns them.
-func (d database) runPrintedSQL(t *testing.T, f *fault.Error) []string {
+func (d testDB) runPrintedSQL(t *testing.T, f *fault.Error) []string {
 	t.Helper()
 	statements := regexp.MustCompile("(CREATE TABLE|GRANT SELECT ON) `[^;]+;").FindAllString(f.Fix.String(), -1)
 	if len(statements) == 0 {
@@ -51,7 +52,7 @@ func printedPosition(t *testing.T, s *mysql.Source, err error, n int) source.Pos
 	return at
 }
 
-func (d database) sourceFor(t *testing.T, table string) *mysql.Source {
+func (d testDB) sourceFor(t *testing.T, table string) *mysql.Source {
 	t.Helper()
 	config := d.config()
 	config.Tables[0].Name = table
@@ -59,14 +60,14 @@ func (d database) sourceFor(t *testing.T, table string) *mysql.Source {
 }
 
 // emit inserts a row and deletes it, so that only the binlog has it.
-func (d database) emit(t *testing.T, table string, id int) {
+func (d testDB) emit(t *testing.T, table string, id int) {
 	t.Helper()
 	d.exec(t, fmt.Sprintf("INSERT INTO %s (id) VALUES (%d)", table, id))
 	d.exec(t, "DELETE FROM "+table)
 }
 
 // expectIDs reads from a position up to the last of the wanted rows, and returns the position after it.
-func expectIDs(t *testing.T, s source.Source, at source.Position, want ...string) source.Position {
+func expectIDs(t *testing.T, s database.Source, at source.Position, want ...string) source.Position {
 	t.Helper()
 	st := sourcesuite.Open(t, s, at)
 	defer func() { _ = st.Close(t.Context()) }()

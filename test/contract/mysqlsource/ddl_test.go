@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 )
@@ -139,7 +140,7 @@ func (c ddlCase) run(t *testing.T, server string) {
 }
 
 // expectUntilStep reads up to the marker of a step and compares the outbox rows before it.
-func (d database) expectUntilStep(t *testing.T, reader string, st source.Stream, step int, want []string) source.Position {
+func (d testDB) expectUntilStep(t *testing.T, reader string, st database.Stream, step int, want []string) source.Position {
 	t.Helper()
 	var got []string
 	for {

@@ -58,7 +58,7 @@ func TestServerDefaults(t *testing.T) {
 }
 
 // readEveryWay compares rows from a snapshot, the binlog and a preview with what w inserts. It keeps the lease and the stream.
-func readEveryWay(t *testing.T, d database, w session) {
+func readEveryWay(t *testing.T, d testDB, w session) {
 	t.Helper()
 	const key, created = "é😀", "2024-01-02 03:04:05"
 	insert := func() { w.exec(t, "INSERT INTO outbox VALUES (NULL, ?, ?)", key, created) }

@@ -8,6 +8,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -30,10 +31,10 @@ func TestMistypedSettingIsNamedFirst(t *testing.T) {
 	d := newKeyedDatabase(t, "mariadb-defaults", 1)
 	s := newSource(t, d.config())
 	for _, mode := range []source.Start{source.StartAuto, source.StartResume} { // a mistyped name has no checkpoint
-		_, err := s.Begin(t.Context(), source.First{Mode: mode})
+		_, err := s.Begin(t.Context(), database.First{Mode: mode})
 		wantNamedFirst(t, err, "OUTBOXD_NAME")
 	}
-	now, err := s.Begin(t.Context(), source.First{Mode: source.StartNow})
+	now, err := s.Begin(t.Context(), database.First{Mode: source.StartNow})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -96,9 +97,9 @@ func TestWaitsForPositionToBeExecuted(t *testing.T) {
 }
 
 // openWhileWaiting opens a stream after a transaction that the server executes only once the source is waiting for it.
-func openWhileWaiting(t *testing.T, s source.Source, at source.Position, db *sql.DB, execute func()) source.Stream {
+func openWhileWaiting(t *testing.T, s database.Source, at source.Position, db *sql.DB, execute func()) database.Stream {
 	t.Helper()
-	opened := make(chan source.Stream, 1)
+	opened := make(chan database.Stream, 1)
 	go func() {
 		st, err := s.Open(t.Context(), at)
 		if err != nil {
@@ -166,7 +167,7 @@ func TestFilePositionSurvivesGTIDModeChanges(t *testing.T) {
 			fresh.Place = mysql.PositionGTID
 			other := newSource(t, fresh)
 			sourcesuite.Acquire(t, other)
-			first, err := other.Begin(t.Context(), source.First{Mode: source.StartNow})
+			first, err := other.Begin(t.Context(), database.First{Mode: source.StartNow})
 			if err != nil || field(t, first, "by") != "gtid" {
 				t.Errorf("first position %s, %v", first, err)
 			}
@@ -175,7 +176,7 @@ func TestFilePositionSurvivesGTIDModeChanges(t *testing.T) {
 }
 
 // gtidOffSteps returns the steps that turn GTIDs off, and runs them when the test ends.
-func (d database) gtidOffSteps(t *testing.T) []string {
+func (d testDB) gtidOffSteps(t *testing.T) []string {
 	down := []string{"SET GLOBAL gtid_mode = ON_PERMISSIVE", "SET GLOBAL gtid_mode = OFF_PERMISSIVE", "SET GLOBAL gtid_mode = OFF"}
 	t.Cleanup(func() {
 		for _, step := range append(down, "SET GLOBAL enforce_gtid_consistency = OFF", "RESET PERSIST gtid_mode", "RESET PERSIST enforce_gtid_consistency") {

@@ -6,10 +6,11 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // rows reads n rows and returns them with the position after them.
-func rows(t *testing.T, s source.Stream, n int) ([]source.Row, source.Position) {
+func rows(t *testing.T, s database.Stream, n int) ([]source.Row, source.Position) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -27,7 +28,7 @@ func rows(t *testing.T, s source.Stream, n int) ([]source.Row, source.Position) 
 }
 
 // readUntilError reads until the stream fails, and returns its error.
-func readUntilError(t *testing.T, s source.Stream) (read []source.Row, err error) {
+func readUntilError(t *testing.T, s database.Stream) (read []source.Row, err error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -46,7 +47,7 @@ func readUntilError(t *testing.T, s source.Stream) (read []source.Row, err error
 // session is a dedicated connection, for session variables.
 type session struct{ *sql.Conn }
 
-func (d database) session(t testing.TB, settings ...string) session {
+func (d testDB) session(t testing.TB, settings ...string) session {
 	t.Helper()
 	c, err := d.db.Conn(t.Context())
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 	"github.com/outboxd/outboxd/test/support/mysqlproxy"
@@ -104,6 +105,6 @@ func startAfterDropping(t *testing.T, server, query, object string) error {
 		return err
 	}
 	defer func() { _ = lease.Release(t.Context()) }()
-	_, err = s.Begin(t.Context(), source.First{Mode: source.StartSnapshot})
+	_, err = s.Begin(t.Context(), database.First{Mode: source.StartSnapshot})
 	return err
 }

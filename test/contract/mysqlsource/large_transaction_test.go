@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -68,7 +69,7 @@ func TestTransactionsLargerThanMemory(t *testing.T) {
 			insert(1500)
 			w.exec(t, "COMMIT")
 			d.write(t, true, "-2")
-			whole := func(st source.Stream) source.Position {
+			whole := func(st database.Stream) source.Position {
 				got, at := rows(t, st, n+2)
 				for i, r := range got[1 : n+1] {
 					if string(r.Values[0].Data) != fmt.Sprint(i) || r.Index != uint32(i) {

@@ -6,13 +6,13 @@ import (
 	"hash/fnv"
 	"testing"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // sharedName is a database with the tables outbox and billing, and two other databases for URLs to name.
-type sharedName struct{ tables, a, b database }
+type sharedName struct{ tables, a, b testDB }
 
 func newSharedName(t *testing.T, server string) sharedName {
 	t.Helper()
@@ -22,7 +22,7 @@ func newSharedName(t *testing.T, server string) sharedName {
 }
 
 // tryLease returns the lease of an instance whose URL names url, or nil if the instance has to stand by.
-func (s sharedName) tryLease(t *testing.T, url database, tables ...string) source.Lease {
+func (s sharedName) tryLease(t *testing.T, url testDB, tables ...string) database.Lease {
 	t.Helper()
 	c := url.config()
 	c.Name = s.tables.config().Name
@@ -44,7 +44,7 @@ func (s sharedName) tryLease(t *testing.T, url database, tables ...string) sourc
 }
 
 // releasedLock is the lock that the releases take for their URL's database, and 0.4.0 also for its first table's.
-func (s sharedName) releasedLock(d database) string {
+func (s sharedName) releasedLock(d testDB) string {
 	hash := fnv.New32a()
 	hash.Write([]byte(d.name))
 	return fmt.Sprintf("outboxd:%s:%08x", s.tables.config().Name, hash.Sum32())

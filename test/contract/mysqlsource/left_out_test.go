@@ -13,20 +13,21 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // reportingConfig returns a configuration with which the source can describe rows.
-func (d database) reportingConfig() mysql.Config {
+func (d testDB) reportingConfig() mysql.Config {
 	config := d.config()
 	config.Columns = sourcesuite.EventColumns
 	return config
 }
 
 // leftOut requires exactly one start, of the given table, and returns its rows.
-func (d database) leftOut(t *testing.T, s *mysql.Source, table string) source.RowSet {
+func (d testDB) leftOut(t *testing.T, s *mysql.Source, table string) source.RowSet {
 	t.Helper()
 	starts := s.Starts()
 	if len(starts) != 1 || starts[0].Table != d.name+"."+table || starts[0].Unknown {
@@ -161,7 +162,7 @@ func TestStartNowWithLockedTable(t *testing.T) {
 		s := newSource(t, d.reportingConfig())
 		sourcesuite.Acquire(t, s)
 		defer d.session(t, "LOCK TABLES outbox WRITE").exec(t, "UNLOCK TABLES")
-		if _, err := s.Begin(t.Context(), source.First{Mode: source.StartNow}); err != nil {
+		if _, err := s.Begin(t.Context(), database.First{Mode: source.StartNow}); err != nil {
 			t.Fatal(err)
 		}
 		if set := d.leftOut(t, s, "outbox"); !set.Unbounded() {
@@ -223,7 +224,7 @@ func TestUnloggedRowsAreReported(t *testing.T) {
 		s := newSource(t, d.reportingConfig())
 		at := begin(t, s)
 		d.leftOut(t, s, "outbox")
-		want := []source.TableStart{{Table: d.name + ".outbox", Unknown: true, Supplement: true}}
+		want := []database.TableStart{{Table: d.name + ".outbox", Unknown: true, Supplement: true}}
 		for i, statements := range [][]string{
 			{"INSERT INTO other (id) VALUES (1)", "ALTER TABLE outbox EXCHANGE PARTITION p0 WITH TABLE other"},
 			{"INSERT INTO ghost (id) VALUES (2)", "RENAME TABLE outbox TO old, ghost TO outbox"},

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 )
 
@@ -36,7 +36,7 @@ func TestListingReadsItsOwnRows(t *testing.T) {
 
 			for _, ordered := range []bool{true, false} {
 				before := rowsRead()
-				listed, err := sourcesuite.List(t, newSource(t, config), source.Listing{Since: since, Until: since.Add(selected * time.Second), Ordered: ordered})
+				listed, err := sourcesuite.List(t, newSource(t, config), database.Listing{Since: since, Until: since.Add(selected * time.Second), Ordered: ordered})
 				if err != nil || len(listed) != selected {
 					t.Fatalf("%s, ordered %t: %d rows, %v", name, ordered, len(listed), err)
 				}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 )
 
@@ -32,7 +33,7 @@ func TestListMatchesIDsExactly(t *testing.T) {
 		} {
 			d := newDatabase(t, server, "CREATE TABLE outbox (id "+c.column+")")
 			d.exec(t, "INSERT INTO outbox VALUES "+c.values)
-			listed, err := sourcesuite.List(t, newSource(t, d.config()), source.Listing{IDs: c.ids})
+			listed, err := sourcesuite.List(t, newSource(t, d.config()), database.Listing{IDs: c.ids})
 			if err != nil {
 				t.Fatalf("%s: %v", c.column, err)
 			}
@@ -56,11 +57,11 @@ func TestListConditionCannotWrite(t *testing.T) {
 		config.URL = fmt.Sprintf("mysql://%s@%s/%s", d.admin, d.addr, d.name)
 		s := newSource(t, config)
 		for _, where := range []string{"wipe() = 1", "id IN (SELECT id FROM absent)", "id = (SELECT 1 UNION SELECT 2)"} {
-			if _, err := sourcesuite.List(t, s, source.Listing{Where: where}); !fault.Is(err, fault.CodeConfig) {
+			if _, err := sourcesuite.List(t, s, database.Listing{Where: where}); !fault.Is(err, fault.CodeConfig) {
 				t.Errorf("%s: %v", where, err)
 			}
 		}
-		if listed, err := sourcesuite.List(t, s, source.Listing{Where: "id IN (SELECT id FROM chosen)"}); err != nil || sourcesuite.Ranked(listed) != "2" {
+		if listed, err := sourcesuite.List(t, s, database.Listing{Where: "id IN (SELECT id FROM chosen)"}); err != nil || sourcesuite.Ranked(listed) != "2" {
 			t.Errorf("got %s, %v", sourcesuite.Ranked(listed), err)
 		}
 	})
@@ -79,8 +80,8 @@ func TestListsLargeRowsInOrder(t *testing.T) {
 		w.setGlobal(t, "net_write_timeout", "1")
 		s := newSource(t, d.config())
 		at := sourcesuite.Begin(t, s, source.StartNow)
-		var all []source.Listed
-		err := s.List(t.Context(), source.Listing{Ordered: true, Columns: sourcesuite.EventColumns}, func(listed []source.Listed) error {
+		var all []database.Listed
+		err := s.List(t.Context(), database.Listing{Ordered: true, Columns: sourcesuite.EventColumns}, func(listed []database.Listed) error {
 			if all == nil {
 				d.exec(t, "INSERT INTO outbox (id) VALUES ('late')")
 				w.exec(t, "DO SLEEP(2.5)")
@@ -93,7 +94,7 @@ func TestListsLargeRowsInOrder(t *testing.T) {
 			t.Errorf("got %s, %v", got, err)
 		}
 		closeViewOnCleanup(t, s)
-		if at, err = s.Begin(t.Context(), source.First{Mode: source.StartSnapshot}); err != nil {
+		if at, err = s.Begin(t.Context(), database.First{Mode: source.StartSnapshot}); err != nil {
 			t.Fatal(err)
 		}
 		equal(t, sourcesuite.IDs(sourcesuite.Read(t, s, at).Until(n + 1).Rows)[:4], "11", "12", "late", "10")

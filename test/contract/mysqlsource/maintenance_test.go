@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -16,7 +16,7 @@ import (
 
 func maintained(t *testing.T, server string) sourcesuite.Maintained {
 	db, writer := harness.NewMySQL(t, server), harness.Unique("writer_")
-	m := sourcesuite.Maintained{Database: db, T: t, WriterURL: fmt.Sprintf("mysql://%s:pw@%s/%s", writer, db.Addr(), db.Name), New: func(url string) source.Source {
+	m := sourcesuite.Maintained{Database: db, T: t, WriterURL: fmt.Sprintf("mysql://%s:pw@%s/%s", writer, db.Addr(), db.Name), New: func(url string) database.Source {
 		s, err := mysql.New(mysql.Config{URL: url, Name: "test", Tables: []mysql.TableName{{Name: "outbox"}}, Columns: sourcesuite.IDColumn}, zaptest.NewLogger(t))
 		if err != nil {
 			t.Fatal(err)
@@ -63,8 +63,8 @@ func TestMaintenanceKeepsTheCounterOfADroppedPartition(t *testing.T) {
 			"INSERT INTO outbox VALUES (1, now()), (7, '2020-01-01')", "DELETE FROM outbox WHERE id = 7")
 		table := m.OpenGranted()
 		old := m.ExpectDroppable(table, 0, "old")[0]
-		m.Apply(m.Refused(table.DropPartition(t.Context(), old, source.Digest{}), fault.CodeGrantMissing, "drop"))
-		m.Must(m.Open().DropPartition(t.Context(), old, source.Digest{}))
+		m.Apply(m.Refused(table.DropPartition(t.Context(), old, database.Digest{}), fault.CodeGrantMissing, "drop"))
+		m.Must(m.Open().DropPartition(t.Context(), old, database.Digest{}))
 		m.Run("FLUSH LOCAL TABLES outbox", "INSERT INTO outbox (created_at) VALUES (now())")
 		m.Expect("SELECT id FROM outbox ORDER BY 1", "1 8")
 	})
@@ -87,7 +87,7 @@ func TestMaintenanceUsesTheServersTimeZone(t *testing.T) {
 		_, err = marker.Mark(t.Context(), [][]byte{[]byte("1")})
 		m.Must(err)
 		m.Expect("SELECT round(timestampdiff(MINUTE, utc_timestamp(), done_at) / 60) FROM outbox WHERE id = 1", "-8")
-		m.ExpectRows(table, source.CandidateQuery{OlderThan: 2 * time.Hour}, "1")
+		m.ExpectRows(table, database.CandidateQuery{OlderThan: 2 * time.Hour}, "1")
 	})
 }
 

@@ -141,7 +141,7 @@ func TestSameFilesOnAnotherServer(t *testing.T) {
 }
 
 // next writes a row, reads it starting from a position, and returns the position after it.
-func (d database) next(t *testing.T, s *mysql.Source, at source.Position, id string) source.Position {
+func (d testDB) next(t *testing.T, s *mysql.Source, at source.Position, id string) source.Position {
 	t.Helper()
 	st := sourcesuite.Open(t, s, at)
 	d.write(t, true, id)
@@ -152,7 +152,7 @@ func (d database) next(t *testing.T, s *mysql.Source, at source.Position, id str
 }
 
 // purge rotates the binlog and deletes all older files.
-func (d database) purge(t *testing.T) {
+func (d testDB) purge(t *testing.T) {
 	t.Helper()
 	w := d.session(t)
 	w.exec(t, "FLUSH BINARY LOGS")

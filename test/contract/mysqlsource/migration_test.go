@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -75,7 +76,7 @@ func describeRow(r source.Row) (text string) {
 	return text
 }
 
-func replayMigrations(t *testing.T, d database, s source.Source, at source.Position, random *rand.Rand, steps []migrationStep) {
+func replayMigrations(t *testing.T, d testDB, s database.Source, at source.Position, random *rand.Rand, steps []migrationStep) {
 	w := d.session(t, "SET sql_mode = ''")
 	written, read := 0, 0
 	write := func(n int) {

@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -34,7 +35,7 @@ func TestLeastPrivilege(t *testing.T) {
 			w.exec(t, "FLUSH PRIVILEGES")
 		}
 		var granted []string
-		var lease source.Lease
+		var lease database.Lease
 		s := newSource(t, l.config(d, false, ""))
 		for lease == nil {
 			var err error
@@ -67,7 +68,7 @@ func TestLeastPrivilege(t *testing.T) {
 				t.Errorf("check: %+v", r)
 			}
 		}
-		at, err := s.Begin(t.Context(), source.First{Mode: source.StartAuto})
+		at, err := s.Begin(t.Context(), database.First{Mode: source.StartAuto})
 		if err != nil {
 			t.Fatal(err)
 		}

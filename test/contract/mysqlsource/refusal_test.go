@@ -9,13 +9,14 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/mysqlproxy"
 )
 
 // proxied returns a source that reaches the database through a proxy.
-func (d database) proxied(t *testing.T, rules mysqlproxy.Rules) *mysql.Source {
+func (d testDB) proxied(t *testing.T, rules mysqlproxy.Rules) *mysql.Source {
 	t.Helper()
 	d.addr = mysqlproxy.Start(t, d.addr, rules)
 	return newSource(t, d.config())
@@ -118,8 +119,8 @@ func TestOperatorsSyntaxErrorIsNotBlamedOnTheServer(t *testing.T) {
 	c.Snapshot.Where = typo
 	s := newSource(t, c)
 	closeViewOnCleanup(t, s)
-	_, beginErr := s.Begin(t.Context(), source.First{Mode: source.StartSnapshot})
-	_, listErr := sourcesuite.List(t, s, source.Listing{Where: typo})
+	_, beginErr := s.Begin(t.Context(), database.First{Mode: source.StartSnapshot})
+	_, listErr := sourcesuite.List(t, s, database.Listing{Where: typo})
 	for _, err := range []error{beginErr, listErr} {
 		if !fault.Is(err, fault.CodeConfig) || strings.Contains(err.Error(), fault.CodeServerSetting) {
 			t.Errorf("got %v, want only %s", err, fault.CodeConfig)

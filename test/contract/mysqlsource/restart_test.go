@@ -6,12 +6,13 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 )
 
 // planRestart plans as `outboxd recover` does: without the log if that cannot be read to its end.
-func planRestart(t *testing.T, s *mysql.Source, lost source.Position) source.Restart {
+func planRestart(t *testing.T, s *mysql.Source, lost source.Position) database.Restart {
 	t.Helper()
 	plan, err := s.PlanRestart(t.Context(), lost, true)
 	if err != nil {
@@ -36,7 +37,7 @@ func TestPlansRestart(t *testing.T) {
 		config := d.config()
 		first := newSource(t, config)
 		plain := sourcesuite.Begin(t, first, source.StartNow)
-		inSnapshot, err := first.Begin(t.Context(), source.First{Mode: source.StartSnapshot})
+		inSnapshot, err := first.Begin(t.Context(), database.First{Mode: source.StartSnapshot})
 		if closeViewOnCleanup(t, first); err != nil {
 			t.Fatal(err)
 		}

@@ -17,7 +17,7 @@ import (
 )
 
 // afterRow commits one row and returns the position after it.
-func (d database) afterRow(t *testing.T, s *mysql.Source, from source.Position, id string) source.Position {
+func (d testDB) afterRow(t *testing.T, s *mysql.Source, from source.Position, id string) source.Position {
 	t.Helper()
 	r := sourcesuite.Read(t, s, from)
 	d.write(t, true, id)

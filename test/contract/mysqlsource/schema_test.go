@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -201,7 +202,7 @@ func TestSchemaChangedWhileStopped(t *testing.T) {
 		"gone":      "DROP TABLE outbox",
 	}
 	type stopped struct {
-		database
+		testDB
 		source *mysql.Source
 		at     source.Position
 	}
@@ -215,7 +216,7 @@ func TestSchemaChangedWhileStopped(t *testing.T) {
 			d := newDatabase(t, server, "CREATE TABLE outbox (id INT, a VARCHAR(20), b VARCHAR(20))")
 			d.exec(t, "CREATE TABLE ghost (id INT, b VARCHAR(20), a VARCHAR(20))") // older than the row
 			s := newSource(t, d.config())
-			all[name] = stopped{database: d, source: s, at: begin(t, s)}
+			all[name] = stopped{testDB: d, source: s, at: begin(t, s)}
 		}
 		all["gone"].exec(t, "DO SLEEP(1.1)") // CREATE_TIME has a resolution of one second
 		for _, d := range all {
@@ -224,7 +225,7 @@ func TestSchemaChangedWhileStopped(t *testing.T) {
 		for name, d := range all {
 			t.Run(name, func(t *testing.T) {
 				d.exec(t, changes[name])
-				requireRow := func(st source.Stream) {
+				requireRow := func(st database.Stream) {
 					defer func() { _ = st.Close(t.Context()) }()
 					got, _ := rows(t, st, 1)
 					if v := got[0].Values[got[0].Table.Column("a")].Data; string(v) != "a1" {

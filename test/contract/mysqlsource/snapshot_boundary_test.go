@@ -23,7 +23,7 @@ import (
 // application commits small transactions from several sessions at once, numbering each event within its aggregate under
 // a lock. Some roll back, and some rows are deleted in the transaction that inserted them, as Debezium recommends.
 type application struct {
-	d         database
+	d         testDB
 	stop      context.CancelFunc
 	done      sync.WaitGroup
 	committed atomic.Int64
@@ -35,7 +35,7 @@ const (
 	aggregates     = 24
 )
 
-func (d database) startApplication(t *testing.T, sessions int) *application {
+func (d testDB) startApplication(t *testing.T, sessions int) *application {
 	t.Helper()
 	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 	a := &application{d: d, stop: stop}
@@ -212,7 +212,7 @@ func events(r *sourcesuite.Reader) (n int) {
 	return n
 }
 
-func requireEachEventOnce(t *testing.T, d database, r *sourcesuite.Reader) {
+func requireEachEventOnce(t *testing.T, d testDB, r *sourcesuite.Reader) {
 	t.Helper()
 	got := map[string][]string{}
 	for _, row := range r.Rows {

@@ -17,7 +17,7 @@ import (
 const boundaryTable = "CREATE TABLE outbox (id BIGINT PRIMARY KEY, aggregate_id VARCHAR(255), payload JSON)"
 
 // sourceWithHook returns a source that calls hook before each statement that contains text, with their count.
-func (d database) sourceWithHook(t *testing.T, text string, hook func(n int64)) *mysql.Source {
+func (d testDB) sourceWithHook(t *testing.T, text string, hook func(n int64)) *mysql.Source {
 	t.Helper()
 	var count atomic.Int64
 	c := d.config()
@@ -31,7 +31,7 @@ func (d database) sourceWithHook(t *testing.T, text string, hook func(n int64)) 
 }
 
 // sourceThatReleases returns a source that calls release once it has polled the commit position for a while.
-func (d database) sourceThatReleases(t *testing.T, release func()) *mysql.Source {
+func (d testDB) sourceThatReleases(t *testing.T, release func()) *mysql.Source {
 	t.Helper()
 	return d.sourceWithHook(t, "Binlog_group_commits", func(n int64) {
 		if n == 5 {
@@ -41,7 +41,7 @@ func (d database) sourceThatReleases(t *testing.T, release func()) *mysql.Source
 }
 
 // requireRowsThrough writes the row with id n, and checks that the ids from 1 to n arrive.
-func (d database) requireRowsThrough(t *testing.T, r *sourcesuite.Reader, n int) {
+func (d testDB) requireRowsThrough(t *testing.T, r *sourcesuite.Reader, n int) {
 	t.Helper()
 	want := sourcesuite.Numbers(1, n)
 	d.write(t, true, want[n-1])

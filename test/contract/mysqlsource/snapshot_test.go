@@ -12,13 +12,14 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // newKeyedDatabase returns a database whose outbox has a primary key and rows 1 to n.
-func newKeyedDatabase(t *testing.T, server string, n int) database {
+func newKeyedDatabase(t *testing.T, server string, n int) testDB {
 	t.Helper()
 	d := newDatabase(t, server, `CREATE TABLE outbox (id BIGINT AUTO_INCREMENT PRIMARY KEY, aggregate_id VARCHAR(40) NOT NULL, payload JSON, published_at DATETIME NULL)`)
 	sourcesuite.Fill(t, d.db, `INSERT INTO outbox (id, aggregate_id, payload) VALUES `, n, func(i int) string { return fmt.Sprintf(`(%d, %d, '{"n": %d}')`, i, i%7, i) })
@@ -30,7 +31,7 @@ func closeViewOnCleanup(t *testing.T, s *mysql.Source) {
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
-		if _, err := s.Begin(ctx, source.First{Mode: source.StartNow}); err != nil {
+		if _, err := s.Begin(ctx, database.First{Mode: source.StartNow}); err != nil {
 			t.Error(err)
 		}
 	})

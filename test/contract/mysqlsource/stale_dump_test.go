@@ -39,7 +39,7 @@ const largeRowTable = "CREATE TABLE outbox (id BIGINT, payload LONGTEXT)"
 const blockedDumps = `SELECT COUNT(*) FROM information_schema.processlist
 	WHERE command LIKE 'Binlog Dump%' AND state IN ('Writing to net', 'Sending to client')`
 
-func takeOverFromBlockedDump(t *testing.T, d database, next mysql.Config) {
+func takeOverFromBlockedDump(t *testing.T, d testDB, next mysql.Config) {
 	t.Helper()
 	first := newSource(t, d.config())
 	lease, at := acquireAndBegin(t, first)

@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/source/sourcetest"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
@@ -82,8 +83,8 @@ func exclusive(t *testing.T, server string) {
 
 var patience = harness.Patience
 
-// database is a database that belongs to one test.
-type database struct {
+// testDB is a database that belongs to one test.
+type testDB struct {
 	server string // the service it is on
 	name   string
 	addr   string
@@ -92,18 +93,18 @@ type database struct {
 }
 
 // administer connects to a server without selecting a database.
-func administer(t testing.TB, server string) database {
+func administer(t testing.TB, server string) testDB {
 	t.Helper()
 	u, err := url.Parse(harness.RequireEnv(t, "OUTBOXD_TEST_"+strings.ToUpper(strings.ReplaceAll(server, "-", "_"))))
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := database{server: server, addr: u.Host, admin: u.User.Username()}
+	d := testDB{server: server, addr: u.Host, admin: u.User.Username()}
 	d.connect(t)
 	return d
 }
 
-func newDatabase(t testing.TB, server, table string) database {
+func newDatabase(t testing.TB, server, table string) testDB {
 	t.Helper()
 	harness.Admit(t)
 	admin := administer(t, server)
@@ -118,7 +119,7 @@ func newDatabase(t testing.TB, server, table string) database {
 }
 
 // connect replaces d.db with a new pool.
-func (d *database) connect(t testing.TB) {
+func (d *testDB) connect(t testing.TB) {
 	t.Helper()
 	db, err := sql.Open("mysql", d.admin+"@tcp("+d.addr+")/"+d.name)
 	if err != nil {
@@ -128,14 +129,14 @@ func (d *database) connect(t testing.TB) {
 	d.db = db
 }
 
-func (d database) exec(t testing.TB, statement string, args ...any) {
+func (d testDB) exec(t testing.TB, statement string, args ...any) {
 	t.Helper()
 	if _, err := d.db.ExecContext(t.Context(), statement, args...); err != nil {
 		t.Fatalf("%s: %v", statement, err)
 	}
 }
 
-func (d database) config() mysql.Config {
+func (d testDB) config() mysql.Config {
 	c := mysql.Config{
 		URL: fmt.Sprintf("mysql://cdc:cdc-pw@%s/%s", d.addr, d.name), Name: strings.ReplaceAll(d.name, "_", "-"),
 		Tables:  []mysql.TableName{{Name: "outbox"}},
@@ -162,7 +163,7 @@ func newSource(t testing.TB, c mysql.Config) *mysql.Source {
 	return s
 }
 
-func (d database) write(t *testing.T, commit bool, ids ...string) {
+func (d testDB) write(t *testing.T, commit bool, ids ...string) {
 	t.Helper()
 	tx, err := d.db.BeginTx(t.Context(), nil)
 	if err != nil {
@@ -192,7 +193,7 @@ func TestContract(t *testing.T) {
 			t.Parallel()
 			d := newDatabase(t, server, smallTable)
 			return sourcetest.Subject{
-				New:      func(t *testing.T) source.Source { return newSource(t, d.config()) },
+				New:      func(t *testing.T) database.Source { return newSource(t, d.config()) },
 				Commit:   func(t *testing.T, ids ...string) { d.write(t, true, ids...) },
 				Rollback: func(t *testing.T, ids ...string) { d.write(t, false, ids...) },
 			}
@@ -210,7 +211,7 @@ func begin(t testing.TB, s *mysql.Source) source.Position {
 func backend(server string, configure func(*mysql.Config)) sourcesuite.Backend {
 	return func(t *testing.T, columns string) sourcesuite.Subject {
 		d := newDatabase(t, server, "CREATE TABLE outbox ("+columns+")")
-		return sourcesuite.Subject{SQL: d.db, Addr: d.addr, New: func(t *testing.T, o sourcesuite.Options) source.Source {
+		return sourcesuite.Subject{SQL: d.db, Addr: d.addr, New: func(t *testing.T, o sourcesuite.Options) database.Source {
 			c := d.config()
 			c.Name, c.Validate, c.Columns = cmp.Or(o.Name, c.Name), o.Validate, o.Columns
 			c.Snapshot.Where, c.Snapshot.OrderBy = o.Where, o.OrderBy

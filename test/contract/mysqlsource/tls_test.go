@@ -22,7 +22,7 @@ import (
 // account is a new account, with a password that must be escaped in a URL.
 type account struct{ name, password string }
 
-func (d database) newAccount(t *testing.T, require string) account {
+func (d testDB) newAccount(t *testing.T, require string) account {
 	t.Helper()
 	l := account{harness.Unique("u_"), "pw@:/?#[]%&=" + harness.Unique("")}
 	w := d.session(t, "SET SESSION sql_log_bin = 0")
@@ -34,7 +34,7 @@ func (d database) newAccount(t *testing.T, require string) account {
 }
 
 // config puts the user in the URL, and the password either there or in Config.Password.
-func (l account) config(d database, inURL bool, parameters string) mysql.Config {
+func (l account) config(d testDB, inURL bool, parameters string) mysql.Config {
 	c := d.config()
 	user := url.User(l.name)
 	if inURL {
@@ -48,7 +48,7 @@ func (l account) config(d database, inURL bool, parameters string) mysql.Config 
 
 // authority returns a file with the CA of the server's certificate. MySQL has one in its data directory. MariaDB's
 // certificate is self-signed, and is captured from a connection.
-func (d database) authority(t *testing.T, server string) string {
+func (d testDB) authority(t *testing.T, server string) string {
 	t.Helper()
 	if flavor(server) == "mysql" {
 		return filepath.Join(d.session(t).value(t, "SELECT @@datadir"), "ca.pem")

@@ -150,7 +150,7 @@ func TestMarkFollowsVisibleRows(t *testing.T) {
 	})
 }
 
-func newSequencedDatabase(t *testing.T, server string) database {
+func newSequencedDatabase(t *testing.T, server string) testDB {
 	t.Helper()
 	d := newDatabase(t, server, sequencedTable)
 	d.exec(t, "CREATE TABLE aggregates (id INT PRIMARY KEY, seq INT NOT NULL)")

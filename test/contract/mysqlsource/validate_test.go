@@ -14,6 +14,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -58,33 +59,33 @@ func addToOffset(t *testing.T, at source.Position, bytes int) source.Position {
 // damage invalidates a position, or the binlog that it refers to.
 type damage struct {
 	name string
-	do   func(t *testing.T, d database, at source.Position) source.Position
+	do   func(t *testing.T, d testDB, at source.Position) source.Position
 	code string
 }
 
 const otherServer = "99999999-0000-1111-2222-333333333333"
 
 var (
-	otherKind = damage{"another kind of server", func(_ *testing.T, _ database, at source.Position) source.Position {
+	otherKind = damage{"another kind of server", func(_ *testing.T, _ testDB, at source.Position) source.Position {
 		if strings.HasPrefix(string(at), "my1?") {
 			return "maria1?by=gtid&file=binlog.000001&pos=4&gtids=0-1-1"
 		}
 		return "my1?by=gtid&file=binlog.000001&pos=4&gtids=" + otherServer + "%3A1"
 	}, fault.CodeForeign}
-	fileGone = damage{"a missing file", func(t *testing.T, _ database, at source.Position) source.Position {
+	fileGone = damage{"a missing file", func(t *testing.T, _ testDB, at source.Position) source.Position {
 		return withField(t, at, "file", "binlog.777777")
 	}, fault.CodePositionLost}
-	pastTheEnd = damage{"past the file's end", func(t *testing.T, _ database, at source.Position) source.Position {
+	pastTheEnd = damage{"past the file's end", func(t *testing.T, _ testDB, at source.Position) source.Position {
 		return addToOffset(t, at, 1<<30)
 	}, fault.CodeDiverged}
-	beyond4GiB = damage{"beyond 4 GiB", func(t *testing.T, _ database, at source.Position) source.Position {
+	beyond4GiB = damage{"beyond 4 GiB", func(t *testing.T, _ testDB, at source.Position) source.Position {
 		return addToOffset(t, at, 1<<32)
 	}, fault.CodeDiverged}
-	inAnEvent = damage{"inside an event", func(t *testing.T, d database, at source.Position) source.Position {
+	inAnEvent = damage{"inside an event", func(t *testing.T, d testDB, at source.Position) source.Position {
 		d.write(t, true, "1")
 		return addToOffset(t, at, 20)
 	}, fault.CodeDiverged}
-	inATransaction = damage{"inside a transaction", func(t *testing.T, d database, at source.Position) source.Position {
+	inATransaction = damage{"inside a transaction", func(t *testing.T, d testDB, at source.Position) source.Position {
 		d.write(t, true, "1")
 		w, pos := d.session(t), field(t, at, "pos")
 		for _, log := range w.table(t, "SHOW BINARY LOGS") { // a concurrent test may have rotated the binlog
@@ -106,20 +107,20 @@ var (
 		t.Fatal("the row is not in the binlog")
 		return ""
 	}, fault.CodeDiverged}
-	otherGTIDs = damage{"GTIDs the server lacks", func(t *testing.T, _ database, at source.Position) source.Position {
+	otherGTIDs = damage{"GTIDs the server lacks", func(t *testing.T, _ testDB, at source.Position) source.Position {
 		return withField(t, at, "gtids", strings.TrimPrefix(field(t, at, "gtids")+","+otherServer+":1-5", ","))
 	}, fault.CodeDiverged}
-	laterGTIDs = damage{"GTIDs that the server has not reached", func(t *testing.T, d database, at source.Position) source.Position {
+	laterGTIDs = damage{"GTIDs that the server has not reached", func(t *testing.T, d testDB, at source.Position) source.Position {
 		uuid := d.session(t).value(t, "SELECT @@server_uuid")
 		return withField(t, at, "gtids", uuid+":1-1000000000")
 	}, fault.CodeDiverged}
-	otherUUID = damage{"another server at the same address", func(t *testing.T, _ database, at source.Position) source.Position {
+	otherUUID = damage{"another server at the same address", func(t *testing.T, _ testDB, at source.Position) source.Position {
 		return withField(t, at, "uuid", otherServer)
 	}, fault.CodeForeign}
-	otherDomain = damage{"other GTIDs at the offset", func(t *testing.T, _ database, at source.Position) source.Position {
+	otherDomain = damage{"other GTIDs at the offset", func(t *testing.T, _ testDB, at source.Position) source.Position {
 		return withField(t, at, "gtids", field(t, at, "gtids")+",7-7-7")
 	}, fault.CodeForeign}
-	earlierGTIDs = damage{"an earlier GTID at the offset", func(t *testing.T, _ database, at source.Position) source.Position {
+	earlierGTIDs = damage{"an earlier GTID at the offset", func(t *testing.T, _ testDB, at source.Position) source.Position {
 		return withField(t, at, "gtids", "0-1-1")
 	}, fault.CodeForeign}
 	mariaInEvent = damage{"inside an event", inAnEvent.do, fault.CodeForeign}
@@ -165,7 +166,7 @@ func TestRejectsInvalidPositions(t *testing.T) {
 
 // requireRejected requires Judge, Unread and a stream to reject a position. They run at the same time
 // because each gives the server 15 s to execute missing GTIDs.
-func (d database) requireRejected(t *testing.T, s source.Source, at source.Position, code string) *fault.Error {
+func (d testDB) requireRejected(t *testing.T, s database.Source, at source.Position, code string) *fault.Error {
 	t.Helper()
 	other := newSource(t, d.config())
 	var wg sync.WaitGroup
@@ -185,7 +186,7 @@ func (d database) requireRejected(t *testing.T, s source.Source, at source.Posit
 }
 
 // streamStops requires a fault before the first row. Judge does not see damage after the position; a stream does.
-func streamStops(t *testing.T, s source.Source, at source.Position, code string) *fault.Error {
+func streamStops(t *testing.T, s database.Source, at source.Position, code string) *fault.Error {
 	t.Helper()
 	stream, err := s.Open(t.Context(), at)
 	if err == nil {
@@ -203,7 +204,7 @@ func streamStops(t *testing.T, s source.Source, at source.Position, code string)
 }
 
 // applyFix requires a fault's fix to name `outboxd recover`, and returns what a stream delivers after that.
-func (d database) applyFix(t *testing.T, s *mysql.Source, lost source.Position, f *fault.Error) []source.Row {
+func (d testDB) applyFix(t *testing.T, s *mysql.Source, lost source.Position, f *fault.Error) []source.Row {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -300,7 +301,7 @@ func TestDetectsResetServerAfterRotation(t *testing.T) {
 			d.reset(t)
 			d.write(t, true, "1")
 			d.exec(t, "FLUSH BINARY LOGS")
-			at, err := s.Begin(t.Context(), source.First{Mode: source.StartNow})
+			at, err := s.Begin(t.Context(), database.First{Mode: source.StartNow})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -329,7 +330,7 @@ func TestDetectsResetServerAfterRotation(t *testing.T) {
 }
 
 // reset deletes the server's binlogs and GTIDs.
-func (d database) reset(t *testing.T) {
+func (d testDB) reset(t *testing.T) {
 	t.Helper()
 	statement := "RESET MASTER"
 	if flavor(d.server) == "mysql" && harness.AtLeast(t, d.server, "8.4") {
@@ -341,7 +342,7 @@ func (d database) reset(t *testing.T) {
 
 // endDumps ends the server's dump threads, which notice a closed stream only at their next heartbeats
 // and keep their binlog from being deleted until then.
-func (d database) endDumps(t *testing.T) {
+func (d testDB) endDumps(t *testing.T) {
 	t.Helper()
 	w := d.session(t)
 	defer w.Close()
@@ -355,7 +356,7 @@ func (d database) endDumps(t *testing.T) {
 }
 
 // purgeTo deletes the binlogs before file. No stream may be open.
-func (d database) purgeTo(t *testing.T, file string) {
+func (d testDB) purgeTo(t *testing.T, file string) {
 	t.Helper()
 	d.endDumps(t)
 	w := d.session(t)

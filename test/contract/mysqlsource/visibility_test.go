@@ -16,7 +16,7 @@ import (
 	"github.com/outboxd/outboxd/test/support/mysqlproxy"
 )
 
-func (d database) visibilityConfig() mysql.Config {
+func (d testDB) visibilityConfig() mysql.Config {
 	c := d.config()
 	c.WaitForVisibility = true
 	return c
@@ -28,7 +28,7 @@ func insertUpTo(n int) string {
 }
 
 // holdCommit runs statements until their commit is in the binlog and waits for a replica.
-func (d database) holdCommit(t *testing.T, statements ...string) (release func()) {
+func (d testDB) holdCommit(t *testing.T, statements ...string) (release func()) {
 	t.Helper()
 	waiting, releaseAll := harness.HoldCommits(t, d.server, administer(t, d.server).db)
 	wait := sourcesuite.InBackground(t, d.db, statements...)
@@ -49,7 +49,7 @@ func requireDeliveredAfter(t *testing.T, r *sourcesuite.Reader, n int, release f
 }
 
 // rotateOften makes the server start a new binlog file after 4 KiB.
-func (d database) rotateOften(t *testing.T) {
+func (d testDB) rotateOften(t *testing.T) {
 	t.Helper()
 	d.exec(t, "SET GLOBAL max_binlog_size = 4096")
 	t.Cleanup(func() { _, _ = d.db.Exec("SET GLOBAL max_binlog_size = DEFAULT") })

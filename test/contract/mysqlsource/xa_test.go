@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -72,7 +73,7 @@ func TestXA(t *testing.T) {
 			d.write(t, true, "10")
 			got, at := rows(t, st, 2)
 			equal(t, sourcesuite.IDs(got), "8", "10")
-			reader := func(at source.Position) source.Stream { // with another name, because MariaDB allows one reader per server ID
+			reader := func(at source.Position) database.Stream { // with another name, because MariaDB allows one reader per server ID
 				config.Name = harness.Unique("reader-")
 				return sourcesuite.Open(t, newSource(t, config), at)
 			}
@@ -101,7 +102,7 @@ func TestXA(t *testing.T) {
 
 // xid returns an XA transaction's ID. Its format is a 32-bit unsigned number, of which MariaDB accepts only the lower
 // half.
-func (d database) xid(id string) string {
+func (d testDB) xid(id string) string {
 	format := "3284271494"
 	if strings.HasPrefix(d.server, "mariadb") {
 		format = "7"
@@ -110,7 +111,7 @@ func (d database) xid(id string) string {
 }
 
 // prepare prepares an XA transaction and disconnects.
-func (d database) prepare(t *testing.T, id, insert string, settings ...string) {
+func (d testDB) prepare(t *testing.T, id, insert string, settings ...string) {
 	t.Helper()
 	w := d.session(t, settings...)
 	w.exec(t, "XA START "+d.xid(id))
@@ -122,7 +123,7 @@ func (d database) prepare(t *testing.T, id, insert string, settings ...string) {
 }
 
 // commit commits an XA transaction once the session that prepared it has disconnected.
-func (d database) commit(t *testing.T, id string) {
+func (d testDB) commit(t *testing.T, id string) {
 	t.Helper()
 	w := d.session(t)
 	harness.Eventually(t, "XA COMMIT "+id, func() bool {
@@ -160,7 +161,7 @@ func TestXAPreparedBeforeTheStart(t *testing.T) {
 			config.Place = c.mode
 			s := newSource(t, config)
 			sourcesuite.Acquire(t, s)
-			at, err := s.Begin(t.Context(), source.First{Mode: source.StartNow})
+			at, err := s.Begin(t.Context(), database.First{Mode: source.StartNow})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -17,13 +17,14 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // role creates a role for the test and returns its name and URL.
-func (d database) role(t *testing.T, attributes string) (name, address string) {
+func (d testDB) role(t *testing.T, attributes string) (name, address string) {
 	t.Helper()
 	name = harness.Unique("role_")
 	d.Exec(t, `CREATE ROLE `+name+` LOGIN PASSWORD '`+name+`' `+attributes)
@@ -44,7 +45,7 @@ func start(t *testing.T, s *postgres.Source) (source.Position, error) {
 	if err != nil {
 		return "", err
 	}
-	at, err := s.Begin(ctx, source.First{Mode: source.StartAuto, Intended: true})
+	at, err := s.Begin(ctx, database.First{Mode: source.StartAuto, Intended: true})
 	if err != nil {
 		_ = lease.Release(ctx)
 		return "", err
@@ -126,17 +127,17 @@ func TestRowLevelSecurity(t *testing.T) {
 			c := d.config()
 			c.URL = address
 			s := newProcess(t, c)
-			_, err := s.Begin(t.Context(), source.First{Mode: mode})
+			_, err := s.Begin(t.Context(), database.First{Mode: mode})
 			f := fault.As(err)
 			if f == nil || f.Code != fault.CodeGrantMissing {
 				t.Fatalf("begin: %v", err)
 			}
-			if found := fmt.Sprint(s.CheckFirst(t.Context(), source.First{Mode: mode})); !strings.Contains(found, f.Fix.String()) {
+			if found := fmt.Sprint(s.CheckFirst(t.Context(), database.First{Mode: mode})); !strings.Contains(found, f.Fix.String()) {
 				t.Errorf("check finds %s", found)
 			}
 			repair, _, _ := strings.Cut(strings.TrimPrefix(f.Fix.String(), "As a superuser: "), "; If you cannot")
 			d.Exec(t, repair)
-			at, err := s.Begin(t.Context(), source.First{Mode: mode})
+			at, err := s.Begin(t.Context(), database.First{Mode: mode})
 			if mode == source.StartAuto {
 				if !fault.Is(err, fault.CodeStartChoice) {
 					t.Errorf("with three rows: %v", err)
@@ -206,7 +207,7 @@ func TestTLS(t *testing.T) {
 		c := d.config()
 		c.URL = strings.Replace(address, "127.0.0.1", "localhost", 1) + "?" + parameters
 		s, err := postgres.New(c, zaptest.NewLogger(t))
-		var lease source.Lease
+		var lease database.Lease
 		if err == nil {
 			// In TLS 1.3 the server rejects a certificate after the client's handshake, and its reset can overtake the alert.
 			// outboxd then connects again, and so does the test.

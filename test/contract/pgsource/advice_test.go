@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -44,7 +45,7 @@ func TestMistypedSettings(t *testing.T) {
 		}
 	}
 	// A mistyped checkpoint store looks like a first start.
-	_, err := newProcess(t, d.config()).Begin(t.Context(), source.First{Mode: source.StartSnapshot})
+	_, err := newProcess(t, d.config()).Begin(t.Context(), database.First{Mode: source.StartSnapshot})
 	if before, _, _ := strings.Cut(asFault(t, err).Fix.String(), "drop"); !strings.Contains(before, "OUTBOXD_CHECKPOINT") {
 		t.Errorf("checkpoint: %s", before)
 	}

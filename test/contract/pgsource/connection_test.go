@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -14,7 +15,7 @@ import (
 func TestSenderTimeouts(t *testing.T) {
 	t.Parallel()
 	readers := map[string]*reader{}
-	databases := map[string]database{}
+	databases := map[string]testDB{}
 	before := map[string]int64{}
 	pid := func(timeout string) int64 {
 		d := databases[timeout]
@@ -56,7 +57,7 @@ func TestSlotWaitsBeyondLockTimeout(t *testing.T) {
 	exec(t, older, `BEGIN`, insert(1))
 	result := make(chan error, 1)
 	go func() {
-		_, err := s.Begin(t.Context(), source.First{Mode: source.StartAuto})
+		_, err := s.Begin(t.Context(), database.First{Mode: source.StartAuto})
 		result <- err
 	}()
 	harness.Eventually(t, "slot creation is waiting", func() bool {

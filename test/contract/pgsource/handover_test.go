@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 )
 
@@ -32,7 +33,7 @@ func TestHandoverFindsEventsBetweenSlots(t *testing.T) {
 	exec(t, fast, `COMMIT`)
 	exec(t, slow, `COMMIT`, `CREATE TABLE outbox_2 AS SELECT 1 AS id`)
 	s := newSource(t, d.config())
-	start, err := s.Begin(t.Context(), source.First{Mode: source.StartNow})
+	start, err := s.Begin(t.Context(), database.First{Mode: source.StartNow})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -73,18 +74,18 @@ var ddlCases = []ddlCase{
 
 // migration is a database with the table app.outbox and a source that has a position in it.
 type migration struct {
-	database
+	testDB
 	source *postgres.Source
 	at     source.Position
 	events []string
 }
 
-func newMigration(t *testing.T, d database, scope string, partitioned bool) *migration {
+func newMigration(t *testing.T, d testDB, scope string, partitioned bool) *migration {
 	t.Helper()
 	if scope == "schema" {
 		harness.RequireVersion(t, server, "15")
 	}
-	m := &migration{database: d}
+	m := &migration{testDB: d}
 	m.SQL().SetMaxIdleConns(1)
 	create := `CREATE SCHEMA app AUTHORIZATION cdc; CREATE TABLE app.outbox` + outboxColumns
 	if partitioned {
@@ -122,7 +123,7 @@ func (m *migration) read(t *testing.T, meanwhile func(), done func(ids []string)
 	meanwhile()
 	for !done(ids) {
 		b, err := stream.Next(ctx)
-		if errors.Is(err, source.ErrReopen) { // it has reported a swap or an attached partition
+		if errors.Is(err, database.ErrReopen) { // it has reported a swap or an attached partition
 			_ = stream.Close(ctx)
 			reopened, err := m.source.Open(ctx, m.at) // it also sees DDL that ended after the monitor's validation
 			if err != nil {
@@ -193,18 +194,18 @@ func TestTableIdentity(t *testing.T) {
 	t.Run("stopped", func(t *testing.T) {
 		t.Parallel()
 		space, d := tablespace(t), emptyDatabase(t)
-		for name, test := range identityCases(space, false, func(t *testing.T) database { d.reset(t); return d }) {
+		for name, test := range identityCases(space, false, func(t *testing.T) testDB { d.reset(t); return d }) {
 			t.Run(name, test)
 		}
 	})
 	t.Run("running", func(t *testing.T) { // many cases wait for the stream's next validation
 		t.Parallel()
-		sourcesuite.Concurrently(t, 8, identityCases(tablespace(t), true, func(t *testing.T) database { return emptyDatabase(t) }))
+		sourcesuite.Concurrently(t, 8, identityCases(tablespace(t), true, func(t *testing.T) testDB { return emptyDatabase(t) }))
 	})
 }
 
 // identityCases returns the subtests for a stream that is running or stopped during the migration.
-func identityCases(space string, running bool, empty func(*testing.T) database) map[string]func(*testing.T) {
+func identityCases(space string, running bool, empty func(*testing.T) testDB) map[string]func(*testing.T) {
 	subtests := map[string]func(*testing.T){}
 	for i, c := range ddlCases {
 		c.script = strings.ReplaceAll(c.script, "$space", space)
@@ -228,7 +229,7 @@ func scopesFor(running bool, turn int, scopes string) []string {
 	return harness.SelectCases(all, all[1+turn%(len(all)-1)])
 }
 
-func (c ddlCase) test(t *testing.T, d database, scope string, running bool) {
+func (c ddlCase) test(t *testing.T, d testDB, scope string, running bool) {
 	if c.since != "" {
 		harness.RequireVersion(t, server, c.since)
 	}

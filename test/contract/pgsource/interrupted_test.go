@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
@@ -31,7 +32,7 @@ func TestInterruptedFirstSnapshotKeepsItsSlot(t *testing.T) {
 	beginSnapshot(t, newSource(t, d.config())) // its position is never saved
 	d.Exec(t, `INSERT INTO outbox VALUES (3, 'a'), (6, 'a'), (7, 'a'); DELETE FROM outbox WHERE id = 6`)
 	s := newProcess(t, d.config())
-	at, err := s.Begin(t.Context(), source.First{Mode: source.StartSnapshot, Intended: true})
+	at, err := s.Begin(t.Context(), database.First{Mode: source.StartSnapshot, Intended: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +79,7 @@ func TestAddingATableContinuesAfterACut(t *testing.T) {
 }
 
 // readRow opens a stream at a position, which it advances, and returns the id of the first row.
-func readRow(ctx context.Context, s source.Source, at *source.Position) (string, error) {
+func readRow(ctx context.Context, s database.Source, at *source.Position) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	stream, err := s.Open(ctx, *at)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 )
 
@@ -25,10 +26,10 @@ func TestListDetectsConcurrentRewrite(t *testing.T) {
 	d := table(t, `(id int PRIMARY KEY, n int)`)
 	d.Exec(t, `INSERT INTO outbox VALUES (1, 1)`)
 	rewrite := sync.OnceFunc(func() { d.Exec(t, `SET lock_timeout = '1min'; ALTER TABLE outbox ALTER n TYPE bigint`) })
-	listing := source.Listing{Columns: func(table *source.Table) (id, created string, err error) {
+	listing := database.Listing{Columns: func(table *source.Table) (id, created string, err error) {
 		rewrite()
 		return sourcesuite.EventColumns(table)
 	}}
-	err := newSource(t, d.config()).List(t.Context(), listing, func([]source.Listed) error { return nil })
+	err := newSource(t, d.config()).List(t.Context(), listing, func([]database.Listed) error { return nil })
 	expect.ErrorText(t, err, "was rewritten")
 }

@@ -7,13 +7,13 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // rowsRead returns how many rows and index entries of the table the source's sessions have read, once they have ended.
-func (d database) rowsRead(t *testing.T) int64 {
+func (d testDB) rowsRead(t *testing.T) int64 {
 	t.Helper()
 	harness.Eventually(t, "the sessions end", func() bool {
 		return d.Int(t, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND usename = 'cdc'`) == 0
@@ -23,7 +23,7 @@ func (d database) rowsRead(t *testing.T) int64 {
 }
 
 // execCounted runs statements in a session of their own, whose end adds them to the server's statistics.
-func (d database) execCounted(t *testing.T, statements ...string) {
+func (d testDB) execCounted(t *testing.T, statements ...string) {
 	t.Helper()
 	conn, err := pgx.Connect(t.Context(), d.URL("cdc"))
 	if err != nil {
@@ -50,7 +50,7 @@ func TestListingReadsItsOwnRows(t *testing.T) {
 		t.Skip("a session's statistics arrive some time after its end")
 	}
 	harness.Exclusive(t, "postgres-timestamps")
-	d := database{harness.NewPostgres(t, "postgres-timestamps"), harness.Unique("slot")}
+	d := testDB{harness.NewPostgres(t, "postgres-timestamps"), harness.Unique("slot")}
 	d.Exec(t, "ALTER DATABASE "+d.Name+" SET temp_file_limit = '1MB'; ALTER DATABASE "+d.Name+" SET synchronous_commit = off")
 	config := d.config()
 	config.Snapshot.Aggregate = sourcesuite.Aggregate
@@ -88,7 +88,7 @@ func TestListingReadsItsOwnRows(t *testing.T) {
 
 		for _, ordered := range []bool{true, false} {
 			before := d.rowsRead(t)
-			listed, err := sourcesuite.List(t, newSource(t, config), source.Listing{Since: since, Until: until, Ordered: ordered})
+			listed, err := sourcesuite.List(t, newSource(t, config), database.Listing{Since: since, Until: until, Ordered: ordered})
 			if err != nil || len(listed) != selected {
 				t.Errorf("%s, ordered %t: %d rows, %v", name, ordered, len(listed), err)
 				continue
@@ -138,7 +138,7 @@ func TestSelectionDoesNotHideACopy(t *testing.T) {
 		if c.reset {
 			d.Exec(t, reset)
 		}
-		rows, err := sourcesuite.List(t, newSource(t, config), source.Listing{IDs: []string{"b", "c"}, Ordered: true})
+		rows, err := sourcesuite.List(t, newSource(t, config), database.Listing{IDs: []string{"b", "c"}, Ordered: true})
 		if got := sourcesuite.Ranked(rows); err != nil || got != c.want {
 			t.Errorf("%s: %s, %v; want %s", name, got, err, c.want)
 		}

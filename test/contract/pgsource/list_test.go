@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -34,7 +34,7 @@ func TestListTablesWithDifferentIDs(t *testing.T) {
 	c := d.config()
 	c.Tables = append(c.Tables, postgres.TableName{Name: "uuids"}, postgres.TableName{Name: "blobs"})
 	s := newSource(t, c)
-	rows, err := sourcesuite.List(t, s, source.Listing{IDs: []string{"2", "1", uuid, "0x00ff", "99999999999"}, Ordered: true})
+	rows, err := sourcesuite.List(t, s, database.Listing{IDs: []string{"2", "1", uuid, "0x00ff", "99999999999"}, Ordered: true})
 	if err != nil || len(rows) != 4 || text(rows[3].Row, "id") != "\x00\xff" {
 		t.Fatalf("%q, %v", sourcesuite.Ranked(rows), err)
 	}
@@ -44,7 +44,7 @@ func TestListTablesWithDifferentIDs(t *testing.T) {
 			t.Errorf("row %d was created at %s, want %s", i, rows[i].Made, want)
 		}
 	}
-	for _, what := range []source.Listing{{Where: "wipe()"}, {Where: "id::text = $1"}, {Where: "true\x00"}, {IDs: []string{"a\x00"}}, {FromID: "x"}} {
+	for _, what := range []database.Listing{{Where: "wipe()"}, {Where: "id::text = $1"}, {Where: "true\x00"}, {IDs: []string{"a\x00"}}, {FromID: "x"}} {
 		if _, err := sourcesuite.List(t, s, what); !fault.Is(err, fault.CodeConfig) {
 			t.Errorf("%+v: %v", what, err)
 		}
@@ -120,7 +120,7 @@ func TestListOrdersRowsOfOneTransaction(t *testing.T) {
 				return d.Int(t, "SELECT pg_stat_get_tuples_updated('outbox'::regclass)") == updates
 			})
 		}
-		if rows, err := sourcesuite.List(t, newSource(t, config), source.Listing{Ordered: true}); err != nil || sourcesuite.Ranked(rows) != test.want {
+		if rows, err := sourcesuite.List(t, newSource(t, config), database.Listing{Ordered: true}); err != nil || sourcesuite.Ranked(rows) != test.want {
 			t.Errorf("%s: %s, %v; want %s", name, sourcesuite.Ranked(rows), err, test.want)
 		}
 	}

@@ -8,16 +8,15 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // maintained creates no slot, so it can use a shared server. Its publication is "pub".
 func maintained(t *testing.T, service string) sourcesuite.Maintained {
-	d := database{harness.NewPostgres(t, service), "pub"}
-	return sourcesuite.Maintained{Database: d.Postgres, T: t, WriterURL: d.URL("norights"), New: func(url string) source.Source {
+	d := testDB{harness.NewPostgres(t, service), "pub"}
+	return sourcesuite.Maintained{Database: d.Postgres, T: t, WriterURL: d.URL("norights"), New: func(url string) database.Source {
 		c := d.config()
 		c.URL, c.Columns = url, sourcesuite.IDColumn
 		return newSource(t, c)
@@ -44,9 +43,9 @@ func TestMaintenanceReadsEachRowOnceWithoutStatistics(t *testing.T) {
 				"INSERT INTO outbox (created_at) SELECT to_timestamp(n) FROM generate_series(1, "+strconv.Itoa(rows)+") n")
 			session, err := m.Maintain(m.WriterURL)
 			m.Must(err)
-			listed, _ := m.Scan(session.Tables()[0], source.CandidateQuery{OlderThan: time.Hour, StopAtYoung: true, Limit: 1000})
+			listed, _ := m.Scan(session.Tables()[0], database.CandidateQuery{OlderThan: time.Hour, StopAtYoung: true, Limit: 1000})
 			// The index finds the first few rows, which takes the server hardly any more reads.
-			oldest, _ := m.Scan(session.Tables()[0], source.CandidateQuery{OlderThan: time.Since(time.Unix(10, 0)), Limit: 500})
+			oldest, _ := m.Scan(session.Tables()[0], database.CandidateQuery{OlderThan: time.Since(time.Unix(10, 0)), Limit: 500})
 			session.Close()
 			var read int
 			harness.Eventually(t, "the session has reported its statistics", func() bool {
@@ -82,12 +81,12 @@ func TestMaintenanceDoubtsRowsFromBeforeAttach(t *testing.T) {
 		"INSERT INTO outbox SELECT generate_series(11, 91, 10)",
 		"UPDATE outbox SET n = 1 WHERE id < 40 OR id IN (60, 70)")
 	m.SQL().SetMaxIdleConns(0) // a session reports its statistics when it ends
-	m.ExpectRows(m.OpenGranted(), source.CandidateQuery{},
+	m.ExpectRows(m.OpenGranted(), database.CandidateQuery{},
 		"10 11 21 22 31 41 50:attached 51 60:attached 61:attached 70:attached 71:attached 80:attached 81 91:unlogged")
 
 	// Statistics that were reset do not show that a partition was never updated.
 	m.Run("SELECT pg_stat_reset()")
-	m.ExpectRows(m.Open(), source.CandidateQuery{Partition: "public.p6"}, "60:attached 61:attached")
+	m.ExpectRows(m.Open(), database.CandidateQuery{Partition: "public.p6"}, "60:attached 61:attached")
 }
 
 // Each partition has ten ids. Those that end in 0 were in the partition before it was attached.
@@ -107,10 +106,10 @@ func TestMarkingNotesPartitionsWithoutEarlierRows(t *testing.T) {
 		create("4"), fill("4"), attach("4"), "UPDATE outbox SET done = 1 WHERE id = 40",
 		create("5"), attach("5"))
 	var note string
-	open := func() source.MaintainedTable {
+	open := func() database.MaintainedTable {
 		session, err := m.Maintain(m.WriterURL)
 		m.Must(err)
-		session.(capability.AttachNoteUser).UseAttachNote(
+		session.(database.AttachNoteUser).UseAttachNote(
 			func(context.Context) (string, error) { return note, nil },
 			func(_ context.Context, text string) error { note = text; return nil })
 		return session.Tables()[0]
@@ -122,7 +121,7 @@ func TestMarkingNotesPartitionsWithoutEarlierRows(t *testing.T) {
 
 	m.Run("ALTER TABLE outbox DETACH PARTITION p5", fill("5"), attach("5"),
 		"INSERT INTO outbox SELECT generate_series(11, 51, 10)", "UPDATE outbox SET done = 1")
-	m.ExpectRows(open(), source.CandidateQuery{}, "11 21 22 30:attached 31:attached 40:attached 41:attached 50:attached 51:attached")
+	m.ExpectRows(open(), database.CandidateQuery{}, "11 21 22 30:attached 31:attached 40:attached 41:attached 50:attached 51:attached")
 }
 
 func TestMaintenanceDatesAttachByCommitTimestamp(t *testing.T) {
@@ -132,7 +131,7 @@ func TestMaintenanceDatesAttachByCommitTimestamp(t *testing.T) {
 		"CREATE TABLE p (LIKE outbox INCLUDING ALL)", "INSERT INTO p VALUES (1)", "ALTER TABLE outbox ATTACH PARTITION p DEFAULT",
 		"INSERT INTO outbox VALUES (2)", "UPDATE outbox SET n = 1")
 	m.SQL().SetMaxIdleConns(0)
-	m.ExpectRows(m.OpenGranted(), source.CandidateQuery{}, "1:attached 2")
+	m.ExpectRows(m.OpenGranted(), database.CandidateQuery{}, "1:attached 2")
 }
 
 func TestMaintenanceDoubtsFilteredRows(t *testing.T) {
@@ -146,15 +145,15 @@ func TestMaintenanceDoubtsFilteredRows(t *testing.T) {
 		"INSERT INTO outbox VALUES (1, 'ready'), (2, 'draft'), (3, NULL)", "INSERT INTO child VALUES (4, 'ready')")
 	m.SQL().SetMaxIdleConns(0)
 	table := m.OpenGranted()
-	m.ExpectRows(table, source.CandidateQuery{}, "1 2:row_filter 3:row_filter")
+	m.ExpectRows(table, database.CandidateQuery{}, "1 2:row_filter 3:row_filter")
 	_, err := table.Marker(t.Context(), "status = 'sent'", nil)
 	m.Refused(err, fault.CodeConfig, "row filter")
 
 	// Row 2 now passes the filter, and was never published.
 	m.Run("UPDATE outbox SET status = 'ready' WHERE id = 2")
-	m.ExpectRows(m.Open(), source.CandidateQuery{}, "1:row_filter 2:row_filter 3:row_filter")
+	m.ExpectRows(m.Open(), database.CandidateQuery{}, "1:row_filter 2:row_filter 3:row_filter")
 	m.Run("ALTER PUBLICATION pub SET TABLE ONLY outbox WHERE (id > 1)")
-	m.ExpectRows(m.Open(), source.CandidateQuery{}, "1:row_filter 2 3")
+	m.ExpectRows(m.Open(), database.CandidateQuery{}, "1:row_filter 2 3")
 }
 
 func TestMaintenanceOfTableWithoutKey(t *testing.T) {
@@ -174,7 +173,7 @@ func TestMaintenanceOfTableWithoutKey(t *testing.T) {
 	// Rewriting the table gives row 2 the location of row 1, and they have the same xmin.
 	d, err := table.Deleter(t.Context(), "")
 	m.Must(err)
-	first := m.ExpectRows(table, source.CandidateQuery{}, "1 2 3")[:1]
+	first := m.ExpectRows(table, database.CandidateQuery{}, "1 2 3")[:1]
 	m.Run("DELETE FROM outbox WHERE id = 1", "VACUUM FULL outbox")
 	m.Delete(d, first, 0)
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -28,7 +28,7 @@ func TestManagedWALLevel(t *testing.T) {
 	}
 	for _, m := range harness.ManagedPostgresServices {
 		t.Run(m.Name, func(t *testing.T) {
-			d := database{harness.NewPostgres(t, service), "slot"}
+			d := testDB{harness.NewPostgres(t, service), "slot"}
 			d.CreateOutbox(t, harness.Plain)
 			d.Imitate(t, m)
 			s := newSource(t, d.config())
@@ -54,7 +54,7 @@ func TestManagedLimits(t *testing.T) {
 			t.Errorf("want %q in %s", want, got)
 		}
 	}
-	_, err := sourcesuite.List(t, s, source.Listing{Since: time.Now()})
+	_, err := sourcesuite.List(t, s, database.Listing{Since: time.Now()})
 	expect(asFault(t, err).Fix.String(), "track_commit_timestamp to on")
 
 	d.Exec(t, `SELECT pg_create_physical_replication_slot('filler' || i) FROM generate_series(1, current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots)) i`)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 )
 
@@ -22,7 +23,7 @@ func TestLeaseIsNotUsedWhereTheAddressNoLongerLeads(t *testing.T) {
 
 	active := newSource(t, c)
 	lease := sourcesuite.Acquire(t, active)
-	first, err := active.Begin(t.Context(), source.First{Mode: source.StartAuto})
+	first, err := active.Begin(t.Context(), database.First{Mode: source.StartAuto})
 	if err != nil {
 		t.Fatal(err)
 	}

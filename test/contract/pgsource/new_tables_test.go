@@ -14,7 +14,7 @@ import (
 )
 
 // withNewTable returns a position that covers the table outbox, and a configuration that adds the table more.
-func withNewTable(t *testing.T, rows int) (d database, at source.Position, c postgres.Config) {
+func withNewTable(t *testing.T, rows int) (d testDB, at source.Position, c postgres.Config) {
 	t.Helper()
 	d = keyed(t)
 	one := newSource(t, d.config())

@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
@@ -17,7 +18,7 @@ import (
 )
 
 // through returns the database's configuration for a proxy at addr.
-func (d database) through(addr string) postgres.Config {
+func (d testDB) through(addr string) postgres.Config {
 	c := d.config()
 	c.URL = strings.Replace(c.URL, d.Addr(), addr, 1)
 	return c
@@ -123,7 +124,7 @@ func TestPoolerAllowsOnlySetup(t *testing.T) {
 		for _, addr := range []string{pooler, pgproxy.Neon().Start(t, pooler)} {
 			s := newSource(t, d.through(addr))
 			_, acquireErr := s.Acquire(t.Context(), nil)
-			_, listErr := sourcesuite.List(t, s, source.Listing{})
+			_, listErr := sourcesuite.List(t, s, database.Listing{})
 			for _, err := range []error{acquireErr, listErr} {
 				if !fault.Is(err, fault.CodeConfig) || !strings.Contains(err.Error(), "connection pooler") {
 					t.Errorf("%s pooling: %v", mode, err)

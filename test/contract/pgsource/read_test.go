@@ -8,13 +8,14 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 )
 
 // reader is an open stream whose rows a test takes in order.
 type reader struct {
-	source.Stream
+	database.Stream
 	rows []source.Row // read but not yet taken
 	last source.Position
 }
@@ -78,7 +79,7 @@ func text(row source.Row, column string) string {
 }
 
 // session returns a dedicated connection, for statements that share a transaction.
-func (d database) session(t *testing.T) *sql.Conn {
+func (d testDB) session(t *testing.T) *sql.Conn {
 	t.Helper()
 	conn, err := d.SQL().Conn(t.Context())
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -98,7 +99,7 @@ func TestPlanRestart(t *testing.T) {
 	}
 }
 
-func describePlan(t *testing.T, s *postgres.Source, plan source.Restart) string {
+func describePlan(t *testing.T, s *postgres.Source, plan database.Restart) string {
 	t.Helper()
 	if plan.From == "" {
 		return fmt.Sprint(plan.Changes)

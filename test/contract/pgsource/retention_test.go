@@ -3,7 +3,7 @@ package pgsource
 import (
 	"testing"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -16,7 +16,7 @@ func TestRetentionLimitIsReportedOnlyWhenSet(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = stream.Close(t.Context()) }()
-	retention := func() source.Retention { return stream.(source.RetentionReporter).Retention() }
+	retention := func() database.Retention { return stream.(database.RetentionReporter).Retention() }
 	harness.Eventually(t, "the first measurement", func() bool { return !retention().AskedAt.IsZero() })
 	if retention().Limit != nil {
 		t.Errorf("%+v without a limit", retention().Limit)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -66,7 +67,7 @@ func TestScanReachesTheMark(t *testing.T) {
 }
 
 // fillSlots leaves no replication slot free until the test ends.
-func (d database) fillSlots(t *testing.T) {
+func (d testDB) fillSlots(t *testing.T) {
 	t.Helper()
 	conn := d.session(t)
 	exec(t, conn, `SELECT pg_create_physical_replication_slot('filler_' || i, false, true)
@@ -86,7 +87,7 @@ func TestScanSharesTheSlot(t *testing.T) {
 	r.Stream.Confirm(r.Position)
 	harness.Eventually(t, "the scan notices the confirmation", func() bool {
 		_, err := sourcesuite.Unread(t, scanner, first)
-		return errors.Is(err, source.ErrAdvanced)
+		return errors.Is(err, database.ErrAdvanced)
 	})
 
 	d.fillSlots(t)

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -48,7 +48,7 @@ func TestRoleDefaultsAreOverridden(t *testing.T) {
 			t.Errorf("the payload's type is %s", got)
 		}
 	}
-	harness.Eventually(t, "the monitor has run", func() bool { return !r.Stream.(source.RetentionReporter).Retention().AskedAt.IsZero() })
+	harness.Eventually(t, "the monitor has run", func() bool { return !r.Stream.(database.RetentionReporter).Retention().AskedAt.IsZero() })
 	harness.Eventually(t, "no open transaction or table lock", func() bool {
 		return d.Int(t, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND usename = 'cdc'
 			AND (state LIKE 'idle in%' OR pid IN (SELECT pid FROM pg_locks WHERE relation = 'outbox'::regclass))`) == 0
@@ -85,9 +85,9 @@ func TestLogLossForecast(t *testing.T) {
 	d.Exec(t, `ALTER TABLE outbox ALTER aggregate_id SET STORAGE EXTERNAL`)
 	r := open(t, d.config())
 	forecast := func(since time.Time) float64 {
-		var retention source.Retention
+		var retention database.Retention
 		harness.Eventually(t, "a new measurement", func() bool {
-			retention = r.Stream.(source.RetentionReporter).Retention()
+			retention = r.Stream.(database.RetentionReporter).Retention()
 			return retention.Limit != nil && retention.AskedAt.After(since)
 		})
 		return retention.Limit.Seconds()
@@ -104,7 +104,7 @@ func TestLogLossForecast(t *testing.T) {
 }
 
 // useNonstandardStrings makes a backslash an escape in the role's strings, which Postgres 19 no longer allows.
-func (d database) useNonstandardStrings(t *testing.T) {
+func (d testDB) useNonstandardStrings(t *testing.T) {
 	t.Helper()
 	if !atLeast(t, "19") {
 		d.Exec(t, `ALTER ROLE cdc IN DATABASE `+d.Name+` SET standard_conforming_strings = off`)

@@ -13,13 +13,14 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // table creates a database whose outbox table has the given definition.
-func table(t *testing.T, definition string) database {
+func table(t *testing.T, definition string) testDB {
 	t.Helper()
 	d := emptyDatabase(t)
 	d.createOutbox(t, definition)
@@ -27,7 +28,7 @@ func table(t *testing.T, definition string) database {
 }
 
 // keyed creates a database with a typical outbox table.
-func keyed(t *testing.T) database {
+func keyed(t *testing.T) testDB {
 	return table(t, `(id bigserial PRIMARY KEY, aggregate_id text NOT NULL, payload jsonb, published_at timestamptz)`)
 }
 
@@ -225,7 +226,7 @@ func TestBeginDetectsConcurrentRewrite(t *testing.T) {
 			// Slot creation waits for the open transactions, and then once more for those that are open at that point.
 			first, xid := transaction()
 			go func() {
-				_, err := s.Begin(t.Context(), source.First{Mode: mode})
+				_, err := s.Begin(t.Context(), database.First{Mode: mode})
 				result <- err
 			}()
 			waits("the slot waits for a transaction", `transactionid::text::bigint = $1`, xid)
@@ -362,17 +363,17 @@ func TestSnapshotRejectsExistingSlot(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	// The position could not be saved, so the same process calls Begin again.
-	if again, err := s.Begin(ctx, source.First{Mode: source.StartSnapshot, Intended: true}); err != nil || again != at {
+	if again, err := s.Begin(ctx, database.First{Mode: source.StartSnapshot, Intended: true}); err != nil || again != at {
 		t.Errorf("second Begin: %s, %v", again, err)
 	}
 	other := newProcess(t, d.config())
-	_, err := other.Begin(ctx, source.First{Mode: source.StartSnapshot})
+	_, err := other.Begin(ctx, database.First{Mode: source.StartSnapshot})
 	if f := fault.As(err); f == nil || f.Code != fault.CodeStartChoice || !strings.Contains(f.Fix.String(), "pg_drop_replication_slot") {
 		t.Errorf("existing slot: %v", err)
 	}
 	// Follow the printed fix.
 	d.Exec(t, `SELECT pg_drop_replication_slot($1)`, d.slot)
-	if at, err := other.Begin(ctx, source.First{Mode: source.StartSnapshot}); err != nil || !strings.Contains(string(at), "snapshot=") {
+	if at, err := other.Begin(ctx, database.First{Mode: source.StartSnapshot}); err != nil || !strings.Contains(string(at), "snapshot=") {
 		t.Errorf("after dropping the slot: %s, %v", at, err)
 	}
 }
@@ -441,8 +442,8 @@ func TestSortBeyondTheTemporaryLimitHasAFix(t *testing.T) {
 	config.Snapshot.OrderBy = "aggregate_id"
 	list := func() (fix string, err error) {
 		s := newSource(t, config)
-		all := source.Listing{Ordered: true, Columns: func(*source.Table) (string, string, error) { return "id", "", nil }}
-		err = s.List(t.Context(), all, func([]source.Listed) error { return nil })
+		all := database.Listing{Ordered: true, Columns: func(*source.Table) (string, string, error) { return "id", "", nil }}
+		err = s.List(t.Context(), all, func([]database.Listed) error { return nil })
 		return s.Capabilities().SpaceFix(err), err
 	}
 	if fix, err := list(); !strings.Contains(fix, "Raise temp_file_limit") {

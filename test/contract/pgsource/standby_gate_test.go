@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -24,7 +25,7 @@ func TestWaitForStandby(t *testing.T) {
 	c.WaitForStandby = true
 	s := newSource(t, c)
 	sourcesuite.Acquire(t, s)
-	_, err := s.Begin(t.Context(), source.First{Mode: source.StartNow})
+	_, err := s.Begin(t.Context(), database.First{Mode: source.StartNow})
 	if f := asFault(t, err); f.Code != fault.CodeGrantMissing {
 		t.Fatalf("without the privilege: %v", err)
 	}
@@ -33,7 +34,7 @@ func TestWaitForStandby(t *testing.T) {
 	}
 	d.Exec(t, asFault(t, err).Fix.String())
 	t.Cleanup(func() { _, _ = d.SQL().Exec(`REVOKE pg_read_all_stats FROM cdc`) })
-	at, err := s.Begin(t.Context(), source.First{Mode: source.StartNow})
+	at, err := s.Begin(t.Context(), database.First{Mode: source.StartNow})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +67,7 @@ func TestWaitForStandby(t *testing.T) {
 	harness.Ctl(t, "freeze", standby.Service())
 	write(2500) // delivered in pieces
 	requireHeld(t, stream, "a frozen standby")
-	reporter := stream.(source.WaitReporter)
+	reporter := stream.(database.WaitReporter)
 	harness.Eventually(t, "the stream reports its wait", func() bool {
 		requireHeld(t, stream, "a frozen standby")
 		return reporter.Waiting() != nil
@@ -112,7 +113,7 @@ func TestNewSlotWaitsForStandby(t *testing.T) {
 	s := newSource(t, c)
 	lease := sourcesuite.Acquire(t, s)
 	requireWait("a first start", func(ctx context.Context) (err error) {
-		_, err = s.Begin(ctx, source.First{Mode: source.StartNow})
+		_, err = s.Begin(ctx, database.First{Mode: source.StartNow})
 		return err
 	})
 	requireWait("a restart", func(ctx context.Context) (err error) {
@@ -159,7 +160,7 @@ func TestStreamLeavesWhenItBecomesSynchronousStandby(t *testing.T) {
 	}
 }
 
-func (d database) setStandbyNames(t *testing.T, names string) {
+func (d testDB) setStandbyNames(t *testing.T, names string) {
 	t.Helper()
 	d.setting(t, "synchronous_standby_names", names)
 	harness.Eventually(t, "the setting is in effect", func() bool {
@@ -168,7 +169,7 @@ func (d database) setStandbyNames(t *testing.T, names string) {
 }
 
 // requireHeld fails if the stream delivers a row within a second.
-func requireHeld(t *testing.T, stream source.Stream, reason string) {
+func requireHeld(t *testing.T, stream database.Stream, reason string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -69,9 +70,9 @@ func TestStartReportsWhatItCannotKnow(t *testing.T) {
 	d.Exec(t, `INSERT INTO outbox VALUES (1, 'a'); REVOKE SELECT ON outbox FROM cdc`)
 	c := d.config()
 	c.Columns = sourcesuite.EventColumns
-	begin := func(s source.Source) source.TableStart {
+	begin := func(s database.Source) database.TableStart {
 		t.Helper()
-		if _, err := s.Begin(t.Context(), source.First{Mode: source.StartNow, Intended: true}); err != nil {
+		if _, err := s.Begin(t.Context(), database.First{Mode: source.StartNow, Intended: true}); err != nil {
 			t.Fatal(err)
 		}
 		return sourcesuite.OnlyStart(t, s, "outbox")

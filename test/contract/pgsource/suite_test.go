@@ -10,7 +10,7 @@ import (
 
 	"go.uber.org/zap/zaptest"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/source/sourcetest"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
@@ -24,20 +24,20 @@ func TestMain(m *testing.M) { harness.Main(m) }
 
 func atLeast(t *testing.T, version string) bool { return harness.AtLeast(t, server, version) }
 
-// database is a private database with a small outbox table, owned by the source's role.
-type database struct {
+// testDB is a private database with a small outbox table, owned by the source's role.
+type testDB struct {
 	*harness.Postgres
 	slot string
 }
 
 // emptyDatabase creates a database on an exclusive server, because creating a slot waits for every open transaction there.
-func emptyDatabase(t *testing.T, options ...string) database {
+func emptyDatabase(t *testing.T, options ...string) testDB {
 	t.Helper()
 	harness.Exclusive(t, server)
-	return database{harness.NewPostgres(t, server, options...), harness.Unique("slot")}
+	return testDB{harness.NewPostgres(t, server, options...), harness.Unique("slot")}
 }
 
-func newDatabase(t *testing.T, options ...string) database {
+func newDatabase(t *testing.T, options ...string) testDB {
 	t.Helper()
 	d := emptyDatabase(t, options...)
 	d.createOutbox(t, smallTable)
@@ -46,21 +46,21 @@ func newDatabase(t *testing.T, options ...string) database {
 
 const smallTable = `(id bigint, aggregate_id text, payload jsonb)`
 
-func (d database) createOutbox(t *testing.T, definition string) {
+func (d testDB) createOutbox(t *testing.T, definition string) {
 	t.Helper()
 	d.Exec(t, `CREATE TABLE outbox `+definition+`; ALTER TABLE outbox OWNER TO cdc`)
 }
 
 // reset removes the sessions, slots, publication and tables of an earlier case. The cases of a test can then share a
 // database, one at a time, which costs less than creating one for each.
-func (d database) reset(t *testing.T) {
+func (d testDB) reset(t *testing.T) {
 	t.Helper()
 	d.Exec(t, `SELECT pg_terminate_backend(pid, $1) FROM pg_stat_activity WHERE datname = current_database() AND usename = 'cdc'`, patience.Milliseconds())
 	d.LosePosition(t)
 	d.Exec(t, `DROP PUBLICATION IF EXISTS `+d.slot+`; DROP SCHEMA IF EXISTS app, public CASCADE; CREATE SCHEMA public AUTHORIZATION cdc`)
 }
 
-func (d database) config() postgres.Config {
+func (d testDB) config() postgres.Config {
 	return postgres.Config{
 		URL: d.URL("cdc"), Name: d.slot, Tables: []postgres.TableName{{Name: "outbox"}},
 		Slot: d.slot, Publication: d.slot, AutoSetup: true,
@@ -76,7 +76,7 @@ func newSource(t *testing.T, c postgres.Config) *postgres.Source {
 	return s
 }
 
-func (d database) write(t *testing.T, commit bool, ids ...string) {
+func (d testDB) write(t *testing.T, commit bool, ids ...string) {
 	t.Helper()
 	tx, err := d.SQL().BeginTx(t.Context(), &sql.TxOptions{})
 	if err != nil {
@@ -102,7 +102,7 @@ func TestContract(t *testing.T) {
 		d := newDatabase(t)
 		return sourcetest.Subject{
 			KeepsPlace: true,
-			New:        func(t *testing.T) source.Source { return newSource(t, d.config()) },
+			New:        func(t *testing.T) database.Source { return newSource(t, d.config()) },
 			Commit:     func(t *testing.T, ids ...string) { d.write(t, true, ids...) },
 			Rollback:   func(t *testing.T, ids ...string) { d.write(t, false, ids...) },
 		}
@@ -124,8 +124,8 @@ func reusingBackend(t *testing.T) sourcesuite.Backend {
 	}
 }
 
-func (d database) subject() sourcesuite.Subject {
-	return sourcesuite.Subject{SQL: d.SQL(), Addr: d.Addr(), BeginWaitsForWriters: true, New: func(t *testing.T, o sourcesuite.Options) source.Source {
+func (d testDB) subject() sourcesuite.Subject {
+	return sourcesuite.Subject{SQL: d.SQL(), Addr: d.Addr(), BeginWaitsForWriters: true, New: func(t *testing.T, o sourcesuite.Options) database.Source {
 		c := d.config()
 		c.Name, c.Validate = cmp.Or(o.Name, c.Name), o.Validate
 		c.Snapshot.Where, c.Snapshot.OrderBy, c.Columns = o.Where, o.OrderBy, o.Columns

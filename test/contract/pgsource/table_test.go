@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -71,7 +72,7 @@ func TestPublicationWithoutViaRootIsRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = lease.Release(t.Context()) }()
-	_, err = s.Begin(t.Context(), source.First{Mode: source.StartNow})
+	_, err = s.Begin(t.Context(), database.First{Mode: source.StartNow})
 	f := asFault(t, err)
 	repair, _, _ := strings.Cut(f.Fix.String(), ";")
 	if f.Code != fault.CodeNameTaken || !strings.HasPrefix(repair, "ALTER PUBLICATION") {
@@ -79,7 +80,7 @@ func TestPublicationWithoutViaRootIsRejected(t *testing.T) {
 	}
 	d.Exec(t, repair)
 	d.Exec(t, `GRANT SELECT ON outbox TO cdc`)
-	at, err := s.Begin(t.Context(), source.First{Mode: source.StartNow})
+	at, err := s.Begin(t.Context(), database.First{Mode: source.StartNow})
 	if err != nil {
 		t.Fatalf("begin after %s: %v", repair, err)
 	}
@@ -164,7 +165,7 @@ func TestUnloggedAndForeignPartitionsAreRejected(t *testing.T) {
 	for statement := range strings.SplitSeq(f.Fix.String(), "; ") {
 		d.Exec(t, statement)
 	}
-	at, err := s.Begin(t.Context(), source.First{Mode: source.StartAuto})
+	at, err := s.Begin(t.Context(), database.First{Mode: source.StartAuto})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -186,7 +187,7 @@ func TestInheritanceChildMustBeConfigured(t *testing.T) {
 	d.Exec(t, `ALTER TABLE outbox_2026 OWNER TO cdc`)
 	d.Exec(t, `INSERT INTO outbox_2026 (id, aggregate_id) VALUES (2, 'a')`)
 	r := sourcesuite.Read(t, s, at)
-	if err := r.UntilError(); !errors.Is(err, source.ErrReopen) {
+	if err := r.UntilError(); !errors.Is(err, database.ErrReopen) {
 		t.Fatalf("the stream ended with %v", err)
 	}
 	if report := sourcesuite.OnlyStart(t, s, "outbox_2026"); !report.Unknown || !report.Supplement || !report.LeftOut.Partial {

@@ -7,6 +7,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -35,7 +36,7 @@ func TestStandbyKeepsASession(t *testing.T) {
 			}
 			active := newSource(t, d.config())
 			held := sourcesuite.Acquire(t, active)
-			at, err := active.Begin(t.Context(), source.First{Mode: source.StartAuto})
+			at, err := active.Begin(t.Context(), database.First{Mode: source.StartAuto})
 			require.NoError(t, "begin", err)
 			require.NoError(t, "close", sourcesuite.Open(t, active, at).Close(t.Context()))
 			harness.Eventually(t, "only the lease's session is left", func() bool { return d.Int(t, `SELECT count(*)`+sessions) == 1 })

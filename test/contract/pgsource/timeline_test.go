@@ -7,13 +7,14 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // readUntil reads up to the row with the given id, and returns the ids read and the last position.
-func readUntil(t *testing.T, stream source.Stream, until string) (ids []string, at source.Position) {
+func readUntil(t *testing.T, stream database.Stream, until string) (ids []string, at source.Position) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -56,7 +57,7 @@ func TestPromotedServer(t *testing.T) {
 	}
 
 	standby.Promote(t)
-	promoted := database{standby, d.slot}
+	promoted := testDB{standby, d.slot}
 	after := newSource(t, promoted.config())
 	sourcesuite.Acquire(t, after)
 	promoted.write(t, true, "4")
@@ -175,7 +176,7 @@ func TestSlotIdleTooLong(t *testing.T) {
 }
 
 // setting changes a server parameter until the test ends.
-func (d database) setting(t *testing.T, name, value string) {
+func (d testDB) setting(t *testing.T, name, value string) {
 	t.Helper()
 	d.Exec(t, `ALTER SYSTEM SET `+name+` = '`+value+`'`)
 	d.Exec(t, `SELECT pg_reload_conf()`)

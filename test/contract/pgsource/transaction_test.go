@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -150,7 +151,7 @@ func TestTwoPhaseSlotIsRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = lease.Release(t.Context()) }()
-	_, err = s.Begin(t.Context(), source.First{Mode: source.StartNow})
+	_, err = s.Begin(t.Context(), database.First{Mode: source.StartNow})
 	if f := fault.As(err); f == nil || f.Code != fault.CodeServerSetting || !strings.Contains(f.Summary(), "two-phase") {
 		t.Errorf("begin: %v", err)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -26,76 +27,76 @@ func TestOpenValidatesStoredPosition(t *testing.T) {
 	t.Parallel()
 	d := emptyDatabase(t)
 	for name, c := range map[string]struct {
-		damage   func(t *testing.T, d database, at source.Position) source.Position
+		damage   func(t *testing.T, d testDB, at source.Position) source.Position
 		code     string
 		mentions []string // in the error or its fix
 	}{
-		"slot dropped": {func(t *testing.T, d database, at source.Position) source.Position {
+		"slot dropped": {func(t *testing.T, d testDB, at source.Position) source.Position {
 			d.Exec(t, `SELECT pg_drop_replication_slot($1)`, d.slot)
 			return at
 		}, fault.CodePositionLost, []string{"does not exist (SQLSTATE 42704)"}},
-		"slot recreated": {func(t *testing.T, d database, at source.Position) source.Position {
+		"slot recreated": {func(t *testing.T, d testDB, at source.Position) source.Position {
 			d.Exec(t, `SELECT pg_drop_replication_slot($1)`, d.slot)
 			d.write(t, true, "1")
 			d.Exec(t, `SELECT pg_create_logical_replication_slot($1, 'pgoutput')`, d.slot)
 			return at
 		}, fault.CodePositionLost, nil},
-		"slot name reused by another database": {func(t *testing.T, d database, at source.Position) source.Position {
+		"slot name reused by another database": {func(t *testing.T, d testDB, at source.Position) source.Position {
 			d.Exec(t, `SELECT pg_drop_replication_slot($1)`, d.slot)
 			other := harness.NewPostgres(t, d.Service())
 			other.Exec(t, `SELECT pg_create_logical_replication_slot($1, 'pgoutput')`, d.slot)
 			return at
 		}, fault.CodeNameTaken, []string{"belongs to database", "OUTBOXD_POSTGRES_SLOT"}},
-		"slot advanced by another client": {func(t *testing.T, d database, at source.Position) source.Position {
+		"slot advanced by another client": {func(t *testing.T, d testDB, at source.Position) source.Position {
 			d.write(t, true, "1")
 			d.Exec(t, `SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())`, d.slot)
 			return at
 		}, fault.CodePositionLost, []string{"another client", "Kafka has lost", "outboxd verify"}},
-		"publication dropped": {func(t *testing.T, d database, at source.Position) source.Position {
+		"publication dropped": {func(t *testing.T, d testDB, at source.Position) source.Position {
 			d.Exec(t, `DROP PUBLICATION `+d.slot)
 			return at
 		}, fault.CodePublicationLost, nil},
-		"publication recreated": {func(t *testing.T, d database, at source.Position) source.Position {
+		"publication recreated": {func(t *testing.T, d testDB, at source.Position) source.Position {
 			d.Exec(t, `DROP PUBLICATION `+d.slot)
 			d.write(t, true, "1")
 			d.Exec(t, `CREATE PUBLICATION `+d.slot+` FOR TABLE outbox WITH (publish = 'insert')`)
 			return at
 		}, fault.CodePublicationLost, nil},
-		"publication without the table": {func(t *testing.T, d database, at source.Position) source.Position {
+		"publication without the table": {func(t *testing.T, d testDB, at source.Position) source.Position {
 			d.Exec(t, `ALTER PUBLICATION `+d.slot+` DROP TABLE outbox`)
 			return at
 		}, fault.CodePublicationLost, nil},
-		"table removed and added again": {func(t *testing.T, d database, at source.Position) source.Position {
+		"table removed and added again": {func(t *testing.T, d testDB, at source.Position) source.Position {
 			d.Exec(t, `ALTER PUBLICATION `+d.slot+` DROP TABLE outbox`)
 			d.write(t, true, "1")
 			d.Exec(t, `ALTER PUBLICATION `+d.slot+` ADD TABLE outbox`)
 			return at
 		}, fault.CodePublicationLost, []string{"added again"}},
-		"table with a row filter": {func(t *testing.T, d database, at source.Position) source.Position {
+		"table with a row filter": {func(t *testing.T, d testDB, at source.Position) source.Position {
 			harness.RequireVersion(t, server, "15")
 			d.Exec(t, `ALTER PUBLICATION `+d.slot+` SET TABLE outbox WHERE (id > 7)`)
 			return at
 		}, fault.CodePublicationLost, []string{"row filter"}},
-		"without inserts for a while": {func(t *testing.T, d database, at source.Position) source.Position {
+		"without inserts for a while": {func(t *testing.T, d testDB, at source.Position) source.Position {
 			d.Exec(t, `ALTER PUBLICATION `+d.slot+` SET (publish = 'update')`)
 			d.write(t, true, "1")
 			d.Exec(t, `ALTER PUBLICATION `+d.slot+` SET (publish = 'insert')`)
 			return at
 		}, fault.CodePublicationLost, []string{"altered"}},
-		"publication without inserts": {func(t *testing.T, d database, at source.Position) source.Position {
+		"publication without inserts": {func(t *testing.T, d testDB, at source.Position) source.Position {
 			d.Exec(t, `ALTER PUBLICATION `+d.slot+` SET (publish = 'update')`)
 			return at
 		}, fault.CodePublicationLost, nil},
-		"another cluster": {func(_ *testing.T, _ database, at source.Position) source.Position {
+		"another cluster": {func(_ *testing.T, _ testDB, at source.Position) source.Position {
 			return change(at, "system=", "system=9")
 		}, fault.CodeForeign, nil},
-		"another database": {func(_ *testing.T, _ database, at source.Position) source.Position {
+		"another database": {func(_ *testing.T, _ testDB, at source.Position) source.Position {
 			return change(at, "database=", "database=x")
 		}, fault.CodeForeign, nil},
-		"another timeline": {func(_ *testing.T, _ database, at source.Position) source.Position {
+		"another timeline": {func(_ *testing.T, _ testDB, at source.Position) source.Position {
 			return change(at, "timeline=", "timeline=9")
 		}, fault.CodeDiverged, nil},
-		"past the end of the WAL": {func(_ *testing.T, _ database, at source.Position) source.Position {
+		"past the end of the WAL": {func(_ *testing.T, _ testDB, at source.Position) source.Position {
 			return change(at, "lsn=", "lsn=FF")
 		}, fault.CodeDiverged, nil},
 	} {
@@ -132,9 +133,9 @@ func TestOpenValidatesStoredPosition(t *testing.T) {
 
 // slots describes the slot, so that a test can verify that it was not created, dropped or moved.
 // It omits restart_lsn, which the server advances by itself while a reader is connected.
-func (d database) slots(t *testing.T) (text string) {
+func (d testDB) slots(t *testing.T) (text string) {
 	t.Helper()
-	if err := d.SQL().QueryRowContext(t.Context(), `SELECT coalesce(string_agg(concat_ws(' ', slot_name, database, confirmed_flush_lsn), ', '), 'none')
+	if err := d.SQL().QueryRowContext(t.Context(), `SELECT coalesce(string_agg(concat_ws(' ', slot_name, testDB, confirmed_flush_lsn), ', '), 'none')
 		FROM pg_replication_slots WHERE slot_name = $1`, d.slot).Scan(&text); err != nil {
 		t.Fatal(err)
 	}
@@ -145,7 +146,7 @@ func (d database) slots(t *testing.T) (text string) {
 var fixSQL = regexp.MustCompile(`ALTER [^;]+`)
 
 // repair follows the fix of the fault that lost caused, and expects rows to arrive again.
-func (d database) repair(t *testing.T, s *postgres.Source, lost source.Position, f *fault.Error) {
+func (d testDB) repair(t *testing.T, s *postgres.Source, lost source.Position, f *fault.Error) {
 	t.Helper()
 	for _, sql := range fixSQL.FindAllString(f.Fix.String(), -1) {
 		d.Exec(t, sql)
@@ -180,7 +181,7 @@ func TestSlotOlderThanItsPublication(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = lease.Release(ctx) }()
-		if _, err := s.Begin(ctx, source.First{Mode: source.StartNow}); !fault.Is(err, fault.CodePublicationLost) {
+		if _, err := s.Begin(ctx, database.First{Mode: source.StartNow}); !fault.Is(err, fault.CodePublicationLost) {
 			t.Errorf("begin: %v", err)
 		}
 		if _, err := s.Setup(ctx); !fault.Is(err, fault.CodePublicationLost) {

@@ -10,20 +10,21 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 	"github.com/outboxd/outboxd/test/support/pgproxy"
 )
 
-func (d database) visibilityConfig() postgres.Config {
+func (d testDB) visibilityConfig() postgres.Config {
 	c := d.config()
 	c.WaitForVisibility = true
 	return c
 }
 
 // withAbsentStandby makes the commits of holdCommit wait, and no others.
-func (d database) withAbsentStandby(t *testing.T) {
+func (d testDB) withAbsentStandby(t *testing.T) {
 	t.Helper()
 	d.setting(t, "synchronous_commit", "local")
 	d.setStandbyNames(t, "absent")
@@ -31,7 +32,7 @@ func (d database) withAbsentStandby(t *testing.T) {
 }
 
 // holdCommit runs statements until their commit is in the WAL and waits for the standby.
-func (d database) holdCommit(t *testing.T, statements ...string) (release func()) {
+func (d testDB) holdCommit(t *testing.T, statements ...string) (release func()) {
 	t.Helper()
 	const waiting = ` FROM pg_stat_activity WHERE wait_event = 'SyncRep'`
 	last := len(statements) - 1
@@ -68,7 +69,7 @@ func TestVisibilityOfHeldCommits(t *testing.T) {
 		r := sourcesuite.Read(t, s, at).UntilWaiting()
 		release()
 		sourcesuite.Same(t, "rows", sourcesuite.IDs(r.Until(held.rows+1).Rows), append(sourcesuite.Numbers(1, held.rows), "9999"))
-		if w := r.Stream.(source.WaitReporter).Waiting(); w != nil {
+		if w := r.Stream.(database.WaitReporter).Waiting(); w != nil {
 			t.Errorf("still waiting: %+v", w)
 		}
 		at = r.Close()
@@ -93,7 +94,7 @@ func TestVisibilityOfSlotSnapshot(t *testing.T) {
 	begun := make(chan error, 1)
 	go func() {
 		var err error
-		at, err = s.Begin(t.Context(), source.First{Mode: source.StartSnapshot})
+		at, err = s.Begin(t.Context(), database.First{Mode: source.StartSnapshot})
 		begun <- err
 	}()
 	blocksSlot("first")

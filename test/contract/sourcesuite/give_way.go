@@ -8,7 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/lockguard"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -20,8 +20,8 @@ func ListGivesWayToDDL(t *testing.T, backend Backend) {
 	Fill(t, d.SQL, "INSERT INTO outbox VALUES ", 2000, row)
 
 	altered := false
-	lister := d.New(t, Options{}).(source.Lister)
-	err := lister.List(t.Context(), source.Listing{Columns: EventColumns}, func([]source.Listed) error {
+	lister := d.New(t, Options{}).(database.Lister)
+	err := lister.List(t.Context(), database.Listing{Columns: EventColumns}, func([]database.Listed) error {
 		if altered {
 			return nil
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -59,7 +60,7 @@ func FirstStartContinuesAfterACut(t *testing.T, backend Backend, reset func(Subj
 			lease := Acquire(t, s)
 			before := proxy.Forwarded(faultproxy.ToServer)
 			proxy.CutAfter(faultproxy.ToServer, after)
-			at, err := s.Begin(ctx, source.First{Mode: c.mode})
+			at, err := s.Begin(ctx, database.First{Mode: c.mode})
 			sent := proxy.Forwarded(faultproxy.ToServer) - before
 			proxy.Heal()
 			_ = lease.Release(ctx)
@@ -70,7 +71,7 @@ func FirstStartContinuesAfterACut(t *testing.T, backend Backend, reset func(Subj
 			Acquire(t, s)
 			harness.Eventually(t, "the first start succeeds", func() bool {
 				if err != nil {
-					at, err = s.Begin(ctx, source.First{Mode: c.mode, Intended: true})
+					at, err = s.Begin(ctx, database.First{Mode: c.mode, Intended: true})
 					RequireNoFault(t, err)
 				}
 				return err == nil

@@ -11,16 +11,17 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
-// EventColumns is a source.Listing.Columns for tables whose id column is "id".
+// EventColumns is a database.Listing.Columns for tables whose id column is "id".
 func EventColumns(*source.Table) (id, created string, err error) { return "id", "", nil }
 
 // List returns the rows that a listing selects.
-func List(t testing.TB, s source.Source, what source.Listing) (rows []source.Listed, err error) {
+func List(t testing.TB, s database.Source, what database.Listing) (rows []database.Listed, err error) {
 	t.Helper()
 	what.Columns = EventColumns
-	err = s.(source.Lister).List(t.Context(), what, func(listed []source.Listed) error {
+	err = s.(database.Lister).List(t.Context(), what, func(listed []database.Listed) error {
 		rows = append(rows, listed...)
 		return nil
 	})
@@ -28,7 +29,7 @@ func List(t testing.TB, s source.Source, what source.Listing) (rows []source.Lis
 }
 
 // Ranked joins the ids of rows with "=" if their ranks are equal, and with "<" if the rank increases.
-func Ranked(rows []source.Listed) (text string) {
+func Ranked(rows []database.Listed) (text string) {
 	for i, r := range rows {
 		switch {
 		case i == 0:
@@ -45,7 +46,7 @@ func Ranked(rows []source.Listed) (text string) {
 }
 
 // expectListed compares the rows of a listing, as Ranked describes them, with want.
-func expectListed(t testing.TB, s source.Source, listing source.Listing, what, want string) {
+func expectListed(t testing.TB, s database.Source, listing database.Listing, what, want string) {
 	t.Helper()
 	rows, err := List(t, s, listing)
 	if err != nil {
@@ -56,7 +57,7 @@ func expectListed(t testing.TB, s source.Source, listing source.Listing, what, w
 }
 
 // listAll returns the rows of a listing, and stops the test unless there are n.
-func listAll(t testing.TB, s source.Source, listing source.Listing, n int) []source.Listed {
+func listAll(t testing.TB, s database.Source, listing database.Listing, n int) []database.Listed {
 	t.Helper()
 	rows, err := List(t, s, listing)
 	if err != nil {
@@ -71,7 +72,7 @@ func listAll(t testing.TB, s source.Source, listing source.Listing, n int) []sou
 func ListSelects(t *testing.T, backend Backend) {
 	d := backend.withRows(t, 3000)
 	s := d.New(t, Options{})
-	for want, what := range map[string]source.Listing{
+	for want, what := range map[string]database.Listing{
 		"2<7":       {IDs: []string{"7", "2", "9999"}},
 		"1000<2000": {Where: "id % 1000 = 0 OR id = 3000 -- a comment", ToID: "2999"},
 		"8":         {IDs: []string{"7", "8"}, Where: "id > 7 AND 'a;b' <> ''"},
@@ -80,7 +81,7 @@ func ListSelects(t *testing.T, backend Backend) {
 		expectListed(t, s, what, fmt.Sprintf("%+v", what), want)
 	}
 
-	for _, what := range []source.Listing{
+	for _, what := range []database.Listing{
 		{IDs: []string{"1", "seven"}},
 		{IDs: []string{"1' OR '1"}},
 		{Where: "no_such_column = 1"},
@@ -96,7 +97,7 @@ func ListSelects(t *testing.T, backend Backend) {
 		expect.Equal(t, fmt.Sprintf("rows of %+v", what), len(rows), 0)
 	}
 
-	rows := listAll(t, s, source.Listing{Ordered: true}, 3000)
+	rows := listAll(t, s, database.Listing{Ordered: true}, 3000)
 	for i, r := range rows {
 		require.Equal(t, fmt.Sprintf("id of row %d", i), string(r.Values[0].Data), fmt.Sprint(i+1))
 		if i > 0 && r.Rank <= rows[i-1].Rank {
@@ -105,8 +106,8 @@ func ListSelects(t *testing.T, backend Backend) {
 	}
 
 	stop := errors.New("stop")
-	failing := func([]source.Listed) error { return stop }
-	err := s.(source.Lister).List(t.Context(), source.Listing{Columns: EventColumns}, failing)
+	failing := func([]database.Listed) error { return stop }
+	err := s.(database.Lister).List(t.Context(), database.Listing{Columns: EventColumns}, failing)
 	if !errors.Is(err, stop) {
 		t.Errorf("the callback's error became %v", err)
 	}
@@ -123,11 +124,11 @@ func ListRanks(t *testing.T, backend Backend) {
 	expect := func(orderBy, want string) {
 		t.Helper()
 		s := d.New(t, Options{OrderBy: orderBy})
-		expectListed(t, s, source.Listing{Ordered: true}, fmt.Sprintf("order by %q", orderBy), want)
+		expectListed(t, s, database.Listing{Ordered: true}, fmt.Sprintf("order by %q", orderBy), want)
 	}
 	expect("", "d<b=c<a")
 	expect("n", "c<d<b<a")
-	_, err := List(t, d.New(t, Options{OrderBy: "nullif(n, 3)"}), source.Listing{Ordered: true})
+	_, err := List(t, d.New(t, Options{OrderBy: "nullif(n, 3)"}), database.Listing{Ordered: true})
 	if !fault.Is(err, fault.CodeSnapshotOrder) {
 		t.Errorf("with a NULL sort key: %v", err)
 	}
@@ -153,7 +154,7 @@ func ListConvertsBounds(t *testing.T, d Subject, useUTC string) {
 			return fmt.Sprintf("(%d, '%s')", i, now.UTC().Add(offset-age).Format(time.DateTime))
 		})
 	}
-	expect := func(what string, zone *time.Location, listing source.Listing, want string) []source.Listed {
+	expect := func(what string, zone *time.Location, listing database.Listing, want string) []database.Listed {
 		t.Helper()
 		listing.Ordered = true
 		rows, err := List(t, d.New(t, Options{TimeZone: func(*source.Table) *time.Location { return zone }}), listing)
@@ -164,8 +165,8 @@ func ListConvertsBounds(t *testing.T, d Subject, useUTC string) {
 		return rows
 	}
 
-	since := source.Listing{Since: now.Add(-2 * h)}
-	until := source.Listing{Until: now.Add(-2 * h)}
+	since := database.Listing{Since: now.Add(-2 * h)}
+	until := database.Listing{Until: now.Add(-2 * h)}
 	for _, c := range []struct {
 		what         string
 		offset       time.Duration  // of the clock that wrote the rows
@@ -180,7 +181,7 @@ func ListConvertsBounds(t *testing.T, d Subject, useUTC string) {
 		write(c.offset)
 		expect(c.what, c.zone, since, c.since)
 		expect(c.what, c.zone, until, c.until)
-		newest := expect(c.what, c.zone, source.Listing{}, "1<2<3")[2]
+		newest := expect(c.what, c.zone, database.Listing{}, "1<2<3")[2]
 		if want := now.Add(c.offset); !newest.Made.Equal(want) {
 			t.Errorf("%s: the newest row has the value %s, want %s", c.what, newest.Made, want)
 		}
@@ -235,14 +236,14 @@ func ListOrdersIDs(t *testing.T, backend Backend, serial string, more ...IDCase)
 			})
 			s := d.New(t, Options{Aggregate: Aggregate})
 			if c.Want == "" {
-				_, err := List(t, s, source.Listing{Ordered: true})
+				_, err := List(t, s, database.Listing{Ordered: true})
 				expectOrderRefusal(t, "the listing", err)
 				Acquire(t, s)
-				_, err = s.Begin(t.Context(), source.First{Mode: source.StartSnapshot})
+				_, err = s.Begin(t.Context(), database.First{Mode: source.StartSnapshot})
 				expectOrderRefusal(t, "the snapshot", err)
 				return
 			}
-			expectListed(t, s, source.Listing{Ordered: true}, "the listing", c.Want)
+			expectListed(t, s, database.Listing{Ordered: true}, "the listing", c.Want)
 			snapshot := Read(t, s, Begin(t, s, source.StartSnapshot)).Until(len(c.IDs))
 			Same(t, "the snapshot", IDs(snapshot.Rows), strings.Split(c.Want, "<"))
 		})

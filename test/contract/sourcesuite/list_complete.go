@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
 )
 
@@ -17,11 +18,11 @@ func ListKeepsToItsBounds(t *testing.T, backend Backend) {
 	exec(t, d.SQL, "INSERT INTO outbox VALUES (1, '2026-01-01 00:00:01'), (2, '2026-01-01 00:00:02'), (3, '2026-01-01 00:00:03')")
 	s := d.New(t, Options{TimeZone: func(*source.Table) *time.Location { return time.UTC }})
 
-	second := listAll(t, s, source.Listing{Ordered: true}, 3)[1].Tx.CommitAt
-	expectListed(t, s, source.Listing{Ordered: true, Since: second}, "since the time of row 2", "2<3")
-	expectListed(t, s, source.Listing{Ordered: true, Until: second}, "until the time of row 2", "1")
-	expectListed(t, s, source.Listing{Ordered: true, FromID: "2"}, "from row 2", "2<3")
-	expectListed(t, s, source.Listing{Ordered: true, ToID: "2"}, "to row 2", "1<2")
+	second := listAll(t, s, database.Listing{Ordered: true}, 3)[1].Tx.CommitAt
+	expectListed(t, s, database.Listing{Ordered: true, Since: second}, "since the time of row 2", "2<3")
+	expectListed(t, s, database.Listing{Ordered: true, Until: second}, "until the time of row 2", "1")
+	expectListed(t, s, database.Listing{Ordered: true, FromID: "2"}, "from row 2", "2<3")
+	expectListed(t, s, database.Listing{Ordered: true, ToID: "2"}, "to row 2", "1<2")
 }
 
 // ListFailsWhenCutShort breaks the connection in the middle of the rows.
@@ -30,10 +31,10 @@ func ListFailsWhenCutShort(t *testing.T, backend Backend) {
 	d := backend(t, "id INT PRIMARY KEY, payload TEXT")
 	Fill(t, d.SQL, "INSERT INTO outbox VALUES ", rows, func(i int) string { return fmt.Sprintf("(%d, REPEAT('x', %d))", i, size) })
 	proxy := Proxy(t, d.Addr)
-	listAll(t, d.New(t, Options{Addr: proxy.Addr()}), source.Listing{}, rows)
+	listAll(t, d.New(t, Options{Addr: proxy.Addr()}), database.Listing{}, rows)
 
 	proxy.CutAfter(faultproxy.ToClient, proxy.Forwarded(faultproxy.ToClient)-rows*size/2)
-	if listed, err := List(t, d.New(t, Options{Addr: proxy.Addr()}), source.Listing{}); err == nil {
+	if listed, err := List(t, d.New(t, Options{Addr: proxy.Addr()}), database.Listing{}); err == nil {
 		t.Errorf("got %d of %d rows, and no error", len(listed), rows)
 	}
 }

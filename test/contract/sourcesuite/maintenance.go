@@ -8,11 +8,10 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
-// Maintenance runs the scenarios that every source.Maintainer must pass. They are written with the helpers of
+// Maintenance runs the scenarios that every database.Maintainer must pass. They are written with the helpers of
 // Maintained; m.Pick(a, b) is a on Postgres and b on MySQL, where "DO 0" stands for no statement.
 func Maintenance(t *testing.T, create func(*testing.T) Maintained) {
 	for name, scenario := range map[string]func(Maintained){
@@ -78,13 +77,13 @@ func pagesThroughOldRows(m Maintained) {
 		}
 		table := m.OpenGranted()
 		label := fmt.Sprintf("%+v: ", c)
-		advisor, ok := table.(capability.IndexAdvisor)
+		advisor, ok := table.(database.IndexAdvisor)
 		require.Equal(m.T, label+"the table can suggest an index", ok, true)
 		require.Equal(m.T, label+"an index is suggested", advisor.MissingAgeIndex() != "", !c.resumable)
 
-		all, _ := m.Scan(table, source.CandidateQuery{})
-		old, _ := m.Scan(table, source.CandidateQuery{OlderThan: 7 * day})
-		q := source.CandidateQuery{OlderThan: 7 * day, StopAtYoung: true}
+		all, _ := m.Scan(table, database.CandidateQuery{})
+		old, _ := m.Scan(table, database.CandidateQuery{OlderThan: 7 * day})
+		q := database.CandidateQuery{OlderThan: 7 * day, StopAtYoung: true}
 		quick, last := m.Scan(table, q)
 		distinct := map[string]bool{}
 		for _, r := range quick {
@@ -108,7 +107,7 @@ func pagesThroughOldRows(m Maintained) {
 	}
 
 	m.Run("ALTER TABLE outbox DROP COLUMN created_at")
-	_, err := m.Open().Candidates(m.T.Context(), source.CandidateQuery{OlderThan: day, Limit: 1})
+	_, err := m.Open().Candidates(m.T.Context(), database.CandidateQuery{OlderThan: day, Limit: 1})
 	m.Refused(err, fault.CodeTableUnusable, "no creation time column")
 }
 
@@ -121,7 +120,7 @@ func deletesExactlyTheListedRows(m Maintained) {
 	m.Apply(m.Refused(err, fault.CodeGrantMissing, "purge"))
 	d, err := table.Deleter(m.T.Context(), "")
 	m.Must(err)
-	rows := m.ExpectRows(table, source.CandidateQuery{OlderThan: 7 * day, Limit: 2}, "locked reused same")
+	rows := m.ExpectRows(table, database.CandidateQuery{OlderThan: 7 * day, Limit: 2}, "locked reused same")
 
 	// Rows 10, 30 and 40 are listed. Then another event takes the key of 40, and 30 is locked, so only 10 is deleted.
 	m.Run("DELETE FROM outbox WHERE seq = 40", "INSERT INTO outbox VALUES (40, 'x', 'new', "+daysAgo(9)+")")
@@ -132,7 +131,7 @@ func deletesExactlyTheListedRows(m Maintained) {
 	m.Expect("SELECT seq FROM outbox ORDER BY 1", "11 20 30 40")
 
 	tx = m.Hold(m.Pick("LOCK TABLE outbox", "LOCK TABLES outbox WRITE"))
-	if _, err := d.Delete(m.T.Context(), rows); !errors.Is(err, source.ErrLockTimeout) {
+	if _, err := d.Delete(m.T.Context(), rows); !errors.Is(err, database.ErrLockTimeout) {
 		m.T.Errorf("got %v, want a lock timeout", err)
 	}
 	_, err = tx.Exec(m.Pick("SELECT", "UNLOCK TABLES"))
@@ -176,7 +175,7 @@ func passesUncommittedInserts(m Maintained) {
 				m.T.Fatalf("table %d: mark %d rows: %v", i, count, err)
 			}
 			require.Equal(m.T, fmt.Sprintf("table %d: marked rows", i), result.Marked, count)
-			rows, _ := m.Scan(table, source.CandidateQuery{})
+			rows, _ := m.Scan(table, database.CandidateQuery{})
 			m.Delete(d, rows, count)
 			m.Must(tx.Rollback())
 		}
@@ -210,7 +209,7 @@ func archivesAtomically(m Maintained) {
 	}
 	d, err := table.Deleter(m.T.Context(), "old_rows")
 	m.Must(err)
-	rows := m.ExpectRows(table, source.CandidateQuery{}, "1 2")
+	rows := m.ExpectRows(table, database.CandidateQuery{}, "1 2")
 	_, err = d.Delete(m.T.Context(), rows)
 	m.Refused(err, fault.CodeTableUnusable, "rejects a row")
 	m.Expect("SELECT id FROM outbox ORDER BY 1", "1 2")
@@ -261,11 +260,11 @@ func marksOnce(m Maintained) {
 		}
 		tx := m.Hold("SELECT 1 FROM outbox WHERE id = "+c.literal("locked")+" FOR UPDATE", row("open", "pending"))
 		mark("1 [locked] [open]")
-		m.ExpectRows(table, source.CandidateQuery{Unmarked: marker}, "locked other")
+		m.ExpectRows(table, database.CandidateQuery{Unmarked: marker}, "locked other")
 		m.Must(tx.Commit())
 		mark("2 [] []")
 		mark("0 [] []")
-		m.ExpectRows(table, source.CandidateQuery{Unmarked: marker}, "other")
+		m.ExpectRows(table, database.CandidateQuery{Unmarked: marker}, "other")
 		m.Expect("SELECT concat(status, n) FROM outbox WHERE done_at IS NOT NULL", "a, (b'1 a, (b'1 a, (b'1")
 	}
 }

@@ -8,8 +8,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
 	"github.com/outboxd/outboxd/test/support/load"
 )
@@ -57,14 +56,14 @@ func sendsOnlySelectedRows(m Maintained) {
 					"CREATE INDEX by_sent ON outbox "+m.Pick("(name) WHERE NOT sent", "(sent)"))
 			}
 			table := m.Open()
-			m.expectRange(table, capability.ColumnRange{Column: "id", First: "98", Last: "100"}, 5, "98 99 100")
-			m.expectRange(table, capability.ColumnRange{Column: "id", First: "98", Last: "100"}, 2, "98 99")
+			m.expectRange(table, database.ColumnRange{Column: "id", First: "98", Last: "100"}, 5, "98 99 100")
+			m.expectRange(table, database.ColumnRange{Column: "id", First: "98", Last: "100"}, 2, "98 99")
 			midnight := strings.Trim(daysAgo(9), "'") + " 00:00:00"
-			m.expectRange(table, capability.ColumnRange{Column: "created_at", First: midnight, Last: midnight}, 5,
+			m.expectRange(table, database.ColumnRange{Column: "created_at", First: midnight, Last: midnight}, 5,
 				map[bool]string{true: "0 1 11999 2", false: "no index"}[indexed])
 			for _, assignment := range []string{"", "done_at = now()", "status = 'done'", "sent = true"} {
 				label := fmt.Sprintf("key %s, indexed %t, assignment %q: ", key, indexed, assignment)
-				q := source.CandidateQuery{OlderThan: 7 * day, Limit: 100}
+				q := database.CandidateQuery{OlderThan: 7 * day, Limit: 100}
 				if assignment != "" {
 					q.OlderThan = 0
 					q.Unmarked, err = table.Marker(m.T.Context(), assignment, nil)
@@ -87,9 +86,9 @@ func sendsOnlySelectedRows(m Maintained) {
 }
 
 // expectRange compares the ids of a range with want. It sorts them unless the range is one of ids.
-func (m Maintained) expectRange(table source.MaintainedTable, r capability.ColumnRange, limit int, want string) {
+func (m Maintained) expectRange(table database.MaintainedTable, r database.ColumnRange, limit int, want string) {
 	m.T.Helper()
-	rows, ok, err := table.(capability.RangeReader).ReadRange(m.T.Context(), r, limit)
+	rows, ok, err := table.(database.RangeReader).ReadRange(m.T.Context(), r, limit)
 	m.Must(err)
 	var ids []string
 	for _, row := range rows {
@@ -114,7 +113,7 @@ func selectsUnixTimesInEveryUnit(m Maintained) {
 	m.Run(fmt.Sprintf("INSERT INTO outbox SELECT n, %d FROM %s", young.UnixMilli(), numbers(2000)),
 		fmt.Sprintf("INSERT INTO outbox VALUES (2001, %d), (2002, %d), (2003, %d), (2004, %d), (2005, 0), (2006, NULL), (2007, %d)",
 			old.Unix(), old.UnixMilli(), old.UnixMicro(), old.UnixNano(), young.Unix()))
-	q := source.CandidateQuery{OlderThan: 7 * day, Limit: 2}
+	q := database.CandidateQuery{OlderThan: 7 * day, Limit: 2}
 	m.ExpectRows(m.OpenGranted(), q, "2001 2002 2003 2004")
 
 	m.Run("CREATE INDEX by_age ON outbox (made)")
@@ -126,5 +125,5 @@ func selectsUnixTimesInEveryUnit(m Maintained) {
 	second, _ := m.Scan(table, q)
 	expect.Equal(m.T, "old rows of both partitions", len(first)+len(second), 4)
 	millis := fmt.Sprint(old.UnixMilli())
-	m.expectRange(table, capability.ColumnRange{Column: "made", First: millis, Last: millis}, 5, "2002")
+	m.expectRange(table, database.ColumnRange{Column: "made", First: millis, Last: millis}, 5, "2002")
 }

@@ -11,18 +11,19 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/support/harness"
 	"github.com/outboxd/outboxd/test/support/load"
 )
 
-// Maintained is a database for tests of source.Maintainer. Its outbox table is "outbox", with the id column "id".
+// Maintained is a database for tests of database.Maintainer. Its outbox table is "outbox", with the id column "id".
 type Maintained struct {
 	harness.Database
 	T *testing.T
 	// WriterURL is for a user without any privilege.
 	WriterURL string
 	// New returns a source with IDColumn as its Config.Columns.
-	New func(url string) source.Source
+	New func(url string) database.Source
 }
 
 // IDColumn is a Config.Columns for Maintained. If the table has a column "made", that is its creation time.
@@ -108,8 +109,8 @@ func (m Maintained) Apply(fix string) {
 }
 
 // Maintain opens a session on url for the source at the database's own URL.
-func (m Maintained) Maintain(url string) (source.Maintenance, error) {
-	session, err := m.New(url).(source.Maintainer).Maintain(m.T.Context(), m.New(m.URL("cdc")))
+func (m Maintained) Maintain(url string) (database.Maintenance, error) {
+	session, err := m.New(url).(database.Maintainer).Maintain(m.T.Context(), m.New(m.URL("cdc")))
 	if err == nil {
 		m.T.Cleanup(session.Close)
 	}
@@ -117,7 +118,7 @@ func (m Maintained) Maintain(url string) (source.Maintenance, error) {
 }
 
 // Open returns the outbox table in a new session of the writer.
-func (m Maintained) Open() source.MaintainedTable {
+func (m Maintained) Open() database.MaintainedTable {
 	m.T.Helper()
 	session, err := m.Maintain(m.WriterURL)
 	m.Must(err)
@@ -125,7 +126,7 @@ func (m Maintained) Open() source.MaintainedTable {
 }
 
 // OpenGranted is Open after the table's Grants.
-func (m Maintained) OpenGranted() source.MaintainedTable {
+func (m Maintained) OpenGranted() database.MaintainedTable {
 	m.T.Helper()
 	table := m.Open()
 	m.Run(table.Grants()...)
@@ -134,9 +135,9 @@ func (m Maintained) OpenGranted() source.MaintainedTable {
 
 // Scan returns the rows of all pages, and the last page.
 func (m Maintained) Scan(
-	table source.MaintainedTable,
-	q source.CandidateQuery,
-) (rows []source.Candidate, page source.CandidatePage) {
+	table database.MaintainedTable,
+	q database.CandidateQuery,
+) (rows []database.Candidate, page database.CandidatePage) {
 	m.T.Helper()
 	if q.Limit == 0 {
 		q.Limit = 700
@@ -155,7 +156,7 @@ func (m Maintained) Scan(
 }
 
 // ExpectRows compares the ids of a scan, each with its doubt, with want.
-func (m Maintained) ExpectRows(table source.MaintainedTable, q source.CandidateQuery, want string) []source.Candidate {
+func (m Maintained) ExpectRows(table database.MaintainedTable, q database.CandidateQuery, want string) []database.Candidate {
 	m.T.Helper()
 	rows, _ := m.Scan(table, q)
 	var got []string
@@ -170,7 +171,7 @@ func (m Maintained) ExpectRows(table source.MaintainedTable, q source.CandidateQ
 }
 
 // Delete deletes rows and compares their number with want.
-func (m Maintained) Delete(d source.Deleter, rows []source.Candidate, want int) {
+func (m Maintained) Delete(d database.Deleter, rows []database.Candidate, want int) {
 	m.T.Helper()
 	deleted, err := d.Delete(m.T.Context(), rows)
 	m.Must(err)
@@ -186,14 +187,14 @@ func daysAgo(n int) string {
 
 // ExpectDroppable compares the names of the partitions without a Keep reason with want, and returns those.
 func (m Maintained) ExpectDroppable(
-	table source.MaintainedTable,
+	table database.MaintainedTable,
 	olderThan time.Duration,
 	want string,
-) []source.Partition {
+) []database.Partition {
 	m.T.Helper()
 	all, err := table.Partitions(m.T.Context(), olderThan)
 	m.Must(err)
-	var droppable []source.Partition
+	var droppable []database.Partition
 	var names []string
 	for _, p := range all {
 		if p.Keep == "" {

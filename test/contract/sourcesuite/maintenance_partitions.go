@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // The scenarios of Maintenance that drop partitions. m.Pick(a, b) is a on Postgres and b on MySQL.
@@ -31,14 +31,14 @@ func dropsOnlyProvenPartitions(m Maintained) {
 	partitions := m.ExpectDroppable(table, 7*day, "p1 p2")
 	m.ExpectDroppable(table, 15*day, "p1")
 
-	digest := func(want string) (d source.Digest) {
-		query := source.CandidateQuery{Partition: partitions[0].Name, OlderThan: 7 * day}
+	digest := func(want string) (d database.Digest) {
+		query := database.CandidateQuery{Partition: partitions[0].Name, OlderThan: 7 * day}
 		for _, r := range m.ExpectRows(table, query, want) {
 			d.Add(r)
 		}
 		return d
 	}
-	drop := func(p source.Partition, d source.Digest, want error) {
+	drop := func(p database.Partition, d database.Digest, want error) {
 		m.T.Helper()
 		if err := table.DropPartition(m.T.Context(), p, d); !errors.Is(err, want) {
 			m.T.Fatalf("drop %s: got %v, want %v", p.Name, err, want)
@@ -51,15 +51,15 @@ func dropsOnlyProvenPartitions(m Maintained) {
 
 	// A partition is dropped only if it still has exactly the rows of the digest.
 	m.Run("UPDATE outbox SET id = 4 WHERE id = 2")
-	drop(partitions[0], proven, source.ErrPartitionChanged)
-	drop(partitions[0], source.Digest{}, source.ErrPartitionChanged)
+	drop(partitions[0], proven, database.ErrPartitionChanged)
+	drop(partitions[0], database.Digest{}, database.ErrPartitionChanged)
 	proven = digest("1 4")
 	tx := m.Hold("INSERT INTO outbox VALUES (5, " + daysAgo(0) + ")")
-	drop(partitions[0], proven, source.ErrLockTimeout)
+	drop(partitions[0], proven, database.ErrLockTimeout)
 	m.Must(tx.Commit())
 	drop(partitions[0], proven, nil)
-	drop(partitions[0], proven, source.ErrPartitionChanged)
-	drop(partitions[1], source.Digest{}, nil)
+	drop(partitions[0], proven, database.ErrPartitionChanged)
+	drop(partitions[1], database.Digest{}, nil)
 	m.Expect("SELECT id FROM outbox ORDER BY 1", "3 5")
 	m.ExpectDroppable(table, 0, "")
 
@@ -91,7 +91,7 @@ func GivesWayToAnOpenReader(m Maintained) {
 	m.Run("INSERT INTO outbox VALUES (15)")
 	table := m.OpenGranted()
 	old := m.ExpectDroppable(table, 0, "p1")[0]
-	drop := func() error { return m.Open().DropPartition(m.T.Context(), old, source.Digest{}) }
+	drop := func() error { return m.Open().DropPartition(m.T.Context(), old, database.Digest{}) }
 	fix := m.Refused(drop(), fault.CodeGrantMissing, "drop")
 	m.Apply(m.Pick("ALTER TABLE p1 OWNER TO norights", fix))
 
@@ -111,7 +111,7 @@ func GivesWayToAnOpenReader(m Maintained) {
 		"SELECT count(*) FROM information_schema.PROCESSLIST WHERE state LIKE 'Waiting for table%' AND info LIKE concat('%', database(), '%WRITE')")
 	result := make(chan error, 1)
 	table = m.Open()
-	go func() { result <- table.DropPartition(m.T.Context(), old, source.Digest{}) }()
+	go func() { result <- table.DropPartition(m.T.Context(), old, database.Digest{}) }()
 	mustNotQueue := showsLocks || canPoll
 	dropIsRunning := func() bool { return len(result) == 0 }
 	for mustNotQueue && dropIsRunning() {
@@ -123,7 +123,7 @@ func GivesWayToAnOpenReader(m Maintained) {
 	}
 	err := <-result
 	m.Refused(err, fault.CodeNotReached, "session "+session+" (")
-	if !errors.Is(err, source.ErrLockTimeout) {
+	if !errors.Is(err, database.ErrLockTimeout) {
 		m.T.Errorf("got %v, want a lock timeout", err)
 	}
 	m.Must(reader.Commit())

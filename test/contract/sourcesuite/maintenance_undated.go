@@ -5,8 +5,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Of 1,000 rows, the first, one in the middle and the last have no creation time.
@@ -29,7 +28,7 @@ func countsUndatedRows(m Maintained) {
 		update := m.Pick("UPDATE", "UPDATE IGNORE") // which accepts the zero date
 		m.Run(update+" outbox SET made = "+c.first+" WHERE id = 0", update+" outbox SET made = "+c.others+" WHERE id IN (500, 999)")
 		table := m.Open()
-		old, _ := m.Scan(table, source.CandidateQuery{OlderThan: day})
+		old, _ := m.Scan(table, database.CandidateQuery{OlderThan: day})
 		expect.Equal(m.T, c.definition+": old rows", len(old), 997)
 		m.expectUndated(table, c.definition+", all rows", 1200, 3, true)
 		m.expectUndated(table, c.definition+", both ends", 100, 2, false)
@@ -41,13 +40,13 @@ func countsUndatedRows(m Maintained) {
 	}
 
 	m.Run("ALTER TABLE outbox DROP COLUMN made")
-	_, err := m.Open().(capability.UndatedCounter).CountUndated(m.T.Context(), 2)
+	_, err := m.Open().(database.UndatedCounter).CountUndated(m.T.Context(), 2)
 	m.Refused(err, fault.CodeTableUnusable, "no creation time column")
 }
 
-func (m Maintained) expectUndated(table source.MaintainedTable, label string, examine int, rows int64, exact bool) {
+func (m Maintained) expectUndated(table database.MaintainedTable, label string, examine int, rows int64, exact bool) {
 	m.T.Helper()
-	got, err := table.(capability.UndatedCounter).CountUndated(m.T.Context(), examine)
+	got, err := table.(database.UndatedCounter).CountUndated(m.T.Context(), examine)
 	m.Must(err)
-	expect.Equal(m.T, label, got, capability.Undated{Column: "made", Rows: rows, Exact: exact})
+	expect.Equal(m.T, label, got, database.Undated{Column: "made", Rows: rows, Exact: exact})
 }

@@ -9,12 +9,13 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // Acquire holds the lease until the test ends.
-func Acquire(t testing.TB, s source.Source) source.Lease {
+func Acquire(t testing.TB, s database.Source) database.Lease {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
 	defer cancel()
@@ -27,16 +28,16 @@ func Acquire(t testing.TB, s source.Source) source.Lease {
 }
 
 // TryBegin acquires the lease and creates the first position.
-func TryBegin(t testing.TB, s source.Source, mode source.Start) (source.Position, error) {
+func TryBegin(t testing.TB, s database.Source, mode source.Start) (source.Position, error) {
 	t.Helper()
 	Acquire(t, s)
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
 	defer cancel()
-	return s.Begin(ctx, source.First{Mode: mode})
+	return s.Begin(ctx, database.First{Mode: mode})
 }
 
 // Begin is TryBegin for a start that must succeed.
-func Begin(t testing.TB, s source.Source, mode source.Start) source.Position {
+func Begin(t testing.TB, s database.Source, mode source.Start) source.Position {
 	t.Helper()
 	at, err := TryBegin(t, s, mode)
 	if err != nil {
@@ -47,7 +48,7 @@ func Begin(t testing.TB, s source.Source, mode source.Start) source.Position {
 
 // Open opens a stream that is closed when the test ends. It retries while Postgres
 // has not released the slot of the previous stream.
-func Open(t testing.TB, s source.Source, at source.Position) (stream source.Stream) {
+func Open(t testing.TB, s database.Source, at source.Position) (stream database.Stream) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
 	defer cancel()
@@ -65,7 +66,7 @@ func Open(t testing.TB, s source.Source, at source.Position) (stream source.Stre
 
 // Reader collects the rows of a stream.
 type Reader struct {
-	Stream   source.Stream
+	Stream   database.Stream
 	Rows     []source.Row
 	Position source.Position // the last one read
 	t        testing.TB
@@ -73,7 +74,7 @@ type Reader struct {
 }
 
 // Read opens a stream and returns a Reader for it.
-func Read(t testing.TB, s source.Source, at source.Position) *Reader {
+func Read(t testing.TB, s database.Source, at source.Position) *Reader {
 	t.Helper()
 	return &Reader{Stream: Open(t, s, at), Position: at, t: t}
 }
@@ -166,11 +167,11 @@ func (r *Reader) Close() source.Position {
 	return r.Position
 }
 
-// Follow reads and confirms n rows, reopening the stream on source.ErrReopen as the pipeline does. It returns
+// Follow reads and confirms n rows, reopening the stream on database.ErrReopen as the pipeline does. It returns
 // their ids by table, and the last position. afterBatch, if not nil, is called with the number of rows read so far.
 func Follow(
 	t testing.TB,
-	s source.Source,
+	s database.Source,
 	at source.Position,
 	n int,
 	afterBatch func(read int),
@@ -181,7 +182,7 @@ func Follow(
 	r := Read(t, s, at)
 	for len(r.Rows) < n {
 		b, err := r.next(ctx)
-		if errors.Is(err, source.ErrReopen) {
+		if errors.Is(err, database.ErrReopen) {
 			r.Stream = Open(t, s, r.Close())
 			continue
 		}

@@ -6,18 +6,18 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // filled creates a table with 50 rows, and returns the capabilities of its source and the table's description.
-func filled(t *testing.T, backend Backend, columns string) (Subject, capability.Source, *source.Table) {
+func filled(t *testing.T, backend Backend, columns string) (Subject, database.Capabilities, *source.Table) {
 	t.Helper()
 	d := backend(t, columns)
 	Fill(t, d.SQL, "INSERT INTO outbox VALUES ", 50, func(i int) string { return fmt.Sprintf(`(%d, '{"n":%[1]d}', NULL)`, i) })
-	capabilities := d.New(t, Options{}).(interface{ Capabilities() capability.Source }).Capabilities()
+	capabilities := d.New(t, Options{}).(interface{ Capabilities() database.Capabilities }).Capabilities()
 	var table *source.Table
-	err := capabilities.ListFirst(t.Context(), EventColumns, 1, func(rows []source.Listed) error {
+	err := capabilities.ListFirst(t.Context(), EventColumns, 1, func(rows []database.Listed) error {
 		table = rows[0].Table
 		return nil
 	})
@@ -30,7 +30,7 @@ func ListFirstStopsAtItsLimit(t *testing.T, backend Backend) {
 	_, capabilities, _ := filled(t, backend, "id INT PRIMARY KEY, payload TEXT, note TEXT")
 	for limit, want := range map[int]int{20: 20, 100: 50} {
 		listed := 0
-		err := capabilities.ListFirst(t.Context(), EventColumns, limit, func(rows []source.Listed) error {
+		err := capabilities.ListFirst(t.Context(), EventColumns, limit, func(rows []database.Listed) error {
 			listed += len(rows)
 			return nil
 		})
@@ -56,7 +56,7 @@ func RereadsByIndexOrNotAtAll(t *testing.T, backend Backend, conversion string) 
 		_, err := d.SQL.ExecContext(t.Context(), step.migration)
 		expect.NoError(t, step.migration, err)
 		rows, err := capabilities.Reread(t.Context(), table, [][]byte{[]byte("7"), []byte("700")})
-		expect.Equal(t, "lack of an index after "+step.migration, errors.As(err, new(*capability.UnindexedError)), !step.indexed)
+		expect.Equal(t, "lack of an index after "+step.migration, errors.As(err, new(*database.UnindexedError)), !step.indexed)
 		if step.indexed {
 			expect.NoError(t, "read after "+step.migration, err)
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -68,7 +69,7 @@ func SnapshotNoticesLostRows(t *testing.T, backend Backend) {
 				}
 				return
 			}
-			if !errors.Is(err, source.ErrReopen) {
+			if !errors.Is(err, database.ErrReopen) {
 				t.Fatalf("the snapshot goes on without the lost rows: %d rows, error %v", len(batch.Rows), err)
 			}
 			_, err = s.Open(t.Context(), r.Close())
@@ -91,13 +92,13 @@ func SnapshotCountsAcrossViews(t *testing.T, backend Backend) {
 	r.Close()
 
 	exec(t, d.SQL, "DELETE FROM outbox WHERE id = 120")
-	if batch, err := Read(t, d.newProcess(t), at).TryNext(); !errors.Is(err, source.ErrReopen) {
+	if batch, err := Read(t, d.newProcess(t), at).TryNext(); !errors.Is(err, database.ErrReopen) {
 		t.Errorf("the snapshot goes on without the lost row: %d rows, error %v", len(batch.Rows), err)
 	}
 }
 
 // TemporarySnapshotIgnoresLostRows has the source of `outboxd dev` lose its view, and then an unread row.
-func TemporarySnapshotIgnoresLostRows(t *testing.T, db *sql.DB, s source.Source) {
+func TemporarySnapshotIgnoresLostRows(t *testing.T, db *sql.DB, s database.Source) {
 	Fill(t, db, "INSERT INTO outbox (id, aggregate_id) VALUES ", 20, func(i int) string { return fmt.Sprintf("(%d, 'a')", i) })
 	r := Read(t, s, Begin(t, s, source.StartSnapshot))
 	at := r.Next().At(5)

@@ -8,13 +8,14 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// OnlyStart returns the one pending source.TableStart, which must be that of the named table.
-func OnlyStart(t testing.TB, s source.Source, table string) source.TableStart {
+// OnlyStart returns the one pending database.TableStart, which must be that of the named table.
+func OnlyStart(t testing.TB, s database.Source, table string) database.TableStart {
 	t.Helper()
-	starts := s.(source.StartReporter).Starts()
+	starts := s.(database.StartReporter).Starts()
 	if len(starts) != 1 {
 		t.Fatalf("want one start, got %+v", starts)
 	}
@@ -54,7 +55,7 @@ func StartReports(t *testing.T, backend Backend) {
 		Begin(t, s, c.mode)
 		exec(t, d.SQL, "INSERT INTO outbox (id) VALUES (2)")
 		start := OnlyStart(t, s, "outbox")
-		reporter := s.(source.StartReporter)
+		reporter := s.(database.StartReporter)
 		label := fmt.Sprintf("%s where %q: ", c.mode, c.where)
 		expect.Equal(t, label+"left out", Members(start.LeftOut, 5), c.want)
 		expect.Equal(t, label+"the start is unknown", start.Unknown, false)
@@ -105,7 +106,7 @@ func StartReportsManyRows(t *testing.T, backend Backend) {
 	Begin(t, s, source.StartSnapshot)
 	set := OnlyStart(t, s, "outbox").LeftOut
 
-	rows := listAll(t, s, source.Listing{}, n)
+	rows := listAll(t, s, database.Listing{}, n)
 	for _, r := range rows {
 		id := r.Values[0].Data
 		membership := set.Contains(id, r.Made)

@@ -9,9 +9,8 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // SummariesAgreeWithListings changes a table step by step. After each step, the set of the current rows and a skimmer's scan
@@ -33,22 +32,22 @@ func SummariesAgreeWithListings(t *testing.T, backend Backend) {
 		"UPDATE outbox SET id = 1, created_at = NULL WHERE id = -1",
 	} {
 		exec(t, d.SQL, change)
-		all, err := List(t, s, source.Listing{Ordered: true})
+		all, err := List(t, s, database.Listing{Ordered: true})
 		require.NoError(t, "list", err)
 
 		var want source.RowSet
 		for _, row := range all {
 			want.Add(row.Values[0].Data, row.Made)
 		}
-		current, err := s.(source.StartReporter).CurrentRows(t.Context())
+		current, err := s.(database.StartReporter).CurrentRows(t.Context())
 		require.NoError(t, "describe the current rows", err)
 		if got := current[all[0].Table.String()]; !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: the current rows are %+v, want %+v", change, got, want)
 		}
 
 		var scanned source.RowSet
-		listed := skim(t, s, func(_ *source.Table, scan capability.Scan) (keyrange.Selection, error) {
-			return keyrange.None, scan([]int{0}, func(row *source.Listed) error {
+		listed := skim(t, s, func(_ *source.Table, scan database.Scan) (database.Selection, error) {
+			return database.SelectNone, scan([]int{0}, func(row *database.Listed) error {
 				scanned.Add(row.Values[0].Data, row.Made)
 				return nil
 			})
@@ -60,17 +59,17 @@ func SummariesAgreeWithListings(t *testing.T, backend Backend) {
 	}
 
 	micros := func(id int) int64 { return created(id).UnixMicro() }
-	for _, selection := range []keyrange.Selection{
-		{Column: "id", Ranges: []keyrange.Range{{First: 7, Last: 8}, {First: 63, Last: 63}, {First: n - 1, Last: math.MaxInt64}}},
-		{Column: "created_at", Times: true, Ranges: []keyrange.Range{{First: micros(7), Last: micros(8)}, {First: micros(n - 1), Last: math.MaxInt64}}},
+	for _, selection := range []database.Selection{
+		{Column: "id", Ranges: []database.KeyRange{{First: 7, Last: 8}, {First: 63, Last: 63}, {First: n - 1, Last: math.MaxInt64}}},
+		{Column: "created_at", Times: true, Ranges: []database.KeyRange{{First: micros(7), Last: micros(8)}, {First: micros(n - 1), Last: math.MaxInt64}}},
 	} {
-		listed := skim(t, s, func(*source.Table, capability.Scan) (keyrange.Selection, error) { return selection, nil })
+		listed := skim(t, s, func(*source.Table, database.Scan) (database.Selection, error) { return selection, nil })
 		Same(t, "the rows that are selected by "+selection.Column, listed, []string{"7", "8", "63", "10499"})
 	}
 
 	estimates, err := s.(capable).Capabilities().EstimateRows(t.Context())
 	require.NoError(t, "estimate the rows", err)
-	all := listAll(t, s, source.Listing{IDs: []string{"7"}}, 1)
+	all := listAll(t, s, database.Listing{IDs: []string{"7"}}, 1)
 	rows, ok := estimates[all[0].Table.String()]
 	expect.Equal(t, "the table has an estimate", ok, true)
 	expect.AtMost(t, "the estimate", rows, 2*n)
@@ -84,18 +83,18 @@ func SkimmedListingRecognizesPooledIDs(t *testing.T, backend Backend) {
 	Fill(t, d.SQL, "INSERT INTO outbox VALUES ", len(ids), func(i int) string { return fmt.Sprintf("(%d, %d, '2026-01-01 00:00:0%[2]d')", ids[i-1], i) })
 	s := d.New(t, Options{Columns: EventColumns, Aggregate: Aggregate})
 
-	recent := keyrange.Selection{Column: "id", Ranges: []keyrange.Range{{First: 100, Last: math.MaxInt64}}}
-	listed := skim(t, s, func(*source.Table, capability.Scan) (keyrange.Selection, error) { return recent, nil })
+	recent := database.Selection{Column: "id", Ranges: []database.KeyRange{{First: 100, Last: math.MaxInt64}}}
+	listed := skim(t, s, func(*source.Table, database.Scan) (database.Selection, error) { return recent, nil })
 	expect.Equal(t, "the order after skimming", fmt.Sprint(listed), "[101 151 102 152]")
 }
 
-type capable interface{ Capabilities() capability.Source }
+type capable interface{ Capabilities() database.Capabilities }
 
 // skim returns the ids of an ordered listing.
-func skim(t *testing.T, s source.Source, skimmer capability.Skimmer) (ids []string) {
+func skim(t *testing.T, s database.Source, skimmer database.Skimmer) (ids []string) {
 	t.Helper()
-	what := source.Listing{Ordered: true, Columns: EventColumns}
-	err := s.(capable).Capabilities().ListSkimming(t.Context(), what, skimmer, func(rows []source.Listed) error {
+	what := database.Listing{Ordered: true, Columns: EventColumns}
+	err := s.(capable).Capabilities().ListSkimming(t.Context(), what, skimmer, func(rows []database.Listed) error {
 		for _, row := range rows {
 			ids = append(ids, string(row.Values[0].Data))
 		}

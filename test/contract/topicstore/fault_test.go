@@ -18,7 +18,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -90,7 +90,7 @@ func TestUnreachableBrokerIsRetriable(t *testing.T) {
 	const dead = "127.0.0.1:1"
 
 	cfg := p.config(name)
-	cfg.Conn = connection.Config{Brokers: []string{dead}}
+	cfg.Conn = kafkaconn.Cluster{Brokers: []string{dead}}
 	s := open(t, cfg)
 	_, err := s.Load(testContext(t))
 	for _, err := range []error{err, s.Save(testContext(t), at("1")), s.Check(testContext(t)), s.Delete(testContext(t))} {
@@ -100,11 +100,11 @@ func TestUnreachableBrokerIsRetriable(t *testing.T) {
 		}
 	}
 
-	cfg.Conn = connection.Config{Brokers: append([]string{dead}, p.brokers...)}
+	cfg.Conn = kafkaconn.Cluster{Brokers: append([]string{dead}, p.brokers...)}
 	for range 5 {
 		expectNone(t, open(t, cfg))
 	}
-	cfg.Conn = connection.Config{}
+	cfg.Conn = kafkaconn.Cluster{}
 	_, err = open(t, cfg).Load(testContext(t))
 	expectFault(t, err, fault.CodeConfig, fault.ExitConfig)
 }

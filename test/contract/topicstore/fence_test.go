@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/test/support/harness"
 	"github.com/outboxd/outboxd/test/support/kafkaproxy"
@@ -19,9 +17,9 @@ import (
 
 // holder is an instance with a lease.
 type holder struct {
-	capability.Store // under that lease
-	t                *testing.T
-	lost             atomic.Bool
+	checkpoint.FullStore // under that lease
+	t                    *testing.T
+	lost                 atomic.Bool
 }
 
 func (h *holder) Valid() bool { return !h.lost.Load() }
@@ -29,14 +27,14 @@ func (h *holder) Valid() bool { return !h.lost.Load() }
 func (h *holder) context() context.Context { return testContext(h.t) }
 
 // newHolder returns store under a new lease.
-func newHolder(t *testing.T, store capability.Store) *holder {
+func newHolder(t *testing.T, store checkpoint.FullStore) *holder {
 	h := &holder{t: t}
-	h.Store = store.Under(h)
+	h.FullStore = store.Under(h)
 	return h
 }
 
 func (h *holder) savePurgeTime(ctx context.Context, at time.Time) error {
-	return h.SavePurgeNote(ctx, capability.PurgeNote{At: at})
+	return h.SavePurgeNote(ctx, checkpoint.PurgeNote{At: at})
 }
 
 func (h *holder) must(err error) {
@@ -137,10 +135,10 @@ func TestLateWriteOfFormerHolderHasNoEffect(t *testing.T) {
 		{"save, then a save", saved, place, saveB, saveC},
 		{"save, then only a load", saved, place, saveB, (*holder).load},
 		{"save, then a delete", saved, place, saveB, remove},
-		{"save, then two takeovers", saved, place, saveB, func(h *holder) { h.load(); saveC(newHolder(h.t, h.Store)) }},
+		{"save, then two takeovers", saved, place, saveB, func(h *holder) { h.load(); saveC(newHolder(h.t, h.FullStore)) }},
 		{"very first save", nothing, place, saveIntent, saveC},
 		{"very first save, then only a load", nothing, place, saveIntent, (*holder).load},
-		{"first save after a takeover", func(h *holder) { saved(newHolder(h.t, h.Store)) }, place, saveB, saveC},
+		{"first save after a takeover", func(h *holder) { saved(newHolder(h.t, h.FullStore)) }, place, saveB, saveC},
 		{"claim", nothing, name + "/writer/", saveIntent, saveC},
 		{"delete", saved, place, func(ctx context.Context, h *holder) error { return h.Delete(ctx) }, saveC},
 		{
@@ -192,8 +190,8 @@ func TestFormerHolderCannotWrite(t *testing.T) {
 		end := p.end(t)
 		for _, h := range []*holder{former, frozenBeforeLoad} {
 			for _, err := range []error{h.Save(h.context(), at("C")), h.Delete(h.context()), h.savePurgeTime(h.context(), time.Now())} {
-				if !errors.Is(err, fence.ErrLeaseLost) {
-					t.Errorf("got %v, want %v", err, fence.ErrLeaseLost)
+				if !errors.Is(err, checkpoint.ErrLeaseLost) {
+					t.Errorf("got %v, want %v", err, checkpoint.ErrLeaseLost)
 				}
 			}
 		}
@@ -211,8 +209,8 @@ func TestFencedHolderCannotSaveUntilItLoads(t *testing.T) {
 		h.must(h.Save(h.context(), at("A")))
 		p.holder(t).load()
 		for range 2 {
-			if err := h.Save(h.context(), at("B")); !errors.Is(err, fence.ErrLeaseLost) {
-				t.Errorf("Save: %v, want %v", err, fence.ErrLeaseLost)
+			if err := h.Save(h.context(), at("B")); !errors.Is(err, checkpoint.ErrLeaseLost) {
+				t.Errorf("Save: %v, want %v", err, checkpoint.ErrLeaseLost)
 			}
 		}
 		expect(t, p.open(t, name), at("A"))

@@ -21,7 +21,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -98,7 +98,7 @@ func (p *fixture) connect(t *testing.T) *fixture {
 }
 
 func (p *fixture) config(name string) topic.Config {
-	return topic.Config{Conn: connection.Config{Brokers: p.brokers}, Topic: p.topic, Name: name, CreateTopic: true}
+	return topic.Config{Conn: kafkaconn.Cluster{Brokers: p.brokers}, Topic: p.topic, Name: name, CreateTopic: true}
 }
 
 // open returns a new store, as after a restart.

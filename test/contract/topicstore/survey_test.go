@@ -10,13 +10,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 func (p *fixture) survey(t *testing.T, topics ...string) map[string][]checkpoint.Checkpoint {
 	t.Helper()
-	return p.open(t, name).Capabilities().(capability.TopicSurveyor).Survey(testContext(t), topics)
+	return p.open(t, name).Capabilities().(checkpoint.TopicSurveyor).Survey(testContext(t), topics)
 }
 
 // sibling returns a fixture for another topic of the same cluster.

@@ -14,7 +14,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/wiring"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -36,7 +36,7 @@ func newLedgerFixture(f *e2e.Fixture) ledgerFixture {
 	}
 	l.store = file.New(filepath.Join(f.Dir, e2e.CheckpointFile), f.Env["OUTBOXD_NAME"])
 	if f.Store == e2e.InTopic {
-		l.store = topic.Open(topic.Config{Conn: connection.Config{Brokers: harness.Brokers(f.T)}, Topic: f.CheckpointTopic(), Name: f.Env["OUTBOXD_NAME"]}, zap.NewNop())
+		l.store = topic.Open(topic.Config{Conn: kafkaconn.Cluster{Brokers: harness.Brokers(f.T)}, Topic: f.CheckpointTopic(), Name: f.Env["OUTBOXD_NAME"]}, zap.NewNop())
 	}
 	f.T.Cleanup(func() { _ = l.store.Close() })
 	return l

@@ -14,7 +14,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -86,7 +86,7 @@ func TestListFindsDefaultTopics(t *testing.T) {
 	for name, topicName := range map[string]string{
 		"orders": shared, "deleted": shared, "lost": shared, "damaged": shared, "invoices": shared + ".invoices", "custom": shared + "-custom",
 	} {
-		s := topic.Open(topic.Config{Conn: connection.Config{Brokers: brokers}, Topic: topicName, Name: name, CreateTopic: true}, zap.NewNop())
+		s := topic.Open(topic.Config{Conn: kafkaconn.Cluster{Brokers: brokers}, Topic: topicName, Name: name, CreateTopic: true}, zap.NewNop())
 		err := s.Save(t.Context(), checkpoint.Checkpoint{Name: name, Position: "1", SavedAt: time.Now().Add(-time.Hour)})
 		if err == nil && name == "deleted" {
 			err = s.Delete(t.Context())

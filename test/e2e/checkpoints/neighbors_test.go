@@ -7,9 +7,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -42,7 +42,7 @@ func TestOtherTablesConnectorsAreRuledOutTogether(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		serverFor := func(tables string) ownership.Source {
+		serverFor := func(tables string) database.Ownership {
 			t.Helper()
 			f.Env["OUTBOXD_TABLES"] = tables
 			c := configure()
@@ -64,7 +64,7 @@ func TestOtherTablesConnectorsAreRuledOutTogether(t *testing.T) {
 
 		f.Exec("ALTER TABLE outbox RENAME TO events")
 		expectMayCover("events", v.IsPostgres())
-		if finder, ok := serverFor("events").(ownership.TableFinder); ok {
+		if finder, ok := serverFor("events").(database.TableFinder); ok {
 			missing, err := finder.MissingTables(t.Context(), configure().Source.Database, []string{"another", "outbox"})
 			if err != nil || !slices.Equal(missing, []string{"outbox"}) {
 				t.Errorf("MissingTables = %v, %v; want [outbox]", missing, err)

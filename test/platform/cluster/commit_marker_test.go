@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -72,7 +72,7 @@ func requireCommitted(t *testing.T, name string, want ...string) {
 // transactionalSinkOpener returns a function that opens a transactional sink with a checkpoint topic.
 func transactionalSinkOpener(t *testing.T, id, checkpoints string) func() *kafka.Sink {
 	t.Helper()
-	store := topic.Open(topic.Config{Conn: connection.Config{Brokers: harness.Brokers(t)}, Topic: checkpoints, Name: "name"}, zap.NewNop())
+	store := topic.Open(topic.Config{Conn: kafkaconn.Cluster{Brokers: harness.Brokers(t)}, Topic: checkpoints, Name: "name"}, zap.NewNop())
 	t.Cleanup(func() { _ = store.Close() })
 	cfg := directConfig(t)
 	cfg.TransactionalID, cfg.TransactionTimeout = id, harness.Patience

@@ -10,7 +10,6 @@ import (
 
 	"go.uber.org/zap/zaptest"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/test/support/checker"
@@ -79,7 +78,7 @@ func (f *feed) run(ctx context.Context) {
 			}
 			continue
 		}
-		s.Capabilities().(capability.OffsetReporter).ReportOffsets(f.watch)
+		s.Capabilities().(sink.OffsetReporter).ReportOffsets(f.watch)
 		f.mu.Lock()
 		f.opened++
 		f.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -25,7 +25,7 @@ type offsetWatch struct {
 	mu         sync.Mutex
 	ends       []int64
 	lowBatches []string
-	shortfalls []capability.Shortfall
+	shortfalls []sink.Shortfall
 	searches   int // that have succeeded with some ends
 }
 
@@ -55,7 +55,7 @@ func (w *offsetWatch) search(ctx context.Context) {
 	}
 }
 
-// End implements capability.Ends.
+// End implements sink.Ends.
 func (w *offsetWatch) End(_ string, partition int32) int64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -65,8 +65,8 @@ func (w *offsetWatch) End(_ string, partition int32) int64 {
 	return w.ends[partition]
 }
 
-// Acknowledged implements capability.Ends.
-func (w *offsetWatch) Acknowledged(batch capability.Acknowledgement) {
+// Acknowledged implements sink.Ends.
+func (w *offsetWatch) Acknowledged(batch sink.Acknowledgement) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for int(batch.Partition) >= len(w.ends) {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -54,7 +54,7 @@ func TestStaleLeaderShowsNoBreak(t *testing.T) {
 	thawStale()
 	expect.Equal(t, "the stale leader's watermark", watermarkAt(t, cfg.Brokers[0], older), 1)
 
-	search := func(topic string) ([]capability.Shortfall, error) {
+	search := func(topic string) ([]sink.Shortfall, error) {
 		cluster := kafkaconn.Cluster{Brokers: cfg.Brokers[:stale]}
 		return cluster.ShortTopics(t.Context(), map[string][]int64{topic: {ends[topic]}}, func(string) bool { return true })
 	}

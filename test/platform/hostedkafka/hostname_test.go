@@ -20,7 +20,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -78,9 +78,9 @@ func TestEventHubsByHostName(t *testing.T) {
 	if err := os.WriteFile(token, []byte("canary-token"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	conn := connection.Config{
+	conn := kafkaconn.Cluster{
 		Brokers:  []string{"shop.servicebus.windows.net:" + strconv.Itoa(g.addr.Port)},
-		Security: connection.Security{SASL: &connection.SASL{Mechanism: connection.OAuthBearer, Tokens: connection.TokenFile(token)}},
+		Security: kafkaconn.Security{SASL: &kafkaconn.SASL{Mechanism: kafkaconn.OAuthBearer, Tokens: kafkaconn.TokenFile(token)}},
 	}
 	events, checkpoints := harness.Unique("hub-"), harness.Unique("checkpoints-")
 	harness.DeleteTopicsLater(t, events, checkpoints)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -18,7 +18,7 @@ func TestListNeedsOnlyTheReadACL(t *testing.T) {
 	name, readable, denied := user(t), harness.Unique("readable-"), harness.Unique("denied-")
 	harness.DeleteTopicsLater(t, readable, denied)
 	for connector, topicName := range map[string]string{"orders": readable, "invoices": denied} {
-		s := topic.Open(topic.Config{Conn: connection.Config{Brokers: harness.Brokers(t)}, Topic: topicName, Name: connector, CreateTopic: true}, zap.NewNop())
+		s := topic.Open(topic.Config{Conn: kafkaconn.Cluster{Brokers: harness.Brokers(t)}, Topic: topicName, Name: connector, CreateTopic: true}, zap.NewNop())
 		harness.Eventually(t, "the checkpoint is saved", func() bool {
 			return s.Save(t.Context(), checkpoint.Checkpoint{Name: connector, Position: "1", SavedAt: time.Now()}) == nil
 		})

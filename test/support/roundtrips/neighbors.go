@@ -9,7 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -53,7 +53,7 @@ func neighborPosition(t testing.TB, service string) source.Position {
 	return saved.Position
 }
 
-func kafka(t testing.TB) connection.Config {
+func kafka(t testing.TB) kafkaconn.Cluster {
 	t.Helper()
-	return connection.Config{Brokers: harness.Brokers(t)}
+	return kafkaconn.Cluster{Brokers: harness.Brokers(t)}
 }

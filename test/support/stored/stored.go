@@ -9,10 +9,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -37,7 +36,7 @@ func Load(t testing.TB, env map[string]string) (offsets Offsets) {
 	t.Helper()
 	checkpoints, connector := strings.TrimPrefix(env["OUTBOXD_CHECKPOINT"], "kafka:"), env["OUTBOXD_NAME"]
 	harness.Eventually(t, "the checkpoint can be read", func() bool {
-		cfg := topic.Config{Conn: connection.Config{Brokers: harness.Brokers(t)}, Topic: checkpoints, Name: connector}
+		cfg := topic.Config{Conn: kafkaconn.Cluster{Brokers: harness.Brokers(t)}, Topic: checkpoints, Name: connector}
 		store := topic.Open(cfg, zap.NewNop()).Capabilities()
 		defer store.Close() //nolint:errcheck // it was only read
 		var err error
@@ -49,7 +48,7 @@ func Load(t testing.TB, env map[string]string) (offsets Offsets) {
 	return offsets
 }
 
-func load(ctx context.Context, store capability.Store, brokers []string) (Offsets, error) {
+func load(ctx context.Context, store checkpoint.FullStore, brokers []string) (Offsets, error) {
 	saved, err := store.Load(ctx)
 	if err != nil {
 		return Offsets{}, err

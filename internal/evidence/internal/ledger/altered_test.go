@@ -8,12 +8,13 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 func TestAlteredRowsAreStoredAsUnverifiedButExcludeNothing(t *testing.T) {
 	t.Parallel()
 	var l Ledger
-	l.Start(source.TableStart{Table: "outbox"})
+	l.Start(database.TableStart{Table: "outbox"})
 	l.Alter("outbox", [][]byte{[]byte("7")})
 	text := l.EncodeFor(nil)
 	expect.Equal(t, "earlier releases see an exclusion", strings.Contains(text, `"kind":"unverified"`), true)

@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 var monday = time.Date(2026, 3, 2, 0, 0, 0, 0, time.UTC)
@@ -154,13 +155,13 @@ func TestWhatEachReportExcludes(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name   string
-		report source.TableStart
+		report database.TableStart
 		want   Kind
 	}{
-		{"left-out rows without a list", source.TableStart{LeftOut: anyRow()}, LeftOut},
-		{"more of them", source.TableStart{Supplement: true, LeftOut: anyRow()}, LeftOut},
-		{"an adopted table", source.TableStart{Unknown: true, LeftOut: anyRow()}, Unverified},
-		{"a swapped table", source.TableStart{Unknown: true, Supplement: true}, Gap},
+		{"left-out rows without a list", database.TableStart{LeftOut: anyRow()}, LeftOut},
+		{"more of them", database.TableStart{Supplement: true, LeftOut: anyRow()}, LeftOut},
+		{"an adopted table", database.TableStart{Unknown: true, LeftOut: anyRow()}, Unverified},
+		{"a swapped table", database.TableStart{Unknown: true, Supplement: true}, Gap},
 	} {
 		l := ledgerWith()
 		tc.report.Table = "t"

@@ -27,6 +27,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Kind is the cause of an exclusion. The values are stored.
@@ -295,7 +296,7 @@ func (l *Ledger) Exclude(table string, kind Kind, reason string, rows source.Row
 // Start records a source's report of the rows that it will not publish. The first report comes when the connector
 // starts on a table, as with OUTBOXD_START=now. Later ones are called supplements. A table that is removed and added
 // again keeps its earlier exclusions.
-func (l *Ledger) Start(start source.TableStart) {
+func (l *Ledger) Start(start database.TableStart) {
 	if !start.Supplement {
 		t := l.EnsureTable(start.Table)
 		t.Recorded = true // with this report, the exclusions account for all the table's earlier rows

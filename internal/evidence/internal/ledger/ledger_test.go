@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const table = "public.outbox"
@@ -27,7 +28,7 @@ func rows(created time.Time, ids ...string) (s source.RowSet) {
 
 func started() *Ledger {
 	l := &Ledger{}
-	l.Start(source.TableStart{Table: table})
+	l.Start(database.TableStart{Table: table})
 	return l
 }
 
@@ -105,17 +106,17 @@ func TestUnknownContentIsRejected(t *testing.T) {
 func TestTableAddedAgainKeepsExclusions(t *testing.T) {
 	t.Parallel()
 	l := &Ledger{}
-	l.Start(source.TableStart{Table: table, LeftOut: rows(noon, "1")})
+	l.Start(database.TableStart{Table: table, LeftOut: rows(noon, "1")})
 	l.Skip(table, []byte("2"))
-	l.Start(source.TableStart{Table: table, LeftOut: rows(noon, "4")})
-	l.Start(source.TableStart{Table: table})
+	l.Start(database.TableStart{Table: table, LeftOut: rows(noon, "4")})
+	l.Start(database.TableStart{Table: table})
 	expectMatch(t, l, noon, map[string]Match{"1": {Kind: LeftOut, Listed: true}, "2": {Kind: Skipped, Listed: true}, "3": {}, "4": {Kind: LeftOut, Listed: true}})
 }
 
 func TestSeal(t *testing.T) {
 	t.Parallel()
 	leftOut := func(l *Ledger) {
-		l.Start(source.TableStart{Table: table, LeftOut: source.RowSet{Partial: true, IDs: rows(noon, "1").IDs, Except: rows(noon, "2").IDs}})
+		l.Start(database.TableStart{Table: table, LeftOut: source.RowSet{Partial: true, IDs: rows(noon, "1").IDs, Except: rows(noon, "2").IDs}})
 	}
 	gap := func(l *Ledger) { l.AddGap("") }
 	for name, c := range map[string]struct {
@@ -126,7 +127,7 @@ func TestSeal(t *testing.T) {
 		"gap":                      {gap, rows(noon, "1", "3"), map[string]Match{"1": {Kind: Gap, Listed: true}, "2": {}, "4": {}}},
 		"empty table":              {gap, source.RowSet{}, map[string]Match{"1": {}}},
 		"unknown id":               {func(l *Ledger) { l.Skip(table, nil) }, rows(noon, "1"), map[string]Match{"1": {Kind: Gap, Listed: true}, "2": {}}},
-		"unknown start":            {func(l *Ledger) { l.Start(source.TableStart{Table: table, Unknown: true}) }, rows(noon, "1"), map[string]Match{"1": {Kind: Unverified, Listed: true}, "2": {}}},
+		"unknown start":            {func(l *Ledger) { l.Start(database.TableStart{Table: table, Unknown: true}) }, rows(noon, "1"), map[string]Match{"1": {Kind: Unverified, Listed: true}, "2": {}}},
 		"left out":                 {leftOut, rows(noon, "1", "2", "3"), map[string]Match{"1": {Kind: LeftOut, Listed: true}, "2": {}, "3": {Kind: LeftOut}, "4": {}}},
 		"left out, without bounds": {leftOut, rows(time.Time{}, "1", "a"), map[string]Match{"1": {Kind: LeftOut, Listed: true}, "a": {Kind: Unverified, Listed: true}, "b": {}}},
 	} {
@@ -254,7 +255,7 @@ func TestTimeBeyondJSONDoesNotLoseLedger(t *testing.T) {
 func TestDecisionIsNotAboutAYoungerRowWithTheSameID(t *testing.T) {
 	t.Parallel()
 	var l Ledger
-	l.Start(source.TableStart{Table: table, LeftOut: rows(noon, "1", "2")})
+	l.Start(database.TableStart{Table: table, LeftOut: rows(noon, "1", "2")})
 	if m := l.Lookup(table, []byte("1"), noon); m != (Match{Kind: LeftOut, Listed: true, LeftOutAtStart: true}) {
 		t.Errorf("the row itself: %+v", m)
 	}
@@ -267,8 +268,8 @@ func TestSuspectedGapIsNarrowedOrRemoved(t *testing.T) {
 	t.Parallel()
 	for _, unaccounted := range []source.RowSet{{}, rows(noon, "2")} {
 		var l Ledger
-		l.Start(source.TableStart{Table: table})
-		l.Start(source.TableStart{Table: table, Unknown: true, Supplement: true})
+		l.Start(database.TableStart{Table: table})
+		l.Start(database.TableStart{Table: table, Unknown: true, Supplement: true})
 		if !l.HasUnsealedGaps() {
 			t.Fatalf("the gap is sealed already: %s", l.EncodeFor(nil))
 		}

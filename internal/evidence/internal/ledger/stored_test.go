@@ -7,6 +7,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 func TestStoredSettings(t *testing.T) {
@@ -27,7 +28,7 @@ func TestTenantsShareTheirSettings(t *testing.T) {
 	t.Parallel()
 	var l Ledger
 	for i := range 1000 {
-		l.Start(source.TableStart{Table: fmt.Sprint("shop_", i, ".outbox")})
+		l.Start(database.TableStart{Table: fmt.Sprint("shop_", i, ".outbox")})
 	}
 	without := len(l.EncodeFor(nil))
 	for _, table := range l.Tables {

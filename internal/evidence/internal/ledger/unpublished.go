@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // The values of Exclusion.Reason for the gaps of rows that never enter the log: those of a filled copy that is swapped
@@ -64,8 +65,8 @@ func (e Exclusion) isConfirmedBypass() bool { return e.isOpenGap() && e.Reason =
 func (e Exclusion) isChild() bool           { return e.isOpenGap() && e.Reason == childReason }
 
 // IsChildReport reports whether start is about a child table or foreign partition with unpublished rows. A source has
-// no separate report for that. It sets these three flags together, as agreed at source.TableStart.Supplement.
-func IsChildReport(start source.TableStart) bool {
+// no separate report for that. It sets these three flags together, as agreed at database.TableStart.Supplement.
+func IsChildReport(start database.TableStart) bool {
 	return start.Unknown && start.Supplement && start.LeftOut.Partial
 }
 

@@ -5,21 +5,21 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 func TestKnownLossLastsUntilARecovery(t *testing.T) {
 	t.Parallel()
 	l := &Ledger{}
-	l.Start(source.TableStart{Table: table})
+	l.Start(database.TableStart{Table: table})
 	for _, child := range []string{"added", "dropped", "dropped"} {
-		l.Start(source.TableStart{Table: child, Unknown: true, Supplement: true, LeftOut: unknownRows()})
+		l.Start(database.TableStart{Table: child, Unknown: true, Supplement: true, LeftOut: unknownRows()})
 	}
 	for i := range 3 * maxExclusions { // merging the later, uncertain gaps must not hide the first
-		l.Start(source.TableStart{Table: table, Unknown: true, Supplement: true})
+		l.Start(database.TableStart{Table: table, Unknown: true, Supplement: true})
 		l.SealGaps(map[string]Unaccounted{table: {Rows: rows(noon, strconv.Itoa(i)), Certain: i == 0}})
 	}
-	l.Start(source.TableStart{Table: "added"})
+	l.Start(database.TableStart{Table: "added"})
 	l, err := Parse(l.EncodeFor(nil))
 	if err != nil {
 		t.Fatal(err)

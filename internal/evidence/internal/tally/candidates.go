@@ -6,11 +6,12 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // CandidateTraits returns the name of a candidate's table, and the candidate's creation time in the form that the tally
 // uses. The other methods take both as arguments. It reports false if the row cannot be compared with the tally.
-func (c *Census) CandidateTraits(table *source.Table, row *source.Candidate) (name string, traits Traits, ok bool) {
+func (c *Census) CandidateTraits(table *source.Table, row *database.Candidate) (name string, traits Traits, ok bool) {
 	l := c.layouts.of(table)
 	t := c.ensureTable(l)
 	switch {
@@ -35,7 +36,7 @@ func (c *Census) CandidateTraits(table *source.Table, row *source.Candidate) (na
 }
 
 // CandidateKey is Key for a candidate.
-func (c *Census) CandidateKey(table *source.Table, row *source.Candidate) (key int64, ok bool) {
+func (c *Census) CandidateKey(table *source.Table, row *database.Candidate) (key int64, ok bool) {
 	name, traits, ok := c.CandidateTraits(table, row)
 	if !ok {
 		return 0, false
@@ -44,7 +45,7 @@ func (c *Census) CandidateKey(table *source.Table, row *source.Candidate) (key i
 }
 
 // AddCandidate counts a candidate as one of the rows that its table has now.
-func (c *Census) AddCandidate(table *source.Table, row *source.Candidate, standing Standing) {
+func (c *Census) AddCandidate(table *source.Table, row *database.Candidate, standing Standing) {
 	if name, traits, ok := c.CandidateTraits(table, row); ok {
 		t := c.tables[name]
 		if r, ok := t.rowOf(row.ID, traits); ok {

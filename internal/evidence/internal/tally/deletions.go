@@ -9,7 +9,7 @@ import (
 type survivors struct {
 	newestPresent bool      // the row with the highest key or the latest creation time is one of them
 	anyKept       bool      // there certainly is one
-	oldestKept    time.Time // as source.Listed gives their times; zero if it has none
+	oldestKept    time.Time // as database.Listed gives their times; zero if it has none
 
 	// These are for a table without keys, of which every row lies in the one span.
 	anyCommitRead    bool // a row was committed no later than the last one that was read

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // unixTable has a number for a creation time.
@@ -37,7 +37,7 @@ func TestUnixTimeOfAnyUnitIsACreationTime(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			table := unixTable(tc.id)
 			tally := read(with(1, strconv.FormatInt(tc.value, 10)+".5", rowsOf(table, "1")))
-			_, traits, ok := NewCensus(tally, timed).CandidateTraits(table, &source.Candidate{Created: noon})
+			_, traits, ok := NewCensus(tally, timed).CandidateTraits(table, &database.Candidate{Created: noon})
 			expect.Equal(t, "a candidate can be compared", ok, tc.comparable)
 			expect.Equal(t, "its creation time", traits.Created, tc.created)
 			expect.Equal(t, "the bound of the rows", tally.Bounds("outbox").MaxCreated, noon)
@@ -47,7 +47,7 @@ func TestUnixTimeOfAnyUnitIsACreationTime(t *testing.T) {
 
 func TestCandidateHasNoKeyWhileTheUnitIsUnknown(t *testing.T) {
 	t.Parallel()
-	_, _, ok := NewCensus(Tally{}, timed).CandidateTraits(unixTable(source.Text), &source.Candidate{Created: noon})
+	_, _, ok := NewCensus(Tally{}, timed).CandidateTraits(unixTable(source.Text), &database.Candidate{Created: noon})
 	expect.Equal(t, "it can be compared", ok, false)
 }
 
@@ -178,21 +178,21 @@ func TestSelectionOfKeys(t *testing.T) {
 		name        string
 		table       *source.Table
 		first, last int64
-		want        keyrange.Selection
+		want        database.Selection
 	}{
-		{"ids", numbered, 0, 5, keyrange.Selection{Column: "id", Ranges: []keyrange.Range{{First: 0, Last: 5}}}},
-		{"Unix times", unixTable(source.Text), 1, 5, keyrange.Selection{Column: "created", Ranges: []keyrange.Range{{First: 1, Last: 5}}}},
-		{"rows without a time", named, 0, 5, keyrange.Selection{}},
+		{"ids", numbered, 0, 5, database.Selection{Column: "id", Ranges: []database.KeyRange{{First: 0, Last: 5}}}},
+		{"Unix times", unixTable(source.Text), 1, 5, database.Selection{Column: "created", Ranges: []database.KeyRange{{First: 1, Last: 5}}}},
+		{"rows without a time", named, 0, 5, database.Selection{}},
 		{
 			"times", named, createdOfTime(noon), createdOfTime(noon) + 5,
-			keyrange.Selection{Column: "created", Times: true, Ranges: []keyrange.Range{{First: noon.UnixMicro(), Last: noon.UnixMicro() + 5}}},
+			database.Selection{Column: "created", Times: true, Ranges: []database.KeyRange{{First: noon.UnixMicro(), Last: noon.UnixMicro() + 5}}},
 		},
 		{
 			"all later times", named, createdOfTime(noon), math.MaxInt64,
-			keyrange.Selection{Column: "created", Times: true, Ranges: []keyrange.Range{{First: noon.UnixMicro(), Last: math.MaxInt64}}},
+			database.Selection{Column: "created", Times: true, Ranges: []database.KeyRange{{First: noon.UnixMicro(), Last: math.MaxInt64}}},
 		},
 	} {
-		var keys keyrange.Set
+		var keys database.KeyRangeSet
 		keys.AddRange(tc.first, tc.last)
 		expect.Equal(t, "selection of "+tc.name, fmt.Sprint(censusOf(Tally{}, tc.table).Selection("outbox", &keys)), fmt.Sprint(tc.want))
 	}

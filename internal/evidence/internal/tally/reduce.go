@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -127,7 +128,7 @@ func (t *table) reduceWide(limit budget) {
 
 // MergePurged merges the wide spans that purging has passed, which leaves the budget to the rows that exist. Those are
 // the spans between two of a table's rows. If after is nil, they begin with the first span.
-func (c *Counter) MergePurged(table *source.Table, after, before *source.Candidate) {
+func (c *Counter) MergePurged(table *source.Table, after, before *database.Candidate) {
 	census := NewCensus(c.Tally, c.layouts.columns)
 	high, ok := census.CandidateKey(table, before)
 	low := int64(math.MinInt64)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Ten weeks of 10 million rows are counted a thousand at a time, with one id in 1,000 unused. The connector restarts every
@@ -31,7 +31,7 @@ func TestNoSpanOfAWeekIsMuchWiderThanTheOthers(t *testing.T) {
 		case sinceRestart == 0:
 			c = NewCounter(Of(checkpoint.Checkpoint{Tally: c.Encode("")}), timed)
 		case id > week && sinceRestart > 100*run && id%(10*run) == 0:
-			c.MergePurged(numbered, nil, &source.Candidate{ID: strconv.AppendInt(nil, id-week, 10)})
+			c.MergePurged(numbered, nil, &database.Candidate{ID: strconv.AppendInt(nil, id-week, 10)})
 			span, _ := c.WidestSpan("outbox", week)
 			widest = max(widest, span)
 		}
@@ -74,8 +74,8 @@ func TestKeptRowsAreNotMergedWithPurgedOnes(t *testing.T) {
 	for id := int64(0); id < 5_000_000; id += 100_000 {
 		counted.spans = append(counted.spans, span{low: id + 1, high: id + 99_999, count: 99_000})
 	}
-	row := func(id string) *source.Candidate {
-		return &source.Candidate{ID: []byte(id), Created: noon.Add(time.Hour)}
+	row := func(id string) *database.Candidate {
+		return &database.Candidate{ID: []byte(id), Created: noon.Add(time.Hour)}
 	}
 	c.MergePurged(numbered, row("250000"), row("1050000"))
 	spans := c.tables[0].spans

@@ -4,8 +4,8 @@ import (
 	"math"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/keyrange"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // A Skim adds a table's old rows to a census and to its Rebuilder, given only their ids and keys and in any order. It
@@ -117,7 +117,7 @@ func (s *Skim) IsUnconfirmed(group int) bool {
 
 // Unconfirmed returns the keys and the number of the skimmed rows in such groups. surplus means that one of the groups
 // has more rows than were read.
-func (s *Skim) Unconfirmed() (keys keyrange.Set, rows int64, surplus bool) {
+func (s *Skim) Unconfirmed() (keys database.KeyRangeSet, rows int64, surplus bool) {
 	for i, skimmed := range s.skimmed {
 		if s.IsUnconfirmed(i) {
 			keys.AddRange(skimmed.low, skimmed.high)
@@ -138,15 +138,15 @@ func (s *Skim) LastCommit() time.Time {
 }
 
 // Selection returns what selects at least the rows with the given keys, in a table that has a tally.
-func (c *Census) Selection(name string, keys *keyrange.Set) keyrange.Selection {
+func (c *Census) Selection(name string, keys *database.KeyRangeSet) database.Selection {
 	t := c.tables[name]
-	selection := keyrange.Selection{Column: t.idColumn}
+	selection := database.Selection{Column: t.idColumn}
 	if !t.integerIDs {
-		selection = keyrange.Selection{Column: t.createdColumn, Times: !t.layout.createdIsNumber}
+		selection = database.Selection{Column: t.createdColumn, Times: !t.layout.createdIsNumber}
 	}
 	for _, r := range keys.Ranges() {
 		if !t.integerIDs && r.First <= 0 { // no range has a row without a creation time
-			return keyrange.Selection{}
+			return database.Selection{}
 		}
 		if selection.Times {
 			r.First = t.layout.timeOf(r.First).UnixMicro()

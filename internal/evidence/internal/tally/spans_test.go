@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // spansOf describes the first table's spans by their numbers of rows, as in "3 exact, 2".
@@ -215,13 +216,13 @@ func TestOnlyAnOrdinaryRowBeforeTheWitnessSuggestsATruncate(t *testing.T) {
 func TestCandidatesSuggestNoTruncate(t *testing.T) {
 	t.Parallel()
 	c := NewCensus(read(ids("1-2")), timed)
-	c.AddCandidate(numbered, &source.Candidate{ID: []byte("1")}, Ordinary)
+	c.AddCandidate(numbered, &database.Candidate{ID: []byte("1")}, Ordinary)
 	expect.Equal(t, "ids may be reused", c.IDsMayBeReused("outbox"), false)
 }
 
 func TestCandidatesTimeMayHaveAnyZone(t *testing.T) {
 	t.Parallel()
-	_, traits, _ := NewCensus(Tally{}, timed).CandidateTraits(named, &source.Candidate{Created: noon.In(time.FixedZone("", 13*3600))})
+	_, traits, _ := NewCensus(Tally{}, timed).CandidateTraits(named, &database.Candidate{Created: noon.In(time.FixedZone("", 13*3600))})
 	expect.Equal(t, "its key", traits.Created, NewCensus(Tally{}, timed).Traits(&rowsOf(named, "0")[0]).Created)
 }
 
@@ -275,7 +276,7 @@ func TestPurgingMergesOnlyWideSpansBetweenItsRows(t *testing.T) {
 		for i := range int64(tc.spans) {
 			c.tables[0].spans = append(c.tables[0].spans, span{low: i*100_000 + 1, high: i*100_000 + 99_999, count: tc.rows})
 		}
-		c.MergePurged(numbered, &source.Candidate{ID: []byte(strconv.Itoa(tc.after))}, &source.Candidate{ID: []byte(strconv.Itoa(tc.before))})
+		c.MergePurged(numbered, &database.Candidate{ID: []byte(strconv.Itoa(tc.after))}, &database.Candidate{ID: []byte(strconv.Itoa(tc.before))})
 		expect.Equal(t, "spans that are saved if "+tc.name, tc.spans-len(c.tables[0].spans), tc.fewer)
 	}
 }

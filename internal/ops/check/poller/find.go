@@ -7,12 +7,12 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // The limits of the search for a poller's records.
@@ -46,7 +46,7 @@ func Log(ctx context.Context, p *wiring.Parts, db wiring.Database, log *zap.Logg
 }
 
 // Find is Examine with the configured servers.
-func Find(ctx context.Context, p *wiring.Parts, db wiring.Database, samples []capability.RowSample, showPayload bool) Report {
+func Find(ctx context.Context, p *wiring.Parts, db wiring.Database, samples []database.RowSample, showPayload bool) Report {
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
 	conn := p.Cluster()
@@ -79,7 +79,7 @@ func Find(ctx context.Context, p *wiring.Parts, db wiring.Database, samples []ca
 }
 
 // TryMarking validates an assignment, and changes no row.
-func TryMarking(ctx context.Context, c *config.Config, t source.MaintainedTable, assignment string) error {
+func TryMarking(ctx context.Context, c *config.Config, t database.MaintainedTable, assignment string) error {
 	mapped, err := routing.MappedColumns(c, t.Table())
 	if err == nil {
 		_, err = t.Marker(ctx, assignment, mapped)

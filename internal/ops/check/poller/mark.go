@@ -7,10 +7,10 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const sentWords = "sent|published|processed|delivered|dispatched|relayed|forwarded|produced|emitted|handled|completed|done|acked|acknowledged"
@@ -62,7 +62,7 @@ func markColumns(c *config.Config, t *source.Table) []string {
 }
 
 // candidates returns the marks that some of the sampled rows have, and that a new row would not have.
-func candidates(c *config.Config, s capability.RowSample) (marks []mark) {
+func candidates(c *config.Config, s database.RowSample) (marks []mark) {
 	t := s.Table()
 	rows := slices.Concat(s.Recent, s.Oldest)
 	for _, name := range markColumns(c, t) {

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -41,7 +41,7 @@ func (e *event) isRecognizable() bool { return !e.shared || e.isFound() }
 
 // eventsOf returns the recent rows that have a topic and a payload, the newest first. The key and the format do not
 // matter here, because they may be what has yet to be set.
-func eventsOf(c *config.Config, s capability.RowSample) (events []*event) {
+func eventsOf(c *config.Config, s database.RowSample) (events []*event) {
 	bare := []setting{{"PAYLOAD_FORMAT", "raw"}, {"ON_NULL_KEY", "id"}, {"COLUMN_PLACEMENT", config.None}}
 	route := newRoute(c, s.Table(), bare)
 	byPayload := map[string]*event{}

@@ -20,13 +20,12 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/display"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -94,7 +93,7 @@ func MayHave(c *config.Config, t *source.Table) bool {
 	return len(markColumns(c, t)) > 0 || (c.Snapshot.Where != "" && c.PublishesToKafka())
 }
 
-// SortBy returns the argument of capability.SampleRows. Only a poller's table needs its newest rows, since only their
+// SortBy returns the argument of database.SampleRows. Only a poller's table needs its newest rows, since only their
 // records are near the end of the topics.
 func SortBy(c *config.Config) func(*source.Table) string {
 	return func(t *source.Table) string {
@@ -112,7 +111,7 @@ func creationColumn(c *config.Config, t *source.Table) string {
 }
 
 // Examine looks for a poller in the samples of a connector that has yet to make its first start.
-func Examine(ctx context.Context, c *config.Config, samples []capability.RowSample, servers Servers, showPayload bool) (report Report) {
+func Examine(ctx context.Context, c *config.Config, samples []database.RowSample, servers Servers, showPayload bool) (report Report) {
 	report.Settled, report.Keys = map[string]*config.Config{}, map[string]string{}
 	var tables []polled
 	for _, s := range samples {
@@ -212,7 +211,7 @@ func startResult(c *config.Config, tables []polled, sampled int) preflight.Resul
 
 	var settings []setting
 	if c.StartMode() != source.StartSnapshot {
-		settings = append(settings, setting{"START", string(startchoice.Dated(source.StartSnapshot))})
+		settings = append(settings, setting{"START", string(source.Dated(source.StartSnapshot))})
 	}
 	if c.Snapshot.Where == "" {
 		settings = append(settings, setting{"SNAPSHOT_WHERE", where})

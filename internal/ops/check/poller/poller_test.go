@@ -14,12 +14,12 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/partitioner"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
@@ -97,7 +97,7 @@ func (tm team) examine(t *testing.T, showPayload bool, env ...string) Report {
 		byState("created_at", "timestamp", source.Time, created, created),
 	}, tm.columns...)
 	table := &source.Table{Schema: "public", Name: "outbox"}
-	sample := capability.RowSample{Defaults: map[string]string{}}
+	sample := database.RowSample{Defaults: map[string]string{}}
 	for _, c := range columns {
 		table.Columns = append(table.Columns, c.Column)
 		sample.Defaults[c.Name] = c.initial
@@ -130,7 +130,7 @@ func (tm team) examine(t *testing.T, showPayload bool, env ...string) Report {
 	}
 	tryMark := func(context.Context, *source.Table, string) error { return tm.markErr }
 	c := configtest.Load(t, slices.Concat([]string{"OUTBOXD_TOPIC=events", "OUTBOXD_START=snapshot"}, tm.env, env)...)
-	return Examine(t.Context(), c, []capability.RowSample{sample}, Servers{read, tryMark}, showPayload)
+	return Examine(t.Context(), c, []database.RowSample{sample}, Servers{read, tryMark}, showPayload)
 }
 
 // printed returns the settings in some results, as an env file and a shell read them.

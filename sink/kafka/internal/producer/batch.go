@@ -27,7 +27,7 @@ type batch struct {
 	baseOffset int64
 
 	chunks             *chunk // memory that only this batch's copied records use; recycled with the batch
-	endBefore          int64  // see capability.Acknowledgement
+	endBefore          int64  // see sink.Acknowledgement
 	awaitsSender       bool   // waiting for its sender, as opposed to in flight or backing off
 	inFlight           bool
 	inDoubt            bool // an earlier attempt may have been appended to the log

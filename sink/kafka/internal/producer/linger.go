@@ -178,14 +178,14 @@ func (s *sender) lingerEnd(linger time.Duration, deepBacklog bool) time.Time {
 	return s.recent.lastRequest.Add(linger)
 }
 
-// AnnounceWaits implements capability.Sink. The caller promises to call ExpectWait before it waits.
+// AnnounceWaits implements sink.Pacer. The caller promises to call ExpectWait before it waits.
 func (p *Producer) AnnounceWaits() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.announcesWaits = true
 }
 
-// ExpectWait implements capability.Sink. The caller publishes nothing more until it has the acknowledgements.
+// ExpectWait implements sink.Pacer. The caller publishes nothing more until it has the acknowledgements.
 func (p *Producer) ExpectWait() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -193,7 +193,7 @@ func (p *Producer) ExpectWait() {
 	p.wakeSenders()
 }
 
-// SetCaughtUp implements capability.Sink.
+// SetCaughtUp implements sink.Pacer.
 func (p *Producer) SetCaughtUp(caughtUp bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

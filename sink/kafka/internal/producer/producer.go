@@ -38,7 +38,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
@@ -101,9 +100,9 @@ type Producer struct {
 
 	mu     sync.Mutex
 	closed bool
-	guard  func() bool     // reports whether a request may be sent; see SetGuard
-	id     ID              // the producer ID and epoch for new partitions
-	ends   capability.Ends // may be nil
+	guard  func() bool // reports whether a request may be sent; see SetGuard
+	id     ID          // the producer ID and epoch for new partitions
+	ends   sink.Ends   // may be nil
 
 	// Where records wait.
 	partitions    partitionTable
@@ -174,7 +173,7 @@ func (p *Producer) SetGuard(maySend func() bool) {
 }
 
 // SetEnds makes the producer tell ends about the batches that it cuts from now on.
-func (p *Producer) SetEnds(ends capability.Ends) {
+func (p *Producer) SetEnds(ends sink.Ends) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.ends = ends

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/sink"
 )
 
 // completions collects the callbacks to run after p.mu is released.
@@ -140,7 +140,7 @@ func (p *Producer) handleBatch(b *batch, err error, c *completions) {
 // may come with no offset.
 func (p *Producer) reportOffsets(b *batch) {
 	if p.ends != nil && b.baseOffset >= 0 {
-		p.ends.Acknowledged(capability.Acknowledgement{
+		p.ends.Acknowledged(sink.Acknowledgement{
 			Topic: b.partition.topic, Partition: b.partition.index,
 			From: b.baseOffset, To: b.baseOffset + int64(len(b.records)), EndBefore: b.endBefore,
 		})

@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
@@ -31,7 +31,7 @@ var errMuted = errors.New("the broker paused the connection for a quota, and its
 // it sends what is buffered on a new connection, so the transaction can commit. The quota is still respected, because
 // the next Publish waits until the 40 s are over.
 type throttling struct {
-	last         capability.Throttle // the pause that ends last
+	last         sink.Throttle // the pause that ends last
 	lastEnds     time.Time
 	resumeAt     time.Time // the end of the long pauses, for which Publish waits
 	bufferShrunk bool      // the buffer is limited to shrunkBufferBytes
@@ -39,8 +39,8 @@ type throttling struct {
 	warnedAt     time.Time
 }
 
-// Throttle implements capability.Sink. It returns the latest pause, or nil if no broker is throttling the producer.
-func (p *Producer) Throttle() *capability.Throttle {
+// Throttle implements sink.Pacer. It returns the latest pause, or nil if no broker is throttling the producer.
+func (p *Producer) Throttle() *sink.Throttle {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// A client at its quota sends for up to QuotaWindow between two pauses, and counts as throttled meanwhile.
@@ -50,7 +50,7 @@ func (p *Producer) Throttle() *capability.Throttle {
 	return new(p.throttling.last)
 }
 
-// SetDraining implements capability.Sink. During a drain long pauses are deferred, so it wakes whoever waits for one.
+// SetDraining implements sink.Pacer. During a drain long pauses are deferred, so it wakes whoever waits for one.
 func (p *Producer) SetDraining(draining bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -74,7 +74,7 @@ func (s *sender) noteThrottle(pause time.Duration, now time.Time) {
 
 	s.throttledUntil = now.Add(pause)
 	if s.throttledUntil.After(t.lastEnds) {
-		t.last = capability.Throttle{Broker: s.broker.Addr(), Pause: pause}
+		t.last = sink.Throttle{Broker: s.broker.Addr(), Pause: pause}
 		t.lastEnds = s.throttledUntil
 	}
 	if pause <= kafkaconn.ShortPause {

@@ -8,6 +8,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -133,7 +134,7 @@ func (c *Checker) Setup(ctx context.Context) (bool, error) {
 const firstStartCheck = "mysql.first_start"
 
 // CheckFirst reports what would prevent a start without a checkpoint.
-func (c *Checker) CheckFirst(ctx context.Context, first source.First) []preflight.Result {
+func (c *Checker) CheckFirst(ctx context.Context, first database.First) []preflight.Result {
 	var all preflight.Results
 	fail := func(err error) []preflight.Result {
 		all.Add(firstStartCheck, "", err)
@@ -292,7 +293,7 @@ func (c *Checker) checkNewTenants(
 	return append(results, others...)
 }
 
-// GrantUnreadable implements capability.Source.GrantUnreadable. It leaves every other problem to Check.
+// GrantUnreadable implements database.Capabilities.GrantUnreadable. It leaves every other problem to Check.
 func (c *Checker) GrantUnreadable(ctx context.Context, at source.Position, purge bool, mark string) (grants []string) {
 	if c.Tables.Refresh(ctx) != nil {
 		return nil

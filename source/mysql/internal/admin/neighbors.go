@@ -4,17 +4,17 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-var _ ownership.TableFinder = OwnerCheck{}
+var _ database.TableFinder = OwnerCheck{}
 
-// MayCover implements ownership.Source.
+// MayCover implements database.Ownership.
 func (o OwnerCheck) MayCover(ctx context.Context, positions []source.Position) ([]bool, error) {
 	v := o.Validator
 	if v.Client.Server.Identity == "" { // not connected yet, and the server decides how names are spelled
@@ -33,7 +33,7 @@ func (o OwnerCheck) MayCover(ctx context.Context, positions []source.Position) (
 	return results, nil
 }
 
-// MissingTables implements ownership.TableFinder.
+// MissingTables implements database.TableFinder.
 func (o OwnerCheck) MissingTables(ctx context.Context, database string, names []string) (missing []string, _ error) {
 	q, err := o.Validator.Client.Connect(ctx)
 	if err != nil {

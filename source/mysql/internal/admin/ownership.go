@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -15,7 +15,7 @@ import (
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
-// OwnerCheck implements ownership.Source, which keeps a connector from using the checkpoint of another one with the
+// OwnerCheck implements database.Ownership, which keeps a connector from using the checkpoint of another one with the
 // same name. All databases of a server share one binlog, so only the tables that a position lists show which connector
 // it belongs to.
 type OwnerCheck struct {
@@ -69,7 +69,7 @@ func (o OwnerCheck) Verify(ctx context.Context, stored source.Position) error {
 	}
 
 	if len(replacedPatterns) > 0 {
-		return ownership.Replaced(o.Connector, replacedPatterns)
+		return database.Replaced(o.Connector, replacedPatterns)
 	}
 	return o.rejectReplaced(ctx, q, v.Tables.Replaced(at), positionValid)
 }
@@ -136,7 +136,7 @@ func (o OwnerCheck) rejectReplaced(
 		return nil
 	}
 
-	f := ownership.Replaced(o.Connector, remaining)
+	f := database.Replaced(o.Connector, remaining)
 	if anyHidden {
 		f.Add(fault.Do("If the old tables were dropped, grant this user SELECT on their database, so that it can see that."))
 	}
@@ -147,18 +147,18 @@ func (o OwnerCheck) rejectReplaced(
 }
 
 // Activity reports whether an instance of this connector is reading the binlog.
-func (o OwnerCheck) Activity(ctx context.Context) (ownership.Activity, error) {
+func (o OwnerCheck) Activity(ctx context.Context) (database.Activity, error) {
 	q, err := o.Validator.Client.Connect(ctx)
 	if err != nil {
-		return ownership.NoActivity, err
+		return database.NoActivity, err
 	}
 	defer q.Disconnect()
 	dumping, err := q.IsDumping(ctx)
 	if err != nil {
-		return ownership.NoActivity, err
+		return database.NoActivity, err
 	}
 	if dumping {
-		return ownership.Reading, nil
+		return database.Reading, nil
 	}
-	return ownership.NoActivity, nil
+	return database.NoActivity, nil
 }

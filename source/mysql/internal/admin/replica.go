@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
@@ -24,7 +24,7 @@ func (c *Checker) checkReplica(ctx context.Context, q *client.Session) []preflig
 	return []preflight.Result{preflight.OK(prereq.ReplicaCheck, "the binlog includes all writes on this server")}
 }
 
-// CheckCurrent implements capability.Source.CheckCurrent.
+// CheckCurrent implements database.Capabilities.CheckCurrent.
 func (c *Checker) CheckCurrent(ctx context.Context) []preflight.Result {
 	q, err := c.Client.Refresh(ctx)
 	if err != nil {
@@ -52,7 +52,7 @@ var replicaFix = fault.Join(
 
 // examineReplica fails if q's server is proven to be a replica whose writes do not reach its primary. If it may be one,
 // the result is the doubt. A connection is examined again whenever it rereads the tables, but only if a channel runs.
-func (m *Maintainer) examineReplica(ctx context.Context, q *client.Session, tenants []sqltext.TableName, again bool) (doubt capability.ReplicaDoubt, _ error) {
+func (m *Maintainer) examineReplica(ctx context.Context, q *client.Session, tenants []sqltext.TableName, again bool) (doubt database.ReplicaDoubt, _ error) {
 	r, err := q.Replication(ctx, m.Tables.Named)
 	if err != nil {
 		return doubt, err

@@ -5,6 +5,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -23,7 +24,7 @@ import (
 type Restarter struct{ Parts }
 
 // Plan returns the position from which a recovery continues. It prefers one in the existing binlog to one at its end.
-func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
+func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool) (database.Restart, error) {
 	plan, err := r.plan(ctx, lost, useLog)
 	plan.From = r.Tables.WithOmittedWaiting(plan.From)
 	return plan, err
@@ -35,21 +36,21 @@ func (r *Restarter) Restart(ctx context.Context) (source.Position, error) {
 	return r.Tables.WithOmittedWaiting(at), err
 }
 
-func (r *Restarter) plan(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
+func (r *Restarter) plan(ctx context.Context, lost source.Position, useLog bool) (database.Restart, error) {
 	if err := r.Tables.RequireTenantAccess(ctx, lost); err != nil {
-		return source.Restart{}, err
+		return database.Restart{}, err
 	}
 	if _, err := r.Inspector.InspectEngines(ctx); err != nil {
-		return source.Restart{}, err
+		return database.Restart{}, err
 	}
 	if useLog {
 		unusable, err := r.Inspector.FindUnusableTenants(ctx, isEmpty)
 		if err != nil {
-			return source.Restart{}, err
+			return database.Restart{}, err
 		}
 		plan, err := r.planInLog(ctx, lost)
 		if err != nil {
-			return source.Restart{}, err
+			return database.Restart{}, err
 		}
 		if plan.From != "" {
 			plan.From = withFreshTenants(plan.From, unusable)
@@ -57,18 +58,18 @@ func (r *Restarter) plan(ctx context.Context, lost source.Position, useLog bool)
 		}
 	}
 	end, err := r.restartAtEnd(ctx)
-	return source.Restart{From: end}, err
+	return database.Restart{From: end}, err
 }
 
 // planInLog returns a plan that continues in the existing binlog, or an empty one if that is of no use.
-func (r *Restarter) planInLog(ctx context.Context, lost source.Position) (source.Restart, error) {
+func (r *Restarter) planInLog(ctx context.Context, lost source.Position) (database.Restart, error) {
 	pair, wasAddingTables := snapshot.ParsePair(lost)
 	if wasAddingTables {
 		lost = pair.Known
 	}
 	at, err := position.Parse(lost)
 	if err != nil {
-		return source.Restart{}, nil //nolint:nilerr // a position that cannot be parsed says nothing about the binlog
+		return database.Restart{}, nil //nolint:nilerr // a position that cannot be parsed says nothing about the binlog
 	}
 	wasReadingTables := wasAddingTables || at.Snapshot != nil
 	at.Snapshot = nil // a recovery reads the tables itself, and does not resume a snapshot
@@ -78,7 +79,7 @@ func (r *Restarter) planInLog(ctx context.Context, lost source.Position) (source
 		return r.planFromValid(ctx, at, start, wasReadingTables)
 	}
 	if !isRejectedPosition(err) { // an unreadable binlog gives an empty plan; any other error is returned
-		return source.Restart{}, ignoreUnreadableLog(err)
+		return database.Restart{}, ignoreUnreadableLog(err)
 	}
 
 	whyRejected := fault.As(err).Code
@@ -86,7 +87,7 @@ func (r *Restarter) planInLog(ctx context.Context, lost source.Position) (source
 	from, err := r.findRemainder(ctx, at, func(q *client.Session) (position.Position, bool, error) {
 		return remainder.Find(ctx, q, at, whyRejected)
 	})
-	return source.Restart{From: from}, err
+	return database.Restart{From: from}, err
 }
 
 // isRejectedPosition reports whether err says that the server's binlog does not continue from a position.
@@ -101,7 +102,7 @@ func (r *Restarter) planFromValid(
 	at position.Position,
 	start position.Start,
 	wasReadingTables bool,
-) (source.Restart, error) {
+) (database.Restart, error) {
 	// A crash of MariaDB can tear a later file: it then ends with half an event. The server cannot stream past that
 	// event, so the recovery must continue after the file.
 	remainder := position.Remainder{Client: r.Client, Locator: r.Tables.Locator()}
@@ -109,17 +110,17 @@ func (r *Restarter) planFromValid(
 		return remainder.AfterTornFiles(ctx, q, start)
 	})
 	if err != nil {
-		return source.Restart{}, err
+		return database.Restart{}, err
 	}
 	if afterTorn != "" {
-		return source.Restart{From: afterTorn}, nil
+		return database.Restart{From: afterTorn}, nil
 	}
 
 	// A position lists the tables that were published up to it. Any other table is new, and may have undelivered rows
 	// that are older than the position. A renamed table would look new, so the renames are applied to the list first.
 	afterRenames, err := r.Validator.FollowRenames(ctx, start)
 	if err != nil {
-		return source.Restart{}, err
+		return database.Restart{}, err
 	}
 	added, _ := r.Tables.Diff(afterRenames)
 	newTenants := session.Except(r.Tables.CatalogTenants(), r.Tables.Listed(afterRenames))
@@ -135,7 +136,7 @@ func (r *Restarter) planFromValid(
 		at.UnrelatedXA = ""
 	}
 	mayNeedOlderRows := wasReadingTables || hasNewTables
-	return source.Restart{From: at.Encode(), Complete: !mayNeedOlderRows}, nil
+	return database.Restart{From: at.Encode(), Complete: !mayNeedOlderRows}, nil
 }
 
 // findRemainder lets find choose a place in the binlog after lost, and makes it a position for the connector's tables.

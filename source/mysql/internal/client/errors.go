@@ -11,7 +11,7 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/missing"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -81,7 +81,7 @@ func Explain(err error) error {
 
 	case mysql.ER_BAD_DB_ERROR:
 		const fix = "Correct the database name in OUTBOXD_SOURCE_URL. If the application's migrations create the database, start outboxd again after they have run."
-		return fault.Config(fault.CodeConfig, fix, missing.Database(err), "the database does not exist")
+		return fault.Config(fault.CodeConfig, fix, database.MissingDatabase(err), "the database does not exist")
 	}
 
 	var certificate *tls.CertificateVerificationError
@@ -203,7 +203,7 @@ func ErrorCode(err error) uint16 {
 	return 0
 }
 
-// SpaceFix is capability.Source.SpaceFix.
+// SpaceFix is database.Capabilities.SpaceFix.
 func SpaceFix(err error) string {
 	switch ErrorCode(err) {
 	case codeErrorWritingFile, mysql.ER_DISK_FULL, mysql.ER_RECORD_FILE_FULL:

@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
@@ -322,8 +322,8 @@ func (v *Server) requireConnections() error {
 }
 
 // ConnectionLimit returns the user's max_user_connections.
-func (v *Server) ConnectionLimit() capability.ConnectionLimit {
-	l := capability.ConnectionLimit{
+func (v *Server) ConnectionLimit() database.ConnectionLimit {
+	l := database.ConnectionLimit{
 		Allowed:     int(v.maxConnections),
 		ForSnapshot: 4,
 		ForMarking:  3,

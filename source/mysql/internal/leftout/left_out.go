@@ -3,7 +3,7 @@
 //
 // A row that precedes the checkpoint normally counts as delivered. But source.StartNow publishes none of the existing
 // rows, and a snapshot only those that its filter selects. If a table has rows 1 to 100 at a StartNow, they precede
-// every checkpoint, although Kafka has none of them. The description reaches the engine in a source.TableStart, and
+// every checkpoint, although Kafka has none of them. The description reaches the engine in a database.TableStart, and
 // becomes an entry of the ledger.
 package leftout
 
@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -51,7 +52,7 @@ func (d Describer) Describe(
 }
 
 // OnResume returns the reports of a snapshot that resumes in a newer view; see follow.LeftOutOnResume.
-func (d Describer) OnResume(ctx context.Context, view *client.Session, cursor *snapshot.Cursor) ([]source.TableStart, error) {
+func (d Describer) OnResume(ctx context.Context, view *client.Session, cursor *snapshot.Cursor) ([]database.TableStart, error) {
 	return follow.LeftOutOnResume(cursor, func(t snapshot.Table) (string, source.RowSet, error) {
 		remaining := idReader{session: view, name: session.CursorName(t), scope: table.Remaining(t, "")}
 		rows := d.describe(ctx, remaining, Selection{ExceptWhere: cursor.Where})

@@ -11,8 +11,8 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -23,7 +23,7 @@ import (
 //
 // It never sets Candidate.Doubt. Rows that bypassed the binlog, as with EXCHANGE PARTITION, leave no trace in the
 // catalog. Instead the stream reports them when it reads the statement.
-func (t *maintained) Candidates(ctx context.Context, q source.CandidateQuery) (page source.CandidatePage, err error) {
+func (t *maintained) Candidates(ctx context.Context, q database.CandidateQuery) (page database.CandidatePage, err error) {
 	if err := t.requireKey(); err != nil {
 		return page, err
 	}
@@ -67,7 +67,7 @@ func (t *maintained) Candidates(ctx context.Context, q source.CandidateQuery) (p
 
 	page, err = pager.Page()
 	if client.ErrorCode(err) == mysql.ER_UNKNOWN_PARTITION {
-		return page, source.ErrPartitionChanged
+		return page, database.ErrPartitionChanged
 	}
 	return page, t.explain(err, "read", grants)
 }
@@ -75,7 +75,7 @@ func (t *maintained) Candidates(ctx context.Context, q source.CandidateQuery) (p
 // scanOrder chooses the index for a scan, and returns the columns by which that index is sorted. It prefers one that
 // lists the rows roughly from oldest to newest (byAge), because a scan can then stop at the first row that is too young
 // for q.OlderThan.
-func (t *maintained) scanOrder(q source.CandidateQuery) (index client.Index, order []string, byAge bool) {
+func (t *maintained) scanOrder(q database.CandidateQuery) (index client.Index, order []string, byAge bool) {
 	key := t.key.Columns
 	if t.KeyFollowsAge() {
 		return t.key, key, true
@@ -114,7 +114,7 @@ func (t *maintained) keyIsClustered() bool {
 	return t.key.Name != "" && t.key.Name == t.indexes[0].Name
 }
 
-var _ capability.IndexAdvisor = (*maintained)(nil)
+var _ database.IndexAdvisor = (*maintained)(nil)
 
 // MissingAgeIndex returns the statement that lets a scan stop at the first young row, or "" if none is needed or
 // would help.
@@ -122,7 +122,7 @@ func (t *maintained) MissingAgeIndex() string {
 	if !t.outbox.HasCreated() || !t.keyIsClustered() {
 		return ""
 	}
-	anyAge := source.CandidateQuery{OlderThan: 1, StopAtYoung: true}
+	anyAge := database.CandidateQuery{OlderThan: 1, StopAtYoung: true}
 	if _, _, byAge := t.scanOrder(anyAge); byAge {
 		return ""
 	}
@@ -272,10 +272,10 @@ func ignoreUnusableIndex(err error) error {
 	return err
 }
 
-var _ capability.RangeReader = (*maintained)(nil)
+var _ database.RangeReader = (*maintained)(nil)
 
-// ReadRange implements capability.RangeReader.
-func (t *maintained) ReadRange(ctx context.Context, r capability.ColumnRange, limit int) (rows []source.Candidate, ok bool, err error) {
+// ReadRange implements database.RangeReader.
+func (t *maintained) ReadRange(ctx context.Context, r database.ColumnRange, limit int) (rows []database.Candidate, ok bool, err error) {
 	c, index := t.column(r.Column), t.indexOn(r.Column)
 	if index.Name == "" || (!c.IsInteger() && !c.isTime()) {
 		return nil, false, nil
@@ -306,7 +306,7 @@ func (s *scan) read(ctx context.Context, from, where string, limit int) ([]maint
 		}
 		entries[i] = maintain.Entry{
 			Cursor: literals(order, row[colKey+len(key):]),
-			Row: source.Candidate{
+			Row: database.Candidate{
 				ID:          row[colID],
 				Created:     created,
 				Key:         literals(key, row[colKey:]),

@@ -12,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // scanRows is a part of the query that lists candidates.
@@ -22,7 +23,7 @@ func listed(id int, age time.Duration) row {
 	return row{id, 10 + id, noon.Add(-age).UnixMicro(), id, id}
 }
 
-func wantKeys(t *testing.T, page source.CandidatePage, want ...string) {
+func wantKeys(t *testing.T, page database.CandidatePage, want ...string) {
 	t.Helper()
 	var keys []string
 	for _, c := range page.Rows {
@@ -38,9 +39,9 @@ func TestCandidatesAreTheRowsThatAreOldEnough(t *testing.T) {
 	undated := row{3, 13, nil, 3, 3}
 	s.on(scanRows, rows(listed(1, time.Hour-time.Microsecond), listed(2, time.Hour), undated))
 
-	page, err := s.table().Candidates(t.Context(), source.CandidateQuery{OlderThan: time.Hour, Limit: 10})
+	page, err := s.table().Candidates(t.Context(), database.CandidateQuery{OlderThan: time.Hour, Limit: 10})
 	must(t, err)
-	want := []source.Candidate{{ID: []byte("2"), Created: noon.Add(-time.Hour), Key: "2", Fingerprint: 12}}
+	want := []database.Candidate{{ID: []byte("2"), Created: noon.Add(-time.Hour), Key: "2", Fingerprint: 12}}
 	if !reflect.DeepEqual(page.Rows, want) {
 		t.Errorf("the candidates are %+v, want %+v", page.Rows, want)
 	}
@@ -54,7 +55,7 @@ func TestCandidatesContinueAfterThePreviousPage(t *testing.T) {
 	table := s.table()
 	s.on(scanRows, rows(listed(1, 0), listed(2, 0)), rows(listed(2, 0)))
 
-	q := source.CandidateQuery{Partition: "p1", Limit: 1}
+	q := database.CandidateQuery{Partition: "p1", Limit: 1}
 	page, err := table.Candidates(t.Context(), q)
 	must(t, err)
 	wantKeys(t, page, "1")
@@ -75,7 +76,7 @@ func TestCandidatesContinueAfterThePreviousPage(t *testing.T) {
 func TestCandidatesRefuseTheMarkerOfAnotherTable(t *testing.T) {
 	s := newServer(t)
 	s.tables["other"] = newDefinition()
-	q := source.CandidateQuery{Unmarked: s.marker(), Limit: 10}
+	q := database.CandidateQuery{Unmarked: s.marker(), Limit: 10}
 	s.config.Tables = inShop("other")
 	if _, err := s.table().Candidates(t.Context(), q); err == nil {
 		t.Error("the marker of another table was accepted")
@@ -90,12 +91,12 @@ func TestCandidatesReportErrors(t *testing.T) {
 	}{
 		{"the time is unknown", "NOW(6)", broken, errBroken},
 		{"the scan fails", scanRows, broken, errBroken},
-		{"the partition is gone", scanRows, refusal(mysql.ER_UNKNOWN_PARTITION), source.ErrPartitionChanged},
+		{"the partition is gone", scanRows, refusal(mysql.ER_UNKNOWN_PARTITION), database.ErrPartitionChanged},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			s := newServer(t)
 			s.on(test.statement, test.reply)
-			_, err := s.table().Candidates(t.Context(), source.CandidateQuery{OlderThan: time.Hour, Limit: 1})
+			_, err := s.table().Candidates(t.Context(), database.CandidateQuery{OlderThan: time.Hour, Limit: 1})
 			wantError(t, err, test.want)
 		})
 	}
@@ -106,11 +107,11 @@ func TestATableWithoutCreationTimesHasNoOldRows(t *testing.T) {
 	s.outbox.drop("created_at")
 	s.outbox.drop("published_at")
 	table := s.table()
-	_, err := table.Candidates(t.Context(), source.CandidateQuery{OlderThan: time.Hour, Limit: 1})
+	_, err := table.Candidates(t.Context(), database.CandidateQuery{OlderThan: time.Hour, Limit: 1})
 	wantFault(t, err, fault.CodeTableUnusable, "no creation time column")
 
 	s.on("SELECT `id`, CRC32(CONCAT_WS(' ', CAST(`id` AS BINARY))), NULL,", rows(row{1, 11, nil, 1, 1}))
-	page, err := table.Candidates(t.Context(), source.CandidateQuery{Limit: 1})
+	page, err := table.Candidates(t.Context(), database.CandidateQuery{Limit: 1})
 	must(t, err)
 	wantKeys(t, page, "1")
 }
@@ -134,7 +135,7 @@ func TestAgeIsMeasuredInTheZoneOfTheColumn(t *testing.T) {
 			s.on("LEAST(NOW(6), CONVERT_TZ(NOW(6), '+00:00', @@global.time_zone))", rows(row{noon.Add(-2 * time.Hour).UnixMicro()}))
 			s.on(scanRows, rows(listed(1, 6*time.Hour), listed(2, 3*time.Hour), listed(3, time.Hour), listed(4, 0)))
 
-			page, err := s.table().Candidates(t.Context(), source.CandidateQuery{OlderThan: time.Hour, Limit: 10})
+			page, err := s.table().Candidates(t.Context(), database.CandidateQuery{OlderThan: time.Hour, Limit: 10})
 			must(t, err)
 			wantKeys(t, page, test.want...)
 		})
@@ -151,7 +152,7 @@ func TestAgeIsMeasuredWithTheOffsetAtTheCutoff(t *testing.T) {
 	// The cutoff is noon UTC in January, which was 13:00 in Berlin. With July's offset it would be 14:00.
 	const age = 180 * 24 * time.Hour
 	s.on(scanRows, rows(listed(1, age-time.Hour), listed(2, age-90*time.Minute)))
-	page, err := s.table().Candidates(t.Context(), source.CandidateQuery{OlderThan: age, Limit: 10})
+	page, err := s.table().Candidates(t.Context(), database.CandidateQuery{OlderThan: age, Limit: 10})
 	must(t, err)
 	wantKeys(t, page, "1")
 }
@@ -195,7 +196,7 @@ func TestAScanPrefersAnIndexInOrderOfAge(t *testing.T) {
 			test.change(s.outbox)
 			table := s.table()
 
-			page, err := table.Candidates(t.Context(), source.CandidateQuery{OlderThan: time.Hour, StopAtYoung: true, Limit: 1})
+			page, err := table.Candidates(t.Context(), database.CandidateQuery{OlderThan: time.Hour, StopAtYoung: true, Limit: 1})
 			must(t, err)
 			scan := s.sentWith(scanRows)[0]
 			if !strings.Contains(scan, "FORCE INDEX (`"+test.index+"`)") || !strings.Contains(scan, "ORDER BY "+test.order+" LIMIT") {

@@ -6,19 +6,19 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// deleter implements source.Deleter.
+// deleter implements database.Deleter.
 type deleter struct {
 	*maintained
 	archive *archive // nil if rows are not archived
 	grants  []string // the GRANT statements to suggest if a privilege is missing
 }
 
-func (t *maintained) Deleter(ctx context.Context, archiveName string) (source.Deleter, error) {
+func (t *maintained) Deleter(ctx context.Context, archiveName string) (database.Deleter, error) {
 	if err := t.requireKey(); err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func (t *maintained) Deleter(ctx context.Context, archiveName string) (source.De
 	return d, nil
 }
 
-func (d *deleter) Delete(ctx context.Context, rows []source.Candidate) (deleted int, err error) {
+func (d *deleter) Delete(ctx context.Context, rows []database.Candidate) (deleted int, err error) {
 	if len(rows) == 0 {
 		return 0, nil
 	}
@@ -61,7 +61,7 @@ func (d *deleter) Delete(ctx context.Context, rows []source.Candidate) (deleted 
 
 // deleteChunk locks the rows, and then archives and deletes them. It leaves out those that it could not lock, and those
 // that were replaced since they were listed.
-func (d *deleter) deleteChunk(ctx context.Context, rows []source.Candidate) (deleted int, err error) {
+func (d *deleter) deleteChunk(ctx context.Context, rows []database.Candidate) (deleted int, err error) {
 	keys := make([]string, len(rows))
 	fingerprints := make(map[string]uint64, len(rows))
 	for i, row := range rows {

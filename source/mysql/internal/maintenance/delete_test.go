@@ -6,10 +6,10 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
-func (s *server) deleter(archive string) source.Deleter {
+func (s *server) deleter(archive string) database.Deleter {
 	s.t.Helper()
 	d, err := s.table().Deleter(s.t.Context(), archive)
 	must(s.t, err)
@@ -92,7 +92,7 @@ func TestDeleteNamesEveryColumnOfAListedKey(t *testing.T) {
 	s.outbox.add("region", "varchar")
 	s.outbox.index(nonUnique("by_payload", "payload"), unique("by_region", "region", "id"))
 	s.on(scanRows, rows(row{1, 11, nil, "eu", 1, "eu", 1}, row{1, 12, nil, "us", 1, "us", 1}))
-	page, err := s.table().Candidates(t.Context(), source.CandidateQuery{Limit: 10})
+	page, err := s.table().Candidates(t.Context(), database.CandidateQuery{Limit: 10})
 	must(t, err)
 
 	d := s.deleter("")
@@ -131,8 +131,8 @@ func TestDeleteRollsBackAndCountsNothingAfterAnError(t *testing.T) {
 		want            error
 	}{
 		{"the transaction does not begin", begin, broken, errBroken},
-		{"locking times out", "FOR UPDATE", refusal(mysql.ER_LOCK_WAIT_TIMEOUT), source.ErrLockTimeout},
-		{"deleting deadlocks", "DELETE", refusal(mysql.ER_LOCK_DEADLOCK), source.ErrLockTimeout},
+		{"locking times out", "FOR UPDATE", refusal(mysql.ER_LOCK_WAIT_TIMEOUT), database.ErrLockTimeout},
+		{"deleting deadlocks", "DELETE", refusal(mysql.ER_LOCK_DEADLOCK), database.ErrLockTimeout},
 		{"the commit fails", commit, broken, errBroken},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
@@ -82,7 +82,7 @@ func (t *maintained) lockBlindly(ctx context.Context, work func() error, grants 
 	}
 
 	_, err = t.tryLock(ctx, queued, work)
-	if !errors.Is(err, source.ErrLockTimeout) {
+	if !errors.Is(err, database.ErrLockTimeout) {
 		return err
 	}
 
@@ -105,7 +105,7 @@ func (t *maintained) pollLock(ctx context.Context, work func() error) (locked bo
 	const attempts = int(maintain.HolderPatience / maintain.HolderPoll)
 	for range attempts {
 		locked, err := t.tryLock(ctx, t.lockStatement()+" NOWAIT", work)
-		if locked || !errors.Is(err, source.ErrLockTimeout) {
+		if locked || !errors.Is(err, database.ErrLockTimeout) {
 			return locked, err
 		}
 		if err := retry.Sleep(ctx, maintain.HolderPoll); err != nil {
@@ -126,7 +126,7 @@ func (t *maintained) tryLock(ctx context.Context, statement string, work func() 
 		return work()
 	})
 	if client.ErrorCode(err) == mariaDBTimeout {
-		err = source.ErrLockTimeout
+		err = database.ErrLockTimeout
 	}
 	return locked, t.explainDrop(err)
 }

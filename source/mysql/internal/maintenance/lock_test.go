@@ -8,7 +8,7 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // Parts of the queries for the sessions that may be in the way.
@@ -79,7 +79,7 @@ func TestTheTableLockDelaysInsertsAtMostOnce(t *testing.T) {
 					return
 				}
 				s.wantSentWith("ALTER")
-				wantError(t, err, source.ErrLockTimeout)
+				wantError(t, err, database.ErrLockTimeout)
 				wantFault(t, err, fault.CodeNotReached, test.inUse)
 			})
 		})
@@ -98,7 +98,7 @@ func TestTheTableLockIsNotRequestedAfterAnError(t *testing.T) {
 func TestATimeoutUnderTheLockIsNotRetried(t *testing.T) {
 	s, drop := newDrop(t, mariaDB114)
 	s.on(dropP1, refusal(mysql.ER_LOCK_WAIT_TIMEOUT))
-	wantError(t, drop(), source.ErrLockTimeout)
+	wantError(t, drop(), database.ErrLockTimeout)
 	s.wantSentWith("ALTER", dropP1)
 	s.wantReleased("UNLOCK TABLES")
 }

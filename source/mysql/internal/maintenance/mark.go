@@ -8,13 +8,13 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
 
-// marker implements source.Marker.
+// marker implements database.Marker.
 type marker struct {
 	*maintained
 	assignment maintain.Assignment
@@ -24,7 +24,7 @@ type marker struct {
 }
 
 // Marker validates an assignment, which is a SET clause. mapped names the columns that events are built from.
-func (t *maintained) Marker(ctx context.Context, assignment string, mapped []string) (source.Marker, error) {
+func (t *maintained) Marker(ctx context.Context, assignment string, mapped []string) (database.Marker, error) {
 	parsed, err := t.parseAssignment(assignment, mapped)
 	if err != nil {
 		return nil, err
@@ -104,18 +104,18 @@ func (m *marker) updateSQL(where string) string {
 		m.byID, m.assignment.Set, where, m.assignment.Unmarked, noLimit)
 }
 
-func (m *marker) Mark(ctx context.Context, ids [][]byte) (source.MarkResult, error) {
+func (m *marker) Mark(ctx context.Context, ids [][]byte) (database.MarkResult, error) {
 	return m.MarkIf(ctx, ids, func([]byte, *source.Row) bool { return true })
 }
 
-var _ capability.CheckedMarker = (*marker)(nil)
+var _ database.CheckedMarker = (*marker)(nil)
 
 type acceptFunc = func(id []byte, row *source.Row) bool
 
-// MarkIf implements capability.CheckedMarker.
-func (m *marker) MarkIf(ctx context.Context, ids [][]byte, accept acceptFunc) (source.MarkResult, error) {
+// MarkIf implements database.CheckedMarker.
+func (m *marker) MarkIf(ctx context.Context, ids [][]byte, accept acceptFunc) (database.MarkResult, error) {
 	if len(ids) == 0 {
-		return source.MarkResult{}, nil
+		return database.MarkResult{}, nil
 	}
 	var selection maintain.Selection
 	err := m.inTransaction(ctx, func() error {
@@ -135,7 +135,7 @@ func (m *marker) MarkIf(ctx context.Context, ids [][]byte, accept acceptFunc) (s
 		return m.exec(ctx, updates...)
 	})
 	if err != nil {
-		return source.MarkResult{}, m.explain(err)
+		return database.MarkResult{}, m.explain(err)
 	}
 
 	// A row that was not updated is locked, marked already or not visible. Reading it without a lock tells which.
@@ -155,7 +155,7 @@ func (m *marker) MarkIf(ctx context.Context, ids [][]byte, accept acceptFunc) (s
 func (m *marker) lockChunk(ctx context.Context, ids [][]byte, accept acceptFunc, selection *maintain.Selection) (where string, _ error) {
 	earlier := len(selection.IDs)
 	from := fmt.Sprintf("%s WHERE %s AND %s%s", m.byID, m.outbox.IDIn(ids), m.assignment.Unmarked, m.forUpdate)
-	err := m.readValues(ctx, m.mapped, from, func(found source.Candidate, row *source.Row) error {
+	err := m.readValues(ctx, m.mapped, from, func(found database.Candidate, row *source.Row) error {
 		selection.Add(found.ID, found.Key, accept(found.ID, row))
 		return nil
 	})

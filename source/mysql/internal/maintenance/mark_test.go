@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 )
 
@@ -32,7 +33,7 @@ func ids(numbers ...int) (ids [][]byte) {
 	return ids
 }
 
-func wantMarked(t *testing.T, got, want source.MarkResult) {
+func wantMarked(t *testing.T, got, want database.MarkResult) {
 	t.Helper()
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("marked %d, locked %s, missing %s; want %d, %s, %s", got.Marked, got.Locked, got.Missing, want.Marked, want.Locked, want.Missing)
@@ -51,7 +52,7 @@ func TestMarkUpdatesTheRowsThatItLockedAndAccountsForTheOthers(t *testing.T) {
 
 	result, err := m.Mark(t.Context(), ids(1, 2, 3, 4))
 	must(t, err)
-	wantMarked(t, result, source.MarkResult{Marked: 1, Locked: ids(3), Missing: ids(4)})
+	wantMarked(t, result, database.MarkResult{Marked: 1, Locked: ids(3), Missing: ids(4)})
 	s.wantSent(
 		begin,
 		"SELECT `id`, "+checksumSQL+", `id`, `payload` FROM "+outboxByKey+" WHERE `id` IN (1, 2, 3, 4) AND (`published_at` IS NULL) FOR UPDATE SKIP LOCKED",
@@ -99,7 +100,7 @@ func TestMarkIfLeavesRefusedRows(t *testing.T) {
 
 			result, err := m.MarkIf(t.Context(), ids(1, 2), isOriginal)
 			must(t, err)
-			wantMarked(t, result, source.MarkResult{Marked: len(test.want)})
+			wantMarked(t, result, database.MarkResult{Marked: len(test.want)})
 			s.wantSentWith(" SET ", test.want...)
 		})
 	}
@@ -138,8 +139,8 @@ func TestMarkRollsBackAndCountsNothingAfterAnError(t *testing.T) {
 			s.on(statement, refusal(mysql.ER_LOCK_WAIT_TIMEOUT), reply{})
 
 			result, err := m.Mark(t.Context(), ids(1))
-			wantError(t, err, source.ErrLockTimeout)
-			wantMarked(t, result, source.MarkResult{})
+			wantError(t, err, database.ErrLockTimeout)
+			wantMarked(t, result, database.MarkResult{})
 			s.wantReleased("ROLLBACK")
 		})
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -25,18 +25,18 @@ func (p partition) key() string {
 }
 
 // Partitions lists the partitions, and says of each why it must be kept, unless it can receive no new rows.
-func (t *maintained) Partitions(ctx context.Context, olderThan time.Duration) ([]source.Partition, error) {
+func (t *maintained) Partitions(ctx context.Context, olderThan time.Duration) ([]database.Partition, error) {
 	all, err := t.partitions(ctx)
 	if err != nil {
 		return nil, t.explain(err, "read", t.Grants())
 	}
-	var listed []source.Partition
+	var listed []database.Partition
 	for i, p := range all {
 		keep, err := t.whyKeep(ctx, p, i == len(all)-1, olderThan)
 		if err != nil {
 			return nil, t.explain(err, "read", t.Grants())
 		}
-		listed = append(listed, source.Partition{Name: p.name, Keep: keep, Key: p.key()})
+		listed = append(listed, database.Partition{Name: p.name, Keep: keep, Key: p.key()})
 	}
 	return listed, nil
 }
@@ -117,7 +117,7 @@ const (
 )
 
 // DropPartition drops p if it still holds exactly the proven rows.
-func (t *maintained) DropPartition(ctx context.Context, p source.Partition, proven source.Digest) error {
+func (t *maintained) DropPartition(ctx context.Context, p database.Partition, proven database.Digest) error {
 	if p.Keep != "" {
 		return fmt.Errorf("partition %s cannot be dropped: %s", p.Name, p.Keep)
 	}
@@ -135,16 +135,16 @@ func (t *maintained) DropPartition(ctx context.Context, p source.Partition, prov
 	})
 }
 
-// compare returns source.ErrPartitionChanged unless the digest of p's rows equals proven. If the query exceeds the
+// compare returns database.ErrPartitionChanged unless the digest of p's rows equals proven. If the query exceeds the
 // timeout, the error says that the partition is too large.
-func (t *maintained) compare(ctx context.Context, p source.Partition, proven source.Digest, timeout time.Duration) error {
+func (t *maintained) compare(ctx context.Context, p database.Partition, proven database.Digest, timeout time.Duration) error {
 	all, err := t.partitions(ctx)
 	if err != nil {
 		return err
 	}
 	i := slices.IndexFunc(all, func(found partition) bool { return found.key() == p.Key })
 	if i < 0 || i == len(all)-1 { // it is gone or redefined, or has become the last one, which is always kept
-		return source.ErrPartitionChanged
+		return database.ErrPartitionChanged
 	}
 
 	rows, err := t.query(ctx, fmt.Sprintf("%sCOUNT(*), SUM(%s) FROM %s PARTITION (%s)",
@@ -153,15 +153,15 @@ func (t *maintained) compare(ctx context.Context, p source.Partition, proven sou
 	case mysqlTimeout, mariaDBTimeout:
 		return maintain.TooLargeError(p.Name)
 	case mysql.ER_UNKNOWN_PARTITION: // dropped since it was listed above
-		return source.ErrPartitionChanged
+		return database.ErrPartitionChanged
 	}
 	if err != nil {
 		return err
 	}
 
-	current := source.Digest{Rows: int64(parseUint(rows[0][0])), Sum: parseUint(rows[0][1])}
+	current := database.Digest{Rows: int64(parseUint(rows[0][0])), Sum: parseUint(rows[0][1])}
 	if current != proven {
-		return source.ErrPartitionChanged
+		return database.ErrPartitionChanged
 	}
 	return nil
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 )
 
@@ -36,7 +36,9 @@ func newDrop(t *testing.T, version string) (s *server, drop func() error) {
 	partitions, err := table.Partitions(t.Context(), 0)
 	must(t, err)
 	s.sent = nil
-	return s, func() error { return table.DropPartition(t.Context(), partitions[0], source.Digest{Rows: 2, Sum: 23}) }
+	return s, func() error {
+		return table.DropPartition(t.Context(), partitions[0], database.Digest{Rows: 2, Sum: 23})
+	}
 }
 
 func TestOnlyARangeThatHasEndedMayBeDropped(t *testing.T) {
@@ -96,7 +98,7 @@ func TestTheLastPartitionIsKeptWithAllItsSubpartitions(t *testing.T) {
 	}
 
 	s.sent = nil
-	if err := table.DropPartition(t.Context(), partitions[1], source.Digest{}); err == nil {
+	if err := table.DropPartition(t.Context(), partitions[1], database.Digest{}); err == nil {
 		t.Error("dropping a partition that must be kept succeeded")
 	}
 	s.wantSent()
@@ -146,17 +148,17 @@ func TestDropPartitionKeepsOneThatMayHoldUnprovenRows(t *testing.T) {
 		reply           reply
 		want            error
 	}{
-		{"it has another number of rows", digestOfP1, rows(row{3, 23}), source.ErrPartitionChanged},
-		{"a row was replaced", digestOfP1, rows(row{2, 24}), source.ErrPartitionChanged},
-		{"it is too large for MySQL", digestOfP1, refusal(3024), source.ErrPartitionChanged},
-		{"it is too large for MariaDB", digestOfP1, refusal(1969), source.ErrPartitionChanged},
-		{"it has just been dropped", digestOfP1, refusal(mysql.ER_UNKNOWN_PARTITION), source.ErrPartitionChanged},
+		{"it has another number of rows", digestOfP1, rows(row{3, 23}), database.ErrPartitionChanged},
+		{"a row was replaced", digestOfP1, rows(row{2, 24}), database.ErrPartitionChanged},
+		{"it is too large for MySQL", digestOfP1, refusal(3024), database.ErrPartitionChanged},
+		{"it is too large for MariaDB", digestOfP1, refusal(1969), database.ErrPartitionChanged},
+		{"it has just been dropped", digestOfP1, refusal(mysql.ER_UNKNOWN_PARTITION), database.ErrPartitionChanged},
 		{"its rows cannot be read", digestOfP1, broken, errBroken},
-		{"it is gone", listPartitions, rows(p2, row{"p3", "RANGE", "`id`", "300"}), source.ErrPartitionChanged},
-		{"it has another bound", listPartitions, rows(row{"p1", "RANGE", "`id`", "150"}, p2), source.ErrPartitionChanged},
-		{"it has another expression", listPartitions, rows(row{"p1", "RANGE", "`shard`", "100"}, p2), source.ErrPartitionChanged},
-		{"it has another method", listPartitions, rows(row{"p1", "LIST", "`id`", "100"}, p2), source.ErrPartitionChanged},
-		{"it has become the last", listPartitions, rows(p1), source.ErrPartitionChanged},
+		{"it is gone", listPartitions, rows(p2, row{"p3", "RANGE", "`id`", "300"}), database.ErrPartitionChanged},
+		{"it has another bound", listPartitions, rows(row{"p1", "RANGE", "`id`", "150"}, p2), database.ErrPartitionChanged},
+		{"it has another expression", listPartitions, rows(row{"p1", "RANGE", "`shard`", "100"}, p2), database.ErrPartitionChanged},
+		{"it has another method", listPartitions, rows(row{"p1", "LIST", "`id`", "100"}, p2), database.ErrPartitionChanged},
+		{"it has become the last", listPartitions, rows(p1), database.ErrPartitionChanged},
 		{"its definition cannot be read", listPartitions, broken, errBroken},
 	} {
 		t.Run(test.name+" at the trial", func(t *testing.T) {

@@ -1,4 +1,4 @@
-// Package maintenance implements source.Maintenance for MySQL and MariaDB: the SQL that lists candidates, deletes or
+// Package maintenance implements database.Maintenance for MySQL and MariaDB: the SQL that lists candidates, deletes or
 // marks them, and drops partitions. The caller proves that rows were delivered. This package makes sure that it changes
 // no other row, and that it does not hold up the application.
 //
@@ -25,8 +25,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -72,9 +72,9 @@ type Config struct {
 	// binlog. The missing privileges can then be named even for a table that the maintenance user cannot see.
 	Catalog *client.Session
 	// Reopen calls Open again for the same connection.
-	Reopen func(context.Context) (source.Maintenance, error)
+	Reopen func(context.Context) (database.Maintenance, error)
 	// Doubt says whether the server may be a replica.
-	Doubt capability.ReplicaDoubt
+	Doubt database.ReplicaDoubt
 }
 
 // conn is the part of a *client.Session that maintenance uses. The tests script one.
@@ -92,7 +92,7 @@ type conn interface {
 	Close() error
 }
 
-// session implements source.Maintenance on one connection.
+// session implements database.Maintenance on one connection.
 type session struct {
 	q         conn
 	server    client.Server // only MariaDB and FoldsNames are set
@@ -100,16 +100,16 @@ type session struct {
 	forUpdate string        // the clause with which a SELECT locks its rows
 	usesUTC   bool          // the application's sessions do, so inDefaultZone would change nothing
 	tables    []*maintained
-	reopen    func(context.Context) (source.Maintenance, error)
-	doubt     capability.ReplicaDoubt
+	reopen    func(context.Context) (database.Maintenance, error)
+	doubt     database.ReplicaDoubt
 }
 
 // Open returns a session that owns q. It does not close q if it fails.
-func Open(ctx context.Context, q *client.Session, cfg Config) (source.Maintenance, error) {
+func Open(ctx context.Context, q *client.Session, cfg Config) (database.Maintenance, error) {
 	return open(ctx, q, cfg.Catalog, cfg)
 }
 
-func open(ctx context.Context, q, catalog conn, cfg Config) (source.Maintenance, error) {
+func open(ctx context.Context, q, catalog conn, cfg Config) (database.Maintenance, error) {
 	s := &session{q: q, forUpdate: " FOR UPDATE SKIP LOCKED", reopen: cfg.Reopen, doubt: cfg.Doubt}
 	if err := s.configure(ctx); err != nil {
 		return nil, fmt.Errorf("set up the maintenance session: %w", err)
@@ -159,8 +159,8 @@ func (s *session) configure(ctx context.Context) error {
 	return nil
 }
 
-func (s *session) Tables() []source.MaintainedTable {
-	tables := make([]source.MaintainedTable, len(s.tables))
+func (s *session) Tables() []database.MaintainedTable {
+	tables := make([]database.MaintainedTable, len(s.tables))
 	for i, t := range s.tables {
 		tables[i] = t
 	}
@@ -169,18 +169,18 @@ func (s *session) Tables() []source.MaintainedTable {
 
 func (s *session) Close() { s.q.Disconnect() }
 
-var _ capability.LastingSession = (*session)(nil)
+var _ database.LastingSession = (*session)(nil)
 
-// Reopen implements capability.LastingSession.
-func (s *session) Reopen(ctx context.Context) (source.Maintenance, error) { return s.reopen(ctx) }
+// Reopen implements database.LastingSession.
+func (s *session) Reopen(ctx context.Context) (database.Maintenance, error) { return s.reopen(ctx) }
 
-// Survives implements capability.LastingSession. Any other error may have left a part of a result unread.
+// Survives implements database.LastingSession. Any other error may have left a part of a result unread.
 func (*session) Survives(err error) bool {
 	return client.ErrorCode(err) != 0 || fault.As(err) != nil || errors.Is(err, errCursor)
 }
 
-// ReplicaDoubt implements capability.ReplicaDoubter.
-func (s *session) ReplicaDoubt() capability.ReplicaDoubt { return s.doubt }
+// ReplicaDoubt implements database.ReplicaDoubter.
+func (s *session) ReplicaDoubt() database.ReplicaDoubt { return s.doubt }
 
 func (s *session) grant(privileges string, on sqltext.TableName) string {
 	return fmt.Sprintf("GRANT %s ON %s TO %s;", privileges, on, s.account)

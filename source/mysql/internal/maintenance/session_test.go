@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 func TestOpenSetsUpASessionThatYieldsToTheApplication(t *testing.T) {
@@ -93,7 +93,7 @@ func TestAConnectionThatCannotReleaseItsLocksIsClosed(t *testing.T) {
 		d := s.deleter("")
 		s.on("FOR UPDATE", broken)
 		s.on("ROLLBACK", broken)
-		_, err := d.Delete(t.Context(), []source.Candidate{{Key: "1"}})
+		_, err := d.Delete(t.Context(), []database.Candidate{{Key: "1"}})
 		wantError(t, err, errBroken)
 		if !s.closed {
 			t.Error("the connection is open")
@@ -105,7 +105,7 @@ func TestAConnectionThatCannotReleaseItsLocksIsClosed(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		s.on("FOR UPDATE", reply{before: cancel})
-		_, err := d.Delete(ctx, []source.Candidate{{Key: "1"}})
+		_, err := d.Delete(ctx, []database.Candidate{{Key: "1"}})
 		wantError(t, err, context.Canceled)
 		if !s.closed {
 			t.Error("the connection is open")

@@ -10,9 +10,9 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
@@ -21,7 +21,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// maintained implements source.MaintainedTable.
+// maintained implements database.MaintainedTable.
 type maintained struct {
 	*session
 	name         sqltext.TableName
@@ -129,10 +129,10 @@ func (t *maintained) findHidden(ctx context.Context) {
 	}
 }
 
-var _ capability.RowReader = (*maintained)(nil)
+var _ database.RowReader = (*maintained)(nil)
 
-// ReadRows implements capability.RowReader.
-func (t *maintained) ReadRows(ctx context.Context, rows []source.Candidate, columns []string, visit func(index int, row *source.Row) error) error {
+// ReadRows implements database.RowReader.
+func (t *maintained) ReadRows(ctx context.Context, rows []database.Candidate, columns []string, visit func(index int, row *source.Row) error) error {
 	for first := 0; first < len(rows); first += maintain.RowsPerRead {
 		chunk := rows[first:min(first+maintain.RowsPerRead, len(rows))]
 		keys := make([]string, len(chunk))
@@ -141,7 +141,7 @@ func (t *maintained) ReadRows(ctx context.Context, rows []source.Candidate, colu
 		}
 		indexes := maintain.IndexByKey(chunk)
 		from := t.withIndex(t.key) + " WHERE " + t.keyIn(keys)
-		err := t.readValues(ctx, columns, from, func(found source.Candidate, row *source.Row) error {
+		err := t.readValues(ctx, columns, from, func(found database.Candidate, row *source.Row) error {
 			i, ok := indexes[found.Key]
 			if !ok || chunk[i].Fingerprint != found.Fingerprint {
 				return nil
@@ -157,7 +157,7 @@ func (t *maintained) ReadRows(ctx context.Context, rows []source.Candidate, colu
 
 // readValues visits rows with the values of those named columns that the user may read. from is the rest of the query
 // after FROM. found has the row's ID, Key and Fingerprint. The arguments of visit are valid until it returns.
-func (t *maintained) readValues(ctx context.Context, columns []string, from string, visit func(found source.Candidate, row *source.Row) error) error {
+func (t *maintained) readValues(ctx context.Context, columns []string, from string, visit func(found database.Candidate, row *source.Row) error) error {
 	columns = t.hidden.Readable(columns)
 	fingerprint := t.fingerprint()
 	if slices.Contains(t.hidden, t.outbox.Created.Name) { // such a user can only mark rows by id, which needs none
@@ -172,7 +172,7 @@ func (t *maintained) readValues(ctx context.Context, columns []string, from stri
 
 	query := fmt.Sprintf("SELECT %s FROM %s", selected, from)
 	return t.q.QueryRows(ctx, query, func(_ []client.ResultColumn, row [][]byte) error {
-		found := source.Candidate{ID: row[0], Fingerprint: parseUint(row[1]), Key: literals(key, row[2:])}
+		found := database.Candidate{ID: row[0], Fingerprint: parseUint(row[1]), Key: literals(key, row[2:])}
 		if err := builder.Set(row[2+len(key):]); err != nil {
 			return err
 		}
@@ -208,7 +208,7 @@ func (t *maintained) indexOn(name string) client.Index {
 	return client.Index{}
 }
 
-// fingerprint returns the expression for source.Candidate.Fingerprint: a checksum of a row's id and creation time.
+// fingerprint returns the expression for database.Candidate.Fingerprint: a checksum of a row's id and creation time.
 func (t *maintained) fingerprint() string {
 	parts := "CAST(" + t.outbox.IDSQL() + " AS BINARY)"
 	if t.outbox.HasCreated() {
@@ -220,7 +220,7 @@ func (t *maintained) fingerprint() string {
 // maxKeys limits one statement. The server scans the whole index if the ranges exceed range_optimizer_max_mem_size.
 const maxKeys = 1000
 
-// keyIn returns the condition for the rows with these values of source.Candidate.Key.
+// keyIn returns the condition for the rows with these values of database.Candidate.Key.
 func (t *maintained) keyIn(keys []string) string {
 	if len(t.key.Columns) == 1 {
 		return sqltext.QuoteName(t.key.Columns[0]) + " IN (" + strings.Join(keys, ", ") + ")"
@@ -284,7 +284,7 @@ func (t *maintained) explain(err error, action string, grants []string) error {
 	case err == nil:
 		return nil
 	case code == mysql.ER_LOCK_WAIT_TIMEOUT, code == mysql.ER_LOCK_DEADLOCK:
-		return fmt.Errorf("%s %s: %w", action, t.name, source.ErrLockTimeout)
+		return fmt.Errorf("%s %s: %w", action, t.name, database.ErrLockTimeout)
 	case client.IsSelectDenied(err), code == mysql.ER_DBACCESS_DENIED_ERROR:
 		return maintain.GrantError(t.account, action, t.name.String(), grants, err)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
@@ -40,7 +41,7 @@ func TestATableWithoutAnExactKeyIsRefused(t *testing.T) {
 			wantFault(t, err, fault.CodeTableUnusable, "purging")
 			_, err = table.Marker(t.Context(), "published_at = now()", nil)
 			wantFault(t, err, fault.CodeTableUnusable, "purging")
-			_, err = table.Candidates(t.Context(), source.CandidateQuery{Limit: 1})
+			_, err = table.Candidates(t.Context(), database.CandidateQuery{Limit: 1})
 			wantFault(t, err, fault.CodeTableUnusable, "purging")
 			s.wantSent()
 		})
@@ -70,9 +71,9 @@ func TestReadRowsVisitsOnlyUnchangedCandidates(t *testing.T) {
 }
 
 // numbered returns candidates whose key and fingerprint are 1 to n.
-func numbered(n int) (candidates []source.Candidate) {
+func numbered(n int) (candidates []database.Candidate) {
 	for i := range n {
-		candidates = append(candidates, source.Candidate{Key: fmt.Sprint(i + 1), Fingerprint: uint64(i + 1)})
+		candidates = append(candidates, database.Candidate{Key: fmt.Sprint(i + 1), Fingerprint: uint64(i + 1)})
 	}
 	return candidates
 }

@@ -4,21 +4,21 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-var _ capability.UndatedCounter = (*maintained)(nil)
+var _ database.UndatedCounter = (*maintained)(nil)
 
-// CountUndated implements capability.UndatedCounter. Even a NOT NULL column can hold the zero date.
-func (t *maintained) CountUndated(ctx context.Context, examine int) (capability.Undated, error) {
+// CountUndated implements database.UndatedCounter. Even a NOT NULL column can hold the zero date.
+func (t *maintained) CountUndated(ctx context.Context, examine int) (database.Undated, error) {
 	if err := t.requireKey(); err != nil {
-		return capability.Undated{}, err
+		return database.Undated{}, err
 	}
 	if !t.outbox.HasCreated() {
-		return capability.Undated{}, maintain.NoCreationColumnError(t.name.String())
+		return database.Undated{}, maintain.NoCreationColumnError(t.name.String())
 	}
 	created := t.column(t.outbox.Created.Name)
 	zero := "'0000-00-00'"
@@ -37,12 +37,12 @@ func (t *maintained) CountUndated(ctx context.Context, examine int) (capability.
 			return count.Result(rows[0]), nil
 		}
 		if ignoreUnusableIndex(err) != nil {
-			return capability.Undated{}, t.explain(err, "read", t.Grants())
+			return database.Undated{}, t.explain(err, "read", t.Grants())
 		}
 	}
 	rows, err := t.query(ctx, count.AtEnds(t.withIndex(t.key), table.QuoteNames(t.key.Columns)))
 	if err != nil {
-		return capability.Undated{}, t.explain(err, "read", t.Grants())
+		return database.Undated{}, t.explain(err, "read", t.Grants())
 	}
 	return count.Result(rows[0]), nil
 }

@@ -43,7 +43,7 @@ func ParseCounters(text string) Counters {
 	return c
 }
 
-// CounterMayBeReset implements capability.Source.CounterMayBeReset.
+// CounterMayBeReset implements database.Capabilities.CounterMayBeReset.
 func CounterMayBeReset(at source.Position, t *source.Table) bool {
 	p, _ := Parse(snapshot.KnownPosition(at)) // the zero Position has no tables
 	_, listed := ParseCounters(p.Counters)[sqltext.TableName{Schema: t.Schema, Name: t.Name}]

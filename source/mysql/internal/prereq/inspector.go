@@ -11,9 +11,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -30,7 +30,7 @@ type Inspector struct {
 	Validate          func(*source.Table) error // tests a table's columns against the mapping; may be nil
 	Snapshot          mysnapshot.Config         // decides whether a tenant's rows can be put in order
 	WaitForVisibility bool
-	UsedTopic         capability.UsedTopic // may be nil
+	UsedTopic         database.UsedTopic // may be nil
 	Log               *zap.Logger
 }
 

@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -40,7 +39,7 @@ func (in *Inspector) RequireOwnWrites(ctx context.Context, q *client.Session, mo
 	}
 	problem := UnloggedReplica(q.Server())
 	return fault.New(fault.CodeServerSetting, fault.ExitConfig, nil, problem.Found, problem,
-		startchoice.Ask("If the application writes its events only on this server, set"))
+		source.Ask("If the application writes its events only on this server, set"))
 }
 
 // StoppedReplica describes a replica that receives nothing from its primary.

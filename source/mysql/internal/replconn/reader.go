@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -274,10 +275,10 @@ func (r Reader) extendHistory(
 type UnloggedTables struct{ starts follow.Starts }
 
 // Take returns the queued reports, and empties the queue.
-func (u *UnloggedTables) Take() []source.TableStart { return u.starts.Take() }
+func (u *UnloggedTables) Take() []database.TableStart { return u.starts.Take() }
 
 // Add queues a report for t.
 func (u *UnloggedTables) Add(t sqltext.TableName) {
 	// Unknown and Supplement together mean "rows may have bypassed the log".
-	u.starts.Add(source.TableStart{Table: session.PublicName(t), Unknown: true, Supplement: true})
+	u.starts.Add(database.TableStart{Table: session.PublicName(t), Unknown: true, Supplement: true})
 }

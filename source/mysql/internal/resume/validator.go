@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -158,7 +158,7 @@ func (v *Validator) requireLoggedSince(ctx context.Context, q *client.Session, a
 		if q.RequireLogged(ctx, listed...) == nil { // only a table that is being added is excluded
 			return err
 		}
-		return &capability.LogGapError{Err: err, Mark: markFiltered}
+		return &database.LogGapError{Err: err, Mark: markFiltered}
 	case err != nil && !fault.Is(err, fault.CodeGrantMissing): // a command that only reads may lack the privilege
 		return err
 	case at.Filtered:

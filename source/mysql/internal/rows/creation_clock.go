@@ -32,7 +32,7 @@ func (r *Reader) CreationZones(ctx context.Context) (map[string][]*time.Location
 	})
 }
 
-// ServerZones implements capability.Source.ServerZones.
+// ServerZones implements database.Capabilities.ServerZones.
 func (r *Reader) ServerZones(ctx context.Context) ([]*time.Location, error) {
 	q, err := r.Client.Refresh(ctx)
 	if err != nil {

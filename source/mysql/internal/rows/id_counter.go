@@ -6,13 +6,13 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// IDCounters implements capability.ReadIDCounters.
-func (r *Reader) IDCounters(ctx context.Context, columns []capability.IDColumn) (counters []capability.IDCounter, _ error) {
+// IDCounters implements database.ReadIDCounters.
+func (r *Reader) IDCounters(ctx context.Context, columns []database.IDColumn) (counters []database.IDCounter, _ error) {
 	q, err := r.Client.Refresh(ctx)
 	if err != nil {
 		return nil, err
@@ -34,7 +34,7 @@ func (r *Reader) IDCounters(ctx context.Context, columns []capability.IDColumn) 
 	return counters, nil
 }
 
-func idCounter(ctx context.Context, q *client.Session, t sqltext.TableName, column string) (counter capability.IDCounter, _ error) {
+func idCounter(ctx context.Context, q *client.Session, t sqltext.TableName, column string) (counter database.IDCounter, _ error) {
 	definition, err := q.Query(ctx, `SELECT EXTRA, COLUMN_DEFAULT FROM information_schema.COLUMNS
 		WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND COLUMN_NAME = ?`, t.Schema, t.Name, column)
 	if err != nil || definition.RowNumber() == 0 {

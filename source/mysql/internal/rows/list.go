@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/ordering"
@@ -18,20 +18,20 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// ListSkimming implements capability.ListSkimming. It reads all tables in one view. skim may be nil.
-func (r *Reader) ListSkimming(ctx context.Context, what source.Listing, skim capability.Skimmer, emit func([]source.Listed) error) error {
+// ListSkimming implements database.ListSkimming. It reads all tables in one view. skim may be nil.
+func (r *Reader) ListSkimming(ctx context.Context, what database.Listing, skim database.Skimmer, emit func([]database.Listed) error) error {
 	return r.list(ctx, what, skim, nil, emit)
 }
 
-// ListFirst implements capability.ListFirst.
-func (r *Reader) ListFirst(ctx context.Context, columns table.Chooser, limit int, emit func([]source.Listed) error) error {
-	return r.list(ctx, source.Listing{Columns: columns}, nil, &limit, func(rows []source.Listed) error {
+// ListFirst implements database.ListFirst.
+func (r *Reader) ListFirst(ctx context.Context, columns table.Chooser, limit int, emit func([]database.Listed) error) error {
+	return r.list(ctx, database.Listing{Columns: columns}, nil, &limit, func(rows []database.Listed) error {
 		limit -= len(rows)
 		return emit(rows)
 	})
 }
 
-func (r *Reader) list(ctx context.Context, what source.Listing, skim capability.Skimmer, limit *int, emit func([]source.Listed) error) error {
+func (r *Reader) list(ctx context.Context, what database.Listing, skim database.Skimmer, limit *int, emit func([]database.Listed) error) error {
 	if !sqltext.Balanced(what.Where) {
 		return fault.Config(fault.CodeConfig, fixWhere, nil, "the condition has unbalanced parentheses")
 	}
@@ -69,13 +69,13 @@ type tableLister struct {
 	reader *Reader
 	view   *client.Session
 	name   sqltext.TableName
-	what   source.Listing
-	skim   capability.Skimmer // may be nil
-	limit  *int               // how many more rows ListFirst wants; nil for ListSkimming
+	what   database.Listing
+	skim   database.Skimmer // may be nil
+	limit  *int             // how many more rows ListFirst wants; nil for ListSkimming
 }
 
 // list runs a single query, which the server pauses while emit blocks.
-func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error) error {
+func (l tableLister) list(ctx context.Context, emit func([]database.Listed) error) error {
 	t, err := table.Describe(ctx, l.view, l.name, l.what.Columns)
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 }
 
 // listQuery says how to select, sort and date the rows of one table. A row's rank is its place in the sort order; see
-// source.Listed.
+// database.Listed.
 type listQuery struct {
 	outbox     table.Outbox
 	where      string
@@ -143,7 +143,7 @@ type listQuery struct {
 }
 
 // read runs the query and emits its rows.
-func (l tableLister) read(ctx context.Context, emit func([]source.Listed) error, query listQuery) error {
+func (l tableLister) read(ctx context.Context, emit func([]database.Listed) error, query listQuery) error {
 	// A result row has the table's columns, then the creation time, then the values that give its rank in the order.
 	t := query.outbox
 	selected := append([]string{table.SelectList(t.Definitions...), t.CreatedMicros()}, query.order.RankBy()...)
@@ -170,7 +170,7 @@ func (l tableLister) read(ctx context.Context, emit func([]source.Listed) error,
 			rank = ordering.TimeRank(created)
 		}
 		tx := source.Tx{CommitAt: query.clock.Instant(created)}
-		return buffer.Add(row[:width], tx, source.Listed{Made: created, Rank: rank})
+		return buffer.Add(row[:width], tx, database.Listed{Made: created, Rank: rank})
 	}
 
 	err := l.query(ctx, statement, query.order, func(row [][]byte) error {

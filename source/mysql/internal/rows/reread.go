@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -15,7 +15,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// Reread implements capability.Reread.
+// Reread implements database.Reread.
 func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) ([]source.Row, error) {
 	q, err := r.Client.Connect(ctx)
 	if err != nil {
@@ -29,7 +29,7 @@ func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) ([]s
 	}
 	index := slices.IndexFunc(indexes, func(i client.Index) bool { return i.WholeColumns && i.Columns[0] == t.Columns[0].Name })
 	if index < 0 {
-		return nil, &capability.UnindexedError{CreateIndex: fmt.Sprintf("CREATE INDEX by_event_id ON %s (%s);", name, sqltext.QuoteName(t.Columns[0].Name))}
+		return nil, &database.UnindexedError{CreateIndex: fmt.Sprintf("CREATE INDEX by_event_id ON %s (%s);", name, sqltext.QuoteName(t.Columns[0].Name))}
 	}
 	if len(ids) == 0 {
 		return nil, nil

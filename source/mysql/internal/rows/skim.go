@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
@@ -17,7 +17,7 @@ import (
 
 // skimRows returns the condition for the rows that l.skim selects, or "" for all.
 func (l tableLister) skimRows(ctx context.Context, t table.Outbox, clock creation.Clock) (string, error) {
-	selection, err := l.skim(t.Table, func(columns []int, take func(*source.Listed) error) error {
+	selection, err := l.skim(t.Table, func(columns []int, take func(*database.Listed) error) error {
 		var definitions []binlog.ColumnDefinition
 		for _, i := range columns {
 			definitions = append(definitions, t.Definitions[i])
@@ -35,7 +35,7 @@ func (l tableLister) skimRows(ctx context.Context, t table.Outbox, clock creatio
 	return selection.Condition(sqltext.QuoteName, table.TimeLiteral), err
 }
 
-// EstimateRows implements capability.EstimateRows. MySQL's figures may be a day old.
+// EstimateRows implements database.EstimateRows. MySQL's figures may be a day old.
 func (r *Reader) EstimateRows(ctx context.Context) (map[string]int64, error) {
 	q, tables, err := r.Tables.Connect(ctx, r.Client.Connect)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
 )
 
-// SnapshotLoss implements capability.Source.SnapshotLoss.
+// SnapshotLoss implements database.Capabilities.SnapshotLoss.
 func (r *Reader) SnapshotLoss(ctx context.Context, pos source.Position) (string, error) {
 	if pair, ok := snapshot.ParsePair(pos); ok {
 		pos = pair.New

@@ -10,7 +10,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -163,7 +162,7 @@ func commitsInOrder(ctx context.Context, q *client.Session, at position.Position
 		return false, fault.New(fault.CodeServerSetting, fault.ExitConfig, nil,
 			"binlog_order_commits is OFF and GTIDs are not in use, so a snapshot cannot be matched to a binlog position",
 			q.Server().SetVariable("binlog_order_commits", "ON"),
-			fault.Do("Or set gtid_mode to ON, or set OUTBOXD_START=%s to skip the existing rows.", startchoice.Dated(source.StartNow)))
+			fault.Do("Or set gtid_mode to ON, or set OUTBOXD_START=%s to skip the existing rows.", source.Dated(source.StartNow)))
 	}
 	return ordered, nil
 }

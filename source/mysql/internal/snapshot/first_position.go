@@ -8,8 +8,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -73,7 +73,7 @@ func (s *Snapshotter) FirstPosition(ctx context.Context, mode source.Start) (at 
 
 	for _, t := range s.tables.Names {
 		name := session.PublicName(q.Server().BinlogName(t))
-		s.Starts.Add(source.TableStart{Table: name, LeftOut: leftOut[name]})
+		s.Starts.Add(database.TableStart{Table: name, LeftOut: leftOut[name]})
 	}
 	return at, nil
 }
@@ -174,7 +174,7 @@ func HasRowsError(t sqltext.TableName) error {
 	return fault.New(fault.CodeStartChoice, fault.ExitConfig, nil, fmt.Sprintf("table %s already has rows, and this is the first start", t),
 		position.FixCheckName,
 		position.FixRecover("If its checkpoint was lost, run"),
-		startchoice.Ask("On a first start, set"))
+		source.Ask("On a first start, set"))
 }
 
 // begin starts a snapshot. It opens a view and returns the view's position, which has a cursor if the tables have rows.

@@ -9,7 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/listing"
@@ -65,7 +64,7 @@ func (p planner) requireInnoDB(ctx context.Context, q *client.Session, t sqltext
 		return fault.New(fault.CodeTableUnusable, fault.ExitConfig, nil,
 			fmt.Sprintf("table %s uses the %s engine, which has no consistent snapshots", t, engine),
 			fault.SQL("", fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB", t)),
-			fault.Do("Or set OUTBOXD_START=%s to skip the existing rows.", startchoice.Dated(source.StartNow)))
+			fault.Do("Or set OUTBOXD_START=%s to skip the existing rows.", source.Dated(source.StartNow)))
 	}
 	return nil
 }

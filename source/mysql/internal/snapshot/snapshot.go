@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -30,7 +30,7 @@ type Config struct {
 	Aggregate func(*source.Table) (columns []string, known bool)
 	Timestamp func(*source.Table) string
 
-	// As in capability.StreamOptions.
+	// As in database.StreamOptions.
 	HostIDs    func(*source.Table) (hostIDs, headerKeys bool)
 	Aggregates func(*source.Table) func(*source.Row) string
 
@@ -65,7 +65,7 @@ func New(cfg Config, tables *session.Tables, reader replconn.Reader, columns tab
 }
 
 // SetOptions completes the Config. It must precede any other call.
-func (s *Snapshotter) SetOptions(o capability.StreamOptions) {
+func (s *Snapshotter) SetOptions(o database.StreamOptions) {
 	s.cfg.HostIDs, s.cfg.Aggregates = o.HostIDs, o.Aggregates
 }
 
@@ -235,7 +235,7 @@ func (s *Snapshotter) RequireConfigured(cursor *snapshot.Cursor) error {
 }
 
 // Stream reads the rest of at's snapshot from v.
-func (s *Snapshotter) Stream(ctx context.Context, at position.Position, v *View, then After) source.Stream {
+func (s *Snapshotter) Stream(ctx context.Context, at position.Position, v *View, then After) database.Stream {
 	cfg := snapshot.Config{
 		Reader:   viewReader{view: v.Session, client: s.client.Clone(), cfg: s.cfg},
 		Cursor:   at.Snapshot,
@@ -257,8 +257,8 @@ func (s *Snapshotter) Stream(ctx context.Context, at position.Position, v *View,
 // After says what follows the last row of a snapshot. With the zero value nothing does. That is for the
 // snapshot of an added table, which runs beside the stream of the other tables.
 type After struct {
-	Log    source.Stream // the binlog from the snapshot's position
-	Reopen bool          // end with source.ErrReopen instead, because there are tables to add
+	Log    database.Stream // the binlog from the snapshot's position
+	Reopen bool            // end with database.ErrReopen instead, because there are tables to add
 }
 
 // estimateRows returns the number of rows left to read, according to the server's statistics.
@@ -297,7 +297,7 @@ func (cfg Config) queryError(q *client.Session, t sqltext.TableName, err error) 
 // snapshot. The skip would lose the rest of the snapshot too. Any other error is returned unchanged.
 func WithSnapshotFix(from source.Position, err error) error {
 	f := fault.As(err)
-	if f == nil || !errors.As(err, new(*source.SkippableError)) || !IsUnfinished(from) {
+	if f == nil || !errors.As(err, new(*database.SkippableError)) || !IsUnfinished(from) {
 		return err
 	}
 	stop := &fault.Error{Code: f.Code, Exit: f.Exit}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -33,7 +34,7 @@ func (a tableAdder) openListed(
 	from position.Start,
 	adding []sqltext.TableName,
 	delivered *txn.Delivered,
-) (source.Stream, error) {
+) (database.Stream, error) {
 	tables, _ := a.Tables.Partition(from.At)
 	return a.openLog(ctx, from, logOptions{tables: tables, adding: true, elsewhere: adding, delivered: delivered})
 }
@@ -44,7 +45,7 @@ func (a tableAdder) start(
 	from position.Start,
 	tables []sqltext.TableName,
 	configured source.Start,
-) (source.Stream, error) {
+) (database.Stream, error) {
 	added := a.Snapshots.ForTables(tables)
 	mode, err := added.ChooseStart(ctx, configured)
 	if err != nil {
@@ -60,7 +61,7 @@ func (a tableAdder) startTenants(
 	ctx context.Context,
 	from position.Start,
 	tenants []sqltext.TableName,
-) (source.Stream, error) {
+) (database.Stream, error) {
 	for _, t := range tenants {
 		a.Tables.Roster.NoteStarted(t)
 		a.Log.Info(follow.MsgJoined, zap.Stringer("table", t))
@@ -78,7 +79,7 @@ func (a tableAdder) merge(
 	added *mysnapshot.Snapshotter,
 	mode source.Start,
 	retryable func(error) bool,
-) (source.Stream, error) {
+) (database.Stream, error) {
 	tables := added.Tables()
 	a.Snapshots.CloseView() // of any earlier snapshot
 	logStream, err := a.openListed(ctx, from, tables, nil)
@@ -88,7 +89,7 @@ func (a tableAdder) merge(
 	a.Log.Info(snapshot.MsgAddingTables, zap.Stringers("tables", tables), zap.String("start", string(mode)))
 
 	// findStart returns the start position of the added tables, and a stream of their existing rows or nil.
-	findStart := func(ctx context.Context) (source.Position, source.Stream, error) {
+	findStart := func(ctx context.Context) (source.Position, database.Stream, error) {
 		at, err := added.FirstPosition(ctx, mode)
 		if err != nil {
 			return "", nil, err
@@ -116,7 +117,7 @@ func (a tableAdder) resume(
 	ctx context.Context,
 	pair snapshot.Pair,
 	known, added position.Start,
-) (source.Stream, error) {
+) (database.Stream, error) {
 	// Step 2 is over when the existing rows are published and the known tables have reached the added ones' start.
 	if added.At.Snapshot == nil && position.AtOrAfter(pair.Known, pair.New) {
 		return a.catchUp(ctx, known.At, added)
@@ -138,7 +139,7 @@ func (a tableAdder) resume(
 		return nil, err
 	}
 
-	boundary := func(ctx context.Context) (source.Position, source.Stream, error) {
+	boundary := func(ctx context.Context) (source.Position, database.Stream, error) {
 		if view == nil { // no existing rows are left to publish
 			return added.At.Encode(), nil, nil
 		}
@@ -149,7 +150,7 @@ func (a tableAdder) resume(
 }
 
 // catchUp is step 3. It reads the binlog from the added tables' position up to that of the known tables.
-func (a tableAdder) catchUp(ctx context.Context, known position.Position, added position.Start) (source.Stream, error) {
+func (a tableAdder) catchUp(ctx context.Context, known position.Position, added position.Start) (database.Stream, error) {
 	a.Snapshots.CloseView()
 	added.At = added.At.WithTablesOf(known)
 

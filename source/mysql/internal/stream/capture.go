@@ -1,14 +1,14 @@
 package stream
 
 import (
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
 )
 
-// captureSource implements capability.Capture. A position captures a table if a stream from that position delivers
+// captureSource implements database.Capture. A position captures a table if a stream from that position delivers
 // every new row of the table. A table that was just added to the configuration is not captured yet.
 type captureSource struct {
 	*follow.CaptureTracker
@@ -16,7 +16,7 @@ type captureSource struct {
 }
 
 // Compare returns the tables and patterns that the configuration has added or removed, relative to a position.
-func (c captureSource) Compare(at source.Position) capability.TableChanges {
+func (c captureSource) Compare(at source.Position) database.TableChanges {
 	var named []string
 	for _, t := range c.tables.Named {
 		named = append(named, session.PublicName(c.tables.Server.BinlogName(t)))

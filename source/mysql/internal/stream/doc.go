@@ -36,7 +36,7 @@
 // # When the tables change
 //
 // The rest of the package matters only if the tables differ from those that the position lists. A stream ends with
-// source.ErrReopen when that needs more than a change in its decoder, and the next Open does the work.
+// database.ErrReopen when that needs more than a change in its decoder, and the next Open does the work.
 //
 // A tableAdder starts added tables at a position of their own, while the known tables go on being published. A
 // tenantWatch follows the tenants that come and go during a stream. captureSource tells the engine which tables are not

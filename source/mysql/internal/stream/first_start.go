@@ -4,12 +4,13 @@ import (
 	"context"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
 )
 
 // Begin returns the position for a start without a checkpoint. If the existing rows are to be published, it has a
 // cursor, and Open begins with their snapshot.
-func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Position, error) {
+func (s *Streamer) Begin(ctx context.Context, first database.First) (source.Position, error) {
 	if first.Mode == source.StartResume {
 		return "", prereq.NothingToResumeError(s.New)
 	}

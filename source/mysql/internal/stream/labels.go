@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -27,7 +27,7 @@ func (s *Streamer) locksOf(labels []string) []string {
 	return names
 }
 
-// HeldLabels implements capability.HeldLabels with user locks. In a multi-primary cluster, it sees only those of an
+// HeldLabels implements database.HeldLabels with user locks. In a multi-primary cluster, it sees only those of an
 // instance on the same node.
 func (s *Streamer) HeldLabels(ctx context.Context, labels []string) (held []string, _ error) {
 	q, err := s.Client.Connect(ctx)
@@ -62,25 +62,25 @@ func lockLabels(ctx context.Context, q *client.Session, locks []string) error {
 }
 
 // Give implements lease.Signaler.
-func (l *lockSession) Give(ctx context.Context, s capability.Signal) (granted bool, _ error) {
+func (l *lockSession) Give(ctx context.Context, s database.Signal) (granted bool, _ error) {
 	result, err := l.session.QueryValue(ctx, "SELECT GET_LOCK(?, 0)", l.lockOf(string(s)))
 	return result == "1", err
 }
 
-func (l *lockSession) borrowingLock() string { return l.lockOf(string(capability.Borrowing)) }
+func (l *lockSession) borrowingLock() string { return l.lockOf(string(database.Borrowing)) }
 
-// otherBorrows returns an SQL condition that is true while another session gives the signal capability.Borrowing.
+// otherBorrows returns an SQL condition that is true while another session gives the signal database.Borrowing.
 func (l *lockSession) otherBorrows() string {
 	return fmt.Sprintf("IS_USED_LOCK(%s) <> CONNECTION_ID()", sqltext.QuoteString([]byte(l.borrowingLock())))
 }
 
 // Withdraw implements lease.Signaler.
-func (l *lockSession) Withdraw(ctx context.Context, s capability.Signal) error {
+func (l *lockSession) Withdraw(ctx context.Context, s database.Signal) error {
 	return l.release(ctx, l.lockOf(string(s)))
 }
 
 // Signaled implements lease.Signaler. In a multi-primary cluster, it sees only the instances on the same node.
-func (l *lockSession) Signaled(ctx context.Context, signals []capability.Signal) (bool, error) {
+func (l *lockSession) Signaled(ctx context.Context, signals []database.Signal) (bool, error) {
 	locks := make([]string, len(signals))
 	for i, s := range signals {
 		locks[i] = l.lockOf(string(s))

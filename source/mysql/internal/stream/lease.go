@@ -13,15 +13,14 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
 // Acquire waits for the lease. While the lease is held, the client is pinned to the address that granted it.
-func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (database.Lease, error) {
 	s.lease.endSpareSessions() // they may be on a former primary
 	s.Client.Pinned = ""
 	s.lease = nil
@@ -136,7 +135,7 @@ func (s *Streamer) newLockSession(q *client.Session) *lockSession {
 }
 
 // acquireLease waits for the locks on lock.session, which it owns from then on.
-func acquireLease(ctx context.Context, lock *lockSession, waiting func(holder string), offer func() capability.Signal) (*heldLease, error) {
+func acquireLease(ctx context.Context, lock *lockSession, waiting func(holder string), offer func() database.Signal) (*heldLease, error) {
 	// The server ends the session, and so frees the locks, if the holder stops sending heartbeats.
 	setTimeout := fmt.Sprintf("SET wait_timeout = %d", int(lease.IdleTimeout.Seconds()))
 	queryCtx, cancel := context.WithTimeout(ctx, client.ConnectTimeout)

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -135,39 +136,39 @@ func (m *monitor) cancelLeaseIfReset(ctx context.Context, q *client.Session) err
 
 // retentionTracker measures how much binlog follows a position, and how long the server will keep it.
 type retentionTracker struct {
-	last atomic.Pointer[source.Retention]
+	last atomic.Pointer[database.Retention]
 }
 
-func (t *retentionTracker) latest() source.Retention {
+func (t *retentionTracker) latest() database.Retention {
 	if r := t.last.Load(); r != nil {
 		return *r
 	}
-	return source.Retention{}
+	return database.Retention{}
 }
 
 // update measures the retention for pos, and remembers the result.
-func (t *retentionTracker) update(ctx context.Context, q *client.Session, pos source.Position) (source.Retention, error) {
+func (t *retentionTracker) update(ctx context.Context, q *client.Session, pos source.Position) (database.Retention, error) {
 	at, err := position.Parse(pos)
 	if err != nil {
-		return source.Retention{}, err
+		return database.Retention{}, err
 	}
 	files, err := q.BinlogFiles(ctx)
 	if err != nil {
-		return source.Retention{}, err
+		return database.Retention{}, err
 	}
 	i := slices.IndexFunc(files, func(f client.BinlogFile) bool { return f.Name == at.File })
 	if i < 0 {
-		return source.Retention{}, fmt.Errorf("the server has no binlog file %q", at.File)
+		return database.Retention{}, fmt.Errorf("the server has no binlog file %q", at.File)
 	}
 
-	retention := source.Retention{AskedAt: time.Now(), Bytes: max(0, int64(files[i].Size)-int64(at.Offset))}
+	retention := database.Retention{AskedAt: time.Now(), Bytes: max(0, int64(files[i].Size)-int64(at.Offset))}
 	for _, f := range files[i+1:] {
 		retention.Bytes += int64(f.Size)
 	}
 
 	expire, err := q.QueryValue(ctx, "SELECT @@global.binlog_expire_logs_seconds")
 	if err != nil {
-		return source.Retention{}, fmt.Errorf("query the binlog retention: %w", err)
+		return database.Retention{}, fmt.Errorf("query the binlog retention: %w", err)
 	}
 	seconds, _ := strconv.ParseInt(expire, 10, 64)
 	if seconds > 0 && !q.Server().Provider.IsAWS() { // AWS ignores that variable
@@ -184,8 +185,8 @@ func (t *retentionTracker) limit(
 	at position.Position,
 	newestFile string,
 	retentionSeconds int64,
-) *source.Limit {
-	l := &source.Limit{Left: retentionSeconds}
+) *database.Limit {
+	l := &database.Limit{Left: retentionSeconds}
 	if at.File == newestFile || at.LastCommit.IsZero() {
 		return l
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
@@ -42,7 +42,7 @@ func TestEstimatesTimeUntilPurge(t *testing.T) {
 	} {
 		w := &retentionTracker{}
 		if c.before != 0 {
-			w.last.Store(&source.Retention{AskedAt: now.Add(-time.Minute), Limit: &source.Limit{Left: c.before}})
+			w.last.Store(&database.Retention{AskedAt: now.Add(-time.Minute), Limit: &database.Limit{Left: c.before}})
 		}
 		l := w.limit(now, c.saved, "b.2", day)
 		if got := l.Seconds(); l.Left != c.left || got != c.seconds && !(c.seconds < 0 && got > 1e300) {

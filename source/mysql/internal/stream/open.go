@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -26,7 +27,7 @@ import (
 //   - If a, b and c are configured, the stream goes on with the known tables, a and b, while it adds c.
 //
 // Either stream then asks to be reopened. If the position has an unfinished snapshot, that is completed first.
-func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+func (s *Streamer) Open(ctx context.Context, from source.Position) (database.Stream, error) {
 	defer s.Client.ReuseSessions()() // the session that has validated the position becomes the dump
 	if err := s.Tables.Refresh(ctx); err != nil {
 		return nil, err
@@ -101,7 +102,7 @@ func (s *Streamer) streamKnownTables(
 	start position.Start,
 	known []sqltext.TableName,
 	addsLater bool,
-) (source.Stream, error) {
+) (database.Stream, error) {
 	view, err := s.Snapshots.EnsureView(ctx, start)
 	if err != nil {
 		return nil, mysnapshot.WithSnapshotFix(from, err)
@@ -127,7 +128,7 @@ type logOptions struct {
 }
 
 // openLog streams the binlog from a validated start. ctx limits only the opening.
-func (s *Streamer) openLog(ctx context.Context, from position.Start, opts logOptions) (source.Stream, error) {
+func (s *Streamer) openLog(ctx context.Context, from position.Start, opts logOptions) (database.Stream, error) {
 	watch := s.watchTenants(opts.elsewhere)
 	c := s.Client.Clone()
 	reader := s.Reader.ForTables(opts.tables)
@@ -168,7 +169,7 @@ func (s *Streamer) openLog(ctx context.Context, from position.Start, opts logOpt
 }
 
 // openPair is Open for a checkpoint that was saved while tables were being added.
-func (s *Streamer) openPair(ctx context.Context, pair snapshot.Pair) (source.Stream, error) {
+func (s *Streamer) openPair(ctx context.Context, pair snapshot.Pair) (database.Stream, error) {
 	known, err := s.validator.Validate(ctx, pair.Known)
 	if err != nil {
 		return nil, err
@@ -200,7 +201,7 @@ func (s *Streamer) openForTenants(
 	ctx context.Context,
 	start position.Start,
 	added []sqltext.TableName,
-) (source.Stream, error) {
+) (database.Stream, error) {
 	at := start.At
 	selector := s.Tables.Selector()
 	switch {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/replconn"
@@ -80,7 +81,7 @@ func (p *producer) consume(ctx context.Context) error {
 		}
 		if reopen := p.followTenants(ctx); reopen {
 			p.sendFinal()
-			return source.ErrReopen
+			return database.ErrReopen
 		}
 		if err := p.sendProgress(); err != nil {
 			if errors.Is(err, errClosed) {

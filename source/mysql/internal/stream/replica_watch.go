@@ -8,8 +8,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -20,7 +20,7 @@ import (
 type replicaWatch struct {
 	tables     []sqltext.TableName
 	lastWriter *atomic.Uint32 // the server_id of the binlog's last transaction, or 0 until the stream has read one
-	standstill *atomic.Pointer[capability.Standstill]
+	standstill *atomic.Pointer[database.Standstill]
 	log        *zap.Logger
 
 	// While lastWriter is 0, the binlog does not change. These remember what was found out about it instead.
@@ -38,7 +38,7 @@ func (w *replicaWatch) check(ctx context.Context, c *client.Client, q *client.Se
 		return err
 	}
 	if omits {
-		w.report(capability.Standstill{Advice: prereq.UnloggedReplica(&c.Server), Partial: true}, prereq.UnloggedReplicaWarning(&c.Server))
+		w.report(database.Standstill{Advice: prereq.UnloggedReplica(&c.Server), Partial: true}, prereq.UnloggedReplicaWarning(&c.Server))
 		return nil
 	}
 
@@ -47,7 +47,7 @@ func (w *replicaWatch) check(ctx context.Context, c *client.Client, q *client.Se
 		return err
 	}
 	if stopped {
-		w.report(capability.Standstill{Advice: prereq.StoppedReplica()}, prereq.StoppedReplicaWarning())
+		w.report(database.Standstill{Advice: prereq.StoppedReplica()}, prereq.StoppedReplicaWarning())
 	} else if w.standstill.Swap(nil) != nil {
 		w.log.Info("the database is no longer a stopped replica, or one that does not log replicated changes")
 	}
@@ -55,7 +55,7 @@ func (w *replicaWatch) check(ctx context.Context, c *client.Client, q *client.Se
 }
 
 // report stores a standstill and logs its warning, unless it is known.
-func (w *replicaWatch) report(s capability.Standstill, warning preflight.Result) {
+func (w *replicaWatch) report(s database.Standstill, warning preflight.Result) {
 	if known := w.standstill.Load(); known == nil || known.Found != s.Found {
 		s.Since = time.Now()
 		w.standstill.Store(&s)
@@ -102,5 +102,5 @@ func (s *Streamer) checkReplica(ctx context.Context) error {
 	return s.watchReplica(new(atomic.Uint32)).check(ctx, s.Client, q)
 }
 
-// Standstill implements capability.Source.Standstill.
-func (s *Streamer) Standstill() *capability.Standstill { return s.standstill.Load() }
+// Standstill implements database.Capabilities.Standstill.
+func (s *Streamer) Standstill() *database.Standstill { return s.standstill.Load() }

@@ -11,8 +11,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/txn"
@@ -21,7 +21,7 @@ import (
 // idCheck implements txn.IDCheck for one stream.
 type idCheck struct {
 	producer *producer
-	reusedID capability.ReusedID
+	reusedID database.ReusedID
 	log      *zap.Logger
 
 	lowest map[sqltext.TableName]uint64 // of the tables that are being skipped: the lowest id from Counter.From on
@@ -100,10 +100,10 @@ func (c *idCheck) firstRow(ctx context.Context, row source.Row, counter position
 	if skip == counter {
 		futile = fault.Detail("The skip has passed over nothing, because the rows have not been replaced by copies.")
 	}
-	skippable := &source.SkippableError{
+	skippable := &database.SkippableError{
 		ID:     fmt.Sprintf("%s:%d", row.Table, id),
 		Table:  row.Table.String(),
-		Reason: capability.ReasonReusedID,
+		Reason: database.ReasonReusedID,
 		Behind: p.dump.Decoder.PositionSkipping(name, skip),
 	}
 	return fault.New(fault.CodeEventRefused, fault.ExitRefused, skippable,

@@ -7,12 +7,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/replconn"
 )
 
-// binlogStream implements source.Stream. Its goroutine runs a producer, which reads the binlog and hands over the
+// binlogStream implements database.Stream. Its goroutine runs a producer, which reads the binlog and hands over the
 // batches. The monitor and the tenantWatch run on two more.
 type binlogStream struct {
 	batches <-chan source.Batch
@@ -28,12 +28,12 @@ type binlogStream struct {
 }
 
 var (
-	_ source.Stream               = (*binlogStream)(nil)
-	_ source.LastReceivedReporter = (*binlogStream)(nil)
-	_ source.ByteCounter          = (*binlogStream)(nil)
-	_ source.RetentionReporter    = (*binlogStream)(nil)
-	_ capability.Finisher         = (*binlogStream)(nil)
-	_ source.WaitReporter         = (*binlogStream)(nil)
+	_ database.Stream               = (*binlogStream)(nil)
+	_ database.LastReceivedReporter = (*binlogStream)(nil)
+	_ database.ByteCounter          = (*binlogStream)(nil)
+	_ database.RetentionReporter    = (*binlogStream)(nil)
+	_ database.Finisher             = (*binlogStream)(nil)
+	_ database.WaitReporter         = (*binlogStream)(nil)
 )
 
 // startStream runs p and m until p fails or the stream is closed. cancel must end ctx.
@@ -78,7 +78,7 @@ func startStream(ctx context.Context, cancel context.CancelFunc, p *producer, m 
 	return s
 }
 
-// Next implements source.Stream.
+// Next implements database.Stream.
 func (s *binlogStream) Next(ctx context.Context) (source.Batch, error) {
 	select {
 	case b := <-s.batches:
@@ -90,7 +90,7 @@ func (s *binlogStream) Next(ctx context.Context) (source.Batch, error) {
 	}
 }
 
-// Confirm implements source.Stream. The server stores no position, so this affects only Retention.
+// Confirm implements database.Stream. The server stores no position, so this affects only Retention.
 func (s *binlogStream) Confirm(pos source.Position) {
 	if s.monitor != nil {
 		s.monitor.confirm(pos)
@@ -105,7 +105,7 @@ func (s *binlogStream) Finish(ctx context.Context) source.Position {
 	return s.unsentPosition
 }
 
-// Close implements source.Stream. A dump can be ended only by closing its connection.
+// Close implements database.Stream. A dump can be ended only by closing its connection.
 func (s *binlogStream) Close(ctx context.Context) error {
 	s.cancel()
 	select {
@@ -116,22 +116,22 @@ func (s *binlogStream) Close(ctx context.Context) error {
 	}
 }
 
-// Retention implements source.RetentionReporter.
-func (s *binlogStream) Retention() source.Retention {
+// Retention implements database.RetentionReporter.
+func (s *binlogStream) Retention() database.Retention {
 	if s.monitor == nil {
-		return source.Retention{}
+		return database.Retention{}
 	}
 	return s.monitor.retention.latest()
 }
 
-// LastReceived implements source.LastReceivedReporter.
+// LastReceived implements database.LastReceivedReporter.
 func (s *binlogStream) LastReceived() time.Time { return s.dump.LastReceived() }
 
-// ReceivedBytes implements source.ByteCounter.
+// ReceivedBytes implements database.ByteCounter.
 func (s *binlogStream) ReceivedBytes() uint64 { return s.dump.ReceivedBytes() }
 
-// Waiting implements source.WaitReporter.
-func (s *binlogStream) Waiting() *source.Wait {
+// Waiting implements database.WaitReporter.
+func (s *binlogStream) Waiting() *database.Wait {
 	if s.gate == nil {
 		return nil
 	}

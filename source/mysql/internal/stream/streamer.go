@@ -8,8 +8,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
@@ -26,15 +26,15 @@ type Streamer struct {
 	validator *resume.Validator
 	capture   captureSource
 
-	lease      *heldLease               // the most recent one, or nil
-	primary    string                   // the identity of the last server that Acquire has found writable
-	labelLocks []string                 // the user locks that accompany the lease; see HeldLabels
-	awaited    func() bool              // as in capability.StreamOptions
-	offer      func() capability.Signal // as in capability.StreamOptions
-	reusedID   capability.ReusedID      // as in capability.StreamOptions
-	retention  retentionTracker         // used while no stream is open
+	lease      *heldLease             // the most recent one, or nil
+	primary    string                 // the identity of the last server that Acquire has found writable
+	labelLocks []string               // the user locks that accompany the lease; see HeldLabels
+	awaited    func() bool            // as in database.StreamOptions
+	offer      func() database.Signal // as in database.StreamOptions
+	reusedID   database.ReusedID      // as in database.StreamOptions
+	retention  retentionTracker       // used while no stream is open
 
-	standstill atomic.Pointer[capability.Standstill] // see replicaWatch; it outlasts a stream
+	standstill atomic.Pointer[database.Standstill] // see replicaWatch; it outlasts a stream
 }
 
 // Parts has a Streamer's settings, which the public mysql.Config documents, and the parts that it uses.
@@ -70,10 +70,10 @@ func New(p Parts) *Streamer {
 func (s *Streamer) Validator() *resume.Validator { return s.validator }
 
 // Capture returns what tells the engine which tables are captured.
-func (s *Streamer) Capture() capability.Capture { return s.capture }
+func (s *Streamer) Capture() database.Capture { return s.capture }
 
 // SetOptions applies to the leases and streams from now on.
-func (s *Streamer) SetOptions(o capability.StreamOptions) {
+func (s *Streamer) SetOptions(o database.StreamOptions) {
 	s.labelLocks = s.locksOf(o.Labels)
 	s.offer = o.Offer
 	s.Reader.Decoding.Updates = o.Updates
@@ -86,16 +86,16 @@ func (s *Streamer) SetOptions(o capability.StreamOptions) {
 func (s *Streamer) ExpectResets() { s.Reader.Decoding.ExpectsResets = true }
 
 // Retention measures how much binlog follows a position, and how long the server will keep it.
-func (s *Streamer) Retention(ctx context.Context, from source.Position) (source.Retention, error) {
+func (s *Streamer) Retention(ctx context.Context, from source.Position) (database.Retention, error) {
 	q, err := s.Client.Connect(ctx)
 	if err != nil {
-		return source.Retention{}, err
+		return database.Retention{}, err
 	}
 	defer q.Disconnect()
 	return s.retention.update(ctx, q, from)
 }
 
 // TakeStarts removes and returns the queued reports: of tables' starts, and of rows that may have bypassed the binlog.
-func (s *Streamer) TakeStarts() []source.TableStart {
+func (s *Streamer) TakeStarts() []database.TableStart {
 	return append(s.Snapshots.Starts.Take(), s.Reader.Unlogged.Take()...)
 }

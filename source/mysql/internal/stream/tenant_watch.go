@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
@@ -44,7 +45,7 @@ type tenantWatch struct {
 	waiting []sqltext.TableName // without those in adding
 	started int                 // the number of tenants that have started or are in adding
 
-	reopen   atomic.Bool // asks the stream to end with source.ErrReopen
+	reopen   atomic.Bool // asks the stream to end with database.ErrReopen
 	listedAt time.Time   // of the last compareWithCatalog; used only by the stream's goroutine
 }
 
@@ -70,7 +71,7 @@ func (w *tenantWatch) Validate(t *source.Table) error { return w.roster.Validate
 // Joined starts a new tenant that needs no snapshot. hasRows means that it has rows that were read under another name.
 func (w *tenantWatch) Joined(t sqltext.TableName, hasRows bool) {
 	w.roster.NoteStarted(t)
-	w.starts.Add(source.TableStart{Table: session.PublicName(t), Unknown: hasRows})
+	w.starts.Add(database.TableStart{Table: session.PublicName(t), Unknown: hasRows})
 	w.log.Info(follow.MsgJoined, zap.Stringer("table", t))
 	if hasRows { // the engine records a table's existing rows when it opens a stream
 		w.reopen.Store(true)

@@ -23,7 +23,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// Chooser names a table's id column and creation time column, as source.Listing.Columns does.
+// Chooser names a table's id column and creation time column, as database.Listing.Columns does.
 type Chooser = func(*source.Table) (id, created string, err error)
 
 // Outbox is a table together with the columns that identify and date its events.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
@@ -34,7 +34,7 @@ func New(connector string, c *client.Client, streamer *stream.Streamer, snapshot
 
 // Acquire takes the temporary lease, and fails if the real connector is running. If that starts later, the lease is
 // canceled, and the next Acquire reports why.
-func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (database.Lease, error) {
 	held, err := s.streamer.Acquire(ctx, waiting)
 	if err != nil {
 		return nil, err
@@ -51,7 +51,7 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 }
 
 // Begin is Streamer.Begin, but also accepts a table that has no usable key.
-func (s *Source) Begin(ctx context.Context, first source.First) (source.Position, error) {
+func (s *Source) Begin(ctx context.Context, first database.First) (source.Position, error) {
 	q, err := s.client.Refresh(ctx)
 	if err != nil {
 		return "", err
@@ -89,7 +89,7 @@ func (s *Source) rejectConnector(ctx context.Context, c *client.Client) error {
 		return err
 	}
 	if held {
-		return ownership.Published(fmt.Sprintf("%q is running", s.connector))
+		return database.Published(fmt.Sprintf("%q is running", s.connector))
 	}
 	return nil
 }

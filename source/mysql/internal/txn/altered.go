@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"cmp"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/amend"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 )
@@ -13,8 +13,8 @@ import (
 // updateComparer finds the updates that change a published column. An update event has two images of each row, before
 // and after. Marking and polling relays update every row, so the values are compared without being decoded.
 type updateComparer struct {
-	watcher       capability.UpdateWatcher // nil if updates are not examined
-	before, after []imageValue             // by column
+	watcher       database.UpdateWatcher // nil if updates are not examined
+	before, after []imageValue           // by column
 
 	// These are the decoded images, for an update that may concern a pending row.
 	decoded amend.Update

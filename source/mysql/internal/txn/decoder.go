@@ -8,8 +8,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -25,9 +25,9 @@ type Config struct {
 	Connector string // OUTBOXD_NAME, for error messages
 	OnUpdate  source.OnUpdate
 	// Amending may be nil. It is a pointer because a source sets it after its parts have copied the Config.
-	Amending *capability.Amending
+	Amending *database.Amending
 	// Updates, if not nil, learns of the updates that change a published column.
-	Updates capability.UpdateWatcher
+	Updates database.UpdateWatcher
 	// BufferLimit is how many bytes of one transaction's rows are buffered before its commit. See ErrRewind.
 	BufferLimit int
 	// Delivered, if not nil, identifies rows to omit.

@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlogtest"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -36,8 +36,8 @@ func testConfig(at position.Position) Config {
 	return Config{
 		Tables: []sqltext.TableName{{Schema: "shop", Name: "outbox"}}, Server: client.Server{MariaDB: at.MariaDB, Collations: collations},
 		BufferLimit: 1 << 30, Logger: zap.NewNop(),
-		Amending: &capability.Amending{Columns: func(*source.Table) capability.EventColumns {
-			return capability.EventColumns{ID: "id", Payload: "payload", Published: []string{"id", "k", "payload"}} // and not raw
+		Amending: &database.Amending{Columns: func(*source.Table) database.EventColumns {
+			return database.EventColumns{ID: "id", Payload: "payload", Published: []string{"id", "k", "payload"}} // and not raw
 		}},
 	}
 }

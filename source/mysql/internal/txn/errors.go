@@ -7,7 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -121,7 +121,7 @@ const withoutTransaction = "To continue without this transaction and any outbox 
 // transaction's end was still unknown, so stopAtCommit adds the commands that skip it. A fault about the position, or
 // one that already says what a skip does, is returned as it is.
 func (d *Decoder) stopAtCommit(f fault.Error) error {
-	cause, isSkippable := errors.AsType[*source.SkippableError](f.Err)
+	cause, isSkippable := errors.AsType[*database.SkippableError](f.Err)
 	if f.Exit == fault.ExitPosition || (isSkippable && cause.Behind != "") {
 		return &f
 	}
@@ -213,6 +213,6 @@ func (d *Decoder) unsupportedRows(e *binlog.Event) {
 		fix = "Raise binlog_row_event_fragment_threshold above the largest row."
 	}
 	d.tx.failAtCommit = fault.Refused(fix+" Insert this transaction's events again, then continue without it.",
-		&source.SkippableError{ID: d.tx.header.body().String(), Table: t.Table.String(), Reason: "unsupported_event"},
+		&database.SkippableError{ID: d.tx.header.body().String(), Table: t.Table.String(), Reason: "unsupported_event"},
 		"a transaction that writes to %s %s, which outboxd cannot decode", t.Table, what)
 }

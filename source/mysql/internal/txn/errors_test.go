@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlogtest"
 )
@@ -78,7 +78,7 @@ func TestFragmentedRows(t *testing.T) {
 	mustFeed(t, d, l.MariaDBGTID(0, 11, 0), l.OutboxMap(), l.OutboxInsert(1), l.XID())
 	mustFeed(t, d, l.MariaDBGTID(0, 12, 0), l.TableMap(5, "shop", "orders", true, binlogtest.OutboxColumns...), l.Event(binlog.EventPartialRowData, nil), l.XID())
 	err := feed(d, l.MariaDBGTID(0, 13, 0), l.OutboxMap(), l.Event(binlog.EventPartialRowData, nil), l.XID())
-	if p := (*source.SkippableError)(nil); !errors.As(err, &p) || !strings.Contains(string(p.Behind), "-13") {
+	if p := (*database.SkippableError)(nil); !errors.As(err, &p) || !strings.Contains(string(p.Behind), "-13") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -176,7 +176,7 @@ func (d *Decoder) failIfOutboxInsert(s loggedStatement) {
 		return
 	}
 
-	skippable := &source.SkippableError{ID: d.cursor.read.String(), Table: name.String(), Reason: fault.CodeStatementLogged}
+	skippable := &database.SkippableError{ID: d.cursor.read.String(), Table: name.String(), Reason: fault.CodeStatementLogged}
 	d.tx.failAtCommit = fault.New(fault.CodeStatementLogged, fault.ExitRefused, skippable,
 		fmt.Sprintf("an insert into %s at %s was logged as a statement, so its rows are not in the binlog", name, d.cursor.read),
 		fault.Do("Stop the session that sets binlog_format=STATEMENT."),

@@ -8,6 +8,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
@@ -261,7 +262,7 @@ func (c *Checker) checkDefaultPartitions(ctx context.Context, db *catalog.Conn) 
 
 // CheckFirst reports what a first start would do. It either continues from a slot that exists already, or must decide
 // what to do with the rows in the tables.
-func (c *Checker) CheckFirst(ctx context.Context, first source.First) []preflight.Result {
+func (c *Checker) CheckFirst(ctx context.Context, first database.First) []preflight.Result {
 	var results preflight.Results
 	db, err := c.Dialer.ConnectForReading(ctx)
 	if err != nil {
@@ -295,7 +296,7 @@ func (c *Checker) CheckFirst(ctx context.Context, first source.First) []prefligh
 	}
 	_, err = c.Snapshots.PlanFirstStart(ctx, db, c.Tables.All(), first)
 	snapshot.AddOutlook(err, func() error {
-		_, err := c.Snapshots.PlanFirstStart(ctx, db, c.Tables.All(), source.First{Mode: source.StartSnapshot, ExactlyOnce: first.ExactlyOnce})
+		_, err := c.Snapshots.PlanFirstStart(ctx, db, c.Tables.All(), database.First{Mode: source.StartSnapshot, ExactlyOnce: first.ExactlyOnce})
 		return err
 	})
 	results.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), err)

@@ -6,8 +6,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
@@ -86,7 +86,7 @@ func (f failoverState) slotWarnings() (warnings []preflight.Result) {
 	warning := preflight.Warn(failoverCheck,
 		fmt.Sprintf("the server has standbys, but none reports a copy of slot %q, so a failover would need a recovery", slot), fix)
 	if !f.patroni && !f.objects.Failover { // nothing is meant to copy the slot
-		warning.Err = capability.ErrFailoverLosesPosition
+		warning.Err = database.ErrFailoverLosesPosition
 		warning.Add(fault.Do("Or keep the outbox rows for a while, and set OUTBOXD_ON_LOST_POSITION=recover."))
 	}
 	return append(warnings, warning)

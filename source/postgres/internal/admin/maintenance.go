@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -23,18 +24,18 @@ type Maintainer struct {
 }
 
 // Open opens a session, for a source that also reads the log.
-func (m *Maintainer) Open(ctx context.Context) (source.Maintenance, error) {
+func (m *Maintainer) Open(ctx context.Context) (database.Maintenance, error) {
 	return m.openSession(ctx, nil)
 }
 
 // OpenBeside opens a session, for a source that connects with OUTBOXD_MAINTENANCE_URL. reader belongs to the source
 // that streams, and must reach the same database. It is nil if that source is not a Postgres one.
-func (m *Maintainer) OpenBeside(ctx context.Context, reader *session.Dialer) (source.Maintenance, error) {
+func (m *Maintainer) OpenBeside(ctx context.Context, reader *session.Dialer) (database.Maintenance, error) {
 	return m.openSession(ctx, func(db *catalog.Conn) error { return requireSameDatabase(ctx, db, reader) })
 }
 
 // openSession takes a verify function if, and only if, the session uses OUTBOXD_MAINTENANCE_URL.
-func (m *Maintainer) openSession(ctx context.Context, verify func(*catalog.Conn) error) (_ source.Maintenance, err error) {
+func (m *Maintainer) openSession(ctx context.Context, verify func(*catalog.Conn) error) (_ database.Maintenance, err error) {
 	if m.Config.Columns == nil {
 		return nil, errors.New("maintenance needs Config.Columns")
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// MayCover implements ownership.Source. Loading a position recognizes a table by its name, by its OID, or by its entry
+// MayCover implements database.Ownership. Loading a position recognizes a table by its name, by its OID, or by its entry
 // in a publication. So a position that has none of those covers no configured table.
 func (o *OwnerCheck) MayCover(ctx context.Context, positions []source.Position) ([]bool, error) {
 	db, err := o.Dialer.Borrow(ctx)

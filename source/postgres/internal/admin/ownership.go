@@ -7,8 +7,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -18,7 +18,7 @@ import (
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
-// OwnerCheck implements ownership.Source. A checkpoint is found by the connector's name. So if an operator copies the
+// OwnerCheck implements database.Ownership. A checkpoint is found by the connector's name. So if an operator copies the
 // settings of one connector for a second one and forgets to change the name, the second would take over the checkpoint
 // of the first. OwnerCheck detects that by comparing the checkpoint's position with the settings.
 type OwnerCheck struct {
@@ -62,12 +62,12 @@ func (o *OwnerCheck) findConflict(ctx context.Context, pos position.Position) er
 		return err
 	}
 	defer db.Close()
-	database, err := db.CurrentDatabase(ctx)
+	dbName, err := db.CurrentDatabase(ctx)
 	if err != nil {
 		return err
 	}
-	if pos.Database != database {
-		return o.rejectOtherDatabase(ctx, db, database, pos)
+	if pos.Database != dbName {
+		return o.rejectOtherDatabase(ctx, db, dbName, pos)
 	}
 	oldPrefix := cmdline.Setting("OUTBOXD_POSTGRES_MESSAGE_PREFIX", pos.MessagePrefix)
 	if pos.MessagePrefix != "" && prefix != "" && pos.MessagePrefix != prefix {
@@ -88,7 +88,7 @@ func (o *OwnerCheck) findConflict(ctx context.Context, pos position.Position) er
 	if len(replaced) == 0 {
 		return nil
 	}
-	f := ownership.Replaced(o.Name, replaced)
+	f := database.Replaced(o.Name, replaced)
 	if pos.MessagePrefix != "" && prefix == "" {
 		f.Add(fault.Do("For the messages, set %s instead of adding a table, and unset it at the later restart.", oldPrefix))
 	}
@@ -97,7 +97,7 @@ func (o *OwnerCheck) findConflict(ctx context.Context, pos position.Position) er
 
 // rejectOtherDatabase handles a position that names another database than the configured one. It returns a fault only
 // if the position's slot still exists in that other database, where another connector may depend on it.
-func (o *OwnerCheck) rejectOtherDatabase(ctx context.Context, db *catalog.Conn, database string, pos position.Position) error {
+func (o *OwnerCheck) rejectOtherDatabase(ctx context.Context, db *catalog.Conn, dbName string, pos position.Position) error {
 	slot, err := db.ReadNamedSlot(ctx, pos.Slot)
 	if err != nil {
 		return err
@@ -106,7 +106,7 @@ func (o *OwnerCheck) rejectOtherDatabase(ctx context.Context, db *catalog.Conn, 
 		return nil
 	}
 	return fault.New(fault.CodeForeign, fault.ExitPosition, nil,
-		fmt.Sprintf("the checkpoint of connector %q belongs to slot %q in database %q, but the settings name database %q", o.Name, pos.Slot, pos.Database, database),
+		fmt.Sprintf("the checkpoint of connector %q belongs to slot %q in database %q, but the settings name database %q", o.Name, pos.Slot, pos.Database, dbName),
 		fault.Detail("Nothing was changed."),
 		fault.Do("For a second connector, set another OUTBOXD_NAME."),
 		fault.Do("Otherwise go back to database %q in OUTBOXD_SOURCE_URL.", pos.Database),
@@ -165,31 +165,31 @@ func (o *OwnerCheck) replacedTables(ctx context.Context, db *catalog.Conn, pos p
 }
 
 // Activity reports whether a connector is reading the slot, or has done so.
-func (o *OwnerCheck) Activity(ctx context.Context) (ownership.Activity, error) {
+func (o *OwnerCheck) Activity(ctx context.Context) (database.Activity, error) {
 	db, err := o.Dialer.Borrow(ctx)
 	if err != nil {
-		return ownership.NoActivity, err
+		return database.NoActivity, err
 	}
 	defer db.Close()
-	database, err := db.CurrentDatabase(ctx)
+	dbName, err := db.CurrentDatabase(ctx)
 	if err != nil {
-		return ownership.NoActivity, err
+		return database.NoActivity, err
 	}
 	slot, err := db.ReadSlot(ctx)
 	switch {
 	case err != nil:
-		return ownership.NoActivity, err
-	case slot == nil, slot.Database != database:
-		return ownership.NoActivity, nil
+		return database.NoActivity, err
+	case slot == nil, slot.Database != dbName:
+		return database.NoActivity, nil
 	case slot.ActiveApp == o.Dialer.Client.Application:
-		return ownership.Reading, nil
+		return database.Reading, nil
 	}
 	wasRead, err := db.SlotWasRead(ctx)
 	if err != nil {
-		return ownership.NoActivity, err
+		return database.NoActivity, err
 	}
 	if !wasRead {
-		return ownership.NoActivity, nil
+		return database.NoActivity, nil
 	}
-	return ownership.ReadEarlier, nil
+	return database.ReadEarlier, nil
 }

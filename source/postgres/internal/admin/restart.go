@@ -10,8 +10,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -46,7 +46,7 @@ type Restarter struct {
 //   - The slot is gone or invalidated. From is "", and Changes lists what Restart would do to get a new slot.
 //
 // Holes is set if rows may be missing elsewhere too, as when a table was outside the publication for a while.
-func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool) (plan capability.Restart, _ error) {
+func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool) (plan database.RestartPlan, _ error) {
 	db, err := r.Dialer.Connect(ctx, nil)
 	if err != nil {
 		return plan, err
@@ -227,7 +227,7 @@ func (r *Restarter) rejectChildrenWithRows(ctx context.Context, db *catalog.Conn
 }
 
 // describeRestart returns a plan with the changes that Restart makes.
-func describeRestart(p provision.Provisioner, state serverObjects) (plan capability.Restart) {
+func describeRestart(p provision.Provisioner, state serverObjects) (plan database.RestartPlan) {
 	plan.Repairs = []string{fmt.Sprintf("create publication %q", p.DB.Publication)}
 	if state.pub != nil {
 		plan.Repairs = state.pub.Repairs(p.Tables)
@@ -253,7 +253,7 @@ func checkRestart(ctx context.Context, p provision.Provisioner, state serverObje
 
 // tryExistingSlot returns a plan that continues in the existing slot, after testing that the log can be read from
 // there. It returns an empty plan if the slot must be replaced.
-func (r *Restarter) tryExistingSlot(ctx context.Context, db *catalog.Conn, state serverObjects, lost source.Position) (source.Restart, error) {
+func (r *Restarter) tryExistingSlot(ctx context.Context, db *catalog.Conn, state serverObjects, lost source.Position) (database.Restart, error) {
 	plan, err := r.planFromSlot(ctx, state, lost)
 	if err == nil && keepsSlot(plan) {
 		err = r.requireReadableLog(ctx, plan.From)
@@ -261,19 +261,19 @@ func (r *Restarter) tryExistingSlot(ctx context.Context, db *catalog.Conn, state
 	slotIsUseless := fault.Is(err, fault.CodePositionLost) || fault.Is(err, fault.CodePublicationLost)
 	switch {
 	case slotIsUseless:
-		return source.Restart{}, nil
+		return database.Restart{}, nil
 	case err != nil:
-		return source.Restart{}, err
+		return database.Restart{}, err
 	case plan.Complete:
 		return plan, nil
 	case keepsSlot(plan): // some rows must come from the tables, so the commits before From must be visible there
 		return plan, db.AwaitCommits(ctx, r.Tables.All())
 	}
-	return source.Restart{}, nil
+	return database.Restart{}, nil
 }
 
 // keepsSlot reports whether a plan continues in the existing slot.
-func keepsSlot(plan source.Restart) bool { return plan.From != "" }
+func keepsSlot(plan database.Restart) bool { return plan.From != "" }
 
 // hasInterruptedTenant reports whether a position records an interruption. The tenant's rows may then be missing
 // anywhere before the position.
@@ -310,7 +310,7 @@ func rejectMisnamedPublication(ctx context.Context, db *catalog.Conn, state serv
 
 // planFromSlot proposes a position in a readable slot. It returns an empty plan if the slot or the publication is not
 // the one that lost belongs to.
-func (r *Restarter) planFromSlot(ctx context.Context, state serverObjects, lost source.Position) (plan source.Restart, err error) {
+func (r *Restarter) planFromSlot(ctx context.Context, state serverObjects, lost source.Position) (plan database.Restart, err error) {
 	c, err := r.Dialer.ForScan().ConnectBoth(ctx)
 	if err != nil {
 		return plan, err
@@ -337,17 +337,17 @@ func (r *Restarter) planFromSlot(ctx context.Context, state serverObjects, lost 
 	default:
 		from, plan, err = r.continueFrom(ctx, v, state, old, from)
 		if err != nil {
-			return source.Restart{}, err
+			return database.Restart{}, err
 		}
 		if from.LSN == 0 { // the publication was recreated
-			return source.Restart{}, nil
+			return database.Restart{}, nil
 		}
 	}
 
 	// Validate the proposal like any position that is to be resumed.
 	from, err = v.Position(ctx, from, r.Tables.All())
 	if fault.Is(err, fault.CodeDiverged) { // the slot itself is past the end of the WAL
-		return source.Restart{}, nil
+		return database.Restart{}, nil
 	}
 	plan.From = from.Encode()
 	return plan, err
@@ -361,7 +361,7 @@ func (r *Restarter) continueFrom(
 	v validate.Validator,
 	state serverObjects,
 	old, fresh position.Position,
-) (from position.Position, plan source.Restart, err error) {
+) (from position.Position, plan database.Restart, err error) {
 	// Check whether the publication has included, without a break, the tables that were read up to old.
 	covered := old.Tables(r.Tables.All())
 	_, _, err = validate.Tables(ctx, v.DB, old, covered)
@@ -430,7 +430,7 @@ func (r *Restarter) requireReadableLog(ctx context.Context, from source.Position
 		return err
 	}
 	err = r.Reader.ScanLog(ctx, from, logEnd, func([]source.Row) error { return nil })
-	if errors.Is(err, source.ErrAdvanced) {
+	if errors.Is(err, database.ErrAdvanced) {
 		return nil // an instance is reading it
 	}
 	return err

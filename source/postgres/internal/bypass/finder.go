@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -16,12 +16,12 @@ import (
 // bypass is one occasion on which rows may have reached a table without entering the log.
 type bypass struct {
 	id     string // identifies the evidence, so that a later search can recognize the same bypass
-	report source.TableStart
+	report database.TableStart
 }
 
 func newBypass(id string, t pgsql.Table) bypass {
-	// Unknown together with Supplement is how a source.TableStart reports a bypass.
-	return bypass{id: id, report: source.TableStart{Table: session.EventTableName(t), Unknown: true, Supplement: true}}
+	// Unknown together with Supplement is how a database.TableStart reports a bypass.
+	return bypass{id: id, report: database.TableStart{Table: session.EventTableName(t), Unknown: true, Supplement: true}}
 }
 
 // finder looks for bypasses on one session.

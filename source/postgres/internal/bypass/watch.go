@@ -10,7 +10,7 @@
 // The last three need to know what has changed. They compare the catalog with a position's validation: the record of
 // the tables' OIDs, earlier DDL and attached partitions that was made when the catalog was last checked.
 //
-// A bypass is not an error. A [Watch] queues a source.TableStart for it, which the engine or a command takes.
+// A bypass is not an error. A [Watch] queues a database.TableStart for it, which the engine or a command takes.
 package bypass
 
 import (
@@ -22,7 +22,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/preflight"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -178,7 +178,7 @@ func (w *Watch) QueueForCheck(ctx context.Context, db *catalog.Conn, pos positio
 }
 
 // Take removes and returns the queued reports.
-func (w *Watch) Take() []source.TableStart { return w.queue.Take() }
+func (w *Watch) Take() []database.TableStart { return w.queue.Take() }
 
 // WarnOfDefaultPartitions logs each default partition that has rows, once.
 func (w *Watch) WarnOfDefaultPartitions(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) error {

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -133,7 +132,7 @@ func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (fault.Advice,
 	case !child.Foreign: // an ordinary inheritance child
 		prepare, err := c.prepareChild(ctx, child)
 		return fault.Join(prepare,
-			fault.Do("Add %s to OUTBOXD_TABLES and restart with OUTBOXD_START=%s, which publishes its rows.", t, startchoice.Dated(source.StartSnapshot)),
+			fault.Do("Add %s to OUTBOXD_TABLES and restart with OUTBOXD_START=%s, which publishes its rows.", t, source.Dated(source.StartSnapshot)),
 			fault.SQL("Or, if its rows are not events:", child.disinheritSQL()),
 			thenRecover), err
 	}

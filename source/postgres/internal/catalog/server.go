@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 )
 
@@ -67,7 +67,7 @@ func (s Settings) CountsAsStandby(application string) bool {
 var standbyName = regexp.MustCompile(`"(?:[^"]|"")*"|[^\s,()"]+`)
 
 // ReadConnectionLimit returns the lower of the role's and the database's CONNECTION LIMIT.
-func (c *Conn) ReadConnectionLimit(ctx context.Context) (capability.ConnectionLimit, error) {
+func (c *Conn) ReadConnectionLimit(ctx context.Context) (database.ConnectionLimit, error) {
 	const query = `
 		SELECT CASE WHEN rolsuper THEN 0 ELSE greatest(allowed, 0) END, format('ALTER %s %I CONNECTION LIMIT 20', kind, name)
 		FROM pg_roles, pg_database,
@@ -75,7 +75,7 @@ func (c *Conn) ReadConnectionLimit(ctx context.Context) (capability.ConnectionLi
 		WHERE rolname = session_user AND datname = current_database()
 		ORDER BY allowed < 0, allowed
 		LIMIT 1`
-	l := capability.ConnectionLimit{ForSnapshot: 3, ForMarking: 4}
+	l := database.ConnectionLimit{ForSnapshot: 3, ForMarking: 4}
 	err := c.QueryRow(ctx, query).Scan(&l.Allowed, &l.Raise)
 	return l, client.Wrap(err, "read the connection limit")
 }

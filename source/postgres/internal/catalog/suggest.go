@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/missing"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
@@ -19,11 +19,11 @@ func (c *Conn) SuggestTable(ctx context.Context, err error, configured []pgsql.T
 		FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE lower(a.attname) ~ $1 AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND NOT c.relispartition
 		ORDER BY 1, 2`
-	columns, lookupErr := Collect[missing.Column](ctx, c, query, missing.ColumnPattern)
+	columns, lookupErr := Collect[database.CatalogColumn](ctx, c, query, database.OutboxColumnPattern)
 	if lookupErr != nil {
 		return err
 	}
-	columns = slices.DeleteFunc(columns, func(column missing.Column) bool {
+	columns = slices.DeleteFunc(columns, func(column database.CatalogColumn) bool {
 		t := pgsql.Table{Schema: column.Schema, Name: column.Table}
 		return c.Tenants.Has(t) || slices.Contains(configured, t) || slices.Contains(configured, pgsql.Table{Name: t.Name})
 	})
@@ -36,5 +36,5 @@ func (c *Conn) SuggestTable(ctx context.Context, err error, configured []pgsql.T
 	if c.Tenants != nil {
 		entries++
 	}
-	return missing.SuggestTable(err, columns, defaultSchema, entries)
+	return database.SuggestTable(err, columns, defaultSchema, entries)
 }

@@ -14,8 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
-	"github.com/outboxd/outboxd/internal/contract/missing"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -58,7 +57,7 @@ func explain(err error, p fixes.Provider) error {
 		return authenticationError(p, err)
 	case invalidCatalogName:
 		const fix = "Correct the database name in OUTBOXD_SOURCE_URL. If the application's migrations create the database, start outboxd again after they have run."
-		return fault.Config(fault.CodeConfig, fix, missing.Database(pg), "the database does not exist")
+		return fault.Config(fault.CodeConfig, fix, database.MissingDatabase(pg), "the database does not exist")
 	case insufficientPrivilege:
 		if strings.Contains(pg.Hint, OutputPluginsSetting) { // no grant helps
 			return PluginNotAllowedError(pg, fault.Do("Add pgoutput to %s in the server's configuration, and reload it.", OutputPluginsSetting),
@@ -137,7 +136,7 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 		return fault.New(fault.CodeAccessDenied, fault.ExitConfig, err, "no line of pg_hba.conf admits this connection", addRule)
 
 	case NoFreeWalsender(err):
-		return fault.New(fault.CodeServerSetting, fault.ExitConfig, capability.BusyError{Err: err}, "no replication connection is free: max_wal_senders is exhausted",
+		return fault.New(fault.CodeServerSetting, fault.ExitConfig, database.BusyError{Err: err}, "no replication connection is free: max_wal_senders is exhausted",
 			fault.Risk("Nothing is lost."),
 			FreeWalsenderFix(fault.Do("Raise max_wal_senders and restart the server, standbys first.")))
 
@@ -236,7 +235,7 @@ func PermissionDenied(err error) bool { return HasCode(err, insufficientPrivileg
 // NoFreeSlot reports whether a slot could not be created because max_replication_slots is exhausted.
 func NoFreeSlot(err error) bool { return HasCode(err, configurationLimitExceeded) }
 
-// SpaceFix is capability.Source.SpaceFix.
+// SpaceFix is database.Capabilities.SpaceFix.
 func SpaceFix(err error) string {
 	exceedsLimit := HasCode(err, configurationLimitExceeded)
 	switch {

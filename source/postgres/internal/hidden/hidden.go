@@ -24,10 +24,10 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// Updates implements capability.HiddenUpdates.
+// Updates implements database.HiddenUpdates.
 type Updates struct{ Dialer *session.Dialer }
 
-// Writers implements capability.HiddenUpdates. It follows a Reread, so an index begins with the id.
+// Writers implements database.HiddenUpdates. It follows a Reread, so an index begins with the id.
 //
 // A row's xmin is the transaction that wrote its current version. That of a subtransaction has another number, which
 // the server does not relate to its parent.
@@ -76,7 +76,7 @@ func (u Updates) Writers(ctx context.Context, t *source.Table, ids [][]byte) (ma
 	return writers, nil
 }
 
-// Mark implements capability.HiddenUpdates.
+// Mark implements database.HiddenUpdates.
 func (u Updates) Mark(at source.Position, table string) source.Position {
 	if pair, adding := snapshot.ParsePair(at); adding {
 		pair.Known = u.Mark(pair.Known, table)
@@ -90,7 +90,7 @@ func (u Updates) Mark(at source.Position, table string) source.Position {
 	return pos.Encode()
 }
 
-// IsMarked implements capability.HiddenUpdates.
+// IsMarked implements database.HiddenUpdates.
 func (u Updates) IsMarked(at source.Position) bool { return u.markOf(at) != "" }
 
 func (u Updates) markOf(at source.Position) (table string) {
@@ -101,7 +101,7 @@ func (u Updates) markOf(at source.Position) (table string) {
 	return pos.UpdatedTable
 }
 
-// RequireUnmarked implements capability.HiddenUpdates.
+// RequireUnmarked implements database.HiddenUpdates.
 func (u Updates) RequireUnmarked(ctx context.Context, at source.Position) error {
 	if !u.IsMarked(at) {
 		return nil

@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/follow"
@@ -47,10 +46,10 @@ func (r idReader) ScanFirst(ctx context.Context, n int, limit time.Duration, vis
 	return r.scan(ctx, fmt.Sprintf(" ORDER BY 1 LIMIT %d", n), limit, visit)
 }
 
-func (r idReader) Summarize(ctx context.Context, deadline time.Time) (summary.Rows, bool) {
+func (r idReader) Summarize(ctx context.Context, deadline time.Time) (source.RowSummary, bool) {
 	_, key, err := r.db.ColumnsAndKey(ctx, r.name)
 	if err != nil || len(key) == 0 || key[0].Name != r.outbox.ID.Name {
-		return summary.Rows{}, false
+		return source.RowSummary{}, false
 	}
 	s := r.outbox.Summarizer(r.from)
 	s.Unique = len(key) == 1

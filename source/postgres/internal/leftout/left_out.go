@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -45,7 +46,7 @@ func (d Describer) ByFilter(
 }
 
 // OnResume returns the reports of a snapshot that resumes in a newer view; see follow.LeftOutOnResume.
-func (d Describer) OnResume(ctx context.Context, view *catalog.Conn, cursor *snapshot.Cursor) ([]source.TableStart, error) {
+func (d Describer) OnResume(ctx context.Context, view *catalog.Conn, cursor *snapshot.Cursor) ([]database.TableStart, error) {
 	return follow.LeftOutOnResume(cursor, func(t snapshot.Table) (string, source.RowSet, error) {
 		name := session.TableOf(t)
 		rows, err := d.ByFilter(ctx, view, name, table.Remaining(t, ""), cursor.Where)
@@ -92,18 +93,18 @@ const emptyCheckTime = 5 * time.Second
 
 // AdoptedStarts describes the tables of a connector that starts from an existing slot. Nobody knows whether the rows
 // from before the slot's position were published, so a table's start is Unknown unless the table is found to be empty.
-func AdoptedStarts(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) ([]source.TableStart, error) {
+func AdoptedStarts(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) ([]database.TableStart, error) {
 	if _, err := session.QueryText(ctx, db, "BEGIN READ ONLY"); err != nil {
 		return nil, client.Wrap(err, "begin a transaction")
 	}
-	starts := make([]source.TableStart, len(tables))
+	starts := make([]database.TableStart, len(tables))
 	for i, t := range tables {
 		hasRows := false
 		err := session.TryQuery(ctx, db, t, fmt.Sprintf("SELECT FROM %s LIMIT 1", t), emptyCheckTime, func([][]byte) error {
 			hasRows = true
 			return nil
 		})
-		starts[i] = source.TableStart{Table: session.EventTableName(t), Unknown: hasRows || err != nil}
+		starts[i] = database.TableStart{Table: session.EventTableName(t), Unknown: hasRows || err != nil}
 	}
 	_, err := session.QueryText(ctx, db, "ROLLBACK")
 	return starts, client.Wrap(err, "check whether the tables are empty")

@@ -10,15 +10,15 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// The columns that a scan selects. Those before colID make up source.Candidate.Key, and those of the sort order start
+// The columns that a scan selects. Those before colID make up database.Candidate.Key, and those of the sort order start
 // at colOrder.
 const (
 	colRelation = iota
@@ -31,16 +31,16 @@ const (
 	colOrder
 )
 
-// Candidates implements source.MaintainedTable.
-func (t *maintained) Candidates(ctx context.Context, q source.CandidateQuery) (source.CandidatePage, error) {
+// Candidates implements database.MaintainedTable.
+func (t *maintained) Candidates(ctx context.Context, q database.CandidateQuery) (database.CandidatePage, error) {
 	if err := t.requireID(); err != nil {
-		return source.CandidatePage{}, err
+		return database.CandidatePage{}, err
 	}
 	s := scan{maintained: t, grants: t.Grants()}
 	if q.Unmarked != nil {
 		m, ok := q.Unmarked.(*marker)
 		if !ok || m.oid != t.oid {
-			return source.CandidatePage{}, errors.New("the marker belongs to another table")
+			return database.CandidatePage{}, errors.New("the marker belongs to another table")
 		}
 		s.mark = &m.assignment
 		s.grants = m.grants
@@ -62,26 +62,26 @@ type scan struct {
 }
 
 // page chooses how to read the table, and lets a maintain.Scan collect the page from those reads.
-func (s *scan) page(ctx context.Context, q source.CandidateQuery) (_ source.CandidatePage, err error) {
+func (s *scan) page(ctx context.Context, q database.CandidateQuery) (_ database.CandidatePage, err error) {
 	pager := maintain.Scan{Query: q}
 	if q.OlderThan != 0 {
 		if !s.outbox.HasCreated() {
-			return source.CandidatePage{}, maintain.NoCreationColumnError(s.name.String())
+			return database.CandidatePage{}, maintain.NoCreationColumnError(s.name.String())
 		}
 		pager.Now, err = s.now(ctx, s.column(s.outbox.Created.Name), q.OlderThan)
 		if err != nil {
-			return source.CandidatePage{}, err
+			return database.CandidatePage{}, err
 		}
 		s.cutoff = pager.Now.Add(-q.OlderThan)
 	}
 	if q.Partition != "" {
 		leaves, err := s.leaves(ctx)
 		if err != nil {
-			return source.CandidatePage{}, err
+			return database.CandidatePage{}, err
 		}
 		i := slices.IndexFunc(leaves, func(r *relation) bool { return r.name() == q.Partition })
 		if i < 0 {
-			return source.CandidatePage{}, source.ErrPartitionChanged
+			return database.CandidatePage{}, database.ErrPartitionChanged
 		}
 		s.partition = leaves[i]
 	}
@@ -124,7 +124,7 @@ func (s *scan) selected(where string) string {
 }
 
 // ageOrder returns unique, indexed sort expressions that follow the rows' age, or nil to read in physical order.
-func (s *scan) ageOrder(q source.CandidateQuery) []string {
+func (s *scan) ageOrder(q database.CandidateQuery) []string {
 	if s.partition != nil {
 		return nil
 	}
@@ -152,7 +152,7 @@ func (t *maintained) KeyFollowsAge() bool {
 	return t.column(t.keyColumns[0]).isInteger() && restAreTimes
 }
 
-var _ capability.IndexAdvisor = (*maintained)(nil)
+var _ database.IndexAdvisor = (*maintained)(nil)
 
 // MissingAgeIndex returns the statement that lets a scan stop at the first young row, or "" if none is needed or would
 // help.
@@ -161,7 +161,7 @@ func (t *maintained) MissingAgeIndex() string {
 		return ""
 	}
 	s := scan{maintained: t}
-	anyAge := source.CandidateQuery{OlderThan: time.Nanosecond, StopAtYoung: true}
+	anyAge := database.CandidateQuery{OlderThan: time.Nanosecond, StopAtYoung: true}
 	if s.ageOrder(anyAge) != nil {
 		return ""
 	}
@@ -279,10 +279,10 @@ func readsWholeRelation(planLine [][]byte) bool {
 	return bytes.Contains(planLine[0], []byte("Seq Scan")) || bytes.Contains(planLine[0], []byte("Foreign Scan"))
 }
 
-var _ capability.RangeReader = (*maintained)(nil)
+var _ database.RangeReader = (*maintained)(nil)
 
-// ReadRange implements capability.RangeReader.
-func (t *maintained) ReadRange(ctx context.Context, r capability.ColumnRange, limit int) (rows []source.Candidate, ok bool, err error) {
+// ReadRange implements database.RangeReader.
+func (t *maintained) ReadRange(ctx context.Context, r database.ColumnRange, limit int) (rows []database.Candidate, ok bool, err error) {
 	c := t.column(r.Column)
 	if !c.Indexed || (!c.isInteger() && !c.isTime()) {
 		return nil, false, nil
@@ -423,7 +423,7 @@ func (s *scan) entries(ctx context.Context, rows [][][]byte) ([]maintain.Entry, 
 }
 
 // candidate converts one row, without its Doubt.
-func (s *scan) candidate(row [][]byte) (c source.Candidate, err error) {
+func (s *scan) candidate(row [][]byte) (c database.Candidate, err error) {
 	c.Key = join(row[:colID], " ")
 	if row[colID] != nil {
 		c.ID, err = pgoutput.DecodeText(s.outbox.ID, row[colID])
@@ -447,12 +447,12 @@ func parseUint32(text []byte) uint32 {
 	return uint32(n)
 }
 
-// keySQL is the expression for source.Candidate.Key, which identifies one version of a row.
+// keySQL is the expression for database.Candidate.Key, which identifies one version of a row.
 const keySQL = "concat_ws(' ', tableoid, ctid, xmin)"
 
 // unchangedCondition returns the condition for those of rows that are still as they were listed. Besides the Key, the
 // fingerprint of the id must match, because rewriting a table reassigns the locations.
-func (t *maintained) unchangedCondition(rows []source.Candidate) (string, error) {
+func (t *maintained) unchangedCondition(rows []database.Candidate) (string, error) {
 	tids := make([]string, len(rows))
 	identities := make([]string, len(rows))
 	for i, row := range rows {
@@ -470,10 +470,10 @@ func (t *maintained) unchangedCondition(rows []source.Candidate) (string, error)
 	return fmt.Sprintf(condition, table.ArrayLiteral(tids), t.fingerprint(), table.ArrayLiteral(identities)), nil
 }
 
-var _ capability.RowReader = (*maintained)(nil)
+var _ database.RowReader = (*maintained)(nil)
 
-// ReadRows implements capability.RowReader.
-func (t *maintained) ReadRows(ctx context.Context, rows []source.Candidate, columns []string, visit func(index int, row *source.Row) error) error {
+// ReadRows implements database.RowReader.
+func (t *maintained) ReadRows(ctx context.Context, rows []database.Candidate, columns []string, visit func(index int, row *source.Row) error) error {
 	for first := 0; first < len(rows); first += maintain.RowsPerRead {
 		chunk := rows[first:min(first+maintain.RowsPerRead, len(rows))]
 		where, err := t.unchangedCondition(chunk)

@@ -13,8 +13,8 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 )
 
@@ -41,7 +41,7 @@ func (s *scene) store(rows ...stored) {
 	s.scans = append(s.scans, result)
 }
 
-func list(t *testing.T, table source.MaintainedTable, q source.CandidateQuery) source.CandidatePage {
+func list(t *testing.T, table database.MaintainedTable, q database.CandidateQuery) database.CandidatePage {
 	t.Helper()
 	if q.Limit == 0 {
 		q.Limit = 10
@@ -51,7 +51,7 @@ func list(t *testing.T, table source.MaintainedTable, q source.CandidateQuery) s
 	return page
 }
 
-func idsOf(page source.CandidatePage) (ids string) {
+func idsOf(page database.CandidatePage) (ids string) {
 	for _, c := range page.Rows {
 		ids += string(c.ID)
 	}
@@ -73,7 +73,7 @@ func TestCandidates(t *testing.T) {
 	run(t, "identifies each row's version", func(t *testing.T, s *scene) {
 		s.rowFilter = "id > 0"
 		s.store(stored{id: 1, leaf: outboxOID, xmin: 70, age: time.Hour})
-		page := list(t, s.open(), source.CandidateQuery{})
+		page := list(t, s.open(), database.CandidateQuery{})
 		require.Equal(t, "ids", idsOf(page), "1")
 		expect.Equal(t, "the key", page.Rows[0].Key, "100 (0,1) 70")
 		expect.Equal(t, "the fingerprint", page.Rows[0].Fingerprint, math.MaxUint64)
@@ -92,31 +92,31 @@ func TestCandidates(t *testing.T) {
 
 	run(t, "omits young rows", func(t *testing.T, s *scene) {
 		s.store(stored{id: 1, leaf: outboxOID, age: time.Hour, filtered: true}, stored{id: 2, leaf: outboxOID, age: time.Hour - time.Microsecond})
-		page := list(t, s.open(), source.CandidateQuery{OlderThan: time.Hour})
+		page := list(t, s.open(), database.CandidateQuery{OlderThan: time.Hour})
 		require.Equal(t, "ids", idsOf(page), "1")
-		expect.Equal(t, "the doubt of a row at the cutoff", page.Rows[0].Doubt, source.DoubtFiltered)
+		expect.Equal(t, "the doubt of a row at the cutoff", page.Rows[0].Doubt, database.DoubtFiltered)
 	})
 
 	run(t, "refuses the marker of another table", func(t *testing.T, s *scene) {
 		m := s.marker(s.open())
 		s.Answer("row_security_active", row{outboxOID + 1, false, true, false})
-		_, err := s.open().Candidates(t.Context(), source.CandidateQuery{Unmarked: m, Limit: 1})
+		_, err := s.open().Candidates(t.Context(), database.CandidateQuery{Unmarked: m, Limit: 1})
 		expect.ErrorText(t, err, "another table")
 	})
 
 	run(t, "reads on after a full chunk", func(t *testing.T, s *scene) {
 		s.store(slices.Repeat([]stored{{id: 1, leaf: outboxOID, age: -1000 * time.Hour}}, 500)...)
 		s.store(stored{id: 2, leaf: outboxOID, age: time.Hour})
-		expect.Equal(t, "ids", idsOf(list(t, s.open(), source.CandidateQuery{OlderThan: time.Hour, StopAtYoung: true})), "2")
+		expect.Equal(t, "ids", idsOf(list(t, s.open(), database.CandidateQuery{OlderThan: time.Hour, StopAtYoung: true})), "2")
 	})
 
 	run(t, "continues after the last row", func(t *testing.T, s *scene) {
 		table := s.open()
 		s.store(stored{id: 1, leaf: outboxOID}, stored{id: 2, leaf: outboxOID})
-		first := list(t, table, source.CandidateQuery{Limit: 1})
+		first := list(t, table, database.CandidateQuery{Limit: 1})
 		expect.Equal(t, "done", first.Done, false)
 		s.TakeStatements()
-		list(t, table, source.CandidateQuery{After: first.Next})
+		list(t, table, database.CandidateQuery{After: first.Next})
 		expectSteps(t, selections(s.TakeStatements()), `"id" >= '1' AND ("id") > ('1') ORDER BY "id"`)
 	})
 
@@ -127,7 +127,7 @@ func TestCandidates(t *testing.T) {
 			s.store(stored{id: 1, leaf: leafOID, xmin: 110, age: time.Hour})
 			table := s.open()
 			return func() error {
-				_, err := table.Candidates(t.Context(), source.CandidateQuery{OlderThan: time.Minute, Limit: 1})
+				_, err := table.Candidates(t.Context(), database.CandidateQuery{OlderThan: time.Minute, Limit: 1})
 				return err
 			}
 		})
@@ -138,17 +138,17 @@ func TestCandidatesRefuses(t *testing.T) {
 	tests := []struct {
 		name   string
 		change func(*scene)
-		query  source.CandidateQuery
+		query  database.CandidateQuery
 		want   string
 	}{
 		{"an age without a creation time", func(s *scene) { s.created, s.columns = "", s.columns[:1] },
-			source.CandidateQuery{OlderThan: time.Hour}, "no creation time column"},
-		{"a partition that is gone", func(*scene) {}, source.CandidateQuery{Partition: "public.old"}, source.ErrPartitionChanged.Error()},
-		{"a physical cursor for an index", func(*scene) {}, source.CandidateQuery{After: "100\x00(0,1)"}, "indexes have changed"},
-		{"an index's cursor for physical order", func(s *scene) { s.key = nil }, source.CandidateQuery{After: "7"}, "indexes have changed"},
-		{"a renamed table", func(s *scene) { s.relations[0].Name = "other" }, source.CandidateQuery{}, "dropped or renamed"},
-		{"a replaced table", func(s *scene) { s.relations[0].OID++ }, source.CandidateQuery{}, "dropped or renamed"},
-		{"another source's marker", func(*scene) {}, source.CandidateQuery{Unmarked: struct{ source.Marker }{}}, "another table"},
+			database.CandidateQuery{OlderThan: time.Hour}, "no creation time column"},
+		{"a partition that is gone", func(*scene) {}, database.CandidateQuery{Partition: "public.old"}, database.ErrPartitionChanged.Error()},
+		{"a physical cursor for an index", func(*scene) {}, database.CandidateQuery{After: "100\x00(0,1)"}, "indexes have changed"},
+		{"an index's cursor for physical order", func(s *scene) { s.key = nil }, database.CandidateQuery{After: "7"}, "indexes have changed"},
+		{"a renamed table", func(s *scene) { s.relations[0].Name = "other" }, database.CandidateQuery{}, "dropped or renamed"},
+		{"a replaced table", func(s *scene) { s.relations[0].OID++ }, database.CandidateQuery{}, "dropped or renamed"},
+		{"another source's marker", func(*scene) {}, database.CandidateQuery{Unmarked: struct{ database.Marker }{}}, "another table"},
 	}
 	for _, test := range tests {
 		run(t, test.name, func(t *testing.T, s *scene) {
@@ -184,7 +184,7 @@ func TestAgeIsByTheColumnsClock(t *testing.T) {
 		run(t, test.name, func(t *testing.T, s *scene) {
 			test.change(s)
 			s.store(stored{id: 1, leaf: outboxOID, age: 6*time.Hour + time.Second}, stored{id: 2, leaf: outboxOID, age: 5 * time.Hour})
-			expect.Equal(t, "ids", idsOf(list(t, s.open(), source.CandidateQuery{OlderThan: time.Hour})), test.ids)
+			expect.Equal(t, "ids", idsOf(list(t, s.open(), database.CandidateQuery{OlderThan: time.Hour})), test.ids)
 			expectSteps(t, s.TakeStatements()[:2], useZone, clockPart+test.clock+")")
 		})
 	}
@@ -192,12 +192,12 @@ func TestAgeIsByTheColumnsClock(t *testing.T) {
 
 func TestScanOrder(t *testing.T) {
 	const physical, byTime = "ORDER BY tableoid, ctid", `ORDER BY "created_at", tableoid, ctid`
-	untilYoung := source.CandidateQuery{OlderThan: time.Hour, StopAtYoung: true}
+	untilYoung := database.CandidateQuery{OlderThan: time.Hour, StopAtYoung: true}
 	timeIndex := func(s *scene) { s.key, s.column("created_at").Indexed = nil, true }
 	tests := []struct {
 		name         string
 		change       func(*scene)
-		query        source.CandidateQuery
+		query        database.CandidateQuery
 		order        string
 		missingIndex string
 	}{
@@ -207,9 +207,9 @@ func TestScanOrder(t *testing.T) {
 		{"an integer and text", func(s *scene) { s.key = []string{"id", "topic"} }, untilYoung, physical, "CREATE INDEX CONCURRENTLY"},
 		{"a text key", func(s *scene) { s.addLeaf(); s.key = []string{"topic"} }, untilYoung, physical, "CREATE INDEX ON"},
 		{"an index on the time", timeIndex, untilYoung, byTime, ""},
-		{"that index, for a full scan", timeIndex, source.CandidateQuery{OlderThan: time.Hour}, physical, ""},
-		{"that index, for rows of any age", timeIndex, source.CandidateQuery{StopAtYoung: true}, physical, ""},
-		{"no creation time", func(s *scene) { s.key, s.created, s.columns = nil, "", s.columns[:1] }, source.CandidateQuery{}, physical, ""},
+		{"that index, for a full scan", timeIndex, database.CandidateQuery{OlderThan: time.Hour}, physical, ""},
+		{"that index, for rows of any age", timeIndex, database.CandidateQuery{StopAtYoung: true}, physical, ""},
+		{"no creation time", func(s *scene) { s.key, s.created, s.columns = nil, "", s.columns[:1] }, database.CandidateQuery{}, physical, ""},
 	}
 	for _, test := range tests {
 		run(t, test.name, func(t *testing.T, s *scene) {
@@ -219,7 +219,7 @@ func TestScanOrder(t *testing.T) {
 			expectSteps(t, selections(s.TakeStatements()), test.order)
 			expect.Equal(t, "resumable", page.Resumable, test.order != physical)
 
-			advice, _, _ := strings.Cut(table.(capability.IndexAdvisor).MissingAgeIndex(), ` "public"`)
+			advice, _, _ := strings.Cut(table.(database.IndexAdvisor).MissingAgeIndex(), ` "public"`)
 			expect.Equal(t, "the missing index", strings.TrimSuffix(advice, " ON"), strings.TrimSuffix(test.missingIndex, " ON"))
 		})
 	}
@@ -229,7 +229,7 @@ func TestPhysicalOrder(t *testing.T) {
 	inRange := func(leaf int, after, before string) string {
 		return fmt.Sprintf("tableoid = '%d' AND (in_range) AND ctid > '%s' AND ctid < '%s' ORDER BY", leaf, after, before)
 	}
-	threeLeaves := func(s *scene) source.MaintainedTable {
+	threeLeaves := func(s *scene) database.MaintainedTable {
 		s.addLeaf()
 		s.addLeaf().Kind = "f"
 		s.addLeaf()
@@ -239,7 +239,7 @@ func TestPhysicalOrder(t *testing.T) {
 
 	run(t, "reads every block of every local leaf", func(t *testing.T, s *scene) {
 		s.key = nil
-		page := list(t, threeLeaves(s), source.CandidateQuery{})
+		page := list(t, threeLeaves(s), database.CandidateQuery{})
 		expect.Equal(t, "done", page.Done, true)
 		expectSteps(t, selections(s.TakeStatements()),
 			inRange(101, "(0,0)", "(32,0)"), inRange(101, "(32,0)", "(64,0)"),
@@ -247,13 +247,13 @@ func TestPhysicalOrder(t *testing.T) {
 	})
 
 	run(t, "reads only the requested partition", func(t *testing.T, s *scene) {
-		list(t, threeLeaves(s), source.CandidateQuery{Partition: "public.part_101"})
+		list(t, threeLeaves(s), database.CandidateQuery{Partition: "public.part_101"})
 		expectSteps(t, selections(s.TakeStatements()), inRange(101, "(0,0)", "(32,0)"), inRange(101, "(32,0)", "(64,0)"))
 	})
 
 	run(t, "starts the next leaf if the cursor's is gone", func(t *testing.T, s *scene) {
 		s.key = nil
-		list(t, threeLeaves(s), source.CandidateQuery{After: "102\x00(20,5)"})
+		list(t, threeLeaves(s), database.CandidateQuery{After: "102\x00(20,5)"})
 		expectSteps(t, selections(s.TakeStatements()), inRange(103, "(0,0)", "(32,0)"), inRange(103, "(32,0)", "(64,0)"))
 	})
 
@@ -266,15 +266,15 @@ func TestPhysicalOrder(t *testing.T) {
 		}
 		s.scans = [][]row{full}
 		table := s.open()
-		list(t, table, source.CandidateQuery{After: list(t, table, source.CandidateQuery{Limit: 500}).Next})
+		list(t, table, database.CandidateQuery{After: list(t, table, database.CandidateQuery{Limit: 500}).Next})
 		expectSteps(t, selections(s.TakeStatements()), inRange(100, "(0,0)", "(32,0)"), inRange(100, "(0,500)", "(32,0)"))
 	})
 }
 
 func TestReadRows(t *testing.T) {
 	const readPart = "SELECT concat_ws(' ', tableoid, ctid, xmin)"
-	read := func(s *scene, rows []source.Candidate, visitErr error) (visited string, err error) {
-		err = s.open().(capability.RowReader).ReadRows(s.t.Context(), rows, []string{"topic"}, func(i int, r *source.Row) error {
+	read := func(s *scene, rows []database.Candidate, visitErr error) (visited string, err error) {
+		err = s.open().(database.RowReader).ReadRows(s.t.Context(), rows, []string{"topic"}, func(i int, r *source.Row) error {
 			visited += fmt.Sprintf("%d:%s ", i, r.Values[2].Data)
 			return visitErr
 		})

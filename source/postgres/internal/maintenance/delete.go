@@ -12,20 +12,20 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// deleter implements source.Deleter.
+// deleter implements database.Deleter.
 type deleter struct {
 	*maintained
 	archive *archive // nil if rows are not archived
 }
 
-// Deleter implements source.MaintainedTable.
-func (t *maintained) Deleter(ctx context.Context, archiveName string) (source.Deleter, error) {
+// Deleter implements database.MaintainedTable.
+func (t *maintained) Deleter(ctx context.Context, archiveName string) (database.Deleter, error) {
 	if err := t.requireID(); err != nil {
 		return nil, err
 	}
@@ -45,8 +45,8 @@ func (t *maintained) Deleter(ctx context.Context, archiveName string) (source.De
 	return d, nil
 }
 
-// Delete implements source.Deleter.
-func (d *deleter) Delete(ctx context.Context, rows []source.Candidate) (deleted int, err error) {
+// Delete implements database.Deleter.
+func (d *deleter) Delete(ctx context.Context, rows []database.Candidate) (deleted int, err error) {
 	if len(rows) == 0 {
 		return 0, nil
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/wiretest"
 )
 
@@ -22,7 +22,7 @@ const (
 	fingerprintSQL = `hashtextextended(coalesce("id"::text, '') COLLATE "C", 0)`
 )
 
-var twoRows = []source.Candidate{
+var twoRows = []database.Candidate{
 	{Key: "100 (0,1) 70", Fingerprint: 11},
 	{Key: "100 (3,2) 71", Fingerprint: math.MaxUint64},
 }
@@ -37,7 +37,7 @@ var twoRowsUnchanged = []clause{
 var skipsLockedRows = clause{"skips locked rows",
 	"AND (xmax = '0' OR xmax NOT IN (SELECT transactionid FROM pg_locks WHERE locktype = 'transactionid'))"}
 
-func (s *scene) deleter(archive string) source.Deleter {
+func (s *scene) deleter(archive string) database.Deleter {
 	s.t.Helper()
 	d, err := s.open().Deleter(s.t.Context(), archive)
 	require.NoError(s.t, "prepare to delete", err)
@@ -77,7 +77,7 @@ func TestDelete(t *testing.T) {
 	})
 
 	run(t, "refuses a row that it did not list", func(t *testing.T, s *scene) {
-		_, err := s.deleter("").Delete(t.Context(), []source.Candidate{twoRows[0], {Key: "7"}})
+		_, err := s.deleter("").Delete(t.Context(), []database.Candidate{twoRows[0], {Key: "7"}})
 		expect.ErrorText(t, err, "not listed by this source")
 		expectSteps(t, s.TakeStatements())
 	})
@@ -135,7 +135,7 @@ func TestDeleteExplainsErrors(t *testing.T) {
 			d := s.deleter(test.archive)
 			s.Fail(deletePart, test.sqlstate, test.message)
 			_, err := d.Delete(t.Context(), twoRows)
-			expect.Equal(t, "is a lock timeout", errors.Is(err, source.ErrLockTimeout), test.lockTimeout)
+			expect.Equal(t, "is a lock timeout", errors.Is(err, database.ErrLockTimeout), test.lockTimeout)
 			expectFix(t, err, test.fix)
 		})
 	}

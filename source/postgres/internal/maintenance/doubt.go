@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
@@ -42,14 +42,14 @@ func (r doubtRule) doubt(xmin xid, created time.Time, passesFilter bool) string 
 	neverUpdated := r.neverUpdatedBefore != 0 && xmin.before(r.neverUpdatedBefore)
 	mayHaveEnteredFilter := r.mutableFilter && !neverUpdated
 	if !passesFilter || mayHaveEnteredFilter {
-		return source.DoubtFiltered
+		return database.DoubtFiltered
 	}
 
 	if !r.wasAttached() {
 		return ""
 	}
 	if !r.attachedBy.before(xmin) { // an earlier row
-		return source.DoubtAttached
+		return database.DoubtAttached
 	}
 	// The row was written after the ATTACH. That may have been an update of a row that the leaf already had, unless one
 	// of these rules it out.
@@ -57,7 +57,7 @@ func (r doubtRule) doubt(xmin xid, created time.Time, passesFilter bool) string 
 	if r.attachedEmpty || neverUpdated || createdLater {
 		return ""
 	}
-	return source.DoubtAttached
+	return database.DoubtAttached
 }
 
 // wasAttached reports whether an ATTACH may have brought rows of the leaf into the outbox table.
@@ -109,9 +109,9 @@ func (h *history) ruleFor(ctx context.Context, relations map[uint32]*relation, o
 	leaf := relations[oid]
 	switch {
 	case leaf == nil: // detached since its rows were read
-		return doubtRule{doubtForAll: source.DoubtAttached}, nil
+		return doubtRule{doubtForAll: database.DoubtAttached}, nil
 	case leaf.Unlogged || leaf.Kind != kindTable:
-		return doubtRule{doubtForAll: source.DoubtUnlogged}, nil
+		return doubtRule{doubtForAll: database.DoubtUnlogged}, nil
 	}
 
 	r := doubtRule{mutableFilter: h.mutableFilter, attachedBy: lastAttach(relations, leaf)}

@@ -12,13 +12,14 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // doubtOf lists one row and returns its doubt.
-func (s *scene) doubtOf(table source.MaintainedTable, r stored) string {
+func (s *scene) doubtOf(table database.MaintainedTable, r stored) string {
 	s.t.Helper()
 	s.store(r)
-	page := list(s.t, table, source.CandidateQuery{})
+	page := list(s.t, table, database.CandidateQuery{})
 	require.Equal(s.t, "listed rows", len(page.Rows), 1)
 	return page.Rows[0].Doubt
 }
@@ -26,7 +27,7 @@ func (s *scene) doubtOf(table source.MaintainedTable, r stored) string {
 // A row without a doubt may be deleted as delivered. In these cases transaction 80 creates the leaf, 100 attaches it,
 // and every finished transaction is below 500.
 func TestDoubt(t *testing.T) {
-	const none, attached, filtered, unlogged = "", source.DoubtAttached, source.DoubtFiltered, source.DoubtUnlogged
+	const none, attached, filtered, unlogged = "", database.DoubtAttached, database.DoubtFiltered, database.DoubtUnlogged
 	attach := func(s *scene, _ *stored) { s.attachLeaf() }
 	updated := func(s *scene) { s.statistics.Updates = 1 }
 	// From 2³¹ on, an ID precedes the 0 that stands for none.
@@ -142,9 +143,9 @@ func TestDoubtOverTime(t *testing.T) {
 		table := s.open()
 		newRow := stored{id: 2, leaf: leafOID, xmin: 550}
 		s.lateStatistics = &statistics{NextXID: 600}
-		expect.Equal(t, "the first doubt", s.doubtOf(table, newRow), source.DoubtAttached)
+		expect.Equal(t, "the first doubt", s.doubtOf(table, newRow), database.DoubtAttached)
 		time.Sleep(10 * time.Second)
-		expect.Equal(t, "the doubt while an update could be unreported", s.doubtOf(table, newRow), source.DoubtAttached)
+		expect.Equal(t, "the doubt while an update could be unreported", s.doubtOf(table, newRow), database.DoubtAttached)
 		time.Sleep(time.Second)
 		expect.Equal(t, "the doubt after that", s.doubtOf(table, newRow), "")
 	})
@@ -154,9 +155,9 @@ func TestDoubtOverTime(t *testing.T) {
 		table := s.open()
 		expect.Equal(t, "the first doubt", s.doubtOf(table, later), "")
 		s.statistics.Updates = 1
-		expect.Equal(t, "the doubt after an update", s.doubtOf(table, later), source.DoubtAttached)
+		expect.Equal(t, "the doubt after an update", s.doubtOf(table, later), database.DoubtAttached)
 		s.statistics.Updates = 0
-		expect.Equal(t, "the doubt after a reset", s.doubtOf(table, later), source.DoubtAttached)
+		expect.Equal(t, "the doubt after a reset", s.doubtOf(table, later), database.DoubtAttached)
 	})
 
 	run(t, "notices a reset", func(t *testing.T, s *scene) {
@@ -165,7 +166,7 @@ func TestDoubtOverTime(t *testing.T) {
 		table := s.open()
 		expect.Equal(t, "the first doubt", s.doubtOf(table, later), "")
 		s.statistics.Inserts = 4
-		expect.Equal(t, "the doubt after a reset", s.doubtOf(table, later), source.DoubtAttached)
+		expect.Equal(t, "the doubt after a reset", s.doubtOf(table, later), database.DoubtAttached)
 	})
 
 	run(t, "inspects each ATTACH once", func(t *testing.T, s *scene) {
@@ -181,7 +182,7 @@ func TestDoubtOverTime(t *testing.T) {
 			`SELECT EXISTS (SELECT FROM "public"."outbox" WHERE tableoid = '101' AND (in_range) AND ctid < '(1000,0)' AND age(xmin) >= age('100'::xid)),`)
 
 		leaf.AttachedBy = 105
-		expect.Equal(t, "the doubt after another ATTACH", s.doubtOf(table, later), source.DoubtAttached)
+		expect.Equal(t, "the doubt after another ATTACH", s.doubtOf(table, later), database.DoubtAttached)
 	})
 
 	run(t, "is unknown while the note cannot be read", func(t *testing.T, s *scene) {
@@ -189,7 +190,7 @@ func TestDoubtOverTime(t *testing.T) {
 		s.store(later)
 		unavailable := errors.New("the store is unavailable")
 		table := s.openWithNote(func(context.Context) (string, error) { return "", unavailable }, nil)
-		_, err := table.Candidates(t.Context(), source.CandidateQuery{Limit: 1})
+		_, err := table.Candidates(t.Context(), database.CandidateQuery{Limit: 1})
 		expect.ErrorIs(t, err, unavailable)
 	})
 

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
@@ -15,7 +15,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// marker implements source.Marker. It marks delivered rows with the user's assignment, such as published_at = now().
+// marker implements database.Marker. It marks delivered rows with the user's assignment, such as published_at = now().
 type marker struct {
 	*maintained
 	assignment maintain.Assignment
@@ -23,9 +23,9 @@ type marker struct {
 	grants     []string // the SQL to suggest if a privilege is missing
 }
 
-// Marker implements source.MaintainedTable. assignment is what follows SET, and mapped names the columns that events
+// Marker implements database.MaintainedTable. assignment is what follows SET, and mapped names the columns that events
 // are made from.
-func (t *maintained) Marker(ctx context.Context, assignment string, mapped []string) (source.Marker, error) {
+func (t *maintained) Marker(ctx context.Context, assignment string, mapped []string) (database.Marker, error) {
 	if err := t.requireID(); err != nil {
 		return nil, err
 	}
@@ -74,22 +74,22 @@ func (t *maintained) protectionReason(c column, mapped []string) string {
 	return ""
 }
 
-// Mark implements source.Marker.
-func (m *marker) Mark(ctx context.Context, ids [][]byte) (source.MarkResult, error) {
+// Mark implements database.Marker.
+func (m *marker) Mark(ctx context.Context, ids [][]byte) (database.MarkResult, error) {
 	return m.MarkIf(ctx, ids, func([]byte, *source.Row) bool { return true })
 }
 
-var _ capability.CheckedMarker = (*marker)(nil)
+var _ database.CheckedMarker = (*marker)(nil)
 
-// MarkIf implements capability.CheckedMarker.
-func (m *marker) MarkIf(ctx context.Context, ids [][]byte, accept func(id []byte, row *source.Row) bool) (source.MarkResult, error) {
+// MarkIf implements database.CheckedMarker.
+func (m *marker) MarkIf(ctx context.Context, ids [][]byte, accept func(id []byte, row *source.Row) bool) (database.MarkResult, error) {
 	if len(ids) == 0 {
-		return source.MarkResult{}, nil
+		return database.MarkResult{}, nil
 	}
 	// The UPDATE overwrites the xmin that reveals an earlier row, so examine the attached leaves first; see attachNote.
 	// The rows were delivered before this call, so the catalog already shows their leaves.
 	if err := m.examiner.noteAttachments(ctx); err != nil {
-		return source.MarkResult{}, m.explain(err, "read", m.grants)
+		return database.MarkResult{}, m.explain(err, "read", m.grants)
 	}
 
 	// The UPDATE names the row versions that were accepted, so it passes over a row that has changed in between. The
@@ -113,7 +113,7 @@ func (m *marker) MarkIf(ctx context.Context, ids [][]byte, accept func(id []byte
 		return m.eachID(ctx, m.update(where), func(id []byte, _ [][]byte) { updated = append(updated, id) })
 	})
 	if err != nil {
-		return source.MarkResult{}, err
+		return database.MarkResult{}, err
 	}
 	ids = selection.WithoutRefused(ids)
 

@@ -12,8 +12,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 )
 
@@ -24,7 +24,7 @@ const (
 )
 
 // marker returns a marker for a table whose only row, 1, is unmarked.
-func (s *scene) marker(table source.MaintainedTable) source.Marker {
+func (s *scene) marker(table database.MaintainedTable) database.Marker {
 	s.t.Helper()
 	m, err := table.Marker(s.t.Context(), "sent_at = now()", []string{"topic"})
 	require.NoError(s.t, "prepare to mark", err)
@@ -41,7 +41,7 @@ func ids(texts ...string) (ids [][]byte) {
 	return ids
 }
 
-func expectResult(t *testing.T, got source.MarkResult, want string) {
+func expectResult(t *testing.T, got database.MarkResult, want string) {
 	t.Helper()
 	expect.Equal(t, "the result", fmt.Sprintf("marked %d, locked %s, missing %s", got.Marked, got.Locked, got.Missing), want)
 }
@@ -50,7 +50,7 @@ func TestMark(t *testing.T) {
 	refuseDrafts := func(_ []byte, r *source.Row) bool { return string(r.Values[2].Data) != "draft" }
 
 	run(t, "updates only the row versions that were accepted", func(t *testing.T, s *scene) {
-		m := s.marker(s.open()).(capability.CheckedMarker)
+		m := s.marker(s.open()).(database.CheckedMarker)
 		s.Answer(examinePart, row{1, "100 (0,1) 70", "orders"}, row{2, "100 (0,2) 71", "draft"})
 		result, err := m.MarkIf(t.Context(), ids("1", "2"), refuseDrafts)
 		expect.NoError(t, "mark", err)
@@ -76,7 +76,7 @@ func TestMark(t *testing.T) {
 	})
 
 	run(t, "updates nothing if every row is refused", func(t *testing.T, s *scene) {
-		m := s.marker(s.open()).(capability.CheckedMarker)
+		m := s.marker(s.open()).(database.CheckedMarker)
 		s.Answer(examinePart, row{2, "100 (0,2) 71", "draft"})
 		result, err := m.MarkIf(t.Context(), ids("2"), refuseDrafts)
 		expect.NoError(t, "mark", err)
@@ -252,7 +252,7 @@ func TestMarkExaminesALeaf(t *testing.T) {
 
 func TestMarkWaitsForTheNote(t *testing.T) {
 	unavailable := errors.New("the store is unavailable")
-	expectNoUpdate := func(t *testing.T, s *scene, table source.MaintainedTable) {
+	expectNoUpdate := func(t *testing.T, s *scene, table database.MaintainedTable) {
 		_, err := s.marker(table).Mark(t.Context(), ids("1"))
 		expect.ErrorIs(t, err, unavailable)
 		expect.Equal(t, "the fault", fault.As(err), nil)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -28,7 +29,7 @@ type partition struct {
 	OtherOwner   string // its owner, or "" if the session's role has the owner's privileges
 }
 
-// key returns source.Partition.Key, which changes if the partition is replaced or attached again.
+// key returns database.Partition.Key, which changes if the partition is replaced or attached again.
 func (p partition) key() string { return fmt.Sprint(p.OID, " ", p.AttachXmin, " ", p.Bound) }
 
 func (p partition) quoted() string { return pgsql.Table{Schema: p.Schema, Name: p.Name}.String() }
@@ -54,13 +55,13 @@ func (p partition) upperLimit() (bound int64, ok bool) {
 	return math.MaxInt64, true
 }
 
-// Partitions implements source.MaintainedTable. It returns the leaf partitions, each with any reason to keep it.
-func (t *maintained) Partitions(ctx context.Context, olderThan time.Duration) ([]source.Partition, error) {
+// Partitions implements database.MaintainedTable. It returns the leaf partitions, each with any reason to keep it.
+func (t *maintained) Partitions(ctx context.Context, olderThan time.Duration) ([]database.Partition, error) {
 	all, err := t.partitions(ctx)
 	if err != nil {
 		return nil, t.explain(err, "read", t.Grants())
 	}
-	var leaves []source.Partition
+	var leaves []database.Partition
 	for _, p := range all {
 		if p.Kind == kindPartitioned {
 			continue
@@ -70,7 +71,7 @@ func (t *maintained) Partitions(ctx context.Context, olderThan time.Duration) ([
 			return nil, t.explain(err, "read", t.Grants())
 		}
 		name := &source.Table{Schema: p.Schema, Name: p.Name}
-		leaves = append(leaves, source.Partition{Name: name.String(), Keep: reason, Key: p.key()})
+		leaves = append(leaves, database.Partition{Name: name.String(), Keep: reason, Key: p.key()})
 	}
 	return leaves, nil
 }
@@ -143,12 +144,12 @@ func (t *maintained) reasonToKeep(ctx context.Context, p partition, all []partit
 	return "", nil
 }
 
-// DropPartition implements source.MaintainedTable. It drops a partition only if the number of its rows and the sum of
+// DropPartition implements database.MaintainedTable. It drops a partition only if the number of its rows and the sum of
 // their fingerprints are those of proven.
 //
 // It compares them under a lock that only stops writes to the partition. The outbox table itself is locked just for the
 // DROP, so inserts never wait for the comparison.
-func (t *maintained) DropPartition(ctx context.Context, listed source.Partition, proven source.Digest) error {
+func (t *maintained) DropPartition(ctx context.Context, listed database.Partition, proven database.Digest) error {
 	if listed.Keep != "" {
 		return fmt.Errorf("partition %s cannot be dropped: %s", listed.Name, listed.Keep)
 	}
@@ -168,21 +169,21 @@ func (t *maintained) DropPartition(ctx context.Context, listed source.Partition,
 	return maintain.WhenFree(ctx, t.name.String(), holders, func() error { return t.drop(ctx, listed, p, proven) })
 }
 
-// findPartition returns the partition that was listed, or source.ErrPartitionChanged.
-func (t *maintained) findPartition(ctx context.Context, listed source.Partition) (partition, error) {
+// findPartition returns the partition that was listed, or database.ErrPartitionChanged.
+func (t *maintained) findPartition(ctx context.Context, listed database.Partition) (partition, error) {
 	all, err := t.partitions(ctx)
 	if err != nil {
 		return partition{}, err
 	}
 	i := slices.IndexFunc(all, func(p partition) bool { return p.key() == listed.Key })
 	if i < 0 {
-		return partition{}, source.ErrPartitionChanged
+		return partition{}, database.ErrPartitionChanged
 	}
 	return all[i], nil
 }
 
 // drop makes one attempt, in a transaction of its own.
-func (t *maintained) drop(ctx context.Context, listed source.Partition, p partition, proven source.Digest) error {
+func (t *maintained) drop(ctx context.Context, listed database.Partition, p partition, proven database.Digest) error {
 	err := t.inTransaction(ctx, func() error { return t.dropIfUnchanged(ctx, listed, p, proven) })
 	switch {
 	case timedOut(ctx, err):
@@ -198,7 +199,7 @@ func (t *maintained) drop(ctx context.Context, listed source.Partition, p partit
 const compareTimeout = 10 * time.Second
 
 // dropIfUnchanged locks, compares and drops the partition in the open transaction.
-func (t *maintained) dropIfUnchanged(ctx context.Context, listed source.Partition, p partition, proven source.Digest) error {
+func (t *maintained) dropIfUnchanged(ctx context.Context, listed database.Partition, p partition, proven database.Digest) error {
 	if _, err := t.query(ctx, "LOCK TABLE "+p.quoted()+" IN SHARE MODE"); err != nil {
 		return err
 	}
@@ -208,7 +209,7 @@ func (t *maintained) dropIfUnchanged(ctx context.Context, listed source.Partitio
 		return err
 	}
 	if locked != p {
-		return source.ErrPartitionChanged
+		return database.ErrPartitionChanged
 	}
 	if err := t.requireDigest(ctx, p, proven); err != nil {
 		return err
@@ -227,15 +228,15 @@ func (t *maintained) dropIfUnchanged(ctx context.Context, listed source.Partitio
 	case len(waiting) > 0 && proven.Rows > 0: // the comparison took long enough to hold up that session
 		return maintain.TooLargeError(listed.Name)
 	case len(waiting) > 0: // an empty partition is compared at once, so its size is not the cause
-		return source.ErrLockTimeout
+		return database.ErrLockTimeout
 	}
 
 	_, err = t.query(ctx, "SET LOCAL lock_timeout = '750ms'", "DROP TABLE "+p.quoted())
 	return err
 }
 
-// requireDigest returns source.ErrPartitionChanged unless the partition's rows have the digest proven.
-func (t *maintained) requireDigest(ctx context.Context, p partition, proven source.Digest) error {
+// requireDigest returns database.ErrPartitionChanged unless the partition's rows have the digest proven.
+func (t *maintained) requireDigest(ctx context.Context, p partition, proven database.Digest) error {
 	// Digest.Sum wraps around as a uint64. The server's sum and its remainder may be negative, so the modulus is added
 	// and applied again.
 	const twoTo64 = "18446744073709551616"
@@ -248,7 +249,7 @@ func (t *maintained) requireDigest(ctx context.Context, p partition, proven sour
 		return err
 	}
 	if join(rows[0], " ") != fmt.Sprint(proven.Rows, proven.Sum) { // Sprint puts a space between two numbers
-		return source.ErrPartitionChanged
+		return database.ErrPartitionChanged
 	}
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/wiretest"
 )
@@ -32,7 +32,7 @@ type ranges struct {
 	old, next partition
 }
 
-var proven = source.Digest{Rows: 3, Sum: math.MaxUint64 - 1}
+var proven = database.Digest{Rows: 3, Sum: math.MaxUint64 - 1}
 
 func withRanges(s *scene) *ranges {
 	s.addLeaf()
@@ -64,7 +64,7 @@ func (r *ranges) byID(beyond ...row) {
 }
 
 // listOld opens the table and returns the first of its partitions.
-func (r *ranges) listOld(olderThan time.Duration) (source.MaintainedTable, source.Partition) {
+func (r *ranges) listOld(olderThan time.Duration) (database.MaintainedTable, database.Partition) {
 	r.t.Helper()
 	table := r.open()
 	listed, err := table.Partitions(r.t.Context(), olderThan)
@@ -201,8 +201,8 @@ func TestDropPartition(t *testing.T) {
 func TestDropPartitionKeeps(t *testing.T) {
 	type attempt struct {
 		*ranges
-		listed source.Partition
-		proven source.Digest
+		listed database.Partition
+		proven database.Digest
 	}
 	duringLock := func(change func(*partition)) func(*attempt) {
 		return func(a *attempt) { a.on(lockPart, func() []row { change(&a.old); return nil }) }
@@ -210,7 +210,7 @@ func TestDropPartitionKeeps(t *testing.T) {
 	heldFor := func(seconds int) func(*attempt) {
 		return func(a *attempt) { a.Answer(holdersPart, row{"3/7", "81", "psql", "user app", seconds}) }
 	}
-	changed, inUse := source.ErrPartitionChanged, source.ErrLockTimeout
+	changed, inUse := database.ErrPartitionChanged, database.ErrLockTimeout
 	tests := []struct {
 		name   string
 		change func(*attempt) // after the partition was listed
@@ -234,7 +234,7 @@ func TestDropPartitionKeeps(t *testing.T) {
 		{"a partition that the application waits for", func(a *attempt) { a.Answer(waitersPart, row{}) }, changed, "too large", 1},
 		{"an empty partition that the application waits for",
 			func(a *attempt) {
-				a.proven = source.Digest{}
+				a.proven = database.Digest{}
 				a.Answer(digestPart, row{0, 0})
 				a.Answer(waitersPart, row{})
 			}, inUse, "", 1},
@@ -242,7 +242,7 @@ func TestDropPartitionKeeps(t *testing.T) {
 	for _, test := range tests {
 		run(t, test.name, func(t *testing.T, s *scene) {
 			a := &attempt{ranges: withRanges(s), proven: proven}
-			var table source.MaintainedTable
+			var table database.MaintainedTable
 			table, a.listed = a.listOld(0)
 			test.change(a)
 

@@ -3,15 +3,15 @@ package maintenance
 import (
 	"context"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-var _ capability.ColumnChecker = (*maintained)(nil)
+var _ database.ColumnChecker = (*maintained)(nil)
 
-// CheckReadable implements capability.ColumnChecker.
+// CheckReadable implements database.ColumnChecker.
 func (t *maintained) CheckReadable(_ context.Context, columns []string) error {
 	hidden := t.hidden.Among(columns)
 	if len(hidden) == 0 {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/wiretest"
@@ -194,7 +194,7 @@ func (s *scene) answerHistory() {
 	})
 }
 
-func (s *scene) connect() (source.Maintenance, error) {
+func (s *scene) connect() (database.Maintenance, error) {
 	return Open(s.t.Context(), &catalog.Conn{Conn: s.Connect(), Objects: s.objects}, s.cfg)
 }
 
@@ -207,13 +207,13 @@ func (s *scene) saveNote(_ context.Context, text string) error {
 }
 
 // open returns the table of a new session, which keeps its attach note in the scene.
-func (s *scene) open() source.MaintainedTable { return s.openWithNote(s.loadNote, s.saveNote) }
+func (s *scene) open() database.MaintainedTable { return s.openWithNote(s.loadNote, s.saveNote) }
 
-func (s *scene) openWithNote(load func(context.Context) (string, error), save func(context.Context, string) error) source.MaintainedTable {
+func (s *scene) openWithNote(load func(context.Context) (string, error), save func(context.Context, string) error) database.MaintainedTable {
 	s.t.Helper()
 	session, err := s.connect()
 	require.NoError(s.t, "open", err)
-	session.(capability.AttachNoteUser).UseAttachNote(load, save)
+	session.(database.AttachNoteUser).UseAttachNote(load, save)
 	s.TakeStatements()
 	return session.Tables()[0]
 }

@@ -1,4 +1,4 @@
-// Package maintenance implements source.Maintenance for PostgreSQL: it lists, marks and deletes delivered rows, and
+// Package maintenance implements database.Maintenance for PostgreSQL: it lists, marks and deletes delivered rows, and
 // drops partitions. The caller proves which rows were delivered. This package makes sure that a statement changes
 // exactly those, and gives way to the application.
 //
@@ -9,7 +9,7 @@
 //
 // A row can be in an outbox table and yet have bypassed the log: its leaf is unlogged, it was there before its leaf was
 // attached (an earlier row), or it did not pass the publication's row filter when it was inserted. Such a row gets a
-// doubt (source.Candidate.Doubt), which keeps it from counting as delivered. A doubtRule decides that, from the
+// doubt (database.Candidate.Doubt), which keeps it from counting as delivered. A doubtRule decides that, from the
 // evidence that a history gathers.
 //
 // Rows are always addressed through the outbox table itself, so privileges on its partitions are not needed, and the
@@ -22,8 +22,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -58,7 +58,7 @@ type Config struct {
 	TimeZone string
 }
 
-// session implements source.Maintenance on one connection.
+// session implements database.Maintenance on one connection.
 type session struct {
 	db     *catalog.Conn
 	cfg    Config
@@ -67,14 +67,14 @@ type session struct {
 }
 
 // Open returns a session that owns db, which was opened with Settings. It does not close db if it fails.
-func Open(ctx context.Context, db *catalog.Conn, cfg Config) (source.Maintenance, error) {
+func Open(ctx context.Context, db *catalog.Conn, cfg Config) (database.Maintenance, error) {
 	return (&session{db: db, cfg: cfg}).Reopen(ctx)
 }
 
-var _ capability.LastingSession = (*session)(nil)
+var _ database.LastingSession = (*session)(nil)
 
-// Reopen implements capability.LastingSession.
-func (s *session) Reopen(ctx context.Context) (source.Maintenance, error) {
+// Reopen implements database.LastingSession.
+func (s *session) Reopen(ctx context.Context) (database.Maintenance, error) {
 	db := s.db
 	opened := &session{db: db, cfg: s.cfg, note: attachNote{load: s.note.load, save: s.note.save}}
 	var standby bool
@@ -102,11 +102,11 @@ func (s *session) Reopen(ctx context.Context) (source.Maintenance, error) {
 	return opened, nil
 }
 
-// Survives implements capability.LastingSession. pgconn closes a connection that it cannot use any more.
+// Survives implements database.LastingSession. pgconn closes a connection that it cannot use any more.
 func (s *session) Survives(error) bool { return !s.db.PgConn().IsClosed() }
 
-func (s *session) Tables() []source.MaintainedTable {
-	tables := make([]source.MaintainedTable, len(s.tables))
+func (s *session) Tables() []database.MaintainedTable {
+	tables := make([]database.MaintainedTable, len(s.tables))
 	for i, t := range s.tables {
 		tables[i] = t
 	}
@@ -115,9 +115,9 @@ func (s *session) Tables() []source.MaintainedTable {
 
 func (s *session) Close() { s.db.Close() }
 
-var _ capability.AttachNoteUser = (*session)(nil)
+var _ database.AttachNoteUser = (*session)(nil)
 
-// UseAttachNote implements capability.AttachNoteUser.
+// UseAttachNote implements database.AttachNoteUser.
 func (s *session) UseAttachNote(load func(context.Context) (string, error), save func(context.Context, string) error) {
 	s.note = attachNote{load: load, save: save}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/tenant"
 )
@@ -68,7 +69,7 @@ func TestRowsWithoutAnIDAreNotMaintained(t *testing.T) {
 	run(t, "no id column", func(t *testing.T, s *scene) {
 		s.id = ""
 		table := s.open()
-		_, listErr := table.Candidates(t.Context(), source.CandidateQuery{Limit: 1})
+		_, listErr := table.Candidates(t.Context(), database.CandidateQuery{Limit: 1})
 		_, deleteErr := table.Deleter(t.Context(), "")
 		_, markErr := table.Marker(t.Context(), "sent_at = now()", nil)
 		for _, err := range []error{listErr, deleteErr, markErr} {

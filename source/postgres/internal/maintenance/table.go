@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -20,7 +21,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// maintained is an outbox table whose delivered rows are purged or marked. It implements source.MaintainedTable.
+// maintained is an outbox table whose delivered rows are purged or marked. It implements database.MaintainedTable.
 type maintained struct {
 	*session
 	name        pgsql.Table
@@ -97,7 +98,7 @@ func (t *maintained) column(name string) column {
 	return column{}
 }
 
-// fingerprint is the expression for source.Candidate.Fingerprint: a hash of the id, as a signed number.
+// fingerprint is the expression for database.Candidate.Fingerprint: a hash of the id, as a signed number.
 func (t *maintained) fingerprint() string {
 	return `hashtextextended(coalesce(` + t.outbox.IDSQL() + `::text, '') COLLATE "C", 0)`
 }
@@ -170,7 +171,7 @@ func (t *maintained) grants(privileges string) (statements []string) {
 func (t *maintained) explain(err error, action string, grants []string) error {
 	switch {
 	case client.HasCode(err, "55P03", "40P01", "40001"): // lock not available, deadlock, row moved to another partition
-		return fmt.Errorf("%s %s: %w", action, t.name, source.ErrLockTimeout)
+		return fmt.Errorf("%s %s: %w", action, t.name, database.ErrLockTimeout)
 	case client.PermissionDenied(err):
 		return maintain.GrantError(pgsql.Quote(t.db.Role()), action, t.name.String(), grants, err)
 	}

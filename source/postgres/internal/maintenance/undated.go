@@ -5,19 +5,19 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-var _ capability.UndatedCounter = (*maintained)(nil)
+var _ database.UndatedCounter = (*maintained)(nil)
 
-// CountUndated implements capability.UndatedCounter.
-func (t *maintained) CountUndated(ctx context.Context, examine int) (capability.Undated, error) {
+// CountUndated implements database.UndatedCounter.
+func (t *maintained) CountUndated(ctx context.Context, examine int) (database.Undated, error) {
 	if !t.outbox.HasCreated() {
-		return capability.Undated{}, maintain.NoCreationColumnError(t.name.String())
+		return database.Undated{}, maintain.NoCreationColumnError(t.name.String())
 	}
 	created := t.column(t.outbox.Created.Name)
 	count := maintain.UndatedCount{Column: created.Name, Condition: pgsql.Quote(created.Name) + " IS NULL", Examine: examine}
@@ -29,7 +29,7 @@ func (t *maintained) CountUndated(ctx context.Context, examine int) (capability.
 	if t.partitioned && len(t.keyColumns) == 0 { // a foreign partition rules out a key, and its server may be down
 		leaves, err := t.leaves(ctx)
 		if err != nil || slices.ContainsFunc(leaves, func(leaf *relation) bool { return leaf.Kind != kindTable }) {
-			return capability.Undated{}, t.explain(err, "read", t.Grants())
+			return database.Undated{}, t.explain(err, "read", t.Grants())
 		}
 	}
 
@@ -46,7 +46,7 @@ func (t *maintained) CountUndated(ctx context.Context, examine int) (capability.
 	}
 	rows, err := t.query(ctx, followIndex, query)
 	if err != nil {
-		return capability.Undated{}, t.explain(err, "read", t.Grants())
+		return database.Undated{}, t.explain(err, "read", t.Grants())
 	}
 	return count.Result(rows[0]), nil
 }

@@ -21,8 +21,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/amend"
 	"github.com/outboxd/outboxd/source/internal/rowmem"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -71,7 +71,7 @@ type Config struct {
 	// MessagePrefix selects the logical messages that are events. If it is empty, none are.
 	MessagePrefix string
 	OnUpdate      source.OnUpdate
-	Amending      capability.Amending
+	Amending      database.Amending
 	// HasUpdates says that the publication includes updates, so that a transaction may still change its rows.
 	HasUpdates bool
 	// BaseTypes maps user-defined types to their base types. LookupBaseType, which may be nil, is

@@ -12,8 +12,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/wiretest"
 )
@@ -23,8 +23,8 @@ func amendingDecoder(t *testing.T) *Decoder {
 	t.Helper()
 	d := NewDecoder(Config{
 		Tables: []pgsql.Table{{Schema: "public", Name: "outbox"}}, Logger: zap.NewNop(), HasUpdates: true,
-		Amending: capability.Amending{Columns: func(*source.Table) capability.EventColumns {
-			return capability.EventColumns{ID: "id", Payload: "payload", Published: []string{"id", "key", "payload"}}
+		Amending: database.Amending{Columns: func(*source.Table) database.EventColumns {
+			return database.EventColumns{ID: "id", Payload: "payload", Published: []string{"id", "key", "payload"}}
 		}},
 	})
 	require.NoError(t, "describe the table", d.Decode(wiretest.Relation(1, "public", "outbox", wiretest.OutboxColumns...), false))

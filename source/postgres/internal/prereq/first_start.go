@@ -8,9 +8,8 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/ownership"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -19,7 +18,7 @@ import (
 )
 
 // InspectFirstStart runs the checks that every first start needs. It returns the slot if it exists.
-func (in *Inspector) InspectFirstStart(ctx context.Context, db *catalog.Conn, first source.First, database string) (*catalog.Slot, error) {
+func (in *Inspector) InspectFirstStart(ctx context.Context, db *catalog.Conn, first database.First, database string) (*catalog.Slot, error) {
 	slot, err := db.ReadSlot(ctx)
 	if err != nil {
 		return nil, err
@@ -36,11 +35,11 @@ func (in *Inspector) InspectFirstStart(ctx context.Context, db *catalog.Conn, fi
 		return slot, cmp.Or(validate.SlotUsable(db.Objects, slot, database), in.rejectSharedSlot(slot))
 	case first.Mode == source.StartResume:
 		return nil, fault.New(fault.CodePositionLost, fault.ExitPosition, nil,
-			fmt.Sprintf("%s, but there is neither a checkpoint nor slot %q", startchoice.WhyResume(in.cfg.New), db.Slot),
+			fmt.Sprintf("%s, but there is neither a checkpoint nor slot %q", source.WhyResume(in.cfg.New), db.Slot),
 			fixes.CheckNames,
 			fault.Do("If they are, and outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints."),
 			fixes.Recover("If this is not the first start, run"),
-			startchoice.Ask("For any other first start, set"))
+			source.Ask("For any other first start, set"))
 	}
 	return nil, rejectRenamedTable(ctx, db, in.tables.All(), in.cfg.Name)
 }
@@ -52,7 +51,7 @@ func (in *Inspector) rejectSharedSlot(slot *catalog.Slot) error {
 	if !isConnector || reader == in.cfg.Name {
 		return nil
 	}
-	return ownership.SlotTaken(in.dialer.Objects.Slot, reader)
+	return database.SlotTaken(in.dialer.Objects.Slot, reader)
 }
 
 var nameSeparators = regexp.MustCompile(`[^a-z0-9]+`)
@@ -119,7 +118,7 @@ func ChildrenError(problems []string, parts ...fault.Advice) error {
 // snapshot was then taken long ago, and only the slot has the rows that were deleted since.
 //
 // An interrupted first start keeps its snapshot, because it may have read the slot itself, to find its late rows.
-func ResumeIfRead(ctx context.Context, db *catalog.Conn, first source.First) (source.First, error) {
+func ResumeIfRead(ctx context.Context, db *catalog.Conn, first database.First) (database.First, error) {
 	if first.Mode != source.StartSnapshot || first.Intended {
 		return first, nil
 	}
@@ -133,7 +132,7 @@ func ResumeIfRead(ctx context.Context, db *catalog.Conn, first source.First) (so
 // ExaminesRowsWithSlot reports whether a first start looks at the tables' existing rows although its slot exists.
 // StartSnapshot publishes them. StartAuto requires that there are none, and an interrupted first start may have created
 // the slot before it had verified that.
-func (in *Inspector) ExaminesRowsWithSlot(first source.First) bool {
+func (in *Inspector) ExaminesRowsWithSlot(first database.First) bool {
 	switch first.Mode {
 	case source.StartSnapshot:
 		return true
@@ -144,7 +143,7 @@ func (in *Inspector) ExaminesRowsWithSlot(first source.First) bool {
 }
 
 // RequireAdoptable fails if a first start must not use a slot that exists already.
-func RequireAdoptable(name string, slot *catalog.Slot, first source.First) error {
+func RequireAdoptable(name string, slot *catalog.Slot, first database.First) error {
 	if err := rejectSlotWithoutCheckpoint(name, slot, first); err != nil {
 		return err
 	}
@@ -169,7 +168,7 @@ func RequireAdoptable(name string, slot *catalog.Slot, first source.First) error
 }
 
 // rejectSlotWithoutCheckpoint prevents exactly-once delivery from resuming a slot whose checkpoint is missing.
-func rejectSlotWithoutCheckpoint(name string, slot *catalog.Slot, first source.First) error {
+func rejectSlotWithoutCheckpoint(name string, slot *catalog.Slot, first database.First) error {
 	switch {
 	case !first.ExactlyOnce:
 		return nil

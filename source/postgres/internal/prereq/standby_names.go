@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 )
 
@@ -53,7 +53,7 @@ func (n StandbyNames) RequireUnmatched(ctx context.Context, db *catalog.Conn) er
 
 // standbyMatchCause makes an instance wait instead of exiting, because Patroni sets * only while it has no standby.
 func standbyMatchCause(s catalog.Settings) error {
-	return capability.BusyError{Err: fmt.Errorf("%w is %q", ErrStandbyMatch, s.SynchronousStandbys)}
+	return database.BusyError{Err: fmt.Errorf("%w is %q", ErrStandbyMatch, s.SynchronousStandbys)}
 }
 
 // StandbyMatchWarning returns the warning for a match that is tolerated. Only its fix depends on a query, so the warning

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/wiretest"
 )
@@ -87,8 +87,8 @@ func TestUndescribedRowReopensAfterOtherTablesTransactions(t *testing.T) {
 		want         uint64
 		wantErr      error
 	}{
-		"alone":          {0, 0x130, source.ErrReopen},
-		"after an event": {1, 0x130, source.ErrReopen},
+		"alone":          {0, 0x130, database.ErrReopen},
+		"after an event": {1, 0x130, database.ErrReopen},
 		// A position after a piece of a transaction would say that the transaction is complete.
 		"after a piece of its transaction": {1001, 0, pgoutput.ErrUnknownRelation},
 	} {

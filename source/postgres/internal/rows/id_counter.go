@@ -4,14 +4,14 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// IDCounters implements capability.ReadIDCounters.
-func (r *Reader) IDCounters(ctx context.Context, columns []capability.IDColumn) (counters []capability.IDCounter, _ error) {
+// IDCounters implements database.ReadIDCounters.
+func (r *Reader) IDCounters(ctx context.Context, columns []database.IDColumn) (counters []database.IDCounter, _ error) {
 	db, err := r.Dialer.ConnectForReading(ctx)
 	if err != nil {
 		return nil, err
@@ -28,7 +28,7 @@ func (r *Reader) IDCounters(ctx context.Context, columns []capability.IDColumn) 
 	return counters, nil
 }
 
-func idCounter(ctx context.Context, db *catalog.Conn, t pgsql.Table, column string) (counter capability.IDCounter, _ error) {
+func idCounter(ctx context.Context, db *catalog.Conn, t pgsql.Table, column string) (counter database.IDCounter, _ error) {
 	sequence, found, err := db.SequenceOf(ctx, t, column)
 	if err != nil {
 		return counter, err

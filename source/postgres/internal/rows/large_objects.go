@@ -8,15 +8,15 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// CountLargeObjects implements capability.Source.CountLargeObjects. A repeated number counts once.
+// CountLargeObjects implements database.Capabilities.CountLargeObjects. A repeated number counts once.
 func (r *Reader) CountLargeObjects(ctx context.Context, numbers []uint32) (n int, _ error) {
 	db, err := r.Dialer.Borrow(ctx)
 	if err != nil {
@@ -30,8 +30,8 @@ func (r *Reader) CountLargeObjects(ctx context.Context, numbers []uint32) (n int
 	return n, client.Wrap(err, "look up large objects")
 }
 
-// FindLargeObjects implements capability.Source.FindLargeObjects.
-func (r *Reader) FindLargeObjects(ctx context.Context, t *source.Table, idColumn, payloadColumn int, payloads []capability.NumericPayload) error {
+// FindLargeObjects implements database.Capabilities.FindLargeObjects.
+func (r *Reader) FindLargeObjects(ctx context.Context, t *source.Table, idColumn, payloadColumn int, payloads []database.NumericPayload) error {
 	db, err := r.Dialer.Borrow(ctx)
 	if err != nil {
 		return err
@@ -125,7 +125,7 @@ func inOrder(a, b uint32) bool { return int32(b-a) >= 0 }
 
 // awaitObjects waits for the payloads' transactions, because the log shows a commit before the catalog does. If the
 // stream can be their synchronous standby, they and all later commits could be waiting for it, so it marks them instead.
-func (r *Reader) awaitObjects(ctx context.Context, db *catalog.Conn, payloads []capability.NumericPayload) error {
+func (r *Reader) awaitObjects(ctx context.Context, db *catalog.Conn, payloads []database.NumericPayload) error {
 	var xids []uint32
 	for _, p := range payloads {
 		if p.XID != 0 {
@@ -152,7 +152,7 @@ func (r *Reader) awaitObjects(ctx context.Context, db *catalog.Conn, payloads []
 }
 
 // findObjects returns the large objects that have the payloads' numbers.
-func findObjects(ctx context.Context, db *catalog.Conn, payloads []capability.NumericPayload) (map[uint32]largeObject, error) {
+func findObjects(ctx context.Context, db *catalog.Conn, payloads []database.NumericPayload) (map[uint32]largeObject, error) {
 	numbers := make([]uint32, len(payloads))
 	for i, p := range payloads {
 		numbers[i] = p.Number
@@ -169,7 +169,7 @@ func findObjects(ctx context.Context, db *catalog.Conn, payloads []capability.Nu
 }
 
 // readCurrentRows returns the payloads' rows, by the text of their ids.
-func readCurrentRows(ctx context.Context, db *catalog.Conn, t *source.Table, idColumn, payloadColumn int, payloads []capability.NumericPayload) (map[string]currentRow, error) {
+func readCurrentRows(ctx context.Context, db *catalog.Conn, t *source.Table, idColumn, payloadColumn int, payloads []database.NumericPayload) (map[string]currentRow, error) {
 	var ids []string
 	for _, p := range payloads {
 		ids = append(ids, table.IDText(t.Columns[idColumn], p.ID))

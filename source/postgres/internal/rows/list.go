@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/ordering"
@@ -25,24 +25,24 @@ import (
 )
 
 // List passes the rows that listing selects to emit. All tables are read in one view.
-func (r *Reader) List(ctx context.Context, listing source.Listing, emit func([]source.Listed) error) error {
+func (r *Reader) List(ctx context.Context, listing database.Listing, emit func([]database.Listed) error) error {
 	return r.ListSkimming(ctx, listing, nil, emit)
 }
 
-// ListSkimming implements capability.ListSkimming.
-func (r *Reader) ListSkimming(ctx context.Context, listing source.Listing, skim capability.Skimmer, emit func([]source.Listed) error) error {
+// ListSkimming implements database.ListSkimming.
+func (r *Reader) ListSkimming(ctx context.Context, listing database.Listing, skim database.Skimmer, emit func([]database.Listed) error) error {
 	return r.list(ctx, listing, skim, nil, emit)
 }
 
-// ListFirst implements capability.ListFirst.
-func (r *Reader) ListFirst(ctx context.Context, columns table.Chooser, limit int, emit func([]source.Listed) error) error {
-	return r.list(ctx, source.Listing{Columns: columns}, nil, &limit, func(rows []source.Listed) error {
+// ListFirst implements database.ListFirst.
+func (r *Reader) ListFirst(ctx context.Context, columns table.Chooser, limit int, emit func([]database.Listed) error) error {
+	return r.list(ctx, database.Listing{Columns: columns}, nil, &limit, func(rows []database.Listed) error {
 		limit -= len(rows)
 		return emit(rows)
 	})
 }
 
-func (r *Reader) list(ctx context.Context, listing source.Listing, skim capability.Skimmer, limit *int, emit func([]source.Listed) error) error {
+func (r *Reader) list(ctx context.Context, listing database.Listing, skim database.Skimmer, limit *int, emit func([]database.Listed) error) error {
 	db, tables, err := r.open(ctx, r.Dialer.ConnectForReading)
 	if err != nil {
 		return err
@@ -88,10 +88,10 @@ func (r *Reader) list(ctx context.Context, listing source.Listing, skim capabili
 type tableList struct {
 	db      *catalog.Conn
 	name    pgsql.Table
-	listing source.Listing
-	limit   *int               // how many more rows ListFirst wants; nil for List
-	skim    capability.Skimmer // may be nil
-	keys    *sortkey.Keys      // receives the table's sort key, so that the caller knows how reliable the order is
+	listing database.Listing
+	limit   *int             // how many more rows ListFirst wants; nil for List
+	skim    database.Skimmer // may be nil
+	keys    *sortkey.Keys    // receives the table's sort key, so that the caller knows how reliable the order is
 
 	// Set by prepare.
 	tracksCommits bool // track_commit_timestamp is on
@@ -200,7 +200,7 @@ func (l *tableList) checkWhere(ctx context.Context) error {
 }
 
 // read streams the rows. After an error the session is unusable, because the remaining rows are not discarded.
-func (l *tableList) read(ctx context.Context, emit func([]source.Listed) error) error {
+func (l *tableList) read(ctx context.Context, emit func([]database.Listed) error) error {
 	// If the planner expects few rows, it chooses a nested loop, which would number the whole table again for each row.
 	if l.hasJoin {
 		if _, err := l.db.Exec(ctx, "SET LOCAL enable_nestloop = off"); err != nil {
@@ -244,7 +244,7 @@ func (l *tableList) add(buf *listing.Buffer, values [][]byte) (err error) {
 		tx.CommitAt = table.ParseTimestamp(committed)
 	}
 
-	row := source.Listed{Made: createdAt, Exact: hasCommitTime}
+	row := database.Listed{Made: createdAt, Exact: hasCommitTime}
 	row.Rank, err = buf.Rank(rankBy) // rows with equal rankBy values share a rank
 	if err != nil {
 		return err
@@ -371,10 +371,10 @@ func (l *tableList) requireUsableUntil(ctx context.Context) error {
 		"table %s has no creation time column, and updates or a rewrite may have replaced the commit times of its rows", l.name)
 }
 
-func selectsOneID(l source.Listing) bool { return l.FromID != "" && l.FromID == l.ToID }
+func selectsOneID(l database.Listing) bool { return l.FromID != "" && l.FromID == l.ToID }
 
 // namedIDs returns the ids of the rows that a listing asks for one by one.
-func namedIDs(l source.Listing) []string {
+func namedIDs(l database.Listing) []string {
 	if selectsOneID(l) {
 		return append(slices.Clone(l.IDs), l.FromID)
 	}

@@ -152,7 +152,7 @@ func (r *Reader) Horizon(ctx context.Context) (xid uint32, relations []uint32, e
 	return xid, relations, client.Wrap(err, "find the oldest open transaction")
 }
 
-// Definition implements capability.Source.Definition.
+// Definition implements database.Capabilities.Definition.
 func (r *Reader) Definition(ctx context.Context, name tenant.Name) (*source.Table, error) {
 	db, err := r.Dialer.Borrow(ctx)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
@@ -41,7 +41,7 @@ const rereadableSQL = `
 // its statistics show as small. The lock timeout is below the default deadlock_timeout, so a migration wins a deadlock.
 const rereadSettings = "SET LOCAL enable_seqscan = off; SET LOCAL lock_timeout = 500; "
 
-// Reread implements capability.Reread.
+// Reread implements database.Reread.
 func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) (rows []source.Row, _ error) {
 	db, err := r.Dialer.Borrow(ctx)
 	if err != nil {
@@ -64,7 +64,7 @@ func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) (row
 	case err != nil:
 		return nil, client.Wrap(err, "look up table %s", t)
 	case !indexed:
-		return nil, &capability.UnindexedError{CreateIndex: pgsql.CreateIndex(name, partitioned, names[0])}
+		return nil, &database.UnindexedError{CreateIndex: pgsql.CreateIndex(name, partitioned, names[0])}
 	case len(ids) == 0:
 		return nil, nil
 	}

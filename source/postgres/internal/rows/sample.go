@@ -5,8 +5,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -25,8 +25,8 @@ func (r *Reader) NewestRows(ctx context.Context) (rows []source.Row, err error) 
 	return rows, err
 }
 
-// SampleRows implements capability.SampleRows.
-func (r *Reader) SampleRows(ctx context.Context, sortBy func(*source.Table) string) (samples []capability.RowSample, err error) {
+// SampleRows implements database.SampleRows.
+func (r *Reader) SampleRows(ctx context.Context, sortBy func(*source.Table) string) (samples []database.RowSample, err error) {
 	err = r.sample(ctx, func(tables []pgsql.Table, open sampleOpener) error {
 		samples, err = listing.SampleRows(tables, sortBy, open)
 		return err

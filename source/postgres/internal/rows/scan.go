@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -64,7 +65,7 @@ func (r *Reader) ScanLog(ctx context.Context, from source.Position, logEnd strin
 		}
 		// ErrReopen is no failure. It asks for a new stream at the last position.
 		from, err = readScan(ctx, stream, end, take)
-		if !errors.Is(err, source.ErrReopen) {
+		if !errors.Is(err, database.ErrReopen) {
 			return err
 		}
 	}
@@ -148,7 +149,7 @@ func requireScanStart(ctx context.Context, db *catalog.Conn, stream *replconn.St
 	case state == nil:
 		return droppedSlotError(ctx, stream, slot)
 	case state.Confirmed > start:
-		return source.ErrAdvanced
+		return database.ErrAdvanced
 	}
 	return nil
 }

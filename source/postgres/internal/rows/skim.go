@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -17,7 +17,7 @@ import (
 
 // skimRows lets l.skim select the rows to list, and then chooses their order.
 func (l *tableList) skimRows(ctx context.Context, r *Reader) error {
-	selection, err := l.skim(l.outbox.Table, func(columns []int, take func(*source.Listed) error) error {
+	selection, err := l.skim(l.outbox.Table, func(columns []int, take func(*database.Listed) error) error {
 		return l.scan(ctx, columns, take)
 	})
 	if err != nil {
@@ -31,8 +31,8 @@ func (l *tableList) skimRows(ctx context.Context, r *Reader) error {
 	return nil
 }
 
-// scan implements capability.Scan. After an error the session is unusable, as after one of read.
-func (l *tableList) scan(ctx context.Context, columns []int, take func(*source.Listed) error) error {
+// scan implements database.Scan. After an error the session is unusable, as after one of read.
+func (l *tableList) scan(ctx context.Context, columns []int, take func(*database.Listed) error) error {
 	var selected []string
 	for _, i := range columns {
 		selected = append(selected, pgsql.Quote(l.outbox.Columns[i].Name))
@@ -53,7 +53,7 @@ func (l *tableList) scan(ctx context.Context, columns []int, take func(*source.L
 	return l.explain(err)
 }
 
-// EstimateRows implements capability.EstimateRows. Like the planner, it assumes that the blocks which were added since
+// EstimateRows implements database.EstimateRows. Like the planner, it assumes that the blocks which were added since
 // the last ANALYZE are as full as the others. Before the first, it relies on the counts of inserts and deletes.
 func (r *Reader) EstimateRows(ctx context.Context) (map[string]int64, error) {
 	db, tables, err := r.open(ctx, r.Dialer.Borrow)

@@ -10,7 +10,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// SnapshotLoss implements capability.Source.SnapshotLoss.
+// SnapshotLoss implements database.Capabilities.SnapshotLoss.
 func (r *Reader) SnapshotLoss(ctx context.Context, at source.Position) (string, error) {
 	if pair, ok := snapshot.ParsePair(at); ok {
 		at = pair.New

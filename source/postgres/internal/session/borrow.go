@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 )
@@ -101,11 +101,11 @@ func (d Dialer) BorrowBoth(ctx context.Context) (Conns, error) {
 	return Conns{db, repl}, nil
 }
 
-// ConnectionLimit implements capability.Source.ConnectionLimit.
-func (d *Dialer) ConnectionLimit(ctx context.Context) (capability.ConnectionLimit, error) {
+// ConnectionLimit implements database.Capabilities.ConnectionLimit.
+func (d *Dialer) ConnectionLimit(ctx context.Context) (database.ConnectionLimit, error) {
 	db, err := d.Borrow(ctx)
 	if err != nil {
-		return capability.ConnectionLimit{}, err
+		return database.ConnectionLimit{}, err
 	}
 	defer db.Close()
 	return db.ReadConnectionLimit(ctx)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/lockguard"
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -28,7 +28,7 @@ type Dialer struct {
 	Objects      catalog.Objects // the names of the slot and the publication
 	IdleInterval time.Duration
 	Awaited      func() bool // see replconn.Options
-	Amending     capability.Amending
+	Amending     database.Amending
 	Kept         *login.Kept // for Borrow; may be nil
 }
 

@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/startchoice"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -22,7 +22,7 @@ import (
 //   - StartNow leaves them all out.
 //   - Any other mode requires that there are none.
 //
-// The rows that are left out are listed in a source.TableStart, so that they are never taken for delivered ones.
+// The rows that are left out are listed in a database.TableStart, so that they are never taken for delivered ones.
 type Plan struct {
 	Mode   source.Start
 	Tables []pgsql.Table
@@ -32,7 +32,7 @@ type Plan struct {
 }
 
 // PlanFirstStart returns the plan for a connector's first start. It fails if the tables do not suit the mode.
-func (s *Snapshotter) PlanFirstStart(ctx context.Context, db *catalog.Conn, tables []pgsql.Table, first source.First) (plan Plan, err error) {
+func (s *Snapshotter) PlanFirstStart(ctx context.Context, db *catalog.Conn, tables []pgsql.Table, first database.First) (plan Plan, err error) {
 	plan = Plan{Mode: first.Mode, Tables: tables, snapshots: s}
 	switch first.Mode {
 	case source.StartSnapshot:
@@ -59,7 +59,7 @@ func (s *Snapshotter) PlanAddedTables(ctx context.Context, db *catalog.Conn, add
 		plan.orders, err = s.chooseOrders(ctx, db, added)
 		if err == nil && anyPartial(plan.orders) {
 			return fault.Config(fault.CodeSnapshotOrder,
-				fmt.Sprintf("Add a primary key to the table, or set OUTBOXD_START=%s to skip the existing rows.", startchoice.Dated(source.StartNow)), nil,
+				fmt.Sprintf("Add a primary key to the table, or set OUTBOXD_START=%s to skip the existing rows.", source.Dated(source.StartNow)), nil,
 				"adding a table needs a repeatable row order, which a table without a primary key does not have")
 		}
 		return err
@@ -75,7 +75,7 @@ func (p Plan) Apply(
 	d session.Dialer,
 	db *catalog.Conn,
 	slot replconn.CreatedSlot,
-) (cursor *snapshot.Cursor, starts []source.TableStart, err error) {
+) (cursor *snapshot.Cursor, starts []database.TableStart, err error) {
 	if p.Mode == source.StartSnapshot {
 		return p.beginSnapshot(ctx, d, slot)
 	}
@@ -88,7 +88,7 @@ func (p Plan) beginSnapshot(
 	ctx context.Context,
 	d session.Dialer,
 	slot replconn.CreatedSlot,
-) (cursor *snapshot.Cursor, starts []source.TableStart, err error) {
+) (cursor *snapshot.Cursor, starts []database.TableStart, err error) {
 	// The omitted rows are listed in the view too, because the filter may depend on the time of its transaction.
 	describeOmitted := func(view *catalog.Conn) (err error) {
 		starts, err = p.describe(func(t pgsql.Table) (source.RowSet, error) {
@@ -105,7 +105,7 @@ func (p Plan) beginSnapshot(
 }
 
 // startWithoutSnapshot is Apply for the modes that publish no existing row.
-func (p Plan) startWithoutSnapshot(ctx context.Context, db *catalog.Conn, slot replconn.CreatedSlot) (starts []source.TableStart, err error) {
+func (p Plan) startWithoutSnapshot(ctx context.Context, db *catalog.Conn, slot replconn.CreatedSlot) (starts []database.TableStart, err error) {
 	defer func() { _, _ = db.Exec(context.WithoutCancel(ctx), "ROLLBACK") }() // ends the view, which only reads
 	if err := session.ImportSnapshot(ctx, db, slot.Snapshot); err != nil {
 		return nil, err
@@ -121,15 +121,15 @@ func (p Plan) startWithoutSnapshot(ctx context.Context, db *catalog.Conn, slot r
 		return nil, err
 	}
 	for _, t := range p.Tables {
-		starts = append(starts, source.TableStart{Table: session.EventTableName(t)})
+		starts = append(starts, database.TableStart{Table: session.EventTableName(t)})
 	}
 	// A table that was rewritten after the slot's start looks empty in this transaction, whatever it holds.
 	return starts, db.RequireNotRewritten(ctx, p.Tables)
 }
 
 // describe returns a start for each table, with the rows that leftOut returns for it.
-func (p Plan) describe(leftOut func(pgsql.Table) (source.RowSet, error)) (starts []source.TableStart, err error) {
-	starts = make([]source.TableStart, len(p.Tables))
+func (p Plan) describe(leftOut func(pgsql.Table) (source.RowSet, error)) (starts []database.TableStart, err error) {
+	starts = make([]database.TableStart, len(p.Tables))
 	for i, t := range p.Tables {
 		starts[i].Table = session.EventTableName(t)
 		starts[i].LeftOut, err = leftOut(t)
@@ -153,5 +153,5 @@ func RequireEmpty(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) e
 	return fault.New(fault.CodeStartChoice, fault.ExitConfig, nil,
 		fmt.Sprintf("table %s already has rows, and this is the first start", table),
 		fault.Do("If this connector has run before, check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS."),
-		startchoice.Ask("Otherwise set"))
+		source.Ask("Otherwise set"))
 }

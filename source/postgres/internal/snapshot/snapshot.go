@@ -24,8 +24,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -47,7 +47,7 @@ type Config struct {
 	Aggregate func(*source.Table) (columns []string, known bool)
 	Timestamp func(*source.Table) string
 
-	// As in capability.StreamOptions.
+	// As in database.StreamOptions.
 	HostIDs    func(*source.Table) (hostIDs, headerKeys bool)
 	Aggregates func(*source.Table) func(*source.Row) string
 
@@ -79,7 +79,7 @@ func New(cfg Config, leftOut leftout.Describer, log *zap.Logger) *Snapshotter {
 }
 
 // SetOptions completes the Config. It must precede any other call.
-func (s *Snapshotter) SetOptions(o capability.StreamOptions) {
+func (s *Snapshotter) SetOptions(o database.StreamOptions) {
 	s.configured.HostIDs, s.configured.Aggregates = o.HostIDs, o.Aggregates
 	s.cfg = s.configured
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -35,7 +36,7 @@ const noLogEnd source.Position = ""
 //
 // Until step 4 is done, the checkpoint holds a pair. The connector's slot is confirmed only up to the earlier of its
 // two positions, so each step can be repeated.
-func (o *opener) addTables(ctx context.Context, known position.Position, added []pgsql.Table) (source.Stream, error) {
+func (o *opener) addTables(ctx context.Context, known position.Position, added []pgsql.Table) (database.Stream, error) {
 	// If a tenant appears under a pattern that the connector already follows, all its rows are published, whatever
 	// OUTBOXD_START and the snapshot filter say. Such tenants are never added together with tables that are new in the
 	// configuration, so the first table speaks for all.
@@ -78,7 +79,7 @@ func (o *opener) addTables(ctx context.Context, known position.Position, added [
 }
 
 // resumeAddingTables continues with step 3 or 4 of addTables.
-func (o *opener) resumeAddingTables(ctx context.Context, pair snapshot.Pair) (source.Stream, error) {
+func (o *opener) resumeAddingTables(ctx context.Context, pair snapshot.Pair) (database.Stream, error) {
 	// Each half of a pair lists its own tables.
 	known, _, err := o.loadRestricted(ctx, pair.Known)
 	if err != nil {
@@ -106,7 +107,7 @@ func (o *opener) resumeAddingTables(ctx context.Context, pair snapshot.Pair) (so
 	}
 
 	confirmed := min(known.LSN, added.LSN)
-	var rows source.Stream
+	var rows database.Stream
 	if added.Snapshot != nil {
 		if err := o.resumeSnapshot(ctx, added, confirmed); err != nil {
 			return nil, err
@@ -121,14 +122,14 @@ func (o *opener) resumeAddingTables(ctx context.Context, pair snapshot.Pair) (so
 		return nil, err
 	}
 	from := snapshot.Pair{Known: known.Encode(), New: added.Encode()}
-	storedBoundary := func(context.Context) (source.Position, source.Stream, error) { return from.New, rows, nil }
+	storedBoundary := func(context.Context) (source.Position, database.Stream, error) { return from.New, rows, nil }
 	return snapshot.Merge(from, wal, storedBoundary, position.AtOrAfter, noLogEnd), nil
 }
 
 // catchUp performs step 4 of addTables. Suppose that the added tables start at LSN 100, and the known tables have been
 // published up to 150. One stream then reads all tables from 100, and omits the known tables' rows that committed
 // before 150.
-func (o *opener) catchUp(ctx context.Context, known, added position.Position) (source.Stream, error) {
+func (o *opener) catchUp(ctx context.Context, known, added position.Position) (database.Stream, error) {
 	addedTables := pgsql.Set(pgsql.Except(session.ListedTables(added), session.ListedTables(known)))
 	all := added.Including(known)
 	o.Snapshots.CloseView()
@@ -164,7 +165,7 @@ type boundaryFinder struct {
 
 // find is a snapshot.Boundary. It returns the position at which the added tables start, and a stream of the rows that
 // they have there, or nil if none are to be published.
-func (f boundaryFinder) find(ctx context.Context) (source.Position, source.Stream, error) {
+func (f boundaryFinder) find(ctx context.Context) (source.Position, database.Stream, error) {
 	c, err := f.dialer.ConnectBoth(ctx)
 	if err != nil {
 		return "", nil, err
@@ -208,7 +209,7 @@ func (f boundaryFinder) locate(ctx context.Context, c session.Conns) (pos positi
 		return pos, err
 	}
 	pos.LSN = slot.Start
-	var starts []source.TableStart
+	var starts []database.TableStart
 	pos.Snapshot, starts, err = f.plan.Apply(ctx, f.dialer, c.DB, slot)
 	if err != nil {
 		return pos, err

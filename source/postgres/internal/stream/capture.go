@@ -3,8 +3,8 @@ package stream
 import (
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
-// captureSource implements capability.Capture. An instance must not report that it is ready while rows of a configured
+// captureSource implements database.Capture. An instance must not report that it is ready while rows of a configured
 // table could still be missed, as they can until a position that lists the table has been saved.
 //
 // Say that the position lists orders, and the configuration has orders and invoices. Open tells the tracker to await
@@ -26,7 +26,7 @@ type captureSource struct {
 
 // Compare returns the tables and patterns that the configuration has added to or removed from a position. Tenants are
 // represented by their pattern.
-func (c captureSource) Compare(at source.Position) capability.TableChanges {
+func (c captureSource) Compare(at source.Position) database.TableChanges {
 	named := slices.DeleteFunc(slices.Clone(c.tables.All()), func(t pgsql.Table) bool { return c.tenants.Has(t) })
 	return c.Changes(at, follow.Names(named), c.tenants)
 }

@@ -38,7 +38,7 @@
 // # When the tables change
 //
 // The rest of the package matters only if the tables differ from those that the position lists. A stream's tables are
-// fixed, so it ends with source.ErrReopen when they must change, and the next Open does the work.
+// fixed, so it ends with database.ErrReopen when they must change, and the next Open does the work.
 //
 // Added tables start at a boundary, an LSN of their own: their earlier rows can only come from a snapshot, and their
 // later ones come from the WAL. The known tables, which the position already covered, are published meanwhile, and the

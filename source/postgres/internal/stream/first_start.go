@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/leftout"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
@@ -22,7 +23,7 @@ import (
 // The slot delivers only the rows that are committed afterwards. A snapshot publishes those that the tables have
 // already, or they are left out. Left-out rows are reported through TakeStarts, so that they are never taken for
 // delivered.
-func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Position, error) {
+func (s *Streamer) Begin(ctx context.Context, first database.First) (source.Position, error) {
 	c, err := s.Dialer.BorrowBoth(ctx)
 	if err != nil {
 		return "", err
@@ -54,7 +55,7 @@ func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Positi
 	if err != nil {
 		return "", err
 	}
-	var starts []source.TableStart
+	var starts []database.TableStart
 	err = p.CreateSlot(ctx, c.Repl, func(created replconn.CreatedSlot) (err error) {
 		// If this function fails, CreateSlot drops the slot again. If that fails too, the next attempt recognizes the
 		// slot by this LSN; see replacesSlot.
@@ -79,13 +80,13 @@ func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Positi
 // firstStart is the result of a Begin that created the slot.
 type firstStart struct {
 	pos    position.Position
-	starts []source.TableStart
+	starts []database.TableStart
 }
 
 // replacesSlot reports whether a first start drops the existing slot and creates a new one. It does so with StartNow if
 // a failed attempt of this process has left the slot behind. Only at a slot's creation can the tables be read as they
 // were at its start, which shows exactly which rows are left out. Nothing has read from the old slot.
-func (s *Streamer) replacesSlot(slot *catalog.Slot, first source.First) bool {
+func (s *Streamer) replacesSlot(slot *catalog.Slot, first database.First) bool {
 	abandoned := slot.Confirmed != 0 && slot.Confirmed == s.abandonedSlotStart
 	return abandoned && first.Intended && first.Mode == source.StartNow
 }
@@ -104,7 +105,7 @@ func (s *Streamer) beginWithExistingSlot(
 	db *catalog.Conn,
 	id replconn.Identity,
 	slot *catalog.Slot,
-	first source.First,
+	first database.First,
 ) (source.Position, error) {
 	p := s.Provision.On(db)
 	if slot.Confirmed == 0 && !slot.Invalidated {
@@ -167,12 +168,12 @@ func (s *Streamer) beginWithExistingSlot(
 // The view of the slot's creation is gone, so this is like resuming a snapshot before its first row. Two newer views
 // take its place. This function uses one only to plan the snapshot. Open then takes another, and skips its late rows.
 // Keeping the slot loses nothing, even if it was not created by that first start.
-func (s *Streamer) resumeFirstSnapshot(ctx context.Context, db *catalog.Conn, pos position.Position, first source.First) (source.Position, error) {
+func (s *Streamer) resumeFirstSnapshot(ctx context.Context, db *catalog.Conn, pos position.Position, first database.First) (source.Position, error) {
 	plan, err := s.Snapshots.PlanFirstStart(ctx, db, s.Tables.All(), first)
 	if err != nil {
 		return "", err
 	}
-	var starts []source.TableStart
+	var starts []database.TableStart
 	pos.Snapshot, starts, err = plan.Apply(ctx, *s.Dialer, db, replconn.CreatedSlot{Start: pos.LSN})
 	if err != nil {
 		return "", err

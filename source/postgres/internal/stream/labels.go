@@ -6,11 +6,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 )
 
-// Labels and signals are shared advisory locks, except for capability.Borrowing. That one is exclusive, so that the
+// Labels and signals are shared advisory locks, except for database.Borrowing. That one is exclusive, so that the
 // others can test it by taking it shared for the length of a statement. Reading pg_locks instead would briefly stop all
 // locking on the server, several times a second.
 
@@ -28,7 +28,7 @@ func keysOf[Label ~string](connector string, labels ...Label) []int64 {
 	return keys
 }
 
-// HeldLabels implements capability.HeldLabels.
+// HeldLabels implements database.HeldLabels.
 func (s *Streamer) HeldLabels(ctx context.Context, labels []string) ([]string, error) {
 	db, err := s.Dialer.Borrow(ctx)
 	if err != nil {
@@ -42,29 +42,29 @@ func (s *Streamer) HeldLabels(ctx context.Context, labels []string) ([]string, e
 }
 
 // Give implements lease.Signaler.
-func (l *leaseSession) Give(ctx context.Context, s capability.Signal) (granted bool, err error) {
+func (l *leaseSession) Give(ctx context.Context, s database.Signal) (granted bool, err error) {
 	query := "SELECT pg_try_advisory_lock_shared($1)"
-	if s == capability.Borrowing {
+	if s == database.Borrowing {
 		query = "SELECT pg_try_advisory_lock($1)"
 	}
 	err = l.db.QueryRow(ctx, query+l.signature, keysOf(l.name, s)[0]).Scan(&granted)
 	return granted, err
 }
 
-func (l *leaseSession) borrowingKey() int64 { return keysOf(l.name, capability.Borrowing)[0] }
+func (l *leaseSession) borrowingKey() int64 { return keysOf(l.name, database.Borrowing)[0] }
 
-// otherBorrows returns an SQL condition that is true while another session gives the signal capability.Borrowing.
+// otherBorrows returns an SQL condition that is true while another session gives the signal database.Borrowing.
 func (l *leaseSession) otherBorrows() string {
 	return fmt.Sprintf("NOT pg_try_advisory_xact_lock_shared(%d)", l.borrowingKey())
 }
 
 // Withdraw implements lease.Signaler.
-func (l *leaseSession) Withdraw(ctx context.Context, s capability.Signal) error {
+func (l *leaseSession) Withdraw(ctx context.Context, s database.Signal) error {
 	return l.unlockShared(ctx, keysOf(l.name, s))
 }
 
 // Signaled implements lease.Signaler.
-func (l *leaseSession) Signaled(ctx context.Context, signals []capability.Signal) (signaled bool, err error) {
+func (l *leaseSession) Signaled(ctx context.Context, signals []database.Signal) (signaled bool, err error) {
 	err = l.db.QueryRow(ctx, "SELECT $1::bigint[] && ARRAY("+heldKeys+")"+l.signature, keysOf(l.name, signals...)).Scan(&signaled)
 	return signaled, err
 }

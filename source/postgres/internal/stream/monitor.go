@@ -9,7 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/timers"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -182,7 +182,7 @@ func (m *monitor) endStream(err error) {
 }
 
 // check is one round of the monitor. It returns the problems that it finds. For a change that only requires a new
-// stream, it calls endStream with source.ErrReopen instead.
+// stream, it calls endStream with database.ErrReopen instead.
 func (m *monitor) check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, monitorTimeout)
 	defer cancel()
@@ -222,7 +222,7 @@ func (m *monitor) checkServer(ctx context.Context, db *catalog.Conn) error {
 		return err
 	}
 	if needsReopen {
-		m.endStream(source.ErrReopen)
+		m.endStream(database.ErrReopen)
 		return nil
 	}
 	settled, err := m.recordValidation(ctx, db, validation)
@@ -239,7 +239,7 @@ func (m *monitor) checkServer(ctx context.Context, db *catalog.Conn) error {
 func (m *monitor) checkTenants(ctx context.Context, db *catalog.Conn) error {
 	changed, err := m.tenants.changed(ctx, db)
 	if changed {
-		m.endStream(source.ErrReopen)
+		m.endStream(database.ErrReopen)
 	}
 	return err
 }
@@ -273,7 +273,7 @@ func (m *monitor) recordValidation(ctx context.Context, db *catalog.Conn, valida
 		return false, err
 	}
 	if round.Queued { // the engine examines and saves the reports when it opens a stream, even if no event follows
-		m.endStream(source.ErrReopen)
+		m.endStream(database.ErrReopen)
 	}
 	validation.Attached = round.Attached
 	m.pos.Validation = validation

@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -34,7 +35,7 @@ import (
 //	nothing has changed               reads the WAL
 //
 // The stream that only yields a position is follow.MoveTo. The engine saves that position, and calls Open again.
-func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+func (s *Streamer) Open(ctx context.Context, from source.Position) (database.Stream, error) {
 	c, err := s.Dialer.BorrowBoth(ctx)
 	s.stopKeeping() // the stream's monitor opens the next one
 	if err != nil {
@@ -96,7 +97,7 @@ type opener struct {
 }
 
 // open handles the last four cases of Open, in which the position is not a pair.
-func (o *opener) open(ctx context.Context, from source.Position) (source.Stream, error) {
+func (o *opener) open(ctx context.Context, from source.Position) (database.Stream, error) {
 	pos, added, err := o.loadRestricted(ctx, from)
 	if err != nil {
 		return nil, err
@@ -213,7 +214,7 @@ func (o *opener) openLog(ctx context.Context, pos position.Position, confirmed p
 
 // streamSnapshot returns the stream of the rest of pos's snapshot, followed by the WAL. If there are tables to add, it
 // ends after the snapshot instead, and the next call to Open adds them.
-func (o *opener) streamSnapshot(ctx context.Context, pos position.Position, added []pgsql.Table) (source.Stream, error) {
+func (o *opener) streamSnapshot(ctx context.Context, pos position.Position, added []pgsql.Table) (database.Stream, error) {
 	if err := o.resumeSnapshot(ctx, pos, pos.LSN); err != nil {
 		return nil, err
 	}

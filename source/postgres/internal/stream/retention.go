@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
 )
@@ -21,7 +21,7 @@ type retentionTracker struct {
 	walEnd *replconn.WALEnd // receives the end of the WAL at each measurement
 
 	mu        sync.Mutex
-	last      source.Retention
+	last      database.Retention
 	samples   []safeWALSample      // within trendWindow, oldest first
 	firstSeen map[string]time.Time // by description; stands in for a start time that our role may not see
 }
@@ -32,25 +32,25 @@ type safeWALSample struct {
 	bytes int64
 }
 
-func (t *retentionTracker) latest() source.Retention {
+func (t *retentionTracker) latest() database.Retention {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.last
 }
 
-func (t *retentionTracker) refresh(ctx context.Context, db *catalog.Conn) (source.Retention, error) {
+func (t *retentionTracker) refresh(ctx context.Context, db *catalog.Conn) (database.Retention, error) {
 	usage, err := db.ReadSlotUsage(ctx)
 	if err != nil {
-		return source.Retention{}, err
+		return database.Retention{}, err
 	}
 	t.walEnd.Observe(usage.FlushLSN)
 	open, err := db.OldestTransactions(ctx)
 	if err != nil {
-		return source.Retention{}, err
+		return database.Retention{}, err
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	r := source.Retention{
+	r := database.Retention{
 		AskedAt: time.Now(),
 		Bytes:   usage.Retained,
 		Oldest:  t.trackOpen(usage.Now, open),
@@ -69,7 +69,7 @@ func (t *retentionTracker) refresh(ctx context.Context, db *catalog.Conn) (sourc
 
 // trackOpen replaces t.firstSeen with the start times of the open transactions. It returns the first transaction that
 // is old enough to report, or nil. The caller holds t.mu.
-func (t *retentionTracker) trackOpen(now time.Time, open []catalog.OpenTransaction) (oldest *source.OpenTransaction) {
+func (t *retentionTracker) trackOpen(now time.Time, open []catalog.OpenTransaction) (oldest *database.OpenTransaction) {
 	seen := make(map[string]time.Time, len(open))
 	for _, tx := range open {
 		start := now
@@ -80,7 +80,7 @@ func (t *retentionTracker) trackOpen(now time.Time, open []catalog.OpenTransacti
 		}
 		seen[tx.Description] = start
 		if oldest == nil && now.Sub(start) >= minTransactionAge {
-			oldest = &source.OpenTransaction{Name: tx.Description, Since: start}
+			oldest = &database.OpenTransaction{Name: tx.Description, Since: start}
 		}
 	}
 	t.firstSeen = seen
@@ -88,7 +88,7 @@ func (t *retentionTracker) trackOpen(now time.Time, open []catalog.OpenTransacti
 }
 
 // trackLimit records a sample and returns the trend, or nil if the server has no limit. The caller holds t.mu.
-func (t *retentionTracker) trackLimit(now time.Time, safeBytes *int64) *source.Limit {
+func (t *retentionTracker) trackLimit(now time.Time, safeBytes *int64) *database.Limit {
 	if safeBytes == nil {
 		t.samples = nil
 		return nil
@@ -98,7 +98,7 @@ func (t *retentionTracker) trackLimit(now time.Time, safeBytes *int64) *source.L
 	for len(t.samples) > 2 && now.Sub(t.samples[1].at) >= trendWindow {
 		t.samples = t.samples[1:]
 	}
-	l := &source.Limit{Left: *safeBytes}
+	l := &database.Limit{Left: *safeBytes}
 	if first := t.samples[0]; now.After(first.at) {
 		l.Shrink = float64(first.bytes-*safeBytes) / now.Sub(first.at).Seconds()
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
@@ -39,7 +40,7 @@ type standbyGate struct {
 	replicated   pglogrepl.LSN // the standbys have the WAL up to here
 	replicatedTx string        // a transaction that spans several batches, and that the standbys are known to have
 
-	wait atomic.Pointer[source.Wait] // nil unless the standbys are behind
+	wait atomic.Pointer[database.Wait] // nil unless the standbys are behind
 }
 
 // next returns the stream's next batch, once the standbys have it.
@@ -65,7 +66,7 @@ func (g *standbyGate) next(ctx context.Context) (_ source.Batch, err error) {
 }
 
 // waiting returns the current wait, if it is long enough to report. It may be called from any goroutine.
-func (g *standbyGate) waiting() *source.Wait {
+func (g *standbyGate) waiting() *database.Wait {
 	if w := g.wait.Load(); w != nil && time.Since(w.Since) >= gateReportAfter {
 		return w
 	}
@@ -130,7 +131,7 @@ func (g *standbyGate) await(ctx context.Context, lsn pglogrepl.LSN) error {
 			return nil
 		}
 
-		g.wait.CompareAndSwap(nil, &source.Wait{For: "the synchronous standbys", Fix: standbyFix, Since: time.Now()})
+		g.wait.CompareAndSwap(nil, &database.Wait{For: "the synchronous standbys", Fix: standbyFix, Since: time.Now()})
 		if time.Since(warnedAt) >= gateWarnInterval {
 			warnedAt = time.Now()
 			g.log.Warn("publishing waits for the synchronous standbys; nothing is lost", zap.String("fix", standbyFix),

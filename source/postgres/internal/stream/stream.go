@@ -4,10 +4,11 @@ import (
 	"context"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
 )
 
-// walStream is the source.Stream that reads the WAL. It adds the monitor and the gates to a replication stream, whose
+// walStream is the database.Stream that reads the WAL. It adds the monitor and the gates to a replication stream, whose
 // Confirm it inherits.
 type walStream struct {
 	*replconn.Stream
@@ -18,11 +19,11 @@ type walStream struct {
 }
 
 var (
-	_ source.Stream               = (*walStream)(nil)
-	_ source.LastReceivedReporter = (*walStream)(nil)
-	_ source.ByteCounter          = (*walStream)(nil)
-	_ source.RetentionReporter    = (*walStream)(nil)
-	_ source.WaitReporter         = (*walStream)(nil)
+	_ database.Stream               = (*walStream)(nil)
+	_ database.LastReceivedReporter = (*walStream)(nil)
+	_ database.ByteCounter          = (*walStream)(nil)
+	_ database.RetentionReporter    = (*walStream)(nil)
+	_ database.WaitReporter         = (*walStream)(nil)
 )
 
 // Next returns the next batch of the replication stream, once it has passed the standby gate and then the visibility
@@ -41,7 +42,7 @@ func (s *walStream) nextReplicated(ctx context.Context) (source.Batch, error) {
 	return s.Stream.Next(ctx)
 }
 
-func (s *walStream) Waiting() *source.Wait {
+func (s *walStream) Waiting() *database.Wait {
 	if s.visibilityGate != nil {
 		if w := s.visibilityGate.Waiting(); w != nil {
 			return w
@@ -53,7 +54,7 @@ func (s *walStream) Waiting() *source.Wait {
 	return s.standbyGate.waiting()
 }
 
-func (s *walStream) Retention() source.Retention { return s.retention.latest() }
+func (s *walStream) Retention() database.Retention { return s.retention.latest() }
 
 func (s *walStream) Close(ctx context.Context) error {
 	defer s.stopMonitor()

@@ -6,8 +6,8 @@ import (
 	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
 	"github.com/outboxd/outboxd/source/postgres/internal/leftout"
@@ -23,11 +23,11 @@ import (
 type Streamer struct {
 	Parts
 
-	labelKeys []int64                  // the advisory locks that accompany each lease
-	offer     func() capability.Signal // as in capability.StreamOptions
-	capture   captureSource            // says whether a position covers every configured table
-	retention *retentionTracker        // measures the WAL that the slot retains while no stream is open
-	starts    *follow.Starts           // reports of rows that a start left unpublished, until the engine takes them
+	labelKeys []int64                // the advisory locks that accompany each lease
+	offer     func() database.Signal // as in database.StreamOptions
+	capture   captureSource          // says whether a position covers every configured table
+	retention *retentionTracker      // measures the WAL that the slot retains while no stream is open
+	starts    *follow.Starts         // reports of rows that a start left unpublished, until the engine takes them
 
 	lease       *heldLease // the result of the last Acquire, or nil
 	stopKeeping func()     // ends the reuse of a session that Acquire has begun
@@ -70,10 +70,10 @@ func (s *Streamer) Validate(ctx context.Context, from source.Position) error {
 }
 
 // Retention measures the WAL that the slot retains.
-func (s *Streamer) Retention(ctx context.Context) (source.Retention, error) {
+func (s *Streamer) Retention(ctx context.Context) (database.Retention, error) {
 	db, err := s.Dialer.Borrow(ctx)
 	if err != nil {
-		return source.Retention{}, err
+		return database.Retention{}, err
 	}
 	defer db.Close()
 	return s.retention.refresh(ctx, db)
@@ -81,15 +81,15 @@ func (s *Streamer) Retention(ctx context.Context) (source.Retention, error) {
 
 // TakeStarts removes and returns the pending reports: first those of the rows that were left out, and then those of
 // bypassed rows.
-func (s *Streamer) TakeStarts() []source.TableStart {
+func (s *Streamer) TakeStarts() []database.TableStart {
 	return append(s.starts.Take(), s.Bypasses.Take()...)
 }
 
 // Capture returns the capability that tells which tables a position captures.
-func (s *Streamer) Capture() capability.Capture { return s.capture }
+func (s *Streamer) Capture() database.Capture { return s.capture }
 
 // SetOptions applies to the leases from now on.
-func (s *Streamer) SetOptions(o capability.StreamOptions) {
+func (s *Streamer) SetOptions(o database.StreamOptions) {
 	s.labelKeys = keysOf(s.Config.Name, o.Labels...)
 	s.offer = o.Offer
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
@@ -86,7 +86,7 @@ func (a admitter) admitUnlisted(oid, xid uint32) (pgoutput.Admission, error) {
 	case a.isScan:
 		return pgoutput.Ignore, nil
 	}
-	return 0, source.ErrReopen
+	return 0, database.ErrReopen
 }
 
 // isTenant reports whether a relation that transaction xid has changed is a tenant now. The stream waits for it, so it

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -108,7 +109,7 @@ func (u tenantUpdater) reportSurvey(survey resume.Survey, fingerprint position.F
 	}
 	// Under its new name, the ledger knows nothing about a tenant's earlier rows.
 	for _, t := range survey.Renamed {
-		u.starts.Add(source.TableStart{Table: session.EventTableName(t), Unknown: true})
+		u.starts.Add(database.TableStart{Table: session.EventTableName(t), Unknown: true})
 	}
 }
 
@@ -232,7 +233,7 @@ func (u tenantUpdater) join(ctx context.Context, pos position.Position, tenants 
 			return pos, fmt.Errorf("table %s was replaced while it was being added", t)
 		}
 		_, renamed := followed[oid] // pos has it under an earlier name
-		u.starts.Add(source.TableStart{Table: session.EventTableName(t), Unknown: renamed})
+		u.starts.Add(database.TableStart{Table: session.EventTableName(t), Unknown: renamed})
 		delete(followed, oid)
 		u.tenants.roster.NoteStarted(t)
 		u.Log.Info(follow.MsgJoined, zap.Stringer("table", t))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -176,7 +177,7 @@ func (w *tenantWatch) awaitUnblocked(ctx context.Context, endStream func(error))
 		return
 	}
 	if w.roster.Await(ctx, w.anyUnblocked) {
-		endStream(source.ErrReopen)
+		endStream(database.ErrReopen)
 	}
 }
 
@@ -201,7 +202,7 @@ func (w *tenantWatch) anyUnblocked(ctx context.Context) (bool, error) {
 // withRosterUpdates wraps find, which finds the position at which the tenants start, so that the roster learns the
 // outcome: either they have started, or they are blocked because no replication slot or walsender is free.
 func (w *tenantWatch) withRosterUpdates(tenants []pgsql.Table, find snapshot.Boundary) snapshot.Boundary {
-	return func(ctx context.Context) (source.Position, source.Stream, error) {
+	return func(ctx context.Context) (source.Position, database.Stream, error) {
 		pos, rows, err := find(ctx)
 		if err == nil {
 			w.reportMissedBySnapshot(ctx, tenants)

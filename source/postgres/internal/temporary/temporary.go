@@ -8,8 +8,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -41,7 +41,7 @@ type Source struct {
 }
 
 // Acquire returns a lease whose release removes what Begin has created.
-func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (database.Lease, error) {
 	held, err := s.Streamer.Acquire(ctx, waiting)
 	if err != nil {
 		return nil, err
@@ -52,7 +52,7 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 
 // Begin creates the publication and the temporary slot, and returns the first position. If it succeeds, the replication
 // connection stays open, because the slot lives only as long as that connection.
-func (s *Source) Begin(ctx context.Context, first source.First) (_ source.Position, err error) {
+func (s *Source) Begin(ctx context.Context, first database.First) (_ source.Position, err error) {
 	c, err := s.Dialer.ConnectBoth(ctx)
 	if err != nil {
 		return "", err
@@ -137,7 +137,7 @@ func (s *Source) rejectConnector(ctx context.Context, db *catalog.Conn, tables [
 	if slot == "" {
 		return nil
 	}
-	return ownership.Published(fmt.Sprintf("it has replication slot %q", slot))
+	return database.Published(fmt.Sprintf("it has replication slot %q", slot))
 }
 
 func (s *Source) createSlot(ctx context.Context, c session.Conns) (replconn.CreatedSlot, error) {

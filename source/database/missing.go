@@ -1,0 +1,101 @@
+package database
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/source/tenant"
+)
+
+type databaseError struct{ error }
+
+func (e databaseError) Unwrap() error { return e.error }
+
+// MissingDatabase marks a server's error that says the URL's database does not exist.
+func MissingDatabase(cause error) error { return databaseError{cause} }
+
+// IsMissingDatabase reports whether err wraps a result of MissingDatabase.
+func IsMissingDatabase(err error) bool { return errors.As(err, new(databaseError)) }
+
+// CatalogColumn is a column of a table that is not in OUTBOXD_TABLES.
+type CatalogColumn struct{ Schema, Table, Name string }
+
+// OutboxColumnPattern is a regular expression for the lower-case names of the columns that SuggestTable looks at.
+const OutboxColumnPattern = "^(payload|aggregate_?(id|type))$"
+
+// maxSuggestions limits the list in a database that has an outbox for each tenant.
+const maxSuggestions = 3
+
+// SuggestTable adds the tables that look like an outbox to err, a fault about a configured table that cannot be found.
+// ORMs choose names of their own, such as Django's shop_outbox. columns are those that match OutboxColumnPattern, sorted by
+// table. A table in defaultSchema is named without it. configured is the number of entries in OUTBOXD_TABLES.
+func SuggestTable(err error, columns []CatalogColumn, defaultSchema string, configured int) error {
+	tables := outboxes(columns)
+	if len(tables) == 0 {
+		return err
+	}
+	var names []string
+	for _, t := range tables[:min(len(tables), maxSuggestions)] {
+		ambiguous := slices.ContainsFunc(tables, func(other tenant.Name) bool { return other != t && other.Name == t.Name })
+		if t.Schema == defaultSchema && !ambiguous {
+			names = append(names, quote(t.Name))
+		} else {
+			names = append(names, quote(t.Schema)+"."+quote(t.Name))
+		}
+	}
+	if more := len(tables) - len(names); more > 0 {
+		names = append(names, fmt.Sprintf("and %d more", more))
+	}
+
+	suggestion := fault.Do("The columns of an outbox were found in %s. To publish such a table, name it in OUTBOXD_TABLES.", strings.Join(names, ", "))
+	if len(names) == 1 && configured == 1 {
+		suggestion = fault.Do("Table %s has the columns of an outbox. If that is the one, set %s.", names[0], cmdline.Setting("OUTBOXD_TABLES", names[0]))
+	}
+	f := *fault.As(err)
+	f.Advice = fault.Join(suggestion, f.Advice)
+	return suggestionError{&f, suggestion}
+}
+
+type suggestionError struct {
+	error
+	suggestion fault.Advice
+}
+
+func (e suggestionError) Unwrap() error { return e.error }
+
+// TableSuggestion returns what SuggestTable has added to err.
+func TableSuggestion(err error) (_ fault.Advice, ok bool) {
+	e, ok := errors.AsType[suggestionError](err)
+	return e.suggestion, ok
+}
+
+// outboxes returns the tables that have a payload, and either an aggregate or "outbox" in their name. A payload alone
+// is common in job queues and session tables.
+func outboxes(columns []CatalogColumn) (tables []tenant.Name) {
+	count := map[tenant.Name]int{}
+	for _, c := range columns {
+		count[tenant.Name{Schema: c.Schema, Name: c.Table}]++
+	}
+	for _, c := range columns {
+		t := tenant.Name{Schema: c.Schema, Name: c.Table}
+		if strings.EqualFold(c.Name, "payload") && (count[t] > 1 || strings.Contains(strings.ToLower(t.Name), "outbox")) {
+			tables = append(tables, t)
+		}
+	}
+	return slices.Compact(tables)
+}
+
+var plainName = regexp.MustCompile(`^[a-z0-9_]+$`)
+
+// quote returns a name as it is written in OUTBOXD_TABLES.
+func quote(name string) string {
+	if plainName.MatchString(name) && name != "none" {
+		return name
+	}
+	return `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
+}
