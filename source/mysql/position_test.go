@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlogtest"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 var (

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 func TestDescribePosition(t *testing.T) {

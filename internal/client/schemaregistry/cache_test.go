@@ -175,7 +175,7 @@ func TestPinnedVersion(t *testing.T) {
 
 // Karapace gives the same answer for a subject that is missing and for one that the user may not read.
 func TestFixForAMissingSubjectNamesThePermission(t *testing.T) {
-	fix := selector{subject: "s"}.problem(nil, errNotFound).Advice.Fix.String()
+	fix := selector{subject: "s"}.problem(nil, errNotFound).FullAdvice().String()
 	if !strings.Contains(fix, "Register the schema") || !strings.Contains(fix, "read access") {
 		t.Errorf("the fix lacks a remedy: %s", fix)
 	}

@@ -164,7 +164,7 @@ func TestWrongImportsAreRejected(t *testing.T) {
 		{"internal/wiring", "github.com/jackc/pgx/v5", "belongs in source/postgres"},
 		{"source/mysql", "github.com/jackc/pglogrepl", "belongs in source/postgres"},
 		{"cmd/outboxd", "github.com/go-mysql-org/go-mysql/mysql", "belongs in source/mysql"},
-		{"source/internal/lease", "github.com/go-mysql-org/go-mysql/client", "belongs in source/mysql"},
+		{"source/lease", "github.com/go-mysql-org/go-mysql/client", "belongs in source/mysql"},
 		{"internal/ops", "github.com/IBM/sarama", "belongs in sink/kafka"},
 		{"internal/ops", "github.com/go-sql-driver/mysql", "belongs in source/mysql"},
 		{"internal/ops", "github.com/prometheus/client_golang/prometheus", "belongs in internal/server/metrics"},

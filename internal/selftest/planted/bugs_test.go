@@ -27,7 +27,7 @@ var engineBugs = []bug{
 		"if err == nil {\n\t\tr.Acknowledged()", "if r.Acknowledged(); err == nil {"},
 	{"the proof misses events that join a parked entry", "internal/evidence/parked.go",
 		"case e.Last == old.Last && e.Events == old.Events:", "case e.Last >= old.Last:"},
-	{"a snapshot's cursor is one row ahead", "source/internal/snapshot/batcher.go",
+	{"a snapshot's cursor is one row ahead", "source/snapshot/batcher.go",
 		"b.cursor.advance(b.lastKey.values(), b.read, b.skipped)", "b.cursor.advance(key.values(), b.read, b.skipped)"},
 	{"recover omits rows committed before the new slot", "internal/accounting/recovery/table_stream.go",
 		"return s.Replaced && !logged.Contains(table, id), nil", "return false, nil"},

@@ -38,7 +38,7 @@ const (
 	resumed             occurrence = "resume"
 	cleanStop           occurrence = "clean stop"
 	incompleteDrain     occurrence = "incomplete drain"
-	snapshot            occurrence = "snapshot"
+	snapshotRead        occurrence = "snapshot"
 	snapshotResumed     occurrence = "snapshot resumed"
 	slotAdopted         occurrence = "slot adopted after an interrupted first start"
 	slotReplaced        occurrence = "slot replaced by recover"
@@ -59,7 +59,7 @@ func required(exactlyOnce bool) []occurrence {
 	all := append([]occurrence{
 		crash, "crash of recover", "crash of purge", freeze, takeover, takeoverWhileFrozen, gaveWay, gaveWayAtOnce, leaseLent, recoverRequested, guarded, ackLost, ackLate, ackOutOfOrder, producerStateLost,
 		lateRejection, isolatedRejection, topicRejected, parked, released, dropped, skipped, paused, resumed, cleanStop, incompleteDrain,
-		snapshot, snapshotResumed, slotAdopted, slotReplaced, recoveredFromTable, recoveredFromLog, "row purged by run", "row purged by purge",
+		snapshotRead, snapshotResumed, slotAdopted, slotReplaced, recoveredFromTable, recoveredFromLog, "row purged by run", "row purged by purge",
 		fenced, transactionAborted, duplicate, lateRequest, staleSave,
 	}, incidents...)
 	for _, op := range operations {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/testdata/bridge"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 var outbox = &source.Table{Schema: "public", Name: "outbox", Columns: []source.Column{
@@ -118,7 +118,7 @@ func (db *fakeDatabase) validate(from source.Position) (position, error) {
 
 type position struct {
 	lsn      int
-	snapshot *bridge.SnapshotCursor
+	snapshot *snapshot.Cursor
 }
 
 func (p position) encode() source.Position {
@@ -132,7 +132,7 @@ func (p position) encode() source.Position {
 func parsePosition(p source.Position) (at position, err error) {
 	lsn, cursor, inSnapshot := strings.Cut(strings.TrimPrefix(string(p), "sim1?"), "&")
 	if at.lsn, err = strconv.Atoi(lsn); err == nil && inSnapshot {
-		at.snapshot, err = bridge.ParseSnapshotCursor(cursor)
+		at.snapshot, err = snapshot.ParseCursor(cursor)
 	}
 	if err != nil {
 		return at, fmt.Errorf("unrecognized position %q", p)

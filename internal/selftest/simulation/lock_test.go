@@ -8,7 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/testdata/bridge"
+	"github.com/outboxd/outboxd/source/lease"
 )
 
 var errSessionEnded = errors.New("the server closed the session")
@@ -17,7 +17,7 @@ var errSessionEnded = errors.New("the server closed the session")
 func (s *modelSource) Acquire(ctx context.Context, waiting func(string)) (database.Lease, error) {
 	session := &lockSession{p: s.p}
 	session.connected, session.disconnect = context.WithCancel(context.Background())
-	lease, err := bridge.AcquireLease(ctx, session, waiting, s.offer)
+	lease, err := lease.Acquire(ctx, session, waiting, s.offer)
 	if err != nil {
 		return nil, err
 	}
@@ -26,7 +26,7 @@ func (s *modelSource) Acquire(ctx context.Context, waiting func(string)) (databa
 
 // freezableLease keeps a frozen process from acting on the expiry of its lease before it wakes.
 type freezableLease struct {
-	*bridge.Lease
+	*lease.Lease
 	p *process
 }
 
@@ -48,7 +48,7 @@ type lockSession struct {
 
 // holds reports whether the session has the lock, which the server frees after a period of silence.
 func (s *lockSession) holds() bool {
-	return s != nil && s.p.w.db.holder == s && time.Since(s.lastHeard) < bridge.LeaseIdleTimeout
+	return s != nil && s.p.w.db.holder == s && time.Since(s.lastHeard) < lease.IdleTimeout
 }
 
 func (s *lockSession) TryLock(ctx context.Context) (holder string, sent time.Time, err error) {
@@ -110,7 +110,7 @@ func (s *lockSession) Heartbeat(ctx context.Context) (wanted bool, _ error) {
 // otherBorrower returns the other session that gives the signal database.Borrowing, or nil. It needs the lock.
 func (s *lockSession) otherBorrower() *lockSession {
 	for other, signal := range s.p.w.signals {
-		if other != s && signal == database.Borrowing && time.Since(other.lastHeard) < bridge.LeaseIdleTimeout {
+		if other != s && signal == database.Borrowing && time.Since(other.lastHeard) < lease.IdleTimeout {
 			return other
 		}
 	}
@@ -167,7 +167,7 @@ func (s *lockSession) Withdraw(ctx context.Context, _ database.Signal) error {
 func (s *lockSession) Signaled(ctx context.Context, signals []database.Signal) (signaled bool, _ error) {
 	err := s.renew(ctx, func() {
 		for other, signal := range s.p.w.signals {
-			signaled = signaled || slices.Contains(signals, signal) && time.Since(other.lastHeard) < bridge.LeaseIdleTimeout
+			signaled = signaled || slices.Contains(signals, signal) && time.Since(other.lastHeard) < lease.IdleTimeout
 		}
 	})
 	return signaled, err
@@ -202,7 +202,7 @@ func (s *lockSession) terminate() {
 	s.p.w.db.holder = nil
 	delete(s.p.w.signals, s)
 	s.disconnect()
-	if s.p.frozen() && s.p.frozenUntil.Sub(s.lastHeard) < bridge.LeaseValidity { // it wakes with a lease that looks valid
+	if s.p.frozen() && s.p.frozenUntil.Sub(s.lastHeard) < lease.Validity { // it wakes with a lease that looks valid
 		s.p.w.record(history.Event{Kind: history.SplitBrain, Process: s.p.name})
 	}
 }

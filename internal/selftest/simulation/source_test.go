@@ -10,14 +10,14 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/testdata/bridge"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // modelSource is a process's client of the database. It follows source/postgres.
 type modelSource struct {
 	p        *process
 	db       *fakeDatabase
-	progress bridge.SnapshotProgress
+	progress snapshot.Progress
 	starts   []database.TableStart
 	offer    func() database.Signal // nil in a command
 
@@ -63,8 +63,8 @@ func (s *modelSource) createSlot(mode source.Start) (position, database.TableSta
 		switch {
 		case !r.inTable():
 		case mode == source.StartSnapshot:
-			table := bridge.SnapshotTable{Schema: outbox.Schema, Name: outbox.Name, Order: []string{"id"}, Through: []string{r.idText()}}
-			at.snapshot = &bridge.SnapshotCursor{At: time.Now().UTC(), Tables: []bridge.SnapshotTable{table}}
+			table := snapshot.Table{Schema: outbox.Schema, Name: outbox.Name, Order: []string{"id"}, Through: []string{r.idText()}}
+			at.snapshot = &snapshot.Cursor{At: time.Now().UTC(), Tables: []snapshot.Table{table}}
 		default:
 			start.LeftOut.Add(r.values[0].Data, r.created)
 			s.p.w.excuse(r, "it predates the first start")

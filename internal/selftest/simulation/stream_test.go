@@ -12,7 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/testdata/bridge"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 var errDisconnected = errors.New("the replication connection has ended")
@@ -117,13 +117,13 @@ func (s *logStream) Close(context.Context) error {
 // startSnapshot runs the real snapshot stream on a modelled view.
 func (s *modelSource) startSnapshot(at position, log *logStream) database.Stream {
 	s.p.w.locked(func() {
-		if s.p.w.counts[snapshot]++; at.snapshot.Done > 0 {
+		if s.p.w.counts[snapshotRead]++; at.snapshot.Done > 0 {
 			s.p.w.count(s.p.name, snapshotResumed)
 		}
 	})
-	return bridge.StartSnapshot(bridge.SnapshotConfig{
+	return snapshot.Start(snapshot.Config{
 		Reader: view{s.p, at.lsn}, Cursor: at.snapshot, TxID: strconv.Itoa(at.lsn) + "/snapshot", Progress: &s.progress, Logger: zap.NewNop(), Log: log,
-		Position: func(c *bridge.SnapshotCursor) source.Position { return position{at.lsn, c}.encode() },
+		Position: func(c *snapshot.Cursor) source.Position { return position{at.lsn, c}.encode() },
 	})
 }
 
@@ -133,7 +133,7 @@ type view struct {
 	lsn int
 }
 
-func (v view) ReadTable(ctx context.Context, t bridge.SnapshotTable, _ string, to *bridge.SnapshotWriter) error {
+func (v view) ReadTable(ctx context.Context, t snapshot.Table, _ string, to *snapshot.Writer) error {
 	to.Begin(outbox, nil, nil)
 	after := 0
 	if t.After != nil {
@@ -160,6 +160,6 @@ func (v view) ReadTable(ctx context.Context, t bridge.SnapshotTable, _ string, t
 	return nil
 }
 
-func (view) TableName(bridge.SnapshotTable) string               { return outbox.String() }
+func (view) TableName(snapshot.Table) string                     { return outbox.String() }
 func (view) Interrupt(context.Context, func(time.Duration) bool) {}
 func (view) Finish()                                             {}

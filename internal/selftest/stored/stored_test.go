@@ -25,7 +25,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/source/postgres"
-	"github.com/outboxd/outboxd/source/testdata/bridge"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // The first release that stored each part.
@@ -143,7 +143,7 @@ func expectCursor(t *testing.T, f storedtest.Fixture, at source.Position) {
 	_, query, _ := strings.Cut(string(at), "?")
 	fields, err := url.ParseQuery(query)
 	require.NoError(t, "parse the position", err)
-	cursor, err := bridge.ParseSnapshotCursor(fields.Get("snapshot"))
+	cursor, err := snapshot.ParseCursor(fields.Get("snapshot"))
 	require.NoError(t, "parse the snapshot's cursor", err)
 	require.Equal(t, "unfinished tables", len(cursor.Tables), 1)
 	table := cursor.Tables[0]

@@ -6,7 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/snapshot"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 

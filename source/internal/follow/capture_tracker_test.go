@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/snapshot"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 

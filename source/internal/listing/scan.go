@@ -5,7 +5,7 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // ScanFunc returns the function that passes one row of a query to the take of a database.Scan. The row begins with the

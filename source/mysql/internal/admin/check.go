@@ -11,7 +11,6 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/maintain"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
@@ -20,6 +19,7 @@ import (
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Parts has the parts of a source that a Checker, a Locator and a Restarter work with.

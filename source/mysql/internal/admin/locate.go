@@ -7,10 +7,10 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Locator finds the position that `outboxd checkpoint set` stores.

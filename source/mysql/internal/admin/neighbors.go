@@ -6,10 +6,10 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 var _ database.TableFinder = OwnerCheck{}

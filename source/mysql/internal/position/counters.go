@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Counters has the tables whose AUTO_INCREMENT counter DDL may have set back, and that have had no row since.

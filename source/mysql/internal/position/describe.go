@@ -2,7 +2,7 @@ package position
 
 import (
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Describe returns p as a DBA reads it, or "" if it is not a MySQL or MariaDB position.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/packed"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Encode returns the position's text, which is a stored format: "my1?" (MySQL) or "maria1?" (MariaDB), followed by

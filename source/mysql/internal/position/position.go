@@ -24,9 +24,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Position is the decoded form of a source.Position. [Position.Encode] describes its text.

@@ -11,11 +11,11 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/replconn"
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Validator validates the positions of one connector.

@@ -10,7 +10,6 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/listing"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/replconn"
@@ -19,6 +18,7 @@ import (
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
+	"github.com/outboxd/outboxd/source/snapshot"
 	"github.com/outboxd/outboxd/source/sortkey"
 	"github.com/outboxd/outboxd/source/tenant"
 )

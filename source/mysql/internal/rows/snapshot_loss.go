@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // SnapshotLoss implements database.Capabilities.SnapshotLoss.

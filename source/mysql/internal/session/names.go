@@ -4,9 +4,9 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // PublicName returns a table's name as the engine sees it, in source.Table.String. t must be spelled as in the binlog.

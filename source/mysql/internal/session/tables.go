@@ -9,10 +9,10 @@ import (
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/snapshot"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 

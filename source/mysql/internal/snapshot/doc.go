@@ -14,7 +14,7 @@
 //  2. A boundaryFinder opens a view, and finds its boundary: the binlog position such that the view has exactly the
 //     rows that were committed before it.
 //  3. [Snapshotter.FirstPosition] returns that position with a cursor, and the engine saves it.
-//  4. [Snapshotter.Stream] publishes the rows, and then hands over to the binlog. Package source/internal/snapshot
+//  4. [Snapshotter.Stream] publishes the rows, and then hands over to the binlog. Package source/snapshot
 //     drives the reading, and a viewReader has its SQL.
 //
 // The view outlives a stream, but not the process. [Snapshotter.EnsureView] resumes from the cursor in a newer view,

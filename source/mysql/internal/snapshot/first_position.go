@@ -11,13 +11,13 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/clause"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/leftout"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/schema"
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // ChooseStart decides how the snapshotter's tables start when they are added to a running connector.

@@ -11,11 +11,11 @@ import (
 
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/ordering"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // chunkRows is the LIMIT of each query if an index provides the order. Otherwise one query sorts and returns all rows.

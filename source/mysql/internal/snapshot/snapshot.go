@@ -13,7 +13,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/leftout"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -21,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Config says which rows a snapshot publishes, and in which order. The public mysql.Snapshot documents it.

@@ -9,12 +9,12 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/txn"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // tableAdder opens the streams that add tables to a running connector. A position lists the tables whose rows were

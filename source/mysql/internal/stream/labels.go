@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/internal/lease"
+	"github.com/outboxd/outboxd/source/lease"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )

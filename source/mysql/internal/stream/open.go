@@ -9,13 +9,13 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/txn"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Open returns the stream of the binlog from a position, preceded by the rest of the position's snapshot if that is

@@ -8,9 +8,9 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Remaining returns the condition for the rows that a snapshot has yet to read: those whose sort key is greater than

@@ -3,8 +3,8 @@ package table
 import (
 	"testing"
 
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 func TestRemainingRowsCondition(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/internal/lease"
+	"github.com/outboxd/outboxd/source/lease"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/stream"

@@ -10,7 +10,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -22,6 +21,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/resume"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Parts has the parts of a source that most of its commands work with.

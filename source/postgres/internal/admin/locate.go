@@ -11,12 +11,12 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/resume"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Locator turns what an operator has typed into a position. That holds more than an LSN: it also identifies the server,

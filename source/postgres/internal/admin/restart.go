@@ -12,7 +12,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -24,6 +23,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/rows"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Restarter replaces a lost position, as a part of a recovery.

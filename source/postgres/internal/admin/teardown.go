@@ -12,7 +12,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
@@ -21,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/provision"
 	"github.com/outboxd/outboxd/source/postgres/internal/resume"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Teardown removes a connector's slot and publication. It works even if the outbox tables no longer exist. An object

@@ -24,11 +24,11 @@ import (
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // attachProbeTime limits how long one round of the monitor examines attached partitions. The next round continues with

@@ -12,12 +12,12 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/follow"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Describer builds a source.RowSet in a transaction that the caller has begun.

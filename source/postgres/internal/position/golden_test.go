@@ -10,7 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/release/storedtest"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // releasedPositions are the fields of each line of testdata/positions.txt.

@@ -27,8 +27,8 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/packed"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Position is a decoded source.Position. Besides the LSN, it records which server and which tables were read, so that a

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 func TestPositionRoundTrip(t *testing.T) {

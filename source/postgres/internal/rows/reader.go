@@ -25,7 +25,6 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/listing"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -36,6 +35,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/resume"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
+	"github.com/outboxd/outboxd/source/snapshot"
 	"github.com/outboxd/outboxd/source/sortkey"
 	"github.com/outboxd/outboxd/source/tenant"
 )

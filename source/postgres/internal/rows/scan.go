@@ -14,13 +14,13 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
+	"github.com/outboxd/outboxd/source/snapshot"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 

@@ -5,10 +5,10 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Tables owns the list of a source's outbox tables. The parts of the source share one, so each sees what another has

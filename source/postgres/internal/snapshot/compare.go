@@ -6,12 +6,12 @@ import (
 
 	"github.com/jackc/pglogrepl"
 
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // LogComparison is the question that CompareWithLog answers.

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // counter implements snapshot.Counter.

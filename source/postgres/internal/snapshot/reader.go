@@ -12,10 +12,10 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/outboxd/outboxd/source/internal/ordering"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // cursorName is the name of the server-side cursor.

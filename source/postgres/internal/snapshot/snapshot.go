@@ -10,7 +10,7 @@
 //     slot will deliver too. [ScanLateRows] finds such late rows in the WAL, and the snapshot skips them.
 //
 // This package has the queries. The code that is shared with MySQL, such as the stream of a snapshot and the choice of
-// its order, is in source/internal/snapshot, which the name snapshot refers to here.
+// its order, is in source/snapshot, which the name snapshot refers to here.
 package snapshot
 
 import (
@@ -28,7 +28,6 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/ordering"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
@@ -38,6 +37,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Config says which existing rows a snapshot publishes, and in which order. postgres.Snapshot describes the fields.

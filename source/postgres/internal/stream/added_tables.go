@@ -11,7 +11,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
@@ -19,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/resume"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // noLogEnd is the logEnd argument of snapshot.Merge for a WAL stream, which reports by itself that it has caught up.

@@ -10,7 +10,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/hidden"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
@@ -21,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+	"github.com/outboxd/outboxd/source/snapshot"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 

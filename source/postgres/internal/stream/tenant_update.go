@@ -12,7 +12,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/follow"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
@@ -20,6 +19,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+	"github.com/outboxd/outboxd/source/snapshot"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 

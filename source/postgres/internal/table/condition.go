@@ -10,8 +10,8 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 // Remaining returns the condition for the rows that a snapshot has yet to read: those whose sort key is after t.After

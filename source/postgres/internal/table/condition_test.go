@@ -3,7 +3,7 @@ package table
 import (
 	"testing"
 
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/snapshot"
 )
 
 func TestKeysetConditions(t *testing.T) {

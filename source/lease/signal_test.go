@@ -15,7 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/internal/lease"
+	"github.com/outboxd/outboxd/source/lease"
 )
 
 // fakeSignaler records its statements.

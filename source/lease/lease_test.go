@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/source/internal/lease"
+	"github.com/outboxd/outboxd/source/lease"
 )
 
 type fakeSession struct {

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/outboxd/outboxd/source/internal/lease"
+	"github.com/outboxd/outboxd/source/lease"
 )
 
 // pollingSession is a Watcher whose lock becomes free at a given time.
