@@ -33,6 +33,8 @@ type Result struct {
 	// Caveat is set if the check has passed with a limit: something could not be examined, or a feature that is off would
 	// not work.
 	Caveat bool
+	// StepsInHelp makes a terminal and the log leave the steps to `outboxd help ID`. The JSON keeps them for scripts.
+	StepsInHelp bool
 	// Lines, unless it is empty, is Found as a terminal shows it.
 	Lines []string
 	// Err is what was found as an error, in which fault.As looks for a code. It may be nil; only Status is the outcome.
@@ -113,6 +115,14 @@ func (r *Result) SetFix(parts ...fault.Advice) {
 // IsPlainPass reports whether a check has passed without a caveat or a tip.
 func (r Result) IsPlainPass() bool { return r.Status == StatusOK && !r.Caveat && len(r.Fix) == 0 }
 
+// ShownFix returns the steps that a terminal and the log show.
+func (r Result) ShownFix() fault.Advice {
+	if r.StepsInHelp {
+		return fault.Advice{}
+	}
+	return r.Fix.Advice()
+}
+
 // FixLines returns the entries of the JSON key fix. Each step is one, but the steps of a failed check's error share one.
 // A command that has no text is an entry by itself, which a script can run.
 func (r Result) FixLines() (lines []string) {
@@ -169,7 +179,7 @@ func (r Result) Subject() string {
 
 // Log writes a result as a warning of a running instance.
 func Log(log *zap.Logger, r Result) {
-	log.Warn(r.Found, zap.String("check", r.ID), zap.Stringer("fix", r.Fix.Advice()))
+	log.Warn(r.Found, zap.String("check", r.ID), zap.Stringer("fix", r.ShownFix()))
 }
 
 // LogTo returns Log for one logger.

@@ -25,7 +25,7 @@ func (p *process) checkText(results []preflight.Result) string {
 		switch {
 		case r.Status == preflight.StatusFail:
 			failures = append(failures, p.resultText(r))
-		case r.Status == preflight.StatusWarn && len(r.Fix) == 0: // its help has the steps
+		case r.Status == preflight.StatusWarn && len(r.ShownFix().Fix) == 0: // its help has the steps
 			briefWarnings = append(briefWarnings, p.resultText(r))
 		case r.Status == preflight.StatusWarn:
 			warnings = append(warnings, p.resultText(r))
@@ -86,7 +86,7 @@ func (p *process) resultText(r preflight.Result) string {
 		label = "tip: "
 	}
 	text := []string{resultLine(r, r.Found)}
-	for _, step := range p.addEnvFile(r.Fix.Advice()).Fix {
+	for _, step := range p.addEnvFile(r.ShownFix()).Fix {
 		text = append(text, "     "+label+cmp.Or(step.Text, "Run:")+"\n")
 		label = "     "
 		for _, command := range step.Commands {

@@ -26,7 +26,7 @@ func warnIf(condition bool, id, ok, found string, fix ...fault.Advice) preflight
 // stay, because they differ from those in the help.
 func forProduction(server *client.Server, r preflight.Result) preflight.Result {
 	if r.Status == preflight.StatusWarn && server.Provider == client.ProviderSelfManaged {
-		r.Caveat = true
+		r.StepsInHelp = true
 	}
 	return r
 }

@@ -28,7 +28,7 @@ func TestAdviceForProductionIsOneLine(t *testing.T) {
 				continue
 			}
 			ids = append(ids, r.ID)
-			if steps := r.Fix; len(r.FixLines()) == 0 || (len(steps) > 0) != c.steps {
+			if steps := r.ShownFix().Fix; len(r.FixLines()) == 0 || (len(steps) > 0) != c.steps {
 				t.Errorf("%+v: %s has the fix %q and the steps %v", c, r.ID, r.Fix, steps)
 			}
 		}

@@ -130,7 +130,7 @@ func checkWALLimit(ctx context.Context, db *catalog.Conn) preflight.Result {
 		db.Provider().Set("max_slot_wal_keep_size", "10240"))
 	// Every default server gets this warning, and the right fix depends on the application. So the steps are only in
 	// the JSON form, and the text leaves them to `outboxd help`.
-	r.Caveat = true
+	r.StepsInHelp = true
 	return r
 }
 
