@@ -3,11 +3,12 @@
 //
 // A store upholds the engine's invariant I6: saves are atomic, and an unusable checkpoint is an error. A first start
 // saves its intent, a checkpoint without a position, before it asks the source for one.
+//
+// The package, like those below it, is exported only because of the module's layout, and may change in any release.
 package checkpoint
 
 import (
 	"bytes"
-	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -21,33 +22,6 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 )
-
-// ErrNone is returned by Load if no checkpoint was ever saved. An unreachable store, a corrupt record and another
-// connector's record are never reported as ErrNone (I6).
-var ErrNone = errors.New("no checkpoint was ever saved")
-
-// ErrOpen is returned by Load while a Kafka transaction that may contain the checkpoint is open.
-// Opening a sink with the same transactional id ends that transaction.
-var ErrOpen = errors.New("the checkpoint cannot be read until an open Kafka transaction ends")
-
-// Store keeps one connector's checkpoint. Its methods are not called concurrently.
-type Store interface {
-	// Load returns ErrNone if nothing was ever saved, and a *fault.Error with CodeCheckpointUnreadable or CodeForeign
-	// for a checkpoint that must not be used.
-	Load(ctx context.Context) (Checkpoint, error)
-	// Save is atomic, and durable when it returns (I6).
-	Save(ctx context.Context, c Checkpoint) error
-	// Delete removes the checkpoint and everything stored with it.
-	Delete(ctx context.Context) error
-	Close() error
-}
-
-// LedgerLimiter is an optional interface of a Store.
-type LedgerLimiter interface {
-	// LedgerLimit returns the length of the longest Checkpoint.Ledger that can be saved, or 0 if that is unknown.
-	// It may be called from any goroutine.
-	LedgerLimit() int
-}
 
 // Checkpoint is everything a restart needs.
 type Checkpoint struct {

@@ -8,27 +8,23 @@ import (
 // ErrLeaseLost means that nothing was written, because another instance may be active.
 var ErrLeaseLost = errors.New("the lease is lost or in doubt")
 
-// Lease is the part of database.Lease that a store needs. Stores compare leases with ==.
-type Lease interface{ Valid() bool }
-
-// LossExplainer is implemented by the built-in leases.
-type LossExplainer interface {
-	// LossCause says why the lease was found to be invalid.
+// Lease is the part of database.Lease that a store needs to refuse the writes of an instance that has lost it. Stores
+// compare leases with ==. A store that is called under a lease guarantees two things:
+//
+//   - Before it first reads or writes under that lease, it revokes every unfinished write of an earlier holder.
+//   - It first makes a write of its own revocable, then checks that the lease is still valid, and only then writes.
+//
+// A write of a former holder is thus either complete before its successor loads, or has no effect.
+// See docs/development/adr/0024-fenced-saves.md.
+type Lease interface {
+	Valid() bool
 	LossCause() error
-}
-
-// LossCause returns why a lease was found to be invalid, or nil if it does not say.
-func LossCause(lease Lease) error {
-	if explainer, ok := lease.(LossExplainer); ok {
-		return explainer.LossCause()
-	}
-	return nil
 }
 
 // LeaseLost returns ErrLeaseLost with the text of its cause. The cause is not wrapped, because a lost lease is temporary
 // whatever ended it.
 func LeaseLost(lease Lease) error {
-	cause := LossCause(lease)
+	cause := lease.LossCause()
 	if cause == nil {
 		return ErrLeaseLost
 	}

@@ -2,27 +2,47 @@ package checkpoint
 
 import (
 	"context"
+	"errors"
 	"time"
 )
 
-// FullStore is what outboxd's own checkpoint stores offer beyond checkpoint.Store. A FullStore makes all its calls under one
-// lease, or else under none.
-type FullStore interface {
-	Store
-	LedgerLimiter
-
-	// Under returns the same store for calls under lease. Package fence describes what that guarantees.
-	// Both share their connection and state, so they must not be used concurrently, and closing one closes both.
-	Under(lease Lease) FullStore
-
-	// Check verifies that a checkpoint could be saved, without changing the stored one.
-	Check(ctx context.Context) error
+// Store keeps one connector's checkpoint. Its methods are not called concurrently, and all under one lease or else
+// under none.
+type Store interface {
+	// Load returns ErrNone if nothing was ever saved, and a *fault.Error with CodeCheckpointUnreadable or CodeForeign
+	// for a checkpoint that must not be used.
+	Load(ctx context.Context) (Checkpoint, error)
+	// Save is atomic, and durable when it returns (I6).
+	Save(ctx context.Context, c Checkpoint) error
+	// Delete removes the checkpoint and everything stored with it.
+	Delete(ctx context.Context) error
 	// Salvage returns the parked entries stored with a lost or corrupt checkpoint, and allows the next Save to
 	// replace it.
 	Salvage(ctx context.Context) ([]Parked, error)
+	// Check verifies that a checkpoint could be saved, without changing the stored one.
+	Check(ctx context.Context) error
+	// LedgerLimit returns the length of the longest Checkpoint.Ledger that can be saved, or 0 if that is unknown.
+	// It may be called from any goroutine.
+	LedgerLimit() int
 
-	// Each kind of note can be saved without a lease, and Delete removes them all.
+	Notes
 
+	// Under returns the same store for calls under a lease, which are fenced; see Lease. Both share their connection and
+	// state, so they must not be used concurrently, and closing one closes both.
+	Under(lease Lease) Store
+	Close() error
+}
+
+// ErrNone is returned by Load if no checkpoint was ever saved. An unreachable store, a corrupt record and another
+// connector's record are never reported as ErrNone (I6).
+var ErrNone = errors.New("no checkpoint was ever saved")
+
+// ErrOpen is returned by Load while a Kafka transaction that may contain the checkpoint is open.
+// Opening a sink with the same transactional id ends that transaction.
+var ErrOpen = errors.New("the checkpoint cannot be read until an open Kafka transaction ends")
+
+// Notes are stored beside a checkpoint. Each kind can be saved without a lease, and Store.Delete removes them all.
+type Notes interface {
 	// LoadPurgeNote returns the zero note if none was saved.
 	LoadPurgeNote(ctx context.Context) (PurgeNote, error)
 	SavePurgeNote(ctx context.Context, note PurgeNote) error
@@ -43,6 +63,14 @@ type FullStore interface {
 type PurgeNote struct {
 	// At is when outboxd last deleted rows.
 	At time.Time
-	// Cutoff, unless it is zero, is the latest creation time of those rows. The releases up to 0.3.0 ignore it.
+	// Cutoff, unless it is zero, is the latest creation time of those rows.
 	Cutoff time.Time
+}
+
+// TopicSurveyor is the Store of a checkpoint topic. It can look into many topics of its cluster at the cost of one.
+type TopicSurveyor interface {
+	// Survey returns, by topic, the newest committed checkpoint of each connector, sorted by name. They lack their
+	// parked entries, and a lost or damaged one has only its name. A topic that cannot hold checkpoints or may not be
+	// read has an entry without any. A topic has no entry if its contents remain unknown, as after a temporary error.
+	Survey(ctx context.Context, topics []string) map[string][]Checkpoint
 }

@@ -3,6 +3,8 @@ package sink
 import (
 	"context"
 	"time"
+
+	"github.com/outboxd/outboxd/fault"
 )
 
 // Validator is an optional interface of a Sink that can foresee some rejections.
@@ -28,9 +30,9 @@ type Isolator interface {
 // BlockerReporter is an optional interface of a Sink.
 type BlockerReporter interface {
 	// Waiting returns what is blocking the messages in flight and how an operator can fix it, as soon as that is known.
-	// Both are "" if there is nothing to act on. They appear verbatim in the status and must contain no payload.
+	// Both are empty if there is nothing to act on. They appear verbatim in the status and must contain no payload.
 	// Waiting may be called from any goroutine and does not block.
-	Waiting() (what, fix string)
+	Waiting() (what string, fix fault.Advice)
 }
 
 // OldestInFlightReporter is an optional interface of a Sink.

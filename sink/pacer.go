@@ -2,7 +2,7 @@ package sink
 
 import "time"
 
-// Pacer connects the engine to a sink that delays requests, for a quota or to spare its brokers. Its methods may be
+// Pacer is an optional interface of a Sink that delays requests, for a quota or to spare its brokers. Its methods may be
 // called from any goroutine and do not block.
 type Pacer interface {
 	// Throttle returns the pause that ends last among those that brokers have asked for. It returns nil if no pause is

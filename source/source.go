@@ -1,19 +1,9 @@
-// Package source is the contract between the engine and a database's change log.
+// Package source has what comes out of a database's log: a [Batch] of rows, each with its [Table], and the [Position]
+// after them. It also has the sets by which rows are described without their contents. Package database has the
+// interface that yields them.
 //
-// A Source grants a Lease, which makes its holder the only active reader. It creates the first position of a new
-// connector and opens Streams. A Stream is one connection to the log: it yields batches of committed outbox rows and is
-// told which position has been saved. A reconnect opens a new Stream, so no state is ever partly reset.
-//
-// No type of a database driver appears in this package. Package sourcetest has the tests that an implementation must
-// pass. Comments cite the invariants of docs/development/architecture.md by number, such as (I6).
-//
-// # Interfaces for the built-in sources
-//
-// [Lister], [StartReporter], [LogScanner], [Restarter], [Maintainer] and the interfaces that a Maintainer returns
-// connect outboxd's commands to its own sources, and name tables as [Table.String] does. A reader who follows an event
-// can skip them. Do not implement them outside this module. Their results decide which rows count as delivered and may
-// be deleted, and the commands also need abilities of a source that are not public API. They remain exported for
-// compatibility. New abilities go into internal interfaces.
+// No type of a database driver appears here. The package, like those below it, is exported only because of the module's
+// layout, and may change in any release.
 package source
 
 import (

@@ -3,7 +3,6 @@ package checkpointtest
 import (
 	"context"
 	"sync"
-	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
@@ -19,7 +18,7 @@ type Memory struct {
 
 	mu      sync.Mutex
 	stored  *checkpoint.Checkpoint
-	purged  time.Time
+	notes   notes
 	corrupt bool
 	saves   []checkpoint.Checkpoint
 	loadErr error
@@ -106,25 +105,30 @@ func (m *Memory) Delete(context.Context) error {
 		return m.foreign(m.stored.Name)
 	}
 	m.stored = nil
-	m.purged = time.Time{}
+	m.notes = notes{}
 	m.corrupt = false
 	return nil
 }
 
-// SavePurgeTime stores at until Delete.
-func (m *Memory) SavePurgeTime(_ context.Context, at time.Time) error {
+// Salvage returns the parked entries, and lets the next Save replace a corrupt checkpoint.
+func (m *Memory) Salvage(context.Context) ([]checkpoint.Parked, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.purged = at
-	return nil
+	if m.corrupt || m.stored == nil {
+		m.stored, m.corrupt = nil, false
+		return nil, nil
+	}
+	return m.stored.Parked, nil
 }
 
-// PurgeTime returns the time last passed to SavePurgeTime, or zero.
-func (m *Memory) PurgeTime(context.Context) (time.Time, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.purged, nil
-}
+// Check finds no problem.
+func (m *Memory) Check(context.Context) error { return nil }
+
+// LedgerLimit returns 0.
+func (m *Memory) LedgerLimit() int { return 0 }
+
+// Under returns m, which fences nothing.
+func (m *Memory) Under(checkpoint.Lease) checkpoint.Store { return m }
 
 // Close does nothing: the same value may be used again.
 func (m *Memory) Close() error { return nil }

@@ -3,7 +3,6 @@
 package checkpointtest
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"reflect"
@@ -325,28 +324,19 @@ func testLedger(t *testing.T, p Place) {
 	}
 }
 
-// purgeTimeStore has the optional methods of a store that keeps the purge time.
-type purgeTimeStore interface {
-	SavePurgeTime(ctx context.Context, at time.Time) error
-	PurgeTime(ctx context.Context) (time.Time, error)
-}
-
 // testPurgeTime checks that saving the purge time and saving the checkpoint leave each other alone, and that Delete
 // removes both.
 func testPurgeTime(t *testing.T, p Place) {
 	s := open(t, p, name)
-	purger, ok := open(t, p, name).(purgeTimeStore)
-	if !ok {
-		t.Skip("the store keeps no purge time")
-	}
+	purger := open(t, p, name)
 	expectTime := func(want time.Time) {
 		t.Helper()
-		got, err := open(t, p, name).(purgeTimeStore).PurgeTime(t.Context())
+		got, err := open(t, p, name).LoadPurgeNote(t.Context())
 		if err != nil {
-			t.Fatalf("PurgeTime: %v", err)
+			t.Fatalf("LoadPurgeNote: %v", err)
 		}
-		if !got.Equal(want) {
-			t.Fatalf("PurgeTime returned %v, want %v", got, want)
+		if !got.At.Equal(want) {
+			t.Fatalf("LoadPurgeNote returned %v, want %v", got, want)
 		}
 	}
 
@@ -355,7 +345,7 @@ func testPurgeTime(t *testing.T, p Place) {
 		c := at(nthPosition(i))
 		save(t, s, c)
 		purged := c.SavedAt.Add(time.Duration(i+1) * time.Hour)
-		if err := purger.SavePurgeTime(t.Context(), purged); err != nil {
+		if err := purger.SavePurgeNote(t.Context(), checkpoint.PurgeNote{At: purged}); err != nil {
 			t.Fatal(err)
 		}
 		expect(t, open(t, p, name), c)

@@ -1,7 +1,6 @@
 package file
 
 import (
-	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"errors"
@@ -14,33 +13,11 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 )
 
-// leasedStore implements checkpoint.FullStore. It passes its lease to the Store's methods, which fences them. The lease is
-// nil until Under sets one.
-type leasedStore struct {
-	*Store
-	lease checkpoint.Lease
-}
-
-func (s leasedStore) Under(lease checkpoint.Lease) checkpoint.FullStore {
-	return leasedStore{s.Store, lease}
-}
-
-func (s leasedStore) Load(ctx context.Context) (checkpoint.Checkpoint, error) {
-	return s.load(ctx, s.lease)
-}
-
-func (s leasedStore) Save(ctx context.Context, c checkpoint.Checkpoint) error {
-	return s.save(ctx, s.lease, c)
-}
-
-func (s leasedStore) Salvage(ctx context.Context) ([]checkpoint.Parked, error) {
-	return s.salvage(ctx, s.lease)
-}
-
-func (s leasedStore) Delete(ctx context.Context) error { return s.delete(ctx, s.lease) }
+// Under implements checkpoint.Store.
+func (s *Store) Under(lease checkpoint.Lease) checkpoint.Store { return &Store{s.state, lease} }
 
 // LedgerLimit returns 0, which means that a file has no size limit of its own for the ledger.
-func (leasedStore) LedgerLimit() int { return 0 }
+func (*Store) LedgerLimit() int { return 0 }
 
 // temporarySuffix matches what sharedTemp and fencedTemp append to the checkpoint's path.
 var temporarySuffix = regexp.MustCompile(`^\.tmp(-[A-Z2-7]{26,})?$`)
@@ -52,8 +29,8 @@ func (s *Store) sharedTemp() string { return s.path + ".tmp" }
 func (s *Store) fencedTemp() string { return s.path + ".tmp-" + rand.Text() }
 
 // takeOver revokes the unfinished changes of earlier holders, once for each lease.
-func (s *Store) takeOver(lease checkpoint.Lease) error {
-	if lease == nil || lease == s.fencedFor {
+func (s *Store) takeOver() error {
+	if s.lease == nil || s.lease == s.fencedFor {
 		return nil
 	}
 	names, err := s.disk.list(s.dir())
@@ -61,7 +38,7 @@ func (s *Store) takeOver(lease checkpoint.Lease) error {
 		return s.dirError(err)
 	}
 	// If the lease was lost before the listing, names may include a successor's files, which must not be removed.
-	if err := checkpoint.CheckLease(lease); err != nil {
+	if err := checkpoint.CheckLease(s.lease); err != nil {
 		return err
 	}
 	for _, name := range names {
@@ -73,17 +50,17 @@ func (s *Store) takeOver(lease checkpoint.Lease) error {
 			return s.dirError(err)
 		}
 	}
-	s.fencedFor = lease
+	s.fencedFor = s.lease
 	return nil
 }
 
 // checkHolder returns checkpoint.ErrLeaseLost if lease is invalid, or if another instance has saved since this store last
 // loaded or saved. A checkpoint that has vanished or is damaged may be replaced.
-func (s *Store) checkHolder(lease checkpoint.Lease) error {
-	if err := checkpoint.CheckLease(lease); err != nil {
+func (s *Store) checkHolder() error {
+	if err := checkpoint.CheckLease(s.lease); err != nil {
 		return err
 	}
-	if s.fencedFor == nil || lease != s.fencedFor { // without a load or save under this lease, nothing can be compared
+	if s.fencedFor == nil || s.lease != s.fencedFor { // without a load or save under this lease, nothing can be compared
 		return nil
 	}
 
@@ -116,13 +93,13 @@ func (s *Store) removeTemp(temp string) error {
 
 // removeFenced removes the store's files by moving them into a temporary directory. A successor can revoke that by
 // removing the directory, whereas it could not stop a delayed unlink.
-func (s *Store) removeFenced(lease checkpoint.Lease) (err error) {
+func (s *Store) removeFenced() (err error) {
 	temp := s.fencedTemp()
 	if err := s.disk.mkdir(temp, s.path); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.removeTemp(temp)) }()
-	if err := s.checkHolder(lease); err != nil {
+	if err := s.checkHolder(); err != nil {
 		return err
 	}
 	for _, path := range s.files() {
@@ -135,5 +112,5 @@ func (s *Store) removeFenced(lease checkpoint.Lease) (err error) {
 		}
 	}
 	// ErrNotExist may also have meant that a successor has removed the directory, and that the files remain.
-	return checkpoint.CheckLease(lease)
+	return checkpoint.CheckLease(s.lease)
 }

@@ -15,9 +15,10 @@ import (
 
 type lease struct{ lost bool }
 
-func (l *lease) Valid() bool { return !l.lost }
+func (l *lease) Valid() bool    { return !l.lost }
+func (*lease) LossCause() error { return nil }
 
-func underNewLease(s *Store) checkpoint.FullStore { return s.Capabilities().Under(&lease{}) }
+func underNewLease(s *Store) checkpoint.Store { return s.Under(&lease{}) }
 
 // freezingDisk calls freeze once, before an operation.
 type freezingDisk struct {
@@ -54,14 +55,14 @@ func (d *freezingDisk) rename(from, to string) error {
 
 func TestLateWriteOfFormerHolderHasNoEffect(t *testing.T) {
 	t.Parallel()
-	save := func(ctx context.Context, s checkpoint.FullStore) error { return s.Save(ctx, at("stale")) }
-	remove := func(ctx context.Context, s checkpoint.FullStore) error { return s.Delete(ctx) }
-	note := func(ctx context.Context, s checkpoint.FullStore) error {
+	save := func(ctx context.Context, s checkpoint.Store) error { return s.Save(ctx, at("stale")) }
+	remove := func(ctx context.Context, s checkpoint.Store) error { return s.Delete(ctx) }
+	note := func(ctx context.Context, s checkpoint.Store) error {
 		return s.SavePurgeNote(ctx, checkpoint.PurgeNote{At: time.Unix(1, 0)})
 	}
 	for _, c := range []struct {
 		name, frozenAt string
-		write          func(context.Context, checkpoint.FullStore) error
+		write          func(context.Context, checkpoint.Store) error
 	}{
 		{"save", "list", save}, {"save", "write", save}, {"save", "rename", save},
 		{"delete", "list", remove}, {"delete", "mkdir", remove}, {"delete", "rename", remove},
@@ -82,14 +83,14 @@ func TestLateWriteOfFormerHolderHasNoEffect(t *testing.T) {
 					t.Error(err)
 				}
 			})}
-			if err := c.write(t.Context(), s.Capabilities().Under(former)); err == nil {
+			if err := c.write(t.Context(), s.Under(former)); err == nil {
 				t.Error("the former holder's write succeeded")
 			}
 			if got, err := New(path, name).Load(t.Context()); err != nil || !got.Equal(at("new")) {
 				t.Errorf("Load: %+v, %v", got, err)
 			}
-			if got, err := New(path, name).PurgeTime(t.Context()); err != nil || !got.Equal(purged) {
-				t.Errorf("PurgeTime: %v, %v", got, err)
+			if got, err := New(path, name).LoadPurgeNote(t.Context()); err != nil || !got.At.Equal(purged) {
+				t.Errorf("LoadPurgeNote: %v, %v", got, err)
 			}
 			if got := entries(t, dir); len(got) != 2 {
 				t.Errorf("directory holds %q", got)

@@ -44,7 +44,7 @@ func TestCorruptPurgeTimeIsReported(t *testing.T) {
 	if err := os.WriteFile(path+".purged", []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := New(path, "orders").PurgeTime(t.Context()); !fault.Is(err, fault.CodeConfig) {
+	if _, err := New(path, "orders").LoadPurgeNote(t.Context()); !fault.Is(err, fault.CodeConfig) {
 		t.Error(err)
 	}
 }
@@ -54,12 +54,12 @@ func TestAttachNoteLastsUntilDelete(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "checkpoint")
 	expect := func(name, want string) {
 		t.Helper()
-		if got, err := New(path, name).Capabilities().LoadAttachNote(t.Context()); err != nil || got != want {
+		if got, err := New(path, name).LoadAttachNote(t.Context()); err != nil || got != want {
 			t.Fatalf("%s: got %q, %v; want %q", name, got, err, want)
 		}
 	}
 	store := New(path, "orders")
-	if err := store.Capabilities().SaveAttachNote(t.Context(), "1/2/3"); err != nil {
+	if err := store.SaveAttachNote(t.Context(), "1/2/3"); err != nil {
 		t.Fatal(err)
 	}
 	expect("orders", "1/2/3")
@@ -73,8 +73,8 @@ func TestAttachNoteLastsUntilDelete(t *testing.T) {
 func TestLossNoteLastsUntilDelete(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "checkpoint")
-	store := New(path, "orders").Capabilities()
-	expect := func(s checkpoint.FullStore, want string) {
+	store := New(path, "orders")
+	expect := func(s checkpoint.Store, want string) {
 		t.Helper()
 		if got, err := s.LoadLossNote(t.Context()); err != nil || got != want {
 			t.Fatalf("got %q, %v; want %q", got, err, want)
@@ -84,7 +84,7 @@ func TestLossNoteLastsUntilDelete(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect(store, "rows")
-	expect(New(path, "other").Capabilities(), "")
+	expect(New(path, "other"), "")
 
 	// A note that is damaged must not pass for one that keeps no rows.
 	if err := os.WriteFile(path+".losses", []byte(`{"name":"orders","losses":"cows"}`), 0o600); err != nil {

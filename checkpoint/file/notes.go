@@ -23,19 +23,8 @@ type purgeNote struct {
 
 func (s *Store) purgeNotePath() string { return s.path + ".purged" }
 
-// SavePurgeTime records when outboxd last deleted rows. It writes a file beside the checkpoint, so it needs no lease.
-func (s *Store) SavePurgeTime(ctx context.Context, at time.Time) error {
-	return s.Capabilities().SavePurgeNote(ctx, checkpoint.PurgeNote{At: at})
-}
-
-// PurgeTime returns the time last passed to SavePurgeTime, or zero if there is none.
-func (s *Store) PurgeTime(ctx context.Context) (time.Time, error) {
-	note, err := s.Capabilities().LoadPurgeNote(ctx)
-	return note.At, err
-}
-
-// SavePurgeNote implements checkpoint.FullStore.
-func (s leasedStore) SavePurgeNote(ctx context.Context, note checkpoint.PurgeNote) error {
+// SavePurgeNote implements checkpoint.Store.
+func (s *Store) SavePurgeNote(ctx context.Context, note checkpoint.PurgeNote) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -46,8 +35,8 @@ func (s leasedStore) SavePurgeNote(ctx context.Context, note checkpoint.PurgeNot
 	return s.writeNote(s.purgeNotePath(), data)
 }
 
-// LoadPurgeNote implements checkpoint.FullStore. It returns the zero note if this connector has saved none.
-func (s leasedStore) LoadPurgeNote(ctx context.Context) (checkpoint.PurgeNote, error) {
+// LoadPurgeNote implements checkpoint.Store. It returns the zero note if this connector has saved none.
+func (s *Store) LoadPurgeNote(ctx context.Context) (checkpoint.PurgeNote, error) {
 	if err := ctx.Err(); err != nil {
 		return checkpoint.PurgeNote{}, err
 	}
@@ -84,8 +73,8 @@ type storedAttachNote struct {
 
 func (s *Store) attachNotePath() string { return s.path + ".attached" }
 
-// SaveAttachNote implements checkpoint.FullStore, which describes the note.
-func (s leasedStore) SaveAttachNote(ctx context.Context, text string) error {
+// SaveAttachNote implements checkpoint.Store, which describes the note.
+func (s *Store) SaveAttachNote(ctx context.Context, text string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -94,7 +83,7 @@ func (s leasedStore) SaveAttachNote(ctx context.Context, text string) error {
 }
 
 // LoadAttachNote returns "" if the note is missing, damaged or another connector's.
-func (s leasedStore) LoadAttachNote(ctx context.Context) (string, error) {
+func (s *Store) LoadAttachNote(ctx context.Context) (string, error) {
 	if err := ctx.Err(); err != nil {
 		return "", err
 	}
@@ -119,8 +108,8 @@ type storedLossNote struct {
 
 func (s *Store) lossNotePath() string { return s.path + ".losses" }
 
-// SaveLossNote implements checkpoint.FullStore.
-func (s leasedStore) SaveLossNote(ctx context.Context, text string) error {
+// SaveLossNote implements checkpoint.Store.
+func (s *Store) SaveLossNote(ctx context.Context, text string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -128,8 +117,8 @@ func (s leasedStore) SaveLossNote(ctx context.Context, text string) error {
 	return s.writeNote(s.lossNotePath(), data)
 }
 
-// LoadLossNote implements checkpoint.FullStore.
-func (s leasedStore) LoadLossNote(ctx context.Context) (string, error) {
+// LoadLossNote implements checkpoint.Store.
+func (s *Store) LoadLossNote(ctx context.Context) (string, error) {
 	if err := ctx.Err(); err != nil {
 		return "", err
 	}
@@ -156,8 +145,8 @@ func (s leasedStore) LoadLossNote(ctx context.Context) (string, error) {
 }
 
 // writeNote replaces a note with one line. Several processes may do so at once, so the temporary name is random.
-func (s leasedStore) writeNote(path string, line []byte) error {
-	if err := s.replace(s.lease, path+".tmp-"+rand.Text(), path, append(line, '\n')); err != nil {
+func (s *Store) writeNote(path string, line []byte) error {
+	if err := s.replace(path+".tmp-"+rand.Text(), path, append(line, '\n')); err != nil {
 		return s.dirError(err)
 	}
 	return nil

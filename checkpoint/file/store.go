@@ -41,9 +41,13 @@ const variable = "OUTBOXD_CHECKPOINT"
 
 // Store is a checkpoint.Store backed by one connector's file. It is not safe for concurrent use. Several processes may
 // share the path if only the lease holder saves.
-//
-// Its exported methods are not fenced. The engine uses the result of Capabilities, bound to its lease.
 type Store struct {
+	*state
+	lease checkpoint.Lease // nil: the calls are not fenced
+}
+
+// state is what a Store shares with the results of its Under.
+type state struct {
 	path string
 	name string
 	disk disk
@@ -56,19 +60,17 @@ type Store struct {
 
 // New returns the store for the named connector. It does not access the file.
 func New(path, name string) *Store {
-	return &Store{path: path, name: name, disk: osDisk{}}
+	return &Store{state: &state{path: path, name: name, disk: osDisk{}}}
 }
 
 // Load reads the checkpoint. It returns checkpoint.ErrNone if the directory exists but the file does not. It returns a
 // *fault.Error if the directory is missing or the file is corrupt, inaccessible or another connector's. Any other error
 // may be transient.
-func (s *Store) Load(ctx context.Context) (checkpoint.Checkpoint, error) { return s.load(ctx, nil) }
-
-func (s *Store) load(ctx context.Context, lease checkpoint.Lease) (checkpoint.Checkpoint, error) {
+func (s *Store) Load(ctx context.Context) (checkpoint.Checkpoint, error) {
 	if err := ctx.Err(); err != nil {
 		return checkpoint.Checkpoint{}, err
 	}
-	if err := s.takeOver(lease); err != nil { // makes an earlier lease holder's unfinished save fail
+	if err := s.takeOver(); err != nil { // makes an earlier lease holder's unfinished save fail
 		return checkpoint.Checkpoint{}, err
 	}
 
@@ -99,21 +101,19 @@ func (s *Store) load(ctx context.Context, lease checkpoint.Lease) (checkpoint.Ch
 
 // Save replaces the checkpoint. On error the previous checkpoint remains, unless only the final directory sync failed,
 // in which case a machine crash may leave either one.
-func (s *Store) Save(ctx context.Context, c checkpoint.Checkpoint) error { return s.save(ctx, nil, c) }
-
-func (s *Store) save(ctx context.Context, lease checkpoint.Lease, c checkpoint.Checkpoint) error {
+func (s *Store) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 	if c.Name != s.name {
 		return s.foreign(c.Name)
 	}
 	if !s.ownershipChecked {
-		if _, err := s.load(ctx, lease); err != nil && !errors.Is(err, checkpoint.ErrNone) {
+		if _, err := s.Load(ctx); err != nil && !errors.Is(err, checkpoint.ErrNone) {
 			return err
 		}
 	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := s.takeOver(lease); err != nil {
+	if err := s.takeOver(); err != nil {
 		return err
 	}
 
@@ -124,7 +124,7 @@ func (s *Store) save(ctx context.Context, lease checkpoint.Lease, c checkpoint.C
 	if int64(len(data)) > boundedfile.Checkpoint.Bytes() { // Load would reject it
 		return fmt.Errorf("save checkpoint with %d parked entries: %w", len(c.Parked), boundedfile.ErrTooLarge)
 	}
-	if err := s.replace(lease, s.sharedTemp(), s.path, data); err != nil {
+	if err := s.replace(s.sharedTemp(), s.path, data); err != nil {
 		return fmt.Errorf("save checkpoint: %w", err)
 	}
 	return nil
@@ -132,10 +132,8 @@ func (s *Store) save(ctx context.Context, lease checkpoint.Lease, c checkpoint.C
 
 // Salvage allows the next Save to replace a corrupt checkpoint. It returns the parked entries. They are stored in the
 // same file, so there are none if the file is corrupt.
-func (s *Store) Salvage(ctx context.Context) ([]checkpoint.Parked, error) { return s.salvage(ctx, nil) }
-
-func (s *Store) salvage(ctx context.Context, lease checkpoint.Lease) ([]checkpoint.Parked, error) {
-	c, err := s.load(ctx, lease)
+func (s *Store) Salvage(ctx context.Context) ([]checkpoint.Parked, error) {
+	c, err := s.Load(ctx)
 	if fault.Is(err, fault.CodeCheckpointUnreadable) {
 		s.ownershipChecked = true
 		err = nil
@@ -145,16 +143,14 @@ func (s *Store) salvage(ctx context.Context, lease checkpoint.Lease) ([]checkpoi
 
 // Delete removes the checkpoint, its notes and any temporary file left by an interrupted save.
 // It removes a corrupt file, but not another connector's.
-func (s *Store) Delete(ctx context.Context) error { return s.delete(ctx, nil) }
-
-func (s *Store) delete(ctx context.Context, lease checkpoint.Lease) error {
-	_, err := s.load(ctx, lease)
+func (s *Store) Delete(ctx context.Context) error {
+	_, err := s.Load(ctx)
 	missingOrCorrupt := errors.Is(err, checkpoint.ErrNone) || fault.Is(err, fault.CodeCheckpointUnreadable)
 	if err != nil && !missingOrCorrupt {
 		return err
 	}
 
-	if err := s.removeFiles(lease); err != nil {
+	if err := s.removeFiles(); err != nil {
 		return fmt.Errorf("delete checkpoint: %w", err)
 	}
 	if err := s.disk.syncDir(s.dir()); err != nil {
@@ -164,9 +160,9 @@ func (s *Store) delete(ctx context.Context, lease checkpoint.Lease) error {
 	return nil
 }
 
-func (s *Store) removeFiles(lease checkpoint.Lease) error {
-	if lease != nil {
-		return s.removeFenced(lease)
+func (s *Store) removeFiles() error {
+	if s.lease != nil {
+		return s.removeFenced()
 	}
 	for _, path := range append(s.files(), s.sharedTemp()) {
 		if err := s.removeIfExists(path); err != nil {
@@ -184,15 +180,11 @@ func (s *Store) Check(ctx context.Context) error {
 	}
 	probe := s.path + ".probe-" + rand.Text()
 	defer s.disk.remove(probe) //nolint:errcheck // it may not exist
-	if err := s.replace(nil, probe+".tmp", probe, []byte("probe\n")); err != nil {
+	if err := (&Store{state: s.state}).replace(probe+".tmp", probe, []byte("probe\n")); err != nil {
 		return s.dirError(err)
 	}
 	return nil
 }
-
-// Capabilities returns what outboxd itself uses beyond the exported methods. The result is an internal type, which
-// may change in any release.
-func (s *Store) Capabilities() checkpoint.FullStore { return leasedStore{Store: s} }
 
 // Close does nothing: no file is kept open.
 func (s *Store) Close() error { return nil }
@@ -201,14 +193,14 @@ func (s *Store) Close() error { return nil }
 //
 // If lease is nil, the temporary file is named temp. Otherwise temp is ignored, and the file gets a name that the
 // lease's next holder removes, so that a late rename by this instance fails.
-func (s *Store) replace(lease checkpoint.Lease, temp, path string, data []byte) error {
-	if lease != nil {
+func (s *Store) replace(temp, path string, data []byte) error {
+	if s.lease != nil {
 		temp = s.fencedTemp()
 	} else if err := s.removeIfExists(temp); err != nil { // an interrupted save may have left it
 		return err
 	}
 
-	if err := s.writeAndRename(lease, temp, path, data); err != nil {
+	if err := s.writeAndRename(temp, path, data); err != nil {
 		_ = s.disk.remove(temp)
 		return err
 	}
@@ -218,11 +210,11 @@ func (s *Store) replace(lease checkpoint.Lease, temp, path string, data []byte) 
 	return s.disk.syncDir(s.dir())
 }
 
-func (s *Store) writeAndRename(lease checkpoint.Lease, temp, path string, data []byte) error {
+func (s *Store) writeAndRename(temp, path string, data []byte) error {
 	if err := s.disk.write(temp, path, data); err != nil {
 		return err
 	}
-	if err := s.checkHolder(lease); err != nil {
+	if err := s.checkHolder(); err != nil {
 		return err
 	}
 	return s.disk.rename(temp, path)

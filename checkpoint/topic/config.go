@@ -30,11 +30,6 @@ func (c Config) alterCommand(setting string) string {
 	return c.cluster().AlterCommand(c.Topic, setting+"="+preferred[setting])
 }
 
-// Rights is the former name of ACLCommand.
-//
-// Deprecated: Use ACLCommand.
-func (c Config) Rights() string { return c.ACLCommand() }
-
 // ACLCommand returns the shell command that grants the minimal ACLs for the store, including Create only if CreateTopic
 // is set. With DescribeConfigs as well, the store can check that the topic is compacted.
 func (c Config) ACLCommand() string {

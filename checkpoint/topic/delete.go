@@ -11,14 +11,15 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 )
 
-// Delete is Store.Delete under the lease.
-func (s leasedStore) Delete(ctx context.Context) error {
+// Delete removes this connector's checkpoint, even a damaged one, with its initialization marker, parked entries,
+// ledger and notes. The topic and other connectors' records remain.
+func (s *Store) Delete(ctx context.Context) error {
 	return s.withSession(ctx, func(ses *session) error { return s.delete(ctx, ses) })
 }
 
 // delete writes a tombstone for each of the connector's records: the checkpoint and everything stored with it. The
 // difficulty is that a delayed write could arrive after the tombstone, and bring the record back.
-func (s leasedStore) delete(ctx context.Context, ses *session) error {
+func (s *Store) delete(ctx context.Context, ses *session) error {
 	// Loading fences the earlier lease holders, and fails on another connector's checkpoint.
 	_, err := s.load(ses)
 	if !ses.topic.exists { // nothing to delete; err is checkpoint.ErrNone
@@ -55,7 +56,7 @@ func (s leasedStore) delete(ctx context.Context, ses *session) error {
 
 // fenceOtherWriters keeps a note that another process is saving from arriving after the tombstones. The claims in found
 // show whom to fence. Without a lease, nothing is fenced.
-func (s leasedStore) fenceOtherWriters(ses *session, found *scan) error {
+func (s *Store) fenceOtherWriters(ses *session, found *scan) error {
 	if s.lease == nil {
 		return nil
 	}
@@ -67,7 +68,7 @@ func (s leasedStore) fenceOtherWriters(ses *session, found *scan) error {
 }
 
 // tombstones returns the records that delete what a scan has found, and what may have been written since.
-func (s leasedStore) tombstones(found *scan) []*sarama.Record {
+func (s *Store) tombstones(found *scan) []*sarama.Record {
 	keys := slices.Collect(maps.Keys(found.values()))
 	keys = append(keys, key(s.cfg.Name, kindMarker), key(s.cfg.Name, kindCheckpoint))
 	if s.lease != nil { // a note may have arrived between the scan and the fence

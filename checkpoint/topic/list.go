@@ -187,7 +187,7 @@ func (t *table) summaries(topic string) []Summary {
 
 	var all []Summary
 	for _, name := range slices.Sorted(maps.Keys(connectors)) {
-		s := Store{cfg: Config{Topic: topic, Name: name}}
+		s := Store{state: &state{cfg: Config{Topic: topic, Name: name}}}
 		checkpointValue := t.committed[key(name, kindCheckpoint)].value
 		markerValue := t.committed[key(name, kindMarker)].value
 		c, record, err := s.interpret(checkpointValue, markerValue)

@@ -14,8 +14,10 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// Load is Store.Load under the lease.
-func (s leasedStore) Load(ctx context.Context) (c checkpoint.Checkpoint, err error) {
+// Load reads the checkpoint. It returns checkpoint.ErrNone if the topic does not exist or has no record of this
+// connector. It returns a *fault.Error if the checkpoint is damaged, or is missing although the initialization marker
+// exists (CodePositionLost). It never creates the topic.
+func (s *Store) Load(ctx context.Context) (c checkpoint.Checkpoint, err error) {
 	err = s.withSession(ctx, func(ses *session) error {
 		c, err = s.load(ses)
 		return err
@@ -25,7 +27,7 @@ func (s leasedStore) Load(ctx context.Context) (c checkpoint.Checkpoint, err err
 
 // load reads this connector's checkpoint, and replaces all that the store remembers about the topic. It sets s.loaded,
 // which allows saves, only if it finds either a valid checkpoint or that none was ever saved.
-func (s leasedStore) load(ses *session) (checkpoint.Checkpoint, error) {
+func (s *Store) load(ses *session) (checkpoint.Checkpoint, error) {
 	s.loaded = false
 	s.loadedFrom = ses.topic
 	s.initialized = topicID{}
@@ -71,7 +73,7 @@ func (s *Store) forgetStored() {
 
 // fenceAndFind returns the connector's newest records. Under a new lease it also fences the producers of the lease's
 // earlier holders, so that none of their writes can change the result afterwards.
-func (s leasedStore) fenceAndFind(ses *session) (*scan, error) {
+func (s *Store) fenceAndFind(ses *session) (*scan, error) {
 	found, err := s.findNewest(ses)
 	if err != nil {
 		return nil, err
@@ -94,9 +96,9 @@ func (s leasedStore) fenceAndFind(ses *session) (*scan, error) {
 	return found, nil
 }
 
-// Salvage is Store.Salvage under the lease. It returns the parked entries even if the checkpoint is lost or damaged,
-// and allows the next Save to replace that checkpoint.
-func (s leasedStore) Salvage(ctx context.Context) (entries []checkpoint.Parked, err error) {
+// Salvage returns the parked entries, even if the checkpoint is lost or damaged, and allows the next Save to replace
+// that checkpoint.
+func (s *Store) Salvage(ctx context.Context) (entries []checkpoint.Parked, err error) {
 	err = s.withSession(ctx, func(ses *session) error {
 		entries, err = s.salvage(ses)
 		return err
@@ -104,7 +106,7 @@ func (s leasedStore) Salvage(ctx context.Context) (entries []checkpoint.Parked, 
 	return entries, err
 }
 
-func (s leasedStore) salvage(ses *session) ([]checkpoint.Parked, error) {
+func (s *Store) salvage(ses *session) ([]checkpoint.Parked, error) {
 	c, err := s.load(ses)
 	if !isLostOrDamaged(err) { // the load succeeded, or failed for another reason
 		return c.Parked, err

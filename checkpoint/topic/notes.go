@@ -15,7 +15,7 @@ import (
 
 // saveNote writes a note. Under a lease it first fences the earlier writers of that kind of note, so that a
 // predecessor's delayed write cannot replace this one.
-func (s leasedStore) saveNote(ctx context.Context, kind string, note *sarama.Record) error {
+func (s *Store) saveNote(ctx context.Context, kind string, note *sarama.Record) error {
 	return s.withSession(ctx, func(ses *session) error {
 		if !ses.topic.exists {
 			return fault.Config(fault.CodeConfig, "Check "+variable+" and OUTBOXD_KAFKA_BROKERS.", nil,
@@ -31,7 +31,7 @@ func (s leasedStore) saveNote(ctx context.Context, kind string, note *sarama.Rec
 }
 
 // fenceNoteWriters fences the producers that have written a claim since the newest note of a kind.
-func (s leasedStore) fenceNoteWriters(ses *session, kind string) error {
+func (s *Store) fenceNoteWriters(ses *session, kind string) error {
 	found, err := s.findNote(ses, kind)
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func (s *Store) loadNote(ctx context.Context, kind string) (value []byte, err er
 // SavePurgeNote records when outboxd last deleted outbox rows, under the key NAME/purged in the checkpoint topic. The
 // record has the form of a checkpoint: saved_at holds the time of the purge, and position holds the cutoff, which is
 // the latest creation time of the deleted rows.
-func (s leasedStore) SavePurgeNote(ctx context.Context, note checkpoint.PurgeNote) error {
+func (s *Store) SavePurgeNote(ctx context.Context, note checkpoint.PurgeNote) error {
 	c := checkpoint.Checkpoint{Name: s.cfg.Name, SavedAt: note.At}
 	if !note.Cutoff.IsZero() {
 		c.Position = source.Position(storeformat.Time(note.Cutoff))
@@ -87,7 +87,7 @@ func (s leasedStore) SavePurgeNote(ctx context.Context, note checkpoint.PurgeNot
 }
 
 // LoadPurgeNote returns the zero note if none was saved.
-func (s leasedStore) LoadPurgeNote(ctx context.Context) (checkpoint.PurgeNote, error) {
+func (s *Store) LoadPurgeNote(ctx context.Context) (checkpoint.PurgeNote, error) {
 	value, err := s.loadNote(ctx, kindPurged)
 	if err != nil {
 		return checkpoint.PurgeNote{}, err
@@ -109,7 +109,7 @@ func (s leasedStore) LoadPurgeNote(ctx context.Context) (checkpoint.PurgeNote, e
 }
 
 // saveTextNote writes a note whose text is in the record's Ledger field, because that field has a checksum.
-func (s leasedStore) saveTextNote(ctx context.Context, kind, text string) error {
+func (s *Store) saveTextNote(ctx context.Context, kind, text string) error {
 	note := newRecordValue(kind, s.cfg.Name, time.Now())
 	note.Ledger = text
 	note.LedgerChecksum = checkpoint.LedgerChecksum(text)
@@ -119,12 +119,12 @@ func (s leasedStore) saveTextNote(ctx context.Context, kind, text string) error 
 
 // SaveAttachNote records the partitions of Postgres outbox tables that were found to hold no rows from before their
 // ATTACH PARTITION. Such rows would not be in the WAL, so purging needs to know. The note's key is NAME/attached.
-func (s leasedStore) SaveAttachNote(ctx context.Context, text string) error {
+func (s *Store) SaveAttachNote(ctx context.Context, text string) error {
 	return s.saveTextNote(ctx, kindAttached, text)
 }
 
 // LoadAttachNote returns "" if the note is missing, damaged or another connector's.
-func (s leasedStore) LoadAttachNote(ctx context.Context) (string, error) {
+func (s *Store) LoadAttachNote(ctx context.Context) (string, error) {
 	value, err := s.loadNote(ctx, kindAttached)
 	if err != nil {
 		return "", err
@@ -135,8 +135,8 @@ func (s leasedStore) LoadAttachNote(ctx context.Context) (string, error) {
 	return "", nil
 }
 
-// SaveLossNote implements checkpoint.FullStore. The note's key is NAME/losses.
-func (s leasedStore) SaveLossNote(ctx context.Context, text string) error {
+// SaveLossNote implements checkpoint.Store. The note's key is NAME/losses.
+func (s *Store) SaveLossNote(ctx context.Context, text string) error {
 	return s.saveTextNote(ctx, kindLosses, text)
 }
 
@@ -148,8 +148,8 @@ type searchedNote struct {
 	value []byte
 }
 
-// LoadLossNote implements checkpoint.FullStore.
-func (s leasedStore) LoadLossNote(ctx context.Context) (string, error) {
+// LoadLossNote implements checkpoint.Store.
+func (s *Store) LoadLossNote(ctx context.Context) (string, error) {
 	if err := s.withSession(ctx, s.searchLossNote); err != nil || s.lossNote.value == nil {
 		return "", err
 	}

@@ -14,8 +14,9 @@ import (
 	"github.com/outboxd/outboxd/checkpoint/internal/storeformat"
 )
 
-// Save is Store.Save under the lease.
-func (s leasedStore) Save(ctx context.Context, c checkpoint.Checkpoint) error {
+// Save writes the checkpoint to all in-sync replicas. After an error, whether it was written is unknown until the next
+// Save.
+func (s *Store) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 	if c.Name != s.cfg.Name {
 		return s.foreignFault(c.Name)
 	}
@@ -31,7 +32,7 @@ func (s leasedStore) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 }
 
 // prepare ensures that the topic exists and that a save will not overwrite a checkpoint that was never loaded.
-func (s leasedStore) prepare(ctx context.Context, ses *session) error {
+func (s *Store) prepare(ctx context.Context, ses *session) error {
 	if s.producer.fenced && s.lease != nil { // another instance has taken over since the last load
 		return errFenced
 	}
@@ -75,7 +76,7 @@ func (s *Store) createForSave(ctx context.Context, ses *session) error {
 
 // requireNoCheckpoint handles a topic that someone else created or recreated after the last load. A save may go ahead
 // only if that topic has no checkpoint of this connector, because the caller has not seen it.
-func (s leasedStore) requireNoCheckpoint(ses *session) error {
+func (s *Store) requireNoCheckpoint(ses *session) error {
 	s.producer = producer{}
 	_, err := s.load(ses)
 	if errors.Is(err, checkpoint.ErrNone) {
@@ -92,7 +93,7 @@ var errChanged = errors.New("it holds a checkpoint that appeared after the last 
 
 // reload reads the topic again before a save. A missing or damaged checkpoint is no error, because the save replaces
 // it.
-func (s leasedStore) reload(ses *session) error {
+func (s *Store) reload(ses *session) error {
 	if _, err := s.salvage(ses); err != nil && !errors.Is(err, checkpoint.ErrNone) {
 		return err
 	}
@@ -106,7 +107,7 @@ func (s leasedStore) reload(ses *session) error {
 // for the next 2,000. The last has the remaining 1,000 and c. A crash in between thus leaves the old position with a
 // correct count. Without that count the next load would overlook the new entries, and a later one might find them long
 // after their events were published.
-func (s leasedStore) write(ctx context.Context, ses *session, c checkpoint.Checkpoint) error {
+func (s *Store) write(ctx context.Context, ses *session, c checkpoint.Checkpoint) error {
 	for {
 		if !s.topicHasMarker(ses) { // then it cannot be assumed to have any other record of this connector
 			s.forgetStored()
@@ -136,7 +137,7 @@ func (s *Store) topicHasMarker(ses *session) bool { return s.initialized == ses.
 //
 // If an earlier save is in doubt, it may have changed the stored checkpoint and entries. writePreliminary then only
 // resolves the doubt and reloads, and the caller chooses the entries again.
-func (s leasedStore) writePreliminary(ctx context.Context, ses *session, c checkpoint.Checkpoint, entries []checkpoint.Parked) error {
+func (s *Store) writePreliminary(ctx context.Context, ses *session, c checkpoint.Checkpoint, entries []checkpoint.Parked) error {
 	if s.producer.inDoubt == 0 {
 		return s.writeBatch(ctx, ses, c, s.stored, entries)
 	}
@@ -155,7 +156,7 @@ func (s leasedStore) writePreliminary(ctx context.Context, ses *session, c check
 //
 // next is c in the last batch, and the stored checkpoint in a preliminary one. It is nil if no usable checkpoint is
 // stored. A crash then leaves a marker without a checkpoint, which the next load reports as a lost position.
-func (s leasedStore) writeBatch(
+func (s *Store) writeBatch(
 	ctx context.Context,
 	ses *session,
 	c checkpoint.Checkpoint,

@@ -46,7 +46,6 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"go.uber.org/zap"
 
@@ -61,6 +60,12 @@ import (
 // Transient conditions, such as unreachable brokers, no leader or too few replicas, are plain errors. A missing ACL, or
 // a topic that has several partitions or is not compacted, is a *fault.Error.
 type Store struct {
+	*state
+	lease checkpoint.Lease // nil: the calls are not fenced
+}
+
+// state is what a Store shares with the results of its Under.
+type state struct {
 	cfg           Config
 	log           *zap.Logger
 	session       *session // nil until needed, and after an error
@@ -86,21 +91,11 @@ type Store struct {
 // Open returns a store without connecting. The brokers may have to be waited for, so the topic is validated at first
 // use. The store does not share connections with the sink.
 func Open(cfg Config, log *zap.Logger) *Store {
-	return &Store{cfg: cfg, log: log, parkedInDoubt: map[string]bool{}}
+	return &Store{state: &state{cfg: cfg, log: log, parkedInDoubt: map[string]bool{}}}
 }
 
-// Load reads the checkpoint. It returns checkpoint.ErrNone if the topic does not exist or has no record of this
-// connector. It returns a *fault.Error if the checkpoint is damaged, or is missing although the initialization marker
-// exists (CodePositionLost). It never creates the topic.
-func (s *Store) Load(ctx context.Context) (c checkpoint.Checkpoint, err error) {
-	return s.unleased().Load(ctx)
-}
-
-// Save writes the checkpoint to all in-sync replicas. After an error, whether it was written is unknown until the next
-// Save.
-func (s *Store) Save(ctx context.Context, c checkpoint.Checkpoint) error {
-	return s.unleased().Save(ctx, c)
-}
+// Under implements checkpoint.Store.
+func (s *Store) Under(lease checkpoint.Lease) checkpoint.Store { return &Store{s.state, lease} }
 
 // Record is a record of the topic. A nil Value deletes Key.
 type Record struct{ Key, Value []byte }
@@ -143,16 +138,6 @@ func (s *Store) Check(ctx context.Context) error {
 	})
 }
 
-// Salvage returns the parked entries, even if the checkpoint is lost or damaged, and allows the next Save to replace
-// that checkpoint.
-func (s *Store) Salvage(ctx context.Context) (entries []checkpoint.Parked, err error) {
-	return s.unleased().Salvage(ctx)
-}
-
-// Delete removes this connector's checkpoint, even a damaged one, with its initialization marker, parked entries,
-// ledger and purge time. The topic and other connectors' records remain.
-func (s *Store) Delete(ctx context.Context) error { return s.unleased().Delete(ctx) }
-
 // Header returns a header of the newest checkpoint record, whether its transaction was committed, aborted or is still
 // open, and reports whether it is open. The value is nil if there is no such header.
 func (s *Store) Header(ctx context.Context, name string) (value []byte, open bool, err error) {
@@ -178,26 +163,10 @@ func (s *Store) Header(ctx context.Context, name string) (value []byte, open boo
 	return value, open, err
 }
 
-// LedgerLimit implements checkpoint.LedgerLimiter. The limit is half of the topic's largest batch, which leaves room
+// LedgerLimit implements checkpoint.Store. The limit is half of the topic's largest batch, which leaves room
 // for escaping, the checkpoint record and parked entries. It is 0 until the store has connected with the
 // DescribeConfigs ACL.
 func (s *Store) LedgerLimit() int { return int(s.maxBatchBytes.Load() / 2) }
-
-// SavePurgeTime records when outboxd last deleted rows. It writes a record of its own, so it needs no lease.
-// It never creates the topic.
-func (s *Store) SavePurgeTime(ctx context.Context, at time.Time) error {
-	return s.unleased().SavePurgeNote(ctx, checkpoint.PurgeNote{At: at})
-}
-
-// PurgeTime returns the time last passed to SavePurgeTime, or zero if there is none. It may read the whole topic.
-func (s *Store) PurgeTime(ctx context.Context) (at time.Time, err error) {
-	note, err := s.unleased().LoadPurgeNote(ctx)
-	return note.At, err
-}
-
-// Capabilities returns what outboxd itself uses beyond the exported methods. The result is an internal type, which
-// may change in any release.
-func (s *Store) Capabilities() checkpoint.FullStore { return s.unleased() }
 
 // Close closes the connection.
 func (s *Store) Close() error {
@@ -207,19 +176,6 @@ func (s *Store) Close() error {
 	}
 	return nil
 }
-
-// leasedStore is a Store whose calls are made under a lease, and so are fenced. It implements checkpoint.FullStore, and
-// does the reading and writing. The exported methods of Store call it without a lease.
-type leasedStore struct {
-	*Store
-	lease checkpoint.Lease // nil: the calls are not fenced
-}
-
-func (s leasedStore) Under(lease checkpoint.Lease) checkpoint.FullStore {
-	return leasedStore{s.Store, lease}
-}
-
-func (s *Store) unleased() leasedStore { return leasedStore{Store: s} }
 
 // withSession calls do with an open session. A reused session may have failed because it was idle or the leader moved,
 // so do is then retried once with a new one.

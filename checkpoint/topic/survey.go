@@ -8,10 +8,10 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 )
 
-var _ checkpoint.TopicSurveyor = leasedStore{}
+var _ checkpoint.TopicSurveyor = (*Store)(nil)
 
 // Survey implements checkpoint.TopicSurveyor.
-func (s leasedStore) Survey(ctx context.Context, topics []string) map[string][]checkpoint.Checkpoint {
+func (s *Store) Survey(ctx context.Context, topics []string) map[string][]checkpoint.Checkpoint {
 	tables := map[string]*table{}
 	for _, topic := range topics {
 		tables[topic] = newTable()

@@ -93,7 +93,7 @@ func (p *process) recover(ctx context.Context, o recovery.Options) error {
 		bar.finish()
 		_, _ = fmt.Fprint(escaped(p.stderr), display.Format(next.Fix)) // the fault at the end of the wait repeats it
 	}
-	o.Publish = func(ctx context.Context, from database.Source, store checkpoint.FullStore, progress func(int64)) error {
+	o.Publish = func(ctx context.Context, from database.Source, store checkpoint.Store, progress func(int64)) error {
 		return app.PublishRecovery(ctx, p.parts, from, store, progress, p.log)
 	}
 

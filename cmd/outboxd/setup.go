@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/ops/check"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 func newSetupCommand(p *process) *cobra.Command {
@@ -69,7 +70,7 @@ func (p *process) setup(ctx context.Context, o ops.SetupOptions) error {
 		}
 	}
 
-	o.CheckFirstStart = func(ctx context.Context, parts *wiring.Parts, db wiring.Database, tables []*source.Table, saved checkpoint.Checkpoint, found bool) error {
+	o.CheckFirstStart = func(ctx context.Context, parts *wiring.Parts, db database.Database, tables []*source.Table, saved checkpoint.Checkpoint, found bool) error {
 		first := check.FirstStart{Parts: parts, Tables: func() []*source.Table { return tables }}
 		return first.Check(ctx, db, saved, found, p.log)
 	}

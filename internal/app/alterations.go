@@ -10,9 +10,9 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // newWatcher returns what passes the rows whose published columns were updated to record.
@@ -30,20 +30,21 @@ func newWatcher(c *config.Config, record func(table string, ids [][]byte), log *
 func (conn *Connector) newSampler(engine *pipeline.Config, watcher *alteration.Watcher) *alteration.Sampler {
 	p := conn.parts
 	reread := func(ctx context.Context, t *source.Table, ids [][]byte) ([]source.Row, error) {
-		db, err := p.NewSource(nil, zap.NewNop()) // the engine's is in use
+		db, err := p.NewDatabase(nil, zap.NewNop()) // the engine's is in use
 		if err != nil {
 			return nil, err
 		}
-		return db.Capabilities().Reread(ctx, t, ids)
+		return db.Reread(ctx, t, ids)
 	}
 	sampler := alteration.NewSampler(watcher, reread, func(t *source.Table) alteration.Columns { return sampledColumns(p.Config, t) })
-	if hidden := engine.Source.(wiring.Database).Capabilities().HiddenUpdates; hidden != nil {
+	if pg, ok := engine.Source.(database.Postgres); ok {
+		hidden := pg.HiddenUpdates()
 		sampler.Writers = func(ctx context.Context, t *source.Table, ids [][]byte) (map[string]uint32, error) {
-			db, err := p.NewSource(nil, zap.NewNop())
+			db, err := p.NewDatabase(nil, zap.NewNop())
 			if err != nil {
 				return nil, err
 			}
-			return db.Capabilities().HiddenUpdates.Writers(ctx, t, ids)
+			return db.(database.Postgres).HiddenUpdates().Writers(ctx, t, ids)
 		}
 		sampler.Stop = func(table string, sentAt time.Time) {
 			conn.engine.MarkPosition(sentAt, func(at source.Position) source.Position { return hidden.Mark(at, table) })

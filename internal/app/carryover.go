@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // carryoverCheck verifies that the connector's state, such as its checkpoint, carries over to this start. After a
@@ -21,7 +22,7 @@ import (
 // It then examines the tables that this start would publish for the first time.
 type carryoverCheck struct {
 	parts      *wiring.Parts
-	source     wiring.Database // the engine's, which is idle while verifyCheckpoint runs
+	source     database.Database // the engine's, which is idle while verifyCheckpoint runs
 	firstStart *check.FirstStart
 	log        *zap.Logger
 

@@ -60,7 +60,7 @@ type Connector struct {
 	parts    *wiring.Parts
 	version  string
 	log      *zap.Logger
-	store    checkpoint.FullStore
+	store    checkpoint.Store
 	engine   *pipeline.Engine
 	brokers  control.BrokerWatch
 	metrics  *metrics.Metrics
@@ -105,13 +105,13 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		return nil, err
 	}
 
-	db := cfg.Source.(wiring.Database)
+	db := cfg.Source.(database.Database)
 	firstStart := &check.FirstStart{Parts: p, Tables: cfg.Validated}
 	verifier := &carryoverCheck{parts: p, source: db, firstStart: firstStart, log: log}
 	cfg.VerifyCheckpoint = withZones(p, db, cfg.Validated, verifier.verifyCheckpoint)
 	cfg.VerifyInstance = verifier.verifyInstance
 	cfg.VerifyServer = func(ctx context.Context, saved checkpoint.Checkpoint) error {
-		if !db.Capabilities().ServerChanged(saved.Position) {
+		if !db.ServerChanged(saved.Position) {
 			return nil
 		}
 		return checkIDs(ctx, p, saved, log.Named("recovery"))
@@ -153,11 +153,11 @@ type checkpointVerifier = func(ctx context.Context, saved checkpoint.Checkpoint,
 
 // withZones precedes verify with routing.RequireZones, until that has passed. So it comes before a first start changes
 // anything, and a later failover to a server in another zone stops nothing.
-func withZones(p *wiring.Parts, db wiring.Database, tables func() []*source.Table, verify checkpointVerifier) checkpointVerifier {
+func withZones(p *wiring.Parts, db database.Database, tables func() []*source.Table, verify checkpointVerifier) checkpointVerifier {
 	passed := false
 	return func(ctx context.Context, saved checkpoint.Checkpoint, found bool) error {
 		if !passed {
-			if err := routing.RequireZones(ctx, p.Config, db.Capabilities().ServerZones, tables()...); err != nil {
+			if err := routing.RequireZones(ctx, p.Config, db.ServerZones, tables()...); err != nil {
 				return err
 			}
 			passed = true
@@ -331,11 +331,11 @@ func (conn *Connector) inspect(ctx context.Context) (database.TableChanges, erro
 		conn.warnings.request()
 	}
 
-	db, err := p.NewSource(nil, zap.NewNop())
+	db, err := p.NewDatabase(nil, zap.NewNop())
 	if err != nil {
 		return database.TableChanges{}, err
 	}
-	defer db.Capabilities().ReuseConnections()()
+	defer db.ReuseConnections()()
 	if err := (carryover.Search{Parts: p, Source: db}).CheckOwner(ctx, saved.Position); err != nil {
 		return database.TableChanges{}, err
 	}
@@ -343,28 +343,28 @@ func (conn *Connector) inspect(ctx context.Context) (database.TableChanges, erro
 		return database.TableChanges{}, err
 	}
 
-	changes := db.Capabilities().Capture.Compare(saved.Position)
+	changes := db.CompareTables(saved.Position)
 	if len(changes.Added) == 0 {
 		return changes, nil
 	}
-	// Compare goes by name, so a table that was only renamed looks added. Covered asks the server which tables the
+	// CompareTables goes by name, so a renamed table looks added. CoveredTables asks the server which tables the
 	// position accounts for, and so recognizes such a table.
-	covered, err := db.Covered(ctx, saved.Position)
+	covered, err := db.CoveredTables(ctx, saved.Position)
 	changes.Added = slices.DeleteFunc(changes.Added, func(table string) bool { return slices.Contains(covered, table) })
 	return changes, err
 }
 
 // judgeUnlessStreamed validates a position for inspect. After one has passed, it leaves that to the active instance for
 // as long as it reads the log. A validation takes a replication connection, which MariaDB notes in its error log.
-func (conn *Connector) judgeUnlessStreamed(ctx context.Context, db wiring.Database, at source.Position) error {
+func (conn *Connector) judgeUnlessStreamed(ctx context.Context, db database.Database, at source.Position) error {
 	if conn.judged {
-		if activity, _ := db.Capabilities().Ownership.Activity(ctx); activity == database.Reading { // or else Judge fails
-			_, err := db.Covered(ctx, at) // resolves the tables' names, as Judge would
+		if activity, _ := db.Activity(ctx); activity == database.Reading { // or else the validation fails
+			_, err := db.CoveredTables(ctx, at) // resolves the tables' names, as a validation would
 			return err
 		}
 	}
 	// The position stays valid if the log only lacks rows of some tenants.
-	err := tenant.ExceptInterruption(db.Judge(ctx, at))
+	err := tenant.ExceptInterruption(db.ValidatePosition(ctx, at))
 	conn.judged = err == nil
 	return err
 }

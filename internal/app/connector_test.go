@@ -61,7 +61,7 @@ func TestUnknownSourceAndSinkAreRejected(t *testing.T) {
 	c := configtest.Load(t)
 	c.Source.Scheme = "sqlite"
 	c.Sink = "pigeon"
-	if _, err := wiring.New(c).NewSource(nil, zap.NewNop()); err == nil {
+	if _, err := wiring.New(c).NewDatabase(nil, zap.NewNop()); err == nil {
 		t.Error("a source was built")
 	}
 	if _, err := openSink(wiring.New(c), nil, Options{Log: zap.NewNop()}); err == nil {

@@ -16,12 +16,13 @@ import (
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/transform"
 )
 
 // EngineConfig returns the configuration of an engine that has no hooks and no background workers. Its Source
-// is a wiring.Database. It opens no connection, and the caller closes store.
-func EngineConfig(p *wiring.Parts, store checkpoint.FullStore, o Options) (pipeline.Config, error) {
+// is a database.Database. It opens no connection, and the caller closes store.
+func EngineConfig(p *wiring.Parts, store checkpoint.Store, o Options) (pipeline.Config, error) {
 	router, schemas, err := newEngineRouter(p, o)
 	if err != nil {
 		return pipeline.Config{}, err
@@ -58,19 +59,18 @@ func EngineConfig(p *wiring.Parts, store checkpoint.FullStore, o Options) (pipel
 		route = routing.NewDelays(p.Config).Reject(route)
 	}
 
-	standstill := db.Capabilities().Standstill
-	if o.Development { // it waits until it has caught up
-		standstill = nil
+	var standstill func() *database.Standstill
+	if mysql, ok := db.(database.MySQL); ok && !o.Development { // `outboxd dev` waits until it has caught up
+		standstill = mysql.Standstill
 	}
 
 	return pipeline.Config{
 		Name: p.Name,
 		Log:  o.Log.Named("pipeline"),
 
-		Source:  db,
-		Capture: db.Capabilities().Capture,
-		Tenants: db.Capabilities().Tenants,
-		Start:   source.Start(p.Start),
+		Source:    db,
+		Positions: db,
+		Start:     source.Start(p.Start),
 
 		Standstill: standstill,
 
@@ -89,7 +89,6 @@ func EngineConfig(p *wiring.Parts, store checkpoint.FullStore, o Options) (pipel
 		MaxParkedEntries: p.ParkMax,
 
 		Store:               store,
-		StoreUnder:          func(lease checkpoint.Lease) checkpoint.Store { return store.Under(lease) },
 		CheckpointInterval:  p.Checkpoint.Interval,
 		CheckpointMaxEvents: p.Checkpoint.MaxEvents,
 
@@ -151,7 +150,7 @@ func newEngineRouter(p *wiring.Parts, o Options) (routing.EncodingRouter, *pipel
 }
 
 // newEngineSource returns a source that logs the mapping of each table that it validates, and adds it to mappings.
-func newEngineSource(p *wiring.Parts, o Options, mappings *routing.Mappings) (wiring.Database, error) {
+func newEngineSource(p *wiring.Parts, o Options, mappings *routing.Mappings) (database.Database, error) {
 	validateColumns, err := routing.PolledTableValidator(p.Config, poller.MayHave, logMapping(o.Log))
 	if err != nil {
 		return nil, err
@@ -164,9 +163,9 @@ func newEngineSource(p *wiring.Parts, o Options, mappings *routing.Mappings) (wi
 		return collect(t)
 	}
 	if o.Development {
-		return p.NewTemporarySource(validate, o.Log)
+		return p.NewTemporaryDatabase(validate, o.Log)
 	}
-	return p.NewStreamSource(validate, o.stream, o.Log)
+	return p.NewStreamingDatabase(validate, o.stream, o.Log)
 }
 
 // logMapping returns a function that logs a table's column mapping, unless that is unchanged. The same mapping recurs,

@@ -18,7 +18,8 @@ import (
 
 type lostLease struct{ database.Lease }
 
-func (lostLease) Valid() bool { return false }
+func (lostLease) Valid() bool      { return false }
+func (lostLease) LossCause() error { return nil }
 
 func TestEngineSavesAreFenced(t *testing.T) {
 	t.Parallel()
@@ -29,7 +30,7 @@ func TestEngineSavesAreFenced(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	err = cfg.StoreUnder(lostLease{}).Save(t.Context(), checkpoint.Checkpoint{Name: c.Name, Position: "here"})
+	err = cfg.Store.Under(lostLease{}).Save(t.Context(), checkpoint.Checkpoint{Name: c.Name, Position: "here"})
 	if !errors.Is(err, checkpoint.ErrLeaseLost) {
 		t.Errorf("save: error = %v, want %v", err, checkpoint.ErrLeaseLost)
 	}

@@ -26,7 +26,7 @@ const recoveryPollInterval = 20 * time.Millisecond
 // PublishRecovery publishes the events that a recovery has found missing. Package recovery offers them as a source,
 // from, whose positions are of source.RecoveryKind. An engine runs on that source until it has saved an ordinary
 // position again. If ctx ends first, the engine drains. progress receives the number of delivered events.
-func PublishRecovery(ctx context.Context, p *wiring.Parts, from database.Source, store checkpoint.FullStore, progress func(int64), log *zap.Logger) error {
+func PublishRecovery(ctx context.Context, p *wiring.Parts, from database.Source, store checkpoint.Store, progress func(int64), log *zap.Logger) error {
 	cfg, err := recoveryEngineConfig(p, store, Options{Log: log})
 	if err != nil {
 		return err
@@ -35,7 +35,7 @@ func PublishRecovery(ctx context.Context, p *wiring.Parts, from database.Source,
 }
 
 // recoveryEngineConfig is EngineConfig for an engine that publishes old rows and logs only warnings and errors.
-func recoveryEngineConfig(p *wiring.Parts, store checkpoint.FullStore, o Options) (pipeline.Config, error) {
+func recoveryEngineConfig(p *wiring.Parts, store checkpoint.Store, o Options) (pipeline.Config, error) {
 	o.oldRows = true
 	if o.Log.Level() < zap.WarnLevel {
 		o.Log = o.Log.WithOptions(zap.IncreaseLevel(zap.WarnLevel))
@@ -49,9 +49,8 @@ func RunRecovery(ctx context.Context, cfg pipeline.Config, from database.Source,
 	cfg.Recovering = true
 	cfg.IgnorePause = true
 	cfg.HoldOnStop = false
-	// These three work with the positions of the configured source, not with those of a recovery.
-	cfg.Capture = nil
-	cfg.Tenants = nil
+	// These two work with the positions of the configured source, not with those of a recovery.
+	cfg.Positions = nil
 	cfg.Tables = nil
 	engine := pipeline.New(cfg)
 
@@ -195,7 +194,7 @@ func (a autoRecoverer) Recover(
 			}
 			report(progress)
 		},
-		Publish: func(ctx context.Context, from database.Source, store checkpoint.FullStore, delivered func(int64)) error {
+		Publish: func(ctx context.Context, from database.Source, store checkpoint.Store, delivered func(int64)) error {
 			cfg, err := recoveryEngineConfig(a.parts, store, a.options)
 			if err != nil {
 				return err

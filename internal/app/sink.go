@@ -20,7 +20,7 @@ import (
 // sinkOpener is the type of pipeline.Config.OpenSink.
 type sinkOpener = func(context.Context) (sink.Sink, error)
 
-func openSink(p *wiring.Parts, store checkpoint.FullStore, o Options) (sinkOpener, error) {
+func openSink(p *wiring.Parts, store checkpoint.Store, o Options) (sinkOpener, error) {
 	switch p.Sink {
 	case "kafka":
 		return kafkaOpener(p, store, o), nil
@@ -33,7 +33,7 @@ func openSink(p *wiring.Parts, store checkpoint.FullStore, o Options) (sinkOpene
 }
 
 // kafkaOpener returns the function that opens a Kafka sink. Its first success also logs the risky Kafka settings.
-func kafkaOpener(p *wiring.Parts, store checkpoint.FullStore, o Options) sinkOpener {
+func kafkaOpener(p *wiring.Parts, store checkpoint.Store, o Options) sinkOpener {
 	log := o.Log.Named("kafka")
 	cfg := p.SinkConfig()
 	cfg.Limits = kafka.NewLimits() // shared, so that a reopened sink still knows the topics' size limits
@@ -73,7 +73,7 @@ var _ transactionalStore = (*topic.Store)(nil)
 
 // newTransactions returns what the engine needs to commit a checkpoint in the same Kafka transaction as its events.
 // It returns nil unless delivery is exactly-once.
-func newTransactions(c *config.Config, store checkpoint.FullStore) *pipeline.Transactions {
+func newTransactions(c *config.Config, store checkpoint.Store) *pipeline.Transactions {
 	if c.Delivery != config.ExactlyOnce {
 		return nil
 	}

@@ -16,14 +16,14 @@ import (
 //
 // A running instance may have saved a later position since the checkpoint was loaded. That one is then validated
 // instead, because the server is free to discard the log at the earlier one.
-func ValidatePosition(ctx context.Context, store checkpoint.Store, db database.PositionValidator, saved source.Position) error {
+func ValidatePosition(ctx context.Context, store checkpoint.Store, db database.Positions, saved source.Position) error {
 	if db == nil {
 		return nil
 	}
 	const attempts = 2
 	var err error
 	for range attempts {
-		if err = db.Judge(ctx, saved); err == nil {
+		if err = db.ValidatePosition(ctx, saved); err == nil {
 			return nil
 		}
 		latest, loadErr := LoadCommitted(ctx, store)

@@ -8,6 +8,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // movingStore returns each of its positions once, and the last one for good. "open" is in an open transaction.
@@ -30,8 +31,13 @@ func (s *movingStore) Load(context.Context) (checkpoint.Checkpoint, error) {
 // verdicts has the error code of each position that is not valid.
 type verdicts map[source.Position]string
 
-func (v verdicts) Judge(_ context.Context, from source.Position) error {
-	if code := v[from]; code != "" {
+type validator struct {
+	database.Positions
+	verdicts verdicts
+}
+
+func (v validator) ValidatePosition(_ context.Context, from source.Position) error {
+	if code := v.verdicts[from]; code != "" {
 		return fault.Position(code, "", nil, "%s", from)
 	}
 	return nil
@@ -56,7 +62,7 @@ func TestRunningInstanceExcusesOnlyTheLogThatItHasPassed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				err := ValidatePosition(t.Context(), &movingStore{positions: c.later}, c.verdicts, "1")
+				err := ValidatePosition(t.Context(), &movingStore{positions: c.later}, validator{verdicts: c.verdicts}, "1")
 				if c.want == "" && err != nil || c.want != "" && !fault.Is(err, c.want) {
 					t.Errorf("got %v, want the code %q", err, c.want)
 				}

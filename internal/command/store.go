@@ -97,7 +97,7 @@ func (h StoreContents) summary() string {
 
 // InspectStore returns what a store holds, even if the checkpoint is missing or damaged. It fails for another
 // connector's checkpoint or an unreachable store.
-func InspectStore(ctx context.Context, s checkpoint.FullStore, c *config.Config) (StoreContents, error) {
+func InspectStore(ctx context.Context, s checkpoint.Store, c *config.Config) (StoreContents, error) {
 	saved, err := LoadCheckpoint(ctx, s, c)
 	current := StoreContents{Checkpoint: saved}
 	switch {
@@ -118,7 +118,7 @@ func InspectStore(ctx context.Context, s checkpoint.FullStore, c *config.Config)
 }
 
 // LoadLosses returns the loss note. It is empty after an error.
-func LoadLosses(ctx context.Context, store checkpoint.FullStore) (*evidence.Losses, error) {
+func LoadLosses(ctx context.Context, store checkpoint.Store) (*evidence.Losses, error) {
 	text, err := store.LoadLossNote(ctx)
 	if err != nil {
 		return &evidence.Losses{}, err

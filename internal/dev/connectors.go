@@ -25,11 +25,11 @@ func rejectCheckpoints(ctx context.Context, p *wiring.Parts) error {
 		return fmt.Errorf("look for the checkpoints of connectors: %w", err)
 	}
 	for _, saved := range stored {
-		db, err := p.NewSource(nil, zap.NewNop()) // nil: the columns are not validated
+		db, err := p.NewDatabase(nil, zap.NewNop()) // nil: the columns are not validated
 		if err != nil {
 			return err
 		}
-		err = db.Judge(ctx, saved.Position)
+		err = db.ValidatePosition(ctx, saved.Position)
 		if fault.ExitCode(err) == fault.ExitPosition { // another server's, or of no use any more
 			continue
 		}
@@ -38,7 +38,7 @@ func rejectCheckpoints(ctx context.Context, p *wiring.Parts) error {
 		}
 
 		// Added lists the configured tables that the position does not cover.
-		notCovered := db.Capabilities().Capture.Compare(saved.Position).Added
+		notCovered := db.CompareTables(saved.Position).Added
 		if len(notCovered) < len(p.Tables) {
 			return database.Published(fmt.Sprintf("%q has a checkpoint in %s", saved.Name, p.Checkpoint))
 		}

@@ -104,7 +104,6 @@ func engineConfig(p *wiring.Parts, o Options, log *zap.Logger) (pipeline.Config,
 		return cfg, err
 	}
 	cfg.Store = &memoryStore{}
-	cfg.StoreUnder = nil
 	cfg.DeadLetters = nil
 	cfg.Counted = nil // nothing will ask which rows were delivered
 	cfg.Tables = nil
@@ -214,6 +213,8 @@ func (r *round) report(status pipeline.Status) error {
 
 // memoryStore is a checkpoint.Store that lasts for one round.
 type memoryStore struct {
+	checkpoint.Store // nil: an engine calls only the methods below
+
 	saved atomic.Pointer[checkpoint.Checkpoint]
 }
 
@@ -229,9 +230,6 @@ func (m *memoryStore) Save(_ context.Context, c checkpoint.Checkpoint) error {
 	return nil
 }
 
-func (m *memoryStore) Delete(context.Context) error {
-	m.saved.Store(nil)
-	return nil
-}
-
-func (m *memoryStore) Close() error { return nil }
+func (m *memoryStore) Under(checkpoint.Lease) checkpoint.Store { return m }
+func (m *memoryStore) LedgerLimit() int                        { return 0 }
+func (m *memoryStore) Close() error                            { return nil }

@@ -12,12 +12,9 @@ import (
 )
 
 // suspiciousWorld is a listedWorld whose log has a statement-logged change.
-type suspiciousWorld struct {
-	listedWorld
-	database.StartReporter // CurrentRows is not called
-}
+type suspiciousWorld struct{ listedWorld }
 
-func (suspiciousWorld) Starts() []database.TableStart {
+func (suspiciousWorld) TakeStarts() []database.TableStart {
 	return []database.TableStart{{Table: "outbox", Unknown: true, Supplement: true}}
 }
 

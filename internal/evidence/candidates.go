@@ -238,10 +238,6 @@ func (p *Prover) clearBySpans(ctx context.Context, proof *Proof, table database.
 
 // countSpans is countTable for the spans that hold some rows. It returns nil if they cannot be counted by themselves.
 func (p *Proof) countSpans(ctx context.Context, table database.MaintainedTable, rows []keyedRow, room int) (*rowCount, error) {
-	reader, ok := table.(database.RangeReader)
-	if !ok {
-		return nil, nil
-	}
 	t := table.Table()
 	name := t.String()
 	keys := make([]int64, len(rows))
@@ -251,13 +247,14 @@ func (p *Proof) countSpans(ctx context.Context, table database.MaintainedTable, 
 		unseen[hashCandidate(row.Candidate)] = row.Candidate
 	}
 	count := p.newCount(t, room)
+	var ok bool
 	if count.runs, ok = p.keyCensus.RunsOf(name, keys, countAhead); !ok {
 		return nil, nil
 	}
 
 	defer p.finishCount(count, time.Now())
 	for _, run := range count.runs {
-		complete, err := p.readRun(ctx, reader, t, run, func(row *database.Candidate) {
+		complete, err := p.readRun(ctx, table, t, run, func(row *database.Candidate) {
 			delete(unseen, hashCandidate(row))
 			p.addToCount(count, t, name, row)
 		})
@@ -273,7 +270,7 @@ func (p *Proof) countSpans(ctx context.Context, table database.MaintainedTable, 
 }
 
 // readRun visits each row of a run once. It gives up if no index serves, or if a whole page has the same key.
-func (p *Proof) readRun(ctx context.Context, reader database.RangeReader, t *source.Table, run tally.Run, visit func(*database.Candidate)) (complete bool, _ error) {
+func (p *Proof) readRun(ctx context.Context, table database.MaintainedTable, t *source.Table, run tally.Run, visit func(*database.Candidate)) (complete bool, _ error) {
 	keyOf := func(row *database.Candidate) int64 {
 		key, _ := p.keyCensus.CandidateKey(t, row)
 		return key
@@ -283,7 +280,7 @@ func (p *Proof) readRun(ctx context.Context, reader database.RangeReader, t *sou
 		if !ok {
 			return false, nil
 		}
-		rows, ok, err := reader.ReadRange(ctx, database.ColumnRange{Column: column, First: first, Last: last}, countPageSize)
+		rows, ok, err := table.ReadRange(ctx, database.ColumnRange{Column: column, First: first, Last: last}, countPageSize)
 		if !ok || err != nil {
 			return false, err
 		}

@@ -16,11 +16,12 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
+	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
 // candidateTable lists its rows on one page.
 type candidateTable struct {
-	database.MaintainedTable
+	sourcetest.PlainTable
 	table  *source.Table
 	rows   []database.Candidate
 	counts int
@@ -314,6 +315,6 @@ func TestCommandWaitsForTheCheckpointIfTheServerHasNoRoomForAScan(t *testing.T) 
 
 type withoutFreeSlot struct{ *world }
 
-func (withoutFreeSlot) Unread(context.Context, source.Position, string, func([]source.Row) error) error {
+func (withoutFreeSlot) ScanLog(context.Context, source.Position, string, func([]source.Row) error) error {
 	return fault.Config(fault.CodeServerSetting, "", nil, "no replication slot is free")
 }

@@ -97,7 +97,7 @@ type Remapped struct {
 
 func (f Remapped) applyTo(s *State) { s.ledger.Remap(f.Tables, f.AnyParked) }
 
-// Sealed gives the rows that each table has now, as database.StartReporter.CurrentRows returns them.
+// Sealed gives the rows that each table has now, as database.Positions.CurrentRows returns them.
 //
 // An exclusion such as a Gap does not know its rows, so at first it applies to every row, even a future one. Sealed
 // limits it to the rows that exist now, so that later ones can count as delivered. The call of CurrentRows must

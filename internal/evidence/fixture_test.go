@@ -22,6 +22,8 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
+	"github.com/outboxd/outboxd/source/sourcetest"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 const (
@@ -170,7 +172,7 @@ func (c *connector) logger() *zap.Logger {
 
 func (c *connector) newRecorder() {
 	c.recorder = evidence.NewRecorder(evidence.RecorderConfig{
-		Reporter: stream{c}, Scanner: fakeDatabase{c: c}, Tables: c.readTables(), Counted: c.counted, Today: c.today(), Log: c.logger(),
+		Positions: stream{fakeDatabase{c: c}}, Tables: c.readTables(), Counted: c.counted, Today: c.today(), Log: c.logger(),
 		Validated: func() []*source.Table { return c.tables },
 		Mappings: func() map[string]evidence.Mapping {
 			mappings := map[string]evidence.Mapping{}
@@ -628,9 +630,9 @@ func (c *connector) describe(answer func(database.Listed) string) string {
 }
 
 // stream is the engine's source.
-type stream struct{ c *connector }
+type stream struct{ fakeDatabase }
 
-func (s stream) Starts() (reports []database.TableStart) {
+func (s stream) TakeStarts() (reports []database.TableStart) {
 	reports, s.c.reports = s.c.reports, nil
 	return reports
 }
@@ -654,29 +656,31 @@ func (s stream) CurrentRows(context.Context) (map[string]source.RowSet, error) {
 
 // fakeDatabase is a command's source, and the dead-letter topic.
 type fakeDatabase struct {
-	database.Lister
-	database.StartReporter
-	c *connector
+	sourcetest.Empty
+	c       *connector
+	tenants tenant.Source
 }
 
-func (d fakeDatabase) Starts() []database.TableStart { return d.c.logReports }
+func (d fakeDatabase) Tenants() tenant.Source { return d.tenants }
 
-func (d fakeDatabase) Judge(context.Context, source.Position) error { return d.c.invalid }
+func (d fakeDatabase) TakeStarts() []database.TableStart { return d.c.logReports }
 
-// Mark gives a change that only logReports has a place in the log, so that a checkpoint has not passed it.
-func (d fakeDatabase) Mark(context.Context) (string, error) {
+func (d fakeDatabase) ValidatePosition(context.Context, source.Position) error { return d.c.invalid }
+
+// LogEnd gives a change that only logReports has a place in the log, so that a checkpoint has not passed it.
+func (d fakeDatabase) LogEnd(context.Context) (string, error) {
 	return string(positionAfter(len(d.c.log) + len(d.c.logReports))), nil
 }
 
-func (fakeDatabase) Passed(at source.Position, logEnd string) (bool, error) {
+func (fakeDatabase) HasPassed(at source.Position, logEnd string) (bool, error) {
 	return eventsBefore(at) >= eventsBefore(source.Position(logEnd)), nil
 }
 
-func (d fakeDatabase) Unread(_ context.Context, from source.Position, _ string, take func([]source.Row) error) error {
+func (d fakeDatabase) ScanLog(_ context.Context, from source.Position, _ string, take func([]source.Row) error) error {
 	return take(d.c.log[eventsBefore(from):])
 }
 
-func (d fakeDatabase) Covered(context.Context, source.Position) (names []string, _ error) {
+func (d fakeDatabase) CoveredTables(context.Context, source.Position) (names []string, _ error) {
 	for _, t := range d.c.tables {
 		if t.Name != d.c.uncovered {
 			names = append(names, t.Name)
@@ -715,7 +719,7 @@ func (d fakeDatabase) ParkedEvents(_ context.Context, entries []checkpoint.Parke
 
 // maintained is the current table, as purging sees it.
 type maintained struct {
-	database.MaintainedTable
+	sourcetest.PlainTable
 	c *connector
 }
 

@@ -23,7 +23,7 @@ var errReset = errors.New("connection reset")
 // unreadable is a world whose log and dead-letter topic cannot be read.
 type unreadable struct{ *world }
 
-func (unreadable) Unread(context.Context, source.Position, string, func([]source.Row) error) error {
+func (unreadable) ScanLog(context.Context, source.Position, string, func([]source.Row) error) error {
 	return errReset
 }
 

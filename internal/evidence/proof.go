@@ -288,8 +288,8 @@ func (p *Proof) Obstacle(table string) string {
 // validate fails if the checkpoint's position is unusable. Nothing would then follow for the rows before it. The
 // exception is a problem that concerns only some tenants. validate then succeeds, and adds those tables to
 // p.bypassSuspects, so that none of their rows counts as delivered.
-func (p *Proof) validate(ctx context.Context, log database.PositionValidator) error {
-	err := log.Judge(ctx, p.Checkpoint.Position)
+func (p *Proof) validate(ctx context.Context, log database.Positions) error {
+	err := log.ValidatePosition(ctx, p.Checkpoint.Position)
 	interruption := tenant.InterruptionIn(err)
 	if interruption == nil {
 		return err
@@ -307,7 +307,7 @@ func (p *Proof) validate(ctx context.Context, log database.PositionValidator) er
 //
 // A scan would not find a row that has bypassed the log, although it was never published. So if that part of the log
 // shows that a table may have such rows, as after a table swap, the table is added to p.bypassSuspects.
-func (p *Proof) scanPending(ctx context.Context, log database.LogScanner, logEnd string) error {
+func (p *Proof) scanPending(ctx context.Context, log Log, logEnd string) error {
 	// These describe the table of the previous row, and are looked up again only when the table changes.
 	var (
 		table    *source.Table
@@ -317,7 +317,7 @@ func (p *Proof) scanPending(ctx context.Context, log database.LogScanner, logEnd
 	// The tables also hold the pending rows, so a count of their rows is comparable only with a tally that includes
 	// those.
 	eventual := tally.NewCounter(p.state.tally, p.counted)
-	err := log.Unread(ctx, p.Checkpoint.Position, logEnd, func(rows []source.Row) error {
+	err := log.ScanLog(ctx, p.Checkpoint.Position, logEnd, func(rows []source.Row) error {
 		eventual.Add(rows)
 		p.PendingEvents += int64(len(rows))
 		for i := range rows {
@@ -345,13 +345,9 @@ func (p *Proof) scanPending(ctx context.Context, log database.LogScanner, logEnd
 }
 
 // noteBypassReports records what a scan has found out about rows that are not in the log. A source queues these
-// findings with its reports of table starts, and Starts empties that queue.
-func (p *Proof) noteBypassReports(log database.LogScanner) {
-	reporter, ok := log.(database.StartReporter)
-	if !ok {
-		return
-	}
-	for _, report := range reporter.Starts() {
+// findings with its reports of table starts, and TakeStarts empties that queue.
+func (p *Proof) noteBypassReports(log database.Positions) {
+	for _, report := range log.TakeStarts() {
 		switch {
 		case ledger.IsChildReport(report): // a child table or foreign partition has rows that are not published
 			p.children = append(p.children, report.Table)

@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
+	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
 var (
@@ -25,6 +26,7 @@ var (
 
 // world is a log in which event N has the position N, a store, and a dead-letter topic.
 type world struct {
+	sourcetest.Empty
 	checkpoint.Store
 	end, released int // the log ends at end, and cannot be read before released
 	extra         []source.Row
@@ -59,25 +61,25 @@ func (w *world) Load(context.Context) (checkpoint.Checkpoint, error) {
 	return c, nil
 }
 
-func (w *world) Mark(context.Context) (string, error) {
+func (w *world) LogEnd(context.Context) (string, error) {
 	w.calls = append(w.calls, "mark")
 	return string(position(w.end)), nil
 }
 
-func (w *world) Passed(at source.Position, mark string) (bool, error) {
+func (w *world) HasPassed(at source.Position, mark string) (bool, error) {
 	return offset(at) >= offset(source.Position(mark)), nil
 }
 
-func (w *world) Judge(context.Context, source.Position) error {
+func (w *world) ValidatePosition(context.Context, source.Position) error {
 	w.calls = append(w.calls, "judge")
 	return w.invalid
 }
 
-func (w *world) Covered(context.Context, source.Position) ([]string, error) {
+func (w *world) CoveredTables(context.Context, source.Position) ([]string, error) {
 	return []string{"outbox", "other", "unrecorded"}, nil
 }
 
-func (w *world) Unread(_ context.Context, from source.Position, _ string, take func([]source.Row) error) error {
+func (w *world) ScanLog(_ context.Context, from source.Position, _ string, take func([]source.Row) error) error {
 	w.calls = append(w.calls, "unread")
 	if offset(from) < w.released {
 		return database.ErrAdvanced

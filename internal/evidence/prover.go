@@ -25,12 +25,8 @@ const (
 
 // Log is the part of a source that a Prover uses.
 type Log interface {
-	database.LogScanner
-	database.PositionValidator
-	// Mark returns a token for the place where the log ends now, as in database.Lister.
-	Mark(ctx context.Context) (string, error)
-	// Passed reports whether a position is at or after such a log end.
-	Passed(at source.Position, logEnd string) (bool, error)
+	database.Positions
+	database.LogReader
 }
 
 // NextSaved returns the latest checkpoint that the running engine has saved or loaded. It blocks while there is none,
@@ -40,8 +36,7 @@ type NextSaved func(ctx context.Context, previous checkpoint.Checkpoint) (checkp
 // Config configures a Prover. Exactly one of Store and Next is set.
 type Config struct {
 	Log         Log
-	Tenants     tenant.Source // nil if there are no patterns
-	DeadLetters DeadLetters   // reads the parked events; nil if the sink has no dead-letter topic
+	DeadLetters DeadLetters // reads the parked events; nil if the sink has no dead-letter topic
 	// Columns returns a table's id column and creation time column, as in database.Listing.
 	Columns func(*source.Table) (id, created string, err error)
 	// Counted returns the columns by which the tally counts rows, as in RecorderConfig.
@@ -102,7 +97,7 @@ func (p *Prover) Prove(ctx context.Context, listed ...Candidates) (*Proof, error
 
 // prove is Prove without the count of rows.
 func (p *Prover) prove(ctx context.Context) (*Proof, error) {
-	logEnd, err := p.cfg.Log.Mark(ctx)
+	logEnd, err := p.cfg.Log.LogEnd(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -156,7 +151,7 @@ func (p *Prover) proveFromStore(ctx context.Context, logEnd string) (*Proof, err
 // the server without updating this store.
 func (p *Prover) explainServerAhead(ctx context.Context, at source.Position) error {
 	// If the position is also invalid, that is the better explanation, unless the problem concerns only some tenants.
-	invalid := p.cfg.Log.Judge(ctx, at)
+	invalid := p.cfg.Log.ValidatePosition(ctx, at)
 	if tenant.ExceptInterruption(invalid) != nil {
 		return invalid
 	}
@@ -175,7 +170,7 @@ func (p *Prover) awaitEngine(ctx context.Context, logEnd string) (saved checkpoi
 		if saved.Intent() {
 			continue
 		}
-		passed, err := p.cfg.Log.Passed(saved.Position, logEnd)
+		passed, err := p.cfg.Log.HasPassed(saved.Position, logEnd)
 		if err != nil {
 			return saved, err
 		}
@@ -215,7 +210,7 @@ func (p *Prover) awaitStore(ctx context.Context, logEnd string, wait time.Durati
 
 // isWorthWaiting reports whether a checkpoint precedes logEnd or a census, and a later one can be expected.
 func (p *Prover) isWorthWaiting(saved checkpoint.Checkpoint, logEnd string) bool {
-	passed, err := p.cfg.Log.Passed(saved.Position, logEnd)
+	passed, err := p.cfg.Log.HasPassed(saved.Position, logEnd)
 	if err != nil || isHalted(saved) || saved.Equal(p.stalled) { // proveAt reports an unreadable position
 		return false
 	}
@@ -263,7 +258,7 @@ func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, logEn
 	proof.columns = p.cfg.Columns
 
 	// The scan comes first because a running instance soon releases the log at the position.
-	passed, scanErr := p.cfg.Log.Passed(saved.Position, logEnd)
+	passed, scanErr := p.cfg.Log.HasPassed(saved.Position, logEnd)
 	if scanErr == nil && !passed {
 		scanErr = proof.scanPending(ctx, p.cfg.Log, logEnd)
 	}
@@ -294,17 +289,17 @@ func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, logEn
 // table whose snapshot is unfinished. For a command, it also finds the tenants that are not covered.
 func (p *Prover) findCoverage(ctx context.Context, proof *Proof) error {
 	at := proof.Checkpoint.Position
-	covered, err := p.cfg.Log.Covered(ctx, at)
+	covered, err := p.cfg.Log.CoveredTables(ctx, at)
 	if err != nil {
 		return err
 	}
 	slices.Sort(covered)
 	proof.covered = covered
-	if p.cfg.Tenants == nil || p.cfg.Store == nil {
+	if p.cfg.Log.Tenants() == nil || p.cfg.Store == nil {
 		return nil
 	}
 
-	tenants, err := p.cfg.Tenants.Tables(ctx, at)
+	tenants, err := p.cfg.Log.Tenants().Tables(ctx, at)
 	if err != nil {
 		return err
 	}

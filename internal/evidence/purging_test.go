@@ -177,7 +177,7 @@ func TestProofCoversAllTables(t *testing.T) {
 		scenario(t, tc.name, serial, tc.history, func(t *testing.T, c *connector) {
 			cfg := c.proverConfig()
 			if tc.tenants != nil {
-				cfg.Tenants = tenants{names: tc.tenants}
+				cfg.Log = fakeDatabase{c: c, tenants: tenants{names: tc.tenants}}
 			}
 			p, err := evidence.New(cfg).Prove(t.Context())
 			require.NoError(t, "prove", err)
@@ -574,7 +574,7 @@ type failingScan struct {
 	scans  *int
 }
 
-func (f failingScan) Unread(context.Context, source.Position, string, func([]source.Row) error) error {
+func (f failingScan) ScanLog(context.Context, source.Position, string, func([]source.Row) error) error {
 	*f.scans++
 	f.c.do(f.before)
 	return f.err

@@ -28,10 +28,8 @@ const (
 
 // RecorderConfig configures a Recorder. Only Log is required.
 type RecorderConfig struct {
-	// Reporter and Scanner are the engine's source. Reporter queues the reports and queries the tables' current rows.
-	Reporter database.StartReporter
-	Scanner  database.LogScanner
-	Tables   *Tables
+	Positions database.Positions // of the engine's source
+	Tables    *Tables
 	// Counted names the columns by which rows are counted. If it is nil, no tally is saved.
 	Counted ColumnsFunc
 	// Mappings returns each table's id column and whether its rows are filtered, once the lease is held.
@@ -202,12 +200,12 @@ func (r *Recorder) Resume(ctx context.Context, at source.Position, addMissingTab
 // addMissingTables adds each table that the ledger does not account for, as after an upgrade from 0.1.0. It omits a
 // table that the position does not cover, because that is still being added or its snapshot is unfinished.
 func (r *Recorder) addMissingTables(ctx context.Context, at source.Position) {
-	if r.cfg.Scanner == nil || r.cfg.Reporter == nil || r.recordsAllTables() {
+	if r.cfg.Positions == nil || r.recordsAllTables() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, tableQueryTimeout)
 	defer cancel()
-	tables, err := r.cfg.Scanner.Covered(ctx, at)
+	tables, err := r.cfg.Positions.CoveredTables(ctx, at)
 	if err != nil {
 		r.cfg.Log.Warn("cannot start the ledger of the tables that have none; their rows are neither purged nor marked until the next reconnect", zap.Error(err))
 		return
@@ -479,10 +477,10 @@ func (r *Recorder) Unpublished() Unpublished {
 
 // takeReportsLocked applies what the source has reported since the last call.
 func (r *Recorder) takeReportsLocked() {
-	if r.cfg.Reporter == nil {
+	if r.cfg.Positions == nil {
 		return
 	}
-	for _, report := range r.cfg.Reporter.Starts() {
+	for _, report := range r.cfg.Positions.TakeStarts() {
 		r.state.Apply(Started(report))
 		r.unsavedReports = append(r.unsavedReports, report)
 		r.reportCount++

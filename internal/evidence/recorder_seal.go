@@ -173,7 +173,7 @@ func (r *Recorder) Seal(ctx context.Context) {
 
 	limited, cancel := context.WithTimeout(ctx, tableQueryTimeout)
 	defer cancel()
-	current, err := r.cfg.Reporter.CurrentRows(limited)
+	current, err := r.cfg.Positions.CurrentRows(limited)
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -216,7 +216,7 @@ func (r *Recorder) recordSealAttemptLocked(current map[string]source.RowSet, que
 // isSealDueLocked reports whether an attempt to seal could succeed where the last one did not.
 func (r *Recorder) isSealDueLocked() bool {
 	tables := r.state.ledger.Unsealed()
-	if r.cfg.Reporter == nil || len(tables) == 0 {
+	if r.cfg.Positions == nil || len(tables) == 0 {
 		return false
 	}
 	retryDue := !r.sealIsHopeless && time.Since(r.sealTriedAt) >= sealRetryInterval

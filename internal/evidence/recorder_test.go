@@ -56,16 +56,15 @@ func TestRowsOfAGapAreNotTakenForEarlierOnesWithTheirIDs(t *testing.T) {
 	}
 }
 
-// coveredTables is a source that counts the calls of Covered.
+// coveredTables is a source that counts the calls of CoveredTables.
 type coveredTables struct {
-	database.LogScanner
-	database.StartReporter
+	database.Positions
 	calls int
 }
 
-func (*coveredTables) Starts() []database.TableStart { return nil }
+func (*coveredTables) TakeStarts() []database.TableStart { return nil }
 
-func (c *coveredTables) Covered(context.Context, source.Position) ([]string, error) {
+func (c *coveredTables) CoveredTables(context.Context, source.Position) ([]string, error) {
 	c.calls++
 	return []string{"outbox", "added"}, nil
 }
@@ -74,7 +73,7 @@ func TestServerIsAskedOnlyIfTheLedgerLacksATable(t *testing.T) {
 	t.Parallel()
 	db := &coveredTables{}
 	mappings := func() map[string]Mapping { return map[string]Mapping{"outbox": {}, "added": {}} }
-	r := NewRecorder(RecorderConfig{Scanner: db, Reporter: db, Mappings: mappings, Log: zap.NewNop()})
+	r := NewRecorder(RecorderConfig{Positions: db, Mappings: mappings, Log: zap.NewNop()})
 	r.Apply(Started{Table: "outbox"})
 	for range 2 {
 		r.addMissingTables(t.Context(), "0")

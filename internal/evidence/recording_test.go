@@ -664,7 +664,7 @@ func TestWitnessesAreSoughtOnlyInTheirTablesAndOnce(t *testing.T) {
 		c.do(apply(evidence.Started{Table: outbox, LeftOut: setOf(c.rows)}), truncate)
 		var asked []string
 		tables := c.readTables()
-		tables.Only = func(names []string) (database.Lister, error) {
+		tables.Only = func(names []string) (database.TableReader, error) {
 			asked = append(asked, names...)
 			return tables.DB, nil
 		}

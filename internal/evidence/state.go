@@ -105,9 +105,9 @@ func tallySizeLimit(c *checkpoint.Checkpoint, store checkpoint.Store) int {
 // halfRecordSize returns half the size of the largest checkpoint that a store, which may be nil, is given.
 func halfRecordSize(store checkpoint.Store) int {
 	half := 2 * ledger.MaxBytes // 512 KiB
-	if limiter, ok := store.(checkpoint.LedgerLimiter); ok {
+	if store != nil {
 		// LedgerLimit is half of the store's largest record, or 0 if the store does not know that size.
-		half = min(half, cmp.Or(limiter.LedgerLimit(), half))
+		half = min(half, cmp.Or(store.LedgerLimit(), half))
 	}
 	return half
 }

@@ -19,8 +19,8 @@ import (
 
 // TableLog is the part of a source that Tables uses.
 type TableLog interface {
-	database.Lister
-	database.LogScanner
+	Log
+	database.TableReader
 }
 
 // Tables reads the outbox tables for a Recorder, to compare them with the tally. It needs a source of its own.
@@ -29,14 +29,13 @@ type Tables struct {
 	Columns func(*source.Table) (id, created string, err error) // as in database.Listing
 	Counted ColumnsFunc                                         // the columns by which the tally counts rows
 	Selects func(*source.Row) bool                              // reports whether a row is an event
-	First   database.ListFirst                                  // may be nil
 	// Only returns a source that has just some of the tables. If it is nil, DB is used.
-	Only func(tables []string) (database.Lister, error)
+	Only func(tables []string) (database.TableReader, error)
 }
 
 // witnesses returns, for each table in ids, the row with that id as a witness. It omits a table that lacks the row.
 func (ts Tables) witnesses(ctx context.Context, ids map[string]int64) (_ map[string]tally.Witness, err error) {
-	var db database.Lister = ts.DB
+	var db database.TableReader = ts.DB
 	if ts.Only != nil {
 		db, err = ts.Only(slices.Collect(maps.Keys(ids)))
 		if err != nil {
@@ -94,7 +93,7 @@ func (ts Tables) unaccounted(ctx context.Context, at checkpoint.Checkpoint) (map
 		return nil, err
 	}
 
-	tables, coveredErr := ts.DB.Covered(ctx, at.Position)
+	tables, coveredErr := ts.DB.CoveredTables(ctx, at.Position)
 	unaccounted := map[string]ledger.Unaccounted{}
 	for _, name := range tables {
 		if !proof.pending.isIncomplete(name) { // otherwise any of the table's rows may follow the position
@@ -133,7 +132,7 @@ func (ts Tables) baseline(ctx context.Context, at checkpoint.Checkpoint) (tally.
 		return tally.Baseline{}, err
 	}
 	// The tables to count are those that the connector has started on, and whose snapshot is complete.
-	started, err := ts.DB.Covered(ctx, at.Position)
+	started, err := ts.DB.CoveredTables(ctx, at.Position)
 	if err != nil {
 		return tally.Baseline{}, err
 	}
@@ -174,7 +173,7 @@ func (ts Tables) scanLogAndList(ctx context.Context, p *Proof, limit int, take f
 		// The listing's snapshot of the tables is fixed by now. So if the log is read up to its current end, every
 		// listed row that follows the position is found there.
 		if !scanned {
-			logEnd, err := ts.DB.Mark(ctx)
+			logEnd, err := ts.DB.LogEnd(ctx)
 			if err != nil {
 				return err
 			}
@@ -316,7 +315,7 @@ func (ts Tables) published(ctx context.Context, at checkpoint.Checkpoint) (map[s
 	if err != nil {
 		return nil, err
 	}
-	covered, err := ts.DB.Covered(ctx, at.Position)
+	covered, err := ts.DB.CoveredTables(ctx, at.Position)
 	if err != nil {
 		return nil, err
 	}
@@ -340,11 +339,8 @@ func (ts Tables) published(ctx context.Context, at checkpoint.Checkpoint) (map[s
 // refuseTooManyRows fails if the tables begin with more than maxListedRows events. It is cheap, whereas a listing first
 // reads the whole backlog from the log.
 func (ts Tables) refuseTooManyRows(ctx context.Context) error {
-	if ts.First == nil {
-		return nil
-	}
 	events := 0
-	err := ts.First(ctx, ts.Columns, maxListedRows+1, func(rows []database.Listed) error {
+	err := ts.DB.ListFirst(ctx, ts.Columns, maxListedRows+1, func(rows []database.Listed) error {
 		for i := range rows {
 			if ts.Selects(&rows[i].Row) {
 				events++

@@ -31,7 +31,7 @@ func (w listedWorld) List(_ context.Context, _ database.Listing, take func([]dat
 	return nil
 }
 
-func (w listedWorld) listFirst(ctx context.Context, _ func(*source.Table) (string, string, error), limit int, take func([]database.Listed) error) error {
+func (w listedWorld) ListFirst(ctx context.Context, _ func(*source.Table) (string, string, error), limit int, take func([]database.Listed) error) error {
 	w.rows = w.rows[:min(limit, len(w.rows))]
 	return w.List(ctx, database.Listing{}, take)
 }
@@ -52,7 +52,7 @@ func TestPublishedReadsTheLogOnlyIfTheRowsFit(t *testing.T) {
 			db.rows = append(db.rows, database.Listed{Row: source.Row{Table: outbox, Tx: &source.Tx{}, Values: []source.Value{{Data: []byte(strconv.Itoa(id))}}}})
 		}
 		tables := Tables{
-			DB: db, First: db.listFirst,
+			DB:      db,
 			Counted: func(*source.Table) tally.Columns { return tally.Columns{ID: "id"} },
 			Columns: func(*source.Table) (id, created string, err error) { return "id", "", nil },
 			Selects: func(r *source.Row) bool {

@@ -31,14 +31,14 @@ type Editor struct {
 	Reason string // for the audit log
 	Log    *zap.Logger
 
-	db       wiring.Database   // nil means the configured source
+	db       database.Database // nil means the configured source
 	mappings *routing.Mappings // collects each table's id column and row filter for recordInLedger; may be nil
 }
 
 // WithStore calls do with the connector's source and store, while holding the lease. The store's saves are fenced by
 // that lease. It fails if the store has the checkpoint of another connector on the same server.
-func (e Editor) WithStore(ctx context.Context, do func(context.Context, wiring.Database, checkpoint.FullStore) error) error {
-	return e.withLease(ctx, func(ctx context.Context, db wiring.Database, lease database.Lease) (err error) {
+func (e Editor) WithStore(ctx context.Context, do func(context.Context, database.Database, checkpoint.Store) error) error {
+	return e.withLease(ctx, func(ctx context.Context, db database.Database, lease database.Lease) (err error) {
 		store := e.Parts.NewStore(e.Log).Under(lease)
 		defer func() { err = errors.Join(err, store.Close()) }()
 		return do(ctx, db, store)
@@ -46,10 +46,10 @@ func (e Editor) WithStore(ctx context.Context, do func(context.Context, wiring.D
 }
 
 // withLease is WithStore for a caller that opens its stores itself. That caller must fence each one with Store.Under.
-func (e Editor) withLease(ctx context.Context, do func(context.Context, wiring.Database, database.Lease) error) (err error) {
+func (e Editor) withLease(ctx context.Context, do func(context.Context, database.Database, database.Lease) error) (err error) {
 	db := e.db
 	if db == nil {
-		db, err = e.Parts.NewSource(e.mappings.Collector(e.Parts.Config), e.Log)
+		db, err = e.Parts.NewDatabase(e.mappings.Collector(e.Parts.Config), e.Log)
 		if err != nil {
 			return err
 		}
@@ -89,7 +89,7 @@ func (e Editor) TakeOver(ctx context.Context, text string) (checkpoint.Checkpoin
 func (e Editor) setPosition(ctx context.Context, text string, fact factFunc) (saved checkpoint.Checkpoint, err error) {
 	p := e.Parts
 	e.mappings = &routing.Mappings{}
-	err = e.WithStore(ctx, func(ctx context.Context, db wiring.Database, s checkpoint.FullStore) error {
+	err = e.WithStore(ctx, func(ctx context.Context, db database.Database, s checkpoint.Store) error {
 		current, err := command.InspectStore(ctx, s, p.Config)
 		if err != nil {
 			return err
@@ -142,8 +142,8 @@ func (e Editor) setPosition(ctx context.Context, text string, fact factFunc) (sa
 
 // mayHaveSkippedRows reports whether moving from one position to another may leave rows unpublished. Even if the two
 // are equal, rows may be missing if validation rejects that position, as it would at a start.
-func mayHaveSkippedRows(ctx context.Context, db wiring.Database, from, to source.Position) bool {
-	return to != from || db.Judge(ctx, from) != nil
+func mayHaveSkippedRows(ctx context.Context, db database.Database, from, to source.Position) bool {
+	return to != from || db.ValidatePosition(ctx, from) != nil
 }
 
 // requireWholeTransaction fails if a checkpoint refers to rows of the transaction that follows its position. They are
@@ -161,7 +161,7 @@ func requireWholeTransaction(c checkpoint.Checkpoint) error {
 // set.
 func (e Editor) DeleteCheckpoint(ctx context.Context, discardParked bool) error {
 	p := e.Parts
-	return e.WithStore(ctx, func(ctx context.Context, _ wiring.Database, s checkpoint.FullStore) error {
+	return e.WithStore(ctx, func(ctx context.Context, _ database.Database, s checkpoint.Store) error {
 		current, err := command.InspectStore(ctx, s, p.Config)
 		if err != nil {
 			return err
@@ -204,7 +204,7 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *wiring.Parts, replace bo
 			"%s is already the store to copy from", to.Checkpoint)
 	}
 
-	err = e.withLease(ctx, func(ctx context.Context, _ wiring.Database, lease database.Lease) (err error) {
+	err = e.withLease(ctx, func(ctx context.Context, _ database.Database, lease database.Lease) (err error) {
 		origin := from.NewStore(e.Log).Under(lease)
 		defer func() { err = errors.Join(err, origin.Close()) }()
 		saved, err = command.LoadCheckpoint(ctx, origin, from.Config)
@@ -253,7 +253,7 @@ func copyNote(ctx context.Context, load func(context.Context) (string, error), s
 // copyTo saves original in target, which is the store in to.Checkpoint.
 func (e Editor) copyTo(
 	ctx context.Context,
-	target checkpoint.FullStore,
+	target checkpoint.Store,
 	to *wiring.Parts,
 	original checkpoint.Checkpoint,
 	replace bool,
@@ -309,7 +309,7 @@ type factFunc func(tables []string) evidence.Fact
 // tables, and the entry covers every row until the connector starts and seals it.
 func (e Editor) recordInLedger(
 	ctx context.Context,
-	db database.StartReporter,
+	db database.Positions,
 	s checkpoint.Store,
 	c *checkpoint.Checkpoint,
 	fact factFunc,
@@ -329,7 +329,7 @@ func (e Editor) recordInLedger(
 }
 
 // currentRows returns the rows of each table, or nil if they cannot be read in time.
-func (e Editor) currentRows(ctx context.Context, db database.StartReporter) map[string]source.RowSet {
+func (e Editor) currentRows(ctx context.Context, db database.Positions) map[string]source.RowSet {
 	ctx, cancel := context.WithTimeout(ctx, currentRowsTimeout)
 	defer cancel()
 	current, err := db.CurrentRows(ctx)

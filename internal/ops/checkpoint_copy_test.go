@@ -150,7 +150,7 @@ func TestCopyRefuses(t *testing.T) {
 
 // damagedStore fails until Delete is called.
 type damagedStore struct {
-	checkpoint.FullStore
+	checkpoint.Store
 	err     error
 	deleted bool
 }
@@ -159,21 +159,21 @@ func (b *damagedStore) Load(ctx context.Context) (checkpoint.Checkpoint, error) 
 	if !b.deleted {
 		return checkpoint.Checkpoint{}, b.err
 	}
-	return b.FullStore.Load(ctx)
+	return b.Store.Load(ctx)
 }
 
 func (b *damagedStore) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 	if !b.deleted {
 		return b.err
 	}
-	return b.FullStore.Save(ctx, c)
+	return b.Store.Save(ctx, c)
 }
 
 func (b *damagedStore) Salvage(context.Context) ([]checkpoint.Parked, error) { return nil, nil }
 
 func (b *damagedStore) Delete(ctx context.Context) error {
 	b.deleted = true
-	return b.FullStore.Delete(ctx)
+	return b.Store.Delete(ctx)
 }
 
 // A topic can hold a connector's initialization record without its position.
@@ -183,7 +183,7 @@ func TestCopyOverLostPosition(t *testing.T) {
 	e := editor(nil, from, "", zap.NewNop())
 	c := checkpoint.Checkpoint{Name: from.Name, Position: "here", SavedAt: time.Now()}
 	for code, text := range map[string]string{fault.CodePositionLost: "lost", fault.CodeCheckpointUnreadable: "unreadable"} {
-		s := &damagedStore{FullStore: wiring.New(to).NewStore(zap.NewNop()), err: fault.Position(code, "", nil, "broken")}
+		s := &damagedStore{Store: wiring.New(to).NewStore(zap.NewNop()), err: fault.Position(code, "", nil, "broken")}
 		current, err := command.InspectStore(t.Context(), s, to)
 		if err != nil {
 			t.Fatal(err)
@@ -197,7 +197,7 @@ func TestCopyOverLostPosition(t *testing.T) {
 		}
 		assertPosition(t, to, "here")
 	}
-	none := &damagedStore{FullStore: wiring.New(to).NewStore(zap.NewNop()), err: errors.New("no response")}
+	none := &damagedStore{Store: wiring.New(to).NewStore(zap.NewNop()), err: errors.New("no response")}
 	if _, err := command.InspectStore(t.Context(), none, to); err == nil {
 		t.Error("an unreachable store was treated as empty")
 	}

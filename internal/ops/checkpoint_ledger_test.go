@@ -33,7 +33,9 @@ func (d ledgerDatabase) CurrentRows(context.Context) (map[string]source.RowSet, 
 	return map[string]source.RowSet{"t": rows}, d.rowsErr
 }
 
-func (d ledgerDatabase) Judge(context.Context, source.Position) error { return d.validateErr }
+func (d ledgerDatabase) ValidatePosition(context.Context, source.Position) error {
+	return d.validateErr
+}
 
 func TestCommandsRecordGaps(t *testing.T) {
 	t.Parallel()

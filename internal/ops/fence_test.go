@@ -24,7 +24,7 @@ func TestEditorSavesAreFenced(t *testing.T) {
 	save(t, c, "here")
 	db := sourcetest.NewFake()
 
-	loseLeaseAndSave := func(ctx context.Context, _ wiring.Database, store checkpoint.FullStore) error {
+	loseLeaseAndSave := func(ctx context.Context, _ database.Database, store checkpoint.Store) error {
 		db.LoseLease(true)
 		return store.Save(ctx, checkpoint.Checkpoint{Name: c.Name, Position: "there"})
 	}

@@ -22,31 +22,18 @@ import (
 // fakeDatabase is a database without a server.
 type fakeDatabase struct {
 	*sourcetest.Fake
-	unusedAbilities
 	created bool
 }
 
-// unusedAbilities completes a wiring.Database with methods that panic.
-type unusedAbilities struct{ wiring.Database }
-
-func (fakeDatabase) Judge(context.Context, source.Position) error { return nil }
-
-func (fakeDatabase) Starts() []database.TableStart { return nil }
-
 func (fakeDatabase) CurrentRows(context.Context) (map[string]source.RowSet, error) { return nil, nil }
 
-func (fakeDatabase) Newest(context.Context) ([]source.Row, error) { return nil, nil }
-
-func (fakeDatabase) Capabilities() database.Capabilities {
-	noRows := func(context.Context, func(*source.Table) string) ([]database.RowSample, error) { return nil, nil }
-	return database.Capabilities{SampleRows: noRows}
-}
+func (fakeDatabase) NewestRows(context.Context) ([]source.Row, error) { return nil, nil }
 
 func (fakeDatabase) Check(context.Context) []preflight.Result { return nil }
 
 func (fakeDatabase) CheckFirst(context.Context, database.First) []preflight.Result { return nil }
 
-func (fakeDatabase) Statements() []string { return nil }
+func (fakeDatabase) SetupStatements() []string { return nil }
 
 func (f fakeDatabase) Setup(context.Context) (created bool, _ error) { return f.created, nil }
 

@@ -55,7 +55,7 @@ func PredictRecovery(ctx context.Context, p *wiring.Parts, o recovery.ForecastOp
 		return recovery.Forecast{}, err
 	}
 	defer conn.Store.Close() //nolint:errcheck // it was only read
-	defer conn.Capabilities.ReuseConnections()()
+	defer conn.DB.ReuseConnections()()
 	return recovery.Predict(ctx, p.Config, conn, o)
 }
 
@@ -83,15 +83,15 @@ const noticeTime = 10 * time.Second
 // AwaitRecovery waits until an automatic recovery has begun and ended, and reports whether it has seen one. That says
 // nothing about the outcome, and a short recovery can pass unseen.
 func AwaitRecovery(ctx context.Context, p *wiring.Parts, deadline time.Time) (seen bool) {
-	db, err := p.NewSource(nil, zap.NewNop())
+	db, err := p.NewDatabase(nil, zap.NewNop())
 	if err != nil {
 		return false
 	}
-	defer db.Capabilities().ReuseConnections()()
+	defer db.ReuseConnections()()
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	for began := time.Now(); ctx.Err() == nil; {
-		held, _ := db.Capabilities().HeldLabels(ctx, []string{automaticLabel})
+		held, _ := db.HeldLabels(ctx, []string{automaticLabel})
 		if len(held) > 0 {
 			seen = true
 		} else if seen || time.Since(began) > noticeTime {
@@ -115,7 +115,7 @@ func recoveryConnector(p *wiring.Parts, log *zap.Logger, labels ...string) (reco
 	}
 	signal := database.NoSignal
 	options := database.StreamOptions{Labels: labels, Offer: func() database.Signal { return signal }}
-	db, err := p.NewStreamSource(validate, options, log)
+	db, err := p.NewStreamingDatabase(validate, options, log)
 	if err != nil {
 		return recovery.Connector{}, err
 	}
@@ -123,7 +123,6 @@ func recoveryConnector(p *wiring.Parts, log *zap.Logger, labels ...string) (reco
 	search := carryover.Search{Parts: p}
 	return recovery.Connector{
 		DB:           db,
-		Capabilities: db.Capabilities(),
 		Mappings:     mappings,
 		Store:        p.NewStore(log),
 		Kafka:        p.Topics(),
@@ -131,10 +130,6 @@ func recoveryConnector(p *wiring.Parts, log *zap.Logger, labels ...string) (reco
 		Letters:      p.NewDeadLetters(),
 		Today:        p.Today(),
 		Borrow:       func() { signal = database.Borrowing },
-		IsPublishing: func(ctx context.Context) bool {
-			activity, err := db.Capabilities().Ownership.Activity(ctx)
-			return err == nil && activity == database.Reading
-		},
 		Creator:      topicCreator{p},
 		CheckOwner:   search.CheckOwner,
 		CheckCluster: search.CheckCluster,
@@ -143,7 +138,7 @@ func recoveryConnector(p *wiring.Parts, log *zap.Logger, labels ...string) (reco
 		},
 		CreationClocks: func(ctx context.Context) (map[string]creation.Clock, error) { return p.CreationClocks(ctx, log) },
 		Bypassed:       func(ctx context.Context, at checkpoint.Checkpoint) ([]string, error) { return p.Bypassed(ctx, at, log) },
-		Lister:         func(table string) (database.Lister, error) { return p.NewLister([]string{table}, log) },
+		Lister:         func(table string) (database.TableReader, error) { return p.NewLister([]string{table}, log) },
 		AddColumns:     p.FindNewColumns().AddTo,
 		Verify:         func(ctx context.Context, o verify.Options) (compare.Report, error) { return Verify(ctx, p, o, log) },
 		Fence:          func(ctx context.Context) error { return fenceProducer(ctx, p, log) },

@@ -18,7 +18,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/sortkey"
 )
 
 // Replay publishes delivered rows again. The results are those of replay.Run.
@@ -40,21 +39,15 @@ func Replay(ctx context.Context, p *wiring.Parts, o replay.Options, log *zap.Log
 	}
 
 	serverZones := sync.OnceValues(func() ([]*time.Location, error) { // there may be thousands of tenants
-		db, err := p.NewSource(nil, log)
+		db, err := p.NewDatabase(nil, log)
 		if err != nil {
 			return nil, err
 		}
-		return db.Capabilities().ServerZones(ctx)
+		return db.ServerZones(ctx)
 	})
 
 	return replay.Run(ctx, p.Config, replay.Connector{
-		Open: func() (database.Lister, *sortkey.Keys, error) {
-			db, err := selected.NewSource(nil, log)
-			if err != nil {
-				return nil, nil, err
-			}
-			return db, db.Capabilities().SortKeys, nil
-		},
+		Open: func() (database.TableReader, error) { return selected.NewDatabase(nil, log) },
 		Clocks: func(ctx context.Context) (map[string]creation.Clock, error) {
 			return selected.CreationClocks(ctx, zap.NewNop()) // the listing logs which zones are assumed
 		},

@@ -40,7 +40,7 @@ type SetupOptions struct {
 }
 
 // FirstStartCheck is check.FirstStart.Check for the given tables. That package imports this one.
-type FirstStartCheck func(ctx context.Context, p *wiring.Parts, db wiring.Database, tables []*source.Table, saved checkpoint.Checkpoint, found bool) error
+type FirstStartCheck func(ctx context.Context, p *wiring.Parts, db database.Database, tables []*source.Table, saved checkpoint.Checkpoint, found bool) error
 
 // Setup creates missing objects and returns one line for each. It is idempotent.
 // After an error, the lines show how far it got.
@@ -58,13 +58,13 @@ func Setup(ctx context.Context, p *wiring.Parts, o SetupOptions, log *zap.Logger
 	allowed.Start = cmp.Or(o.Start, p.Start)
 	s := setup{parts: p.For(&allowed), autoSetup: p.AutoSetup, log: log, mappings: &routing.Mappings{}}
 	var err error
-	s.connector, err = s.parts.NewStreamSource(s.mappings.Collector(p.Config), database.StreamOptions{UsedTopic: carryover.UsedTopic(s.parts)}, log)
+	s.connector, err = s.parts.NewStreamingDatabase(s.mappings.Collector(p.Config), database.StreamOptions{UsedTopic: carryover.UsedTopic(s.parts)}, log)
 	if err != nil {
 		return nil, err
 	}
 	s.admin = s.connector
 	if p.SetupURL.URL != "" {
-		s.admin, err = s.parts.AsSetupUser().NewSource(nil, log)
+		s.admin, err = s.parts.AsSetupUser().NewDatabase(nil, log)
 		if err != nil {
 			return nil, login.AboutURL("setup", err)
 		}
@@ -94,9 +94,9 @@ type setup struct {
 	autoSetup bool              // the configured OUTBOXD_AUTO_SETUP
 	mappings  *routing.Mappings // collects each table's row id and filter, for the first checkpoint
 	log       *zap.Logger
-	connector wiring.Database // authenticated as the connector's user
-	admin     wiring.Database // authenticated by OUTBOXD_SETUP_URL, if set
-	lines     []string        // the output so far
+	connector database.Database // authenticated as the connector's user
+	admin     database.Database // authenticated by OUTBOXD_SETUP_URL, if set
+	lines     []string          // the output so far
 }
 
 func (s *setup) add(line string, args ...any) { s.lines = append(s.lines, fmt.Sprintf(line, args...)) }
@@ -137,7 +137,7 @@ func (s *setup) apply(ctx context.Context, o SetupOptions) error {
 		return nil
 	}
 	editor := Editor{Parts: s.parts, Log: s.log, db: s.connector}
-	return editor.WithStore(ctx, func(ctx context.Context, _ wiring.Database, store checkpoint.FullStore) error {
+	return editor.WithStore(ctx, func(ctx context.Context, _ database.Database, store checkpoint.Store) error {
 		return s.begin(ctx, store, o)
 	})
 }
@@ -185,7 +185,7 @@ func (s *setup) report(created bool, what string) {
 //
 // It first saves an intent, and only then creates anything on the server. After a crash, the intent tells the next
 // attempt that those objects are its own (invariant I6 in package pipeline).
-func (s *setup) begin(ctx context.Context, store checkpoint.FullStore, o SetupOptions) error {
+func (s *setup) begin(ctx context.Context, store checkpoint.Store, o SetupOptions) error {
 	saved, err := command.LoadCheckpoint(ctx, store, s.parts.Config)
 	if err != nil && !errors.Is(err, checkpoint.ErrNone) {
 		return err
@@ -252,7 +252,7 @@ func (s *setup) checkCarryover(ctx context.Context, saved checkpoint.Checkpoint)
 // starts.
 func (s *setup) firstCheckpoint(pos source.Position, store checkpoint.Store) checkpoint.Checkpoint {
 	var state evidence.State
-	for _, start := range s.connector.Starts() {
+	for _, start := range s.connector.TakeStarts() {
 		state.Apply(evidence.Started(start))
 	}
 	state.Apply(evidence.Remapped{Tables: s.mappings.Current()})
@@ -301,7 +301,7 @@ func (s *setup) dryRun(o SetupOptions) {
 
 // listStatements adds the SQL that sets up the source, and advice about running it.
 func (s *setup) listStatements() {
-	statements := s.admin.Statements()
+	statements := s.admin.SetupStatements()
 	if len(statements) == 0 {
 		s.add("-- %s needs no SQL: outboxd only reads its binary log", s.parts.Source.Scheme)
 		return

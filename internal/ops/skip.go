@@ -12,7 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/internal/wiring"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // SkipEvent skips what publishing has stopped at, which the checkpoint has in Refused. There are two cases:
@@ -23,7 +23,7 @@ import (
 func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Refused, err error) {
 	p := e.Parts
 	e.mappings = &routing.Mappings{}
-	err = e.WithStore(ctx, func(ctx context.Context, db wiring.Database, s checkpoint.FullStore) error {
+	err = e.WithStore(ctx, func(ctx context.Context, db database.Database, s checkpoint.Store) error {
 		saved, err := command.LoadCheckpoint(ctx, s, p.Config)
 		switch {
 		case errors.Is(err, checkpoint.ErrNone), err == nil && saved.Refused == nil:

@@ -30,12 +30,12 @@ func Teardown(ctx context.Context, p *wiring.Parts, o teardown.Options, log *zap
 	defer func() { err = errors.Join(err, conn.Store.Close()) }()
 
 	if p.Source.MySQL() {
-		db, err := p.NewSource(nil, log)
+		db, err := p.NewDatabase(nil, log)
 		if err != nil {
 			return nil, err
 		}
 		wiring.WarnUnlessCurrent(ctx, db, log) // the pending events of a stopped replica cannot be counted
-		conn.DB, conn.Tenants, conn.Leaser = db, db.Capabilities().Tenants, db
+		conn.DB, conn.Leaser = db, db
 		return teardown.Run(ctx, p.Config, conn, o, log)
 	}
 
@@ -47,7 +47,7 @@ func Teardown(ctx context.Context, p *wiring.Parts, o teardown.Options, log *zap
 	if err != nil {
 		return nil, err
 	}
-	conn.DB, conn.Tenants = db, db.Capabilities().Tenants
+	conn.DB = db
 	conn.Postgres = &postgres.Teardown{Source: db, Owner: owner}
 	conn.Leaser = conn.Postgres // its lease does not require the tables to exist
 	return teardown.Run(ctx, p.Config, conn, o, log)

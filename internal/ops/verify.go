@@ -10,8 +10,6 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/verify"
 	"github.com/outboxd/outboxd/internal/wiring"
-	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/database"
 )
 
 // Verify compares the connector's topics with the outbox rows or, if o.Against is set, with another relay's topics.
@@ -20,7 +18,7 @@ func Verify(ctx context.Context, p *wiring.Parts, o verify.Options, log *zap.Log
 		return compare.Report{}, fault.Config(fault.CodeConfig, "Set OUTBOXD_SINK=kafka and OUTBOXD_KAFKA_BROKERS.", nil,
 			"verify reads Kafka topics, but the sink is %s", p.Sink)
 	}
-	db, err := p.NewSource(nil, log)
+	db, err := p.NewDatabase(nil, log)
 	if err != nil {
 		return compare.Report{}, err
 	}
@@ -33,16 +31,10 @@ func Verify(ctx context.Context, p *wiring.Parts, o verify.Options, log *zap.Log
 	withTopic.DeadLetterTopic = cmp.Or(o.DeadLetter, p.DeadLetterTopic)
 
 	return verify.Run(ctx, p.Config, verify.Connector{
-		DB:               db,
-		Tenants:          db.Capabilities().Tenants,
-		Store:            store,
-		Kafka:            p.Topics(),
-		DeadLetters:      p.For(&withTopic).NewDeadLetters(),
-		Today:            p.Today(),
-		TablesAddedSince: func(at source.Position) []string { return db.Capabilities().Capture.Compare(at).Added },
-		MayBeRunning: func(ctx context.Context) bool {
-			activity, err := db.Capabilities().Ownership.Activity(ctx)
-			return err != nil || activity == database.Reading
-		},
+		DB:          db,
+		Store:       store,
+		Kafka:       p.Topics(),
+		DeadLetters: p.For(&withTopic).NewDeadLetters(),
+		Today:       p.Today(),
 	}, o)
 }

@@ -48,7 +48,7 @@ func forwarder(tb testing.TB, n int) func() {
 	}).supervisor
 	s.checkpoints.recorder.Resume(tb.Context(), "", false, false)
 	s.lease, s.sink = validLease{}, newSinkHandle(instantSink{}, false)
-	r := s.newSession(newStreamHandle(&repeatingStream{batch: source.Batch{Rows: rows, Position: "fake1?n=1"}})).reader
+	r := s.newSession(&repeatingStream{batch: source.Batch{Rows: rows, Position: "fake1?n=1"}}).reader
 	ctx := tb.Context()
 	r.publisher.bind(ctx)
 	original := slices.Clone(rows)

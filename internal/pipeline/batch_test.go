@@ -59,7 +59,7 @@ func TestOnlyWholeAcknowledgedBatchesAreRecycled(t *testing.T) {
 			for i := range uint32(3) {
 				b.Rows = append(b.Rows, source.Row{Table: sourcetest.Table, Tx: tx, Index: i})
 			}
-			r := s.newSession(newStreamHandle(&repeatingStream{batch: b})).reader
+			r := s.newSession(&repeatingStream{batch: b}).reader
 			if c.enabled {
 				r.publisher.recycler = &recycler{}
 			}

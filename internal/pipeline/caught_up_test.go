@@ -22,7 +22,7 @@ func TestEngineTellsSinkThatItHasCaughtUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		recorder := new(caughtUpRecorder)
-		r.wrapSink = func(s sink.Sink) sink.Sink { return capableSink{s, recorder} }
+		r.wrapSink = func(s sink.Sink) sink.Sink { return pacedSink{s, recorder} }
 		r.start()
 		r.insertEach("a")
 		synctest.Wait()

@@ -32,13 +32,13 @@ func (f *failingTables) List(_ context.Context, _ database.Listing, take func([]
 	return take(rows)
 }
 
-func (*failingTables) Mark(context.Context) (string, error) { return "", nil }
+func (*failingTables) LogEnd(context.Context) (string, error) { return "", nil }
 
-func (*failingTables) Unread(context.Context, source.Position, string, func([]source.Row) error) error {
+func (*failingTables) ScanLog(context.Context, source.Position, string, func([]source.Row) error) error {
 	return nil
 }
 
-func (*failingTables) Covered(context.Context, source.Position) ([]string, error) {
+func (*failingTables) CoveredTables(context.Context, source.Position) ([]string, error) {
 	return []string{outbox}, nil
 }
 
@@ -46,7 +46,7 @@ func (*failingTables) Covered(context.Context, source.Position) ([]string, error
 func (r *rig) suspectRows(db *failingTables) {
 	s := r.withLedger()
 	r.configure = func(c *Config) {
-		c.Source = s
+		c.Source, c.Positions = s, s
 		c.Counted = func(*source.Table) evidence.Columns { return evidence.Columns{ID: "id"} }
 		c.Tables = &evidence.Tables{
 			DB: db, Counted: c.Counted, Selects: func(*source.Row) bool { return true },

@@ -20,20 +20,16 @@ import (
 type Config struct {
 	Name   string // of the connector
 	Source database.Source
-	// Capture tells which tables a position of Source includes. It may be nil.
-	Capture database.Capture
-	// Tenants follows the tables that match Source's patterns. It is nil if there are none.
-	Tenants tenant.Source
-	// Standstill is database.Capabilities.Standstill. It may be nil.
+	// Positions are those of Source. They are nil for the source of a recovery, whose positions are not the database's.
+	Positions database.Positions
+	// Standstill is that of database.MySQL. It may be nil.
 	Standstill func() *database.Standstill
 	// OpenSink creates a sink. It is called again after a sink has failed, and may run concurrently with Source.Open.
 	OpenSink func(ctx context.Context) (sink.Sink, error)
 
-	// Store holds the checkpoint. While the engine holds the lease, it uses the result of StoreUnder instead.
+	// Store holds the checkpoint. While the engine holds the lease, it calls it under that lease, so that a late
+	// save cannot overwrite that of the next holder.
 	Store checkpoint.Store
-	// StoreUnder returns Store bound to a lease, so that a late save cannot overwrite that of the next holder. It is
-	// nil for a store that cannot do this, and the engine then saves to Store itself.
-	StoreUnder func(checkpoint.Lease) checkpoint.Store
 	// VerifyCheckpoint returns an error if the engine must not start from what it has loaded. If the store has no
 	// checkpoint, found is false and loaded is zero. It may be nil.
 	VerifyCheckpoint func(ctx context.Context, loaded checkpoint.Checkpoint, found bool) error
@@ -230,4 +226,12 @@ func defaultHook[T any](hook *func(T)) {
 	if *hook == nil {
 		*hook = func(T) {}
 	}
+}
+
+// tenants returns nil unless the source follows a pattern.
+func (c *Config) tenants() tenant.Source {
+	if c.Positions == nil {
+		return nil
+	}
+	return c.Positions.Tenants()
 }

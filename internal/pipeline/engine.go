@@ -36,10 +36,8 @@ func New(c Config) *Engine {
 	e.status = newStatusBoard(e.parked)
 	e.commands = newCommandQueue(e.status)
 
-	capabilities := sourceCapabilitiesOf(c.Source)
 	recorder := evidence.NewRecorder(evidence.RecorderConfig{
-		Reporter:   capabilities.starts,
-		Scanner:    capabilities.scanner,
+		Positions:  c.Positions,
 		Tables:     c.Tables,
 		Counted:    c.Counted,
 		Mappings:   c.Mappings,
@@ -54,8 +52,8 @@ func New(c Config) *Engine {
 	inspector := newInspector(c.Inspect)
 	inspector.standby = standbyCheck{check: c.CheckStandby, log: c.Log}
 	e.status.recorder = recorder
-	e.status.tenants = c.Tenants
-	e.status.capture = c.Capture
+	e.status.tenants = c.tenants()
+	e.status.capture = c.Positions
 	e.status.standstill = c.Standstill
 	e.status.inspector = inspector
 
@@ -74,7 +72,6 @@ func New(c Config) *Engine {
 
 	e.supervisor = &supervisor{
 		cfg:       &e.Config,
-		source:    capabilities,
 		status:    e.status,
 		commands:  e.commands,
 		parker:    e.parker,

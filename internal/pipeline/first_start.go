@@ -122,7 +122,7 @@ func (s *supervisor) reportFirstStart(pos source.Position) {
 		status.Settled = pos
 		status.CaughtUpAt = time.Now()
 	})
-	s.cfg.Log.Info("first start", zap.String("start", string(s.cfg.Start)), positionField(s.cfg.Capture, pos))
+	s.cfg.Log.Info("first start", zap.String("start", string(s.cfg.Start)), positionField(s.cfg.Positions, pos))
 	state, _ := evidence.Load(s.checkpoints.last) // it cannot fail, because this version has just saved it
 	for table, rows := range state.LeftOutRows() {
 		s.cfg.Log.Warn("the first start leaves out existing rows, which will not be published",

@@ -42,7 +42,7 @@ type leaseWatch struct {
 	status    *statusBoard
 	commands  *commandQueue
 	inspector *inspector
-	lease     database.SignalingLease
+	lease     database.Lease
 	ended     <-chan struct{} // the lease's Done
 
 	sessionsWhenGaveWay uint64 // as in supervisor
@@ -50,8 +50,7 @@ type leaseWatch struct {
 
 // startLeaseWatch starts the watch of a new lease.
 func (s *supervisor) startLeaseWatch(wasStandby bool) {
-	lease, ok := s.lease.(database.SignalingLease)
-	if !ok || s.cfg.SinkOutage == nil {
+	if s.cfg.SinkOutage == nil {
 		return
 	}
 	w := leaseWatch{
@@ -59,7 +58,7 @@ func (s *supervisor) startLeaseWatch(wasStandby bool) {
 		status:              s.status,
 		commands:            s.commands,
 		inspector:           s.inspector,
-		lease:               lease,
+		lease:               s.lease,
 		ended:               s.lease.Done(),
 		sessionsWhenGaveWay: s.sessionsWhenGaveWay,
 	}
@@ -138,8 +137,7 @@ func triesToPublish(s State) bool { return s == Starting || s == Waiting || s ==
 //
 // A command that has arrived since the watch decided fails once this instance is a standby.
 func (s *supervisor) giveWay(running context.Context, cause cutOffError) {
-	lease, ok := s.lease.(database.SignalingLease)
-	if !ok || isLost(s.lease) { // it has gone since the watch decided
+	if isLost(s.lease) { // it has gone since the watch decided
 		return
 	}
 	if s.sink != nil {
@@ -153,7 +151,7 @@ func (s *supervisor) giveWay(running context.Context, cause cutOffError) {
 	s.sessionsWhenGaveWay = s.status.current().Sessions
 	s.status.setCheckpointKnown(false)
 	s.states.enter(Waiting, inSink.wrap(cause))
-	lease.GiveWay(running)
+	s.lease.GiveWay(running)
 	s.discardLease(running)
 }
 

@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/source/database"
 )
 
@@ -121,7 +120,7 @@ func (s *supervisor) takeLeaseLoss(sessionErr error) error {
 		return nil
 	}
 	s.loggedLoss = s.lease.Done()
-	return checkpoint.LossCause(s.lease)
+	return s.lease.LossCause()
 }
 
 // isLost reports whether a lease has ended, or cannot be trusted at the moment.

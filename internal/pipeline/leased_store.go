@@ -19,11 +19,7 @@ type leasedStore struct {
 }
 
 func newLeasedStore(c *Config, lease database.Lease) leasedStore {
-	s := leasedStore{store: c.Store, lease: lease, feed: c.feed}
-	if c.StoreUnder != nil {
-		s.store = c.StoreUnder(lease)
-	}
-	return s
+	return leasedStore{store: c.Store.Under(lease), lease: lease, feed: c.feed}
 }
 
 // save stores c and reports it to the feed.

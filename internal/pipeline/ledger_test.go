@@ -31,8 +31,7 @@ const sealRetryInterval = 10 * time.Minute
 // reportingSource adds the interfaces of the ledger to a rig's source. Its table holds every row that the rig inserted.
 type reportingSource struct {
 	*sourcetest.Fake
-	database.LogScanner // only Covered is called
-	r                   *rig
+	r *rig
 
 	mu      sync.Mutex
 	starts  []database.TableStart
@@ -44,7 +43,7 @@ type reportingSource struct {
 
 func (r *rig) withLedger() *reportingSource {
 	s := &reportingSource{Fake: r.source, r: r}
-	r.configure = func(c *Config) { c.Source = s }
+	r.configure = func(c *Config) { c.Source, c.Positions = s, s }
 	return s
 }
 
@@ -71,7 +70,7 @@ func (s *reportingSource) Begin(ctx context.Context, first database.First) (sour
 	return s.Fake.Begin(ctx, first)
 }
 
-func (s *reportingSource) Starts() (starts []database.TableStart) {
+func (s *reportingSource) TakeStarts() (starts []database.TableStart) {
 	s.locked(func() { starts, s.starts = s.starts, nil })
 	return starts
 }
@@ -81,7 +80,7 @@ func (s *reportingSource) CurrentRows(context.Context) (_ map[string]source.RowS
 	return map[string]source.RowSet{outbox: s.rows()}, err
 }
 
-func (s *reportingSource) Covered(context.Context, source.Position) (tables []string, _ error) {
+func (s *reportingSource) CoveredTables(context.Context, source.Position) (tables []string, _ error) {
 	s.locked(func() {
 		if !s.adding {
 			tables = []string{outbox}
@@ -356,7 +355,7 @@ func TestAdoptsOnlyCoveredTablesOnRequest(t *testing.T) {
 		r.expectExclusions(outbox, "unverified,unverified")
 		_ = r.shutDown()
 
-		r.configure = func(c *Config) { c.Source, c.AdoptTables = s, true }
+		r.configure = func(c *Config) { c.Source, c.Positions, c.AdoptTables = s, s, true }
 		s.adding = true
 		r.start()
 		r.expectExclusions(outbox, "unverified,unverified")
@@ -377,7 +376,7 @@ type judgingSource struct {
 	t *testing.T
 }
 
-func (s judgingSource) Judge(_ context.Context, at source.Position) error {
+func (s judgingSource) ValidatePosition(_ context.Context, at source.Position) error {
 	s.t.Errorf("the source was asked to validate %s", at)
 	return nil
 }
@@ -388,7 +387,7 @@ func TestUnfinishedCommandIsRefused(t *testing.T) {
 			position   source.Position
 			recovering bool
 		}{{"recovery1?x", false}, {"teardown1?x", false}, {"teardown1?x", true}} {
-			r.configure = func(cfg *Config) { cfg.Source, cfg.Recovering = judgingSource{r.source, t}, c.recovering }
+			r.configure = func(cfg *Config) { cfg.Positions, cfg.Recovering = judgingSource{r.source, t}, c.recovering }
 			r.store.Put(checkpoint.Checkpoint{Name: "test", Position: c.position})
 			r.start()
 			err := r.wait()

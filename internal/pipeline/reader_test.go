@@ -31,11 +31,11 @@ func TestReaderDoesNotSpinUntilFailedSessionEnds(t *testing.T) {
 		reads := 0
 		s := New(Config{BufferEvents: 10, BufferBytes: 1 << 20, CheckpointMaxEvents: 10}).supervisor
 		s.lease, s.sink = validLease{}, newSinkHandle(instantSink{}, false)
-		session := s.newSession(newStreamHandle(idleStream{onNext: func() {
+		session := s.newSession(idleStream{onNext: func() {
 			if reads++; reads == 100 {
 				end(errSessionEnded)
 			}
-		}}))
+		}})
 		failed := &ticket{rows: 1}
 		if err := errors.Join(session.tracker.add(ctx, failed), s.commands.enqueue(&command{kind: cmdOperation})); err != nil {
 			t.Fatal(err)

@@ -114,7 +114,7 @@ func (r *rig) start() {
 	ctx, r.abort = context.WithCancel(context.Background())
 	r.stop, r.result = make(chan struct{}), make(chan error, 1)
 	cfg := Config{
-		Name: "test", Source: r.source, Store: r.store, Route: r.route, Start: source.StartNow, VerifyInstance: r.verifyInstance,
+		Name: "test", Source: r.source, Positions: r.source, Store: r.store, Route: r.route, Start: source.StartNow, VerifyInstance: r.verifyInstance,
 		OpenSink: func(context.Context) (sink.Sink, error) {
 			f := &sinktest.Fake{OnCommit: r.storeCommitted}
 			r.mu.Lock()

@@ -151,7 +151,7 @@ func (s *saver) handleResult(r saveResult) {
 		s.reportFailure(r.err)
 	default:
 		if s.failing {
-			s.cfg.Log.Info("checkpoint saved again", positionField(s.cfg.Capture, r.progress.pos))
+			s.cfg.Log.Info("checkpoint saved again", positionField(s.cfg.Positions, r.progress.pos))
 		}
 		s.failing = false
 		s.checkpoints.recordSaved(r.checkpoint)

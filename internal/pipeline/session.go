@@ -41,7 +41,7 @@ type session struct {
 	states  *stateMachine
 	parker  *parking.Parker
 	lease   database.Lease
-	stream  *streamHandle
+	stream  database.Stream
 	sink    *sinkHandle
 	tracker *tracker
 	saver   *saver
@@ -63,7 +63,7 @@ type session struct {
 }
 
 // newSession wires up a session for a stream that was opened at s.checkpoints.settled.
-func (s *supervisor) newSession(stream *streamHandle) *session {
+func (s *supervisor) newSession(stream database.Stream) *session {
 	cfg := s.cfg
 	start := s.checkpoints.settled
 	exactlyOnce := s.isExactlyOnce()
@@ -101,7 +101,8 @@ func (s *supervisor) newSession(stream *streamHandle) *session {
 }
 
 // newReader wires up the parts of a session that run on the reader's goroutine.
-func (s *supervisor) newReader(stream *streamHandle, tracker *tracker, counter *deliveryCounter) *reader {
+func (s *supervisor) newReader(stream database.Stream, tracker *tracker, counter *deliveryCounter) *reader {
+	finisher, _ := stream.(database.Finisher)
 	cfg := s.cfg
 	recorder := s.checkpoints.recorder
 	partial := &partialTx{
@@ -123,8 +124,8 @@ func (s *supervisor) newReader(stream *streamHandle, tracker *tracker, counter *
 		publisher.recycler = &recycler{}
 	}
 	return &reader{
-		stream:     stream.Stream,
-		finisher:   stream.finisher,
+		stream:     stream,
+		finisher:   finisher,
 		addColumns: cfg.addColumns,
 		filter:     cfg.Filter,
 		route:      cfg.Route,
@@ -162,7 +163,7 @@ func (s *session) run(ctx, attempt context.Context) error {
 	s.retriesRejectedEvent = fault.Is(status.holdCause(), fault.CodeEventRefused)
 	if !s.retriesRejectedEvent {
 		s.activate()
-		s.cfg.Log.Info("active", positionField(s.cfg.Capture, s.start.pos))
+		s.cfg.Log.Info("active", positionField(s.cfg.Positions, s.start.pos))
 	}
 
 	reading, stopReading := context.WithCancelCause(attempt)
@@ -442,7 +443,7 @@ func closeAndLog(ctx context.Context, c interface{ Close(context.Context) error 
 func positionField(describer database.Capture, at source.Position) zap.Field {
 	text := string(at)
 	if describer != nil {
-		text = cmp.Or(describer.Describe(at), text)
+		text = cmp.Or(describer.DescribePosition(at), text)
 	}
 	return zap.String("position", text)
 }

@@ -21,7 +21,7 @@ import (
 type startupStep func(context.Context) error
 
 // openStream acquires everything a session needs: the lease, the checkpoint, the sink and finally the stream (I9).
-func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, error) {
+func (s *supervisor) openStream(ctx, attempt context.Context) (database.Stream, error) {
 	if status := s.status.current(); status.State != Standby {
 		s.states.enter(Starting, status.Err)
 	}
@@ -66,7 +66,7 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 	if s.cfg.AwaitChecks != nil {
 		s.cfg.AwaitChecks(attempt)
 	}
-	return newStreamHandle(stream), nil
+	return stream, nil
 }
 
 // startupSteps returns the steps after which there is a lease and a loaded checkpoint. With exactly-once
@@ -133,8 +133,8 @@ func (s *supervisor) openSource(attempt context.Context) (database.Stream, error
 		return nil, inLease.wrap(errLeaseLost)
 	}
 	at := s.checkpoints.settled.pos
-	if s.cfg.Tenants != nil { // forget the tenants that are gone
-		s.checkpoints.recorder.ForgetTables(at, s.cfg.Tenants.Unlisted(at))
+	if tenants := s.cfg.tenants(); tenants != nil { // forget the tenants that are gone
+		s.checkpoints.recorder.ForgetTables(at, tenants.Unlisted(at))
 	}
 
 	defer s.status.waitFor(waitOpenStream)()
@@ -237,7 +237,7 @@ func (s *supervisor) verifyInstance(ctx context.Context) error {
 // used is loaded and verified under the lease, and Source.Open validates its position.
 func (s *supervisor) verifyOwnership(ctx context.Context) error {
 	alreadyInUse := s.checkpointLoaded || s.sink != nil || s.streamOpened // an earlier attempt has got past this check
-	if alreadyInUse || s.inspector.passedRecently() || s.source.validator == nil {
+	if alreadyInUse || s.inspector.passedRecently() || s.cfg.Positions == nil {
 		return nil
 	}
 	defer s.status.waitFor(waitOwnership)()
@@ -260,8 +260,8 @@ func (s *supervisor) verifyOwnership(ctx context.Context) error {
 		c.Position = logPosition
 	}
 	s.costlyAttempt = true
-	problem := s.source.validator.Judge(ctx, c.Position) // validates the position as Open would
-	problem = tenant.ExceptInterruption(problem)         // ignores trouble with only some of the tables of a pattern
+	problem := s.cfg.Positions.ValidatePosition(ctx, c.Position)
+	problem = tenant.ExceptInterruption(problem) // ignores trouble with only some of the tables of a pattern
 	problem = inSource.wrap(problem)
 	if s.canFailLater(problem) {
 		return nil
@@ -393,7 +393,7 @@ func (s *supervisor) resumeFrom(ctx context.Context, c checkpoint.Checkpoint) er
 	}
 
 	s.cfg.Log.Info("resuming from the checkpoint",
-		positionField(s.cfg.Capture, c.Position), zap.Time("saved_at", c.SavedAt))
+		positionField(s.cfg.Positions, c.Position), zap.Time("saved_at", c.SavedAt))
 	// The sink may still have batches from before the lease was lost. Another instance has taken those over, so drop
 	// them, and do it now because this start may still fail.
 	if s.leftover != nil {
@@ -438,10 +438,10 @@ func (s *supervisor) requireCurrentTables(context.Context) error {
 	if inner, ok := s.unwrapRecovery(at); ok { // an unfinished recovery wraps the source's position
 		at = inner
 	}
-	if s.cfg.Capture == nil {
+	if s.cfg.Positions == nil {
 		return nil
 	}
-	unconfigured := s.cfg.Capture.Compare(at).Removed
+	unconfigured := s.cfg.Positions.CompareTables(at).Removed
 	addedByOther := s.inspector.noteUnconfigured(unconfigured)
 	if len(addedByOther) == 0 {
 		return nil

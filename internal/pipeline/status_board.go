@@ -26,9 +26,9 @@ type statusBoard struct {
 
 	mu      sync.Mutex // acquired before the tracker's and the registry's locks
 	status  Status
-	tracker *tracker      // of the current or last session
-	sink    *sinkHandle   // of the current or last session
-	stream  *streamHandle // nil between sessions
+	tracker *tracker        // of the current or last session
+	sink    *sinkHandle     // of the current or last session
+	stream  database.Stream // nil between sessions
 
 	waits []*database.Wait // in the order in which they began; see waitFor
 
@@ -71,7 +71,7 @@ func (b *statusBoard) setCheckpointKnown(known bool) {
 }
 
 // attach makes a new session the source of the live fields.
-func (b *statusBoard) attach(tracker *tracker, stream *streamHandle, sink *sinkHandle) {
+func (b *statusBoard) attach(tracker *tracker, stream database.Stream, sink *sinkHandle) {
 	b.update(func(s *Status) {
 		b.tracker = tracker
 		b.stream = stream
@@ -234,7 +234,7 @@ func (b *statusBoard) fillUncaptured(s *Status) {
 	case s.State == Standby, s.State == Paused:
 		s.Uncaptured, s.PositionErr = b.inspector.result()
 	case s.State == Active && b.capture != nil:
-		s.Uncaptured = b.capture.Awaited(s.Saved)
+		s.Uncaptured = b.capture.UncapturedTables(s.Saved)
 	}
 }
 
@@ -244,15 +244,11 @@ func (b *statusBoard) fillFromStream(s *Status) {
 		return
 	}
 	s.LastRead = b.lastReadTime(s)
-	if b.stream.bytes != nil {
-		s.SourceBytes += b.stream.bytes.ReceivedBytes()
-	}
-	if b.stream.wait != nil {
-		s.SourceWait = b.stream.wait.Waiting()
-		if s.SourceWait != nil && s.CaughtUp {
-			s.CaughtUp = false
-			s.CaughtUpAt = s.SourceWait.Since
-		}
+	s.SourceBytes += b.stream.ReceivedBytes()
+	s.SourceWait = b.stream.Waiting()
+	if s.SourceWait != nil && s.CaughtUp {
+		s.CaughtUp = false
+		s.CaughtUpAt = s.SourceWait.Since
 	}
 	if b.standstill != nil {
 		s.Standstill = b.standstill()
@@ -261,10 +257,8 @@ func (b *statusBoard) fillFromStream(s *Status) {
 			s.CaughtUpAt = s.Standstill.Since
 		}
 	}
-	if b.stream.retention != nil {
-		if retention := b.stream.retention.Retention(); !retention.AskedAt.IsZero() {
-			s.Retention = retention
-		}
+	if retention := b.stream.Retention(); !retention.AskedAt.IsZero() {
+		s.Retention = retention
 	}
 }
 
@@ -277,8 +271,8 @@ func (b *statusBoard) lastReadTime(s *Status) time.Time {
 	if !b.readSuspendedAt.IsZero() && s.SaveErr == nil {
 		lastRead = lastRead.Add(time.Since(b.readSuspendedAt))
 	}
-	if b.stream != nil && b.stream.lastReceived != nil {
-		if at := b.stream.lastReceived.LastReceived(); at.After(lastRead) {
+	if b.stream != nil {
+		if at := b.stream.LastReceived(); at.After(lastRead) {
 			return at
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/sink"
@@ -146,12 +147,12 @@ func TestStatusNamesSinkBlockerWhileEventsAreInFlight(t *testing.T) {
 
 type blockedSink struct{ sink.Sink }
 
-func (blockedSink) Waiting() (what, fix string) { return "no topic", "create it" }
+func (blockedSink) Waiting() (string, fault.Advice) { return "no topic", fault.Do("create it") }
 
 func TestLagGrowsWhileStreamHoldsBack(t *testing.T) {
 	t.Parallel()
 	board, stream := newStatusBoard(&parking.Registry{}), &waitingStream{}
-	board.attach(nil, newStreamHandle(stream), &sinkHandle{})
+	board.attach(nil, stream, &sinkHandle{})
 	board.update(func(s *Status) { s.setState(Active) })
 	board.batchPublished("", true)
 	now := time.Now()
@@ -169,11 +170,14 @@ func TestLagGrowsWhileStreamHoldsBack(t *testing.T) {
 }
 
 type waitingStream struct {
-	database.Stream
-	wait *database.Wait
+	database.Stream // nil
+	wait            *database.Wait
 }
 
-func (s *waitingStream) Waiting() *database.Wait { return s.wait }
+func (*waitingStream) LastReceived() time.Time       { return time.Time{} }
+func (*waitingStream) ReceivedBytes() uint64         { return 0 }
+func (*waitingStream) Retention() database.Retention { return database.Retention{} }
+func (s *waitingStream) Waiting() *database.Wait     { return s.wait }
 
 func TestRetentionIsPolledBetweenSessions(t *testing.T) {
 	t.Parallel()

@@ -53,7 +53,6 @@ var (
 // Only the goroutine in Engine.Run uses a supervisor, except in openSinkAndSource.
 type supervisor struct {
 	cfg         *Config
-	source      sourceCapabilities
 	status      *statusBoard
 	commands    *commandQueue
 	states      *stateMachine
@@ -456,9 +455,9 @@ func (s *supervisor) idle(ctx context.Context, wakeUp <-chan struct{}) {
 	}
 }
 
-// queryRetention updates Status.Retention, if the source can report it.
+// queryRetention updates Status.Retention.
 func (s *supervisor) queryRetention(ctx context.Context) {
-	if s.source.retention == nil {
+	if s.cfg.Positions == nil {
 		return
 	}
 	if time.Since(s.retentionQueriedAt) < retentionInterval/2 { // retries can be milliseconds apart
@@ -468,7 +467,7 @@ func (s *supervisor) queryRetention(ctx context.Context) {
 
 	query, cancel := context.WithTimeout(ctx, retentionTimeout)
 	defer cancel()
-	retention, err := s.source.retention.Kept(query, s.checkpoints.settled.pos)
+	retention, err := s.cfg.Positions.Retention(query, s.checkpoints.settled.pos)
 	switch {
 	case ctx.Err() != nil:
 		return

@@ -36,7 +36,7 @@ func (s *watchedSource) Acquire(ctx context.Context, waiting func(string)) (data
 	return s.Fake.Acquire(ctx, waiting)
 }
 
-func (s *watchedSource) Judge(context.Context, source.Position) error {
+func (s *watchedSource) ValidatePosition(context.Context, source.Position) error {
 	s.judges.Add(1)
 	return s.judgeErr
 }
@@ -52,7 +52,7 @@ func (r *rig) watchSource(configure func(*Config)) *watchedSource {
 	watched := &watchedSource{Fake: r.source}
 	r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:0", SavedAt: time.Now()})
 	r.configure = func(c *Config) {
-		c.Source = watched
+		c.Source, c.Positions = watched, watched
 		if configure != nil {
 			configure(c)
 		}

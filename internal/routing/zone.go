@@ -14,7 +14,7 @@ import (
 
 // RequireZones returns a fault if one of the tables has a record timestamp whose time zone is unknown, unless the
 // server is in UTC all year. Elsewhere, applications write the server's local time as commonly as UTC. serverZones is
-// that of database.Capabilities, and is called only if there is such a table.
+// that of database.TableReader, and is called only if there is such a table.
 func RequireZones(ctx context.Context, c *config.Config, serverZones func(context.Context) ([]*time.Location, error), tables ...*source.Table) error {
 	for _, t := range tables {
 		event, prefix := c.EventOf(t.Schema, t.Name)

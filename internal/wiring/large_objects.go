@@ -111,13 +111,13 @@ func (l *LargeObjects) resolveTable(ctx context.Context, t *source.Table, rows [
 	}
 	payloads = slices.Concat(payloads, state.unseen)
 
-	db, err := l.parts.NewSource(nil, zap.NewNop())
+	db, err := l.parts.NewDatabase(nil, zap.NewNop())
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	if err := db.Capabilities().FindLargeObjects(ctx, t, idColumn, column, payloads); err != nil {
+	if err := db.(database.Postgres).FindLargeObjects(ctx, t, idColumn, column, payloads); err != nil {
 		return err
 	}
 	state.unseen = nil
@@ -162,13 +162,13 @@ func (l *LargeObjects) Confirm(ctx context.Context, table *source.Table, numbers
 	if len(numbers) == 0 || (t.misses >= largeObjectLookups && !t.reported) {
 		return false, nil
 	}
-	db, err := l.parts.NewSource(nil, zap.NewNop())
+	db, err := l.parts.NewDatabase(nil, zap.NewNop())
 	if err != nil {
 		return false, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, largeObjectTimeout)
 	defer cancel()
-	existing, err := db.Capabilities().CountLargeObjects(ctx, numbers)
+	existing, err := db.(database.Postgres).CountLargeObjects(ctx, numbers)
 	switch {
 	case err != nil:
 		return false, err

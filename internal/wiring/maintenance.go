@@ -19,7 +19,7 @@ type Maintenance struct {
 	Parts *Parts
 	Log   *zap.Logger
 	// Source is the connector's own source, if the caller has one that nothing else is using. Otherwise Open builds one.
-	Source Database
+	Source database.Database
 	// Lease returns the instance's current lease, under which notes are saved, or nil if it has none. A CLI command
 	// never holds one, and leaves the field nil.
 	Lease func() checkpoint.Lease
@@ -29,15 +29,15 @@ type Maintenance struct {
 func (m Maintenance) Open(ctx context.Context) (_ database.Maintenance, err error) {
 	writer := m.Source
 	if writer == nil {
-		if writer, err = m.Parts.NewSource(nil, m.Log); err != nil {
+		if writer, err = m.Parts.NewDatabase(nil, m.Log); err != nil {
 			return nil, err
 		}
 	}
 	// With a separate maintenance URL, Maintain needs the connector's own source to compare the two databases.
-	var reader database.Source
+	var reader database.Maintainer
 	if m.Parts.Maintenance.Login.URL != "" {
 		reader = writer
-		writer, err = m.Parts.AsMaintenanceUser().NewSource(nil, m.Log)
+		writer, err = m.Parts.AsMaintenanceUser().NewDatabase(nil, m.Log)
 		if err != nil {
 			return nil, err
 		}
@@ -73,7 +73,7 @@ func (m Maintenance) OffersWithRows(ctx context.Context, state *evidence.State, 
 }
 
 // newStore returns a store under the current lease. It is opened for one load or save, because notes are seldom used.
-func (m Maintenance) newStore() checkpoint.FullStore {
+func (m Maintenance) newStore() checkpoint.Store {
 	store := m.Parts.NewStore(m.Log)
 	if m.Lease == nil {
 		return store
@@ -96,7 +96,7 @@ func (m Maintenance) saveAttachNote(ctx context.Context, text string) error {
 // LossStore gives purging its loss note. It has a connection only during a call, and is not safe for concurrent use.
 type LossStore struct {
 	maintenance Maintenance
-	reader      checkpoint.FullStore // it remembers how far it has searched
+	reader      checkpoint.Store // it remembers how far it has searched
 }
 
 // LossStore does not connect.

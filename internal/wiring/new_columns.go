@@ -50,11 +50,11 @@ type definition struct {
 // FindNewColumns returns a NewColumns that connects only when it needs to.
 func (p *Parts) FindNewColumns() *NewColumns {
 	return &NewColumns{cfg: p.Config, lookUp: func(ctx context.Context, t *source.Table) (*source.Table, error) {
-		db, err := p.NewSource(nil, zap.NewNop())
+		db, err := p.NewDatabase(nil, zap.NewNop())
 		if err != nil {
 			return nil, err
 		}
-		return db.Capabilities().Definition(ctx, tenant.Name{Schema: t.Schema, Name: t.Name})
+		return db.Definition(ctx, tenant.Name{Schema: t.Schema, Name: t.Name})
 	}}
 }
 
@@ -80,16 +80,6 @@ func (n *NewColumns) AddTo(ctx context.Context, rows []source.Row) (err error) {
 		}
 	}
 	return nil
-}
-
-// before returns a function that extends rows, and then passes them to take.
-func (n *NewColumns) before(ctx context.Context, take func([]source.Row) error) func([]source.Row) error {
-	return func(rows []source.Row) error {
-		if err := n.AddTo(ctx, rows); err != nil {
-			return err
-		}
-		return take(rows)
-	}
 }
 
 // extension returns logged with the new columns, or logged itself. last is the last transaction of a batch, and

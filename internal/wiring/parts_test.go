@@ -13,8 +13,10 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/source/mysql"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 func TestComponentsFollowConfiguration(t *testing.T) {
@@ -23,7 +25,7 @@ func TestComponentsFollowConfiguration(t *testing.T) {
 		"postgres://relay@127.0.0.1:1/shop": "wiring.postgresSource", "mysql://relay@127.0.0.1:1/shop": "wiring.mysqlSource", "mariadb://relay@127.0.0.1:1/shop": "wiring.mysqlSource",
 	} {
 		c := configtest.Load(t, "OUTBOXD_SOURCE_URL="+url)
-		db, err := New(c).NewSource(nil, zap.NewNop())
+		db, err := New(c).NewDatabase(nil, zap.NewNop())
 		if err != nil {
 			t.Fatalf("%s: %v", url, err)
 		}
@@ -56,7 +58,8 @@ func TestMySQLConfig(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t, "OUTBOXD_SOURCE_URL=mysql://relay:secret@127.0.0.1:1/shop", "OUTBOXD_SOURCE_USER=other", "OUTBOXD_TABLES=a,b.C",
 		"OUTBOXD_MYSQL_SERVER_ID=77", "OUTBOXD_MYSQL_POSITION=file", "OUTBOXD_ON_UPDATE=stop", "OUTBOXD_BUFFER_BYTES=3MiB", "OUTBOXD_SNAPSHOT_WHERE=id > 5", "OUTBOXD_SNAPSHOT_ORDER_BY=id")
-	got := New(c).mysqlConfig(nil)
+	p := New(c)
+	got := p.mysqlConfig(p.databaseConfig(nil))
 	credentials, _, err := c.Source.ReadCredentials()
 	if err != nil {
 		t.Fatal(err)
@@ -71,9 +74,9 @@ func TestMySQLConfig(t *testing.T) {
 	got.Columns = nil
 	got.TimeZone = nil
 	want := mysql.Config{
-		URL: "mysql://relay@127.0.0.1:1/shop", Name: "shop-a", Tables: []mysql.TableName{{Name: "a"}, {Schema: "b", Name: "C"}},
+		URL: "mysql://relay@127.0.0.1:1/shop", Name: "shop-a", Tables: []tenant.Name{{Name: "a"}, {Schema: "b", Name: "C"}},
 		ServerID: 77, Place: mysql.PositionFile, Hold: 3 << 20, New: source.StartAuto, OnUpdate: source.UpdateStop,
-		Snapshot: mysql.Snapshot{Where: "id > 5", OrderBy: "id"},
+		Snapshot: database.SnapshotConfig{Where: "id > 5", OrderBy: "id"},
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v, want %+v", got, want)
@@ -84,7 +87,7 @@ func TestMySQLConfig(t *testing.T) {
 func TestMissingCAFileInMySQLURL(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t, "OUTBOXD_SOURCE_URL=mysql://relay@127.0.0.1:1/shop?ssl-ca="+filepath.Join(t.TempDir(), "absent"))
-	_, err := New(c).NewSource(nil, zap.NewNop())
+	_, err := New(c).NewDatabase(nil, zap.NewNop())
 	if !fault.Is(err, fault.CodeConfig) {
 		t.Fatalf("error = %v, want %s", err, fault.CodeConfig)
 	}

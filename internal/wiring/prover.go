@@ -37,7 +37,7 @@ func (p *Parts) NewWatchedProver(watch func([]source.Row), log *zap.Logger) (*ev
 	if err != nil {
 		return nil, err
 	}
-	cfg.Log = watchedLog{cfg.Log.(Database), watch}
+	cfg.Log = watchedLog{cfg.Log, watch}
 	cfg.Store = p.NewStore(log)
 	cfg.Wait = commandWait
 	// A scan needs a free replication slot, which a connector that purges or marks its rows is not required to have.
@@ -49,12 +49,12 @@ func (p *Parts) NewWatchedProver(watch func([]source.Row), log *zap.Logger) (*ev
 
 // watchedLog shows watch the rows that a scan of the log finds.
 type watchedLog struct {
-	Database
+	evidence.Log
 	watch func([]source.Row)
 }
 
-func (l watchedLog) Unread(ctx context.Context, from source.Position, logEnd string, take func([]source.Row) error) error {
-	return l.Database.Unread(ctx, from, logEnd, func(rows []source.Row) error {
+func (l watchedLog) ScanLog(ctx context.Context, from source.Position, logEnd string, take func([]source.Row) error) error {
+	return l.Log.ScanLog(ctx, from, logEnd, func(rows []source.Row) error {
 		l.watch(rows)
 		return take(rows)
 	})
@@ -80,16 +80,15 @@ func (p *Parts) NewWorkerProver(next evidence.NextSaved, log *zap.Logger) (*evid
 // is also costly: with GTIDs, each validation makes the server read its current binlog file again.
 type streamedBinlog struct{ evidence.Log }
 
-func (streamedBinlog) Judge(context.Context, source.Position) error { return nil }
+func (streamedBinlog) ValidatePosition(context.Context, source.Position) error { return nil }
 
 func (p *Parts) proverConfig(log *zap.Logger) (evidence.Config, error) {
-	db, err := p.newQuietSource(log)
+	db, err := p.newQuietDatabase(log)
 	if err != nil {
 		return evidence.Config{}, err
 	}
 	cfg := evidence.Config{
 		Log:     db,
-		Tenants: db.Capabilities().Tenants,
 		Columns: routing.IDColumns(p.Config),
 		Counted: routing.CountedColumns(p.Config),
 		Today:   p.Today(),
@@ -100,19 +99,19 @@ func (p *Parts) proverConfig(log *zap.Logger) (evidence.Config, error) {
 	return cfg, nil
 }
 
-// newQuietSource returns a source that logs only errors, unless the level is debug. It would otherwise repeat the
+// newQuietDatabase returns a source that logs only errors, unless the level is debug. It would otherwise repeat the
 // warnings of a start each time that it validates a position.
-func (p *Parts) newQuietSource(log *zap.Logger) (Database, error) {
+func (p *Parts) newQuietDatabase(log *zap.Logger) (database.Database, error) {
 	if log.Core().Enabled(zap.WarnLevel) && !log.Core().Enabled(zap.DebugLevel) {
 		log = log.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))
 	}
-	return p.NewSource(nil, log)
+	return p.NewDatabase(nil, log)
 }
 
 // NewEngineTables returns the reader with which the engine compares the outbox tables with the rows that it has read
 // from the log. It does not connect.
 func (p *Parts) NewEngineTables(log *zap.Logger) (*evidence.Tables, error) {
-	db, err := p.newQuietSource(log)
+	db, err := p.newQuietDatabase(log)
 	if err != nil {
 		return nil, err
 	}
@@ -125,10 +124,9 @@ func (p *Parts) NewEngineTables(log *zap.Logger) (*evidence.Tables, error) {
 		Columns: routing.IDColumns(p.Config),
 		Counted: routing.CountedColumns(p.Config),
 		Selects: router.Selects,
-		First:   db.Capabilities().ListFirst,
 	}
 	if p.HasPatterns() {
-		tables.Only = func(names []string) (database.Lister, error) { return p.NewLister(names, log) }
+		tables.Only = func(names []string) (database.TableReader, error) { return p.NewLister(names, log) }
 	}
 	return tables, nil
 }
@@ -143,12 +141,12 @@ func (p *Parts) Bypassed(ctx context.Context, at checkpoint.Checkpoint, log *zap
 }
 
 // NewLister returns a source that has only some of the tables, which are named as by source.Table.String.
-func (p *Parts) NewLister(tables []string, log *zap.Logger) (database.Lister, error) {
+func (p *Parts) NewLister(tables []string, log *zap.Logger) (database.TableReader, error) {
 	only := *p.Config
 	only.Tables = nil
 	for _, text := range tables {
 		name := tenant.Split(text)
 		only.Tables = append(only.Tables, config.Table{Schema: name.Schema, Name: name.Name})
 	}
-	return p.For(&only).newQuietSource(log)
+	return p.For(&only).newQuietDatabase(log)
 }

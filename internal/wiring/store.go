@@ -14,11 +14,11 @@ import (
 //
 // Code that only reads the checkpoint while the engine runs must not use Under. The first load under a lease fences all
 // earlier writers, and would thus lock out the engine.
-func (p *Parts) NewStore(log *zap.Logger) checkpoint.FullStore {
+func (p *Parts) NewStore(log *zap.Logger) checkpoint.Store {
 	if p.Checkpoint.Topic == "" {
-		return file.New(p.Checkpoint.Path, p.Name).Capabilities()
+		return file.New(p.Checkpoint.Path, p.Name)
 	}
-	return topic.Open(p.CheckpointTopic(), log.Named("checkpoint")).Capabilities()
+	return topic.Open(p.CheckpointTopic(), log.Named("checkpoint"))
 }
 
 // CheckpointTopic returns the settings of the checkpoint topic.

@@ -35,12 +35,15 @@ var (
 	_ sink.Committer              = (*Sink)(nil)
 	_ sink.BlockerReporter        = (*Sink)(nil)
 	_ sink.OldestInFlightReporter = (*Sink)(nil)
+	_ sink.OffsetReporter         = (*Sink)(nil)
 	_ sink.TopicChecker           = (*Sink)(nil)
 )
 
 // Sink publishes to Kafka. One goroutine calls Publish, Try, Judge, Isolate, Copies and PublishCopy; the other
 // methods may run concurrently with it. A done callback runs in a goroutine of the sink or within Publish.
 type Sink struct {
+	sink.Pacer // the producer
+
 	validator validator
 	topics    *topics.Cache
 	producer  *producer.Producer
@@ -49,21 +52,8 @@ type Sink struct {
 	stateTopics []string // the checkpoint topic and the dead-letter topic
 }
 
-// Capabilities returns what outboxd itself uses beyond the exported methods. The result is an internal type, which
-// may change in any release.
-func (s *Sink) Capabilities() sink.Pacer { return capabilities{s.producer, s} }
-
-// capabilities implements sink.Pacer, sink.BlockerAdvisor and sink.OffsetReporter.
-type capabilities struct {
-	*producer.Producer
-	sink *Sink
-}
-
-func (c capabilities) Waiting() (what string, fix fault.Advice) { return c.sink.waiting() }
-
-func (c capabilities) ReportOffsets(ends sink.Ends) {
-	c.SetEnds(eventEnds{ends, c.sink.stateTopics})
-}
+// ReportOffsets implements sink.OffsetReporter.
+func (s *Sink) ReportOffsets(ends sink.Ends) { s.producer.SetEnds(eventEnds{ends, s.stateTopics}) }
 
 // eventEnds passes on the acknowledgements of the event topics. The other two have their own ways to notice a loss.
 type eventEnds struct {
@@ -126,7 +116,7 @@ func open(ctx context.Context, disconnect func(), cfg Config, log *zap.Logger) (
 	if err != nil {
 		return nil, err
 	}
-	s := &Sink{validator: cfg.validator(), topics: topics.NewCache(cfg.topicsConfig(log), client, log), producer: p}
+	s := &Sink{Pacer: p, validator: cfg.validator(), topics: topics.NewCache(cfg.topicsConfig(log), client, log), producer: p}
 	s.stateTopics = []string{cfg.CheckpointTopic, cfg.DeadLetterTopic}
 	p.Start(client, s.topics, disconnect)
 	if cfg.TransactionalID == "" {
@@ -227,12 +217,7 @@ func (s *Sink) Found(ctx context.Context, topic string) (bool, error) {
 
 // Waiting implements sink.BlockerReporter. It reports a missing topic, a partition that has no leader or accepts
 // nothing, a transaction that cannot end, or an unavailable coordinator.
-func (s *Sink) Waiting() (what, fix string) {
-	what, steps := s.waiting()
-	return what, steps.String()
-}
-
-func (s *Sink) waiting() (what string, fix fault.Advice) {
+func (s *Sink) Waiting() (what string, fix fault.Advice) {
 	reason := cmp.Or(s.topics.Blocker(), s.producer.Blocker())
 	if reason == nil && s.txn != nil {
 		reason = s.txn.Blocker()

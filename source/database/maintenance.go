@@ -8,28 +8,28 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Maintainer is an optional interface of a Source. Purging and marking use it to write to the outbox tables. It needs
-// neither the lease nor a replication privilege.
-//
-// It is not meant to be implemented outside this module.
+// Maintainer lets purging and marking write to the outbox tables. It needs no replication privilege.
 type Maintainer interface {
-	// Maintain opens a session on the primary. Usually the receiver is the connector's own Source, and reader is nil.
+	// Maintain opens a session on the primary. Usually the receiver is the connector's own Database, and reader is nil.
 	//
-	// The receiver may instead be a second Source, made only for maintenance with a more privileged user. reader is
-	// then the connector's own Source, whose log proves delivery. Maintain returns a *fault.Error unless the two reach
+	// The receiver may instead be a second Database, made only for maintenance with a more privileged user. reader is
+	// then the connector's own Database, whose log proves delivery. Maintain returns a *fault.Error unless the two reach
 	// the same database of the same running server.
-	Maintain(ctx context.Context, reader Source) (Maintenance, error)
+	Maintain(ctx context.Context, reader Maintainer) (Maintenance, error)
 }
 
 // Maintenance is one connection for purging or marking. Its methods, and those of the values that it returns, are
 // called one at a time. No transaction stays open between calls. It never reconnects: after any error except
-// ErrLockTimeout and ErrPartitionChanged, close it and open another. A missing privilege is a *fault.Error with
+// ErrLockTimeout and ErrPartitionChanged, close it and open another, unless it Survives. A missing privilege is a *fault.Error with
 // fault.CodeGrantMissing, whose Fix has the GRANT statements.
-//
-// It is not meant to be implemented outside this module.
 type Maintenance interface {
 	// Tables returns the configured tables, as the catalog described them when the session was opened.
 	Tables() []MaintainedTable
+	// Reopen returns a session on the same connection, with the tables as they are now. It fails if the server has become
+	// read-only. The receiver's tables stay usable, and closing either session closes both.
+	Reopen(ctx context.Context) (Maintenance, error)
+	// Survives reports whether the connection can still be used after the last call has returned err.
+	Survives(err error) bool
 	Close()
 }
 
@@ -41,13 +41,31 @@ var ErrLockTimeout = errors.New("timed out waiting for a lock")
 var ErrPartitionChanged = errors.New("the partition has changed since its rows were listed")
 
 // MaintainedTable is an outbox table in a maintenance session.
-//
-// It is not meant to be implemented outside this module.
 type MaintainedTable interface {
-	// Table returns the table's schema. Its String is the name that LogScanner.Covered uses.
+	// Table returns the table's schema. Its String is the name that Positions.CoveredTables uses.
 	Table() *source.Table
+
 	// Candidates returns one page of rows. It reads no payloads and examines a bounded number of rows.
 	Candidates(ctx context.Context, q CandidateQuery) (CandidatePage, error)
+	// ReadRange lists the first limit rows of a range, in the order of its column. ok is false unless the column holds
+	// integers or times, and an index begins with it.
+	ReadRange(ctx context.Context, r ColumnRange, limit int) (rows []Candidate, ok bool, err error)
+	// ReadRows visits candidates with the values of some columns, formatted as in the log. The other values are
+	// source.Absent, as are those that the user may not read. It omits the candidates that a Deleter would leave because
+	// they have changed since they were listed. index refers to rows, and row is valid until visit returns.
+	ReadRows(ctx context.Context, rows []Candidate, columns []string, visit func(index int, row *source.Row) error) error
+	// CheckReadable returns a fault with the grant for those of the columns that ReadRows would leave absent, or nil. It
+	// sends no query, and must follow a call of Deleter or Marker.
+	CheckReadable(ctx context.Context, columns []string) error
+	// CountUndated counts the rows that never become old: those whose creation time is NULL, a zero date, or a Unix time
+	// of zero or less. It reads at most examine rows, which must be an even number. Like a listing by age, it fails if
+	// the table has no creation time column or the user may not read that.
+	CountUndated(ctx context.Context, examine int) (Undated, error)
+	// MissingAgeIndex returns the CREATE INDEX statement that continuous purging needs, or "".
+	MissingAgeIndex() string
+	// KeyFollowsAge reports whether every scan lists the rows roughly from oldest to newest, even without StopAtYoung.
+	KeyFollowsAge() bool
+
 	// Deleter validates the table, the privileges and, unless archive is "", the archive table, which is written as
 	// name or schema.name. It changes nothing.
 	Deleter(ctx context.Context, archive string) (Deleter, error)
@@ -114,9 +132,18 @@ const (
 	DoubtAttached = "attached"   // the row may have been in a table when that became a partition
 )
 
+// A ColumnRange has the rows whose value in a column is from First to Last. Those are integers, or times such
+// as 2026-03-05 12:00:00.25, which are in UTC if the column has a time zone.
+type ColumnRange struct{ Column, First, Last string }
+
+// Undated is a count of the rows that have no creation time.
+type Undated struct {
+	Column string `json:"column"`
+	Rows   int64  `json:"rows"`
+	Exact  bool   `json:"exact"` // otherwise there may be more
+}
+
 // Deleter deletes rows of one table.
-//
-// It is not meant to be implemented outside this module.
 type Deleter interface {
 	// Delete deletes exactly the given rows in one transaction, which also copies them to the archive table, if any.
 	// It leaves rows that another session has locked, and may leave rows that have been updated since they were listed.
@@ -124,11 +151,11 @@ type Deleter interface {
 }
 
 // Marker applies an assignment to rows of one table.
-//
-// It is not meant to be implemented outside this module.
 type Marker interface {
-	// Mark applies the assignment, in one transaction, to the rows with these ids that are not marked yet.
-	Mark(ctx context.Context, ids [][]byte) (MarkResult, error)
+	// Mark applies the assignment, in one transaction, to the rows with these ids that are not marked yet, and that
+	// accept approves. They cannot change before they are marked. row has the values of the Marker's mapped columns, as for
+	// ReadRows. The id of a refused row is in neither list of the result.
+	Mark(ctx context.Context, ids [][]byte, accept func(id []byte, row *source.Row) bool) (MarkResult, error)
 }
 
 // MarkResult is the outcome of Marker.Mark. An id in neither list is now marked, or already was.

@@ -1,43 +1,11 @@
 package database
 
 import (
-	"context"
 	"fmt"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/tenant"
-)
-
-// Ownership is what a source knows about the connectors on its server. Its methods change nothing, so the caller need
-// not be the active instance.
-type Ownership interface {
-	// Verify returns a fault with fault.CodeForeign if a position belongs to another database or to other tables that
-	// still exist on this server. It leaves another server's position to PositionValidator.
-	Verify(ctx context.Context, at source.Position) error
-	// Activity reports whether the log has been read for this connector.
-	Activity(ctx context.Context) (Activity, error)
-	// MayCover reports, for the positions of any number of other connectors at once, whether
-	// LogScanner.Covered could return a table. It may report true although Covered returns none.
-	MayCover(ctx context.Context, positions []source.Position) ([]bool, error)
-}
-
-// TableFinder is a Source whose positions do not follow a renamed table, so that only the absence of the old name hints
-// at a rename.
-type TableFinder interface {
-	// MissingTables returns those of the named tables of a database that are known not to exist.
-	MissingTables(ctx context.Context, database string, names []string) ([]string, error)
-}
-
-// Activity is the server's evidence that a connector has run.
-type Activity int
-
-// The kinds of evidence.
-const (
-	NoActivity  Activity = iota
-	ReadEarlier          // the connector's slot has been read
-	Reading              // an instance is reading the log now
 )
 
 // Replaced returns the fault for settings that would drop the tables in removed from a checkpoint in favor of others.
@@ -65,7 +33,8 @@ func SlotTaken(slot, owner string) error {
 }
 
 // TemporaryName returns the name under which `outboxd dev` takes its lease and labels its sessions. No connector can
-// have it, because OUTBOXD_NAME allows no slash.
+// have it, because OUTBOXD_NAME allows no slash. That command publishes a table's rows again and again, so it must stay
+// apart from the real connectors.
 func TemporaryName(connector string) string { return "dev/" + connector }
 
 // ConnectorInterval is how often `outboxd dev` looks for a connector that has started after it.

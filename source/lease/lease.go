@@ -28,7 +28,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/base/timers"
 	"github.com/outboxd/outboxd/source/database"
@@ -106,8 +105,7 @@ type Lease struct {
 type request func(context.Context) error
 
 var (
-	_ database.Lease           = (*Lease)(nil)
-	_ checkpoint.LossExplainer = (*Lease)(nil)
+	_ database.Lease = (*Lease)(nil)
 )
 
 // The causes of a loss, besides a failed heartbeat.

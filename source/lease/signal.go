@@ -16,7 +16,7 @@ const handoverTime = 5 * time.Second
 
 var errGaveWay = errors.New("this instance gave way to a standby")
 
-var _ database.SignalingLease = (*Lease)(nil)
+var _ database.Lease = (*Lease)(nil)
 
 // Signaler is the part of a Session that has the locks of the signals.
 type Signaler interface {
@@ -83,7 +83,7 @@ func (o *offer) withdraw(ctx context.Context, session Signaler) error {
 	return err
 }
 
-// Signaled implements database.SignalingLease.
+// Signaled implements database.Lease.
 func (l *Lease) Signaled(ctx context.Context, signals ...database.Signal) bool {
 	answer := make(chan bool, 1)
 	l.submit(ctx, func(held context.Context) error {
@@ -120,10 +120,10 @@ func (l *Lease) readSignals(ctx context.Context, signals []database.Signal) (sig
 	return false, nil // the heartbeat that follows shows whether the session has survived
 }
 
-// Wanted implements database.SignalingLease.
+// Wanted implements database.Lease.
 func (l *Lease) Wanted() bool { return l.wanted.Load() && l.Valid() }
 
-// GiveWay implements database.SignalingLease. If a statement fails, closing the session releases the lease instead.
+// GiveWay implements database.Lease. If a statement fails, closing the session releases the lease instead.
 func (l *Lease) GiveWay(ctx context.Context) {
 	defer context.AfterFunc(ctx, l.cancel)()
 	l.submit(ctx, func(context.Context) error { return errGaveWay })

@@ -16,11 +16,11 @@ import (
 // Acquire fails with fault.CodeNameTaken if the connector that cfg names is running. If the commit order of the
 // existing rows is unknown, the snapshot guesses it. A stream ends with fault.CodeTableMissing when a table is renamed,
 // or is dropped and not created again.
-func NewTemporary(cfg Config, log *zap.Logger) (database.Source, error) {
+func NewTemporary(cfg Config, log *zap.Logger) (database.Database, error) {
 	connector := cfg.Name
 	cfg.Name = database.TemporaryName(connector)
 	cfg.ServerID = 0 // derive it from the temporary name
-	cfg.Snapshot.bestEffort = true
+	cfg.Snapshot.BestEffort = true
 	s, err := New(cfg, log)
 	if err != nil {
 		return nil, err

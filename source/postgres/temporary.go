@@ -19,14 +19,14 @@ import (
 //
 // Begin fails with fault.CodeNameTaken if a permanent slot seems to read the tables. If the commit order of the
 // existing rows is unknown, a snapshot guesses it.
-func NewTemporary(cfg Config, log *zap.Logger) (database.Source, error) {
+func NewTemporary(cfg Config, log *zap.Logger) (database.Database, error) {
 	connectorSlot := cfg.Slot
 	cfg.Slot = "outboxd_dev_" + strings.ToLower(rand.Text()[:12])
 	cfg.Publication = catalog.TemporaryPublicationPrefix + cfg.Name
 	cfg.Name = database.TemporaryName(cfg.Name)
 	cfg.AutoSetup = true
 	cfg.Failover = false
-	cfg.Snapshot.bestEffort = true
+	cfg.Snapshot.BestEffort = true
 	s, err := New(cfg, log)
 	if err != nil {
 		return nil, err

@@ -2,7 +2,6 @@ package snapshot
 
 import (
 	"context"
-	"time"
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
@@ -19,7 +18,8 @@ import (
 // tables before from.Known. It is nil if log already omits them.
 func CatchUp(from Pair, log database.Stream, atOrAfter AtOrAfter, delivered func(*source.Row) bool) database.Stream {
 	return &catchUpStream{
-		logStats:       logStats{log},
+		StreamStats:    log,
+		log:            log,
 		from:           from,
 		atOrAfter:      atOrAfter,
 		delivered:      delivered,
@@ -28,15 +28,15 @@ func CatchUp(from Pair, log database.Stream, atOrAfter AtOrAfter, delivered func
 }
 
 type catchUpStream struct {
-	logStats
+	database.StreamStats // those of log
+	log                  database.Stream
+
 	from           Pair
 	atOrAfter      AtOrAfter
 	delivered      func(*source.Row) bool
 	startsCaughtUp bool // the added tables start at or after from.Known, so there is nothing to read
 	done           bool // the next call of Next ends the stream
 }
-
-var _ reportingStream = (*catchUpStream)(nil)
 
 func (c *catchUpStream) Next(ctx context.Context) (source.Batch, error) {
 	switch {
@@ -73,5 +73,3 @@ func (c *catchUpStream) Confirm(pos source.Position) {
 }
 
 func (c *catchUpStream) Close(ctx context.Context) error { return c.log.Close(ctx) }
-
-func (c *catchUpStream) LastReceived() time.Time { return lastReceived(c.log) }

@@ -22,7 +22,8 @@ func Merge(from Pair, log database.Stream, boundary Boundary, atOrAfter AtOrAfte
 	ctx, cancel := context.WithCancel(context.Background())
 	resumed := from.New != ""
 	m := &mergedStream{
-		logStats:       logStats{log},
+		StreamStats:    log,
+		log:            log,
 		atOrAfter:      atOrAfter,
 		logEnd:         logEnd,
 		cancel:         cancel,
@@ -71,7 +72,9 @@ func RetryBoundary(find Boundary, retryable func(error) bool, logger *zap.Logger
 // It must not end in the middle of a transaction. Say that the boundary is 100, and half of the transaction at 150 is
 // delivered. The engine expects the next stream to begin with that transaction, but CatchUp would begin at 100.
 type mergedStream struct {
-	logStats
+	database.StreamStats // those of log; snapshot rows are not counted
+	log                  database.Stream
+
 	atOrAfter    AtOrAfter
 	logEnd       source.Position
 	fromLog      chan nextResult
@@ -92,8 +95,6 @@ type mergedStream struct {
 	snapshotDone   bool
 	done           bool // the next call of Next ends the stream
 }
-
-var _ reportingStream = (*mergedStream)(nil)
 
 // nextResult is what one call of database.Stream.Next has returned.
 type nextResult struct {
@@ -255,5 +256,8 @@ func (m *mergedStream) Close(ctx context.Context) error {
 func (m *mergedStream) LastReceived() time.Time {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return monotime.Latest(lastReceived(m.log), lastReceived(m.snapshot))
+	if m.snapshot == nil {
+		return m.log.LastReceived()
+	}
+	return monotime.Latest(m.log.LastReceived(), m.snapshot.LastReceived())
 }

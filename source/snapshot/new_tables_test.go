@@ -15,6 +15,7 @@ import (
 
 // fakeStream yields the given batches, then returns err or blocks.
 type fakeStream struct {
+	database.NoStats
 	batches   []source.Batch
 	err       error
 	confirmed source.Position

@@ -71,7 +71,9 @@ const progressInterval = 10 * time.Second
 
 // Stream yields the remaining rows of a snapshot and then the log.
 type Stream struct {
-	logStats
+	database.StreamStats // those of log; snapshot rows are not counted
+	log                  database.Stream
+
 	reader   Reader
 	logEnded <-chan struct{}
 	reopen   bool
@@ -84,8 +86,6 @@ type Stream struct {
 	err          error              // valid once ended is closed; nil if the snapshot is complete
 	complete     bool               // used only by Next
 }
-
-var _ reportingStream = (*Stream)(nil)
 
 // Start begins reading the snapshot in a new goroutine.
 func Start(cfg Config) *Stream {
@@ -103,7 +103,8 @@ func Start(cfg Config) *Stream {
 	ctx, cancel := context.WithCancel(context.Background())
 	closing := make(chan struct{})
 	s := &Stream{
-		logStats:     logStats{cfg.Log},
+		StreamStats:  cfg.Log,
+		log:          cfg.Log,
 		reader:       cfg.Reader,
 		logEnded:     cfg.LogEnded,
 		reopen:       cfg.Reopen,
@@ -150,9 +151,9 @@ func (s *Stream) Next(ctx context.Context) (source.Batch, error) {
 // Confirm implements database.Stream.
 func (s *Stream) Confirm(pos source.Position) { s.log.Confirm(pos) }
 
-// LastReceived implements database.LastReceivedReporter.
+// LastReceived implements database.StreamStats.
 func (s *Stream) LastReceived() time.Time {
-	return monotime.Latest(s.lastReceived.Load(), lastReceived(s.log))
+	return monotime.Latest(s.lastReceived.Load(), s.log.LastReceived())
 }
 
 // Close implements database.Stream. It leaves an unfinished snapshot's view open if possible.
@@ -174,7 +175,7 @@ func (s *Stream) Close(ctx context.Context) error {
 }
 
 // noLog stands in for a nil Config.Log. It never yields a batch.
-type noLog struct{}
+type noLog struct{ database.NoStats }
 
 func (noLog) Next(ctx context.Context) (source.Batch, error) {
 	<-ctx.Done()

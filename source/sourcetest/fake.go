@@ -22,6 +22,8 @@ import (
 // scripting methods are safe for concurrent use. It also records contract violations by
 // its caller; see Broken.
 type Fake struct {
+	Empty
+
 	// Piece is the maximum number of a transaction's rows in one batch; 0 means no limit.
 	Piece int
 	// Together is how many transactions share a batch; 0 means one.
@@ -127,11 +129,11 @@ func (f *Fake) FreeLease() {
 // FailOpen makes Open fail with err until FailOpen(nil).
 func (f *Fake) FailOpen(err error) { f.set(&f.openErr, err) }
 
-// FailKept makes Kept fail with err until FailKept(nil).
+// FailKept makes Retention fail with err until FailKept(nil).
 func (f *Fake) FailKept(err error) { f.set(&f.keptErr, err) }
 
-// Kept implements database.RetentionQuerier. It reports one byte for each transaction after from.
-func (f *Fake) Kept(_ context.Context, from source.Position) (database.Retention, error) {
+// Retention implements database.Positions. It reports one byte for each transaction after from.
+func (f *Fake) Retention(_ context.Context, from source.Position) (database.Retention, error) {
 	n, err := parsePosition(from)
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -274,6 +276,7 @@ func (f *Fake) Open(_ context.Context, from source.Position) (database.Stream, e
 }
 
 type fakeStream struct {
+	database.NoStats
 	fake *Fake
 	next int // index of the next transaction
 	row  int // index of the next row within it
@@ -355,6 +358,7 @@ func (s *fakeStream) Close(context.Context) error {
 }
 
 type fakeLease struct {
+	LoneLease
 	invalid atomic.Bool
 	once    sync.Once
 	done    chan struct{}

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -41,12 +42,14 @@ var Outbox = &source.Table{Schema: "public", Name: "outbox", Columns: []source.C
 // World is a stopped connector that has started on an empty table. It also acts as that connector's database and as its
 // Kafka cluster, both in memory. It is not safe for concurrent use.
 type World struct {
-	*sourcetest.Fake // grants the lease
+	*sourcetest.Fake // grants the lease, and has nothing else to report
 	Config           *config.Config
-	Store            checkpoint.FullStore
+	Store            checkpoint.Store
 	// Key is the table's sort key. A listing sorts by the creation time if its Basis is sortkey.Time, and otherwise by the id.
 	// With sortkey.None, all rows tie.
 	Key sortkey.Key
+	// Counter is that of the ids. At first it has passed every id.
+	Counter database.IDCounter
 	// Age backdates the rows that are inserted from now on.
 	Age time.Duration
 	// Table is Outbox, unless it is replaced before the first insert by one with the same columns.
@@ -71,13 +74,14 @@ func NewWorld(t *testing.T, env ...string) *World {
 	t.Helper()
 	c := configtest.Load(t, env...)
 	w := &World{
-		Fake:   sourcetest.NewFake(),
-		Config: c,
-		Store:  file.New(c.Checkpoint.Path, c.Name).Capabilities(),
-		Key:    sortkey.Key{Basis: sortkey.Counter, Name: `"id"`, Unique: true},
-		Table:  Outbox,
-		t:      t,
-		facts:  []evidence.Fact{evidence.Started{Table: Outbox.String()}},
+		Fake:    sourcetest.NewFake(),
+		Config:  c,
+		Store:   file.New(c.Checkpoint.Path, c.Name),
+		Key:     sortkey.Key{Basis: sortkey.Counter, Name: `"id"`, Unique: true},
+		Table:   Outbox,
+		Counter: database.IDCounter{Reached: math.MaxInt64},
+		t:       t,
+		facts:   []evidence.Fact{evidence.Started{Table: Outbox.String()}},
 	}
 	w.Deliver()
 	return w
@@ -199,19 +203,14 @@ func rowsBefore(at source.Position) int {
 	return n
 }
 
-// List implements database.Lister. It ignores Where and IDs.
-func (w *World) List(ctx context.Context, what database.Listing, take func([]database.Listed) error) error {
-	return w.ListSkimming(ctx, what, nil, take)
-}
-
-// ListSkimming implements database.ListSkimming.
-func (w *World) ListSkimming(_ context.Context, what database.Listing, skim database.Skimmer, take func([]database.Listed) error) (err error) {
+// List implements database.TableReader. It ignores Where and IDs.
+func (w *World) List(_ context.Context, what database.Listing, take func([]database.Listed) error) (err error) {
 	if _, _, err := what.Columns(w.Table); err != nil {
 		return err
 	}
 	var selection database.Selection
-	if skim != nil {
-		if selection, err = skim(w.Table, w.scan); err != nil {
+	if what.Skim != nil {
+		if selection, err = what.Skim(w.Table, w.scan); err != nil {
 			return err
 		}
 	}
@@ -269,41 +268,58 @@ func (w *World) scan(columns []int, take func(*database.Listed) error) error {
 	return nil
 }
 
-// EstimateRows implements database.EstimateRows.
+// ListFirst implements database.TableReader.
+func (w *World) ListFirst(ctx context.Context, columns database.ColumnsFunc, limit int, take func([]database.Listed) error) error {
+	return w.List(ctx, database.Listing{Columns: columns}, func(rows []database.Listed) error { return take(rows[:min(len(rows), limit)]) })
+}
+
+// SortKeys implements database.TableReader.
+func (w *World) SortKeys() *sortkey.Keys {
+	keys := new(sortkey.Keys)
+	keys.Set(w.Table.String(), w.Key)
+	return keys
+}
+
+// IDCounters implements database.TableReader.
+func (w *World) IDCounters(_ context.Context, columns []database.IDColumn) ([]database.IDCounter, error) {
+	return slices.Repeat([]database.IDCounter{w.Counter}, len(columns)), nil
+}
+
+// EstimateRows implements database.TableReader.
 func (w *World) EstimateRows(context.Context) (map[string]int64, error) {
 	return map[string]int64{w.Table.String(): int64(len(w.table))}, nil
 }
 
-// Mark implements database.Lister. It returns the end of the log.
-func (w *World) Mark(context.Context) (string, error) { return string(position(len(w.log))), nil }
+// LogEnd implements database.LogReader. It returns the end of the log.
+func (w *World) LogEnd(context.Context) (string, error) { return string(position(len(w.log))), nil }
 
-// Passed implements database.Lister.
-func (w *World) Passed(at source.Position, logEnd string) (bool, error) {
+// HasPassed implements database.LogReader.
+func (w *World) HasPassed(at source.Position, logEnd string) (bool, error) {
 	return rowsBefore(at) >= rowsBefore(source.Position(logEnd)), nil
 }
 
-// Judge implements database.PositionValidator.
-func (w *World) Judge(context.Context, source.Position) error {
+// ValidatePosition implements database.Positions.
+func (w *World) ValidatePosition(context.Context, source.Position) error {
 	if w.lost {
 		return fault.Position(fault.CodePositionLost, "Run `outboxd recover`.", nil, "the log is gone")
 	}
 	return nil
 }
 
-// Unread implements database.LogScanner.
-func (w *World) Unread(ctx context.Context, from source.Position, _ string, take func([]source.Row) error) error {
-	if err := w.Judge(ctx, from); err != nil {
+// ScanLog implements database.LogReader.
+func (w *World) ScanLog(ctx context.Context, from source.Position, _ string, take func([]source.Row) error) error {
+	if err := w.ValidatePosition(ctx, from); err != nil {
 		return err
 	}
 	return take(w.log[rowsBefore(from):])
 }
 
-// Covered implements database.LogScanner.
-func (w *World) Covered(context.Context, source.Position) ([]string, error) {
+// CoveredTables implements database.Positions.
+func (w *World) CoveredTables(context.Context, source.Position) ([]string, error) {
 	return []string{Outbox.String()}, nil
 }
 
-// PlanRestart implements database.Restarter.
+// PlanRestart implements database.Admin.
 func (w *World) PlanRestart(_ context.Context, at source.Position, _ bool) (database.Restart, error) {
 	if w.lost {
 		return database.Restart{Changes: []string{`create slot "outboxd"`}}, nil
@@ -311,13 +327,10 @@ func (w *World) PlanRestart(_ context.Context, at source.Position, _ bool) (data
 	return database.Restart{From: at, Complete: true}, nil
 }
 
-// Restart implements database.Restarter. It always fails, because the tests only check what a recovery decides to do.
+// Restart implements database.Admin. It always fails, because the tests only check what a recovery decides to do.
 func (w *World) Restart(context.Context) (source.Position, error) { return "", errors.ErrUnsupported }
 
-// Starts implements database.StartReporter.
-func (w *World) Starts() []database.TableStart { return nil }
-
-// CurrentRows implements database.StartReporter. No command calls it.
+// CurrentRows implements database.Positions. No command calls it.
 func (w *World) CurrentRows(context.Context) (map[string]source.RowSet, error) {
 	return nil, errors.ErrUnsupported
 }

@@ -58,7 +58,7 @@ type Sampler struct {
 	Stop    func(table string, sentAt time.Time)
 
 	watcher *Watcher
-	reread  database.Reread
+	reread  Reread
 	columns func(*source.Table) Columns
 	wake    chan struct{}
 
@@ -101,8 +101,11 @@ type rowKey struct{ table, id string }
 
 func (s sample) key() rowKey { return rowKey{s.layout.name, s.id} }
 
+// Reread is that of database.TableReader.
+type Reread func(ctx context.Context, t *source.Table, ids [][]byte) ([]source.Row, error)
+
 // NewSampler returns a Sampler that reports to watcher.
-func NewSampler(watcher *Watcher, reread database.Reread, columns func(*source.Table) Columns) *Sampler {
+func NewSampler(watcher *Watcher, reread Reread, columns func(*source.Table) Columns) *Sampler {
 	return &Sampler{
 		watcher: watcher,
 		reread:  reread,

@@ -94,7 +94,7 @@ func (a *Aggregates) Condition(describe func() ([]*source.Table, error)) (string
 }
 
 // DescribeTables returns the tables that db lists, by a listing without rows.
-func DescribeTables(ctx context.Context, db database.Lister, columns ColumnsFunc) (tables []*source.Table, _ error) {
+func DescribeTables(ctx context.Context, db database.TableReader, columns ColumnsFunc) (tables []*source.Table, _ error) {
 	describe := database.Listing{Where: "1 = 0", Columns: func(t *source.Table) (id, created string, err error) {
 		tables = append(tables, t)
 		return columns(t)

@@ -7,7 +7,6 @@ import (
 
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/database"
 )
 
 // LargeObjects recognizes the payloads that are only the number of a Postgres large object.
@@ -30,14 +29,13 @@ func (s *rowSearch) noteNumber(index int, row *source.Row) {
 // findReferences is confirmReferences for rows that no comparison has read.
 func (s *rowSearch) findReferences(ctx context.Context) error {
 	table := s.table.Table()
-	reader, ok := s.table.(database.RowReader)
-	if !ok || s.LargeObjects == nil || s.LargeObjects.Column(table) < 0 {
+	if s.LargeObjects == nil || s.LargeObjects.Column(table) < 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	payload := table.Columns[s.LargeObjects.Column(table)].Name
-	err := reader.ReadRows(ctx, s.rows, []string{payload}, func(i int, row *source.Row) error {
+	err := s.table.ReadRows(ctx, s.rows, []string{payload}, func(i int, row *source.Row) error {
 		s.noteNumber(i, row)
 		return nil
 	})

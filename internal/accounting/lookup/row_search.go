@@ -437,10 +437,6 @@ func (s *rowSearch) compare(ctx context.Context, rows []int, room int, find func
 // A statement cannot be stopped, so the rest of its rows are read in vain. If payloads are large, the next statements
 // therefore ask for only as many rows as have fitted.
 func (s *rowSearch) addRows(ctx context.Context, indexes []int, room int, search *recordSearch) (postponed []int, _ error) {
-	reader, ok := s.table.(database.RowReader)
-	if !ok {
-		return nil, fmt.Errorf("the values of %s cannot be read", s.table.Table())
-	}
 	names, err := routing.MappedColumns(s.cfg, s.table.Table())
 	if err != nil {
 		return nil, err
@@ -455,7 +451,7 @@ func (s *rowSearch) addRows(ctx context.Context, indexes []int, room int, search
 			rows[i] = s.rows[index]
 		}
 		var eventErr error // kept apart from the errors of the query
-		err = reader.ReadRows(ctx, rows, names, func(i int, row *source.Row) error {
+		err = s.table.ReadRows(ctx, rows, names, func(i int, row *source.Row) error {
 			if search.payloadBytes >= room {
 				postponed = append(postponed, batch[i])
 			} else if eventErr == nil {

@@ -104,10 +104,10 @@ func (c *RowComparer) Reset() {
 // CheckColumns returns a fault if a RowComparer could not read the published columns of a table.
 func CheckColumns(ctx context.Context, c *config.Config, table database.MaintainedTable) error {
 	names, err := routing.MappedColumns(c, table.Table())
-	if checker, ok := table.(database.ColumnChecker); ok && err == nil {
-		return checker.CheckReadable(ctx, names)
+	if err != nil {
+		return err
 	}
-	return err
+	return table.CheckReadable(ctx, names)
 }
 
 // Compare implements maintenance.CompareFunc. Purging and marking need no right to read the event topics or the

@@ -72,8 +72,7 @@ func (c *RowComparer) noteWatermarks(search *recordSearch) {
 
 // topicsOf returns the topics in which some rows belong. It returns none if their columns may not be read.
 func (c *RowComparer) topicsOf(ctx context.Context, table database.MaintainedTable, rows []database.Candidate) (map[string]bool, error) {
-	reader, ok := table.(database.RowReader)
-	if err := CheckColumns(ctx, c.cfg, table); !ok || fault.ExitCode(err) == fault.ExitConfig {
+	if err := CheckColumns(ctx, c.cfg, table); fault.ExitCode(err) == fault.ExitConfig {
 		return nil, nil //nolint:nilnil // documented
 	} else if err != nil {
 		return nil, err
@@ -91,7 +90,7 @@ func (c *RowComparer) topicsOf(ctx context.Context, table database.MaintainedTab
 	defer cancel()
 	topics := map[string]bool{}
 	for batch := range slices.Chunk(rows, maxRowsPerRead) {
-		err := reader.ReadRows(ctx, batch, names, func(_ int, row *source.Row) error {
+		err := table.ReadRows(ctx, batch, names, func(_ int, row *source.Row) error {
 			topic, err := collector.TopicOf(row)
 			topics[topic] = true
 			return err

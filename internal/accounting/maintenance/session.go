@@ -3,7 +3,6 @@ package maintenance
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -127,11 +126,7 @@ func (s *Session) reopen(ctx context.Context) (ok bool) {
 	if !s.isOpen() || s.conn.denied {
 		return false
 	}
-	lasting, ok := s.conn.Maintenance.(database.LastingSession)
-	if !ok {
-		return false
-	}
-	reopened, err := lasting.Reopen(ctx)
+	reopened, err := s.conn.Reopen(ctx)
 	if err == nil {
 		s.conn.Maintenance = reopened
 	}
@@ -183,7 +178,7 @@ func (t *SharedTable) Do(ctx context.Context, call func(context.Context) error) 
 		if fault.Is(err, fault.CodeGrantMissing) {
 			t.conn.denied = true
 		}
-		if lasting, ok := t.conn.Maintenance.(database.LastingSession); !ok || !lasting.Survives(err) {
+		if !t.conn.Survives(err) {
 			t.session.close()
 		}
 		return err
@@ -204,48 +199,34 @@ func (t *SharedTable) Candidates(ctx context.Context, q database.CandidateQuery)
 	return get(ctx, t, func(ctx context.Context) (database.CandidatePage, error) { return t.MaintainedTable.Candidates(ctx, q) })
 }
 
-// ReadRows implements database.RowReader.
+// ReadRows implements database.MaintainedTable.
 func (t *SharedTable) ReadRows(ctx context.Context, rows []database.Candidate, columns []string, visit func(int, *source.Row) error) error {
-	reader, ok := t.MaintainedTable.(database.RowReader)
-	if !ok {
-		return fmt.Errorf("the rows of %s cannot be examined", t.Name)
-	}
-	return t.Do(ctx, func(ctx context.Context) error { return reader.ReadRows(ctx, rows, columns, visit) })
+	return t.Do(ctx, func(ctx context.Context) error { return t.MaintainedTable.ReadRows(ctx, rows, columns, visit) })
 }
 
-// CheckReadable implements database.ColumnChecker.
+// CheckReadable implements database.MaintainedTable.
 func (t *SharedTable) CheckReadable(ctx context.Context, columns []string) (denial error) {
-	checker, ok := t.MaintainedTable.(database.ColumnChecker)
-	if !ok {
-		return nil
-	}
 	err := t.Do(ctx, func(ctx context.Context) error {
-		denial = checker.CheckReadable(ctx, columns)
+		denial = t.MaintainedTable.CheckReadable(ctx, columns)
 		return nil // no statement has failed
 	})
 	return errors.Join(err, denial)
 }
 
-// ReadRange implements database.RangeReader.
+// ReadRange implements database.MaintainedTable.
 func (t *SharedTable) ReadRange(ctx context.Context, r database.ColumnRange, limit int) (rows []database.Candidate, ok bool, err error) {
-	reader, ok := t.MaintainedTable.(database.RangeReader)
-	if !ok {
-		return nil, false, nil
-	}
 	err = t.Do(ctx, func(ctx context.Context) (err error) {
-		rows, ok, err = reader.ReadRange(ctx, r, limit)
+		rows, ok, err = t.MaintainedTable.ReadRange(ctx, r, limit)
 		return err
 	})
 	return rows, ok, err
 }
 
-// CountUndated implements database.UndatedCounter.
+// CountUndated implements database.MaintainedTable.
 func (t *SharedTable) CountUndated(ctx context.Context, examine int) (database.Undated, error) {
-	counter, ok := t.MaintainedTable.(database.UndatedCounter)
-	if !ok {
-		return database.Undated{}, nil
-	}
-	return get(ctx, t, func(ctx context.Context) (database.Undated, error) { return counter.CountUndated(ctx, examine) })
+	return get(ctx, t, func(ctx context.Context) (database.Undated, error) {
+		return t.MaintainedTable.CountUndated(ctx, examine)
+	})
 }
 
 // Marker implements database.MaintainedTable.

@@ -12,13 +12,14 @@ import (
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
+	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
 var errLost = errors.New("connection reset")
 
 // server is a database with one table, and each session on it.
 type server struct {
-	database.MaintainedTable
+	sourcetest.PlainTable
 	readOnly               bool
 	logins, logouts, loads int
 }

@@ -75,10 +75,6 @@ type marks struct {
 // mark marks those of the rows that still have the content that was delivered. A row with other content was either
 // updated, and stays unmarked, or is a new one with an old id, and is queued when its own event has been delivered.
 func (t table) mark(ctx context.Context, rows []row) (result marks, err error) {
-	marker, ok := t.marker.(database.CheckedMarker)
-	if !ok {
-		return result, fmt.Errorf("the rows of %s cannot be examined", t.Table())
-	}
 	ids := make([][]byte, len(rows))
 	delivered := make(map[string][]evidence.Content, len(rows))
 	for i, r := range rows {
@@ -96,7 +92,7 @@ func (t table) mark(ctx context.Context, rows []row) (result marks, err error) {
 		return false
 	}
 	err = t.Do(ctx, func(ctx context.Context) (err error) {
-		result.MarkResult, err = marker.MarkIf(ctx, ids, accept)
+		result.MarkResult, err = t.marker.Mark(ctx, ids, accept)
 		return err
 	})
 	for _, id := range slices.Concat(result.Locked, result.Missing) {

@@ -23,6 +23,7 @@ import (
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
+	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
 var outbox = &source.Table{Schema: "public", Name: "outbox"}
@@ -34,7 +35,7 @@ type fakeRow struct {
 
 // rig is a worker with a fake database, whose row with id n is rows[n]. It runs in a synctest bubble.
 type rig struct {
-	database.MaintainedTable // the methods that marking does not call
+	sourcetest.PlainTable // the methods that marking does not call
 	evidence.Log
 
 	t        *testing.T
@@ -137,7 +138,7 @@ type fakeMarker struct {
 	r *rig
 }
 
-func (m fakeMarker) MarkIf(_ context.Context, ids [][]byte, accept func([]byte, *source.Row) bool) (result database.MarkResult, _ error) {
+func (m fakeMarker) Mark(_ context.Context, ids [][]byte, accept func([]byte, *source.Row) bool) (result database.MarkResult, _ error) {
 	time.Sleep(time.Millisecond)
 	r := m.r
 	r.mu.Lock()
@@ -168,11 +169,11 @@ func (m fakeMarker) MarkIf(_ context.Context, ids [][]byte, accept func([]byte, 
 	return result, nil
 }
 
-func (r *rig) Mark(context.Context) (string, error)         { return "", nil }
-func (r *rig) Passed(source.Position, string) (bool, error) { return true, nil }
-func (r *rig) Judge(context.Context, source.Position) error { return nil }
+func (r *rig) LogEnd(context.Context) (string, error)                  { return "", nil }
+func (r *rig) HasPassed(source.Position, string) (bool, error)         { return true, nil }
+func (r *rig) ValidatePosition(context.Context, source.Position) error { return nil }
 
-func (r *rig) Covered(context.Context, source.Position) (tables []string, _ error) {
+func (r *rig) CoveredTables(context.Context, source.Position) (tables []string, _ error) {
 	r.set(func() {
 		if !r.inSnapshot {
 			tables = []string{outbox.String()}

@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 )
 
-// LossStore holds the loss note, as a checkpoint.FullStore does.
+// LossStore holds the loss note, as a checkpoint.Store does.
 type LossStore interface {
 	LoadLossNote(ctx context.Context) (string, error)
 	SaveLossNote(ctx context.Context, text string) error

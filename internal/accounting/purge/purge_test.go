@@ -24,12 +24,13 @@ import (
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
+	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
 // fakeDB is a session with one table, and the proof for its rows. It fails the test if a row is deleted without a proof
 // that was made after the row was listed.
 type fakeDB struct {
-	database.MaintainedTable
+	sourcetest.PlainTable
 	*evidence.Proof         // of an empty checkpoint; it applies the loss note
 	t                       *testing.T
 	rows                    map[int]*fakeRow // by id

@@ -53,14 +53,10 @@ func (t *table) Candidates(ctx context.Context, query database.CandidateQuery) (
 	return page, err
 }
 
-// ReadRange implements database.RangeReader.
+// ReadRange implements database.MaintainedTable.
 func (t *table) ReadRange(ctx context.Context, r database.ColumnRange, limit int) (rows []database.Candidate, ok bool, err error) {
-	reader, ok := t.MaintainedTable.(database.RangeReader)
-	if !ok {
-		return nil, false, nil
-	}
 	err = t.retryLocks(ctx, func() (err error) {
-		rows, ok, err = reader.ReadRange(ctx, r, limit)
+		rows, ok, err = t.MaintainedTable.ReadRange(ctx, r, limit)
 		return err
 	})
 	return rows, ok, err

@@ -19,11 +19,11 @@ const (
 	workerSample  = 1000
 )
 
-// probe returns the error that a listing by age would get. Where it can, it counts the undated rows instead of listing
+// probe returns the error that a listing by age would get. With an age, it counts the undated rows instead of listing
 // any, which fails for the same reasons. So a Worker learns of those rows without a further request.
 func (t *table) probe(ctx context.Context, age time.Duration) (err error) {
-	if counter, ok := t.MaintainedTable.(database.UndatedCounter); ok && age > 0 {
-		t.undated, err = counter.CountUndated(ctx, workerSample)
+	if age > 0 {
+		t.undated, err = t.CountUndated(ctx, workerSample)
 		return err
 	}
 	_, err = t.MaintainedTable.Candidates(ctx, database.CandidateQuery{OlderThan: age, StopAtYoung: true, Limit: 1})
@@ -33,9 +33,9 @@ func (t *table) probe(ctx context.Context, age time.Duration) (err error) {
 // reportUndated adds a table's undated rows to its result. It follows the purge, which has removed the old rows among
 // which they were scattered.
 func (r *run) reportUndated(ctx context.Context, t *target) error {
-	if counter, ok := t.MaintainedTable.(database.UndatedCounter); ok && r.OlderThan > 0 && !t.undated.Exact {
+	if r.OlderThan > 0 && !t.undated.Exact {
 		err := t.retryLocks(ctx, func() (err error) {
-			t.undated, err = counter.CountUndated(ctx, CommandSample)
+			t.undated, err = t.CountUndated(ctx, CommandSample)
 			return err
 		})
 		if err != nil {

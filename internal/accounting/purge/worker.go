@@ -103,7 +103,7 @@ func (w *Worker) Run(ctx context.Context) {
 type workerTable struct {
 	*table
 	shared        *maintenance.SharedTable
-	keyFollowsAge bool // see database.IndexAdvisor
+	keyFollowsAge bool // see database.MaintainedTable
 }
 
 // window is the part of a scan that one pass handles.
@@ -361,8 +361,7 @@ func (w *Worker) prepareTables(ctx context.Context) error {
 		if w.schedules[t.name] == nil {
 			w.schedules[t.name] = newSchedule(w.age)
 		}
-		advisor, ok := m.MaintainedTable.(database.IndexAdvisor)
-		tables = append(tables, &workerTable{table: t, shared: m, keyFollowsAge: ok && advisor.KeyFollowsAge()})
+		tables = append(tables, &workerTable{table: t, shared: m, keyFollowsAge: m.KeyFollowsAge()})
 	}
 	w.described = described
 	w.tables = tables

@@ -95,7 +95,7 @@ func deliverWithSettings(t *testing.T, w *accountingtest.World, place string) {
 	w.Deliver()
 	saved, err = w.Store.Load(t.Context())
 	must(t, err)
-	must(t, w.Unread(t.Context(), first, "", func(rows []source.Row) error {
+	must(t, w.ScanLog(t.Context(), first, "", func(rows []source.Row) error {
 		recorder.Count(t.Context(), rows, saved.Position)
 		return nil
 	}))

@@ -40,7 +40,7 @@ func RunAutomatic(ctx context.Context, c *config.Config, conn Connector, saved s
 	case errors.Is(err, errCheckpointChanged), fault.Is(err, fault.CodeLeaseHeld): // someone has taken over
 		return nil, nil //nolint:nilnil // documented
 	}
-	if fix := conn.Capabilities.SpaceFix(err); fix != "" {
+	if fix := conn.DB.SpaceFix(err); fix != "" {
 		err = spaceError{err, fix}
 	}
 	return nil, AutomaticError(c, lost, err, a.executor.begun)

@@ -148,7 +148,7 @@ func (c *commandRun) fillGap(ctx context.Context, lease database.Lease) error {
 	}
 
 	report := plan.report()
-	if c.previews && c.IsPublishing(ctx) {
+	if c.previews && c.isPublishing(ctx) {
 		report.Pause = time.Since(began)
 		if fault.Is(refusal, fault.CodeDecisionNeeded) && c.isOutdated(ctx) {
 			report.Doubts = append(report.Doubts, "an instance has published meanwhile, so only the comparison under the lease shows whether a decision is needed")

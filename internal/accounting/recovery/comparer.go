@@ -76,8 +76,8 @@ func (c *comparer) compareRows(ctx context.Context) error {
 	// and lack row 2. Only the table has all three in order, so select again, and prefer the table to the log. The
 	// same goes for a log that has rows without the updates that completed them.
 	rows := g.selector.Counts
-	hidden := c.Capabilities.HiddenUpdates
-	lacksValues := hidden != nil && hidden.IsMarked(g.intent.Lost)
+	pg, isPostgres := c.DB.(database.Postgres)
+	lacksValues := isPostgres && pg.HiddenUpdates().IsMarked(g.intent.Lost)
 	lacksRows := g.intent.Holes && rows.FromTable > 0
 	if rows.FromLog == 0 || (!lacksRows && !lacksValues) {
 		return nil
@@ -137,10 +137,11 @@ func (c *comparer) beginShortcut(ctx context.Context) error {
 	if c.sample != nil {
 		s.margin = sampleMargin
 	}
-	if c.Capabilities.Horizon == nil || c.mode.rehearsal { // the horizon is for executing the plan
+	pg, isPostgres := c.DB.(database.Postgres)
+	if !isPostgres || c.mode.rehearsal { // the horizon is for executing the plan
 		return nil
 	}
-	xid, relations, err := c.Capabilities.Horizon(ctx)
+	xid, relations, err := pg.Horizon(ctx)
 	s.horizon = &horizon{xid: xid, relations: relations}
 	return command.DatabaseError(err)
 }
@@ -178,11 +179,12 @@ func (c *comparer) addTableRows(ctx context.Context) error {
 	listing.Ordered = true
 	listing.Transient = true
 	listing.Columns = g.columns
+	listing.Skim = c.skimmer()
 
 	var previous database.Listed
 	anyCreationTime := false
 	var listed int64
-	err := c.Capabilities.ListSkimming(ctx, listing, c.skimmer(), func(rows []database.Listed) error {
+	err := c.DB.List(ctx, listing, func(rows []database.Listed) error {
 		listed += int64(len(rows))
 		defer g.audit.Detach(rows[0].Table) // the listing reuses the memory of rows
 		name := rows[0].Table.String()
@@ -281,15 +283,15 @@ func (c *comparer) addLogRows(ctx context.Context) error {
 	if g.noLogLeft() {
 		return nil
 	}
-	logEnd, err := c.DB.Mark(ctx)
+	logEnd, err := c.DB.LogEnd(ctx)
 	if err != nil {
 		return command.DatabaseError(err)
 	}
 	c.takeBypassReport() // discard the reports of earlier scans
 
 	var rank int64
-	// Unread scans the log between the two points without consuming it.
-	err = c.DB.Unread(ctx, g.intent.Start, logEnd, func(rows []source.Row) error {
+	// ScanLog reads the log between the two points without consuming it.
+	err = c.DB.ScanLog(ctx, g.intent.Start, logEnd, func(rows []source.Row) error {
 		for _, row := range rows {
 			g.lastTx = row.Tx.ID
 			if !c.collector.Selects(&row) {

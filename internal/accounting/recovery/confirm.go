@@ -58,8 +58,8 @@ func addUnconfirmed(ctx context.Context, j *job, collector *collect.Collector, c
 		return database.SelectNone
 	})
 	lacking := unconfirmed.Rows
-	listing := database.Listing{Transient: true, Columns: routing.IDColumns(j.cfg)}
-	err := j.Capabilities.ListSkimming(ctx, listing, skim, func(rows []database.Listed) error {
+	listing := database.Listing{Transient: true, Skim: skim, Columns: routing.IDColumns(j.cfg)}
+	err := j.DB.List(ctx, listing, func(rows []database.Listed) error {
 		name := rows[0].Table.String()
 		for i := range rows {
 			collector.CountProgress(StepRows, collect.UnknownTotal)

@@ -22,17 +22,13 @@ import (
 
 // Connector is everything outside the process that a recovery uses.
 type Connector struct {
-	DB interface {
-		Database
-		database.StartReporter
-	}
-	Capabilities database.Capabilities // of DB
-	Mappings     *routing.Mappings     // of the tables that DB has validated
-	Store        checkpoint.FullStore
-	Kafka        collect.Topics
-	ACLs         kafkaconn.Cluster // only to ask for permissions, and to print the commands that grant them
-	Letters      Letters
-	Today        evidence.Today
+	DB       database.Database
+	Mappings *routing.Mappings // of the tables that DB has validated
+	Store    checkpoint.Store
+	Kafka    collect.Topics
+	ACLs     kafkaconn.Cluster // only to ask for permissions, and to print the commands that grant them
+	Letters  Letters
+	Today    evidence.Today
 
 	// Borrow makes DB give the signal database.Borrowing whenever it acquires the lease from now on.
 	Borrow func()
@@ -50,13 +46,11 @@ type Connector struct {
 	// Bypassed returns the tables with rows that never passed through the log, and so were never published.
 	Bypassed func(ctx context.Context, at checkpoint.Checkpoint) ([]string, error)
 	// Lister returns a database that has only one of the tables.
-	Lister func(table string) (database.Lister, error)
+	Lister func(table string) (database.TableReader, error)
 	// AddColumns is as in pipeline.Config. It may be nil.
 	AddColumns func(context.Context, []source.Row) error
 	// Verify compares the tables with Kafka, as `outboxd verify` does. It needs no lease.
 	Verify func(context.Context, verify.Options) (compare.Report, error)
-	// IsPublishing reports whether an instance is known to be reading the log.
-	IsPublishing func(context.Context) bool
 	// Creator creates the topics that were deleted.
 	Creator TopicCreator
 	// Fence ends the transaction of a previous producer, so that the topics and the checkpoint are final.
@@ -83,5 +77,11 @@ type Letters interface {
 
 // IDChecker returns the check for reused ids, for a checkpoint's state.
 func (c *Connector) IDChecker(cfg *config.Config, state *evidence.State, log *zap.Logger) *reusedids.Checker {
-	return &reusedids.Checker{Config: cfg, Log: log, State: state, DB: c.DB, Counters: c.Capabilities.IDCounters, Lister: c.Lister, Kafka: c.Kafka}
+	return &reusedids.Checker{Config: cfg, Log: log, State: state, DB: c.DB, Lister: c.Lister, Kafka: c.Kafka}
+}
+
+// isPublishing reports whether an instance is known to be reading the log.
+func (c *Connector) isPublishing(ctx context.Context) bool {
+	activity, err := c.DB.Activity(ctx)
+	return err == nil && activity == database.Reading
 }

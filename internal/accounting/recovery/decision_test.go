@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -42,43 +40,19 @@ func (noLetters) Superseded(context.Context, []checkpoint.Parked, func(string, [
 
 // connectorOf returns a connector without neighbors or an earlier producer.
 func connectorOf(w *accountingtest.World) Connector {
-	keys := new(sortkey.Keys)
-	keys.Set(w.Table.String(), w.Key)
 	return Connector{
 		DB: w, Mappings: &routing.Mappings{}, Store: w.Store, Kafka: w, Letters: noLetters{}, Today: routing.Today(w.Config, nil),
-		ACLs: kafkaconn.Cluster{Brokers: []string{"no address"}}, // so nothing is known to be denied
-		Capabilities: database.Capabilities{
-			SortKeys: keys,
-			IDCounters: func(_ context.Context, columns []database.IDColumn) ([]database.IDCounter, error) {
-				return slices.Repeat([]database.IDCounter{{Reached: math.MaxInt64}}, len(columns)), nil // it never goes back
-			},
-			ServerChanged: func(source.Position) bool { return false },
-			PlanRestart:   planRestartOf(w),
-			SpaceFix:      func(error) string { return "" },
-			ListFirst: func(ctx context.Context, columns func(*source.Table) (string, string, error), limit int, take func([]database.Listed) error) error {
-				return w.List(ctx, database.Listing{Columns: columns}, func(rows []database.Listed) error { return take(rows[:min(len(rows), limit)]) })
-			},
-			ListSkimming: w.ListSkimming,
-			EstimateRows: w.EstimateRows,
-		},
+		ACLs:           kafkaconn.Cluster{Brokers: []string{"no address"}}, // so nothing is known to be denied
 		CheckOwner:     func(context.Context, source.Position) error { return nil },
 		CheckElsewhere: func(context.Context, checkpoint.Checkpoint) error { return nil },
 		CreationClocks: func(context.Context) (map[string]creation.Clock, error) { return nil, nil }, // so all are at UTC
 		Borrow:         func() {},
-		IsPublishing:   func(context.Context) bool { return false },
 		Fence:          func(context.Context) error { return nil },
 		Bypassed:       w.Tables().Bypassed,
-		Lister:         func(string) (database.Lister, error) { return w, nil },
+		Lister:         func(string) (database.TableReader, error) { return w, nil },
 		Verify: func(context.Context, verify.Options) (compare.Report, error) {
 			return compare.Report{}, errors.ErrUnsupported // no test has a deliberate move
 		},
-	}
-}
-
-func planRestartOf(db database.Restarter) func(context.Context, source.Position, bool) (database.RestartPlan, error) {
-	return func(ctx context.Context, lost source.Position, useLog bool) (database.RestartPlan, error) {
-		plan, err := db.PlanRestart(ctx, lost, useLog)
-		return database.RestartPlan{Restart: plan}, err
 	}
 }
 
@@ -219,17 +193,12 @@ func TestForecastReadsALimitedPartOfALargeTable(t *testing.T) {
 	}
 	w.Deliver()
 	conn := connectorOf(w)
-	listFirst, listed := conn.Capabilities.ListFirst, 0
-	conn.Capabilities.ListSkimming = nil // it would sort the table
-	conn.Capabilities.ListFirst = func(ctx context.Context, columns func(*source.Table) (string, string, error), limit int, take func([]database.Listed) error) error {
-		listed += limit
-		must(t, listFirst(ctx, columns, limit, take))
-		return nil
-	}
+	db := &unsortedTable{World: w}
+	conn.DB = db
 	forecast, err := predict(t.Context(), w.Config, conn, ForecastOptions{ScanBytes: limit * rowOverhead})
 	must(t, err)
 	expect.Equal(t, "unfinished", forecast.Unfinished, true)
-	expect.AtMost(t, "listed rows", listed, probeRows+limit)
+	expect.AtMost(t, "listed rows", db.listed, probeRows+limit)
 }
 
 // Nothing is published during a recovery, so it must not verify first what it will compare anyway.
@@ -250,4 +219,19 @@ func TestKnownLossIsComparedOnce(t *testing.T) {
 	must(t, err)
 	expect.Equal(t, "rows to publish", rows, 1)
 	expect.Equal(t, "records read", w.RecordsRead, 1)
+}
+
+// unsortedTable counts the rows that ListFirst is asked for.
+type unsortedTable struct {
+	*accountingtest.World
+	listed int
+}
+
+func (*unsortedTable) List(_ context.Context, _ database.Listing, _ func([]database.Listed) error) error {
+	panic("the listing would sort the table")
+}
+
+func (u *unsortedTable) ListFirst(ctx context.Context, columns database.ColumnsFunc, limit int, take func([]database.Listed) error) error {
+	u.listed += limit
+	return u.World.ListFirst(ctx, columns, limit, take)
 }

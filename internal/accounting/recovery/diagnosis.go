@@ -114,7 +114,7 @@ func (d diagnoser) requireOwn(ctx context.Context) error {
 	if conflict == nil || !d.NewServer {
 		return conflict
 	}
-	if err := d.DB.Judge(ctx, at); isUnreadableLog(err) {
+	if err := d.DB.ValidatePosition(ctx, at); isUnreadableLog(err) {
 		return nil
 	}
 	return conflict
@@ -150,16 +150,16 @@ func (d diagnoser) tryPosition(ctx context.Context, at source.Position) error {
 	if d.resumed {
 		return nil
 	}
-	if hidden := d.Capabilities.HiddenUpdates; hidden != nil {
-		if err := hidden.RequireUnmarked(ctx, at); err != nil {
+	if pg, ok := d.DB.(database.Postgres); ok {
+		if err := pg.HiddenUpdates().RequireUnmarked(ctx, at); err != nil {
 			return err
 		}
 	}
-	logEnd, err := d.DB.Mark(ctx)
+	logEnd, err := d.DB.LogEnd(ctx)
 	if err != nil {
 		return err
 	}
-	return d.DB.Unread(ctx, at, logEnd, func([]source.Row) error { return nil })
+	return d.DB.ScanLog(ctx, at, logEnd, func([]source.Row) error { return nil })
 }
 
 // isUnreadableLog reports whether err means that the log does not supply some rows.
@@ -191,7 +191,7 @@ func (d diagnoser) findCause(ctx context.Context) (string, error) {
 // causeDespiteValidPosition is findCause for a position that can be used. Rows may be missing all the same, because
 // they never entered the log, or because the connector moved past a part of it.
 func (d diagnoser) causeDespiteValidPosition(ctx context.Context) (string, error) {
-	tables, err := d.DB.Covered(ctx, d.intent.Latest())
+	tables, err := d.DB.CoveredTables(ctx, d.intent.Latest())
 	if err != nil {
 		return "", err
 	}

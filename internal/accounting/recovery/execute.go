@@ -177,7 +177,7 @@ func (e *executor) finish(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	tables, err := e.DB.Covered(ctx, c.Position)
+	tables, err := e.DB.CoveredTables(ctx, c.Position)
 	if err != nil {
 		return err
 	}
@@ -215,7 +215,7 @@ func (e *executor) newSource() (*Source, error) {
 		src.required = fromTable
 	}
 	if g.selector.SkimmedRows() > 0 {
-		src.listSkimming, src.skim = e.Capabilities.ListSkimming, selecting(g.selector.RowsToPublish)
+		src.skim = selecting(g.selector.RowsToPublish)
 	}
 	return src, nil
 }

@@ -129,7 +129,7 @@ func (f *forecaster) run(ctx context.Context) error {
 		return f.examine(ctx, scanned, true)
 	}
 
-	estimates, err := f.Capabilities.EstimateRows(ctx)
+	estimates, err := f.DB.EstimateRows(ctx)
 	if err != nil {
 		return err
 	}

@@ -55,7 +55,7 @@ func (f *forecaster) scan(ctx context.Context, limit int) (s scanResult, _ error
 	s = scanResult{gap: g, latest: map[string][]string{}}
 	ids := idReader{source: &Source{Columns: routing.IDColumns(f.cfg), Route: router.Route}}
 	listed := 0
-	err = f.Capabilities.ListFirst(ctx, g.columns, limit, func(rows []database.Listed) error {
+	err = f.DB.ListFirst(ctx, g.columns, limit, func(rows []database.Listed) error {
 		listed += len(rows)
 		for i := range rows {
 			for _, value := range rows[i].Values {

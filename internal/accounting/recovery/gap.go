@@ -18,9 +18,9 @@ type gap struct {
 	diagnosis *diagnosis
 
 	// These say where the log continues.
-	intent     Intent               // takes the position's place in the checkpoint until the recovery has finished
-	restart    database.RestartPlan // what must change on the server
-	needsOwner bool                 // only the maintenance user may repair the publication
+	intent     Intent           // takes the position's place in the checkpoint until the recovery has finished
+	restart    database.Restart // what must change on the server
+	needsOwner bool             // only the maintenance user may repair the publication
 
 	// These are known before the first row is read.
 	rules             Rules               // the operator's choices, for the selector

@@ -90,7 +90,7 @@ func (c *commandRun) isMove(ctx context.Context) (bool, error) {
 		tables = append(tables, t)
 		return routing.IDColumns(c.cfg)(t)
 	}
-	err := c.Capabilities.ListFirst(ctx, noteTable, 1, func([]database.Listed) error { return nil })
+	err := c.DB.ListFirst(ctx, noteTable, 1, func([]database.Listed) error { return nil })
 	if err != nil && fault.As(err) == nil {
 		return false, command.DatabaseError(err)
 	}
@@ -100,7 +100,7 @@ func (c *commandRun) isMove(ctx context.Context) (bool, error) {
 // checkIDs rejects a valid position if an instance would refuse to start at it, because ids are being reused.
 func (c *commandRun) checkIDs(ctx context.Context) {
 	d := c.diagnosis
-	if d.resumed || d.positionFault != nil || !c.Capabilities.ServerChanged(d.intent.Lost) {
+	if d.resumed || d.positionFault != nil || !c.DB.ServerChanged(d.intent.Lost) {
 		return
 	}
 	checker := c.IDChecker(c.cfg, d.state, c.log)

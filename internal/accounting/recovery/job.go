@@ -53,7 +53,7 @@ func (j *job) reportStep(step string) {
 }
 
 // sortKey returns what the database sorts a table's rows by.
-func (j *job) sortKey(table string) sortkey.Key { return j.Capabilities.SortKeys.Get(table) }
+func (j *job) sortKey(table string) sortkey.Key { return j.DB.SortKeys().Get(table) }
 
 // entryOf returns a table's entry: the pattern that it matches, or else its own name.
 func (j *job) entryOf(table string) string {
@@ -69,7 +69,7 @@ func (j *job) entryOf(table string) string {
 // takeBypassReport reports whether a scan of the log has met a change that can add rows without logging them, such as a
 // RENAME TABLE that swaps in a filled table. Each call covers only the scans since the previous call.
 func (j *job) takeBypassReport() bool {
-	reports := j.DB.Starts() // the source returns each report only once
+	reports := j.DB.TakeStarts() // the source returns each report only once
 	return slices.ContainsFunc(reports, func(s database.TableStart) bool {
 		return evidence.Started(s).MayHaveBypassedLog()
 	})

@@ -35,7 +35,7 @@ func (j *job) underLease(ctx context.Context, patience time.Duration, steps func
 	}
 	defer func() { err = errors.Join(err, command.ReleaseLease(ctx, lease)) }()
 
-	defer func(unfenced checkpoint.FullStore) { j.Store = unfenced }(j.Store)
+	defer func(unfenced checkpoint.Store) { j.Store = unfenced }(j.Store)
 	j.Store = j.Store.Under(lease)
 
 	// The recovery's queries have no time limit, so only the lease's heartbeat notices a server that has gone silent.
@@ -98,7 +98,7 @@ func (c *commandRun) underBorrowedLease(ctx context.Context) error {
 // "". The recovery could then move that instance's slot, or publish other records than it does.
 func (c *commandRun) signOfOtherSettings(ctx context.Context) (string, error) {
 	if c.HolderDiffers != nil {
-		switch settings, err := c.HolderDiffers(ctx, c.cfg, c.Capabilities.HeldLabels); {
+		switch settings, err := c.HolderDiffers(ctx, c.cfg, c.DB); {
 		case err != nil:
 			return "", err
 		case settings != "":
@@ -110,7 +110,7 @@ func (c *commandRun) signOfOtherSettings(ctx context.Context) (string, error) {
 		return "", nil
 	}
 	isLost := d.positionFault != nil && tenant.InterruptionIn(d.positionFault) == nil
-	if (isLost || !d.stored.Saved) && c.IsPublishing(ctx) {
+	if (isLost || !d.stored.Saved) && c.isPublishing(ctx) {
 		return fmt.Sprintf("it is reading the log, although it could not start from the checkpoint in %s", c.cfg.Checkpoint), nil
 	}
 	if moves, _ := c.isMove(ctx); moves { // the comparison reports a database that has failed

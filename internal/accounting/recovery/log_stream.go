@@ -16,6 +16,8 @@ import (
 // that says so, and wraps the source's own. With transactions that end at 10, 20 and 30, the last being lastTx, the
 // stream yields Intent{Start: 10}, Intent{Start: 20} and 30. Saving the unwrapped 30 ends the recovery.
 type logStream struct {
+	database.NoStats
+
 	finalStream // takes over after lastTx, and yields nothing
 
 	log    database.Stream
@@ -110,7 +112,10 @@ func (s *logStream) Confirm(pos source.Position) {
 func (s *logStream) Close(ctx context.Context) error { return s.log.Close(ctx) }
 
 // finalStream yields the position that ends the recovery, unless that is empty, and then nothing.
-type finalStream struct{ end source.Position }
+type finalStream struct {
+	database.NoStats
+	end source.Position
+}
 
 func (f *finalStream) Next(ctx context.Context) (source.Batch, error) {
 	if end := f.end; end != "" {

@@ -102,10 +102,10 @@ func (r *review) findLosses(ctx context.Context) (found losses, err error) {
 // findSnapshotLoss describes the rows that an unfinished snapshot has lost, or returns "". They are the table's oldest,
 // so a clean-up by age, which spares the events of any other gap, deletes them first.
 func (r *review) findSnapshotLoss(ctx context.Context) string {
-	if r.mode.rehearsal || r.Capabilities.SnapshotLoss == nil {
+	if r.mode.rehearsal {
 		return ""
 	}
-	loss, err := r.Capabilities.SnapshotLoss(ctx, r.gap.intent.Lost)
+	loss, err := r.DB.SnapshotLoss(ctx, r.gap.intent.Lost)
 	if err != nil { // a migration may have dropped a column of the snapshot's order, which must not prevent the recovery
 		return fmt.Sprintf("the rows that the snapshot had yet to publish cannot be counted, so some may be gone: %v", err)
 	}

@@ -25,13 +25,13 @@ type Options struct {
 	// Confirm is called with the plan before anything is changed. An error ends the recovery.
 	Confirm func(*Report) error
 	// HolderDiffers is check.HolderDiffers. It may be nil.
-	HolderDiffers func(context.Context, *config.Config, database.HeldLabels) (string, error)
+	HolderDiffers func(context.Context, *config.Config, database.Checker) (string, error)
 	// AwaitsTopics is called when the command begins to wait for someone to create topics.
 	AwaitsTopics func(fault.Advice)
 	Progress     func(what string, done, total int64)
 	// Publish runs an engine on the source until the saved position is no longer an intent. It passes the number of
 	// delivered events to progress.
-	Publish func(ctx context.Context, from database.Source, store checkpoint.FullStore, progress func(delivered int64)) error
+	Publish func(ctx context.Context, from database.Source, store checkpoint.Store, progress func(delivered int64)) error
 }
 
 // The steps of a recovery, which Options.Progress receives as its first argument. The steps that have nothing to count,

@@ -92,7 +92,7 @@ func (p *planner) planPosition(ctx context.Context, useLog bool) (*gap, error) {
 	if p.mode.rehearsal {
 		return p.newGap(ctx)
 	}
-	restart, err := p.Capabilities.PlanRestart(ctx, p.diagnosis.intent.Latest(), useLog)
+	restart, err := p.DB.PlanRestart(ctx, p.diagnosis.intent.Latest(), useLog)
 	// If the source's user may not make the changes, the user of OUTBOXD_MAINTENANCE_URL is to make them. It then
 	// suffices that this user can connect.
 	changesDenied := fault.Is(err, fault.CodeGrantMissing) && len(restart.Changes) > 0
@@ -110,7 +110,7 @@ func (p *planner) planPosition(ctx context.Context, useLog bool) (*gap, error) {
 	}
 	g.restart = restart
 	g.needsOwner = needsOwner
-	g.intent = p.diagnosis.continueIntent(restart.Restart)
+	g.intent = p.diagnosis.continueIntent(restart)
 	return g, nil
 }
 
@@ -139,7 +139,7 @@ func (p *planner) newGap(ctx context.Context) (*gap, error) {
 		return nil, err
 	}
 	if p.mode.confirmed { // otherwise a start or `outboxd check` has done this
-		if err := routing.RequireZones(ctx, p.cfg, p.Capabilities.ServerZones, p.Mappings.Tables()...); err != nil {
+		if err := routing.RequireZones(ctx, p.cfg, p.DB.ServerZones, p.Mappings.Tables()...); err != nil {
 			return nil, command.DatabaseError(err)
 		}
 	}

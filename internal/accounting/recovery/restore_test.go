@@ -28,6 +28,7 @@ type restoredServer struct {
 
 // List gives the rows of the last minutes another payload than their ids have had before.
 func (s restoredServer) List(ctx context.Context, what database.Listing, take func([]database.Listed) error) error {
+	what.Skim = nil
 	return s.World.List(ctx, what, func(rows []database.Listed) error {
 		for _, row := range rows {
 			if time.Since(row.Made) < time.Hour/2 {
@@ -38,7 +39,7 @@ func (s restoredServer) List(ctx context.Context, what database.Listing, take fu
 	})
 }
 
-func (s restoredServer) Judge(context.Context, source.Position) error {
+func (s restoredServer) ValidatePosition(context.Context, source.Position) error {
 	return fault.Position(s.code, "Run `outboxd recover`.", nil, "the server was restored")
 }
 
@@ -46,7 +47,7 @@ func (s restoredServer) PlanRestart(context.Context, source.Position, bool) (dat
 	return database.Restart{From: "fake1?0"}, nil
 }
 
-func (s restoredServer) Unread(ctx context.Context, _ source.Position, _ string, take func([]source.Row) error) error {
+func (s restoredServer) ScanLog(ctx context.Context, _ source.Position, _ string, take func([]source.Row) error) error {
 	all := database.Listing{Ordered: true, Columns: func(*source.Table) (string, string, error) { return "id", "", nil }}
 	return s.List(ctx, all, func(listed []database.Listed) error {
 		var rows []source.Row
@@ -64,10 +65,6 @@ func (s restoredServer) plan(t *testing.T) (*Report, error) {
 	t.Helper()
 	conn := connectorOf(s.World)
 	conn.DB = s
-	conn.Capabilities.PlanRestart = planRestartOf(s)
-	conn.Capabilities.ListSkimming = func(ctx context.Context, what database.Listing, _ database.Skimmer, take func([]database.Listed) error) error {
-		return s.List(ctx, what, take)
-	}
 	return Run(t.Context(), s.Config, conn, Options{
 		Choices:  Choices{AcceptGapReason: "restored", NewServer: s.code == fault.CodeForeign},
 		Dir:      t.TempDir(),

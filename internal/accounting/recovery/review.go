@@ -136,7 +136,7 @@ func (r *review) findRewound(ctx context.Context) (reusedids.Rewound, error) {
 		Tables:          g.tables,
 		TablesOf:        g.tablesOf,
 		MayHaveLostRows: g.hasOtherHistory() || len(r.losses.obstacles) > 0,
-		OtherServer:     g.hasOtherHistory() || r.Capabilities.ServerChanged(g.intent.Lost),
+		OtherServer:     g.hasOtherHistory() || r.DB.ServerChanged(g.intent.Lost),
 	})
 }
 

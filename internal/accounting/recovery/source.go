@@ -14,22 +14,13 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 )
 
-// Database is the source that is being recovered.
-type Database interface {
-	database.Source
-	database.PositionValidator
-	database.Lister
-	database.LogScanner
-	database.Restarter
-}
-
 // Source is the database.Source through which a recovery publishes the missing events with an ordinary pipeline.Engine.
 // By then the recovery has compared the rows with Kafka, and its Plan says which of them to publish.
 //
 // The engine starts from a saved Intent. The batches have Intents as their positions too, except for the last. That one
 // has the database position at which `outboxd run` continues.
 type Source struct {
-	DB      Database
+	DB      database.Database
 	Lease   database.Lease // held by the caller
 	Plan    *Plan
 	Columns func(*source.Table) (id, created string, err error)
@@ -55,9 +46,8 @@ type Source struct {
 	required int64 // the stream fails if Planned ends up below this
 
 	// These are set if the comparison has skimmed rows, which the Plan then lacks.
-	listSkimming database.ListSkimming
-	skim         database.Skimmer // selects at least the rows to publish from the tables
-	late         evidence.RowIDs  // with Replaced, the result of findLateRows
+	skim database.Skimmer // selects at least the rows to publish from the tables
+	late evidence.RowIDs  // with Replaced, the result of findLateRows
 
 	startedAt time.Time    // serves as the commit time of the rows from the tables
 	planned   atomic.Int64 // see Planned
@@ -94,8 +84,6 @@ func continueWith(command string) fault.Advice {
 
 // borrowedLease is a lease that the engine cannot release, because the recovery still needs it afterwards.
 type borrowedLease struct{ database.Lease }
-
-func (l borrowedLease) LossCause() error { return checkpoint.LossCause(l.Lease) }
 
 func (borrowedLease) Release(context.Context) error { return nil }
 

@@ -19,7 +19,7 @@ var outbox = &source.Table{Name: "outbox", Columns: []source.Column{{Name: "id"}
 
 // fakeDatabase has rows of one aggregate. Each row of its log is a transaction, and "log1?N" is the position after N.
 type fakeDatabase struct {
-	Database
+	database.Database
 	table, log []string
 	tied       bool
 }
@@ -39,9 +39,9 @@ func (d *fakeDatabase) List(_ context.Context, _ database.Listing, take func([]d
 	return take(rows)
 }
 
-func (d *fakeDatabase) Mark(context.Context) (string, error) { return "", nil }
+func (d *fakeDatabase) LogEnd(context.Context) (string, error) { return "", nil }
 
-func (d *fakeDatabase) Unread(_ context.Context, from source.Position, _ string, take func([]source.Row) error) error {
+func (d *fakeDatabase) ScanLog(_ context.Context, from source.Position, _ string, take func([]source.Row) error) error {
 	return take(d.batchAfter(from).Rows)
 }
 

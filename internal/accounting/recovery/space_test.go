@@ -87,18 +87,28 @@ func TestServersTemporaryLimitIsNamed(t *testing.T) {
 	w.LoseLog()
 	saved, err := w.Store.Load(t.Context())
 	must(t, err)
-	tooLarge := errors.New("temporary file size exceeds the limit")
 	conn := connectorOf(w)
-	conn.Capabilities.ListSkimming = func(context.Context, database.Listing, database.Skimmer, func([]database.Listed) error) error {
-		return tooLarge
-	}
-	conn.Capabilities.SpaceFix = func(err error) string {
-		if errors.Is(err, tooLarge) {
-			return "Raise temp_file_limit."
-		}
-		return ""
-	}
+	conn.DB = withoutSpace{w}
 	_, err = RunAutomatic(t.Context(), w.Config, conn, saved.Position, errSlotGone, Options{Progress: noProgress}, zap.NewNop())
-	requireSays(t, err, tooLarge.Error(), "Raise temp_file_limit")
+	requireSays(t, err, errTooLarge.Error(), "Raise temp_file_limit")
 	expect.Equal(t, "code", fault.As(err).Code, fault.CodePositionLost)
+}
+
+var errTooLarge = errors.New("temporary file size exceeds the limit")
+
+// withoutSpace is a server that cannot sort the table.
+type withoutSpace struct{ *accountingtest.World }
+
+func (w withoutSpace) List(ctx context.Context, what database.Listing, take func([]database.Listed) error) error {
+	if what.Ordered {
+		return errTooLarge
+	}
+	return w.World.List(ctx, what, take)
+}
+
+func (withoutSpace) SpaceFix(err error) string {
+	if errors.Is(err, errTooLarge) {
+		return "Raise temp_file_limit."
+	}
+	return ""
 }

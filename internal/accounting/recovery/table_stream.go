@@ -17,6 +17,8 @@ import (
 // tableStream is the first stage of a recovery, for the events that only the tables still have. It yields the selected
 // rows, which a goroutine lists in snapshot order.
 type tableStream struct {
+	database.NoStats
+
 	batches chan source.Batch
 	err     error // set before batches is closed
 	cancel  context.CancelFunc
@@ -153,9 +155,7 @@ func (s *Source) eachEvent(
 		}
 		return nil
 	}
-	if skim != nil {
-		return s.listSkimming(ctx, listing, skim, take)
-	}
+	listing.Skim = skim
 	return s.DB.List(ctx, listing, take)
 }
 
@@ -187,13 +187,13 @@ func (s *Source) admitRow(table string, id []byte, logged evidence.RowIDs) (bool
 
 // loggedRows returns the rows that the log holds after start.
 func (s *Source) loggedRows(ctx context.Context, start source.Position) (evidence.RowIDs, error) {
-	logEnd, err := s.DB.Mark(ctx)
+	logEnd, err := s.DB.LogEnd(ctx)
 	if err != nil {
 		return nil, err
 	}
 	logged := evidence.RowIDs{}
 	ids := idReader{source: s}
-	err = s.DB.Unread(ctx, start, logEnd, func(rows []source.Row) error {
+	err = s.DB.ScanLog(ctx, start, logEnd, func(rows []source.Row) error {
 		for i := range rows {
 			table, id, err := ids.read(&rows[i])
 			if err != nil {

@@ -28,7 +28,7 @@ func (c tenantChanges) certainlyNew() []string {
 
 // compareTenants returns the changes since the lost position. There are none if OUTBOXD_TABLES has no pattern.
 func compareTenants(ctx context.Context, j *job, d *diagnosis) (changes tenantChanges, _ error) {
-	tenants := j.Capabilities.Tenants
+	tenants := j.DB.Tenants()
 	if tenants == nil {
 		return changes, nil
 	}
@@ -58,7 +58,7 @@ func compareTenants(ctx context.Context, j *job, d *diagnosis) (changes tenantCh
 // That loses nothing. None of the tenant's rows has been read, and the connector publishes them all from the table once
 // it can. But that holds only if the tenant is certainly new; see tenantChanges.
 func omitWaitingTenants(ctx context.Context, j *job, d *diagnosis) error {
-	omitter, ok := j.Capabilities.Tenants.(tenant.Omitter)
+	omitter, ok := j.DB.Tenants().(tenant.Omitter)
 	if !ok {
 		return nil
 	}

@@ -252,7 +252,7 @@ func TestForecastSaysWhatARecoveryWouldCost(t *testing.T) {
 	w := newWeek(t, accountingtest.Week{Shape: accountingtest.Serial, Events: 1000}, 0, purging, "OUTBOXD_SNAPSHOT_ORDER_BY=id + 0")
 	forecast := func(rows int64) Forecast {
 		conn := connectorOf(w.World)
-		conn.Capabilities.EstimateRows = func(context.Context) (map[string]int64, error) { return map[string]int64{w.Table.String(): rows}, nil }
+		conn.DB = overestimated{w.World, rows}
 		f, err := predict(t.Context(), w.Config, conn, ForecastOptions{ScanBytes: 1 << 20})
 		must(t, err)
 		return f
@@ -268,4 +268,14 @@ func TestForecastSaysWhatARecoveryWouldCost(t *testing.T) {
 	expect.Contains(t, "the obstacles", strings.Join(obstacles(forecast(1e13).Obstacles).texts(), "\n"), dir+" has ")
 	w.Config.Snapshot.OrderBy = "id"
 	expect.Equal(t, "the obstacles with a column", len(forecast(1e13).Obstacles), 0)
+}
+
+// overestimated is a World whose statistics show a number of rows.
+type overestimated struct {
+	*accountingtest.World
+	rows int64
+}
+
+func (o overestimated) EstimateRows(context.Context) (map[string]int64, error) {
+	return map[string]int64{o.Table.String(): o.rows}, nil
 }

@@ -194,7 +194,7 @@ type rowVisitor func(*database.Listed, *sortkey.Keys) error
 
 // list calls visit for each row of the listing that passes the row filter. visit may call list again.
 func (p *plan) list(ctx context.Context, what database.Listing, visit rowVisitor) error {
-	db, keys, err := p.Open()
+	db, err := p.Open()
 	if err != nil {
 		return err
 	}
@@ -206,7 +206,7 @@ func (p *plan) list(ctx context.Context, what database.Listing, visit rowVisitor
 			if !p.router.router.Selects(&listed[i].Row) {
 				continue
 			}
-			if err := visit(&listed[i], keys); err != nil {
+			if err := visit(&listed[i], db.SortKeys()); err != nil {
 				return err
 			}
 		}
@@ -216,7 +216,7 @@ func (p *plan) list(ctx context.Context, what database.Listing, visit rowVisitor
 
 // tables describes the selected tables.
 func (p *plan) tables(ctx context.Context) ([]*source.Table, error) {
-	db, _, err := p.Open()
+	db, err := p.Open()
 	if err != nil {
 		return nil, err
 	}

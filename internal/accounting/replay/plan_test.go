@@ -34,8 +34,8 @@ func (d *fakeTables) List(ctx context.Context, what database.Listing, take func(
 	})
 }
 
-func (d *fakeTables) Unread(ctx context.Context, from source.Position, logEnd string, take func([]source.Row) error) error {
-	return d.World.Unread(ctx, from, logEnd, func(rows []source.Row) error {
+func (d *fakeTables) ScanLog(ctx context.Context, from source.Position, logEnd string, take func([]source.Row) error) error {
+	return d.World.ScanLog(ctx, from, logEnd, func(rows []source.Row) error {
 		d.watch(rows)
 		return take(rows)
 	})
@@ -43,11 +43,9 @@ func (d *fakeTables) Unread(ctx context.Context, from source.Position, logEnd st
 
 func (d *fakeTables) plan(t *testing.T, o Options) (Report, error) {
 	t.Helper()
-	var keys sortkey.Keys
-	keys.Set(accountingtest.Outbox.String(), d.Key)
 	prover := evidence.New(evidence.Config{Log: d, Store: d.Store, Columns: routing.IDColumns(d.Config), Counted: routing.CountedColumns(d.Config)})
 	conn := Connector{
-		Open: func() (database.Lister, *sortkey.Keys, error) { return d, &keys, nil },
+		Open: func() (database.TableReader, error) { return d, nil },
 		Prove: func(ctx context.Context, watch func([]source.Row)) (*evidence.Proof, error) {
 			d.watch = watch
 			return prover.Prove(ctx)

@@ -37,7 +37,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/sortkey"
 )
 
 // Options holds the options of Run. A row must match every selector that is set.
@@ -88,9 +87,9 @@ func (o Options) describe() string {
 
 // Connector is everything outside the process that a replay uses.
 type Connector struct {
-	// Open returns a source that lists the rows of the selected tables, and the keys by which it has sorted each. Each
-	// source has its own session, so one can list rows while another is still doing so.
-	Open func() (database.Lister, *sortkey.Keys, error)
+	// Open returns a source that lists the rows of the selected tables. Each has its own session, so one can list rows
+	// while another is still doing so.
+	Open func() (database.TableReader, error)
 	// Clocks returns, by selected table, how to convert its creation times to instants.
 	Clocks func(context.Context) (map[string]creation.Clock, error)
 	// Prove returns the evidence of which rows were delivered. It covers the rows that were visible before the call.
@@ -99,7 +98,7 @@ type Connector struct {
 	// Purged returns what outboxd has noted about its purging. It is zero if that is nothing, or cannot be read.
 	Purged func(context.Context) checkpoint.PurgeNote
 
-	// ServerZones is that of database.Capabilities.
+	// ServerZones is that of database.TableReader.
 	ServerZones func(context.Context) ([]*time.Location, error)
 
 	Today   evidence.Today

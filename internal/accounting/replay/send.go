@@ -54,7 +54,7 @@ func (p *plan) send(ctx context.Context) error {
 	producer.Guard(func() bool { return true })
 
 	if err := p.sendBatches(ctx, producer); err != nil {
-		return p.report.interrupted(err, producer.Capabilities().(sink.BlockerAdvisor))
+		return p.report.interrupted(err, producer)
 	}
 	return nil
 }
@@ -115,7 +115,7 @@ func publishAndWait(ctx context.Context, producer sink.Sink, batch []sink.Messag
 }
 
 // interrupted explains why sending ended early.
-func (r *Report) interrupted(err error, producer sink.BlockerAdvisor) error {
+func (r *Report) interrupted(err error, producer sink.BlockerReporter) error {
 	stopped := fmt.Sprintf("the replay stopped after at least %d of %d events", r.Sent, r.Replayable)
 	again := fault.Join(fault.Risk("No event is lost."), fault.Do("The same command sends all selected events again."))
 	refusal, rejected := errors.AsType[*sink.Refusal](err)

@@ -22,12 +22,11 @@ type Checker struct {
 	Log    *zap.Logger
 	State  *evidence.State // of the checkpoint
 	DB     interface {
-		database.Lister
-		database.LogScanner
+		database.TableReader
+		database.LogReader
 	}
-	Counters database.ReadIDCounters
-	Lister   func(table string) (database.Lister, error) // returns a database that has only one of the tables
-	Kafka    collect.Topics
+	Lister func(table string) (database.TableReader, error) // returns a database that has only one of the tables
+	Kafka  collect.Topics
 
 	// Patient permits reading whole topics if the checkpoint has no tally to say where the unsaved records begin.
 	Patient bool

@@ -46,8 +46,8 @@ func (s sharedTopic) ReadRetained(ctx context.Context, extents []kafkaconn.Exten
 // forkedLog gives the rows after the checkpoint another payload than their ids have had before.
 type forkedLog struct{ *accountingtest.World }
 
-func (l forkedLog) Unread(ctx context.Context, from source.Position, end string, take func([]source.Row) error) error {
-	return l.World.Unread(ctx, from, end, func(rows []source.Row) error {
+func (l forkedLog) ScanLog(ctx context.Context, from source.Position, end string, take func([]source.Row) error) error {
+	return l.World.ScanLog(ctx, from, end, func(rows []source.Row) error {
 		for _, row := range rows {
 			row.Values[row.Table.Column("payload")].Data = []byte("after the promotion")
 		}
@@ -58,7 +58,7 @@ func (l forkedLog) Unread(ctx context.Context, from source.Position, end string,
 // unreadableLog has no room for a second reader.
 type unreadableLog struct{ *accountingtest.World }
 
-func (unreadableLog) Unread(context.Context, source.Position, string, func([]source.Row) error) error {
+func (unreadableLog) ScanLog(context.Context, source.Position, string, func([]source.Row) error) error {
 	return errors.New("all replication slots are in use")
 }
 
@@ -123,13 +123,11 @@ func TestCheckIDs(t *testing.T) {
 			state, err := evidence.Load(saved)
 			require.NoError(t, "load the checkpoint", err)
 			core, warnings := observer.New(zap.WarnLevel)
+			promoted.Counter = c.counter
 			checker := Checker{
 				Config: promoted.Config, Log: zap.New(core), State: state, DB: promoted,
 				Kafka:  sharedTopic{World: former, old: c.old, recent: c.recent},
-				Lister: func(string) (database.Lister, error) { return promoted, nil },
-				Counters: func(context.Context, []database.IDColumn) ([]database.IDCounter, error) {
-					return []database.IDCounter{c.counter}, nil
-				},
+				Lister: func(string) (database.TableReader, error) { return promoted, nil },
 			}
 			if c.undone {
 				checker.DB = forkedLog{promoted}

@@ -39,13 +39,13 @@ func (c *Checker) matchWithLog(ctx context.Context, tables []*numberedTable, at 
 	if err != nil {
 		return err
 	}
-	logEnd, err := c.DB.Mark(ctx)
+	logEnd, err := c.DB.LogEnd(ctx)
 	if err != nil {
 		return err
 	}
 
 	columnTimes := c.hasColumnTimes()
-	err = c.DB.Unread(ctx, at, logEnd, func(rows []source.Row) error {
+	err = c.DB.ScanLog(ctx, at, logEnd, func(rows []source.Row) error {
 		for _, row := range rows {
 			if !collector.Selects(&row) {
 				continue

@@ -41,7 +41,7 @@ func (c *Checker) readCounters(ctx context.Context, tables map[string]*source.Ta
 	if len(columns) == 0 {
 		return nil, nil
 	}
-	counters, err := c.Counters(ctx, columns)
+	counters, err := c.DB.IDCounters(ctx, columns)
 	for i, counter := range counters {
 		name := columns[i].Table.String()
 		numbered = append(numbered, &numberedTable{IDCounter: counter, name: name, saved: c.State.HighestID(name)})

@@ -23,7 +23,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
-	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // Options holds the options of Run.
@@ -42,10 +41,9 @@ type Options struct {
 // Connector is everything outside the process that a teardown uses.
 type Connector struct {
 	DB       evidence.Log
-	Tenants  tenant.Source      // nil without table patterns
 	Postgres *postgres.Teardown // nil for MySQL, where a connector has no objects on the server
 	Leaser   command.Leaser
-	Store    checkpoint.FullStore
+	Store    checkpoint.Store
 
 	// Bypassed returns the tables with rows that never passed through the log, as evidence.Tables.Bypassed does.
 	Bypassed func(context.Context, checkpoint.Checkpoint) ([]string, error)

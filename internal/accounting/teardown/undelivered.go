@@ -88,7 +88,7 @@ func (t *teardown) handleScanError(ctx context.Context, r *Report, err error) er
 // of undelivered events that the log does not have.
 func (t *teardown) scanLog(ctx context.Context, r *Report) error {
 	noPosition := t.stored.Checkpoint.Position == ""
-	cfg := evidence.Config{Log: t.DB, Tenants: t.Tenants, Columns: routing.IDColumns(t.cfg), Store: t.Store}
+	cfg := evidence.Config{Log: t.DB, Columns: routing.IDColumns(t.cfg), Store: t.Store}
 	if noPosition {
 		at, err := t.Postgres.SlotPosition(ctx)
 		if err != nil {

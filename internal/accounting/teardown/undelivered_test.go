@@ -19,7 +19,7 @@ var errReset = errors.New("connection reset")
 // unreadableLog is a database whose connection breaks when it is asked for the end of its log.
 type unreadableLog struct{ *accountingtest.World }
 
-func (unreadableLog) Mark(context.Context) (string, error) { return "", errReset }
+func (unreadableLog) LogEnd(context.Context) (string, error) { return "", errReset }
 
 func TestFailedSearchForUndeliveredEventsNeedsAbandon(t *testing.T) {
 	t.Parallel()

@@ -7,27 +7,26 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/evidence"
-	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // Connector is everything outside the process that verify reads.
 type Connector struct {
 	DB interface {
-		database.Lister
+		database.TableReader
 		evidence.Log
+		database.Ownership
 	}
-	Tenants     tenant.Source // nil without table patterns
-	Store       checkpoint.FullStore
+	Store       checkpoint.Store
 	Kafka       collect.Topics
 	DeadLetters evidence.DeadLetters // in Options.DeadLetter, if that is set
 	Today       evidence.Today
+}
 
-	// TablesAddedSince returns the entries of OUTBOXD_TABLES that were added after a position was saved.
-	TablesAddedSince func(source.Position) []string
-	// MayBeRunning reports false if the server shows that no instance reads its log.
-	MayBeRunning func(context.Context) bool
+// mayBeRunning reports false if the server shows that no instance reads its log.
+func (c Connector) mayBeRunning(ctx context.Context) bool {
+	activity, err := c.DB.Activity(ctx)
+	return err != nil || activity == database.Reading
 }
 
 // optionalDeadLetters tolerates a dead-letter topic that ACLs prevent reading.

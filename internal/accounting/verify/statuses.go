@@ -92,9 +92,9 @@ func (v *verifier) newStatuses(ctx context.Context) (*statuses, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.conn.Tenants != nil {
+	if tenants := s.conn.DB.Tenants(); tenants != nil {
 		// This fails if a tenant is hidden from the database user. The listing would silently omit it.
-		if _, err := s.conn.Tenants.Tables(ctx, before.Checkpoint.Position); err != nil {
+		if _, err := tenants.Tables(ctx, before.Checkpoint.Position); err != nil {
 			return nil, err
 		}
 	}
@@ -191,7 +191,6 @@ func (s *statuses) proveWithLog(ctx context.Context) (*evidence.Proof, error) {
 	}
 	prover := evidence.New(evidence.Config{
 		Log:         s.conn.DB,
-		Tenants:     s.conn.Tenants,
 		DeadLetters: s.deadLetters,
 		Columns:     routing.IDColumns(s.cfg),
 		Counted:     routing.CountedColumns(s.cfg),
@@ -324,9 +323,9 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 // connector has yet to begin on them. A renamed table looks newly added too, but the checkpoint covers its rows.
 func (s *statuses) uncapturedTables() []string {
 	at := s.proof.Checkpoint.Position
-	added := s.conn.TablesAddedSince(at)
-	if s.conn.Tenants != nil {
-		isNew := s.conn.Tenants.Unlisted(at)
+	added := s.conn.DB.CompareTables(at).Added
+	if tenants := s.conn.DB.Tenants(); tenants != nil {
+		isNew := tenants.Unlisted(at)
 		for _, table := range s.proof.Uncovered() {
 			if isNew(table) && !slices.Contains(added, table) {
 				added = append(added, table)

@@ -140,10 +140,10 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 	report.NotFound = notFound
 	report.MovedAt = rowStatuses.audit.MovedAt(comparison.OldestRecord())
 	if report.Counts[compare.Undecided] > 0 && rowStatuses.proof.AwaitsCensus() {
-		report.AwaitsCensus = v.MayBeRunning(ctx)
+		report.AwaitsCensus = v.mayBeRunning(ctx)
 	}
 	if report.Unsettled() {
-		report.NotRunning = !v.MayBeRunning(ctx)
+		report.NotRunning = !v.mayBeRunning(ctx)
 	}
 	if v.inquiry != nil {
 		v.Answers(v.inquiry.answers(ctx, rowStatuses.proof, report))

@@ -1,7 +1,6 @@
 package verify
 
 import (
-	"context"
 	"maps"
 	"testing"
 	"testing/synctest"
@@ -11,7 +10,6 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
-	"github.com/outboxd/outboxd/source"
 )
 
 // Each case begins with the delivered rows 1 and 2.
@@ -62,8 +60,6 @@ func TestReport(t *testing.T) {
 func connectorOf(w *accountingtest.World) Connector {
 	return Connector{
 		DB: w, Store: w.Store, Kafka: w, Today: routing.Today(w.Config, nil),
-		TablesAddedSince: func(source.Position) []string { return nil },
-		MayBeRunning:     func(context.Context) bool { return false },
 	}
 }
 

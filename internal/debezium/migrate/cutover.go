@@ -12,7 +12,6 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/ops"
-	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
@@ -59,7 +58,7 @@ func (c *Cutover) Prepare(ctx context.Context) (lines []string, err error) {
 	allowed := *c.Parts.Config
 	allowed.AutoSetup = true // OUTBOXD_AUTO_SETUP restricts only run
 	editor := ops.Editor{Parts: c.Parts.For(&allowed), Log: c.Log}
-	err = editor.WithStore(ctx, func(ctx context.Context, db wiring.Database, s checkpoint.FullStore) error {
+	err = editor.WithStore(ctx, func(ctx context.Context, db database.Database, s checkpoint.Store) error {
 		created, err := c.createSlot(ctx, db, s)
 		if err != nil {
 			return err
@@ -79,7 +78,7 @@ func (c *Cutover) Prepare(ctx context.Context) (lines []string, err error) {
 // It saves the unfinished cutover twice: before it creates the slot, and afterwards with the slot's first position.
 // Without the first save, a crash would leave a slot that `run` could adopt before the connector's position is taken
 // over. See invariant I6 in package pipeline.
-func (c *Cutover) createSlot(ctx context.Context, db wiring.Database, s checkpoint.FullStore) (created bool, err error) {
+func (c *Cutover) createSlot(ctx context.Context, db database.Database, s checkpoint.Store) (created bool, err error) {
 	saved, err := command.LoadCheckpoint(ctx, s, c.Parts.Config)
 	noCheckpoint := errors.Is(err, checkpoint.ErrNone)
 	if err != nil && !noCheckpoint {
@@ -87,7 +86,7 @@ func (c *Cutover) createSlot(ctx context.Context, db wiring.Database, s checkpoi
 	}
 	if prepared := command.PreparedPosition(saved.Position); prepared != "" {
 		// An earlier Prepare has created the slot. Only check that its position is still valid.
-		return false, c.handover.Source.Judge(ctx, prepared)
+		return false, c.handover.Source.ValidatePosition(ctx, prepared)
 	}
 	if saved.Position != "" && saved.Position.Kind() != source.CutoverKind {
 		return false, fault.New(fault.CodeNameTaken, fault.ExitConfig, nil,
@@ -112,7 +111,7 @@ func (c *Cutover) createSlot(ctx context.Context, db wiring.Database, s checkpoi
 }
 
 // saveUnfinished saves the unfinished cutover. first is the new slot's first position, or "" while there is no slot.
-func (c *Cutover) saveUnfinished(ctx context.Context, s checkpoint.FullStore, first source.Position) error {
+func (c *Cutover) saveUnfinished(ctx context.Context, s checkpoint.Store, first source.Position) error {
 	position := source.Position(command.CutoverPrefix + url.QueryEscape(string(first)))
 	unfinished := checkpoint.Checkpoint{Name: c.Parts.Name, Position: position, SavedAt: time.Now().UTC()}
 	if err := s.Save(ctx, unfinished); err != nil {
@@ -137,7 +136,7 @@ func (c *Cutover) Plan(ctx context.Context, offset debezium.Offset, driverAdvanc
 	defer cancel()
 	// Validate the position that Prepare saved: the publication must not have changed since.
 	if first := command.PreparedPosition(saved.Position); first != "" {
-		if err := c.handover.Source.Judge(ctx, first); err != nil {
+		if err := c.handover.Source.ValidatePosition(ctx, first); err != nil {
 			return "", false, command.DatabaseError(err)
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/source/postgres"
 )
@@ -105,14 +106,14 @@ func slotBehind(ctx context.Context, p *wiring.Parts, lsn uint64, log *zap.Logge
 
 // CheckpointOffset converts the checkpoint to a Debezium offset. It fails if an instance is active.
 func CheckpointOffset(ctx context.Context, e ops.Editor) (o debezium.Offset, err error) {
-	err = e.WithStore(ctx, func(ctx context.Context, _ wiring.Database, s checkpoint.FullStore) (err error) {
+	err = e.WithStore(ctx, func(ctx context.Context, _ database.Database, s checkpoint.Store) (err error) {
 		o, err = storedOffset(ctx, s, e.Parts.Config)
 		return err
 	})
 	return o, err
 }
 
-func storedOffset(ctx context.Context, s checkpoint.FullStore, c *config.Config) (o debezium.Offset, err error) {
+func storedOffset(ctx context.Context, s checkpoint.Store, c *config.Config) (o debezium.Offset, err error) {
 	saved, err := command.LoadCheckpoint(ctx, s, c)
 	if errors.Is(err, checkpoint.ErrNone) {
 		return o, fault.Config(fault.CodeConfig, "Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT.", nil,

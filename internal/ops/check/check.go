@@ -50,7 +50,7 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	servers := startServerChecks(ctx, steps, p, store)
 
 	// The database.
-	disconnect := db.Capabilities().ReuseConnections()
+	disconnect := db.ReuseConnections()
 	defer disconnect()
 	results := checkSource(ctx, p, db, servers.loaded) // fills tables
 	if p.RecoversAutomatically() {                     // checkRecovery reports whether that would work
@@ -59,7 +59,7 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	for _, t := range tables {
 		results = append(results, mappingResult(p.Config, p.Config, t))
 	}
-	var workingDB wiring.Database // nil if the database has failed its checks
+	var workingDB database.Database // nil if the database has failed its checks
 	if !slices.ContainsFunc(results, preventsLaterChecks) {
 		workingDB = db
 		results.add(checkMaintenance(ctx, p, db, log)...)
@@ -75,14 +75,14 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	if workingDB != nil {
 		move = checkMove(ctx, p, servers.store().saved, tables)
 		results.add(move...)
-		results.add(checkReusedIDs(ctx, p.Config, db.Capabilities(), servers.store().saved, tables)...)
+		results.add(checkReusedIDs(ctx, p.Config, db, servers.store().saved, tables)...)
 		results.add(checkKeptRows(ctx, wiring.Maintenance{Parts: p, Log: log, Source: db}, store, servers.store().saved)...)
-		newest.rows, newest.err = db.Newest(ctx)
+		newest.rows, newest.err = db.NewestRows(ctx)
 		if len(newest.rows) > 0 {
 			samples = sampleRows(ctx, p.Config, db, servers.store())
 		}
 		if servers.kafkaWorks() {
-			holder, _ = db.Capabilities().HeldLabels(ctx, LeaseLabels(p.Config)) // other checks report an unreachable database
+			holder, _ = db.HeldLabels(ctx, LeaseLabels(p.Config)) // other checks report an unreachable database
 		}
 	}
 

@@ -36,7 +36,7 @@ type storeState struct {
 }
 
 // readStore tests the store, and loads the checkpoint for all the checks that need it.
-func readStore(ctx context.Context, c *config.Config, store checkpoint.FullStore) storeState {
+func readStore(ctx context.Context, c *config.Config, store checkpoint.Store) storeState {
 	s := storeState{store: store, checkErr: store.Check(ctx)}
 	if c.Checkpoint.Topic != "" && s.unreachable() {
 		s.loadErr = s.checkErr
@@ -57,7 +57,7 @@ func (s storeState) readable() bool {
 type checkpointLoader func() (checkpoint.Checkpoint, error)
 
 // checkStore checks the checkpoint store and its contents. db is nil if the database failed its own checks.
-func checkStore(ctx context.Context, p *wiring.Parts, state storeState, traces func() carryover.Traces, db wiring.Database) []preflight.Result {
+func checkStore(ctx context.Context, p *wiring.Parts, state storeState, traces func() carryover.Traces, db database.Database) []preflight.Result {
 	usable := preflight.OK("checkpoint.writable", p.Checkpoint.String()+" is writable")
 	if p.Checkpoint.Topic != "" {
 		usable = preflight.OK(checkpointTopicCheck, p.Checkpoint.String()+" has one partition and is compacted, or can be created")
@@ -75,7 +75,7 @@ func checkStore(ctx context.Context, p *wiring.Parts, state storeState, traces f
 //   - It has a position. The next start resumes there, if the database still can.
 //
 // db is nil if the database failed its own checks.
-func checkCheckpoint(ctx context.Context, p *wiring.Parts, state storeState, traces func() carryover.Traces, db wiring.Database) []preflight.Result {
+func checkCheckpoint(ctx context.Context, p *wiring.Parts, state storeState, traces func() carryover.Traces, db database.Database) []preflight.Result {
 	saved, err := state.saved, state.loadErr
 	switch {
 	case errors.Is(err, checkpoint.ErrOpen):
@@ -125,7 +125,7 @@ func firstOf(c *config.Config, intended bool) database.First {
 }
 
 // checkSavedPosition checks a start from a checkpoint that has a position. db may be nil.
-func checkSavedPosition(ctx context.Context, store checkpoint.Store, p *wiring.Parts, db wiring.Database, saved checkpoint.Checkpoint) []preflight.Result {
+func checkSavedPosition(ctx context.Context, store checkpoint.Store, p *wiring.Parts, db database.Database, saved checkpoint.Checkpoint) []preflight.Result {
 	if err := command.ValidatePosition(ctx, store, db, saved.Position); err != nil {
 		failure := preflight.Failed(checkpointCheck, err)
 		// A recovery stores its own state in place of the position. `outboxd run` may resume one that it has begun.
@@ -196,20 +196,20 @@ func checkpointResult(saved checkpoint.Checkpoint) preflight.Result {
 // checkResume asks the source whether it can start from the saved position. If the source suspects that rows have
 // bypassed the log, checkResume does what the start would do: it compares the tables with the tally. db is nil if the
 // database is not usable.
-func checkResume(ctx context.Context, p *wiring.Parts, db wiring.Database, saved checkpoint.Checkpoint) []preflight.Result {
+func checkResume(ctx context.Context, p *wiring.Parts, db database.Database, saved checkpoint.Checkpoint) []preflight.Result {
 	if db == nil {
 		return nil
 	}
-	results := db.Capabilities().CheckResume(ctx, saved.Position)
+	results := db.CheckResume(ctx, saved.Position)
 	failed := slices.ContainsFunc(results, func(r preflight.Result) bool { return r.Status == preflight.StatusFail })
-	if !failed && db.Capabilities().ServerChanged(saved.Position) {
+	if !failed && db.ServerChanged(saved.Position) {
 		// Any other error would not stop a start.
 		if err := ops.CheckIDs(ctx, p, saved, zap.NewNop()); fault.Is(err, fault.CodeDiverged) {
 			results = append(results, preflight.Failed(checkpointCheck, err))
 		}
 	}
 	// CheckResume queues a report for each suspect table, and Starts takes those reports.
-	suspicions := db.Starts()
+	suspicions := db.TakeStarts()
 	if len(suspicions) == 0 {
 		return results
 	}
@@ -228,7 +228,7 @@ var errRowsInChildren = errors.New("were not published, so no instance becomes r
 
 // checkKnownLosses returns a failure for each kind of row that the checkpoint records as not published, because an
 // instance is not ready while there is one. db may be nil.
-func checkKnownLosses(saved checkpoint.Checkpoint, db wiring.Database) (results []preflight.Result) {
+func checkKnownLosses(saved checkpoint.Checkpoint, db database.Database) (results []preflight.Result) {
 	state, err := evidence.Load(saved)
 	if err != nil { // a start discards a ledger that it cannot read
 		return nil
@@ -237,7 +237,7 @@ func checkKnownLosses(saved checkpoint.Checkpoint, db wiring.Database) (results 
 	// A child is a Postgres table that inherits from an outbox table. If it has been added to OUTBOXD_TABLES, the next
 	// start publishes it.
 	if db != nil {
-		added := db.Capabilities().Capture.Compare(saved.Position).Added
+		added := db.CompareTables(saved.Position).Added
 		lost.Children = slices.DeleteFunc(lost.Children, func(child string) bool {
 			return slices.ContainsFunc(added, func(entry string) bool { return tenant.Includes(entry, child) })
 		})
@@ -273,11 +273,11 @@ func checkParkedSink(saved checkpoint.Checkpoint, c *config.Config) []preflight.
 }
 
 // checkHiddenTenants warns of a tenant that the checkpoint knows and the catalog does not show. db may be nil.
-func checkHiddenTenants(ctx context.Context, db wiring.Database, at source.Position) []preflight.Result {
+func checkHiddenTenants(ctx context.Context, db database.Database, at source.Position) []preflight.Result {
 	if db == nil {
 		return nil
 	}
-	tenants := db.Capabilities().Tenants
+	tenants := db.Tenants()
 	if tenants == nil {
 		return nil
 	}

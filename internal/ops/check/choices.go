@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -32,7 +33,7 @@ type newStart struct {
 
 // findNewStart returns the newStart of a connector that has saved a position, which may be empty. db is used only if
 // there is one, and must then have been checked or validated.
-func findNewStart(ctx context.Context, c *config.Config, db wiring.Database, saved source.Position, all []*source.Table) (newStart, error) {
+func findNewStart(ctx context.Context, c *config.Config, db database.Database, saved source.Position, all []*source.Table) (newStart, error) {
 	all = slices.SortedFunc(slices.Values(all), func(a, b *source.Table) int { return strings.Compare(a.String(), b.String()) })
 	if saved == "" {
 		return newStart{config: c, all: all, tables: all, first: true}, nil
@@ -41,11 +42,11 @@ func findNewStart(ctx context.Context, c *config.Config, db wiring.Database, sav
 	if db == nil || saved.Unfinished() != nil {
 		return s, nil //nolint:nilerr // such a position lists no tables
 	}
-	added := db.Capabilities().Capture.Compare(saved).Added
+	added := db.CompareTables(saved).Added
 	if len(added) == 0 {
 		return s, nil
 	}
-	covered, err := db.Covered(ctx, saved) // a table may only have been renamed, or be listed in another way
+	covered, err := db.CoveredTables(ctx, saved) // a table may only have been renamed, or be listed in another way
 	if fault.As(err) != nil {
 		return s, nil //nolint:nilerr // the position's validation reports it
 	}
@@ -64,7 +65,7 @@ func findNewStart(ctx context.Context, c *config.Config, db wiring.Database, sav
 
 	// A standby has read the definitions when it started, and the operator may have added the missing column since.
 	for i, t := range s.tables {
-		if current, err := db.Capabilities().Definition(ctx, tenant.Name{Schema: t.Schema, Name: t.Name}); err == nil {
+		if current, err := db.Definition(ctx, tenant.Name{Schema: t.Schema, Name: t.Name}); err == nil {
 			s.tables[i] = current
 		}
 	}

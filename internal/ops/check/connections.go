@@ -8,7 +8,6 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
@@ -16,12 +15,12 @@ import (
 
 // checkConnections fails if the database user may open too few connections for what is configured. It warns of a limit
 // that only keeps an instance from its periodic checks, and has no result for a higher one.
-func checkConnections(ctx context.Context, c *config.Config, db wiring.Database, load checkpointLoader) []preflight.Result {
+func checkConnections(ctx context.Context, c *config.Config, db database.Database, load checkpointLoader) []preflight.Result {
 	id := "pg.connections"
 	if c.Source.MySQL() {
 		id = "mysql.connections"
 	}
-	limit, err := db.Capabilities().ConnectionLimit(ctx)
+	limit, err := db.ConnectionLimit(ctx)
 	gates := countTrue(c.WaitForVisibility, c.Postgres.WaitForStandby) // each has a connection of its own
 	enough := database.InstanceConnections + gates
 	if err != nil || limit.Allowed == 0 || limit.Allowed >= enough { // other checks report an outage

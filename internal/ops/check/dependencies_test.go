@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 func failedWith(id, code string) preflight.Result {
@@ -118,7 +119,7 @@ func TestNoFailureDependsOnItself(t *testing.T) {
 
 // withoutSlot is a database whose slot has to be created by hand.
 type withoutSlot struct {
-	wiring.Database
+	database.Database
 	judgment error
 }
 
@@ -126,7 +127,7 @@ func (withoutSlot) Check(context.Context) []preflight.Result {
 	return []preflight.Result{failedWith(slotCheck, fault.CodeSetupNeeded)}
 }
 
-func (db withoutSlot) Judge(context.Context, source.Position) error { return db.judgment }
+func (db withoutSlot) ValidatePosition(context.Context, source.Position) error { return db.judgment }
 
 func TestLostSlotIsNotToBeCreatedByHand(t *testing.T) {
 	t.Parallel()

@@ -18,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // outlookTimeout limits the search for a refused start's other faults, which may read whole tables.
@@ -37,7 +38,7 @@ type FirstStart struct {
 
 // Check is called under the lease, before anything is created or published. It returns a fault if a table that saved
 // lacks has an open choice, and otherwise logs what it has found. Any other error is temporary.
-func (f *FirstStart) Check(ctx context.Context, db wiring.Database, saved checkpoint.Checkpoint, found bool, log *zap.Logger) error {
+func (f *FirstStart) Check(ctx context.Context, db database.Database, saved checkpoint.Checkpoint, found bool, log *zap.Logger) error {
 	p := f.Parts
 	start, err := findNewStart(ctx, p.Config, db, saved.Position, f.Tables())
 	if err != nil {
@@ -73,14 +74,14 @@ func (f *FirstStart) Check(ctx context.Context, db wiring.Database, saved checkp
 }
 
 // otherFault returns the fault with which the source would refuse the start, or nil.
-func (f *FirstStart) otherFault(ctx context.Context, db wiring.Database, saved checkpoint.Checkpoint, found bool) *fault.Error {
+func (f *FirstStart) otherFault(ctx context.Context, db database.Database, saved checkpoint.Checkpoint, found bool) *fault.Error {
 	ctx, cancel := context.WithTimeout(ctx, outlookTimeout)
 	defer cancel()
 	var results []preflight.Result
 	if saved.Position == "" {
 		results = db.CheckFirst(ctx, firstOf(f.Parts.Config, found))
-	} else if db.Judge(ctx, saved.Position) == nil {
-		results = db.Capabilities().CheckResume(ctx, saved.Position)
+	} else if db.ValidatePosition(ctx, saved.Position) == nil {
+		results = db.CheckResume(ctx, saved.Position)
 	}
 	if i := slices.IndexFunc(results, failed); i >= 0 {
 		return fault.As(results[i].Err)
@@ -120,7 +121,7 @@ func logUnusedColumns(c *config.Config, tables []*source.Table, log *zap.Logger)
 
 // sampleRecords is compareRecords for a start or a standby. It reads rows only if they must show which topics are the
 // tables' own. An error is no problem, because publishing needs no SELECT privilege.
-func (s newStart) sampleRecords(ctx context.Context, p *wiring.Parts, db wiring.Database) []preflight.Result {
+func (s newStart) sampleRecords(ctx context.Context, p *wiring.Parts, db database.Database) []preflight.Result {
 	if !p.PublishesToKafka() || (!s.first && !s.choosesPartitioner()) {
 		return nil
 	}
@@ -141,7 +142,7 @@ func (s newStart) sampleRecords(ctx context.Context, p *wiring.Parts, db wiring.
 	}
 	reading, cancel := context.WithTimeout(ctx, timeout/2) // the other half is for Kafka
 	defer cancel()
-	rows, _ := db.Newest(reading)
+	rows, _ := db.NewestRows(reading)
 	if s.first && len(rows) > 0 {
 		rows = append(rows, recentRows(sampleFirstRows(reading, p.Config, db))...)
 	}

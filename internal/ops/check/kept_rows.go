@@ -39,7 +39,7 @@ func checkMove(ctx context.Context, p *wiring.Parts, saved checkpoint.Checkpoint
 }
 
 // checkKeptRows reports the rows that purging keeps until an operator acts, in one result for all tables.
-func checkKeptRows(ctx context.Context, m wiring.Maintenance, store checkpoint.FullStore, saved checkpoint.Checkpoint) []preflight.Result {
+func checkKeptRows(ctx context.Context, m wiring.Maintenance, store checkpoint.Store, saved checkpoint.Checkpoint) []preflight.Result {
 	const id = "table.purge"
 	if saved.Position == "" {
 		return nil

@@ -22,7 +22,7 @@ import (
 
 // checkMaintenance tests whether delivered rows can be purged and marked. If no setting asks for purging, an obstacle
 // to it is only a caveat.
-func checkMaintenance(ctx context.Context, p *wiring.Parts, db wiring.Database, log *zap.Logger) (results preflight.Results) {
+func checkMaintenance(ctx context.Context, p *wiring.Parts, db database.Database, log *zap.Logger) (results preflight.Results) {
 	if len(p.Tables) == 0 {
 		return nil
 	}
@@ -61,7 +61,7 @@ func checkMaintenance(ctx context.Context, p *wiring.Parts, db wiring.Database, 
 
 // checkSpotChecks reports the tables in which a running instance cannot look for updated rows, for lack of an index.
 // That is only a caveat unless a worker purges or marks such rows.
-func checkSpotChecks(ctx context.Context, c *config.Config, db wiring.Database, tables []*source.Table) (results preflight.Results) {
+func checkSpotChecks(ctx context.Context, c *config.Config, db database.Database, tables []*source.Table) (results preflight.Results) {
 	if c.LogShowsUpdates() || c.IgnoresUpdates() {
 		return nil
 	}
@@ -74,7 +74,7 @@ func checkSpotChecks(ctx context.Context, c *config.Config, db wiring.Database, 
 		if id < 0 { // checkPurge reports that
 			continue
 		}
-		_, err := db.Capabilities().Reread(ctx, &source.Table{Schema: t.Schema, Name: t.Name, Columns: t.Columns[id : id+1]}, nil)
+		_, err := db.Reread(ctx, &source.Table{Schema: t.Schema, Name: t.Name, Columns: t.Columns[id : id+1]}, nil)
 		if unindexed, ok := errors.AsType[*database.UnindexedError](err); ok {
 			results = append(results, report("table.purge",
 				fmt.Sprintf("no index of %s begins with %q, so spot checks for updated rows are off, and an update that consumers never receive can go unnoticed", t, t.Columns[id].Name),
@@ -110,12 +110,11 @@ func checkPurge(ctx context.Context, c *config.Config, t database.MaintainedTabl
 // checkUndated reports the rows of t that purging by age never deletes. That is only a caveat unless rows are purged.
 func checkUndated(ctx context.Context, c *config.Config, t database.MaintainedTable) []preflight.Result {
 	const id = "table.purge"
-	counter, ok := t.(database.UndatedCounter)
 	purgesEveryAge := c.Maintenance.PurgeAfter != nil && *c.Maintenance.PurgeAfter <= 0
-	if !ok || purgesEveryAge || c.RefuseFilter("outboxd purge") != nil {
+	if purgesEveryAge || c.RefuseFilter("outboxd purge") != nil {
 		return nil
 	}
-	undated, err := counter.CountUndated(ctx, purge.CommandSample)
+	undated, err := t.CountUndated(ctx, purge.CommandSample)
 	switch {
 	case fault.Is(err, fault.CodeTableUnusable): // it has no such column; probePurge reports that if it matters
 		return nil
@@ -177,10 +176,7 @@ func probePurge(ctx context.Context, settings config.Maintenance, t database.Mai
 	if _, err := t.Candidates(ctx, query); err != nil {
 		return "", err
 	}
-	if advisor, ok := t.(database.IndexAdvisor); ok {
-		return advisor.MissingAgeIndex(), nil
-	}
-	return "", nil
+	return t.MissingAgeIndex(), nil
 }
 
 // checkMarking reports whether OUTBOXD_MARK_DELIVERED is a valid assignment for t.

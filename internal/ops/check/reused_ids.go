@@ -15,13 +15,14 @@ import (
 )
 
 // checkReusedIDs reports the tables whose next row would stop publishing, because it gets the id of a published event.
-func checkReusedIDs(ctx context.Context, c *config.Config, db database.Capabilities, saved checkpoint.Checkpoint, tables []*source.Table) (results []preflight.Result) {
-	if db.CounterMayBeReset == nil || c.PublishesReusedIDs() || saved.Refused != nil { // checkpointResult reports a stop
+func checkReusedIDs(ctx context.Context, c *config.Config, db database.Database, saved checkpoint.Checkpoint, tables []*source.Table) (results []preflight.Result) {
+	mysql, ok := db.(database.MySQL)                           // Postgres restarts ids only on request
+	if !ok || c.PublishesReusedIDs() || saved.Refused != nil { // checkpointResult reports a stop
 		return nil
 	}
 	state, _ := evidence.Load(saved) // it is usable despite an error
 	for _, t := range tables {
-		if !db.CounterMayBeReset(saved.Position, t) {
+		if !mysql.CounterMayBeReset(saved.Position, t) {
 			continue
 		}
 		column, highest := routing.PublishedIDColumn(c, t), state.HighestID(t.String())

@@ -27,7 +27,7 @@ const maxSampledTopics = 10
 
 // sampleRows reads the recent rows if the next start is the first. A connector that is running has tried them already.
 // The preview reports an error.
-func sampleRows(ctx context.Context, c *config.Config, db wiring.Database, state storeState) []database.RowSample {
+func sampleRows(ctx context.Context, c *config.Config, db database.Database, state storeState) []database.RowSample {
 	isFirst := errors.Is(state.loadErr, checkpoint.ErrNone) || (state.loadErr == nil && state.saved.Intent())
 	if !isFirst {
 		return nil
@@ -35,11 +35,11 @@ func sampleRows(ctx context.Context, c *config.Config, db wiring.Database, state
 	return sampleFirstRows(ctx, c, db)
 }
 
-func sampleFirstRows(ctx context.Context, c *config.Config, db wiring.Database) []database.RowSample {
+func sampleFirstRows(ctx context.Context, c *config.Config, db database.Database) []database.RowSample {
 	if c.StartMode() == source.StartResume {
 		return nil
 	}
-	samples, _ := db.Capabilities().SampleRows(ctx, poller.SortBy(c))
+	samples, _ := db.SampleRows(ctx, poller.SortBy(c))
 	return samples
 }
 

@@ -38,7 +38,7 @@ type serverChecks struct {
 
 // startServerChecks starts at once each check that reports an unreachable server, so that they time out together. The
 // others follow, and only if the brokers respond. That also keeps the connections few, whose rate some providers limit.
-func startServerChecks(ctx context.Context, steps *ahead.Group, p *wiring.Parts, store checkpoint.FullStore) *serverChecks {
+func startServerChecks(ctx context.Context, steps *ahead.Group, p *wiring.Parts, store checkpoint.Store) *serverChecks {
 	s := &serverChecks{parts: p}
 	s.brokers = startIf(steps, p.PublishesToKafka(), func() []preflight.Result { return kafka.Check(ctx, p.SinkConfig()) })
 	s.registry = ahead.Start(steps, func() []preflight.Result { return checkRegistry(ctx, p) })

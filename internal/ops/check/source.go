@@ -21,11 +21,11 @@ import (
 )
 
 // checkSource runs the source's own checks, with the advice that depends on settings which the source does not have.
-func checkSource(ctx context.Context, p *wiring.Parts, db wiring.Database, load checkpointLoader) (results report) {
+func checkSource(ctx context.Context, p *wiring.Parts, db database.Database, load checkpointLoader) (results report) {
 	for _, r := range db.Check(ctx) {
 		switch {
 		case r.ID == mysqlTablesCheck && failed(r):
-			r = withAllGrants(ctx, p, db, r)
+			r = withAllGrants(ctx, p, db.(database.MySQL), r)
 		case r.ID == slotCheck && fault.Is(r.Err, fault.CodePositionLost) && p.RecoversAutomatically():
 			r = asRecoverable(r)
 		case r.ID == slotCheck && fault.Is(r.Err, fault.CodeSetupNeeded) && hasUnusablePosition(ctx, db, load):
@@ -36,24 +36,24 @@ func checkSource(ctx context.Context, p *wiring.Parts, db wiring.Database, load 
 	return results
 }
 
-func hasUnusablePosition(ctx context.Context, db database.PositionValidator, load checkpointLoader) bool {
+func hasUnusablePosition(ctx context.Context, db database.Positions, load checkpointLoader) bool {
 	saved, _ := load() // checkStore reports an error
-	return saved.Position != "" && fault.ExitCode(db.Judge(ctx, saved.Position)) == fault.ExitPosition
+	return saved.Position != "" && fault.ExitCode(db.ValidatePosition(ctx, saved.Position)) == fault.ExitPosition
 }
 
 // withAllGrants completes the fix for tables that a MySQL user may not read. No later check can examine those, so each
 // missing privilege would otherwise take a run of its own.
-func withAllGrants(ctx context.Context, p *wiring.Parts, db wiring.Database, failure preflight.Result) preflight.Result {
+func withAllGrants(ctx context.Context, p *wiring.Parts, db database.MySQL, failure preflight.Result) preflight.Result {
 	settings := p.Maintenance
 	purge, mark := settings.PurgeAfter != nil, settings.MarkDelivered
 	var grants []string
 	if settings.Login.URL == "" {
-		grants = db.Capabilities().GrantUnreadable(ctx, "", purge, mark)
+		grants = db.GrantUnreadable(ctx, "", purge, mark)
 	} else {
-		grants = db.Capabilities().GrantUnreadable(ctx, "", false, "")
-		writer, err := p.AsMaintenanceUser().NewSource(nil, zap.NewNop())
+		grants = db.GrantUnreadable(ctx, "", false, "")
+		writer, err := p.AsMaintenanceUser().NewDatabase(nil, zap.NewNop())
 		if err == nil && (purge || mark != "") {
-			grants = append(grants, writer.Capabilities().GrantUnreadable(ctx, "", purge, mark)...)
+			grants = append(grants, writer.(database.MySQL).GrantUnreadable(ctx, "", purge, mark)...)
 		}
 	}
 	if len(grants) == 0 {
@@ -74,7 +74,7 @@ func preventsLaterChecks(r preflight.Result) bool {
 }
 
 // newCheckedSource returns a source that reports each usable table that it validates.
-func newCheckedSource(p *wiring.Parts, report func(*source.Table), log *zap.Logger) (wiring.Database, error) {
+func newCheckedSource(p *wiring.Parts, report func(*source.Table), log *zap.Logger) (database.Database, error) {
 	validateMapping, err := routing.TableValidator(p.Config, func(transform.Mapping) {})
 	if err != nil {
 		return nil, err
@@ -86,12 +86,12 @@ func newCheckedSource(p *wiring.Parts, report func(*source.Table), log *zap.Logg
 		report(t)
 		return nil
 	}
-	return p.NewStreamSource(validate, database.StreamOptions{UsedTopic: carryover.UsedTopic(p)}, log)
+	return p.NewStreamingDatabase(validate, database.StreamOptions{UsedTopic: carryover.UsedTopic(p)}, log)
 }
 
 // checkZones fails if a start would refuse a timestamp column for lack of its time zone.
-func checkZones(ctx context.Context, p *wiring.Parts, db wiring.Database, tables []*source.Table) []preflight.Result {
-	if err := routing.RequireZones(ctx, p.Config, db.Capabilities().ServerZones, tables...); err != nil {
+func checkZones(ctx context.Context, p *wiring.Parts, db database.Database, tables []*source.Table) []preflight.Result {
+	if err := routing.RequireZones(ctx, p.Config, db.ServerZones, tables...); err != nil {
 		return []preflight.Result{preflight.Failed(timestampCheck, err)}
 	}
 	return nil

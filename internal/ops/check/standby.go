@@ -25,6 +25,7 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -47,7 +48,7 @@ func Standby(ctx context.Context, p *wiring.Parts, tables []*source.Table) error
 	if err != nil {
 		return err
 	}
-	defer db.Capabilities().ReuseConnections()()
+	defer db.ReuseConnections()()
 	store := p.NewStore(zap.NewNop())
 	defer store.Close() //nolint:errcheck // it was only read
 	steps, ctx := ahead.NewGroup(ctx)
@@ -55,7 +56,7 @@ func Standby(ctx context.Context, p *wiring.Parts, tables []*source.Table) error
 
 	// As in Run, only this goroutine uses the database.
 	load := ahead.Start2(steps, func() (checkpoint.Checkpoint, error) { return command.LoadCommitted(ctx, store) })
-	holder, labelsErr := db.Capabilities().HeldLabels(ctx, LeaseLabels(p.Config))
+	holder, labelsErr := db.HeldLabels(ctx, LeaseLabels(p.Config))
 	saved, err := load()
 	if err != nil {
 		return fmt.Errorf("read the checkpoint in %s: %w", p.Checkpoint, err)
@@ -85,7 +86,7 @@ func Standby(ctx context.Context, p *wiring.Parts, tables []*source.Table) error
 // standby compares a configuration with the active instance's.
 type standby struct {
 	parts  *wiring.Parts
-	db     wiring.Database
+	db     database.Database
 	tables []*source.Table
 	saved  checkpoint.Checkpoint
 	holder holderLabels
@@ -109,10 +110,10 @@ func (s *standby) checkStart(ctx context.Context, store checkpoint.Store) ([]pre
 	if err := (carryover.Search{Parts: s.parts}).CheckElsewhere(ctx, s.saved, func(string, string) {}); err != nil {
 		return nil, err
 	}
-	s.added = s.db.Capabilities().Capture.Compare(s.saved.Position).Added
+	s.added = s.db.CompareTables(s.saved.Position).Added
 
 	results := withinHalfTheTime(ctx, func(ctx context.Context) []preflight.Result {
-		return s.db.Capabilities().CheckResume(ctx, s.saved.Position)
+		return s.db.CheckResume(ctx, s.saved.Position)
 	})
 	results = slices.DeleteFunc(results, func(r preflight.Result) bool {
 		stopsStart := []string{pgFirstStartCheck, mysqlFirstStartCheck, publicationCheck, slotCheck, standbyNamesCheck}
@@ -128,11 +129,11 @@ func (s *standby) checkStart(ctx context.Context, store checkpoint.Store) ([]pre
 
 // checkFollowedTenants reports the tenants that the active instance publishes, and that MySQL hides from another user.
 func (s *standby) checkFollowedTenants(ctx context.Context) []preflight.Result {
-	grantUnreadable := s.db.Capabilities().GrantUnreadable
-	if grantUnreadable == nil || !s.parts.HasPatterns() || s.holder.compare(sourceLabel(s.parts.Config)) != changed {
+	mysql, ok := s.db.(database.MySQL)
+	if !ok || !s.parts.HasPatterns() || s.holder.compare(sourceLabel(s.parts.Config)) != changed {
 		return nil
 	}
-	grants := grantUnreadable(ctx, s.saved.Position, false, "")
+	grants := mysql.GrantUnreadable(ctx, s.saved.Position, false, "")
 	if len(grants) == 0 {
 		return nil
 	}
@@ -197,7 +198,7 @@ func (s *standby) checkEvents(ctx context.Context) (problems []preflight.Result)
 	if err != nil {
 		return append(problems, preflight.Failed(previewCheck, err))
 	}
-	rows, _ := s.db.Newest(ctx) // an error is no problem, because publishing needs no SELECT privilege
+	rows, _ := s.db.NewestRows(ctx) // an error is no problem, because publishing needs no SELECT privilege
 	for _, row := range rows {
 		problems = append(problems, s.checkNewestRow(ctx, router, row)...)
 	}
@@ -210,7 +211,7 @@ func (s *standby) checkLargeObjects(ctx context.Context, tables []*source.Table)
 	if !slices.ContainsFunc(tables, func(t *source.Table) bool { return objects.Column(t) >= 0 }) {
 		return nil
 	}
-	rows, _ := s.db.Newest(ctx) // as in checkEvents
+	rows, _ := s.db.NewestRows(ctx) // as in checkEvents
 	return onlyFailures(checkLargeObjects(ctx, s.parts, rows))
 }
 

@@ -62,8 +62,8 @@ func publishingLabels(c *config.Config) []namedLabel {
 
 // HolderDiffers names the settings with which the holder of the lease publishes other records than c would, or returns "".
 // It is also "" if the holder does not tell.
-func HolderDiffers(ctx context.Context, c *config.Config, heldLabels database.HeldLabels) (string, error) {
-	held, err := heldLabels(ctx, LeaseLabels(c))
+func HolderDiffers(ctx context.Context, c *config.Config, db database.Checker) (string, error) {
+	held, err := db.HeldLabels(ctx, LeaseLabels(c))
 	if !slices.Contains(held, lenderLabel) {
 		return "", err
 	}

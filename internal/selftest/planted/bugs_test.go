@@ -16,7 +16,7 @@ var engineBugs = []bug{
 	{"the sink sends without the lease", "internal/pipeline/startup.go",
 		"s.sink.Guard(s.lease.Valid)", "s.sink.Guard(func() bool { return true })"},
 	{"saves are not fenced", "internal/pipeline/leased_store.go",
-		"c.StoreUnder(lease)", "c.StoreUnder(nil)"},
+		"c.Store.Under(lease)", "c.Store.Under(nil)"},
 	{"a holder that is cut off keeps the lease, as in release 0.7.0", "internal/pipeline/give_way.go",
 		"go w.run(wasStandby)", "_ = w"},
 	{"the end of a general outage moves the lease", "internal/pipeline/give_way.go",

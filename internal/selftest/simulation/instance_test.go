@@ -44,12 +44,12 @@ func (w *world) newRouter() *transform.Router {
 // engineConfig corresponds to app.EngineConfig.
 func (p *process) engineConfig(store leasedStore) pipeline.Config {
 	w := p.w
+	db := p.newSource()
 	c := pipeline.Config{
-		Name: connectorName, Source: p.newSource(), Store: store, OpenSink: p.openSink, Route: w.newRouter().Route,
-		StoreUnder: func(lease checkpoint.Lease) checkpoint.Store { return store.under(lease) },
-		Mappings:   func() map[string]evidence.Mapping { return map[string]evidence.Mapping{outbox.String(): {RowID: "id"}} },
-		Counted:    tallyColumns,
-		Start:      w.Start, OnReject: w.OnReject, HoldOnStop: w.Hold, DeadLetters: p.newDeadLetters(), MaxParkedEntries: w.config.ParkMax,
+		Name: connectorName, Source: db, Positions: db, Store: store, OpenSink: p.openSink, Route: w.newRouter().Route,
+		Mappings: func() map[string]evidence.Mapping { return map[string]evidence.Mapping{outbox.String(): {RowID: "id"}} },
+		Counted:  tallyColumns,
+		Start:    w.Start, OnReject: w.OnReject, HoldOnStop: w.Hold, DeadLetters: p.newDeadLetters(), MaxParkedEntries: w.config.ParkMax,
 		BufferEvents: w.BufferEvents, BufferBytes: w.config.BufferBytes, CheckpointInterval: w.SaveInterval, CheckpointMaxEvents: w.MaxUnsaved,
 		DrainTimeout: w.config.DrainTimeout, Log: zap.New(logCore{zapcore.InfoLevel, p}),
 	}
@@ -100,7 +100,7 @@ func (p *process) inspect(ctx context.Context) (unchanged database.TableChanges,
 	case saved.Intent(), saved.Position.Unfinished() != nil:
 		return unchanged, errors.New("there is no position yet")
 	}
-	return unchanged, p.newSource().Judge(ctx, saved.Position)
+	return unchanged, p.newSource().ValidatePosition(ctx, saved.Position)
 }
 
 // exit ends the process with the result of its command.

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
+	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
 func idColumns(*source.Table) (id, created string, err error) { return "id", "", nil }
@@ -78,11 +80,15 @@ func (w *world) purgeCommand() {
 
 // maintenance is a session for purging, its only table and that table's Deleter.
 type maintenance struct {
-	database.MaintainedTable // nil; the methods for marking and partitions are not modelled
-	p                        *process
+	sourcetest.PlainTable // the methods for marking and partitions are not modelled
+	p                     *process
 }
 
-func (m maintenance) Tables() []database.MaintainedTable                        { return []database.MaintainedTable{m} }
+func (m maintenance) Tables() []database.MaintainedTable { return []database.MaintainedTable{m} }
+func (m maintenance) Reopen(context.Context) (database.Maintenance, error) {
+	return nil, errors.ErrUnsupported
+}
+func (m maintenance) Survives(error) bool                                       { return false }
 func (m maintenance) Close()                                                    {}
 func (m maintenance) Table() *source.Table                                      { return outbox }
 func (m maintenance) Deleter(context.Context, string) (database.Deleter, error) { return m, nil }

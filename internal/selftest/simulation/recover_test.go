@@ -103,7 +103,7 @@ func (r *recoverer) diagnose(ctx context.Context) (intent recovery.Intent, neede
 		intent, err = recovery.ParseIntent(r.stored.Position)
 		return intent.Restarted(), err == nil, err
 	}
-	if err = r.db.Judge(ctx, r.stored.Position); fault.ExitCode(err) != fault.ExitPosition && (err != nil || !r.onRequest) {
+	if err = r.db.ValidatePosition(ctx, r.stored.Position); fault.ExitCode(err) != fault.ExitPosition && (err != nil || !r.onRequest) {
 		return intent, false, err
 	}
 	return recovery.Intent{Lost: r.stored.Position, SavedAt: r.stored.SavedAt}, true, nil
@@ -193,11 +193,11 @@ func (r *recoverer) listRows(ctx context.Context, from source.Position, audit *e
 	if err != nil || from == "" {
 		return all, err
 	}
-	mark, err := r.db.Mark(ctx)
+	mark, err := r.db.LogEnd(ctx)
 	if err != nil {
 		return nil, err
 	}
-	err = r.db.Unread(ctx, from, mark, func(rows []source.Row) error {
+	err = r.db.ScanLog(ctx, from, mark, func(rows []source.Row) error {
 		for i, row := range rows {
 			id := row.Values[0].Data
 			all = slices.DeleteFunc(all, func(o evidence.Row) bool { return slices.Equal(o.ID, id) })

@@ -6,15 +6,15 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/accounting/recovery"
-	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/snapshot"
+	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
 // modelSource is a process's client of the database. It follows source/postgres.
 type modelSource struct {
+	sourcetest.Empty
 	p        *process
 	db       *fakeDatabase
 	progress snapshot.Progress
@@ -25,12 +25,6 @@ type modelSource struct {
 	created      position
 	createdStart database.TableStart
 }
-
-var (
-	_ recovery.Database      = (*modelSource)(nil)
-	_ evidence.Log           = (*modelSource)(nil)
-	_ database.StartReporter = (*modelSource)(nil)
-)
 
 func (p *process) newSource() *modelSource { return &modelSource{p: p, db: &p.w.db} }
 
@@ -73,7 +67,7 @@ func (s *modelSource) createSlot(mode source.Start) (position, database.TableSta
 	return at, start
 }
 
-func (s *modelSource) Starts() (starts []database.TableStart) {
+func (s *modelSource) TakeStarts() (starts []database.TableStart) {
 	s.p.w.locked(func() { starts, s.starts = s.starts, nil })
 	return starts
 }
@@ -91,7 +85,7 @@ func (s *modelSource) CurrentRows(ctx context.Context) (map[string]source.RowSet
 	return map[string]source.RowSet{outbox.String(): rows}, err
 }
 
-func (s *modelSource) Judge(ctx context.Context, from source.Position) error {
+func (s *modelSource) ValidatePosition(ctx context.Context, from source.Position) error {
 	return s.p.call(ctx, opQuery, func() error {
 		_, err := s.db.validate(from)
 		return err
@@ -119,7 +113,7 @@ func (s *modelSource) Open(ctx context.Context, from source.Position) (database.
 	return log, nil
 }
 
-func (s *modelSource) Mark(ctx context.Context) (mark string, err error) {
+func (s *modelSource) LogEnd(ctx context.Context) (mark string, err error) {
 	err = s.p.call(ctx, opQuery, func() error {
 		mark = strconv.Itoa(len(s.db.log))
 		return nil
@@ -127,13 +121,13 @@ func (s *modelSource) Mark(ctx context.Context) (mark string, err error) {
 	return mark, err
 }
 
-func (s *modelSource) Passed(from source.Position, mark string) (bool, error) {
+func (s *modelSource) HasPassed(from source.Position, mark string) (bool, error) {
 	at, err := parsePosition(from)
 	end, _ := strconv.Atoi(mark)
 	return err == nil && at.lsn >= end, err
 }
 
-func (s *modelSource) Covered(_ context.Context, from source.Position) ([]string, error) {
+func (s *modelSource) CoveredTables(_ context.Context, from source.Position) ([]string, error) {
 	at, err := parsePosition(from)
 	if err != nil || at.snapshot != nil {
 		return nil, err
@@ -141,7 +135,7 @@ func (s *modelSource) Covered(_ context.Context, from source.Position) ([]string
 	return []string{outbox.String()}, nil
 }
 
-func (s *modelSource) Unread(ctx context.Context, from source.Position, mark string, take func([]source.Row) error) error {
+func (s *modelSource) ScanLog(ctx context.Context, from source.Position, mark string, take func([]source.Row) error) error {
 	var rows []source.Row
 	end, _ := strconv.Atoi(mark)
 	err := s.p.call(ctx, opQuery, func() error {

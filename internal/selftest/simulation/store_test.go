@@ -54,13 +54,21 @@ var errSuperseded = errors.New("a later save has been appended")
 // leasedStore is a modelStore under a lease, which may be nil.
 type leasedStore struct {
 	*modelStore
+	unmodelled
 	lease checkpoint.Lease
 }
+
+// unmodelled completes a checkpoint.Store with methods that panic.
+type unmodelled struct{ checkpoint.Store }
+
+func (leasedStore) LedgerLimit() int { return 0 }
+
+func (s leasedStore) Under(lease checkpoint.Lease) checkpoint.Store { return s.under(lease) }
 
 func newModelStore(p *process) leasedStore { return leasedStore{modelStore: &modelStore{p: p}} }
 
 func (s leasedStore) under(lease checkpoint.Lease) leasedStore {
-	return leasedStore{s.modelStore, lease}
+	return leasedStore{modelStore: s.modelStore, lease: lease}
 }
 
 // takeOver fences the earlier writers under a new lease, or after this client was fenced itself.

@@ -19,6 +19,7 @@ var errDisconnected = errors.New("the replication connection has ended")
 
 // logStream reads the log through the slot.
 type logStream struct {
+	database.NoStats
 	p   *process
 	db  *fakeDatabase
 	lsn int

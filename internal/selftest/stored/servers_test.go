@@ -21,19 +21,19 @@ import (
 const checkpointTopic = "checkpoints"
 
 // openStore returns the real store on a copy of the fixture's files, or on a broker that has its records.
-func openStore(t *testing.T, f storedtest.Fixture) checkpoint.FullStore {
+func openStore(t *testing.T, f storedtest.Fixture) checkpoint.Store {
 	t.Helper()
 	if f.Store == "topic" {
 		conn := kafkaconn.Cluster{Brokers: []string{startBroker(t, f.Checkpoints)}}
 		store := topic.Open(topic.Config{Conn: conn, Topic: checkpointTopic, Name: f.Name}, zap.NewNop())
 		t.Cleanup(func() { _ = store.Close() })
-		return store.Capabilities()
+		return store
 	}
 	dir := t.TempDir()
 	for name, text := range f.Files {
 		require.NoError(t, "copy a file", os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
-	return file.New(filepath.Join(dir, storedtest.CheckpointFile), f.Name).Capabilities()
+	return file.New(filepath.Join(dir, storedtest.CheckpointFile), f.Name)
 }
 
 // startBroker returns the address of a broker that answers every fetch with all the records.

@@ -300,7 +300,7 @@ func savedAgain(saved checkpoint.Checkpoint, state *evidence.State) checkpoint.C
 	return again
 }
 
-func expectNotes(t *testing.T, f storedtest.Fixture, store checkpoint.FullStore, state *evidence.State) {
+func expectNotes(t *testing.T, f storedtest.Fixture, store checkpoint.Store, state *evidence.State) {
 	t.Helper()
 	purged, err := store.LoadPurgeNote(t.Context())
 	require.NoError(t, "load the purge note", err)

@@ -32,7 +32,7 @@ func TestActionsAreAudited(t *testing.T) {
 		c := configtest.Load(t, "OUTBOXD_HTTP_TOKEN=canary-of-the-token")
 		db, id := sourcetest.NewFake(), 0
 		e := pipeline.New(pipeline.Config{
-			Name: "orders", Source: db, Store: &checkpointtest.Memory{}, Start: source.StartNow, HoldOnStop: true, Log: zap.NewNop(),
+			Name: "orders", Source: db, Positions: db, Store: &checkpointtest.Memory{}, Start: source.StartNow, HoldOnStop: true, Log: zap.NewNop(),
 			OpenSink: func(context.Context) (sink.Sink, error) { return &sinktest.Fake{}, nil },
 			Route: func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
 				return dst, &sink.Refusal{Reason: "null_key", ID: []byte("e7")}
@@ -107,7 +107,7 @@ func TestSkipDoesNotReportTheHoldThatItEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := sourcetest.NewFake()
 		e := pipeline.New(pipeline.Config{
-			Name: "orders", Source: db, Store: &checkpointtest.Memory{}, Start: source.StartNow, HoldOnStop: true, Log: zap.NewNop(),
+			Name: "orders", Source: db, Positions: db, Store: &checkpointtest.Memory{}, Start: source.StartNow, HoldOnStop: true, Log: zap.NewNop(),
 			OpenSink: func(context.Context) (sink.Sink, error) {
 				time.Sleep(100 * time.Millisecond) // the engine stays held meanwhile
 				return &sinktest.Fake{}, nil

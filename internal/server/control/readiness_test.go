@@ -41,7 +41,7 @@ func TestStuckEngineIsNotReadyWithinAMinute(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				db, store, unblock := sourcetest.NewFake(), &checkpointtest.Memory{Deaf: true}, make(chan struct{})
 				engine := pipeline.New(pipeline.Config{
-					Name: "orders", Source: heartbeatSource{db}, Store: store, Start: source.StartNow, Log: zap.NewNop(),
+					Name: "orders", Source: heartbeatSource{db}, Positions: db, Store: store, Start: source.StartNow, Log: zap.NewNop(),
 					OpenSink: func(context.Context) (sink.Sink, error) { return &sinktest.Fake{}, nil },
 					Route: func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
 						if len(rows) > 0 && stuck == "reader" {

@@ -19,7 +19,6 @@ import (
 	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/internal/server/metrics"
 	"github.com/outboxd/outboxd/internal/wiring"
-	"github.com/outboxd/outboxd/source/database"
 )
 
 // Serve starts the HTTP server, unless OUTBOXD_HTTP_ADDR is off. addFindings adds what the accounting has noticed,
@@ -120,9 +119,7 @@ func observe(c *config.Config, version string, e *pipeline.Engine, recent *activ
 	in.FixForSink = func(fix fault.Advice) fault.Advice { return command.FixForSink(c, fix) }
 	in.RetentionFix = retentionFix(c, in.Retention)
 	in.Positions = describePositions(in.Status)
-	if s, ok := e.Source.(database.Snapshotter); ok {
-		in.Snapshot = s.Snapshot()
-	}
+	in.Snapshot = e.Positions.SnapshotProgress()
 	if c.PublishesToKafka() {
 		in.MaxEventBytes = c.Kafka.MaxMessageBytes
 	}

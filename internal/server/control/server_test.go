@@ -31,7 +31,7 @@ func TestRejectedEventIsReportedOnceAcrossRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, recent := sourcetest.NewFake(), activity.New(activity.Config{})
 		engine := pipeline.New(pipeline.Config{
-			Name: "orders", Source: db, Store: &checkpointtest.Memory{}, Start: source.StartNow, HoldOnStop: true, Log: zap.NewNop(),
+			Name: "orders", Source: db, Positions: db, Store: &checkpointtest.Memory{}, Start: source.StartNow, HoldOnStop: true, Log: zap.NewNop(),
 			OpenSink: func(context.Context) (sink.Sink, error) { return &strictSink{}, nil },
 			Hooks:    pipeline.Hooks{RejectedEvent: recent.Rejected},
 			Route: recent.Watch(func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {

@@ -112,7 +112,7 @@ func newInstance(t *testing.T) *instance {
 		{ID: "orders/7", Topic: "orders", Key: []byte("7"), Table: "outbox", Event: "e7", Reason: "too_large", Since: time.Now(), Events: 1},
 	}})
 	in.engine = pipeline.New(pipeline.Config{
-		Name: "orders", Source: in, Store: &in.store, OpenSink: in.openSink, Route: in.route, DeadLetters: in, Recoverer: in,
+		Name: "orders", Source: in, Positions: in, Store: &in.store, OpenSink: in.openSink, Route: in.route, DeadLetters: in, Recoverer: in,
 		HoldOnStop: true, Log: zap.NewNop(), MaxParkedEntries: 10,
 		BufferEvents: 100, BufferBytes: 1 << 20, CheckpointInterval: time.Second, CheckpointMaxEvents: 50, DrainTimeout: time.Second,
 	})

@@ -31,6 +31,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/wiring"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 // A Warner reports a finding that may be intended. fix is a sentence without a command.
@@ -47,7 +48,7 @@ func WarnIn(log *zap.Logger) Warner {
 type Search struct {
 	Parts *wiring.Parts
 	// Source is the connector's source, which nothing else may use during a call. If it is nil, one is built.
-	Source wiring.Database
+	Source database.Database
 }
 
 // Check returns a *fault.Error if the connector would start with another's state, or without its own. own is the
@@ -105,7 +106,7 @@ func (s Search) findElsewhere(ctx context.Context, own checkpoint.Checkpoint, tr
 }
 
 // source returns Source, or else a new source.
-func (s Search) source() (wiring.Database, error) {
+func (s Search) source() (database.Database, error) {
 	if s.Source != nil {
 		return s.Source, nil
 	}

@@ -30,7 +30,7 @@ func (s Search) CheckOwner(ctx context.Context, stored source.Position) error {
 	if err != nil {
 		return err
 	}
-	err = db.Capabilities().Ownership.Verify(ctx, stored)
+	err = db.VerifyOwner(ctx, stored)
 	if f := fault.As(err); f != nil && f.Code != fault.CodeForeign {
 		return nil // a missing table or privilege, which the caller reports if it matters
 	}
@@ -106,7 +106,7 @@ func (s Search) activity(ctx context.Context) (database.Activity, error) {
 	if err != nil {
 		return database.NoActivity, err
 	}
-	activity, err := db.Capabilities().Ownership.Activity(ctx)
+	activity, err := db.Activity(ctx)
 	if fault.As(err) != nil {
 		return database.NoActivity, nil //nolint:nilerr // the start reports a refused login or a missing privilege
 	}

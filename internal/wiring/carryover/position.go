@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -42,7 +43,7 @@ func validate(ctx context.Context, p *wiring.Parts, at source.Position) error {
 	if err != nil {
 		return err
 	}
-	return tenant.ExceptInterruption(db.Judge(ctx, at))
+	return tenant.ExceptInterruption(db.ValidatePosition(ctx, at))
 }
 
 // isMariaDB reports whether a position is a MariaDB GTID, which lacks its server's identity. Unrelated MariaDB servers
@@ -59,10 +60,10 @@ func ifAnotherMariaDB(at source.Position, fix string) fault.Advice {
 }
 
 // sourceFor returns the source that p configures. If at names a Postgres slot, that one replaces the configured slot.
-func sourceFor(p *wiring.Parts, at source.Position) (wiring.Database, error) {
+func sourceFor(p *wiring.Parts, at source.Position) (database.Database, error) {
 	other := *p.Config
 	other.Postgres.Slot = cmp.Or(field(at, "slot"), p.Postgres.Slot)
-	return p.For(&other).NewSource(nil, zap.NewNop())
+	return p.For(&other).NewDatabase(nil, zap.NewNop())
 }
 
 // field returns a field of a position, or "". The fields follow a question mark, as in a URL's query.

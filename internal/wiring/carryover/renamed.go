@@ -99,11 +99,10 @@ func (s Search) ruleOut(ctx context.Context, neighbors []neighbor) (suspects []n
 		}
 	}
 
-	server := db.Capabilities().Ownership
-	mayCover, err := server.MayCover(ctx, positions)
+	mayCover, err := db.MayCover(ctx, positions)
 	var missing []string
-	if finder, ok := server.(database.TableFinder); ok && err == nil && len(oldNames) > 0 {
-		missing, err = finder.MissingTables(ctx, p.Source.Database, oldNames)
+	if mysql, ok := db.(database.MySQL); ok && err == nil && len(oldNames) > 0 {
+		missing, err = mysql.MissingTables(ctx, p.Source.Database, oldNames)
 	}
 	switch {
 	case fault.As(err) != nil: // such as a missing table; checkPredecessor knows which faults matter
@@ -227,7 +226,7 @@ func sharedTable(ctx context.Context, p, other *wiring.Parts, saved checkpoint.C
 
 	// other is configured with p's tables, so covered has only tables of p. A fault is ignored: the ledger may still
 	// show a shared table. Any other error is temporary, and is returned for a retry.
-	covered, err := db.Covered(ctx, saved.Position)
+	covered, err := db.CoveredTables(ctx, saved.Position)
 	if err != nil && fault.As(err) == nil {
 		return "", err
 	}
@@ -256,7 +255,7 @@ func sharedTable(ctx context.Context, p, other *wiring.Parts, saved checkpoint.C
 	return "", nil
 }
 
-// isConfigured reports whether p lists a table, by name or by a pattern. It is needed besides Database.Covered, which
+// isConfigured reports whether p lists a table, by name or by a pattern. It is needed besides CoveredTables, which
 // omits a table whose snapshot is unfinished.
 func isConfigured(p *wiring.Parts, table config.Table) bool {
 	if p.IsTenant(table.Schema + "." + table.Name) {

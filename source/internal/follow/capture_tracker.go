@@ -103,8 +103,8 @@ func (t *CaptureTracker) AwaitTenants(names []string) {
 	t.cached = nil
 }
 
-// Awaited implements database.Capture. It returns the awaited tables and patterns that saved does not capture.
-func (t *CaptureTracker) Awaited(saved source.Position) []string {
+// UncapturedTables implements database.Capture. It returns the awaited tables and patterns that saved does not capture.
+func (t *CaptureTracker) UncapturedTables(saved source.Position) []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.entries)+len(t.tenants) == 0 {

@@ -59,7 +59,7 @@ func TestTableIsAwaitedUntilItsStartIsSaved(t *testing.T) {
 	tracker := newCaptureTracker()
 	expect := func(saved source.Position, want ...string) {
 		t.Helper()
-		if got := tracker.Awaited(saved); !slices.Equal(got, want) {
+		if got := tracker.UncapturedTables(saved); !slices.Equal(got, want) {
 			t.Errorf("at %s: awaits %v, want %v", saved, got, want)
 		}
 	}

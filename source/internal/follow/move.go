@@ -12,9 +12,10 @@ import (
 //
 // The stream yields one empty batch with pos, which the engine saves at once. It then ends with database.ErrReopen, so
 // that the engine opens a new stream at pos.
-func MoveTo(pos source.Position) database.Stream { return &moveStream{pos} }
+func MoveTo(pos source.Position) database.Stream { return &moveStream{to: pos} }
 
 type moveStream struct {
+	database.NoStats
 	to source.Position // "" once Next has returned it
 }
 

@@ -48,7 +48,7 @@ func Outcome(ids, updated [][]byte, find RowFinder) (database.MarkResult, error)
 	return result, nil
 }
 
-// Selection collects the rows that database.CheckedMarker.MarkIf has examined.
+// Selection collects the rows that database.Marker.Mark has examined.
 type Selection struct {
 	// Keys locate the accepted rows, and IDs are their ids.
 	Keys []string

@@ -8,7 +8,7 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 )
 
-// UndatedCount builds the query of a database.UndatedCounter for any database, and interprets its result. Each query
+// UndatedCount builds the query of a database.MaintainedTable for any database, and interprets its result. Each query
 // returns one row, with the numbers of undated and of examined rows.
 type UndatedCount struct {
 	Column    string // of the creation time, unquoted

@@ -61,7 +61,7 @@ func (w *Waiter) Await(ctx context.Context, probe func(context.Context) (visible
 	}
 }
 
-// Waiting implements database.WaitReporter.
+// Waiting implements database.StreamStats.
 func (w *Waiter) Waiting() *database.Wait {
 	if wait := w.wait.Load(); wait != nil && time.Since(wait.Since) >= reportAfter {
 		return wait

@@ -52,7 +52,7 @@ func TestSuspicionAfterUpgradeSparesEarlierRows(t *testing.T) {
 // removeTally saves the checkpoint without its tally.
 func (o *trackedOutbox) removeTally() {
 	o.t.Helper()
-	o.withStore(func(s checkpoint.FullStore) error {
+	o.withStore(func(s checkpoint.Store) error {
 		saved, err := s.Load(o.t.Context())
 		if err != nil {
 			return err

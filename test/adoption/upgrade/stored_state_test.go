@@ -212,7 +212,7 @@ func TestPurgeCutoffIsHandedOver(t *testing.T) {
 			o.deliver(step.purges)
 			o.offline(step.purges, 0, "purge", "--older-than", "1ms", "--yes") // an age of zero has no cutoff
 			expect.Equal(t, "aggregates with rows after the purge", len(o.rows()), 0)
-			o.withStore(func(s checkpoint.FullStore) error {
+			o.withStore(func(s checkpoint.Store) error {
 				note, err := s.LoadPurgeNote(t.Context())
 				if err == nil && note.Cutoff.IsZero() {
 					t.Errorf("the note of %s has no cutoff", step.purges)

@@ -248,13 +248,13 @@ func (o *trackedOutbox) rows() map[string]int {
 }
 
 // withStore opens the checkpoint store for one call, which must succeed.
-func (o *trackedOutbox) withStore(call func(checkpoint.FullStore) error) {
+func (o *trackedOutbox) withStore(call func(checkpoint.Store) error) {
 	o.t.Helper()
 	name := o.Env["OUTBOXD_NAME"]
 	kind, place, _ := strings.Cut(o.Env["OUTBOXD_CHECKPOINT"], ":")
-	store := file.New(filepath.Join(o.dir, place), name).Capabilities()
+	var store checkpoint.Store = file.New(filepath.Join(o.dir, place), name)
 	if kind == "kafka" {
-		store = topic.Open(topic.Config{Conn: kafkaconn.Cluster{Brokers: harness.Brokers(o.t)}, Topic: place, Name: name}, zap.NewNop()).Capabilities()
+		store = topic.Open(topic.Config{Conn: kafkaconn.Cluster{Brokers: harness.Brokers(o.t)}, Topic: place, Name: name}, zap.NewNop())
 	}
 	defer store.Close()
 	if err := call(store); err != nil {
@@ -264,7 +264,7 @@ func (o *trackedOutbox) withStore(call func(checkpoint.FullStore) error) {
 
 func (o *trackedOutbox) load() (saved checkpoint.Checkpoint) {
 	o.t.Helper()
-	o.withStore(func(s checkpoint.FullStore) (err error) {
+	o.withStore(func(s checkpoint.Store) (err error) {
 		saved, err = s.Load(o.t.Context())
 		return err
 	})
@@ -284,12 +284,12 @@ func (o *trackedOutbox) exclusions(saved checkpoint.Checkpoint) []evidence.Exclu
 // saveAttachNote writes the attached record, as marking does for a partitioned table.
 func (o *trackedOutbox) saveAttachNote() {
 	o.t.Helper()
-	o.withStore(func(s checkpoint.FullStore) error { return s.SaveAttachNote(o.t.Context(), attachNote) })
+	o.withStore(func(s checkpoint.Store) error { return s.SaveAttachNote(o.t.Context(), attachNote) })
 }
 
 func (o *trackedOutbox) expectAttachNote() {
 	o.t.Helper()
-	o.withStore(func(s checkpoint.FullStore) error {
+	o.withStore(func(s checkpoint.Store) error {
 		text, err := s.LoadAttachNote(o.t.Context())
 		if err == nil && text != attachNote {
 			return fmt.Errorf("the attached record is %q, want %q", text, attachNote)

@@ -17,6 +17,7 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
+	"github.com/outboxd/outboxd/source/sourcetest"
 	"github.com/outboxd/outboxd/test/support/harness"
 	"github.com/outboxd/outboxd/transform"
 )
@@ -24,6 +25,8 @@ import (
 // backlog is a source of prebuilt batches, so that everything allocated while
 // it is read belongs to the engine, the router or the sink.
 type backlog struct {
+	sourcetest.LoneLease
+	database.NoStats
 	batches []source.Batch
 	onStart func() // called before the batch with index from
 	from    int

@@ -93,8 +93,8 @@ func TestPrintedCommandListsTheTransactionsPartitions(t *testing.T) {
 	a := newResults()
 	a.publish(t.Context(), open(t, cfg, zap.NewNop()), numbered(name, 0, 1))
 	a.wantDelivered(t)
-	fix = strings.Replace(fix, strings.Join(cluster.ListenAddrs(), ","), strings.Join(cfg.Brokers, ","), 1)
-	if out := harness.RunKafkaFix(t, fix); !strings.Contains(out, name+"-0") {
+	text := strings.Replace(fix.String(), strings.Join(cluster.ListenAddrs(), ","), strings.Join(cfg.Brokers, ","), 1)
+	if out := harness.RunKafkaFix(t, text); !strings.Contains(out, name+"-0") {
 		t.Errorf("the command does not list partition %s-0:\n%s", name, out)
 	}
 }

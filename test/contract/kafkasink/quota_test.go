@@ -36,7 +36,7 @@ func TestLongPauseDelaysTheNextTransactionInsteadOfTheCommit(t *testing.T) {
 	if n := len(l.visible(topic)); n != 100 {
 		t.Errorf("%d events are committed, want 100", n)
 	}
-	if throttle := s.Capabilities().Throttle(); throttle == nil || throttle.Pause != time.Hour {
+	if throttle := s.Throttle(); throttle == nil || throttle.Pause != time.Hour {
 		t.Errorf("the reported throttle is %v, want an hour", throttle)
 	}
 
@@ -56,8 +56,8 @@ func TestDrainDoesNotWaitForLongPause(t *testing.T) {
 	s, a := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop()), newResults()
 	throttleOnce(cluster)
 	a.publish(t.Context(), s, numbered(topic, 0, 100))
-	harness.Eventually(t, "the sink is throttled", func() bool { return s.Capabilities().Throttle() != nil })
-	s.Capabilities().SetDraining(true)
+	harness.Eventually(t, "the sink is throttled", func() bool { return s.Throttle() != nil })
+	s.SetDraining(true)
 	a.publish(t.Context(), s, numbered(topic, 100, 100))
 	if err := errors.Join(a.all(t)...); err != nil {
 		t.Fatal(err)

@@ -104,8 +104,8 @@ func wantBlocker(t *testing.T, s *kafka.Sink, parts ...string) {
 	reported := ""
 	harness.Eventually(t, "the sink reports a blocker", func() bool {
 		what, fix := s.Waiting()
-		reported = what + ". " + fix
-		return what != "" && fix != ""
+		reported = what + ". " + fix.String()
+		return what != "" && fix.String() != ""
 	})
 	for _, part := range parts {
 		if !strings.Contains(reported, part) {

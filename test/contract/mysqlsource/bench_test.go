@@ -82,7 +82,7 @@ func (s session) backlog(t testing.TB, table string, rows int) {
 }
 
 type sourceAt struct {
-	source database.Source
+	source database.Database
 	at     source.Position
 }
 

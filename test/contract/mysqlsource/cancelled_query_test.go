@@ -41,7 +41,7 @@ func TestCancelledStatementIsNoFault(t *testing.T) {
 	})
 }
 
-func readOneRow(ctx context.Context, s database.Source, from source.Position) error {
+func readOneRow(ctx context.Context, s database.Database, from source.Position) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	lease, err := s.Acquire(ctx, nil)

@@ -67,7 +67,7 @@ func (d testDB) emit(t *testing.T, table string, id int) {
 }
 
 // expectIDs reads from a position up to the last of the wanted rows, and returns the position after it.
-func expectIDs(t *testing.T, s database.Source, at source.Position, want ...string) source.Position {
+func expectIDs(t *testing.T, s database.Database, at source.Position, want ...string) source.Position {
 	t.Helper()
 	st := sourcesuite.Open(t, s, at)
 	defer func() { _ = st.Close(t.Context()) }()

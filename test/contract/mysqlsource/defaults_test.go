@@ -76,7 +76,7 @@ func readEveryWay(t *testing.T, d testDB, w session) {
 	if at := r.Rows[0].Tx.CommitAt; at.Year() == 1970 {
 		t.Errorf("the snapshot's timestamp is %s", at)
 	}
-	newest, err := s.Newest(t.Context())
+	newest, err := s.NewestRows(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -39,8 +39,8 @@ func TestMistypedSettingIsNamedFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, at := range []source.Position{now, beginSnapshot(t, s)} { // another server has other files
-		wantNamedFirst(t, s.Judge(t.Context(), withField(t, at, "file", "binlog.777777")), "OUTBOXD_SOURCE_URL")
-		wantNamedFirst(t, s.Judge(t.Context(), addToOffset(t, at, 1<<30)), "OUTBOXD_SOURCE_URL")
+		wantNamedFirst(t, s.ValidatePosition(t.Context(), withField(t, at, "file", "binlog.777777")), "OUTBOXD_SOURCE_URL")
+		wantNamedFirst(t, s.ValidatePosition(t.Context(), addToOffset(t, at, 1<<30)), "OUTBOXD_SOURCE_URL")
 	}
 }
 

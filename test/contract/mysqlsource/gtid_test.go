@@ -97,7 +97,7 @@ func TestWaitsForPositionToBeExecuted(t *testing.T) {
 }
 
 // openWhileWaiting opens a stream after a transaction that the server executes only once the source is waiting for it.
-func openWhileWaiting(t *testing.T, s database.Source, at source.Position, db *sql.DB, execute func()) database.Stream {
+func openWhileWaiting(t *testing.T, s database.Database, at source.Position, db *sql.DB, execute func()) database.Stream {
 	t.Helper()
 	opened := make(chan database.Stream, 1)
 	go func() {
@@ -233,7 +233,7 @@ func TestGTIDPositionRequiresGTIDMode(t *testing.T) {
 	sourcesuite.Acquire(t, s)
 	at := source.Position("my1?by=gtid&file=binlog.000001&pos=4")
 	_, err := s.Open(t.Context(), at)
-	if !fault.Is(err, fault.CodeServerSetting) || !fault.Is(s.Judge(t.Context(), at), fault.CodeServerSetting) {
+	if !fault.Is(err, fault.CodeServerSetting) || !fault.Is(s.ValidatePosition(t.Context(), at), fault.CodeServerSetting) {
 		t.Errorf("opened with %v", err)
 	}
 }

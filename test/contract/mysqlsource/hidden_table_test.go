@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
+	dblogin "github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 	"github.com/outboxd/outboxd/test/support/mysqlproxy"
@@ -92,7 +93,7 @@ func startAfterDropping(t *testing.T, server, query, object string) error {
 		return nil
 	}})
 	c := d.config()
-	c.User = user
+	c.Account = dblogin.Plain(user, nil)
 	c.Validate = func(table *source.Table) error {
 		if len(table.Columns) == 0 {
 			return fault.Config(fault.CodeTableUnusable, "add some", nil, "the table has no columns")

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/mysql"
+	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -28,7 +28,7 @@ func (s sharedName) tryLease(t *testing.T, url testDB, tables ...string) databas
 	c.Name = s.tables.config().Name
 	c.Tables = nil
 	for _, name := range tables {
-		c.Tables = append(c.Tables, mysql.TableName{Schema: s.tables.name, Name: name})
+		c.Tables = append(c.Tables, tenant.Name{Schema: s.tables.name, Name: name})
 	}
 	ctx, standBy := context.WithCancel(t.Context())
 	defer standBy()

@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
+	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -29,7 +30,7 @@ func (d testDB) reportingConfig() mysql.Config {
 // leftOut requires exactly one start, of the given table, and returns its rows.
 func (d testDB) leftOut(t *testing.T, s *mysql.Source, table string) source.RowSet {
 	t.Helper()
-	starts := s.Starts()
+	starts := s.TakeStarts()
 	if len(starts) != 1 || starts[0].Table != d.name+"."+table || starts[0].Unknown {
 		t.Fatalf("starts: %+v", starts)
 	}
@@ -118,7 +119,7 @@ func TestAddedTableReportsStart(t *testing.T) {
 		equal(t, members(d.leftOut(t, s, "outbox"), 3))
 
 		d.exec(t, "INSERT INTO more VALUES (1, '2026-01-02 03:04:05.678'), (2, '2026-01-01')")
-		config.Tables, config.New = append(config.Tables, mysql.TableName{Name: "more"}), harness.DatedNow
+		config.Tables, config.New = append(config.Tables, tenant.Name{Name: "more"}), harness.DatedNow
 		s = newProcessSource(t, config)
 		r := sourcesuite.Read(t, s, at)
 		for r.Position == at || sourcesuite.AddedPosition(r.Position) == "" {
@@ -236,11 +237,11 @@ func TestUnloggedRowsAreReported(t *testing.T) {
 			id := fmt.Sprint(11 + i)
 			d.exec(t, "INSERT INTO outbox (id) VALUES ("+id+")")
 			sourcesuite.RequireUnread(t, s, at, id)
-			if got := s.Starts(); !reflect.DeepEqual(got, want) {
+			if got := s.TakeStarts(); !reflect.DeepEqual(got, want) {
 				t.Errorf("after scanning %q: %+v", statements, got)
 			}
 			at = expectIDs(t, s, at, id)
-			if got := s.Starts(); !reflect.DeepEqual(got, want) {
+			if got := s.TakeStarts(); !reflect.DeepEqual(got, want) {
 				t.Errorf("after streaming %q: %+v", statements, got)
 			}
 		}

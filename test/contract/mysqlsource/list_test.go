@@ -88,7 +88,7 @@ func TestListsLargeRowsInOrder(t *testing.T) {
 				sourcesuite.RequireUnread(t, s, at, "late")
 			}
 			all = append(all, listed...)
-			return s.Judge(t.Context(), at)
+			return s.ValidatePosition(t.Context(), at)
 		})
 		if got := sourcesuite.Ranked(all); err != nil || got != "11=12<10<09<08<07<06<05<04<03<02<01" {
 			t.Errorf("got %s, %v", got, err)

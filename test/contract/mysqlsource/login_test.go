@@ -41,12 +41,12 @@ func TestAbandonedLoginsDoNotLockAccount(t *testing.T) {
 				t.Fatalf("got %v, want %s", err, fault.CodeAccessDenied)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
-			_, err = s.Kept(ctx, from)
+			_, err = s.Retention(ctx, from)
 			cancel()
 		}
 
 		cfg.URL = "mysql://" + user + ":new@" + d.addr + "/" + d.name
-		if _, err := newSource(t, cfg).Kept(t.Context(), from); err != nil {
+		if _, err := newSource(t, cfg).Retention(t.Context(), from); err != nil {
 			t.Errorf("the new password does not work: %v", err)
 		}
 	})

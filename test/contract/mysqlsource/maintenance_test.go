@@ -8,16 +8,18 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
+	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 func maintained(t *testing.T, server string) sourcesuite.Maintained {
 	db, writer := harness.NewMySQL(t, server), harness.Unique("writer_")
-	m := sourcesuite.Maintained{Database: db, T: t, WriterURL: fmt.Sprintf("mysql://%s:pw@%s/%s", writer, db.Addr(), db.Name), New: func(url string) database.Source {
-		s, err := mysql.New(mysql.Config{URL: url, Name: "test", Tables: []mysql.TableName{{Name: "outbox"}}, Columns: sourcesuite.IDColumn}, zaptest.NewLogger(t))
+	m := sourcesuite.Maintained{Database: db, T: t, WriterURL: fmt.Sprintf("mysql://%s:pw@%s/%s", writer, db.Addr(), db.Name), New: func(url string) database.Database {
+		s, err := mysql.New(mysql.Config{URL: url, Name: "test", Tables: []tenant.Name{{Name: "outbox"}}, Columns: sourcesuite.IDColumn}, zaptest.NewLogger(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -84,7 +86,7 @@ func TestMaintenanceUsesTheServersTimeZone(t *testing.T) {
 		m.Apply(m.Refused(err, fault.CodeGrantMissing, "mark"))
 		marker, err := table.Marker(t.Context(), "done_at = now()", nil)
 		m.Must(err)
-		_, err = marker.Mark(t.Context(), [][]byte{[]byte("1")})
+		_, err = marker.Mark(t.Context(), [][]byte{[]byte("1")}, acceptAll)
 		m.Must(err)
 		m.Expect("SELECT round(timestampdiff(MINUTE, utc_timestamp(), done_at) / 60) FROM outbox WHERE id = 1", "-8")
 		m.ExpectRows(table, database.CandidateQuery{OlderThan: 2 * time.Hour}, "1")
@@ -105,8 +107,10 @@ func TestMaintenanceMarksRowsWithATimestampInTheirKey(t *testing.T) {
 		m.Apply(m.Refused(err, fault.CodeGrantMissing, "mark"))
 		marker, err := table.Marker(t.Context(), "done_at = now()", nil)
 		m.Must(err)
-		_, err = marker.Mark(t.Context(), [][]byte{[]byte("1")})
+		_, err = marker.Mark(t.Context(), [][]byte{[]byte("1")}, acceptAll)
 		m.Must(err)
 		m.Expect("SELECT id FROM outbox WHERE done_at IS NOT NULL", "1")
 	})
 }
+
+func acceptAll([]byte, *source.Row) bool { return true }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
+	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -51,7 +52,7 @@ func TestWaitsForRelayLog(t *testing.T) {
 // sourceOf returns a source for the test's outbox on one of its servers.
 func sourceOf(t *testing.T, m *harness.MySQL) *mysql.Source {
 	t.Helper()
-	return newSource(t, mysql.Config{URL: "mysql://" + m.Name + ":cdc-pw@" + m.Addr() + "/" + m.Name, Name: strings.ReplaceAll(m.Name, "_", "-"), Tables: []mysql.TableName{{Name: "outbox"}}})
+	return newSource(t, mysql.Config{URL: "mysql://" + m.Name + ":cdc-pw@" + m.Addr() + "/" + m.Name, Name: strings.ReplaceAll(m.Name, "_", "-"), Tables: []tenant.Name{{Name: "outbox"}}})
 }
 
 // Validating a position beside the stream, as `outboxd check` does, must use another server ID, or MariaDB would end
@@ -64,7 +65,7 @@ func TestValidationDoesNotEndTheStream(t *testing.T) {
 	d.write(t, true, "1")
 	_, at := rows(t, st, 1)
 	elsewhere := withField(t, at, "file", "binlog.777777") // as after a failover, which makes it search for the transaction
-	if err := newSource(t, d.config()).Judge(t.Context(), elsewhere); err != nil {
+	if err := newSource(t, d.config()).ValidatePosition(t.Context(), elsewhere); err != nil {
 		t.Fatal(err)
 	}
 	d.write(t, true, "2")

@@ -76,7 +76,7 @@ func describeRow(r source.Row) (text string) {
 	return text
 }
 
-func replayMigrations(t *testing.T, d testDB, s database.Source, at source.Position, random *rand.Rand, steps []migrationStep) {
+func replayMigrations(t *testing.T, d testDB, s database.Database, at source.Position, random *rand.Rand, steps []migrationStep) {
 	w := d.session(t, "SET sql_mode = ''")
 	written, read := 0, 0
 	write := func(n int) {

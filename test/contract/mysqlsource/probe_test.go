@@ -40,7 +40,7 @@ func TestValidationDoesNotReadTheEarlierBinlog(t *testing.T) {
 	_, at := rows(t, stream, 1)
 
 	before := bytesRead(t, "mysql")
-	if err := newSource(t, d.config()).Judge(t.Context(), at); err != nil {
+	if err := newSource(t, d.config()).ValidatePosition(t.Context(), at); err != nil {
 		t.Fatal(err)
 	}
 	if read := bytesRead(t, "mysql") - before; read > earlier/2 {

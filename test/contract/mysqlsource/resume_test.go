@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	dblogin "github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/mysqlproxy"
@@ -83,12 +84,12 @@ func TestBinlogConnectionReachesAnotherServer(t *testing.T) {
 	config := d.config()
 	limited := mysqlproxy.Start(t, proxy.Addr(), replacing("@@max_user_connections", "3"))
 	config.URL = strings.Replace(config.URL, d.addr, limited, 1)
-	config.Password = func() (string, error) { // called before each connection
+	config.Account = dblogin.Plain("", func() (string, error) { // called before each connection
 		if proxy.Connects() > 0 {
 			proxy.Target(other.addr)
 		}
 		return "", nil
-	}
+	})
 	st, err := newSource(t, config).Open(t.Context(), at)
 	if err == nil {
 		_ = st.Close(context.Background())
@@ -127,7 +128,7 @@ func TestPassedMark(t *testing.T) {
 		s := newSource(t, config)
 		before := begin(t, s)
 		at := d.afterRow(t, s, before, "1")
-		mark, err := s.Mark(t.Context())
+		mark, err := s.LogEnd(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -136,7 +137,7 @@ func TestPassedMark(t *testing.T) {
 			cases[withField(t, before, "file", "binlog.777777")] = false
 		}
 		for position, want := range cases {
-			if got, err := s.Passed(position, mark); err != nil || got != want {
+			if got, err := s.HasPassed(position, mark); err != nil || got != want {
 				t.Errorf("Passed(%s, %q) = %t, %v", position, mark, got, err)
 			}
 		}

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -17,7 +16,7 @@ func TestReportsRetention(t *testing.T) {
 		d := newDatabase(t, server, smallTable)
 		s := newSource(t, d.config())
 		st := sourcesuite.Open(t, s, begin(t, s))
-		retainer := st.(database.RetentionReporter)
+		retainer := st
 		d.write(t, true, "1")
 		_, at := rows(t, st, 1)
 		w := d.session(t)

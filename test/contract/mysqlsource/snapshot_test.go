@@ -199,38 +199,38 @@ func TestSnapshotOrder(t *testing.T) {
 	cases := map[string]struct {
 		table    string
 		insert   string
-		snapshot mysql.Snapshot
+		snapshot database.SnapshotConfig
 		want     []string // nil if an error is expected
 		code     string
 	}{
-		"uuid and a time":          {uuid + `, created_at DATETIME NOT NULL)`, uuids(at("x")), mysql.Snapshot{Aggregate: aggregate}, inTime, ""},
-		"uuid and an indexed time": {uuid + `, created_at TIMESTAMP NULL, KEY (created_at))`, uuids(at("x")), mysql.Snapshot{Aggregate: aggregate}, inTime, ""},
+		"uuid and a time":          {uuid + `, created_at DATETIME NOT NULL)`, uuids(at("x")), database.SnapshotConfig{Aggregate: aggregate}, inTime, ""},
+		"uuid and an indexed time": {uuid + `, created_at TIMESTAMP NULL, KEY (created_at))`, uuids(at("x")), database.SnapshotConfig{Aggregate: aggregate}, inTime, ""},
 		"a time that may be NULL": {uuid + `, createdAt DATETIME(6))`, uuids(func(i int) string {
 			return fmt.Sprintf("'x', NULLIF('2026-11-30 12:00:0%d', '2026-11-30 12:00:01')", i)
-		}), mysql.Snapshot{Aggregate: aggregate}, inTime, ""},
-		"a number that may be NULL":                   {uuid + `, creation_time BIGINT)`, uuids(func(i int) string { return fmt.Sprintf("'x', NULLIF(%d, 1) * 4", i) }), mysql.Snapshot{Aggregate: unknown}, inTime, ""},
-		"two events of an aggregate at one time":      {uuid + `, created_at DATETIME NOT NULL)`, uuids(func(int) string { return "'x', '2026-11-30'" }), mysql.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
-		"events of other aggregates at one time":      {uuid + `, created_at DATETIME NOT NULL)`, uuids(func(i int) string { return fmt.Sprintf("'%d', '2026-11-30'", i) }), mysql.Snapshot{Aggregate: aggregate}, inKey, ""},
-		"only a uuid":                                 {uuid + `)`, uuids(one), mysql.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
-		"only a uuid, one row per aggregate":          {uuid + `)`, uuids(each), mysql.Snapshot{Aggregate: aggregate}, inKey, ""},
-		"only a uuid, one matching row per aggregate": {uuid + `)`, uuids(one), mysql.Snapshot{Aggregate: aggregate, Where: "id > 'c' -- one"}, []string{"d"}, ""},
-		"each row is its own aggregate":               {uuid + `)`, uuids(one), mysql.Snapshot{Aggregate: alone}, inKey, ""},
-		"aggregates in the payload":                   {uuid + `)`, uuids(each), mysql.Snapshot{Aggregate: unknown}, nil, fault.CodeSnapshotOrder},
-		"no key":                                      {`(id CHAR(36), aggregate_id VARCHAR(40))`, uuids(each), mysql.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
-		"no key, a custom order":                      {`(id CHAR(36), aggregate_id VARCHAR(40))`, uuids(each), mysql.Snapshot{OrderBy: "aggregate_id"}, nil, fault.CodeSnapshotOrder},
-		"a key that may be NULL":                      {`(id CHAR(36) UNIQUE, aggregate_id VARCHAR(40))`, uuids(each), mysql.Snapshot{OrderBy: "aggregate_id"}, nil, fault.CodeSnapshotOrder},
-		"a custom expression":                         {uuid + `)`, uuids(one), mysql.Snapshot{OrderBy: "CASE WHEN LEFT(id, 1) IN ('d', ',') THEN 0 ELSE 1 END, id ASC"}, inTime, ""},
-		"text as numbers":                             {uuid + `)`, uuids(func(i int) string { return fmt.Sprintf("'%d'", i*5) }), mysql.Snapshot{OrderBy: "CAST(aggregate_id AS UNSIGNED)"}, inTime, ""},
-		"a member of the payload":                     {uuid + `, payload JSON)`, uuids(func(i int) string { return fmt.Sprintf(`'x', '{"n": %d}'`, i*5) }), mysql.Snapshot{OrderBy: "JSON_EXTRACT(payload, '$.n') + 0"}, inTime, ""},
-		"an ENUM by its number":                       {uuid + `, e ENUM('z', 'y', 'x'))`, uuids(func(i int) string { return fmt.Sprintf("'x', %d", i) }), mysql.Snapshot{OrderBy: "e + 0"}, inTime, ""},
-		"an ENUM by its label":                        {uuid + `, e ENUM('z', 'y', 'x'))`, uuids(func(i int) string { return fmt.Sprintf("'x', %d", i) }), mysql.Snapshot{OrderBy: "e"}, nil, fault.CodeSnapshotOrder},
-		"NULL in the custom order":                    {uuid + `)`, uuids(func(i int) string { return fmt.Sprintf("NULLIF(%d, 2)", i) }), mysql.Snapshot{OrderBy: "aggregate_id"}, nil, fault.CodeSnapshotOrder},
-		"descending":                                  {uuid + `)`, uuids(each), mysql.Snapshot{OrderBy: "aggregate_id DESC"}, nil, fault.CodeConfig},
-		"no such column in the order":                 {uuid + `)`, uuids(each), mysql.Snapshot{OrderBy: "nothing"}, nil, fault.CodeConfig},
-		"a malformed condition":                       {uuid + `)`, uuids(each), mysql.Snapshot{Aggregate: alone, Where: "id >"}, nil, fault.CodeConfig},
-		"a condition with an invalid value":           {uuid + `, created_at DATETIME NOT NULL)`, uuids(at("x")), mysql.Snapshot{Aggregate: aggregate, Where: "created_at > TIMESTAMP 'yesterday'"}, nil, fault.CodeConfig},
-		"a unique key instead of a primary key":       {`(id BIGINT NOT NULL UNIQUE, aggregate_id VARCHAR(40))`, `INSERT INTO outbox VALUES (3, 'x'), (1, 'x'), (2, 'x')`, mysql.Snapshot{Aggregate: aggregate}, sourcesuite.Numbers(1, 3), ""},
-		"an engine without snapshots":                 {`(id BIGINT PRIMARY KEY, aggregate_id VARCHAR(40)) ENGINE = MyISAM`, `INSERT INTO outbox VALUES (3, 'x')`, mysql.Snapshot{Aggregate: aggregate}, nil, fault.CodeTableUnusable},
+		}), database.SnapshotConfig{Aggregate: aggregate}, inTime, ""},
+		"a number that may be NULL":                   {uuid + `, creation_time BIGINT)`, uuids(func(i int) string { return fmt.Sprintf("'x', NULLIF(%d, 1) * 4", i) }), database.SnapshotConfig{Aggregate: unknown}, inTime, ""},
+		"two events of an aggregate at one time":      {uuid + `, created_at DATETIME NOT NULL)`, uuids(func(int) string { return "'x', '2026-11-30'" }), database.SnapshotConfig{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
+		"events of other aggregates at one time":      {uuid + `, created_at DATETIME NOT NULL)`, uuids(func(i int) string { return fmt.Sprintf("'%d', '2026-11-30'", i) }), database.SnapshotConfig{Aggregate: aggregate}, inKey, ""},
+		"only a uuid":                                 {uuid + `)`, uuids(one), database.SnapshotConfig{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
+		"only a uuid, one row per aggregate":          {uuid + `)`, uuids(each), database.SnapshotConfig{Aggregate: aggregate}, inKey, ""},
+		"only a uuid, one matching row per aggregate": {uuid + `)`, uuids(one), database.SnapshotConfig{Aggregate: aggregate, Where: "id > 'c' -- one"}, []string{"d"}, ""},
+		"each row is its own aggregate":               {uuid + `)`, uuids(one), database.SnapshotConfig{Aggregate: alone}, inKey, ""},
+		"aggregates in the payload":                   {uuid + `)`, uuids(each), database.SnapshotConfig{Aggregate: unknown}, nil, fault.CodeSnapshotOrder},
+		"no key":                                      {`(id CHAR(36), aggregate_id VARCHAR(40))`, uuids(each), database.SnapshotConfig{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
+		"no key, a custom order":                      {`(id CHAR(36), aggregate_id VARCHAR(40))`, uuids(each), database.SnapshotConfig{OrderBy: "aggregate_id"}, nil, fault.CodeSnapshotOrder},
+		"a key that may be NULL":                      {`(id CHAR(36) UNIQUE, aggregate_id VARCHAR(40))`, uuids(each), database.SnapshotConfig{OrderBy: "aggregate_id"}, nil, fault.CodeSnapshotOrder},
+		"a custom expression":                         {uuid + `)`, uuids(one), database.SnapshotConfig{OrderBy: "CASE WHEN LEFT(id, 1) IN ('d', ',') THEN 0 ELSE 1 END, id ASC"}, inTime, ""},
+		"text as numbers":                             {uuid + `)`, uuids(func(i int) string { return fmt.Sprintf("'%d'", i*5) }), database.SnapshotConfig{OrderBy: "CAST(aggregate_id AS UNSIGNED)"}, inTime, ""},
+		"a member of the payload":                     {uuid + `, payload JSON)`, uuids(func(i int) string { return fmt.Sprintf(`'x', '{"n": %d}'`, i*5) }), database.SnapshotConfig{OrderBy: "JSON_EXTRACT(payload, '$.n') + 0"}, inTime, ""},
+		"an ENUM by its number":                       {uuid + `, e ENUM('z', 'y', 'x'))`, uuids(func(i int) string { return fmt.Sprintf("'x', %d", i) }), database.SnapshotConfig{OrderBy: "e + 0"}, inTime, ""},
+		"an ENUM by its label":                        {uuid + `, e ENUM('z', 'y', 'x'))`, uuids(func(i int) string { return fmt.Sprintf("'x', %d", i) }), database.SnapshotConfig{OrderBy: "e"}, nil, fault.CodeSnapshotOrder},
+		"NULL in the custom order":                    {uuid + `)`, uuids(func(i int) string { return fmt.Sprintf("NULLIF(%d, 2)", i) }), database.SnapshotConfig{OrderBy: "aggregate_id"}, nil, fault.CodeSnapshotOrder},
+		"descending":                                  {uuid + `)`, uuids(each), database.SnapshotConfig{OrderBy: "aggregate_id DESC"}, nil, fault.CodeConfig},
+		"no such column in the order":                 {uuid + `)`, uuids(each), database.SnapshotConfig{OrderBy: "nothing"}, nil, fault.CodeConfig},
+		"a malformed condition":                       {uuid + `)`, uuids(each), database.SnapshotConfig{Aggregate: alone, Where: "id >"}, nil, fault.CodeConfig},
+		"a condition with an invalid value":           {uuid + `, created_at DATETIME NOT NULL)`, uuids(at("x")), database.SnapshotConfig{Aggregate: aggregate, Where: "created_at > TIMESTAMP 'yesterday'"}, nil, fault.CodeConfig},
+		"a unique key instead of a primary key":       {`(id BIGINT NOT NULL UNIQUE, aggregate_id VARCHAR(40))`, `INSERT INTO outbox VALUES (3, 'x'), (1, 'x'), (2, 'x')`, database.SnapshotConfig{Aggregate: aggregate}, sourcesuite.Numbers(1, 3), ""},
+		"an engine without snapshots":                 {`(id BIGINT PRIMARY KEY, aggregate_id VARCHAR(40)) ENGINE = MyISAM`, `INSERT INTO outbox VALUES (3, 'x')`, database.SnapshotConfig{Aggregate: aggregate}, nil, fault.CodeTableUnusable},
 	}
 	for i, name := range slices.Sorted(maps.Keys(cases)) {
 		c, servers := cases[name], flavors

@@ -6,7 +6,8 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/mysql"
+	dblogin "github.com/outboxd/outboxd/source/login"
+	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -23,7 +24,7 @@ func TestSnapshotOfSeveralTables(t *testing.T) {
 			return fmt.Sprintf("(%d, TIMESTAMP '2026-01-01 00:00:00' + INTERVAL %d HOUR, 'p', NULL)", i, i-750)
 		})
 		c := d.config()
-		c.Tables = append(c.Tables, mysql.TableName{Name: "blank"}, mysql.TableName{Name: "Parted.Box"})
+		c.Tables = append(c.Tables, tenant.Name{Name: "blank"}, tenant.Name{Name: "Parted.Box"})
 		s := newSource(t, c)
 		at := beginSnapshot(t, s)
 		d.exec(t, `INSERT INTO outbox (id, aggregate_id) VALUES (-1, 'late')`)
@@ -86,7 +87,7 @@ func TestSnapshotSessionKilled(t *testing.T) {
 		}
 		t.Cleanup(func() { _, _ = d.db.Exec("DROP USER " + d.name) })
 		c := d.config()
-		c.User, c.Password = d.name, func() (string, error) { return "its-own", nil }
+		c.Account = dblogin.Plain(d.name, func() (string, error) { return "its-own", nil })
 		s := newSource(t, c)
 		r := sourcesuite.Read(t, s, beginSnapshot(t, s)).Until(1000)
 		d.exec(t, `INSERT INTO outbox (id, aggregate_id) VALUES (-1, 'late')`)

@@ -18,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/source/sourcetest"
+	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -139,7 +140,7 @@ func (d testDB) exec(t testing.TB, statement string, args ...any) {
 func (d testDB) config() mysql.Config {
 	c := mysql.Config{
 		URL: fmt.Sprintf("mysql://cdc:cdc-pw@%s/%s", d.addr, d.name), Name: strings.ReplaceAll(d.name, "_", "-"),
-		Tables:  []mysql.TableName{{Name: "outbox"}},
+		Tables:  []tenant.Name{{Name: "outbox"}},
 		Silence: patience, // outboxd would reopen a stream that times out, but a test does not
 	}
 	if d.server == "mysql-nogtid" { // "mysql" and "mariadb" cover TLS, whose handshakes are much of a small test's work
@@ -211,7 +212,7 @@ func begin(t testing.TB, s *mysql.Source) source.Position {
 func backend(server string, configure func(*mysql.Config)) sourcesuite.Backend {
 	return func(t *testing.T, columns string) sourcesuite.Subject {
 		d := newDatabase(t, server, "CREATE TABLE outbox ("+columns+")")
-		return sourcesuite.Subject{SQL: d.db, Addr: d.addr, New: func(t *testing.T, o sourcesuite.Options) database.Source {
+		return sourcesuite.Subject{SQL: d.db, Addr: d.addr, New: func(t *testing.T, o sourcesuite.Options) database.Database {
 			c := d.config()
 			c.Name, c.Validate, c.Columns = cmp.Or(o.Name, c.Name), o.Validate, o.Columns
 			c.Snapshot.Where, c.Snapshot.OrderBy = o.Where, o.OrderBy

@@ -14,6 +14,7 @@ import (
 	driver "github.com/go-sql-driver/mysql"
 
 	"github.com/outboxd/outboxd/fault"
+	dblogin "github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -40,7 +41,7 @@ func (l account) config(d testDB, inURL bool, parameters string) mysql.Config {
 	if inURL {
 		user = url.UserPassword(l.name, l.password)
 	} else {
-		c.Password = func() (string, error) { return l.password, nil }
+		c.Account = dblogin.Plain("", func() (string, error) { return l.password, nil })
 	}
 	c.URL = (&url.URL{Scheme: "mysql", User: user, Host: d.addr, Path: "/" + d.name, RawQuery: parameters}).String()
 	return c

@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
+	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -33,7 +34,7 @@ func TestUnfinishedPositions(t *testing.T) {
 
 func mark(t *testing.T, s *mysql.Source) string {
 	t.Helper()
-	m, err := s.Mark(t.Context())
+	m, err := s.LogEnd(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +43,7 @@ func mark(t *testing.T, s *mysql.Source) string {
 
 func passed(t *testing.T, s *mysql.Source, at source.Position, mark string) bool {
 	t.Helper()
-	ok, err := s.Passed(at, mark)
+	ok, err := s.HasPassed(at, mark)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +80,7 @@ func TestUnreadMatchesStream(t *testing.T) {
 			scanner := newSource(t, config)
 			scans.Go(func() {
 				var got []source.Row
-				if err := scanner.Unread(t.Context(), at, m, func(rows []source.Row) error { got = append(got, rows...); return nil }); err != nil {
+				if err := scanner.ScanLog(t.Context(), at, m, func(rows []source.Row) error { got = append(got, rows...); return nil }); err != nil {
 					t.Error(err)
 				}
 				last := max(2500, len(got)+1) // a scan may continue after the mark, as when that follows an event of no transaction
@@ -104,7 +105,7 @@ func TestUnreadOfInterruptedDump(t *testing.T) {
 		}
 		w := d.session(t)
 		var got []string
-		err := s.Unread(t.Context(), at, mark(t, s), func(rows []source.Row) error {
+		err := s.ScanLog(t.Context(), at, mark(t, s), func(rows []source.Row) error {
 			if got == nil {
 				for _, dump := range w.table(t, "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'") {
 					_, _ = w.ExecContext(t.Context(), "KILL QUERY "+*dump[0]) // it may have ended
@@ -182,13 +183,13 @@ func TestCoveredTables(t *testing.T) {
 	d.exec(t, "CREATE TABLE empty LIKE outbox")
 	config := d.config()
 	onlyOutbox := sourcesuite.Begin(t, newSource(t, config), source.StartNow)
-	config.Tables = append(config.Tables, mysql.TableName{Name: "empty"})
+	config.Tables = append(config.Tables, tenant.Name{Name: "empty"})
 	config.Name = harness.Unique("both")
 	inSnapshot := beginSnapshot(t, newSource(t, config))
 	for at, want := range map[source.Position]string{
 		onlyOutbox: "outbox", inSnapshot: "empty", sourcesuite.PairPosition(onlyOutbox, inSnapshot): "outbox",
 	} {
-		if got, err := newSource(t, config).Covered(t.Context(), at); err != nil || strings.Join(got, ",") != d.name+"."+want {
+		if got, err := newSource(t, config).CoveredTables(t.Context(), at); err != nil || strings.Join(got, ",") != d.name+"."+want {
 			t.Errorf("Covered(%s) = %v, %v; want %s", at, got, err, want)
 		}
 	}

@@ -166,13 +166,13 @@ func TestRejectsInvalidPositions(t *testing.T) {
 
 // requireRejected requires Judge, Unread and a stream to reject a position. They run at the same time
 // because each gives the server 15 s to execute missing GTIDs.
-func (d testDB) requireRejected(t *testing.T, s database.Source, at source.Position, code string) *fault.Error {
+func (d testDB) requireRejected(t *testing.T, s database.Database, at source.Position, code string) *fault.Error {
 	t.Helper()
 	other := newSource(t, d.config())
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() {
-		if err := other.Judge(t.Context(), at); !fault.Is(err, code) {
+		if err := other.ValidatePosition(t.Context(), at); !fault.Is(err, code) {
 			t.Errorf("Judge(%s) = %v, want %s", at, err, code)
 		}
 	})
@@ -186,7 +186,7 @@ func (d testDB) requireRejected(t *testing.T, s database.Source, at source.Posit
 }
 
 // streamStops requires a fault before the first row. Judge does not see damage after the position; a stream does.
-func streamStops(t *testing.T, s database.Source, at source.Position, code string) *fault.Error {
+func streamStops(t *testing.T, s database.Database, at source.Position, code string) *fault.Error {
 	t.Helper()
 	stream, err := s.Open(t.Context(), at)
 	if err == nil {

@@ -39,7 +39,7 @@ func TestMistypedSettings(t *testing.T) {
 		c.mistype(&cfg)
 		s := newSource(t, cfg)
 		all := fmt.Sprint(s.Check(t.Context()))
-		fix := asFault(t, s.Judge(t.Context(), at)).Fix.String()
+		fix := asFault(t, s.ValidatePosition(t.Context(), at)).Fix.String()
 		if all += fix; !strings.Contains(fix, c.want) || strings.Contains(all, "pg_drop") || strings.Contains(all, "checkpoint delete") {
 			t.Errorf("%s: %s", name, all)
 		}
@@ -91,7 +91,7 @@ func TestPatroniIsDetected(t *testing.T) {
 		t.Errorf("with Patroni: %s", results)
 	}
 	d.Exec(t, `SELECT pg_drop_replication_slot($1)`, d.slot)
-	if fix := asFault(t, s.Judge(t.Context(), at)).Fix.String(); !strings.Contains(fix, entry) {
+	if fix := asFault(t, s.ValidatePosition(t.Context(), at)).Fix.String(); !strings.Contains(fix, entry) {
 		t.Errorf("slot dropped: %s", fix)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
+	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -157,7 +158,7 @@ func (m *migration) applyFix(t *testing.T, err error) {
 	if f.Code != fault.CodePublicationLost || !strings.Contains(f.Fix.String(), "`outboxd recover`") || !strings.Contains(f.Summary(), "after LSN ") {
 		t.Fatalf("no gap or no fix: %v; %s", f, f.Fix)
 	}
-	if err := newSource(t, m.config()).Judge(t.Context(), m.at); fault.As(err) == nil {
+	if err := newSource(t, m.config()).ValidatePosition(t.Context(), m.at); fault.As(err) == nil {
 		t.Errorf("Judge does not report the loss: %v", err)
 	}
 	for _, sql := range fixSQL.FindAllString(f.Fix.String(), -1) {
@@ -254,7 +255,7 @@ func (c ddlCase) test(t *testing.T, d testDB, scope string, running bool) {
 		t.Fatal(err)
 	}
 	sourcesuite.Same(t, "events", ids, m.events)
-	if err := newSource(t, m.config()).Judge(t.Context(), m.at); err != nil {
+	if err := newSource(t, m.config()).ValidatePosition(t.Context(), m.at); err != nil {
 		t.Errorf("false alarm: %v", err)
 	}
 }
@@ -273,7 +274,7 @@ func TestRenamedWhileStopped(t *testing.T) {
 			}
 			m.run(t, `+app.outbox; ALTER TABLE app.outbox RENAME TO events; +app.events; DELETE FROM app.events`)
 			c := m.config()
-			c.Tables = []postgres.TableName{{Name: "events"}}
+			c.Tables = []tenant.Name{{Name: "events"}}
 			m.source = newProcess(t, c)
 			ids, err := m.read(t, func() { m.run(t, "+app.events") }, m.hasLast)
 			if err != nil {
@@ -347,7 +348,7 @@ func TestValidationLocksNoPartition(t *testing.T) {
 	maintenance := m.session(t)
 	exec(t, maintenance, `BEGIN`, `LOCK TABLE app.part`)
 	defer exec(t, maintenance, `ROLLBACK`)
-	if err := m.source.Judge(t.Context(), m.at); err != nil {
+	if err := m.source.ValidatePosition(t.Context(), m.at); err != nil {
 		t.Error(err)
 	}
 }
@@ -362,7 +363,7 @@ func TestValidationAcceptsPositionPassedByRunningInstance(t *testing.T) {
 	r.expect(t, "1")
 	r.Confirm(r.last)
 	harness.Eventually(t, "the slot advances", func() bool { return d.slots(t) != slot })
-	if err := newSource(t, d.config()).Judge(t.Context(), loaded); err != nil {
+	if err := newSource(t, d.config()).ValidatePosition(t.Context(), loaded); err != nil {
 		t.Error(err)
 	}
 }

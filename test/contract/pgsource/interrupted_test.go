@@ -8,7 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/postgres"
+	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -53,7 +53,7 @@ func TestAddingATableContinuesAfterACut(t *testing.T) {
 		tables++
 		name := fmt.Sprint("added", tables)
 		d.Exec(t, fmt.Sprintf(`CREATE TABLE %s (LIKE outbox INCLUDING ALL); ALTER TABLE %[1]s OWNER TO cdc; INSERT INTO %[1]s VALUES (1, 'a'), (2, 'a')`, name))
-		c.Tables = []postgres.TableName{{Name: "outbox"}, {Name: name}}
+		c.Tables = []tenant.Name{{Name: "outbox"}, {Name: name}}
 		s := newProcess(t, c)
 		before := proxy.Forwarded(faultproxy.ToServer)
 		proxy.CutAfter(faultproxy.ToServer, after)
@@ -79,7 +79,7 @@ func TestAddingATableContinuesAfterACut(t *testing.T) {
 }
 
 // readRow opens a stream at a position, which it advances, and returns the id of the first row.
-func readRow(ctx context.Context, s database.Source, at *source.Position) (string, error) {
+func readRow(ctx context.Context, s database.Database, at *source.Position) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	stream, err := s.Open(ctx, *at)

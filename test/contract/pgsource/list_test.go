@@ -6,7 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/postgres"
+	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -32,7 +32,7 @@ func TestListTablesWithDifferentIDs(t *testing.T) {
 		GRANT SELECT ON uuids, blobs TO cdc;
 		CREATE FUNCTION wipe() RETURNS bool LANGUAGE sql AS 'DELETE FROM outbox; SELECT true'`)
 	c := d.config()
-	c.Tables = append(c.Tables, postgres.TableName{Name: "uuids"}, postgres.TableName{Name: "blobs"})
+	c.Tables = append(c.Tables, tenant.Name{Name: "uuids"}, tenant.Name{Name: "blobs"})
 	s := newSource(t, c)
 	rows, err := sourcesuite.List(t, s, database.Listing{IDs: []string{"2", "1", uuid, "0x00ff", "99999999999"}, Ordered: true})
 	if err != nil || len(rows) != 4 || text(rows[3].Row, "id") != "\x00\xff" {

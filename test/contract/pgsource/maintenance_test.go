@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -16,7 +17,7 @@ import (
 // maintained creates no slot, so it can use a shared server. Its publication is "pub".
 func maintained(t *testing.T, service string) sourcesuite.Maintained {
 	d := testDB{harness.NewPostgres(t, service), "pub"}
-	return sourcesuite.Maintained{Database: d.Postgres, T: t, WriterURL: d.URL("norights"), New: func(url string) database.Source {
+	return sourcesuite.Maintained{Database: d.Postgres, T: t, WriterURL: d.URL("norights"), New: func(url string) database.Database {
 		c := d.config()
 		c.URL, c.Columns = url, sourcesuite.IDColumn
 		return newSource(t, c)
@@ -116,7 +117,7 @@ func TestMarkingNotesPartitionsWithoutEarlierRows(t *testing.T) {
 	}
 	marker, err := open().Marker(t.Context(), "done = 1", nil)
 	m.Must(err)
-	_, err = marker.Mark(t.Context(), [][]byte{[]byte("22")})
+	_, err = marker.Mark(t.Context(), [][]byte{[]byte("22")}, acceptAll)
 	m.Must(err)
 
 	m.Run("ALTER TABLE outbox DETACH PARTITION p5", fill("5"), attach("5"),
@@ -179,7 +180,7 @@ func TestMaintenanceOfTableWithoutKey(t *testing.T) {
 
 	marker, err := table.Marker(t.Context(), "done_at = now()", nil)
 	m.Must(err)
-	_, err = marker.Mark(t.Context(), [][]byte{[]byte("2")})
+	_, err = marker.Mark(t.Context(), [][]byte{[]byte("2")}, acceptAll)
 	m.Must(err)
 	m.Expect("SELECT round(extract(epoch FROM done_at - (now() AT TIME ZONE 'UTC')) / 3600) FROM outbox WHERE id = 2", "9")
 }
@@ -192,3 +193,5 @@ func TestMaintenanceNamesItsOwnURL(t *testing.T) {
 		t.Errorf("the fix is %q", fix)
 	}
 }
+
+func acceptAll([]byte, *source.Row) bool { return true }

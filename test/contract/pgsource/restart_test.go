@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
+	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -133,7 +134,7 @@ func TestPlanRestartDuringSnapshot(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		covered, err := s.Covered(t.Context(), plan.From)
+		covered, err := s.CoveredTables(t.Context(), plan.From)
 		if got := describePlan(t, s, plan); got != want || err != nil || len(covered) != tables {
 			t.Errorf("the plan is %s, want %s; it covers %v, %v", got, want, covered, err)
 		}
@@ -141,7 +142,7 @@ func TestPlanRestartDuringSnapshot(t *testing.T) {
 	expect("[2]", 1)
 	d.Exec(t, `CREATE TABLE more (LIKE outbox); ALTER PUBLICATION `+d.slot+` ADD TABLE more`)
 	d.Exec(t, `INSERT INTO more VALUES (3, 'a')`)
-	c.Tables = append(c.Tables, postgres.TableName{Name: "more"})
+	c.Tables = append(c.Tables, tenant.Name{Name: "more"})
 	expect("[2 3] holes", 2)
 }
 

@@ -16,7 +16,7 @@ func TestRetentionLimitIsReportedOnlyWhenSet(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = stream.Close(t.Context()) }()
-	retention := func() database.Retention { return stream.(database.RetentionReporter).Retention() }
+	retention := func() database.Retention { return stream.Retention() }
 	harness.Eventually(t, "the first measurement", func() bool { return !retention().AskedAt.IsZero() })
 	if retention().Limit != nil {
 		t.Errorf("%+v without a limit", retention().Limit)

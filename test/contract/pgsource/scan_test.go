@@ -97,12 +97,12 @@ func TestScanSharesTheSlot(t *testing.T) {
 	}
 	at := r.Close()
 	before := d.slots(t)
-	mark, err := scanner.Mark(t.Context())
+	mark, err := scanner.LogEnd(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	var rows []source.Row
-	err = scanner.Unread(t.Context(), at, mark, func(more []source.Row) error {
+	err = scanner.ScanLog(t.Context(), at, mark, func(more []source.Row) error {
 		rows = append(rows, more...)
 		if _, err := s.Open(t.Context(), at); err == nil || !strings.Contains(err.Error(), "waiting for it") {
 			t.Errorf("an instance that starts during the scan: %v", err)

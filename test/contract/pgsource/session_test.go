@@ -34,7 +34,7 @@ func TestRoleDefaultsAreOverridden(t *testing.T) {
 	s := newSource(t, c)
 	r := &reader{Stream: sourcesuite.Open(t, s, beginSnapshot(t, s))}
 	d.Exec(t, add, `b\`)
-	newest, err := s.Newest(t.Context())
+	newest, err := s.NewestRows(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +48,7 @@ func TestRoleDefaultsAreOverridden(t *testing.T) {
 			t.Errorf("the payload's type is %s", got)
 		}
 	}
-	harness.Eventually(t, "the monitor has run", func() bool { return !r.Stream.(database.RetentionReporter).Retention().AskedAt.IsZero() })
+	harness.Eventually(t, "the monitor has run", func() bool { return !r.Stream.Retention().AskedAt.IsZero() })
 	harness.Eventually(t, "no open transaction or table lock", func() bool {
 		return d.Int(t, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND usename = 'cdc'
 			AND (state LIKE 'idle in%' OR pid IN (SELECT pid FROM pg_locks WHERE relation = 'outbox'::regclass))`) == 0
@@ -87,7 +87,7 @@ func TestLogLossForecast(t *testing.T) {
 	forecast := func(since time.Time) float64 {
 		var retention database.Retention
 		harness.Eventually(t, "a new measurement", func() bool {
-			retention = r.Stream.(database.RetentionReporter).Retention()
+			retention = r.Stream.Retention()
 			return retention.Limit != nil && retention.AskedAt.After(since)
 		})
 		return retention.Limit.Seconds()

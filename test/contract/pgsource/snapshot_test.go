@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
+	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -151,7 +152,7 @@ func TestSnapshotOfSeveralTables(t *testing.T) {
 	d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT 'a' FROM generate_series(1, 1500)`)
 	d.Exec(t, `INSERT INTO "Partitioned.Box" SELECT i, '2026-01-01'::timestamptz + (i - 750) * interval '1 hour', 'p' FROM generate_series(1, 1500) i`)
 	c := d.config()
-	c.Tables = append(c.Tables, postgres.TableName{Name: "empty"}, postgres.TableName{Name: "Partitioned.Box"}, postgres.TableName{Name: "child"})
+	c.Tables = append(c.Tables, tenant.Name{Name: "empty"}, tenant.Name{Name: "Partitioned.Box"}, tenant.Name{Name: "child"})
 	s := newSource(t, c)
 	at := beginSnapshot(t, s)
 	var want []string
@@ -186,7 +187,7 @@ func TestResumedSnapshotLocksAllTables(t *testing.T) {
 	d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT 'a' FROM generate_series(1, 3000)`)
 	d.Exec(t, `INSERT INTO other SELECT i, 'a' FROM generate_series(1, 10) i`)
 	c := d.config()
-	c.Tables = append(c.Tables, postgres.TableName{Name: "other"})
+	c.Tables = append(c.Tables, tenant.Name{Name: "other"})
 	at := beginSnapshot(t, newSource(t, c))
 	d.Exec(t, `SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction'`)
 	r := sourcesuite.Read(t, newProcess(t, c), at).Until(1)
@@ -262,30 +263,30 @@ func TestSnapshotOrder(t *testing.T) {
 	for name, c := range map[string]struct {
 		table    string
 		insert   string
-		snapshot postgres.Snapshot
+		snapshot database.SnapshotConfig
 		want     []string // nil if an error is expected
 		code     string
 	}{
-		"uuid and a time":                               {`(id uuid PRIMARY KEY, aggregate_id text, created_at timestamptz NOT NULL)`, rows + `'x', now() + i * interval '1 s' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, byTime, ""},
-		"a time that may be NULL":                       {`(id uuid PRIMARY KEY, aggregate_id text, "createdAt" timestamp)`, rows + `'x', CASE WHEN i > 1 THEN now() + i * interval '1 s' END FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, byTime, ""},
-		"a number that may be NULL":                     {`(id uuid PRIMARY KEY, aggregate_id text, creation_time bigint)`, rows + `'x', nullif(i, 1) * 4 FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: unknown}, byTime, ""},
-		"two events of an aggregate with the same time": {`(id uuid PRIMARY KEY, aggregate_id text, created_at timestamptz NOT NULL)`, rows + `'x', now() FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
-		"events of other aggregates with the same time": {`(id uuid PRIMARY KEY, aggregate_id text, created_at timestamptz NOT NULL)`, rows + `i, now() FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, byKey, ""},
-		"uuid only":                                   {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
-		"uuid only, one row per aggregate":            {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, byKey, ""},
-		"uuid only, one selected row per aggregate":   {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, Where: "id > 'c0000000-0000-0000-0000-000000000000' -- one"}, []string{"d"}, ""},
-		"each event is an aggregate":                  {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: perRow}, byKey, ""},
-		"aggregates in the payload":                   {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: unknown}, nil, fault.CodeSnapshotOrder},
-		"no key":                                      {`(id uuid, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
-		"no key, custom order":                        {`(id uuid, aggregate_id text)`, rows + `4 - i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: "aggregate_id::int ASC"}, []string{"b", "a", "d"}, ""},
-		"custom expression":                           {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: `(CASE WHEN left(id::text, 1) IN ('d', ',') THEN 0 ELSE 1 END), id`}, byTime, ""},
-		"NULL in the custom order":                    {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `nullif(i, 2) FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: "aggregate_id"}, nil, fault.CodeSnapshotOrder},
-		"NULL in the custom order of an excluded row": {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `nullif(i, 2) FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, Where: "aggregate_id IS NOT NULL", OrderBy: "id, aggregate_id"}, []string{"b", "d"}, ""},
-		"descending":                                  {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: "aggregate_id DESC"}, nil, fault.CodeConfig},
-		"no such column in the order":                 {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: "nothing"}, nil, fault.CodeConfig},
-		"invalid condition":                           {`(id bigint PRIMARY KEY, aggregate_id text)`, `INSERT INTO outbox SELECT i, 'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Where: "id >"}, nil, fault.CodeConfig},
-		"transaction and offset":                      {`(id bigint, aggregate_id text, tx xid8, created_at timestamp, PRIMARY KEY (tx, id))`, `INSERT INTO outbox SELECT i, 'x', pg_current_xact_id(), now() FROM generate_series(3, 1, -1) i`, postgres.Snapshot{Aggregate: aggregate}, sourcesuite.Numbers(1, 3), ""},
-		"unique index as key":                         {`(id bigint NOT NULL UNIQUE, aggregate_id text)`, `INSERT INTO outbox SELECT i, 'x' FROM generate_series(3, 1, -1) i`, postgres.Snapshot{Aggregate: aggregate}, sourcesuite.Numbers(1, 3), ""},
+		"uuid and a time":                               {`(id uuid PRIMARY KEY, aggregate_id text, created_at timestamptz NOT NULL)`, rows + `'x', now() + i * interval '1 s' FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: aggregate}, byTime, ""},
+		"a time that may be NULL":                       {`(id uuid PRIMARY KEY, aggregate_id text, "createdAt" timestamp)`, rows + `'x', CASE WHEN i > 1 THEN now() + i * interval '1 s' END FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: aggregate}, byTime, ""},
+		"a number that may be NULL":                     {`(id uuid PRIMARY KEY, aggregate_id text, creation_time bigint)`, rows + `'x', nullif(i, 1) * 4 FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: unknown}, byTime, ""},
+		"two events of an aggregate with the same time": {`(id uuid PRIMARY KEY, aggregate_id text, created_at timestamptz NOT NULL)`, rows + `'x', now() FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
+		"events of other aggregates with the same time": {`(id uuid PRIMARY KEY, aggregate_id text, created_at timestamptz NOT NULL)`, rows + `i, now() FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: aggregate}, byKey, ""},
+		"uuid only":                                   {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
+		"uuid only, one row per aggregate":            {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: aggregate}, byKey, ""},
+		"uuid only, one selected row per aggregate":   {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: aggregate, Where: "id > 'c0000000-0000-0000-0000-000000000000' -- one"}, []string{"d"}, ""},
+		"each event is an aggregate":                  {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: perRow}, byKey, ""},
+		"aggregates in the payload":                   {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: unknown}, nil, fault.CodeSnapshotOrder},
+		"no key":                                      {`(id uuid, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
+		"no key, custom order":                        {`(id uuid, aggregate_id text)`, rows + `4 - i FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: aggregate, OrderBy: "aggregate_id::int ASC"}, []string{"b", "a", "d"}, ""},
+		"custom expression":                           {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: aggregate, OrderBy: `(CASE WHEN left(id::text, 1) IN ('d', ',') THEN 0 ELSE 1 END), id`}, byTime, ""},
+		"NULL in the custom order":                    {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `nullif(i, 2) FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: aggregate, OrderBy: "aggregate_id"}, nil, fault.CodeSnapshotOrder},
+		"NULL in the custom order of an excluded row": {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `nullif(i, 2) FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: aggregate, Where: "aggregate_id IS NOT NULL", OrderBy: "id, aggregate_id"}, []string{"b", "d"}, ""},
+		"descending":                                  {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: aggregate, OrderBy: "aggregate_id DESC"}, nil, fault.CodeConfig},
+		"no such column in the order":                 {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, database.SnapshotConfig{Aggregate: aggregate, OrderBy: "nothing"}, nil, fault.CodeConfig},
+		"invalid condition":                           {`(id bigint PRIMARY KEY, aggregate_id text)`, `INSERT INTO outbox SELECT i, 'x' FROM generate_series(1, 3) i`, database.SnapshotConfig{Where: "id >"}, nil, fault.CodeConfig},
+		"transaction and offset":                      {`(id bigint, aggregate_id text, tx xid8, created_at timestamp, PRIMARY KEY (tx, id))`, `INSERT INTO outbox SELECT i, 'x', pg_current_xact_id(), now() FROM generate_series(3, 1, -1) i`, database.SnapshotConfig{Aggregate: aggregate}, sourcesuite.Numbers(1, 3), ""},
+		"unique index as key":                         {`(id bigint NOT NULL UNIQUE, aggregate_id text)`, `INSERT INTO outbox SELECT i, 'x' FROM generate_series(3, 1, -1) i`, database.SnapshotConfig{Aggregate: aggregate}, sourcesuite.Numbers(1, 3), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d.reset(t)
@@ -444,7 +445,7 @@ func TestSortBeyondTheTemporaryLimitHasAFix(t *testing.T) {
 		s := newSource(t, config)
 		all := database.Listing{Ordered: true, Columns: func(*source.Table) (string, string, error) { return "id", "", nil }}
 		err = s.List(t.Context(), all, func([]database.Listed) error { return nil })
-		return s.Capabilities().SpaceFix(err), err
+		return s.SpaceFix(err), err
 	}
 	if fix, err := list(); !strings.Contains(fix, "Raise temp_file_limit") {
 		t.Fatalf("the fix for %v is %q, want it to name temp_file_limit", err, fix)

@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/postgres"
+	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -67,7 +67,7 @@ func TestWaitForStandby(t *testing.T) {
 	harness.Ctl(t, "freeze", standby.Service())
 	write(2500) // delivered in pieces
 	requireHeld(t, stream, "a frozen standby")
-	reporter := stream.(database.WaitReporter)
+	reporter := stream
 	harness.Eventually(t, "the stream reports its wait", func() bool {
 		requireHeld(t, stream, "a frozen standby")
 		return reporter.Waiting() != nil
@@ -120,7 +120,7 @@ func TestNewSlotWaitsForStandby(t *testing.T) {
 		at, err = s.Restart(ctx)
 		return err
 	})
-	c.Tables = append(c.Tables, postgres.TableName{Name: "added"})
+	c.Tables = append(c.Tables, tenant.Name{Name: "added"})
 	if err := lease.Release(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -58,7 +58,7 @@ func TestStartReportsAddedTable(t *testing.T) {
 	if got := sourcesuite.Members(sourcesuite.OnlyStart(t, s, "more").LeftOut, 4); got != "yyyn" {
 		t.Errorf("left out: %s", got)
 	}
-	if covered, err := s.Covered(t.Context(), at); err != nil || len(covered) != 1 || covered[0] != "public.outbox" {
+	if covered, err := s.CoveredTables(t.Context(), at); err != nil || len(covered) != 1 || covered[0] != "public.outbox" {
 		t.Errorf("covered while the table is being added: %v, %v", covered, err)
 	}
 }
@@ -70,7 +70,7 @@ func TestStartReportsWhatItCannotKnow(t *testing.T) {
 	d.Exec(t, `INSERT INTO outbox VALUES (1, 'a'); REVOKE SELECT ON outbox FROM cdc`)
 	c := d.config()
 	c.Columns = sourcesuite.EventColumns
-	begin := func(s database.Source) database.TableStart {
+	begin := func(s database.Database) database.TableStart {
 		t.Helper()
 		if _, err := s.Begin(t.Context(), database.First{Mode: source.StartNow, Intended: true}); err != nil {
 			t.Fatal(err)

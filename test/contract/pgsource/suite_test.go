@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/source/sourcetest"
+	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -62,7 +63,7 @@ func (d testDB) reset(t *testing.T) {
 
 func (d testDB) config() postgres.Config {
 	return postgres.Config{
-		URL: d.URL("cdc"), Name: d.slot, Tables: []postgres.TableName{{Name: "outbox"}},
+		URL: d.URL("cdc"), Name: d.slot, Tables: []tenant.Name{{Name: "outbox"}},
 		Slot: d.slot, Publication: d.slot, AutoSetup: true,
 	}
 }
@@ -125,7 +126,7 @@ func reusingBackend(t *testing.T) sourcesuite.Backend {
 }
 
 func (d testDB) subject() sourcesuite.Subject {
-	return sourcesuite.Subject{SQL: d.SQL(), Addr: d.Addr(), BeginWaitsForWriters: true, New: func(t *testing.T, o sourcesuite.Options) database.Source {
+	return sourcesuite.Subject{SQL: d.SQL(), Addr: d.Addr(), BeginWaitsForWriters: true, New: func(t *testing.T, o sourcesuite.Options) database.Database {
 		c := d.config()
 		c.Name, c.Validate = cmp.Or(o.Name, c.Name), o.Validate
 		c.Snapshot.Where, c.Snapshot.OrderBy, c.Columns = o.Where, o.OrderBy, o.Columns

@@ -69,7 +69,7 @@ func TestVisibilityOfHeldCommits(t *testing.T) {
 		r := sourcesuite.Read(t, s, at).UntilWaiting()
 		release()
 		sourcesuite.Same(t, "rows", sourcesuite.IDs(r.Until(held.rows+1).Rows), append(sourcesuite.Numbers(1, held.rows), "9999"))
-		if w := r.Stream.(database.WaitReporter).Waiting(); w != nil {
+		if w := r.Stream.Waiting(); w != nil {
 			t.Errorf("still waiting: %+v", w)
 		}
 		at = r.Close()

@@ -20,7 +20,7 @@ func ListGivesWayToDDL(t *testing.T, backend Backend) {
 	Fill(t, d.SQL, "INSERT INTO outbox VALUES ", 2000, row)
 
 	altered := false
-	lister := d.New(t, Options{}).(database.Lister)
+	lister := d.New(t, Options{})
 	err := lister.List(t.Context(), database.Listing{Columns: EventColumns}, func([]database.Listed) error {
 		if altered {
 			return nil

@@ -18,10 +18,10 @@ import (
 func EventColumns(*source.Table) (id, created string, err error) { return "id", "", nil }
 
 // List returns the rows that a listing selects.
-func List(t testing.TB, s database.Source, what database.Listing) (rows []database.Listed, err error) {
+func List(t testing.TB, s database.Database, what database.Listing) (rows []database.Listed, err error) {
 	t.Helper()
 	what.Columns = EventColumns
-	err = s.(database.Lister).List(t.Context(), what, func(listed []database.Listed) error {
+	err = s.List(t.Context(), what, func(listed []database.Listed) error {
 		rows = append(rows, listed...)
 		return nil
 	})
@@ -46,7 +46,7 @@ func Ranked(rows []database.Listed) (text string) {
 }
 
 // expectListed compares the rows of a listing, as Ranked describes them, with want.
-func expectListed(t testing.TB, s database.Source, listing database.Listing, what, want string) {
+func expectListed(t testing.TB, s database.Database, listing database.Listing, what, want string) {
 	t.Helper()
 	rows, err := List(t, s, listing)
 	if err != nil {
@@ -57,7 +57,7 @@ func expectListed(t testing.TB, s database.Source, listing database.Listing, wha
 }
 
 // listAll returns the rows of a listing, and stops the test unless there are n.
-func listAll(t testing.TB, s database.Source, listing database.Listing, n int) []database.Listed {
+func listAll(t testing.TB, s database.Database, listing database.Listing, n int) []database.Listed {
 	t.Helper()
 	rows, err := List(t, s, listing)
 	if err != nil {
@@ -107,7 +107,7 @@ func ListSelects(t *testing.T, backend Backend) {
 
 	stop := errors.New("stop")
 	failing := func([]database.Listed) error { return stop }
-	err := s.(database.Lister).List(t.Context(), database.Listing{Columns: EventColumns}, failing)
+	err := s.List(t.Context(), database.Listing{Columns: EventColumns}, failing)
 	if !errors.Is(err, stop) {
 		t.Errorf("the callback's error became %v", err)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/require"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 )
 
@@ -77,9 +78,7 @@ func pagesThroughOldRows(m Maintained) {
 		}
 		table := m.OpenGranted()
 		label := fmt.Sprintf("%+v: ", c)
-		advisor, ok := table.(database.IndexAdvisor)
-		require.Equal(m.T, label+"the table can suggest an index", ok, true)
-		require.Equal(m.T, label+"an index is suggested", advisor.MissingAgeIndex() != "", !c.resumable)
+		require.Equal(m.T, label+"an index is suggested", table.MissingAgeIndex() != "", !c.resumable)
 
 		all, _ := m.Scan(table, database.CandidateQuery{})
 		old, _ := m.Scan(table, database.CandidateQuery{OlderThan: 7 * day})
@@ -170,7 +169,7 @@ func passesUncommittedInserts(m Maintained) {
 			}
 			m.Run("INSERT INTO outbox VALUES " + strings.Join(values, ", "))
 			tx := m.Hold("INSERT INTO outbox VALUES (1, 1, 0), (3, 3, 0), (9999, 9999, 0)")
-			result, err := marker.Mark(m.T.Context(), ids)
+			result, err := marker.Mark(m.T.Context(), ids, acceptAll)
 			if err != nil {
 				m.T.Fatalf("table %d: mark %d rows: %v", i, count, err)
 			}
@@ -251,7 +250,7 @@ func marksOnce(m Maintained) {
 
 		mark := func(want string) {
 			m.T.Helper()
-			r, err := marker.Mark(m.T.Context(), [][]byte{[]byte(odd), []byte("locked"), []byte("open")})
+			r, err := marker.Mark(m.T.Context(), [][]byte{[]byte(odd), []byte("locked"), []byte("open")}, acceptAll)
 			if err != nil {
 				m.T.Fatalf("%s: mark: %v", c.idType, err)
 			}
@@ -294,3 +293,5 @@ func validatesAssignments(m Maintained) {
 	m.Refused(refusal("done_at = now(1, 2"), fault.CodeConfig, "parentheses")
 	m.Refused(refusal("done_at = abs(1, 2)"), fault.CodeConfig, "cannot be applied")
 }
+
+func acceptAll([]byte, *source.Row) bool { return true }

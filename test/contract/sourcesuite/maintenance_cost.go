@@ -88,7 +88,7 @@ func sendsOnlySelectedRows(m Maintained) {
 // expectRange compares the ids of a range with want. It sorts them unless the range is one of ids.
 func (m Maintained) expectRange(table database.MaintainedTable, r database.ColumnRange, limit int, want string) {
 	m.T.Helper()
-	rows, ok, err := table.(database.RangeReader).ReadRange(m.T.Context(), r, limit)
+	rows, ok, err := table.ReadRange(m.T.Context(), r, limit)
 	m.Must(err)
 	var ids []string
 	for _, row := range rows {

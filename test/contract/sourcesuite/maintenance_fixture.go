@@ -23,7 +23,7 @@ type Maintained struct {
 	// WriterURL is for a user without any privilege.
 	WriterURL string
 	// New returns a source with IDColumn as its Config.Columns.
-	New func(url string) database.Source
+	New func(url string) database.Database
 }
 
 // IDColumn is a Config.Columns for Maintained. If the table has a column "made", that is its creation time.
@@ -110,7 +110,7 @@ func (m Maintained) Apply(fix string) {
 
 // Maintain opens a session on url for the source at the database's own URL.
 func (m Maintained) Maintain(url string) (database.Maintenance, error) {
-	session, err := m.New(url).(database.Maintainer).Maintain(m.T.Context(), m.New(m.URL("cdc")))
+	session, err := m.New(url).Maintain(m.T.Context(), m.New(m.URL("cdc")))
 	if err == nil {
 		m.T.Cleanup(session.Close)
 	}

@@ -40,13 +40,13 @@ func countsUndatedRows(m Maintained) {
 	}
 
 	m.Run("ALTER TABLE outbox DROP COLUMN made")
-	_, err := m.Open().(database.UndatedCounter).CountUndated(m.T.Context(), 2)
+	_, err := m.Open().CountUndated(m.T.Context(), 2)
 	m.Refused(err, fault.CodeTableUnusable, "no creation time column")
 }
 
 func (m Maintained) expectUndated(table database.MaintainedTable, label string, examine int, rows int64, exact bool) {
 	m.T.Helper()
-	got, err := table.(database.UndatedCounter).CountUndated(m.T.Context(), examine)
+	got, err := table.CountUndated(m.T.Context(), examine)
 	m.Must(err)
 	expect.Equal(m.T, label, got, database.Undated{Column: "made", Rows: rows, Exact: exact})
 }

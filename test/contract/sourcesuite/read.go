@@ -15,7 +15,7 @@ import (
 )
 
 // Acquire holds the lease until the test ends.
-func Acquire(t testing.TB, s database.Source) database.Lease {
+func Acquire(t testing.TB, s database.Database) database.Lease {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
 	defer cancel()
@@ -28,7 +28,7 @@ func Acquire(t testing.TB, s database.Source) database.Lease {
 }
 
 // TryBegin acquires the lease and creates the first position.
-func TryBegin(t testing.TB, s database.Source, mode source.Start) (source.Position, error) {
+func TryBegin(t testing.TB, s database.Database, mode source.Start) (source.Position, error) {
 	t.Helper()
 	Acquire(t, s)
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
@@ -37,7 +37,7 @@ func TryBegin(t testing.TB, s database.Source, mode source.Start) (source.Positi
 }
 
 // Begin is TryBegin for a start that must succeed.
-func Begin(t testing.TB, s database.Source, mode source.Start) source.Position {
+func Begin(t testing.TB, s database.Database, mode source.Start) source.Position {
 	t.Helper()
 	at, err := TryBegin(t, s, mode)
 	if err != nil {
@@ -48,7 +48,7 @@ func Begin(t testing.TB, s database.Source, mode source.Start) source.Position {
 
 // Open opens a stream that is closed when the test ends. It retries while Postgres
 // has not released the slot of the previous stream.
-func Open(t testing.TB, s database.Source, at source.Position) (stream database.Stream) {
+func Open(t testing.TB, s database.Database, at source.Position) (stream database.Stream) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
 	defer cancel()
@@ -74,7 +74,7 @@ type Reader struct {
 }
 
 // Read opens a stream and returns a Reader for it.
-func Read(t testing.TB, s database.Source, at source.Position) *Reader {
+func Read(t testing.TB, s database.Database, at source.Position) *Reader {
 	t.Helper()
 	return &Reader{Stream: Open(t, s, at), Position: at, t: t}
 }
@@ -171,7 +171,7 @@ func (r *Reader) Close() source.Position {
 // their ids by table, and the last position. afterBatch, if not nil, is called with the number of rows read so far.
 func Follow(
 	t testing.TB,
-	s database.Source,
+	s database.Database,
 	at source.Position,
 	n int,
 	afterBatch func(read int),

@@ -10,27 +10,27 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 )
 
-// filled creates a table with 50 rows, and returns the capabilities of its source and the table's description.
-func filled(t *testing.T, backend Backend, columns string) (Subject, database.Capabilities, *source.Table) {
+// filled creates a table with 50 rows, and returns its source and the table's description.
+func filled(t *testing.T, backend Backend, columns string) (Subject, database.Database, *source.Table) {
 	t.Helper()
 	d := backend(t, columns)
 	Fill(t, d.SQL, "INSERT INTO outbox VALUES ", 50, func(i int) string { return fmt.Sprintf(`(%d, '{"n":%[1]d}', NULL)`, i) })
-	capabilities := d.New(t, Options{}).(interface{ Capabilities() database.Capabilities }).Capabilities()
+	db := d.New(t, Options{})
 	var table *source.Table
-	err := capabilities.ListFirst(t.Context(), EventColumns, 1, func(rows []database.Listed) error {
+	err := db.ListFirst(t.Context(), EventColumns, 1, func(rows []database.Listed) error {
 		table = rows[0].Table
 		return nil
 	})
 	expect.NoError(t, "list a row", err)
-	return d, capabilities, table
+	return d, db, table
 }
 
 // ListFirstStopsAtItsLimit lists a part of a table.
 func ListFirstStopsAtItsLimit(t *testing.T, backend Backend) {
-	_, capabilities, _ := filled(t, backend, "id INT PRIMARY KEY, payload TEXT, note TEXT")
+	_, db, _ := filled(t, backend, "id INT PRIMARY KEY, payload TEXT, note TEXT")
 	for limit, want := range map[int]int{20: 20, 100: 50} {
 		listed := 0
-		err := capabilities.ListFirst(t.Context(), EventColumns, limit, func(rows []database.Listed) error {
+		err := db.ListFirst(t.Context(), EventColumns, limit, func(rows []database.Listed) error {
 			listed += len(rows)
 			return nil
 		})
@@ -41,7 +41,7 @@ func ListFirstStopsAtItsLimit(t *testing.T, backend Backend) {
 
 // RereadsByIndexOrNotAtAll reads a row again after each of some migrations. conversion changes the type of the column payload.
 func RereadsByIndexOrNotAtAll(t *testing.T, backend Backend, conversion string) {
-	d, capabilities, table := filled(t, backend, "id INT NOT NULL, payload TEXT, note TEXT")
+	d, db, table := filled(t, backend, "id INT NOT NULL, payload TEXT, note TEXT")
 	for _, step := range []struct {
 		migration         string
 		indexed, readable bool
@@ -55,7 +55,7 @@ func RereadsByIndexOrNotAtAll(t *testing.T, backend Backend, conversion string) 
 	} {
 		_, err := d.SQL.ExecContext(t.Context(), step.migration)
 		expect.NoError(t, step.migration, err)
-		rows, err := capabilities.Reread(t.Context(), table, [][]byte{[]byte("7"), []byte("700")})
+		rows, err := db.Reread(t.Context(), table, [][]byte{[]byte("7"), []byte("700")})
 		expect.Equal(t, "lack of an index after "+step.migration, errors.As(err, new(*database.UnindexedError)), !step.indexed)
 		if step.indexed {
 			expect.NoError(t, "read after "+step.migration, err)

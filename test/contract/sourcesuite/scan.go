@@ -12,15 +12,15 @@ import (
 )
 
 // Unread returns the rows in the log between from and its current end.
-func Unread(t testing.TB, s database.Source, from source.Position) (rows []source.Row, err error) {
+func Unread(t testing.TB, s database.Database, from source.Position) (rows []source.Row, err error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
 	defer cancel()
-	logEnd, err := s.(database.Lister).Mark(ctx)
+	logEnd, err := s.LogEnd(ctx)
 	if err != nil {
 		t.Fatalf("mark: %v", err)
 	}
-	err = s.(database.LogScanner).Unread(ctx, from, logEnd, func(more []source.Row) error {
+	err = s.ScanLog(ctx, from, logEnd, func(more []source.Row) error {
 		rows = append(rows, more...)
 		return nil
 	})
@@ -28,7 +28,7 @@ func Unread(t testing.TB, s database.Source, from source.Position) (rows []sourc
 }
 
 // RequireUnread requires the log after from to have exactly these ids.
-func RequireUnread(t testing.TB, s database.Source, from source.Position, ids ...string) {
+func RequireUnread(t testing.TB, s database.Database, from source.Position, ids ...string) {
 	t.Helper()
 	rows, err := Unread(t, s, from)
 	if err != nil {
@@ -44,7 +44,7 @@ func ScanBesideReader(t *testing.T, backend Backend) {
 	scanner := d.New(t, Options{})
 	covered := func(at source.Position, want int) {
 		t.Helper()
-		tables, err := scanner.(database.LogScanner).Covered(t.Context(), at)
+		tables, err := scanner.CoveredTables(t.Context(), at)
 		if err != nil {
 			t.Errorf("covered tables: %v", err)
 		}
@@ -70,15 +70,15 @@ func ScanBesideReader(t *testing.T, backend Backend) {
 func UnfinishedPositions(t *testing.T, backend Backend) {
 	s := backend.withRows(t, 0).New(t, Options{})
 	Begin(t, s, source.StartAuto)
-	logEnd, err := s.(database.Lister).Mark(t.Context())
+	logEnd, err := s.LogEnd(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, at := range []source.Position{source.RecoveryKind + "1?x=1", source.TeardownKind + "1?x=1"} {
-		errs := map[string]error{"Judge": s.(database.PositionValidator).Judge(t.Context(), at)}
+		errs := map[string]error{"Judge": s.ValidatePosition(t.Context(), at)}
 		_, errs["Open"] = s.Open(t.Context(), at)
-		_, errs["Passed"] = s.(database.Lister).Passed(at, logEnd)
-		_, errs["Covered"] = s.(database.LogScanner).Covered(t.Context(), at)
+		_, errs["Passed"] = s.HasPassed(at, logEnd)
+		_, errs["Covered"] = s.CoveredTables(t.Context(), at)
 		_, errs["Unread"] = Unread(t, s, at)
 		for method, err := range errs {
 			if !fault.Is(err, fault.CodeUnfinished) {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/database"
 )
 
 const keyedColumns = "id BIGINT PRIMARY KEY, aggregate_id VARCHAR(40), payload JSON, published INT"
@@ -55,7 +54,7 @@ func SnapshotThenLog(t *testing.T, backend Backend) {
 		t.Errorf("the first row's payload is %s, not its value in the snapshot", payload)
 	}
 	Same(t, "snapshot and log", IDs(r.Rows), slices.Concat(Numbers(1, n), Numbers(n+2, n+11), []string{"12001"}))
-	if progress := s.(database.Snapshotter).Snapshot(); progress != nil {
+	if progress := s.SnapshotProgress(); progress != nil {
 		t.Errorf("a finished snapshot is still reported: %+v", progress)
 	}
 	at = r.Close()
@@ -76,7 +75,7 @@ func SnapshotResumesInAnotherProcess(t *testing.T, backend Backend) {
 	r := Read(t, s, Begin(t, s, source.StartSnapshot)).Until(1500)
 	at := r.Close()
 	done := len(r.Rows)
-	progress := s.(database.Snapshotter).Snapshot()
+	progress := s.SnapshotProgress()
 	if progress == nil {
 		t.Fatal("an unfinished snapshot reports no progress")
 	}
@@ -103,7 +102,7 @@ func SnapshotResumesInAnotherProcess(t *testing.T, backend Backend) {
 	Same(t, "the remaining rows", IDs(r.Rows), want)
 
 	Read(t, s, r.Close()).Close() // the first process takes over again
-	if p := s.(database.Snapshotter).Snapshot(); p != nil {
+	if p := s.SnapshotProgress(); p != nil {
 		t.Errorf("progress of a finished snapshot: %+v", p)
 	}
 }

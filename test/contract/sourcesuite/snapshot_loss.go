@@ -98,7 +98,7 @@ func SnapshotCountsAcrossViews(t *testing.T, backend Backend) {
 }
 
 // TemporarySnapshotIgnoresLostRows has the source of `outboxd dev` lose its view, and then an unread row.
-func TemporarySnapshotIgnoresLostRows(t *testing.T, db *sql.DB, s database.Source) {
+func TemporarySnapshotIgnoresLostRows(t *testing.T, db *sql.DB, s database.Database) {
 	Fill(t, db, "INSERT INTO outbox (id, aggregate_id) VALUES ", 20, func(i int) string { return fmt.Sprintf("(%d, 'a')", i) })
 	r := Read(t, s, Begin(t, s, source.StartSnapshot))
 	at := r.Next().At(5)

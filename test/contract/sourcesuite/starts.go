@@ -13,9 +13,9 @@ import (
 )
 
 // OnlyStart returns the one pending database.TableStart, which must be that of the named table.
-func OnlyStart(t testing.TB, s database.Source, table string) database.TableStart {
+func OnlyStart(t testing.TB, s database.Database, table string) database.TableStart {
 	t.Helper()
-	starts := s.(database.StartReporter).Starts()
+	starts := s.TakeStarts()
 	if len(starts) != 1 {
 		t.Fatalf("want one start, got %+v", starts)
 	}
@@ -55,11 +55,11 @@ func StartReports(t *testing.T, backend Backend) {
 		Begin(t, s, c.mode)
 		exec(t, d.SQL, "INSERT INTO outbox (id) VALUES (2)")
 		start := OnlyStart(t, s, "outbox")
-		reporter := s.(database.StartReporter)
+		reporter := s
 		label := fmt.Sprintf("%s where %q: ", c.mode, c.where)
 		expect.Equal(t, label+"left out", Members(start.LeftOut, 5), c.want)
 		expect.Equal(t, label+"the start is unknown", start.Unknown, false)
-		expect.Equal(t, label+"starts that are reported twice", len(reporter.Starts()), 0)
+		expect.Equal(t, label+"starts that are reported twice", len(reporter.TakeStarts()), 0)
 
 		want := "yyyyn"
 		if c.mode == source.StartAuto {

@@ -9,7 +9,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -44,7 +43,7 @@ func SilentConnection(t *testing.T, backend Backend, direction faultproxy.Direct
 	Same(t, "before the stall", IDs(r.Until(1).Rows), []string{"1"})
 	at := r.Position
 
-	reporter := r.Stream.(database.LastReceivedReporter)
+	reporter := r.Stream
 	ended := make(chan error, 1)
 	go func() { // a stream receives nothing while a batch waits, even one without rows
 		var err error

@@ -21,7 +21,7 @@ type Subject struct {
 	SQL  *sql.DB
 	Addr string // of the server
 	// New creates a source for the table "outbox".
-	New func(t *testing.T, o Options) database.Source
+	New func(t *testing.T, o Options) database.Database
 	// BeginWaitsForWriters is true if Begin waits for open transactions that have written.
 	BeginWaitsForWriters bool
 }
@@ -33,7 +33,7 @@ type Options struct {
 	Validate func(*source.Table) error
 	// Where and OrderBy configure snapshots.
 	Where, OrderBy string
-	// Columns is the Config field that a database.StartReporter needs.
+	// Columns is the Config field that a database.Positions needs.
 	Columns func(*source.Table) (id, created string, err error)
 	// TimeZone and Aggregate are the fields of Config and its Snapshot.
 	Aggregate func(*source.Table) ([]string, bool)
@@ -42,7 +42,7 @@ type Options struct {
 
 // newProcess returns a source that holds a lease and shares no state with earlier ones.
 // It has another name because their lease may still be held.
-func (s Subject) newProcess(t *testing.T) database.Source {
+func (s Subject) newProcess(t *testing.T) database.Database {
 	t.Helper()
 	next := s.New(t, Options{Name: harness.Unique("another")})
 	Acquire(t, next)

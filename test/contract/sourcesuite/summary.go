@@ -39,7 +39,7 @@ func SummariesAgreeWithListings(t *testing.T, backend Backend) {
 		for _, row := range all {
 			want.Add(row.Values[0].Data, row.Made)
 		}
-		current, err := s.(database.StartReporter).CurrentRows(t.Context())
+		current, err := s.CurrentRows(t.Context())
 		require.NoError(t, "describe the current rows", err)
 		if got := current[all[0].Table.String()]; !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: the current rows are %+v, want %+v", change, got, want)
@@ -67,7 +67,7 @@ func SummariesAgreeWithListings(t *testing.T, backend Backend) {
 		Same(t, "the rows that are selected by "+selection.Column, listed, []string{"7", "8", "63", "10499"})
 	}
 
-	estimates, err := s.(capable).Capabilities().EstimateRows(t.Context())
+	estimates, err := s.EstimateRows(t.Context())
 	require.NoError(t, "estimate the rows", err)
 	all := listAll(t, s, database.Listing{IDs: []string{"7"}}, 1)
 	rows, ok := estimates[all[0].Table.String()]
@@ -88,13 +88,11 @@ func SkimmedListingRecognizesPooledIDs(t *testing.T, backend Backend) {
 	expect.Equal(t, "the order after skimming", fmt.Sprint(listed), "[101 151 102 152]")
 }
 
-type capable interface{ Capabilities() database.Capabilities }
-
 // skim returns the ids of an ordered listing.
-func skim(t *testing.T, s database.Source, skimmer database.Skimmer) (ids []string) {
+func skim(t *testing.T, s database.Database, skimmer database.Skimmer) (ids []string) {
 	t.Helper()
-	what := database.Listing{Ordered: true, Columns: EventColumns}
-	err := s.(capable).Capabilities().ListSkimming(t.Context(), what, skimmer, func(rows []database.Listed) error {
+	what := database.Listing{Ordered: true, Skim: skimmer, Columns: EventColumns}
+	err := s.List(t.Context(), what, func(rows []database.Listed) error {
 		for _, row := range rows {
 			ids = append(ids, string(row.Values[0].Data))
 		}

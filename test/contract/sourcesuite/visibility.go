@@ -54,7 +54,7 @@ func (r *Reader) UntilWaiting() *Reader {
 		if err != nil && !errors.Is(err, context.DeadlineExceeded) {
 			r.t.Fatalf("instead of waiting: %v", err)
 		}
-		return r.Stream.(database.WaitReporter).Waiting() != nil
+		return r.Stream.Waiting() != nil
 	})
 	return r
 }
@@ -62,7 +62,7 @@ func (r *Reader) UntilWaiting() *Reader {
 func insertID(id int) string { return fmt.Sprintf("INSERT INTO outbox (id) VALUES (%d)", id) }
 
 // ReadBack queries each batch's rows as soon as it arrives, while several sessions commit.
-func ReadBack(t *testing.T, db *sql.DB, s database.Source) {
+func ReadBack(t *testing.T, db *sql.DB, s database.Database) {
 	const writers, total = 4, 600
 	r := Read(t, s, Begin(t, s, source.StartAuto))
 	var writing sync.WaitGroup
@@ -90,7 +90,7 @@ func ReadBack(t *testing.T, db *sql.DB, s database.Source) {
 
 // VisibilityQueries checks what waiting for visibility costs. queries counts the source's probes.
 // The source must report idle positions promptly.
-func VisibilityQueries(t *testing.T, db *sql.DB, s database.Source, queries *atomic.Int64) {
+func VisibilityQueries(t *testing.T, db *sql.DB, s database.Database, queries *atomic.Int64) {
 	exec(t, db, "CREATE TABLE other (id bigint)")
 	at := Begin(t, s, source.StartAuto)
 	const backlog, singles = 8000, 20

@@ -17,19 +17,20 @@ import (
 
 // holder is an instance with a lease.
 type holder struct {
-	checkpoint.FullStore // under that lease
-	t                    *testing.T
-	lost                 atomic.Bool
+	checkpoint.Store // under that lease
+	t                *testing.T
+	lost             atomic.Bool
 }
 
-func (h *holder) Valid() bool { return !h.lost.Load() }
+func (h *holder) Valid() bool    { return !h.lost.Load() }
+func (*holder) LossCause() error { return nil }
 
 func (h *holder) context() context.Context { return testContext(h.t) }
 
 // newHolder returns store under a new lease.
-func newHolder(t *testing.T, store checkpoint.FullStore) *holder {
+func newHolder(t *testing.T, store checkpoint.Store) *holder {
 	h := &holder{t: t}
-	h.FullStore = store.Under(h)
+	h.Store = store.Under(h)
 	return h
 }
 
@@ -50,7 +51,7 @@ func (h *holder) load() {
 	h.must(err)
 }
 
-func (p *fixture) holder(t *testing.T) *holder { return newHolder(t, p.open(t, name).Capabilities()) }
+func (p *fixture) holder(t *testing.T) *holder { return newHolder(t, p.open(t, name)) }
 
 // delay starts write in an instance behind a proxy, which holds the first request that contains text. The instance then
 // loses its lease and gives up. deliver lets the request reach the broker.
@@ -63,7 +64,7 @@ func (p *fixture) delay(t *testing.T, text string, before func(*holder), write f
 	t.Cleanup(proxy.Close)
 	cfg := p.config(name)
 	cfg.Conn.Brokers = []string{proxy.Addr()}
-	stale := newHolder(t, open(t, cfg).Capabilities())
+	stale := newHolder(t, open(t, cfg))
 	before(stale)
 
 	held := proxy.HoldProduce(text)
@@ -107,9 +108,10 @@ func (p *fixture) contents(t *testing.T) (c contents) {
 	var err error
 	c.Checkpoint, err = reader.Load(testContext(t))
 	must(err)
-	c.Purged, err = reader.PurgeTime(testContext(t))
+	note, err := reader.LoadPurgeNote(testContext(t))
 	must(err)
-	c.Attached, err = reader.Capabilities().LoadAttachNote(testContext(t))
+	c.Purged = note.At
+	c.Attached, err = reader.LoadAttachNote(testContext(t))
 	must(err)
 	return c
 }
@@ -135,10 +137,10 @@ func TestLateWriteOfFormerHolderHasNoEffect(t *testing.T) {
 		{"save, then a save", saved, place, saveB, saveC},
 		{"save, then only a load", saved, place, saveB, (*holder).load},
 		{"save, then a delete", saved, place, saveB, remove},
-		{"save, then two takeovers", saved, place, saveB, func(h *holder) { h.load(); saveC(newHolder(h.t, h.FullStore)) }},
+		{"save, then two takeovers", saved, place, saveB, func(h *holder) { h.load(); saveC(newHolder(h.t, h.Store)) }},
 		{"very first save", nothing, place, saveIntent, saveC},
 		{"very first save, then only a load", nothing, place, saveIntent, (*holder).load},
-		{"first save after a takeover", func(h *holder) { saved(newHolder(h.t, h.FullStore)) }, place, saveB, saveC},
+		{"first save after a takeover", func(h *holder) { saved(newHolder(h.t, h.Store)) }, place, saveB, saveC},
 		{"claim", nothing, name + "/writer/", saveIntent, saveC},
 		{"delete", saved, place, func(ctx context.Context, h *holder) error { return h.Delete(ctx) }, saveC},
 		{

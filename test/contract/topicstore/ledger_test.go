@@ -73,7 +73,7 @@ func TestDeleteRemovesOrphanedRecords(t *testing.T) {
 	p := onFake(t)
 	s := p.open(t, name)
 	save(t, s, withLongLedger("1", "a"))
-	if err := s.SavePurgeTime(testContext(t), time.Now()); err != nil {
+	if err := s.SavePurgeNote(testContext(t), checkpoint.PurgeNote{At: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
 	p.put(t, name+"/place", nil)

@@ -113,10 +113,10 @@ func TestStoresOfAProcessScanTheLogOnce(t *testing.T) {
 		loads.Go(func() { expectWithParked(t, store, want) })
 	}
 	loads.Wait()
-	if purged, err := l.open(t, name).PurgeTime(testContext(t)); err != nil || !purged.IsZero() {
-		t.Errorf("PurgeTime returned %v, %v", purged, err)
+	if purged, err := l.open(t, name).LoadPurgeNote(testContext(t)); err != nil || !purged.At.IsZero() {
+		t.Errorf("LoadPurgeNote returned %v, %v", purged, err)
 	}
-	if note, err := l.open(t, name).Capabilities().LoadAttachNote(testContext(t)); err != nil || note != "" {
+	if note, err := l.open(t, name).LoadAttachNote(testContext(t)); err != nil || note != "" {
 		t.Errorf("the attached record is %q, %v", note, err)
 	}
 	want.Parked = withParked("a", "b").Parked
@@ -129,7 +129,7 @@ func TestStoresOfAProcessScanTheLogOnce(t *testing.T) {
 func TestLossNoteIsSearchedForOnce(t *testing.T) {
 	t.Parallel()
 	l := newLongLog(t)
-	writer, reader := l.open(t, name), l.open(t, name).Capabilities()
+	writer, reader := l.open(t, name), l.open(t, name)
 	save(t, writer, at("1"))
 	expectNote := func(want string) {
 		t.Helper()
@@ -139,7 +139,7 @@ func TestLossNoteIsSearchedForOnce(t *testing.T) {
 		}
 	}
 	expectNote("")
-	if err := writer.Capabilities().SaveLossNote(testContext(t), "first"); err != nil {
+	if err := writer.SaveLossNote(testContext(t), "first"); err != nil {
 		t.Fatal(err)
 	}
 	save(t, writer, at("2"))

@@ -15,7 +15,7 @@ import (
 
 func (p *fixture) survey(t *testing.T, topics ...string) map[string][]checkpoint.Checkpoint {
 	t.Helper()
-	return p.open(t, name).Capabilities().(checkpoint.TopicSurveyor).Survey(testContext(t), topics)
+	return p.open(t, name).Survey(testContext(t), topics)
 }
 
 // sibling returns a fixture for another topic of the same cluster.

@@ -46,11 +46,11 @@ func TestOtherTablesConnectorsAreRuledOutTogether(t *testing.T) {
 			t.Helper()
 			f.Env["OUTBOXD_TABLES"] = tables
 			c := configure()
-			db, err := wiring.New(c).NewSource(nil, zap.NewNop())
+			db, err := wiring.New(c).NewDatabase(nil, zap.NewNop())
 			if err != nil {
 				t.Fatal(err)
 			}
-			return db.Capabilities().Ownership
+			return db
 		}
 		expectMayCover := func(tables string, want bool) {
 			t.Helper()
@@ -64,7 +64,7 @@ func TestOtherTablesConnectorsAreRuledOutTogether(t *testing.T) {
 
 		f.Exec("ALTER TABLE outbox RENAME TO events")
 		expectMayCover("events", v.IsPostgres())
-		if finder, ok := serverFor("events").(database.TableFinder); ok {
+		if finder, ok := serverFor("events").(database.MySQL); ok {
 			missing, err := finder.MissingTables(t.Context(), configure().Source.Database, []string{"another", "outbox"})
 			if err != nil || !slices.Equal(missing, []string{"outbox"}) {
 				t.Errorf("MissingTables = %v, %v; want [outbox]", missing, err)

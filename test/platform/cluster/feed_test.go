@@ -78,7 +78,7 @@ func (f *feed) run(ctx context.Context) {
 			}
 			continue
 		}
-		s.Capabilities().(sink.OffsetReporter).ReportOffsets(f.watch)
+		s.ReportOffsets(f.watch)
 		f.mu.Lock()
 		f.opened++
 		f.mu.Unlock()

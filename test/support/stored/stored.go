@@ -37,7 +37,7 @@ func Load(t testing.TB, env map[string]string) (offsets Offsets) {
 	checkpoints, connector := strings.TrimPrefix(env["OUTBOXD_CHECKPOINT"], "kafka:"), env["OUTBOXD_NAME"]
 	harness.Eventually(t, "the checkpoint can be read", func() bool {
 		cfg := topic.Config{Conn: kafkaconn.Cluster{Brokers: harness.Brokers(t)}, Topic: checkpoints, Name: connector}
-		store := topic.Open(cfg, zap.NewNop()).Capabilities()
+		store := topic.Open(cfg, zap.NewNop())
 		defer store.Close() //nolint:errcheck // it was only read
 		var err error
 		if offsets, err = load(t.Context(), store, harness.Brokers(t)); err != nil {
@@ -48,7 +48,7 @@ func Load(t testing.TB, env map[string]string) (offsets Offsets) {
 	return offsets
 }
 
-func load(ctx context.Context, store checkpoint.FullStore, brokers []string) (Offsets, error) {
+func load(ctx context.Context, store checkpoint.Store, brokers []string) (Offsets, error) {
 	saved, err := store.Load(ctx)
 	if err != nil {
 		return Offsets{}, err

@@ -41,15 +41,15 @@ func Parse(text string) (*Ledger, error) {
 // EncodeFor returns the JSON for checkpoint.Checkpoint.Ledger. store may be nil.
 //
 // A checkpoint has limited room, so a ledger that exceeds MaxBytes, or the limit of a store that is a
-// checkpoint.LedgerLimiter, first gives up precision, in two ways:
+// checkpoint.Store.LedgerLimit, first gives up precision, in two ways:
 //
 //   - Widening replaces a list of ids, such as 3, 7 and 90, with its bound: every id up to 90.
 //   - Merging joins two exclusions that mean the same into one.
 //
 // Either may exclude further rows, which is safe. No row ever leaves an exclusion.
 func (l *Ledger) EncodeFor(store checkpoint.Store) string {
-	if s, ok := store.(checkpoint.LedgerLimiter); ok {
-		return l.shrinkAndEncode(min(MaxBytes, cmp.Or(s.LedgerLimit(), MaxBytes)))
+	if store != nil {
+		return l.shrinkAndEncode(min(MaxBytes, cmp.Or(store.LedgerLimit(), MaxBytes)))
 	}
 	return l.shrinkAndEncode(MaxBytes)
 }

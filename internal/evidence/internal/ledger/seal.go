@@ -17,7 +17,7 @@ func (l *Ledger) HasUnsealedGaps() bool { return len(l.tablesWith(Exclusion.isUn
 
 func (e Exclusion) isUnsealedGap() bool { return e.isOpenGap() && e.Rows.Unbounded() }
 
-// Seal limits each unbounded exclusion to the rows in current, the result of database.StartReporter.CurrentRows. That
+// Seal limits each unbounded exclusion to the rows in current, the result of database.Positions.CurrentRows. That
 // call must have begun after the exclusions were added. It lets a table's new rows be proven delivered again:
 //
 //  1. An operator skips a part of the log. That adds an unbounded exclusion of the kind Gap.

@@ -25,7 +25,7 @@ const (
 )
 
 // Log logs the warnings about a poller before a first position is created, and returns all that it has found.
-func Log(ctx context.Context, p *wiring.Parts, db wiring.Database, log *zap.Logger) Report {
+func Log(ctx context.Context, p *wiring.Parts, db database.Database, log *zap.Logger) Report {
 	if p.StartMode() == source.StartResume {
 		return Report{}
 	}
@@ -35,7 +35,7 @@ func Log(ctx context.Context, p *wiring.Parts, db wiring.Database, log *zap.Logg
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	samples, _ := db.Capabilities().SampleRows(ctx, SortBy(p.Config)) // publishing needs no SELECT privilege
+	samples, _ := db.SampleRows(ctx, SortBy(p.Config)) // publishing needs no SELECT privilege
 	found := Find(ctx, p, db, samples, false)
 	for _, r := range found.Results() {
 		if r.Status != preflight.StatusOK {
@@ -46,7 +46,7 @@ func Log(ctx context.Context, p *wiring.Parts, db wiring.Database, log *zap.Logg
 }
 
 // Find is Examine with the configured servers.
-func Find(ctx context.Context, p *wiring.Parts, db wiring.Database, samples []database.RowSample, showPayload bool) Report {
+func Find(ctx context.Context, p *wiring.Parts, db database.Database, samples []database.RowSample, showPayload bool) Report {
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
 	conn := p.Cluster()

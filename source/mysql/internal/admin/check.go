@@ -293,7 +293,7 @@ func (c *Checker) checkNewTenants(
 	return append(results, others...)
 }
 
-// GrantUnreadable implements database.Capabilities.GrantUnreadable. It leaves every other problem to Check.
+// GrantUnreadable implements database.MySQL. It leaves every other problem to Check.
 func (c *Checker) GrantUnreadable(ctx context.Context, at source.Position, purge bool, mark string) (grants []string) {
 	if c.Tables.Refresh(ctx) != nil {
 		return nil

@@ -32,7 +32,7 @@ type Maintainer struct {
 // Open opens a session. If the receiver has a separate maintenance user, reader belongs to the source with the
 // connector's own user, which then reads the catalog. It must be a *Maintainer with the same server and tables.
 // Otherwise reader is nil.
-func (m *Maintainer) Open(ctx context.Context, reader any) (_ database.Maintenance, err error) {
+func (m *Maintainer) Open(ctx context.Context, reader *Maintainer) (_ database.Maintenance, err error) {
 	if m.Columns == nil {
 		return nil, errors.New("maintenance needs Config.Columns")
 	}
@@ -52,17 +52,16 @@ func (m *Maintainer) Open(ctx context.Context, reader any) (_ database.Maintenan
 }
 
 // openOn is Open on a given connection, which it does not close if it fails. again says that it has been opened before.
-func (m *Maintainer) openOn(ctx context.Context, q *client.Session, reader any, again bool) (_ database.Maintenance, err error) {
+func (m *Maintainer) openOn(ctx context.Context, q *client.Session, reader *Maintainer, again bool) (_ database.Maintenance, err error) {
 	cfg := maintenance.Config{Tables: m.Tables.Named, Columns: m.Columns, ColumnZone: m.TimeZone, Catalog: q}
 	cfg.Reopen = func(ctx context.Context) (database.Maintenance, error) { return m.openOn(ctx, q, reader, true) }
 	catalogOwner := m // whose user has the replication privileges
 	if reader != nil {
-		other, ok := reader.(*Maintainer)
-		if !ok || !slices.Equal(other.Tables.Named, m.Tables.Named) {
+		if !slices.Equal(reader.Tables.Named, m.Tables.Named) {
 			return nil, maintain.OtherDatabaseError()
 		}
-		catalogOwner = other
-		cfg.Catalog, err = other.Client.Clone().Connect(ctx)
+		catalogOwner = reader
+		cfg.Catalog, err = reader.Client.Clone().Connect(ctx)
 		if err != nil {
 			return nil, err
 		}

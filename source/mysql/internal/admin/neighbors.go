@@ -5,14 +5,11 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/snapshot"
 )
-
-var _ database.TableFinder = OwnerCheck{}
 
 // MayCover implements database.Ownership.
 func (o OwnerCheck) MayCover(ctx context.Context, positions []source.Position) ([]bool, error) {

@@ -23,14 +23,14 @@ type OwnerCheck struct {
 	Connector string // OUTBOXD_NAME
 }
 
-// Verify returns a fault if stored seems to be another connector's.
+// VerifyOwner returns a fault if stored seems to be another connector's.
 //
 // Say that stored lists only shop.outbox, while this configuration lists only billing.outbox. shop.outbox is then
 // called replaced. If it was renamed or dropped, the operator has merely updated the configuration. If it still exists,
 // another connector may be reading it, and Verify fails.
 //
-// Verify accepts a position that is malformed or is another server's. The validation of the position rejects those.
-func (o OwnerCheck) Verify(ctx context.Context, stored source.Position) error {
+// VerifyOwner accepts a position that is malformed or is another server's. The validation of the position rejects those.
+func (o OwnerCheck) VerifyOwner(ctx context.Context, stored source.Position) error {
 	v := o.Validator
 	stored = snapshot.KnownPosition(stored)
 	at, err := position.Parse(stored)

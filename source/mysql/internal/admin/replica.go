@@ -24,7 +24,7 @@ func (c *Checker) checkReplica(ctx context.Context, q *client.Session) []preflig
 	return []preflight.Result{preflight.OK(prereq.ReplicaCheck, "the binlog includes all writes on this server")}
 }
 
-// CheckCurrent implements database.Capabilities.CheckCurrent.
+// CheckCurrent implements database.MySQL.
 func (c *Checker) CheckCurrent(ctx context.Context) []preflight.Result {
 	q, err := c.Client.Refresh(ctx)
 	if err != nil {

@@ -48,12 +48,15 @@ const (
 // Config describes how to reach a server.
 type Config struct {
 	URL      string
-	User     string                 // overrides the URL's user if not empty
-	Password func() (string, error) // called for each connection; may be nil
-	Name     string                 // of the connector
-	ServerID uint32                 // 0 derives one from Name and URL
+	Account  *login.Account // replaces the user and password of the URL; may be nil
+	Name     string         // of the connector
+	ServerID uint32         // 0 derives one from Name and URL
 	// IAMToken, if not nil, replaces the password. It is called for each connection.
 	IAMToken func(ctx context.Context, addr, user string) (string, error)
+	// Session, if not nil, is shared with the other clients that are given it, while one of them calls KeepSession. Each login
+	// of Connect replaces it. So what a caller has read on a session of its own is never compared with an older session,
+	// which might be on a former primary.
+	Session *login.Kept
 }
 
 // Client opens sessions on the servers of one URL. Its exported fields are not synchronized, so a goroutine
@@ -71,7 +74,7 @@ type Client struct {
 	serverID uint32 // of the stream's dump; see dumpServerID
 	dumpLock string // see dumpLockName
 	spares   *spares
-	kept     *login.Kept // see ShareSession; may be nil
+	kept     *login.Kept // see Config.Session; may be nil
 	silent   *silent.Hosts
 	log      *zap.Logger
 
@@ -96,7 +99,8 @@ func New(cfg Config, log *zap.Logger) (*Client, error) {
 	}
 	return &Client{
 		endpoint: e,
-		account:  login.Plain(cfg.User, cfg.Password),
+		account:  cmp.Or(cfg.Account, login.Plain("", nil)),
+		kept:     cfg.Session,
 		iamToken: cfg.IAMToken,
 		spares:   new(spares),
 		silent:   new(silent.Hosts),
@@ -109,9 +113,6 @@ func New(cfg Config, log *zap.Logger) (*Client, error) {
 		lastWrite:  new(atomic.Pointer[lastWrite]),
 	}, nil
 }
-
-// UseAccount replaces the user and password of the Config. Earlier clones keep theirs.
-func (c *Client) UseAccount(account *login.Account) { c.account = account }
 
 // Clone returns a copy whose Server and Pinned change independently of c's.
 func (c *Client) Clone() *Client {

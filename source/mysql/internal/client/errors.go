@@ -203,7 +203,7 @@ func ErrorCode(err error) uint16 {
 	return 0
 }
 
-// SpaceFix is database.Capabilities.SpaceFix.
+// SpaceFix is that of database.TableReader.
 func SpaceFix(err error) string {
 	switch ErrorCode(err) {
 	case codeErrorWritingFile, mysql.ER_DISK_FULL, mysql.ER_RECORD_FILE_FULL:

@@ -3,16 +3,7 @@ package client
 import (
 	"context"
 	"time"
-
-	"github.com/outboxd/outboxd/source/login"
 )
-
-// ShareSession makes c share a session with the other clients that were given kept, while one of them calls KeepSession.
-// Earlier clones do not take part.
-//
-// Each login of Connect replaces the shared session. So what a caller has read on a session of its own is never compared
-// with an older session, which might be on a former primary.
-func (c *Client) ShareSession(kept *login.Kept) { c.kept = kept }
 
 // KeepSession keeps the shared session open until stop is called, unless the user may open only a few. The caller must
 // log in regularly, because a session shows some things as they were at its login.

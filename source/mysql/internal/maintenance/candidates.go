@@ -114,8 +114,6 @@ func (t *maintained) keyIsClustered() bool {
 	return t.key.Name != "" && t.key.Name == t.indexes[0].Name
 }
 
-var _ database.IndexAdvisor = (*maintained)(nil)
-
 // MissingAgeIndex returns the statement that lets a scan stop at the first young row, or "" if none is needed or
 // would help.
 func (t *maintained) MissingAgeIndex() string {
@@ -272,9 +270,7 @@ func ignoreUnusableIndex(err error) error {
 	return err
 }
 
-var _ database.RangeReader = (*maintained)(nil)
-
-// ReadRange implements database.RangeReader.
+// ReadRange implements database.MaintainedTable.
 func (t *maintained) ReadRange(ctx context.Context, r database.ColumnRange, limit int) (rows []database.Candidate, ok bool, err error) {
 	c, index := t.column(r.Column), t.indexOn(r.Column)
 	if index.Name == "" || (!c.IsInteger() && !c.isTime()) {

@@ -104,16 +104,10 @@ func (m *marker) updateSQL(where string) string {
 		m.byID, m.assignment.Set, where, m.assignment.Unmarked, noLimit)
 }
 
-func (m *marker) Mark(ctx context.Context, ids [][]byte) (database.MarkResult, error) {
-	return m.MarkIf(ctx, ids, func([]byte, *source.Row) bool { return true })
-}
-
-var _ database.CheckedMarker = (*marker)(nil)
-
 type acceptFunc = func(id []byte, row *source.Row) bool
 
-// MarkIf implements database.CheckedMarker.
-func (m *marker) MarkIf(ctx context.Context, ids [][]byte, accept acceptFunc) (database.MarkResult, error) {
+// Mark implements database.Marker.
+func (m *marker) Mark(ctx context.Context, ids [][]byte, accept acceptFunc) (database.MarkResult, error) {
 	if len(ids) == 0 {
 		return database.MarkResult{}, nil
 	}

@@ -50,7 +50,7 @@ func TestMarkUpdatesTheRowsThatItLockedAndAccountsForTheOthers(t *testing.T) {
 	s.on("SELECT `id`, (`published_at` IS NULL)", rows(row{2, 0}, row{3, 1})) // 2 is marked, and 3 is not
 	s.on("FOR UPDATE", rows(row{1, 11, 1, "original"}))
 
-	result, err := m.Mark(t.Context(), ids(1, 2, 3, 4))
+	result, err := m.Mark(t.Context(), ids(1, 2, 3, 4), acceptAll)
 	must(t, err)
 	wantMarked(t, result, database.MarkResult{Marked: 1, Locked: ids(3), Missing: ids(4)})
 	s.wantSent(
@@ -69,7 +69,7 @@ func TestMarkTakesFourStatementsOnAServerInUTC(t *testing.T) {
 	m := s.marker()
 	s.on("FOR UPDATE", rows(row{1, 11, 1, "original"}))
 
-	_, err := m.Mark(t.Context(), ids(1))
+	_, err := m.Mark(t.Context(), ids(1), acceptAll)
 	must(t, err)
 	if len(s.sent) != 4 {
 		t.Errorf("the statements are %q, want 4", s.sent)
@@ -98,7 +98,7 @@ func TestMarkIfLeavesRefusedRows(t *testing.T) {
 			m := s.marker()
 			s.on("FOR UPDATE", rows(test.locked...))
 
-			result, err := m.MarkIf(t.Context(), ids(1, 2), isOriginal)
+			result, err := m.Mark(t.Context(), ids(1, 2), isOriginal)
 			must(t, err)
 			wantMarked(t, result, database.MarkResult{Marked: len(test.want)})
 			s.wantSentWith(" SET ", test.want...)
@@ -108,7 +108,7 @@ func TestMarkIfLeavesRefusedRows(t *testing.T) {
 
 func TestMarkOfNoRowsSendsNothing(t *testing.T) {
 	s := newServer(t)
-	_, err := s.marker().Mark(t.Context(), nil)
+	_, err := s.marker().Mark(t.Context(), nil, acceptAll)
 	must(t, err)
 	s.wantSent()
 }
@@ -124,7 +124,7 @@ func TestMarkSplitsManyIDsWithinOneTransaction(t *testing.T) {
 	}
 	s.on("FOR UPDATE", rows(row{1, 11, 1, 7, ""}), rows(), rows(row{2000, 12, 2000, 7, ""}))
 
-	_, err := m.Mark(t.Context(), many)
+	_, err := m.Mark(t.Context(), many, acceptAll)
 	must(t, err)
 	s.wantSentWith(" SET ", update("`id` IN (1) AND (`id` = 1 AND `shard` = 7)"), update("`id` IN (2000) AND (`id` = 2000 AND `shard` = 7)"))
 	s.wantSentWith(commit, commit)
@@ -138,7 +138,7 @@ func TestMarkRollsBackAndCountsNothingAfterAnError(t *testing.T) {
 			s.on("FOR UPDATE", rows(row{1, 11, 1, ""}))
 			s.on(statement, refusal(mysql.ER_LOCK_WAIT_TIMEOUT), reply{})
 
-			result, err := m.Mark(t.Context(), ids(1))
+			result, err := m.Mark(t.Context(), ids(1), acceptAll)
 			wantError(t, err, database.ErrLockTimeout)
 			wantMarked(t, result, database.MarkResult{})
 			s.wantReleased("ROLLBACK")
@@ -151,7 +151,7 @@ func TestMarkClosesAConnectionThatCannotReturnToUTC(t *testing.T) {
 	m := s.marker()
 	s.on("FOR UPDATE", rows(row{1, 11, 1, ""}))
 	s.on(commit, broken)
-	_, err := m.Mark(t.Context(), ids(1))
+	_, err := m.Mark(t.Context(), ids(1), acceptAll)
 	wantError(t, err, errBroken)
 	if !s.closed {
 		t.Error("the connection is open")
@@ -225,3 +225,5 @@ func TestMarkerTellsABadAssignmentFromAMissingPrivilege(t *testing.T) {
 		})
 	}
 }
+
+func acceptAll([]byte, *source.Row) bool { return true }

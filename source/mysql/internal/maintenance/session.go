@@ -169,12 +169,10 @@ func (s *session) Tables() []database.MaintainedTable {
 
 func (s *session) Close() { s.q.Disconnect() }
 
-var _ database.LastingSession = (*session)(nil)
-
-// Reopen implements database.LastingSession.
+// Reopen implements database.Maintenance.
 func (s *session) Reopen(ctx context.Context) (database.Maintenance, error) { return s.reopen(ctx) }
 
-// Survives implements database.LastingSession. Any other error may have left a part of a result unread.
+// Survives implements database.Maintenance. Any other error may have left a part of a result unread.
 func (*session) Survives(err error) bool {
 	return client.ErrorCode(err) != 0 || fault.As(err) != nil || errors.Is(err, errCursor)
 }

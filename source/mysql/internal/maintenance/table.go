@@ -129,9 +129,7 @@ func (t *maintained) findHidden(ctx context.Context) {
 	}
 }
 
-var _ database.RowReader = (*maintained)(nil)
-
-// ReadRows implements database.RowReader.
+// ReadRows implements database.MaintainedTable.
 func (t *maintained) ReadRows(ctx context.Context, rows []database.Candidate, columns []string, visit func(index int, row *source.Row) error) error {
 	for first := 0; first < len(rows); first += maintain.RowsPerRead {
 		chunk := rows[first:min(first+maintain.RowsPerRead, len(rows))]

@@ -10,9 +10,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-var _ database.UndatedCounter = (*maintained)(nil)
-
-// CountUndated implements database.UndatedCounter. Even a NOT NULL column can hold the zero date.
+// CountUndated implements database.MaintainedTable. Even a NOT NULL column can hold the zero date.
 func (t *maintained) CountUndated(ctx context.Context, examine int) (database.Undated, error) {
 	if err := t.requireKey(); err != nil {
 		return database.Undated{}, err

@@ -43,7 +43,7 @@ func ParseCounters(text string) Counters {
 	return c
 }
 
-// CounterMayBeReset implements database.Capabilities.CounterMayBeReset.
+// CounterMayBeReset implements database.MySQL.
 func CounterMayBeReset(at source.Position, t *source.Table) bool {
 	p, _ := Parse(snapshot.KnownPosition(at)) // the zero Position has no tables
 	_, listed := ParseCounters(p.Counters)[sqltext.TableName{Schema: t.Schema, Name: t.Name}]

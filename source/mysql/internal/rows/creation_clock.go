@@ -32,7 +32,7 @@ func (r *Reader) CreationZones(ctx context.Context) (map[string][]*time.Location
 	})
 }
 
-// ServerZones implements database.Capabilities.ServerZones.
+// ServerZones implements database.TableReader.
 func (r *Reader) ServerZones(ctx context.Context) ([]*time.Location, error) {
 	q, err := r.Client.Refresh(ctx)
 	if err != nil {

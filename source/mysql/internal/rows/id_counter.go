@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// IDCounters implements database.ReadIDCounters.
+// IDCounters implements database.TableReader.
 func (r *Reader) IDCounters(ctx context.Context, columns []database.IDColumn) (counters []database.IDCounter, _ error) {
 	q, err := r.Client.Refresh(ctx)
 	if err != nil {

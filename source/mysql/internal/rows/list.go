@@ -18,12 +18,13 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// ListSkimming implements database.ListSkimming. It reads all tables in one view. skim may be nil.
-func (r *Reader) ListSkimming(ctx context.Context, what database.Listing, skim database.Skimmer, emit func([]database.Listed) error) error {
-	return r.list(ctx, what, skim, nil, emit)
+// List implements database.TableReader. All tables are read in one consistent snapshot. Its transaction is read-only and
+// its session accepts one statement at a time, so database.Listing.Where cannot change anything.
+func (r *Reader) List(ctx context.Context, what database.Listing, emit func([]database.Listed) error) error {
+	return r.list(ctx, what, what.Skim, nil, emit)
 }
 
-// ListFirst implements database.ListFirst.
+// ListFirst implements database.TableReader.
 func (r *Reader) ListFirst(ctx context.Context, columns table.Chooser, limit int, emit func([]database.Listed) error) error {
 	return r.list(ctx, database.Listing{Columns: columns}, nil, &limit, func(rows []database.Listed) error {
 		limit -= len(rows)
@@ -262,3 +263,6 @@ func (l tableLister) explain(err error, order ordering.Order) error {
 	}
 	return fmt.Errorf("read the rows of %s: %w", l.name, client.Explain(err))
 }
+
+// SpaceFix implements database.TableReader.
+func (*Reader) SpaceFix(err error) string { return client.SpaceFix(err) }

@@ -126,7 +126,7 @@ func (r *Reader) CoveredTables(ctx context.Context, pos source.Position) ([]stri
 	return covered, nil
 }
 
-// Definition implements database.Capabilities.Definition.
+// Definition implements database.TableReader.
 func (r *Reader) Definition(ctx context.Context, name tenant.Name) (*source.Table, error) {
 	q, err := r.Client.Refresh(ctx)
 	if err != nil {

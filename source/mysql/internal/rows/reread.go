@@ -15,7 +15,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// Reread implements database.Reread.
+// Reread implements database.TableReader.
 func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) ([]source.Row, error) {
 	q, err := r.Client.Connect(ctx)
 	if err != nil {

@@ -23,7 +23,7 @@ func (r *Reader) NewestRows(ctx context.Context) (rows []source.Row, err error) 
 	return rows, err
 }
 
-// SampleRows implements database.SampleRows.
+// SampleRows implements database.TableReader.
 func (r *Reader) SampleRows(ctx context.Context, sortBy func(*source.Table) string) (samples []database.RowSample, err error) {
 	err = r.sample(ctx, func(tables []sqltext.TableName, open sampleOpener) error {
 		samples, err = listing.SampleRows(tables, sortBy, open)

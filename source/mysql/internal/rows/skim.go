@@ -35,7 +35,7 @@ func (l tableLister) skimRows(ctx context.Context, t table.Outbox, clock creatio
 	return selection.Condition(sqltext.QuoteName, table.TimeLiteral), err
 }
 
-// EstimateRows implements database.EstimateRows. MySQL's figures may be a day old.
+// EstimateRows implements database.TableReader. MySQL's figures may be a day old.
 func (r *Reader) EstimateRows(ctx context.Context) (map[string]int64, error) {
 	q, tables, err := r.Tables.Connect(ctx, r.Client.Connect)
 	if err != nil {

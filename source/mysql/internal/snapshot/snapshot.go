@@ -23,19 +23,8 @@ import (
 	"github.com/outboxd/outboxd/source/snapshot"
 )
 
-// Config says which rows a snapshot publishes, and in which order. The public mysql.Snapshot documents it.
-type Config struct {
-	Where     string
-	OrderBy   string
-	Aggregate func(*source.Table) (columns []string, known bool)
-	Timestamp func(*source.Table) string
-
-	// As in database.StreamOptions.
-	HostIDs    func(*source.Table) (hostIDs, headerKeys bool)
-	Aggregates func(*source.Table) func(*source.Row) string
-
-	BestEffort bool // neither an unknown commit order nor a lost row is an error, as in `outboxd dev`
-}
+// Config says which rows a snapshot publishes, and in which order.
+type Config database.SnapshotConfig
 
 // Snapshotter finds the binlog position at which its tables start, and takes or resumes their snapshot.
 type Snapshotter struct {
@@ -62,11 +51,6 @@ func New(cfg Config, tables *session.Tables, reader replconn.Reader, columns tab
 		reader: reader,
 		rows:   leftout.Describer{Columns: columns, Log: reader.Log},
 	}
-}
-
-// SetOptions completes the Config. It must precede any other call.
-func (s *Snapshotter) SetOptions(o database.StreamOptions) {
-	s.cfg.HostIDs, s.cfg.Aggregates = o.HostIDs, o.Aggregates
 }
 
 // ForTables returns a snapshotter for other tables. It has a separate client, so another goroutine can use it.

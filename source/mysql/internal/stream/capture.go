@@ -15,8 +15,8 @@ type captureSource struct {
 	tables *session.Tables
 }
 
-// Compare returns the tables and patterns that the configuration has added or removed, relative to a position.
-func (c captureSource) Compare(at source.Position) database.TableChanges {
+// CompareTables returns the tables and patterns that the configuration has added or removed, relative to a position.
+func (c captureSource) CompareTables(at source.Position) database.TableChanges {
 	var named []string
 	for _, t := range c.tables.Named {
 		named = append(named, session.PublicName(c.tables.Server.BinlogName(t)))
@@ -24,7 +24,7 @@ func (c captureSource) Compare(at source.Position) database.TableChanges {
 	return c.Changes(at, named, c.tables.Selector())
 }
 
-func (captureSource) Describe(at source.Position) string { return position.Describe(at) }
+func (captureSource) DescribePosition(at source.Position) string { return position.Describe(at) }
 
 // contentsOf returns the tables and patterns of a position. An unreadable position has none.
 func contentsOf(at source.Position) (c follow.Contents) {
@@ -44,6 +44,6 @@ func contentsOf(at source.Position) (c follow.Contents) {
 // that were added to the configuration, and the waiting tenants. The stream's tenantWatch then keeps the list of
 // tenants up to date.
 func (c captureSource) noteUncaptured(at position.Position) {
-	c.AwaitEntries(c.Compare(at.Encode()).Added)
+	c.AwaitEntries(c.CompareTables(at.Encode()).Added)
 	c.AwaitTenants(follow.Names(position.DecodeNames(at.Waiting, c.tables.Selector())))
 }

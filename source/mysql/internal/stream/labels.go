@@ -27,7 +27,7 @@ func (s *Streamer) locksOf(labels []string) []string {
 	return names
 }
 
-// HeldLabels implements database.HeldLabels with user locks. In a multi-primary cluster, it sees only those of an
+// HeldLabels implements database.Checker with user locks. In a multi-primary cluster, it sees only those of an
 // instance on the same node.
 func (s *Streamer) HeldLabels(ctx context.Context, labels []string) (held []string, _ error) {
 	q, err := s.Client.Connect(ctx)

@@ -42,7 +42,7 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (da
 		s.primary = s.Client.Server.Identity
 	}
 
-	s.lease, err = acquireLease(ctx, s.newLockSession(q), waiting, s.offer)
+	s.lease, err = acquireLease(ctx, s.newLockSession(q), waiting, s.Offer)
 	if err != nil {
 		s.Client.Pinned = ""
 		return nil, err

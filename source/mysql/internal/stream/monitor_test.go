@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/source/database"
+	"github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
@@ -61,10 +62,10 @@ func TestMonitorLogsInOncePerInterval(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			var logins []time.Duration
-			c, err := client.New(client.Config{URL: "mysql://cdc@127.0.0.1/shop", Password: func() (string, error) {
+			c, err := client.New(client.Config{URL: "mysql://cdc@127.0.0.1/shop", Account: login.Plain("", func() (string, error) {
 				logins = append(logins, time.Since(began))
 				return "", errors.New("no password, so that nothing is dialed")
-			}}, zap.NewNop())
+			})}, zap.NewNop())
 			require.NoError(t, "create the client", err)
 			m := &monitor{client: c, log: zap.NewNop(), firstConfirm: make(chan struct{})}
 			time.AfterFunc(confirmedAfter, func() { m.confirm("") })

@@ -102,5 +102,5 @@ func (s *Streamer) checkReplica(ctx context.Context) error {
 	return s.watchReplica(new(atomic.Uint32)).check(ctx, s.Client, q)
 }
 
-// Standstill implements database.Capabilities.Standstill.
+// Standstill implements database.MySQL.
 func (s *Streamer) Standstill() *database.Standstill { return s.standstill.Load() }

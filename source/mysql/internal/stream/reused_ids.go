@@ -28,10 +28,10 @@ type idCheck struct {
 }
 
 func (s *Streamer) newIDCheck(ctx context.Context, p *producer) *txn.IDCheck {
-	if s.reusedID == nil {
+	if s.ReusedID == nil {
 		return nil
 	}
-	c := &idCheck{producer: p, reusedID: s.reusedID, log: s.Log, lowest: map[sqltext.TableName]uint64{}}
+	c := &idCheck{producer: p, reusedID: s.ReusedID, log: s.Log, lowest: map[sqltext.TableName]uint64{}}
 	return &txn.IDCheck{
 		WereReplaced: func(rows []source.Row, counter position.Counter) (bool, error) {
 			return c.wereReplaced(ctx, rows, counter)

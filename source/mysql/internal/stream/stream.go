@@ -28,12 +28,8 @@ type binlogStream struct {
 }
 
 var (
-	_ database.Stream               = (*binlogStream)(nil)
-	_ database.LastReceivedReporter = (*binlogStream)(nil)
-	_ database.ByteCounter          = (*binlogStream)(nil)
-	_ database.RetentionReporter    = (*binlogStream)(nil)
-	_ database.Finisher             = (*binlogStream)(nil)
-	_ database.WaitReporter         = (*binlogStream)(nil)
+	_ database.Stream   = (*binlogStream)(nil)
+	_ database.Finisher = (*binlogStream)(nil)
 )
 
 // startStream runs p and m until p fails or the stream is closed. cancel must end ctx.
@@ -116,7 +112,7 @@ func (s *binlogStream) Close(ctx context.Context) error {
 	}
 }
 
-// Retention implements database.RetentionReporter.
+// Retention implements database.StreamStats.
 func (s *binlogStream) Retention() database.Retention {
 	if s.monitor == nil {
 		return database.Retention{}
@@ -124,13 +120,13 @@ func (s *binlogStream) Retention() database.Retention {
 	return s.monitor.retention.latest()
 }
 
-// LastReceived implements database.LastReceivedReporter.
+// LastReceived implements database.StreamStats.
 func (s *binlogStream) LastReceived() time.Time { return s.dump.LastReceived() }
 
-// ReceivedBytes implements database.ByteCounter.
+// ReceivedBytes implements database.StreamStats.
 func (s *binlogStream) ReceivedBytes() uint64 { return s.dump.ReceivedBytes() }
 
-// Waiting implements database.WaitReporter.
+// Waiting implements database.StreamStats.
 func (s *binlogStream) Waiting() *database.Wait {
 	if s.gate == nil {
 		return nil

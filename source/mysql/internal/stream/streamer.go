@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"sync/atomic"
-	"time"
 
 	"go.uber.org/zap"
 
@@ -26,25 +25,19 @@ type Streamer struct {
 	validator *resume.Validator
 	capture   captureSource
 
-	lease      *heldLease             // the most recent one, or nil
-	primary    string                 // the identity of the last server that Acquire has found writable
-	labelLocks []string               // the user locks that accompany the lease; see HeldLabels
-	awaited    func() bool            // as in database.StreamOptions
-	offer      func() database.Signal // as in database.StreamOptions
-	reusedID   database.ReusedID      // as in database.StreamOptions
-	retention  retentionTracker       // used while no stream is open
+	lease      *heldLease       // the most recent one, or nil
+	primary    string           // the identity of the last server that Acquire has found writable
+	labelLocks []string         // the user locks that accompany the lease; see HeldLabels
+	retention  retentionTracker // used while no stream is open
 
 	standstill atomic.Pointer[database.Standstill] // see replicaWatch; it outlasts a stream
 }
 
-// Parts has a Streamer's settings, which the public mysql.Config documents, and the parts that it uses.
+// Parts has a Streamer's settings, and the parts that it uses.
 type Parts struct {
-	Name              string
-	New               source.Start // what happens to the existing rows of an added table
-	IdleInterval      time.Duration
-	WaitForVisibility bool
-	Log               *zap.Logger
+	database.Config
 
+	Log       *zap.Logger
 	Client    *client.Client
 	Tables    *session.Tables
 	Reader    replconn.Reader
@@ -56,6 +49,8 @@ type Parts struct {
 func New(p Parts) *Streamer {
 	p.IdleInterval = cmp.Or(p.IdleInterval, idleInterval)
 	s := &Streamer{Parts: p, capture: captureSource{CaptureTracker: follow.NewCaptureTracker(contentsOf), tables: p.Tables}}
+	s.labelLocks = s.locksOf(p.Labels)
+	s.Reader.Decoding.Updates = p.Updates // the source's other readers report none
 	s.validator = &resume.Validator{
 		Client:     p.Client,
 		Tables:     p.Tables,
@@ -69,18 +64,8 @@ func New(p Parts) *Streamer {
 // Validator returns the validator that Open uses. The commands share it, because it also watches over the lease.
 func (s *Streamer) Validator() *resume.Validator { return s.validator }
 
-// Capture returns what tells the engine which tables are captured.
+// Capture tells which tables are captured.
 func (s *Streamer) Capture() database.Capture { return s.capture }
-
-// SetOptions applies to the leases and streams from now on.
-func (s *Streamer) SetOptions(o database.StreamOptions) {
-	s.labelLocks = s.locksOf(o.Labels)
-	s.offer = o.Offer
-	s.Reader.Decoding.Updates = o.Updates
-	*s.Reader.Decoding.Amending = o.Amending // the source's other readers share it
-	s.awaited = o.Awaited
-	s.reusedID = o.ReusedID
-}
 
 // ExpectResets sets txn.Config.ExpectsResets for the streams that are opened from now on.
 func (s *Streamer) ExpectResets() { s.Reader.Decoding.ExpectsResets = true }

@@ -60,7 +60,7 @@ func (m *Maintainer) openSession(ctx context.Context, verify func(*catalog.Conn)
 	cfg := maintenance.Config{
 		Tables:     m.Tables.Resolve,
 		Columns:    m.Config.Columns,
-		ColumnZone: m.Config.ConfiguredZone,
+		ColumnZone: m.Config.ZoneOf,
 		Aggregate:  m.Aggregate,
 	}
 	cfg.TimeZone, err = m.Dialer.Client.DefaultTimeZone(ctx)

@@ -46,7 +46,7 @@ type Restarter struct {
 //   - The slot is gone or invalidated. From is "", and Changes lists what Restart would do to get a new slot.
 //
 // Holes is set if rows may be missing elsewhere too, as when a table was outside the publication for a while.
-func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool) (plan database.RestartPlan, _ error) {
+func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool) (plan database.Restart, _ error) {
 	db, err := r.Dialer.Connect(ctx, nil)
 	if err != nil {
 		return plan, err
@@ -63,8 +63,8 @@ func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool)
 		}
 	}
 	if useLog && state.canStream(r.Tables.All()) {
-		plan.Restart, err = r.tryExistingSlot(ctx, db, state, lost)
-		if err != nil || keepsSlot(plan.Restart) {
+		plan, err = r.tryExistingSlot(ctx, db, state, lost)
+		if err != nil || keepsSlot(plan) {
 			return plan, err
 		}
 	}
@@ -227,7 +227,7 @@ func (r *Restarter) rejectChildrenWithRows(ctx context.Context, db *catalog.Conn
 }
 
 // describeRestart returns a plan with the changes that Restart makes.
-func describeRestart(p provision.Provisioner, state serverObjects) (plan database.RestartPlan) {
+func describeRestart(p provision.Provisioner, state serverObjects) (plan database.Restart) {
 	plan.Repairs = []string{fmt.Sprintf("create publication %q", p.DB.Publication)}
 	if state.pub != nil {
 		plan.Repairs = state.pub.Repairs(p.Tables)

@@ -10,8 +10,8 @@ import (
 // Setup is `outboxd setup`.
 type Setup struct{ Parts }
 
-// Statements returns the SQL that Run would run on a new server.
-func (s *Setup) Statements() []string {
+// SetupStatements returns the SQL that Run would run on a new server.
+func (s *Setup) SetupStatements() []string {
 	return []string{s.Dialer.Objects.CreatePublicationSQL(s.Tables.Configured())}
 }
 

@@ -42,11 +42,7 @@ const (
 // Silent.
 type Client struct {
 	URL string
-	// User, if not empty, overrides the URL's user.
-	User string
-	// Password, if not nil, is called for each connection. A non-empty result overrides the URL's password.
-	Password func() (string, error)
-	// Account, if not nil, replaces User and Password.
+	// Account, if not nil, replaces the user and password of the URL.
 	Account *login.Account
 	// IAMToken, if not nil, replaces the password. It is called for each connection.
 	IAMToken func(ctx context.Context, addr, user string) (string, error)
@@ -219,7 +215,7 @@ func (c Client) open(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error
 		return false, err // PostgreSQL does not lock an account after failed logins
 	}
 
-	account := cmp.Or(c.Account, login.Plain(c.User, c.Password))
+	account := cmp.Or(c.Account, login.Plain("", nil))
 	err := account.Connect(ctx, login.Attempt{
 		Addr:          net.JoinHostPort(cfg.Host, fmt.Sprint(cfg.Port)),
 		Factor:        urlPassword, // a refused login is tried again once the URL's or passfile's password changes

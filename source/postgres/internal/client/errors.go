@@ -235,7 +235,7 @@ func PermissionDenied(err error) bool { return HasCode(err, insufficientPrivileg
 // NoFreeSlot reports whether a slot could not be created because max_replication_slots is exhausted.
 func NoFreeSlot(err error) bool { return HasCode(err, configurationLimitExceeded) }
 
-// SpaceFix is database.Capabilities.SpaceFix.
+// SpaceFix is that of database.TableReader.
 func SpaceFix(err error) string {
 	exceedsLimit := HasCode(err, configurationLimitExceeded)
 	switch {

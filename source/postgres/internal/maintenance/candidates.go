@@ -152,8 +152,6 @@ func (t *maintained) KeyFollowsAge() bool {
 	return t.column(t.keyColumns[0]).isInteger() && restAreTimes
 }
 
-var _ database.IndexAdvisor = (*maintained)(nil)
-
 // MissingAgeIndex returns the statement that lets a scan stop at the first young row, or "" if none is needed or would
 // help.
 func (t *maintained) MissingAgeIndex() string {
@@ -279,9 +277,7 @@ func readsWholeRelation(planLine [][]byte) bool {
 	return bytes.Contains(planLine[0], []byte("Seq Scan")) || bytes.Contains(planLine[0], []byte("Foreign Scan"))
 }
 
-var _ database.RangeReader = (*maintained)(nil)
-
-// ReadRange implements database.RangeReader.
+// ReadRange implements database.MaintainedTable.
 func (t *maintained) ReadRange(ctx context.Context, r database.ColumnRange, limit int) (rows []database.Candidate, ok bool, err error) {
 	c := t.column(r.Column)
 	if !c.Indexed || (!c.isInteger() && !c.isTime()) {
@@ -470,9 +466,7 @@ func (t *maintained) unchangedCondition(rows []database.Candidate) (string, erro
 	return fmt.Sprintf(condition, table.ArrayLiteral(tids), t.fingerprint(), table.ArrayLiteral(identities)), nil
 }
 
-var _ database.RowReader = (*maintained)(nil)
-
-// ReadRows implements database.RowReader.
+// ReadRows implements database.MaintainedTable.
 func (t *maintained) ReadRows(ctx context.Context, rows []database.Candidate, columns []string, visit func(index int, row *source.Row) error) error {
 	for first := 0; first < len(rows); first += maintain.RowsPerRead {
 		chunk := rows[first:min(first+maintain.RowsPerRead, len(rows))]

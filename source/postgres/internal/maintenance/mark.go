@@ -75,14 +75,7 @@ func (t *maintained) protectionReason(c column, mapped []string) string {
 }
 
 // Mark implements database.Marker.
-func (m *marker) Mark(ctx context.Context, ids [][]byte) (database.MarkResult, error) {
-	return m.MarkIf(ctx, ids, func([]byte, *source.Row) bool { return true })
-}
-
-var _ database.CheckedMarker = (*marker)(nil)
-
-// MarkIf implements database.CheckedMarker.
-func (m *marker) MarkIf(ctx context.Context, ids [][]byte, accept func(id []byte, row *source.Row) bool) (database.MarkResult, error) {
+func (m *marker) Mark(ctx context.Context, ids [][]byte, accept func(id []byte, row *source.Row) bool) (database.MarkResult, error) {
 	if len(ids) == 0 {
 		return database.MarkResult{}, nil
 	}

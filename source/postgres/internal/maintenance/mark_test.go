@@ -50,9 +50,9 @@ func TestMark(t *testing.T) {
 	refuseDrafts := func(_ []byte, r *source.Row) bool { return string(r.Values[2].Data) != "draft" }
 
 	run(t, "updates only the row versions that were accepted", func(t *testing.T, s *scene) {
-		m := s.marker(s.open()).(database.CheckedMarker)
+		m := s.marker(s.open()).(database.Marker)
 		s.Answer(examinePart, row{1, "100 (0,1) 70", "orders"}, row{2, "100 (0,2) 71", "draft"})
-		result, err := m.MarkIf(t.Context(), ids("1", "2"), refuseDrafts)
+		result, err := m.Mark(t.Context(), ids("1", "2"), refuseDrafts)
 		expect.NoError(t, "mark", err)
 		expectResult(t, result, "marked 1, locked [], missing []")
 
@@ -76,9 +76,9 @@ func TestMark(t *testing.T) {
 	})
 
 	run(t, "updates nothing if every row is refused", func(t *testing.T, s *scene) {
-		m := s.marker(s.open()).(database.CheckedMarker)
+		m := s.marker(s.open()).(database.Marker)
 		s.Answer(examinePart, row{2, "100 (0,2) 71", "draft"})
-		result, err := m.MarkIf(t.Context(), ids("2"), refuseDrafts)
+		result, err := m.Mark(t.Context(), ids("2"), refuseDrafts)
 		expect.NoError(t, "mark", err)
 		expectResult(t, result, "marked 0, locked [], missing []")
 		expectSteps(t, s.TakeStatements(), "BEGIN", examinePart, "COMMIT")
@@ -87,14 +87,14 @@ func TestMark(t *testing.T) {
 	run(t, "tells marked, locked and missing rows apart", func(t *testing.T, s *scene) {
 		m := s.marker(s.open())
 		s.Answer(lookUpPart, row{2, false}, row{3, true})
-		result, err := m.Mark(t.Context(), ids("1", "2", "3", "4"))
+		result, err := m.Mark(t.Context(), ids("1", "2", "3", "4"), acceptAll)
 		expect.NoError(t, "mark", err)
 		expectResult(t, result, "marked 1, locked [3], missing [4]")
 		find(t, s.TakeStatements(), `WHERE "id" = ANY ('{"2","3","4"}')`)
 	})
 
 	run(t, "sends nothing for no rows", func(t *testing.T, s *scene) {
-		_, err := s.marker(s.open()).Mark(t.Context(), nil)
+		_, err := s.marker(s.open()).Mark(t.Context(), nil, acceptAll)
 		expect.NoError(t, "mark", err)
 		expectSteps(t, s.TakeStatements())
 	})
@@ -104,7 +104,7 @@ func TestMark(t *testing.T) {
 		m := s.marker(s.open())
 		s.Answer(examinePart)
 		s.Answer(lookUpPart)
-		_, err := m.Mark(t.Context(), [][]byte{{0xca, 0xfe}, nil})
+		_, err := m.Mark(t.Context(), [][]byte{{0xca, 0xfe}, nil}, acceptAll)
 		expect.NoError(t, "mark", err)
 		find(t, s.TakeStatements(), `"id" = ANY ('{"\\xcafe"}')`)
 	})
@@ -115,7 +115,7 @@ func TestMark(t *testing.T) {
 			s.leafRows, s.statistics.Inserts = 1, 1
 			m := s.marker(s.open())
 			s.Answer(lookUpPart)
-			return func() error { _, err := m.Mark(t.Context(), ids("1", "2")); return err }
+			return func() error { _, err := m.Mark(t.Context(), ids("1", "2"), acceptAll); return err }
 		})
 	})
 }
@@ -192,7 +192,7 @@ func TestMarkNotesLeavesWithoutEarlierRows(t *testing.T) {
 		run(t, test.name, func(t *testing.T, s *scene) {
 			s.attachLeaf()
 			test.change(s)
-			result, err := s.marker(s.open()).Mark(t.Context(), ids("1"))
+			result, err := s.marker(s.open()).Mark(t.Context(), ids("1"), acceptAll)
 			expect.NoError(t, "mark", err)
 			expect.Equal(t, "marked rows", result.Marked, 1)
 			expect.Equal(t, "the note", s.note, test.want)
@@ -206,7 +206,7 @@ func TestMarkExaminesALeaf(t *testing.T) {
 		s.attachLeaf()
 		s.hasEarlierRow = true
 		m := s.marker(s.open())
-		_, err := m.Mark(t.Context(), ids("1"))
+		_, err := m.Mark(t.Context(), ids("1"), acceptAll)
 		require.NoError(t, "mark", err)
 		statements := s.TakeStatements()
 		expectSteps(t, statements,
@@ -220,7 +220,7 @@ func TestMarkExaminesALeaf(t *testing.T) {
 			clause{"finds a row from the ATTACH or before", "OR age(xmin) >= age('100'::xid)))"},
 			clause{"counts the leaf's rows", "THEN (SELECT count(*) " + inLeaf + ") END"})
 
-		_, err = m.Mark(t.Context(), ids("1"))
+		_, err = m.Mark(t.Context(), ids("1"), acceptAll)
 		expect.NoError(t, "mark again", err)
 		expect.Equal(t, "further examinations", count(s.TakeStatements(), countLaterPart), 0)
 	})
@@ -229,7 +229,7 @@ func TestMarkExaminesALeaf(t *testing.T) {
 		s.attachLeaf()
 		s.attachLeaf()
 		s.on(countLaterPart, func() []row { time.Sleep(examineTimeout); return []row{{0}} })
-		_, err := s.marker(s.open()).Mark(t.Context(), ids("1"))
+		_, err := s.marker(s.open()).Mark(t.Context(), ids("1"), acceptAll)
 		expect.NoError(t, "mark", err)
 		expect.Equal(t, "the note", s.note, "100/102/100")
 	})
@@ -237,14 +237,14 @@ func TestMarkExaminesALeaf(t *testing.T) {
 	run(t, "unless it is noted", func(t *testing.T, s *scene) {
 		s.attachLeaf()
 		s.note = "100/101/100"
-		_, err := s.marker(s.open()).Mark(t.Context(), ids("1"))
+		_, err := s.marker(s.open()).Mark(t.Context(), ids("1"), acceptAll)
 		expect.NoError(t, "mark", err)
 		expect.Equal(t, "examinations", count(s.TakeStatements(), countLaterPart), 0)
 	})
 
 	run(t, "unless there is no store", func(t *testing.T, s *scene) {
 		s.attachLeaf()
-		_, err := s.marker(s.openWithNote(nil, nil)).Mark(t.Context(), ids("1"))
+		_, err := s.marker(s.openWithNote(nil, nil)).Mark(t.Context(), ids("1"), acceptAll)
 		expect.NoError(t, "mark", err)
 		expect.Equal(t, "examinations", count(s.TakeStatements(), countLaterPart), 0)
 	})
@@ -253,7 +253,7 @@ func TestMarkExaminesALeaf(t *testing.T) {
 func TestMarkWaitsForTheNote(t *testing.T) {
 	unavailable := errors.New("the store is unavailable")
 	expectNoUpdate := func(t *testing.T, s *scene, table database.MaintainedTable) {
-		_, err := s.marker(table).Mark(t.Context(), ids("1"))
+		_, err := s.marker(table).Mark(t.Context(), ids("1"), acceptAll)
 		expect.ErrorIs(t, err, unavailable)
 		expect.Equal(t, "the fault", fault.As(err), nil)
 		expect.Equal(t, "updates", count(s.TakeStatements(), updatePart), 0)
@@ -273,3 +273,5 @@ func TestMarkWaitsForTheNote(t *testing.T) {
 		expectNoUpdate(t, s, s.openWithNote(s.loadNote, func(context.Context, string) error { return unavailable }))
 	})
 }
+
+func acceptAll([]byte, *source.Row) bool { return true }

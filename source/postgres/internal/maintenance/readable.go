@@ -3,15 +3,12 @@ package maintenance
 import (
 	"context"
 
-	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-var _ database.ColumnChecker = (*maintained)(nil)
-
-// CheckReadable implements database.ColumnChecker.
+// CheckReadable implements database.MaintainedTable.
 func (t *maintained) CheckReadable(_ context.Context, columns []string) error {
 	hidden := t.hidden.Among(columns)
 	if len(hidden) == 0 {

@@ -71,9 +71,7 @@ func Open(ctx context.Context, db *catalog.Conn, cfg Config) (database.Maintenan
 	return (&session{db: db, cfg: cfg}).Reopen(ctx)
 }
 
-var _ database.LastingSession = (*session)(nil)
-
-// Reopen implements database.LastingSession.
+// Reopen implements database.Maintenance.
 func (s *session) Reopen(ctx context.Context) (database.Maintenance, error) {
 	db := s.db
 	opened := &session{db: db, cfg: s.cfg, note: attachNote{load: s.note.load, save: s.note.save}}
@@ -102,7 +100,7 @@ func (s *session) Reopen(ctx context.Context) (database.Maintenance, error) {
 	return opened, nil
 }
 
-// Survives implements database.LastingSession. pgconn closes a connection that it cannot use any more.
+// Survives implements database.Maintenance. pgconn closes a connection that it cannot use any more.
 func (s *session) Survives(error) bool { return !s.db.PgConn().IsClosed() }
 
 func (s *session) Tables() []database.MaintainedTable {

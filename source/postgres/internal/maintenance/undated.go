@@ -12,9 +12,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-var _ database.UndatedCounter = (*maintained)(nil)
-
-// CountUndated implements database.UndatedCounter.
+// CountUndated implements database.MaintainedTable.
 func (t *maintained) CountUndated(ctx context.Context, examine int) (database.Undated, error) {
 	if !t.outbox.HasCreated() {
 		return database.Undated{}, maintain.NoCreationColumnError(t.name.String())

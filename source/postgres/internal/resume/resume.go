@@ -55,7 +55,7 @@ func (p *Positions) Validator(c session.Conns) validate.Validator {
 	return validate.Validator{DB: c.DB, Repl: c.Repl, WALEnd: p.walEnd, Logger: p.log}
 }
 
-// ServerChanged implements database.Capabilities.ServerChanged. A promotion begins a new timeline.
+// ServerChanged implements database.Positions. A promotion begins a new timeline.
 func (p *Positions) ServerChanged(at source.Position) bool {
 	saved, err := position.Parse(snapshot.KnownPosition(at))
 	return err == nil && saved.Timeline < p.timeline.Load()

@@ -108,7 +108,7 @@ func (c timeColumn) Zones(ctx context.Context, _ time.Time) ([]*time.Location, e
 	return zones, nil
 }
 
-// ServerZones implements database.Capabilities.ServerZones.
+// ServerZones implements database.TableReader.
 func (r *Reader) ServerZones(ctx context.Context) ([]*time.Location, error) {
 	name, err := r.Dialer.Client.DefaultTimeZone(ctx)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// IDCounters implements database.ReadIDCounters.
+// IDCounters implements database.TableReader.
 func (r *Reader) IDCounters(ctx context.Context, columns []database.IDColumn) (counters []database.IDCounter, _ error) {
 	db, err := r.Dialer.ConnectForReading(ctx)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// CountLargeObjects implements database.Capabilities.CountLargeObjects. A repeated number counts once.
+// CountLargeObjects implements database.Postgres. A repeated number counts once.
 func (r *Reader) CountLargeObjects(ctx context.Context, numbers []uint32) (n int, _ error) {
 	db, err := r.Dialer.Borrow(ctx)
 	if err != nil {
@@ -30,7 +30,7 @@ func (r *Reader) CountLargeObjects(ctx context.Context, numbers []uint32) (n int
 	return n, client.Wrap(err, "look up large objects")
 }
 
-// FindLargeObjects implements database.Capabilities.FindLargeObjects.
+// FindLargeObjects implements database.Postgres.
 func (r *Reader) FindLargeObjects(ctx context.Context, t *source.Table, idColumn, payloadColumn int, payloads []database.NumericPayload) error {
 	db, err := r.Dialer.Borrow(ctx)
 	if err != nil {

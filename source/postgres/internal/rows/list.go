@@ -24,17 +24,12 @@ import (
 	"github.com/outboxd/outboxd/source/sortkey"
 )
 
-// List passes the rows that listing selects to emit. All tables are read in one view.
+// List implements database.TableReader. It reads all tables in one read-only transaction.
 func (r *Reader) List(ctx context.Context, listing database.Listing, emit func([]database.Listed) error) error {
-	return r.ListSkimming(ctx, listing, nil, emit)
+	return r.list(ctx, listing, listing.Skim, nil, emit)
 }
 
-// ListSkimming implements database.ListSkimming.
-func (r *Reader) ListSkimming(ctx context.Context, listing database.Listing, skim database.Skimmer, emit func([]database.Listed) error) error {
-	return r.list(ctx, listing, skim, nil, emit)
-}
-
-// ListFirst implements database.ListFirst.
+// ListFirst implements database.TableReader.
 func (r *Reader) ListFirst(ctx context.Context, columns table.Chooser, limit int, emit func([]database.Listed) error) error {
 	return r.list(ctx, database.Listing{Columns: columns}, nil, &limit, func(rows []database.Listed) error {
 		limit -= len(rows)
@@ -409,3 +404,6 @@ func (l *tableList) firstRow(ctx context.Context, query string) (row []string, _
 	}
 	return row, nil
 }
+
+// SpaceFix implements database.TableReader.
+func (*Reader) SpaceFix(err error) string { return client.SpaceFix(err) }

@@ -66,7 +66,7 @@ type Admitter func(ctx context.Context, d session.Dialer, db *catalog.Conn, pos 
 
 // NewReader returns a Reader. It does not connect.
 func NewReader(p Parts) *Reader {
-	return &Reader{Parts: p, clocks: listing.Clocks{Configured: p.Config.ConfiguredZone, Log: p.Log}}
+	return &Reader{Parts: p, clocks: listing.Clocks{Configured: p.Config.ZoneOf, Log: p.Log}}
 }
 
 // SortKeys returns the record of the order in which each table was listed.
@@ -152,7 +152,7 @@ func (r *Reader) Horizon(ctx context.Context) (xid uint32, relations []uint32, e
 	return xid, relations, client.Wrap(err, "find the oldest open transaction")
 }
 
-// Definition implements database.Capabilities.Definition.
+// Definition implements database.TableReader.
 func (r *Reader) Definition(ctx context.Context, name tenant.Name) (*source.Table, error) {
 	db, err := r.Dialer.Borrow(ctx)
 	if err != nil {

@@ -41,7 +41,7 @@ const rereadableSQL = `
 // its statistics show as small. The lock timeout is below the default deadlock_timeout, so a migration wins a deadlock.
 const rereadSettings = "SET LOCAL enable_seqscan = off; SET LOCAL lock_timeout = 500; "
 
-// Reread implements database.Reread.
+// Reread implements database.TableReader.
 func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) (rows []source.Row, _ error) {
 	db, err := r.Dialer.Borrow(ctx)
 	if err != nil {

@@ -53,7 +53,7 @@ func (l *tableList) scan(ctx context.Context, columns []int, take func(*database
 	return l.explain(err)
 }
 
-// EstimateRows implements database.EstimateRows. Like the planner, it assumes that the blocks which were added since
+// EstimateRows implements database.TableReader. Like the planner, it assumes that the blocks which were added since
 // the last ANALYZE are as full as the others. Before the first, it relies on the counts of inserts and deletes.
 func (r *Reader) EstimateRows(ctx context.Context) (map[string]int64, error) {
 	db, tables, err := r.open(ctx, r.Dialer.Borrow)

@@ -10,7 +10,7 @@ import (
 	"github.com/outboxd/outboxd/source/snapshot"
 )
 
-// SnapshotLoss implements database.Capabilities.SnapshotLoss.
+// SnapshotLoss implements database.TableReader.
 func (r *Reader) SnapshotLoss(ctx context.Context, at source.Position) (string, error) {
 	if pair, ok := snapshot.ParsePair(at); ok {
 		at = pair.New

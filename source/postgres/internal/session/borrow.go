@@ -101,7 +101,7 @@ func (d Dialer) BorrowBoth(ctx context.Context) (Conns, error) {
 	return Conns{db, repl}, nil
 }
 
-// ConnectionLimit implements database.Capabilities.ConnectionLimit.
+// ConnectionLimit implements database.Checker.
 func (d *Dialer) ConnectionLimit(ctx context.Context) (database.ConnectionLimit, error) {
 	db, err := d.Borrow(ctx)
 	if err != nil {

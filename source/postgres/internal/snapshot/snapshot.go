@@ -40,19 +40,8 @@ import (
 	"github.com/outboxd/outboxd/source/snapshot"
 )
 
-// Config says which existing rows a snapshot publishes, and in which order. postgres.Snapshot describes the fields.
-type Config struct {
-	Where     string
-	OrderBy   string
-	Aggregate func(*source.Table) (columns []string, known bool)
-	Timestamp func(*source.Table) string
-
-	// As in database.StreamOptions.
-	HostIDs    func(*source.Table) (hostIDs, headerKeys bool)
-	Aggregates func(*source.Table) func(*source.Row) string
-
-	BestEffort bool // neither an unknown commit order nor a lost row is an error, as for `outboxd dev`
-}
+// Config says which rows a snapshot publishes, and in which order.
+type Config database.SnapshotConfig
 
 // Snapshotter starts and resumes snapshots. It keeps the view open from one stream to the next.
 //
@@ -76,12 +65,6 @@ type view struct {
 // New returns a Snapshotter that reports with leftOut the rows that it does not publish.
 func New(cfg Config, leftOut leftout.Describer, log *zap.Logger) *Snapshotter {
 	return &Snapshotter{configured: cfg, cfg: cfg, leftOut: leftOut, log: log}
-}
-
-// SetOptions completes the Config. It must precede any other call.
-func (s *Snapshotter) SetOptions(o database.StreamOptions) {
-	s.configured.HostIDs, s.configured.Aggregates = o.HostIDs, o.Aggregates
-	s.cfg = s.configured
 }
 
 // Progress returns where the snapshots' streams report their progress. It may be used from any goroutine.

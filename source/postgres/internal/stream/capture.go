@@ -24,14 +24,14 @@ type captureSource struct {
 	tenants *tenant.Selector
 }
 
-// Compare returns the tables and patterns that the configuration has added to or removed from a position. Tenants are
+// CompareTables returns the tables and patterns that the configuration has added to or removed from a position. Tenants are
 // represented by their pattern.
-func (c captureSource) Compare(at source.Position) database.TableChanges {
+func (c captureSource) CompareTables(at source.Position) database.TableChanges {
 	named := slices.DeleteFunc(slices.Clone(c.tables.All()), func(t pgsql.Table) bool { return c.tenants.Has(t) })
 	return c.Changes(at, follow.Names(named), c.tenants)
 }
 
-func (captureSource) Describe(at source.Position) string { return resume.Describe(at) }
+func (captureSource) DescribePosition(at source.Position) string { return resume.Describe(at) }
 
 // contentsOf returns the tables and patterns that a position lists. It returns none for an unreadable position.
 func contentsOf(at source.Position) (c follow.Contents) {

@@ -28,7 +28,7 @@ func keysOf[Label ~string](connector string, labels ...Label) []int64 {
 	return keys
 }
 
-// HeldLabels implements database.HeldLabels.
+// HeldLabels implements database.Checker.
 func (s *Streamer) HeldLabels(ctx context.Context, labels []string) ([]string, error) {
 	db, err := s.Dialer.Borrow(ctx)
 	if err != nil {

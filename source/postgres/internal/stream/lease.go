@@ -53,7 +53,7 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*l
 		onClose:     s.stopKeeping,
 	}
 	server := serverOf(db) // the lease's goroutine owns db once it is granted
-	held, err := lease.Acquire(ctx, locker, waiting, s.offer)
+	held, err := lease.Acquire(ctx, locker, waiting, s.Config.Offer)
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
@@ -20,7 +21,7 @@ func TestMonitorWarnsOnceAfterRepeatedFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		core, logs := observer.New(zap.WarnLevel)
 		noPassword := func() (string, error) { return "", errors.New("no password") }
-		d := session.Dialer{Client: client.Client{URL: "postgres://u@h/d", Password: noPassword}}
+		d := session.Dialer{Client: client.Client{URL: "postgres://u@h/d", Account: login.Plain("", noPassword)}}
 		defer session.InBackground(newMonitor(d, position.Position{}, nil, nil, nil, nil, zap.New(core)).run)()
 		time.Sleep(50 * time.Second)
 		if logs.Len() > 0 {

@@ -265,7 +265,7 @@ func (o *opener) noteUncaptured(ctx context.Context, from source.Position) error
 		return err
 	}
 
-	addedEntries := o.capture.Compare(pos.Encode()).Added // tables and patterns of OUTBOXD_TABLES
+	addedEntries := o.capture.CompareTables(pos.Encode()).Added // tables and patterns of OUTBOXD_TABLES
 	o.capture.AwaitEntries(addedEntries)
 	if o.tenants != nil {
 		newTenants := pgsql.Except(o.tenants.listed.Names(), session.ListedTables(pos))

@@ -19,11 +19,7 @@ type walStream struct {
 }
 
 var (
-	_ database.Stream               = (*walStream)(nil)
-	_ database.LastReceivedReporter = (*walStream)(nil)
-	_ database.ByteCounter          = (*walStream)(nil)
-	_ database.RetentionReporter    = (*walStream)(nil)
-	_ database.WaitReporter         = (*walStream)(nil)
+	_ database.Stream = (*walStream)(nil)
 )
 
 // Next returns the next batch of the replication stream, once it has passed the standby gate and then the visibility

@@ -23,11 +23,10 @@ import (
 type Streamer struct {
 	Parts
 
-	labelKeys []int64                // the advisory locks that accompany each lease
-	offer     func() database.Signal // as in database.StreamOptions
-	capture   captureSource          // says whether a position covers every configured table
-	retention *retentionTracker      // measures the WAL that the slot retains while no stream is open
-	starts    *follow.Starts         // reports of rows that a start left unpublished, until the engine takes them
+	labelKeys []int64           // the advisory locks that accompany each lease
+	capture   captureSource     // says whether a position covers every configured table
+	retention *retentionTracker // measures the WAL that the slot retains while no stream is open
+	starts    *follow.Starts    // reports of rows that a start left unpublished, until the engine takes them
 
 	lease       *heldLease // the result of the last Acquire, or nil
 	stopKeeping func()     // ends the reuse of a session that Acquire has begun
@@ -56,6 +55,7 @@ type Parts struct {
 func New(p Parts) *Streamer {
 	return &Streamer{
 		Parts:     p,
+		labelKeys: keysOf(p.Config.Name, p.Config.Labels...),
 		capture:   captureSource{follow.NewCaptureTracker(contentsOf), p.Tables, p.Dialer.Objects.Tenants},
 		retention: &retentionTracker{walEnd: p.Positions.WALEnd()},
 		starts:    &follow.Starts{},
@@ -64,13 +64,8 @@ func New(p Parts) *Streamer {
 	}
 }
 
-// Validate returns an error if a stream could not continue from a position. It needs no lease.
-func (s *Streamer) Validate(ctx context.Context, from source.Position) error {
-	return s.Positions.Validate(ctx, from)
-}
-
-// Retention measures the WAL that the slot retains.
-func (s *Streamer) Retention(ctx context.Context) (database.Retention, error) {
+// Retention measures the WAL that the slot retains, whatever the position. That grows even while no stream is open.
+func (s *Streamer) Retention(ctx context.Context, _ source.Position) (database.Retention, error) {
 	db, err := s.Dialer.Borrow(ctx)
 	if err != nil {
 		return database.Retention{}, err
@@ -85,16 +80,10 @@ func (s *Streamer) TakeStarts() []database.TableStart {
 	return append(s.starts.Take(), s.Bypasses.Take()...)
 }
 
-// Capture returns the capability that tells which tables a position captures.
+// Capture tells which tables a position captures.
 func (s *Streamer) Capture() database.Capture { return s.capture }
 
-// SetOptions applies to the leases from now on.
-func (s *Streamer) SetOptions(o database.StreamOptions) {
-	s.labelKeys = keysOf(s.Config.Name, o.Labels...)
-	s.offer = o.Offer
-}
-
-// Tenants returns the capability that reports on tenants, or nil if no pattern is configured.
+// Tenants implements database.Positions.
 func (s *Streamer) Tenants() tenant.Source {
 	if s.Dialer.Objects.Tenants == nil {
 		return nil

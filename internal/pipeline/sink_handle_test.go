@@ -6,13 +6,11 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
-// capableSink adds the capabilities of the Kafka sink to another.
-type capableSink struct {
+// pacedSink makes another sink a Pacer.
+type pacedSink struct {
 	sink.Sink
-	capabilities sink.Pacer
+	sink.Pacer
 }
-
-func (s capableSink) Capabilities() sink.Pacer { return s.capabilities }
 
 type waitRecorder struct {
 	sink.Pacer
@@ -25,7 +23,7 @@ func (r *waitRecorder) AnnounceWaits() { r.announced = true }
 func TestEngineLetsSinkSpaceRequests(t *testing.T) {
 	t.Parallel()
 	recorder := new(waitRecorder)
-	newSinkHandle(capableSink{capabilities: recorder}, false)
+	newSinkHandle(pacedSink{Pacer: recorder}, false)
 	if !recorder.announced {
 		t.Error("the engine did not announce its waits")
 	}

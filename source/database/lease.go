@@ -5,9 +5,31 @@ import (
 	"strings"
 )
 
+// Lease is the right to be the only active reader. It is safe for concurrent use.
+type Lease interface {
+	// Done is closed when the lease may have been lost.
+	Done() <-chan struct{}
+	// Valid is checked immediately before each publish and each save. Done alone is not enough: a process that wakes
+	// from a freeze runs before its timers fire.
+	Valid() bool
+	// LossCause says why the lease was found to be invalid, or returns nil if that is unknown.
+	LossCause() error
+	// Release gives up the lease. It returns no later than when ctx ends.
+	Release(ctx context.Context) error
+
+	// Signaled reports whether another instance gives one of the signals. It is false if the database does not say.
+	// The first call withdraws the offer that this instance has made as a standby.
+	Signaled(ctx context.Context, signals ...Signal) bool
+	// Wanted reports whether the last heartbeat has found another session giving the signal Borrowing. It does no I/O.
+	Wanted() bool
+	// GiveWay releases the lease, and gives the signal GaveWay. It returns when a standby has had the time to take the
+	// lease, or when ctx ends.
+	GiveWay(ctx context.Context)
+}
+
 // Signal is something that an instance tells the other instances of its connector. It is a lock like a label (see
-// HeldLabels), on the session that holds or awaits the lease, and so ends with that session. The releases up to 0.7.0
-// neither give nor read one. Its text names the lock, and must not change.
+// Checker.HeldLabels), on the session that holds or awaits the lease, and so ends with that session. Its text
+// names the lock, and must not change.
 type Signal string
 
 // The signals. A standby gives at most one of the first two, which is its offer.
@@ -29,15 +51,3 @@ const Borrower = "`outboxd recover`"
 
 // IsBorrower reports whether the holder that Source.Acquire has named is a command that gives the signal Borrowing.
 func IsBorrower(holder string) bool { return strings.HasPrefix(holder, Borrower) }
-
-// SignalingLease is implemented by the leases of the built-in sources.
-type SignalingLease interface {
-	// Signaled reports whether another instance gives one of the signals. It is false if the database does not say.
-	// The first call withdraws the offer that this instance has made as a standby.
-	Signaled(ctx context.Context, signals ...Signal) bool
-	// Wanted reports whether the last heartbeat has found another session giving the signal Borrowing. It does no I/O.
-	Wanted() bool
-	// GiveWay releases the lease, and gives the signal GaveWay. It returns when a standby has had the time to take the
-	// lease, or when ctx ends.
-	GiveWay(ctx context.Context)
-}
