@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"go.uber.org/zap"
+	"golang.org/x/term"
 )
 
 // Set by the linker: -X main.version=… -X main.commit=…
@@ -43,9 +44,9 @@ func main() {
 		stdin:          os.Stdin,
 		stdout:         os.Stdout,
 		stderr:         os.Stderr,
-		stdinTerminal:  isTerminal(os.Stdin),
-		stdoutTerminal: isTerminal(os.Stdout),
-		stderrTerminal: isTerminal(os.Stderr),
+		stdinTerminal:  term.IsTerminal(int(os.Stdin.Fd())),
+		stdoutTerminal: term.IsTerminal(int(os.Stdout.Fd())),
+		stderrTerminal: term.IsTerminal(int(os.Stderr.Fd())),
 		stop:           stop,
 	}
 	if coreDumpErr != nil {
@@ -60,14 +61,4 @@ func main() {
 func abortOnCrash() error {
 	debug.SetTraceback("crash")
 	return disableCoreDumps()
-}
-
-// isTerminal reports whether f is a character device other than /dev/null.
-func isTerminal(f *os.File) bool {
-	info, err := f.Stat()
-	if err != nil || info.Mode()&os.ModeCharDevice == 0 {
-		return false
-	}
-	null, err := os.Stat(os.DevNull)
-	return err != nil || !os.SameFile(info, null)
 }

@@ -14,6 +14,7 @@ require (
 	filippo.io/edwards25519 v1.2.0 // indirect
 	github.com/IBM/sarama v1.63.0 // indirect
 	github.com/KimMachineGun/automemlimit v1.0.2 // indirect
+	github.com/agnivade/levenshtein v1.2.2 // indirect
 	github.com/aws/aws-sdk-go-v2 v1.51.6 // indirect
 	github.com/aws/aws-sdk-go-v2/config v1.34.7 // indirect
 	github.com/aws/aws-sdk-go-v2/credentials v1.22.7 // indirect

@@ -8,6 +8,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
+
+	"github.com/agnivade/levenshtein"
 )
 
 // Limits on reporting unknown variables, because computing suggestions is expensive.
@@ -140,7 +143,7 @@ func intendedName(name string, known []string) (meant string, ours bool) {
 	}
 	for _, candidate := range known {
 		prefix, ok := strings.CutSuffix(name, strings.TrimPrefix(candidate, Prefix))
-		if ok && editDistance(prefix, Prefix) <= maxPrefixEdits {
+		if ok && levenshtein.ComputeDistance(prefix, Prefix) <= maxPrefixEdits {
 			return candidate, true
 		}
 	}
@@ -204,7 +207,7 @@ func isTypo(name, candidate string) bool {
 	written := strings.Join(a, "")
 	correct := strings.Join(b, "")
 	allowed := min(maxTypoEdits, max(len(written), len(correct))/lettersPerEdit)
-	return editDistance(written, correct) <= allowed || swapsNeighbors(written, correct)
+	return levenshtein.ComputeDistance(written, correct) <= allowed || swapsNeighbors(written, correct)
 }
 
 // swapsNeighbors reports whether exchanging two adjacent letters of a yields b.
@@ -219,39 +222,15 @@ func swapsNeighbors(a, b string) bool {
 	return false
 }
 
-// editDistance returns the Levenshtein distance between a and b. It keeps one row of the usual table: after i bytes of
-// a, row[j] is the distance between a[:i] and b[:j].
-func editDistance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0] // row[j] of the previous row
-		row[0] = i + 1
-		for j := range len(b) {
-			replace := diagonal
-			if a[i] != b[j] {
-				replace++
-			}
-			remove := row[j+1] + 1
-			insert := row[j] + 1
-			diagonal = row[j+1]
-			row[j+1] = min(replace, remove, insert)
-		}
-	}
-	return row[len(b)]
-}
-
 // Nearest returns the candidate that the fewest edits turn name into, and their number.
 // It returns "" if no candidate has anything in common with name.
 func Nearest(name string, candidates []string) (nearest string, edits int) {
-	edits = len(name)
+	edits = utf8.RuneCountInString(name)
 	if len(name) > maxNameBytes {
 		return "", edits
 	}
 	for _, candidate := range candidates {
-		if d := editDistance(name, candidate); d < edits {
+		if d := levenshtein.ComputeDistance(name, candidate); d < edits {
 			nearest = candidate
 			edits = d
 		}
