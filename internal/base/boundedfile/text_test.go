@@ -36,6 +36,23 @@ func newKeyPair(t *testing.T) (cert, key string) {
 	return cert, key
 }
 
+func TestOnlyUTF16IsDecoded(t *testing.T) {
+	for name, tc := range map[string]struct{ data, want string }{
+		"little-endian":           {"\xff\xfea\x00\xe9\x00\x3d\xd8\x00\xde", "aé😀"},
+		"big-endian":              {"\xfe\xff\x00a\x00\xe9", "aé"},
+		"empty UTF-16":            {"\xff\xfe", ""},
+		"appended line break":     {"\xff\xfea\x00\n", "a"},
+		"UTF-8 with a mark":       {"\ufeffa\x00", "\ufeffa\x00"},
+		"bytes that start a mark": {"\xff\xfeab", "\xff\xfeab"},
+		"bytes with a NUL":        {"\x80\x00\xff", "\x80\x00\xff"},
+		"one byte":                {"\xff", "\xff"},
+	} {
+		if got := string(DecodeUTF16([]byte(tc.data))); got != tc.want {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}
+
 func TestPEMIsReadAsWindowsSavesIt(t *testing.T) {
 	cert, key := newKeyPair(t)
 	chain := cert + cert + key

@@ -12,7 +12,8 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/text/encoding/charmap"
-	"golang.org/x/text/encoding/unicode"
+
+	"github.com/outboxd/outboxd/internal/base/boundedfile"
 )
 
 // A reader collects the configurations in a file.
@@ -146,19 +147,16 @@ func assignLabels(configs []*Config) {
 
 // decodeText returns file as UTF-8 with LF line ends and no byte order mark.
 func decodeText(file []byte) (string, error) {
+	file = bytes.TrimPrefix(boundedfile.DecodeUTF16(file), []byte(boundedfile.ByteOrderMark))
 	var err error
-	switch {
-	case bytes.HasPrefix(file, []byte{0xff, 0xfe}), bytes.HasPrefix(file, []byte{0xfe, 0xff}):
-		// A UTF-16 byte order mark. Windows PowerShell redirects output in this encoding.
-		file, err = unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder().Bytes(file)
-	case !utf8.Valid(file): // the encoding of Java properties
+	if !utf8.Valid(file) { // the encoding of Java properties
 		file, err = charmap.ISO8859_1.NewDecoder().Bytes(file)
 	}
 	// Text has no NUL, and must have nothing that could be taken for a sentinel.
 	if err != nil || bytes.IndexByte(file, 0) >= 0 || bytes.ContainsRune(file, sentinelStart) {
 		return "", errors.New("the file is not text; save it as UTF-8")
 	}
-	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(strings.TrimPrefix(string(file), "\ufeff")), nil
+	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(file)), nil
 }
 
 // codeFence matches a file that is one Markdown code block.
