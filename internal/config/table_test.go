@@ -1,6 +1,10 @@
 package config
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/outboxd/outboxd/source/tenant"
+)
 
 func TestTablePatterns(t *testing.T) {
 	tables, err := parseTables(`shops=Shop_*."Out*","a*".b`, identifierRulesFor(Source{Scheme: "postgres"}))
@@ -16,6 +20,23 @@ func TestTablePatterns(t *testing.T) {
 	for name, want := range map[string]string{"shops": "shop_*.Out*", "shop_1.Out*": "shop_1.Out*"} {
 		if only, err := c.WithTable(name); err != nil || only.Tables[0].String() != want {
 			t.Errorf("--table %s does not select %s: %v", name, want, err)
+		}
+	}
+}
+
+func TestQuotedNamesAreReadBack(t *testing.T) {
+	for _, name := range []tenant.Name{
+		{Name: "outbox"},
+		{Name: "none"},
+		{Schema: "Shop", Name: "a.b, c=d"},
+		{Schema: `a"b`, Name: `c\d*`},
+		{Schema: "shop_" + tenant.Wildcard, Name: "Outbox"},
+	} {
+		for _, scheme := range []string{"postgres", "mysql"} {
+			tables, err := parseTables(tenant.Quote(name), identifierRulesFor(Source{Scheme: scheme}))
+			if err != nil || len(tables) != 1 || tables[0].name() != name {
+				t.Errorf("%s reads %s as %q, %v", scheme, tenant.Quote(name), tables, err)
+			}
 		}
 	}
 }

@@ -230,7 +230,7 @@ func TestTables(t *testing.T) {
 		"open, narrow":  {options: options{list: `t_.*\.outbox`, "schema.exclude.list": "t_1"}, want: []string{"-OUTBOXD_TABLES"}, refuses: reasons{list: "--set"}},
 		"many names":    {options: options{list: `public.o[a-z][a-z]`}, refuses: reasons{list: "pattern"}},
 		"no schema":     {options: options{list: "outbox"}, refuses: reasons{list: "schemas"}},
-		"capitals":      {options: options{list: "public.OutboxEvent"}, want: []string{`OUTBOXD_TABLES='"public"."OutboxEvent"'`}, warns: reasons{list: "public.outboxevent"}},
+		"capitals":      {options: options{list: "public.OutboxEvent"}, want: []string{`OUTBOXD_TABLES='public."OutboxEvent"'`}, warns: reasons{list: "public.outboxevent"}},
 		"both lists":    {options: options{"table.whitelist": "a.b"}, want: []string{"OUTBOXD_TABLES=public.outbox"}},
 		"schema filter": {options: options{list: "a.outbox,b.outbox", "schema.include.list": "B"}, want: []string{"OUTBOXD_TABLES=b.outbox"},
 			warns: reasons{list: "a.outbox is omitted"}},

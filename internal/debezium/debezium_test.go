@@ -104,7 +104,7 @@ func TestMapsOptionsToSettings(t *testing.T) {
 		{options{"producer.override.max.request.size": 5000000, "producer.override.compression.type": "zstd", "producer.override.bootstrap.servers": "k:1"},
 			[]string{"OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=5000000", "OUTBOXD_KAFKA_COMPRESSION=zstd", "OUTBOXD_KAFKA_BROKERS=k:1"}},
 		{options{"slot.failover": "true"}, []string{"OUTBOXD_POSTGRES_FAILOVER_SLOT=true"}},
-		{options{"table.include.list": `public\.outbox, sales.Outbox-2`}, []string{`OUTBOXD_TABLES='public.outbox,"sales"."Outbox-2"'`}},
+		{options{"table.include.list": `public\.outbox, sales.Outbox-2`}, []string{`OUTBOXD_TABLES='public.outbox,sales."Outbox-2"'`}},
 		{options{"connector.class": "MySqlConnector", "database.dbname": nil, "table.include.list": "shop.Outbox", "database.server.id": 5432001, "database.ssl.mode": "verify_ca", "plugin.name": nil, "slot.name": nil},
 			[]string{"OUTBOXD_SOURCE_URL=mysql://db:5433/shop?ssl-mode=VERIFY_CA", "OUTBOXD_TABLES=shop.Outbox", "OUTBOXD_MYSQL_SERVER_ID=5432001", "OUTBOXD_START=resume"}},
 		{options{"connector.class": "io.debezium.connector.mariadb.MariaDbConnector", "topic.prefix": nil, "database.server.name": "old", "table.include.list": nil, "table.whitelist": "a.b", "plugin.name": nil, "slot.name": nil},

@@ -5,8 +5,9 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"strconv"
 	"strings"
+
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // A table is an outbox table: one that the connector captures, and whose records pass through a router.
@@ -108,13 +109,6 @@ func assignAliases(tables []table) {
 	}
 }
 
-func quoteUnlessPattern(name string) string {
-	if strings.Contains(name, "*") {
-		return name
-	}
-	return strconv.Quote(name)
-}
-
 // importTables sets OUTBOXD_TABLES.
 func (tr *translator) importTables(tables []table) {
 	option := tr.tableListOption()
@@ -128,8 +122,9 @@ func (tr *translator) importTables(tables []table) {
 		if lower := strings.ToLower(t.name); lower != t.name {
 			tr.warnf(option, "the connector matches %s in any case, but outboxd does not: if the table is %s, pass that name with --set", t.name, lower)
 			// On Postgres, a name keeps its capitals only in quotes.
-			if schema, name, _ := strings.Cut(t.name, "."); tr.result.Kind == "postgres" {
-				list[n] = quoteUnlessPattern(schema) + "." + quoteUnlessPattern(name)
+			if tr.result.Kind == "postgres" {
+				schema, name, _ := strings.Cut(strings.ReplaceAll(t.name, "*", tenant.Wildcard), ".")
+				list[n] = tenant.Quote(tenant.Name{Schema: schema, Name: name})
 			}
 		}
 		if t.alias != "" {

@@ -157,7 +157,7 @@ func ownSettings(c *config.Config, t *source.Table, lead string, fix fault.Advic
 	}
 
 	own := config.Table{Schema: t.Schema, Name: t.Name, Alias: aliasFor(t)}
-	steps := fault.Do("%s: put %s=%s.%s first in OUTBOXD_TABLES.", lead, own.Alias, quoteForTables(t.Schema), quoteForTables(t.Name))
+	steps := fault.Do("%s: put %s=%s first in OUTBOXD_TABLES.", lead, own.Alias, tenant.Quote(tenant.Name{Schema: t.Schema, Name: t.Name}))
 	if sharedPrefix != config.Prefix { // the pattern has an alias
 		steps = fault.Join(steps, fault.Do("Repeat each %s variable with the prefix %s.", sharedPrefix, own.VariablePrefix()))
 	}
@@ -174,12 +174,4 @@ func aliasFor(t *source.Table) string {
 	return alias[max(0, len(alias)-maxLength):]
 }
 
-var plainName = regexp.MustCompile(`^[a-z0-9_]+$`)
-
-// quoteForTables writes a name as OUTBOXD_TABLES expects it on every database.
-func quoteForTables(name string) string {
-	if plainName.MatchString(name) {
-		return name
-	}
-	return `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
-}
+func quoteForTables(name string) string { return tenant.Quote(tenant.Name{Name: name}) }

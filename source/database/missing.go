@@ -3,7 +3,6 @@ package database
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -43,10 +42,9 @@ func SuggestTable(err error, columns []CatalogColumn, defaultSchema string, conf
 	for _, t := range tables[:min(len(tables), maxSuggestions)] {
 		ambiguous := slices.ContainsFunc(tables, func(other tenant.Name) bool { return other != t && other.Name == t.Name })
 		if t.Schema == defaultSchema && !ambiguous {
-			names = append(names, quote(t.Name))
-		} else {
-			names = append(names, quote(t.Schema)+"."+quote(t.Name))
+			t.Schema = ""
 		}
+		names = append(names, tenant.Quote(t))
 	}
 	if more := len(tables) - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("and %d more", more))
@@ -88,14 +86,4 @@ func outboxes(columns []CatalogColumn) (tables []tenant.Name) {
 		}
 	}
 	return slices.Compact(tables)
-}
-
-var plainName = regexp.MustCompile(`^[a-z0-9_]+$`)
-
-// quote returns a name as it is written in OUTBOXD_TABLES.
-func quote(name string) string {
-	if plainName.MatchString(name) && name != "none" {
-		return name
-	}
-	return `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
 }

@@ -1,0 +1,26 @@
+package tenant
+
+import (
+	"regexp"
+	"strings"
+)
+
+var plainName = regexp.MustCompile(`^[a-z0-9_]+$`)
+
+// Quote returns a table's name or a pattern as it is written in OUTBOXD_TABLES, on every database.
+func Quote(n Name) string {
+	if n.Schema == "" {
+		return quotePart(n.Name)
+	}
+	return quotePart(n.Schema) + "." + quotePart(n.Name)
+}
+
+func quotePart(part string) string {
+	switch {
+	case strings.Contains(part, Wildcard): // in quotes, * would stand for itself
+		return strings.ReplaceAll(part, Wildcard, "*")
+	case plainName.MatchString(part) && part != "none": // OUTBOXD_TABLES=none means no table
+		return part
+	}
+	return `"` + strings.ReplaceAll(part, `"`, `""`) + `"`
+}
