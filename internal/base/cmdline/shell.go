@@ -36,6 +36,9 @@ func isPrintable(s string) bool {
 
 // ShellQuote returns s as one quoted shell word, for a command that an error message suggests. Text that a
 // terminal would not show faithfully is written as $'\ooo', so that it survives copy and paste.
+//
+// The results of mvdan.cc/sh's syntax.Quote are for scripts, and cannot be pasted: an interactive shell expands the !
+// in its "it's!x", and its $'\u00a0' depends on the locale.
 func ShellQuote(s string) string {
 	if isPrintable(s) {
 		return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
