@@ -1,115 +1,33 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 )
 
-// normalizeArgs rewrites a command line as COMMAND… --flag[=value]… -- OPERAND…, which cobra parses unambiguously.
-//
-// It exists because the released syntax is that of the standard flag package, which differs from cobra's: a long flag
-// may have one dash, and whatever follows a help flag is ignored. An unknown command must also be a usage error where
-// cobra would print help and succeed.
-func normalizeArgs(root *cobra.Command, args []string) ([]string, error) {
-	if isCompletionRequest(args) {
-		return args, nil
-	}
-
-	cmd := root // the command that the words so far name
-	var flags, rootFlags, operands []string
-	for len(args) > 0 {
-		arg := args[0]
-		args = args[1:]
-		name, isFlag := flagName(arg)
-		var err error
+// respell rewrites the two documented forms that cobra cannot parse: --version for the command, and --wait DURATION,
+// whose value is optional.
+func respell(args []string) []string {
+	words := []string{} // for nil, cobra would read os.Args
+	for i, arg := range args {
 		switch {
-		case arg == "--":
-			operands = append(operands, args...)
-			args = nil
-		case isHelpFlag(arg):
-			flags = append(flags, "--help")
-			args = nil
-		case cmd == root && isVersionFlag(arg):
-			cmd, err = subcommand(root, "version")
-		case isFlag && cmd.Flag(name) == nil:
-			err = unknownFlagError(cmd, arg, args)
-		case isFlag:
-			arg, args, err = joinFlag(cmd, arg, args)
-			if cmd == root {
-				rootFlags = append(rootFlags, arg)
-			} else {
-				flags = append(flags, arg)
-			}
-		case cmd == root && arg == "help" && len(args) > 0 && helpTopics()[args[0]] != "":
-			return []string{"help", "--", args[0]}, nil
-		case cmd == root && arg == "help": // "help setup" becomes "setup --help"
-			cmd, err = commandForHelp(root, args)
-			args = []string{"--help"}
-		case cmd.HasSubCommands():
-			cmd, err = subcommand(cmd, arg)
+		case i == 0 && (arg == "--version" || arg == "-version"):
+			words = append(words, "version")
+		case i > 0 && args[i-1] == "--wait" && isDuration(arg):
+			words[len(words)-1] += "=" + arg
 		default:
-			operands = append(operands, arg)
-		}
-		if err != nil {
-			return nil, err
+			words = append(words, arg)
 		}
 	}
-	if cmd.HasSubCommands() && len(operands) > 0 {
-		return nil, maxArgs(0)(cmd, operands) // always an error: a group of commands takes no operands
-	}
-
-	// An --env-file before the command overrides one after it, so rootFlags come last.
-	commandWords := strings.Fields(cmd.CommandPath())[1:] // without "outboxd"
-	return slices.Concat(commandWords, flags, rootFlags, []string{"--"}, operands), nil
-}
-
-// isCompletionRequest reports whether a shell's completion script made the call. Its last word is unfinished.
-func isCompletionRequest(args []string) bool {
-	return len(args) > 0 && (args[0] == cobra.ShellCompRequestCmd || args[0] == cobra.ShellCompNoDescRequestCmd)
-}
-
-func isVersionFlag(arg string) bool { return arg == "--version" || arg == "-version" }
-
-func isHelpFlag(arg string) bool {
-	name, _ := flagName(arg)
-	return name == "h" || name == "help"
-}
-
-// flagName returns the name in -name, --name or --name=value.
-func flagName(arg string) (name string, ok bool) {
-	if len(arg) < 2 || arg[0] != '-' {
-		return "", false
-	}
-	name, _, _ = strings.Cut(strings.TrimPrefix(arg[1:], "-"), "=")
-	return name, true
-}
-
-// joinFlag returns a flag of cmd as --name or --name=value, and the arguments that follow it.
-func joinFlag(cmd *cobra.Command, arg string, args []string) (flag string, rest []string, err error) {
-	name, _ := flagName(arg)
-	flag = "--" + strings.TrimLeft(arg, "-")
-	if strings.Contains(arg, "=") {
-		return flag, args, nil
-	}
-
-	needsValue := cmd.Flag(name).NoOptDefVal == "" // NoOptDefVal is the value of a bare flag, such as "true"
-	if len(args) == 0 {
-		if needsValue {
-			return "", nil, usageError("%s: %s needs a value", commandName(cmd), flag)
-		}
-		return flag, args, nil
-	}
-	hasOptionalValue := name == "wait" && isDuration(args[0]) // only --wait may or may not have a value
-	if needsValue || hasOptionalValue {
-		return flag + "=" + args[0], args[1:], nil
-	}
-	return flag, args, nil
+	return words
 }
 
 func isDuration(s string) bool {
@@ -117,45 +35,52 @@ func isDuration(s string) bool {
 	return err == nil
 }
 
-// unknownFlagError reports a flag that cmd lacks. If a subcommand follows in rest, the flag is probably meant for that.
-func unknownFlagError(cmd *cobra.Command, arg string, rest []string) error {
-	for _, word := range rest {
-		if sub, err := subcommand(cmd, word); err == nil {
-			return usageError("flags must follow the command: %s %s …", sub.CommandPath(), arg)
-		}
-	}
-	name, _, _ := strings.Cut(arg, "=")
-	return usageError("%s: unknown flag %s", commandName(cmd), name)
+// refuseSkipped fails if cobra has passed over a word on its way to cmd: one after --, as in "outboxd -- help run", or
+// one that pflag takes for a flag of go test.
+func refuseSkipped(cmd *cobra.Command, args []string) error {
+	skipped := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return !strings.HasPrefix(arg, "-test.") })
+	cmd.VisitParents(func(parent *cobra.Command) { skipped = append(skipped, parent.Flags().Args()...) })
+	return maxArgs(0)(cmd, skipped)
 }
 
-func subcommand(parent *cobra.Command, name string) (*cobra.Command, error) {
-	for _, cmd := range parent.Commands() {
-		if cmd.Name() == name {
-			return cmd, nil
+// explainFlagError turns an error of pflag into a usage error, and returns any other unchanged. pflag would quote the
+// value of an unknown flag, which may be a secret.
+func explainFlagError(cmd *cobra.Command, args []string, err error) error {
+	if e, ok := errors.AsType[*pflag.NotExistError](err); ok {
+		if e.GetSpecifiedShortnames() != "" {
+			return unknownFlagError(cmd, args, "-"+e.GetSpecifiedName())
 		}
+		return unknownFlagError(cmd, args, "--"+e.GetSpecifiedName())
 	}
-	if parent.HasParent() {
-		return nil, usageError("unknown command %s %s: expected one of %s",
-			parent.Name(), name, strings.Join(commandNames(parent), ", "))
+	if e, ok := errors.AsType[*pflag.InvalidSyntaxError](err); ok {
+		flag, _, _ := strings.Cut(e.GetSpecifiedFlag(), "=")
+		return unknownFlagError(cmd, args, flag)
 	}
-	return nil, unknownCommandError(parent, name)
+	if e, ok := errors.AsType[*pflag.ValueRequiredError](err); ok {
+		return usageError("%s: --%s needs a value", commandName(cmd), e.GetSpecifiedName())
+	}
+	if e, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
+		return usageError("%s: %v", commandName(cmd), e)
+	}
+	return err
 }
 
-// commandForHelp returns the command that the arguments of "outboxd help" name. Only the first must be valid.
-func commandForHelp(root *cobra.Command, args []string) (*cobra.Command, error) {
-	cmd := root
+// unknownFlagError reports a flag that cmd lacks. It may lack a dash, or be meant for a subcommand that follows.
+func unknownFlagError(cmd *cobra.Command, args []string, flag string) error {
+	meant := cmd.Root()
 	for _, arg := range args {
-		sub, err := subcommand(cmd, arg)
-		if err == nil {
-			cmd = sub
-			continue
-		}
-		if cmd == root && !isHelpFlag(arg) && arg != "help" {
-			return nil, unknownTopicError(root, arg)
-		}
-		break
+		meant, _, _ = meant.Find([]string{arg})
 	}
-	return cmd, nil
+	for _, arg := range args {
+		word, _, _ := strings.Cut(arg, "=")
+		if name, ok := strings.CutPrefix(word, "-"); ok && meant.Flag(name) != nil && !strings.HasPrefix(flag, "--") {
+			return usageErrorWith(suggestion("--", name), "%s: unknown flag %s", commandName(meant), word)
+		}
+	}
+	if cmd.HasSubCommands() && meant != cmd {
+		return usageError("flags must follow the command: %s %s …", meant.CommandPath(), flag)
+	}
+	return usageError("%s: unknown flag %s", commandName(cmd), flag)
 }
 
 // parseTime parses the value of a flag such as --since: a timestamp, or a duration before now. "" gives the zero time.

@@ -31,13 +31,24 @@ func helpTopics() map[string]string {
 	return topics
 }
 
-// newHelpCommand returns the command that explains a topic. normalizeArgs turns the help for a command into its --help.
+// newHelpCommand returns the command that explains a topic or a command. Only its first operand must be valid.
 func newHelpCommand(p *process) *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [COMMAND|CODE|ALERT]",
 		Short: "Explain a command, an error code, a check id, a rejection reason or an alert",
-		Args:  cobra.ExactArgs(1),
-		RunE:  func(_ *cobra.Command, args []string) error { return p.print(helpTopics()[args[0]]) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return cmd.Root().Help()
+			}
+			if text, ok := helpTopics()[args[0]]; ok {
+				return p.print(text)
+			}
+			if named, _, _ := cmd.Root().Find(args); named.HasParent() {
+				return named.Help()
+			}
+			return usageErrorWith(suggestion("outboxd help ", likelyMeant(args[0], helpNames(cmd.Root()))),
+				"unknown command, error code, check id or alert %q", args[0])
+		},
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 			names := helpNames(cmd.Root())
 			if len(args) > 0 {
@@ -62,18 +73,21 @@ func helpNames(root *cobra.Command) []string {
 	return append(commandNames(root), slices.Sorted(maps.Keys(helpTopics()))...)
 }
 
-// unknownCommandError reports a word that is no command, and suggests the command or the topic that it may mean.
-func unknownCommandError(root *cobra.Command, word string) error {
-	meant := likelyMeant(word, append(helpNames(root), "help"))
+// noSubcommand validates the operands of a command that has subcommands. Cobra has found none with that name, so the
+// error suggests the command or the topic that may be meant.
+func noSubcommand(parent *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	if parent.HasParent() {
+		return usageError("unknown command %s %s: expected one of %s",
+			parent.Name(), args[0], strings.Join(commandNames(parent), ", "))
+	}
+	meant := likelyMeant(args[0], helpNames(parent))
 	if _, isTopic := helpTopics()[meant]; isTopic {
 		meant = "help " + meant
 	}
-	return usageErrorWith(suggestion("outboxd ", meant), "unknown command %q", word)
-}
-
-func unknownTopicError(root *cobra.Command, word string) error {
-	return usageErrorWith(suggestion("outboxd help ", likelyMeant(word, helpNames(root))),
-		"unknown command, error code, check id or alert %q", word)
+	return usageErrorWith(suggestion("outboxd ", meant), "unknown command %q", args[0])
 }
 
 // likelyMeant returns the candidate of which word is a misspelling, or "".

@@ -2,12 +2,14 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
@@ -57,12 +59,28 @@ func (p *process) execute(ctx context.Context, args []string) int {
 // runCommand returns the command that it ran, or the root if args name none, together with that command's error.
 func (p *process) runCommand(ctx context.Context, args []string) (*cobra.Command, error) {
 	root := newRootCommand(p)
-	normalized, err := normalizeArgs(root, args)
-	if err != nil {
-		return root, err
+	root.SetArgs(respell(args))
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		if cmd.Flag("help").Changed { // cobra would run the command after --help=false
+			return pflag.ErrHelp
+		}
+		return refuseSkipped(cmd, args)
 	}
-	root.SetArgs(normalized)
-	return root.ExecuteContextC(ctx)
+
+	// For "outboxd checkpoint move", cobra shows the help of checkpoint and succeeds, without validating the operands.
+	var unknownCommand error
+	showHelp := root.HelpFunc()
+	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		if cmd.HasSubCommands() && !cmd.Flag("help").Changed {
+			unknownCommand = noSubcommand(cmd, cmd.Flags().Args())
+		}
+		if unknownCommand == nil {
+			showHelp(cmd, args)
+		}
+	})
+
+	cmd, err := root.ExecuteContextC(ctx)
+	return cmd, cmp.Or(unknownCommand, explainFlagError(cmd, args, err))
 }
 
 // A commandFunc does the work of a command. The first signal cancels ctx. The operand is empty if there is none.

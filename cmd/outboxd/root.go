@@ -34,12 +34,11 @@ Exit codes: 0 success, 1 failure, 2 invalid configuration or access denied,
 		RunE:          p.runConnector,
 		SilenceErrors: true, // execute logs them
 		SilenceUsage:  true,
+		// Otherwise the value of a misplaced flag can become the command, as in "outboxd --yes --reason teardown pause".
+		TraverseChildren: true,
 	}
 	root.SetOut(escaped(p.stdout))
 	root.SetErr(escaped(p.stderr))
-	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		return usageError("%s: %v", commandName(cmd), err)
-	})
 	root.PersistentFlags().StringVar(&p.envFile, "env-file", "",
 		"read variables from `FILE`; the environment takes precedence")
 	root.PersistentFlags().BoolP("help", "h", false, "show this help")
@@ -68,7 +67,10 @@ Exit codes: 0 success, 1 failure, 2 invalid configuration or access denied,
 
 // forbidOperands makes an operand a usage error for every command that does not set Args.
 func forbidOperands(cmd *cobra.Command) {
-	if cmd.Args == nil {
+	if cmd.HasSubCommands() {
+		cmd.Args = noSubcommand
+		cmd.Flags().SetInterspersed(false) // report an unknown command, and not the flags that follow it
+	} else if cmd.Args == nil {
 		cmd.Args = maxArgs(0)
 	}
 	for _, sub := range cmd.Commands() {
