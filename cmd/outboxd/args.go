@@ -13,18 +13,33 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 )
 
-// respell rewrites the two documented forms that cobra cannot parse: --version for the command, and --wait DURATION,
-// whose value is optional.
-func respell(args []string) []string {
-	words := []string{} // for nil, cobra would read os.Args
+// respell rewrites the documented forms that cobra cannot parse: --version for the command, a long flag with one dash, and
+// --wait DURATION, whose value is optional.
+func respell(cmd *cobra.Command, args []string) []string {
+	words := []string{}    // for nil, cobra would read os.Args
+	var before *pflag.Flag // the previous word, if it is a flag without =
 	for i, arg := range args {
+		name, _, hasValue := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(arg, "-"), "-"), "=")
+		previous, flag := before, cmd.Flag(name)
+		before = nil
 		switch {
-		case i == 0 && (arg == "--version" || arg == "-version"):
-			words = append(words, "version")
-		case i > 0 && args[i-1] == "--wait" && isDuration(arg):
+		case previous != nil && (previous.NoOptDefVal == "" || previous.Name == "wait" && isDuration(arg)):
 			words[len(words)-1] += "=" + arg
-		default:
+		case arg == "--":
+			return append(words, args[i:]...)
+		case !cmd.HasParent() && (arg == "--version" || arg == "-version"):
+			arg = "version"
+			fallthrough
+		case !strings.HasPrefix(arg, "-"):
+			cmd, _, _ = cmd.Find([]string{arg})
 			words = append(words, arg)
+		case flag == nil:
+			words = append(words, arg)
+		default:
+			words = append(words, "--"+strings.TrimLeft(arg, "-"))
+			if !hasValue {
+				before = flag
+			}
 		}
 	}
 	return words
@@ -65,17 +80,11 @@ func explainFlagError(cmd *cobra.Command, args []string, err error) error {
 	return err
 }
 
-// unknownFlagError reports a flag that cmd lacks. It may lack a dash, or be meant for a subcommand that follows.
+// unknownFlagError reports a flag that cmd lacks. It may be meant for a subcommand that follows.
 func unknownFlagError(cmd *cobra.Command, args []string, flag string) error {
 	meant := cmd.Root()
 	for _, arg := range args {
 		meant, _, _ = meant.Find([]string{arg})
-	}
-	for _, arg := range args {
-		word, _, _ := strings.Cut(arg, "=")
-		if name, ok := strings.CutPrefix(word, "-"); ok && meant.Flag(name) != nil && !strings.HasPrefix(flag, "--") {
-			return usageErrorWith(suggestion("--", name), "%s: unknown flag %s", commandName(meant), word)
-		}
 	}
 	if cmd.HasSubCommands() && meant != cmd {
 		return usageError("flags must follow the command: %s %s …", meant.CommandPath(), flag)

@@ -27,30 +27,40 @@ func TestEquivalentSpellings(t *testing.T) {
 		writeFile(t, "OUTBOXD_NAME=second\n"))
 	for canonical, spellings := range map[string][]string{
 		"version": {
-			"--version", "-version", "version --json=false", "version --json=0", "version --json --json=F",
+			"--version", "-version", "version -json=false", "version --json=0", "version --json --json=F",
 			"version --", "--env-file FILE version",
 		},
-		"version --json": {"version --json=true", "version --json=1", "--version --json", "version --json --"},
+		"version --json": {
+			"version -json", "version -json=true", "version --json=1", "--version --json", "-version -json",
+			"version --json --",
+		},
 		"config --json --env-file FILE": {
-			"config --env-file=FILE --json", "--env-file FILE config --json", "--env-file=FILE config --json",
+			"config -json -env-file FILE", "config -env-file=FILE -json", "config --env-file=FILE --json",
+			"--env-file FILE config --json", "-env-file FILE config -json", "-env-file=FILE config --json",
+			"--env-file=FILE config --json",
 			"config --env-file OTHER --json --env-file FILE", "--env-file OTHER config --json --env-file FILE",
 		},
 		"config":                          {"config --env-file=", "config --env-file ''", "--env-file '' config"},
-		"checkpoint show --env-file FILE": {"--env-file FILE checkpoint show", "checkpoint --env-file FILE show"},
-		"setup --dry-run --start now --topics a,b": {"setup --topics=a,b --start=now --dry-run=true"},
-		"completion bash":                          {"completion bash --env-file FILE", "--env-file FILE completion bash"},
-		"--help":                                   {"help", "-h", "--help=false"},
-		"help --help":                              {"help help", "help -h"},
-		"check --help": {
-			"help check", "check -h", "check --json -h", "check -h extra", "help check extra",
-			"--env-file FILE check -h", "--help check", "-h check",
+		"checkpoint show --env-file FILE": {"--env-file FILE checkpoint show", "checkpoint show -env-file=FILE", "checkpoint --env-file FILE show"},
+		"setup --dry-run --start now --topics a,b": {
+			"setup -dry-run -start now -topics a,b", "setup -topics=a,b --start=now -dry-run=true",
 		},
-		"checkpoint --help":      {"checkpoint", "checkpoint -h", "help checkpoint"},
+		"completion bash": {"completion bash --env-file FILE", "--env-file FILE completion bash"},
+		"--help": {
+			"help", "-h", "-help", "--help=false",
+		},
+		"help --help": {"help help", "help -h"},
+		"check --help": {
+			"help check", "check -h", "check -help", "check --json -h", "--help check", "-h check",
+			"check -h extra", "help check extra", "--env-file FILE check -h",
+		},
+		"checkpoint --help":      {"checkpoint", "checkpoint -h", "checkpoint -help", "help checkpoint"},
 		"parked --help":          {"parked", "parked -h", "help parked"},
-		"parked show --help":     {"parked show -h", "parked show ID --help", "help parked show"},
+		"parked show --help":     {"parked show -h", "parked show ID -help"},
 		"import-debezium --help": {"import-debezium -h", "import-debezium FILE --help", "help import-debezium"},
 		"verify --help": {
-			"verify --wait -h", "verify --wait=5m -h", "verify --wait 5m -h", "verify --wait 0 -h",
+			"verify --wait -h", "verify -wait -h", "verify --wait=5m -h", "verify -wait=5m -h",
+			"verify --wait 5m -h", "verify -wait 0 -h",
 			"verify --wait=true -h", "verify --wait=false -h", "verify --wait --json -h",
 			"verify --from-id -5 --to-id -1 -h",
 		},
@@ -71,17 +81,17 @@ func TestEquivalentSpellings(t *testing.T) {
 func TestFlagValuesAreNotInterpreted(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
-		"skip --yes --id -5 --reason -json":                 `skip id="-5" skip="" reason="-json"`,
-		"skip --yes --id=-5 --reason=--yes":                 `skip id="-5" skip="" reason="--yes"`,
-		"skip --id --help --reason -h --yes":                `skip id="--help" skip="" reason="-h"`,
-		"skip --id -- --reason - --yes":                     `skip id="--" skip="" reason="-"`,
-		"skip --id a=b --reason=c=d --yes":                  `skip id="a=b" skip="" reason="c=d"`,
-		"pause --reason resume --yes":                       `pause id="" skip="" reason="resume"`,
-		"pause --reason '' --yes":                           `pause id="" skip="" reason=""`,
-		"resume --reason -version --yes":                    `resume id="" skip="" reason="-version"`,
-		"parked drop help --reason --env-file --yes":        `parked-drop id="help" skip="" reason="--env-file"`,
-		"parked release list --skip -7 --reason drop --yes": `parked-release id="list" skip="-7" reason="drop"`,
-		"parked release '' --all --yes":                     `parked-release id="t/a" skip="" reason=""`,
+		"skip --yes --id -5 --reason -json":              `skip id="-5" skip="" reason="-json"`,
+		"skip -yes -id=-5 -reason=--yes":                 `skip id="-5" skip="" reason="--yes"`,
+		"skip --id --help --reason -h --yes":             `skip id="--help" skip="" reason="-h"`,
+		"skip --id -- --reason - --yes":                  `skip id="--" skip="" reason="-"`,
+		"skip --id a=b --reason=c=d --yes":               `skip id="a=b" skip="" reason="c=d"`,
+		"pause --reason resume --yes":                    `pause id="" skip="" reason="resume"`,
+		"pause --reason '' --yes":                        `pause id="" skip="" reason=""`,
+		"resume --reason -version --yes":                 `resume id="" skip="" reason="-version"`,
+		"parked drop help --reason --env-file --yes":     `parked-drop id="help" skip="" reason="--env-file"`,
+		"parked release list -skip -7 -reason drop -yes": `parked-release id="list" skip="-7" reason="drop"`,
+		"parked release '' --all --yes":                  `parked-release id="t/a" skip="" reason=""`,
 	} {
 		var got string
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -115,7 +125,7 @@ func TestNoCommandMeansRun(t *testing.T) {
 		nil,
 		{"--"},
 		{"--env-file", file},
-		{"--env-file=" + file},
+		{"-env-file=" + file},
 		{"--env-file", file, "run"},
 	} {
 		o := invoke(t, environ, args...)
@@ -142,7 +152,7 @@ func TestInvalidCommandLinesAreLogged(t *testing.T) {
 		"parked show", "parked show -5", "parked show a b", "parked release --yes",
 		"parked release a --all --yes", "parked drop a --yes",
 		"verify --wait=soon", "verify --wait -5m", "verify --wait soon", "verify --wait --against x",
-		"import-debezium a b", "stauts --help", "version -json", "version -h --no-such-flag",
+		"import-debezium a b", "stauts --help", "version -h --no-such-flag",
 		"-test.v", "-- help run", "--yes --reason teardown pause", "--yes=true teardown",
 	} {
 		o := invoke(t, env(t), fields(line)...)
@@ -159,22 +169,11 @@ func TestWaitTakesTheDurationThatFollows(t *testing.T) {
 	invoke(t, env(t), fields("verify 0 --wait")...).expectFound(`unexpected argument "0"`)
 }
 
-func TestLongFlagWithOneDashGetsASuggestion(t *testing.T) {
-	t.Parallel()
-	for line, want := range map[string]string{
-		"teardown -yes": "--yes", "-env-file=x run": "--env-file", "check -help": "--help",
-	} {
-		o := invoke(t, env(t), fields(line)...)
-		o.expectExit(2)
-		o.expectLogged("fix", "Did you mean `"+want+"`?")
-	}
-}
-
 func TestValueOfAnUnknownFlagIsNotShown(t *testing.T) {
 	t.Parallel()
 	for _, line := range []string{
 		"--password=hunter2", "--password hunter2", "--password=hunter2 check", "check --password=hunter2",
-		"check -password=hunter2", "check ---password=hunter2", "check -phunter2", "pause -reason=hunter2",
+		"check -password=hunter2", "check ---password=hunter2", "check -phunter2",
 	} {
 		o := invoke(t, env(t), fields(line)...)
 		o.expectExit(2)

@@ -198,7 +198,7 @@ func TestConfig(t *testing.T) {
 	}
 	for _, args := range [][]string{
 		{"--env-file", file, "config", "--json"},
-		{"--env-file=" + file, "config", "--json"},
+		{"-env-file=" + file, "config", "--json"},
 	} {
 		invoke(t, environ, args...).expectStdout(o.stdout)
 	}

@@ -59,7 +59,7 @@ func (p *process) execute(ctx context.Context, args []string) int {
 // runCommand returns the command that it ran, or the root if args name none, together with that command's error.
 func (p *process) runCommand(ctx context.Context, args []string) (*cobra.Command, error) {
 	root := newRootCommand(p)
-	root.SetArgs(respell(args))
+	root.SetArgs(respell(root, args))
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		if cmd.Flag("help").Changed { // cobra would run the command after --help=false
 			return pflag.ErrHelp

@@ -173,5 +173,3 @@ func aliasFor(t *source.Table) string {
 	alias := notInAlias.ReplaceAllString(strings.ToLower(t.String()), "_")
 	return alias[max(0, len(alias)-maxLength):]
 }
-
-func quoteForTables(name string) string { return tenant.Quote(tenant.Name{Name: name}) }

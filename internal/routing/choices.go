@@ -189,12 +189,7 @@ func scoped(c *config.Config, all []*source.Table, alike []Choice) (merged []Cho
 		default:
 			aliased[entry] = true
 			own := config.Table{Alias: aliasFor(choice.Table)}
-			listed := quoteForTables(entry.Name)
-			if entry.IsPattern() {
-				listed = entry.String()
-			} else if entry.Schema != "" {
-				listed = quoteForTables(entry.Schema) + "." + listed
-			}
+			listed := tenant.Quote(tenant.Name{Schema: entry.Schema, Name: entry.Name})
 			choice.Fix = fault.Join(fault.Do("%s: write %s=%s for it in OUTBOXD_TABLES.", lead, own.Alias, listed),
 				choice.Fix.Map(strings.NewReplacer(prefix, own.VariablePrefix()).Replace))
 		}
