@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"slices"
 	"time"
@@ -27,6 +28,9 @@ type messageParser struct {
 	members []member // of the last message parsed
 	key     []byte   // scratch space for a key of tables
 
+	decoder jsontext.Decoder
+	input   bytes.Buffer // the decoder reads a bytes.Buffer in place
+
 	skipped  uint64 // non-transactional messages since warnedAt
 	warnedAt time.Time
 }
@@ -46,6 +50,8 @@ const (
 	skipWarningInterval = 10 * time.Second
 )
 
+var errNotJSON = errors.New("is not JSON")
+
 // member is one name and value of a message's JSON object.
 type member struct {
 	name     []byte
@@ -59,10 +65,10 @@ func (p *messageParser) parse(content []byte) (*source.Table, error) {
 	if !utf8.Valid(content) {
 		return nil, errors.New("is not UTF-8")
 	}
-	if !json.Valid(content) {
-		return nil, errors.New("is not JSON")
-	}
 	if err := p.splitObject(content); err != nil {
+		if !json.Valid(content) { // splitObject may have stopped before the syntax error
+			return nil, errNotJSON
+		}
 		return nil, err
 	}
 
@@ -116,37 +122,28 @@ func (p *messageParser) table() *source.Table {
 	return t
 }
 
-// splitObject sets p.members from b, without allocating for the usual message. b must have passed json.Valid, so
-// neither this nor the functions that it calls check the syntax, or that a string ends.
-func (p *messageParser) splitObject(b []byte) error {
+// splitObject sets p.members from content, without allocating for the usual message. It drops the decoder's errors,
+// which quote the content.
+func (p *messageParser) splitObject(content []byte) error {
 	p.members = p.members[:0]
-	i := skipSpace(b, 0)
-	if b[i] != '{' {
+	p.input = *bytes.NewBuffer(content)
+	// Postgres's json type allows lone surrogates, and duplicate names within the payload.
+	p.decoder.Reset(&p.input, jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
+	if open, _ := p.decoder.ReadToken(); open.Kind() != '{' {
 		return errors.New("is not a JSON object")
 	}
 
-	i = skipSpace(b, i+1)
-	for b[i] != '}' {
-		if b[i] == ',' {
-			i = skipSpace(b, i+1)
+	for p.decoder.PeekKind() != '}' {
+		name := p.readValue(content)
+		value := p.readValue(content)
+		if name == nil || value == nil {
+			return errNotJSON
 		}
-		end := skipValue(b, i)
-		name, err := unquoteJSON(b[i:end])
-		if err != nil {
-			return err
-		}
-
-		colon := skipSpace(b, end)
-		i = skipSpace(b, colon+1)
-		end = skipValue(b, i)
-		m := member{name: name, value: source.Value{Data: b[i:end:end], State: source.Present}}
-		switch b[i] {
+		m := member{name: unquoteJSON(name), value: source.Value{Data: value, State: source.Present}}
+		switch value[0] {
 		case '"':
 			m.isString = true
-			m.value.Data, err = unquoteJSON(b[i:end])
-			if err != nil {
-				return err
-			}
+			m.value.Data = unquoteJSON(value)
 		case 'n': // null
 			m.value = source.Value{State: source.Null}
 		}
@@ -155,9 +152,21 @@ func (p *messageParser) splitObject(b []byte) error {
 			return errors.New("has a duplicate member")
 		}
 		p.members = append(p.members, m)
-		i = skipSpace(b, end)
+	}
+	if rest := bytes.Trim(p.decoder.UnreadBuffer(), " \t\r\n"); string(rest) != "}" {
+		return errNotJSON
 	}
 	return nil
+}
+
+// readValue returns the next name or value as a part of content, or nil if it is invalid.
+func (p *messageParser) readValue(content []byte) []byte {
+	value, err := p.decoder.ReadValue()
+	if err != nil {
+		return nil
+	}
+	end := int(p.decoder.InputOffset()) // the decoder's own slice is valid only until its next call
+	return content[end-len(value) : end : end]
 }
 
 // warnNonTransactional reports a skipped message. It is in the WAL whether or not its transaction
@@ -174,65 +183,11 @@ func (p *messageParser) warnNonTransactional(lsn pglogrepl.LSN) {
 	p.skipped = 0
 }
 
-// skipSpace returns the index of the first byte at or after i that is not white space.
-func skipSpace(b []byte, i int) int {
-	for i < len(b) && isSpace(b[i]) {
-		i++
-	}
-	return i
-}
-
-func isSpace(c byte) bool { return c == ' ' || c == '\t' || c == '\n' || c == '\r' }
-
-// skipValue returns the index after the value that starts at i.
-func skipValue(b []byte, i int) int {
-	depth := 0 // of the objects and arrays that are open within the value
-	for ; i < len(b); i++ {
-		switch b[i] {
-		case '"':
-			i = closingQuote(b, i)
-			if depth == 0 {
-				return i + 1
-			}
-		case '{', '[':
-			depth++
-		case '}', ']':
-			if depth == 0 { // the value is a number or literal, and this closes its container
-				return i
-			}
-			depth--
-			if depth == 0 {
-				return i + 1
-			}
-		case ',', ' ', '\t', '\n', '\r', ':':
-			if depth == 0 { // the end of a number or literal
-				return i
-			}
-		}
-	}
-	return i
-}
-
-// closingQuote returns the index of the quote that ends the string which starts at start.
-func closingQuote(b []byte, start int) int {
-	i := start + 1
-	for b[i] != '"' {
-		if b[i] == '\\' {
-			i++ // the escaped byte may be a quote
-		}
-		i++
-	}
-	return i
-}
-
-// unquoteJSON returns the text of a JSON string. It copies only if the string has escapes.
-func unquoteJSON(quoted []byte) ([]byte, error) {
+// unquoteJSON returns the text of a valid JSON string. It copies only if the string has escapes.
+func unquoteJSON(quoted []byte) []byte {
 	if bytes.IndexByte(quoted, '\\') < 0 {
-		return quoted[1 : len(quoted)-1 : len(quoted)-1], nil
+		return quoted[1 : len(quoted)-1 : len(quoted)-1]
 	}
-	var s string
-	if err := json.Unmarshal(quoted, &s); err != nil {
-		return nil, errors.New("has an invalid string")
-	}
-	return []byte(s), nil
+	text, _ := jsontext.AppendUnquote(nil, quoted) // the error only reports that a lone surrogate became U+FFFD
+	return text
 }

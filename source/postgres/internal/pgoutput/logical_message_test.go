@@ -47,6 +47,7 @@ func TestLogicalMessageBecomesRow(t *testing.T) {
 		`{"id":"1","aggregate_id":7,"aggregate_type":"order","event_type":"paid","payload":{"b": 1.10, "a":[1e20,"}"]}}`:            `id=1 aggregate_id=json:7 aggregate_type=order event_type=paid payload=json:{"b": 1.10, "a":[1e20,"}"]}`,
 		" {\n\"event_id\" : \"\\u00e4\\n\" , \"aggregateid\":\"a\", \"aggregatetype\":\"x\",\"type\":null,\"payload\":\"text\"\t} ": "event_id=ä\n aggregateid=a aggregatetype=x type=json:- payload=text",
 		`{"ID":"1","AggregateID":"a","type":"t","aggregate_type":"x","Payload":1}`:                                                  "ID=1 AggregateID=a type=t aggregate_type=x Payload=json:1",
+		`{"id":"\ud800","payload":{"a":1,"a":"\udc00"}}`:                                                                            "id=\uFFFD" + ` payload=json:{"a":1,"a":"\udc00"} aggregate_id=- aggregate_type=- event_type=-`,
 		`{}`: "id=- aggregate_id=- aggregate_type=- event_type=- payload=json:-",
 		`{"payload":[],"id":true,"tenant":"t-1","headers":{"a":"b"}}`: "payload=json:[] id=json:true tenant=t-1 headers=json:{\"a\":\"b\"} aggregate_id=- aggregate_type=- event_type=-",
 		`{"id":"\"","payload":"a\\\\"}`:                               `id=" payload=a\\ aggregate_id=- aggregate_type=- event_type=-`,
@@ -80,6 +81,25 @@ func TestInvalidLogicalMessagesAreRejected(t *testing.T) {
 	for n := range len(logical(1, "events", "{}")) - 1 {
 		if err := d.Decode(logical(1, "events", "{}")[:n+1], false); err == nil {
 			t.Errorf("truncated after %d bytes: no error", n+1)
+		}
+	}
+}
+
+// A syntax error is the reason even if the decoder meets another problem first.
+func TestRejectedLogicalMessageHasReason(t *testing.T) {
+	t.Parallel()
+	for content, want := range map[string]string{
+		`[1]`:                     "is not a JSON object",
+		`[1`:                      "is not JSON",
+		`{"a":1,"\u0061":2}`:      "has a duplicate member",
+		`{"\ud800":1,"\udc00":2}`: "has a duplicate member",
+		`{"a":1,"a":2,}`:          "is not JSON",
+		`{"a":1}}`:                "is not JSON",
+		"{\"a\":\"\xff":           "is not UTF-8",
+	} {
+		d, _ := messageDecoder()
+		if _, err := d.messages.parse([]byte(content)); err == nil || err.Error() != want {
+			t.Errorf("%q: %v, want %q", content, err, want)
 		}
 	}
 }
