@@ -37,7 +37,9 @@ func expand(payload []byte, column string) *expansion {
 		return nil
 	}
 	var root jsonNode
-	if !root.parse(&jsonScanner{text: payload}) {
+	s := jsonScanner{text: payload}
+	root.parse(&s)
+	if s.invalid { // it is nested too deeply
 		return nil
 	}
 	var rootType inferredType
@@ -263,50 +265,23 @@ type jsonNode struct {
 	children []jsonNode // members or elements
 }
 
-// parse consumes one value. The JSON must be valid, so the scanner's results are not checked. parse returns false if
-// the value is nested too deeply.
-func (n *jsonNode) parse(s *jsonScanner) bool {
-	s.skipSpace()
-	from := s.pos
-	first := s.peek()
-	if first != '{' && first != '[' {
-		s.value(offPath)
-		n.literal = s.text[from:s.pos]
-		n.kind = scalarKind(n.literal)
-		return true
-	}
-
-	s.enter()
-	if s.depth > maxInferredDepth {
-		return false
-	}
-	n.kind = kindArray
-	if first == '{' {
+// parse consumes one valid value. Nesting beyond maxInferredDepth counts as a syntax error.
+func (n *jsonNode) parse(s *jsonScanner) {
+	switch s.next() {
+	case '{':
 		n.kind = kindStruct
+	case '[':
+		n.kind = kindArray
+	default:
+		n.literal = s.value()
+		n.kind = scalarKind(n.literal)
+		return
 	}
-	for {
-		s.skipSpace()
-		if next := s.peek(); next == '}' || next == ']' {
-			s.pos++
-			s.leave()
-			return true
-		}
-		s.accept(',')
-
-		var child jsonNode
-		if n.kind == kindStruct {
-			s.skipSpace()
-			from = s.pos
-			s.string()
-			child.name = s.text[from:s.pos]
-			s.skipSpace()
-			s.accept(':')
-		}
-		if !child.parse(s) {
-			return false
-		}
-		n.children = append(n.children, child)
-	}
+	s.require(s.depth < maxInferredDepth)
+	s.children(func(name []byte) {
+		n.children = append(n.children, jsonNode{name: name})
+		n.children[len(n.children)-1].parse(s)
+	})
 }
 
 func scalarKind(literal []byte) inferredKind {

@@ -311,19 +311,39 @@ func (r *Router) addJSONHeaders(row *source.Row) error {
 	return nil
 }
 
+// eachMember calls visit with the unescaped name and raw value of every member of a JSON object. It returns "" on
+// success. Otherwise reason says what text holds instead, such as "invalid JSON".
+func eachMember(text []byte, visit func(name, value []byte)) (reason string) {
+	s := jsonScanner{text: text}
+	reason = visitMembers(&s, visit)
+	if !s.done() {
+		return "invalid JSON"
+	}
+	return reason
+}
+
+// visitMembers is eachMember for the next value of s. It leaves syntax errors to the caller.
+func visitMembers(s *jsonScanner, visit func(name, value []byte)) (reason string) {
+	if s.next() != '{' {
+		s.value()
+		return "JSON that is not an object"
+	}
+	s.children(func(name []byte) {
+		if value := s.value(); !s.invalid {
+			visit(unquote(name), value)
+		}
+	})
+	return ""
+}
+
 // eachPair is eachMember for a list of objects that have a key and a value. An element with another member is refused,
 // because that member may say how the value is encoded. list begins with its bracket.
 func eachPair(list []byte, visit func(name, value []byte)) (reason string) {
-	if !validJSON(list) {
-		return "invalid JSON"
-	}
-	s := jsonScanner{text: list, pos: 1}
-	for s.skipSpace(); !s.accept(']'); s.skipSpace() {
-		s.accept(',')
-		element, _ := s.value(0) // the empty path matches the value itself
+	s := jsonScanner{text: list}
+	s.children(func([]byte) {
 		var key, value []byte
 		members := 0
-		eachMember(list[element.from:element.to], func(name, member []byte) {
+		visitMembers(&s, func(name, member []byte) {
 			members++
 			switch string(name) {
 			case "key":
@@ -333,11 +353,15 @@ func eachPair(list []byte, visit func(name, value []byte)) (reason string) {
 			}
 		})
 		if members != 2 || value == nil || !bytes.HasPrefix(key, []byte(`"`)) {
-			return `a list with an element that is not {"key": "NAME", "value": VALUE}`
+			reason = `a list with an element that is not {"key": "NAME", "value": VALUE}`
+			return
 		}
 		visit(unquote(key), value)
+	})
+	if !s.done() {
+		return "invalid JSON"
 	}
-	return ""
+	return reason
 }
 
 // addTraceHeaders appends the trace context headers. The column holds either a traceparent value or, like Debezium's

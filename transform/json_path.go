@@ -1,7 +1,6 @@
 package transform
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -105,39 +104,40 @@ const (
 // is no value. The result aliases text where possible. If it is nil, reason says why. The last of several duplicate
 // members wins, as in Postgres and MySQL.
 func (p *jsonPath) find(text []byte, scalar bool) (value []byte, reason string) {
-	s := jsonScanner{text: text, names: p.names}
-	found, ok := s.value(0)
-	s.skipSpace()
-	if !ok || s.pos < len(text) {
+	s := jsonScanner{text: text}
+	value = descend(&s, p.names)
+	switch {
+	case !s.done():
 		return nil, isInvalid
-	}
-
-	switch found.reason {
-	case isMissing:
+	case value == nil:
 		return nil, isMissing
-	case isNull:
-		if p.verbatim {
-			return []byte("null"), ""
-		}
+	case value[0] == '{' && scalar:
+		return nil, isObject
+	case value[0] == '[' && scalar:
+		return nil, isArray
+	case value[0] == 'n' && !p.verbatim:
 		return nil, isNull
-	case isObject, isArray:
-		if scalar {
-			return nil, found.reason
-		}
+	case value[0] == '"' && !p.verbatim:
+		return unquote(value), ""
 	}
-	if text[found.from] == '"' && !p.verbatim {
-		return unquote(text[found.from:found.to]), ""
-	}
-	return text[found.from:found.to:found.to], ""
+	return value, ""
 }
 
-// unquote decodes a valid JSON string literal.
-func unquote(literal []byte) []byte {
-	inner := literal[1 : len(literal)-1]
-	if bytes.IndexByte(inner, '\\') < 0 {
-		return inner
+// descend consumes one value, and returns the value that names lead to within it, or nil.
+func descend(s *jsonScanner, names []string) (found []byte) {
+	if len(names) == 0 {
+		return s.value()
 	}
-	var s string
-	_ = json.Unmarshal(literal, &s) // already validated
-	return []byte(s)
+	if s.next() != '{' { // a path cannot select an element
+		s.value()
+		return nil
+	}
+	s.children(func(name []byte) {
+		if string(unquote(name)) == names[0] {
+			found = descend(s, names[1:])
+		} else {
+			s.value()
+		}
+	})
+	return found
 }

@@ -2,304 +2,168 @@ package transform
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
 	"strings"
 )
 
-// A jsonScanner validates JSON in one pass and locates the value at a path. It accepts the same inputs as
-// encoding/json. The methods that are named after a part of JSON's grammar consume that part and report whether it
-// is valid.
+// A jsonScanner validates JSON in the same pass in which its caller selects values. It accepts the same inputs as
+// encoding/json. The methods that are named after a part of JSON's grammar consume that part.
 //
-// A value's level is the number of path names that lead to it. For the path $.a.b in {"x":1,"a":{"b":2}}, the whole
-// document has level 0, {"b":2} has level 1, and 2 has level 2, which makes it the match. 1 is offPath.
+// A jsontext.Decoder could do this, but takes more than twice as long for a small document or for text outside ASCII.
 type jsonScanner struct {
-	text  []byte
-	pos   int      // of the next byte in text
-	depth int      // the number of open objects and arrays
-	names []string // the path
+	text    []byte
+	pos     int  // of the next byte in text
+	depth   int  // the number of open objects and arrays
+	invalid bool // there was a syntax error; results are then meaningless, but the caller needs to check only once
 }
-
-// offPath is the level of values that are not on the path. At this level, the scanner only validates.
-const offPath = -1
 
 // maxDepth is encoding/json's limit on nesting.
 const maxDepth = 10000
 
-// A match is what was found at the path.
-type match struct {
-	reason   string // why it is no string, number or boolean: isMissing, isNull, isObject or isArray; else ""
-	from, to int    // the value is text[from:to], unless it is missing
-}
-
 // validJSON reports whether text is exactly one valid JSON value.
 func validJSON(text []byte) bool {
 	s := jsonScanner{text: text}
-	_, ok := s.value(offPath)
-	s.skipSpace()
-	return ok && s.pos == len(text)
+	s.value()
+	return s.done()
 }
 
-// eachMember calls visit with the unescaped name and raw value of every member of a JSON object. It returns "" on
-// success. Otherwise reason says what text holds instead, such as "invalid JSON".
-func eachMember(text []byte, visit func(name, value []byte)) (reason string) {
-	const invalid = "invalid JSON"
-	s := jsonScanner{text: text}
-	s.skipSpace()
-	if s.peek() != '{' {
-		if !validJSON(text) {
-			return invalid
-		}
-		return "JSON that is not an object"
-	}
-
-	if !s.visitMembers(visit) {
-		return invalid
-	}
-	s.skipSpace()
-	if s.pos < len(text) {
-		return invalid
-	}
-	return ""
+// done reports whether the whole text was consumed without an error.
+func (s *jsonScanner) done() bool {
+	s.next()
+	return !s.invalid && s.pos == len(s.text)
 }
 
-// visitMembers consumes an object, calls visit for each member, and reports whether the object is valid.
-func (s *jsonScanner) visitMembers(visit func(name, value []byte)) bool {
-	s.enter()
-	s.skipSpace()
-	if s.accept('}') {
-		return true
-	}
-	for {
-		s.skipSpace()
-		nameStart := s.pos
-		if !s.string() {
-			return false
-		}
-		name := unquote(s.text[nameStart:s.pos])
-		s.skipSpace()
-		if !s.accept(':') {
-			return false
-		}
-
-		s.skipSpace()
-		valueStart := s.pos
-		if _, ok := s.value(offPath); !ok {
-			return false
-		}
-		visit(name, s.text[valueStart:s.pos])
-
-		s.skipSpace()
-		if s.accept('}') {
-			return true
-		}
-		if !s.accept(',') {
-			return false
-		}
-	}
-}
-
-// value consumes leading whitespace and one value. It returns the match, which may be that value or one inside it.
-func (s *jsonScanner) value(level int) (found match, ok bool) {
-	s.skipSpace()
+// value consumes one value, and returns its text without the whitespace before it.
+func (s *jsonScanner) value() []byte {
+	first := s.next()
 	from := s.pos
-	isTarget := level == len(s.names)
-
-	reason := ""
-	switch s.peek() {
-	case '{':
-		found, ok = s.object(level)
-		if !isTarget {
-			return found, ok
-		}
-		reason = isObject
-	case '[':
-		ok = s.array()
-		reason = isArray
+	switch first {
+	case '{', '[':
+		s.children(func([]byte) { s.value() })
 	case '"':
-		ok = s.string()
+		s.string()
 	case 't':
-		ok = s.word("true")
+		s.word("true")
 	case 'f':
-		ok = s.word("false")
+		s.word("false")
 	case 'n':
-		ok = s.word("null")
-		reason = isNull
+		s.word("null")
 	default:
-		ok = s.number()
+		s.number()
 	}
-
-	if !isTarget {
-		reason = isMissing
-	}
-	return match{reason: reason, from: from, to: s.pos}, ok
+	return s.text[from:s.pos:s.pos]
 }
 
-// object returns the match inside the member that has the path's next name. If the name is repeated, the last one wins.
-func (s *jsonScanner) object(level int) (found match, ok bool) {
-	found.reason = isMissing
-	if !s.enter() {
-		return found, false
+// children consumes the object or array whose bracket is the next byte. It calls consume for each value inside, which
+// must consume that value. name is a member's name as a valid string literal, or nil in an array.
+func (s *jsonScanner) children(consume func(name []byte)) {
+	end := byte(']')
+	if s.peek() == '{' {
+		end = '}'
 	}
-	s.skipSpace()
-	if s.accept('}') {
-		s.leave()
-		return found, true
-	}
-
-	pathContinues := level != offPath && level < len(s.names)
-	for {
-		s.skipSpace()
-		nameStart := s.pos
-		if !s.string() {
-			return found, false
-		}
-		memberLevel := offPath
-		if pathContinues && string(unquote(s.text[nameStart:s.pos])) == s.names[level] {
-			memberLevel = level + 1
-		}
-		s.skipSpace()
-		if !s.accept(':') {
-			return found, false
-		}
-
-		inMember, ok := s.value(memberLevel)
-		if !ok {
-			return found, false
-		}
-		if memberLevel != offPath {
-			found = inMember
-		}
-
-		s.skipSpace()
-		if s.accept('}') {
-			s.leave()
-			return found, true
-		}
-		if !s.accept(',') {
-			return found, false
-		}
-	}
-}
-
-func (s *jsonScanner) array() bool {
-	if !s.enter() {
-		return false
-	}
-	s.skipSpace()
-	if s.accept(']') {
-		s.leave()
-		return true
-	}
-	for {
-		if _, ok := s.value(offPath); !ok { // a path cannot select an element
-			return false
-		}
-		s.skipSpace()
-		if s.accept(']') {
-			s.leave()
-			return true
-		}
-		if !s.accept(',') {
-			return false
-		}
-	}
-}
-
-// enter consumes an opening bracket, and reports whether the nesting is still within maxDepth.
-func (s *jsonScanner) enter() bool {
 	s.pos++
 	s.depth++
-	return s.depth <= maxDepth
+	s.require(s.depth <= maxDepth)
+
+	for more := s.next() != end; more; more = s.accept(',') {
+		var name []byte
+		if end == '}' {
+			s.next()
+			name = s.string()
+			s.next()
+			s.expect(':')
+		}
+		if s.invalid {
+			return
+		}
+		consume(name)
+		s.next()
+	}
+	s.expect(end)
+	s.depth--
 }
 
-// leave is called after a closing bracket.
-func (s *jsonScanner) leave() { s.depth-- }
-
-func (s *jsonScanner) string() bool {
+// string returns the literal with its quotes.
+func (s *jsonScanner) string() []byte {
+	from := s.pos
 	if !s.accept('"') {
-		return false
+		s.invalid = true
+		return nil
 	}
-	for s.pos < len(s.text) {
-		c := s.text[s.pos]
-		s.pos++
-		switch {
+	text := s.text
+	for i := s.pos; i < len(text); i++ {
+		switch c := text[i]; {
+		case c > '"' && c != '\\': // the usual case
 		case c == '"':
-			return true
-		case c < ' ': // a control character must be escaped
-			return false
+			s.pos = i + 1
+			return text[from:s.pos]
 		case c == '\\':
-			if !s.escape() {
-				return false
-			}
+			s.require(startsEscape(text[i+1:]))
+			i++ // it may be a quote
+		case c < ' ': // a control character must be escaped
+			s.invalid = true
 		}
 	}
-	return false
+	s.invalid = true
+	return nil
 }
 
-// escape consumes what follows a backslash: one character, or u and four hexadecimal digits.
-func (s *jsonScanner) escape() bool {
-	c := s.peek()
-	s.pos++
-	if c != 'u' {
-		return strings.IndexByte(`"\/bfnrt`, c) >= 0
+// startsEscape reports whether text may follow a backslash: one character, or u and four hexadecimal digits.
+func startsEscape(text []byte) bool {
+	if len(text) > 4 && text[0] == 'u' {
+		return isHexDigit(text[1]) && isHexDigit(text[2]) && isHexDigit(text[3]) && isHexDigit(text[4])
 	}
-	for range 4 {
-		if !isHexDigit(s.peek()) {
-			return false
-		}
-		s.pos++
-	}
-	return true
+	return len(text) > 0 && strings.IndexByte(`"\/bfnrt`, text[0]) >= 0
 }
 
 // number consumes a number such as 0, -12.5 or 1e+3.
-func (s *jsonScanner) number() bool {
+func (s *jsonScanner) number() {
 	s.accept('-')
-	if s.peek() == '0' { // no digit may follow a leading zero
-		s.pos++
-	} else if !s.digits() {
-		return false
+	if !s.accept('0') { // no digit may follow a leading zero
+		s.digits()
 	}
-
-	if s.accept('.') && !s.digits() {
-		return false
+	if s.accept('.') {
+		s.digits()
 	}
-
-	if c := s.peek(); c != 'e' && c != 'E' {
-		return true
+	if s.accept('e') || s.accept('E') {
+		if !s.accept('-') {
+			s.accept('+')
+		}
+		s.digits()
 	}
-	s.pos++
-	if c := s.peek(); c == '-' || c == '+' {
-		s.pos++
-	}
-	return s.digits()
 }
 
-// digits consumes any digits, and reports whether there was at least one.
-func (s *jsonScanner) digits() bool {
+// digits consumes at least one digit.
+func (s *jsonScanner) digits() {
 	from := s.pos
 	for isDigit(s.peek()) {
 		s.pos++
 	}
-	return s.pos > from
+	s.require(s.pos > from)
 }
 
-func (s *jsonScanner) word(w string) bool {
-	if !bytes.HasPrefix(s.text[s.pos:], []byte(w)) {
-		return false
+func (s *jsonScanner) word(w string) {
+	for i := range len(w) {
+		s.expect(w[i])
 	}
-	s.pos += len(w)
-	return true
 }
 
-func (s *jsonScanner) skipSpace() {
-	for s.pos < len(s.text) {
-		switch s.text[s.pos] {
-		case ' ', '\t', '\n', '\r':
-			s.pos++
-		default:
-			return
+// next consumes whitespace, and then is like peek.
+func (s *jsonScanner) next() byte {
+	for ; s.pos < len(s.text); s.pos++ {
+		if c := s.text[s.pos]; c > ' ' || (c != ' ' && c != '\t' && c != '\n' && c != '\r') {
+			return c
 		}
 	}
+	return 0
+}
+
+// peek returns the next byte, or at the end of input 0, which is never valid JSON.
+func (s *jsonScanner) peek() byte {
+	if s.pos < len(s.text) {
+		return s.text[s.pos]
+	}
+	return 0
 }
 
 // accept consumes the next byte if it is c.
@@ -311,20 +175,29 @@ func (s *jsonScanner) accept(c byte) bool {
 	return true
 }
 
-// peek returns the next byte, or at the end of input 0, which is never valid JSON.
-func (s *jsonScanner) peek() byte {
-	if s.pos < len(s.text) {
-		return s.text[s.pos]
+// expect is like accept, but any other byte is an error.
+func (s *jsonScanner) expect(c byte) { s.require(s.accept(c)) }
+
+func (s *jsonScanner) require(ok bool) {
+	if !ok {
+		s.invalid = true
 	}
-	return 0
+}
+
+// unquote decodes a valid string literal. It copies only if the literal has escapes, and then replaces lone surrogates
+// and invalid UTF-8 with U+FFFD.
+func unquote(literal []byte) []byte {
+	if bytes.IndexByte(literal, '\\') < 0 {
+		return literal[1 : len(literal)-1]
+	}
+	text, _ := jsontext.AppendUnquote(nil, literal) // the error only reports a replacement
+	return text
 }
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
-func isLetter(c byte) bool { return isLower(c) || isUpper(c) }
-
 func isLower(c byte) bool { return c >= 'a' && c <= 'z' }
 
-func isUpper(c byte) bool { return c >= 'A' && c <= 'Z' }
+func isLetter(c byte) bool { return isLower(c) || (c >= 'A' && c <= 'Z') }
 
 func isHexDigit(c byte) bool { return isDigit(c) || (c >= 'a' && c <= 'f') || (c >= 'A' && c <= 'F') }
