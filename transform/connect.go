@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"math/big"
+	"math/bits"
 	"strconv"
 	"strings"
 
@@ -33,14 +34,13 @@ const (
 // A connectType is the Kafka Connect type that Debezium gives a column. Its methods write a value of the column with
 // the same bytes as Connect's converters: JsonConverter writes JSON, and SimpleHeaderConverter plain text.
 type connectType struct {
-	typ         string // the Connect type, such as int64 or string
-	name        string // the logical type, such as io.debezium.time.Date; "": none
-	extra       string // additional schema members, each preceded by a comma
-	encoding    encoding
-	scale       int  // of a decimal
-	digits      int  // fractional digits of a zoned timestamp
-	timeOfDay   bool // asMillis and asMicros count from midnight
-	escapePairs bool // write characters above U+FFFF as escaped surrogate pairs
+	typ       string // the Connect type, such as int64 or string
+	name      string // the logical type, such as io.debezium.time.Date; "": none
+	extra     string // additional schema members, each preceded by a comma
+	encoding  encoding
+	scale     int  // of a decimal
+	digits    int  // fractional digits of a zoned timestamp
+	timeOfDay bool // asMillis and asMicros count from midnight
 }
 
 // schema returns the schema as JsonConverter writes it, such as {"type":"int64","optional":false,"field":"total"}.
@@ -58,7 +58,7 @@ func (t connectType) schema(optional bool, field string) string {
 
 // stringType returns Connect's string with the logical type name, which may be "".
 func stringType(name string) connectType {
-	return connectType{typ: "string", name: name, encoding: asText, escapePairs: true}
+	return connectType{typ: "string", name: name, encoding: asText}
 }
 
 // connectTypeOf returns the type that Debezium's default settings assign to column, and whether outboxd supports it.
@@ -210,7 +210,7 @@ func (t connectType) appendJSON(b []byte, v *source.Value) ([]byte, bool) {
 	}
 	switch t.encoding {
 	case asText:
-		return appendString(b, v.Data, t.escapePairs), true
+		return appendString(b, v.Data, escapeSurrogates), true
 	case asBase64:
 		return appendBase64(b, v.Data), true
 	case asDecimal:
@@ -252,10 +252,7 @@ func (t connectType) appendPlain(b, data []byte) ([]byte, bool) {
 	case asBase64:
 		return base64.StdEncoding.AppendEncode(b, data), true
 	case asBool:
-		if isTrue(data) {
-			return append(b, "true"...), true
-		}
-		return append(b, "false"...), true
+		return strconv.AppendBool(b, isTrue(data)), true
 	case asFloat:
 		return appendJavaFloat(b, data, 64)
 	case asFloat32:
@@ -343,11 +340,11 @@ func isNonFinite(text []byte) bool {
 
 // appendJavaFloat formats like Java's Double.toString (JDK 19 and later): the shortest representation that round-trips,
 // always with a decimal point. 5 becomes 5.0, 12000000 becomes 1.2E7, and 0.0001 becomes 1.0E-4.
-func appendJavaFloat(b, text []byte, bits int) ([]byte, bool) {
+func appendJavaFloat(b, text []byte, bitSize int) ([]byte, bool) {
 	if isNonFinite(text) {
 		return append(b, text...), true
 	}
-	f, err := strconv.ParseFloat(string(text), bits)
+	f, err := strconv.ParseFloat(string(text), bitSize)
 	if err != nil {
 		return b, false
 	}
@@ -355,7 +352,7 @@ func appendJavaFloat(b, text []byte, bits int) ([]byte, bool) {
 	abs := math.Abs(f)
 	if abs == 0 || (abs >= 1e-3 && abs < 1e7) { // Java writes no exponent for these
 		from := len(b)
-		b = strconv.AppendFloat(b, f, 'f', -1, bits)
+		b = strconv.AppendFloat(b, f, 'f', -1, bitSize)
 		if bytes.IndexByte(b[from:], '.') < 0 {
 			b = append(b, ".0"...)
 		}
@@ -364,7 +361,7 @@ func appendJavaFloat(b, text []byte, bits int) ([]byte, bool) {
 
 	// Go writes 1e-04 where Java writes 1.0E-4.
 	var scratch [32]byte
-	digits, exponent, _ := bytes.Cut(strconv.AppendFloat(scratch[:0], f, 'e', -1, bits), []byte("e"))
+	digits, exponent, _ := bytes.Cut(strconv.AppendFloat(scratch[:0], f, 'e', -1, bitSize), []byte("e"))
 	b = append(b, digits...)
 	if bytes.IndexByte(digits, '.') < 0 {
 		b = append(b, ".0"...)
@@ -386,21 +383,11 @@ func appendUnscaled(b, text []byte, scale int) ([]byte, bool) {
 		return appendUnscaledBig(b, text, scale)
 	}
 
-	size := 1
-	for size < 8 && !fitsBytes(unscaled, size) {
-		size++
-	}
+	size := bits.Len64(uint64(max(unscaled, ^unscaled)))/8 + 1 // with room for the sign bit
 	for i := size - 1; i >= 0; i-- {
 		b = append(b, byte(unscaled>>(8*i)))
 	}
 	return b, true
-}
-
-// fitsBytes reports whether n fits a signed integer of size bytes. That is so if the sign bit of such an integer and
-// all the bits above it are equal.
-func fitsBytes(n int64, size int) bool {
-	upperBits := n >> (8*size - 1)
-	return upperBits == 0 || upperBits == -1
 }
 
 // maxSmallDigits is the number of decimal digits that always fit an int64.

@@ -3,8 +3,8 @@ package transform
 import (
 	"bytes"
 	"encoding/base64"
-	"encoding/hex"
 	"strings"
+	"uuid"
 )
 
 // The decoders, which the comment on Columns describes.
@@ -92,11 +92,7 @@ func (a *arena) formatUUID(id []byte) (value []byte, reason string) {
 		return nil, isNotUUID
 	}
 	from := len(a.buf)
-	for _, n := range []int{4, 2, 2, 2} { // the bytes in each group but the last
-		a.buf = append(hex.AppendEncode(a.buf, id[:n]), '-')
-		id = id[n:]
-	}
-	a.buf = hex.AppendEncode(a.buf, id)
+	a.buf, _ = uuid.UUID(id).AppendText(a.buf) // it cannot fail
 	return a.since(from), ""
 }
 

@@ -121,12 +121,7 @@ func (f field) memberName() (name string) {
 }
 
 func (f field) selectsMember() bool {
-	for _, s := range f.steps {
-		if s.path != nil {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(f.steps, func(s step) bool { return s.path != nil })
 }
 
 // yieldsValue reports whether the result of step i is the field's value. That is so if no step follows it, or only the

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"encoding/base64"
 	"encoding/binary"
-	"encoding/hex"
 	"slices"
+	"uuid"
 )
 
 // The work for a payload is limited by a budget, because nested unions of similar records could otherwise take
@@ -270,22 +270,9 @@ func (e *encoder) string(typ *node, tok int) bool {
 }
 
 // parseUUID accepts only the form that every consumer can read, such as 0190c2a4-7b1e-7c3d-9f20-5a6b7c8d9e0f.
-func parseUUID(text []byte) (id [16]byte, ok bool) {
-	if len(text) != 36 {
-		return id, false
-	}
-	digits := make([]byte, 0, 32)
-	from := 0
-	for _, hyphen := range [...]int{8, 13, 18, 23} {
-		if text[hyphen] != '-' {
-			return id, false
-		}
-		digits = append(digits, text[from:hyphen]...)
-		from = hyphen + 1
-	}
-	digits = append(digits, text[from:]...)
-	_, err := hex.Decode(id[:], digits)
-	return id, err == nil
+func parseUUID(text []byte) (id uuid.UUID, ok bool) {
+	err := id.UnmarshalText(text)
+	return id, err == nil && len(text) == 36
 }
 
 func appendBoolean(dst []byte, v bool) []byte {
