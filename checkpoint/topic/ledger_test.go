@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/checkpointtest"
 )
@@ -14,7 +16,7 @@ import (
 func TestLedgerRecords(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("x", maxInlineLedger)
-	var s Store
+	s := Open(Config{}, zap.NewNop())
 	var saved []byte
 	c := checkpointtest.Samples()[1]
 	for i, ledger := range []string{`{"a":1}`, long + "1", long + "1", long + "2", ""} {

@@ -46,6 +46,8 @@ func (l leaseLostAtWrite) Valid() bool {
 	return len(written) == 0
 }
 
+func (leaseLostAtWrite) LossCause() error { return nil }
+
 func (leaseLostAtWrite) Release(context.Context) error { return nil }
 
 // leasedDatabase always grants the same lease.

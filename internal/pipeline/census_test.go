@@ -14,7 +14,7 @@ import (
 
 // failingTables fails a number of times. It then lists the rows 1 to 3, and finds nothing in the log.
 type failingTables struct {
-	evidence.TableLog
+	sourcetest.Empty
 	failures int
 }
 

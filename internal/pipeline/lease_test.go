@@ -274,6 +274,8 @@ type freezingStore struct {
 	afterLoad func()
 }
 
+func (s *freezingStore) Under(checkpoint.Lease) checkpoint.Store { return s }
+
 func (s *freezingStore) Load(ctx context.Context) (checkpoint.Checkpoint, error) {
 	c, err := s.Store.Load(ctx)
 	if run := s.afterLoad; run != nil {

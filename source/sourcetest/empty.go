@@ -2,6 +2,7 @@ package sourcetest
 
 import (
 	"context"
+	"errors"
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
@@ -43,6 +44,11 @@ func (Empty) SnapshotProgress() *database.Snapshot { return nil }
 
 // TakeStarts implements database.Positions.
 func (Empty) TakeStarts() []database.TableStart { return nil }
+
+// CurrentRows implements database.Positions. It cannot tell.
+func (Empty) CurrentRows(context.Context) (map[string]source.RowSet, error) {
+	return nil, errors.ErrUnsupported
+}
 
 // ListFirst implements database.TableReader.
 func (Empty) ListFirst(context.Context, database.ColumnsFunc, int, func([]database.Listed) error) error {

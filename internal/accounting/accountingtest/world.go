@@ -330,11 +330,6 @@ func (w *World) PlanRestart(_ context.Context, at source.Position, _ bool) (data
 // Restart implements database.Admin. It always fails, because the tests only check what a recovery decides to do.
 func (w *World) Restart(context.Context) (source.Position, error) { return "", errors.ErrUnsupported }
 
-// CurrentRows implements database.Positions. No command calls it.
-func (w *World) CurrentRows(context.Context) (map[string]source.RowSet, error) {
-	return nil, errors.ErrUnsupported
-}
-
 // topic is the only topic of a World.
 const topic = "outbox.event.order"
 

@@ -12,11 +12,12 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
+	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
 // oneRow is a table with the row 1. If err is set, the row cannot be read.
 type oneRow struct {
-	database.MaintainedTable
+	sourcetest.PlainTable
 	err error
 }
 

@@ -24,6 +24,7 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/partitioner"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
+	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
 const (
@@ -49,7 +50,7 @@ var stamps = map[string]func(row int) time.Time{
 
 // outbox is a table that got a row each second, and the topic with their records.
 type outbox struct {
-	database.MaintainedTable
+	sourcetest.PlainTable
 	t        *testing.T
 	comparer *RowComparer
 

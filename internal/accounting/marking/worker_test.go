@@ -36,7 +36,7 @@ type fakeRow struct {
 // rig is a worker with a fake database, whose row with id n is rows[n]. It runs in a synctest bubble.
 type rig struct {
 	sourcetest.PlainTable // the methods that marking does not call
-	evidence.Log
+	sourcetest.Empty
 
 	t        *testing.T
 	worker   *Worker
