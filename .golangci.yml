@@ -113,6 +113,8 @@ linters:
             - "${config-path}/internal/base/**"
           allow:
             - $gostd
+            - go.uber.org/zap$
+            - golang.org/x/text
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/base/
             - github.com/cenkalti/backoff
@@ -120,6 +122,7 @@ linters:
           list-mode: strict
           files:
             - "${config-path}/source/*.go"
+            - "${config-path}/source/{database,tenant,sortkey,creation,login}/*.go"
             - "${config-path}/sink/*.go"
             - "${config-path}/checkpoint/*.go"
             - "${config-path}/fault/*.go"
@@ -128,19 +131,8 @@ linters:
             - $gostd
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/base/
-            - github.com/outboxd/outboxd/source$
-        internal-contracts:
-          list-mode: strict
-          files:
-            - "${config-path}/internal/contract/**"
-          allow:
-            - $gostd
-            - github.com/outboxd/outboxd/fault$
-            - github.com/outboxd/outboxd/internal/base/
-            - github.com/outboxd/outboxd/internal/contract/
-            - github.com/outboxd/outboxd/checkpoint$
             - github.com/outboxd/outboxd/preflight$
-            - github.com/outboxd/outboxd/source$
+            - github.com/outboxd/outboxd/source
             - go.uber.org/zap
         contract-suites:
           list-mode: strict
@@ -150,6 +142,8 @@ linters:
             - "${config-path}/checkpoint/checkpointtest/**"
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/source/database$
+            - github.com/outboxd/outboxd/source/tenant$
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink$
@@ -165,10 +159,8 @@ linters:
           allow:
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/base/
-            - github.com/outboxd/outboxd/internal/contract/
             - github.com/outboxd/outboxd/internal/client/
             - github.com/outboxd/outboxd/sink$
-            - github.com/outboxd/outboxd/sink/kafka/connection$
           deny:
             - { pkg: github.com/outboxd/outboxd, desc: "a client imports only contracts and other clients" }
         transform:
@@ -177,9 +169,9 @@ linters:
             - "${config-path}/transform/**"
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/source/tenant$
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/base/
-            - github.com/outboxd/outboxd/internal/contract/
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink$
             - github.com/outboxd/outboxd/transform
@@ -191,7 +183,6 @@ linters:
             - $gostd
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/base/
-            - github.com/outboxd/outboxd/internal/contract/
             - github.com/outboxd/outboxd/preflight$
             - github.com/outboxd/outboxd/source
             - go.uber.org/zap
@@ -209,8 +200,7 @@ linters:
             - $gostd
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/base/
-            - github.com/outboxd/outboxd/internal/contract/
-            - github.com/outboxd/outboxd/internal/client/
+            - github.com/outboxd/outboxd/source/login$
             - github.com/outboxd/outboxd/preflight$
             - github.com/outboxd/outboxd/sink
             - go.uber.org/zap
@@ -218,6 +208,9 @@ linters:
             - github.com/IBM/sarama
             - github.com/klauspost/compress
             - github.com/pierrec/lz4/v4
+            - github.com/rcrowley/go-metrics
+            - github.com/xdg-go/scram
+            - golang.org/x/net
             - golang.org/x/oauth2
         stores:
           list-mode: strict
@@ -228,12 +221,11 @@ linters:
             - $gostd
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/base/
-            - github.com/outboxd/outboxd/internal/contract/
-            - github.com/outboxd/outboxd/internal/client/
+            - github.com/outboxd/outboxd/checkpoint/internal/
             - github.com/outboxd/outboxd/checkpoint$
             - github.com/outboxd/outboxd/checkpoint/checkpointtest$
             - github.com/outboxd/outboxd/source$
-            - github.com/outboxd/outboxd/sink/kafka/connection$
+            - github.com/outboxd/outboxd/sink/kafka/kafkaconn$
             - go.uber.org/zap
             - go.uber.org/goleak
             - github.com/IBM/sarama
@@ -245,9 +237,13 @@ linters:
             - "${config-path}/internal/evidence/**"
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/preflight$
+            - github.com/outboxd/outboxd/source/database$
+            - github.com/outboxd/outboxd/source/tenant$
+            - github.com/outboxd/outboxd/source/creation$
+            - github.com/outboxd/outboxd/source/sortkey$
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/base/
-            - github.com/outboxd/outboxd/internal/contract/
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink$
             - github.com/outboxd/outboxd/checkpoint$
@@ -288,7 +284,6 @@ linters:
             - "${config-path}/checkpoint/file/**"
           deny:
             - { pkg: github.com/outboxd/outboxd/sink/kafka, desc: "implementations do not import each other" }
-            - { pkg: github.com/outboxd/outboxd/internal/client/, desc: "implementations do not import each other" }
         stream: # the rule covers every package that stream could import, so it holds for indirect imports too
           list-mode: lax
           files:
@@ -322,6 +317,7 @@ linters:
             - "${config-path}/internal/accounting/compare/**"
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/source/database$
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/internal/base/
@@ -335,9 +331,10 @@ linters:
             - "${config-path}/internal/server/admin/**"
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/source/database$
+            - github.com/outboxd/outboxd/source/tenant$
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/base/
-            - github.com/outboxd/outboxd/internal/contract/
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink$
             - github.com/outboxd/outboxd/checkpoint$
@@ -353,9 +350,10 @@ linters:
             - "${config-path}/internal/debezium/connectconfig/**"
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/source$
+            - github.com/outboxd/outboxd/source/tenant$
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/base/
-            - github.com/outboxd/outboxd/internal/contract/
             - github.com/outboxd/outboxd/transform$
             - github.com/outboxd/outboxd/internal/config$
             - github.com/outboxd/outboxd/internal/debezium/connectconfig$

@@ -19,7 +19,7 @@
 //
 // # Where the code is
 //
-// This package only declares the public API, and connects the packages in internal. To follow an event, start with
+// This package assembles a database.Database from the packages in internal. To follow an event, start with
 // stream. Only the first four are on its path:
 //
 //	stream       the lease, the first start, and the stream with its monitor and gate

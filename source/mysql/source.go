@@ -178,7 +178,7 @@ func (s *Source) Locate(ctx context.Context, text string, stored source.Position
 }
 
 // PlanRestart implements database.Admin. The server has no objects to replace, so the plan always has a position.
-// Only the first events after it are checked; database.LogScanner.Unread finds what lies further on.
+// Only the first events after it are checked; ScanLog finds what lies further on.
 func (s *Source) PlanRestart(ctx context.Context, lost source.Position, useLog bool) (database.Restart, error) {
 	return s.restarter.Plan(ctx, lost, useLog)
 }

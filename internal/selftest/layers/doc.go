@@ -1,2 +1,2 @@
-// Package layers enforces the tables under "Layers" in docs/development/architecture.md. It has only tests.
+// Package layers enforces "The parts" and "Layers" of docs/development/architecture.md. It has only tests.
 package layers

@@ -2,6 +2,7 @@ package layers
 
 import (
 	"fmt"
+	"go/ast"
 	"go/parser"
 	"go/token"
 	"io/fs"
@@ -106,11 +107,9 @@ func (r rules) check(folder, imported string) error {
 	return nil
 }
 
-// It covers the packages' tests too, and the files of every platform.
-func TestImportsFollowTheLayers(t *testing.T) {
-	t.Parallel()
-	r := readRules(t)
-	checked := map[string]bool{}
+// eachFile visits the Go files of the product and of its unit tests.
+func eachFile(t *testing.T, mode parser.Mode, visit func(name string, file *ast.File)) {
+	t.Helper()
 	err := fs.WalkDir(repository, ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -124,10 +123,22 @@ func TestImportsFollowTheLayers(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		file, err := parser.ParseFile(token.NewFileSet(), name, text, parser.ImportsOnly)
+		file, err := parser.ParseFile(token.NewFileSet(), name, text, mode)
 		if err != nil {
 			return err
 		}
+		visit(name, file)
+		return nil
+	})
+	require.NoError(t, "read the files", err)
+}
+
+// It covers the packages' tests too, and the files of every platform.
+func TestImportsFollowTheLayers(t *testing.T) {
+	t.Parallel()
+	r := readRules(t)
+	checked := map[string]bool{}
+	eachFile(t, parser.ImportsOnly, func(name string, file *ast.File) {
 		checked[path.Dir(name)] = true
 		for _, spec := range file.Imports {
 			imported := strings.Trim(spec.Path.Value, `"`)
@@ -135,9 +146,7 @@ func TestImportsFollowTheLayers(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
-		return nil
 	})
-	require.NoError(t, "read the imports", err)
 
 	for folder := range r.layers {
 		hasCode := false
@@ -159,7 +168,14 @@ func TestWrongImportsAreRejected(t *testing.T) {
 		{"internal/pipeline", module + "/internal/app", "higher layer"},
 		{"internal/app", module, "higher layer"},
 		{"source", module + "/source/postgres", "higher layer"},
+		{"source", module + "/source/database", "higher layer"},
+		{"source/database", module + "/source/lease", "higher layer"},
 		{"source/postgres/internal/rows", module + "/internal/evidence", "higher layer"},
+		{"sink/kafka", module + "/internal/client/awsauth", "higher layer"},
+		{"sink/kafka/kafkaconn", module + "/checkpoint/topic", "higher layer"},
+		{"transform", module + "/internal/client/schemaregistry", "higher layer"},
+		{"checkpoint/topic", module + "/internal/config", "higher layer"},
+		{"fault", module + "/preflight", "higher layer"},
 		{"internal/new", "errors", "no layer"},
 		{"internal/wiring", "github.com/jackc/pgx/v5", "belongs in source/postgres"},
 		{"source/mysql", "github.com/jackc/pglogrepl", "belongs in source/postgres"},

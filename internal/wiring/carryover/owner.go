@@ -47,7 +47,7 @@ func positionInUnfinished(state source.Position) source.Position {
 // CheckStoredOwner is CheckOwner for a command that is about to write to the configured store.
 //
 // It loads without a lease on purpose. A store's first call under a lease revokes the unfinished writes of everyone
-// else (see package fence). If the checkpoint belongs to another connector, that would make its save fail.
+// else (see checkpoint.Lease). If the checkpoint belongs to another connector, that would make its save fail.
 func (s Search) CheckStoredOwner(ctx context.Context) error {
 	store := s.Parts.NewStore(zap.NewNop())
 	defer store.Close() //nolint:errcheck // it was only read

@@ -305,7 +305,7 @@ func (c *Checker) CheckFirst(ctx context.Context, first database.First) []prefli
 
 // CheckResume reports what would stop a start from a valid position. That start may have more to do than to stream: it
 // continues an unfinished snapshot, and starts new tables. Like a first start's, the results about snapshots have the
-// ID firstStartCheck. Bypasses are not among the results, and the caller gets them from Source.Starts.
+// ID firstStartCheck. Bypasses are not among the results, and the caller gets them from TakeStarts.
 //
 // A table can be new in two ways, which a start treats differently. Say that the position was saved with the pattern
 // shop_*.outbox:

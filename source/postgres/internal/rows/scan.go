@@ -81,7 +81,7 @@ func (r *Reader) openScan(ctx context.Context, from source.Position, end pglogre
 	defer c.Close()
 
 	pos, err := r.Positions.ValidateOn(ctx, c, from)
-	// pos is valid in spite of an interruption, so a stream would go on, and so does a scan. Source.Judge reports the
+	// pos is valid in spite of an interruption, so a stream would go on, and so does a scan. ValidatePosition reports the
 	// interruption.
 	if err := tenant.ExceptInterruption(err); err != nil {
 		return nil, err
