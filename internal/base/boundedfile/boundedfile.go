@@ -5,6 +5,7 @@ package boundedfile
 import (
 	"bytes"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -87,6 +88,38 @@ func ReadPEM(path string) ([]byte, error) {
 		return nil, err
 	}
 	return bytes.ReplaceAll(DecodeUTF16(data), []byte(ByteOrderMark), nil), nil
+}
+
+// CAError is an error of TLSConfig about the file of certificate authorities. Any other is about the key pair.
+type CAError struct{ error }
+
+func (e CAError) Unwrap() error { return e.error }
+
+// ErrNoCertificate is wrapped by the CAError for a file that could be read.
+var ErrNoCertificate = errors.New("contains no PEM certificate")
+
+// TLSConfig returns a client's configuration for TLS 1.2 or later. Without caFile it trusts the system's authorities,
+// and without the other two it presents no certificate.
+func TLSConfig(caFile, certFile, keyFile string) (*tls.Config, error) {
+	conf := &tls.Config{MinVersion: tls.VersionTLS12}
+	if caFile != "" {
+		authorities, err := ReadPEM(caFile)
+		if err != nil {
+			return nil, CAError{err}
+		}
+		conf.RootCAs = x509.NewCertPool()
+		if !conf.RootCAs.AppendCertsFromPEM(authorities) {
+			return nil, CAError{fmt.Errorf("file %q %w", caFile, ErrNoCertificate)}
+		}
+	}
+	if certFile != "" || keyFile != "" {
+		pair, err := KeyPair(certFile, keyFile)
+		if err != nil {
+			return nil, err
+		}
+		conf.Certificates = []tls.Certificate{pair}
+	}
+	return conf, nil
 }
 
 // KeyPair is tls.LoadX509KeyPair with ReadPEM for both files. The key's certificate need not be the first, as it may not

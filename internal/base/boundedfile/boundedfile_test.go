@@ -31,3 +31,24 @@ func TestRead(t *testing.T) {
 		}
 	}
 }
+
+func TestTLSConfigSaysWhichFileIsWrong(t *testing.T) {
+	t.Parallel()
+	absent := filepath.Join(t.TempDir(), "absent")
+	for name, c := range map[string]struct {
+		ca, cert, key string
+		cause         error
+		aboutCA       bool
+	}{
+		"no files":          {},
+		"a missing CA":      {ca: absent, cause: fs.ErrNotExist, aboutCA: true},
+		"an empty CA":       {ca: os.DevNull, cause: ErrNoCertificate, aboutCA: true},
+		"a missing key":     {cert: os.DevNull, key: absent, cause: fs.ErrNotExist},
+		"a key and no more": {key: os.DevNull, cause: fs.ErrNotExist},
+	} {
+		_, err := TLSConfig(c.ca, c.cert, c.key)
+		if !errors.Is(err, c.cause) || errors.As(err, new(CAError)) != c.aboutCA {
+			t.Errorf("%s: got %v, want %v (about the CA: %t)", name, err, c.cause, c.aboutCA)
+		}
+	}
+}

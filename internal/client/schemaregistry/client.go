@@ -2,8 +2,6 @@ package schemaregistry
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"math"
@@ -227,7 +225,7 @@ func query[T any](ctx context.Context, c *Client, lookup func(*sr.Client) (T, er
 
 // open returns a client for the URL in use, with the current password and certificates. It does not connect.
 func (c *Client) open() (*sr.Client, error) {
-	conf, err := c.tlsConfig()
+	conf, err := boundedfile.TLSConfig(c.CAFile, c.CertFile, c.KeyFile)
 	if err != nil {
 		const fix = "Point OUTBOXD_SCHEMA_REGISTRY_TLS_CA_FILE, _CERT_FILE and _KEY_FILE at readable PEM files. " +
 			"A key must not have a passphrase."
@@ -260,28 +258,6 @@ func checkRedirect(next *http.Request, via []*http.Request) error {
 		return http.ErrUseLastResponse
 	}
 	return nil
-}
-
-func (c *Client) tlsConfig() (*tls.Config, error) {
-	conf := &tls.Config{MinVersion: tls.VersionTLS12}
-	if c.CAFile != "" {
-		pem, err := boundedfile.ReadPEM(c.CAFile)
-		if err != nil {
-			return nil, err
-		}
-		conf.RootCAs = x509.NewCertPool()
-		if !conf.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("file %q contains no PEM certificate", c.CAFile)
-		}
-	}
-	if c.CertFile != "" {
-		cert, err := boundedfile.KeyPair(c.CertFile, c.KeyFile)
-		if err != nil {
-			return nil, err
-		}
-		conf.Certificates = []tls.Certificate{cert}
-	}
-	return conf, nil
 }
 
 // limitedTransport bounds the size of responses, which the library reads into memory.

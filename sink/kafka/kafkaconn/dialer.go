@@ -3,7 +3,6 @@ package kafkaconn
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -193,38 +192,20 @@ func dialTransport(ctx context.Context, address string, settings *TLS) (net.Conn
 
 // tlsConfig reads the certificate files and returns the configuration for a connection to address.
 func tlsConfig(settings *TLS, address string) (*tls.Config, error) {
-	conf := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: settings.ServerName}
+	conf, err := boundedfile.TLSConfig(settings.CAFile, settings.CertFile, settings.KeyFile)
+	if err != nil {
+		variables := "OUTBOXD_KAFKA_TLS_CERT_FILE and OUTBOXD_KAFKA_TLS_KEY_FILE"
+		if errors.As(err, new(boundedfile.CAError)) {
+			variables = "OUTBOXD_KAFKA_TLS_CA_FILE"
+		}
+		return nil, fault.New(fault.CodeConfig, fault.ExitConfig, err, "cannot load "+variables,
+			boundedfile.PEMFix(err, "Point "+variables+" at readable PEM files. A key must not have a passphrase."))
+	}
+	conf.ServerName = settings.ServerName
 	if conf.ServerName == "" {
-		host, _, err := net.SplitHostPort(address)
-		if err != nil {
-			return nil, err
-		}
-		conf.ServerName = host
+		conf.ServerName, _, err = net.SplitHostPort(address)
 	}
-	if settings.CAFile != "" {
-		pem, err := boundedfile.ReadPEM(settings.CAFile)
-		if err != nil {
-			return nil, pemFault("OUTBOXD_KAFKA_TLS_CA_FILE", err)
-		}
-		conf.RootCAs = x509.NewCertPool()
-		if !conf.RootCAs.AppendCertsFromPEM(pem) {
-			err := fmt.Errorf("file %q contains no PEM certificate", settings.CAFile)
-			return nil, pemFault("OUTBOXD_KAFKA_TLS_CA_FILE", err)
-		}
-	}
-	if settings.CertFile != "" {
-		cert, err := boundedfile.KeyPair(settings.CertFile, settings.KeyFile)
-		if err != nil {
-			return nil, pemFault("OUTBOXD_KAFKA_TLS_CERT_FILE and OUTBOXD_KAFKA_TLS_KEY_FILE", err)
-		}
-		conf.Certificates = []tls.Certificate{cert}
-	}
-	return conf, nil
-}
-
-func pemFault(variables string, err error) error {
-	return fault.New(fault.CodeConfig, fault.ExitConfig, err, "cannot load "+variables,
-		boundedfile.PEMFix(err, "Point "+variables+" at readable PEM files. A key must not have a passphrase."))
+	return conf, err
 }
 
 // blocks reports whether GateWrites forbids sending the request. This is the last check before the socket: a process

@@ -129,23 +129,14 @@ type tlsOptions struct{ mode, ca, cert, key string }
 
 // config returns nil if TLS is disabled.
 func (s tlsOptions) config() (*tls.Config, error) {
-	c := &tls.Config{MinVersion: tls.VersionTLS12}
-	if s.ca != "" {
-		pem, err := boundedfile.ReadPEM(s.ca)
-		if err != nil {
-			return nil, fmt.Errorf("ssl-ca: %w", err)
-		}
-		c.RootCAs = x509.NewCertPool()
-		if !c.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, errors.New("ssl-ca contains no certificate")
-		}
-	}
-	if s.cert != "" || s.key != "" {
-		pair, err := boundedfile.KeyPair(s.cert, s.key)
-		if err != nil {
-			return nil, fmt.Errorf("ssl-cert, ssl-key: %w", err)
-		}
-		c.Certificates = []tls.Certificate{pair}
+	c, err := boundedfile.TLSConfig(s.ca, s.cert, s.key)
+	switch {
+	case errors.Is(err, boundedfile.ErrNoCertificate):
+		return nil, errors.New("ssl-ca contains no certificate")
+	case errors.As(err, new(boundedfile.CAError)):
+		return nil, fmt.Errorf("ssl-ca: %w", err)
+	case err != nil:
+		return nil, fmt.Errorf("ssl-cert, ssl-key: %w", err)
 	}
 
 	switch s.mode {
