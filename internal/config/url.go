@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/outboxd/outboxd/source/dburl"
 )
 
 const (
@@ -176,28 +178,15 @@ func (a *address) parseAfterScheme(s string, d dialect) error {
 	if strings.Contains(s, " #") || strings.Contains(s, "\t#") {
 		return errors.New("contains a comment; move it to its own line, or percent-encode a # that is part of the URL")
 	}
-	rest, query, _ := strings.Cut(s, "?")
-	strayHashInQuery := d != jdbcURL && strings.Contains(query, "#") // in JDBC, a value may have one
-	if strings.Contains(rest, "#") || strayHashInQuery {
+	u, ok := dburl.Split(s)
+	// In JDBC, a parameter's value may have a #.
+	strayHash := strings.Contains(strings.TrimSuffix(s, u.Query), "#") || (d != jdbcURL && strings.Contains(u.Query, "#"))
+	if !ok || strayHash || strings.ContainsAny(u.RawDatabase, "/@") {
 		return errURLChars
 	}
-
-	authority, path, _ := strings.Cut(rest, "/")
-	a.hosts = authority
-	a.path = path
-	var err error
-	if at := strings.LastIndexByte(authority, '@'); at >= 0 {
-		a.hosts = authority[at+1:]
-		if err := a.setUserinfo(authority[:at]); err != nil {
-			return err
-		}
-	}
-	a.database, err = url.PathUnescape(path)
-	if err != nil || strings.ContainsAny(path, "/@") {
-		return errURLChars
-	}
+	a.user, a.password, a.hosts, a.path, a.database = u.RawUser, u.Password, u.Hosts, u.RawDatabase, u.Database
 	if err := checkHosts(a.hosts); err != nil {
-		if strings.Contains(query, "@") && d != jdbcURL { // the ? is part of the password
+		if strings.Contains(u.Query, "@") && d != jdbcURL { // the ? is part of the password
 			return errURLChars
 		}
 		return err
@@ -207,7 +196,7 @@ func (a *address) parseAfterScheme(s string, d dialect) error {
 		// check reports the missing name. The query may be a piece of a password, so no error may quote it.
 		return nil
 	}
-	params, err := parseQuery(query, d)
+	params, err := parseQuery(u.Query, d)
 	switch {
 	case err != nil:
 		return err

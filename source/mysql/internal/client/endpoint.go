@@ -12,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
+	"github.com/outboxd/outboxd/source/dburl"
 )
 
 // endpoint is a parsed source URL.
@@ -29,33 +30,13 @@ const urlSyntax = "mysql://user@host[:port][,host[:port]]/database[?ssl-mode=…
 // parseURL parses a source URL. Its errors complete the phrase "the source URL …". They never quote the URL, which may
 // contain a password.
 func parseURL(text string) (endpoint, error) {
-	e := endpoint{seek: new(SeekTimeout)}
 	scheme, rest, _ := strings.Cut(text, "://")
-	if scheme != "mysql" && scheme != "mariadb" {
-		return e, errors.New("is not " + urlSyntax)
+	u, ok := dburl.Split(rest)
+	if !ok || u.Database == "" || (scheme != "mysql" && scheme != "mariadb") {
+		return endpoint{}, errors.New("is not " + urlSyntax)
 	}
-	rest, query, _ := strings.Cut(rest, "?")
-	authority, path, _ := strings.Cut(rest, "/")
-
-	hosts := authority
-	if i := strings.LastIndexByte(authority, '@'); i >= 0 {
-		hosts = authority[i+1:]
-		user, password, _ := strings.Cut(authority[:i], ":")
-		var userErr, passwordErr error
-		e.user, userErr = url.PathUnescape(user)
-		e.password, passwordErr = url.PathUnescape(password)
-		if userErr != nil || passwordErr != nil {
-			return e, errors.New("has a user or password that is not percent-encoded")
-		}
-	}
-	e.addrs = parseHosts(hosts)
-
-	var err error
-	e.database, err = url.PathUnescape(path)
-	if err != nil || e.database == "" {
-		return e, errors.New("has no database")
-	}
-	values, err := url.ParseQuery(query)
+	e := endpoint{user: u.User, password: u.Password, addrs: parseHosts(u.Hosts), database: u.Database, seek: new(SeekTimeout)}
+	values, err := url.ParseQuery(u.Query)
 	if err != nil {
 		return e, errors.New("has malformed parameters")
 	}
