@@ -166,16 +166,9 @@ const coordinatorWait = 5 * time.Second
 func awaitCoordinator(ctx context.Context, b *sarama.Broker, id string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, coordinatorWait)
 	defer cancel()
-	delays := retry.NewBackoff(50*time.Millisecond, 500*time.Millisecond)
-	for {
-		address, err := findCoordinator(b, id)
-		if !errors.Is(err, sarama.ErrConsumerCoordinatorNotAvailable) {
-			return address, err
-		}
-		if waitErr := delays.Wait(ctx); waitErr != nil {
-			return "", err
-		}
-	}
+	notYet := retry.Is(sarama.ErrConsumerCoordinatorNotAvailable)
+	policy := retry.Policy{Temporary: notYet, Delay: 50 * time.Millisecond, MaxDelay: 500 * time.Millisecond}
+	return retry.Do(ctx, policy, func() (string, error) { return findCoordinator(b, id) })
 }
 
 // findCoordinator returns the address of the broker that coordinates a transactional ID.

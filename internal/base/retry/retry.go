@@ -1,13 +1,58 @@
-// Package retry provides the backoff that every retry loop in outboxd uses.
+// Package retry repeats an operation after a temporary error, and provides the backoff for loops that do more than that.
 package retry
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/cenkalti/backoff/v7"
 )
+
+// Policy says when Do repeats an operation.
+type Policy struct {
+	// Temporary reports whether another attempt may succeed after err, which is not nil. nil: after any error.
+	Temporary func(err error) bool
+	// Attempts limits the attempts. 0: no limit.
+	Attempts int
+	// Delay is the pause between attempts. With MaxDelay, it grows as that of a Backoff does.
+	Delay, MaxDelay time.Duration
+	// Prepare, if not nil, is called after each pause. Its error ends the attempts, and is joined to the last one's.
+	Prepare func() error
+}
+
+// Is returns a Policy.Temporary for the errors that wrap one of the targets.
+func Is(targets ...error) func(error) bool {
+	return func(err error) bool {
+		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+	}
+}
+
+// Do calls attempt until it succeeds, p allows no other attempt, or ctx ends. It returns the result of the last call,
+// whose error says more than the context's.
+func Do[T any](ctx context.Context, p Policy, attempt func() (T, error)) (T, error) {
+	delays := NewBackoff(p.Delay, p.MaxDelay)
+	for n := 1; ; n++ {
+		result, err := attempt()
+		if err == nil || n == p.Attempts || (p.Temporary != nil && !p.Temporary(err)) {
+			return result, err
+		}
+		delay := p.Delay
+		if p.MaxDelay > 0 {
+			delay = delays.Next()
+		}
+		if Sleep(ctx, delay) != nil {
+			return result, err
+		}
+		if p.Prepare != nil {
+			if prepareErr := p.Prepare(); prepareErr != nil {
+				return result, errors.Join(err, prepareErr)
+			}
+		}
+	}
+}
 
 // Backoff produces delays that double up to a limit. Each delay is drawn from the upper half of
 // its nominal value, so that instances that failed together do not retry together.

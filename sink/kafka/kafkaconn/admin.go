@@ -135,21 +135,19 @@ func describeConfigs(b *sarama.Broker, resourceType sarama.ConfigResourceType, r
 // EnsureTopic is CreateTopic with a client, which follows the controller if it moves.
 // The new partitions get leaders shortly afterwards.
 func EnsureTopic(ctx context.Context, client sarama.Client, spec TopicSpec) (bool, error) {
-	for attempt := 1; ; attempt++ {
-		controller, err := client.Controller()
-		if err != nil {
-			return false, err
+	moved := false // the last attempt found a controller, which is none any more
+	policy := retry.Policy{Temporary: func(error) bool { return moved }, Attempts: adminAttempts, Delay: adminRetryDelay}
+	return retry.Do(ctx, policy, func() (created bool, err error) {
+		if moved {
+			_, _ = client.RefreshController() // Controller reports a failure
 		}
-		created, err := CreateTopic(controller, spec, false)
-		moved := errors.Is(err, sarama.ErrNotController) || errors.Is(err, io.EOF)
-		if !moved || attempt == adminAttempts {
-			return created, err
+		controller, lookupErr := client.Controller()
+		if lookupErr == nil {
+			created, err = CreateTopic(controller, spec, false)
 		}
-		if sleepErr := retry.Sleep(ctx, adminRetryDelay); sleepErr != nil {
-			return created, err // the attempt's error says more than the cancellation
-		}
-		_, _ = client.RefreshController() // the next attempt reports a failure
-	}
+		moved = errors.Is(err, sarama.ErrNotController) || errors.Is(err, io.EOF)
+		return created, cmp.Or(lookupErr, err)
+	})
 }
 
 // TopicSettings returns the named settings of a topic. It requires the DescribeConfigs ACL.
@@ -181,17 +179,12 @@ func SettingsOfTopics(ctx context.Context, client sarama.Client, topics []string
 
 // describeTopics requests the named settings of the topics from one broker.
 func describeTopics(ctx context.Context, client sarama.Client, b *sarama.Broker, topics, names []string) (map[string]Settings, error) {
-	for attempt := 1; ; attempt++ {
+	// ErrNotConnected means that another goroutine is about to open this connection.
+	policy := retry.Policy{Temporary: retry.Is(sarama.ErrNotConnected), Attempts: adminAttempts, Delay: adminRetryDelay}
+	return retry.Do(ctx, policy, func() (map[string]Settings, error) {
 		_ = b.Open(client.Config()) // it may be open already; the request reports other failures
-		all, err := describeConfigs(b, sarama.TopicResource, topics, names)
-		// ErrNotConnected means that another goroutine is about to open this connection.
-		if !errors.Is(err, sarama.ErrNotConnected) || attempt == adminAttempts {
-			return all, err
-		}
-		if sleepErr := retry.Sleep(ctx, adminRetryDelay); sleepErr != nil {
-			return all, err
-		}
-	}
+		return describeConfigs(b, sarama.TopicResource, topics, names)
+	})
 }
 
 // Metadata asks any bootstrap broker about the topics, or about all if there are none. conf must come from SaramaConfig.

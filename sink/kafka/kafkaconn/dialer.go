@@ -121,21 +121,20 @@ func (d *dialer) dial(a *activity) (net.Conn, error) {
 func (d *dialer) connect(ctx context.Context, address string) (raw net.Conn, reauthAt time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	delays := retry.NewBackoff(minRejectedDelay, maxRejectedDelay)
-	for {
-		raw, reauthAt, err = d.connectOnce(ctx, address)
-		if err == nil {
-			return raw, reauthAt, nil
-		}
-		rejection, _ := errors.AsType[authenticationError](err) // zero, and so not temporary, for any other error
-		if !rejection.temporary() {
-			break
-		}
-		if waitErr := delays.Wait(ctx); waitErr != nil {
-			break
-		}
+	policy := retry.Policy{Temporary: temporarilyRejected, Delay: minRejectedDelay, MaxDelay: maxRejectedDelay}
+	raw, err = retry.Do(ctx, policy, func() (c net.Conn, err error) {
+		c, reauthAt, err = d.connectOnce(ctx, address)
+		return c, err
+	})
+	if err != nil {
+		return nil, time.Time{}, d.diagnose(ctx, address, err)
 	}
-	return nil, time.Time{}, d.diagnose(ctx, address, err)
+	return raw, reauthAt, nil
+}
+
+func temporarilyRejected(err error) bool {
+	rejection, ok := errors.AsType[authenticationError](err)
+	return ok && rejection.temporary()
 }
 
 func (d *dialer) connectOnce(ctx context.Context, address string) (raw net.Conn, reauthAt time.Time, err error) {

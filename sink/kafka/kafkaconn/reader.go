@@ -205,27 +205,16 @@ func (c Cluster) ReadRetained(ctx context.Context, extents []Extent, visit func(
 
 // listExtent queries a partition's offsets. It retries while the partition is new or its leader is being elected.
 func listExtent(ctx context.Context, client sarama.Client, topic string, partition int32, since time.Time) (Extent, error) {
-	for attempt := 1; ; attempt++ {
+	refresh := func() error { return client.RefreshMetadata(topic) }
+	policy := retry.Policy{Temporary: leaderNotReady, Attempts: leaderAttempts, Delay: leaderDelay, Prepare: refresh}
+	return retry.Do(ctx, policy, func() (Extent, error) {
 		one := []Extent{{Topic: topic, Partition: partition}}
 		err := listExtents(client, one, since)[0]
-		e := one[0]
-		if !leaderNotReady(err) || attempt == leaderAttempts {
-			return e, err
-		}
-		if retry.Sleep(ctx, leaderDelay) != nil {
-			return e, err
-		}
-		if refreshErr := client.RefreshMetadata(topic); refreshErr != nil {
-			return e, errors.Join(err, refreshErr)
-		}
-	}
+		return one[0], err
+	})
 }
 
-func leaderNotReady(err error) bool {
-	return errors.Is(err, sarama.ErrNotLeaderForPartition) ||
-		errors.Is(err, sarama.ErrUnknownTopicOrPartition) ||
-		errors.Is(err, sarama.ErrOffsetNotAvailable)
-}
+var leaderNotReady = retry.Is(sarama.ErrNotLeaderForPartition, sarama.ErrUnknownTopicOrPartition, sarama.ErrOffsetNotAvailable)
 
 // partitionReader reads the committed records of one Extent.
 type partitionReader struct {
@@ -399,23 +388,14 @@ type leaderPool struct {
 
 // fetch retries a failed fetch with new connections and fresh metadata, unless those cannot help.
 func (p leaderPool) fetch(request FetchRequest) (FetchResult, error) {
-	for attempt := 1; ; attempt++ {
-		result, err := p.fetchOnce(request)
-		if err == nil {
-			return result, nil
-		}
-		retryIsUseless := errors.Is(err, ErrThrottled) ||
-			errors.Is(err, sarama.ErrOffsetOutOfRange) ||
-			errors.Is(err, sarama.ErrTopicAuthorizationFailed)
-		if retryIsUseless || attempt == fetchAttempts {
-			return result, err
-		}
+	final := retry.Is(ErrThrottled, sarama.ErrOffsetOutOfRange, sarama.ErrTopicAuthorizationFailed)
+	// No delay is needed, and so no context: RefreshMetadata backs off between its own retries.
+	policy := retry.Policy{Temporary: func(err error) bool { return !final(err) }, Attempts: fetchAttempts}
+	policy.Prepare = func() error {
 		p.close()
-		// No delay is needed: RefreshMetadata backs off between its own retries.
-		if refreshErr := p.client.RefreshMetadata(request.Topic); refreshErr != nil {
-			return FetchResult{}, errors.Join(err, refreshErr)
-		}
+		return p.client.RefreshMetadata(request.Topic)
 	}
+	return retry.Do(context.Background(), policy, func() (FetchResult, error) { return p.fetchOnce(request) })
 }
 
 func (p leaderPool) fetchOnce(request FetchRequest) (FetchResult, error) {

@@ -194,15 +194,10 @@ func (p *Producer) readRetentions(wanted []string) (map[string]topics.Retention,
 	var read map[string]topics.Retention
 	done := make(chan error, 1)
 	go func() {
-		delays := retry.NewBackoff(minRetryDelay, maxRetryDelay)
-		for {
-			var err error
-			read, err = p.topics.Retentions(ctx, wanted)
-			if err == nil || delays.Wait(ctx) != nil {
-				done <- err
-				return
-			}
-		}
+		var err error
+		policy := retry.Policy{Delay: minRetryDelay, MaxDelay: maxRetryDelay}
+		read, err = retry.Do(ctx, policy, func() (map[string]topics.Retention, error) { return p.topics.Retentions(ctx, wanted) })
+		done <- err
 	}()
 	select {
 	case err := <-done:
