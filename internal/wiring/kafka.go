@@ -23,7 +23,7 @@ func (p *Parts) Cluster() kafkaconn.Cluster {
 }
 
 func (p *Parts) newSecurity() kafkaconn.Security {
-	out := kafkaconn.Security{SASL: p.sasl()}
+	out := kafkaconn.Security{SASL: p.sasl(), ClientID: p.Kafka.ClientID, Shared: kafkaconn.NewShared(p.Kafka.Brokers)}
 	if s := &p.Kafka.Security; s.TLS {
 		out.TLS = &kafkaconn.TLS{CAFile: s.CAFile, CertFile: s.CertFile, KeyFile: s.KeyFile, ServerName: s.ServerName}
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/outboxd/outboxd/source/login"
 )
 
-// Parts makes the parts of one connector. It owns what they share: the state of the database logins, and the identity
-// under which Kafka's clients reuse their connections and tokens. It is safe for concurrent use.
+// Parts makes the parts of one connector. It owns what they share: the state of the database logins, and the tokens
+// and connections of Kafka's clients. It is safe for concurrent use.
 type Parts struct {
 	*config.Config
 
@@ -40,7 +40,6 @@ func New(c *config.Config) *Parts {
 		p.signer = &awsauth.Signer{SessionName: strings.TrimSuffix("outboxd-"+c.Name, "-")}
 	}
 	p.security = p.newSecurity()
-	p.security.ClientID = c.Kafka.ClientID
 
 	servers := new(login.Servers)
 	newUser := func(l config.Login) *user {
@@ -65,7 +64,7 @@ func NewInstance(c *config.Config) *Parts {
 }
 
 // For returns the parts for a changed copy of the configuration, such as one with fewer tables or another store. They
-// log in as p does.
+// log in as p does and share its connections, so changed must have the same brokers.
 func (p *Parts) For(changed *config.Config) *Parts {
 	other := *p
 	other.Config = changed

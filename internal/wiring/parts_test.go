@@ -107,7 +107,7 @@ func TestEachUserLogsInAsConfigured(t *testing.T) {
 	expect.Equal(t, "a connector without IAM has a signer", New(configtest.Load(t)).signer != nil, false)
 }
 
-// Only clients with an equal Security reuse each other's connections, and only one Account counts a user's failed logins.
+// Only clients with the same Shared reuse each other's connections, and only one Account counts a user's failed logins.
 func TestPartsForOtherSettingsShareTheLogins(t *testing.T) {
 	t.Parallel()
 	p := NewInstance(configtest.Load(t, "OUTBOXD_KAFKA_TLS=on"))
@@ -115,6 +115,14 @@ func TestPartsForOtherSettingsShareTheLogins(t *testing.T) {
 	expect.Equal(t, "the checkpoint topic has the sink's identity", other.CheckpointTopic().Conn.Security == p.SinkConfig().Security, true)
 	expect.Equal(t, "the user is shared", other.user == p.user, true)
 	expect.Equal(t, "another connector has that identity", New(p.Config).Cluster().Security == p.Cluster().Security, false)
+}
+
+func TestConnectorsWithEqualSettingsShareNoKafkaState(t *testing.T) {
+	t.Parallel()
+	c := configtest.Load(t)
+	one, other := New(c).Cluster(), New(c).Cluster()
+	expect.Equal(t, "a connector's clients have a common state", one.Shared != nil, true)
+	expect.Equal(t, "the other connector has it too", other.Shared == one.Shared, false)
 }
 
 func TestEventuatesIDsOrderItsTiedRows(t *testing.T) {

@@ -53,7 +53,9 @@ type dialer struct {
 }
 
 func newDialer(lifetime context.Context, cluster Cluster) *dialer {
-	d := &dialer{Cluster: cluster, watch: watchOf(cluster), lifetime: lifetime, pool: poolOf(cluster), conns: map[*conn]struct{}{}}
+	shared := cluster.shared()
+	cluster.Shared = shared // for the watch's probe, which connects with these settings
+	d := &dialer{Cluster: cluster, watch: shared.watch, lifetime: lifetime, pool: shared.currentPool(), conns: map[*conn]struct{}{}}
 	if cluster.EventHubs() {
 		d.maxRequestBytes = EventHubsRequestBytes
 	}

@@ -2,7 +2,6 @@ package kafkaconn
 
 import (
 	"errors"
-	"sync/atomic"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -155,14 +154,8 @@ type FetchThrottle struct {
 	Address string
 	Pause   time.Duration
 
-	cluster  []string // its bootstrap brokers
-	clientID string
-	ends     time.Time // when it is no longer reported: a little after the next fetch is due
+	ends time.Time // when it is no longer reported: a little after the next fetch is due
 }
-
-// lastFetchThrottle is the latest throttled fetch of the whole process. One variable is enough, because a quota applies
-// to a client id, and all connections of a connector use the same one.
-var lastFetchThrottle atomic.Pointer[FetchThrottle]
 
 // throttled handles a fetch that was answered with a pause instead of records. It stores it for Monitor.FetchThrottle,
 // and then sleeps if the previous fetch was throttled too.
@@ -170,10 +163,10 @@ var lastFetchThrottle atomic.Pointer[FetchThrottle]
 // A broker's pause for the request_percentage quota is at most a second, so retries at that pace could keep the client
 // above its quota forever. The sleep therefore doubles each time (250 ms, 500 ms, …), until it exceeds QuotaWindow.
 func (f *Fetcher) throttled(pause time.Duration) {
-	d := dialerOf(f.conf) // it knows the bootstrap brokers, and when the connection is closed
+	d := dialerOf(f.conf)
 	delay := f.throttledDelay
 	f.throttledDelay = min(max(minThrottledDelay, 2*delay), QuotaWindow+ShortPause)
 	ends := time.Now().Add(max(pause, delay) + ShortPause)
-	lastFetchThrottle.Store(&FetchThrottle{Address: f.Addr(), Pause: pause, cluster: d.Brokers, clientID: f.conf.ClientID, ends: ends})
+	d.Shared.throttle.Store(&FetchThrottle{Address: f.Addr(), Pause: pause, ends: ends})
 	_ = retry.Sleep(d.lifetime, delay) // the next request reports that the connection is closed
 }

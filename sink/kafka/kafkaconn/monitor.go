@@ -38,6 +38,7 @@ type Monitor struct {
 
 // NewMonitor returns a monitor whose connections last no longer than ctx. It does not connect.
 func (c Cluster) NewMonitor(ctx context.Context) *Monitor {
+	c.Shared = c.shared()
 	conf := c.SaramaConfig(ctx)
 	conf.Net.ReadTimeout = monitorTimeout
 	return &Monitor{cluster: c, brokers: anyBroker{conf: conf}}
@@ -46,13 +47,10 @@ func (c Cluster) NewMonitor(ctx context.Context) *Monitor {
 // Outage returns the current outage, or nil.
 func (m *Monitor) Outage() *Outage { return m.outage.Load() }
 
-// FetchThrottle returns the throttled fetch for which a reader of the cluster is waiting, or nil.
+// FetchThrottle returns the throttled fetch for which a reader of the connector is waiting, or nil.
 func (m *Monitor) FetchThrottle() *FetchThrottle {
-	t := lastFetchThrottle.Load()
+	t := m.cluster.Shared.throttle.Load()
 	if t == nil || time.Now().After(t.ends) {
-		return nil
-	}
-	if !slices.Equal(t.cluster, m.cluster.Brokers) || t.clientID != clientID(m.cluster.Security) {
 		return nil
 	}
 	return t

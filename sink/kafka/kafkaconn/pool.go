@@ -26,52 +26,14 @@ const (
 	suspectAfter = time.Second
 )
 
-// pool holds the connections that a process's clients have finished with, for its next clients. A new connection takes
+// pool holds the connections that a connector's clients have finished with, for its next clients. A new connection takes
 // two round trips, or up to seven with TLS and SASL, and most clients send only one or two requests.
 //
 // A connection has one user at a time, and brings nothing with it but its authentication and the broker's API versions.
 // Kafka ties neither a producer nor a transaction to a connection, and checks the ACLs for each request.
 type pool struct {
-	users int // calls of ReuseConnections that are not released; guarded by pools.mu
-
 	mu   sync.Mutex
 	idle map[string][]*transport // by address, the most recent last; nil once the pool is closed
-}
-
-// pools has the pool of each identity. A Security has pointers, so two are equal only if they are copies of one value,
-// or have the same client id and use neither TLS nor SASL.
-var pools = struct {
-	mu  sync.Mutex
-	all map[Security]*pool
-}{all: map[Security]*pool{}}
-
-// ReuseConnections makes the clients of c and of its copies reuse each other's connections, until release is called.
-// That closes the idle ones.
-func (c Cluster) ReuseConnections() (release func()) {
-	pools.mu.Lock()
-	defer pools.mu.Unlock()
-	p := pools.all[c.Security]
-	if p == nil {
-		p = &pool{idle: map[string][]*transport{}}
-		pools.all[c.Security] = p
-	}
-	p.users++
-	return sync.OnceFunc(func() {
-		pools.mu.Lock()
-		defer pools.mu.Unlock()
-		p.users--
-		if p.users == 0 {
-			delete(pools.all, c.Security)
-			p.close()
-		}
-	})
-}
-
-// poolOf returns nil if the cluster's connections are not reused.
-func poolOf(c Cluster) *pool {
-	pools.mu.Lock()
-	defer pools.mu.Unlock()
-	return pools.all[c.Security]
 }
 
 // DialAnew makes every connection that is opened with conf a new one, which shows that the broker is reachable and

@@ -177,25 +177,25 @@ func TestDoubtfulConnectionIsNotReused(t *testing.T) {
 func TestOtherCredentialsHaveAnotherPool(t *testing.T) {
 	t.Parallel()
 	as := func(user string) Cluster {
-		return Cluster{Security: Security{SASL: &SASL{Username: user}}}
+		return Cluster{Security: Security{SASL: &SASL{Username: user}, Shared: NewShared(nil)}}
 	}
 	alice := as("alice")
 	release := alice.ReuseConnections()
 	alice.ReuseConnections()()
-	if poolOf(alice) == nil {
+	if alice.Shared.currentPool() == nil {
 		t.Error("a nested release has closed the pool")
 	}
-	if poolOf(as("bob")) != nil {
+	if as("bob").Shared.currentPool() != nil {
 		t.Error("another user shares the pool")
 	}
 	release()
-	if poolOf(alice) != nil {
+	if alice.Shared.currentPool() != nil {
 		t.Error("the pool outlasts its release")
 	}
 }
 
-// It is not parallel, because all plaintext clusters of a process have one pool.
 func TestWarmConnectionsServeClientsWithoutARequest(t *testing.T) {
+	t.Parallel()
 	broker := sarama.NewMockBroker(t, 1)
 	defer broker.Close()
 	broker.SetHandlerByMap(map[string]sarama.MockResponse{
@@ -204,7 +204,7 @@ func TestWarmConnectionsServeClientsWithoutARequest(t *testing.T) {
 		}),
 		"MetadataRequest": sarama.NewMockMetadataResponse(t).SetBroker(broker.Addr(), 1),
 	})
-	cluster := Cluster{Brokers: []string{broker.Addr()}}
+	cluster := connectorOf(broker)
 	defer cluster.ReuseConnections()()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -9,11 +9,17 @@ import (
 )
 
 // Security configures encryption, and who a client is to the brokers. The zero value uses neither TLS nor SASL.
+//
+// Files and secrets are read again for every connection and every authentication, so they can be rotated without a
+// restart.
 type Security struct {
 	TLS  *TLS  // nil: plaintext
 	SASL *SASL // nil: no SASL authentication
 	// ClientID names the client in the brokers' logs, metrics and quotas. The default is outboxd.
 	ClientID string
+	// Shared has the connections that the connector's clients reuse, and what they know of the brokers.
+	// nil: each client is on its own.
+	Shared *Shared
 }
 
 // TLS configures TLS 1.2 or later. The files are in PEM format.

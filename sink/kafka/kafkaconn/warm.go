@@ -30,7 +30,7 @@ const (
 // requests nothing but API versions and the brokers' addresses. After each round it calls report, with nil if a
 // bootstrap broker has responded. It returns at once unless ReuseConnections is in effect.
 func (c Cluster) KeepWarm(ctx context.Context, report func(error)) {
-	if poolOf(c) == nil {
+	if c.shared().currentPool() == nil {
 		return
 	}
 	var advertised []string

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -24,7 +23,7 @@ const (
 )
 
 // watch ends waits for a broker that is frozen or cut off, which would otherwise last until a read timeout. There is
-// one for each cluster in the process. It does nothing until a connection is silent.
+// one for each connector. It does nothing until a connection is silent.
 //
 // Silence alone proves little: the broker may be slow, enforce a quota, or wait for a replica. So the watch probes. It
 // asks any broker, the responder, which brokers the cluster has, and closes a silent connection in three cases:
@@ -48,15 +47,6 @@ type watch struct {
 	avoided    map[string]time.Time // since when a silent broker is the last choice
 	spared     map[string]time.Time // since when an avoided broker is known to respond; see judge
 	stopProbe  context.CancelFunc   // nil while no probe is running
-}
-
-// watches has a *watch for each list of bootstrap addresses.
-var watches sync.Map
-
-func watchOf(c Cluster) *watch {
-	bootstrap := slices.Sorted(slices.Values(c.Brokers))
-	w, _ := watches.LoadOrStore(strings.Join(bootstrap, ","), newWatch(bootstrap))
-	return w.(*watch)
 }
 
 func newWatch(bootstrap []string) *watch {

@@ -257,8 +257,9 @@ func TestOpensBesideFrozenBroker(t *testing.T) {
 	c.lead(1)
 	c.brokers[0].frozen.Store(true)
 	const sinks = 6 // sarama chooses a broker at random
+	connector := kafkaconn.Security{Shared: kafkaconn.NewShared(c.addresses)}
 	for i := range sinks {
-		s := open(t, kafka.Config{Brokers: c.addresses}, zap.NewNop())
+		s := open(t, kafka.Config{Brokers: c.addresses, Security: connector}, zap.NewNop())
 		a := newResults()
 		a.publish(t.Context(), s, numbered(topic, i*10, 10))
 		a.wantDelivered(t)
