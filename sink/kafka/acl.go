@@ -13,22 +13,6 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
-// ACLCommands returns the shell commands that grant the minimal ACLs for publishing.
-func ACLCommands(cfg Config) []string {
-	operations := "Write"
-	if cfg.CreateTopics {
-		operations += " Create"
-	}
-	commands := []string{cfg.cluster().Grant(operations, kafkaconn.Topic, cfg.TopicPrefix+"*")}
-	if cfg.cluster().UsesIAM() {
-		commands = append(commands, kafkaconn.IAMClusterGrant)
-	}
-	if cfg.TransactionalID != "" {
-		commands = append(commands, cfg.cluster().Grant("Write", kafkaconn.TransactionalID, cfg.TransactionalID))
-	}
-	return commands
-}
-
 // CheckACLs reports, under the check ID id, whether the principal is allowed the operations on a topic: "Read", "Write"
 // or "Read Write". It passes if the broker does not say.
 func CheckACLs(ctx context.Context, cfg Config, id, topic, operations string) preflight.Result {

@@ -3,7 +3,6 @@ package kafka
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -52,8 +51,6 @@ type Config struct {
 	// TopicPartitions and TopicReplication apply to created topics. The defaults are the brokers'.
 	TopicPartitions  int32
 	TopicReplication int16
-	// TopicSettings are additional settings for created topics.
-	TopicSettings map[string]string
 	// CheckpointTopic and DeadLetterTopic name the topics that are created with special settings.
 	CheckpointTopic string
 	DeadLetterTopic string
@@ -78,50 +75,22 @@ type Config struct {
 	// markers written again. If Checkpoints is nil, Open may miss some.
 	Checkpoints CheckpointReader
 
-	// Limits carries the topics' size limits over from earlier sinks. The default is empty.
-	Limits *Limits
+	// Limits holds what is known of the topics' size limits. Successive sinks of a connector should share one; otherwise
+	// each is stopped by a rejection before it learns the limit. The default is empty.
+	Limits *topics.Limits
 	// Retried, if set, is called for each batch that will be resent, with a short, stable reason.
 	// It must not block.
 	Retried func(reason string)
 	// PossibleDuplicates, if set, is called with the number of events resent when the broker may be unable to
 	// deduplicate them. It must not block.
 	PossibleDuplicates func(events int)
-
-	// PossibleRepeat is the former name of PossibleDuplicates.
-	//
-	// Deprecated: Use PossibleDuplicates.
-	PossibleRepeat func(events int)
-	// Last finds the newest checkpoint record. It overrides Checkpoints.
-	//
-	// Deprecated: Use Checkpoints.
-	Last func(ctx context.Context) (Last, error)
 }
-
-// TransactionHeader is the header in which the last record of a Commit lists the transaction's other partitions.
-const TransactionHeader = "outboxd-transaction"
 
 // CheckpointReader reads the checkpoint topic. The Store of package checkpoint/topic implements it.
-type CheckpointReader interface {
-	// Header returns the named header of the newest checkpoint record, committed or not, and reports whether that
-	// record's transaction is still open.
-	Header(ctx context.Context, name string) (value []byte, open bool, err error)
-}
+type CheckpointReader = txn.CheckpointReader
 
-// Last is the result of Config.Last: the newest checkpoint record, committed or not.
-type Last struct {
-	Topic  string // the record is in partition 0
-	Header []byte // value of its TransactionHeader; nil: none
-	Open   bool   // its transaction is still open
-}
-
-// Limits holds what is known of the topics' size limits. Successive sinks of a process should share one; otherwise each
-// is stopped by a rejection before it learns the limit.
-type Limits struct {
-	topics *topics.Limits
-}
-
-// NewLimits returns an empty Limits.
-func NewLimits() *Limits { return &Limits{topics: topics.NewLimits()} }
+// NewLimits returns a value for Config.Limits that knows no limit yet.
+func NewLimits() *topics.Limits { return topics.NewLimits() }
 
 func (c Config) withDefaults() Config {
 	c.Compression = cmp.Or(c.Compression, "lz4")
@@ -131,14 +100,11 @@ func (c Config) withDefaults() Config {
 	c.RejectAfter = cmp.Or(c.RejectAfter, time.Minute)
 	c.Refresh = cmp.Or(c.Refresh, time.Minute)
 	c.TransactionTimeout = cmp.Or(c.TransactionTimeout, 15*time.Second)
-	if c.Limits == nil || c.Limits.topics == nil {
+	if c.Limits == nil {
 		c.Limits = NewLimits()
 	}
 	if c.Retried == nil {
 		c.Retried = func(string) {}
-	}
-	if c.PossibleDuplicates == nil {
-		c.PossibleDuplicates = c.PossibleRepeat
 	}
 	if c.PossibleDuplicates == nil {
 		c.PossibleDuplicates = func(int) {}
@@ -160,7 +126,6 @@ func (c Config) topicSpec(topic string) (s kafkaconn.TopicSpec) {
 	default:
 		s = kafkaconn.EventTopic(topic, c.TopicPartitions, c.TopicReplication, c.MaxMessageBytes)
 	}
-	maps.Copy(s.Required, c.TopicSettings)
 	return c.cluster().Adapt(s)
 }
 
@@ -231,32 +196,20 @@ func (c Config) topicsConfig(log *zap.Logger) topics.Config {
 		Reject:          c.reject,
 		DeadLetterTopic: c.DeadLetterTopic,
 		CanPark:         canPark,
-		Limits:          c.Limits.topics,
+		Limits:          c.Limits,
 		MaxMessageBytes: c.MaxMessageBytes,
 	}
 }
 
 func (c Config) txnConfig() txn.Config {
-	cfg := txn.Config{
+	return txn.Config{
 		Cluster:           c.cluster(),
 		ID:                c.TransactionalID,
 		Timeout:           c.TransactionTimeout,
 		RejectAfter:       c.retryLimit(),
-		Header:            TransactionHeader,
+		CheckpointTopic:   c.CheckpointTopic,
+		Checkpoints:       c.Checkpoints,
 		DescribeRejection: c.reject,
 		DescribeFatal:     c.fatal,
 	}
-	switch {
-	case c.Last != nil:
-		cfg.LastCheckpoint = func(ctx context.Context) (string, []byte, bool, error) {
-			last, err := c.Last(ctx)
-			return last.Topic, last.Header, last.Open, err
-		}
-	case c.Checkpoints != nil:
-		cfg.LastCheckpoint = func(ctx context.Context) (string, []byte, bool, error) {
-			header, open, err := c.Checkpoints.Header(ctx, TransactionHeader)
-			return c.CheckpointTopic, header, open, err
-		}
-	}
-	return cfg
 }

@@ -65,7 +65,7 @@ func Validate(cfg Config, m *sink.Message) *sink.Refusal {
 
 // validator rejects messages that no broker would accept, and those that do not belong in their topic.
 type validator struct {
-	cluster         *kafkaconn.Cluster // a pointer keeps Sink comparable
+	cluster         kafkaconn.Cluster
 	maxBytes        int
 	fixedLimit      bool // maxBytes is the limit of Azure Event Hubs, rather than the operator's choice
 	checkpointTopic string
@@ -75,7 +75,7 @@ type validator struct {
 func (c Config) validator() validator {
 	cluster := c.cluster()
 	return validator{
-		cluster:    &cluster,
+		cluster:    cluster,
 		maxBytes:   c.MaxMessageBytes,
 		fixedLimit: cluster.EventHubs() && c.MaxMessageBytes == eventHubsMessageBytes,
 
@@ -183,7 +183,7 @@ func (c Config) reject(cause error, m *sink.Message) error {
 		r.Reason = ReasonTooLarge
 		r.Advice = fault.Run("Raise the topic's max.message.bytes:", AlterCommand(c, m.Topic, setting))
 		r.Detail = fmt.Sprintf("the record is %s, more than the broker accepts", cmdline.Size(m.Size()))
-		if limit, ok := c.Limits.topics.Configured(m.Topic); ok {
+		if limit, ok := c.Limits.Configured(m.Topic); ok {
 			r.Detail = tooLargeDetail(m.Size(), "the topic's limit", limit)
 		}
 	case errors.Is(cause, sarama.ErrInvalidTopic):

@@ -404,12 +404,6 @@ func TestTakeoverRepairsLastTransaction(t *testing.T) {
 				checkpoints.header = []byte(c.header)
 			}
 			cfg := kafka.Config{Brokers: l.brokers, TransactionalID: l.id, CheckpointTopic: "checkpoints", Checkpoints: checkpoints}
-			if c.moved >= 0 { // half of the cases cover the deprecated callback
-				cfg.Checkpoints = nil
-				cfg.Last = func(context.Context) (kafka.Last, error) { //nolint:staticcheck // it must keep working
-					return kafka.Last{Topic: "checkpoints", Header: checkpoints.header, Open: c.open}, nil
-				}
-			}
 			s := open(t, cfg, zap.NewNop())
 			if !slices.Equal(added, c.joined) || !slices.Equal(ends, c.ends) {
 				t.Errorf("added %v partitions, ended %v; want %v, %v", added, ends, c.joined, c.ends)

@@ -62,11 +62,14 @@ func (e leaderEpochs) unchangedSince(earlier leaderEpochs) bool {
 	return true
 }
 
+// headerName is the header in which a checkpoint record lists the other partitions of its transaction.
+const headerName = "outboxd-transaction"
+
 // epochsHeader is the JSON in a checkpoint's header: {"TOPIC":{"PARTITION":EPOCH}}.
 type epochsHeader map[string]map[int32]int32
 
-// header returns e as the checkpoint record's header with the given name.
-func (e leaderEpochs) header(name string) sink.Header {
+// header returns e as the checkpoint record's header.
+func (e leaderEpochs) header() sink.Header {
 	h := epochsHeader{}
 	for p, epoch := range e {
 		if h[p.topic] == nil {
@@ -75,5 +78,5 @@ func (e leaderEpochs) header(name string) sink.Header {
 		h[p.topic][p.index] = epoch
 	}
 	value, _ := json.Marshal(h) // cannot fail for strings and numbers
-	return sink.Header{Name: name, Value: value}
+	return sink.Header{Name: headerName, Value: value}
 }

@@ -50,10 +50,9 @@ type Config struct {
 	ID          string        // transactional ID
 	Timeout     time.Duration // transaction timeout
 	RejectAfter time.Duration // how long to wait for a missing ACL on a topic
-	Header      string        // name of the checkpoint record's header that holds the leader epochs
-	// LastCheckpoint returns the topic of the newest checkpoint record, committed or not, and its header named Header.
-	// open is set if no transaction marker follows the record. The function may be nil.
-	LastCheckpoint func(context.Context) (topic string, header []byte, open bool, err error)
+
+	CheckpointTopic string
+	Checkpoints     CheckpointReader // may be nil
 
 	// These turn the cause of a failure into the error that the caller sees.
 	DescribeRejection func(cause error, m *sink.Message) error // for an error that concerns one message
@@ -201,7 +200,7 @@ func (m *Manager) writeCheckpoint(ctx context.Context, checkpoint func() []sink.
 	records := checkpoint()
 	m.rememberCheckpointTargets(records)
 	last := &records[len(records)-1]
-	last.Headers = append(last.Headers, m.observedEpochs.header(m.cfg.Header))
+	last.Headers = append(last.Headers, m.observedEpochs.header())
 	return m.publishCheckpoint(ctx, records)
 }
 

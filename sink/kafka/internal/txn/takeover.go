@@ -16,6 +16,13 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
 
+// CheckpointReader reads the checkpoint topic.
+type CheckpointReader interface {
+	// Header returns the named header of the newest checkpoint record, committed or not, and reports whether that
+	// record's transaction is still open.
+	Header(ctx context.Context, name string) (value []byte, open bool, err error)
+}
+
 // Init takes over the transactional ID and sets the producer's ID. It aborts a transaction that the previous producer
 // left open, and repairs the last transaction if a marker may be missing. Otherwise the end of the next transaction
 // would decide the fate of those older records too.
@@ -24,14 +31,14 @@ func (m *Manager) Init(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	checkpointTopic, partitions, checkpointOpen, err := m.checkpointPartitions(ctx)
+	partitions, checkpointOpen, err := m.checkpointPartitions(ctx)
 	if err != nil {
 		return err
 	}
 	if len(partitions) > 0 { // so the topic exists
 		var lookup sync.WaitGroup
 		defer lookup.Wait()
-		lookup.Go(func() { m.expectCheckpointIn(checkpointTopic) })
+		lookup.Go(m.expectCheckpoint)
 	}
 	if wasCommitted(last, wasRepair, checkpointOpen) {
 		return m.takeOverCommitted(ctx, last, partitions)
@@ -39,10 +46,10 @@ func (m *Manager) Init(ctx context.Context) error {
 	return m.takeOverUncommitted(ctx, last, partitions)
 }
 
-// expectCheckpointIn makes the first commit as short as the later ones, which know where the checkpoint goes. It only
+// expectCheckpoint makes the first commit as short as the later ones, which know where the checkpoint goes. It only
 // reads metadata, so it can overlap with the takeover. If it fails, the commit looks the topic up itself.
-func (m *Manager) expectCheckpointIn(topic string) {
-	targets := []sink.Message{{Topic: topic, Pinned: true, Partition: 0}}
+func (m *Manager) expectCheckpoint() {
+	targets := []sink.Message{{Topic: m.cfg.CheckpointTopic, Pinned: true, Partition: 0}}
 	if err := m.producer.LoadPartitions(targets); err == nil {
 		m.checkpointTargets = targets
 	}
@@ -149,21 +156,21 @@ func (m *Manager) settleLastTransaction(ctx context.Context) (_ sarama.Transacti
 	return state, true, err
 }
 
-// checkpointPartitions returns the checkpoint topic, the partitions and leader epochs that its newest checkpoint lists,
-// and whether that checkpoint's transaction is still open there.
-func (m *Manager) checkpointPartitions(ctx context.Context) (checkpointTopic string, partitions leaderEpochs, open bool, err error) {
+// checkpointPartitions returns the partitions and leader epochs that the newest checkpoint lists, and whether that
+// checkpoint's transaction is still open in the checkpoint topic.
+func (m *Manager) checkpointPartitions(ctx context.Context) (partitions leaderEpochs, open bool, err error) {
 	partitions = leaderEpochs{}
-	if m.cfg.LastCheckpoint == nil {
-		return "", partitions, false, nil
+	if m.cfg.Checkpoints == nil {
+		return partitions, false, nil
 	}
-	checkpointTopic, value, open, err := m.cfg.LastCheckpoint(ctx)
+	value, open, err := m.cfg.Checkpoints.Header(ctx, headerName)
 	if err != nil {
-		return "", nil, false, fmt.Errorf("find the last transaction: %w", err)
+		return nil, false, fmt.Errorf("find the last transaction: %w", err)
 	}
 	var header epochsHeader
 	if value != nil {
 		if err := json.Unmarshal(value, &header); err != nil {
-			return "", nil, false, fmt.Errorf("parse the checkpoint's %s header: %w", m.cfg.Header, err)
+			return nil, false, fmt.Errorf("parse the checkpoint's %s header: %w", headerName, err)
 		}
 	}
 	for topic, epochs := range header {
@@ -172,7 +179,7 @@ func (m *Manager) checkpointPartitions(ctx context.Context) (checkpointTopic str
 		}
 	}
 	if open { // the checkpoint topic lacks the marker, whatever its leader epoch
-		partitions[partition{topic: checkpointTopic, index: 0}] = markerMissing
+		partitions[partition{topic: m.cfg.CheckpointTopic, index: 0}] = markerMissing
 	}
-	return checkpointTopic, partitions, open, nil
+	return partitions, open, nil
 }
