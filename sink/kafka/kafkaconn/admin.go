@@ -196,9 +196,7 @@ func Metadata(conf *sarama.Config, topics []string) (*sarama.MetadataResponse, e
 
 // ID returns the cluster's id, or "" if it has none.
 func (c Cluster) ID(ctx context.Context) (string, error) {
-	metadata, err := AskAny(c.SaramaConfig(ctx), func(b *sarama.Broker) (*sarama.MetadataResponse, error) {
-		return b.GetMetadata(&sarama.MetadataRequest{Version: 4, Topics: []string{}}) // nil would list them all
-	})
+	metadata, err := AskAny(c.SaramaConfig(ctx), clusterMetadata)
 	if err != nil || metadata.ClusterID == nil {
 		return "", err
 	}

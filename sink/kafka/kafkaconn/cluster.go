@@ -130,9 +130,14 @@ func GateWrites(conf *sarama.Config, stopped <-chan struct{}, mayProduce func() 
 	d.mayProduce = mayProduce
 }
 
+// clusterMetadata requests the cluster's id and its live brokers, without any topic.
+func clusterMetadata(b *sarama.Broker) (*sarama.MetadataResponse, error) {
+	return b.GetMetadata(&sarama.MetadataRequest{Version: 4, Topics: []string{}}) // nil would list them all
+}
+
 // AdvertisedAddresses returns the addresses of the cluster's live brokers, according to one of them.
 func AdvertisedAddresses(b *sarama.Broker) ([]string, error) {
-	metadata, err := b.GetMetadata(&sarama.MetadataRequest{Version: 4, Topics: []string{}}) // nil would list them all
+	metadata, err := clusterMetadata(b)
 	if err != nil {
 		return nil, fmt.Errorf("request the brokers' addresses: %w", err)
 	}

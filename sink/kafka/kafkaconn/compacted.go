@@ -146,8 +146,8 @@ func (r *compactedReader) listOffsets(timestamp int64, set func(*logCursor, int6
 		return err
 	}
 	for topic, l := range r.logs {
-		if block := response.GetBlock(topic, 0); block != nil && block.Err == sarama.ErrNoError {
-			set(l, block.Offset)
+		if offset, err := listedOffset(response, topic, 0); err == nil {
+			set(l, offset)
 		} else {
 			delete(r.logs, topic)
 		}

@@ -225,10 +225,10 @@ func (d *dialer) blocks(request []byte) bool {
 
 // apiOf returns the API key of a request, which follows its size. It returns -1 if the request is too short.
 func apiOf(request []byte) int16 {
-	if len(request) < 6 {
+	if len(request) < requestVersionAt {
 		return -1
 	}
-	return int16(binary.BigEndian.Uint16(request[4:]))
+	return int16(binary.BigEndian.Uint16(request[requestKeyAt:]))
 }
 
 func (d *dialer) remove(c *conn) {

@@ -20,7 +20,7 @@ const (
 // A request that only validates tells what the topic would get, if the principal may describe its settings. A default
 // number of replicas that is unknown, or above one, is left alone, and no setting is ever lowered knowingly.
 func durableSpecs(controller *sarama.Broker, spec TopicSpec) ([]TopicSpec, error) {
-	metadata, err := controller.GetMetadata(&sarama.MetadataRequest{Version: 4, Topics: []string{}}) // nil would list them all
+	metadata, err := clusterMetadata(controller)
 	if err != nil || len(metadata.Brokers) < 2 {
 		return nil, err
 	}

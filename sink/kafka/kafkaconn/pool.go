@@ -251,7 +251,7 @@ func (l *loan) beginWrite(request []byte) (answered bool, _ error) {
 		return false, errors.New("the request has no header")
 	}
 	l.requests++
-	switch binary.BigEndian.Uint16(request[requestKeyAt:]) {
+	switch apiOf(request) {
 	case apiProduce: // a broker ignores a connection for a while after it has exceeded a quota
 		l.spoiled = true
 	case apiVersions:

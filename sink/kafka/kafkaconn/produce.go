@@ -108,11 +108,7 @@ func (c *ProduceConn) Expires() bool { return c.expires }
 
 // Begin overwrites buf with the header of the next request. The caller appends the body.
 func (c *ProduceConn) Begin(buf []byte) []byte {
-	buf = append(buf[:0], 0, 0, 0, 0) // Send fills in the size
-	buf = binary.BigEndian.AppendUint16(buf, apiProduce)
-	buf = binary.BigEndian.AppendUint16(buf, uint16(c.version))
-	buf = binary.BigEndian.AppendUint32(buf, c.sent)
-	return appendString(buf, c.conn.clientID)
+	return c.conn.appendHeader(buf[:0], apiProduce, c.version, c.sent)
 }
 
 // Send writes a request. Receive reports a failure, in place of the response.

@@ -25,15 +25,19 @@ type requester struct {
 	clientID string
 }
 
+// appendHeader appends the header of a request. Its first four bytes are left for the size of the rest.
+func (c requester) appendHeader(b []byte, apiKey, version int16, correlationID uint32) []byte {
+	b = append(b, 0, 0, 0, 0)
+	b = binary.BigEndian.AppendUint16(b, uint16(apiKey))
+	b = binary.BigEndian.AppendUint16(b, uint16(version))
+	b = binary.BigEndian.AppendUint32(b, correlationID)
+	return appendString(b, c.clientID)
+}
+
 // roundTrip sends a request and returns a decoder for the response body.
 func (c requester) roundTrip(apiKey, version int16, body []byte) (*decoder, error) {
-	const correlationID = 0x6f757462                 // distinctive, so that another protocol's reply is recognized
-	request := binary.BigEndian.AppendUint32(nil, 0) // the size of the rest, filled in below
-	request = binary.BigEndian.AppendUint16(request, uint16(apiKey))
-	request = binary.BigEndian.AppendUint16(request, uint16(version))
-	request = binary.BigEndian.AppendUint32(request, correlationID)
-	request = appendString(request, c.clientID)
-	request = append(request, body...)
+	const correlationID = 0x6f757462 // distinctive, so that another protocol's reply is recognized
+	request := append(c.appendHeader(nil, apiKey, version, correlationID), body...)
 	binary.BigEndian.PutUint32(request, uint32(len(request)-4))
 	if _, err := c.Write(request); err != nil {
 		return nil, err
