@@ -1,4 +1,4 @@
-package kafka
+package partitioner
 
 import (
 	"fmt"
@@ -20,11 +20,11 @@ var javaVectors = map[string]int32{
 func TestMurmur2MatchesJavaClient(t *testing.T) {
 	t.Parallel()
 	for key, want := range javaVectors {
-		if got := int32(Murmur2([]byte(key))); got != want {
-			t.Errorf("Murmur2(%q) = %d, want %d", key, got, want)
+		if got := int32(MurmurHash2([]byte(key))); got != want {
+			t.Errorf("MurmurHash2(%q) = %d, want %d", key, got, want)
 		}
 		for _, n := range []int32{1, 3, 12, 50, 97, 1000003} {
-			if got, want := Partition([]byte(key), n), (want&0x7fffffff)%n; got != want {
+			if got, want := Murmur2.Partition([]byte(key), n), (want&0x7fffffff)%n; got != want {
 				t.Errorf("Partition(%q, %d) = %d, want %d", key, n, got, want)
 			}
 		}
@@ -38,8 +38,8 @@ func TestPartitionAgreesWithSarama(t *testing.T) {
 		key := fmt.Appendf(nil, "%*x", i%17, i*7919)[:i%17] // every length, the empty key too
 		for _, n := range []int32{1, 6, 12, 97} {
 			got, err := p.Partition(&sarama.ProducerMessage{Key: sarama.ByteEncoder(key)}, n)
-			if err != nil || got != Partition(key, n) {
-				t.Fatalf("key %q of %d: sarama %d (%v), Partition %d", key, n, got, err, Partition(key, n))
+			if err != nil || got != Murmur2.Partition(key, n) {
+				t.Fatalf("key %q of %d: sarama %d (%v), Partition %d", key, n, got, err, Murmur2.Partition(key, n))
 			}
 		}
 	}
@@ -54,7 +54,7 @@ func FuzzMurmur2AgainstSarama(f *testing.F) {
 		if key == nil {
 			return
 		}
-		if got, err := p.Partition(&sarama.ProducerMessage{Key: sarama.ByteEncoder(key)}, 1<<30); err != nil || got != Partition(key, 1<<30) {
+		if got, err := p.Partition(&sarama.ProducerMessage{Key: sarama.ByteEncoder(key)}, 1<<30); err != nil || got != Murmur2.Partition(key, 1<<30) {
 			t.Fatalf("%q: %d, %v", key, got, err)
 		}
 	})
