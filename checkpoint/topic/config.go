@@ -18,22 +18,22 @@ type Config struct {
 }
 
 func (c Config) spec() kafkaconn.TopicSpec {
-	return c.cluster().Adapt(kafkaconn.CheckpointTopic(c.Topic, c.Replication))
+	return c.Conn.Adapt(kafkaconn.CheckpointTopic(c.Topic, c.Replication))
 }
 
 // Command returns the shell command that creates the topic as Create would.
-func (c Config) Command() string { return c.cluster().CreateCommand(c.spec()) }
+func (c Config) Command() string { return c.Conn.CreateCommand(c.spec()) }
 
 // alterCommand returns the shell command that applies one preferred setting to the existing topic.
 func (c Config) alterCommand(setting string) string {
 	preferred := kafkaconn.CheckpointTopic(c.Topic, c.Replication).Preferred
-	return c.cluster().AlterCommand(c.Topic, setting+"="+preferred[setting])
+	return c.Conn.AlterCommand(c.Topic, setting+"="+preferred[setting])
 }
 
 // ACLCommand returns the shell command that grants the minimal ACLs for the store, including Create only if CreateTopic
 // is set. With DescribeConfigs as well, the store can check that the topic is compacted.
 func (c Config) ACLCommand() string {
-	return c.cluster().Grant(c.operations(), kafkaconn.Topic, c.Topic)
+	return c.Conn.Grant(c.operations(), kafkaconn.Topic, c.Topic)
 }
 
 // operations returns the ACL operations that the store needs on the topic.
@@ -43,5 +43,3 @@ func (c Config) operations() string {
 	}
 	return "Read Write"
 }
-
-func (c Config) cluster() kafkaconn.Cluster { return kafkaconn.Cluster(c.Conn) }

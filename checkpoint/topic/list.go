@@ -33,7 +33,7 @@ var ErrNoTopic = errors.New("the topic does not exist")
 
 // Names returns the sorted names of all topics that the user may describe, whatever they hold.
 func Names(ctx context.Context, conn kafkaconn.Cluster) ([]string, error) {
-	counts, err := kafkaconn.Cluster(conn).PartitionCounts(ctx)
+	counts, err := conn.PartitionCounts(ctx)
 	return slices.Sorted(maps.Keys(counts)), err
 }
 
@@ -51,7 +51,7 @@ func List(ctx context.Context, conn kafkaconn.Cluster, topic string) ([]Summary,
 		return err
 	})
 	if fault.Is(err, fault.CodeGrantMissing) {
-		fault.As(err).SetFix(s.cfg.cluster().GrantFix("Read", kafkaconn.Topic, topic))
+		fault.As(err).SetFix(s.cfg.Conn.GrantFix("Read", kafkaconn.Topic, topic))
 	}
 	if err != nil {
 		return nil, err

@@ -44,7 +44,7 @@ type session struct {
 
 func newSession(cfg Config) *session {
 	ctx, cancel := context.WithCancel(context.Background())
-	conf := cfg.cluster().SaramaConfig(ctx)
+	conf := cfg.Conn.SaramaConfig(ctx)
 	conf.Net.ReadTimeout = readTimeout
 	return &session{cfg: cfg, conf: conf, abort: cancel}
 }
@@ -55,7 +55,7 @@ func (ses *session) open() error {
 	if ses.leader != nil {
 		return nil
 	}
-	if err := ses.cfg.cluster().Validate(); err != nil {
+	if err := ses.cfg.Conn.Validate(); err != nil {
 		return err
 	}
 	return ses.lookUp()
@@ -174,7 +174,7 @@ func (ses *session) skippingDeleted(fetch fetchFunc) fetchFunc {
 // fetcher returns a fetchFunc for a log that is known to reach end.
 func (ses *session) fetcher(end int64) fetchFunc {
 	var wait time.Duration
-	if ses.cfg.cluster().EventHubs() {
+	if ses.cfg.Conn.EventHubs() {
 		wait = eventHubsFetchWait
 	}
 	return func(from int64, maxBytes int32) (chunk, error) {
@@ -286,7 +286,7 @@ func (ses *session) validate() error {
 			fault.Do("Checkpoints need a dedicated topic. outboxd has not changed this one."))
 	}
 	return ses.unusableFault(fmt.Sprintf("its %s is %q, so Kafka eventually deletes checkpoints", policy, value),
-		fault.Run("If the name is right and no other application uses the topic, run:", ses.cfg.cluster().RepairCommand(ses.cfg.spec())))
+		fault.Run("If the name is right and no other application uses the topic, run:", ses.cfg.Conn.RepairCommand(ses.cfg.spec())))
 }
 
 // holdsOtherRecords reports whether the topic starts with records that outboxd did not write.
@@ -310,13 +310,13 @@ func (ses *session) holdsOtherRecords() bool {
 // toFault converts errors that need an operator's action to a *fault.Error.
 func (ses *session) toFault(err error) error {
 	switch {
-	case errors.Is(err, sarama.ErrClusterAuthorizationFailed) && ses.cfg.cluster().UsesIAM():
+	case errors.Is(err, sarama.ErrClusterAuthorizationFailed) && ses.cfg.Conn.UsesIAM():
 		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, err,
 			fmt.Sprintf("checkpoint topic %q: the IAM policy does not allow idempotent writes", ses.cfg.Topic),
 			fault.Do("%s.", kafkaconn.IAMClusterGrant))
 	case errors.Is(err, sarama.ErrTopicAuthorizationFailed), errors.Is(err, sarama.ErrClusterAuthorizationFailed):
 		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, err, fmt.Sprintf("checkpoint topic %q: an ACL is missing", ses.cfg.Topic),
-			ses.cfg.cluster().GrantFix(ses.cfg.operations(), kafkaconn.Topic, ses.cfg.Topic))
+			ses.cfg.Conn.GrantFix(ses.cfg.operations(), kafkaconn.Topic, ses.cfg.Topic))
 	case errors.Is(err, sarama.ErrInvalidTopic):
 		return fault.Config(fault.CodeConfig, "Use a topic name of 1 to 249 letters, digits, '.', '_' and '-'.", err,
 			"%s=kafka:%.300s: invalid topic name", variable, ses.cfg.Topic)
@@ -326,7 +326,7 @@ func (ses *session) toFault(err error) error {
 	case kafkaconn.SettingsRejected(err):
 		return ses.settingFault(err, "cannot be created",
 			fault.Run("Set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that the brokers allow, or have an administrator allow this topic:",
-				ses.cfg.cluster().CreateCommand(ses.cfg.spec().Minimal())))
+				ses.cfg.Conn.CreateCommand(ses.cfg.spec().Minimal())))
 	case errors.Is(err, sarama.ErrMessageSizeTooLarge):
 		return ses.settingFault(err, "rejects a record as too large",
 			fault.Run("To raise the topic's size limit, run:", ses.cfg.alterCommand("max.message.bytes")))

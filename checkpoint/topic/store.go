@@ -253,5 +253,5 @@ func (s *Store) warnIfConfigsDenied(ses *session) {
 	s.warnedConfigs = true
 	s.log.Warn("not authorized to check that the checkpoint topic is compacted; if it is not, Kafka eventually deletes checkpoints",
 		zap.String("topic", s.cfg.Topic),
-		zap.Stringer("fix", s.cfg.cluster().GrantFix("DescribeConfigs", kafkaconn.Topic, s.cfg.Topic)))
+		zap.Stringer("fix", s.cfg.Conn.GrantFix("DescribeConfigs", kafkaconn.Topic, s.cfg.Topic)))
 }

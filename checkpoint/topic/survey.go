@@ -16,7 +16,7 @@ func (s *Store) Survey(ctx context.Context, topics []string) map[string][]checkp
 	for _, topic := range topics {
 		tables[topic] = newTable()
 	}
-	finished := s.cfg.cluster().ReadCompacted(ctx, topics, func(topic string, b *sarama.RecordBatch) error {
+	finished := s.cfg.Conn.ReadCompacted(ctx, topics, func(topic string, b *sarama.RecordBatch) error {
 		for _, r := range b.Records {
 			if err := tables[topic].apply(b, r); err != nil {
 				return err

@@ -27,7 +27,7 @@ type TopicListing struct {
 
 // List reads the named checkpoint topics. Without names, it reads the configured topic and those with default names.
 func List(ctx context.Context, p *wiring.Parts, names []string) ([]TopicListing, error) {
-	conn := kafkaconn.Cluster(p.Cluster())
+	conn := p.Cluster()
 	existing, err := command.WhileUnreachable(ctx, func() ([]string, error) { return topic.Names(ctx, conn) })
 	if err != nil {
 		return nil, command.BrokersError(err)

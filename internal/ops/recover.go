@@ -170,7 +170,7 @@ func (c topicCreator) Command(t recovery.Topic) string {
 }
 
 func (c topicCreator) AlterCommand(topic, setting string) string {
-	return kafka.AlterCommand(c.parts.SinkConfig(), topic, setting)
+	return c.parts.Cluster().AlterCommand(topic, setting)
 }
 
 func (c topicCreator) configFor(t recovery.Topic) kafka.Config {

@@ -6,7 +6,6 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/file"
 	"github.com/outboxd/outboxd/checkpoint/topic"
-	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // NewStore returns the configured checkpoint store, under no lease. The instance that holds the lease saves through the
@@ -24,7 +23,7 @@ func (p *Parts) NewStore(log *zap.Logger) checkpoint.Store {
 // CheckpointTopic returns the settings of the checkpoint topic.
 func (p *Parts) CheckpointTopic() topic.Config {
 	return topic.Config{
-		Conn:        kafkaconn.Cluster(p.Cluster()),
+		Conn:        p.Cluster(),
 		Topic:       p.Checkpoint.Topic,
 		Name:        p.Name,
 		CreateTopic: p.AutoSetup,

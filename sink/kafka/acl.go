@@ -16,7 +16,7 @@ import (
 // CheckACLs reports, under the check ID id, whether the principal is allowed the operations on a topic: "Read", "Write"
 // or "Read Write". It passes if the broker does not say.
 func CheckACLs(ctx context.Context, cfg Config, id, topic, operations string) preflight.Result {
-	permissions, err := cfg.cluster().Permissions(ctx, topic)
+	permissions, err := cfg.Cluster().Permissions(ctx, topic)
 	if err != nil {
 		return preflight.Failed(id, err)
 	}
@@ -29,22 +29,22 @@ func CheckACLs(ctx context.Context, cfg Config, id, topic, operations string) pr
 		return preflight.OK(id, fmt.Sprintf("%s on topic %q is allowed", allowed, topic))
 	}
 	return preflight.Fail(id, fmt.Sprintf("the ACL to %s topic %q is missing", strings.Join(missing, " and "), topic),
-		cfg.cluster().GrantFix(strings.Join(missing, " "), kafkaconn.Topic, topic))
+		cfg.Cluster().GrantFix(strings.Join(missing, " "), kafkaconn.Topic, topic))
 }
 
 // writeFix returns the fix that allows writing to a topic. Write implies Describe.
 func (c Config) writeFix(topic string) fault.Advice {
-	return c.cluster().GrantFix("Write", kafkaconn.Topic, topic)
+	return c.Cluster().GrantFix("Write", kafkaconn.Topic, topic)
 }
 
 func (c Config) transactionalIDFix() fault.Advice {
-	return c.cluster().GrantFix("Write", kafkaconn.TransactionalID, c.TransactionalID)
+	return c.Cluster().GrantFix("Write", kafkaconn.TransactionalID, c.TransactionalID)
 }
 
 // fatal returns the *fault.Error for an error that prevents all publishing.
 func (c Config) fatal(err error) error {
 	// Event Hubs has its own error code for an unsupported codec.
-	eventHubsCodec := errors.Is(err, sarama.ErrUnsupportedForMessageFormat) && c.cluster().EventHubs()
+	eventHubsCodec := errors.Is(err, sarama.ErrUnsupportedForMessageFormat) && c.Cluster().EventHubs()
 	switch {
 	case errors.Is(err, sarama.ErrTransactionalIDAuthorizationFailed):
 		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, err,
@@ -52,7 +52,7 @@ func (c Config) fatal(err error) error {
 	case eventHubsCodec, errors.Is(err, sarama.ErrUnsupportedCompressionType):
 		return fault.Config(fault.CodeAccessDenied, "Set OUTBOXD_KAFKA_COMPRESSION=none.",
 			err, "the brokers do not accept records with compression %s", c.Compression)
-	case errors.Is(err, sarama.ErrClusterAuthorizationFailed) && c.cluster().UsesIAM():
+	case errors.Is(err, sarama.ErrClusterAuthorizationFailed) && c.Cluster().UsesIAM():
 		return fault.Config(fault.CodeGrantMissing, kafkaconn.IAMClusterGrant+".",
 			err, "the IAM policy does not allow idempotent writes")
 	case errors.Is(err, sarama.ErrClusterAuthorizationFailed):

@@ -22,10 +22,10 @@ func CreateTopics(ctx context.Context, cfg Config, names []string) (created, exi
 				"Use a topic name of 1 to 249 letters, digits, periods, underscores and hyphens.", nil, "%v", err)
 		}
 	}
-	if err := cfg.cluster().Validate(); err != nil {
+	if err := cfg.Cluster().Validate(); err != nil {
 		return nil, nil, err
 	}
-	client, err := cfg.cluster().NewClient(cfg.adminSarama(ctx))
+	client, err := cfg.Cluster().NewClient(cfg.adminSarama(ctx))
 	if err != nil {
 		return nil, nil, fmt.Errorf("create topics: %w", err)
 	}
@@ -53,13 +53,13 @@ func CreateTopics(ctx context.Context, cfg Config, names []string) (created, exi
 func createFault(cfg Config, name string, err error) error {
 	const useAllowedValues = "Set OUTBOXD_KAFKA_TOPIC_PARTITIONS and OUTBOXD_KAFKA_TOPIC_REPLICATION to values that the brokers allow"
 	refused := fmt.Sprintf("the brokers refuse to create topic %q", name)
-	createMinimal := cfg.cluster().CreateCommand(cfg.topicSpec(name).Minimal())
+	createMinimal := cfg.Cluster().CreateCommand(cfg.topicSpec(name).Minimal())
 	switch {
 	case kafkaconn.Denied(err):
 		return fault.New(fault.CodeGrantMissing, fault.ExitConfig, err, fmt.Sprintf("the ACL to create topic %q is missing", name),
 			fault.Run("Have an administrator create it:", CreateCommand(cfg, name)),
 			fault.Do("Or let outboxd create it."),
-			cfg.cluster().GrantFix("Create Describe", kafkaconn.Topic, name))
+			cfg.Cluster().GrantFix("Create Describe", kafkaconn.Topic, name))
 	case kafkaconn.SettingsRejected(err) && name == cfg.DeadLetterTopic:
 		return fault.New(fault.CodeServerSetting, fault.ExitConfig, err, refused,
 			fault.Do("If the brokers limit retention, parked events would expire: set OUTBOXD_ON_REJECT=stop."),
@@ -75,16 +75,11 @@ func createFault(cfg Config, name string, err error) error {
 
 // CreateCommand returns the shell command that creates a topic as CreateTopics would.
 func CreateCommand(cfg Config, topic string) string {
-	return cfg.cluster().CreateCommand(cfg.topicSpec(topic))
-}
-
-// AlterCommand returns the shell command that changes a topic's setting, given as NAME=VALUE.
-func AlterCommand(cfg Config, topic, setting string) string {
-	return cfg.cluster().AlterCommand(topic, setting)
+	return cfg.Cluster().CreateCommand(cfg.topicSpec(topic))
 }
 
 // PartitionsCommand returns the shell command that sets a topic's partition count.
 func PartitionsCommand(cfg Config, topic string, partitions int32) string {
 	count := strconv.Itoa(int(partitions))
-	return cfg.cluster().Command("kafka-topics.sh", "--alter", "--topic", topic, "--partitions", count)
+	return cfg.Cluster().Command("kafka-topics.sh", "--alter", "--topic", topic, "--partitions", count)
 }

@@ -48,7 +48,7 @@ func Check(ctx context.Context, cfg Config) []preflight.Result {
 		results = append(results, checkTransactionalID(ctx, broker, conf, cfg))
 	} else if err := probeIdempotentWrite(broker); kafkaconn.Denied(err) {
 		err = cfg.fatal(err)
-		if cfg.TopicPrefix != "" && !cfg.cluster().UsesIAM() { // the fix is the Write ACL on just these topics
+		if cfg.TopicPrefix != "" && !cfg.Cluster().UsesIAM() { // the fix is the Write ACL on just these topics
 			err = preflight.About(cfg.TopicPrefix+"*", err)
 		}
 		results = append(results, preflight.Failed("kafka.acl.idempotent_write", err))

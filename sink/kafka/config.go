@@ -112,7 +112,8 @@ func (c Config) withDefaults() Config {
 	return c.withProviderLimits()
 }
 
-func (c Config) cluster() kafkaconn.Cluster {
+// Cluster returns the brokers' addresses and security settings.
+func (c Config) Cluster() kafkaconn.Cluster {
 	return kafkaconn.Cluster{Brokers: c.Brokers, Security: c.Security}
 }
 
@@ -126,12 +127,12 @@ func (c Config) topicSpec(topic string) (s kafkaconn.TopicSpec) {
 	default:
 		s = kafkaconn.EventTopic(topic, c.TopicPartitions, c.TopicReplication, c.MaxMessageBytes)
 	}
-	return c.cluster().Adapt(s)
+	return c.Cluster().Adapt(s)
 }
 
 // adminSarama returns sarama's configuration for one-off requests, which the caller retries.
 func (c Config) adminSarama(ctx context.Context) *sarama.Config {
-	conf := c.cluster().SaramaConfig(ctx)
+	conf := c.Cluster().SaramaConfig(ctx)
 	conf.Metadata.Retry.Max = 0
 	conf.Metadata.RefreshFrequency = 0
 	return conf
@@ -154,7 +155,7 @@ func (c Config) producerSarama(ctx context.Context) (*sarama.Config, sarama.Comp
 		return nil, 0, fault.Config(fault.CodeConfig, "Correct the corresponding OUTBOXD_KAFKA_* variable.",
 			err, "the Kafka settings are invalid")
 	}
-	return conf, codec, c.cluster().Validate()
+	return conf, codec, c.Cluster().Validate()
 }
 
 // retryLimit is RejectAfter, shortened so that retries within a transaction end before it times out.
@@ -189,7 +190,7 @@ func (c Config) topicsConfig(log *zap.Logger) topics.Config {
 		canPark = (&deadLetterProbe{cfg: c, log: log}).usable
 	}
 	return topics.Config{
-		Cluster:         c.cluster(),
+		Cluster:         c.Cluster(),
 		Create:          c.CreateTopics,
 		Spec:            c.topicSpec,
 		RejectAfter:     c.RejectAfter,
@@ -203,7 +204,7 @@ func (c Config) topicsConfig(log *zap.Logger) topics.Config {
 
 func (c Config) txnConfig() txn.Config {
 	return txn.Config{
-		Cluster:           c.cluster(),
+		Cluster:           c.Cluster(),
 		ID:                c.TransactionalID,
 		Timeout:           c.TransactionTimeout,
 		RejectAfter:       c.retryLimit(),

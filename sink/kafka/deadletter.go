@@ -26,7 +26,7 @@ func CheckDeadLetterTopic(ctx context.Context, cfg Config) []preflight.Result {
 			if cfg.CreateDeadLetterTopic {
 				operations += " Create"
 			}
-			r = preflight.Fail(r.ID, r.Found, cfg.cluster().GrantFix(operations, kafkaconn.Topic, name))
+			r = preflight.Fail(r.ID, r.Found, cfg.Cluster().GrantFix(operations, kafkaconn.Topic, name))
 			r.Err = err
 		}
 		return []preflight.Result{r}
@@ -51,9 +51,9 @@ func checkDeadLetterCreation(ctx context.Context, cfg Config) preflight.Result {
 	switch {
 	case !cfg.CreateDeadLetterTopic:
 		return preflight.Fail(deadLetterCheckID, missing, fault.Run("", "outboxd setup", CreateCommand(cfg, name)))
-	case cfg.cluster().CreationDenied(ctx, name):
+	case cfg.Cluster().CreationDenied(ctx, name):
 		return preflight.Fail(deadLetterCheckID, missing+", and the ACL to create it is missing",
-			cfg.cluster().GrantFix("Read Write Create", kafkaconn.Topic, name))
+			cfg.Cluster().GrantFix("Read Write Create", kafkaconn.Topic, name))
 	}
 	return preflight.OK(deadLetterCheckID, missing+"; run will create it")
 }
@@ -61,7 +61,7 @@ func checkDeadLetterCreation(ctx context.Context, cfg Config) preflight.Result {
 // CheckDeadLetterRetention reports whether cfg.DeadLetterTopic, as described by Inspect, keeps every record.
 func CheckDeadLetterRetention(cfg Config, t Topic) preflight.Result {
 	name := cfg.DeadLetterTopic
-	repair := cfg.cluster().RepairCommand(kafkaconn.DeadLetterTopic(name, cfg.TopicReplication, cfg.MaxMessageBytes))
+	repair := cfg.Cluster().RepairCommand(kafkaconn.DeadLetterTopic(name, cfg.TopicReplication, cfg.MaxMessageBytes))
 	switch {
 	case t.Compacted:
 		return preflight.Fail(deadLetterCheckID,

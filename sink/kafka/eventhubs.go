@@ -12,7 +12,7 @@ const eventHubsMessageBytes = 1_000_000
 
 // withProviderLimits lowers the settings to what the brokers are known to accept.
 func (c Config) withProviderLimits() Config {
-	if !c.cluster().EventHubs() {
+	if !c.Cluster().EventHubs() {
 		return c
 	}
 	c.MaxMessageBytes = min(c.MaxMessageBytes, eventHubsMessageBytes)
@@ -25,7 +25,7 @@ func (c Config) withProviderLimits() Config {
 
 // maxRequestBytes returns the limit on a Produce request, or 0 for the producer's default.
 func (c Config) maxRequestBytes() int {
-	if c.cluster().EventHubs() {
+	if c.Cluster().EventHubs() {
 		return kafkaconn.EventHubsRequestBytes
 	}
 	return 0
@@ -33,7 +33,7 @@ func (c Config) maxRequestBytes() int {
 
 // CheckFeatures returns a *fault.Error if cfg uses a feature that is not safe on its brokers. It does not connect.
 func CheckFeatures(cfg Config) error {
-	if !cfg.cluster().EventHubs() {
+	if !cfg.Cluster().EventHubs() {
 		return nil
 	}
 	switch {

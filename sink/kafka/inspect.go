@@ -36,7 +36,7 @@ func Inspect(ctx context.Context, cfg Config, name string) (Topic, error) {
 	if err := checkTopicName(name); err != nil {
 		return Topic{}, err
 	}
-	client, err := cfg.cluster().NewClient(cfg.adminSarama(ctx))
+	client, err := cfg.Cluster().NewClient(cfg.adminSarama(ctx))
 	if err != nil {
 		return Topic{}, fmt.Errorf("inspect topic %q: %w", name, err)
 	}
@@ -87,7 +87,7 @@ func retentionLimits(settings map[string]string) string {
 // be read, which requires DescribeConfigs on the cluster.
 func BrokersAutoCreate(ctx context.Context, cfg Config) bool {
 	const name = "auto.create.topics.enable"
-	client, err := cfg.cluster().NewClient(cfg.adminSarama(ctx))
+	client, err := cfg.Cluster().NewClient(cfg.adminSarama(ctx))
 	if err != nil {
 		return false
 	}

@@ -73,7 +73,7 @@ type validator struct {
 }
 
 func (c Config) validator() validator {
-	cluster := c.cluster()
+	cluster := c.Cluster()
 	return validator{
 		cluster:    cluster,
 		maxBytes:   c.MaxMessageBytes,
@@ -181,7 +181,7 @@ func (c Config) reject(cause error, m *sink.Message) error {
 	case producer.IsTooLarge(cause):
 		setting := "max.message.bytes=" + kafkaconn.MaxMessageBytes(c.MaxMessageBytes)
 		r.Reason = ReasonTooLarge
-		r.Advice = fault.Run("Raise the topic's max.message.bytes:", AlterCommand(c, m.Topic, setting))
+		r.Advice = fault.Run("Raise the topic's max.message.bytes:", c.Cluster().AlterCommand(m.Topic, setting))
 		r.Detail = fmt.Sprintf("the record is %s, more than the broker accepts", cmdline.Size(m.Size()))
 		if limit, ok := c.Limits.Configured(m.Topic); ok {
 			r.Detail = tooLargeDetail(m.Size(), "the topic's limit", limit)
@@ -231,7 +231,7 @@ func (c Config) missingTopicFix(topic string) fault.Advice {
 func (c Config) timestampFix(m *sink.Message) fault.Advice {
 	if m.Timestamp.IsZero() || m.DefaultTimestamp { // the producer has tried the current time
 		return fault.Run("The topic rejects this host's current time too. Correct the clock of this host or the broker, or use the broker's:",
-			AlterCommand(c, m.Topic, "message.timestamp.type=LogAppendTime"))
+			c.Cluster().AlterCommand(m.Topic, "message.timestamp.type=LogAppendTime"))
 	}
 	limit := "message.timestamp.before.max.ms"
 	if m.Timestamp.After(time.Now()) {
@@ -240,7 +240,7 @@ func (c Config) timestampFix(m *sink.Message) fault.Advice {
 	return fault.Join(
 		fault.Do("If OUTBOXD_COLUMN_TIMESTAMP holds local time, set OUTBOXD_COLUMN_TIMESTAMP_ZONE and restart. An event that is parked already keeps its timestamp."),
 		fault.Run("Otherwise check the database's clock, or lift the topic's limit:",
-			AlterCommand(c, m.Topic, fmt.Sprintf("%s=%d", limit, int64(math.MaxInt64)))),
+			c.Cluster().AlterCommand(m.Topic, fmt.Sprintf("%s=%d", limit, int64(math.MaxInt64)))),
 		fault.Do("Before Kafka 3.6, that setting is message.timestamp.difference.max.ms."))
 }
 

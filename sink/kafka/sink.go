@@ -4,7 +4,7 @@
 // [Sink] coordinates three internal packages. Its Publish resolves the topics of a batch (package topics), waits for
 // room in the buffer, and queues the messages in an idempotent producer (package producer), which calls done when the
 // brokers have acknowledged them all. With exactly-once delivery, package txn first adds their partitions to the open
-// transaction. The connection settings are in package connection.
+// transaction. The connection settings are in package kafkaconn.
 //
 // A message that Kafka will never accept becomes a [sink.Refusal], with a reason and a fix. The validator finds most
 // such messages before they are sent, and Config.reject translates the errors that occur afterward.
@@ -24,7 +24,6 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 	"github.com/outboxd/outboxd/sink/kafka/internal/txn"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
-	"github.com/outboxd/outboxd/sink/kafka/partitioner"
 )
 
 var (
@@ -112,7 +111,7 @@ func open(ctx context.Context, disconnect func(), cfg Config, log *zap.Logger) (
 		return nil, err
 	}
 
-	client, err := cfg.cluster().NewClient(conf)
+	client, err := cfg.Cluster().NewClient(conf)
 	if err != nil {
 		return nil, err
 	}
@@ -234,9 +233,3 @@ func (s *Sink) Oldest() (sink.Unanswered, bool) { return s.producer.Oldest() }
 // Close stops sending and waits, until ctx ends, for the responses to requests in flight.
 // It then closes the connections and fails the remaining batches.
 func (s *Sink) Close(ctx context.Context) error { return s.producer.Close(ctx) }
-
-// Murmur2 returns the hash from which Kafka's Java client derives a key's partition.
-func Murmur2(key []byte) uint32 { return partitioner.MurmurHash2(key) }
-
-// Partition returns which of n partitions the Java client, and by default the sink, choose for a non-null key.
-func Partition(key []byte, n int32) int32 { return partitioner.Murmur2.Partition(key, n) }

@@ -29,7 +29,7 @@ type Topics interface {
 
 // NewTopics returns the topics in a sink's cluster. resources are the names for ACLs on them. It does not connect.
 func NewTopics(sink kafka.Config, registry func() *schemaregistry.Client, resources []string) Topics {
-	return cluster{kafkaconn.Cluster{Brokers: sink.Brokers, Security: sink.Security}, sink, registry, resources}
+	return cluster{sink.Cluster(), sink, registry, resources}
 }
 
 // OffsetsAt returns the offset of each partition's first record that is not older than at, or else its end.

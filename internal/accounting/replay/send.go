@@ -162,7 +162,7 @@ func checkTarget(ctx context.Context, cfg kafka.Config, name string, needs topic
 		return command.BrokersError(err)
 	}
 	inspectionDenied := err != nil
-	cluster := kafkaconn.Cluster{Brokers: cfg.Brokers, Security: cfg.Security}
+	cluster := cfg.Cluster()
 	// If the permissions cannot be read, go ahead: without the ACL, Kafka rejects the first batch anyway.
 	permissions, _ := cluster.Permissions(ctx, name)
 	if inspectionDenied || len(permissions[name].Missing("Write")) > 0 {

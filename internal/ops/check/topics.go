@@ -105,7 +105,7 @@ func topicResults(ctx context.Context, p *wiring.Parts, m *sink.Message, load ch
 			fmt.Sprintf("the newest row's timestamp is %s, but topic %q retains records for only %s: Kafka may delete such a record immediately",
 				m.Timestamp.UTC().Format(time.RFC3339), m.Topic, topic.Retention),
 			fault.Do("Unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time."),
-			fault.Run("", kafka.AlterCommand(cfg, m.Topic, "retention.ms=-1"))))
+			fault.Run("", cfg.Cluster().AlterCommand(m.Topic, "retention.ms=-1"))))
 	}
 	return results
 }

@@ -20,7 +20,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/wiring"
-	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 var (
@@ -150,7 +149,7 @@ func load(ctx context.Context, p *wiring.Parts) (checkpoint.Checkpoint, error) {
 // list returns the connectors that have a checkpoint in the named topic. It returns none, and no error, if the topic is
 // gone, is unsuitable for checkpoints, or may not be read.
 func list(ctx context.Context, p *wiring.Parts, name string) ([]topic.Summary, error) {
-	conn := kafkaconn.Cluster(p.Cluster())
+	conn := p.Cluster()
 	connectors, err := patiently(ctx, func() ([]topic.Summary, error) { return topic.List(ctx, conn, name) })
 	if errors.Is(err, topic.ErrNoTopic) || fault.As(err) != nil {
 		return nil, nil //nolint:nilerr // documented

@@ -20,8 +20,8 @@ var javaVectors = map[string]int32{
 func TestMurmur2MatchesJavaClient(t *testing.T) {
 	t.Parallel()
 	for key, want := range javaVectors {
-		if got := int32(MurmurHash2([]byte(key))); got != want {
-			t.Errorf("MurmurHash2(%q) = %d, want %d", key, got, want)
+		if got := int32(murmurHash2([]byte(key))); got != want {
+			t.Errorf("murmurHash2(%q) = %d, want %d", key, got, want)
 		}
 		for _, n := range []int32{1, 3, 12, 50, 97, 1000003} {
 			if got, want := Murmur2.Partition([]byte(key), n), (want&0x7fffffff)%n; got != want {

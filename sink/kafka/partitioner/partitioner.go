@@ -43,16 +43,16 @@ func (p Partitioner) Hash(key []byte) uint32 {
 		signed := int64(int32(h.Sum32()))
 		return uint32(max(signed, -signed)) // sarama negates where the Java client clears the sign bit
 	default:
-		return MurmurHash2(key) & 0x7fffffff
+		return murmurHash2(key) & 0x7fffffff
 	}
 }
 
 // Partition returns which of n partitions a non-null key belongs to.
 func (p Partitioner) Partition(key []byte, n int32) int32 { return int32(p.Hash(key) % uint32(n)) }
 
-// MurmurHash2 is the 32-bit, little-endian hash with the seed that Kafka's Java client uses.
+// murmurHash2 is the 32-bit, little-endian hash with the seed that Kafka's Java client uses.
 // The steps and the names m, r, h and k are those of the reference implementation.
-func MurmurHash2(key []byte) uint32 {
+func murmurHash2(key []byte) uint32 {
 	const (
 		seed = 0x9747b28c
 		m    = 0x5bd1e995

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
+	"github.com/outboxd/outboxd/sink/kafka/partitioner"
 )
 
 // Pinned and keyed messages can share a batch.
@@ -26,7 +27,7 @@ func TestPinnedMessageGoesToItsPartition(t *testing.T) {
 	}
 	a.publish(t.Context(), s, batch)
 	a.wantDelivered(t)
-	byKey := kafka.Partition([]byte("one key"), 12)
+	byKey := partitioner.Murmur2.Partition([]byte("one key"), 12)
 	for _, r := range read(t, cluster.ListenAddrs(), topic) {
 		var i int
 		if _, err := fmt.Sscan(string(r.Value), &i); err != nil {
