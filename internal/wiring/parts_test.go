@@ -22,7 +22,7 @@ import (
 func TestComponentsFollowConfiguration(t *testing.T) {
 	t.Parallel()
 	for url, want := range map[string]string{
-		"postgres://relay@127.0.0.1:1/shop": "wiring.postgresSource", "mysql://relay@127.0.0.1:1/shop": "wiring.mysqlSource", "mariadb://relay@127.0.0.1:1/shop": "wiring.mysqlSource",
+		"postgres://relay@127.0.0.1:1/shop": "*postgres.Source", "mysql://relay@127.0.0.1:1/shop": "*mysql.Source", "mariadb://relay@127.0.0.1:1/shop": "*mysql.Source",
 	} {
 		c := configtest.Load(t, "OUTBOXD_SOURCE_URL="+url)
 		db, err := New(c).NewDatabase(nil, zap.NewNop())
@@ -33,7 +33,7 @@ func TestComponentsFollowConfiguration(t *testing.T) {
 			t.Errorf("%s: source = %s, want %s", url, got, want)
 		}
 	}
-	for setting, want := range map[string]string{"OUTBOXD_CHECKPOINT=file:checkpoint": "file.leasedStore", "OUTBOXD_CHECKPOINT=kafka:checkpoints": "topic.leasedStore"} {
+	for setting, want := range map[string]string{"OUTBOXD_CHECKPOINT=file:checkpoint": "*file.Store", "OUTBOXD_CHECKPOINT=kafka:checkpoints": "*topic.Store"} {
 		if s := New(configtest.Load(t, setting)).NewStore(zap.NewNop()); fmt.Sprintf("%T", s) != want {
 			t.Errorf("%s: %T", setting, s)
 		}
@@ -70,11 +70,15 @@ func TestMySQLConfig(t *testing.T) {
 
 	// Functions cannot be compared.
 	got.Snapshot.Aggregate = nil
+	got.Snapshot.Aggregates = nil
+	got.Snapshot.HostIDs = nil
 	got.Snapshot.Timestamp = nil
+	got.Amending.Columns = nil
+	got.AddColumns = nil
 	got.Columns = nil
 	got.TimeZone = nil
 	want := mysql.Config{
-		URL: "mysql://relay@127.0.0.1:1/shop", Name: "shop-a", Tables: []tenant.Name{{Name: "a"}, {Schema: "b", Name: "C"}},
+		URL: "mysql://relay@127.0.0.1:1/shop", Account: p.user.account, Name: "shop-a", Tables: []tenant.Name{{Name: "a"}, {Schema: "b", Name: "C"}},
 		ServerID: 77, Place: mysql.PositionFile, Hold: 3 << 20, New: source.StartAuto, OnUpdate: source.UpdateStop,
 		Snapshot: database.SnapshotConfig{Where: "id > 5", OrderBy: "id"},
 	}
