@@ -97,26 +97,21 @@ func (p *producer) resolveInDoubt(ses *session) error {
 
 // init requests a new producer ID.
 func (p *producer) init(ctx context.Context, ses *session) error {
-	for {
+	// Only a broker that is still fetching IDs from its controller is worth waiting for.
+	policy := retry.Policy{Temporary: retry.Is(sarama.ErrOffsetsLoadInProgress), Delay: pollInterval}
+	response, err := retry.Do(ctx, policy, func() (*sarama.InitProducerIDResponse, error) {
 		request := &sarama.InitProducerIDRequest{Version: 4, ProducerID: -1, ProducerEpoch: -1} // -1: none yet
 		response, err := ses.leader.InitProducerID(request)
-		if err == nil {
+		if err == nil && !errors.Is(response.Err, sarama.ErrNoError) {
 			err = response.Err
 		}
-		if errors.Is(err, sarama.ErrNoError) {
-			*p = producer{writer: writer{response.ProducerID, response.ProducerEpoch}, hasID: true, tenure: p.tenure}
-			return nil
-		}
-
-		// Only a broker that is still fetching IDs from its controller is worth waiting for.
-		err = fmt.Errorf("request a producer ID: %w", err)
-		if !errors.Is(err, sarama.ErrOffsetsLoadInProgress) {
-			return err
-		}
-		if retry.Sleep(ctx, pollInterval) != nil {
-			return err
-		}
+		return response, err
+	})
+	if err != nil {
+		return fmt.Errorf("request a producer ID: %w", err)
 	}
+	*p = producer{writer: writer{response.ProducerID, response.ProducerEpoch}, hasID: true, tenure: p.tenure}
+	return nil
 }
 
 // produce sends one batch with the current sequence number. The batch is in doubt until the broker has accepted it.

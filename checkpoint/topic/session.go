@@ -208,7 +208,7 @@ func (ses *session) fetcher(end int64) fetchFunc {
 
 // create creates the topic and waits until it has a leader. It reports false if the topic existed.
 func (ses *session) create(ctx context.Context) (created bool, err error) {
-	for {
+	return retry.Do(ctx, retry.Policy{Temporary: retry.Is(errNoLeader), Delay: pollInterval}, func() (bool, error) {
 		// The answer that the topic exists is not final. With ZooKeeper, it is also the answer for a topic that is
 		// being deleted, which never gets a leader. So the request is repeated while there is none.
 		if !created {
@@ -217,15 +217,8 @@ func (ses *session) create(ctx context.Context) (created bool, err error) {
 				return false, err
 			}
 		}
-
-		err = ses.checkLeader()
-		if !errors.Is(err, errNoLeader) {
-			return created, err
-		}
-		if retry.Sleep(ctx, pollInterval) != nil {
-			return created, err // errNoLeader says more than the context's error
-		}
-	}
+		return created, ses.checkLeader()
+	})
 }
 
 // requestCreation creates the topic, or with validateOnly checks that it could. It reports false if the topic exists.

@@ -17,25 +17,24 @@ import (
 // up to LoadTimeout.
 func LoadCheckpoint(ctx context.Context, s checkpoint.Store, c *config.Config) (checkpoint.Checkpoint, error) {
 	began := time.Now()
-	for {
-		saved, err := s.Load(ctx)
-		if err == nil || errors.Is(err, checkpoint.ErrNone) {
-			return saved, err
-		}
-		if fault.As(err) != nil || c.Checkpoint.Topic == "" {
-			return saved, err
-		}
-
-		if ctx.Err() != nil || time.Since(began) >= LoadTimeout {
-			fix := "Check that the brokers in OUTBOXD_KAFKA_BROKERS are reachable and that the topic's partition has a leader, then try again."
-			if errors.Is(err, checkpoint.ErrOpen) {
-				fix = "Try again. A transaction left open by a killed instance ends at the next start, or after OUTBOXD_TRANSACTION_TIMEOUT."
-			}
-			found := fmt.Sprintf("could not read the checkpoint in %s within %s", c.Checkpoint, time.Since(began).Round(time.Second))
-			return saved, Unreachable(err, found, fix)
-		}
-		_ = retry.Sleep(ctx, PollInterval) // the next load reports a cancellation
+	isTemporary := func(err error) bool {
+		return err != nil && !errors.Is(err, checkpoint.ErrNone) && fault.As(err) == nil && c.Checkpoint.Topic != ""
 	}
+	policy := retry.Policy{Temporary: isTemporary, Patience: LoadTimeout, Delay: PollInterval}
+	saved, err := retry.Do(ctx, policy, func() (checkpoint.Checkpoint, error) { return s.Load(ctx) })
+	if !isTemporary(err) {
+		return saved, err
+	}
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return saved, ctx.Err()
+	}
+
+	fix := "Check that the brokers in OUTBOXD_KAFKA_BROKERS are reachable and that the topic's partition has a leader, then try again."
+	if errors.Is(err, checkpoint.ErrOpen) {
+		fix = "Try again. A transaction left open by a killed instance ends at the next start, or after OUTBOXD_TRANSACTION_TIMEOUT."
+	}
+	found := fmt.Sprintf("could not read the checkpoint in %s within %s", c.Checkpoint, time.Since(began).Round(time.Second))
+	return saved, Unreachable(err, found, fix)
 }
 
 // OpenTransactionWait is how long a read-only command waits for a running instance to commit or save.
@@ -44,25 +43,14 @@ const OpenTransactionWait = 3 * time.Second
 // LoadCommitted loads the checkpoint, waiting briefly if it is in an open transaction.
 // With exactly-once delivery that happens at every commit.
 func LoadCommitted(ctx context.Context, s checkpoint.Store) (checkpoint.Checkpoint, error) {
-	isOpen := func(err error) bool { return errors.Is(err, checkpoint.ErrOpen) }
-	return repeat(ctx, OpenTransactionWait, isOpen, func() (checkpoint.Checkpoint, error) { return s.Load(ctx) })
+	policy := retry.Policy{Temporary: retry.Is(checkpoint.ErrOpen), Patience: OpenTransactionWait, Delay: PollInterval}
+	return retry.Do(ctx, policy, func() (checkpoint.Checkpoint, error) { return s.Load(ctx) })
 }
 
 // WhileUnreachable repeats attempt after a temporary error, for up to LoadTimeout.
 func WhileUnreachable[T any](ctx context.Context, attempt func() (T, error)) (T, error) {
-	return repeat(ctx, LoadTimeout, func(err error) bool { return err != nil && fault.As(err) == nil }, attempt)
-}
-
-func repeat[T any](ctx context.Context, patience time.Duration, mayPass func(error) bool, attempt func() (T, error)) (T, error) {
-	for began := time.Now(); ; {
-		result, err := attempt()
-		if !mayPass(err) || time.Since(began) >= patience {
-			return result, err
-		}
-		if retry.Sleep(ctx, PollInterval) != nil {
-			return result, err
-		}
-	}
+	isTemporary := func(err error) bool { return fault.As(err) == nil }
+	return retry.Do(ctx, retry.Policy{Temporary: isTemporary, Patience: LoadTimeout, Delay: PollInterval}, attempt)
 }
 
 // StoreContents is what a store holds for the connector.

@@ -17,6 +17,8 @@ type Policy struct {
 	Temporary func(err error) bool
 	// Attempts limits the attempts. 0: no limit.
 	Attempts int
+	// Patience is the time after which no other attempt follows. 0: no limit.
+	Patience time.Duration
 	// Delay is the pause between attempts. With MaxDelay, it grows as that of a Backoff does.
 	Delay, MaxDelay time.Duration
 	// Prepare, if not nil, is called after each pause. Its error ends the attempts, and is joined to the last one's.
@@ -34,9 +36,10 @@ func Is(targets ...error) func(error) bool {
 // whose error says more than the context's.
 func Do[T any](ctx context.Context, p Policy, attempt func() (T, error)) (T, error) {
 	delays := NewBackoff(p.Delay, p.MaxDelay)
-	for n := 1; ; n++ {
+	for n, began := 1, time.Now(); ; n++ {
 		result, err := attempt()
-		if err == nil || n == p.Attempts || (p.Temporary != nil && !p.Temporary(err)) {
+		isLast := n == p.Attempts || p.Patience > 0 && time.Since(began) >= p.Patience
+		if err == nil || isLast || (p.Temporary != nil && !p.Temporary(err)) {
 			return result, err
 		}
 		delay := p.Delay

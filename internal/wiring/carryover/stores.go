@@ -160,16 +160,8 @@ func list(ctx context.Context, p *wiring.Parts, name string) ([]topic.Summary, e
 // patiently repeats a read a few times after a temporary error, such as those that occur while someone creates or
 // deletes the topic.
 func patiently[T any](ctx context.Context, read func() (T, error)) (T, error) {
-	const attempts = 8
-	for attempt := 1; ; attempt++ {
-		result, err := read()
-		if isAnswer(err) || attempt == attempts {
-			return result, err
-		}
-		if retry.Sleep(ctx, command.PollInterval) != nil {
-			return result, err
-		}
-	}
+	isTemporary := func(err error) bool { return !isAnswer(err) }
+	return retry.Do(ctx, retry.Policy{Temporary: isTemporary, Attempts: 8, Delay: command.PollInterval}, read)
 }
 
 // isAnswer reports whether the result of a read says something about the store, so that there is no need to repeat it.
