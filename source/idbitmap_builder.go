@@ -8,8 +8,8 @@ import (
 // maxBuilderWords limits a IDBitmapBuilder to about 25 MB. That is enough for 38 million consecutive ids.
 const maxBuilderWords = 600_000
 
-// A IDBitmapBuilder makes IDBitmap from ids that come in any order. It gives up if one is negative, or if they need too much memory.
-// The zero value is empty.
+// An IDBitmapBuilder makes an IDBitmap from ids that come in any order. It gives up if one is negative, or if they need
+// too much memory. The zero value is empty.
 type IDBitmapBuilder struct {
 	words  map[int64]uint64
 	number int64  // of the last id's word
@@ -18,7 +18,7 @@ type IDBitmapBuilder struct {
 	ids    *IDBitmap
 }
 
-// Add adds an id. It must not follow IDBitmap.
+// Add adds an id. It must not follow IDs.
 func (b *IDBitmapBuilder) Add(id int64) {
 	if number := id >> IDWordShift; number != b.number {
 		b.flush()
@@ -40,7 +40,7 @@ func (b *IDBitmapBuilder) flush() {
 	b.word = 0
 }
 
-// IDBitmap returns the result, or nil if the IDBitmapBuilder has given up.
+// IDs returns the result, or nil if the builder has given up.
 func (b *IDBitmapBuilder) IDs() *IDBitmap {
 	if b.ids != nil {
 		return b.ids

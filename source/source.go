@@ -59,17 +59,3 @@ const (
 	TeardownKind = "teardown"
 	CutoverKind  = "cutover"
 )
-
-// Start selects where a connector without a checkpoint begins.
-type Start string
-
-// The values of OUTBOXD_START. In a configuration, but not in First, StartNow and StartSnapshot can be followed by their
-// last day in UTC, as in "now:2027-01-07". After that day they mean StartResume.
-const (
-	StartAuto   Start = "auto"   // as StartNow if the tables are empty; otherwise the operator must choose
-	StartNow    Start = "now"    // start at the end of the log; existing rows are not published
-	StartResume Start = "resume" // require a checkpoint
-	// StartSnapshot publishes the existing rows and then follows the log without a gap. The first position contains a
-	// cursor, and a stream opened on it yields the existing rows first. A source without snapshots returns an error.
-	StartSnapshot Start = "snapshot"
-)

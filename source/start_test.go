@@ -12,20 +12,20 @@ import (
 
 func TestChoiceEndsWithItsLastDayInUTC(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		printed := Dated(StartNow)
+		printed := StartNow.Dated()
 		expect.Equal(t, "the printed setting", printed, "now:2000-01-03")
 		time.Sleep(72*time.Hour - time.Second)
-		expect.Equal(t, "in its last second", Mode(printed), StartNow)
+		expect.Equal(t, "in its last second", printed.Mode(), StartNow)
 		time.Sleep(time.Second)
-		expect.Equal(t, "on the next day", Mode(printed), StartResume)
-		expect.Equal(t, "without a last day", Mode(StartNow), StartNow)
+		expect.Equal(t, "on the next day", printed.Mode(), StartResume)
+		expect.Equal(t, "without a last day", StartNow.Mode(), StartNow)
 	})
 }
 
 func TestOnlyAnInterruptedSnapshotOutlastsItsLastDay(t *testing.T) {
-	expect.Equal(t, "an interrupted snapshot", FirstMode("snapshot:2020-01-01", true), StartSnapshot)
-	expect.Equal(t, "a new snapshot", FirstMode("snapshot:2020-01-01", false), StartResume)
-	expect.Equal(t, "an interrupted now", FirstMode("now:2020-01-01", true), StartResume)
+	expect.Equal(t, "an interrupted snapshot", Start("snapshot:2020-01-01").FirstMode(true), StartSnapshot)
+	expect.Equal(t, "a new snapshot", Start("snapshot:2020-01-01").FirstMode(false), StartResume)
+	expect.Equal(t, "an interrupted now", Start("now:2020-01-01").FirstMode(true), StartResume)
 }
 
 func TestParse(t *testing.T) {

@@ -30,12 +30,6 @@ func (c Config) alterCommand(setting string) string {
 	return c.Conn.AlterCommand(c.Topic, setting+"="+preferred[setting])
 }
 
-// ACLCommand returns the shell command that grants the minimal ACLs for the store, including Create only if CreateTopic
-// is set. With DescribeConfigs as well, the store can check that the topic is compacted.
-func (c Config) ACLCommand() string {
-	return c.Conn.Grant(c.operations(), kafkaconn.Topic, c.Topic)
-}
-
 // operations returns the ACL operations that the store needs on the topic.
 func (c Config) operations() string {
 	if c.CreateTopic {

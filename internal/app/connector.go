@@ -100,12 +100,11 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	recordAltered := func(table string, ids [][]byte) { conn.engine.Alter(table, ids) }
 	watcher := newWatcher(c, recordAltered, log.Named("updates"))
 	o.stream = conn.streamOptions(watcher)
-	cfg, err := EngineConfig(p, conn.store, o)
+	cfg, db, err := EngineConfig(p, conn.store, o)
 	if err != nil {
 		return nil, err
 	}
 
-	db := cfg.Source.(database.Database)
 	firstStart := &check.FirstStart{Parts: p, Tables: cfg.Validated}
 	verifier := &carryoverCheck{parts: p, source: db, firstStart: firstStart, log: log}
 	cfg.VerifyCheckpoint = withZones(p, db, cfg.Validated, verifier.verifyCheckpoint)

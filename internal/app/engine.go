@@ -20,28 +20,28 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-// EngineConfig returns the configuration of an engine that has no hooks and no background workers. Its Source
-// is a database.Database. It opens no connection, and the caller closes store.
-func EngineConfig(p *wiring.Parts, store checkpoint.Store, o Options) (pipeline.Config, error) {
+// EngineConfig returns the configuration of an engine that has no hooks and no background workers, and the database from
+// which it publishes. It opens no connection, and the caller closes store.
+func EngineConfig(p *wiring.Parts, store checkpoint.Store, o Options) (pipeline.Config, database.Database, error) {
 	router, schemas, err := newEngineRouter(p, o)
 	if err != nil {
-		return pipeline.Config{}, err
+		return pipeline.Config{}, nil, err
 	}
 	mappings := &routing.Mappings{}
 	db, err := newEngineSource(p, o, mappings)
 	if err != nil {
-		return pipeline.Config{}, err
+		return pipeline.Config{}, nil, err
 	}
 	tables, err := p.NewEngineTables(o.Log)
 	if err != nil {
-		return pipeline.Config{}, err
+		return pipeline.Config{}, nil, err
 	}
 
 	open := o.OpenSink
 	if open == nil {
 		open, err = openSink(p, store, o)
 		if err != nil {
-			return pipeline.Config{}, err
+			return pipeline.Config{}, nil, err
 		}
 	}
 
@@ -103,7 +103,7 @@ func EngineConfig(p *wiring.Parts, store checkpoint.Store, o Options) (pipeline.
 		HoldOnStop:   p.OnStop == "hold",
 		DrainTimeout: p.DrainTimeout,
 		StartTimeout: p.StartTimeout,
-	}, nil
+	}, db, nil
 }
 
 // newRowPreparer returns the engine's AddColumns. That is where a batch may wait for the catalog, so it also looks for

@@ -25,7 +25,7 @@ func TestEngineSavesAreFenced(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
 	store := wiring.New(c).NewStore(zap.NewNop())
-	cfg, err := EngineConfig(wiring.New(c), store, Options{Log: zap.NewNop()})
+	cfg, _, err := EngineConfig(wiring.New(c), store, Options{Log: zap.NewNop()})
 	if err != nil {
 		t.Fatal(err)
 	}

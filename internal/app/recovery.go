@@ -40,7 +40,8 @@ func recoveryEngineConfig(p *wiring.Parts, store checkpoint.Store, o Options) (p
 	if o.Log.Level() < zap.WarnLevel {
 		o.Log = o.Log.WithOptions(zap.IncreaseLevel(zap.WarnLevel))
 	}
-	return EngineConfig(p, store, o)
+	cfg, _, err := EngineConfig(p, store, o)
+	return cfg, err
 }
 
 // RunRecovery is PublishRecovery for an engine that is already configured.

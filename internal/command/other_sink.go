@@ -17,7 +17,7 @@ func StartOverFix() fault.Advice {
 		fault.Run("Stop every instance, and run this command with their settings. It deletes no row:",
 			"OUTBOXD_SINK=stdout outboxd teardown --abandon"),
 		fault.Do("Then start with OUTBOXD_START=%s, which publishes every row that the tables still have, including the delivered ones. To leave them all out, use OUTBOXD_START=%s.",
-			source.Dated(source.StartSnapshot), source.Dated(source.StartNow)))
+			source.StartSnapshot.Dated(), source.StartNow.Dated()))
 }
 
 // FixForSink returns advice that works with the configured sink. The sources, the stores and the engine do not know the

@@ -76,7 +76,7 @@ type Config struct {
 }
 
 // StartMode returns what OUTBOXD_START means at this moment.
-func (c *Config) StartMode() source.Start { return source.Mode(source.Start(c.Start)) }
+func (c *Config) StartMode() source.Start { return source.Start(c.Start).Mode() }
 
 // Source identifies the database to read and the credentials to use.
 type Source struct {

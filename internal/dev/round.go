@@ -99,7 +99,7 @@ func newRound(p *wiring.Parts, o Options, deadline time.Time, progress *progress
 
 // engineConfig returns the engine's configuration as for `outboxd run`, but without anything that outlasts the round.
 func engineConfig(p *wiring.Parts, o Options, log *zap.Logger) (pipeline.Config, error) {
-	cfg, err := app.EngineConfig(p, nil, app.Options{Stdout: o.Stdout, Log: log, Development: true})
+	cfg, _, err := app.EngineConfig(p, nil, app.Options{Stdout: o.Stdout, Log: log, Development: true})
 	if err != nil {
 		return cfg, err
 	}

@@ -213,7 +213,7 @@ func (s *setup) begin(ctx context.Context, store checkpoint.Store, o SetupOption
 			return fmt.Errorf("save intent: %w", err)
 		}
 	}
-	start := database.First{Mode: source.FirstMode(source.Start(o.Start), hadIntent), Intended: hadIntent, ExactlyOnce: s.parts.Delivery == config.ExactlyOnce}
+	start := database.First{Mode: source.Start(o.Start).FirstMode(hadIntent), Intended: hadIntent, ExactlyOnce: s.parts.Delivery == config.ExactlyOnce}
 	pos, err := s.connector.Begin(ctx, start)
 	if err != nil {
 		if fault.Is(err, fault.CodeStartChoice) || start.Mode == source.StartResume && fault.As(err) != nil {
@@ -288,7 +288,7 @@ func (s *setup) dryRun(o SetupOptions) {
 	}
 	s.listACLs(o.Topics)
 	if o.Start != "" {
-		s.add("-- then %s in %s", s.describeStart(source.Mode(source.Start(o.Start))), s.parts.Checkpoint)
+		s.add("-- then %s in %s", s.describeStart(source.Start(o.Start).Mode()), s.parts.Checkpoint)
 	}
 	for _, t := range o.Topics {
 		WarnOfTopicName(t, s.log)

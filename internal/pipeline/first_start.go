@@ -37,7 +37,7 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 			fault.Do("A plain restart begins as OUTBOXD_START says."))
 	}
 
-	mode := source.FirstMode(cfg.Start, intentSaved)
+	mode := cfg.Start.FirstMode(intentSaved)
 	// StartResume requires a checkpoint, so Begin will create nothing and needs no intent.
 	savesIntent := mode != source.StartResume && !intentSaved
 	if savesIntent {

@@ -65,7 +65,8 @@ func (s *KeyRangeSet) join(distance uint64) {
 	s.ranges = joined
 }
 
-// A Selection has the rows whose value in a column lies in one of some ranges. The zero value has all rows.
+// A Selection has the rows whose value in a column lies in one of some ranges, which an index can serve. The zero
+// value has all rows.
 type Selection struct {
 	Column string
 	// Times means that the column is a timestamp, and that the keys are its values read as UTC, in Unix microseconds.

@@ -15,7 +15,8 @@ type databaseError struct{ error }
 
 func (e databaseError) Unwrap() error { return e.error }
 
-// MissingDatabase marks a server's error that says the URL's database does not exist.
+// MissingDatabase marks a server's error that says the URL's database does not exist. `outboxd dev` waits for it,
+// and must tell that from the faults that the user has to fix.
 func MissingDatabase(cause error) error { return databaseError{cause} }
 
 // IsMissingDatabase reports whether err wraps a result of MissingDatabase.

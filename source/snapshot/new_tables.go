@@ -33,8 +33,8 @@ func ChooseStart(
 	firstNonEmpty func() (string, error),
 	chooseOrders func() error,
 ) (source.Start, error) {
-	switch mode := source.Mode(configured); {
-	case mode == source.StartNow && source.IsDated(configured):
+	switch mode := configured.Mode(); {
+	case mode == source.StartNow && configured.IsDated():
 		return mode, nil
 	case mode == source.StartSnapshot:
 		return mode, chooseOrders()
@@ -58,7 +58,7 @@ func ChooseStart(
 func addedRowsError(table, filter string) error {
 	refusal := fault.New(fault.CodeStartChoice, fault.ExitConfig, nil,
 		fmt.Sprintf("table %s is new in OUTBOXD_TABLES and already has rows", table),
-		source.Ask("For the new tables alone, set"))
+		source.AskForStart("For the new tables alone, set"))
 	if filter != "" {
 		refusal.Add(fault.Do("OUTBOXD_SNAPSHOT_WHERE is still set, and a snapshot leaves out the rows that it does not select. Remove it, unless it is meant for this table too."))
 	}

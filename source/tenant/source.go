@@ -29,6 +29,13 @@ type Source interface {
 	// Unlisted returns a function that reports whether a table matches the position's patterns but is not in the
 	// position's list of tables. Such a table has been dropped, or its publishing has yet to start.
 	Unlisted(at source.Position) func(table string) bool
+
+	// FindWaiting returns the tenants that cannot be published, and that the position has yet to start.
+	FindWaiting(ctx context.Context, at source.Position) ([]Waiting, error)
+	// Omit makes the source leave these tenants out of its listings and new positions, so that they do not keep the others
+	// from recovering. Each is added later with all its rows, as if the position had not been lost. It replaces the earlier
+	// list.
+	Omit(tables []string)
 }
 
 // Waiting is a new tenant that cannot be published yet.
@@ -37,15 +44,6 @@ type Waiting struct {
 	// Unpublished means that its only problem is that the Postgres publication lacks it. Addable means that the
 	// source's role may add it.
 	Unpublished, Addable bool
-}
-
-// Omitter lets a recovery leave new tenants waiting, so that they do not keep the others from recovering. Each is added
-// later with all its rows, as if the position had not been lost. A Source may implement it.
-type Omitter interface {
-	// FindWaiting returns the tenants that cannot be published, and that the position has yet to start.
-	FindWaiting(ctx context.Context, at source.Position) ([]Waiting, error)
-	// Omit makes the source leave these tenants out of its listings and new positions. It replaces the earlier list.
-	Omit(tables []string)
 }
 
 // Interruption is an error which says that the database's log may lack rows of some tenants. It is found as the cause

@@ -58,11 +58,11 @@ func compareTenants(ctx context.Context, j *job, d *diagnosis) (changes tenantCh
 // That loses nothing. None of the tenant's rows has been read, and the connector publishes them all from the table once
 // it can. But that holds only if the tenant is certainly new; see tenantChanges.
 func omitWaitingTenants(ctx context.Context, j *job, d *diagnosis) error {
-	omitter, ok := j.DB.Tenants().(tenant.Omitter)
-	if !ok {
+	tenants := j.DB.Tenants()
+	if tenants == nil {
 		return nil
 	}
-	waiting, err := omitter.FindWaiting(ctx, d.intent.Lost)
+	waiting, err := tenants.FindWaiting(ctx, d.intent.Lost)
 	if err != nil {
 		return command.DatabaseError(err)
 	}
@@ -80,9 +80,9 @@ func omitWaitingTenants(ctx context.Context, j *job, d *diagnosis) error {
 	for _, w := range waiting {
 		names = append(names, w.Table)
 	}
-	omitter.Omit(names)
+	tenants.Omit(names)
 	if changes, err := compareTenants(ctx, j, d); err != nil || len(changes.vanished) > 0 {
-		omitter.Omit(nil)
+		tenants.Omit(nil)
 		return command.DatabaseError(err) // nil if a tenant has vanished: the recovery goes on, and omits none
 	}
 

@@ -118,7 +118,7 @@ func checkCheckpoint(ctx context.Context, p *wiring.Parts, state storeState, tra
 // firstOf describes a connector's first start. intended means that it has a checkpoint without a position.
 func firstOf(c *config.Config, intended bool) database.First {
 	return database.First{
-		Mode:        source.FirstMode(source.Start(c.Start), intended),
+		Mode:        source.Start(c.Start).FirstMode(intended),
 		Intended:    intended,
 		ExactlyOnce: c.Delivery == config.ExactlyOnce,
 	}

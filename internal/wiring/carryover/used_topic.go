@@ -15,7 +15,7 @@ import (
 // UsedTopic returns the option of that name in database.StreamOptions. It is nil if the operator has vouched for the
 // first start with a dated choice, or if the sink shows nothing of an earlier run.
 func UsedTopic(p *wiring.Parts) database.UsedTopic {
-	if !p.PublishesToKafka() || source.IsDated(source.Start(p.Start)) {
+	if !p.PublishesToKafka() || source.Start(p.Start).IsDated() {
 		return nil
 	}
 	isOwn := func(topic string) bool {

@@ -220,7 +220,7 @@ func (o Order) Clause() string {
 // UnknownError reports that a table has no usable sort order, for the given reason.
 func UnknownError(table, reason string) error {
 	return fault.Config(fault.CodeSnapshotOrder,
-		fmt.Sprintf("Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order (the key is appended automatically), or set OUTBOXD_START=%s to skip the existing rows.", source.Dated(source.StartNow)), nil,
+		fmt.Sprintf("Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order (the key is appended automatically), or set OUTBOXD_START=%s to skip the existing rows.", source.StartNow.Dated()), nil,
 		"the rows of table %s cannot be published in order: %s", table, reason)
 }
 

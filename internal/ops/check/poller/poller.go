@@ -211,7 +211,7 @@ func startResult(c *config.Config, tables []polled, sampled int) preflight.Resul
 
 	var settings []setting
 	if c.StartMode() != source.StartSnapshot {
-		settings = append(settings, setting{"START", string(source.Dated(source.StartSnapshot))})
+		settings = append(settings, setting{"START", string(source.StartSnapshot.Dated())})
 	}
 	if c.Snapshot.Where == "" {
 		settings = append(settings, setting{"SNAPSHOT_WHERE", where})

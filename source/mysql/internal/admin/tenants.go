@@ -14,15 +14,13 @@ import (
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
-// Tenants implements tenant.Source and tenant.Omitter.
+// Tenants implements tenant.Source.
 type Tenants struct {
 	*follow.Roster
 	Client    *client.Client
 	Outbox    *session.Tables
 	Inspector *prereq.Inspector
 }
-
-var _ tenant.Omitter = Tenants{}
 
 // Tables returns the named tables and the tenants in the catalog. It fails if at has a tenant that the user cannot see.
 func (t Tenants) Tables(ctx context.Context, at source.Position) (names []string, _ error) {
@@ -41,7 +39,7 @@ func (t Tenants) Unlisted(at source.Position) func(string) bool {
 	return follow.Unlisted(followed, position.DecodeNames(p.Tables, followed))
 }
 
-// FindWaiting implements tenant.Omitter.
+// FindWaiting implements tenant.Source.
 func (t Tenants) FindWaiting(ctx context.Context, at source.Position) (all []tenant.Waiting, _ error) {
 	q, err := t.Client.Refresh(ctx)
 	if err != nil {
@@ -73,7 +71,7 @@ func (t Tenants) FindWaiting(ctx context.Context, at source.Position) (all []ten
 	return all, nil
 }
 
-// Omit implements tenant.Omitter.
+// Omit implements tenant.Source.
 func (t Tenants) Omit(tables []string) { t.Outbox.Omit(tables) }
 
 // isEmpty reports whether t is known to have no rows.

@@ -14,12 +14,12 @@ import (
 
 // NothingToResumeError is the fault of a first start with a setting that means source.StartResume.
 func NothingToResumeError(setting source.Start) error {
-	return fault.New(fault.CodePositionLost, fault.ExitPosition, nil, fmt.Sprintf("%s, but there is no checkpoint", source.WhyResume(setting)),
+	return fault.New(fault.CodePositionLost, fault.ExitPosition, nil, fmt.Sprintf("%s, but there is no checkpoint", setting.WhyResume()),
 		fault.Do("If outboxd replaces Debezium, keep that setting: any other value would lose or repeat events. Stop the connector, and repeat your `outboxd import-debezium` command with --apply, which saves its offset as the checkpoint."),
 		position.FixCheckName,
 		position.FixRecover("If this is not the first start, restore the checkpoint with `outboxd checkpoint copy`, or run"),
 		fixReadAgain,
-		source.Ask("For any other first start, set"))
+		source.AskForStart("For any other first start, set"))
 }
 
 var fixReadAgain = fault.Run("If the checkpoint is lost and the application deletes its rows, read the binlog again. That repeats the events in it that outboxd or another relay has sent:",
@@ -54,7 +54,7 @@ func (in *Inspector) RequireNewConnector(ctx context.Context, q *client.Session,
 	if hasRows {
 		refusal.Add(position.FixRecover("If the checkpoint is lost and the table keeps its rows, run"))
 	}
-	refusal.Add(fixReadAgain, source.Ask("If this is the first start, set"))
+	refusal.Add(fixReadAgain, source.AskForStart("If this is the first start, set"))
 	return refusal
 }
 

@@ -39,7 +39,7 @@ func (in *Inspector) RequireOwnWrites(ctx context.Context, q *client.Session, mo
 	}
 	problem := UnloggedReplica(q.Server())
 	return fault.New(fault.CodeServerSetting, fault.ExitConfig, nil, problem.Found, problem,
-		source.Ask("If the application writes its events only on this server, set"))
+		source.AskForStart("If the application writes its events only on this server, set"))
 }
 
 // StoppedReplica describes a replica that receives nothing from its primary.

@@ -35,7 +35,7 @@ type Tables struct {
 	client       *client.Client
 	requireGTIDs bool
 	forceFile    bool
-	omitted      []sqltext.TableName // the tenants that a recovery leaves waiting; see tenant.Omitter
+	omitted      []sqltext.TableName // the tenants that a recovery leaves waiting; see tenant.Source.Omit
 }
 
 // NewTables returns the configured tables. They include no tenants until Refresh is called.

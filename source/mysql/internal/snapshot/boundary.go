@@ -162,7 +162,7 @@ func commitsInOrder(ctx context.Context, q *client.Session, at position.Position
 		return false, fault.New(fault.CodeServerSetting, fault.ExitConfig, nil,
 			"binlog_order_commits is OFF and GTIDs are not in use, so a snapshot cannot be matched to a binlog position",
 			q.Server().SetVariable("binlog_order_commits", "ON"),
-			fault.Do("Or set gtid_mode to ON, or set OUTBOXD_START=%s to skip the existing rows.", source.Dated(source.StartNow)))
+			fault.Do("Or set gtid_mode to ON, or set OUTBOXD_START=%s to skip the existing rows.", source.StartNow.Dated()))
 	}
 	return ordered, nil
 }

@@ -174,7 +174,7 @@ func HasRowsError(t sqltext.TableName) error {
 	return fault.New(fault.CodeStartChoice, fault.ExitConfig, nil, fmt.Sprintf("table %s already has rows, and this is the first start", t),
 		position.FixCheckName,
 		position.FixRecover("If its checkpoint was lost, run"),
-		source.Ask("On a first start, set"))
+		source.AskForStart("On a first start, set"))
 }
 
 // begin starts a snapshot. It opens a view and returns the view's position, which has a cursor if the tables have rows.

@@ -64,7 +64,7 @@ func (p planner) requireInnoDB(ctx context.Context, q *client.Session, t sqltext
 		return fault.New(fault.CodeTableUnusable, fault.ExitConfig, nil,
 			fmt.Sprintf("table %s uses the %s engine, which has no consistent snapshots", t, engine),
 			fault.SQL("", fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB", t)),
-			fault.Do("Or set OUTBOXD_START=%s to skip the existing rows.", source.Dated(source.StartNow)))
+			fault.Do("Or set OUTBOXD_START=%s to skip the existing rows.", source.StartNow.Dated()))
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ func loadSchema(ctx context.Context, q *client.Session, t sqltext.TableName) (s 
 
 	s.key = s.findKey()
 	if len(s.key) == 0 {
-		fix := fmt.Sprintf("Add one (ALTER TABLE %s ADD PRIMARY KEY …), or set OUTBOXD_START=%s to skip the existing rows.", t, source.Dated(source.StartNow))
+		fix := fmt.Sprintf("Add one (ALTER TABLE %s ADD PRIMARY KEY …), or set OUTBOXD_START=%s to skip the existing rows.", t, source.StartNow.Dated())
 		return s, fault.Config(fault.CodeSnapshotOrder, fix, nil,
 			"table %s has no primary key or NOT NULL unique key, which a snapshot needs to resume and to match its rows with the binlog", t)
 	}

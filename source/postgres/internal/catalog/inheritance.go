@@ -132,7 +132,7 @@ func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (fault.Advice,
 	case !child.Foreign: // an ordinary inheritance child
 		prepare, err := c.prepareChild(ctx, child)
 		return fault.Join(prepare,
-			fault.Do("Add %s to OUTBOXD_TABLES and restart with OUTBOXD_START=%s, which publishes its rows.", t, source.Dated(source.StartSnapshot)),
+			fault.Do("Add %s to OUTBOXD_TABLES and restart with OUTBOXD_START=%s, which publishes its rows.", t, source.StartSnapshot.Dated()),
 			fault.SQL("Or, if its rows are not events:", child.disinheritSQL()),
 			thenRecover), err
 	}

@@ -35,11 +35,11 @@ func (in *Inspector) InspectFirstStart(ctx context.Context, db *catalog.Conn, fi
 		return slot, cmp.Or(validate.SlotUsable(db.Objects, slot, database), in.rejectSharedSlot(slot))
 	case first.Mode == source.StartResume:
 		return nil, fault.New(fault.CodePositionLost, fault.ExitPosition, nil,
-			fmt.Sprintf("%s, but there is neither a checkpoint nor slot %q", source.WhyResume(in.cfg.New), db.Slot),
+			fmt.Sprintf("%s, but there is neither a checkpoint nor slot %q", in.cfg.New.WhyResume(), db.Slot),
 			fixes.CheckNames,
 			fault.Do("If they are, and outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints."),
 			fixes.Recover("If this is not the first start, run"),
-			source.Ask("For any other first start, set"))
+			source.AskForStart("For any other first start, set"))
 	}
 	return nil, rejectRenamedTable(ctx, db, in.tables.All(), in.cfg.Name)
 }

@@ -17,7 +17,7 @@ type Tables struct {
 	connector  string
 	configured []pgsql.Table
 	resolved   []pgsql.Table
-	omitted    []pgsql.Table // the tenants that a recovery leaves waiting; see tenant.Omitter
+	omitted    []pgsql.Table // the tenants that a recovery leaves waiting; see tenant.Source.Omit
 }
 
 // NewTables returns the tables of a connector. configured are the entries of OUTBOXD_TABLES that are not patterns.

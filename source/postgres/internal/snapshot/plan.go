@@ -59,7 +59,7 @@ func (s *Snapshotter) PlanAddedTables(ctx context.Context, db *catalog.Conn, add
 		plan.orders, err = s.chooseOrders(ctx, db, added)
 		if err == nil && anyPartial(plan.orders) {
 			return fault.Config(fault.CodeSnapshotOrder,
-				fmt.Sprintf("Add a primary key to the table, or set OUTBOXD_START=%s to skip the existing rows.", source.Dated(source.StartNow)), nil,
+				fmt.Sprintf("Add a primary key to the table, or set OUTBOXD_START=%s to skip the existing rows.", source.StartNow.Dated()), nil,
 				"adding a table needs a repeatable row order, which a table without a primary key does not have")
 		}
 		return err
@@ -153,5 +153,5 @@ func RequireEmpty(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) e
 	return fault.New(fault.CodeStartChoice, fault.ExitConfig, nil,
 		fmt.Sprintf("table %s already has rows, and this is the first start", table),
 		fault.Do("If this connector has run before, check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS."),
-		source.Ask("Otherwise set"))
+		source.AskForStart("Otherwise set"))
 }

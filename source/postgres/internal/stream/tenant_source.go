@@ -25,11 +25,6 @@ type tenantSource struct {
 	columns  table.Chooser // fails for a table that does not suit the settings; may be nil
 }
 
-var (
-	_ tenant.Source  = tenantSource{}
-	_ tenant.Omitter = tenantSource{}
-)
-
 func (t tenantSource) Tables(ctx context.Context, at source.Position) (names []string, _ error) {
 	db, err := t.dialer.Borrow(ctx)
 	if err != nil {
