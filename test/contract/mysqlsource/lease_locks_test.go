@@ -2,13 +2,12 @@ package mysqlsource
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
-	"hash/fnv"
 	"testing"
 
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/tenant"
-	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // sharedName is a database with the tables outbox and billing, and two other databases for URLs to name.
@@ -43,11 +42,10 @@ func (s sharedName) tryLease(t *testing.T, url testDB, tables ...string) databas
 	return lease
 }
 
-// releasedLock is the lock that the releases take for their URL's database, and 0.4.0 also for its first table's.
-func (s sharedName) releasedLock(d testDB) string {
-	hash := fnv.New32a()
-	hash.Write([]byte(d.name))
-	return fmt.Sprintf("outboxd:%s:%08x", s.tables.config().Name, hash.Sum32())
+// releasedLock spells the name of a lock as the last release does.
+func (s sharedName) releasedLock(kind, name string) string {
+	sum := sha256.Sum256([]byte(s.tables.config().Name + " " + name))
+	return fmt.Sprintf("outboxd/%s/%x", kind, sum[:16])
 }
 
 func TestConnectorsWithOneNameHaveTheirOwnLeases(t *testing.T) {
@@ -63,11 +61,12 @@ func TestConnectorsWithOneNameHaveTheirOwnLeases(t *testing.T) {
 			t.Error("an instance with the second one's table is active too")
 		}
 
-		// This one needs the releases' lock for the tables' database, which the first has.
 		s.tables.exec(t, "CREATE TABLE audit LIKE outbox")
-		harness.Eventually(t, "a third one is active", func() bool { return s.tryLease(t, s.tables, "audit") != nil })
+		if s.tryLease(t, s.tables, "audit") == nil {
+			t.Fatal("a third one, whose URL names the tables' database, stands by")
+		}
 		_ = first.Release(t.Context())
-		if s.tables.session(t).value(t, "SELECT GET_LOCK(?, 0)", s.releasedLock(s.tables)) != "0" {
+		if s.tables.session(t).value(t, "SELECT GET_LOCK(?, 0)", s.releasedLock("database", s.tables.name)) != "0" {
 			t.Error("a release can take the third one's lease")
 		}
 		if !second.Valid() {
@@ -92,12 +91,12 @@ func TestInstancesOfOneConnectorShareALease(t *testing.T) {
 	})
 }
 
-func TestLeaseExcludesTheReleases(t *testing.T) {
+func TestLeaseExcludesTheLastRelease(t *testing.T) {
 	t.Parallel()
 	each(t, narrowed(flavors, "mysql"), func(t *testing.T, server string) {
 		s := newSharedName(t, server)
 		release := s.tables.session(t)
-		locks := map[string]string{"the URL's database": s.releasedLock(s.a), "the table's": s.releasedLock(s.tables)}
+		locks := map[string]string{"the URL's database": s.releasedLock("database", s.a.name), "the table": s.releasedLock("table", s.tables.name+".outbox")}
 		for what, lock := range locks {
 			release.exec(t, "DO GET_LOCK(?, ?)", lock, patience.Seconds())
 			if s.tryLease(t, s.a, "outbox") != nil {

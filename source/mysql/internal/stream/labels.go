@@ -99,5 +99,5 @@ func (l *lockSession) Signaled(ctx context.Context, signals []database.Signal) (
 
 // Unlock implements lease.Signaler.
 func (l *lockSession) Unlock(ctx context.Context) error {
-	return l.release(ctx, slices.Concat(l.locks.all(), l.labels)...)
+	return l.release(ctx, slices.Concat([]string(l.locks), l.labels)...)
 }

@@ -144,10 +144,6 @@ func acquireLease(ctx context.Context, lock *lockSession, waiting func(holder st
 		lock.session.Disconnect()
 		return nil, fmt.Errorf("set the lease's idle timeout: %w", err)
 	}
-	if _, err := lock.query(ctx, "SELECT GET_LOCK(CONCAT(?, CONNECTION_ID()), 0)", sessionMark); err != nil {
-		lock.session.Disconnect()
-		return nil, fmt.Errorf("mark the lease's session: %w", err)
-	}
 
 	server := &lock.client.Server
 	lock.identity = server.Identity
@@ -265,11 +261,12 @@ func (l *lockSession) tryLock(ctx context.Context) (holder string, sent time.Tim
 	// standby's session from timing out.
 	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
 	defer cancel()
-	return holder, sent, l.release(ctx, l.locks.all()...)
+	return holder, sent, l.release(ctx, l.locks...)
 }
 
 // release releases those of the locks that the session has, the last one first.
 func (l *lockSession) release(ctx context.Context, locks ...string) error {
+	locks = slices.Clone(locks)
 	slices.Reverse(locks)
 	_, err := l.session.Query(ctx, selectForEach("RELEASE_LOCK(%s)", locks))
 	return err
@@ -277,24 +274,18 @@ func (l *lockSession) release(ctx context.Context, locks ...string) error {
 
 // lockHere takes the locks on this node. It stops at the first one that it cannot have, and names its holder.
 func (l *lockSession) lockHere(ctx context.Context) (holder string, _ error) {
-	for remaining := l.locks.all(); len(remaining) > 0; {
-		granted, err := l.lockInOrder(ctx, remaining)
-		if err != nil || granted == len(remaining) {
-			return "", err
-		}
-		if granted == borrowed {
-			l.blocker = l.borrowingLock()
-			connection, err := l.query(ctx, "SELECT IS_USED_LOCK(?)", l.blocker)
-			return l.describeHolder(ctx, connection, lease.Borrower), err
-		}
-		refused := remaining[granted]
-		if holder, err := l.contend(ctx, refused); holder != "" || err != nil {
-			l.blocker = refused
-			return holder, err
-		}
-		remaining = remaining[granted+1:]
+	granted, err := l.lockInOrder(ctx)
+	if err != nil || granted == len(l.locks) {
+		return "", err
 	}
-	return "", nil
+	describe := lease.Holder
+	if granted == borrowed {
+		l.blocker, describe = l.borrowingLock(), lease.Borrower
+	} else {
+		l.blocker = l.locks[granted]
+	}
+	connection, err := l.query(ctx, "SELECT IS_USED_LOCK(?)", l.blocker)
+	return l.describeHolder(ctx, connection, describe), err
 }
 
 // borrowed is the result of lockInOrder while another session borrows the lease.
@@ -302,14 +293,14 @@ const borrowed = -1
 
 // lockInOrder takes locks up to the first that is refused, and returns how many it got. It fails if the server has been
 // demoted: a standby would otherwise take the lease that the active instance gives up for that very reason.
-func (l *lockSession) lockInOrder(ctx context.Context, locks []string) (granted int, _ error) {
+func (l *lockSession) lockInOrder(ctx context.Context) (granted int, _ error) {
 	var query strings.Builder
 	query.WriteString("SELECT CASE") // which evaluates no condition after the first that is true
 	fmt.Fprintf(&query, " WHEN %s THEN %d", l.otherBorrows(), borrowed)
-	for i, name := range locks {
+	for i, name := range l.locks {
 		fmt.Fprintf(&query, " WHEN GET_LOCK(%s, 0) IS NOT TRUE THEN %d", sqltext.QuoteString([]byte(name)), i)
 	}
-	fmt.Fprintf(&query, " ELSE %d END, %s", len(locks), client.ReadOnlyColumns)
+	fmt.Fprintf(&query, " ELSE %d END, %s", len(l.locks), client.ReadOnlyColumns)
 
 	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
 	defer cancel()
@@ -321,31 +312,6 @@ func (l *lockSession) lockInOrder(ctx context.Context, locks []string) (granted 
 		return 0, errDemoted
 	}
 	return int(r.Int(0, 0)), nil
-}
-
-// contend handles a lock that was in use. It names the holder, or returns "" if the lease can be had all the same.
-func (l *lockSession) contend(ctx context.Context, name string) (holder string, _ error) {
-	queryCtx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
-	defer cancel()
-	id, otherConnector, err := l.locks.holderOf(queryCtx, l.session, name)
-	switch {
-	case err != nil:
-		return "", err
-	case !otherConnector:
-		return l.describeHolder(ctx, id, lease.Holder), nil
-	case name == l.locks.legacyTables:
-		return "", nil
-	}
-
-	// The other connector has this one's legacyURL as its legacyTables, and yields it at its next heartbeat.
-	wait := lease.HeartbeatInterval + time.Second
-	waitCtx, cancel := context.WithTimeout(ctx, wait+lease.QueryTimeout)
-	defer cancel()
-	granted, err := l.session.QueryValue(waitCtx, "SELECT GET_LOCK(?, ?)", name, int(wait.Seconds()))
-	if err != nil || granted == "1" {
-		return "", err
-	}
-	return l.describeHolder(ctx, id, lease.Holder), nil
 }
 
 // describeHolder names the instance that has a connection. The server shows its address only to the same user.
@@ -392,15 +358,9 @@ func (l *lockSession) Heartbeat(ctx context.Context) (wanted bool, err error) {
 }
 
 // requirePrimary fails if the server does not answer, is a Galera node that is not ready, or was demoted. Its statement
-// also tells whether a command wants the lease, and releases legacyTables if another connector needs that lock.
+// also tells whether a command wants the lease.
 func (l *lockSession) requirePrimary(ctx context.Context) (wanted bool, _ error) {
-	query := "SELECT " + client.ReadOnlyColumns + ", " + l.otherBorrows()
-	var locks []any
-	if l.locks.legacyTables != "" {
-		query += ", IF(IS_USED_LOCK(?) IS NULL, 0, RELEASE_LOCK(?))"
-		locks = []any{l.locks.rival, l.locks.legacyTables}
-	}
-	r, err := l.session.Query(ctx, query, locks...)
+	r, err := l.session.Query(ctx, "SELECT "+client.ReadOnlyColumns+", "+l.otherBorrows())
 	if err != nil {
 		return false, fmt.Errorf("query read_only: %w", err)
 	}
