@@ -40,7 +40,7 @@ func TestClientSendsActionsAndMapsErrors(t *testing.T) {
 			_, _ = fmt.Fprint(w, `{"error":"token required"}`)
 		case r.URL.Path == "/actions/fail":
 			w.WriteHeader(http.StatusConflict)
-			_, _ = fmt.Fprint(w, `{"error":"e","code":"foreign","exit":3,"found":"another","fix":"Fix it."}`)
+			_, _ = fmt.Fprint(w, `{"error":"e","code":"foreign","exit":3,"found":"another","fix":"Fix it.","advice":{"headline":"another","steps":[{"text":"Fix it."}]}}`)
 		case r.URL.Path == "/actions/list" && r.Method == http.MethodGet:
 			_, _ = fmt.Fprintf(w, "%q", r.URL.Query().Get("topic"))
 		case r.URL.Path == "/actions/pause" && r.Method == http.MethodPost && json.NewDecoder(r.Body).Decode(&got) == nil:

@@ -49,7 +49,7 @@ func TestPauseResumeAndSkipReachTheInstance(t *testing.T) {
 	}
 
 	code = http.StatusConflict
-	body = `{"code":"wrong_state","exit":1,"found":"it did not stop at an event","fix":"See outboxd status."}`
+	body = `{"code":"wrong_state","exit":1,"found":"it did not stop at an event","fix":"See outboxd status.","advice":{"headline":"it did not stop at an event"}}`
 	o = invoke(t, environ, "skip", "--yes", "--id", "e7").about("wrong state")
 	o.expectExit(1)
 	o.expectLogged("code", "wrong_state")

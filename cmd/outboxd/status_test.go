@@ -14,7 +14,7 @@ import (
 
 func TestStatusPrintsTheInstanceState(t *testing.T) {
 	t.Parallel()
-	body := `{"name":"shop-outbox","sentence":"orders is active: nothing to do.","positions":{"read":"p1","settled":"","saved":"p0"},"in_flight":{"events":3,"oldest":{"topic":"orders","partition":0,"id":"e7","since":"2026-11-30T12:00:00Z","tries":5,"error":"e"}},"unsaved_events":2,"lag_seconds":1.5,"counts":{"read":9,"delivered":6}}`
+	body := `{"name":"shop-outbox","sentence":"…","headline":"Nothing to do.","positions":{"read":"p1","settled":"","saved":"p0"},"in_flight":{"events":3,"oldest":{"topic":"orders","partition":0,"id":"e7","since":"2026-11-30T12:00:00Z","tries":5,"error":"e"}},"unsaved_events":2,"lag_seconds":1.5,"counts":{"read":9,"delivered":6}}`
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "Bearer view-secret" {
 			w.WriteHeader(http.StatusUnauthorized)
@@ -28,7 +28,7 @@ func TestStatusPrintsTheInstanceState(t *testing.T) {
 	environ := append(env(t, addr), "OUTBOXD_HTTP_VIEW_TOKEN=view-secret")
 	o := invoke(t, environ, "status")
 	o.expectExit(0)
-	o.expectInStdout("orders is active: nothing to do.\n\nready      no\nlag        1.5s\npending    3 in flight",
+	o.expectInStdout("\nNothing to do.\n\nready      no\nlag        1.5s\npending    3 in flight",
 		"delivered  6 (2 since the last checkpoint)\n", "\n\nread       p1\nconfirmed  none yet\n",
 		`the oldest is event "e7" for orders/0, 5 failed attempts, last error: e, since 2026-11-30T12:00:00Z`)
 
@@ -51,8 +51,9 @@ func TestStatusPrintsTheInstanceState(t *testing.T) {
 
 func TestStatusPrintsReadablePositionsAndOneCommandPerLine(t *testing.T) {
 	t.Parallel()
-	body := `{"name":"orders","state":"held","sentence":"…","headline":"Publishing stopped.","todo":"Fix it.",
-		"commands":[{"run":"outboxd resume","does":"retries now"}],"positions":{"saved":"` + encodedPosition + `"}}`
+	body := `{"name":"orders","state":"held","sentence":"…","headline":"Publishing stopped.",
+		"explanation":{"steps":[{"text":"Fix it."},{"text":"This command retries now:","commands":["outboxd resume"]}]},
+		"positions":{"saved":"` + encodedPosition + `"}}`
 	environ := env(t, statusServer(t, body), "OUTBOXD_NAME=orders")
 	_, stdout, stderr := run(t, environ, "status")
 	for _, part := range []string{
@@ -74,7 +75,7 @@ func TestCommandsToAnInstanceNeedOnlyItsAddress(t *testing.T) {
 	address := statusServer(t, `{"name":"orders","state":"paused","sentence":"orders is paused"}`)
 	o := invoke(t, []string{address}, "status")
 	o.expectExit(0)
-	expect.Prefix(t, "status", o.stdout, "orders is paused\n")
+	expect.Prefix(t, "status", o.stdout, "orders is paused since ")
 	for _, command := range []string{"pause", "resume"} {
 		invoke(t, []string{address, "OUTBOXD_HTTP_TOKEN=0123456789abcdef0123"}, command, "--yes").expectExit(0)
 	}
@@ -109,7 +110,7 @@ func TestStatusRejectsAnotherService(t *testing.T) {
 
 func TestOutputEscapesControlCharacters(t *testing.T) {
 	t.Parallel()
-	environ := env(t, statusServer(t, "{\"name\":\"orders\",\"sentence\":\"é\u009b2J \\u001b[2J\"}"),
+	environ := env(t, statusServer(t, "{\"name\":\"orders\",\"sentence\":\"…\",\"headline\":\"é\u009b2J \\u001b[2J\"}"),
 		"OUTBOXD_NAME=orders")
 	for _, args := range [][]string{{"status"}, {"status", "--json"}, {"parked", "é\u009b2J \x1b[2J"}} {
 		if _, stdout, stderr := run(t, environ, args...); !strings.Contains(stdout+stderr, `é\u009b2J \u001b[2J`) {
@@ -121,7 +122,7 @@ func TestOutputEscapesControlCharacters(t *testing.T) {
 func TestPrintedCommandsKeepTheEnvFile(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "my shop.env")
-	address := statusServer(t, `{"name":"shop","sentence":"…","headline":"Stopped.","commands":[{"run":"outboxd resume","does":"retries"}]}`)
+	address := statusServer(t, `{"name":"shop","sentence":"…","headline":"Stopped.","explanation":{"steps":[{"commands":["outboxd resume"]}]}}`)
 	if err := os.WriteFile(file, []byte(address), 0o600); err != nil {
 		t.Fatal(err)
 	}

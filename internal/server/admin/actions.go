@@ -67,8 +67,8 @@ type ActionError struct {
 	Exit  int    `json:"exit,omitempty"` // the exit code for the calling command
 	Found string `json:"found,omitempty"`
 	Fix   string `json:"fix,omitempty"`
-	// Advice has Found, without its cause, and Fix in parts. An older release does not send it.
-	Advice *fault.Advice `json:"advice,omitempty"`
+	// Advice has Found, without its cause, and Fix in parts.
+	Advice fault.Advice `json:"advice,omitzero"`
 }
 
 // Fault returns the fault that the action ended with, or nil if it was another error.
@@ -76,12 +76,9 @@ func (e ActionError) Fault() *fault.Error {
 	if e.Code == "" {
 		return nil
 	}
-	f := fault.New(e.Code, e.Exit, nil, e.Found, fault.Text(e.Fix))
-	if e.Advice != nil {
-		f.Advice = *e.Advice
-		if cause, ok := strings.CutPrefix(e.Found, f.Summary()+causeSeparator); ok {
-			f.Err = errors.New(cause)
-		}
+	f := &fault.Error{Code: e.Code, Exit: e.Exit, Advice: e.Advice}
+	if cause, ok := strings.CutPrefix(e.Found, f.Summary()+causeSeparator); ok {
+		f.Err = errors.New(cause)
 	}
 	return f
 }
@@ -238,8 +235,7 @@ func writeActionError(w http.ResponseWriter, err error) {
 	status := http.StatusInternalServerError
 	if f := fault.As(err); f != nil {
 		status = http.StatusConflict
-		parts := f.Advice
-		body = ActionError{Error: err.Error(), Code: f.Code, Exit: f.Exit, Found: parts.Summary(), Fix: f.Fix.String(), Advice: &parts}
+		body = ActionError{Error: err.Error(), Code: f.Code, Exit: f.Exit, Found: f.Summary(), Fix: f.Fix.String(), Advice: f.Advice}
 		if f.Err != nil {
 			body.Found += causeSeparator + f.Err.Error()
 		}

@@ -35,8 +35,8 @@ func isLastResort(step fault.Step) bool {
 }
 
 // explain merges a summary and the suggested commands. failure may be nil.
-func explain(s summary, suggested []Command, failure *Failure) *Explanation {
-	e := &Explanation{Details: append([]string{}, s.details...), Steps: append(fault.Steps{}, s.todo.Fix...)}
+func explain(s summary, suggested []Command, failure *Failure) Explanation {
+	e := Explanation{Details: append([]string{}, s.details...), Steps: append(fault.Steps{}, s.todo.Fix...)}
 	for _, c := range commandsBeyond(s.todo, suggested) {
 		e.Steps = insertByRisk(e.Steps, c.step())
 	}
@@ -73,26 +73,8 @@ func commandsBeyond(todo fault.Advice, suggested []Command) []Command {
 
 // Text returns the state, what happened and what to do, as lines. adapt may change the commands to suit the reader.
 func (s *Status) Text(now time.Time, adapt func(fault.Advice) fault.Advice) string {
-	if s.Headline == "" { // the oldest release sends only the sentence
-		return s.Sentence + "\n"
-	}
-	a := adapt(s.advice())
+	a := adapt(fault.Advice{Details: s.Explanation.Details, Fix: s.Explanation.Steps})
 	return s.stateSentence(now) + "\n" + display.Wrap(s.Headline) + display.Wrap(a.Details...) + display.Format(a.Fix)
-}
-
-// advice returns the explanation. For an older release it has the texts as they are, and then the commands.
-func (s *Status) advice() fault.Advice {
-	if e := s.Explanation; e != nil {
-		return fault.Advice{Details: e.Details, Fix: e.Steps}
-	}
-	a := fault.Text(s.Todo)
-	if s.Detail != "" {
-		a.Details = []string{s.Detail}
-	}
-	for _, c := range s.Commands {
-		a.Fix = append(a.Fix, c.step())
-	}
-	return a
 }
 
 // sentence returns the same information as Text, on one line.

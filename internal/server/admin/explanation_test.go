@@ -47,16 +47,6 @@ Learn more: outboxd help position_lost
 
 func unchanged(a fault.Advice) fault.Advice { return a }
 
-func TestTextOfAnOlderInstanceIsShownAsItIs(t *testing.T) {
-	t.Parallel()
-	s := Status{
-		Headline: "Stopped.", Detail: "One; two.", Todo: "check it; run `outboxd recover`",
-		Commands: []Command{{"outboxd recover", "publishes the rows"}},
-	}
-	expect.Contains(t, "text", s.Text(now, unchanged),
-		"\nStopped.\nOne; two.\ncheck it; run `outboxd recover`\nThis command publishes the rows:\n  outboxd recover\n")
-}
-
 func TestFaultOfAnActionKeepsItsParts(t *testing.T) {
 	t.Parallel()
 	sent := fault.New(fault.CodeGrantMissing, fault.ExitConfig, errors.New("denied: 42501"), "a privilege is missing",
@@ -67,10 +57,6 @@ func TestFaultOfAnActionKeepsItsParts(t *testing.T) {
 	require.NoError(t, "decode", json.Unmarshal(rec.Body.Bytes(), &body))
 	expect.Equal(t, "message", display.Of(body.Fault()).Text("Failed"), display.Of(sent).Text("Failed"))
 	expect.Equal(t, "error", body.Fault().Error(), sent.Error())
-
-	body.Advice = nil // as an older release sends it
-	expect.Equal(t, "error without the parts", body.Fault().Error(), sent.Error())
-	expect.Equal(t, "fix without the parts", body.Fault().Fix.String(), sent.Fix.String())
 }
 
 func TestCommandThatLosesNothingIsFirstAndHighlighted(t *testing.T) {

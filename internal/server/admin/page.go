@@ -246,7 +246,7 @@ type feedMessage struct {
 	Samples  []sample  `json:"samples"`
 	Activity
 
-	Explanation *Explanation `json:"explanation"`
+	Explanation Explanation `json:"explanation"`
 }
 
 func (s *Server) feedMessage() feedMessage {

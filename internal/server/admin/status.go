@@ -19,8 +19,8 @@ type Status struct {
 	Headline string `json:"headline"` // one short sentence
 	Detail   string `json:"detail,omitempty"`
 	Todo     string `json:"todo,omitempty"`
-	// Explanation has Detail, Todo and Commands in parts. It is nil in the status of an older release.
-	Explanation *Explanation `json:"explanation,omitempty"`
+	// Explanation has Detail, Todo and Commands in parts.
+	Explanation Explanation `json:"explanation"`
 
 	Name    string    `json:"name"`
 	Version string    `json:"version"`

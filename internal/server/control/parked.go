@@ -22,7 +22,7 @@ type ParkedEntry struct {
 	Detail string    `json:"detail,omitempty"`
 	Since  time.Time `json:"since"`
 	Events int       `json:"events"` // a lower bound
-	// Steps get the events published. An older release does not send them.
+	// Steps get the events published.
 	Steps fault.Steps `json:"steps,omitempty"`
 }
 
