@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// anyLabel is shown by every instance that labels its lease. Releases up to 0.4.0 do not, and nor do commands.
+	// anyLabel is shown by every instance that labels its lease. Commands do not.
 	anyLabel = "settings"
-	// anyFormatLabel is shown by every instance that has a formatLabel. Release 0.5.0 has none.
+	// anyFormatLabel must be shown too, or a standby of 0.8.0 does not compare the formatLabel.
 	anyFormatLabel = "format"
 	// lenderLabel is shown by every instance that lends its lease, and so has the labels of publishingLabels.
 	lenderLabel = "lends the lease"
@@ -160,11 +160,7 @@ func (h holderLabels) compare(label string) difference {
 }
 
 func (h holderLabels) compareRecords(c *config.Config) difference {
-	records := h.compare(recordsLabel(c))
-	if !slices.Contains(h, anyFormatLabel) { // an upgrade must not count as a change
-		return records
-	}
-	return max(records, h.compare(formatLabel(c)))
+	return max(h.compare(recordsLabel(c)), h.compare(formatLabel(c)))
 }
 
 func (h holderLabels) comparePrincipal(c *config.Config) difference {

@@ -11,13 +11,15 @@ import (
 	"github.com/outboxd/outboxd/internal/config/configtest"
 )
 
-// releasedLabels are the labels that 0.5.0 gives its lease. They never change; a new setting needs a new label.
+// releasedLabels are the labels that 0.8.0 gives its lease. They never change; a new setting needs a new label.
 var releasedLabels = map[string]struct {
 	env    []string
 	labels holderLabels
 }{
 	"defaults": {nil, holderLabels{
 		"dead letters false [127.0.0.1:1] outbox.dead-letter true\n",
+		"format",
+		"format\n[{id id} {eventType eventType} {aggregateType aggregateType}] raw fail false false UTC\n",
 		"principal    []\n",
 		"records 1048576 []\n{         } [] { } raw {{topic}-value 0} raw reject\n",
 		"settings",
@@ -30,6 +32,8 @@ var releasedLabels = map[string]struct {
 		"OUTBOXD_KAFKA_SASL_OAUTH_CLIENT_ID=relay", "OUTBOXD_KAFKA_SASL_OAUTH_CLIENT_SECRET=hunter2", "OUTBOXD_KAFKA_SASL_OAUTH_SCOPE=kafka",
 	}, holderLabels{
 		"dead letters false [127.0.0.1:1] outbox.dead-letter true\n",
+		"format",
+		"format\n[{id id} {eventType eventType} {aggregateType aggregateType}] raw fail false false UTC\n",
 		"principal  relay kafka []\n",
 		"records 1048576 []\n{         } [] { } raw {{topic}-value 0} raw reject\n",
 		"settings",
@@ -53,6 +57,10 @@ var releasedLabels = map[string]struct {
 		"OUTBOXD_SCHEMA_REGISTRY_URL=https://registry.example",
 	}, holderLabels{
 		"dead letters true [a.example:9093 b.example:9093] letters true\n",
+		"format",
+		"format\n" +
+			"[{id id} {eventType eventType} {aggregateType aggregateType}] connect fail false false UTC\n" +
+			"[{id id} {eventType eventType} {aggregateType aggregateType}] connect fail false false UTC\n",
 		"principal outboxd   []\n",
 		"records 524288 [https://registry.example]\n" +
 			"{uid entity kind name body at meta trace version seq} [{tenant header tenantId}] {kind order.*} avro {audit-value 3} connect-json id\n" +
