@@ -2,28 +2,10 @@ package histories
 
 import (
 	"math/rand/v2"
-	"os/exec"
 	"slices"
 	"strings"
-	"sync"
 	"time"
-
-	"github.com/outboxd/outboxd/test/support/harness"
 )
-
-var purgeHelp struct {
-	sync.Once
-	text string
-}
-
-// purgeHas reports whether the binary's purge has a flag, so that the histories also run against older releases.
-func (h *history) purgeHas(flag string) bool {
-	purgeHelp.Do(func() {
-		help, _ := exec.Command(harness.BinaryPath(h.t), "purge", "--help").Output()
-		purgeHelp.text = string(help)
-	})
-	return strings.Contains(purgeHelp.text, flag+" ")
-}
 
 // purgeStep purges with random flags. The audit that follows every step checks what was deleted.
 func (c *connector) purgeStep(r *rand.Rand) {
@@ -44,10 +26,10 @@ func (c *connector) purgeStep(r *rand.Rand) {
 	if chance(r, 20) && len(c.events) < 1000 {
 		args = append(args, "--batch-size", "3")
 	}
-	if chance(r, 20) && c.purgeHas("--rate") {
+	if chance(r, 20) {
 		args = append(args, "--rate", "20000")
 	}
-	if chance(r, 15) && c.purgeHas("--include-left-out") {
+	if chance(r, 15) {
 		args = append(args, "--include-left-out")
 	}
 	c.purged = true
