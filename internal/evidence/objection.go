@@ -67,7 +67,7 @@ func (p *Proof) ObjectionTo(t *source.Table, row *database.Candidate, seen Sight
 	case mayGo, seen.Record == Differs && v.altered == source.Member:
 		return v.alteration()
 	case seen.Record == Differs:
-		return Objection{Reason: ReasonAltered, Waivable: v.maybeListedWrongly, Updated: !p.HasOtherSettings(t)}
+		return Objection{Reason: ReasonAltered, Updated: !p.HasOtherSettings(t)}
 	case seen.Record == Absent || seen.Record == NoTopic:
 		givenUp := p.state.ledger.Lookup(p.placesOf(t).name, row.ID, row.Created).Accepted // in a recovery
 		if seen.KeyUpdated {                                                               // as by an erasure request; a recovery would publish the row under its new key
@@ -92,14 +92,13 @@ func (v provenance) alteration() Objection {
 	case source.MaybeMember: // as when too many rows were altered to list them
 		return Objection{Reason: ReasonUnverified, Waivable: true}
 	}
-	return Objection{Reason: ReasonAltered, Waivable: v.maybeListedWrongly}
+	return Objection{Reason: ReasonAltered}
 }
 
 // keeping is what the periods, the breaks and the loss note say about a candidate, in case it has no record.
 type keeping struct {
 	Objection      // zero if they do not keep it
 	excused   bool // they account for the absence of its record
-	givenUp   bool
 }
 
 func (p *Proof) keepingOf(l *Losses, t *source.Table, candidate *database.Candidate, topic string) keeping {
@@ -107,7 +106,7 @@ func (p *Proof) keepingOf(l *Losses, t *source.Table, candidate *database.Candid
 	row := Row{Table: places.name, ID: candidate.ID, Created: candidate.Created, Location: Location{Topic: topic}}
 	i, b := p.lossesOf(l, t, row)
 	if i != nil {
-		k := keeping{excused: true, givenUp: i.GivenUp}
+		k := keeping{excused: true}
 		if !i.GivenUp {
 			k.Objection = Objection{Reason: ReasonMissing, KeptFor: i.key()}
 		}
@@ -142,7 +141,7 @@ func (t *tablePlaces) keepingOf(l *Losses, row Row) (k keeping) {
 		return k
 	}
 	if own != nil && l.consentHolds(own.key, &own.Rows) {
-		k.excused, k.givenUp = true, true
+		k.excused = true
 	}
 	for _, place := range later {
 		if place != nil && place.hasRows && !l.isPeriodGivenUp(place.key) {
@@ -178,8 +177,6 @@ func (p *Proof) ObjectionToPurging(l *Losses, t *source.Table, row *database.Can
 		return k.Objection
 	case seen.Record == Hidden: // once the transaction has ended, it may turn out to be missing
 		return Objection{Reason: ReasonPending}
-	case k.givenUp && p.isListedByRelease(t): // release 0.5.0 has listed the row for lack of its record
-		return Objection{}
 	}
 	return o
 }
@@ -201,9 +198,4 @@ func (p *Proof) NoteCopy(l *Losses, t *source.Table, row *database.Candidate, se
 func (p *Proof) WentElsewhere(t *source.Table, row *database.Candidate) bool {
 	own, _ := p.placesOf(t).find(row.ID, row.Created)
 	return own != nil
-}
-
-func (p *Proof) isListedByRelease(t *source.Table) bool {
-	record := p.placesOf(t).record
-	return record != nil && record.AlteredByRelease
 }

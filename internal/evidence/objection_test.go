@@ -22,85 +22,71 @@ var objectionTable = []struct{ facts, marking, purging string }{
 	{"", "- Au Ml Ml M - - - - -", "- Au Ml Ml M - - - P -"},
 	{"altered", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
 	{"maybe-altered", "- Au Ml Ml M Uw Uw Uw Uw Uw", "- Au Ml Ml M Uw Uw Uw P Uw"},
-	{"altered by-release", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
 	{"altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - P -"},
 
 	{"lost", "- Au Ml Ml M - - - - -", "- Au Mk Mk M Mk Mk Mk Mk Mk"},
 	{"lost altered", "- A Ml Ml M A A A A A", "- A A A M A A A A A"},
 	{"lost maybe-altered", "- Au Ml Ml M Uw Uw Uw Uw Uw", "- Au Mk Mk M Mk Mk Mk Mk Mk"},
-	{"lost altered by-release", "- A Ml Ml M A A A A A", "- A A A M A A A A A"},
 	{"lost altered updates-intended", "- - Ml Ml M - - - - -", "- - Mk Mk M Mk Mk Mk Mk Mk"},
 
 	{"lost given-up", "- Au Ml Ml M - - - - -", "- Au - - M - - - - -"},
 	{"lost given-up altered", "- A Ml Ml M A A A A A", "- A A A M A A A A A"},
 	{"lost given-up maybe-altered", "- Au Ml Ml M Uw Uw Uw Uw Uw", "- Au Uw Uw M Uw Uw Uw Uw Uw"},
-	{"lost given-up altered by-release", "- A Ml Ml M A A A A A", "- A A A M A A A A A"},
 	{"lost given-up altered updates-intended", "- - Ml Ml M - - - - -", "- - - - M - - - - -"},
 
 	{"moved", "- Au - - M - - - - -", "- Au Ek Ek M Ek Ek Ek Ek Ek"},
 	{"moved altered", "- A A A M A A A A A", "- A A A M A A A A A"},
 	{"moved maybe-altered", "- Au Uw Uw M Uw Uw Uw Uw Uw", "- Au Ek Ek M Ek Ek Ek Ek Ek"},
-	{"moved altered by-release", "- Au Uw Uw M Uw Uw Uw Uw Uw", "- Au Ek Ek M Ek Ek Ek Ek Ek"},
 	{"moved altered updates-intended", "- - - - M - - - - -", "- - Ek Ek M Ek Ek Ek Ek Ek"},
 
 	{"moved given-up", "- Au - - M - - - - -", "- Au - - M - - - - -"},
 	{"moved given-up altered", "- A A A M A A A A A", "- A A A M A A A A A"},
 	{"moved given-up maybe-altered", "- Au Uw Uw M Uw Uw Uw Uw Uw", "- Au Uw Uw M Uw Uw Uw Uw Uw"},
-	{"moved given-up altered by-release", "- Au Uw Uw M Uw Uw Uw Uw Uw", "- Au - - M - - - - -"},
 	{"moved given-up altered updates-intended", "- - - - M - - - - -", "- - - - M - - - - -"},
 
 	{"rolled-back", "- Au - - M - - - - -", "- Au Mk Mk M Mk Mk Mk Mk Mk"},
 	{"rolled-back altered", "- A A A M A A A A A", "- A A A M A A A A A"},
 	{"rolled-back maybe-altered", "- Au Uw Uw M Uw Uw Uw Uw Uw", "- Au Mk Mk M Mk Mk Mk Mk Mk"},
-	{"rolled-back altered by-release", "- Au Uw Uw M Uw Uw Uw Uw Uw", "- Au Mk Mk M Mk Mk Mk Mk Mk"},
 	{"rolled-back altered updates-intended", "- - - - M - - - - -", "- - Mk Mk M Mk Mk Mk Mk Mk"},
 
 	{"rolled-back given-up", "- Au - - M - - - - -", "- Au - - M - - - - -"},
 	{"rolled-back given-up altered", "- A A A M A A A A A", "- A A A M A A A A A"},
 	{"rolled-back given-up maybe-altered", "- Au Uw Uw M Uw Uw Uw Uw Uw", "- Au Uw Uw M Uw Uw Uw Uw Uw"},
-	{"rolled-back given-up altered by-release", "- Au Uw Uw M Uw Uw Uw Uw Uw", "- Au - - M - - - - -"},
 	{"rolled-back given-up altered updates-intended", "- - - - M - - - - -", "- - - - M - - - - -"},
 
 	{"maybe-rolled-back", "- Au Ml Ml M - - - - -", "- Au Ml Ml M Ek Ek Ek Ek Ek"},
 	{"maybe-rolled-back altered", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
 	{"maybe-rolled-back maybe-altered", "- Au Ml Ml M Uw Uw Uw Uw Uw", "- Au Ml Ml M Ek Ek Ek Ek Ek"},
-	{"maybe-rolled-back altered by-release", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
 	{"maybe-rolled-back altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M Ek Ek Ek Ek Ek"},
 
 	{"other-format", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - P -"},
 	{"other-format altered", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
 	{"other-format maybe-altered", "- Uw Ml Ml M Uw Uw Uw Uw Uw", "- Uw Ml Ml M Uw Uw Uw P Uw"},
-	{"other-format altered by-release", "- Uw Ml Ml M Uw Uw Uw Uw Uw", "- Uw Ml Ml M Uw Uw Uw P Uw"},
 	{"other-format altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - P -"},
 
 	{"unrecorded", "- Au Ml Ml M - - - - -", "- Au Ml Ml M - - - P -"},
 	{"unrecorded altered", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
 	{"unrecorded maybe-altered", "- Au Ml Ml M Uw Uw Uw Uw Uw", "- Au Ml Ml M Uw Uw Uw P Uw"},
-	{"unrecorded altered by-release", "- Aw Ml Ml M Aw Aw Aw Aw Aw", "- Aw Ml Ml M Aw Aw Aw P Aw"},
 	{"unrecorded altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - P -"},
 
 	{"unrecorded lost", "- Au Ml Ml M - - - - -", "- Au Mk Mk M Mk Mk Mk Mk Mk"},
 	{"unrecorded lost altered", "- A Ml Ml M A A A A A", "- A A A M A A A A A"},
 	{"unrecorded lost maybe-altered", "- Au Ml Ml M Uw Uw Uw Uw Uw", "- Au Mk Mk M Mk Mk Mk Mk Mk"},
-	{"unrecorded lost altered by-release", "- Aw Ml Ml M Aw Aw Aw Aw Aw", "- Aw Mk Mk M Mk Mk Mk Mk Mk"},
 	{"unrecorded lost altered updates-intended", "- - Ml Ml M - - - - -", "- - Mk Mk M Mk Mk Mk Mk Mk"},
 
 	{"imported", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - P -"},
 	{"imported altered", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
 	{"imported maybe-altered", "- Uw Ml Ml M Uw Uw Uw Uw Uw", "- Uw Ml Ml M Uw Uw Uw P Uw"},
-	{"imported altered by-release", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
 	{"imported altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - P -"},
 
 	{"left-by-recovery", "- Au Mw Mw M - - - - -", "- Au Mw Mw M - - - P -"},
 	{"left-by-recovery altered", "- A Mw Mw M A A A A A", "- A Mw Mw M A A A A A"},
 	{"left-by-recovery maybe-altered", "- Au Mw Mw M Uw Uw Uw Uw Uw", "- Au Mw Mw M Uw Uw Uw P Uw"},
-	{"left-by-recovery altered by-release", "- A Mw Mw M A A A A A", "- A Mw Mw M A A A A A"},
 	{"left-by-recovery altered updates-intended", "- - Mw Mw M - - - - -", "- - Mw Mw M - - - P -"},
 
 	{"wrong-command", "- A Ml Ml M - - - - -", "- A Ml Ml M - - - P -"},
 	{"wrong-command altered", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
 	{"wrong-command maybe-altered", "- A Ml Ml M Uw Uw Uw Uw Uw", "- A Ml Ml M Uw Uw Uw P Uw"},
-	{"wrong-command altered by-release", "- A Ml Ml M A A A A A", "- A Ml Ml M A A A A A"},
 	{"wrong-command altered updates-intended", "- - Ml Ml M - - - - -", "- - Ml Ml M - - - P -"},
 }
 
@@ -154,7 +140,6 @@ func situationOf(t *testing.T, facts string) (*Proof, *Losses) {
 		case has("maybe-altered"):
 			record.Altered = boundedBy(9)
 		}
-		record.AlteredByRelease = has("by-release")
 	})
 	p.today.UpdatesIntended = has("updates-intended")
 

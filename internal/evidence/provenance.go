@@ -208,12 +208,8 @@ type provenance struct {
 	unrecorded bool // its settings are unknown, so it is held against Kafka
 	listed     bool // a period lists it, so the connector has read it
 
-	altered            source.Membership // whether the connector has noticed an update of a published column
-	maybeListedWrongly bool              // that may be a release's mistake
+	altered source.Membership // whether the connector has noticed an update of a published column
 }
-
-// earlier reports whether the row was published with other settings than today's.
-func (v provenance) earlier() bool { return v.elsewhere || v.otherValue }
 
 // clockAllowance is how much later than the takeover another program's last record may be stamped.
 const clockAllowance = time.Minute
@@ -273,19 +269,10 @@ func (p *Proof) provenanceOf(t *source.Table, id []byte, created, recordAt time.
 		own = record.Settings // those of a recovery, if it was the last to publish
 	}
 	v.elsewhere = own.OtherPlace(today)
-	// Converting to jsonb does restore the text that jsonb had. For a domain over jsonb, release 0.6.0 has also recorded
-	// the type json from each start until the next row.
+	// Converting to jsonb does restore the text that jsonb had.
 	restored := own.Payload == "jsonb" && today.Payload == "jsonb"
 	converted := (v.otherValue || current.OtherPayload(today)) && !restored
 	v.otherValue = converted || v.otherProgram || own.OtherValue(today)
-
-	// Release 0.5.0 has also listed the rows that it did not find, and those of earlier settings.
-	if v.altered != source.NotMember && record.AlteredByRelease {
-		v.maybeListedWrongly = v.unrecorded
-		if v.earlier() {
-			v.altered = source.MaybeMember
-		}
-	}
 	return v
 }
 

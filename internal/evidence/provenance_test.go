@@ -151,10 +151,10 @@ func TestObjections(t *testing.T) {
 	t.Parallel()
 	const ofRelease, elsewhere, today, imported = "1", "2", "3", "4"
 	for _, c := range []struct {
-		id                string
-		listed, byRelease bool // as altered
-		record            Record
-		want              Objection
+		id     string
+		listed bool // as altered
+		record Record
+		want   Objection
 	}{
 		{id: today, record: Present},
 		{id: today, record: MayBeGone},
@@ -165,11 +165,10 @@ func TestObjections(t *testing.T) {
 		{id: today, listed: true, record: Present},
 		{id: elsewhere, record: Absent},
 		{id: elsewhere, record: Differs, want: Objection{Reason: ReasonAltered, Updated: true}},
-		{id: elsewhere, listed: true, byRelease: true, record: Absent, want: Objection{Reason: ReasonUnverified, Waivable: true}},
 		{id: ofRelease, listed: true, record: MayBeGone, want: Objection{Reason: ReasonAltered}},
 		{id: elsewhere, listed: true, record: Absent, want: Objection{Reason: ReasonAltered}},
 		{id: ofRelease, record: Absent, want: Objection{Reason: ReasonMissing, Lost: true}},
-		{id: ofRelease, listed: true, byRelease: true, record: Absent, want: Objection{Reason: ReasonMissing, Lost: true}},
+		{id: ofRelease, listed: true, record: Absent, want: Objection{Reason: ReasonMissing, Lost: true}},
 		{id: imported, record: Differs},
 		{id: imported, record: Absent, want: Objection{Reason: ReasonMissing, Lost: true}},
 	} {
@@ -186,7 +185,7 @@ func TestObjections(t *testing.T) {
 				record.Exclusions = []Exclusion{{Kind: ledger.Unverified, Rows: row}}
 			}
 			if c.listed {
-				record.Altered, record.AlteredByRelease = row, c.byRelease
+				record.Altered = row
 			}
 		})
 		if got := p.ObjectionTo(publishedTable, &database.Candidate{ID: []byte(c.id)}, Sighting{Record: c.record}); got != c.want {

@@ -291,7 +291,6 @@ func TestRowsThatPurgingKeeps(t *testing.T) {
 			restart(c)
 		}
 	}
-	listedByRelease := rewrite(func(t *ledger.Table) { t.AlteredByRelease = true })
 	acceptAsUnverified := func(rows string) step {
 		return func(c *connector) {
 			accepted := evidence.Exclusion{Kind: ledger.Unverified, Rows: setOf(c.selected(rows)), Accepted: true}
@@ -329,11 +328,7 @@ func TestRowsThatPurgingKeeps(t *testing.T) {
 		{"a release has published the first rows", serial, history{asRelease, publish("1"), moveTo("a"), publish("2"), moveTo("b")}, expired, "1-2 earlier_settings"},
 		{"the command knows no settings", serial, history{publish("1"), moveTo("b"), configure("")}, expired, "1 earlier_settings"},
 		{"the row id has changed after a move", serial, history{publish("1"), moveTo("b"), publish("2"), byPayload, restart, byID, restart}, expired, "1 earlier_settings"},
-		{"a release has listed a row as updated", serial, history{asRelease, publish("1"), alter("1"), listedByRelease, moveTo("a"), publish("2")}, expired, "1 altered waivable"},
-		{"that row's settings are known", serial, history{publish("1-2"), alter("1"), listedByRelease}, expired, "1 altered"},
-		{"it has only a bound of such rows, and the record differs", serial, history{asRelease, publish("1"), alterAny, restart, listedByRelease, moveTo("a")}, evidence.Differs, "1 altered waivable"},
-		{"a later period has followed", serial, history{asRelease, publish("1"), alter("1"), listedByRelease, moveTo("a"), publish("2"), changeFormat}, expired, "1 altered waivable"},
-		{"it has listed only one row of an earlier format", serial, history{publish("1-2"), alter("1"), listedByRelease, changeFormat}, expired, "1 unverified waivable"},
+		{"a row of unknown settings was updated", serial, history{asRelease, publish("1"), alter("1"), moveTo("a"), publish("2")}, expired, "1 altered"},
 		{"a row of a move was updated too", serial, history{publish("1"), alter("1"), moveTo("b")}, expired, "1 altered"},
 		{"a lost row may have been updated", serial, history{publish("1"), lose("1"), alterAny}, expired, "1 missing"},
 		{"the command has an outdated topic", serial, history{publish("1"), moveTo("b"), publish("2"), configure("a")}, expired, "1 earlier_settings"},

@@ -142,4 +142,4 @@ var keptFixes = map[Reason]string{
 }
 
 // WaiverText introduces TableResult.Waiver.
-const WaiverText = "Some of them may be kept only because a recovery has left them out, because release 0.5.0 has listed them after a change of the settings, or because too many rows were updated to list them. They may also be the only copy of an event. If nobody needs them, delete them with:"
+const WaiverText = "Some of them may be kept only because a recovery has left them out, or because too many rows were updated to list them. They may also be the only copy of an event. If nobody needs them, delete them with:"

@@ -117,6 +117,17 @@ func All(t testing.TB) (all []Fixture) {
 	return all
 }
 
+// Find returns the fixture whose String is name.
+func Find(t testing.TB, name string) Fixture {
+	t.Helper()
+	all := All(t)
+	i := slices.IndexFunc(all, func(f Fixture) bool { return f.String() == name })
+	if i < 0 {
+		t.Fatalf("there is no fixture %s", name)
+	}
+	return all[i]
+}
+
 // String returns a name for a subtest, such as "0.8.0/snapshot/mysql,file".
 func (f Fixture) String() string {
 	return f.Version + "/" + f.Scenario + "/" + f.Database + "," + f.Store

@@ -32,20 +32,15 @@ func (l *Ledger) Alter(table string, ids [][]byte) {
 func (l *Ledger) BoundAltered(read func(table string) source.RowSet) (changed bool) {
 	for name, t := range l.Tables {
 		altered := &t.Altered
-		switch {
-		case altered.Unbounded() || altered.IDs.Size() > maxAltered:
-			bounds := read(name)
-			if !altered.Partial && altered.MaxID != nil { // the highest id that was altered
-				bounds.MaxID = altered.MaxID
-			}
-			changed = changed || !bounds.Unbounded() || !altered.IDs.IsZero()
-			*altered = bounds
-		case altered.Partial: // the bound of release 0.5.0 is 15 hours ahead
-			if last := read(name).MaxCreated; !last.IsZero() && last.Before(altered.MaxCreated) {
-				altered.MaxCreated = last
-				changed = true
-			}
+		if !altered.Unbounded() && altered.IDs.Size() <= maxAltered {
+			continue
 		}
+		bounds := read(name)
+		if !altered.Partial && altered.MaxID != nil { // the highest id that was altered
+			bounds.MaxID = altered.MaxID
+		}
+		changed = changed || !bounds.Unbounded() || !altered.IDs.IsZero()
+		*altered = bounds
 	}
 	return changed
 }

@@ -17,7 +17,7 @@ func TestAlteredRowsAreStoredAsUnverifiedButExcludeNothing(t *testing.T) {
 	l.Start(database.TableStart{Table: "outbox"})
 	l.Alter("outbox", [][]byte{[]byte("7")})
 	text := l.EncodeFor(nil)
-	expect.Equal(t, "earlier releases see an exclusion", strings.Contains(text, `"kind":"unverified"`), true)
+	expect.Equal(t, "they are stored as an exclusion", strings.Contains(text, `"kind":"unverified"`), true)
 
 	loaded, err := Parse(text)
 	if err != nil {
@@ -54,14 +54,4 @@ func TestManyAlteredRowsPutOnlyTheRowsThatWereReadInDoubt(t *testing.T) {
 	l.BoundAltered(read)
 	expect.Equal(t, "a row that was altered later", l.LookupAltered("text", []byte("one more"), now), source.Member)
 	expect.Equal(t, "its neighbor", l.LookupAltered("text", []byte("other"), now), source.NotMember)
-}
-
-func TestBoundOfARelease(t *testing.T) {
-	t.Parallel()
-	now := time.Now()
-	var l Ledger
-	l.EnsureTable("outbox").Altered = source.RowSet{Partial: true, MaxCreated: now.Add(15 * time.Hour)}
-	l.BoundAltered(func(string) source.RowSet { return source.RowSet{Partial: true, MaxCreated: now} })
-	expect.Equal(t, "the last row that was read", l.LookupAltered("outbox", []byte("a"), now), source.MaybeMember)
-	expect.Equal(t, "the next row", l.LookupAltered("outbox", []byte("b"), now.Add(time.Second)), source.NotMember)
 }

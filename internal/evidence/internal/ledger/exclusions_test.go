@@ -287,18 +287,14 @@ func TestAThousandAlteredRowsAreListed(t *testing.T) {
 	}
 }
 
-func TestBoundOfAlteredRowsOnlyMovesBackToTheLastReadRow(t *testing.T) {
+func TestBoundOfAlteredRowsStays(t *testing.T) {
 	t.Parallel()
-	for name, tc := range map[string]struct{ read, want time.Time }{
-		"an earlier row": {monday.Add(-time.Hour), monday.Add(-time.Hour)},
-		"a later row":    {monday.Add(time.Hour), monday},
-		"no row":         {time.Time{}, monday},
-	} {
+	for name, read := range map[string]time.Time{"an earlier row": monday.Add(-time.Hour), "a later row": monday.Add(time.Hour), "no row": {}} {
 		l := ledgerWith()
 		l.Tables["t"].Altered = source.RowSet{Partial: true, MaxCreated: monday}
-		changed := l.BoundAltered(func(string) source.RowSet { return source.RowSet{Partial: true, MaxCreated: tc.read} })
-		expect.Equal(t, "the bound after "+name, l.Tables["t"].Altered.MaxCreated, tc.want)
-		expect.Equal(t, "the ledger changes after "+name, changed, !tc.want.Equal(monday))
+		changed := l.BoundAltered(func(string) source.RowSet { return source.RowSet{Partial: true, MaxCreated: read} })
+		expect.Equal(t, "the bound after "+name, l.Tables["t"].Altered.MaxCreated, monday)
+		expect.Equal(t, "the ledger changes after "+name, changed, false)
 	}
 }
 

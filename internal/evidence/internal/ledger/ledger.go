@@ -90,14 +90,14 @@ type Table struct {
 	Exclusions []Exclusion `json:"exclusions,omitempty"`
 	// Altered has the rows whose published columns were updated; see Ledger.Alter.
 	Altered source.RowSet `json:"-"`
-	// AlteredByRelease means that release 0.5.0 has saved some of them.
-	AlteredByRelease bool `json:"-"`
 	// Settings are those with which the table is being published, and Periods has the earlier ones, oldest first.
 	Settings Settings `json:"-"`
 	Periods  []Period `json:"-"`
 	// BeforeRecovery are the connector's last settings, if a recovery has published with others since; see Current.
 	BeforeRecovery Settings `json:"-"`
 	Mapping
+
+	legacy legacyTable
 }
 
 // Ledger holds the records of a connector's tables. The zero value has none.

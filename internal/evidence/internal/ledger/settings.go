@@ -37,7 +37,7 @@ const Other = "other"
 // Stdout is the cluster of the events that are only printed. No id of Kafka's has a colon.
 const Stdout = "sink:stdout"
 
-// Known reports whether the settings were recorded. Releases up to 0.5.0 record none.
+// Known reports whether the settings were recorded.
 func (s Settings) Known() bool { return s.Place != "" }
 
 // OtherPlace reports whether the records of the two settings are known to be in different places.
@@ -79,7 +79,7 @@ type Period struct {
 	// Rows has every row that was published until the period ended, so it includes those of earlier periods. A row that
 	// it lists was certainly read, and one that is only within its bounds may have been published later.
 	Rows source.RowSet `json:"rows"`
-	// Until is the latest timestamp of the period's records. Release 0.6.0 has recorded it only if Rows is unbounded.
+	// Until is the latest timestamp of the period's records. It may be zero if Rows is bounded.
 	Until time.Time `json:"until,omitzero"`
 
 	shared bool // every table has it as its first period; see sharePeriods
@@ -182,9 +182,8 @@ func (t *Table) EndPeriod(p Period) {
 	if p.Rows.Empty() && (!t.anyUnverified() || !p.Settings.Known()) {
 		return
 	}
-	// Unknown settings only let an operator waive what a release has listed as altered. Without bounds, that would apply
-	// to every future row too.
-	if p.Settings == (Settings{}) && p.Rows.Unbounded() && t.Altered.Empty() {
+	// Without bounds, unknown settings would apply to every future row too.
+	if p.Settings == (Settings{}) && p.Rows.Unbounded() {
 		return
 	}
 	t.addPeriod(p)

@@ -4,13 +4,12 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
-	"time"
 )
 
-// The releases refuse a ledger with an unknown field, so whatever was added later is stored as an exclusion that they
-// can read. The two texts are stored and compared, so they must not change.
+// Parse refuses a ledger with an unknown field. So that a rollback works, whatever was added to the format later is
+// stored as an exclusion. The two texts are stored and compared, so they must not change.
 const (
-	// alteredReason marks the Unverified exclusion with a table's altered rows. Every release keeps those rows.
+	// alteredReason marks the Unverified exclusion with a table's altered rows. A reader that does not know it keeps those rows too.
 	alteredReason = "a published column was updated"
 	// settingsKind is the kind of an exclusion without rows, which every release ignores and saves again. Its reason is
 	// a settingsNote. The first table has it for all, because there may be thousands of tenants with the same settings.
@@ -32,18 +31,14 @@ type tableNote struct {
 	BeforeRecovery Settings `json:"before_recovery,omitzero"`
 }
 
-// stored returns a copy of l that has everything in the fields that the releases know.
+// stored returns a copy of l that has everything in the fields of the stored format.
 func (l *Ledger) stored() *Ledger {
 	stored := &Ledger{Tables: make(map[string]*Table, len(l.Tables))}
 	for name, t := range l.Tables {
 		c := *t
 		c.Exclusions = slices.Clip(c.Exclusions)
 		if !t.Altered.Empty() {
-			altered := Exclusion{Kind: Unverified, Reason: alteredReason, Rows: t.Altered}
-			if !t.AlteredByRelease { // 0.5.0 saves it without a time
-				altered.At = time.Unix(0, 0).UTC()
-			}
-			c.Exclusions = append(c.Exclusions, altered)
+			c.Exclusions = append(c.Exclusions, Exclusion{Kind: Unverified, At: t.legacy.alteredAt(), Reason: alteredReason, Rows: t.Altered})
 		}
 		stored.Tables[name] = &c
 	}
@@ -81,10 +76,10 @@ func (l *Ledger) unpack() {
 		t.Exclusions = slices.DeleteFunc(t.Exclusions, func(e Exclusion) bool {
 			switch {
 			case e.Kind == settingsKind:
-				_ = json.Unmarshal([]byte(e.Reason), &note) // a release overwrites it if the row id changes
+				_ = json.Unmarshal([]byte(e.Reason), &note) // if it is damaged, the settings are unknown
 			case e.Kind == Unverified && e.Reason == alteredReason:
 				t.Altered = t.Altered.Union(e.Rows)
-				t.AlteredByRelease = e.At.IsZero()
+				t.legacy.noteAltered(e)
 			default:
 				return false
 			}

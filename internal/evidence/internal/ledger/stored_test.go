@@ -52,7 +52,7 @@ func TestPeriodsGiveWayBeforeExclusions(t *testing.T) {
 	expect.Equal(t, "the skip is still listed", table.Exclusions[0].Rows.IDs.Contains([]byte("skipped")), true)
 }
 
-func TestUnknownSettingsWithoutBoundsEndAPeriodOnlyForAlteredRows(t *testing.T) {
+func TestUnknownSettingsWithoutBoundsEndNoPeriod(t *testing.T) {
 	t.Parallel()
 	var table Table
 	table.EndPeriod(Period{Rows: unknownRows()})
@@ -60,5 +60,5 @@ func TestUnknownSettingsWithoutBoundsEndAPeriodOnlyForAlteredRows(t *testing.T) 
 
 	table.Altered.IDs.Add([]byte("7"))
 	table.EndPeriod(Period{Rows: unknownRows()})
-	expect.Equal(t, "periods with altered rows", len(table.Periods), 1)
+	expect.Equal(t, "periods with altered rows", len(table.Periods), 0)
 }

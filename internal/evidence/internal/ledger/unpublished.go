@@ -17,8 +17,8 @@ import (
 //  3. If the table has the rows 1 to 100 and all were read, the gap is removed. If it also has a row 101 that was never
 //     in the log, the gap shrinks to that row and becomes a known loss, which Ledger.Unpublished reports.
 //
-// The texts are stored and compared, so they must not change. A separate field cannot take their place, because release
-// 0.2.0 refuses a ledger with an unknown field.
+// The texts are stored and compared, so they must not change. A separate field cannot take their place, because Parse
+// refuses a ledger with an unknown field.
 const (
 	// suspectedReason means that a source has seen something by which rows can bypass the log.
 	suspectedReason = "rows may have reached the table without being logged"
