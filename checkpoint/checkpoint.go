@@ -163,7 +163,7 @@ func ChecksumError(data []byte, known any) error {
 }
 
 // LedgerChecksum returns the checksum that a store keeps with a ledger, or "" for none. It is separate from the
-// checksum of the other fields, so that an older outboxd, which knows no ledger, can still verify those fields.
+// checksum of the other fields, which does not cover it.
 func LedgerChecksum(ledger string) string {
 	if ledger == "" {
 		return ""

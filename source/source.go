@@ -32,8 +32,7 @@ func (p Position) Kind() string {
 }
 
 // Unfinished returns a fault if p only records that a recovery, a teardown or a cutover has begun. No stream can be
-// opened from such a position. Those commands store it before they change the server. An older version of outboxd does
-// not start from it either, but takes it for another source's position.
+// opened from such a position. Those commands store it before they change the server.
 func (p Position) Unfinished() error {
 	switch p.Kind() {
 	case RecoveryKind:

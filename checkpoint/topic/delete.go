@@ -30,7 +30,7 @@ func (s *Store) delete(ctx context.Context, ses *session) error {
 		return err
 	}
 
-	// Find the records of every kind, including damaged ones and those that an earlier version did not delete.
+	// Find the records of every kind, including damaged ones and those that an earlier deletion has left.
 	found, err := s.scanKinds(ses, "", unknownCount)
 	if err != nil {
 		return err

@@ -5,8 +5,6 @@ import (
 	"maps"
 	"slices"
 	"time"
-
-	"github.com/outboxd/outboxd/source/creation"
 )
 
 // verdictNotes collects what an Audit's verdicts show about the connector as a whole.
@@ -71,20 +69,6 @@ func (a *Audit) BrokenTopics(p *Proof, l *Losses, allRows bool) (withRows, witho
 		}
 	}
 	return withRows, withoutRows
-}
-
-// MovedAt returns when a release may have moved the connector to today's cluster or topics, or zero. The releases do not
-// record that, so it looks like the loss of the oldest records. oldestRecord is the timestamp of the oldest that the
-// topics have, or zero. It goes by the verdicts that have been given.
-func (a *Audit) MovedAt(oldestRecord time.Time) time.Time {
-	at := oldestRecord
-	if at.IsZero() {
-		at = a.initialProof.state.LastCommit().Truncate(time.Millisecond).Add(time.Millisecond)
-	}
-	if a.noted.lostForCertain || a.noted.oldestVanished.IsZero() || a.noted.oldestVanished.After(at.Add(creation.ZoneMargin)) {
-		return time.Time{}
-	}
-	return at.UTC()
 }
 
 // OtherSettings is Proof.OtherSettings for all listed tables. Found is that of the first by name, and each flag is set

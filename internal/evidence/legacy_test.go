@@ -27,6 +27,12 @@ func proofOfRelease(t *testing.T, version, scenario string) (*Proof, storedtest.
 	return newProof(saved, state, nil), f.Facts
 }
 
+func TestSkipOfRelease010IsAnExclusion(t *testing.T) {
+	t.Parallel()
+	p, facts := proofOfRelease(t, "0.1.0/excluded/postgres,file")
+	expect.Equal(t, "the exclusion", p.state.ExcludedAs(facts.Table, []byte(facts.Skipped[0])), ReasonSkipped)
+}
+
 // Release 0.5.0 has also listed rows that nobody updated. Nothing tells them apart, so no operator is asked to vouch.
 func TestAlteredRowOfRelease050IsKeptUntilItIsReplayed(t *testing.T) {
 	t.Parallel()

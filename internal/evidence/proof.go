@@ -66,17 +66,12 @@ type Proof struct {
 	countTime time.Duration
 }
 
-// newProof returns a proof that knows nothing yet of the log or of parked events. It changes state: it adds the events
-// in saved.Skipped, because a checkpoint that version 0.1.0 saved has no other record of them.
+// newProof returns a proof that knows nothing yet of the log or of parked events. It changes state; see addRecentSkips.
 func newProof(saved checkpoint.Checkpoint, state *State, counted ColumnsFunc) *Proof {
 	if counted == nil {
 		counted = func(*source.Table) Columns { return Columns{} }
 	}
-	for _, s := range saved.Skipped {
-		if s.ID != "" {
-			state.Apply(Skipped{Table: s.Table, ID: []byte(s.ID)})
-		}
-	}
+	state.addRecentSkips(saved.Skipped)
 	return &Proof{
 		Checkpoint:    saved,
 		state:         state,

@@ -34,7 +34,7 @@ type Table struct {
 	After   []string `json:"after,omitempty"` // sort key of the last row read, in the source's notation
 	Through []string `json:"through"`         // sort key of the last row when the snapshot was taken
 
-	// These reveal deletions to a newer view. Releases up to 0.5.0 drop them when they save.
+	// These reveal deletions to a newer view.
 	Unread int64 `json:"unread,omitempty"` // the rows that remain, without late ones; 0 if they were not counted
 	Total  int64 `json:"total,omitempty"`  // only with Cursor.Where: all rows up to Through, whether it selects them or not
 	Lost   int64 `json:"lost,omitempty"`   // the unread rows that a newer view has lacked

@@ -42,12 +42,10 @@ func (c *Cursor) Recount(ctx context.Context, view Counter) (*Cursor, error) {
 			return nil, err
 		}
 		switch {
-		case before.Unread <= 0: // an earlier release has saved the cursor, so only the last row is known
-			last, err := view.CountLast(ctx, before)
-			if err != nil {
+		case before.isUncounted():
+			if now.Lost, err = before.lostAtLeast(ctx, view); err != nil {
 				return nil, err
 			}
-			now.Lost = max(0, 1-last)
 		case c.Where != "" && now.Total >= before.Total:
 			// No row is gone. Any that the filter no longer selects are reported as left out; see Cursor.Reported.
 		default:

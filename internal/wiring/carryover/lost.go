@@ -146,7 +146,7 @@ const (
 
 // lastDeletion finds out whether `checkpoint delete` or `teardown` removed the checkpoint. Both commands have then asked
 // the operator about parked events. In a checkpoint topic they leave a tombstone, which lasts until compaction removes
-// it. The releases up to 0.4.0 leave nothing else; see NoteDeletion.
+// it. It is the only sign if there is no deletion note; see NoteDeletion.
 func lastDeletion(ctx context.Context, p *wiring.Parts) (deleted deletion, _ error) {
 	if p.Checkpoint.Topic == "" {
 		return noDeletion, nil

@@ -24,7 +24,7 @@ import (
 // FileCreated, held and heldpos are XAFile and XAOffset, and xa is UnrelatedXA. A reader ignores the fields that it
 // does not know.
 //
-// The digit is the version, and a reader rejects an unknown one. Version 2 adds a snapshot's cursor. An older reader
+// The digit is the version, and a reader rejects an unknown one. Version 2 adds a snapshot's cursor. A reader
 // must not ignore that, because it would skip the remaining rows. Version 4 adds the patterns of OUTBOXD_TABLES, and
 // may have a cursor too. Its long fields are compressed by package packed.
 func (p Position) Encode() source.Position {

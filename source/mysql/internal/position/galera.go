@@ -57,7 +57,7 @@ func (g *Galera) RecordCommit(gtid mysql.MariadbGTID, xid uint64) {
 // ForgetCommit clears the last commit, for a position that may precede it.
 func (g *Galera) ForgetCommit() { g.commit = galeraCommit{} }
 
-// encode returns the text to append to a position. Earlier releases ignore these fields.
+// encode returns the text to append to a position.
 func (g Galera) encode() string {
 	if !g.inCluster() {
 		return ""

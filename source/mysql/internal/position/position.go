@@ -52,8 +52,8 @@ type Position struct {
 	FileCreated uint32    // Unix time at which File was created, if LastOffset is 0; 0 if unknown
 
 	Galera Galera
-	// Server is a hash of the identity of the server that was being read. It is empty in file mode on MySQL, and in
-	// positions from older versions.
+	// Server is a hash of the identity of the server that was being read. It is empty in file mode on MySQL, and if it
+	// is unknown.
 	Server string
 
 	// The start of the oldest undecided XA transaction with outbox rows, which must be read again from there. Empty if

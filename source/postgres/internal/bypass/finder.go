@@ -84,7 +84,7 @@ func (f finder) bySwap(ctx context.Context, pos position.Position) (found []bypa
 // SET UNLOGGED and SET LOGGED rewrite a table, and the rows inserted in between never reach the WAL. But a harmless
 // change of the columns can rewrite it too. byRewrite reports only the ambiguous rewrites, which may be of either kind.
 func (f finder) byRewrite(ctx context.Context, pos position.Position) (found []bypass, _ error) {
-	if pos.Validated == 0 { // a position from an older version has no record to compare with
+	if !pos.WasValidated() {
 		return nil, nil
 	}
 	current, err := f.db.FindTables(ctx, f.tables, pos.FollowedOIDs())

@@ -138,7 +138,7 @@ func servers(c *pgconn.Config) []*pgconn.FallbackConfig {
 }
 
 // useSystemCAs gives sslmode=verify-ca the system's CAs if it has no others. Left without any, pgx verifies the host name
-// too, which would refuse a server that the releases reach by its address. The configuration warns of this set-up.
+// too, which would refuse a server that is reached by its address. The configuration warns of this set-up.
 func useSystemCAs(c *pgconn.Config) {
 	for _, server := range servers(c) {
 		if t := server.TLSConfig; t != nil && t.VerifyPeerCertificate != nil && t.RootCAs == nil {

@@ -46,7 +46,7 @@ type Position struct {
 	Database    string
 	Slot        string
 	Publication uint32 // OID, so that a recreated publication is detected
-	Fingerprint string // encoded Fingerprint: the publication's tables and catalog rows; empty from older versions
+	Fingerprint string // encoded Fingerprint: the publication's tables and catalog rows
 	// Patterns is the result of tenant.Selector.Encode. A table that matches a pattern and is not in Fingerprint
 	// appeared after this position.
 	Patterns string
@@ -55,8 +55,7 @@ type Position struct {
 	LSN      pglogrepl.LSN
 	Snapshot *snapshot.Cursor // rows to read before the WAL, or nil
 
-	// MessagePrefix selects the logical messages that are delivered up to here. It is empty in positions from older
-	// versions.
+	// MessagePrefix selects the logical messages that are delivered up to here.
 	MessagePrefix string
 
 	// UpdatedTable names a table in which a transaction has updated its own row, unseen by the stream; see package hidden.
@@ -64,17 +63,13 @@ type Position struct {
 }
 
 // Validation records the last check of the outbox tables against the catalog. The server omits unlogged and unpublished
-// rows without any sign in the stream, so only the catalog reveals such a gap. It is zero in positions from older
-// versions.
+// rows without any sign in the stream, so only the catalog reveals such a gap.
 type Validation struct {
 	OIDs      string        // encoded TableOIDs
 	DDL       string        // IDs of the DDL traces that are accounted for, joined by dots
 	Validated pglogrepl.LSN // the end of the WAL at the time of the check
 	Attached  string        // the attached partitions whose rows are accounted for; see catalog.EncodeAttachments
 }
-
-// WasValidated reports whether v records a check at all.
-func (v Validation) WasValidated() bool { return v.Validated != 0 }
 
 // AccountedTraces returns the IDs in v.DDL as a set; see catalog.DDLTrace.
 func (v Validation) AccountedTraces() map[string]bool {
@@ -276,8 +271,7 @@ func (p Position) WithSnapshot(c *snapshot.Cursor) Position {
 	return p
 }
 
-// Tables returns the tables that p covers. A position from an older version does not list them, and covers all
-// configured tables.
+// Tables returns the tables that p covers. If it lists none, those are the configured ones.
 func (p Position) Tables(configured []pgsql.Table) []pgsql.Table {
 	fingerprint := p.PublicationFingerprint()
 	if !fingerprint.IsRecorded() {
@@ -290,7 +284,7 @@ func (p Position) Tables(configured []pgsql.Table) []pgsql.Table {
 // If p covers a and b, and b and c are configured, then the result covers only b, added is c, and removed is a.
 func (p Position) Restrict(configured []pgsql.Table) (_ Position, added, removed []pgsql.Table) {
 	fingerprint := p.PublicationFingerprint()
-	if !fingerprint.IsRecorded() { // a position from an older version covers whatever is configured
+	if !fingerprint.IsRecorded() {
 		return p, nil, nil
 	}
 	covered := p.Tables(configured)

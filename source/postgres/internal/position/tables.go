@@ -23,9 +23,6 @@ type Fingerprint struct {
 	Tables map[pgsql.Table]string
 }
 
-// IsRecorded reports whether there is a fingerprint. A position from an older version of outboxd has none.
-func (f Fingerprint) IsRecorded() bool { return f.Version != "" }
-
 // String returns the stored form: "version,schema.name:entries,…".
 func (f Fingerprint) String() string {
 	if !f.IsRecorded() {
@@ -55,8 +52,8 @@ func parseFingerprint(text string) (Fingerprint, error) {
 }
 
 // interrupted is a special value in Fingerprint.Tables, for a tenant whose rows may have been missing from the log for
-// a while. It equals no OID, so even a release of outboxd that does not know this value sees a changed entry. The
-// possible loss is thus reported even after its cause has been repaired.
+// a while. It equals no OID, so every validation sees a changed entry. The possible loss is thus
+// reported even after its cause has been repaired.
 const interrupted = "interrupted"
 
 // IsInterrupted reports whether Position.WithInterrupted has been called for a table.

@@ -68,7 +68,7 @@ func EventTableName(t pgsql.Table) string {
 // TableOf returns the name of a table in a snapshot's cursor.
 func TableOf(t snapshot.Table) pgsql.Table { return pgsql.Table{Schema: t.Schema, Name: t.Name} }
 
-// ListedTables returns the tables that pos lists. A position from an older version lists none.
+// ListedTables returns the tables that pos lists.
 func ListedTables(pos position.Position) []pgsql.Table { return pos.Tables(nil) }
 
 // OnlyTenants returns the tenants among tables.

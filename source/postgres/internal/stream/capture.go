@@ -40,7 +40,7 @@ func contentsOf(at source.Position) (c follow.Contents) {
 		return c
 	}
 	c.Patterns = pos.Patterns
-	c.AnyTables = pos.Fingerprint == "" // a position from an older version has no list, and captures every table
+	c.AnyTables = pos.Fingerprint == "" // a position without a list captures every table
 	for _, t := range session.ListedTables(pos) {
 		c.Tables = append(c.Tables, t)
 	}

@@ -113,7 +113,7 @@ func (f gapFinder) byExclusion() (gaps []gap) {
 // added again gets a new entry, so one that has kept none of its entries may have been unpublished in between.
 func (f gapFinder) byAlteration() (gaps []gap) {
 	stored := f.pos.PublicationFingerprint()
-	if !stored.IsRecorded() { // a position from an older version has nothing to compare with
+	if !stored.IsRecorded() {
 		return nil
 	}
 	altered := fmt.Sprintf("publication %q was altered since the checkpoint", f.pub.Name)
