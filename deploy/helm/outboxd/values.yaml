@@ -65,13 +65,8 @@ defaults:
     enabled: true
     maxUnavailable: 1
 
-  # Only an image older than 0.5.0 needs this probe: its standby is ready without Kafka, and could
-  # replace a working pod. outboxd runs meanwhile. The threshold is high because a restart would not help.
-  startupProbe:
-    exec: {command: [/outboxd, checkpoint, show]}
-    periodSeconds: 5
-    timeoutSeconds: 60
-    failureThreshold: 100000
+  # None is needed, because /livez succeeds at once.
+  startupProbe: {}
   # /livez succeeds while outboxd is held or waits for a server.
   livenessProbe:
     httpGet: {path: /livez, port: http}

@@ -41,13 +41,6 @@ spec:
             - {name: GOMEMLIMIT, value: 200MiB} # 80% of the memory limit
           ports:
             - {name: http, containerPort: 8080}
-          # Only an image older than 0.5.0 needs this probe: its standby is ready without Kafka, and could
-          # replace a working pod. outboxd runs meanwhile. The threshold is high because a restart would not help.
-          startupProbe:
-            exec: {command: [/outboxd, checkpoint, show]}
-            periodSeconds: 5
-            timeoutSeconds: 60
-            failureThreshold: 100000
           # /livez succeeds while outboxd waits for the database or Kafka.
           livenessProbe:
             httpGet: {path: /livez, port: http}

@@ -141,7 +141,6 @@ func requireConnectors(t *testing.T, n namespace, pods int) map[string]map[strin
 			"spec.terminationGracePeriodSeconds":                       "40",
 			"spec.containers.0.securityContext.readOnlyRootFilesystem": "true",
 			"spec.containers.0.terminationMessagePolicy":               "FallbackToLogsOnError",
-			"spec.containers.0.startupProbe.exec.command":              "[/outboxd checkpoint show]",
 			"spec.containers.0.livenessProbe.httpGet.path":             "/livez",
 			"spec.containers.0.readinessProbe.httpGet.path":            "/readyz?for=rollout",
 			"spec.containers.0.readinessProbe.httpGet.port":            "http",

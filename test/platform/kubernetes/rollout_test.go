@@ -114,14 +114,14 @@ func testEvictionDuringStalledUpgrade(t *testing.T, n namespace) {
 
 	r.upgrade(t, "defaults.env.OUTBOXD_KAFKA_BROKERS="+nodeAddress+":1")
 	var broken string
-	harness.Eventually(t, "the new pod is a standby whose startup probe fails", func() bool {
+	harness.Eventually(t, "the new pod is a standby whose readiness probe fails", func() bool {
 		standbys := inState(t, r.pods(t), "standby")
 		if len(standbys) == 0 {
 			return false
 		}
 		broken = standbys[0].name()
 		return slices.ContainsFunc(r.list(t, "events", nil), func(e object) bool {
-			return e.text("involvedObject.name") == broken && strings.HasPrefix(e.text("message"), "Startup probe failed")
+			return e.text("involvedObject.name") == broken && strings.HasPrefix(e.text("message"), "Readiness probe failed")
 		})
 	})
 	r.waitPublishing(t, writer, "beside the broken pod")
