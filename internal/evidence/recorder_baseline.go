@@ -42,9 +42,9 @@ func (c *baselineCount) stop() {
 	}
 }
 
-// countBaseline keeps an upgraded connector from suspecting the rows that it has published before the upgrade. One that
-// is upgraded from 0.2.0 has read, say, rows 1 to 1000 without counting them, and its tally begins with row 1001. The
-// earlier rows would look as if they had bypassed the log.
+// countBaseline keeps a connector whose tally begins late, as after a cutover from Debezium, from suspecting the earlier
+// rows. Say that rows 1 to 1000 were published without being counted, and the tally begins with row 1001. The earlier rows
+// would look as if they had bypassed the log.
 //
 // It starts to count the baseline if the checkpoint has no tally, and waits for up to baselineWait. It calls changed,
 // from another goroutine, once the tally has the result. Only the engine's supervisor goroutine may call it, before the

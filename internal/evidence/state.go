@@ -163,7 +163,7 @@ func (s *State) LeftOutRows() map[string]string {
 	return counts
 }
 
-// CountsAllRows reports whether the tally began with the connector. It does not after an upgrade from 0.2.0.
+// CountsAllRows reports whether the tally began with the connector.
 func (s *State) CountsAllRows() bool { return !s.tally.Partial }
 
 // LastCommit returns the commit time of the last row that was read.

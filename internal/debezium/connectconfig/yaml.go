@@ -12,14 +12,10 @@ import (
 )
 
 var (
-	// templateAction matches an action of a Helm template, such as {{ .Values.host }}.
+	// templateAction matches a placeholder or an action of a template, such as {{ host }}.
 	templateAction = regexp.MustCompile(`\{\{[^{}\n]*\}\}`)
 	// templateStatement matches an action on a line of its own, which may add or remove other lines.
 	templateStatement = regexp.MustCompile(`(?m)^[ \t]*\{\{[^{}\n]*\}\}[ \t]*$`)
-	// templateLabels matches a line such as {{- include "chart.labels" . }}.
-	templateLabels = regexp.MustCompile(`(?m)^[ \t]*\{\{-? *include "[^"]*[lL]abels"[^{}\n]*\}\}[ \t]*$`)
-	// templateSwitch matches a whole file between {{ if … }} and {{ end }}, which are its two groups.
-	templateSwitch = regexp.MustCompile(`^\s*(\{\{-? *if [^{}\n]*\}\})(?s:.*)\n(\{\{-? *end *-?\}\})\s*$`)
 
 	// yamlPosition matches the part of the library's message from the line number on.
 	yamlPosition = regexp.MustCompile(`line \d+: .*`)
@@ -30,22 +26,9 @@ func (r *reader) protectTemplates(text string) string {
 	return templateAction.ReplaceAllStringFunc(text, r.sentinelFor)
 }
 
-// stripHarmlessStatements removes the two kinds of statement that cannot change an option: one that includes labels,
-// and an if and end around the whole file.
-func stripHarmlessStatements(text string) string {
-	text = templateLabels.ReplaceAllString(text, "")
-	at := templateSwitch.FindStringSubmatchIndex(text)
-	if at == nil {
-		return text
-	}
-	return text[:at[2]] + text[at[3]:at[4]] // before the if, and between it and the end
-}
-
-// readYAML reads one or more YAML documents. The file may be an unrendered Helm template, which is not valid YAML. An
-// action within a line, such as {{ .Values.host }}, is treated as an unknown value. An action on a line of its own, a
-// statement, may add or remove options, so most files that have one are refused.
+// readYAML reads one or more YAML documents. A placeholder within a line, such as {{ host }}, is an unknown value. A
+// template's action on a line of its own may add or remove options, so a file that has one is refused.
 func (r *reader) readYAML(text string) error {
-	text = stripHarmlessStatements(text)
 	if at := templateStatement.FindStringIndex(text); at != nil {
 		return fmt.Errorf("line %d: the file is a template; pass the rendered file, such as the output of helm template", lineAt(text, at[0]))
 	}

@@ -20,7 +20,6 @@ import (
 type Baseline struct{ tables []*table }
 
 // baselinePrefix marks the names of a baseline's tables, which are stored in the same list as the tally's tables.
-// Release 0.3.0 takes them for tables that are no longer configured, and so preserves them.
 const baselinePrefix = "\x00baseline\x00"
 
 // BaselineCounter makes a Baseline. It is not safe for concurrent use.

@@ -11,8 +11,8 @@ const SettlingTime = time.Hour
 // settled reports whether the table's last commit is at least SettlingTime after the given one.
 func (t *table) settled(commit int64) bool { return t.lastCommit-commit >= SettlingTime.Microseconds() }
 
-// lateStart describes the rows that were read before a table's tally began, as under release 0.2.0. They are assumed to
-// have keys up to the floor.
+// lateStart describes the rows that were read before a table's tally began. They are assumed to have keys up to the
+// floor.
 //
 // The tally begins at 09:00 with id 500, and has reached id 800 an hour (SettlingTime) later. The floor rises to 800 and
 // then stays. An id up to 800 that is in no span may have been read before 09:00; a higher one was not.

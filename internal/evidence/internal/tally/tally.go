@@ -24,7 +24,7 @@
 //
 // # Rows that the spans lack
 //
-// A tally is partial if it began later than the connector, as at an upgrade from 0.2.0, so that it lacks some rows that
+// A tally is partial if it began later than the connector, as after a cutover, so that it lacks some rows that
 // were read. Those are assumed to have keys up to the floor, which is the highest key of the tally's first
 // [SettlingTime]. A [Baseline] counts them too.
 //
@@ -48,7 +48,7 @@ import (
 
 // Tally holds the tallies of a connector's tables. The zero value is that of a connector that has read nothing.
 type Tally struct {
-	// Partial means that the connector read rows before the tally began, as under an earlier release.
+	// Partial means that the connector read rows before the tally began.
 	Partial bool
 	// Baseline counts those earlier rows, as far as they were still in the tables.
 	Baseline Baseline
