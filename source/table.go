@@ -1,9 +1,14 @@
 package source
 
+// TableName is the unquoted name of a table. One from OUTBOXD_TABLES may be a pattern, and may lack the schema.
+//
+// Each database derives a type from it whose String is quoted for SQL, so that a statement cannot be formatted with an
+// unquoted name. It is an alias, and thus assignable to and from those.
+type TableName = struct{ Schema, Name string }
+
 // Table is one version of a table's schema.
 type Table struct {
-	Schema  string
-	Name    string
+	TableName
 	Columns []Column
 }
 

@@ -58,7 +58,7 @@ type Router struct {
 
 // tableRules are the rules for the tables that match a name, which may be a pattern.
 type tableRules struct {
-	schema, name string
+	name source.TableName
 	*rules
 }
 
@@ -80,7 +80,7 @@ func New(cfg Config, tables ...Table) (*Router, error) {
 	var errs problems
 	r.defaults = newRules(cfg, &errs)
 	for _, t := range tables {
-		r.perTable = append(r.perTable, tableRules{t.Schema, t.Name, newRules(t.Config, &errs)})
+		r.perTable = append(r.perTable, tableRules{source.TableName{Schema: t.Schema, Name: t.Name}, newRules(t.Config, &errs)})
 	}
 	if err := errs.fault(fault.CodeConfig); err != nil {
 		return nil, err
@@ -300,9 +300,8 @@ func (r *Router) selectPlan(table *source.Table) *fault.Error {
 
 // rulesOf returns the rules of the first entry of perTable that matches table, or the defaults.
 func (r *Router) rulesOf(table *source.Table) *rules {
-	actual := tenant.Name{Schema: table.Schema, Name: table.Name}
 	for _, entry := range r.perTable {
-		if tenant.Matches(tenant.Name{Schema: entry.schema, Name: entry.name}, actual) {
+		if tenant.Matches(entry.name, table.TableName) {
 			return entry.rules
 		}
 	}

@@ -208,11 +208,10 @@ func newFilter(c *config.Config, router *transform.Router, log *zap.Logger) func
 		return nil
 	}
 	type counts struct{ matched, leftOut int }
-	type tableName struct{ schema, name string }
-	tables := map[tableName]counts{}
+	tables := map[source.TableName]counts{}
 
 	return func(row *source.Row) bool {
-		table := tableName{row.Table.Schema, row.Table.Name}
+		table := row.Table.TableName
 		selected := router.Selects(row)
 		rows := tables[table]
 		if selected {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/source/tenant"
+	"github.com/outboxd/outboxd/source"
 )
 
 // loadTableOverrides loads the overrides of each table that has an alias. It returns the definitions of their
@@ -96,7 +96,7 @@ func setValidated(c *Config, v *Variable, value string) {
 // EventOf returns the event settings of a table and the prefix of the variables that change them.
 func (c *Config) EventOf(schema, name string) (e *Event, prefix string) {
 	for i := range c.TableOverrides {
-		if o := &c.TableOverrides[i]; o.Table.Matches(tenant.Name{Schema: schema, Name: name}) {
+		if o := &c.TableOverrides[i]; o.Table.Matches(source.TableName{Schema: schema, Name: name}) {
 			return &o.Event, o.Table.VariablePrefix()
 		}
 	}

@@ -111,7 +111,7 @@ func TestLoadsEveryVariable(t *testing.T) {
 		Source: Source{Scheme: "postgres", Auth: "password", Database: "shop",
 			Login: Login{URL: "postgres://u@a:5432,b:5433/shop?sslmode=require"}, User: "other", MaskedURL: "postgres://u:***@a:5432,b:5433/shop?sslmode=require"},
 		Delivery: "at-least-once", Transaction: Transaction{time.Second, time.Minute},
-		Tables: []Table{{"sales", "orders_outbox", ""}, {"Sales", "Out.Box", ""}}, Start: "now", StartTimeout: 5 * time.Second, DrainTimeout: 90 * time.Minute,
+		Tables: []Table{{Schema: "sales", Name: "orders_outbox"}, {Schema: "Sales", Name: "Out.Box"}}, Start: "now", StartTimeout: 5 * time.Second, DrainTimeout: 90 * time.Minute,
 		BufferEvents: 7, BufferBytes: 1 << 30, SetupURL: Login{URL: "postgres://admin@a/shop"}, Postgres: Postgres{"s_1", "My Pub", true, true, "Events 1"}, Snapshot: Snapshot{"id > 5", "created_at, id"},
 		MySQL: MySQL{Position: "auto"}, OnUpdate: "stop", OnReusedIDs: "stop", OnReject: "stop", DeadLetterTopic: "outbox.dead-letter", ParkMax: 10000, OnStop: "exit", OnLostPosition: "stop", HTTPHosts: []string{"relay.example", "outboxd"},
 		Checkpoint: Checkpoint{Path: "/var/lib/outboxd/a:b", Interval: 250 * time.Millisecond, MaxEvents: 5}, WaitForVisibility: true,
@@ -500,11 +500,11 @@ func TestDeriveName(t *testing.T) {
 		want           string
 	}{
 		{"shop", "public", Table{Name: "outbox"}, "shop-outbox"},
-		{"shop", "public", Table{"public", "outbox", ""}, "shop-outbox"},
-		{"Shop_DB", "public", Table{"sales", "Out.Box_", ""}, "shop-db-sales-out-box"},
+		{"shop", "public", Table{Schema: "public", Name: "outbox"}, "shop-outbox"},
+		{"Shop_DB", "public", Table{Schema: "sales", Name: "Out.Box_"}, "shop-db-sales-out-box"},
 		{"1", "public", Table{Name: "2"}, "1-2"},
-		{"shop", "shop", Table{"shop", "outbox", ""}, "shop-outbox"},
-		{"shop", "shop", Table{"public", "Outbox", ""}, "shop-public-outbox"},
+		{"shop", "shop", Table{Schema: "shop", Name: "outbox"}, "shop-outbox"},
+		{"shop", "shop", Table{Schema: "public", Name: "Outbox"}, "shop-public-outbox"},
 	} {
 		if got := deriveName(tc.database, tc.home, tc.table); got != tc.want {
 			t.Errorf("%s %s: %s, want %s", tc.database, tc.table, got, tc.want)
@@ -534,7 +534,7 @@ func TestLoadsMySQLSettings(t *testing.T) {
 	if p, _ := passwordOf(c.Source.Login); p != "p@ss" || c.Source.URL != "mysql://u@a,b:3307/Shop?ssl-mode=verify_ca&ssl-ca=/ca.pem" || !c.Source.MySQL() {
 		t.Errorf("%+v", c.Source)
 	}
-	if !reflect.DeepEqual(c.Tables, []Table{{Name: "Outbox"}, {"Odd.Name", "b`c", ""}}) || c.MySQL != (MySQL{1<<32 - 1, "file"}) || c.OnUpdate != "warn" {
+	if !reflect.DeepEqual(c.Tables, []Table{{Name: "Outbox"}, {Schema: "Odd.Name", Name: "b`c"}}) || c.MySQL != (MySQL{1<<32 - 1, "file"}) || c.OnUpdate != "warn" {
 		t.Errorf("%+v %+v %s", c.Tables, c.MySQL, c.OnUpdate)
 	}
 	if c.Name != "shop-outbox" || c.Postgres != (Postgres{}) {
@@ -704,7 +704,7 @@ func TestTableOverridesTakePrecedence(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := []Table{{"shop", "outbox_orders", "orders"}, {"billing", "Outbox", "bills"}, {"", "plain", ""}}; !reflect.DeepEqual(c.Tables, want) {
+	if want := []Table{{Schema: "shop", Name: "outbox_orders", Alias: "orders"}, {Schema: "billing", Name: "Outbox", Alias: "bills"}, {Schema: "", Name: "plain"}}; !reflect.DeepEqual(c.Tables, want) {
 		t.Errorf("tables %+v", c.Tables)
 	}
 	if c.Columns.ID != "key" || c.Topic != "all.{table}" || c.PayloadFormat != "raw" || c.Route != (Route{}) {

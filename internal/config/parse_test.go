@@ -10,16 +10,16 @@ func TestParseTables(t *testing.T) {
 	t.Parallel()
 	for in, want := range map[string][]Table{
 		"outbox":                      {{Name: "outbox"}},
-		"Shop.OutBox":                 {{"shop", "outbox", ""}},
-		`"Shop"."Out.Box", b`:         {{"Shop", "Out.Box", ""}, {Name: "b"}},
-		"`a``b`.`c\"d`":               {{"a`b", `c"d`, ""}},
+		"Shop.OutBox":                 {{Schema: "shop", Name: "outbox"}},
+		`"Shop"."Out.Box", b`:         {{Schema: "Shop", Name: "Out.Box"}, {Name: "b"}},
+		"`a``b`.`c\"d`":               {{Schema: "a`b", Name: `c"d`}},
 		`"none"`:                      {{Name: "none"}},
 		`"a""b"`:                      {{Name: `a"b`}},
-		`a . b ,c`:                    {{"a", "b", ""}, {Name: "c"}},
-		"ÄB.my$table_1-x":             {{"Äb", "my$table_1-x", ""}},
+		`a . b ,c`:                    {{Schema: "a", Name: "b"}, {Name: "c"}},
+		"ÄB.my$table_1-x":             {{Schema: "Äb", Name: "my$table_1-x"}},
 		`"a=b"`:                       {{Name: "a=b"}},
-		`A_1 = "S"."x=y", b=c.D`:      {{"S", "x=y", "a_1"}, {"c", "d", "b"}},
-		`o.outbox,p.outbox,"O"."out"`: {{"o", "outbox", ""}, {"p", "outbox", ""}, {"O", "out", ""}},
+		`A_1 = "S"."x=y", b=c.D`:      {{Schema: "S", Name: "x=y", Alias: "a_1"}, {Schema: "c", Name: "d", Alias: "b"}},
+		`o.outbox,p.outbox,"O"."out"`: {{Schema: "o", Name: "outbox"}, {Schema: "p", Name: "outbox"}, {Schema: "O", Name: "out"}},
 	} {
 		got, err := parseTables(in, identifierRulesFor(Source{Scheme: "postgres"}))
 		if err != nil || !reflect.DeepEqual(got, want) {

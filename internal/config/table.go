@@ -9,29 +9,27 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // Table identifies an outbox table. Schema and Name are unquoted and case-sensitive.
 // If either has a tenant.Wildcard, it stands for all the tables that match.
 type Table struct {
-	Schema string // empty: resolved by the server
-	Name   string
-	Alias  string // [a-z0-9_]+, used in per-table variables and metric labels; may be empty
+	source.TableName        // without a schema, the server resolves it
+	Alias            string // [a-z0-9_]+, used in per-table variables and metric labels; may be empty
 }
 
 // VariablePrefix returns the prefix of the table's per-table variables.
 func (t Table) VariablePrefix() string { return Prefix + "TABLE_" + strings.ToUpper(t.Alias) + "_" }
 
-func (t Table) String() string { return tenant.Format(t.name()) }
-
-func (t Table) name() tenant.Name { return tenant.Name{Schema: t.Schema, Name: t.Name} }
+func (t Table) String() string { return tenant.Format(t.TableName) }
 
 // IsPattern reports whether t has a wildcard.
-func (t Table) IsPattern() bool { return tenant.IsPattern(t.name()) }
+func (t Table) IsPattern() bool { return tenant.IsPattern(t.TableName) }
 
 // Matches reports whether t names or matches a table.
-func (t Table) Matches(table tenant.Name) bool { return tenant.Matches(t.name(), table) }
+func (t Table) Matches(table source.TableName) bool { return tenant.Matches(t.TableName, table) }
 
 // HasPatterns reports whether OUTBOXD_TABLES has a pattern, so that only the database can list all the tables.
 func (c *Config) HasPatterns() bool { return slices.ContainsFunc(c.Tables, Table.IsPattern) }
@@ -60,7 +58,7 @@ func (c *Config) WithTable(name string) (*Config, error) {
 	table := tenant.Split(name)
 	for _, t := range c.Tables {
 		match := Table{Schema: cmp.Or(table.Schema, t.Schema), Name: table.Name}
-		if t.IsPattern() && t.Matches(match.name()) {
+		if t.IsPattern() && t.Matches(match.TableName) {
 			only := *c
 			only.Tables = []Table{match}
 			return &only, nil

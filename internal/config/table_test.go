@@ -3,6 +3,7 @@ package config
 import (
 	"testing"
 
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -25,7 +26,7 @@ func TestTablePatterns(t *testing.T) {
 }
 
 func TestQuotedNamesAreReadBack(t *testing.T) {
-	for _, name := range []tenant.Name{
+	for _, name := range []source.TableName{
 		{Name: "outbox"},
 		{Name: "none"},
 		{Schema: "Shop", Name: "a.b, c=d"},
@@ -34,7 +35,7 @@ func TestQuotedNamesAreReadBack(t *testing.T) {
 	} {
 		for _, scheme := range []string{"postgres", "mysql"} {
 			tables, err := parseTables(tenant.Quote(name), identifierRulesFor(Source{Scheme: scheme}))
-			if err != nil || len(tables) != 1 || tables[0].name() != name {
+			if err != nil || len(tables) != 1 || tables[0].TableName != name {
 				t.Errorf("%s reads %s as %q, %v", scheme, tenant.Quote(name), tables, err)
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -124,7 +125,7 @@ func (tr *translator) importTables(tables []table) {
 			// On Postgres, a name keeps its capitals only in quotes.
 			if tr.result.Kind == "postgres" {
 				schema, name, _ := strings.Cut(strings.ReplaceAll(t.name, "*", tenant.Wildcard), ".")
-				list[n] = tenant.Quote(tenant.Name{Schema: schema, Name: name})
+				list[n] = tenant.Quote(source.TableName{Schema: schema, Name: name})
 			}
 		}
 		if t.alias != "" {

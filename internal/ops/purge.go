@@ -21,7 +21,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // PurgeOptions holds the options of Purge, which sets Select, LoadClocks and OnceParked itself.
@@ -251,7 +250,7 @@ func (s *tableSelection) loadClocks(ctx context.Context) (map[string]creation.Cl
 // namesTable reports whether the value of --table refers to t. MySQL may report a name in lower case.
 func namesTable(option config.Table, t *source.Table, mysql bool) bool {
 	if option.IsPattern() {
-		return option.Matches(tenant.Name{Schema: t.Schema, Name: t.Name})
+		return option.Matches(t.TableName)
 	}
 	same := func(written, actual string) bool {
 		return written == actual || (mysql && strings.ToLower(written) == actual)

@@ -144,7 +144,7 @@ func TenantAdvice(c *config.Config, t *source.Table, fix fault.Advice) fault.Adv
 // ownSettings returns advice to give t an alias, which begins with lead, and then fix with the variables of that alias.
 // It returns false if t is no tenant or fix names no variable.
 func ownSettings(c *config.Config, t *source.Table, lead string, fix fault.Advice) (fault.Advice, bool) {
-	name := tenant.Name{Schema: t.Schema, Name: t.Name}
+	name := t.TableName
 	listedByName := slices.ContainsFunc(c.Tables, func(entry config.Table) bool {
 		return !entry.IsPattern() && entry.Matches(name)
 	})
@@ -157,7 +157,7 @@ func ownSettings(c *config.Config, t *source.Table, lead string, fix fault.Advic
 	}
 
 	own := config.Table{Schema: t.Schema, Name: t.Name, Alias: aliasFor(t)}
-	steps := fault.Do("%s: put %s=%s first in OUTBOXD_TABLES.", lead, own.Alias, tenant.Quote(tenant.Name{Schema: t.Schema, Name: t.Name}))
+	steps := fault.Do("%s: put %s=%s first in OUTBOXD_TABLES.", lead, own.Alias, tenant.Quote(t.TableName))
 	if sharedPrefix != config.Prefix { // the pattern has an alias
 		steps = fault.Join(steps, fault.Do("Repeat each %s variable with the prefix %s.", sharedPrefix, own.VariablePrefix()))
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/transform"
 )
 
@@ -302,7 +301,7 @@ func TestSuggestedSettingNamesTheTable(t *testing.T) {
 	for _, name := range []string{"shop_outbox", "Order Outbox", `a"b, $outbox`, "outbox.*"} {
 		err := database.SuggestTable(fault.Config(fault.CodeTableMissing, "", nil, "absent"), []database.CatalogColumn{{Schema: "public", Table: name, Name: "payload"}}, "public", 1)
 		tables := configtest.Load(t, configtest.Pasted(t, fault.As(err).Fix.String())...).Tables
-		if len(tables) != 1 || tables[0].IsPattern() || !tables[0].Matches(tenant.Name{Schema: "public", Name: name}) {
+		if len(tables) != 1 || tables[0].IsPattern() || !tables[0].Matches(source.TableName{Schema: "public", Name: name}) {
 			t.Errorf("%s: the setting selects %v", name, tables)
 		}
 	}

@@ -189,7 +189,7 @@ func scoped(c *config.Config, all []*source.Table, alike []Choice) (merged []Cho
 		default:
 			aliased[entry] = true
 			own := config.Table{Alias: aliasFor(choice.Table)}
-			listed := tenant.Quote(tenant.Name{Schema: entry.Schema, Name: entry.Name})
+			listed := tenant.Quote(entry.TableName)
 			choice.Fix = fault.Join(fault.Do("%s: write %s=%s for it in OUTBOXD_TABLES.", lead, own.Alias, listed),
 				choice.Fix.Map(strings.NewReplacer(prefix, own.VariablePrefix()).Replace))
 		}
@@ -202,7 +202,7 @@ func scoped(c *config.Config, all []*source.Table, alike []Choice) (merged []Cho
 func entryOf(c *config.Config, t *source.Table) (found config.Table) {
 	for _, entry := range c.Tables {
 		switch {
-		case !entry.Matches(tenant.Name{Schema: t.Schema, Name: t.Name}):
+		case !entry.Matches(t.TableName):
 		case !entry.IsPattern():
 			return entry
 		case found == config.Table{}:

@@ -17,7 +17,6 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/source/postgres"
-	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // NewDatabase returns the configured database, for a caller that publishes nothing from the log. validate, if not nil, is
@@ -101,7 +100,7 @@ func (p *Parts) databaseConfig(validate func(*source.Table) error) database.Conf
 		WaitForVisibility: p.WaitForVisibility,
 	}
 	for _, t := range p.Tables {
-		cfg.Tables = append(cfg.Tables, tenant.Name{Schema: t.Schema, Name: t.Name})
+		cfg.Tables = append(cfg.Tables, t.TableName)
 	}
 	if !p.IgnoresUpdates() {
 		cfg.Amending.Columns = routing.EventColumns(p.Config)

@@ -45,7 +45,7 @@ type LargeObjects struct {
 
 	mu       sync.Mutex
 	payloads map[*source.Table]int // the results of Column
-	tables   map[tenant.Name]*numericTable
+	tables   map[source.TableName]*numericTable
 	router   *transform.Router // nil until a payload is a number
 }
 
@@ -58,7 +58,7 @@ type numericTable struct {
 
 // FindLargeObjects returns a LargeObjects that connects only when it needs to.
 func (p *Parts) FindLargeObjects(report func(preflight.Result)) *LargeObjects {
-	return &LargeObjects{parts: p, report: report, payloads: map[*source.Table]int{}, tables: map[tenant.Name]*numericTable{}}
+	return &LargeObjects{parts: p, report: report, payloads: map[*source.Table]int{}, tables: map[source.TableName]*numericTable{}}
 }
 
 // Resolve fails if a row refers to a large object. The log keeps the number after an operator has copied the object
@@ -181,7 +181,7 @@ func (l *LargeObjects) Confirm(ctx context.Context, table *source.Table, numbers
 }
 
 func (l *LargeObjects) table(t *source.Table) *numericTable {
-	name := tenant.Name{Schema: t.Schema, Name: t.Name}
+	name := t.TableName
 	if l.tables[name] == nil {
 		l.tables[name] = &numericTable{}
 	}

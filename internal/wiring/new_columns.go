@@ -54,7 +54,7 @@ func (p *Parts) FindNewColumns() *NewColumns {
 		if err != nil {
 			return nil, err
 		}
-		return db.Definition(ctx, tenant.Name{Schema: t.Schema, Name: t.Name})
+		return db.Definition(ctx, t.TableName)
 	}}
 }
 

@@ -16,7 +16,6 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/login"
 	"github.com/outboxd/outboxd/source/mysql"
-	"github.com/outboxd/outboxd/source/tenant"
 )
 
 func TestComponentsFollowConfiguration(t *testing.T) {
@@ -78,7 +77,7 @@ func TestMySQLConfig(t *testing.T) {
 	got.Columns = nil
 	got.TimeZone = nil
 	want := mysql.Config{
-		URL: "mysql://relay@127.0.0.1:1/shop", Account: p.user.account, Name: "shop-a", Tables: []tenant.Name{{Name: "a"}, {Schema: "b", Name: "C"}},
+		URL: "mysql://relay@127.0.0.1:1/shop", Account: p.user.account, Name: "shop-a", Tables: []source.TableName{{Name: "a"}, {Schema: "b", Name: "C"}},
 		ServerID: 77, Place: mysql.PositionFile, Hold: 3 << 20, New: source.StartAuto, OnUpdate: source.UpdateStop,
 		Snapshot: database.SnapshotConfig{Where: "id > 5", OrderBy: "id"},
 	}

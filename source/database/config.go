@@ -6,7 +6,6 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/login"
-	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // Config has the settings that every Database takes.
@@ -24,7 +23,7 @@ type Config struct {
 	// Name is the connector's name. It identifies the lease and the sessions.
 	Name string
 	// Tables are the outbox tables and patterns.
-	Tables []tenant.Name
+	Tables []source.TableName
 	// Validate, if not nil, is called with the current definition of each outbox table before anything is read. An error
 	// prevents the start.
 	Validate func(*source.Table) error

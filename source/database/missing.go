@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -41,7 +42,7 @@ func SuggestTable(err error, columns []CatalogColumn, defaultSchema string, conf
 	}
 	var names []string
 	for _, t := range tables[:min(len(tables), maxSuggestions)] {
-		ambiguous := slices.ContainsFunc(tables, func(other tenant.Name) bool { return other != t && other.Name == t.Name })
+		ambiguous := slices.ContainsFunc(tables, func(other source.TableName) bool { return other != t && other.Name == t.Name })
 		if t.Schema == defaultSchema && !ambiguous {
 			t.Schema = ""
 		}
@@ -75,13 +76,13 @@ func TableSuggestion(err error) (_ fault.Advice, ok bool) {
 
 // outboxes returns the tables that have a payload, and either an aggregate or "outbox" in their name. A payload alone
 // is common in job queues and session tables.
-func outboxes(columns []CatalogColumn) (tables []tenant.Name) {
-	count := map[tenant.Name]int{}
+func outboxes(columns []CatalogColumn) (tables []source.TableName) {
+	count := map[source.TableName]int{}
 	for _, c := range columns {
-		count[tenant.Name{Schema: c.Schema, Name: c.Table}]++
+		count[source.TableName{Schema: c.Schema, Name: c.Table}]++
 	}
 	for _, c := range columns {
-		t := tenant.Name{Schema: c.Schema, Name: c.Table}
+		t := source.TableName{Schema: c.Schema, Name: c.Table}
 		if strings.EqualFold(c.Name, "payload") && (count[t] > 1 || strings.Contains(strings.ToLower(t.Name), "outbox")) {
 			tables = append(tables, t)
 		}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/sortkey"
-	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // TableReader reads what the tables hold now, with values formatted as in the log. It needs only the SELECT privilege.
@@ -45,7 +44,7 @@ type TableReader interface {
 	SnapshotLoss(ctx context.Context, at source.Position) (string, error)
 
 	// Definition returns a table's current columns, as a stream would describe them.
-	Definition(ctx context.Context, name tenant.Name) (*source.Table, error)
+	Definition(ctx context.Context, name source.TableName) (*source.Table, error)
 	// IDCounters returns the counter of each column. It needs no privilege beyond reading the columns.
 	IDCounters(ctx context.Context, columns []IDColumn) ([]IDCounter, error)
 	// CreationZones returns, by table, the time zone of its creation times. A zone that is only assumed is logged, and all

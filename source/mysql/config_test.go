@@ -9,7 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
-	"github.com/outboxd/outboxd/source/tenant"
+	"github.com/outboxd/outboxd/source"
 )
 
 func TestInvalidURLParameters(t *testing.T) {
@@ -25,7 +25,7 @@ func TestInvalidURLParameters(t *testing.T) {
 		"ssl-cert=" + large + "&ssl-key=" + os.DevNull: "too large",
 		"ssl-key=" + large + "&ssl-cert=" + os.DevNull: "too large",
 	} {
-		_, err := New(Config{URL: "mysql://cdc@127.0.0.1/shop?" + parameters, Tables: []tenant.Name{{Name: "outbox"}}}, nil)
+		_, err := New(Config{URL: "mysql://cdc@127.0.0.1/shop?" + parameters, Tables: []source.TableName{{Name: "outbox"}}}, nil)
 		if fault.ExitCode(err) != fault.ExitConfig || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", parameters, err)
 		}

@@ -13,7 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source/tenant"
+	"github.com/outboxd/outboxd/source"
 )
 
 // fakePooler responds with rejection if it is not nil, or else with one of rows to each query.
@@ -78,7 +78,7 @@ func TestPoolerIsDiagnosed(t *testing.T) {
 		"pooler's name":     fakePooler(t, nil, []string{"30901", "", "1"}, []string{"client", "Supavisor"}),
 		"setting not kept":  fakePooler(t, nil, []string{"3234709627", "", "1"}, []string{"idle_session_timeout", "15s"}, []string{"idle_session_timeout", "0"}),
 	} {
-		s, err := New(Config{URL: "postgres://cdc@" + addr + "/shop?sslmode=disable", Name: "shop", Tables: []tenant.Name{{Name: "outbox"}}, Slot: "shop", Publication: "shop"}, zap.NewNop())
+		s, err := New(Config{URL: "postgres://cdc@" + addr + "/shop?sslmode=disable", Name: "shop", Tables: []source.TableName{{Name: "outbox"}}, Slot: "shop", Publication: "shop"}, zap.NewNop())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -77,7 +78,7 @@ func (c *Cursor) Loss() string {
 	for _, t := range c.Tables {
 		if t.Lost > 0 {
 			rows += t.Lost
-			tables = append(tables, tenant.Format(tenant.Name{Schema: t.Schema, Name: t.Name}))
+			tables = append(tables, tenant.Format(source.TableName{Schema: t.Schema, Name: t.Name}))
 		}
 	}
 	if rows == 0 {

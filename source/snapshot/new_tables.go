@@ -94,10 +94,10 @@ func DescribeFirstStart(mode source.Start) string {
 }
 
 // DescribeAdded is what `outboxd check` says of tables that can be added.
-func DescribeAdded[T ~tenant.Name](tables []T) string {
+func DescribeAdded[T ~source.TableName](tables []T) string {
 	names := make([]string, len(tables))
 	for i, t := range tables {
-		names[i] = tenant.Format(tenant.Name(t))
+		names[i] = tenant.Format(source.TableName(t))
 	}
 	return "the next start adds " + tenant.Some(names)
 }

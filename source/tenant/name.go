@@ -4,22 +4,20 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+
+	"github.com/outboxd/outboxd/source"
 )
 
 // Wildcard stands for an unquoted * in a configured name. No database allows it in a name, unlike * itself.
 const Wildcard = "\x00"
 
-// Name is a table's name or a pattern. It is assignable to and from the sources' own types.
-// A configured Name without a schema applies to every schema.
-type Name = struct{ Schema, Name string }
-
 // IsPattern reports whether a configured name has a wildcard.
-func IsPattern(n Name) bool {
+func IsPattern(n source.TableName) bool {
 	return strings.Contains(n.Schema, Wildcard) || strings.Contains(n.Name, Wildcard)
 }
 
 // Format returns a table's name as source.Table.String does, or a pattern as it is written.
-func Format(n Name) string {
+func Format(n source.TableName) string {
 	text := n.Name
 	if n.Schema != "" {
 		text = n.Schema + "." + text
@@ -28,9 +26,9 @@ func Format(n Name) string {
 }
 
 // Split reverses Format for a table. It assumes that any further dot belongs to the schema, as in a domain name.
-func Split(text string) Name {
+func Split(text string) source.TableName {
 	i := strings.LastIndexByte(text, '.')
-	return Name{Schema: text[:max(i, 0)], Name: text[i+1:]}
+	return source.TableName{Schema: text[:max(i, 0)], Name: text[i+1:]}
 }
 
 // Some lists the first few names, and counts the others.
@@ -46,10 +44,10 @@ func Some(names []string) string {
 var shadowName = regexp.MustCompile(`^(_.+_(gho|ghc|ghk|del|new|old)|#sql.*)$`)
 
 // IsShadow reports whether a table is named like the copy that a schema change makes.
-func IsShadow(table Name) bool { return shadowName.MatchString(table.Name) }
+func IsShadow(table source.TableName) bool { return shadowName.MatchString(table.Name) }
 
 // Matches reports whether a configured name or pattern applies to a table.
-func Matches(configured, table Name) bool {
+func Matches(configured, table source.TableName) bool {
 	if !glob(configured.Name, table.Name) {
 		return false
 	}

@@ -3,12 +3,14 @@ package tenant
 import (
 	"regexp"
 	"strings"
+
+	"github.com/outboxd/outboxd/source"
 )
 
 var plainName = regexp.MustCompile(`^[a-z0-9_]+$`)
 
 // Quote returns a table's name or a pattern as it is written in OUTBOXD_TABLES, on every database.
-func Quote(n Name) string {
+func Quote(n source.TableName) string {
 	if n.Schema == "" {
 		return quotePart(n.Name)
 	}

@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/outboxd/outboxd/source"
 )
 
 // Limit is the number of tenants whose checkpoint fits in a Kafka record of the default size.
@@ -15,21 +17,21 @@ const Limit = 1200
 
 // Selector decides which tables are tenants. It is immutable. A nil *Selector has no patterns.
 type Selector struct {
-	patterns []Name
-	named    []Name // the tables that are listed by name, and so are not tenants
-	folds    bool   // case is ignored
+	patterns []source.TableName
+	named    []source.TableName // the tables that are listed by name, and so are not tenants
+	folds    bool               // case is ignored
 }
 
 // Select splits the entries of OUTBOXD_TABLES. It returns those that name one table, and a Selector for those that are
 // patterns. The Selector is nil if there is no pattern.
-func Select[T ~Name](configured []T) (named []T, _ *Selector) {
+func Select[T ~source.TableName](configured []T) (named []T, _ *Selector) {
 	s := &Selector{}
 	for _, t := range configured {
-		if IsPattern(Name(t)) {
-			s.patterns = append(s.patterns, Name(t))
+		if IsPattern(source.TableName(t)) {
+			s.patterns = append(s.patterns, source.TableName(t))
 		} else {
 			named = append(named, t)
-			s.named = append(s.named, Name(t))
+			s.named = append(s.named, source.TableName(t))
 		}
 	}
 	if s.patterns == nil {
@@ -46,41 +48,41 @@ func (s *Selector) IgnoringCase(folds bool) *Selector {
 	return &Selector{patterns: s.patterns, named: s.named, folds: true}
 }
 
-func (s *Selector) fold(n Name) Name {
+func (s *Selector) fold(n source.TableName) source.TableName {
 	if s.folds {
-		return Name{strings.ToLower(n.Schema), strings.ToLower(n.Name)}
+		return source.TableName{strings.ToLower(n.Schema), strings.ToLower(n.Name)}
 	}
 	return n
 }
 
 // Has reports whether a table is a tenant.
-func (s *Selector) Has(table Name) bool {
+func (s *Selector) Has(table source.TableName) bool {
 	if s == nil {
 		return false
 	}
-	matches := func(configured Name) bool { return Matches(s.fold(configured), s.fold(table)) }
+	matches := func(configured source.TableName) bool { return Matches(s.fold(configured), s.fold(table)) }
 	return slices.ContainsFunc(s.patterns, matches) && !slices.ContainsFunc(s.named, matches)
 }
 
 // HasSchema reports whether a schema can hold tenants.
 func (s *Selector) HasSchema(schema string) bool {
-	return s != nil && slices.ContainsFunc(s.patterns, func(p Name) bool { return glob(s.fold(p).Schema, schema) })
+	return s != nil && slices.ContainsFunc(s.patterns, func(p source.TableName) bool { return glob(s.fold(p).Schema, schema) })
 }
 
 // Like returns the patterns for SQL's LIKE … ESCAPE '!'. They select every tenant, and possibly other tables.
-func (s *Selector) Like() (patterns []Name) {
+func (s *Selector) Like() (patterns []source.TableName) {
 	like := strings.NewReplacer(Wildcard, "%", "%", "!%", "_", "!_", "!", "!!")
 	for _, p := range s.patterns {
 		p.Schema = cmp.Or(p.Schema, Wildcard)
-		patterns = append(patterns, s.fold(Name{like.Replace(p.Schema), like.Replace(p.Name)}))
+		patterns = append(patterns, s.fold(source.TableName{like.Replace(p.Schema), like.Replace(p.Name)}))
 	}
 	return patterns
 }
 
 // Unmatched returns the patterns that match none of the tables, as they are written.
-func Unmatched[T ~Name](s *Selector, tables []T) (patterns []string) {
+func Unmatched[T ~source.TableName](s *Selector, tables []T) (patterns []string) {
 	for _, p := range s.patterns {
-		if !slices.ContainsFunc(tables, func(t T) bool { return Matches(s.fold(p), s.fold(Name(t))) }) {
+		if !slices.ContainsFunc(tables, func(t T) bool { return Matches(s.fold(p), s.fold(source.TableName(t))) }) {
 			patterns = append(patterns, Format(p))
 		}
 	}
@@ -101,7 +103,7 @@ func (s *Selector) Encode() string {
 
 // encodePattern returns schema/name, query-escaped. A Wildcard, which escapes to %00, is written as *. A * that is part
 // of the name itself remains %2A.
-func encodePattern(p Name) string {
+func encodePattern(p source.TableName) string {
 	return strings.ReplaceAll(url.QueryEscape(p.Schema)+"/"+url.QueryEscape(p.Name), "%00", "*")
 }
 
@@ -111,7 +113,7 @@ func FormatPatterns(encoded string) (patterns []string) {
 		schema, name, _ := strings.Cut(field, "/")
 		schema, _ = url.QueryUnescape(schema)
 		name, _ = url.QueryUnescape(name)
-		patterns = append(patterns, Format(Name{schema, name}))
+		patterns = append(patterns, Format(source.TableName{schema, name}))
 	}
 	return patterns
 }
@@ -122,7 +124,7 @@ func (s *Selector) Within(encoded string) *Selector {
 		return nil
 	}
 	fields := strings.Split(encoded, ",")
-	var kept []Name
+	var kept []source.TableName
 	for _, p := range s.patterns {
 		if slices.Contains(fields, encodePattern(p)) {
 			kept = append(kept, p)

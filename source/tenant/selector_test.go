@@ -4,10 +4,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/outboxd/outboxd/source"
 )
 
 func selector(list string) *Selector {
-	var names []Name
+	var names []source.TableName
 	for text := range strings.SplitSeq(list, ",") {
 		names = append(names, Split(strings.ReplaceAll(text, "*", Wildcard)))
 	}
@@ -43,7 +45,7 @@ func TestStoredPatterns(t *testing.T) {
 	if got := s.Encode(); got != stored {
 		t.Errorf("encoded as %s", got)
 	}
-	if got := s.Like(); !slices.Equal(got, []Name{{"a!_%", "outbox"}, {"%", "b!%%"}}) {
+	if got := s.Like(); !slices.Equal(got, []source.TableName{{"a!_%", "outbox"}, {"%", "b!%%"}}) {
 		t.Errorf("LIKE patterns: %v", got)
 	}
 	followed := selector("c_*.outbox,a_*.outbox").Within(stored)

@@ -52,7 +52,7 @@ type Waiting struct {
 // The position is still valid for all other tables, so the connector goes on publishing. But it reports that it is not
 // ready until a recovery has run.
 type Interruption struct {
-	Tables   []Name
+	Tables   []source.TableName
 	Problems []Problem // one for each of Tables
 }
 

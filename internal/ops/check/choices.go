@@ -65,7 +65,7 @@ func findNewStart(ctx context.Context, c *config.Config, db database.Database, s
 
 	// A standby has read the definitions when it started, and the operator may have added the missing column since.
 	for i, t := range s.tables {
-		if current, err := db.Definition(ctx, tenant.Name{Schema: t.Schema, Name: t.Name}); err == nil {
+		if current, err := db.Definition(ctx, t.TableName); err == nil {
 			s.tables[i] = current
 		}
 	}

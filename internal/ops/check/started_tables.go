@@ -5,7 +5,6 @@ import (
 
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // withoutAdded returns the configuration without the entries of OUTBOXD_TABLES that the next start adds, and those
@@ -17,7 +16,7 @@ func (s newStart) withoutAdded() (_ *config.Config, added []string) {
 	earlier := *s.config
 	earlier.Tables = nil
 	for _, entry := range s.config.Tables {
-		matches := func(t *source.Table) bool { return entry.Matches(tenant.Name{Schema: t.Schema, Name: t.Name}) }
+		matches := func(t *source.Table) bool { return entry.Matches(t.TableName) }
 		hasStarted := func(t *source.Table) bool {
 			return matches(t) && !slices.ContainsFunc(s.tables, func(other *source.Table) bool { return other.String() == t.String() })
 		}

@@ -12,7 +12,7 @@ import (
 
 // Contents are the tables that a position lists, and the patterns that it follows.
 type Contents struct {
-	Tables   []tenant.Name
+	Tables   []source.TableName
 	Patterns string // see tenant.Selector.Encode
 	// AnyTables is set for a position without a list, which applies to whatever is configured.
 	AnyTables bool
@@ -118,10 +118,10 @@ func (t *CaptureTracker) UncapturedTables(saved source.Position) []string {
 }
 
 // Names formats tables with tenant.Format, which is the notation of the names in database.Capture.
-func Names[T ~tenant.Name](tables []T) []string {
+func Names[T ~source.TableName](tables []T) []string {
 	names := make([]string, len(tables))
 	for i, t := range tables {
-		names[i] = tenant.Format(tenant.Name(t))
+		names[i] = tenant.Format(source.TableName(t))
 	}
 	return names
 }

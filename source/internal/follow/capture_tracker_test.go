@@ -10,13 +10,13 @@ import (
 )
 
 var (
-	_, tenants = tenant.Select([]tenant.Name{{Schema: "t" + tenant.Wildcard, Name: "outbox"}})
+	_, tenants = tenant.Select([]source.TableName{{Schema: "t" + tenant.Wildcard, Name: "outbox"}})
 
 	positions = map[source.Position]Contents{
-		"pg1?old":     {Tables: []tenant.Name{tenant.Split("shop.old")}},
-		"pg1?new":     {Tables: []tenant.Name{tenant.Split("shop.new")}},
+		"pg1?old":     {Tables: []source.TableName{tenant.Split("shop.old")}},
+		"pg1?new":     {Tables: []source.TableName{tenant.Split("shop.new")}},
 		"pg1?any":     {AnyTables: true},
-		"pg4?tenants": {Tables: []tenant.Name{tenant.Split("t1.outbox")}, Patterns: tenants.Encode()},
+		"pg4?tenants": {Tables: []source.TableName{tenant.Split("t1.outbox")}, Patterns: tenants.Encode()},
 	}
 	addingTable   = snapshot.Pair{Known: "pg1?old", New: "pg1?new"}.Position()
 	addingPattern = snapshot.Pair{Known: "pg1?old", New: "pg4?tenants"}.Position()

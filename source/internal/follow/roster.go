@@ -36,11 +36,11 @@ type Roster struct {
 	columns    func(*source.Table) (id, created string, err error)
 
 	mu             sync.Mutex
-	blocked        map[tenant.Name]obstacle       // tenants that cannot start
-	hasIgnoredRows map[tenant.Name]bool           // waiting tenants with rows that the stream will not deliver
-	lost           map[tenant.Name]tenant.Problem // tenants whose rows were removed before they were published
-	interrupted    []tenant.Problem               // of tenants that have started, and whose rows the log may lack
-	cachedProblems []tenant.Problem               // the result of Problems; nil if it must be rebuilt
+	blocked        map[source.TableName]obstacle       // tenants that cannot start
+	hasIgnoredRows map[source.TableName]bool           // waiting tenants with rows that the stream will not deliver
+	lost           map[source.TableName]tenant.Problem // tenants whose rows were removed before they were published
+	interrupted    []tenant.Problem                    // of tenants that have started, and whose rows the log may lack
+	cachedProblems []tenant.Problem                    // the result of Problems; nil if it must be rebuilt
 }
 
 // obstacle is why a tenant is blocked.
@@ -59,9 +59,9 @@ func NewRoster(
 		log:            log,
 		validate:       validate,
 		columns:        columns,
-		blocked:        map[tenant.Name]obstacle{},
-		hasIgnoredRows: map[tenant.Name]bool{},
-		lost:           map[tenant.Name]tenant.Problem{},
+		blocked:        map[source.TableName]obstacle{},
+		hasIgnoredRows: map[source.TableName]bool{},
+		lost:           map[source.TableName]tenant.Problem{},
 	}
 }
 
@@ -88,7 +88,7 @@ const restFactor = 50
 
 // Examine calls check, and reports whether the tenant can start. A fault from check blocks the tenant; any other error
 // is returned. While a blocked tenant rests (see restFactor), Examine reports false without calling check.
-func (r *Roster) Examine(table tenant.Name, check func() error) (ready bool, _ error) {
+func (r *Roster) Examine(table source.TableName, check func() error) (ready bool, _ error) {
 	began := time.Now()
 	r.mu.Lock()
 	resting := began.Before(r.blocked[table].retryAt)
@@ -105,14 +105,16 @@ func (r *Roster) Examine(table tenant.Name, check func() error) (ready bool, _ e
 	if err != nil {
 		return false, err
 	}
-	r.Retain(func(other tenant.Name) bool { return other != table }) // forgets this table's obstacle
+	r.Retain(func(other source.TableName) bool { return other != table }) // forgets this table's obstacle
 	return true, nil
 }
 
 // Block records why a tenant cannot start.
-func (r *Roster) Block(table tenant.Name, cause *fault.Error) { r.block(table, cause, time.Time{}) }
+func (r *Roster) Block(table source.TableName, cause *fault.Error) {
+	r.block(table, cause, time.Time{})
+}
 
-func (r *Roster) block(table tenant.Name, cause *fault.Error, retryAt time.Time) {
+func (r *Roster) block(table source.TableName, cause *fault.Error, retryAt time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p := tenant.Problem{Table: tenant.Format(table), Found: cause.Summary(), Fix: cause.Fix.Advice()}
@@ -126,10 +128,10 @@ func (r *Roster) block(table tenant.Name, cause *fault.Error, retryAt time.Time)
 }
 
 // Retain forgets the obstacles of the tenants that are no longer waiting.
-func (r *Roster) Retain(waiting func(tenant.Name) bool) {
+func (r *Roster) Retain(waiting func(source.TableName) bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	maps.DeleteFunc(r.blocked, func(table tenant.Name, _ obstacle) bool { return !waiting(table) })
+	maps.DeleteFunc(r.blocked, func(table source.TableName, _ obstacle) bool { return !waiting(table) })
 	r.cachedProblems = nil
 }
 
@@ -157,21 +159,21 @@ func (r *Roster) Await(ctx context.Context, examine func(context.Context) (bool,
 
 // NoteIgnoredRows records that a waiting tenant has had rows which the stream will not deliver, so that only its table
 // can supply them.
-func (r *Roster) NoteIgnoredRows(table tenant.Name) {
+func (r *Roster) NoteIgnoredRows(table source.TableName) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.hasIgnoredRows[table] = true
 }
 
 // HasIgnoredRows reports whether NoteIgnoredRows was called for a tenant that still waits.
-func (r *Roster) HasIgnoredRows(table tenant.Name) bool {
+func (r *Roster) HasIgnoredRows(table source.TableName) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.hasIgnoredRows[table]
 }
 
 // NoteStarted records that a tenant no longer waits.
-func (r *Roster) NoteStarted(table tenant.Name) {
+func (r *Roster) NoteStarted(table source.TableName) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.hasIgnoredRows, table)
@@ -180,7 +182,7 @@ func (r *Roster) NoteStarted(table tenant.Name) {
 }
 
 // ReportDropped calls ReportLost for each tenant that is gone although only its table had some of its rows.
-func (r *Roster) ReportDropped(gone func(tenant.Name) bool) {
+func (r *Roster) ReportDropped(gone func(source.TableName) bool) {
 	r.mu.Lock()
 	tables := slices.Collect(maps.Keys(r.hasIgnoredRows))
 	r.mu.Unlock()
@@ -193,7 +195,7 @@ func (r *Roster) ReportDropped(gone func(tenant.Name) bool) {
 
 // ReportLost reports that a tenant's rows were removed before they could be published. Nothing can bring them back, so
 // the problem lasts as long as the process.
-func (r *Roster) ReportLost(table tenant.Name) {
+func (r *Roster) ReportLost(table source.TableName) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, known := r.lost[table]; known {
@@ -252,10 +254,10 @@ func (r *Roster) Problems() []tenant.Problem {
 
 // Unlisted helps a source implement tenant.Source.Unlisted. followed and listed are the patterns and the tables of a
 // position. The result reports whether a table matches a pattern but is not listed: it was dropped or has yet to start.
-func Unlisted[T ~tenant.Name](followed *tenant.Selector, listed []T) func(table string) bool {
+func Unlisted[T ~source.TableName](followed *tenant.Selector, listed []T) func(table string) bool {
 	current := map[string]bool{}
 	for _, t := range listed {
-		current[tenant.Format(tenant.Name(t))] = true
+		current[tenant.Format(source.TableName(t))] = true
 	}
 	return func(table string) bool { return !current[table] && followed.Has(tenant.Split(table)) }
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/tenant"
 )
 
@@ -55,7 +56,7 @@ func RequireUsableOrEmpty[T any](tenants []T, examine func(T) error, isEmpty fun
 const unmatchedFix = "If such tables exist, correct OUTBOXD_TABLES or grant SELECT on them."
 
 // WarnOfUnmatched logs each pattern of s that matches none of the tenants. s is nil if there are no patterns.
-func WarnOfUnmatched[T ~tenant.Name](s *tenant.Selector, tenants []T, log *zap.Logger) {
+func WarnOfUnmatched[T ~source.TableName](s *tenant.Selector, tenants []T, log *zap.Logger) {
 	if s == nil {
 		return
 	}
@@ -69,7 +70,7 @@ func WarnOfUnmatched[T ~tenant.Name](s *tenant.Selector, tenants []T, log *zap.L
 //
 // An obstacle only keeps a tenant from being added, and does not affect one that is being published already. So it is a
 // warning here. CheckWaiting makes it a failure for the tenants that have yet to be added.
-func CheckTenants[T ~tenant.Name](s *tenant.Selector, tenants []T, examine func(T) error) []preflight.Result {
+func CheckTenants[T ~source.TableName](s *tenant.Selector, tenants []T, examine func(T) error) []preflight.Result {
 	var results preflight.Results
 	results.Add(CheckID, fmt.Sprintf("tables that match a pattern: %d of at most %d", len(tenants), tenant.Limit), nil)
 	if unmatched := tenant.Unmatched(s, tenants); unmatched != nil {
@@ -104,7 +105,7 @@ func obstacles[T any](status preflight.Status, tenants []T, examine func(T) erro
 // CheckNamesakes warns of tables that the operator may have forgotten. A namesake is a table that is not configured,
 // but has the name and the columns of one that is, such as eu.outbox beside us.outbox. The arguments are the results of
 // the source's search for namesakes.
-func CheckNamesakes[T ~tenant.Name](namesakes []T, err error) []preflight.Result {
+func CheckNamesakes[T ~source.TableName](namesakes []T, err error) []preflight.Result {
 	const id = "table.unconfigured"
 	if err != nil {
 		return []preflight.Result{preflight.Warn(id, err.Error(), fault.Do("Run outboxd check again."))}

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -55,7 +55,7 @@ func TestAddedTableCatchesUp(t *testing.T) {
 				_ = st.Close(t.Context())
 				write(3)
 
-				config.Tables = append(config.Tables, tenant.Name{Name: "more"})
+				config.Tables = append(config.Tables, source.TableName{Name: "more"})
 				s := newSource(t, config)
 				fresh := withField(t, before, "tables", strings.Replace(field(t, before, "tables"), "outbox", "more", 1))
 				got, _ := sourcesuite.Follow(t, s, sourcesuite.PairPosition(known, fresh), 5, nil)

@@ -16,9 +16,9 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -441,7 +441,7 @@ func TestStatementOfAnotherCharset(t *testing.T) {
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
 		d := newDatabase(t, server, "CREATE TABLE bestellüng (id INT)")
 		c := d.config()
-		c.Tables = []tenant.Name{{Name: "bestellüng"}}
+		c.Tables = []source.TableName{{Name: "bestellüng"}}
 		s := newSource(t, c)
 		st := sourcesuite.Open(t, s, begin(t, s))
 		w := d.session(t, "SET NAMES latin1", "SET SESSION binlog_format = 'STATEMENT'")
@@ -534,7 +534,7 @@ func TestUnusualNames(t *testing.T) {
 		c.Tables = nil
 		for _, name := range names {
 			d.exec(t, "CREATE TABLE "+backquote(name)+" (id INT, `order` INT, `a``b` VARCHAR(10))")
-			c.Tables = append(c.Tables, tenant.Name{Schema: d.name, Name: name})
+			c.Tables = append(c.Tables, source.TableName{Schema: d.name, Name: name})
 		}
 		s := newSource(t, c)
 		st := sourcesuite.Open(t, s, begin(t, s))

@@ -16,7 +16,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -292,7 +291,7 @@ func TestRejectsReplicaWithoutLogUpdates(t *testing.T) {
 		primary.Exec(t, smallTable)
 		replica := primary.Standby(t)
 		primary.WaitForStandby(t, replica)
-		s := newSource(t, mysql.Config{URL: replica.URL("cdc"), Name: replica.Name, Tables: []tenant.Name{{Name: "outbox"}}})
+		s := newSource(t, mysql.Config{URL: replica.URL("cdc"), Name: replica.Name, Tables: []source.TableName{{Name: "outbox"}}})
 		if server == "mysql" { // querying the replica status needs a privilege
 			replica.Exec(t, "REVOKE REPLICATION CLIENT ON *.* FROM "+replica.Name)
 			_, err := s.Acquire(t.Context(), nil)

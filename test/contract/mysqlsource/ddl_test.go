@@ -11,7 +11,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 )
 
@@ -103,7 +102,7 @@ func (c ddlCase) run(t *testing.T, server string) {
 		config := d.config()
 		config.Name += name
 		config.URL = withoutTLS(config.URL) // thousands of connections in all
-		config.Tables = append(config.Tables, tenant.Name{Schema: other.name, Name: "steps"})
+		config.Tables = append(config.Tables, source.TableName{Schema: other.name, Name: "steps"})
 		return newSource(t, config)
 	}
 	stopped, restarted := reader("-s"), reader("-r")

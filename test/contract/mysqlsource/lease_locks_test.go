@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // sharedName is a database with the tables outbox and billing, and two other databases for URLs to name.
@@ -27,7 +27,7 @@ func (s sharedName) tryLease(t *testing.T, url testDB, tables ...string) databas
 	c.Name = s.tables.config().Name
 	c.Tables = nil
 	for _, name := range tables {
-		c.Tables = append(c.Tables, tenant.Name{Schema: s.tables.name, Name: name})
+		c.Tables = append(c.Tables, source.TableName{Schema: s.tables.name, Name: name})
 	}
 	ctx, standBy := context.WithCancel(t.Context())
 	defer standBy()

@@ -15,7 +15,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -119,7 +118,7 @@ func TestAddedTableReportsStart(t *testing.T) {
 		equal(t, members(d.leftOut(t, s, "outbox"), 3))
 
 		d.exec(t, "INSERT INTO more VALUES (1, '2026-01-02 03:04:05.678'), (2, '2026-01-01')")
-		config.Tables, config.New = append(config.Tables, tenant.Name{Name: "more"}), harness.DatedNow
+		config.Tables, config.New = append(config.Tables, source.TableName{Name: "more"}), harness.DatedNow
 		s = newProcessSource(t, config)
 		r := sourcesuite.Read(t, s, at)
 		for r.Position == at || sourcesuite.AddedPosition(r.Position) == "" {

@@ -11,7 +11,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -19,7 +18,7 @@ import (
 func maintained(t *testing.T, server string) sourcesuite.Maintained {
 	db, writer := harness.NewMySQL(t, server), harness.Unique("writer_")
 	m := sourcesuite.Maintained{Database: db, T: t, WriterURL: fmt.Sprintf("mysql://%s:pw@%s/%s", writer, db.Addr(), db.Name), New: func(url string) database.Database {
-		s, err := mysql.New(mysql.Config{URL: url, Name: "test", Tables: []tenant.Name{{Name: "outbox"}}, Columns: sourcesuite.IDColumn}, zaptest.NewLogger(t))
+		s, err := mysql.New(mysql.Config{URL: url, Name: "test", Tables: []source.TableName{{Name: "outbox"}}, Columns: sourcesuite.IDColumn}, zaptest.NewLogger(t))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -52,7 +51,7 @@ func TestWaitsForRelayLog(t *testing.T) {
 // sourceOf returns a source for the test's outbox on one of its servers.
 func sourceOf(t *testing.T, m *harness.MySQL) *mysql.Source {
 	t.Helper()
-	return newSource(t, mysql.Config{URL: "mysql://" + m.Name + ":cdc-pw@" + m.Addr() + "/" + m.Name, Name: strings.ReplaceAll(m.Name, "_", "-"), Tables: []tenant.Name{{Name: "outbox"}}})
+	return newSource(t, mysql.Config{URL: "mysql://" + m.Name + ":cdc-pw@" + m.Addr() + "/" + m.Name, Name: strings.ReplaceAll(m.Name, "_", "-"), Tables: []source.TableName{{Name: "outbox"}}})
 }
 
 // Validating a position beside the stream, as `outboxd check` does, must use another server ID, or MariaDB would end

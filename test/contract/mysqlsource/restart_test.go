@@ -8,7 +8,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 )
 
@@ -45,7 +44,7 @@ func TestPlansRestart(t *testing.T) {
 		d.exec(t, "INSERT INTO outbox (id, aggregate_id) VALUES (3, 'a')")
 		d.exec(t, "INSERT INTO more (id, aggregate_id) VALUES (4, 'a')")
 		one := newSource(t, config)
-		config.Tables = append(config.Tables, tenant.Name{Name: "more"})
+		config.Tables = append(config.Tables, source.TableName{Name: "more"})
 		both := newSource(t, config)
 		for name, c := range map[string]struct {
 			s        *mysql.Source

@@ -7,7 +7,6 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	dblogin "github.com/outboxd/outboxd/source/login"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -24,7 +23,7 @@ func TestSnapshotOfSeveralTables(t *testing.T) {
 			return fmt.Sprintf("(%d, TIMESTAMP '2026-01-01 00:00:00' + INTERVAL %d HOUR, 'p', NULL)", i, i-750)
 		})
 		c := d.config()
-		c.Tables = append(c.Tables, tenant.Name{Name: "blank"}, tenant.Name{Name: "Parted.Box"})
+		c.Tables = append(c.Tables, source.TableName{Name: "blank"}, source.TableName{Name: "Parted.Box"})
 		s := newSource(t, c)
 		at := beginSnapshot(t, s)
 		d.exec(t, `INSERT INTO outbox (id, aggregate_id) VALUES (-1, 'late')`)

@@ -18,7 +18,6 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/source/sourcetest"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -140,7 +139,7 @@ func (d testDB) exec(t testing.TB, statement string, args ...any) {
 func (d testDB) config() mysql.Config {
 	c := mysql.Config{
 		URL: fmt.Sprintf("mysql://cdc:cdc-pw@%s/%s", d.addr, d.name), Name: strings.ReplaceAll(d.name, "_", "-"),
-		Tables:  []tenant.Name{{Name: "outbox"}},
+		Tables:  []source.TableName{{Name: "outbox"}},
 		Silence: patience, // outboxd would reopen a stream that times out, but a test does not
 	}
 	if d.server == "mysql-nogtid" { // "mysql" and "mariadb" cover TLS, whose handshakes are much of a small test's work

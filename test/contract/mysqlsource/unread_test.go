@@ -11,7 +11,6 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -183,7 +182,7 @@ func TestCoveredTables(t *testing.T) {
 	d.exec(t, "CREATE TABLE empty LIKE outbox")
 	config := d.config()
 	onlyOutbox := sourcesuite.Begin(t, newSource(t, config), source.StartNow)
-	config.Tables = append(config.Tables, tenant.Name{Name: "empty"})
+	config.Tables = append(config.Tables, source.TableName{Name: "empty"})
 	config.Name = harness.Unique("both")
 	inSnapshot := beginSnapshot(t, newSource(t, config))
 	for at, want := range map[source.Position]string{

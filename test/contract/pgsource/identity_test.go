@@ -13,7 +13,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -274,7 +273,7 @@ func TestRenamedWhileStopped(t *testing.T) {
 			}
 			m.run(t, `+app.outbox; ALTER TABLE app.outbox RENAME TO events; +app.events; DELETE FROM app.events`)
 			c := m.config()
-			c.Tables = []tenant.Name{{Name: "events"}}
+			c.Tables = []source.TableName{{Name: "events"}}
 			m.source = newProcess(t, c)
 			ids, err := m.read(t, func() { m.run(t, "+app.events") }, m.hasLast)
 			if err != nil {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -53,7 +52,7 @@ func TestAddingATableContinuesAfterACut(t *testing.T) {
 		tables++
 		name := fmt.Sprint("added", tables)
 		d.Exec(t, fmt.Sprintf(`CREATE TABLE %s (LIKE outbox INCLUDING ALL); ALTER TABLE %[1]s OWNER TO cdc; INSERT INTO %[1]s VALUES (1, 'a'), (2, 'a')`, name))
-		c.Tables = []tenant.Name{{Name: "outbox"}, {Name: name}}
+		c.Tables = []source.TableName{{Name: "outbox"}, {Name: name}}
 		s := newProcess(t, c)
 		before := proxy.Forwarded(faultproxy.ToServer)
 		proxy.CutAfter(faultproxy.ToServer, after)

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -32,7 +32,7 @@ func TestListTablesWithDifferentIDs(t *testing.T) {
 		GRANT SELECT ON uuids, blobs TO cdc;
 		CREATE FUNCTION wipe() RETURNS bool LANGUAGE sql AS 'DELETE FROM outbox; SELECT true'`)
 	c := d.config()
-	c.Tables = append(c.Tables, tenant.Name{Name: "uuids"}, tenant.Name{Name: "blobs"})
+	c.Tables = append(c.Tables, source.TableName{Name: "uuids"}, source.TableName{Name: "blobs"})
 	s := newSource(t, c)
 	rows, err := sourcesuite.List(t, s, database.Listing{IDs: []string{"2", "1", uuid, "0x00ff", "99999999999"}, Ordered: true})
 	if err != nil || len(rows) != 4 || text(rows[3].Row, "id") != "\x00\xff" {

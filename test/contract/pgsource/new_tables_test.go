@@ -10,7 +10,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 )
 
@@ -25,7 +24,7 @@ func withNewTable(t *testing.T, rows int) (d testDB, at source.Position, c postg
 	d.Exec(t, `INSERT INTO more SELECT i, i % 7 FROM generate_series(1, $1::int) i`, rows)
 	d.Exec(t, `INSERT INTO outbox SELECT i, i % 7 FROM generate_series(1, 10) i`)
 	c = d.config()
-	c.Tables = append(c.Tables, tenant.Name{Name: "more"})
+	c.Tables = append(c.Tables, source.TableName{Name: "more"})
 	return d, at, c
 }
 
@@ -77,11 +76,11 @@ func TestNewTableWithRowsNeedsStartChoice(t *testing.T) {
 func TestNewPartitionedTable(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		tables  []tenant.Name // configured before the new one
+		tables  []source.TableName // configured before the new one
 		prepare []string
 	}{
-		"all tables":         {[]tenant.Name{{Name: "outbox"}}, []string{`CREATE PUBLICATION %s FOR ALL TABLES WITH (publish = 'insert')`}},
-		"one table":          {[]tenant.Name{{Name: "outbox"}}, []string{`CREATE PUBLICATION %s FOR TABLE outbox WITH (publish = 'insert')`, `ALTER PUBLICATION %s OWNER TO cdc`}},
+		"all tables":         {[]source.TableName{{Name: "outbox"}}, []string{`CREATE PUBLICATION %s FOR ALL TABLES WITH (publish = 'insert')`}},
+		"one table":          {[]source.TableName{{Name: "outbox"}}, []string{`CREATE PUBLICATION %s FOR TABLE outbox WITH (publish = 'insert')`, `ALTER PUBLICATION %s OWNER TO cdc`}},
 		"created by outboxd": {nil, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -101,7 +100,7 @@ func TestNewPartitionedTable(t *testing.T) {
 			d.Exec(t, `ALTER TABLE partitioned OWNER TO cdc`)
 			d.Exec(t, `INSERT INTO partitioned VALUES (1, 'a')`)
 			after := before
-			after.Tables, after.New = slices.Concat(c.tables, []tenant.Name{{Name: "partitioned"}}), source.StartSnapshot
+			after.Tables, after.New = slices.Concat(c.tables, []source.TableName{{Name: "partitioned"}}), source.StartSnapshot
 			if c.prepare != nil {
 				_, err := newProcess(t, after).Open(t.Context(), at)
 				f := asFault(t, err)

@@ -11,7 +11,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/faultproxy"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -81,7 +80,7 @@ func TestWalsenderPIDBehindAProxy(t *testing.T) {
 	t.Parallel()
 	d, at, _ := withNewTable(t, 1)
 	c := d.through(pgproxy.Neon().Start(t, d.Addr()))
-	c.Tables, c.New = append(c.Tables, tenant.Name{Name: "more"}), source.StartSnapshot
+	c.Tables, c.New = append(c.Tables, source.TableName{Name: "more"}), source.StartSnapshot
 	older := d.session(t)
 	exec(t, older, `BEGIN`, `SELECT pg_current_xact_id()`)
 	sourcesuite.Open(t, newProcess(t, c), at)
@@ -140,7 +139,7 @@ func TestPoolerAllowsOnlySetup(t *testing.T) {
 			t.Errorf("%s pooling: the pooled session had %s, and now has %s", mode, before, after)
 		}
 		missing := d.through(pooler)
-		missing.Tables = []tenant.Name{{Name: "absent"}}
+		missing.Tables = []source.TableName{{Name: "absent"}}
 		if _, err := newSource(t, missing).Setup(t.Context()); !fault.Is(err, fault.CodeTableMissing) {
 			t.Errorf("%s pooling: setup without the table: %v", mode, err)
 		}

@@ -9,7 +9,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -142,7 +141,7 @@ func TestPlanRestartDuringSnapshot(t *testing.T) {
 	expect("[2]", 1)
 	d.Exec(t, `CREATE TABLE more (LIKE outbox); ALTER PUBLICATION `+d.slot+` ADD TABLE more`)
 	d.Exec(t, `INSERT INTO more VALUES (3, 'a')`)
-	c.Tables = append(c.Tables, tenant.Name{Name: "more"})
+	c.Tables = append(c.Tables, source.TableName{Name: "more"})
 	expect("[2 3] holes", 2)
 }
 

@@ -15,7 +15,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -152,7 +151,7 @@ func TestSnapshotOfSeveralTables(t *testing.T) {
 	d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT 'a' FROM generate_series(1, 1500)`)
 	d.Exec(t, `INSERT INTO "Partitioned.Box" SELECT i, '2026-01-01'::timestamptz + (i - 750) * interval '1 hour', 'p' FROM generate_series(1, 1500) i`)
 	c := d.config()
-	c.Tables = append(c.Tables, tenant.Name{Name: "empty"}, tenant.Name{Name: "Partitioned.Box"}, tenant.Name{Name: "child"})
+	c.Tables = append(c.Tables, source.TableName{Name: "empty"}, source.TableName{Name: "Partitioned.Box"}, source.TableName{Name: "child"})
 	s := newSource(t, c)
 	at := beginSnapshot(t, s)
 	var want []string
@@ -187,7 +186,7 @@ func TestResumedSnapshotLocksAllTables(t *testing.T) {
 	d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT 'a' FROM generate_series(1, 3000)`)
 	d.Exec(t, `INSERT INTO other SELECT i, 'a' FROM generate_series(1, 10) i`)
 	c := d.config()
-	c.Tables = append(c.Tables, tenant.Name{Name: "other"})
+	c.Tables = append(c.Tables, source.TableName{Name: "other"})
 	at := beginSnapshot(t, newSource(t, c))
 	d.Exec(t, `SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction'`)
 	r := sourcesuite.Read(t, newProcess(t, c), at).Until(1)

@@ -11,7 +11,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -120,7 +119,7 @@ func TestNewSlotWaitsForStandby(t *testing.T) {
 		at, err = s.Restart(ctx)
 		return err
 	})
-	c.Tables = append(c.Tables, tenant.Name{Name: "added"})
+	c.Tables = append(c.Tables, source.TableName{Name: "added"})
 	if err := lease.Release(t.Context()); err != nil {
 		t.Fatal(err)
 	}

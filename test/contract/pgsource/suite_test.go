@@ -10,10 +10,10 @@ import (
 
 	"go.uber.org/zap/zaptest"
 
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/source/sourcetest"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -63,7 +63,7 @@ func (d testDB) reset(t *testing.T) {
 
 func (d testDB) config() postgres.Config {
 	return postgres.Config{
-		URL: d.URL("cdc"), Name: d.slot, Tables: []tenant.Name{{Name: "outbox"}},
+		URL: d.URL("cdc"), Name: d.slot, Tables: []source.TableName{{Name: "outbox"}},
 		Slot: d.slot, Publication: d.slot, AutoSetup: true,
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -101,8 +100,8 @@ func TestNames(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("ä", 31) + "x" // 63 bytes, the maximum
 	d := newDatabase(t)
-	var all []tenant.Name
-	for i, name := range []tenant.Name{
+	var all []source.TableName
+	for i, name := range []source.TableName{
 		{Schema: "My Shop", Name: "Outbox"}, {Schema: "My Shop", Name: "outbox.events"}, {Schema: "a.b", Name: `say "hi"`}, {Schema: "a.b", Name: `it's`},
 		{Schema: "日本", Name: "発信箱"}, {Schema: "public", Name: long}, {Schema: "public", Name: "select"}, {Schema: "public", Name: `back\slash`}, {Schema: "public", Name: " "},
 	} {
@@ -201,7 +200,7 @@ func TestInheritanceChildMustBeConfigured(t *testing.T) {
 	if _, err := sourcesuite.TryBegin(t, newSource(t, other), source.StartSnapshot); !fault.Is(err, fault.CodeTableUnusable) {
 		t.Errorf("a first start: %v", err)
 	}
-	c.Tables, c.New = append(c.Tables, tenant.Name{Name: "outbox_2026"}), source.StartSnapshot
+	c.Tables, c.New = append(c.Tables, source.TableName{Name: "outbox_2026"}), source.StartSnapshot
 	rows, _ := sourcesuite.Follow(t, newProcess(t, c), at, 2, nil)
 	sourcesuite.Same(t, "the table", rows["outbox"], sourcesuite.Numbers(1, 1))
 	sourcesuite.Same(t, "its child", rows["outbox_2026"], sourcesuite.Numbers(2, 2))

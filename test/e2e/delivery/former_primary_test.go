@@ -12,7 +12,6 @@ import (
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -96,7 +95,7 @@ func lateMaintainer(f *e2e.Fixture) func() error {
 	s, err := mysql.New(mysql.Config{
 		URL:     f.Env["OUTBOXD_SOURCE_URL"],
 		Name:    "late",
-		Tables:  []tenant.Name{{Name: "outbox"}},
+		Tables:  []source.TableName{{Name: "outbox"}},
 		Columns: func(*source.Table) (id, created string, _ error) { return "id", "created_at", nil },
 	}, zap.NewNop())
 	require.NoError(f.T, "create a source", err)

@@ -8,7 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
-	"github.com/outboxd/outboxd/source/tenant"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -22,7 +21,7 @@ func TestVisibilityOfAppliedTransactions(t *testing.T) {
 			harness.Eventually(t, "the node has the table", func() bool {
 				return node.SQL().QueryRow("SELECT COUNT(*) FROM outbox").Scan(new(int)) == nil
 			})
-			s, err := mysql.New(mysql.Config{URL: node.URL("cdc"), Name: "visible", Tables: []tenant.Name{{Name: "outbox"}}, WaitForVisibility: true}, zaptest.NewLogger(t))
+			s, err := mysql.New(mysql.Config{URL: node.URL("cdc"), Name: "visible", Tables: []source.TableName{{Name: "outbox"}}, WaitForVisibility: true}, zaptest.NewLogger(t))
 			if err != nil {
 				t.Fatal(err)
 			}

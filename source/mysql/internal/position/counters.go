@@ -46,6 +46,6 @@ func ParseCounters(text string) Counters {
 // CounterMayBeReset implements database.MySQL.
 func CounterMayBeReset(at source.Position, t *source.Table) bool {
 	p, _ := Parse(snapshot.KnownPosition(at)) // the zero Position has no tables
-	_, listed := ParseCounters(p.Counters)[sqltext.TableName{Schema: t.Schema, Name: t.Name}]
+	_, listed := ParseCounters(p.Counters)[sqltext.TableName(t.TableName)]
 	return listed
 }

@@ -5,11 +5,11 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
-	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // Examiner finds what keeps a tenant from being published. Each obstacle is a fault.
@@ -63,7 +63,7 @@ func (e Examiner) ExamineWaiting(
 	started int,
 ) (ready []sqltext.TableName, _ error) {
 	// Forget the obstacles of the tenants that no longer wait.
-	e.roster.Retain(func(t tenant.Name) bool { return slices.Contains(waiting, t) })
+	e.roster.Retain(func(t source.TableName) bool { return slices.Contains(waiting, t) })
 	if len(waiting) == 0 {
 		return nil, nil
 	}

@@ -24,7 +24,7 @@ func (r *Reader) IDCounters(ctx context.Context, columns []database.IDColumn) (c
 		}
 	}
 	for _, column := range columns {
-		t := sqltext.TableName{Schema: column.Table.Schema, Name: column.Table.Name}
+		t := sqltext.TableName(column.Table.TableName)
 		counter, err := idCounter(ctx, q, t, column.Name)
 		if err != nil {
 			return nil, fmt.Errorf("read the id counter of %s: %w", t, err)

@@ -20,7 +20,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 	"github.com/outboxd/outboxd/source/snapshot"
 	"github.com/outboxd/outboxd/source/sortkey"
-	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // Reader reads rows from the tables, or from a range of the binlog.
@@ -127,7 +126,7 @@ func (r *Reader) CoveredTables(ctx context.Context, pos source.Position) ([]stri
 }
 
 // Definition implements database.TableReader.
-func (r *Reader) Definition(ctx context.Context, name tenant.Name) (*source.Table, error) {
+func (r *Reader) Definition(ctx context.Context, name source.TableName) (*source.Table, error) {
 	q, err := r.Client.Refresh(ctx)
 	if err != nil {
 		return nil, err

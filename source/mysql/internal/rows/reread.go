@@ -22,7 +22,7 @@ func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) ([]s
 		return nil, err
 	}
 	defer q.Disconnect()
-	name := sqltext.TableName{Schema: t.Schema, Name: t.Name}
+	name := sqltext.TableName(t.TableName)
 	indexes, err := q.Indexes(ctx, name)
 	if err != nil {
 		return nil, err

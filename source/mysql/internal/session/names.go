@@ -21,7 +21,7 @@ func CursorName(t snapshot.Table) sqltext.TableName {
 
 // NameOf returns the name of t.
 func NameOf(t *source.Table) sqltext.TableName {
-	return sqltext.TableName{Schema: t.Schema, Name: t.Name}
+	return sqltext.TableName(t.TableName)
 }
 
 // Except returns a copy of tables without those in excluded.

@@ -10,10 +10,14 @@
 // matches. peek and startsWith consume nothing.
 package sqltext
 
-import "strings"
+import (
+	"strings"
 
-// TableName is an unquoted table name.
-type TableName struct{ Schema, Name string }
+	"github.com/outboxd/outboxd/source"
+)
+
+// TableName is a name that prints quoted.
+type TableName source.TableName
 
 // String returns the name quoted for SQL.
 func (t TableName) String() string { return QuoteName(t.Schema) + "." + QuoteName(t.Name) }

@@ -53,7 +53,7 @@ func (c *idCheck) wereReplaced(ctx context.Context, rows []source.Row, counter p
 	if column == "" {
 		return false, nil
 	}
-	name := sqltext.TableName{Schema: rows[0].Table.Schema, Name: rows[0].Table.Name}
+	name := sqltext.TableName(rows[0].Table.TableName)
 	lowest, known := c.lowest[name]
 	if !known {
 		var err error
@@ -81,7 +81,7 @@ func (c *idCheck) firstRow(ctx context.Context, row source.Row, counter position
 	if err := p.send(source.Batch{}); err != nil {
 		return nil, err
 	}
-	name := sqltext.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
+	name := sqltext.TableName(row.Table.TableName)
 	delete(c.lowest, name)
 	column, highest := c.reusedID(&row)
 	if highest == 0 {

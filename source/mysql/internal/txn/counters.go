@@ -69,7 +69,7 @@ func (d *Decoder) isRereading(name sqltext.TableName) bool {
 // checkCounter receives the rows of an insert, and reports whether an operator has skipped them.
 func (d *Decoder) checkCounter(rows []source.Row) (skipped bool, _ error) {
 	c := &d.counters
-	name := sqltext.TableName{Schema: rows[0].Table.Schema, Name: rows[0].Table.Name}
+	name := sqltext.TableName(rows[0].Table.TableName)
 	counter, isFirst := c.tables[name]
 	if !isFirst || d.tx.failAtCommit != nil || d.isRereading(name) {
 		return false, nil //nolint:nilerr // the commit returns that fault

@@ -242,7 +242,7 @@ func (d *Decoder) appendRows(t *table, present []byte, logged int, r *binlog.Rea
 
 func (d *Decoder) rowError(t *table, err error) error {
 	if errors.Is(err, binlog.ErrAmbiguousLabel) {
-		name := sqltext.TableName{Schema: t.Table.Schema, Name: t.Table.Name}
+		name := sqltext.TableName(t.Table.TableName)
 		return d.stopInside(fault.As(client.SchemaUnknownError(name, err.Error())))
 	}
 	return binlog.Undecodable(fmt.Errorf("table %s: %w", t.Table, err))

@@ -37,7 +37,7 @@ func (u Updates) Writers(ctx context.Context, t *source.Table, ids [][]byte) (ma
 		return nil, err
 	}
 	defer db.Close()
-	name := pgsql.Table{Schema: t.Schema, Name: t.Name}
+	name := pgsql.Table(t.TableName)
 	var allowed bool // a refusal would be a line in the server's log
 	err = db.QueryRow(ctx, `SELECT has_column_privilege($1::text, 'xmin', 'SELECT')`, name.String()).Scan(&allowed)
 	if err != nil || !allowed {

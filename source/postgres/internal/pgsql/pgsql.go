@@ -7,10 +7,12 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/outboxd/outboxd/source"
 )
 
-// Table is the unquoted name of a table. Schema is empty until a bare name has been resolved.
-type Table struct{ Schema, Name string }
+// Table is a name that prints quoted. Schema is empty until a bare name has been resolved.
+type Table source.TableName
 
 // String returns the name quoted for SQL.
 func (t Table) String() string {

@@ -51,7 +51,7 @@ type timeColumn struct {
 }
 
 func (c timeColumn) table() string {
-	return pgsql.Table{Schema: c.outbox.Schema, Name: c.outbox.Name}.String()
+	return pgsql.Table(c.outbox.TableName).String()
 }
 
 func (c timeColumn) Default(ctx context.Context) (sql string, now time.Time, err error) {

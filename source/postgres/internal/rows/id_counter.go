@@ -18,7 +18,7 @@ func (r *Reader) IDCounters(ctx context.Context, columns []database.IDColumn) (c
 	}
 	defer db.Close()
 	for _, column := range columns {
-		t := pgsql.Table{Schema: column.Table.Schema, Name: column.Table.Name}
+		t := pgsql.Table(column.Table.TableName)
 		counter, err := idCounter(ctx, db, t, column.Name)
 		if err != nil {
 			return nil, client.Wrap(err, "read the id counter of %s", t)

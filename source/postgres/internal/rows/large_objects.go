@@ -176,7 +176,7 @@ func readCurrentRows(ctx context.Context, db *catalog.Conn, t *source.Table, idC
 	}
 	results, err := db.PgConn().Exec(ctx, fmt.Sprintf("%sSELECT %s, xmin, %s FROM %s WHERE %[2]s = ANY (%[5]s)", rereadSettings,
 		pgsql.Quote(t.Columns[idColumn].Name), pgsql.Quote(t.Columns[payloadColumn].Name),
-		pgsql.Table{Schema: t.Schema, Name: t.Name}, table.ArrayLiteral(ids))).ReadAll()
+		pgsql.Table(t.TableName), table.ArrayLiteral(ids))).ReadAll()
 	if err != nil {
 		return nil, err
 	}

@@ -37,7 +37,6 @@ import (
 	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
 	"github.com/outboxd/outboxd/source/snapshot"
 	"github.com/outboxd/outboxd/source/sortkey"
-	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // Reader reads the tables and the log of one source.
@@ -153,7 +152,7 @@ func (r *Reader) Horizon(ctx context.Context) (xid uint32, relations []uint32, e
 }
 
 // Definition implements database.TableReader.
-func (r *Reader) Definition(ctx context.Context, name tenant.Name) (*source.Table, error) {
+func (r *Reader) Definition(ctx context.Context, name source.TableName) (*source.Table, error) {
 	db, err := r.Dialer.Borrow(ctx)
 	if err != nil {
 		return nil, err

@@ -55,7 +55,7 @@ func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) (row
 	for _, id := range ids {
 		idTexts = append(idTexts, table.IDText(t.Columns[0], id))
 	}
-	name := pgsql.Table{Schema: t.Schema, Name: t.Name}
+	name := pgsql.Table(t.TableName)
 	var partitioned, indexed bool
 	err = db.QueryRow(ctx, rereadableSQL, t.Schema, t.Name, names).Scan(&partitioned, &indexed)
 	switch {

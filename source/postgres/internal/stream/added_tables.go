@@ -147,7 +147,7 @@ func (o *opener) catchUp(ctx context.Context, known, added position.Position) (d
 			lastTx = r.Tx
 			beforeKnown = err == nil && commit < known.LSN
 		}
-		return beforeKnown && !addedTables[pgsql.Table{Schema: r.Table.Schema, Name: r.Table.Name}]
+		return beforeKnown && !addedTables[pgsql.Table(r.Table.TableName)]
 	}
 	from := snapshot.Pair{Known: known.Encode(), New: all.Encode()}
 	return snapshot.CatchUp(from, wal, position.AtOrAfter, delivered), nil

@@ -18,7 +18,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/provision"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	"github.com/outboxd/outboxd/source/snapshot"
-	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // tenantWatch prepares the waiting tenants for one stream, and notices when the tenants change. The stream passes over
@@ -81,8 +80,8 @@ func (w *tenantWatch) changed(ctx context.Context, db *catalog.Conn) (bool, erro
 // other tenants, which have already started and count toward the limit on tenants.
 func (w *tenantWatch) prepareAll(ctx context.Context, db *catalog.Conn, tenants []pgsql.Table, started int) (ready []pgsql.Table, _ error) {
 	// Forget the obstacles of tenants that no longer wait, and report those that were dropped with unpublished rows.
-	w.roster.Retain(func(t tenant.Name) bool { return slices.Contains(tenants, t) })
-	w.roster.ReportDropped(func(t tenant.Name) bool { return !w.existedAtOpen(t) })
+	w.roster.Retain(func(t source.TableName) bool { return slices.Contains(tenants, t) })
+	w.roster.ReportDropped(func(t source.TableName) bool { return !w.existedAtOpen(t) })
 	for _, t := range tenants {
 		if f := fault.As(follow.RequireWithinLimit(started + len(ready) + 1)); f != nil {
 			w.roster.Block(t, f)
