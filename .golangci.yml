@@ -183,6 +183,7 @@ linters:
             - $gostd
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/base/
+            - github.com/outboxd/outboxd/checkpoint$
             - github.com/outboxd/outboxd/preflight$
             - github.com/outboxd/outboxd/source
             - go.uber.org/zap

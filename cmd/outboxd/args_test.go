@@ -49,7 +49,7 @@ func TestEquivalentSpellings(t *testing.T) {
 		"--help": {
 			"help", "-h", "-help", "--help=false",
 		},
-		"help --help": {"help help", "help -h"},
+		"help --help": {"help help", "help -h"}, //nolint:dupword // the help of help
 		"check --help": {
 			"help check", "check -h", "check -help", "check --json -h", "--help check", "-h check",
 			"check -h extra", "help check extra", "--env-file FILE check -h",

@@ -19,7 +19,7 @@ var releasedLabels = map[string]struct {
 	"defaults": {nil, holderLabels{
 		"dead letters false [127.0.0.1:1] outbox.dead-letter true\n",
 		"format",
-		"format\n[{id id} {eventType eventType} {aggregateType aggregateType}] raw fail false false UTC\n",
+		"format\n[{id id} {eventType eventType} {aggregateType aggregateType}] raw fail false false UTC\n", //nolint:dupword // two settings
 		"principal    []\n",
 		"records 1048576 []\n{         } [] { } raw {{topic}-value 0} raw reject\n",
 		"settings",
@@ -33,7 +33,7 @@ var releasedLabels = map[string]struct {
 	}, holderLabels{
 		"dead letters false [127.0.0.1:1] outbox.dead-letter true\n",
 		"format",
-		"format\n[{id id} {eventType eventType} {aggregateType aggregateType}] raw fail false false UTC\n",
+		"format\n[{id id} {eventType eventType} {aggregateType aggregateType}] raw fail false false UTC\n", //nolint:dupword // two settings
 		"principal  relay kafka []\n",
 		"records 1048576 []\n{         } [] { } raw {{topic}-value 0} raw reject\n",
 		"settings",
@@ -59,8 +59,8 @@ var releasedLabels = map[string]struct {
 		"dead letters true [a.example:9093 b.example:9093] letters true\n",
 		"format",
 		"format\n" +
-			"[{id id} {eventType eventType} {aggregateType aggregateType}] connect fail false false UTC\n" +
-			"[{id id} {eventType eventType} {aggregateType aggregateType}] connect fail false false UTC\n",
+			"[{id id} {eventType eventType} {aggregateType aggregateType}] connect fail false false UTC\n" + //nolint:dupword // two settings
+			"[{id id} {eventType eventType} {aggregateType aggregateType}] connect fail false false UTC\n", //nolint:dupword // two settings
 		"principal outboxd   []\n",
 		"records 524288 [https://registry.example]\n" +
 			"{uid entity kind name body at meta trace version seq} [{tenant header tenantId}] {kind order.*} avro {audit-value 3} connect-json id\n" +

@@ -169,7 +169,7 @@ func placeholder(e ast.Expr) string {
 		if len(e.Args) > 0 {
 			return placeholder(e.Args[0])
 		}
-		if method, ok := e.Fun.(*ast.SelectorExpr); ok && method.Sel.Name == "String" {
+		if method, ok := e.Fun.(*ast.SelectorExpr); ok && (method.Sel.Name == "String" || method.Sel.Name == "Dated") {
 			return placeholder(method.X)
 		}
 		return placeholder(e.Fun)

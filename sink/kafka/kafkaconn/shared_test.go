@@ -62,7 +62,8 @@ func TestConnectorsShareNoConnection(t *testing.T) {
 	expect.Equal(t, "the first client dials", dials(one), true)
 	expect.Equal(t, "the connector's next client dials", dials(one), false)
 	expect.Equal(t, "another connector dials", dials(other), true)
-	expect.Equal(t, "every client without Shared dials", dials(alone) && dials(alone), true)
+	expect.Equal(t, "a client without Shared dials", dials(alone), true)
+	expect.Equal(t, "the next one dials too", dials(alone), true)
 
 	idle := one.Shared.currentPool().idle[broker.Addr()][0]
 	release()

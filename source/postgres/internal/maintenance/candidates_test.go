@@ -219,7 +219,7 @@ func TestScanOrder(t *testing.T) {
 			expectSteps(t, selections(s.TakeStatements()), test.order)
 			expect.Equal(t, "resumable", page.Resumable, test.order != physical)
 
-			advice, _, _ := strings.Cut(table.(database.MaintainedTable).MissingAgeIndex(), ` "public"`)
+			advice, _, _ := strings.Cut(table.MissingAgeIndex(), ` "public"`)
 			expect.Equal(t, "the missing index", strings.TrimSuffix(advice, " ON"), strings.TrimSuffix(test.missingIndex, " ON"))
 		})
 	}
@@ -274,7 +274,7 @@ func TestPhysicalOrder(t *testing.T) {
 func TestReadRows(t *testing.T) {
 	const readPart = "SELECT concat_ws(' ', tableoid, ctid, xmin)"
 	read := func(s *scene, rows []database.Candidate, visitErr error) (visited string, err error) {
-		err = s.open().(database.MaintainedTable).ReadRows(s.t.Context(), rows, []string{"topic"}, func(i int, r *source.Row) error {
+		err = s.open().ReadRows(s.t.Context(), rows, []string{"topic"}, func(i int, r *source.Row) error {
 			visited += fmt.Sprintf("%d:%s ", i, r.Values[2].Data)
 			return visitErr
 		})

@@ -50,7 +50,7 @@ func TestMark(t *testing.T) {
 	refuseDrafts := func(_ []byte, r *source.Row) bool { return string(r.Values[2].Data) != "draft" }
 
 	run(t, "updates only the row versions that were accepted", func(t *testing.T, s *scene) {
-		m := s.marker(s.open()).(database.Marker)
+		m := s.marker(s.open())
 		s.Answer(examinePart, row{1, "100 (0,1) 70", "orders"}, row{2, "100 (0,2) 71", "draft"})
 		result, err := m.Mark(t.Context(), ids("1", "2"), refuseDrafts)
 		expect.NoError(t, "mark", err)
@@ -76,7 +76,7 @@ func TestMark(t *testing.T) {
 	})
 
 	run(t, "updates nothing if every row is refused", func(t *testing.T, s *scene) {
-		m := s.marker(s.open()).(database.Marker)
+		m := s.marker(s.open())
 		s.Answer(examinePart, row{2, "100 (0,2) 71", "draft"})
 		result, err := m.Mark(t.Context(), ids("2"), refuseDrafts)
 		expect.NoError(t, "mark", err)

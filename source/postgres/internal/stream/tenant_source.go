@@ -95,7 +95,7 @@ func (t tenantSource) whyWaiting(ctx context.Context, db *catalog.Conn, table pg
 	err := t.examiner.RequireJoinable(ctx, db, table)
 	if f := fault.As(err); f != nil {
 		w.Found, w.Fix = f.Summary(), f.Fix.Advice()
-		return w, nil
+		return w, nil //nolint:nilerr // the fault is the result
 	}
 	if err != nil {
 		return w, err
