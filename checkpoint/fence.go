@@ -31,7 +31,8 @@ func LeaseLost(lease Lease) error {
 	return fmt.Errorf("%w: %s", ErrLeaseLost, cause.Error())
 }
 
-// CheckLease returns ErrLeaseLost if lease is no longer valid. A nil lease passes, because calls without one are not fenced.
+// CheckLease returns ErrLeaseLost if lease is no longer valid. A nil lease passes, because calls without one are not
+// fenced.
 func CheckLease(lease Lease) error {
 	if lease != nil && !lease.Valid() {
 		return LeaseLost(lease)

@@ -89,8 +89,8 @@ func (s Start) Dated() Start {
 	return s + ":" + Start(time.Now().UTC().AddDate(0, 0, spareDays).Format(time.DateOnly))
 }
 
-// AskForStart returns the step that has an operator choose what becomes of the existing rows. lead begins its sentence, as in
-// "Otherwise set".
+// AskForStart returns the step that has an operator choose what becomes of the existing rows. lead begins its sentence,
+// as in "Otherwise set".
 func AskForStart(lead string) fault.Advice {
 	return fault.Do("%s OUTBOXD_START=%s to publish the existing rows first, or OUTBOXD_START=%s to skip them. The choice ends with that day, so it can stay set.",
 		lead, StartSnapshot.Dated(), StartNow.Dated())

@@ -25,8 +25,8 @@ const (
 	kindParked     = "parked"   // a parked entry; followed by a slash and the entry's ID
 	kindLedger     = "ledger"   // a ledger that is too long for the checkpoint record
 	kindPurged     = "purged"   // when rows were last purged
-	kindAttached   = "attached" // see checkpoint.Store.LoadAttachNote
-	kindLosses     = "losses"   // see checkpoint.Store.LoadLossNote
+	kindAttached   = "attached" // see checkpoint.Notes.LoadAttachNote
+	kindLosses     = "losses"   // see checkpoint.Notes.LoadLossNote
 	kindWriter     = "writer"   // a claim; followed by the kind that it is for and a producer ID
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 )
 
-// respell rewrites the documented forms that cobra cannot parse: --version for the command, a long flag with one dash, and
-// --wait DURATION, whose value is optional.
+// respell rewrites the documented forms that cobra cannot parse: --version for the command, a long flag with one dash,
+// and --wait DURATION, whose value is optional.
 func respell(cmd *cobra.Command, args []string) []string {
 	words := []string{}    // for nil, cobra would read os.Args
 	var before *pflag.Flag // the previous word, if it is a flag without =

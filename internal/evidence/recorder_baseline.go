@@ -43,8 +43,8 @@ func (c *baselineCount) stop() {
 }
 
 // countBaseline keeps a connector whose tally begins late, as after a cutover from Debezium, from suspecting the earlier
-// rows. Say that rows 1 to 1000 were published without being counted, and the tally begins with row 1001. The earlier rows
-// would look as if they had bypassed the log.
+// rows. Say that rows 1 to 1000 were published without being counted, and the tally begins with row 1001. The earlier
+// rows would look as if they had bypassed the log.
 //
 // It starts to count the baseline if the checkpoint has no tally, and waits for up to baselineWait. It calls changed,
 // from another goroutine, once the tally has the result. Only the engine's supervisor goroutine may call it, before the

@@ -46,7 +46,8 @@ func (r *Recovery) AddIfLate(table string, listed *database.Listed) (late source
 	return source.Member
 }
 
-// SkimmedIDs returns the ids of a table's skimmed rows, or nil unless they are integers that source.IDBitmapBuilder can hold.
+// SkimmedIDs returns the ids of a table's skimmed rows, or nil unless they are integers that source.IDBitmapBuilder can
+// hold.
 func (r *Recovery) SkimmedIDs(table string) *source.IDBitmap {
 	if s := r.skimming[table]; s != nil && s.ids != nil {
 		return s.ids.IDs()

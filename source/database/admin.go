@@ -12,8 +12,8 @@ type Admin interface {
 	SetupStatements() []string
 	// Setup creates missing objects and reports whether it created any.
 	Setup(ctx context.Context) (created bool, err error)
-	// Locate parses a position that an operator has given, and validates it as Source.Open would. stored is the checkpoint's
-	// current position, or "". The caller must hold the lease.
+	// Locate parses a position that an operator has given, and validates it as Source.Open would. stored is the
+	// checkpoint's current position, or "". The caller must hold the lease.
 	Locate(ctx context.Context, text string, stored source.Position) (source.Position, error)
 
 	// PlanRestart determines where reading can continue. lost is the unusable position, which may be empty, unparsable

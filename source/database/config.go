@@ -27,7 +27,8 @@ type Config struct {
 	// Validate, if not nil, is called with the current definition of each outbox table before anything is read. An error
 	// prevents the start.
 	Validate func(*source.Table) error
-	// Columns names the columns by which rows are listed. If it is nil, the rows that a start leaves out cannot be described.
+	// Columns names the columns by which rows are listed. If it is nil, the rows that a start leaves out cannot be
+	// described.
 	Columns ColumnsFunc
 	// TimeZone, if not nil, returns the zone of a table's timestamps that have none, or nil if that must be assumed.
 	TimeZone func(*source.Table) *time.Location
@@ -40,8 +41,8 @@ type Config struct {
 	OnUpdate source.OnUpdate
 	// Amending applies to the streams, and to every other read of the log.
 	Amending Amending
-	// AddColumns, if not nil, extends in place the rows of LogReader.ScanLog by the columns that they predate, as the engine
-	// does with the rows of a stream.
+	// AddColumns, if not nil, extends in place the rows of LogReader.ScanLog by the columns that they predate, as the
+	// engine does with the rows of a stream.
 	AddColumns func(context.Context, []source.Row) error
 	// WaitForVisibility makes a stream hold back each transaction until other sessions on the server can see it.
 	WaitForVisibility bool
@@ -95,7 +96,8 @@ type SnapshotConfig struct {
 	BestEffort bool
 }
 
-// ForListings returns the settings that order a TableReader's listings.
+// ForListings returns the settings that order a TableReader's listings. Only a snapshot examines the rows for the ids of
+// several hosts, or for ties within an aggregate.
 func (c SnapshotConfig) ForListings() SnapshotConfig {
 	c.HostIDs, c.Aggregates = nil, nil
 	return c

@@ -20,8 +20,8 @@ type Maintainer interface {
 
 // Maintenance is one connection for purging or marking. Its methods, and those of the values that it returns, are
 // called one at a time. No transaction stays open between calls. It never reconnects: after any error except
-// ErrLockTimeout and ErrPartitionChanged, close it and open another, unless it Survives. A missing privilege is a *fault.Error with
-// fault.CodeGrantMissing, whose Fix has the GRANT statements.
+// ErrLockTimeout and ErrPartitionChanged, close it and open another, unless it Survives. A missing privilege is a
+// *fault.Error with fault.CodeGrantMissing, whose Fix has the GRANT statements.
 type Maintenance interface {
 	// Tables returns the configured tables, as the catalog described them when the session was opened.
 	Tables() []MaintainedTable

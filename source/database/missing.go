@@ -33,8 +33,8 @@ const OutboxColumnPattern = "^(payload|aggregate_?(id|type))$"
 const maxSuggestions = 3
 
 // SuggestTable adds the tables that look like an outbox to err, a fault about a configured table that cannot be found.
-// ORMs choose names of their own, such as Django's shop_outbox. columns are those that match OutboxColumnPattern, sorted by
-// table. A table in defaultSchema is named without it. configured is the number of entries in OUTBOXD_TABLES.
+// ORMs choose names of their own, such as Django's shop_outbox. columns are those that match OutboxColumnPattern,
+// sorted by table. A table in defaultSchema is named without it. configured is the number of entries in OUTBOXD_TABLES.
 func SuggestTable(err error, columns []CatalogColumn, defaultSchema string, configured int) error {
 	tables := outboxes(columns)
 	if len(tables) == 0 {

@@ -17,14 +17,14 @@ type MySQL interface {
 	// CheckCurrent asks the server the same, and returns a warning or nothing.
 	CheckCurrent(ctx context.Context) []preflight.Result
 	// GrantUnreadable returns a GRANT statement for each table that the user may not read, which MySQL hides from the other
-	// checks. It covers the named tables and the tenants that at follows; at may be empty. Each statement also allows a purge
-	// if purge is set, and the SQL assignment mark unless that is empty.
+	// checks. It covers the named tables and the tenants that at follows; at may be empty. Each statement also allows a
+	// purge if purge is set, and the SQL assignment mark unless that is empty.
 	GrantUnreadable(ctx context.Context, at source.Position, purge bool, mark string) []string
 	// CounterMayBeReset reports whether DDL before a position may have set a table's id counter back, and no row has
 	// followed. It does no I/O.
 	CounterMayBeReset(at source.Position, t *source.Table) bool
-	// MissingTables returns those of the named tables of a database that are known not to exist. A position does not follow a
-	// renamed table, so only the absence of the old name hints at a rename.
+	// MissingTables returns those of the named tables of a database that are known not to exist. A position does not
+	// follow a renamed table, so only the absence of the old name hints at a rename.
 	MissingTables(ctx context.Context, database string, names []string) ([]string, error)
 }
 
@@ -36,9 +36,9 @@ type Standstill struct {
 	Partial bool
 }
 
-// Finisher is a Stream of MySQL, which can tell at its end how far it has read. A stream needs this if it reports its position
-// only now and then while there are no outbox rows, and its server deletes old logs whether or not they were read.
-// Without the final position, a restart could ask for a log that was read to its end and has since been deleted.
+// Finisher is a Stream of MySQL, which can tell at its end how far it has read. A stream needs this if it reports its
+// position only now and then while there are no outbox rows, and its server deletes old logs whether or not they were
+// read. Without the final position, a restart could ask for a log that was read to its end and has since been deleted.
 type Finisher interface {
 	// Finish ends the stream, and returns a position after its last batch with no row in between, or "".
 	Finish(ctx context.Context) source.Position

@@ -40,9 +40,9 @@ type Positions interface {
 	// is available before any position that covers the table is returned. TakeStarts may be called from any goroutine and
 	// does not block.
 	TakeStarts() []TableStart
-	// CurrentRows describes each configured table's rows, to bound a report that does not list them. Each set includes every
-	// row that was committed, or written to the log as committed, before the call and that still exists. The set of a table
-	// that cannot be read is unbounded.
+	// CurrentRows describes each configured table's rows, to bound a report that does not list them. Each set includes
+	// every row that was committed, or written to the log as committed, before the call and that still exists. The set of
+	// a table that cannot be read is unbounded.
 	CurrentRows(ctx context.Context) (map[string]source.RowSet, error)
 }
 
@@ -54,8 +54,8 @@ type Capture interface {
 	// UncapturedTables returns the tables and patterns that the latest stream found not to be captured, and that the saved
 	// position still lacks. It may be called from any goroutine. The result must not be modified.
 	UncapturedTables(saved source.Position) []string
-	// DescribePosition returns a position's place in the log, as the database's own tools show it. It returns "" if at is not a
-	// position of this source.
+	// DescribePosition returns a position's place in the log, as the database's own tools show it. It returns "" if at is
+	// not a position of this source.
 	DescribePosition(at source.Position) string
 }
 
@@ -67,8 +67,8 @@ type TableChanges struct {
 }
 
 // TableStart describes the rows that a table held at its start position and that will not be published: all of them
-// with source.StartNow, and those that the filter omits with source.StartSnapshot. The start position is where the connector began
-// to publish the table.
+// with source.StartNow, and those that the filter omits with source.StartSnapshot. The start position is where the
+// connector began to publish the table.
 //
 // The type also carries later reports on unpublished rows. Three flags select one of five kinds of report:
 //
@@ -82,8 +82,8 @@ type TableChanges struct {
 //
 // The log shows a bypass as a change such as a table swap, or a write in MySQL's statement format. Nobody chose to
 // omit those rows. A stream reports such a change before it returns a position after it. LogReader.ScanLog reports it
-// before returning. All such changes to a table between two calls of TakeStarts yield one TableStart, and a change that is
-// read again is reported again.
+// before returning. All such changes to a table between two calls of TakeStarts yield one TableStart, and a change that
+// is read again is reported again.
 type TableStart struct {
 	Table   string
 	LeftOut source.RowSet

@@ -9,8 +9,8 @@ import (
 // Postgres is what only a PostgreSQL Database has.
 type Postgres interface {
 	// Horizon returns the id before which every transaction has ended, and the OIDs of the outbox tables and their
-	// partitions. If a row becomes visible in one of those relations later, its xmin is not before xid. That lets a recovery
-	// skip the rows of older transactions.
+	// partitions. If a row becomes visible in one of those relations later, its xmin is not before xid. That lets a
+	// recovery skip the rows of older transactions.
 	Horizon(ctx context.Context) (xid uint32, relations []uint32, err error)
 	// HiddenUpdates deals with the updates that a publication of inserts omits.
 	HiddenUpdates() HiddenUpdates
@@ -35,8 +35,8 @@ type HiddenUpdates interface {
 	Mark(at source.Position, table string) source.Position
 	// IsMarked reports whether at has that mark. It is false for a source that keeps rows as they were inserted.
 	IsMarked(at source.Position) bool
-	// RequireUnmarked returns the fault that Source.Open returns for a marked position. Positions.ValidatePosition accepts one,
-	// because it still shows which rows were delivered.
+	// RequireUnmarked returns the fault that Source.Open returns for a marked position. Positions.ValidatePosition
+	// accepts one, because it still shows which rows were delivered.
 	RequireUnmarked(ctx context.Context, at source.Position) error
 }
 

@@ -28,14 +28,14 @@ type TableReader interface {
 	// migration has removed one of the columns or converted it, so that equal values may have another text.
 	Reread(ctx context.Context, t *source.Table, ids [][]byte) ([]source.Row, error)
 
-	// NewestRows returns the newest row of each non-empty table, without scanning it. Each row has a placeholder Tx without a
-	// commit time.
+	// NewestRows returns the newest row of each non-empty table, without scanning it. Each row has a placeholder Tx
+	// without a commit time.
 	NewestRows(ctx context.Context) ([]source.Row, error)
 	// SampleRows samples the first few tables that have rows. After an error, the samples before it are returned too.
 	//
-	// The rows are found by their key, which says nothing of their age unless it is a number. The recent ones are then found
-	// by their creation time, if that has an index. sortBy may name a column to sort such a table by even without one, which
-	// takes a few seconds at most.
+	// The rows are found by their key, which says nothing of their age unless it is a number. The recent ones are then
+	// found by their creation time, if that has an index. sortBy may name a column to sort such a table by even without
+	// one, which takes a few seconds at most.
 	SampleRows(ctx context.Context, sortBy func(*source.Table) string) ([]RowSample, error)
 	// EstimateRows returns about how many rows each table has, by the server's statistics. It reads no row.
 	EstimateRows(ctx context.Context) (map[string]int64, error)

@@ -286,7 +286,7 @@ func (l *Lease) heartbeat(ctx context.Context) error {
 	return nil
 }
 
-// LossCause implements checkpoint.LossExplainer.
+// LossCause implements database.Lease.
 func (l *Lease) LossCause() error {
 	select {
 	case <-l.done:

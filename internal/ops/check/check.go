@@ -8,7 +8,7 @@
 //   - A step that needs a working database or working brokers does not run without them.
 //   - Some checks run before their prerequisite's result is known, so that frozen servers cost one timeout in all. Each
 //     names what it depends on in the table dependencies, and the report omits what a prerequisite's problem explains.
-//   - Results with the same id and [preflight.Subject] are one problem, found by several steps.
+//   - Results with the same id and [preflight.Result.Subject] are one problem, found by several steps.
 package check
 
 import (

@@ -24,7 +24,7 @@ import (
 // maxPreviewBytes limits each value in a preview.
 const maxPreviewBytes = 2000
 
-// newestRows is the result of database.TableReader.Newest. Rows that come with an error are still usable.
+// newestRows is the result of database.TableReader.NewestRows. Rows that come with an error are still usable.
 type newestRows struct {
 	rows []source.Row
 	err  error

@@ -68,7 +68,7 @@ func (c Contents) lacking(names []string) []string {
 	return without(names, slices.Concat(Names(c.Tables), tenant.FormatPatterns(c.Patterns)))
 }
 
-// Changes implements database.Capture.Compare: it returns the tables and patterns that the configuration has added to
+// Changes implements Capture.CompareTables: it returns the tables and patterns that the configuration has added to
 // or removed from a position. named are the tables that are configured by name, and tenants has the patterns.
 func (t *CaptureTracker) Changes(at source.Position, named []string, tenants *tenant.Selector) database.TableChanges {
 	configured := slices.Concat(named, tenant.FormatPatterns(tenants.Encode()))

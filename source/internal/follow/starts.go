@@ -7,7 +7,7 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 )
 
-// Starts queues the reports that database.Positions.Starts returns to the engine. Each tells which rows of a table
+// Starts queues the reports that Positions.TakeStarts returns to the engine. Each tells which rows of a table
 // will not be published, typically those that it held when the connector started on it. It is safe for concurrent use.
 type Starts struct {
 	mu     sync.Mutex

@@ -26,7 +26,7 @@ type TieSample struct {
 	From, Where string // the table as a FROM item, and the snapshot's condition or ""
 	// Read selects all of the table's columns with the given clauses, which begin with FROM.
 	Read func(clauses string, visit func(*source.Row)) error
-	// AggregateOf identifies a row's aggregate; see database.StreamOptions.Aggregates. It is nil if nothing does.
+	// AggregateOf identifies a row's aggregate; see database.SnapshotConfig.Aggregates. It is nil if nothing does.
 	AggregateOf func(*source.Row) string
 }
 

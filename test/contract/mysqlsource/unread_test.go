@@ -91,7 +91,7 @@ func TestUnreadMatchesStream(t *testing.T) {
 	})
 }
 
-// MySQL ends a dump whose statement is killed as if the binlog had ended. Unread must not take that for the mark.
+// MySQL ends a dump whose statement is killed as if the binlog had ended. ScanLog must not take that for the mark.
 func TestUnreadOfInterruptedDump(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, narrowed(flavors, "mysql"), func(t *testing.T, server string) {

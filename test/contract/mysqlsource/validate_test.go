@@ -164,7 +164,7 @@ func TestRejectsInvalidPositions(t *testing.T) {
 	}
 }
 
-// requireRejected requires Judge, Unread and a stream to reject a position. They run at the same time
+// requireRejected requires ValidatePosition, ScanLog and a stream to reject a position. They run at the same time
 // because each gives the server 15 s to execute missing GTIDs.
 func (d testDB) requireRejected(t *testing.T, s database.Database, at source.Position, code string) *fault.Error {
 	t.Helper()
@@ -185,7 +185,7 @@ func (d testDB) requireRejected(t *testing.T, s database.Database, at source.Pos
 	return streamStops(t, s, at, code)
 }
 
-// streamStops requires a fault before the first row. Judge does not see damage after the position; a stream does.
+// streamStops requires a fault before the first row. ValidatePosition does not see damage after the position; a stream does.
 func streamStops(t *testing.T, s database.Database, at source.Position, code string) *fault.Error {
 	t.Helper()
 	stream, err := s.Open(t.Context(), at)

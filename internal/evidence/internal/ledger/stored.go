@@ -9,7 +9,8 @@ import (
 // Parse refuses a ledger with an unknown field. So that a rollback works, whatever was added to the format later is
 // stored as an exclusion. The two texts are stored and compared, so they must not change.
 const (
-	// alteredReason marks the Unverified exclusion with a table's altered rows. A reader that does not know it keeps those rows too.
+	// alteredReason marks the Unverified exclusion with a table's altered rows. A reader that does not know it keeps
+	// those rows too.
 	alteredReason = "a published column was updated"
 	// settingsKind is the kind of an exclusion without rows, which every release ignores and saves again. Its reason is
 	// a settingsNote. The first table has it for all, because there may be thousands of tenants with the same settings.

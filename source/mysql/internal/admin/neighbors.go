@@ -30,7 +30,7 @@ func (o OwnerCheck) MayCover(ctx context.Context, positions []source.Position) (
 	return results, nil
 }
 
-// MissingTables implements database.TableFinder.
+// MissingTables implements database.MySQL.
 func (o OwnerCheck) MissingTables(ctx context.Context, database string, names []string) (missing []string, _ error) {
 	q, err := o.Validator.Client.Connect(ctx)
 	if err != nil {

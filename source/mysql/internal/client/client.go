@@ -53,9 +53,9 @@ type Config struct {
 	ServerID uint32         // 0 derives one from Name and URL
 	// IAMToken, if not nil, replaces the password. It is called for each connection.
 	IAMToken func(ctx context.Context, addr, user string) (string, error)
-	// Session, if not nil, is shared with the other clients that are given it, while one of them calls KeepSession. Each login
-	// of Connect replaces it. So what a caller has read on a session of its own is never compared with an older session,
-	// which might be on a former primary.
+	// Session, if not nil, is shared with the other clients that are given it, while one of them calls KeepSession. Each
+	// login of Connect replaces it. So what a caller has read on a session of its own is never compared with an older
+	// session, which might be on a former primary.
 	Session *login.Kept
 }
 

@@ -27,8 +27,8 @@ type OwnerCheck struct {
 	Tables *session.Tables
 }
 
-// VerifyOwner returns a fault if stored belongs to another database, message prefix or set of tables in the same cluster. It
-// accepts a position of another cluster, because validating the position reports that.
+// VerifyOwner returns a fault if stored belongs to another database, message prefix or set of tables in the same
+// cluster. It accepts a position of another cluster, because validating the position reports that.
 func (o *OwnerCheck) VerifyOwner(ctx context.Context, stored source.Position) error {
 	stored = snapshot.KnownPosition(stored)
 	pos, err := position.Parse(stored)

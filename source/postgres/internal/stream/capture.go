@@ -24,8 +24,8 @@ type captureSource struct {
 	tenants *tenant.Selector
 }
 
-// CompareTables returns the tables and patterns that the configuration has added to or removed from a position. Tenants are
-// represented by their pattern.
+// CompareTables returns the tables and patterns that the configuration has added to or removed from a position. Tenants
+// are represented by their pattern.
 func (c captureSource) CompareTables(at source.Position) database.TableChanges {
 	named := slices.DeleteFunc(slices.Clone(c.tables.All()), func(t pgsql.Table) bool { return c.tenants.Has(t) })
 	return c.Changes(at, follow.Names(named), c.tenants)
