@@ -87,7 +87,7 @@ type Refusal struct {
 	Advice fault.Advice
 }
 
-// FullAdvice returns Fix and Advice together.
+// FullAdvice returns Fix and Advice together. Either may be empty, so a reader calls this.
 func (r *Refusal) FullAdvice() fault.Advice { return fault.Join(fault.Text(r.Fix), r.Advice) }
 
 func (r *Refusal) Error() string { return fmt.Sprintf("%s: %s", r.Reason, r.Detail) }

@@ -33,7 +33,9 @@ func respell(cmd *cobra.Command, args []string) []string {
 		case !strings.HasPrefix(arg, "-"):
 			cmd, _, _ = cmd.Find([]string{arg})
 			words = append(words, arg)
-		case flag == nil:
+		case arg == "--h":
+			words = append(words, "--help")
+		case !hasFlag(cmd.Root(), name):
 			words = append(words, arg)
 		default:
 			words = append(words, "--"+strings.TrimLeft(arg, "-"))
@@ -45,15 +47,23 @@ func respell(cmd *cobra.Command, args []string) []string {
 	return words
 }
 
+// hasFlag reports whether cmd or a command below it has a flag.
+func hasFlag(cmd *cobra.Command, name string) bool {
+	return cmd.Flag(name) != nil || slices.ContainsFunc(cmd.Commands(), func(sub *cobra.Command) bool { return hasFlag(sub, name) })
+}
+
 func isDuration(s string) bool {
 	_, err := time.ParseDuration(s)
 	return err == nil
 }
 
 // refuseSkipped fails if cobra has passed over a word on its way to cmd: one after --, as in "outboxd -- help run", or
-// one that pflag takes for a flag of go test.
-func refuseSkipped(cmd *cobra.Command, args []string) error {
-	skipped := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return !strings.HasPrefix(arg, "-test.") })
+// one that pflag takes for a flag of go test. words is the result of respell, which has joined each value to its flag.
+func refuseSkipped(cmd *cobra.Command, words []string) error {
+	if end := slices.Index(words, "--"); end >= 0 {
+		words = words[:end]
+	}
+	skipped := slices.DeleteFunc(slices.Clone(words), func(arg string) bool { return !strings.HasPrefix(arg, "-test.") })
 	cmd.VisitParents(func(parent *cobra.Command) { skipped = append(skipped, parent.Flags().Args()...) })
 	return maxArgs(0)(cmd, skipped)
 }

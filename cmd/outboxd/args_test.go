@@ -51,7 +51,7 @@ func TestEquivalentSpellings(t *testing.T) {
 		},
 		"help --help": {"help help", "help -h"}, //nolint:dupword // the help of help
 		"check --help": {
-			"help check", "check -h", "check -help", "check --json -h", "--help check", "-h check",
+			"help check", "check -h", "check --h", "check -help", "check --json -h", "--help check", "-h check",
 			"check -h extra", "help check extra", "--env-file FILE check -h",
 		},
 		"checkpoint --help":      {"checkpoint", "checkpoint -h", "checkpoint -help", "help checkpoint"},
@@ -86,6 +86,8 @@ func TestFlagValuesAreNotInterpreted(t *testing.T) {
 		"skip --id --help --reason -h --yes":             `skip id="--help" skip="" reason="-h"`,
 		"skip --id -- --reason - --yes":                  `skip id="--" skip="" reason="-"`,
 		"skip --id a=b --reason=c=d --yes":               `skip id="a=b" skip="" reason="c=d"`,
+		"skip --id 5 --reason -test.x --yes":             `skip id="5" skip="" reason="-test.x"`,
+		"parked release --yes -- -test.topic":            `parked-release id="-test.topic" skip="" reason=""`,
 		"pause --reason resume --yes":                    `pause id="" skip="" reason="resume"`,
 		"pause --reason '' --yes":                        `pause id="" skip="" reason=""`,
 		"resume --reason -version --yes":                 `resume id="" skip="" reason="-version"`,
@@ -179,4 +181,10 @@ func TestValueOfAnUnknownFlagIsNotShown(t *testing.T) {
 		o.expectExit(2)
 		o.expectNotInStderr("hunter2")
 	}
+}
+
+func TestMisplacedFlagWithOneDashIsNamedInFull(t *testing.T) {
+	t.Parallel()
+	invoke(t, env(t), fields("-json status")...).expectFound("outboxd status --json")
+	invoke(t, env(t), fields("status -dry-run")...).expectFound("unknown flag --dry-run")
 }

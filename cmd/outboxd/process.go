@@ -59,12 +59,13 @@ func (p *process) execute(ctx context.Context, args []string) int {
 // runCommand returns the command that it ran, or the root if args name none, together with that command's error.
 func (p *process) runCommand(ctx context.Context, args []string) (*cobra.Command, error) {
 	root := newRootCommand(p)
-	root.SetArgs(respell(root, args))
+	words := respell(root, args)
+	root.SetArgs(words)
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		if cmd.Flag("help").Changed { // cobra would run the command after --help=false
 			return pflag.ErrHelp
 		}
-		return refuseSkipped(cmd, args)
+		return refuseSkipped(cmd, words)
 	}
 
 	// For "outboxd checkpoint move", cobra shows the help of checkpoint and succeeds, without validating the operands.

@@ -53,7 +53,7 @@ func (s *carryoverCheck) verifyCheckpoint(ctx context.Context, saved checkpoint.
 // A search that this instance has made as a standby does not count. Since then, the active instance may have saved in
 // another store, or parked events in another topic.
 func (s *carryoverCheck) check(ctx context.Context, saved checkpoint.Checkpoint, found bool) error {
-	search := carryover.Search{Parts: s.parts, Source: s.source}
+	search := carryover.Search{Parts: s.parts, DB: s.source}
 	if s.searched {
 		if saved.Position == s.owned {
 			return nil

@@ -335,7 +335,7 @@ func (conn *Connector) inspect(ctx context.Context) (database.TableChanges, erro
 		return database.TableChanges{}, err
 	}
 	defer db.ReuseConnections()()
-	if err := (carryover.Search{Parts: p, Source: db}).CheckOwner(ctx, saved.Position); err != nil {
+	if err := (carryover.Search{Parts: p, DB: db}).CheckOwner(ctx, saved.Position); err != nil {
 		return database.TableChanges{}, err
 	}
 	if err := conn.judgeUnlessStreamed(ctx, db, saved.Position); err != nil {

@@ -50,6 +50,7 @@ func RunRecovery(ctx context.Context, cfg pipeline.Config, from database.Source,
 	cfg.Recovering = true
 	cfg.IgnorePause = true
 	cfg.HoldOnStop = false
+	cfg.SinkOutage = nil // the lease is the recovery's, so the engine must not give it up
 	// These two work with the positions of the configured source, not with those of a recovery.
 	cfg.Positions = nil
 	cfg.Tables = nil

@@ -63,7 +63,7 @@ func newWorkers(
 	w := &workers{parts: p, log: log}
 	access := w.maintenance(log.Named("maintenance"))
 	if p.Source.MySQL() { // from one login to the next, the source remembers what the binlog has shown about a replica
-		if access.Source, err = p.NewDatabase(nil, access.Log); err != nil {
+		if access.DB, err = p.NewDatabase(nil, access.Log); err != nil {
 			return nil, err
 		}
 	}

@@ -18,8 +18,8 @@ import (
 type Maintenance struct {
 	Parts *Parts
 	Log   *zap.Logger
-	// Source is the connector's own source, if the caller has one that nothing else is using. Otherwise Open builds one.
-	Source database.Database
+	// DB is the connector's own database, if the caller has one that nothing else is using. Otherwise Open builds one.
+	DB database.Database
 	// Lease returns the instance's current lease, under which notes are saved, or nil if it has none. A CLI command
 	// never holds one, and leaves the field nil.
 	Lease func() checkpoint.Lease
@@ -27,7 +27,7 @@ type Maintenance struct {
 
 // Open opens a maintenance session as the maintenance user, and verifies that it is on the source's database.
 func (m Maintenance) Open(ctx context.Context) (_ database.Maintenance, err error) {
-	writer := m.Source
+	writer := m.DB
 	if writer == nil {
 		if writer, err = m.Parts.NewDatabase(nil, m.Log); err != nil {
 			return nil, err

@@ -27,8 +27,8 @@ type Config struct {
 	// Validate, if not nil, is called with the current definition of each outbox table before anything is read. An error
 	// prevents the start.
 	Validate func(*source.Table) error
-	// Columns names the columns by which rows are listed. If it is nil, the rows that a start leaves out cannot be
-	// described.
+	// Columns applies wherever a caller passes none, as to the rows that a start leaves out, and to maintenance. Those need
+	// it.
 	Columns ColumnsFunc
 	// TimeZone, if not nil, returns the zone of a table's timestamps that have none, or nil if that must be assumed.
 	TimeZone func(*source.Table) *time.Location

@@ -9,8 +9,10 @@
 //	Admin        creates or replaces what a connector has on the server
 //	Maintainer   deletes and marks delivered rows
 //
-// A third database implements all of them, and takes a [Config]. Packages sourcetest and sourcesuite have the tests that
-// it must pass. [Postgres] and [MySQL] list what only that database has; a caller asks for those with a type assertion.
+// A third database takes a [Config], and implements these roles and the interfaces that they return: [Lease], [Stream],
+// tenant.Source, and [Maintenance] with its [MaintainedTable], [Deleter] and [Marker]. CONTRIBUTING.md says how to test
+// and register it. [Postgres] and [MySQL] list what only that database has; a caller asks for those with a type
+// assertion.
 //
 // Tables are named as by source.Table.String. A *fault.Error needs an operator, and any other error is temporary.
 // Comments cite the invariants of docs/development/architecture.md by number, such as (I6).

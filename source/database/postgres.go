@@ -6,7 +6,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Postgres is what only a PostgreSQL Database has.
+// Postgres is what only a PostgreSQL Database has. The steps that manage its slot and publication, as in a teardown or a
+// cutover, are not listed: they take a *postgres.Source.
 type Postgres interface {
 	// Horizon returns the id before which every transaction has ended, and the OIDs of the outbox tables and their
 	// partitions. If a row becomes visible in one of those relations later, its xmin is not before xid. That lets a

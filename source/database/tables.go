@@ -81,7 +81,8 @@ type Listing struct {
 	Transient bool
 	// Skim, if not nil, selects each table's rows, so that a recovery can count old rows instead of listing them. The
 	// fields above must then not select rows themselves, and only an ordered listing has ranks.
-	Skim    Skimmer
+	Skim Skimmer
+	// Columns is required. It is called with each table before its rows are read, and applies instead of Config.Columns.
 	Columns ColumnsFunc
 }
 

@@ -25,8 +25,9 @@ import (
 
 // Source is the database.Database of MySQL and MariaDB.
 type Source struct {
-	*rows.Reader   // the LogReader and the TableReader
-	*admin.Checker // with OwnerCheck, most of the Checker
+	// These parts supply their methods directly. ScanLog is wrapped below.
+	*rows.Reader   // TableReader, LogReader, CoveredTables, CurrentRows
+	*admin.Checker // Check, CheckFirst, CheckResume, Setup, CheckCurrent and GrantUnreadable
 	admin.OwnerCheck
 	database.Capture
 

@@ -26,8 +26,9 @@ import (
 
 // Source is the database.Database of PostgreSQL.
 type Source struct {
-	*rows.Reader   // the LogReader and the TableReader
-	*admin.Checker // with Ownership, most of the Checker
+	// These parts supply their methods directly. ScanLog is wrapped below.
+	*rows.Reader   // TableReader, LogReader, CoveredTables, CurrentRows and most of database.Postgres
+	*admin.Checker // Check, CheckFirst and CheckResume
 	database.Ownership
 	database.Capture
 

@@ -9,6 +9,9 @@
 // [Plan]. A [Source] then yields those rows to an ordinary engine: first those that only the tables have, in snapshot
 // order, and then those in the log. Parking, exactly-once delivery and rejections therefore work as in `outboxd run`.
 //
+// So the rows are read twice, and no payload is kept in between. The comparer reads them with the database's List and
+// ScanLog. The Source lists the tables again, and then opens a stream. Options.Publish gives it to the engine.
+//
 // Until the last row is delivered, the checkpoint holds an [Intent] instead of a position. No progress needs to survive
 // a crash. Each aggregate's missing events are published in order, so the next attempt compares again and publishes the
 // rest. See docs/development/adr/0018-recovery.md.

@@ -16,8 +16,6 @@ import (
 // that says so, and wraps the source's own. With transactions that end at 10, 20 and 30, the last being lastTx, the
 // stream yields Intent{Start: 10}, Intent{Start: 20} and 30. Saving the unwrapped 30 ends the recovery.
 type logStream struct {
-	database.NoStats
-
 	finalStream // takes over after lastTx, and yields nothing
 
 	log    database.Stream

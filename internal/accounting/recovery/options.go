@@ -30,7 +30,7 @@ type Options struct {
 	AwaitsTopics func(fault.Advice)
 	Progress     func(what string, done, total int64)
 	// Publish runs an engine on the source until the saved position is no longer an intent. It passes the number of
-	// delivered events to progress.
+	// delivered events to progress. The command passes app.PublishRecovery, which is in a higher layer.
 	Publish func(ctx context.Context, from database.Source, store checkpoint.Store, progress func(delivered int64)) error
 }
 

@@ -23,7 +23,7 @@ type Source struct {
 	DB      database.Database
 	Lease   database.Lease // held by the caller
 	Plan    *Plan
-	Columns func(*source.Table) (id, created string, err error)
+	Columns database.ColumnsFunc
 	// Route converts rows to messages. It must not be the engine's own router, which runs concurrently.
 	Route func([]source.Row, []sink.Message) ([]sink.Message, error)
 	// Selects reports whether a row is an event. If it is nil, every row is.

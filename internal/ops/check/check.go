@@ -76,7 +76,7 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 		move = checkMove(ctx, p, servers.store().saved, tables)
 		results.add(move...)
 		results.add(checkReusedIDs(ctx, p.Config, db, servers.store().saved, tables)...)
-		results.add(checkKeptRows(ctx, wiring.Maintenance{Parts: p, Log: log, Source: db}, store, servers.store().saved)...)
+		results.add(checkKeptRows(ctx, wiring.Maintenance{Parts: p, Log: log, DB: db}, store, servers.store().saved)...)
 		newest.rows, newest.err = db.NewestRows(ctx)
 		if len(newest.rows) > 0 {
 			samples = sampleRows(ctx, p.Config, db, servers.store())

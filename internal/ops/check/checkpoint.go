@@ -96,7 +96,7 @@ func checkCheckpoint(ctx context.Context, p *wiring.Parts, state storeState, tra
 		firstStart.Add(fault.Do("%s", fix))
 	}
 	if db != nil {
-		search := carryover.Search{Parts: p, Source: db}
+		search := carryover.Search{Parts: p, DB: db}
 		if err := search.CheckWith(ctx, saved, traces, warn); err != nil {
 			return []preflight.Result{preflight.Failed(checkpointCheck, err)}
 		}

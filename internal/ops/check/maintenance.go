@@ -30,7 +30,7 @@ func checkMaintenance(ctx context.Context, p *wiring.Parts, db database.Database
 	hasOwnURL := settings.Login.URL != ""
 	const sameDatabase = "OUTBOXD_MAINTENANCE_URL reaches the same server and database as the source"
 
-	session, err := wiring.Maintenance{Parts: p, Log: log, Source: db}.Open(ctx)
+	session, err := wiring.Maintenance{Parts: p, Log: log, DB: db}.Open(ctx)
 	if err != nil {
 		if hasOwnURL || settings.HasWorker() {
 			results.Add("table.maintenance", sameDatabase, err)

@@ -47,8 +47,8 @@ func WarnIn(log *zap.Logger) Warner {
 // Search looks for the state of a connector. It changes nothing.
 type Search struct {
 	Parts *wiring.Parts
-	// Source is the connector's source, which nothing else may use during a call. If it is nil, one is built.
-	Source database.Database
+	// DB is the connector's database, which nothing else may use during a call. If it is nil, one is built.
+	DB database.Database
 }
 
 // Check returns a *fault.Error if the connector would start with another's state, or without its own. own is the
@@ -105,10 +105,10 @@ func (s Search) findElsewhere(ctx context.Context, own checkpoint.Checkpoint, tr
 	return s.findRenamed(ctx, traces, warn)
 }
 
-// source returns Source, or else a new source.
+// source returns DB, or else a new one.
 func (s Search) source() (database.Database, error) {
-	if s.Source != nil {
-		return s.Source, nil
+	if s.DB != nil {
+		return s.DB, nil
 	}
 	return sourceFor(s.Parts, "")
 }

@@ -41,7 +41,7 @@ type Sampled struct {
 	Defaults func() (map[string]string, error)
 }
 
-// Newest implements database.TableReader. The first named tables are those that OUTBOXD_TABLES names, and the tenants
+// Newest implements TableReader.NewestRows. The first named tables are those that OUTBOXD_TABLES names, and the tenants
 // follow. After an error, the rows that were found before it are returned too.
 func Newest[Name any](tables []Name, named int, open func(Name) (Sampled, error)) (rows []source.Row, _ error) {
 	for _, name := range tables {

@@ -185,7 +185,8 @@ func (d testDB) requireRejected(t *testing.T, s database.Database, at source.Pos
 	return streamStops(t, s, at, code)
 }
 
-// streamStops requires a fault before the first row. ValidatePosition does not see damage after the position; a stream does.
+// streamStops requires a fault before the first row. ValidatePosition does not see damage after the position; a stream
+// does.
 func streamStops(t *testing.T, s database.Database, at source.Position, code string) *fault.Error {
 	t.Helper()
 	stream, err := s.Open(t.Context(), at)

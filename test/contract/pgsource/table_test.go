@@ -108,21 +108,21 @@ func TestNames(t *testing.T) {
 		all = append(all, name)
 		d.Exec(t, "CREATE SCHEMA IF NOT EXISTS "+pgx.Identifier{name.Schema}.Sanitize())
 		d.Exec(t, "GRANT USAGE ON SCHEMA "+pgx.Identifier{name.Schema}.Sanitize()+" TO cdc")
-		d.Exec(t, fmt.Sprintf(`CREATE TABLE %s (id bigint, "Aggregate ""Id""" text, "наклад.ка" jsonb, extra%d text)`, name, i))
-		d.Exec(t, fmt.Sprintf("ALTER TABLE %s OWNER TO cdc", name))
+		d.Exec(t, fmt.Sprintf(`CREATE TABLE %s (id bigint, "Aggregate ""Id""" text, "наклад.ка" jsonb, extra%d text)`, quoted(name), i))
+		d.Exec(t, fmt.Sprintf("ALTER TABLE %s OWNER TO cdc", quoted(name)))
 	}
 	c := d.config()
 	c.Tables = all
 	r := open(t, c)
 	var ids []string
 	for i, name := range all {
-		d.Exec(t, fmt.Sprintf(`INSERT INTO %s VALUES (%d, 'k', '{}', 'e')`, name, i))
+		d.Exec(t, fmt.Sprintf(`INSERT INTO %s VALUES (%d, 'k', '{}', 'e')`, quoted(name), i))
 		ids = append(ids, fmt.Sprint(i))
 	}
 	d.Exec(t, insert(99)) // not a configured table
 	for i, row := range r.expect(t, ids...) {
 		if row.Table.Schema != all[i].Schema || row.Table.Name != all[i].Name {
-			t.Errorf("a row of %s, want %s", row.Table, all[i])
+			t.Errorf("a row of %s, want %s", row.Table, quoted(all[i]))
 		}
 		if text(row, `Aggregate "Id"`) != "k" || text(row, "наклад.ка") != "{}" || text(row, fmt.Sprintf("extra%d", i)) != "e" {
 			t.Errorf("row of %s: %+v", row.Table, row.Values)
@@ -205,3 +205,5 @@ func TestInheritanceChildMustBeConfigured(t *testing.T) {
 	sourcesuite.Same(t, "the table", rows["outbox"], sourcesuite.Numbers(1, 1))
 	sourcesuite.Same(t, "its child", rows["outbox_2026"], sourcesuite.Numbers(2, 2))
 }
+
+func quoted(t source.TableName) string { return pgx.Identifier{t.Schema, t.Name}.Sanitize() }

@@ -135,7 +135,7 @@ func TestOpenValidatesStoredPosition(t *testing.T) {
 // It omits restart_lsn, which the server advances by itself while a reader is connected.
 func (d testDB) slots(t *testing.T) (text string) {
 	t.Helper()
-	if err := d.SQL().QueryRowContext(t.Context(), `SELECT coalesce(string_agg(concat_ws(' ', slot_name, testDB, confirmed_flush_lsn), ', '), 'none')
+	if err := d.SQL().QueryRowContext(t.Context(), `SELECT coalesce(string_agg(concat_ws(' ', slot_name, database, confirmed_flush_lsn), ', '), 'none')
 		FROM pg_replication_slots WHERE slot_name = $1`, d.slot).Scan(&text); err != nil {
 		t.Fatal(err)
 	}

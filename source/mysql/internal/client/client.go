@@ -9,7 +9,7 @@
 //
 // Each step of a start or a check connects and disconnects, as if it were alone. Within [Client.ReuseSessions], the steps
 // then hand one session on, instead of each logging in. The periodic jobs of a running instance do so through
-// [Client.ShareSession].
+// Config.Session.
 //
 // Errors that a retry cannot fix are returned as faults; see [Explain].
 package client
@@ -139,7 +139,7 @@ func (c *Client) Refresh(ctx context.Context) (*Session, error) {
 	return q, nil
 }
 
-// Connect is ConnectAnew, but may return a recent session instead; see ReuseSessions and ShareSession.
+// Connect is ConnectAnew, but may return a recent session instead; see ReuseSessions and Config.Session.
 func (c *Client) Connect(ctx context.Context) (*Session, error) {
 	if q := c.spares.take(ctx, c.Pinned); q != nil {
 		q.client = c

@@ -3,7 +3,7 @@
 //
 // To find out which rows are delivered, a command takes three steps:
 //
-//  1. [Reader.ListSkimming] reads rows from the tables.
+//  1. [Reader.List] reads rows from the tables.
 //  2. [Reader.LogEnd] returns a point of the binlog that follows all those rows.
 //  3. Unless the checkpoint has passed that point ([Reader.HasPassed]), [Reader.ScanLog] reads the binlog between the
 //     two. The rows that it finds are pending.

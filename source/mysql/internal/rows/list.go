@@ -72,7 +72,7 @@ type tableLister struct {
 	name   sqltext.TableName
 	what   database.Listing
 	skim   database.Skimmer // may be nil
-	limit  *int             // how many more rows ListFirst wants; nil for ListSkimming
+	limit  *int             // how many more rows ListFirst wants; nil for List
 }
 
 // list runs a single query, which the server pauses while emit blocks.

@@ -30,7 +30,7 @@ const (
 
 // monitor runs beside a stream. It periodically measures binlog retention and the server's clock, and verifies the
 // lease. It uses a new connection each time, so it notices when the address leads to another server. The instance's
-// other jobs may borrow that until the next; see client.Client.ShareSession.
+// other jobs may borrow that until the next; see client.Config.Session.
 type monitor struct {
 	client    *client.Client // a clone for the monitor alone
 	lease     *heldLease     // may be nil
