@@ -11,7 +11,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/base/retry"
@@ -210,26 +209,3 @@ func (r *round) report(status pipeline.Status) error {
 	r.listener.close()
 	return nil
 }
-
-// memoryStore is a checkpoint.Store that lasts for one round.
-type memoryStore struct {
-	checkpoint.Store // nil: an engine calls only the methods below
-
-	saved atomic.Pointer[checkpoint.Checkpoint]
-}
-
-func (m *memoryStore) Load(context.Context) (checkpoint.Checkpoint, error) {
-	if c := m.saved.Load(); c != nil {
-		return *c, nil
-	}
-	return checkpoint.Checkpoint{}, checkpoint.ErrNone
-}
-
-func (m *memoryStore) Save(_ context.Context, c checkpoint.Checkpoint) error {
-	m.saved.Store(&c)
-	return nil
-}
-
-func (m *memoryStore) Under(checkpoint.Lease) checkpoint.Store { return m }
-func (m *memoryStore) LedgerLimit() int                        { return 0 }
-func (m *memoryStore) Close() error                            { return nil }

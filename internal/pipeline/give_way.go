@@ -137,7 +137,7 @@ func triesToPublish(s State) bool { return s == Starting || s == Waiting || s ==
 //
 // A command that has arrived since the watch decided fails once this instance is a standby.
 func (s *supervisor) giveWay(running context.Context, cause cutOffError) {
-	if isLost(s.lease) { // it has gone since the watch decided
+	if s.lease == nil || isLost(s.lease) { // it has gone since the watch decided
 		return
 	}
 	if s.sink != nil {

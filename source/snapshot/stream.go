@@ -115,7 +115,7 @@ func Start(cfg Config) *Stream {
 		ended:        make(chan struct{}),
 	}
 	if cfg.Log == nil {
-		s.log = noLog{}
+		s.StreamStats, s.log = noLog{}, noLog{}
 	}
 	w := &Writer{cfg: cfg, batches: s.batches, closing: closing, lastReceived: s.lastReceived, loggedAt: now}
 	go func() {

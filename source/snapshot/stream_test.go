@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 )
@@ -64,6 +65,16 @@ func mustNext(t *testing.T, s database.Stream) source.Batch {
 		t.Fatal(err)
 	}
 	return b
+}
+
+func TestStreamWithoutALogHasNoStats(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := Start(testConfig(&fakeReader{}))
+		defer s.Close(t.Context())
+		expect.Equal(t, "bytes", s.ReceivedBytes(), 0)
+		expect.Equal(t, "wait", s.Waiting(), nil)
+		expect.Equal(t, "retention", s.Retention(), database.Retention{})
+	})
 }
 
 func TestStreamYieldsTablesThenLog(t *testing.T) {
