@@ -122,7 +122,7 @@ func open(ctx context.Context, disconnect func(), cfg Config, log *zap.Logger) (
 		err = p.InitID()
 	} else {
 		s.txn = txn.NewManager(cfg.txnConfig(), client, p, log)
-		err = s.txn.Init(ctx)
+		err = s.txn.TakeOver(ctx)
 	}
 	if err != nil {
 		_ = p.Close(ctx)

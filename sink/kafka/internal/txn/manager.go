@@ -1,7 +1,7 @@
 // Package txn runs a producer's Kafka transactions (KIP-98), for exactly-once delivery. Partitions are added to the
 // open transaction before anything is sent to them, and Commit ends it.
 //
-// There is no abort. Any failure stops the producer, and the next Manager's Init ends what was left open. The
+// There is no abort. Any failure stops the producer, and the next Manager's TakeOver ends what was left open. The
 // coordinator then raises the epoch, which fences anything the old producer still sends.
 //
 // The checkpoint records are written in the same transaction as the events, so that both are committed or neither.
@@ -24,7 +24,7 @@
 //
 // If any leader epoch has changed, the Manager makes a repair: an empty transaction on the same partitions, which ends
 // as the last one did, and so writes the marker again. Each checkpoint lists the partitions and their leader epochs in
-// a header, so that the next instance can make the repair in [Manager.Init].
+// a header, so that the next instance can make the repair in [Manager.TakeOver].
 package txn
 
 import (
@@ -89,7 +89,7 @@ type coordinator interface {
 	Forget()
 }
 
-// NewManager returns a manager for p. Call Init before using it.
+// NewManager returns a manager for p. Call TakeOver before using it.
 func NewManager(cfg Config, client sarama.Client, p *producer.Producer, log *zap.Logger) *Manager {
 	return &Manager{
 		cfg:               cfg,

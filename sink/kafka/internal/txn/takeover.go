@@ -23,10 +23,10 @@ type CheckpointReader interface {
 	Header(ctx context.Context, name string) (value []byte, open bool, err error)
 }
 
-// Init takes over the transactional ID and sets the producer's ID. It aborts a transaction that the previous producer
+// TakeOver takes over the transactional ID and sets the producer's ID. It aborts a transaction that the previous producer
 // left open, and repairs the last transaction if a marker may be missing. Otherwise the end of the next transaction
 // would decide the fate of those older records too.
-func (m *Manager) Init(ctx context.Context) error {
+func (m *Manager) TakeOver(ctx context.Context) error {
 	last, wasRepair, err := m.settleLastTransaction(ctx)
 	if err != nil {
 		return err
@@ -55,7 +55,7 @@ func (m *Manager) expectCheckpoint() {
 	}
 }
 
-// takeOverCommitted is Init after a committed transaction. recorded has the leader epochs that its checkpoint lists.
+// takeOverCommitted is TakeOver after a committed transaction. recorded has the leader epochs that its checkpoint lists.
 func (m *Manager) takeOverCommitted(ctx context.Context, last sarama.TransactionState, recorded leaderEpochs) error {
 	current, err := m.awaitLeaders(ctx, recorded)
 	if err != nil {
@@ -74,7 +74,7 @@ func (m *Manager) takeOverCommitted(ctx context.Context, last sarama.Transaction
 	return m.repairMarkers(ctx, current, commit)
 }
 
-// takeOverUncommitted is Init after a transaction that was aborted or is still open. The takeover aborts an open one,
+// takeOverUncommitted is TakeOver after a transaction that was aborted or is still open. The takeover aborts an open one,
 // and those markers can be omitted too. So the leader epochs are compared both before and after it.
 func (m *Manager) takeOverUncommitted(ctx context.Context, last sarama.TransactionState, recorded leaderEpochs) error {
 	// The checkpoint may not list the partitions of this transaction, so add them.
