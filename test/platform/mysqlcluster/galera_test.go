@@ -64,7 +64,7 @@ func TestGaleraStopsWhereGTIDsDiffer(t *testing.T) {
 	c.insert(b, 10)
 	proxy.Refuse()
 	proxy.Cut()
-	c.wantExit(p, 3, "diverged", proxy.Addr(), "`outboxd recover`")
+	c.wantExit(p, 3, "diverged", proxy.Addr(), "A recovery needs Kafka as the sink", "outboxd teardown --abandon")
 	if r := c.check(addrs, "checkpoint.place"); r.Status != preflight.StatusFail {
 		t.Errorf("check: %+v", r)
 	}
