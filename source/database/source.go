@@ -33,7 +33,7 @@ type First struct {
 	ExactlyOnce bool
 }
 
-// Stream is one connection to the log. It yields batches of committed outbox rows, and is told which position has been
+// Stream is one connection to the log. It returns batches of committed outbox rows, and is told which position has been
 // saved. A reconnect opens a new Stream, so no state is ever partly reset.
 type Stream interface {
 	// Next blocks until a batch is available. An error ends the stream.
