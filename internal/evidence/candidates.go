@@ -197,7 +197,7 @@ func (p *Proof) needingCount(candidates Candidates) (rows []keyedRow) {
 		}
 		verdict := decide(p.evidence(Row{Table: name, ID: row.ID, Created: row.Created}))
 		if verdict.Status == Delivered { // any other row is kept, whatever a count would find
-			rows = append(rows, keyedRow{row, traits})
+			rows = append(slices.Grow(rows, len(candidates.Rows)-i), keyedRow{row, traits})
 		}
 	}
 	return rows

@@ -86,10 +86,18 @@ func decide(e rowEvidence) Verdict {
 	if e.Record == Present {
 		return Verdict{Status: Delivered}
 	}
-	for _, rule := range []func(*rowEvidence) (Verdict, bool){withheld, afterPosition, leftOut, contradicted} {
-		if v, applies := rule(&e); applies {
-			return v
-		}
+	// A list of these functions would move e to the heap, for every row.
+	if v, applies := withheld(&e); applies {
+		return v
+	}
+	if v, applies := afterPosition(&e); applies {
+		return v
+	}
+	if v, applies := leftOut(&e); applies {
+		return v
+	}
+	if v, applies := contradicted(&e); applies {
+		return v
 	}
 	v := withoutRecord(&e)
 	if v.Status == Delivered && e.Loss.inBreak && e.Record != Superseded { // a later event would replace it anyway

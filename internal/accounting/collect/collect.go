@@ -45,6 +45,7 @@ type Collector struct {
 	router      *transform.Router
 	subjectOf   func(source.Row) string // returns the Schema Registry subject
 	messages    []sink.Message          // scratch space
+	record      compare.Record          // scratch space
 	table       *source.Table           // of the previous row
 	tableName   string                  // caches table.String()
 	format      *recordFormat           // of table

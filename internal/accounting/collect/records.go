@@ -56,13 +56,14 @@ func (c *Collector) read(ctx context.Context, extents []kafkaconn.Extent, compar
 }
 
 // ParseRecord converts a record for a comparison. Tables with different formats may share a topic, so it uses the first
-// format that finds an id in r. If none does, the result has no ID.
+// format that finds an id in r. If none does, the result has no ID. It is valid until the next call.
 func (c *Collector) ParseRecord(r *kafkaconn.Record) *compare.Record {
 	formats := c.byTopic[r.Topic]
 	if formats == nil { // no row was listed for the topic, as in `verify --against`, so any format may apply
 		formats = c.formats
 	}
-	out := &compare.Record{
+	out := &c.record
+	*out = compare.Record{
 		Topic:     r.Topic,
 		Partition: r.Partition,
 		Offset:    r.Offset,

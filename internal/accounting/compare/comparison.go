@@ -39,6 +39,8 @@ type Options struct {
 	// OnlyBytes compares JSON byte for byte too, which is several times as fast. The result holds only if the report's
 	// BytesDiffer is false.
 	OnlyBytes bool
+	// IgnoreOrder makes Compare leave out the check of each aggregate's order.
+	IgnoreOrder bool
 
 	// Encode is required if an event has NeedsSchema.
 	Encode EncodeFunc

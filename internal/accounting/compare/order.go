@@ -32,7 +32,7 @@ type orderedRecord struct {
 // spillForOrderCheck writes a matched record to one of the temporary files of c.orders, which has all records of its
 // aggregate. first means that it is not a duplicate. readOrderedRecord reads the fields in the same order.
 func (c *Comparison) spillForOrderCheck(g *group, event *expected, record *observed, first bool) error {
-	if len(record.key) == 0 { // records without a key have no order
+	if c.opts.IgnoreOrder || len(record.key) == 0 { // records without a key have no order
 		return nil
 	}
 	e := &c.scratch

@@ -136,6 +136,9 @@ func (s *Set) read(n int, selected func(hash byte) bool, visit func(entry []byte
 	if f.Size() == 0 {
 		return nil
 	}
+	if f.Dir == Memory {
+		return readBuffer(f.buffer, selected, visit)
+	}
 	contents, err := f.Section(0, f.Size())
 	if err != nil {
 		return err
@@ -164,6 +167,21 @@ func (s *Set) read(n int, selected func(hash byte) bool, visit func(entry []byte
 			return err
 		}
 	}
+}
+
+// readBuffer is read for a file in Memory, whose entries never move and so need no copy.
+func readBuffer(rest []byte, selected func(hash byte) bool, visit func(entry []byte) error) error {
+	for len(rest) > 0 {
+		size, n := binary.Uvarint(rest[1:])
+		start, end := 1+n, 1+n+int(size)
+		if selected(rest[0]) {
+			if err := visit(rest[start:end:end]); err != nil {
+				return err
+			}
+		}
+		rest = rest[end:]
+	}
+	return nil
 }
 
 func skipEntry(r *bufio.Reader) error {

@@ -3,6 +3,7 @@ package maintain
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -97,6 +98,7 @@ func (s Scan) Page() (database.CandidatePage, error) {
 		if err != nil {
 			return database.CandidatePage{}, err
 		}
+		page.Rows = slices.Grow(page.Rows, min(len(entries), q.Limit-len(page.Rows)))
 		for _, e := range entries {
 			switch {
 			case len(page.Rows) == q.Limit: // the page is full, and the next one begins with e

@@ -1,6 +1,7 @@
 package maintenance
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -285,30 +286,34 @@ func (t *maintained) ReadRange(ctx context.Context, r database.ColumnRange, limi
 
 // read returns the first limit rows that satisfy where, in s.order.
 func (s *scan) read(ctx context.Context, from, where string, limit int) ([]maintain.Entry, error) {
-	rows, err := s.query(ctx, fmt.Sprintf("SELECT %s, %s, %s, %s, %s FROM %s WHERE %s ORDER BY %[5]s LIMIT %[8]d",
+	query := fmt.Sprintf("SELECT %s, %s, %s, %s, %s FROM %s WHERE %s ORDER BY %[5]s LIMIT %[8]d",
 		s.outbox.IDSQL(), s.fingerprint(), s.outbox.CreatedMicros(), table.NameList(s.key.Columns), table.NameList(s.order),
-		from, where, limit))
-	if err != nil {
-		return nil, err
-	}
-
+		from, where, limit)
 	key := s.columnsNamed(s.key.Columns)
 	order := s.columnsNamed(s.order)
-	entries := make([]maintain.Entry, len(rows))
-	for i, row := range rows {
+	inKeyOrder := slices.Equal(s.order, s.key.Columns)
+
+	var entries []maintain.Entry
+	err := s.q.QueryRows(ctx, query, func(_ []client.ResultColumn, row [][]byte) error {
+		if entries == nil {
+			entries = make([]maintain.Entry, 0, limit)
+		}
 		created, err := maintain.ParseMicros(row[colCreated])
-		if err != nil {
-			return nil, err
+		candidate := database.Candidate{
+			ID:          bytes.Clone(row[colID]),
+			Created:     created,
+			Key:         literals(key, row[colKey:]),
+			Fingerprint: parseUint(row[colFingerprint]),
 		}
-		entries[i] = maintain.Entry{
-			Cursor: literals(order, row[colKey+len(key):]),
-			Row: database.Candidate{
-				ID:          row[colID],
-				Created:     created,
-				Key:         literals(key, row[colKey:]),
-				Fingerprint: parseUint(row[colFingerprint]),
-			},
+		cursor := candidate.Key
+		if !inKeyOrder {
+			cursor = literals(order, row[colKey+len(key):])
 		}
+		entries = append(entries, maintain.Entry{Cursor: cursor, Row: candidate})
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
 	return entries, nil
 }

@@ -294,9 +294,9 @@ const literalSeparator = "\x00"
 
 // literals returns the SQL literals for the values of columns, joined by literalSeparator.
 func literals(columns []column, values [][]byte) string {
-	list := make([]string, len(columns))
-	for i, c := range columns {
-		list[i] = table.Literal(c.ColumnDefinition, values[i])
+	list := make([]string, 0, 4) // on the stack
+	for i := range columns {
+		list = append(list, table.Literal(columns[i].ColumnDefinition, values[i]))
 	}
 	return strings.Join(list, literalSeparator)
 }

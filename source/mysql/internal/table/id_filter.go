@@ -34,7 +34,7 @@ func NewIDFilter(t Outbox, ids []string, strict bool) (f IDFilter, err error) {
 	for _, id := range ids {
 		switch t.ID.Kind() {
 		case source.Number:
-			if numberLiteral.MatchString(id) {
+			if isNumberLiteral([]byte(id)) {
 				add(id)
 			} else if strict {
 				const fix = "Write the ids as that column has them. To replay by any other value, use --where."

@@ -1,8 +1,9 @@
 package table
 
 import (
+	"bytes"
 	"fmt"
-	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -56,13 +57,20 @@ func keysetBound(by, values []string, op, lastOp string) string {
 	return by[0] + opOrEqual + values[0] + " AND (" + text + ")"
 }
 
-var numberLiteral = regexp.MustCompile(`^-?[0-9]+(\.[0-9]+)?$`)
+// isNumberLiteral reports whether text has the form -123.45, in which the sign and the fraction are optional.
+func isNumberLiteral(text []byte) bool {
+	isDigits := func(b []byte) bool {
+		return len(b) > 0 && !slices.ContainsFunc(b, func(c byte) bool { return c < '0' || c > '9' })
+	}
+	whole, fraction, hasFraction := bytes.Cut(bytes.TrimPrefix(text, []byte("-")), []byte("."))
+	return isDigits(whole) && (!hasFraction || isDigits(fraction))
+}
 
 // Literal converts a column's value to a literal that compares exactly. Numbers stay unquoted, because the server
 // compares a number with a string as doubles.
 func Literal(c binlog.ColumnDefinition, value []byte) string {
 	switch {
-	case c.Kind() == source.Number && numberLiteral.Match(value):
+	case c.Kind() == source.Number && isNumberLiteral(value):
 		return string(value)
 	case c.Kind() == source.Bytes:
 		return fmt.Sprintf("x'%x'", value)

@@ -375,54 +375,63 @@ func (s *scan) read(ctx context.Context, where string, order []string, limit int
 	columns = append(columns, order...)
 	statement := fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY %s LIMIT %d",
 		strings.Join(columns, ", "), s.from, where, strings.Join(order, ", "), limit)
-	rows, err := s.query(ctx, append(settings, statement)...)
-	if err != nil || len(rows) == 0 {
+
+	var entries []maintain.Entry
+	var versions []version
+	err := s.forEachRow(ctx, append(settings, statement), func(row [][]byte) error {
+		if entries == nil {
+			entries, versions = make([]maintain.Entry, 0, limit), make([]version, 0, limit)
+		}
+		candidate, err := s.candidate(row)
+		entries = append(entries, maintain.Entry{Cursor: join(row[colOrder:], "\x00"), Row: candidate})
+		versions = append(versions, version{parseUint32(row[colRelation]), xid(parseUint32(row[colXmin])), string(row[colPassesFilter]) == "t"})
+		return err
+	})
+	if err != nil || len(entries) == 0 {
 		return nil, err
 	}
-	return s.entries(ctx, rows)
+	return entries, s.setDoubts(ctx, entries, versions)
 }
 
-// entries converts the rows of a query, and gives each candidate its Doubt.
-func (s *scan) entries(ctx context.Context, rows [][][]byte) ([]maintain.Entry, error) {
+// version has what decides a row's Doubt.
+type version struct {
+	leaf         uint32
+	xmin         xid
+	passesFilter bool
+}
+
+// setDoubts gives the row of each entry its Doubt.
+func (s *scan) setDoubts(ctx context.Context, entries []maintain.Entry, versions []version) error {
 	// ATTACH PARTITION adds rows to a table without logging them. The catalog is read after the rows, so that it shows
 	// every ATTACH that brought one of them.
 	relations, err := s.relations(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
 
-	entries := make([]maintain.Entry, len(rows))
 	rules := map[uint32]doubtRule{} // by the OID of a leaf, how to find the Doubt of its rows
-	for i, row := range rows {
-		entry := &entries[i]
-		entry.Cursor = join(row[colOrder:], "\x00")
-		entry.Row, err = s.candidate(row)
-		if err != nil {
-			return nil, err
-		}
-		if !s.cutoff.IsZero() && entry.Row.Created.After(s.cutoff) {
+	for i, v := range versions {
+		row := &entries[i].Row
+		if !s.cutoff.IsZero() && row.Created.After(s.cutoff) {
 			continue
 		}
-
-		oid := parseUint32(row[colRelation])
-		if _, ok := rules[oid]; !ok {
-			rules[oid], err = s.history.ruleFor(ctx, relations, oid)
-			if err != nil {
-				return nil, err
+		rule, ok := rules[v.leaf]
+		if !ok {
+			if rule, err = s.history.ruleFor(ctx, relations, v.leaf); err != nil {
+				return err
 			}
+			rules[v.leaf] = rule
 		}
-		xmin := xid(parseUint32(row[colXmin]))
-		passesFilter := string(row[colPassesFilter]) == "t"
-		entry.Row.Doubt = rules[oid].doubt(xmin, entry.Row.Created, passesFilter)
+		row.Doubt = rule.doubt(v.xmin, row.Created, v.passesFilter)
 	}
-	return entries, nil
+	return nil
 }
 
 // candidate converts one row, without its Doubt.
 func (s *scan) candidate(row [][]byte) (c database.Candidate, err error) {
 	c.Key = join(row[:colID], " ")
 	if row[colID] != nil {
-		c.ID, err = pgoutput.DecodeText(s.outbox.ID, row[colID])
+		c.ID, err = pgoutput.DecodeText(s.outbox.ID, bytes.Clone(row[colID]))
 		if err != nil {
 			return c, err
 		}
@@ -434,7 +443,14 @@ func (s *scan) candidate(row [][]byte) (c database.Candidate, err error) {
 }
 
 func join(values [][]byte, separator string) string {
-	return string(bytes.Join(values, []byte(separator)))
+	joined := make([]byte, 0, 64) // on the stack
+	for i, value := range values {
+		if i > 0 {
+			joined = append(joined, separator...)
+		}
+		joined = append(joined, value...)
+	}
+	return string(joined)
 }
 
 // parseUint32 parses a number that the server printed.
@@ -452,11 +468,12 @@ func (t *maintained) unchangedCondition(rows []database.Candidate) (string, erro
 	tids := make([]string, len(rows))
 	identities := make([]string, len(rows))
 	for i, row := range rows {
-		parts := strings.Fields(row.Key)
-		if len(parts) != colID { // a Key consists of the columns before colID
+		_, rest, _ := strings.Cut(row.Key, " ") // a Key consists of the columns before colID
+		tid, _, ok := strings.Cut(rest, " ")
+		if !ok {
 			return "", fmt.Errorf("a row of %s was not listed by this source", t.name)
 		}
-		tids[i] = parts[colTID]
+		tids[i] = tid
 		identities[i] = row.Key + " " + strconv.FormatInt(int64(row.Fingerprint), 10)
 	}
 

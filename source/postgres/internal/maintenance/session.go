@@ -125,6 +125,11 @@ func (s *session) query(ctx context.Context, statements ...string) ([][][]byte, 
 	return pgsession.QueryText(ctx, s.db, strings.Join(statements, "; "))
 }
 
+// forEachRow is query for statements of which only the last has rows. Each is valid until visit returns.
+func (s *session) forEachRow(ctx context.Context, statements []string, visit func(row [][]byte) error) error {
+	return pgsession.ForEachRow(ctx, s.db, strings.Join(statements, "; "), visit)
+}
+
 // inTransaction commits if work succeeds.
 func (s *session) inTransaction(ctx context.Context, work func() error) error {
 	if _, err := s.query(ctx, "BEGIN"); err != nil {

@@ -3,6 +3,7 @@ package table
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -48,16 +49,17 @@ func compare(by []string, operator string, values []string) string {
 
 // ArrayLiteral returns an untyped array constant, which takes the type of what it is compared with.
 func ArrayLiteral(elements []string) string {
-	var b strings.Builder
-	for i, e := range elements {
-		if i > 0 {
-			b.WriteByte(',')
-		}
-		b.WriteByte('"')
-		b.WriteString(elementEscaper.Replace(e))
-		b.WriteByte('"')
+	if len(elements) == 0 {
+		return "'{}'"
 	}
-	return pgsql.Literal("{" + b.String() + "}")
+	needsEscape := func(e string) bool { return strings.IndexByte(e, '"') >= 0 || strings.IndexByte(e, '\\') >= 0 }
+	if slices.ContainsFunc(elements, needsEscape) {
+		elements = slices.Clone(elements)
+		for i, e := range elements {
+			elements[i] = elementEscaper.Replace(e)
+		}
+	}
+	return pgsql.Literal(`{"` + strings.Join(elements, `","`) + `"}`)
 }
 
 var elementEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
