@@ -88,11 +88,31 @@ func (p *Prover) Close() error {
 // A caller that is going to purge or mark rows must pass them as listed. Prove may have to count the rows of their
 // tables, to detect rows that never were in the log; see [Candidates].
 func (p *Prover) Prove(ctx context.Context, listed ...Candidates) (*Proof, error) {
-	proof, err := p.prove(ctx)
+	finish, err := p.Begin(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return proof, p.countRows(ctx, proof, listed)
+	return finish(ctx, listed...)
+}
+
+// A ProveFunc finishes a proof. It is like Prove for the rows that were visible before the call of Begin.
+type ProveFunc func(ctx context.Context, listed ...Candidates) (*Proof, error)
+
+// Begin is the first step of Prove, which notes the end of the log. A caller that does other work before it finishes the
+// proof need not wait as long for a checkpoint. Other proofs may be made meanwhile.
+func (p *Prover) Begin(ctx context.Context) (ProveFunc, error) {
+	logEnd, err := p.cfg.Log.LogEnd(ctx)
+	if err != nil {
+		return nil, err
+	}
+	began := time.Now()
+	return func(ctx context.Context, listed ...Candidates) (*Proof, error) {
+		proof, err := p.proveUpTo(ctx, logEnd, p.cfg.Wait-time.Since(began))
+		if err != nil {
+			return nil, err
+		}
+		return proof, p.countRows(ctx, proof, listed)
+	}, nil
 }
 
 // prove is Prove without the count of rows.
@@ -101,8 +121,13 @@ func (p *Prover) prove(ctx context.Context) (*Proof, error) {
 	if err != nil {
 		return nil, err
 	}
+	return p.proveUpTo(ctx, logEnd, p.cfg.Wait)
+}
+
+// proveUpTo builds a proof for the rows before logEnd. wait is what remains of Config.Wait.
+func (p *Prover) proveUpTo(ctx context.Context, logEnd string, wait time.Duration) (*Proof, error) {
 	if p.cfg.Next == nil { // a command
-		return p.proveFromStore(ctx, logEnd)
+		return p.proveFromStore(ctx, logEnd, wait)
 	}
 	saved, err := p.awaitEngine(ctx, logEnd)
 	if err != nil {
@@ -113,8 +138,8 @@ func (p *Prover) prove(ctx context.Context) (*Proof, error) {
 
 // proveFromStore builds a proof on the stored checkpoint. A running instance may move on meanwhile, and the server then
 // releases the log at that checkpoint's position. In that case it starts again with the later checkpoint.
-func (p *Prover) proveFromStore(ctx context.Context, logEnd string) (*Proof, error) {
-	saved, err := p.awaitStore(ctx, logEnd, p.cfg.Wait)
+func (p *Prover) proveFromStore(ctx context.Context, logEnd string, wait time.Duration) (*Proof, error) {
+	saved, err := p.awaitStore(ctx, logEnd, wait)
 	if err != nil {
 		return nil, err
 	}

@@ -101,8 +101,11 @@ func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connec
 	connector := purge.Connector{
 		Open: m.Open,
 		Warn: preflight.LogTo(m.Log),
-		Prove: func(ctx context.Context, listed ...evidence.Candidates) (purge.Proof, error) {
-			return prover.Prove(ctx, listed...)
+		BeginProof: func(ctx context.Context) (purge.ProveFunc, error) {
+			finish, err := prover.Begin(ctx)
+			return func(ctx context.Context, listed ...evidence.Candidates) (purge.Proof, error) {
+				return finish(ctx, listed...)
+			}, err
 		},
 		Stored:    func(ctx context.Context) (purge.Proof, error) { return prover.Stored(ctx) },
 		Offsets:   comparer,

@@ -156,6 +156,9 @@ type Marker interface {
 	// accept approves. They cannot change before they are marked. row has the values of the Marker's mapped columns, as for
 	// ReadRows. The id of a refused row is in neither list of the result.
 	Mark(ctx context.Context, ids [][]byte, accept func(id []byte, row *source.Row) bool) (MarkResult, error)
+	// MarkListed is Mark for candidates that the caller has read and approved since they were listed. It needs their ID and
+	// Key. If a Key identifies one version of a row, accept is not called, and a row that has changed counts as locked.
+	MarkListed(ctx context.Context, rows []Candidate, accept func(id []byte, row *source.Row) bool) (MarkResult, error)
 }
 
 // MarkResult is the outcome of Marker.Mark. An id in neither list is now marked, or already was.

@@ -68,11 +68,10 @@ type rowSearch struct {
 	firstEnds collect.FirstEnds
 
 	rowsPerRead int // see addRows
-	inVain      int // see noteSearchInVain
 }
 
 // isThorough is Thorough, unless that would read whole topics again and again for a week of rows that are kept anyway.
-func (s *rowSearch) isThorough() bool { return s.Thorough && !s.state.searchedInVain }
+func (s *rowSearch) isThorough() bool { return s.Thorough && s.state.inVain < manyRows }
 
 func (s *rowSearch) run(ctx context.Context) error {
 	if err := CheckColumns(ctx, s.cfg, s.table); err != nil {
@@ -206,19 +205,18 @@ func (s *rowSearch) followOtherKey(row int) {
 	}
 }
 
-// noteSearchInVain sets searchedInVain if none of many optional rows has a record, and clears it if one has.
+// noteSearchInVain counts the optional rows that have no record, and begins again if one has.
 func (s *rowSearch) noteSearchInVain(rows []int) {
 	for _, i := range rows {
 		switch {
 		case !s.optional[i]:
 		case s.records[i] == evidence.Present:
-			s.state.searchedInVain, s.inVain = false, 0
+			s.state.inVain = 0
 			return
 		default:
-			s.inVain++
+			s.state.inVain++
 		}
 	}
-	s.state.searchedInVain = s.state.searchedInVain || s.inVain >= manyRows
 }
 
 func (s *rowSearch) isKept(row int) bool {
@@ -406,7 +404,7 @@ func (s *rowSearch) compare(ctx context.Context, rows []int, room int, find func
 	if err != nil {
 		return nil, err
 	}
-	comparison, err := compare.New(compare.Options{Dir: spill.Memory, Encode: s.encode, MayLackTombstones: collector.PublishesTombstones})
+	comparison, err := compare.New(compare.Options{Dir: spill.Memory, IgnoreOrder: true, Encode: s.encode, MayLackTombstones: collector.PublishesTombstones})
 	if err != nil {
 		return nil, err
 	}
@@ -416,7 +414,8 @@ func (s *rowSearch) compare(ctx context.Context, rows []int, room int, find func
 		memory:     s.memory,
 		collector:  collector,
 		comparison: comparison,
-		events:     map[eventHash]*wanted{},
+		events:     make(map[eventHash]*wanted, len(rows)),
+		pending:    make([]*wanted, 0, len(rows)),
 		topics:     map[string]*topicSearch{},
 	}
 	if postponed, err = s.addRows(ctx, rows, room, search); err != nil {

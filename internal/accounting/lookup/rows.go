@@ -62,8 +62,8 @@ type tableState struct {
 	delayKnown bool
 	// idsRise means that a partition's later records are taken to have higher ids, if those are integers.
 	idsRise bool
-	// searchedInVain means that a Thorough search has found none of many optional rows.
-	searchedInVain bool
+	// inVain counts the optional rows for which no record was found, since one was.
+	inVain int
 	// kept has the altered and missing rows. Every sweep asks about them again.
 	kept map[contents]keptRow
 	// ends has the end of each partition at the last search for their replays.

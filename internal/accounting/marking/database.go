@@ -75,10 +75,8 @@ type marks struct {
 // mark marks those of the rows that still have the content that was delivered. A row with other content was either
 // updated, and stays unmarked, or is a new one with an old id, and is queued when its own event has been delivered.
 func (t table) mark(ctx context.Context, rows []row) (result marks, err error) {
-	ids := make([][]byte, len(rows))
 	delivered := make(map[string][]evidence.Content, len(rows))
-	for i, r := range rows {
-		ids[i] = r.id
+	for _, r := range rows {
 		delivered[string(r.id)] = append(delivered[string(r.id)], r.content)
 	}
 	unmarkedOrMissing := make(map[string]bool, len(rows))
@@ -92,7 +90,7 @@ func (t table) mark(ctx context.Context, rows []row) (result marks, err error) {
 		return false
 	}
 	err = t.Do(ctx, func(ctx context.Context) (err error) {
-		result.MarkResult, err = t.marker.Mark(ctx, ids, accept)
+		result.MarkResult, err = t.apply(ctx, rows, accept)
 		return err
 	})
 	for _, id := range slices.Concat(result.Locked, result.Missing) {
@@ -102,16 +100,62 @@ func (t table) mark(ctx context.Context, rows []row) (result marks, err error) {
 	return result, err
 }
 
-// contents returns the content of each candidate by its Key, unless the row has changed since it was listed.
-func (t table) contents(ctx context.Context, candidates []database.Candidate) (map[string]evidence.Content, error) {
-	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
-	defer cancel()
-	contents := make(map[string]evidence.Content, len(candidates))
-	err := t.ReadRows(ctx, candidates, t.mapped, func(i int, found *source.Row) error {
-		contents[candidates[i].Key] = t.hasher.Content(found)
-		return nil
+func (t table) apply(ctx context.Context, rows []row, accept func([]byte, *source.Row) bool) (database.MarkResult, error) {
+	if areSwept(rows) {
+		listed := make([]database.Candidate, len(rows))
+		for i, r := range rows {
+			listed[i] = database.Candidate{ID: r.id, Key: r.key}
+		}
+		return t.marker.MarkListed(ctx, listed, accept)
+	}
+	ids := make([][]byte, len(rows))
+	for i, r := range rows {
+		ids[i] = r.id
+	}
+	return t.marker.Mark(ctx, ids, accept)
+}
+
+// contentReader notes the content that each row has when it is first read. A comparison with Kafka reads through it, so
+// that the rows need not be read twice, and so that a row which changes after the comparison has seen it is not marked.
+type contentReader struct {
+	table
+	// contents has each row that was asked for, by its Key. It is nil if the row had changed since it was listed.
+	contents map[string]*evidence.Content
+}
+
+// ReadRows implements database.MaintainedTable.
+func (r contentReader) ReadRows(ctx context.Context, rows []database.Candidate, columns []string, visit func(int, *source.Row) error) error {
+	columns = slices.Concat(r.mapped, slices.DeleteFunc(slices.Clone(columns), func(c string) bool { return slices.Contains(r.mapped, c) }))
+	found := make([]*evidence.Content, len(rows))
+	err := r.table.ReadRows(ctx, rows, columns, func(i int, row *source.Row) error {
+		found[i] = new(r.hasher.Content(row))
+		return visit(i, row)
 	})
-	return contents, err
+	for i := range rows {
+		if _, wasRead := r.contents[rows[i].Key]; !wasRead && err == nil {
+			r.contents[rows[i].Key] = found[i]
+		}
+	}
+	return err
+}
+
+// readOthers reads those of the rows that no comparison has asked for.
+func (r contentReader) readOthers(ctx context.Context, rows []database.Candidate) error {
+	var others []database.Candidate
+	for i := range rows {
+		if _, wasRead := r.contents[rows[i].Key]; !wasRead {
+			others = append(others, rows[i])
+		}
+	}
+	for batch := range slices.Chunk(others, pageSize) { // the updater gets its turns in between
+		reading, cancel := context.WithTimeout(ctx, attemptTimeout)
+		err := r.ReadRows(reading, batch, nil, func(int, *source.Row) error { return nil })
+		cancel()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 var errNoTable = errors.New("was not found")

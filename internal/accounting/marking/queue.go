@@ -15,7 +15,7 @@ const (
 	batchSize = 200
 	// A checkpoint releases many rows at once. Marking them in a burst would take a core from the application, and on
 	// MySQL the connector reads each UPDATE back from the binlog, ahead of newer events. So while at most pacedRows are
-	// waiting, batchPause follows each UPDATE.
+	// waiting, batchPause follows each UPDATE, unless it is part of a sweep's backlog.
 	batchPause = 20 * time.Millisecond
 	pacedRows  = 8000
 	// linger is how long an incomplete batch waits for more rows. At low rates there is thus one UPDATE a second, even
@@ -31,6 +31,8 @@ type row struct {
 	id      []byte
 	content evidence.Content
 	fresh   bool // as in pipeline.EventID, until its first UPDATE; no instance can have marked it yet
+	// key is the database.Candidate.Key under which a sweep has read the content. It too lasts until the first UPDATE.
+	key string
 }
 
 // batch is the rows for one UPDATE.
@@ -42,6 +44,11 @@ type batch struct {
 	failed        bool // its last attempt returned an error
 	notFound      bool // an UPDATE did not find its rows
 	postponements int  // since it was created, was split, or first became notFound
+}
+
+// areSwept reports whether a sweep has found all these rows.
+func areSwept(rows []row) bool {
+	return !slices.ContainsFunc(rows, func(r row) bool { return r.key == "" })
 }
 
 // withIDs returns the rows of b that have one of the ids.

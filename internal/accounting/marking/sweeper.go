@@ -16,8 +16,6 @@ import (
 
 const (
 	pageSize = 5000
-	// rowsPerProof spreads the cost of a proof, which may wait for a whole checkpoint interval.
-	rowsPerProof = 20_000
 	// sweepInterval separates sweeps, each of which may read the whole table.
 	sweepInterval = 5 * time.Second
 
@@ -78,24 +76,17 @@ func (s *sweeper) sweep(ctx context.Context) error {
 	return err
 }
 
-// sweepTable lists a table's unmarked rows, and emits the delivered ones after every rowsPerProof.
+// sweepTable lists a table's unmarked rows, and emits the delivered ones after each window.
 func (s *sweeper) sweepTable(ctx context.Context, db *markedTables, name string) error {
 	counts := map[evidence.Reason]int{}
 	s.changed = map[string]bool{}
-	var rows []database.Candidate
-	var page database.CandidatePage
-	for !page.Done {
+	for window := (database.CandidatePage{}); !window.Done; {
 		var err error
-		page, err = listUnmarked(ctx, db, name, page.Next)
-		if err != nil {
+		if window, err = listWindow(ctx, db, name, window.Next); err != nil {
 			return err
 		}
-		rows = append(rows, page.Rows...)
-		if len(rows) >= rowsPerProof || (page.Done && len(rows) > 0) {
-			if err := s.emitDelivered(ctx, db, name, rows, counts); err != nil {
-				return err
-			}
-			rows = rows[:0]
+		if err := s.emitDelivered(ctx, db, name, window.Rows, counts); err != nil {
+			return err
 		}
 	}
 
@@ -131,6 +122,13 @@ func (s *sweeper) revisitChanged(ctx context.Context, db *markedTables, name str
 	return nil
 }
 
+// listWindow returns as many pages of unmarked rows as one proof serves.
+func listWindow(ctx context.Context, db *markedTables, name, after string) (database.CandidatePage, error) {
+	return maintenance.ListWindow(after, func(after string) (database.CandidatePage, error) {
+		return listUnmarked(ctx, db, name, after)
+	}, func(rows int) bool { return rows < maintenance.WindowRows })
+}
+
 func listUnmarked(ctx context.Context, db *markedTables, name, after string) (database.CandidatePage, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -142,8 +140,11 @@ func listUnmarked(ctx context.Context, db *markedTables, name, after string) (da
 }
 
 // emitDelivered emits those of the listed rows that are proven delivered. It adds every row to counts, under the reason
-// of its verdict.
+// of its verdict. It overwrites rows.
 func (s *sweeper) emitDelivered(ctx context.Context, db *markedTables, table string, rows []database.Candidate, counts map[evidence.Reason]int) error {
+	if len(rows) == 0 {
+		return nil
+	}
 	t, err := db.openTable(ctx, table)
 	if err != nil {
 		return err
@@ -156,19 +157,26 @@ func (s *sweeper) emitDelivered(ctx context.Context, db *markedTables, table str
 		return err
 	}
 
-	var delivered []database.Candidate
-	for _, row := range rows {
-		if verdict := proof.VerdictFor(t.Table(), &row); verdict.Status != evidence.Delivered {
-			counts[verdict.Reason]++
-		} else if row.ID != nil {
-			delivered = append(delivered, row)
+	for part := range maintenance.Parts(t, rows) {
+		delivered := part[:0]
+		for i := range part {
+			if verdict := proof.VerdictFor(t.Table(), &part[i]); verdict.Status != evidence.Delivered {
+				counts[verdict.Reason]++
+			} else if part[i].ID != nil {
+				delivered = append(delivered, part[i])
+			}
+		}
+		toMark, err := s.screen(ctx, t, proof, delivered, counts)
+		if err != nil {
+			return err
+		}
+		for some := range slices.Chunk(toMark, maintenance.PartRows) { // more might overflow the queue
+			if err := s.emit(ctx, table, some); err != nil {
+				return err
+			}
 		}
 	}
-	toMark, err := s.screen(ctx, t, proof, delivered, counts)
-	if err != nil {
-		return err
-	}
-	return s.emit(ctx, table, toMark)
+	return nil
 }
 
 // screen returns those of the delivered rows that Kafka has as they are now, and adds all to counts.
@@ -179,15 +187,15 @@ func (s *sweeper) screen(
 	delivered []database.Candidate,
 	counts map[evidence.Reason]int,
 ) (rows []row, _ error) {
-	// The contents are read first, so that a row which changes during the comparison is not marked.
-	contents, err := t.contents(ctx, delivered)
+	reader := contentReader{t, make(map[string]*evidence.Content, len(delivered))}
+	seen, err := s.worker.cfg.Compare.Look(ctx, proof.IgnoresAbsence, reader, delivered)
 	if err != nil {
 		return nil, err
 	}
-	seen, err := s.worker.cfg.Compare.Look(ctx, proof.IgnoresAbsence, t.SharedTable, delivered)
-	if err != nil {
+	if err := reader.readOthers(ctx, delivered); err != nil {
 		return nil, err
 	}
+	rows = make([]row, 0, len(delivered))
 	var updated [][]byte
 	for i := range delivered {
 		candidate := &delivered[i]
@@ -197,9 +205,9 @@ func (s *sweeper) screen(
 		}
 		if objection.Reason != "" {
 			counts[objection.Reason]++
-		} else if content, unchanged := contents[candidate.Key]; unchanged {
+		} else if content := reader.contents[candidate.Key]; content != nil {
 			counts[reasonOfDelivered]++
-			rows = append(rows, row{id: candidate.ID, content: content})
+			rows = append(rows, row{id: candidate.ID, content: *content, key: candidate.Key})
 		} else {
 			s.changed[string(candidate.ID)] = true
 		}

@@ -71,16 +71,17 @@ func (u *updater) run(ctx context.Context, stop <-chan struct{}) {
 		var wakeUp <-chan time.Time
 		added := u.queue.added // set to nil if new rows must not cut the wait short
 		if b != nil {
+			isBehind := backlog > pacedRows || areSwept(b.rows)
 			succeeded := u.attempt(ctx, b)
 			switch {
 			case !succeeded:
 				wakeUp = time.After(backoff.Next())
 				added = nil
-			case backlog <= pacedRows: // it is keeping up, so a pause spreads the load on the database
+			case !isBehind: // a pause spreads the load on the database
 				backoff.Reset()
 				wakeUp = time.After(batchPause)
 				added = nil
-			default: // too far behind for a pause
+			default:
 				backoff.Reset()
 				wakeUp = time.After(0)
 			}
@@ -199,7 +200,7 @@ func (u *updater) try(ctx context.Context, b *batch) (o outcome) {
 		u.worker.rival.sighted(b.table, time.Now())
 	}
 	for i := range b.rows { // even after an error, the UPDATE may have been committed
-		b.rows[i].fresh = false
+		b.rows[i].fresh, b.rows[i].key = false, ""
 	}
 	return o
 }

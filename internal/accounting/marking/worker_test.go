@@ -169,6 +169,14 @@ func (m fakeMarker) Mark(_ context.Context, ids [][]byte, accept func([]byte, *s
 	return result, nil
 }
 
+func (m fakeMarker) MarkListed(ctx context.Context, rows []database.Candidate, accept func([]byte, *source.Row) bool) (database.MarkResult, error) {
+	var ids [][]byte
+	for _, row := range rows {
+		ids = append(ids, row.ID)
+	}
+	return m.Mark(ctx, ids, accept)
+}
+
 func (r *rig) LogEnd(context.Context) (string, error)                  { return "", nil }
 func (r *rig) HasPassed(source.Position, string) (bool, error)         { return true, nil }
 func (r *rig) ValidatePosition(context.Context, source.Position) error { return nil }
@@ -377,7 +385,7 @@ func TestSweepMarksOnlyProvenRows(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.insert(2, fakeRow{})
 		r.insert(1, fakeRow{doubt: database.DoubtFiltered})
-		r.insert(rowsPerProof+pageSize, fakeRow{})
+		r.insert(maintenance.WindowRows+pageSize, fakeRow{})
 		r.facts = append(r.facts, evidence.Skipped{Table: outbox.String(), ID: []byte("1")})
 		r.inSnapshot = true
 		r.start()
@@ -441,7 +449,7 @@ func TestStopGivesUpOnAFailingUpdate(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.markErr = errors.New("updates are forbidden")
 		r.start()
-		r.deliver(3*rowsPerProof, fakeRow{})
+		r.deliver(3*maintenance.WindowRows, fakeRow{})
 		began := time.Now()
 		r.release()
 		r.worker.Finish(t.Context(), r.prover())

@@ -29,7 +29,7 @@ func (r *run) onlyGiveUp(ctx context.Context) error {
 
 // giveUpFirst stores the consent before a purge.
 func (r *run) giveUpFirst(ctx context.Context) error {
-	proof, err := r.connector.Prove(ctx)
+	proof, err := r.connector.prove(ctx)
 	if err != nil {
 		return err
 	}

@@ -5,11 +5,15 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 )
+
+// surveyWindow is the number of rows that a survey lists at a time, while those of the purge are in memory too.
+const surveyWindow = maintenance.WindowRows / 2
 
 // LossStore holds the loss note, as a checkpoint.Store does.
 type LossStore interface {
@@ -125,7 +129,7 @@ func (k *keeper) look(ctx context.Context, proof Proof, t *table, rows []databas
 		return lacksMany[topic] || proof.PurgingIgnoresAbsence(&k.losses, table, row, topic)
 	}
 	err = t.retryLocks(ctx, func() (err error) {
-		seen, err = k.connector.Compare.Look(ctx, optional, t.MaintainedTable, rows)
+		seen, err = k.connector.Compare.Look(ctx, optional, t, rows)
 		return err
 	})
 	if err != nil {
@@ -141,7 +145,7 @@ func (k *keeper) noteBreaks(ctx context.Context, proof Proof, t *table, rows []d
 	if len(rows) == 0 || len(ends) == 0 || isWrongPlace {
 		return nil
 	}
-	short, err := k.connector.Offsets.ShortTopics(ctx, t.MaintainedTable, rows, ends)
+	short, err := k.connector.Offsets.ShortTopics(ctx, t, rows, ends)
 	if err != nil || len(short) == 0 {
 		return err
 	}
@@ -225,7 +229,7 @@ func (k *keeper) survey(ctx context.Context) error {
 func (k *keeper) findMissing(ctx context.Context) (found evidence.Incidents, err error) {
 	for _, t := range k.tables() {
 		for page := (database.CandidatePage{}); !page.Done; {
-			page, _, err = readPaced(ctx, t, database.CandidateQuery{After: page.Next}, workerWindow)
+			page, _, err = readPaced(ctx, t, database.CandidateQuery{After: page.Next}, surveyWindow)
 			if err != nil {
 				return found, err
 			}
@@ -242,7 +246,7 @@ func (k *keeper) surveyRows(ctx context.Context, t *table, rows []database.Candi
 	if len(rows) == 0 {
 		return nil
 	}
-	proof, err := k.connector.Prove(ctx, evidence.Candidates{Table: t, Rows: rows})
+	proof, err := k.connector.prove(ctx, evidence.Candidates{Table: t, Rows: rows})
 	if err != nil || proof.HasOtherSettings(t.Table()) {
 		return err
 	}

@@ -138,7 +138,7 @@ func TestGivingUpAStoredLossNeedsNoDatabase(t *testing.T) {
 	db.change(1, 2, lose)
 	name := db.mustPurge().Offers[0].Name
 	c := db.connector()
-	c.Prove = func(context.Context, ...evidence.Candidates) (Proof, error) { return nil, errReset }
+	c.BeginProof = func(context.Context) (ProveFunc, error) { return nil, errReset }
 	c.Open = func(context.Context) (database.Maintenance, error) {
 		return nil, fault.Config(fault.CodeServerSetting, "Use the primary.", nil, "the server is read-only")
 	}
@@ -205,7 +205,7 @@ func TestHealthyPurgeLoadsTheNoteOnce(t *testing.T) {
 func TestKeptRowsAddNothingToAPass(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const rows = 2*workerWindow + 10
+		const rows = 2*maintenance.WindowRows + 10
 		db := newPublishedDB(t, rows)
 		db.change(1, rows, lose)
 		core, logs := observer.New(zap.WarnLevel)

@@ -22,7 +22,12 @@ var errReset = errors.New("connection reset")
 // failingSteps makes each of the steps fail that must precede a deletion.
 var failingSteps = map[string]func(*Connector){
 	"proof": func(c *Connector) {
-		c.Prove = func(context.Context, ...evidence.Candidates) (Proof, error) { return nil, errReset }
+		c.BeginProof = func(context.Context) (ProveFunc, error) {
+			return func(context.Context, ...evidence.Candidates) (Proof, error) { return nil, errReset }, nil
+		}
+	},
+	"the beginning of the proof": func(c *Connector) {
+		c.BeginProof = func(context.Context) (ProveFunc, error) { return nil, errReset }
 	},
 	"comparison": func(c *Connector) {
 		c.Compare = func(_ context.Context, _ database.MaintainedTable, rows []database.Candidate, _ func(int, string) bool) ([]evidence.Sighting, error) {
@@ -106,9 +111,9 @@ func TestRowWithoutAnIDIsKept(t *testing.T) {
 	t.Parallel()
 	db := nullIDs{newFakeDB(t, delivered)}
 	results, err := Run(t.Context(), Connector{
-		Open:   func(context.Context) (database.Maintenance, error) { return db, nil },
-		Prove:  func(context.Context, ...evidence.Candidates) (Proof, error) { return db, nil },
-		Losses: db,
+		Open:       func(context.Context) (database.Maintenance, error) { return db, nil },
+		BeginProof: db.beginProof,
+		Losses:     db,
 	}, Options{
 		DryRun:   true,
 		Select:   func(*source.Table) (bool, error) { return true, nil },

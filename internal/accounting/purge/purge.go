@@ -3,10 +3,10 @@
 //
 //  1. List some candidates that are old enough. These are a window.
 //  2. Obtain a proof from package evidence, which tells which of them were delivered.
-//  3. Compare the delivered rows with their records, and delete them by key in small transactions unless Kafka has
-//     something else. Count the other rows as kept.
+//  3. A part at a time, compare the delivered rows with their records, and delete them by key in small transactions
+//     unless Kafka has something else. Count the other rows as kept.
 //
-// The listing must precede the proof, which is only about the rows that had committed when it was made. A row that was
+// The listing must precede the proof, which is only about the rows that had committed when it began. A row that was
 // listed afterwards could follow both the checkpoint and the part of the log that the proof has read, and would look
 // delivered.
 //
@@ -41,8 +41,8 @@ const (
 type Connector struct {
 	// Open opens a maintenance session.
 	Open func(ctx context.Context) (database.Maintenance, error)
-	// Prove is evidence.Prover.Prove.
-	Prove func(ctx context.Context, listed ...evidence.Candidates) (Proof, error)
+	// BeginProof is evidence.Prover.Begin.
+	BeginProof func(ctx context.Context) (ProveFunc, error)
 	// Stored is evidence.Prover.Stored. A Worker does not use it.
 	Stored func(ctx context.Context) (Proof, error)
 	// Compare compares delivered rows with their records.
@@ -56,6 +56,18 @@ type Connector struct {
 	// Announce durably records that rows are being purged, so that recover does not blame the application for their
 	// absence. It is called before the first deletion. cutoff is the latest creation time of those rows, or zero.
 	Announce func(ctx context.Context, cutoff time.Time) error
+}
+
+// A ProveFunc is an evidence.ProveFunc.
+type ProveFunc func(ctx context.Context, listed ...evidence.Candidates) (Proof, error)
+
+// prove is evidence.Prover.Prove.
+func (c *Connector) prove(ctx context.Context, listed ...evidence.Candidates) (Proof, error) {
+	finish, err := c.BeginProof(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return finish(ctx, listed...)
 }
 
 // Offsets finds the topics that are short of their ends.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -33,6 +34,7 @@ type fakeDB struct {
 	sourcetest.PlainTable
 	*evidence.Proof         // of an empty checkpoint; it applies the loss note
 	t                       *testing.T
+	mu                      sync.Mutex       // guards rows against a deletion during a comparison
 	rows                    map[int]*fakeRow // by id
 	maxID                   int
 	unrecorded              bool
@@ -80,25 +82,37 @@ func newFakeDB(t *testing.T, statuses ...evidence.Reason) *fakeDB {
 
 func (db *fakeDB) connector() Connector {
 	return Connector{
-		Open:     func(context.Context) (database.Maintenance, error) { db.logins++; return db, nil },
-		Announce: func(context.Context, time.Time) error { db.announced = true; return nil },
-		Compare:  db.compare,
-		Losses:   db,
-		Offsets:  db,
-		Stored:   func(context.Context) (Proof, error) { return db, nil },
-		Prove: func(context.Context, ...evidence.Candidates) (Proof, error) {
-			db.proofs++
-			for _, row := range db.rows {
-				row.proven = row.listed
-			}
-			return db, nil
-		},
+		Open:       func(context.Context) (database.Maintenance, error) { db.logins++; return db, nil },
+		Announce:   func(context.Context, time.Time) error { db.announced = true; return nil },
+		Compare:    db.compare,
+		Losses:     db,
+		Offsets:    db,
+		Stored:     func(context.Context) (Proof, error) { return db, nil },
+		BeginProof: db.beginProof,
 	}
+}
+
+// beginProof returns a function that proves the rows which are listed by now.
+func (db *fakeDB) beginProof(context.Context) (ProveFunc, error) {
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	listed := slices.DeleteFunc(slices.Collect(maps.Values(db.rows)), func(row *fakeRow) bool { return !row.listed })
+	return func(context.Context, ...evidence.Candidates) (Proof, error) {
+		db.mu.Lock()
+		defer db.mu.Unlock()
+		db.proofs++
+		for _, row := range listed {
+			row.proven = true
+		}
+		return db, nil
+	}, nil
 }
 
 func (db *fakeDB) ids() []int { return slices.Sorted(maps.Keys(db.rows)) }
 
 func (db *fakeDB) row(id []byte) *fakeRow {
+	db.mu.Lock()
+	defer db.mu.Unlock()
 	n, _ := strconv.Atoi(string(id))
 	return db.rows[n]
 }
@@ -213,7 +227,9 @@ func (db *fakeDB) Delete(_ context.Context, rows []database.Candidate) (deleted 
 			db.t.Errorf("row %s is deleted before the purge is announced", c.ID)
 		}
 		if row.locks--; row.locks < 0 {
+			db.mu.Lock()
 			delete(db.rows, int(c.Fingerprint))
+			db.mu.Unlock()
 			deleted++
 		}
 	}
@@ -339,12 +355,12 @@ func TestBoundaryIncludes(t *testing.T) {
 
 func TestEachWindowHasItsOwnProof(t *testing.T) {
 	t.Parallel()
-	db := newFakeDB(t, slices.Repeat([]evidence.Reason{delivered}, commandWindow+1)...)
+	db := newFakeDB(t, slices.Repeat([]evidence.Reason{delivered}, maintenance.WindowRows+1)...)
 	got, err := db.run(Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	expect.Equal(t, "deleted rows", got.Deleted, commandWindow+1)
+	expect.Equal(t, "deleted rows", got.Deleted, maintenance.WindowRows+1)
 	expect.Equal(t, "proofs", db.proofs, 2)
 }
 

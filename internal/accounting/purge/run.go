@@ -1,9 +1,7 @@
 package purge
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -15,10 +13,6 @@ import (
 	"github.com/outboxd/outboxd/source/creation"
 	"github.com/outboxd/outboxd/source/database"
 )
-
-// commandWindow is the number of rows that one proof serves. It is large because a proof waits for a checkpoint or
-// scans the log. It bounds the memory of a run at about 40 MB.
-const commandWindow = 100_000
 
 // Options holds the options of Run.
 type Options struct {
@@ -159,13 +153,7 @@ type run struct {
 type target struct {
 	*table
 	result      TableResult
-	listedAhead *provenWindow // set by listAhead, until it is purged
-}
-
-// provenWindow holds rows, and a proof that was made after they were listed. The proof may be nil if there are no rows.
-type provenWindow struct {
-	database.CandidatePage
-	proof Proof
+	listedAhead *listedWindow // set by listAhead, until it is purged
 }
 
 // open opens the session, and prepares its tables.
@@ -186,6 +174,7 @@ func (r *run) open(ctx context.Context) (database.Maintenance, error) {
 
 // prepare selects the tables and checks the privileges for all of them.
 func (r *run) prepare(ctx context.Context, session database.Maintenance) error {
+	inTurn := inTurns(session)
 	for _, m := range session.Tables() {
 		selected, err := r.Select(m.Table())
 		if err != nil {
@@ -194,9 +183,9 @@ func (r *run) prepare(ctx context.Context, session database.Maintenance) error {
 		if !selected {
 			continue
 		}
-		t := newTable(m)
+		t := newTable(m, inTurn)
 		if !r.OnlyGiveUp { // that needs no privilege to delete
-			if t, err = prepareTable(ctx, m, r.OlderThan, r.ArchiveTo); err != nil {
+			if err := t.prepare(ctx, r.OlderThan, r.ArchiveTo); err != nil {
 				return err
 			}
 		}
@@ -247,7 +236,7 @@ func (r *run) purgeTable(ctx context.Context, t *target) error {
 // purgeRows deletes the proven rows of a partition, or of the table if that is "". It returns how many old rows remain.
 func (r *run) purgeRows(ctx context.Context, t *target, partition string) (remaining int64, err error) {
 	kept := Counts{}
-	err = r.forEachWindow(ctx, t, partition, kept, func(rows []database.Candidate) error {
+	err = r.forEachPart(ctx, t, partition, kept, func(rows []database.Candidate) error {
 		if r.DryRun || len(rows) == 0 {
 			t.result.Deleted += int64(len(rows))
 			return nil
@@ -307,106 +296,11 @@ func (r *run) announce(ctx context.Context) error {
 	return nil
 }
 
-// forEachWindow passes the deletable rows of each window to take, and counts the others in kept. It lists the old rows
-// of a partition, or of the whole table if partition is "".
-func (r *run) forEachWindow(ctx context.Context, t *target, partition string, kept Counts, take func([]database.Candidate) error) error {
-	query := database.CandidateQuery{OlderThan: r.OlderThan, Partition: partition}
-	for {
-		window, err := r.nextWindow(ctx, t, query)
-		if err != nil {
-			return err
-		}
-		if len(window.Rows) > 0 {
-			t.result.Note = cmp.Or(window.proof.Obstacle(t.name), t.result.Note)
-			rows, err := r.deletable(ctx, t, window, kept)
-			if err != nil {
-				return err
-			}
-			if err := take(rows); err != nil {
-				return err
-			}
-		}
-		if window.Done {
-			return nil
-		}
-		query.After = window.Next
-	}
-}
-
-// nextWindow returns the window that listAhead has left for a table, or else lists and proves one.
-func (r *run) nextWindow(ctx context.Context, t *target, query database.CandidateQuery) (*provenWindow, error) {
-	if first := t.listedAhead; first != nil {
-		t.listedAhead = nil
-		return first, nil
-	}
-
-	window, err := r.list(ctx, t, query, commandWindow)
-	if err != nil {
-		return nil, err
-	}
-	if len(window.Rows) > 0 {
-		window.proof, err = r.prove(ctx, evidence.Candidates{Table: t.table, Rows: window.Rows})
-		if err != nil {
-			return nil, err
-		}
-	}
-	return window, nil
-}
-
-// listAhead lets small tables share one proof. Making a proof is slow: it validates every table, and may wait for a
-// checkpoint.
-//
-// tables are those that remain to be purged. listAhead lists the first window of as many as fit into one commandWindow,
-// and leaves it in target.listedAhead for nextWindow. A hundred tables of 500 old rows thus need one proof.
-func (r *run) listAhead(ctx context.Context, tables []*target) error {
-	if r.DropPartitions || tables[0].listedAhead != nil {
-		return nil
-	}
-
-	var listed []evidence.Candidates
-	rows := 0
-	for _, t := range tables {
-		window, err := r.list(ctx, t, database.CandidateQuery{OlderThan: r.OlderThan}, commandWindow-rows)
-		if err != nil {
-			return err
-		}
-		t.listedAhead = window
-		listed = append(listed, evidence.Candidates{Table: t.table, Rows: window.Rows})
-		rows += len(window.Rows)
-		if rows >= commandWindow {
-			break
-		}
-	}
-	if rows == 0 {
-		return nil
-	}
-
-	proof, err := r.prove(ctx, listed...)
-	if err != nil {
-		return err
-	}
-	for _, t := range tables[:len(listed)] {
-		t.listedAhead.proof = proof
-	}
-	return nil
-}
-
-// list reads a window of about limit rows, which has no proof yet.
-func (r *run) list(ctx context.Context, t *target, q database.CandidateQuery, limit int) (*provenWindow, error) {
-	q.Limit = pageSize
-	page, err := t.readWindow(ctx, &q, func(rowsSoFar int) bool {
-		r.Progress("old rows found", r.listed+int64(rowsSoFar))
-		return rowsSoFar < limit
-	})
-	r.listed += int64(len(page.Rows))
-	return &provenWindow{CandidatePage: page}, err
-}
-
-// prove returns a proof for the rows listed so far. It fails if a selected table has no ledger, unless the operator has
-// given a Boundary in its place.
-func (r *run) prove(ctx context.Context, listed ...evidence.Candidates) (Proof, error) {
+// prove finishes a proof. It fails if a selected table has no ledger, unless the operator has given a Boundary in its
+// place.
+func (r *run) prove(ctx context.Context, finish ProveFunc, listed ...evidence.Candidates) (Proof, error) {
 	r.lastProof = nil // so that two are not in memory at once
-	proof, err := r.connector.Prove(ctx, listed...)
+	proof, err := finish(ctx, listed...)
 	if err != nil {
 		return nil, err
 	}
@@ -434,30 +328,32 @@ func (r *run) ensureValidated(ctx context.Context) error {
 	if r.lastProof != nil {
 		return nil
 	}
-	_, err := r.prove(ctx)
+	_, err := r.prove(ctx, r.connector.prove)
 	return err
 }
 
-// deletable returns the rows of a window that may be deleted, and counts the others in kept.
-func (r *run) deletable(ctx context.Context, t *target, window *provenWindow, kept Counts) ([]database.Candidate, error) {
-	var delivered, leftOut []database.Candidate
-	for _, row := range window.Rows {
-		verdict := window.proof.VerdictFor(t.Table(), &row)
-		switch reason := r.reasonWithBoundary(verdict, t, &row); {
+// deletable returns those of some rows that may be deleted, and counts the others in kept. It overwrites rows.
+func (r *run) deletable(ctx context.Context, t *target, proof Proof, rows []database.Candidate, kept Counts) ([]database.Candidate, error) {
+	delivered := rows[:0]
+	var leftOut []database.Candidate
+	for i := range rows {
+		row := &rows[i]
+		verdict := proof.VerdictFor(t.Table(), row)
+		switch reason := r.reasonWithBoundary(verdict, t, row); {
 		case r.IncludeLeftOut && verdict.AtStart && row.ID != nil: // it has no record to be compared with
-			leftOut = append(leftOut, row)
+			leftOut = append(leftOut, *row)
 		case reason == "":
-			delivered = append(delivered, row)
+			delivered = append(delivered, *row)
 		default:
 			kept[reason]++
 		}
 	}
-	objections, err := r.keeper.objections(ctx, window.proof, t.table, delivered)
+	objections, err := r.keeper.objections(ctx, proof, t.table, delivered)
 	if err != nil {
 		return nil, err
 	}
 	boundary := r.Boundary.inZoneOf(r.clocks[t.name])
-	if window.proof.HasOtherSettings(t.Table()) { // the objections may be due to those
+	if proof.HasOtherSettings(t.Table()) { // the objections may be due to those
 		boundary = Boundary{}
 	}
 	delivered = t.sift(delivered, objections, boundary, kept)
@@ -465,7 +361,7 @@ func (r *run) deletable(ctx context.Context, t *target, window *provenWindow, ke
 	t.result.hasMissing = t.hasMissing
 	t.result.Waiver = r.connector.waiverCommand(t.table, r.OlderThan)
 	if len(t.keptFor) > 0 {
-		t.result.Offers = evidence.OffersFor(window.proof.Offers(&r.keeper.losses), t.keptFor)
+		t.result.Offers = evidence.OffersFor(proof.Offers(&r.keeper.losses), t.keptFor)
 	}
 	return append(delivered, leftOut...), nil
 }
@@ -486,87 +382,4 @@ func (r *run) reasonWithBoundary(verdict evidence.Verdict, t *target, row *datab
 		return Reason(evidence.ReasonSkipped)
 	}
 	return ""
-}
-
-// purgePartition implements --drop-partitions. A partition with 1000 rows is dropped if all are old and proven
-// delivered. A digest of those rows lets the source check, under its lock, that the partition has no others. If one row
-// must be kept, the other 999 are deleted, and whyKept says why the partition stays.
-//
-// whyKept is "" if the partition was dropped. After an error, it is still worth reporting.
-func (r *run) purgePartition(ctx context.Context, t *target, p database.Partition) (whyKept string, err error) {
-	// p.Keep is the source's reason never to drop the partition. With an archive, the partition must be emptied before
-	// it is dropped, because only a DELETE copies rows to the archive.
-	if p.Keep == "" && r.ArchiveTo == "" {
-		proven, allProven, err := r.provePartition(ctx, t, p)
-		if err != nil {
-			return "", err
-		}
-		if allProven {
-			whyKept, err := r.drop(ctx, t, p, proven)
-			if err != nil || whyKept == "" || proven.Rows == 0 {
-				return whyKept, err
-			}
-			// The source could not confirm the digest: the partition has other rows, or is too large to check within
-			// the time limit of the lock. Delete the proven rows, and try again.
-		}
-	}
-
-	remaining, err := r.purgeRows(ctx, t, p.Name)
-	switch {
-	case err != nil, p.Keep != "":
-		return p.Keep, err
-	case remaining > 0:
-		return "it holds rows that must be kept", nil
-	}
-	return r.drop(ctx, t, p, database.Digest{}) // the digest of no rows
-}
-
-// provePartition returns the digest of a partition's old, proven rows, and whether those are all of its old rows.
-func (r *run) provePartition(ctx context.Context, t *target, p database.Partition) (_ database.Digest, all bool, _ error) {
-	var proven database.Digest
-	kept := Counts{}
-	err := r.forEachWindow(ctx, t, p.Name, kept, func(rows []database.Candidate) error {
-		for _, row := range rows {
-			proven.Add(row)
-		}
-		return nil
-	})
-	if err != nil {
-		return database.Digest{}, false, err
-	}
-	return proven, len(kept) == 0, nil
-}
-
-// drop drops a partition that holds exactly the proven rows, or returns why it did not. A lock timeout ends the run,
-// because the application's inserts may wait during every further attempt.
-func (r *run) drop(ctx context.Context, t *target, p database.Partition, proven database.Digest) (whyKept string, _ error) {
-	var err error
-	if !r.DryRun {
-		if err := r.announce(ctx); err != nil {
-			return "", err
-		}
-		err = t.DropPartition(ctx, p, proven)
-	}
-	switch {
-	case errors.Is(err, database.ErrLockTimeout):
-		return "the table is in use", tableInUse(t, p, err)
-	case errors.Is(err, database.ErrPartitionChanged):
-		return "it holds rows that are too young, or that changed after they were proven", nil
-	case err == nil:
-		t.result.Deleted += proven.Rows
-	}
-	return "", err
-}
-
-var noRisk = fault.Risk("No data is at risk.")
-
-// tableInUse explains the lock timeout of a drop. The source's fault, if there is one, names the session.
-func tableInUse(t *target, p database.Partition, err error) error {
-	holder := fault.Advice{Found: fmt.Sprintf("table %s is in use by another session", t.name)}
-	if f := fault.As(err); f != nil {
-		holder = f.Advice
-	}
-	return fault.New(fault.CodeNotReached, fault.ExitFailure, nil, fmt.Sprintf("%s, so partition %s was not dropped", holder.Found, p.Name),
-		fault.Do("Run the command again when that session's transaction has ended, or now without --drop-partitions, which does not lock the table."),
-		holder, noRisk)
 }

@@ -7,15 +7,18 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 )
 
-// table is an outbox table that can be purged. Its statements are repeated after a lock timeout.
+// table is an outbox table that can be purged. Its statements wait for their turn, and are repeated after a lock timeout.
 type table struct {
 	database.MaintainedTable
 	name       string
+	inTurn     turnFunc
 	deleter    database.Deleter
 	undated    database.Undated
 	waiver     Boundary        // would include the rows that were kept for a waivable objection
@@ -23,31 +26,29 @@ type table struct {
 	hasMissing bool            // see isMissing
 	// alteredOnPurpose is evidence.Objection.Intended. With that setting, it holds for all rows that are kept as altered.
 	alteredOnPurpose bool
+	listingTime      time.Duration // of all calls of Candidates, without the waits for their turns
 }
 
-func newTable(m database.MaintainedTable) *table {
-	return &table{MaintainedTable: m, name: m.Table().String(), keptFor: map[string]bool{}}
+func newTable(m database.MaintainedTable, inTurn turnFunc) *table {
+	return &table{MaintainedTable: m, name: m.Table().String(), inTurn: inTurn, keptFor: map[string]bool{}}
 }
 
-// prepareTable checks that the rows of m can be deleted, and listed by age. archive may be "".
-func prepareTable(ctx context.Context, m database.MaintainedTable, age time.Duration, archive string) (*table, error) {
-	t := newTable(m)
-	err := t.retryLocks(ctx, func() (err error) {
-		t.deleter, err = m.Deleter(ctx, archive)
+// prepare checks that the rows can be deleted, and listed by age. archive may be "".
+func (t *table) prepare(ctx context.Context, age time.Duration, archive string) error {
+	return t.retryLocks(ctx, func() (err error) {
+		t.deleter, err = t.Deleter(ctx, archive)
 		if err != nil {
 			return err
 		}
 		return t.probe(ctx, age)
 	})
-	if err != nil {
-		return nil, err
-	}
-	return t, nil
 }
 
 func (t *table) Candidates(ctx context.Context, query database.CandidateQuery) (page database.CandidatePage, err error) {
-	err = t.retryLocks(ctx, func() (err error) {
+	err = t.statement(ctx, func() (err error) {
+		began := time.Now()
 		page, err = t.MaintainedTable.Candidates(ctx, query)
+		t.listingTime += time.Since(began)
 		return err
 	})
 	return page, err
@@ -55,29 +56,24 @@ func (t *table) Candidates(ctx context.Context, query database.CandidateQuery) (
 
 // ReadRange implements database.MaintainedTable.
 func (t *table) ReadRange(ctx context.Context, r database.ColumnRange, limit int) (rows []database.Candidate, ok bool, err error) {
-	err = t.retryLocks(ctx, func() (err error) {
+	err = t.statement(ctx, func() (err error) {
 		rows, ok, err = t.MaintainedTable.ReadRange(ctx, r, limit)
 		return err
 	})
 	return rows, ok, err
 }
 
-// readWindow lists candidates page by page, and returns them as one page. Before each page but the first, goOn receives
-// the number of rows so far. It may change the query.
-func (t *table) readWindow(ctx context.Context, query *database.CandidateQuery, goOn func(rows int) bool) (window database.CandidatePage, _ error) {
-	for {
-		page, err := t.Candidates(ctx, *query)
-		if err != nil {
-			return window, err
-		}
-		// The window takes Done and Next from the last page, and has the rows of all pages.
-		page.Rows = append(window.Rows, page.Rows...)
-		window = page
-		if window.Done || !goOn(len(window.Rows)) {
-			return window, nil
-		}
-		query.After = page.Next
-	}
+// ReadRows implements database.MaintainedTable. It is not repeated, because it may have visited some rows.
+func (t *table) ReadRows(ctx context.Context, rows []database.Candidate, columns []string, visit func(int, *source.Row) error) error {
+	return t.inTurn(ctx, func() error { return t.MaintainedTable.ReadRows(ctx, rows, columns, visit) })
+}
+
+// readWindow is maintenance.ListWindow for a query, which goOn may change.
+func (t *table) readWindow(ctx context.Context, query *database.CandidateQuery, goOn func(rows int) bool) (database.CandidatePage, error) {
+	return maintenance.ListWindow(query.After, func(after string) (database.CandidatePage, error) {
+		query.After = after
+		return t.Candidates(ctx, *query)
+	}, goOn)
 }
 
 // sift returns the rows to which there is no objection, or one that the boundary waives. It counts the others in kept,
@@ -125,7 +121,7 @@ func otherSettings(proof Proof, t *table) error {
 
 // deleteRows deletes rows in one transaction, and counts those that stay in kept.
 func (t *table) deleteRows(ctx context.Context, rows []database.Candidate, kept Counts) (deleted int, err error) {
-	err = t.retryLocks(ctx, func() (err error) {
+	err = t.statement(ctx, func() (err error) {
 		deleted, err = t.deleter.Delete(ctx, rows)
 		return err
 	})
@@ -136,6 +132,11 @@ func (t *table) deleteRows(ctx context.Context, rows []database.Candidate, kept 
 		kept[Locked] += int64(len(rows) - deleted)
 	}
 	return deleted, nil
+}
+
+// statement runs a call in its turn, and repeats it after a lock timeout.
+func (t *table) statement(ctx context.Context, call func() error) error {
+	return t.retryLocks(ctx, func() error { return t.inTurn(ctx, call) })
 }
 
 // retryLocks repeats a statement after a lock timeout. The pause lets the statements that queued behind it run.

@@ -1,6 +1,7 @@
 package purge
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -12,20 +13,18 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
-	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 )
 
 const (
-	// The windows of a pass share a budget of about workerWindow rows. Once that is used up, each further table still
+	// The windows of a pass share a budget of about maintenance.WindowRows. Once that is used up, each further table still
 	// gets one page. A window also ends after windowTime, so that one long scan does not hold up the others.
-	workerWindow = 50_000
-	windowTime   = time.Second
+	windowTime = time.Second
 	// announceInterval is how often the worker records that it is deleting rows; see Connector.Announce.
 	announceInterval = time.Minute
-	// quickSearch is how long a pass may compare rows with their records without having to rest for it.
+	// quickSearch is how long a pass may count rows, or compare them with their records, without a long rest for it.
 	quickSearch = time.Second
 	// manyKept is how many rows of a window may stay although it counts as purged.
 	manyKept = 100
@@ -59,6 +58,7 @@ type Worker struct {
 	tables      []*workerTable             // those of them that can be purged
 	schedules   map[string]*schedule       // by table; they outlive its definition
 	keeper      *keeper
+	pacer       pacer
 	announcedAt time.Time
 	keptUpTo    map[string]*database.Candidate // by table; see notePurged
 	warned      map[string]bool                // by table and message, or by the name or a key of an offer
@@ -130,7 +130,7 @@ func (w *Worker) pass(ctx context.Context) (next time.Time, err error) {
 		for i, win := range windows {
 			listed[i] = evidence.Candidates{Table: win.table, Rows: win.Rows}
 		}
-		proof, err = w.connector.Prove(ctx, listed...) // waits for as long as the connector is paused or lagging
+		proof, err = w.connector.prove(ctx, listed...) // waits for as long as the connector is paused or lagging
 		if err != nil {
 			return next, err
 		}
@@ -139,22 +139,18 @@ func (w *Worker) pass(ctx context.Context) (next time.Time, err error) {
 	caughtUp := !slices.ContainsFunc(windows, func(win window) bool { return !win.Done })
 	var searchTime time.Duration
 	for _, window := range windows {
-		began := time.Now()
-		deletable, kept, err := w.deletable(ctx, window, proof)
+		took, err := w.purge(ctx, window, proof)
 		if err != nil {
 			return next, err
 		}
-		searchTime += time.Since(began)
-		if err := w.purge(ctx, window, deletable, kept); err != nil {
-			return next, err
-		}
+		searchTime += took
 	}
 
 	// A proof may have to count the rows of a whole table, and a comparison may have to read whole topics. To spare the
 	// servers, rest for a multiple of that time.
 	var rest time.Duration
 	if proof != nil {
-		rest = shortRestFactor * proof.CountTime()
+		rest = shortRestFactor * (proof.CountTime() - quickSearch)
 	}
 	if caughtUp {
 		rest = max(rest, shortRestFactor*(searchTime-quickSearch))
@@ -192,7 +188,7 @@ func (w *Worker) list(ctx context.Context) (windows []window, rows int, err erro
 		}
 		// Only a scan that stops at the first young row goes along an index on the creation time.
 		q := database.CandidateQuery{OlderThan: w.age, StopAtYoung: s.isTail || !t.keyFollowsAge, After: s.after}
-		page, cost, err := readPaced(ctx, t.table, q, workerWindow-rows)
+		page, cost, err := readPaced(ctx, t.table, q, maintenance.WindowRows-rows)
 		if err != nil {
 			if t.shared.IsOpen() && !errors.Is(err, database.ErrLockTimeout) {
 				w.schedules[t.name].fail()
@@ -222,22 +218,17 @@ func (w *Worker) reviewSkip(ctx context.Context, s *scan) error {
 	return nil
 }
 
-// deletable returns the rows of a window that may be deleted, and counts the others. proof may be nil if the window is
-// empty.
-func (w *Worker) deletable(ctx context.Context, win window, proof Proof) (rows []database.Candidate, _ Counts, _ error) {
-	t := win.table
-	kept := Counts{}
-	if len(win.Rows) == 0 {
-		return nil, kept, nil
-	}
+// deletable returns those of some rows that may be deleted, and counts the others.
+func (w *Worker) deletable(ctx context.Context, t *table, part []database.Candidate, proof Proof) ([]database.Candidate, Counts, error) {
 	if err := proof.CheckMapping(t.Table()); err != nil {
 		return nil, nil, err
 	}
-	for _, row := range win.Rows {
-		if reason := reasonToKeep(proof.VerdictFor(t.Table(), &row), &row); reason != "" {
+	rows, kept := make([]database.Candidate, 0, len(part)), Counts{}
+	for i := range part {
+		if reason := reasonToKeep(proof.VerdictFor(t.Table(), &part[i]), &part[i]); reason != "" {
 			kept[reason]++
 		} else {
-			rows = append(rows, row)
+			rows = append(rows, part[i])
 		}
 	}
 	objections, err := w.keeper.objections(ctx, proof, t, rows)
@@ -279,49 +270,74 @@ func (w *Worker) requireCurrent(ctx context.Context, t *table) error {
 	return errors.New("the table's definition has changed")
 }
 
-// purge deletes rows of a window and advances its scan. kept counts the window's other rows.
-func (w *Worker) purge(ctx context.Context, win window, rows []database.Candidate, kept Counts) error {
-	t := win.table
-	if len(rows) > 0 {
-		if err := w.announceIfDue(ctx); err != nil {
-			return err
-		}
-	}
-
-	for batch := range slices.Chunk(rows, DefaultBatchSize) {
-		deleted, err := t.deleteRows(ctx, batch, kept)
+// purge deletes the rows of a window that may go, and advances its scan. proof may be nil if the window is empty.
+// searchTime is how long it took to find those rows.
+func (w *Worker) purge(ctx context.Context, win window, proof Proof) (searchTime time.Duration, _ error) {
+	t, kept := win.table, Counts{}
+	var lastDeleted, lastKept *database.Candidate
+	for part := range maintenance.Parts(t, win.Rows) {
+		began := time.Now()
+		rows, keptOfPart, err := w.deletable(ctx, t, part, proof)
 		if err != nil {
-			return err
+			return 0, err
 		}
-		w.hooks.Purged(t.name, deleted)
-		_ = retry.Sleep(ctx, statementPause) // the next batch reports a cancellation
+		searchTime += time.Since(began)
+		kept.add(keptOfPart)
+		if err := w.delete(ctx, t, rows, kept); err != nil {
+			return 0, err
+		}
+		lastKept = cmp.Or(lastNotAmong(part, rows), lastKept)
+		if len(rows) > 0 {
+			lastDeleted = new(rows[len(rows)-1])
+		}
 	}
 
-	w.notePurged(win, rows, kept)
+	w.notePurged(win, lastDeleted, lastKept, kept)
 	win.scan.noteWaiting(win, kept, w.keeper.losses.Decisions)
 	if total := w.schedules[t.name].advance(win, kept); total != nil {
 		w.hooks.Kept(t.name, total)
 		w.log.Debug("scanned the old rows", zap.String("table", t.name), zap.Int64("kept", total.Total()))
 	}
+	return searchTime, nil
+}
+
+// delete deletes rows in batches, and counts those that stay in kept.
+func (w *Worker) delete(ctx context.Context, t *table, rows []database.Candidate, kept Counts) error {
+	for batch := range slices.Chunk(rows, DefaultBatchSize) {
+		if err := w.announceIfDue(ctx); err != nil {
+			return err
+		}
+		deleted, err := t.deleteRows(ctx, batch, kept)
+		if err != nil {
+			return err
+		}
+		w.hooks.Purged(t.name, deleted)
+	}
+	return nil
+}
+
+// lastNotAmong returns the last of all rows that is not among some of them, which are in the same order, or nil.
+func lastNotAmong(all, some []database.Candidate) *database.Candidate {
+	for i := 1; i <= len(all); i++ {
+		if row := &all[len(all)-i]; i > len(some) || some[len(some)-i].Key != row.Key {
+			return row
+		}
+	}
 	return nil
 }
 
 // notePurged reports how far the tail has come, which has just deleted rows. If many rows stay, or one that was never
-// read, it reports only what follows them, because the tally must go on accounting for those.
-func (w *Worker) notePurged(win window, deleted []database.Candidate, kept Counts) {
+// read, it reports only what follows them, because the tally must go on accounting for those. Either row may be nil.
+func (w *Worker) notePurged(win window, lastDeleted, lastKept *database.Candidate, kept Counts) {
 	if !win.scan.isTail || len(win.Rows) == 0 || w.NotePurged == nil {
 		return
 	}
 	name := win.table.name
 	if kept[Reason(evidence.ReasonNeverRead)] > 0 || kept.Total() > manyKept {
-		last := len(win.Rows) - 1
-		for i := len(deleted) - 1; last > 0 && i >= 0 && deleted[i].Key == win.Rows[last].Key; i-- {
-			last--
-		}
-		w.keptUpTo[name] = new(win.Rows[last])
+		w.keptUpTo[name] = new(*cmp.Or(lastKept, &win.Rows[0]))
 	}
-	if len(deleted) > 0 && win.inAgeOrder {
-		w.NotePurged(win.table.Table(), w.keptUpTo[name], &deleted[len(deleted)-1])
+	if lastDeleted != nil && win.inAgeOrder {
+		w.NotePurged(win.table.Table(), w.keptUpTo[name], lastDeleted)
 	}
 }
 
@@ -349,7 +365,8 @@ func (w *Worker) prepareTables(ctx context.Context) error {
 	var tables []*workerTable
 	cause := "" // of the failure that was last logged
 	for _, m := range described {
-		t, err := prepareTable(ctx, m, w.age, "")
+		t := newTable(m, w.pacer.turn)
+		err := t.prepare(ctx, w.age, "")
 		if fault.As(err) != nil && w.isTenant(m.Name) { // it is tried again with the next definitions
 			cause = w.reportFailure(err, cause)
 			continue

@@ -6,6 +6,15 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 )
 
+// IDsOf returns the id of each row.
+func IDsOf(rows []database.Candidate) [][]byte {
+	ids := make([][]byte, len(rows))
+	for i := range rows {
+		ids[i] = rows[i].ID
+	}
+	return ids
+}
+
 // RowFinder calls found for each visible row that has one of the ids.
 type RowFinder func(ids [][]byte, found func(id []byte, unmarked bool)) error
 

@@ -144,6 +144,11 @@ func (m *marker) Mark(ctx context.Context, ids [][]byte, accept acceptFunc) (dat
 	})
 }
 
+// MarkListed implements database.Marker. An update leaves a row's Key as it is, so the rows must be read again.
+func (m *marker) MarkListed(ctx context.Context, rows []database.Candidate, accept acceptFunc) (database.MarkResult, error) {
+	return m.Mark(ctx, maintain.IDsOf(rows), accept)
+}
+
 // lockChunk locks the unmarked rows with these ids, and adds them to selection. It returns the condition for the
 // accepted ones, or "". Where the server has SKIP LOCKED, it passes over the rows that another transaction has locked.
 func (m *marker) lockChunk(ctx context.Context, ids [][]byte, accept acceptFunc, selection *maintain.Selection) (where string, _ error) {

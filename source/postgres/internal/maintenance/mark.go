@@ -74,22 +74,21 @@ func (t *maintained) protectionReason(c column, mapped []string) string {
 	return ""
 }
 
+type acceptFunc = func(id []byte, row *source.Row) bool
+
 // Mark implements database.Marker.
-func (m *marker) Mark(ctx context.Context, ids [][]byte, accept func(id []byte, row *source.Row) bool) (database.MarkResult, error) {
+func (m *marker) Mark(ctx context.Context, ids [][]byte, accept acceptFunc) (database.MarkResult, error) {
 	if len(ids) == 0 {
 		return database.MarkResult{}, nil
 	}
-	// The UPDATE overwrites the xmin that reveals an earlier row, so examine the attached leaves first; see attachNote.
-	// The rows were delivered before this call, so the catalog already shows their leaves.
-	if err := m.examiner.noteAttachments(ctx); err != nil {
-		return database.MarkResult{}, m.explain(err, "read", m.grants)
+	if err := m.examineLeaves(ctx); err != nil {
+		return database.MarkResult{}, err
 	}
 
-	// The UPDATE names the row versions that were accepted, so it passes over a row that has changed in between. The
-	// transaction keeps TRUNCATE out, after which another row could have the same location.
+	// The transaction keeps TRUNCATE out, after which another row could have the same location.
 	var selection maintain.Selection
 	var updated [][]byte
-	err := m.inTransaction(ctx, func() error {
+	err := m.inTransaction(ctx, func() (err error) {
 		where := m.idCondition(ids) + " AND " + m.assignment.Unmarked
 		examine := func(leading [][]byte, row *source.Row) error {
 			id, err := pgoutput.DecodeText(m.outbox.ID, leading[0])
@@ -99,18 +98,54 @@ func (m *marker) Mark(ctx context.Context, ids [][]byte, accept func(id []byte, 
 		if err := m.readValues(ctx, []string{m.outbox.IDSQL(), m.versionSQL()}, m.mapped, where, examine); err != nil {
 			return m.explain(err, "mark the rows of", m.grants)
 		}
-		if len(selection.IDs) == 0 {
-			return nil
+		if len(selection.IDs) > 0 {
+			updated, err = m.markVersions(ctx, selection.IDs, selection.Keys)
 		}
-		where = m.idCondition(selection.IDs) + " AND " + m.versionSQL() + " = ANY (" + table.ArrayLiteral(selection.Keys) + ")"
-		return m.eachID(ctx, m.update(where), func(id []byte, _ [][]byte) { updated = append(updated, id) })
+		return err
 	})
 	if err != nil {
 		return database.MarkResult{}, err
 	}
-	ids = selection.WithoutRefused(ids)
+	return m.outcome(ctx, selection.WithoutRefused(ids), updated)
+}
 
-	// Outcome looks up the other rows, to learn whether each exists and is still unmarked.
+// MarkListed implements database.Marker. A row with the same id, location and xmin has not been written since.
+func (m *marker) MarkListed(ctx context.Context, rows []database.Candidate, accept acceptFunc) (database.MarkResult, error) {
+	ids := maintain.IDsOf(rows)
+	if len(rows) == 0 || m.versionSQL() != keySQL {
+		return m.Mark(ctx, ids, accept)
+	}
+	if err := m.examineLeaves(ctx); err != nil {
+		return database.MarkResult{}, err
+	}
+	versions := make([]string, len(rows))
+	for i := range rows {
+		versions[i] = rows[i].Key
+	}
+	updated, err := m.markVersions(ctx, ids, versions)
+	if err != nil {
+		return database.MarkResult{}, err
+	}
+	return m.outcome(ctx, ids, updated)
+}
+
+// examineLeaves must precede an UPDATE, which overwrites the xmin that reveals an earlier row; see attachNote. The rows
+// were delivered before the call, so the catalog already shows their leaves.
+func (m *marker) examineLeaves(ctx context.Context) error {
+	return m.explain(m.examiner.noteAttachments(ctx), "read", m.grants)
+}
+
+// markVersions marks the accepted versions of some rows, and so passes over a row that has changed since. It returns the
+// ids of those that it has marked.
+func (m *marker) markVersions(ctx context.Context, ids [][]byte, versions []string) (updated [][]byte, _ error) {
+	where := m.idCondition(ids) + " AND " + m.versionSQL() + " = ANY (" + table.ArrayLiteral(versions) + ")"
+	updated = make([][]byte, 0, len(ids))
+	err := m.eachID(ctx, m.update(where), func(id []byte, _ [][]byte) { updated = append(updated, id) })
+	return updated, err
+}
+
+// outcome looks up the rows that were not updated, to learn whether each exists and is still unmarked.
+func (m *marker) outcome(ctx context.Context, ids, updated [][]byte) (database.MarkResult, error) {
 	return maintain.Outcome(ids, updated, func(ids [][]byte, found func(id []byte, unmarked bool)) error {
 		query := fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s",
 			m.outbox.IDSQL(), m.assignment.Unmarked, m.from, m.idCondition(ids))
