@@ -63,7 +63,7 @@ const (
 	gcHeadroom     = 4 << 20
 	gcBusyHeadroom = 7 << 20
 	gcBusyInterval = 50 * time.Millisecond // more frequent collections get gcBusyHeadroom
-	// gcTenantFactor multiplies GOGC if there may be many tenants. The live heap is then mostly pointers, which make
+	// gcTenantFactor multiplies the headroom if there may be many tenants. The live heap is then mostly pointers, which make
 	// each collection slow.
 	gcTenantFactor = 3
 )
@@ -76,10 +76,11 @@ const (
 	gcBusyMaxPercent = 300
 )
 
-// gcPercentFor returns GOGC for the live heap size and the time since the previous collection.
-func gcPercentFor(live uint64, since time.Duration) int {
+// gcPercentFor returns GOGC for the live heap size and the time since the previous collection. factor multiplies the
+// headroom. It leaves the lower limit alone, which applies to a large heap such as that of purging.
+func gcPercentFor(live uint64, since time.Duration, factor int) int {
 	if live == 0 { // nothing was collected yet
-		return gcMaxPercent
+		return factor * gcMaxPercent
 	}
 	headroom := uint64(gcHeadroom)
 	limit := gcMaxPercent
@@ -87,7 +88,7 @@ func gcPercentFor(live uint64, since time.Duration) int {
 		headroom = gcBusyHeadroom
 		limit = gcBusyMaxPercent
 	}
-	return min(max(gcMinPercent, int(100*headroom/live)), limit)
+	return min(max(gcMinPercent, factor*int(100*headroom/live)), factor*limit)
 }
 
 // A period of load begins when two collections are at most loadInterval apart, and ends after releaseDelay without one.
@@ -96,7 +97,7 @@ const (
 	releaseDelay = 3 * time.Second
 )
 
-// adaptGC sets GOGC after each collection, to factor times the result of gcPercentFor.
+// adaptGC sets GOGC after each collection, to the result of gcPercentFor.
 //
 // It also releases the unused heap to the operating system, which the runtime alone would take minutes to do. A release
 // is due after startup and after each period of load, and happens once no collection has run for the duration quiet.
@@ -120,7 +121,7 @@ func adaptGC(quiet time.Duration, factor int) {
 			lastCycleAt = lastCycleAt.Add(interval)
 			lastCycles = cycles
 		}
-		debug.SetGCPercent(factor * gcPercentFor(liveBytes.Uint64(), interval))
+		debug.SetGCPercent(gcPercentFor(liveBytes.Uint64(), interval, factor))
 
 		// Any collection postpones a pending release, but only load schedules a new one.
 		pending := release.Stop()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config"
 )
 
@@ -60,10 +61,12 @@ func TestCollectorAdapts(t *testing.T) {
 		{200 << 20, 20 * time.Millisecond, gcMinPercent}, // the collector's work stays proportional to the garbage
 		{0, 0, gcMaxPercent},
 	} {
-		if got := gcPercentFor(c.live, c.since); got != c.want {
+		if got := gcPercentFor(c.live, c.since, 1); got != c.want {
 			t.Errorf("%d bytes after %s: %d, want %d", c.live, c.since, got, c.want)
 		}
 	}
+	expect.Equal(t, "GOGC for 1,000 idle tenants", gcPercentFor(16<<20, time.Second, gcTenantFactor), 75)
+	expect.Equal(t, "GOGC while they are purged", gcPercentFor(70<<20, 20*time.Millisecond, gcTenantFactor), 30)
 
 	before := debug.SetGCPercent(100)
 	t.Cleanup(func() { debug.SetGCPercent(before) })

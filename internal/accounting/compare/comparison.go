@@ -263,8 +263,10 @@ func (c *Comparison) SetExtents(all []Extent, missing []string) {
 	c.report.OpenTransactions = nil
 	for _, e := range all {
 		read := extent{Extent: e, rowsSince: micros(c.opts.RowsSince)}
-		for i := range e.Sightings {
-			read.note(&e.Sightings[i])
+		if e.Sightings != nil {
+			for s := range e.Sightings {
+				read.note(s)
+			}
 		}
 		read.records = e.Records
 		c.extents[e.Topic] = append(c.extents[e.Topic], read)

@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"iter"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -69,7 +70,7 @@ type Extent struct {
 	// A caller that adds only some of the records that it has read describes them all with these: their number, and as
 	// many as it remembers, in order. Those must include the first ones.
 	Records   int64
-	Sightings []Sighting
+	Sightings iter.Seq[*Sighting]
 }
 
 // Cleanup summarizes a topic's cleanup.policy.

@@ -1,8 +1,11 @@
 package lookup
 
 import (
+	"cmp"
 	"hash/maphash"
-	"maps"
+	"math"
+	"slices"
+	"sort"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
@@ -11,7 +14,7 @@ import (
 )
 
 const (
-	// maxEntries has room for a search of the first records and for as much that follows it, which takes about 15 MB. One
+	// maxEntries has room for a search of the first records and for as much that follows it, which takes about 12 MB. One
 	// more entry makes the memory forget.
 	maxEntries = 2 * firstRecords
 	// maxLasting is how many replays and leading records of a partition outlast its other entries. It is a choice that
@@ -44,10 +47,11 @@ type memoryKey struct {
 }
 
 type partitionMemory struct {
-	read       spans // each of their records has an entry
-	entries    map[int64]entry
-	next       int64 // the offset after the last record that a row has asked for, or 0
-	start, end int64 // the partition's offsets at the last search
+	read       spans   // each of their records has an entry
+	entries    []entry // see inOrder
+	unordered  bool    // an entry was added behind a later one
+	next       int64   // the offset after the last record that a row has asked for, or 0
+	start, end int64   // the partition's offsets at the last search
 }
 
 type eventHash struct{ id, key uint64 }
@@ -68,10 +72,11 @@ func (m *recordMemory) of(e kafkaconn.Extent, settings *config.Event) *partition
 	key := memoryKey{e.PartitionID(), settings}
 	p := m.partitions[key]
 	if p == nil || e.End < p.end || e.Start < p.start { // the topic was recreated, or has lost records
-		p = &partitionMemory{entries: map[int64]entry{}}
+		p = &partitionMemory{}
 		m.partitions[key] = p
 	}
 	p.start, p.end = e.Start, e.End
+	p.entries = p.within(span{e.Start, math.MaxInt64})
 	return p
 }
 
@@ -79,22 +84,61 @@ func (m *recordMemory) add(p *partitionMemory, e entry) {
 	if m.added++; m.added > maxEntries {
 		m.forget()
 	}
-	p.entries[e.Offset] = e
+	p.unordered = p.unordered || (len(p.entries) > 0 && e.Offset <= p.entries[len(p.entries)-1].Offset)
+	p.entries = append(p.entries, e)
+}
+
+// inOrder returns the entries in the order of their offsets. Of those for one offset, it keeps the last that was added.
+func (p *partitionMemory) inOrder() []entry {
+	if p.unordered {
+		slices.SortStableFunc(p.entries, func(a, b entry) int { return cmp.Compare(a.Offset, b.Offset) })
+		slices.Reverse(p.entries) // because CompactFunc keeps the first
+		p.entries = slices.CompactFunc(p.entries, func(a, b entry) bool { return a.Offset == b.Offset })
+		slices.Reverse(p.entries)
+		p.unordered = false
+	}
+	return p.entries
+}
+
+// within returns the entries for some offsets, in order.
+func (p *partitionMemory) within(offsets span) []entry {
+	entries := p.inOrder()
+	first := func(offset int64) int {
+		return sort.Search(len(entries), func(i int) bool { return entries[i].Offset >= offset })
+	}
+	return entries[first(offsets.from):first(max(offsets.from, offsets.to))]
+}
+
+// sightings iterates over the records in the order of their offsets.
+func (p *partitionMemory) sightings(visit func(*compare.Sighting) bool) {
+	entries := p.inOrder()
+	for i := range entries {
+		if !visit(&entries[i].Sighting) {
+			return
+		}
+	}
 }
 
 // forget keeps the replays, which an altered row may ask for much later, and the beginning of each partition.
 func (m *recordMemory) forget() {
 	for _, p := range m.partitions {
 		lasting := 0
-		maps.DeleteFunc(p.entries, func(offset int64, e entry) bool {
-			if !e.Replay && offset >= p.start+leadingOffsets {
+		p.entries = slices.Clone(slices.DeleteFunc(p.inOrder(), func(e entry) bool { // the clone frees the room
+			if !e.Replay && e.Offset >= p.start+leadingOffsets {
 				return true
 			}
 			lasting++
 			return e.Replay && lasting > maxLasting
-		})
+		}))
 		p.read = nil
 	}
 	m.added, m.expires = 0, time.Now().Add(entryLifetime)
 	m.resets++
 }
+
+// hashFilter is a set of hashes that may seem to have a few others too.
+type hashFilter [1 << 12]uint64
+
+func (f *hashFilter) add(hash uint64) { f[hash>>6%uint64(len(f))] |= 1 << (hash % 64) }
+
+func (f *hashFilter) mayHave(hash uint64) bool { return f[hash>>6%uint64(len(f))]&(1<<(hash%64)) != 0 }

@@ -54,11 +54,16 @@ type recordSearch struct {
 	comparison *compare.Comparison
 	// exhaustive means that an event's first record does not end the search for it.
 	exhaustive bool
+	// keysMayChange is config.Config.KeysMayChange. Without it, topicSearch.otherKeys is incomplete.
+	keysMayChange bool
 
 	events  map[eventHash]*wanted
 	pending []*wanted // may include some that are done
-	topics  map[string]*topicSearch
-	missing []string // the topics that do not exist
+	// mentioned has the hashes of the events' keys, and of their ids if offer needs those. It spares a search for a few
+	// events, such as a tenant's, the cost of offering the whole memory.
+	mentioned hashFilter
+	topics    map[string]*topicSearch
+	missing   []string // the topics that do not exist
 	// payloadBytes counts the payloads that the comparison holds until their records have named a schema.
 	payloadBytes int
 
@@ -103,16 +108,15 @@ func (s *recordSearch) describeBeginnings() {
 		// Concurrent transactions and pooled ids blur the order. Only a small topic is cheap enough to search because of that.
 		small := p.topic.offsets <= firstRecords
 		p.begins, p.leadingID = 0, compare.NoNumber
-		for offset := p.Start; offset < p.Start+leadingOffsets; offset++ {
-			e, ok := p.memory.entries[offset]
+		for _, e := range p.memory.within(span{p.Start, p.Start + leadingOffsets}) {
 			p.begins = max(p.begins, e.At)
 			switch {
-			case !ok || e.Replay || e.Number == compare.NoNumber:
+			case e.Replay || e.Number == compare.NoNumber:
 			case p.leadingID == compare.NoNumber:
 				p.leadingID = e.Number
 			case small:
 				p.leadingID = min(p.leadingID, e.Number)
-			case offset < p.Start+fewOffsets:
+			case e.Offset < p.Start+fewOffsets:
 				p.leadingID = max(p.leadingID, e.Number)
 			}
 		}
@@ -144,6 +148,10 @@ func (s *recordSearch) want(row int, event *compare.Event) *wanted {
 		offset:        -1,
 	}
 	t.keys[hash.key], t.otherKeys[hash.id] = true, nil
+	s.mentioned.add(hash.key)
+	if s.keysMayChange {
+		s.mentioned.add(hash.id)
+	}
 	s.events[hash] = w
 	s.pending = append(s.pending, w)
 	return w
@@ -197,20 +205,27 @@ func (s *recordSearch) begin(ctx context.Context, remembered func(kafkaconn.Exte
 // were seen there too long ago.
 func (s *recordSearch) recall(p *partitionSearch) (again span, _ error) {
 	now := time.Now().Unix()
-	for offset, e := range p.memory.entries {
-		if offset < p.Start {
-			delete(p.memory.entries, offset)
-		} else if w := s.events[e.eventHash]; w != nil && w.offset != offset && e.trustedUntil < now {
-			again = again.including(offset)
+	var relevant []*entry
+	entries := p.memory.inOrder()
+	for i := range entries {
+		e := &entries[i]
+		if !s.mentioned.mayHave(e.key) && !s.mentioned.mayHave(e.id) {
+			continue
+		}
+		relevant = append(relevant, e)
+		if e.trustedUntil < now {
+			if w := s.events[e.eventHash]; w != nil && w.offset != e.Offset {
+				again = again.including(e.Offset)
+			}
 		}
 	}
 	p.searched = p.memory.read.without(again)
-	for offset, e := range p.memory.entries {
-		if p.searched.contains(offset) {
-			p.records++
-		}
-		if offset < p.Stable && !again.contains(offset) {
-			if err := s.offer(p, e); err != nil {
+	for _, searched := range p.searched {
+		p.records += int64(len(p.memory.within(searched)))
+	}
+	for _, e := range relevant {
+		if e.Offset < p.Stable && !again.contains(e.Offset) {
+			if err := s.offer(p, *e); err != nil {
 				return again, err
 			}
 		}
@@ -380,9 +395,7 @@ func (s *recordSearch) finish(firstEnds collect.FirstEnds) {
 			e.Partial = partial || (p.moved && !s.exhaustive) // if it has moved, where it begins is unknown
 			if !e.Partial && !p.moved {
 				e.Records = p.records
-				for _, offset := range slices.Sorted(maps.Keys(p.memory.entries)) {
-					e.Sightings = append(e.Sightings, p.memory.entries[offset].Sighting)
-				}
+				e.Sightings = p.memory.sightings
 			}
 			extents = append(extents, e)
 		}

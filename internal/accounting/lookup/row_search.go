@@ -410,13 +410,14 @@ func (s *rowSearch) compare(ctx context.Context, rows []int, room int, find func
 	}
 	defer comparison.Close()
 	search := &recordSearch{
-		kafka:      s.topics,
-		memory:     s.memory,
-		collector:  collector,
-		comparison: comparison,
-		events:     make(map[eventHash]*wanted, len(rows)),
-		pending:    make([]*wanted, 0, len(rows)),
-		topics:     map[string]*topicSearch{},
+		kafka:         s.topics,
+		memory:        s.memory,
+		collector:     collector,
+		comparison:    comparison,
+		keysMayChange: s.cfg.KeysMayChange(),
+		events:        make(map[eventHash]*wanted, len(rows)),
+		pending:       make([]*wanted, 0, len(rows)),
+		topics:        map[string]*topicSearch{},
 	}
 	if postponed, err = s.addRows(ctx, rows, room, search); err != nil {
 		return nil, err

@@ -116,9 +116,8 @@ func (o *outbox) expire(rows int) {
 // ageMemory makes the remembered records too old to be trusted.
 func (o *outbox) ageMemory() {
 	for _, p := range o.comparer.memory.partitions {
-		for offset, e := range p.entries {
-			e.trustedUntil = 0
-			p.entries[offset] = e
+		for i := range p.entries {
+			p.entries[i].trustedUntil = 0
 		}
 	}
 }

@@ -50,6 +50,7 @@ type rig struct {
 	inSnapshot                   bool
 	openErr, markerErr, markErr  error
 	statements, sessions, logins int
+	rowsRead, rowsMarkedAsListed int
 	disconnected                 bool               // the server has closed the open session
 	changes                      func(row int) bool // called under mu; reports that a row has changed since a sweep listed it
 }
@@ -125,6 +126,7 @@ func (r *rig) Candidates(_ context.Context, q database.CandidateQuery) (page dat
 func (r *rig) ReadRows(_ context.Context, rows []database.Candidate, _ []string, visit func(int, *source.Row) error) (err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.rowsRead += len(rows)
 	for i, row := range rows {
 		if n, _ := strconv.Atoi(row.Key); r.changes == nil || !r.changes(n) {
 			err = errors.Join(err, visit(i, &source.Row{Table: outbox}))
@@ -170,6 +172,7 @@ func (m fakeMarker) Mark(_ context.Context, ids [][]byte, accept func([]byte, *s
 }
 
 func (m fakeMarker) MarkListed(ctx context.Context, rows []database.Candidate, accept func([]byte, *source.Row) bool) (database.MarkResult, error) {
+	m.r.set(func() { m.r.rowsMarkedAsListed += len(rows) })
 	var ids [][]byte
 	for _, row := range rows {
 		ids = append(ids, row.ID)
@@ -400,6 +403,32 @@ func TestSweepMarksOnlyProvenRows(t *testing.T) {
 		r.insert(1, fakeRow{})
 		r.worker.Missed()
 		r.expectUnmarked("after a release", time.Minute, 1, 2)
+	})
+}
+
+func TestSweepReadsABacklogOnceAndMarksItWithoutPauses(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		const rows = 2*maintenance.WindowRows + batchSize
+		r.insert(rows, fakeRow{})
+		r.worker.cfg.Compare = func(ctx context.Context, table database.MaintainedTable, rows []database.Candidate, _ func(int, string) bool) ([]evidence.Sighting, error) {
+			return make([]evidence.Sighting, len(rows)), table.ReadRows(ctx, rows[1:], nil, func(int, *source.Row) error { return nil })
+		}
+		r.start()
+		r.expectUnmarked("after the time of the statements", (rows/batchSize+1)*time.Millisecond)
+		expect.Equal(t, "rows read", r.rowsRead, rows)
+		expect.Equal(t, "rows marked as they were listed", r.rowsMarkedAsListed, rows)
+	})
+}
+
+// A source may take a changed row for a locked one. Only its content can decide then.
+func TestSweptRowIsRetriedByItsContent(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.insert(1, fakeRow{locked: true})
+		r.start()
+		r.expectUnmarked("while it is locked", time.Minute, 0)
+		r.set(func() { r.rows[0].locked = false })
+		r.expectUnmarked("afterwards", time.Minute)
+		expect.Equal(t, "attempts as it was listed", r.rowsMarkedAsListed, 1)
 	})
 }
 

@@ -1,11 +1,23 @@
 package purge
 
 import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/accounting/maintenance"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
+	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 )
 
 const week = 7 * 24 * time.Hour
@@ -76,4 +88,152 @@ func TestFailingSweepIsReportedAndRests(t *testing.T) {
 		expect.AtLeast(t, "reported failures", w.failures, 1)
 		expect.AtMost(t, "failed statements", db.refusals, 15)
 	})
+}
+
+// newBacklog returns a table with three windows of old rows.
+func newBacklog(t *testing.T) (_ *fakeDB, rows time.Duration) {
+	db := newFakeDB(t)
+	db.addRows(3*maintenance.WindowRows, 0)
+	return db, time.Duration(len(db.rows))
+}
+
+func TestWorkerRestsInProportionToItsStatements(t *testing.T) {
+	t.Parallel()
+	for _, deleteTime := range []time.Duration{4 * time.Microsecond, 400 * time.Microsecond} {
+		synctest.Test(t, func(t *testing.T) {
+			db, rows := newBacklog(t)
+			db.deleteTime = deleteTime
+			began, statements := time.Now(), rows*deleteTime
+			w := startWorker(t, db, week)
+			w.runFor(time.Until(began.Add(statements * 14 / 10)))
+			expect.AtMost(t, "rows purged with too little rest", w.purged, int(rows)-1)
+			w.runFor(statements * 2 / 10)
+			expect.Equal(t, "rows purged after half the statements' time of rest", w.purged, int(rows))
+			expect.Equal(t, "proofs", db.proofs, 3)
+		})
+	}
+}
+
+// Only the first window waits for a checkpoint, and only the first part of a window for its comparison.
+func TestCommandDeletesWhileItWaitsAndCompares(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db, rows := newBacklog(t)
+		db.deleteTime, db.compareTime, db.checkpointDelay = 10*time.Microsecond, 10*time.Microsecond, time.Second
+		began := time.Now()
+		result, err := db.run(Options{OlderThan: week})
+		require.NoError(t, "purge", err)
+		expect.Equal(t, "deleted rows", result.Deleted, int64(rows))
+		expect.Equal(t, "time", time.Since(began), db.checkpointDelay+rows*db.deleteTime+3*maintenance.PartRows*db.compareTime)
+	})
+}
+
+func TestRowsInNoOrderOfAgeAreComparedTogether(t *testing.T) {
+	t.Parallel()
+	for step, want := range map[time.Duration]int{time.Microsecond: 3, -time.Microsecond: 1} {
+		db := newFakeDB(t)
+		db.addRows(3*maintenance.PartRows, step)
+		db.unordered = true
+		c, comparisons := db.connector(), 0
+		c.Compare = func(ctx context.Context, table database.MaintainedTable, rows []database.Candidate, optional func(int, string) bool) ([]evidence.Sighting, error) {
+			comparisons++
+			return db.compare(ctx, table, rows, optional)
+		}
+		_, err := db.runWith(c, Options{})
+		require.NoError(t, "purge", err)
+		expect.Equal(t, "comparisons", comparisons, want)
+		expectRows(t, db)
+	}
+}
+
+func TestFailedComparisonOfALaterPartDeletesOnlyTheEarlier(t *testing.T) {
+	t.Parallel()
+	db := newFakeDB(t)
+	db.addRows(3*maintenance.PartRows, 0)
+	c := db.connector()
+	c.Compare = func(ctx context.Context, table database.MaintainedTable, rows []database.Candidate, optional func(int, string) bool) ([]evidence.Sighting, error) {
+		if db.compared > 0 {
+			return nil, errReset
+		}
+		return db.compare(ctx, table, rows, optional)
+	}
+	result, err := db.runWith(c, Options{})
+	expect.Equal(t, "the comparison's error is returned", errors.Is(err, errReset), true)
+	expect.Equal(t, "deleted rows", result.Deleted, maintenance.PartRows)
+	expect.Equal(t, "remaining rows", len(db.rows), 2*maintenance.PartRows)
+}
+
+func TestNoCallFollowsAnErrorThatBreaksTheSession(t *testing.T) {
+	t.Parallel()
+	inTurn, calls := inTurns(newFakeDB(t)), 0
+	var err error
+	for _, result := range []error{errRefused, database.ErrLockTimeout, errReset, nil} {
+		err = inTurn(t.Context(), func() error { calls++; return result })
+	}
+	expect.Equal(t, "calls", calls, 3)
+	expect.Equal(t, "the error is repeated", errors.Is(err, errReset), true)
+}
+
+// tenants is a session with many tables, each of which has the same number of old rows.
+type tenants struct {
+	*fakeDB
+	tables []database.MaintainedTable
+}
+
+func (s *tenants) Tables() []database.MaintainedTable                   { return s.tables }
+func (s *tenants) Reopen(context.Context) (database.Maintenance, error) { return s, nil }
+
+type tenant struct {
+	*fakeDB
+	name string
+}
+
+func (t tenant) Table() *source.Table { return &source.Table{Name: t.name} }
+
+func TestPassesOverManyTablesShareOneWindowAndTakeTurns(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		session := &tenants{fakeDB: newFakeDB(t)}
+		for i := range 2 * maintenance.WindowRows / pacedPage {
+			db := newFakeDB(t)
+			db.addRows(pacedPage+1, 0)
+			for _, row := range db.rows {
+				row.proven, db.announced = true, true
+			}
+			db.deleteTime = time.Microsecond
+			session.tables = append(session.tables, tenant{db, strconv.Itoa(i)})
+		}
+		c, largestPass := session.connector(), 0
+		c.Compare = nil
+		c.BeginProof = func(context.Context) (ProveFunc, error) {
+			return func(_ context.Context, listed ...evidence.Candidates) (Proof, error) {
+				rows := 0
+				for _, candidates := range listed {
+					rows += len(candidates.Rows)
+				}
+				largestPass = max(largestPass, rows)
+				return allDelivered{session}, nil
+			}, nil
+		}
+		purged := map[string]int{}
+		hooks := Hooks{Purged: func(table string, n int) { purged[table] += n }, Kept: func(string, Counts) {}, Failed: func() {}, Succeeded: func() {}}
+		open := func(context.Context) (database.Maintenance, error) { return session, nil }
+		go NewWorker(c, maintenance.NewSession(open), week, hooks, zap.NewNop()).Run(t.Context())
+		time.Sleep(10 * time.Second)
+		synctest.Wait()
+
+		expect.AtMost(t, "rows of a pass", largestPass, maintenance.WindowRows+pacedPage)
+		expect.Equal(t, "tables with purged rows", len(purged), len(session.tables))
+		expect.Equal(t, "the fewest rows purged of a table", slices.Min(slices.Collect(maps.Values(purged))), pacedPage+1)
+	})
+}
+
+type allDelivered struct{ Proof }
+
+func (allDelivered) VerdictFor(*source.Table, *database.Candidate) evidence.Verdict {
+	return evidence.Verdict{Status: evidence.Delivered}
+}
+
+func (allDelivered) ObjectionToPurging(*evidence.Losses, *source.Table, *database.Candidate, evidence.Sighting) evidence.Objection {
+	return evidence.Objection{}
 }

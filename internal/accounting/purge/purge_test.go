@@ -47,7 +47,9 @@ type fakeDB struct {
 	unreadable              int   // the id of a row at which each listing fails
 	deleteErr               error
 	mappingErr              error
-	dropErrs                []error // of the next calls
+	dropErrs                []error       // of the next calls
+	deleteTime, compareTime time.Duration // for each row
+	checkpointDelay         time.Duration // from the beginning of a proof until it can be finished
 
 	announced               bool
 	listed, proofs, deletes int
@@ -97,7 +99,9 @@ func (db *fakeDB) beginProof(context.Context) (ProveFunc, error) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	listed := slices.DeleteFunc(slices.Collect(maps.Values(db.rows)), func(row *fakeRow) bool { return !row.listed })
+	saved := time.Now().Add(db.checkpointDelay)
 	return func(context.Context, ...evidence.Candidates) (Proof, error) {
+		time.Sleep(time.Until(saved))
 		db.mu.Lock()
 		defer db.mu.Unlock()
 		db.proofs++
@@ -118,6 +122,7 @@ func (db *fakeDB) row(id []byte) *fakeRow {
 }
 
 func (db *fakeDB) compare(_ context.Context, _ database.MaintainedTable, rows []database.Candidate, _ func(int, string) bool) (seen []evidence.Sighting, _ error) {
+	time.Sleep(db.compareTime * time.Duration(len(rows)))
 	db.compared += len(rows)
 	for _, c := range rows {
 		row := db.row(c.ID)
@@ -218,6 +223,7 @@ func (db *fakeDB) Delete(_ context.Context, rows []database.Candidate) (deleted 
 	if db.deletes++; db.deleteErr != nil {
 		return 0, db.deleteErr
 	}
+	time.Sleep(db.deleteTime * time.Duration(len(rows)))
 	for _, c := range rows {
 		row := db.row(c.ID)
 		if !row.proven {
@@ -247,9 +253,11 @@ func (db *fakeDB) DropPartition(_ context.Context, _ database.Partition, proven 
 	return err
 }
 
-func (db *fakeDB) run(o Options) (TableResult, error) {
+func (db *fakeDB) run(o Options) (TableResult, error) { return db.runWith(db.connector(), o) }
+
+func (db *fakeDB) runWith(c Connector, o Options) (TableResult, error) {
 	o.BatchSize, o.Select, o.Progress = DefaultBatchSize, func(*source.Table) (bool, error) { return true, nil }, func(string, int64) {}
-	results, err := Run(db.t.Context(), db.connector(), o)
+	results, err := Run(db.t.Context(), c, o)
 	if len(results) == 0 {
 		return TableResult{}, err
 	}

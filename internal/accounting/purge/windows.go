@@ -3,9 +3,9 @@ package purge
 import (
 	"cmp"
 	"context"
+	"sync"
 
 	"github.com/outboxd/outboxd/internal/accounting/maintenance"
-	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source/database"
 )
@@ -60,21 +60,22 @@ func (r *run) handleWindow(ctx context.Context, t *target, window *listedWindow,
 	}
 	t.result.Note = cmp.Or(window.proof.Obstacle(t.name), t.result.Note)
 
-	steps, stepsCtx := ahead.NewGroup(ctx)
-	defer steps.Close()
+	comparing, cancel := context.WithCancel(ctx)
+	var comparison sync.WaitGroup
+	defer comparison.Wait()
+	defer cancel()
 	var cleared []database.Candidate
 	for part := range maintenance.Parts(t, window.Rows) {
-		keptOfPart := Counts{}
-		comparison := ahead.Start2(steps, func() ([]database.Candidate, error) {
-			return r.deletable(stepsCtx, t, window.proof, part, keptOfPart)
-		})
-		if err := take(cleared); err != nil {
+		earlier, keptOfPart := cleared, Counts{}
+		var comparisonErr error
+		comparison.Go(func() { cleared, comparisonErr = r.deletable(comparing, t, window.proof, part, keptOfPart) })
+		if err := take(earlier); err != nil {
 			return err
 		}
-		cleared, err = comparison()
+		comparison.Wait()
 		kept.add(keptOfPart)
-		if err != nil {
-			return err
+		if comparisonErr != nil {
+			return comparisonErr
 		}
 	}
 	return take(cleared)

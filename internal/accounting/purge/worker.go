@@ -19,8 +19,7 @@ import (
 )
 
 const (
-	// The windows of a pass share a budget of about maintenance.WindowRows. Once that is used up, each further table still
-	// gets one page. A window also ends after windowTime, so that one long scan does not hold up the others.
+	// windowTime ends a window, so that one long scan does not hold up the other tables.
 	windowTime = time.Second
 	// announceInterval is how often the worker records that it is deleting rows; see Connector.Announce.
 	announceInterval = time.Minute
@@ -136,7 +135,7 @@ func (w *Worker) pass(ctx context.Context) (next time.Time, err error) {
 		}
 	}
 
-	caughtUp := !slices.ContainsFunc(windows, func(win window) bool { return !win.Done })
+	caughtUp := rows < maintenance.WindowRows && !slices.ContainsFunc(windows, func(win window) bool { return !win.Done })
 	var searchTime time.Duration
 	for _, window := range windows {
 		took, err := w.purge(ctx, window, proof)
@@ -172,16 +171,21 @@ func (w *Worker) nextPass(rest time.Duration) time.Time {
 	return next
 }
 
-// list reads a window of each table that is due, and returns their total number of rows.
+// list reads a window of each table that is due, and returns their total number of rows. The windows share a budget of
+// about maintenance.WindowRows. The tables that have waited longest come first, so those that it leaves out lead the
+// next pass.
 func (w *Worker) list(ctx context.Context) (windows []window, rows int, err error) {
 	if err := w.prepareTables(ctx); err != nil {
 		return nil, 0, err
 	}
-	for _, t := range w.tables {
+	byDueTime := func(a, b *workerTable) int {
+		return w.schedules[a.name].earliest().due.Compare(w.schedules[b.name].earliest().due)
+	}
+	for _, t := range slices.SortedStableFunc(slices.Values(w.tables), byDueTime) {
 		s := w.schedules[t.name].earliest()
 		began := time.Now()
-		if s.due.After(began) {
-			continue
+		if s.due.After(began) || rows >= maintenance.WindowRows {
+			break
 		}
 		if err := w.reviewSkip(ctx, s); err != nil {
 			return nil, 0, err

@@ -23,6 +23,7 @@ func Maintenance(t *testing.T, create func(*testing.T) Maintained) {
 		"delete":       deletesExactlyTheListedRows,
 		"archive":      archivesAtomically,
 		"mark":         marksOnce,
+		"mark listed":  marksListedRowsOnlyAsTheyWere,
 		"assignments":  validatesAssignments,
 		"partitions":   dropsOnlyProvenPartitions,
 		"open inserts": passesUncommittedInserts,
@@ -266,6 +267,34 @@ func marksOnce(m Maintained) {
 		m.ExpectRows(table, database.CandidateQuery{Unmarked: marker}, "other")
 		m.Expect("SELECT concat(status, n) FROM outbox WHERE done_at IS NOT NULL", "a, (b'1 a, (b'1 a, (b'1")
 	}
+}
+
+// A source may pass over a changed row without asking, or read it again and have it refused.
+func marksListedRowsOnlyAsTheyWere(m Maintained) {
+	m.Run("CREATE TABLE outbox (id bigint PRIMARY KEY, payload text, done int)",
+		"INSERT INTO outbox (id, payload) VALUES (1, 'read'), (2, 'read'), (3, 'read'), (4, 'read'), (5, 'read')")
+	table := m.OpenGranted()
+	m.Run(strings.Replace(table.Grants()[0], "DELETE", "UPDATE", 1))
+	marker, err := table.Marker(m.T.Context(), "done = 1", []string{"payload"})
+	m.Must(err)
+	rows := m.ExpectRows(table, database.CandidateQuery{Unmarked: marker}, "1 2 3 4 5")
+	isAsRead := func(_ []byte, row *source.Row) bool {
+		return string(row.Values[row.Table.Column("payload")].Data) == "read"
+	}
+
+	m.Run("UPDATE outbox SET payload = 'updated' WHERE id = 2", "DELETE FROM outbox WHERE id IN (3, 4)",
+		"INSERT INTO outbox (id, payload) VALUES (3, 'new')")
+	tx := m.Hold("SELECT 1 FROM outbox WHERE id = 5 FOR UPDATE")
+	r, err := marker.MarkListed(m.T.Context(), rows, isAsRead)
+	m.Must(errors.Join(err, tx.Rollback()))
+	require.Equal(m.T, "marked, locked and missing", fmt.Sprintf("%d %s %s", r.Marked, r.Locked, r.Missing), m.Pick("1 [2 3 5] [4]", "1 [5] [4]"))
+	m.Expect("SELECT id FROM outbox WHERE done = 1", "1")
+
+	// After TRUNCATE, a new row has the id and the location of the first.
+	m.Run("TRUNCATE outbox", "INSERT INTO outbox (id, payload) VALUES (1, 'new')")
+	_, err = marker.MarkListed(m.T.Context(), rows, isAsRead)
+	m.Must(err)
+	m.Expect("SELECT id FROM outbox WHERE done = 1", "")
 }
 
 func validatesAssignments(m Maintained) {
