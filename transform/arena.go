@@ -59,6 +59,7 @@ func (p *plan) arenaEstimate(row *source.Row) int {
 	size := p.decodedBytes(row)
 	if len(p.members) > 0 {
 		size += len(p.valuePrefix) + valueExtra + rowBytes + rowBytes/4 // a quarter more for escapes
+		size += p.inferredBytes
 		for i := range p.members {
 			size += len(p.members[i].prefix)
 		}

@@ -52,9 +52,10 @@ func isAttributeLiteral(value []byte) bool {
 	return len(value) > 0 && value[0] == '"'
 }
 
-func (p *plan) contentType(payload []byte) []byte {
+// contentType returns the media type of a payload. isJSON is the result of p.isJSON for it.
+func (p *plan) contentType(isJSON bool) []byte {
 	switch {
-	case p.isJSON(payload):
+	case isJSON:
 		return contentJSON
 	case p.table.Columns[p.payload].Kind == source.Bytes:
 		return contentBinary
@@ -98,7 +99,7 @@ func (r *Router) addCloudEventHeaders(e *event) {
 		add("ce_partitionkey", r.printable(p.keyColumn(e), e.key))
 	}
 	if e.payload != nil {
-		add("content-type", p.contentType(e.payload))
+		add("content-type", p.contentType(p.isJSON(e.payload)))
 	}
 }
 
@@ -126,12 +127,13 @@ func (r *Router) appendCloudEventData(b []byte, e *event) []byte {
 		b = p.appendAttribute(b, p.keyColumn(e), e.key)
 	}
 
+	isJSON := p.isJSON(e.payload)
 	b = append(b, `,"datacontenttype":"`...)
-	b = append(b, p.contentType(e.payload)...)
+	b = append(b, p.contentType(isJSON)...)
 	b = append(b, '"')
 
 	switch {
-	case p.isJSON(e.payload):
+	case isJSON:
 		b = append(b, `,"data":`...)
 		return append(b, e.payload...)
 	case p.table.Columns[p.payload].Kind == source.Bytes:

@@ -2,6 +2,7 @@ package transform
 
 import (
 	"bytes"
+	"slices"
 	"strconv"
 	"unicode/utf16"
 )
@@ -17,7 +18,10 @@ import (
 //     ignores such members when it reads.
 //   - Numbers keep the digits that a double would lose.
 //   - The objects in an array get the union of their fields at every depth, with the widest numeric type.
+//
+// An expansion can be reused after release, and then needs no new memory.
 type expansion struct {
+	inference
 	schema []byte // without its closing brace, so that an envelope can add the field's name
 	value  []byte
 
@@ -25,46 +29,45 @@ type expansion struct {
 	// repeat their parents' names, and every object in an array has the fields of all the others. Without a limit, the
 	// output would be quadratic for some inputs.
 	budget int
+
+	path [256]byte // scratch for the name of a struct
 }
 
-// maxInferredDepth is the nesting at which Debezium's parser gives up.
-const maxInferredDepth = 1000
+// expand infers the schema of payload, and sets x.schema and x.value. column names the outermost struct. It returns
+// false if the payload is not a valid JSON object or array, or no schema describes it. Like Debezium, the caller then
+// sends the payload as a string.
+func (x *expansion) expand(payload []byte, column string) bool {
+	if len(payload) == 0 || (payload[0] != '{' && payload[0] != '[') { // Debezium does not skip leading whitespace
+		return false
+	}
+	root := x.infer(payload)
+	if root == nil {
+		return false
+	}
+	x.value = slices.Grow(x.value, len(payload))
+	x.budget = 32*len(payload) + 1<<20
+	x.writeSchema(root, appendEscaped(x.path[:0], []byte(column)), true)
+	x.writeValue(0, root)
+	return x.budget >= 0
+}
 
-// expand infers the schema of payload, which must be a valid JSON object or array. column names the outermost struct.
-// It returns nil if no schema describes the payload. Like Debezium, the caller then sends the payload as a string.
-func expand(payload []byte, column string) *expansion {
-	if payload[0] != '{' && payload[0] != '[' { // Debezium does not skip leading whitespace
-		return nil
-	}
-	var root jsonNode
-	s := jsonScanner{text: payload}
-	root.parse(&s)
-	if s.invalid { // it is nested too deeply
-		return nil
-	}
-	var rootType inferredType
-	if !rootType.add(&root) {
-		return nil
-	}
-	if rootType.kind == kindArray && rootType.items == nil { // the payload is []
-		rootType.items = &inferredType{kind: kindString}
-	}
+// maxRetainedExpansion limits the size of a payload and its expansion whose memory is kept for the next one.
+const maxRetainedExpansion = 128 << 10
 
-	x := &expansion{
-		schema: make([]byte, 0, 1024),
-		value:  make([]byte, 0, len(payload)),
-		budget: 32*len(payload) + 1<<20,
+// release must follow each call of expand, once its results have been copied.
+func (x *expansion) release() {
+	if len(x.scanner.text)+len(x.schema)+len(x.value) > maxRetainedExpansion {
+		*x = expansion{}
+		return
 	}
-	x.writeSchema(&rootType, appendEscaped(nil, []byte(column)), true)
-	x.writeValue(&root, &rootType)
-	if x.budget < 0 {
-		return nil
-	}
-	return x
+	x.forget()
+	x.schema = x.schema[:0]
+	x.value = x.value[:0]
 }
 
 // writeSchema appends t's schema without its closing brace. A struct is named after its path, such as
 // payload.customer.address. named is false for the items of an array of arrays, where Debezium restarts the path.
+// The capacity of path beyond its length is scratch.
 func (x *expansion) writeSchema(t *inferredType, path []byte, named bool) {
 	x.schema = append(x.schema, `{"type":"`...)
 	x.schema = append(x.schema, kindNames[t.kind]...)
@@ -74,7 +77,7 @@ func (x *expansion) writeSchema(t *inferredType, path []byte, named bool) {
 	case kindArray:
 		x.schema = append(x.schema, `,"items":`...)
 		if t.items.kind != kindStruct {
-			path = nil
+			path = path[len(path):]
 			named = false
 		}
 		x.writeSchema(t.items, path, named)
@@ -97,15 +100,15 @@ func (x *expansion) writeSchema(t *inferredType, path []byte, named bool) {
 
 // writeFields appends the schemas of the fields of the struct at path.
 func (x *expansion) writeFields(t *inferredType, path []byte) {
-	var prefix []byte
+	prefix := path
 	if len(bytes.TrimSpace(path)) > 0 {
-		prefix = make([]byte, 0, len(path)+32) // with room for a field's name
-		prefix = append(prefix, path...)
 		prefix = append(prefix, '.')
+	} else {
+		prefix = prefix[len(prefix):]
 	}
 
 	x.schema = append(x.schema, `,"fields":[`...)
-	for _, field := range t.fields {
+	for field := t.firstField; field != nil; field = field.nextField {
 		if !field.isKnown() { // its values are all null or empty arrays, which reveal no type
 			continue
 		}
@@ -114,7 +117,7 @@ func (x *expansion) writeFields(t *inferredType, path []byte) {
 			return
 		}
 		unquotedName := field.name[1 : len(field.name)-1]
-		x.writeSchema(&field.inferredType, append(prefix, unquotedName...), true)
+		x.writeSchema(field, append(prefix, unquotedName...), true)
 		x.schema = append(x.schema, `,"field":`...)
 		x.schema = append(x.schema, field.name...)
 		x.schema = append(x.schema, "},"...)
@@ -122,44 +125,47 @@ func (x *expansion) writeFields(t *inferredType, path []byte) {
 	x.schema = closeList(x.schema, ']')
 }
 
-func (x *expansion) writeValue(n *jsonNode, t *inferredType) {
+// writeValue appends node n, whose type is t.
+func (x *expansion) writeValue(n int32, t *inferredType) {
 	if x.budget < 0 {
 		return
 	}
+	node := &x.nodes[n]
+	literal := x.text(node.literal)
 	switch {
-	case n.kind == kindStruct:
+	case node.kind == kindStruct:
 		x.writeMembers(n, t)
-	case n.kind == kindArray:
+	case node.kind == kindArray:
 		x.value = append(x.value, '[')
-		for i := range n.children {
-			x.writeValue(&n.children[i], t.items)
+		for element := n + 1; element < node.end; element = x.nodes[element].end {
+			x.writeValue(element, t.items)
 			x.value = append(x.value, ',')
 		}
 		x.value = closeList(x.value, ']')
-	case n.kind == kindString:
-		x.value = appendNormalized(x.value, n.literal)
-	case n.kind == kindDouble:
-		x.value = appendDouble(x.value, n.literal)
-	case string(n.literal) == "-0": // an integer has no negative zero
+	case node.kind == kindString && !node.literal.plain:
+		x.value = appendNormalized(x.value, literal)
+	case node.kind == kindDouble:
+		x.value = appendDouble(x.value, literal)
+	case string(literal) == "-0": // an integer has no negative zero
 		x.value = append(x.value, '0')
 	default:
-		x.value = append(x.value, n.literal...)
+		x.value = append(x.value, literal...)
 	}
 }
 
 // writeMembers appends an object in the order of t's fields, with null for those that it lacks.
-func (x *expansion) writeMembers(object *jsonNode, t *inferredType) {
-	members := make([]*jsonNode, len(t.fields)) // by the index of their field; nil if the object lacks it
-	for i := range object.children {
-		members[object.children[i].field] = &object.children[i]
+func (x *expansion) writeMembers(object int32, t *inferredType) {
+	end := x.nodes[object].end
+	for n := object + 1; n < end; n = x.nodes[n].end {
+		x.nodes[n].field.member = n
 	}
 	x.value = append(x.value, '{')
-	for i, f := range t.fields {
+	for f := t.firstField; f != nil; f = f.nextField {
 		x.budget -= len(f.name)
 		switch {
-		case members[i] != nil:
+		case f.member > object && f.member < end: // otherwise it belongs to another object
 			x.value = append(append(x.value, f.name...), ':')
-			x.writeValue(members[i], &f.inferredType)
+			x.writeValue(f.member, f)
 			x.value = append(x.value, ',')
 		case f.isKnown():
 			x.value = append(append(x.value, f.name...), ":null,"...)
@@ -176,6 +182,9 @@ func closeList(b []byte, bracket byte) []byte {
 // appendDouble appends a number as Java prints a double, or unchanged if that would be a different number.
 // 1.50 becomes 1.5, but 0.12345678901234567890123 stays as it is.
 func appendDouble(b, literal []byte) []byte {
+	if short, ok := trimShortDecimal(literal); ok {
+		return append(b, short...)
+	}
 	withDouble, ok := appendJavaFloat(b, literal, 64)
 	if !ok {
 		return append(b, literal...)
@@ -187,6 +196,30 @@ func appendDouble(b, literal []byte) []byte {
 		return withDouble
 	}
 	return append(b, literal...) // overwrites the double
+}
+
+// trimShortDecimal is appendDouble without a conversion, for a number such as a price. A double keeps any 15 digits,
+// and Java writes no exponent from 0.001 up to 10,000,000, so only the trailing zeros of such a number change.
+func trimShortDecimal(literal []byte) (short []byte, ok bool) {
+	const maxDigits, maxWholeDigits = 15, 7
+	unsigned := bytes.TrimPrefix(literal, []byte("-"))
+	point := -1
+	end := 0 // of the digits that stay
+	for i, c := range unsigned {
+		switch {
+		case c == '.':
+			point = i
+			end = i + 2 // Java writes 5.0
+		case !isDigit(c): // an exponent
+			return nil, false
+		case c != '0':
+			end = i + 1
+		}
+	}
+	if point < 0 || point > maxWholeDigits || end-1 > maxDigits || bytes.HasPrefix(unsigned[:end], []byte("0.000")) {
+		return nil, false
+	}
+	return literal[:len(literal)-len(unsigned)+end], true
 }
 
 // appendSignificand appends the digits of a number from the first to the last that is not zero. b must be empty.
@@ -230,223 +263,4 @@ func appendNormalized(b, literal []byte) []byte {
 			b = append(b, '\\', escape[0])
 		}
 	}
-}
-
-// An inferredKind is a Kafka Connect type. The numeric ones are ordered by width.
-type inferredKind uint8
-
-const (
-	kindNull inferredKind = iota
-	kindInt32
-	kindInt64
-	kindDouble
-	kindBoolean
-	kindString
-	kindArray
-	kindStruct
-)
-
-var kindNames = [...]string{"null", "int32", "int64", "double", "boolean", "string", "array", "struct"}
-
-func (k inferredKind) isNumber() bool { return k >= kindInt32 && k <= kindDouble }
-
-// accepts reports whether a type of kind k can be extended to a value of kind other. kindNull is the kind of a type
-// that has seen no value yet.
-func (k inferredKind) accepts(other inferredKind) bool {
-	return k == kindNull || k == other || (k.isNumber() && other.isNumber())
-}
-
-// A jsonNode is a parsed JSON value.
-type jsonNode struct {
-	kind     inferredKind
-	literal  []byte     // of a scalar
-	name     []byte     // of an object's member, as a string literal
-	field    int        // a member's index in its inferredType's fields
-	children []jsonNode // members or elements
-}
-
-// parse consumes one valid value. Nesting beyond maxInferredDepth counts as a syntax error.
-func (n *jsonNode) parse(s *jsonScanner) {
-	switch s.next() {
-	case '{':
-		n.kind = kindStruct
-	case '[':
-		n.kind = kindArray
-	default:
-		n.literal = s.value()
-		n.kind = scalarKind(n.literal)
-		return
-	}
-	s.require(s.depth < maxInferredDepth)
-	s.children(func(name []byte) {
-		n.children = append(n.children, jsonNode{name: name})
-		n.children[len(n.children)-1].parse(s)
-	})
-}
-
-func scalarKind(literal []byte) inferredKind {
-	switch literal[0] {
-	case 'n':
-		return kindNull
-	case 't', 'f':
-		return kindBoolean
-	case '"':
-		return kindString
-	}
-	if bytes.ContainsAny(literal, ".eE") {
-		return kindDouble
-	}
-	n, err := strconv.ParseInt(string(literal), 10, 64)
-	if err != nil { // too large for an int64
-		return kindDouble
-	}
-	if n != int64(int32(n)) {
-		return kindInt64
-	}
-	return kindInt32
-}
-
-// An inferredType describes all the values that were added to it, by the rules of Debezium's outbox router:
-//
-//	{"n":1,"tags":["a"]}   struct{n int32, tags array of string}
-//	[{"a":1},{"b":2.5}]    array of struct{a int32, b double}
-//	[1,"a"]                no type
-type inferredType struct {
-	kind   inferredKind
-	items  *inferredType // nil while every array has been empty
-	fields []*inferredField
-	index  map[string]int // of fields, by name
-
-	// These describe the elements of an array. Debezium makes them required if they vary and none is null.
-	varies  bool // they are objects whose schemas differ
-	hasNull bool
-}
-
-type inferredField struct {
-	inferredType
-	name   string    // a string literal
-	object *jsonNode // the last object that had this member, to detect a duplicate name
-}
-
-// isKnown reports whether the values reveal a type. Nulls and empty arrays do not.
-func (t *inferredType) isKnown() bool {
-	if t.kind == kindArray {
-		return t.items != nil
-	}
-	return t.kind != kindNull
-}
-
-// add extends t to describe n, and reports whether that is possible.
-func (t *inferredType) add(n *jsonNode) bool {
-	if n.kind == kindNull {
-		return true
-	}
-	if !t.kind.accepts(n.kind) {
-		return false
-	}
-	t.kind = max(t.kind, n.kind) // replaces kindNull, or widens a number
-
-	switch {
-	case n.kind == kindStruct:
-		return t.addMembers(n)
-	case len(n.children) > 0:
-		return t.addElements(n.children)
-	}
-	return true
-}
-
-// addMembers adds each member of object to the field of that name, and stores the field's index in the member.
-func (t *inferredType) addMembers(object *jsonNode) bool {
-	if t.index == nil {
-		t.index = make(map[string]int, len(object.children))
-	}
-	var scratch [64]byte
-	for i := range object.children {
-		member := &object.children[i]
-		name := appendNormalized(scratch[:0], member.name)
-		index, found := t.index[string(name)]
-		if !found {
-			added := &inferredField{name: string(name)}
-			index = len(t.fields)
-			t.index[added.name] = index
-			t.fields = append(t.fields, added)
-		}
-		member.field = index
-
-		field := t.fields[index]
-		if field.object == object || field.name == `""` { // a Connect struct allows no duplicate or empty name
-			return false
-		}
-		if !field.add(member) {
-			return false
-		}
-		field.object = object
-	}
-	return true
-}
-
-// addElements follows Debezium's rule that the elements of one array have exactly one type, so [1, 2.5] has none. The
-// first element that is not null must reveal that type.
-func (t *inferredType) addElements(elements []jsonNode) bool {
-	if t.items == nil {
-		t.items = &inferredType{}
-	}
-	var previous *jsonNode
-	for i := range elements {
-		element := &elements[i]
-		if element.kind == kindNull {
-			t.items.hasNull = true
-			continue
-		}
-		if previous != nil && previous.kind != element.kind {
-			return false
-		}
-		if !t.items.add(element) {
-			return false
-		}
-		if !t.items.isKnown() { // as in [[], [1]]
-			return false
-		}
-		if previous != nil && previous.kind == kindStruct && !sameSchema(previous, element) {
-			t.items.varies = true
-		}
-		previous = element
-	}
-	return t.items.isKnown()
-}
-
-// sameSchema reports whether two values that were added to one type would each have the same schema on their own.
-// Arrays are compared by their first elements.
-func sameSchema(a, b *jsonNode) bool {
-	if a.kind != b.kind || a.field != b.field {
-		return false
-	}
-	restA := skipUnknown(a.children)
-	restB := skipUnknown(b.children)
-	for len(restA) > 0 && len(restB) > 0 {
-		if !sameSchema(&restA[0], &restB[0]) {
-			return false
-		}
-		if a.kind == kindArray {
-			return true
-		}
-		restA = skipUnknown(restA[1:])
-		restB = skipUnknown(restB[1:])
-	}
-	return len(restA) == len(restB)
-}
-
-// skipUnknown removes leading nulls and empty arrays.
-func skipUnknown(nodes []jsonNode) []jsonNode {
-	for len(nodes) > 0 && nodes[0].isNullOrEmptyArray() {
-		nodes = nodes[1:]
-	}
-	return nodes
-}
-
-func (n *jsonNode) isNullOrEmptyArray() bool {
-	if n.kind == kindArray {
-		return len(n.children) == 0
-	}
-	return n.kind == kindNull
 }

@@ -5,8 +5,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/big"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/outboxd/outboxd/internal/base/expect"
 )
 
 // test/adoption/debezium compares these and more with Debezium.
@@ -24,6 +27,14 @@ var expansions = []struct{ payload, schema, value string }{
 		`[{"p":1,"q":null},{"p":0.12345678901234567891,"q":true}]`,
 	},
 	{`[]`, `{"type":"array","items":{"type":"string","optional":true},"optional":true`, `[]`},
+	{
+		`[0.0010,0.00090,-0.000,9999999.50,10000000.0,1.50e1,1.0000000000000010,1.00000000000000010]`,
+		`{"type":"array","items":{"type":"double","optional":true},"optional":true`,
+		`[0.001,9.0E-4,-0.0,9999999.5,1.0E7,15.0,1.000000000000001,1.00000000000000010]`,
+	},
+	{payload: `{"a":1}}`},
+	{payload: `{"a":}`},
+	{payload: ` {}`},
 	{payload: `{"a":[1,2.5]}`},
 	{payload: `{"a":[null]}`},
 	{payload: `[{"a":1},{"a":"x"}]`},
@@ -32,11 +43,13 @@ var expansions = []struct{ payload, schema, value string }{
 
 func TestExpandInfersSchema(t *testing.T) {
 	t.Parallel()
-	for _, c := range expansions {
+	var x expansion // no payload may leave a trace in the next one
+	for _, c := range slices.Concat(expansions, expansions) {
 		var schema, value string
-		if x := expand([]byte(c.payload), "body"); x != nil {
+		if x.expand([]byte(c.payload), "body") {
 			schema, value = string(x.schema), string(x.value)
 		}
+		x.release()
 		if schema != c.schema || value != c.value {
 			t.Errorf("%s\n got %s %s\nwant %s %s", c.payload, schema, value, c.schema, c.value)
 		}
@@ -58,12 +71,34 @@ func TestExpandIsBounded(t *testing.T) {
 		"long path":       `{"` + strings.Repeat("a", 100000) + `":{` + list(`"k%d":{}`) + "}}",
 		"deep":            strings.Repeat("[", 2000) + "1" + strings.Repeat("]", 2000),
 	} {
-		if x := expand([]byte(payload), "payload"); x != nil {
+		if x := new(expansion); x.expand([]byte(payload), "payload") {
 			t.Errorf("%s: %d bytes were expanded to %d", name, len(payload), len(x.schema)+len(x.value))
 		}
 	}
-	if expand([]byte("{"+list(`"k%d":{"a":[1]}`)+"}"), "payload") == nil {
+	var x expansion
+	if !x.expand([]byte("{"+list(`"k%d":{"a":[1]}`)+"}"), "payload") {
 		t.Error("a large object was not expanded")
+	}
+	x.release()
+	expect.Equal(t, "capacity kept after a large object", cap(x.nodes)+cap(x.types)+cap(x.schema)+cap(x.value), 0)
+}
+
+// Beyond maxSearchedFields, a struct finds its fields in a map.
+func TestExpandFindsFieldsOfWideObjects(t *testing.T) {
+	t.Parallel()
+	for _, width := range []int{maxSearchedFields, maxSearchedFields + 1, maxSearchedFields + 2} {
+		members := make([]string, width)
+		for i := range members {
+			members[i] = fmt.Sprintf(`"k%d":%d`, i, i)
+		}
+		forward := strings.Join(members, ",")
+		slices.Reverse(members)
+
+		var x expansion
+		x.expand([]byte("[{"+forward+"},{"+strings.Join(members, ",")+"}]"), "payload")
+		expect.Equal(t, "both objects in the first one's order", string(x.value), "[{"+forward+"},{"+forward+"}]")
+		x.release()
+		expect.Equal(t, "expanded with a duplicate member", x.expand([]byte("{"+forward+","+members[0]+"}"), "payload"), false)
 	}
 }
 
@@ -73,12 +108,12 @@ func FuzzExpandKeepsValues(f *testing.F) {
 		f.Add([]byte(c.payload))
 	}
 	f.Fuzz(func(t *testing.T, payload []byte) {
-		if !validJSON(payload) {
+		var x expansion
+		if !x.expand(payload, "payload") {
 			return
 		}
-		x := expand(payload, "payload")
-		if x == nil {
-			return
+		if !json.Valid(payload) {
+			t.Fatalf("%s is not JSON, but was expanded", payload)
 		}
 		decode := func(text []byte) (v any) {
 			d := json.NewDecoder(bytes.NewReader(text))

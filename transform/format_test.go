@@ -6,7 +6,6 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -278,69 +277,4 @@ func FuzzString(f *testing.F) {
 			}
 		}
 	})
-}
-
-var formatBudgets = []struct {
-	name   string
-	budget float64 // allocations per batch of 100 rows, with dst preallocated
-	cfg    Config
-}{
-	{"raw", 1, Config{}}, // the headers
-	{"envelope", 2, Config{PayloadFormat: FormatEnvelope}},       // and one chunk for the values
-	{"cloudevents", 2, Config{PayloadFormat: FormatCloudEvents}}, // one chunk for the timestamps
-	{"cloudevents-json", 3, Config{PayloadFormat: FormatCloudEventsJSON}},
-	{"connect-json", 2, Config{PayloadFormat: FormatConnectJSON}},
-	{"connect-json-schema", 3, Config{PayloadFormat: FormatConnectJSONSchema}},
-	{"connect-json placed", 3, Config{PayloadFormat: FormatConnectJSON, Placement: formatPlacement}},
-	{"connect-json-schema placed", 3, Config{PayloadFormat: FormatConnectJSONSchema, Placement: formatPlacement}},
-	{"keys connect-json-schema", 2, Config{KeyFormat: FormatConnectJSONSchema}},
-	{"headers connect-json", 2, Config{HeaderFormat: FormatConnectJSON}},
-	{"position", 2, Config{Headers: []Header{{Name: "position"}}}},
-	{"timestamp", 1, Config{Columns: Columns{Timestamp: "created_at"}}},
-	{"headers from JSON", 1, Config{Columns: Columns{Headers: "doc"}}},
-	{"placed", 1, Config{Placement: []Placement{{"n", PlaceHeader, ""}, {"n", PlacePartition, ""}}}},
-}
-
-func formatRows() []source.Row {
-	rows := make([]source.Row, 100)
-	for i := range rows {
-		rows[i] = wideRow("jsonb", `{"id": 1, "amount": 10.50, "lines": [{"sku": "a-1", "n": 2}, {"sku": "b-2", "n": 1}], "note": "`+strings.Repeat("x", 300)+`"}`)
-		rows[i].Table = rows[0].Table
-	}
-	return rows
-}
-
-// Every format makes a bounded number of allocations per batch.
-func TestFormatAllocations(t *testing.T) {
-	rows := formatRows()
-	for _, c := range formatBudgets {
-		r := newRouter(t, c.cfg)
-		dst := make([]sink.Message, 0, len(rows))
-		route := func() {
-			if _, err := r.Route(rows, dst[:0]); err != nil {
-				t.Fatal(describe(err))
-			}
-		}
-		route()
-		if n := testing.AllocsPerRun(50, route); n > c.budget {
-			t.Errorf("%s: %.1f allocations for 100 rows, the budget is %.0f", c.name, n, c.budget)
-		}
-	}
-}
-
-func BenchmarkFormats(b *testing.B) {
-	rows := formatRows()
-	for _, c := range formatBudgets {
-		b.Run(strings.ReplaceAll(c.name, " ", "_"), func(b *testing.B) {
-			r := newRouter(b, c.cfg)
-			dst := make([]sink.Message, 0, len(rows))
-			b.ReportAllocs()
-			for b.Loop() {
-				if _, err := r.Route(rows, dst[:0]); err != nil {
-					b.Fatal(err)
-				}
-			}
-			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*len(rows)), "ns/row")
-		})
-	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json/jsontext"
 	"strings"
+	"unicode/utf8"
 )
 
 // A jsonScanner validates JSON in the same pass in which its caller selects values. It accepts the same inputs as
@@ -15,6 +16,10 @@ type jsonScanner struct {
 	pos     int  // of the next byte in text
 	depth   int  // the number of open objects and arrays
 	invalid bool // there was a syntax error; results are then meaningless, but the caller needs to check only once
+
+	// These describe the last string.
+	stringEnd int  // the position after it
+	plain     bool // it is ASCII without escapes
 }
 
 // maxDepth is encoding/json's limit on nesting.
@@ -91,14 +96,19 @@ func (s *jsonScanner) string() []byte {
 		return nil
 	}
 	text := s.text
+	s.plain = true
 	for i := s.pos; i < len(text); i++ {
 		switch c := text[i]; {
-		case c > '"' && c != '\\': // the usual case
+		case int8(c) > '"' && c != '\\': // the usual case; a byte outside ASCII is negative
+		case c >= utf8.RuneSelf:
+			s.plain = false
 		case c == '"':
 			s.pos = i + 1
+			s.stringEnd = s.pos
 			return text[from:s.pos]
 		case c == '\\':
 			s.require(startsEscape(text[i+1:]))
+			s.plain = false
 			i++ // it may be a quote
 		case c < ' ': // a control character must be escaped
 			s.invalid = true

@@ -68,7 +68,8 @@ type plan struct {
 	braces      bool     // a Connect format wraps the members in an object
 	namedSchema bool     // valuePrefix ends inside the schema's name, which each row completes
 
-	needsArena bool // messages have bytes that their rows do not
+	needsArena    bool // messages have bytes that their rows do not
+	inferredBytes int  // the size of the last schema that was inferred from a payload
 }
 
 // The values of plan.anyCase.

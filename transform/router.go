@@ -54,6 +54,8 @@ type Router struct {
 	headers []sink.Header // of the current row
 	derived derivedRow    // the current row, if its plan has derived columns
 	arena   arena         // of the current batch
+
+	expansion expansion // of the current payload
 }
 
 // tableRules are the rules for the tables that match a name, which may be a pattern.

@@ -34,17 +34,19 @@ func (r *Router) appendValue(b []byte, e *event) (out []byte, badColumn int) {
 // appendConnectPrefix appends p.valuePrefix. If the payload is to be expanded, that is, written as JSON instead of as a
 // string, it puts the payload's inferred schema into the prefix, and returns the JSON to write as expanded. Otherwise
 // expanded is nil, and the payload is encoded like any other column.
-func (p *plan) appendConnectPrefix(b, payload []byte) (out, expanded []byte) {
-	if !p.expands(payload) {
-		return append(b, p.valuePrefix...), nil
-	}
+func (r *Router) appendConnectPrefix(b, payload []byte) (out, expanded []byte) {
+	p := r.plan
 	if p.format == FormatConnectJSON { // it has no schema, and so no prefix
-		return b, payload
+		if p.expands(payload) {
+			return b, payload
+		}
+		return b, nil
 	}
-	inferred := expand(payload, p.columnName(p.payload))
-	if inferred == nil {
+	inferred := &r.expansion
+	if !p.mayExpand() || !inferred.expand(payload, p.columnName(p.payload)) {
 		return append(b, p.valuePrefix...), nil
 	}
+	p.inferredBytes = min(len(inferred.schema), maxChunk)
 
 	// Replace the schema of the payload's column, which is the first member, with the inferred one.
 	before, after, _ := strings.Cut(p.valuePrefix, p.members[0].schema)
@@ -60,7 +62,8 @@ func (p *plan) appendConnectPrefix(b, payload []byte) (out, expanded []byte) {
 // appendConnectValue appends a JsonConverter value.
 func (r *Router) appendConnectValue(b []byte, e *event) (out []byte, badColumn int) {
 	p := r.plan
-	b, expanded := p.appendConnectPrefix(b, e.payload)
+	b, expanded := r.appendConnectPrefix(b, e.payload)
+	defer r.expansion.release()
 	if p.namedSchema {
 		b = p.appendSchemaNameEnd(b, e.row)
 	}
@@ -181,17 +184,18 @@ func (p *plan) isJSON(payload []byte) bool {
 	return false
 }
 
-// expands reports whether the payload is a JSON object or array that is to be written as JSON instead of as a string.
+// mayExpand reports whether a payload that is a JSON object or array is to be written as JSON instead of as a string.
 // The setting ExpandJSON asks for that. A payload that was selected from a JSON column is expanded even without the
-// setting, unless the format needs a schema for it. As in Debezium, scalars are never expanded.
-func (p *plan) expands(payload []byte) bool {
-	if !p.textPayload {
-		return false
-	}
-	if !p.rules.cfg.ExpandJSON && (!p.isMember(p.payload) || p.format == FormatConnectJSONSchema) {
-		return false
-	}
+// setting, unless the format needs a schema for it.
+func (p *plan) mayExpand() bool {
+	return p.textPayload && (p.rules.cfg.ExpandJSON || (p.isMember(p.payload) && p.format != FormatConnectJSONSchema))
+}
 
+// expands reports whether the payload is to be written as JSON. As in Debezium, scalars are never expanded.
+func (p *plan) expands(payload []byte) bool {
+	if !p.mayExpand() {
+		return false
+	}
 	trimmed := bytes.TrimLeft(payload, " \t\r\n")
 	if len(trimmed) == 0 {
 		return false
