@@ -110,7 +110,7 @@ func (e *encoder) float(typ *node, tok int, text []byte) bool {
 
 	size := math.Abs(f)
 	mayBeRoundedID := size >= exactBelow && size <= 1<<64 // an identifier has at most 64 bits
-	if mayBeRoundedID && !bytes.ContainsAny(text, ".eE") {
+	if mayBeRoundedID && isIntegerLiteral(text) {
 		// Producers print a large float either exactly or with the fewest digits that identify it.
 		// Any other text was not a float to begin with.
 		e.raw = strconv.AppendFloat(e.raw[:0], f, 'f', 0, bits)        // exactly
@@ -245,6 +245,12 @@ func splitNumber(text []byte) (n numberParts, ok bool) {
 	}
 	n.exponent, ok = parseExponent(text)
 	return n, ok && len(n.whole)+len(n.fraction) > 0
+}
+
+// isIntegerLiteral reports whether a JSON number has neither a point nor an exponent.
+func isIntegerLiteral(number []byte) bool {
+	_, rest := cutDigits(number[1:]) // the first byte is a digit or a sign
+	return len(rest) == 0
 }
 
 func isNumber(text []byte) bool {

@@ -1,7 +1,6 @@
 package codec
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -107,10 +106,10 @@ func (e *encoder) classify(tok int) class {
 	case '{':
 		return classObject
 	case numberToken:
-		if bytes.ContainsAny(e.text(tok), ".eE") {
-			return classFraction
+		if isIntegerLiteral(e.text(tok)) {
+			return classInteger
 		}
-		return classInteger
+		return classFraction
 	}
 	return classBoolean
 }

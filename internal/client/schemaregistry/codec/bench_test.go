@@ -1,10 +1,14 @@
 package codec
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/twmb/avro"
+
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/ordertest"
 )
 
 // The event of the backlog benchmarks, as PostgreSQL prints it.
@@ -48,6 +52,49 @@ func BenchmarkEncode(b *testing.B) {
 			}
 		}
 	})
+}
+
+func BenchmarkEncodeOrders(b *testing.B) {
+	for _, c := range []struct{ name, schemaType, schema string }{
+		{"avro", Avro, ordertest.AvroSchema},
+		{"json-schema", JSONSchema, ordertest.JSONSchema},
+	} {
+		for _, size := range []int{700, 7000} {
+			b.Run(fmt.Sprintf("%s/%d", c.name, size), func(b *testing.B) {
+				codec, orders, dst := mustCompile(b, c.schemaType, c.schema), ordertest.Payloads(1000, size), make([]byte, 0, 4*size)
+				b.ReportAllocs()
+				for i := 0; b.Loop(); i++ {
+					if _, err := codec.Append(dst, orders[i%len(orders)]); err != nil {
+						b.Fatal(err)
+					}
+				}
+			})
+		}
+	}
+}
+
+// The test bypasses the pool of builders, which the race detector empties at random.
+func TestJSONSchemaAllocations(t *testing.T) {
+	orders := ordertest.Payloads(100, 700)
+	for _, c := range []struct {
+		name, schema string
+		budget       float64 // per order
+	}{
+		{"the tree alone", `{}`, 35}, // one for the payload, and one for most scalars
+		{"the order's schema", ordertest.JSONSchema, 320},
+	} {
+		codec := mustCompile(t, JSONSchema, c.schema).(jsonCodec)
+		var b treeBuilder
+		allocations := testing.AllocsPerRun(10, func() {
+			for _, order := range orders {
+				if mismatch := codec.validate(&b, order); mismatch != nil {
+					t.Fatal(mismatch)
+				}
+				b.release()
+			}
+		})
+		expect.AtMost(t, c.name+": allocations per order", allocations/float64(len(orders)), c.budget)
+	}
 }
 
 // The test bypasses the pool of encoders, which the race detector empties at random.

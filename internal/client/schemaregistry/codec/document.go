@@ -2,7 +2,6 @@ package codec
 
 import (
 	"bytes"
-	"encoding/json"
 	"encoding/json/jsontext"
 	"errors"
 	"fmt"
@@ -196,30 +195,4 @@ func (d *document) describe(tok int) string {
 		return "an array"
 	}
 	return "a boolean"
-}
-
-// tree returns the value at tok as the maps, slices and scalars that the JSON Schema validator takes.
-func (d *document) tree(tok int) any {
-	switch kind := d.tokens[tok].kind; kind {
-	case '"':
-		return string(d.text(tok))
-	case numberToken:
-		return json.Number(d.text(tok))
-	case 't', 'f':
-		return kind == 't'
-	case '[':
-		items := make([]any, 0, d.children(tok))
-		for item := tok + 1; item < d.next(tok); item = d.next(item) {
-			items = append(items, d.tree(item))
-		}
-		return items
-	case '{':
-		members := make(map[string]any, d.children(tok)/2)
-		for key := tok + 1; key < d.next(tok); key = d.next(key + 1) {
-			name := string(d.text(key))
-			members[name] = d.tree(key + 1)
-		}
-		return members
-	}
-	return nil
 }

@@ -1,7 +1,6 @@
 package codec
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,7 +9,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
@@ -114,14 +112,12 @@ func (c jsonCodec) declare(tree any) {
 	}
 }
 
-var documents = sync.Pool{New: func() any { return new(document) }}
-
 // Append validates payload, and appends it to dst unchanged.
 func (c jsonCodec) Append(dst, payload []byte) ([]byte, error) {
-	d := documents.Get().(*document)
-	mismatch := c.validate(d, payload)
-	if d.release() {
-		documents.Put(d)
+	b := treeBuilders.Get().(*treeBuilder)
+	mismatch := c.validate(b, payload)
+	if b.release() {
+		treeBuilders.Put(b)
 	}
 	if mismatch != nil {
 		return dst, mismatch
@@ -129,25 +125,27 @@ func (c jsonCodec) Append(dst, payload []byte) ([]byte, error) {
 	return append(dst, payload...), nil
 }
 
-// validate parses payload into d, and returns nil if it fits the schema.
-func (c jsonCodec) validate(d *document, payload []byte) *MismatchError {
+// validate parses payload into b, and returns nil if it fits the schema.
+func (c jsonCodec) validate(b *treeBuilder, payload []byte) *MismatchError {
+	d := &b.document
 	if mismatch := d.parse(payload); mismatch != nil {
 		return mismatch
 	}
-	for i, t := range d.tokens {
-		if t.kind == numberToken && isHuge(d.text(i)) {
+	for i := range d.tokens {
+		if d.tokens[i].kind == numberToken && isHuge(d.text(i)) {
 			return c.mismatch(d, i, "", fmt.Sprintf("the number's length or exponent exceeds %d", maxNumberSize))
 		}
 	}
 
-	err := c.limit.run(c.schema, d)
+	tree := b.tree()
+	err := c.limit.run(c.schema, tree, len(d.tokens))
 	if err == nil {
 		return nil
 	}
 	if _, aborted := errors.AsType[abortedError](err); aborted {
 		return &MismatchError{rootPath, err.Error()}
 	}
-	if c.withFormats != nil && c.limit.run(c.withFormats, d) == nil {
+	if c.withFormats != nil && c.limit.run(c.withFormats, tree, len(d.tokens)) == nil {
 		return nil
 	}
 
@@ -160,11 +158,8 @@ func (c jsonCodec) validate(d *document, payload []byte) *MismatchError {
 
 // isHuge reports whether a number's length or exponent exceeds maxNumberSize.
 func isHuge(number []byte) bool {
-	var exponent int64
-	if at := bytes.IndexAny(number, "eE"); at >= 0 {
-		exponent, _ = parseExponent(number[at:])
-	}
-	return len(number) > maxNumberSize || max(exponent, -exponent) > maxNumberSize
+	parts, _ := splitNumber(number)
+	return len(number) > maxNumberSize || max(parts.exponent, -parts.exponent) > maxNumberSize
 }
 
 // referenceLoader resolves URLs to a schema's registered references, and to nothing else.

@@ -44,8 +44,8 @@ func (l *stepLimit) Validate(*jsonschema.ValidatorContext, any) {
 	}
 }
 
-// run returns the result of validating d against schema, or an abortedError.
-func (l *stepLimit) run(schema *jsonschema.Schema, d *document) (err error) {
+// run returns the result of validating a payload of so many tokens against schema, or an abortedError.
+func (l *stepLimit) run(schema *jsonschema.Schema, tree any, tokens int) (err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	defer func() {
@@ -57,8 +57,8 @@ func (l *stepLimit) run(schema *jsonschema.Schema, d *document) (err error) {
 			panic(cause)
 		}
 	}()
-	l.left = baseBudget + stepsPerToken*len(d.tokens)
-	return schema.Validate(d.tree(rootToken))
+	l.left = baseBudget + stepsPerToken*tokens
+	return schema.Validate(tree)
 }
 
 const matchTimeout = time.Second

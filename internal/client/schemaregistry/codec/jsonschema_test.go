@@ -1,16 +1,20 @@
 package codec
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
+
+	"github.com/outboxd/outboxd/internal/base/expect"
 )
 
 // checkValidation expects the error want or, if that is empty, the unchanged payload.
@@ -31,6 +35,8 @@ func TestJSONSchemaValues(t *testing.T) {
 		{`{"type":"number"}`, ` 1.50 `, ""},
 		{`{"type":"integer"}`, `"secret"`, "field $.v: expected integer, found a string"},
 		{`{"maximum":9007199254740992}`, `9007199254740993`, "field $.v: expected at most 9007199254740992"},
+		{`{"maximum":9223372036854775807}`, `9223372036854775808`, "field $.v: expected at most 9223372036854775807"},
+		{`{"uniqueItems":true}`, `[-0,0.0]`, "field $.v: violates the schema's uniqueItems"},
 		{`{"minimum":0.5}`, `0`, "field $.v: expected at least 0.5"},
 		{`{"minimum":0}`, `1e99999999`, "field $.v: the number's length or exponent exceeds 1000"},
 		{`{"enum":["a"]}`, `"secret"`, "field $.v: expected one of the values of its enum"},
@@ -61,6 +67,30 @@ func TestJSONSchemaValues(t *testing.T) {
 	} {
 		checkValidation(t, mustCompile(t, JSONSchema, `{"type":"object","properties":{"v":`+c.schema+`}}`), `{"v":`+c.value+"}\n", c.want)
 	}
+}
+
+// A builder reuses its maps and slices, up to a limit, and no payload may leave a trace in the next one.
+func TestTreesHoldOnlyTheirPayload(t *testing.T) {
+	object := func(prefix string, width int) string {
+		members := make([]string, width)
+		for i := range members {
+			members[i] = fmt.Sprintf(`"%s%d":["%d",[],{}]`, prefix, i, i)
+		}
+		return "{" + strings.Join(members, ",") + "}"
+	}
+	var b treeBuilder
+	for i, width := range []int{smallObject, 1, largeObject, smallObject + 1, 2 * maxPooledMaps, 0} {
+		payload := object(fmt.Sprint("k", i), width)
+		var want any
+		if err := json.Unmarshal([]byte(payload), &want); err != nil || b.parse([]byte(payload)) != nil {
+			t.Fatalf("%s is not valid", payload)
+		}
+		if got := b.tree(); !reflect.DeepEqual(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+		b.release()
+	}
+	expect.Equal(t, "small maps kept", len(b.small.maps), maxPooledMaps)
 }
 
 func TestJSONSchemaDrafts(t *testing.T) {
