@@ -28,12 +28,16 @@ func TestRowsOfARecreatedTopicStayWithoutATemporaryDirectory(t *testing.T) {
 	})
 }
 
-// The rows belong to one aggregate, and are more than one part holds. Avro's payloads alone exceed the budget.
+// The rows belong to one transaction and one aggregate. They fill several windows, or with Avro have payloads that alone
+// exceed the budget.
 //
 //test:tier nightly
 func TestBacklogIsComparedWithinTheMemoryBudget(t *testing.T) {
-	const rows, commandBudget, instanceBudget = 60_000, 160 << 20, 128 << 20
-	for format, payloadBytes := range map[string]int{"json": 100, "avro": 2500} {
+	const memoryBudget = 128 << 20
+	for format, c := range map[string]struct{ rows, payloadBytes, allocatedPerRow int }{
+		"json": {rows: 300_000, payloadBytes: 100, allocatedPerRow: 6000},
+		"avro": {rows: 60_000, payloadBytes: 2500, allocatedPerRow: 60_000},
+	} {
 		t.Run(format, func(t *testing.T) {
 			t.Parallel()
 			f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")))
@@ -46,10 +50,10 @@ func TestBacklogIsComparedWithinTheMemoryBudget(t *testing.T) {
 			}
 			p := f.StartActive()
 			f.Exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at)
-				SELECT '%s', 'busy', 'made', jsonb_build_object('fill', n || repeat('x', %d)), '%s' FROM generate_series(1, %d) n`, f.Types[0], payloadBytes, e2e.PurgeOld, rows))
-			harness.Eventually(t, "the events are published", func() bool { return harness.Retained(t, f.Topics[0]) == rows })
+				SELECT '%s', 'busy', 'made', jsonb_build_object('fill', n || repeat('x', %d)), '%s' FROM generate_series(1, %d) n`, f.Types[0], c.payloadBytes, e2e.PurgeOld, c.rows))
+			harness.Eventually(t, "the events are published", func() bool { return harness.Retained(t, f.Topics[0]) == int64(c.rows) })
 			p.Stop(t)
-			f.Exec(`UPDATE outbox SET payload = '{"fill": "second"}' WHERE id % 20000 = 0`)
+			f.Exec(fmt.Sprintf(`UPDATE outbox SET payload = '{"fill": "second"}' WHERE id %% %d = 0`, c.rows/3))
 			removeTempDir(f.Fixture)
 
 			p = harness.Start(t, f.CommandWithArgs("purge", "--older-than", "1d", "--dry-run"))
@@ -60,12 +64,15 @@ func TestBacklogIsComparedWithinTheMemoryBudget(t *testing.T) {
 			}
 			expect.Equal(t, "exit code", p.Wait(t), 0)
 			expect.Contains(t, "the output", p.Stdout(), "would keep 3 old rows")
-			expect.AtMost(t, "peak RSS of the command", peak, commandBudget)
+			expect.AtMost(t, "peak RSS of the command", peak, memoryBudget)
 
 			p = f.StartActive("OUTBOXD_PURGE_AFTER=1d")
 			f.WaitRows(e2e.RowCounts{"busy": 3})
 			t.Logf("peak RSS: the command %d MiB, the instance %d MiB", peak>>20, p.PeakMemory(t)>>20)
-			expect.AtMost(t, "peak RSS of the instance", p.PeakMemory(t), instanceBudget)
+			expect.AtMost(t, "peak RSS of the instance", p.PeakMemory(t), memoryBudget)
+			allocated, _ := p.Metric("go_memstats_alloc_bytes_total")
+			t.Logf("%d bytes allocated for a row", int(allocated)/c.rows)
+			expect.AtMost(t, "bytes allocated for a row", int(allocated)/c.rows, c.allocatedPerRow)
 			failures, _ := p.Metric("outboxd_purge_errors_total")
 			expect.Equal(t, "failed passes", failures, 0)
 			p.Stop(t)
