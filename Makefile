@@ -140,7 +140,7 @@ fuzz:
 # --- Benchmarks ---
 
 # A benchmark of test/stress/bench: WORK=MySQLBacklog, WORK=Week or WORK=Pauses/brokers. Its results replace the earlier figures for that workload.
-WORK ?= PostgresBacklog|MySQLBacklog|Neighbor|PostgresBatched|Production|Steady|Pauses
+WORK ?= PostgresBacklog|MySQLBacklog|Neighbor|PostgresBatched|Production|Steady|Features|Pauses
 # The JVM options of Kafka's own start script. The tests use other options, tuned for a fast start.
 KAFKA_JAVA := -Xms1g -Xmx1g -XX:TieredStopAtLevel=4 -XX:-UseSerialGC -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent
 bench: build

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -80,11 +79,7 @@ func newPostgres(b *testing.B) *harness.Postgres {
 func compare(b *testing.B, workloadName string, all []*contender, shape backlogShape) {
 	b.Helper()
 	db := all[0].db
-	readLog := fastestRawReader(b, all[0], shape.n)
-	if m, ok := db.(*harness.MySQL); ok {
-		_, file := m.LogFiles(b)
-		readLog = func() time.Duration { return readRawBinlog(b, m, file) }
-	}
+	readLog := newRawReader(b, all[0], shape.n)
 	fill(b, db, shape)
 	l := newBacklog(b, workloadName, db)
 	l.warmUp(b, all[0])

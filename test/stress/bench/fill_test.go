@@ -69,7 +69,12 @@ func fillPostgres(b *testing.B, db harness.Database, s backlogShape) {
 		END LOOP;
 		RESET synchronous_commit; -- a latency benchmark may reuse this session
 		END $$`, s.n-1, s.perTx, backlogType, s.aggregates, cmp.Or(s.payload, smallPayload), s.before)
-	// Otherwise the server would do this during a measurement.
+	tidyPostgres(b, db)
+}
+
+// tidyPostgres does what the server would otherwise do during a measurement.
+func tidyPostgres(b *testing.B, db harness.Database) {
+	b.Helper()
 	execf(b, db, "VACUUM (ANALYZE)")
 	execf(b, db, "CHECKPOINT")
 }
@@ -105,4 +110,24 @@ func createNeighbor(b *testing.B, db harness.Database) string {
 		transactions[t] += fmt.Sprintf("UPDATE accounts SET balance = balance + 1 WHERE id = %s;\n", account)
 	}
 	return strings.Join(transactions, "COMMIT AND CHAIN;\n")
+}
+
+// insertRows leaves an id unused after each statement, as a rollback would. MySQL does so by itself, because it reserves
+// more ids than a bulk insert needs.
+func insertRows(b *testing.B, db harness.Database, n int) {
+	b.Helper()
+	statement := `INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload)
+		SELECT 'order', 'agg-' || n %% %[2]d, 'created', jsonb_build_object('seq', n, 'fill', repeat('x', 270)) FROM generate_series(1, %[1]d) n;
+		SELECT nextval('outbox_id_seq')`
+	if _, ok := db.(*harness.MySQL); ok {
+		statement = `INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload)
+			WITH RECURSIVE s(k) AS (SELECT 0 UNION ALL SELECT k + 1 FROM s WHERE k < 99)
+			SELECT 'order', CONCAT('agg-', n %% %[2]d), 'created', JSON_OBJECT('seq', n, 'fill', REPEAT('x', 270))
+			FROM (SELECT a.k * 100 + b.k AS n FROM s a, s b) numbers WHERE n < %[1]d`
+	}
+	for ; n > 0; n -= aggregates {
+		if _, err := db.SQL().ExecContext(b.Context(), fmt.Sprintf(statement, min(n, aggregates), aggregates)); err != nil {
+			b.Fatal(err)
+		}
+	}
 }

@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -82,41 +81,46 @@ type steadyLoad struct {
 // measureLatency commits events at a fixed rate, to a topic named after the workload.
 func (c *contender) measureLatency(b *testing.B, p *harness.Process, prefix, workloadName string, l steadyLoad) Sample {
 	b.Helper()
-	perSecond, perTx := l.perSecond, l.perTx
-	total := perSecond * int((warmUp+l.measured)/time.Second)
 	servers := newServerMeter(b, c.db)
-	log := newLatencyLog(b, prefix+workloadName, total)
-	began := time.Now().Add(100 * time.Millisecond)
-	every := time.Second * time.Duration(writers*perTx) / time.Duration(perSecond)
-	var next atomic.Int64
+	log := newLatencyLog(b, prefix+workloadName, l.perSecond*int((warmUp+l.measured)/time.Second))
+	var writing sync.WaitGroup
+	writing.Go(func() { l.write(b, c.db, workloadName, log) })
+	time.Sleep(warmUp)
+	servers.start()
+	used, since := harness.CPU(p.PID()), time.Now()
+	writing.Wait()
+	s := c.sample(workloadName)
+	s.Elapsed, s.CPU = time.Since(since).Seconds(), (harness.CPU(p.PID()) - used).Seconds()
+	servers.read(&s)
+	s.Events = log.read(b, &s, since, time.Now())
+	s.PeakRSS = float64(p.PeakMemory(b)) / (1 << 20)
+	return s
+}
+
+// write commits as many events as the log expects.
+func (l steadyLoad) write(b *testing.B, db harness.Database, kind string, log *latencyLog) {
+	b.Helper()
+	began := time.Now()
+	every := time.Second * time.Duration(writers*l.perTx) / time.Duration(l.perSecond)
 	var all sync.WaitGroup
 	for w := range writers {
 		all.Go(func() {
 			for at := began.Add(every * time.Duration(w) / writers); ; at = at.Add(every) {
-				from := int(next.Add(int64(perTx))) - perTx
-				if from >= total {
+				from, ok := log.take(l.perTx)
+				if !ok {
 					return
 				}
 				time.Sleep(time.Until(at))
-				if err := l.insert(b.Context(), c.db, workloadName, w, from, perTx); err != nil {
+				sent := time.Now()
+				if err := l.insert(b.Context(), db, kind, w, from, l.perTx); err != nil {
 					b.Errorf("insert: %v", err)
 					return
 				}
-				log.committed(from, perTx)
+				log.committed(from, l.perTx, sent)
 			}
 		})
 	}
-	time.Sleep(time.Until(began.Add(warmUp)))
-	servers.start()
-	used, since := harness.CPU(p.PID()), time.Now()
 	all.Wait()
-	s := c.sample(workloadName)
-	s.Elapsed, s.CPU = time.Since(since).Seconds(), (harness.CPU(p.PID()) - used).Seconds()
-	servers.read(&s)
-	delays := log.wait(b, perSecond*int(warmUp/time.Second))
-	s.Events, s.PeakRSS = len(delays), float64(p.PeakMemory(b))/(1<<20)
-	s.P50, s.P99 = delays[len(delays)/2], delays[len(delays)*99/100]
-	return s
 }
 
 // insert commits perTx events, numbered consecutively, in one transaction. Writers do not share aggregates.
@@ -130,19 +134,17 @@ func insert(ctx context.Context, db harness.Database, kind string, writer, from,
 	return err
 }
 
-// latencyLog records when each event was committed and consumed.
+// latencyLog records when each event was sent to the database, committed and consumed.
 type latencyLog struct {
-	mu        sync.Mutex
-	commit    []time.Time
-	received  []time.Time
-	remaining int
-	done      chan struct{}
+	mu                       sync.Mutex
+	sent, commit, received   []time.Time
+	expected, taken, arrived int
 }
 
 // newLatencyLog consumes a topic from its end, expecting n events.
 func newLatencyLog(b *testing.B, topic string, n int) *latencyLog {
 	b.Helper()
-	d := &latencyLog{commit: make([]time.Time, n), received: make([]time.Time, n), remaining: n, done: make(chan struct{})}
+	d := &latencyLog{sent: make([]time.Time, n), commit: make([]time.Time, n), received: make([]time.Time, n), expected: n}
 	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(b)...), kgo.ConsumeTopics(topic),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), kgo.FetchMaxWait(time.Second))
 	if err != nil {
@@ -175,33 +177,62 @@ func (d *latencyLog) consume(fetches kgo.Fetches, now time.Time) {
 			return
 		}
 		d.received[n] = now
-		if d.remaining--; d.remaining == 0 {
-			close(d.done)
-		}
+		d.arrived++
 	})
 }
 
-func (d *latencyLog) committed(from, perTx int) {
+// take numbers the next events, unless the log is full.
+func (d *latencyLog) take(n int) (from int, ok bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.taken >= d.expected {
+		return 0, false
+	}
+	d.taken += n
+	return d.taken - n, true
+}
+
+// cutShort expects no further events than the writers have begun.
+func (d *latencyLog) cutShort() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.expected = d.taken
+}
+
+func (d *latencyLog) committed(from, perTx int, sent time.Time) {
 	now := time.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for i := range perTx {
-		d.commit[from+i] = now
+		d.sent[from+i], d.commit[from+i] = sent, now
 	}
 }
 
-// wait waits for all events and returns their sorted latencies in ms, omitting the first skipped events.
-func (d *latencyLog) wait(b *testing.B, skipped int) []float64 {
+// read waits for all events. It stores in s the latencies of those that were written between two times, and returns
+// their number.
+func (d *latencyLog) read(b *testing.B, s *Sample, from, to time.Time) int {
 	b.Helper()
-	select {
-	case <-d.done:
-	case <-time.After(harness.Patience):
-		b.Fatalf("%d events did not arrive", d.remaining)
+	harness.Eventually(b, "all events have arrived", func() bool {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		return d.arrived == d.expected
+	})
+	var commits, deliveries []float64 // in ms
+	for n := range d.expected {
+		if d.commit[n].After(from) && d.sent[n].Before(to) {
+			commits = append(commits, d.commit[n].Sub(d.sent[n]).Seconds()*1e3)
+			deliveries = append(deliveries, d.received[n].Sub(d.commit[n]).Seconds()*1e3)
+		}
 	}
-	var all []float64
-	for n := skipped; n < len(d.commit); n++ {
-		all = append(all, d.received[n].Sub(d.commit[n]).Seconds()*1e3)
+	if len(commits) == 0 {
+		b.Fatal("no event was written during the measurement")
 	}
+	s.CommitP50, s.CommitP99 = percentiles(commits)
+	s.P50, s.P99 = percentiles(deliveries)
+	return len(commits)
+}
+
+func percentiles(all []float64) (p50, p99 float64) {
 	slices.Sort(all)
-	return all
+	return all[len(all)/2], all[len(all)*99/100]
 }

@@ -1,4 +1,4 @@
-// Bench compares outboxd with Debezium and with raw readers of the same log, and measures its pauses.
+// Bench compares outboxd with Debezium and with raw readers of the same log, and measures its features and pauses.
 //
 // The benchmarks in this package append one sample per run to a results file. This command
 // updates the tables and the chart of the manual and the README from that file. "make bench" does both.
@@ -51,6 +51,7 @@ func write(results, root string) error {
 	}
 	return errors.Join(
 		rewriteSection(filepath.Join(root, summaryPage), "summary", summary(page)),
+		rewriteSection(filepath.Join(root, summaryPage), "features", featureSummary(page)),
 		rewriteSection(filepath.Join(root, summaryPage), "pauses", pauseSummary(page)),
 		rewriteSection(filepath.Join(root, readmePage), "readme", readmeTable(page)),
 		os.WriteFile(filepath.Join(root, chartFile), []byte(chart(page)), 0o644),

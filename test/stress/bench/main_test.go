@@ -58,10 +58,7 @@ func record(b *testing.B, round int, s Sample) {
 			b.Fatal(err)
 		}
 	}
-	if !unprinted[s.Workload] {
-		unprinted[s.Workload] = true
-		b.Cleanup(func() { printTable(b, s.Workload) })
-	}
+	printTableLater(b, s.Workload)
 	if err := s.appendTo(*results); err != nil {
 		b.Fatal(err)
 	}
@@ -81,6 +78,13 @@ func describe(s Sample) string {
 			figures = append(figures, c.name+": "+formatNumber(c.figure(s)))
 		}
 	}
+	if strings.HasPrefix(s.Workload, featureWorkloads) {
+		for _, l := range featureColumns {
+			if text := l.cell([]Sample{s}); text != "" {
+				figures = append(figures, l.name+": "+text)
+			}
+		}
+	}
 	for _, m := range matrices {
 		for _, l := range m.lines {
 			if text := l.cell([]Sample{s}); m.name == s.Workload && text != "" {
@@ -89,6 +93,15 @@ func describe(s Sample) string {
 		}
 	}
 	return strings.Join(figures, "; ")
+}
+
+// printTableLater prints a workload's table at the end of the benchmark, unless an outer one will.
+func printTableLater(b *testing.B, workloadName string) {
+	b.Helper()
+	if !unprinted[workloadName] {
+		unprinted[workloadName] = true
+		b.Cleanup(func() { printTable(b, workloadName) })
+	}
 }
 
 // printTable prints a workload's table as it would appear in docs/development/benchmarks.md.

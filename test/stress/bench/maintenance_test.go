@@ -48,11 +48,7 @@ func maintenanceRounds(b *testing.B, service string, l steadyLoad) {
 // measureMaintenance makes one run on a new database.
 func measureMaintenance(b *testing.B, service string, l steadyLoad, maintain bool) Sample {
 	b.Helper()
-	db := harness.NewDatabase(b, service)
-	db.CreateOutbox(b, harness.Plain)
-	if m, ok := db.(*harness.MySQL); ok {
-		m.Exec(b, fmt.Sprintf("GRANT UPDATE, DELETE ON %s.outbox TO %s", m.Name, m.Name))
-	}
+	db := newMaintainedOutbox(b, service)
 	c := &contender{relay: outboxd{}, program: byOutboxd, db: db, name: harness.Unique("bench_"), server: serverVersion(b, db)}
 	if maintain {
 		c.relay, c.program = outboxd{"OUTBOXD_PURGE_AFTER": purgeAfter.String(), "OUTBOXD_MARK_DELIVERED": "published_at = now()"}, byMaintaining
@@ -75,6 +71,17 @@ func measureMaintenance(b *testing.B, service string, l steadyLoad, maintain boo
 		}
 	}
 	return s
+}
+
+// newMaintainedOutbox creates a table with a serial id, which outboxd may purge and mark.
+func newMaintainedOutbox(b *testing.B, service string) harness.Database {
+	b.Helper()
+	db := harness.NewDatabase(b, service)
+	db.CreateOutbox(b, harness.Plain)
+	if m, ok := db.(*harness.MySQL); ok {
+		m.Exec(b, fmt.Sprintf("GRANT UPDATE, DELETE ON %s.outbox TO %s", m.Name, m.Name))
+	}
+	return db
 }
 
 // insertPlain is insert for a table with a serial id and a creation time.

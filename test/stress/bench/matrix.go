@@ -49,12 +49,12 @@ var matrices = []matrix{
 }
 
 var pauseLines = []line{
-	{"pause, s", func(runs []Sample) string { return pauseText(runs, func(s Sample) float64 { return s.Pause }) }},
+	{"pause, s", func(runs []Sample) string { return boundedText(runs, func(s Sample) float64 { return s.Pause }) }},
 	{"above the reference, s", func(runs []Sample) string {
 		if runs[0].Reference == 0 {
 			return ""
 		}
-		return pauseText(runs, func(s Sample) float64 { return max(s.Pause-s.Reference, 0) })
+		return boundedText(runs, func(s Sample) float64 { return max(s.Pause-s.Reference, 0) })
 	}},
 	{"missing, duplicated, reordered", func(runs []Sample) string {
 		if runs[0].Events == 0 {
@@ -140,8 +140,8 @@ func spreadOfAll(runs []Sample, f figure) spread {
 	return summarize(all)
 }
 
-// pauseText marks the figures that are only a lower bound, because a run that was cut off contributes to them.
-func pauseText(runs []Sample, f figure) string {
+// boundedText marks the figures that are only a lower bound, because a run that was cut off contributes to them.
+func boundedText(runs []Sample, f figure) string {
 	sorted := slices.SortedFunc(slices.Values(runs), func(a, b Sample) int { return cmp.Compare(f(a), f(b)) })
 	return spreadOfAll(runs, f).measuredText(func(v float64) string {
 		// A median of two runs also depends on the next higher one.
@@ -174,8 +174,7 @@ func readPauses(page string) (rows []pauseRow) {
 			}
 			row := pauseRow{cells[0], make(map[string]string)}
 			for i := 2; i < len(cells); i++ {
-				median, _, _ := strings.Cut(cells[i], " (")
-				row.medians[header[i]] = strings.Trim(median, "*")
+				row.medians[header[i]] = medianText(cells[i])
 			}
 			rows = append(rows, row)
 		}
@@ -196,13 +195,15 @@ func pauseTable(rows []pauseRow) string {
 	return markdown(table)
 }
 
+const notMeasured = "Not measured yet.\n"
+
 const referenceNote = "The reference is a Kafka producer that sends each event directly after its commit, without a relay. It has to notice a failure and retry too, so a relay can be faster.\n"
 
 // pauseSummary returns the pauses for the user's page, which describes no earlier release.
 func pauseSummary(page string) string {
 	rows := readPauses(page)
 	if len(rows) == 0 {
-		return "Not measured yet.\n"
+		return notMeasured
 	}
 	return pauseTable(rows) + measuredOn(page, pauseWorkloads...) + referenceNote
 }

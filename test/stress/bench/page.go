@@ -71,6 +71,13 @@ var (
 		{"marking lag, s", func(s Sample) float64 { return s.MarkLag }},
 		{"purging lag, s", func(s Sample) float64 { return s.PurgeLag }},
 	}
+	besidePurgingColumns = []column{
+		{"commit p50, ms", func(s Sample) float64 { return s.CommitP50 }},
+		{"commit p99, ms", func(s Sample) float64 { return s.CommitP99 }},
+		{"event p50, ms", p50},
+		{"event p99, ms", p99},
+		{"rows purged/s", rate},
+	}
 	idleColumns     = []column{{relayCPUColumn + ofACore, cpuPercent}, {"RSS, MiB", rss}}
 	idleCostColumns = []column{
 		{databaseCPUColumn + ofACore, databaseCPUPercent},
@@ -101,24 +108,21 @@ var workloads = []workload{
 	{"mysql-batched", "MySQLBatched", true, backlogColumns},
 	{"postgres-neighbor", "PostgresNeighbor", true, backlogColumns},
 	{"mysql-neighbor", "MySQLNeighbor", true, backlogColumns},
-	{"avro-backlog", "AvroBacklog", true, relayColumns},
 	{"production", "Production", true, backlogColumns},
 	{"large-payloads", "LargePayloads", true, backlogColumns},
 	{"codecs", "Codecs", true, codecColumns},
 	{"partitions", "Partitions", true, backlogColumns},
 	{"tenants-postgres", "Tenants", true, relayColumns},
 	{"tenants-mysql", "Tenants", true, relayColumns},
-	{"snapshot", "Snapshot", true, relayColumns},
 	{"start", "Start", false, startColumns},
 	{"postgres-steady", "PostgresSteady", false, latencyColumns},
 	{"mysql-steady", "MySQLSteady", false, latencyColumns},
-	{"recover-postgres", "RecoverPostgres", false, scanColumns},
-	{"recover-mysql", "RecoverMySQL", false, scanColumns},
-	{"recover-growth", "RecoverGrowth", false, scanColumns},
 	{"maintenance-postgres-1000", "Maintenance/postgres-1000", false, maintenanceColumns},
 	{"maintenance-mysql-1000", "Maintenance/mysql-1000", false, maintenanceColumns},
 	{"maintenance-postgres-5000", "Maintenance/postgres-5000", false, maintenanceColumns},
 	{"maintenance-mysql-5000", "Maintenance/mysql-5000", false, maintenanceColumns},
+	{"beside-purging-postgres", "Features/postgres/large/latency", false, besidePurgingColumns},
+	{"beside-purging-mysql", "Features/mysql/large/latency", false, besidePurgingColumns},
 	{"visibility-postgres", "Visibility", true, visibilityColumns},
 	{"visibility-mysql", "Visibility", true, visibilityColumns},
 	{"visibility-mariadb", "Visibility", true, visibilityColumns},
@@ -133,8 +137,8 @@ var workloads = []workload{
 var ratioRows = [][2]string{
 	{byOutboxd, byDebezium}, {byOutboxd, byRawReader},
 	{byExactlyOnce, byDebezium}, {byLongLinger, byDebezium},
-	{byManyPartitions, byFewPartitions}, {byManyTables, byOneTable}, {byOutboxd, byCopy}, {byOutboxd, byOrderedCopy},
-	{byAvro, byOutboxd}, {byMaintaining, byOutboxd}, {byRecover, byRecoverBudget},
+	{byManyPartitions, byFewPartitions}, {byManyTables, byOneTable},
+	{byMaintaining, byOutboxd}, {byPurging, byOutboxd}, {byBaseline + whilePurging, byBaseline},
 	{byOutboxd, byBaseline}, {byRerun, byOutboxd}, {byVisibility, byOutboxd}, {byLargeBacklog, byUsualBacklog},
 }
 
@@ -143,7 +147,6 @@ var ratioRows = [][2]string{
 var ratioOnly = map[string][]string{
 	"postgres-backlog":          {byRerun},
 	"partitions":                {byFewPartitions, byManyPartitions},
-	"avro-backlog":              {byOutboxd, byAvro},
 	"growth":                    {byUsualBacklog, byLargeBacklog},
 	"visibility-postgres":       {byOutboxd, byVisibility},
 	"visibility-mysql":          {byOutboxd, byVisibility},
@@ -184,6 +187,9 @@ func tables(samples []Sample) map[string]string {
 	}
 	for _, name := range weekWorkloads {
 		add(name, "Week", func(samples []Sample) string { return weekTable(samples, name) })
+	}
+	for _, d := range featureDatabases {
+		add(d.workload(), "Features/"+d.service, func(samples []Sample) string { return featureTable(samples, d.workload()) })
 	}
 	return all
 }
@@ -242,7 +248,7 @@ func (w workload) table(samples []Sample) string {
 		}
 		runs := filterSamples(samples, w.name, program)
 		errorCounts := ""
-		if !slices.Contains([]string{byRawReader, byCopy, byOrderedCopy}, program) {
+		if program != byRawReader {
 			errorCounts = deliveryErrors(runs)
 		}
 		writeRow(program, errorCounts, func(f figure) string { return spreadOf(runs, f).text(formatNumber) })

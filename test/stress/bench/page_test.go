@@ -70,11 +70,14 @@ func TestWriteUpdatesEveryTableOfTheManual(t *testing.T) {
 	for _, name := range weekWorkloads {
 		err = errors.Join(err, Sample{Workload: name, Case: "a case", Program: byOutboxd, Machine: "a test machine"}.appendTo(results))
 	}
+	for _, d := range featureDatabases {
+		err = errors.Join(err, Sample{Workload: d.workload(), Case: plainStream, Program: byOutboxd, Machine: "a test machine"}.appendTo(results))
+	}
 	if err = errors.Join(err, write(results, dir)); err != nil {
 		t.Fatal(err)
 	}
 	page, err := os.ReadFile(filepath.Join(dir, resultsPage))
-	want := len(workloads) + len(matrices) + len(weekWorkloads)
+	want := len(workloads) + len(matrices) + len(weekWorkloads) + len(featureDatabases)
 	if got := strings.Count(string(page), "a test machine"); err != nil || got != want {
 		t.Errorf("updated %d of %d tables: %v", got, want, err)
 	}
@@ -100,8 +103,10 @@ func TestRepeatedFiguresMatchTheResults(t *testing.T) {
 			t.Errorf("%s lacks\n%s", name, want)
 		}
 	}
-	if want := section("pauses", pauseSummary(page)); !strings.Contains(committed(t, summaryPage), want) {
-		t.Errorf("%s lacks\n%s", summaryPage, want)
+	for _, want := range []string{section("pauses", pauseSummary(page)), section("features", featureSummary(page))} {
+		if !strings.Contains(committed(t, summaryPage), want) {
+			t.Errorf("%s lacks\n%s", summaryPage, want)
+		}
 	}
 }
 
@@ -139,6 +144,38 @@ func TestSummaryCoversEarlierRuns(t *testing.T) {
 		"| Postgres, steady 1,000 events/s | **1/4.5** the median latency | 1/10 |  | 1.5× |  |\n",
 		"| MySQL backlog, busy neighbor | not measured |  |  |  |  |\n",
 		"| Postgres backlog, events/s | 180,000 | 36,000 |\n",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("missing %q in\n%s", want, got)
+		}
+	}
+}
+
+func TestFeatureTablesCompareWithinARound(t *testing.T) {
+	t.Parallel()
+	samples := []Sample{
+		{Workload: "features-mysql", Case: purgeCommand, Events: 200_000, Elapsed: 45, CPU: 9, PeakRSS: 130, Floor: 2, StreamCPU: 4, Over: true},
+		{Workload: "features-postgres", Case: statusCommand, Elapsed: 0.03, CPU: 0.02, PeakRSS: 30, StreamCPU: 4},
+		{Workload: "features-postgres", Case: purgeCommand + aTenth, Events: 20_000, Elapsed: 1, CPU: 0.3, PeakRSS: 50},
+	}
+	for _, busy := range []float64{1, 2, 1} {
+		samples = append(samples, Sample{
+			Workload: "features-postgres", Case: purgeCommand, Events: 200_000, Elapsed: 4 * busy, CPU: 2.4, PeakRSS: 90,
+			Floor: 3 * busy, StreamCPU: 4, VerifyCPU: 1.6, SmallCPU: 0.3,
+		})
+	}
+	for i := range samples {
+		samples[i].Program = byOutboxd
+	}
+	page, err := updatePage(section("features-postgres", "")+section("features-mysql", ""), samples)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := page + featureSummary(page)
+	for _, want := range []string{
+		"| `purge` | 200,000 | **4** (4–8) | **50,000** (25,000–50,000) | 2.4 | 90 | **3** (3–6) | 0.75 | 3 | 1.5 | 8 |\n| `purge`, small | 20,000 |",
+		"| `purge` | 200,000 | over 45 |  |  | 130 | 2 |  |  |  |  |\n",
+		"| `purge` | 50,000/s | 3× | 90 | over 45 s |  | 130 | 0.75 and – of `SELECT` and `DELETE` |\n| `status` | 0.03 s | 0.02 s | 30 |  |  |  |  |\n",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("missing %q in\n%s", want, got)

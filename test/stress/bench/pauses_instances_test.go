@@ -57,7 +57,7 @@ func replaceWorkers(b *testing.B, c *connectCluster) {
 			if ended != nil {
 				ended.process = startJava(b, ended.command)
 				ended.waitReady(b)
-				both.settle(serverCalm, time.Now().Add(*pauseLimit)) // the new worker may get the task
+				both.settle(serverCalm, time.Now().Add(*waitLimit)) // the new worker may get the task
 			}
 			ended = c.active(b)
 			ending := takeover(e.name, ended.process, e.signal)

@@ -17,7 +17,7 @@ import (
 var (
 	withRelease = flag.Bool("release", true, "in Pauses, also measure the latest release")
 	databases   = flag.String("databases", "postgres,mysql", "in Pauses, the databases of the events that depend on one")
-	pauseLimit  = flag.Duration("limit", 45*time.Second, "in Pauses, how long to wait for a program beyond a planned outage")
+	waitLimit   = flag.Duration("limit", 45*time.Second, "how long Features waits for a step, and Pauses for a program beyond a planned outage")
 	slowRounds  = flag.Int("slow-rounds", 1, "in Pauses, the rounds of Debezium's takeovers and of the release on filled tables")
 )
 
@@ -166,7 +166,7 @@ func (ls lanes) settle(calm time.Duration, deadline time.Time) bool {
 // awaitDue waits until the events that were due at a time have arrived, but at most for the limit.
 func (ls lanes) awaitDue(at time.Time) {
 	isBehind := func(l *lane) bool { return l.stream.due(l.mark().next).Before(at) }
-	for slices.ContainsFunc(ls, isBehind) && time.Since(at) < *pauseLimit {
+	for slices.ContainsFunc(ls, isBehind) && time.Since(at) < *waitLimit {
 		time.Sleep(20 * time.Millisecond)
 	}
 }
@@ -184,21 +184,21 @@ type event struct {
 // measure causes an event, and returns a sample for each lane.
 func (ls lanes) measure(b *testing.B, e event) []Sample {
 	b.Helper()
-	if !ls.settle(e.calm/2, time.Now().Add(*pauseLimit)) {
+	if !ls.settle(e.calm/2, time.Now().Add(*waitLimit)) {
 		b.Errorf("%s: a program was behind before the event, so its pause is too long; is the machine busy?", e.name(ls[0].stream))
 	}
 	marks := make(map[*lane]mark)
 	for _, l := range ls {
 		marks[l] = l.mark()
 	}
-	limit := e.extra + *pauseLimit
+	limit := e.extra + *waitLimit
 	began := time.Now()
 	e.cause()
 	// The deadline leaves time for a pause that began a little after the event to pass the limit.
 	ls.settle(e.calm, began.Add(limit+2*time.Second))
 	if e.repair != nil {
 		e.repair()
-		ls.settle(e.calm, time.Now().Add(*pauseLimit))
+		ls.settle(e.calm, time.Now().Add(*waitLimit))
 	}
 	end := time.Now()
 	ls.awaitDue(end)

@@ -111,6 +111,16 @@ func readRaw(b *testing.B, c *contender, n, waitMode int) time.Duration {
 	return time.Since(began)
 }
 
+// newRawReader returns a function that times reading the n events that are about to be committed.
+func newRawReader(b *testing.B, c *contender, n int) func() time.Duration {
+	b.Helper()
+	if m, ok := c.db.(*harness.MySQL); ok {
+		_, file := m.LogFiles(b)
+		return func() time.Duration { return readRawBinlog(b, m, file) }
+	}
+	return fastestRawReader(b, c, n)
+}
+
 // fastestRawReader returns a function that times readRaw. Its first call tries every mode, and later ones use the fastest.
 func fastestRawReader(b *testing.B, c *contender, n int) func() time.Duration {
 	b.Helper()

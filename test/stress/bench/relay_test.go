@@ -43,10 +43,16 @@ func newContender(b *testing.B, db harness.Database, program string, r relay) *c
 	insertMarker(b, db)
 	harness.NewTail(b, prefix+markerType).WaitRecords(b, 1)
 	stop(b, p)
-	if pg, ok := db.(*harness.Postgres); ok {
+	c.keepSlot(b)
+	return c
+}
+
+// keepSlot saves the position of a Postgres slot for rewindSlot.
+func (c *contender) keepSlot(b *testing.B) {
+	b.Helper()
+	if pg, ok := c.db.(*harness.Postgres); ok {
 		pg.Exec(b, "SELECT pg_copy_logical_replication_slot($1, $2)", c.name, c.name+"_kept")
 	}
-	return c
 }
 
 // newContenders returns outboxd, any baseline, and Debezium with each heap size.
@@ -118,6 +124,12 @@ func (c *contender) restart(b *testing.B, prefix string) *harness.Process {
 	if err := os.CopyFS(dir, os.DirFS(c.dir)); err != nil {
 		b.Fatal(err)
 	}
+	c.rewindSlot(b)
+	return c.start(b, dir, prefix)
+}
+
+func (c *contender) rewindSlot(b *testing.B) {
+	b.Helper()
 	if pg, ok := c.db.(*harness.Postgres); ok {
 		harness.Eventually(b, "the slot is free", func() bool {
 			return pg.Int(b, "SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1 AND active", c.name) == 0
@@ -125,7 +137,6 @@ func (c *contender) restart(b *testing.B, prefix string) *harness.Process {
 		pg.Exec(b, "SELECT pg_drop_replication_slot($1)", c.name)
 		pg.Exec(b, "SELECT pg_copy_logical_replication_slot($1, $2)", c.name+"_kept", c.name)
 	}
-	return c.start(b, dir, prefix)
 }
 
 // stop shuts a relay down cleanly, so that its state is complete.
@@ -164,6 +175,13 @@ type kafkaCheckpoint struct{ outboxd }
 func (o kafkaCheckpoint) start(b *testing.B, db harness.Database, name, dir, prefix string) *harness.Process {
 	b.Helper()
 	run := o.command(b, db, name, dir, prefix)
+	copyCheckpoint(b, run, prefix)
+	return harness.Start(b, run)
+}
+
+// copyCheckpoint copies a command's checkpoint file to a new topic, and changes its variables to resume from there.
+func copyCheckpoint(b *testing.B, run harness.Command, prefix string) {
+	b.Helper()
 	copying := run
 	copying.Args = []string{"checkpoint", "copy", "--from", run.Env["OUTBOXD_CHECKPOINT"]}
 	run.Env["OUTBOXD_CHECKPOINT"], run.Env["OUTBOXD_START"] = "kafka:"+prefix+"checkpoints", "resume"
@@ -171,7 +189,6 @@ func (o kafkaCheckpoint) start(b *testing.B, db harness.Database, name, dir, pre
 	if p := harness.Start(b, copying); p.Wait(b) != 0 {
 		b.Fatalf("copy the checkpoint:\n%s%s", p.Stdout(), p.Log())
 	}
-	return harness.Start(b, run)
 }
 
 // baseline is another build of outboxd.

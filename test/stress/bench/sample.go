@@ -20,20 +20,17 @@ const (
 	byTLS            = "outboxd, TLS"
 	byNoLinger       = "outboxd, linger 0s"
 	byLongLinger     = "outboxd, linger 20ms"
-	byAvro           = "outboxd, Avro"
-	byRecover        = "recover"
 	byReference      = "reference" // in Pauses, a producer without a relay; see stream
 	byUsualBacklog   = "the backlog"
 	byLargeBacklog   = "ten times the backlog"
-	byRecoverBudget  = "1.5 × verify + snapshot"
 	byMaintaining    = "outboxd, purging and marking"
+	byPurging        = byOutboxd + whilePurging
+	whilePurging     = ", purging a backlog"
 	byFewPartitions  = "6 partitions"
 	byManyPartitions = "1,000 partitions"
 	byOneTable       = "1 table"
 	bySomeTables     = "300 tables"
 	byManyTables     = "1,000 tables"
-	byCopy           = "COPY"
-	byOrderedCopy    = "COPY, ordered"
 	byDebezium       = "Debezium"
 	byRawReader      = "raw reader" // reads the same log and discards it
 	heapSuffix       = ", heap "    // joins byDebezium and any heap size but the first
@@ -78,13 +75,22 @@ type Sample struct {
 	P50 float64 `json:"p50_ms,omitempty"` // latency from commit to consumer
 	P99 float64 `json:"p99_ms,omitempty"`
 
+	CommitP50 float64 `json:"commit_p50_ms,omitempty"` // how long a writer's transaction takes
+	CommitP99 float64 `json:"commit_p99_ms,omitempty"`
+
+	// In Features, what the same round has measured for comparison. Elapsed and CPU include the start there.
+	Floor     float64 `json:"floor_s,omitempty"`       // the Elapsed of the feature's floor
+	StreamCPU float64 `json:"stream_cpu_us,omitempty"` // the plain stream's CPU time for each event
+	VerifyCPU float64 `json:"verify_cpu_s,omitempty"`  // the CPU time of verify for the same rows
+	SmallCPU  float64 `json:"small_cpu_s,omitempty"`   // the CPU time for a tenth of the input
+
 	// The rows that wait to be marked or purged when the load ends, in seconds of that load.
 	MarkLag  float64 `json:"mark_lag_s,omitempty"`
 	PurgeLag float64 `json:"purge_lag_s,omitempty"`
 
 	Pause     float64 `json:"pause_s,omitempty"`     // the longest time from when an event was due until a consumer had it
 	Reference float64 `json:"reference_s,omitempty"` // the reference's pause at the same time
-	Over      bool    `json:"over,omitempty"`        // the pause was longer than Pause, at which the benchmark stopped waiting
+	Over      bool    `json:"over,omitempty"`        // the benchmark stopped waiting, so Pause or Elapsed is a lower bound
 
 	Trips int `json:"trips,omitempty"` // sequential round trips
 

@@ -92,6 +92,11 @@ var machineInCaption = regexp.MustCompile(`\d+ cores, [^,]+, \d+ GiB`)
 // readCell returns the figure in a row of a workload's table, in the column whose name starts with heading. It returns
 // zeros if there is none.
 func readCell(page, workloadName, row, heading string) spread {
+	return parseSpread(cellText(page, workloadName, row, heading))
+}
+
+// cellText is like readCell, but returns the cell as it is written.
+func cellText(page, workloadName, row, heading string) string {
 	_, table, _, _ := cutSection(page, workloadName)
 	isHeading := func(cell string) bool { return strings.HasPrefix(strings.TrimSpace(cell), heading) }
 	column := -1
@@ -100,10 +105,10 @@ func readCell(page, workloadName, row, heading string) spread {
 		if column < 0 {
 			column = slices.IndexFunc(cells, isHeading)
 		} else if len(cells) > column && strings.TrimSpace(cells[1]) == row {
-			return parseSpread(cells[column])
+			return strings.TrimSpace(cells[column])
 		}
 	}
-	return spread{}
+	return ""
 }
 
 // parseSpread is the inverse of spread.text, which writes "**1,200** (1,100–1,300)" or a single number.
@@ -115,6 +120,12 @@ func parseSpread(text string) spread {
 		numbers = append(numbers, v)
 	}
 	return summarize(numbers)
+}
+
+// medianText returns a cell without its range.
+func medianText(cell string) string {
+	median, _, _ := strings.Cut(cell, " (")
+	return strings.Trim(median, "*")
 }
 
 func formatMultiple(v float64) string { return formatNumber(v) + "×" }

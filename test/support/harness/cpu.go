@@ -12,6 +12,14 @@ import (
 // CPU returns the CPU time that a process has used, or 0 if the process does not exist.
 func CPU(pid int) time.Duration { return readStat(pid).own }
 
+// CPU returns the CPU time that the process has used, also after it has exited.
+func (p *Process) CPU() time.Duration {
+	if used := CPU(p.PID()); !p.exited() {
+		return used
+	}
+	return p.cmd.ProcessState.UserTime() + p.cmd.ProcessState.SystemTime()
+}
+
 // CPUWithChildren returns the CPU time that the processes and their children have used, including children that have
 // exited.
 func CPUWithChildren(pids ...int) (sum time.Duration) {

@@ -1,0 +1,102 @@
+package main
+
+import (
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// park times a new instance until it has parked every row. The instance keeps running.
+func (d *delivery) park(b *testing.B, settings outboxd) (s Sample) {
+	b.Helper()
+	deadLetters := d.prefix + "dead-letters"
+	harness.DeleteTopicsLater(b, deadLetters)
+	harness.CreateTopic(b, deadLetters, 1, map[string]string{"retention.ms": "-1"})
+	d.run = d.with(outboxd{"OUTBOXD_ON_REJECT": "dead-letter", "OUTBOXD_DEAD_LETTER_TOPIC": deadLetters})
+	topic := newProgress(b, deadLetters, 1)
+	defer topic.client.Close()
+	d.instance, s = timeProcess(b, d.with(settings), func(p *harness.Process) bool {
+		return topic.added(b, 1) >= d.n && reaches(p, "outboxd_parked_events", d.n)
+	})
+	s.Events = d.n
+	return s
+}
+
+// release times "parked release --all". Its CPU time is that of the instance and the command, and its memory the
+// instance's.
+func (d *delivery) release(b *testing.B) Sample {
+	b.Helper()
+	c := d.run
+	c.Args = []string{"parked", "release", "--all", "--yes"}
+	before, began := d.instance.CPU(), time.Now()
+	command := harness.Start(b, c)
+	s := watch(b, d.instance, began, func() bool { return !command.Running() })
+	s.Events = d.n
+	if s.Over {
+		command.Kill()
+		return s
+	}
+	if code := command.Wait(b); code != 0 {
+		b.Fatalf("parked release: exit code %d\n%.2000s", code, command.Stdout())
+	}
+	s.CPU += (command.CPU() - before).Seconds()
+	d.stop(b)
+	d.requireRecords(b, d.topic(), allRows, inOrder)
+	return s
+}
+
+// parkTopic parks all events as one entry, because their topic is missing.
+func (r *featureRun) parkTopic(b *testing.B) {
+	b.Helper()
+	d := r.rewind(b, outboxd{"OUTBOXD_REJECT_AFTER": "1ms"})
+	s := d.park(b, nil)
+	r.record(b, parkingTopic, s)
+	if !s.Over {
+		harness.CreateTopics(b, orderPartitions, d.topic())
+		r.record(b, releasingTopic, d.release(b))
+	}
+}
+
+// parkAggregates parks a twentieth of the input's size as an entry each, and as many events as one entry.
+func (r *featureRun) parkAggregates(b *testing.B) {
+	b.Helper()
+	r.first.stop(b)
+	n := r.n / 20
+	var floor float64
+	if one, s := r.parkRejected(b, n, 1); !s.Over {
+		floor = one.release(b).Elapsed
+	}
+	many, s := r.parkRejected(b, n, n)
+	r.record(b, parkingAggregates, s)
+	if s.Over {
+		return
+	}
+	if entries, _ := many.instance.Metric("outboxd_parked_aggregates"); int(entries) != n {
+		b.Fatalf("%v entries are parked, want %d", entries, n)
+	}
+	entry := many.topic() + "/order-1"
+	r.record(b, parkedList, timeCommand(b, many.run, entry, "parked", "list"))
+	r.record(b, parkedShow, timeCommand(b, many.run, "rejected", "parked", "show", entry))
+	s = many.release(b)
+	s.Floor = floor
+	r.record(b, releasingMany, s)
+}
+
+// parkRejected times the parking of n events that are rejected, because a wrong column is set for their headers. It
+// then starts an instance without that setting.
+func (r *featureRun) parkRejected(b *testing.B, n, aggregates int) (*delivery, Sample) {
+	b.Helper()
+	o := r.newOrders(b, aggregates)
+	o.enter(b)
+	o.commit(b, n)
+	d := o.rewind(b, outboxd{"OUTBOXD_PARK_MAX": "1000000"})
+	harness.CreateTopics(b, orderPartitions, d.topic())
+	s := d.park(b, outboxd{"OUTBOXD_COLUMN_HEADERS": "event_type"})
+	if !s.Over {
+		d.stop(b)
+		d.instance = harness.Start(b, d.run)
+		d.instance.WaitActive(b)
+	}
+	return d, s
+}
