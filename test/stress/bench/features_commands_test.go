@@ -80,15 +80,17 @@ func (r *featureRun) setup(b *testing.B) {
 // recover loses the log of the last tenth of the rows. Its rate counts all rows, because it compares them all.
 func (r *featureRun) recover(b *testing.B) {
 	b.Helper()
-	o, gap := r.newUsualOrders(b), r.n/10
+	r.first.stop(b)
+	o, gap := r.newUsualOrders(r.owner), r.n/10
 	o.enter(b)
 	o.commit(b, r.n-gap)
-	d := o.deliver(b)
+	d := o.deliver(r.owner)
 	o.commit(b, gap)
 	o.db.LosePosition(b)
 	s := timeCommand(b, d.run, "", "recover", "--yes")
 	if !s.Over {
 		o.requireRecords(b, d.topic(), allRows, inOrder)
+		r.recovered = d
 	}
 	s.Events = r.n
 	r.record(b, recoverCommand, s)

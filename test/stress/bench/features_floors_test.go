@@ -84,11 +84,11 @@ func (o *orders) change(ctx context.Context, conn *sql.Conn, statement string, i
 
 var listSyntax = strings.NewReplacer("[", "(", " ", ",", "]", ")")
 
-// timeChanges is timeLoop on a new table.
+// timeChanges is timeLoop on the spare table, which has had the same changes as the shared one.
 func (r *featureRun) timeChanges(b *testing.B, batch int, statement string) float64 {
 	b.Helper()
-	o := r.newUsualOrders(b)
-	o.commit(b, r.n)
+	o := r.spare()
+	defer o.tidy(b)
 	return o.timeLoop(b, batch, statement)
 }
 

@@ -44,8 +44,8 @@ func (d *delivery) maintain(b *testing.B, settings outboxd, where string) (s Sam
 
 func (r *featureRun) marking(b *testing.B) {
 	b.Helper()
-	r.first.stop(b)
-	s := r.shared.deliver(b).maintain(b, outboxd{"OUTBOXD_MARK_DELIVERED": markSetting}, "published_at IS NULL")
+	s := r.maintained().maintain(b, outboxd{"OUTBOXD_MARK_DELIVERED": markSetting}, "published_at IS NULL")
+	r.shared.tidy(b)
 	s.Floor = r.timeChanges(b, markBatch, "UPDATE outbox SET "+markSetting)
 	s.VerifyCPU = r.reference(b, verifyAll, r.verifyAll).CPU
 	r.record(b, marking, s)
@@ -62,8 +62,7 @@ func (r *featureRun) purgeDryRun(b *testing.B) {
 // purge runs without an instance, like its floor. On MySQL one would read the deletions from the binlog.
 func (r *featureRun) purge(b *testing.B) {
 	b.Helper()
-	r.first.stop(b)
-	d := r.newDelivered(b)
+	d := r.maintained()
 	d.awaitAge()
 	s := timeCommand(b, d.run, "", "purge", "--older-than", oldAge.String(), "--yes")
 	if left := d.number(b, "SELECT count(*) FROM outbox"); left > 0 && !s.Over {
@@ -94,7 +93,10 @@ func (r *featureRun) latency(b *testing.B) {
 		return
 	}
 	r.first.stop(b)
-	d := r.newDelivered(b)
+	d := r.recovered
+	if d == nil {
+		d = r.newDelivered(b)
+	}
 	newServerMeter(b, d.db).awaitQuiet()
 	backlog := fmt.Sprint("id <= ", d.number(b, "SELECT max(id) FROM outbox"))
 	first := fmt.Sprint("id = ", d.number(b, "SELECT min(id) FROM outbox"))

@@ -28,6 +28,7 @@ type orders struct {
 	n          int // rows committed so far
 	aggregates int
 	filled     time.Time
+	tallies    map[string]tally // by condition
 	random     *rand.Rand
 }
 
@@ -85,7 +86,13 @@ func (o *orders) commit(b *testing.B, n int) {
 		execf(b, o.db, statement, backlogType, o.aggregates, payload, o.n-first, first, first+rows, o.either(gap, ""))
 		o.n += rows
 	}
-	o.filled = time.Now()
+	o.filled, o.tallies = time.Now(), make(map[string]tally)
+	o.tidy(b)
+}
+
+// tidy does what the server would otherwise do during a measurement.
+func (o *orders) tidy(b *testing.B) {
+	b.Helper()
 	if o.db.Dialect() == load.Postgres {
 		tidyPostgres(b, o.db)
 	} else {
@@ -105,8 +112,8 @@ func (o *orders) number(b *testing.B, format string, args ...any) (n int) {
 // command returns the connector's command with a checkpoint file.
 func (o *orders) command(b *testing.B, prefix string, settings outboxd) harness.Command {
 	b.Helper()
-	c := merged(outboxd{"OUTBOXD_LOG_LEVEL": "info", "OUTBOXD_HTTP_ADDR": harness.FreeAddr(b), "OUTBOXD_HTTP_TOKEN": "a-token-for-the-benchmark"}, settings)
-	command := outboxd(c).command(b, o.db, o.name, o.dir, prefix)
+	common := outboxd{"OUTBOXD_LOG_LEVEL": "info", "OUTBOXD_HTTP_ADDR": harness.FreeAddr(b), "OUTBOXD_HTTP_TOKEN": "a-token-for-the-benchmark"}
+	command := outboxd(merged(common, settings)).command(b, o.db, o.name, o.dir, prefix)
 	command.Binary = o.binary
 	return command
 }
@@ -212,13 +219,24 @@ func (o *orders) requireRecords(b *testing.B, topic, where, want string) {
 			b.Fatalf("%s lacks %q: %q", &r, want, r.Value)
 		}
 	}
-	var rows, wantSum int
-	if err := o.db.SQL().QueryRowContext(b.Context(), "SELECT count(*), sum(id) FROM outbox WHERE "+where).Scan(&rows, &wantSum); err != nil {
-		b.Fatal(err)
+	if got, rows := (tally{len(records), sum}), o.tally(b, where); got != rows {
+		b.Fatalf("%s has %+v, and the table %+v", topic, got, rows)
 	}
-	if len(records) != rows || sum != wantSum {
-		b.Fatalf("%s has %d records whose ids add up to %d, want %d and %d", topic, len(records), sum, rows, wantSum)
+}
+
+type tally struct{ events, sumOfIDs int }
+
+// tally counts the rows that match where. It reads the table only once for each condition and commit.
+func (o *orders) tally(b *testing.B, where string) tally {
+	b.Helper()
+	t, ok := o.tallies[where]
+	if !ok {
+		if err := o.db.SQL().QueryRowContext(b.Context(), "SELECT count(*), sum(id) FROM outbox WHERE "+where).Scan(&t.events, &t.sumOfIDs); err != nil {
+			b.Fatal(err)
+		}
+		o.tallies[where] = t
 	}
+	return t
 }
 
 const (

@@ -46,57 +46,56 @@ func (d *delivery) release(b *testing.B) Sample {
 	return s
 }
 
-// parkTopic parks all events as one entry, because their topic is missing.
 func (r *featureRun) parkTopic(b *testing.B) {
 	b.Helper()
-	d := r.rewind(b, outboxd{"OUTBOXD_REJECT_AFTER": "1ms"})
-	s := d.park(b, nil)
-	r.record(b, parkingTopic, s)
-	if !s.Over {
-		harness.CreateTopics(b, orderPartitions, d.topic())
-		r.record(b, releasingTopic, d.release(b))
+	r.first.stop(b)
+	parked, released := r.shared.parkAsOneEntry(b)
+	r.record(b, parkingTopic, parked)
+	if !parked.Over {
+		r.record(b, releasingTopic, released)
 	}
 }
 
-// parkAggregates parks a twentieth of the input's size as an entry each, and as many events as one entry.
+// parkAsOneEntry parks all events because their topic is missing, and releases them.
+func (o *orders) parkAsOneEntry(b *testing.B) (parked, released Sample) {
+	b.Helper()
+	d := o.rewind(b, outboxd{"OUTBOXD_REJECT_AFTER": "1ms"})
+	parked = d.park(b, nil)
+	if !parked.Over {
+		harness.CreateTopics(b, orderPartitions, d.topic())
+		released = d.release(b)
+	}
+	return parked, released
+}
+
+// parkAggregates parks a twentieth of the input's size as an entry each, because a wrong column is set for the headers.
+// An instance without that setting then releases them.
 func (r *featureRun) parkAggregates(b *testing.B) {
 	b.Helper()
 	r.first.stop(b)
 	n := r.n / 20
-	var floor float64
-	if one, s := r.parkRejected(b, n, 1); !s.Over {
-		floor = one.release(b).Elapsed
-	}
-	many, s := r.parkRejected(b, n, n)
+	o := r.newOrders(b, n)
+	o.enter(b)
+	o.commit(b, n)
+	_, floor := o.parkAsOneEntry(b)
+
+	d := o.rewind(b, outboxd{"OUTBOXD_PARK_MAX": "1000000"})
+	harness.CreateTopics(b, orderPartitions, d.topic())
+	s := d.park(b, outboxd{"OUTBOXD_COLUMN_HEADERS": "event_type"})
 	r.record(b, parkingAggregates, s)
 	if s.Over {
 		return
 	}
-	if entries, _ := many.instance.Metric("outboxd_parked_aggregates"); int(entries) != n {
+	d.stop(b)
+	d.instance = harness.Start(b, d.run)
+	d.instance.WaitActive(b)
+	if entries, _ := d.instance.Metric("outboxd_parked_aggregates"); int(entries) != n {
 		b.Fatalf("%v entries are parked, want %d", entries, n)
 	}
-	entry := many.topic() + "/order-1"
-	r.record(b, parkedList, timeCommand(b, many.run, entry, "parked", "list"))
-	r.record(b, parkedShow, timeCommand(b, many.run, "rejected", "parked", "show", entry))
-	s = many.release(b)
-	s.Floor = floor
+	entry := d.topic() + "/order-1"
+	r.record(b, parkedList, timeCommand(b, d.run, entry, "parked", "list"))
+	r.record(b, parkedShow, timeCommand(b, d.run, "rejected", "parked", "show", entry))
+	s = d.release(b)
+	s.Floor = floor.Elapsed
 	r.record(b, releasingMany, s)
-}
-
-// parkRejected times the parking of n events that are rejected, because a wrong column is set for their headers. It
-// then starts an instance without that setting.
-func (r *featureRun) parkRejected(b *testing.B, n, aggregates int) (*delivery, Sample) {
-	b.Helper()
-	o := r.newOrders(b, aggregates)
-	o.enter(b)
-	o.commit(b, n)
-	d := o.rewind(b, outboxd{"OUTBOXD_PARK_MAX": "1000000"})
-	harness.CreateTopics(b, orderPartitions, d.topic())
-	s := d.park(b, outboxd{"OUTBOXD_COLUMN_HEADERS": "event_type"})
-	if !s.Over {
-		d.stop(b)
-		d.instance = harness.Start(b, d.run)
-		d.instance.WaitActive(b)
-	}
-	return d, s
 }

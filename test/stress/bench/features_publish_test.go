@@ -123,9 +123,7 @@ func (r *featureRun) snapshot(b *testing.B) {
 // dev needs a table that no connector publishes.
 func (r *featureRun) dev(b *testing.B) {
 	b.Helper()
-	o := r.newUsualOrders(b)
-	o.commit(b, r.n)
-	d := o.another(b, nil)
+	d := r.spare().another(b, nil)
 	d.run.Args = []string{"dev"}
 	r.record(b, devCommand, d.publishAll(b, inOrder))
 }

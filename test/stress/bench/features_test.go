@@ -4,6 +4,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -17,7 +18,7 @@ type feature struct {
 }
 
 // features is in the order that lets most of them share an outbox. The commands need the plain stream's instance, and
-// the formats end it. Marking changes the rows, so each later feature has a table of its own.
+// the formats end it. Purging empties the outbox, so the later features have other tables.
 var features = slices.Concat(
 	[]feature{
 		{"verify-id", (*featureRun).verifyID},
@@ -34,13 +35,12 @@ var features = slices.Concat(
 		{"dev", (*featureRun).dev},
 		{"setup", (*featureRun).setup},
 		{"park-topic", (*featureRun).parkTopic},
-
 		{"marking", (*featureRun).marking},
-		{"park-aggregates", (*featureRun).parkAggregates},
 		{"purge", (*featureRun).purge},
 		{"continuous", (*featureRun).continuousPurging},
-		{"latency", (*featureRun).latency},
+		{"park-aggregates", (*featureRun).parkAggregates},
 		{"recover", (*featureRun).recover},
+		{"latency", (*featureRun).latency},
 	},
 )
 
@@ -81,10 +81,25 @@ type featureRun struct {
 	shared   *orders
 	first    *delivery         // the plain stream of shared
 	measured map[string]Sample // by case
+
+	// Filling a table takes longer than most features, so these are made on first use and passed on.
+	maintained func() *delivery // of shared, for marking and then purging
+	spare      func() *orders   // without a connector, for dev and then the floors of marking and purging
+	recovered  *delivery        // for the latency; nil if recover has not run
+	owner      *testing.B       // they end with this benchmark
 }
 
 func (r *featureRun) run(b *testing.B) {
-	r.measured = make(map[string]Sample)
+	r.owner, r.measured = b, make(map[string]Sample)
+	r.maintained = sync.OnceValue(func() *delivery {
+		r.first.stop(b)
+		return r.shared.deliver(b)
+	})
+	r.spare = sync.OnceValue(func() *orders {
+		o := r.newUsualOrders(b)
+		o.commit(b, r.n)
+		return o
+	})
 	r.plainStream(b)
 	for _, f := range features {
 		b.Run(f.name, func(b *testing.B) { f.measure(r, b) })
