@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -59,16 +60,21 @@ func (r *featureRun) purgeDryRun(b *testing.B) {
 	r.record(b, purgeDryRun, s)
 }
 
-// purge runs without an instance, like its floor. On MySQL one would read the deletions from the binlog.
+// purge runs beside an instance that has caught up, or it would first wait for one. So does its floor, because the
+// instance has to read the deletions from the log.
 func (r *featureRun) purge(b *testing.B) {
 	b.Helper()
 	d := r.maintained()
+	r.spare()
+	d.start(b, nil)
+	timeCommand(b, d.run, "", "verify", "--wait", "--to-id", "0")
 	d.awaitAge()
 	s := timeCommand(b, d.run, "", "purge", "--older-than", oldAge.String(), "--yes")
 	if left := d.number(b, "SELECT count(*) FROM outbox"); left > 0 && !s.Over {
 		b.Fatalf("purge has left %d of %d rows", left, d.n)
 	}
 	s.Events, s.Floor = d.n, r.timeChanges(b, purgeBatch, "DELETE FROM outbox")
+	d.stop(b)
 	s.VerifyCPU = r.reference(b, verifyAll, r.verifyAll).CPU
 	r.record(b, purgeCommand, s)
 }
@@ -119,8 +125,8 @@ func (d *delivery) measureLoad(b *testing.B, settings outboxd, await func(), don
 	l, kind := steadyLoad{perSecond: 1000, perTx: 1, insert: insertPlain}, harness.Unique("steady-")
 	harness.CreateTopics(b, orderPartitions, d.prefix+kind)
 	log := newLatencyLog(b, d.prefix+kind, l.perSecond*int(harness.Patience.Seconds()))
-	d.instance = harness.Start(b, d.with(settings))
-	d.instance.WaitActive(b)
+	runtime.GC() // or it would collect the last read-back during the load
+	d.start(b, settings)
 	var writing sync.WaitGroup
 	writing.Go(func() { l.write(b, d.db, kind, log) })
 	await()

@@ -178,6 +178,13 @@ func reaches(p *harness.Process, metric string, n int) bool {
 	return int(value) >= n
 }
 
+// start runs a new instance with further settings, and waits until it is active.
+func (d *delivery) start(b *testing.B, settings outboxd) {
+	b.Helper()
+	d.instance = harness.Start(b, d.with(settings))
+	d.instance.WaitActive(b)
+}
+
 // stop ends the instance if it is running.
 func (d *delivery) stop(b *testing.B) {
 	b.Helper()

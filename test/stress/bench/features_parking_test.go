@@ -87,8 +87,7 @@ func (r *featureRun) parkAggregates(b *testing.B) {
 		return
 	}
 	d.stop(b)
-	d.instance = harness.Start(b, d.run)
-	d.instance.WaitActive(b)
+	d.start(b, nil)
 	if entries, _ := d.instance.Metric("outboxd_parked_aggregates"); int(entries) != n {
 		b.Fatalf("%v entries are parked, want %d", entries, n)
 	}
