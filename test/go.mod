@@ -14,7 +14,6 @@ require (
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/outboxd/outboxd v0.0.0-00010101000000-000000000000
 	github.com/pressly/goose/v3 v3.30.2
-	github.com/twmb/avro v1.12.1
 	github.com/twmb/franz-go v1.22.6
 	github.com/twmb/franz-go/pkg/kadm v1.20.1
 	github.com/twmb/franz-go/pkg/kfake v0.0.0-20260918054303-01f206a7e32c
