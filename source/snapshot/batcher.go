@@ -99,6 +99,7 @@ func (b *batcher) appendRow(columns [][]byte) error {
 			values[i].State = source.Present
 		}
 	}
+	b.memory.Count(size, rowInBatch)
 	if err := b.decode.Apply(b.table, values); err != nil {
 		return err
 	}

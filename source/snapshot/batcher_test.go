@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -11,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -111,6 +113,21 @@ func TestRecyclingLeavesOtherBatchesIntact(t *testing.T) {
 	if len(addresses) > rows*2/3 {
 		t.Errorf("%d rows used %d different addresses, so little memory was reused", rows, len(addresses))
 	}
+}
+
+func TestDeliveredRowsAreFreed(t *testing.T) {
+	b, row := testBatcher(1), [][]byte{make([]byte, 900_000)}
+	expect.Retains(t, 3<<20, func(measure func()) {
+		for range 100 {
+			full, err := b.add(row, nil, false)
+			expect.NoError(t, "add", err)
+			if full != nil {
+				full.Recycle()
+			}
+		}
+		measure()
+	})
+	runtime.KeepAlive(b)
 }
 
 func TestBatcherRejectsRowOverMemoryLimit(t *testing.T) {

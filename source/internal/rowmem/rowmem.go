@@ -19,6 +19,9 @@ const (
 	blockValues = 1024
 )
 
+// maxReferenced is how many bytes the values of a block may refer to before it takes no further row.
+const maxReferenced = 256 << 10
+
 // block is memory that rows of several batches share. It returns to its pool when its last user releases it. If a
 // batch is never recycled, that does not happen, and the garbage collector frees the block.
 type block struct {
@@ -47,6 +50,8 @@ type Allocator struct {
 
 	data   []byte // the unused parts of the current blocks
 	values []source.Value
+
+	referenced int // the size of the rows in the current block of values
 
 	held []heldBlock // the blocks that the allocator is a user of
 	// recycle caches the result of Lend, so that batches with the same blocks share one closure. It is reset to nil
@@ -101,20 +106,38 @@ func (a *Allocator) Values(n, row int) []source.Value {
 			b.values = make([]source.Value, blockValues)
 		}
 		a.values = b.values
+		a.referenced = 0
 	}
 	out := a.values[:n:n]
 	a.values = a.values[n:]
 	return out
 }
 
-// nextBlock replaces the current block of pool, beginning with the given row. A block that is not a reused one has no
-// memory yet.
-func (a *Allocator) nextBlock(pool *sync.Pool, row int) *block {
+// Count records that the values of the rows up to this one refer to size more bytes. It must be called for every row.
+//
+// A block of values keeps the data of all its rows reachable, also of delivered ones. It has room for some 200 rows, so
+// with payloads of 1 MB it would hold 200 MB. Count ends the block early instead.
+func (a *Allocator) Count(size, row int) {
+	a.referenced += size
+	if a.referenced > maxReferenced {
+		a.endBlock(&a.valuePool, row+1)
+		a.values = nil
+	}
+}
+
+// endBlock records that no row from the given one on uses the current block of pool.
+func (a *Allocator) endBlock(pool *sync.Pool, row int) {
 	for i := range a.held {
 		if h := &a.held[i]; h.pool == pool {
 			h.endRow = min(h.endRow, row) // changes only the block that was still filling
 		}
 	}
+}
+
+// nextBlock replaces the current block of pool, beginning with the given row. A block that is not a reused one has no
+// memory yet.
+func (a *Allocator) nextBlock(pool *sync.Pool, row int) *block {
+	a.endBlock(pool, row)
 	b, _ := pool.Get().(*block)
 	if b == nil {
 		b = &block{pool: pool}

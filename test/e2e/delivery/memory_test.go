@@ -13,11 +13,12 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// With 100 MiB of memory, a 50 MB payload causes an error instead of an OOM kill. The event is rejected if it can be
-// read; otherwise the connector waits and reports how much memory it needs.
+// With 100 MiB of memory, a trickle of large events is delivered, although together they are larger than that. A 50 MB
+// payload causes an error instead of an OOM kill. The event is rejected if it can be read; otherwise the connector waits
+// and reports how much memory it needs.
 //
 //test:tier nightly=postgres
-func TestHugePayloadStaysWithinMemoryLimit(t *testing.T) {
+func TestLargePayloadsStayWithinMemoryLimit(t *testing.T) {
 	t.Parallel()
 	for service, want := range map[string]string{"postgres": "too_large", "mysql": "the container needs"} {
 		t.Run(service, func(t *testing.T) {
@@ -28,8 +29,11 @@ func TestHugePayloadStaysWithinMemoryLimit(t *testing.T) {
 			command.Memory = 100 << 20
 			p := harness.Start(t, command)
 			p.WaitActive(t)
-			f.Commit(50)
-			f.Tail.WaitEvents(t, 50)
+			for i := range 130 {
+				f.CommitEvent("trickle", 900e3)
+				f.Tail.WaitEvents(t, i+1)
+			}
+			t.Logf("peak memory after the trickle is %d MiB", p.PeakMemory(t)>>20)
 			f.CommitEvent("large", 50e6)
 			harness.Eventually(t, "the status reports the large event", func() bool { return strings.Contains(fmt.Sprint(p.Status()), want) })
 			if peak := p.PeakMemory(t); peak > 100<<20 {

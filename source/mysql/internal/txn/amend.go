@@ -36,6 +36,7 @@ func (d *Decoder) amendRow(t *table) (own bool, err error) {
 	own, grown := d.tx.editor.Apply(d.batch.pending(), change)
 	d.tx.bufferedBytes += grown
 	d.batch.bytes += grown
+	d.batch.memory.Count(grown, len(d.batch.rows)-1)
 	if cap(u.text) > batchBytes { // a large row must not keep its memory
 		u.text, u.decoded = nil, amend.Update{}
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlogtest"
 )
@@ -121,19 +122,32 @@ func TestRecyclingLeavesOtherRowsIntact(t *testing.T) {
 func TestDiscardedRowsAreFreed(t *testing.T) {
 	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
 	d.tx.bufferLimit = 1 << 20
-	heap := func() int64 {
-		var m runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&m)
-		return int64(m.HeapAlloc)
-	}
-	before := heap()
-	mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap())
-	for range 4000 {
-		mustFeed(t, d, l.Insert(77, 4, binlogtest.OutboxRow(1, strings.Repeat("x", 10_000), binlogtest.SmallJSON(1), "ab")))
-	}
-	if grown := heap() - before; grown > 8<<20 {
-		t.Errorf("the decoder holds %d MiB of a transaction that exceeds its limit", grown>>20)
-	}
+	expect.Retains(t, 2<<20, func(measure func()) {
+		mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap())
+		for range 1000 {
+			mustFeed(t, d, l.Insert(77, 4, binlogtest.OutboxRow(1, strings.Repeat("x", 60_000), binlogtest.SmallJSON(1), "ab")))
+		}
+		measure()
+	})
 	runtime.KeepAlive(d)
+}
+
+//nolint:paralleltest // it measures the heap
+func TestDeliveredRowsAreFreed(t *testing.T) {
+	for _, recycle := range []bool{true, false} {
+		l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
+		expect.Retains(t, 2<<20, func(measure func()) {
+			for range 200 {
+				row := binlogtest.OutboxRow(1, strings.Repeat("x", 60_000), binlogtest.SmallJSON(1), "ab")
+				for _, e := range [][]byte{l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap(), l.Insert(77, 4, row), l.XID()} {
+					expect.NoError(t, "decode", d.Decode(e))
+				}
+				if b, _ := d.NextBatch(); recycle {
+					b.Recycle()
+				}
+			}
+			measure()
+		})
+		runtime.KeepAlive(d)
+	}
 }

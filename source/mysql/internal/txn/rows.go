@@ -220,6 +220,7 @@ func (d *Decoder) appendRows(t *table, present []byte, logged int, r *binlog.Rea
 			return d.rowError(t, err)
 		}
 		size := batch.bytes - before
+		batch.memory.Count(size, len(batch.rows))
 
 		tx.rowsSeen++
 		if tx.isSecondRead() && tx.firstRead.isRolledBack(tx.rowsSeen-1) { // to a savepoint

@@ -39,6 +39,7 @@ type batchBuilder struct {
 
 	rows      []source.Row
 	bytes     int           // the sum of the rows' sizes
+	taken     int           // likewise, of the rows that have left, but are still in the array of rows
 	commits   []commitPoint // the ends of the transactions in rows
 	committed int           // rows[:committed] belong to committed transactions
 	lsn       pglogrepl.LSN // end of the last of those transactions, or 0 if there is none
@@ -156,18 +157,27 @@ func (b *batchBuilder) take(prefix string) (batch source.Batch, lsn pglogrepl.LS
 		batch.Recycle = b.memory.Lend(len(batch.Rows))
 	}
 
-	// The other rows stay. Expect the next batch to be about as large as this one, and leave room for
-	// an eighth more.
-	rest := b.rows[len(batch.Rows):]
-	if need := len(b.rows); cap(rest) < need {
-		rest = append(make([]source.Row, 0, max(rowSlab, need+need/8)), rest...)
-	}
-	b.rows = rest
+	b.removeFirst(len(batch.Rows))
+	return batch, lsn, true
+}
+
+// removeFirst removes the n rows of a batch.
+func (b *batchBuilder) removeFirst(n int) {
+	rest := b.rows[n:]
+	b.taken += b.bytes
 	b.bytes = 0
 	for i := range rest {
 		b.bytes += int(rest[i].Size)
 	}
-	return batch, lsn, true
+	b.taken -= b.bytes
+
+	// The other rows move to a new array if the next batch, which is expected to be about as large, would not fit. They
+	// also do if the old one keeps much delivered data reachable.
+	if need := len(b.rows); cap(rest) < need || b.taken > max(batchBytes, b.bytes) {
+		rest = append(make([]source.Row, 0, max(rowSlab, need+need/8)), rest...)
+		b.taken = 0
+	}
+	b.rows = rest
 }
 
 // positionsWithin returns a Batch.At function, which gives the position after a number of the batch's rows, or "" if no

@@ -2,11 +2,13 @@ package pgoutput
 
 import (
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/wiretest"
 )
@@ -70,5 +72,30 @@ func TestRecyclingLeavesOtherBatchesIntact(t *testing.T) {
 	}
 	if len(seen) > taken*2/3 {
 		t.Errorf("%d rows used %d different addresses, so little memory was reused", taken, len(seen))
+	}
+}
+
+//nolint:paralleltest // it measures the heap
+func TestDeliveredRowsAreFreed(t *testing.T) {
+	for _, size := range []int{60_000, 900_000} { // inside a block, and outside
+		for _, recycle := range []bool{true, false} {
+			d, err := testDecoder(wiretest.Relation(1, "public", "outbox", wiretest.OutboxColumns...))
+			if err != nil {
+				t.Fatal(err)
+			}
+			expect.Retains(t, 2<<20, func(measure func()) {
+				for range 100 {
+					insert := wiretest.Insert(1, "1", "key", strings.Repeat("x", size), `\x00`)
+					for _, m := range []wiretest.Message{wiretest.Begin(1), insert, wiretest.Commit(1, 2)} {
+						expect.NoError(t, "decode", d.Decode(m, false))
+					}
+					if b, _, _ := d.NextBatch(); recycle {
+						b.Recycle()
+					}
+				}
+				measure()
+			})
+			runtime.KeepAlive(d)
+		}
 	}
 }

@@ -358,6 +358,7 @@ func (d *Decoder) addRow(table *source.Table, values []source.Value, size int) {
 	if d.xids != nil && d.nextIndex == 0 {
 		d.xids.add(d.tx, d.xid)
 	}
+	d.batch.memory.Count(size, len(d.batch.rows))
 	d.batch.rows = append(d.batch.rows, source.Row{
 		Table:  table,
 		Tx:     d.tx,

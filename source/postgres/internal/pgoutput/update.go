@@ -60,6 +60,7 @@ func (d *Decoder) amendRow(r *reader, rel relation) (own bool, _ error) {
 	}
 	own, grown := d.editor.Apply(d.batch.pending(), *u)
 	d.batch.bytes += grown
+	d.batch.memory.Count(grown, len(d.batch.rows)-1)
 
 	if d.editor.Changes().Late == nil || d.editor.Lenient {
 		return own, nil
