@@ -93,7 +93,7 @@ func TestFlagValuesAreNotInterpreted(t *testing.T) {
 		"resume --reason -version --yes":                 `resume id="" skip="" reason="-version"`,
 		"parked drop help --reason --env-file --yes":     `parked-drop id="help" skip="" reason="--env-file"`,
 		"parked release list -skip -7 -reason drop -yes": `parked-release id="list" skip="-7" reason="drop"`,
-		"parked release '' --all --yes":                  `parked-release id="t/a" skip="" reason=""`,
+		"parked release '' --all --yes":                  `parked-release-all id="" skip="" reason=""`,
 	} {
 		var got string
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -3,9 +3,9 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -83,7 +83,12 @@ func newParkedReleaseCommand(p *process) *cobra.Command {
 			}
 			return nil
 		},
-		RunE: p.withInstance(func(ctx context.Context, id string) error { return p.releaseParked(ctx, id, all, skip) }),
+		RunE: p.withInstance(func(ctx context.Context, id string) error {
+			if all {
+				return p.releaseAllParked(ctx)
+			}
+			return p.releaseParked(ctx, id, skip)
+		}),
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "release every entry")
 	cmd.Flags().StringVar(&skip, "skip", "", "omit the entry's first event, whose id is `EVENT`; requires --reason")
@@ -174,32 +179,49 @@ func (p *process) showParked(ctx context.Context, id string, showPayload bool) e
 	return p.printResult(entry, b.String()+p.parkedFixText(entry.ParkedEntry))
 }
 
-func (p *process) releaseParked(ctx context.Context, id string, all bool, skip string) error {
-	ids := []string{id}
+// The status of the events after a release and after a drop.
+const (
+	releasedOutcome = "delivered (released)"
+	droppedOutcome  = "excluded (dropped)"
+)
+
+func (p *process) releaseParked(ctx context.Context, id, skip string) error {
 	object := fmt.Sprintf("the events parked as %q", id)
-	if all {
-		entries, err := p.client().parkedEntries(ctx)
-		if err != nil {
-			return err
-		}
-		if len(entries) == 0 {
-			return p.printResult([]control.ParkedResult{}, nothingParked)
-		}
-		ids = nil
-		// An aggregate can have its own entry, and newer events in the entry of its whole topic. The list has the
-		// topic's entry first, so going backward releases the aggregate's older events first.
-		for _, e := range slices.Backward(entries) {
-			ids = append(ids, e.ID)
-		}
-		object = fmt.Sprintf("all parked events (%s)", plural(len(ids), "entry"))
-	}
 	if skip != "" {
 		object += fmt.Sprintf(" except event %q", skip)
 	}
 	if err := p.requireConfirmation("parked release", fmt.Sprintf("Publish %s?", object)); err != nil {
 		return err
 	}
-	return p.forEachParked(ctx, "parked-release", ids, skip, "delivered (released)")
+	return p.changeParked(ctx, "parked-release", control.ParkedArguments{ID: id, Skip: skip}, releasedOutcome)
+}
+
+// releaseAllParked returns the first entry's error, and logs those of the others.
+func (p *process) releaseAllParked(ctx context.Context) error {
+	entries, err := p.client().parkedEntries(ctx)
+	if err != nil {
+		return err
+	}
+	if len(entries) == 0 {
+		return p.printResult([]control.ParkedResult{}, nothingParked)
+	}
+	question := fmt.Sprintf("Publish all parked events (%s)?", plural(len(entries), "entry"))
+	if err := p.requireConfirmation("parked release", question); err != nil {
+		return err
+	}
+
+	results := control.ParkedResults{Released: []control.ParkedResult{}}
+	err = p.client().post(ctx, "parked-release-all", p.reason, struct{}{}, &results)
+	for _, text := range results.Further {
+		p.log.Error(text)
+	}
+	if failure := results.Failure; failure != nil {
+		err = errors.New(failure.Error)
+		if f := failure.Fault(); f != nil {
+			err = f
+		}
+	}
+	return cmp.Or(p.printParkedResults(results.Released, releasedOutcome), err)
 }
 
 func (p *process) dropParked(ctx context.Context, id string) error {
@@ -207,39 +229,22 @@ func (p *process) dropParked(ctx context.Context, id string) error {
 	if err := p.requireConfirmation("parked drop", question); err != nil {
 		return err
 	}
-	return p.forEachParked(ctx, "parked-drop", []string{id}, "", "excluded (dropped)")
+	return p.changeParked(ctx, "parked-drop", control.ParkedArguments{ID: id}, droppedOutcome)
 }
 
-// forEachParked executes an action for each entry and returns the first error. It continues after an error, but not
-// after a signal. skip is the value of --skip. outcome is the events' new status.
-func (p *process) forEachParked(ctx context.Context, action string, ids []string, skip, outcome string) error {
-	results := []control.ParkedResult{}
-	var firstErr error
-	for _, id := range ids {
-		var r control.ParkedResult
-		arguments := control.ParkedArguments{ID: id, Skip: skip}
-		if err := p.client().post(ctx, action, p.reason, arguments, &r); err != nil {
-			if firstErr == nil {
-				firstErr = err
-			} else {
-				p.log.Error(err.Error())
-			}
-			if ctx.Err() != nil {
-				break
-			}
-			continue
-		}
-		results = append(results, r)
-		if !p.json {
-			line := fmt.Sprintf("%s: %s %s; later events are published normally\n",
-				r.ID, plural(r.Events, "event"), outcome)
-			if err := p.print(line); err != nil {
-				return err
-			}
-		}
+// changeParked executes an action for one entry.
+func (p *process) changeParked(ctx context.Context, action string, arguments control.ParkedArguments, outcome string) error {
+	var r control.ParkedResult
+	if err := p.client().post(ctx, action, p.reason, arguments, &r); err != nil {
+		return cmp.Or(p.printParkedResults([]control.ParkedResult{}, outcome), err)
 	}
-	if p.json {
-		return cmp.Or(p.printJSON(results), firstErr)
+	return p.printParkedResults([]control.ParkedResult{r}, outcome)
+}
+
+func (p *process) printParkedResults(results []control.ParkedResult, outcome string) error {
+	var b strings.Builder
+	for _, r := range results {
+		fmt.Fprintf(&b, "%s: %s %s; later events are published normally\n", r.ID, plural(r.Events, "event"), outcome)
 	}
-	return firstErr
+	return p.printResult(results, b.String())
 }

@@ -15,21 +15,22 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// maxReadBytes ends a Read once its letters take this much memory.
+// maxReadBytes limits the memory of the letters that Read passes on together.
 const maxReadBytes = 4 << 20
 
-var errLimitReached = errors.New("read limit reached")
-
-// decoder assembles the letters of one entry from the records of the dead-letter topic. A letter may be split over
+// decoder assembles the letters of some entries from the records of the dead-letter topic. A letter may be split over
 // several records.
 type decoder struct {
-	connector, entry string
-	limit            int // the most letters to return
+	connector string
+	entries   map[string]letterRange // by ID
 
 	letters    []parking.Letter
-	size       int                   // of letters, in bytes
-	incomplete map[string]*rawLetter // split letters, by checksum
+	size       int // of letters, in bytes
+	incomplete map[splitLetter]*rawLetter
 }
+
+// splitLetter identifies a letter that has several parts.
+type splitLetter struct{ entry, checksum string }
 
 // rawLetter is a copy of the records of one letter.
 type rawLetter struct {
@@ -39,31 +40,45 @@ type rawLetter struct {
 	parts   int // read so far, if it is split
 }
 
-// add processes the next record. It returns errLimitReached when enough letters are complete.
-func (d *decoder) add(r *kafkaconn.Record) error {
-	if string(metadataOf(r, headerConnector)) != d.connector || string(metadataOf(r, headerEntry)) != d.entry {
-		return nil
+// add processes the next record.
+func (d *decoder) add(r *kafkaconn.Record) {
+	entry := metadataOf(r, headerEntry)
+	if !d.entries[string(entry)].contains(r.Offset) || string(metadataOf(r, headerConnector)) != d.connector {
+		return
 	}
+	if err := d.addOwn(r); err != nil {
+		d.fail(string(entry), fmt.Errorf("offset %d of the dead-letter topic: %w", r.Offset, err))
+	}
+}
 
+// addOwn processes a record of one of the entries.
+func (d *decoder) addOwn(r *kafkaconn.Record) error {
 	raw, err := d.assemble(r)
-	if err != nil {
-		return fmt.Errorf("offset %d: %w", r.Offset, err)
-	}
-	if raw == nil { // r completes no letter
-		return nil
+	if raw == nil {
+		return err
 	}
 	letter, err := raw.decode()
 	if err != nil {
-		return fmt.Errorf("offset %d: %w", r.Offset, err)
+		return err
 	}
 	letter.Next = r.Offset + 1
-
 	d.letters = append(d.letters, letter)
 	d.size += raw.size()
-	if len(d.letters) >= d.limit || d.size >= maxReadBytes {
-		return errLimitReached
-	}
 	return nil
+}
+
+// fail ends an entry with err. Its later letters are ignored, because they must not overtake the one that is missing.
+func (d *decoder) fail(entry string, err error) {
+	delete(d.entries, entry)
+	d.letters = append(d.letters, parking.Letter{Entry: entry, Err: err})
+}
+
+// take removes the complete letters.
+func (d *decoder) take() []parking.Letter {
+	letters := d.letters
+	d.letters = make([]parking.Letter, 0, len(letters))
+	d.size = 0
+	return letters
 }
 
 // assemble returns the letter that r completes, or nil.
@@ -81,15 +96,15 @@ func (d *decoder) assemble(r *kafkaconn.Record) (*rawLetter, error) {
 		return nil, fmt.Errorf("invalid dead letter part number %.20q", part)
 	}
 
-	sum, _ := metadataValue(r.Headers, headerSHA256)
-	raw := d.incomplete[string(sum)]
+	key := splitLetter{entry: string(metadataOf(r, headerEntry)), checksum: string(metadataOf(r, headerSHA256))}
+	raw := d.incomplete[key]
 	switch {
 	case raw == nil && n == 1:
 		if d.incomplete == nil {
-			d.incomplete = map[string]*rawLetter{}
+			d.incomplete = map[splitLetter]*rawLetter{}
 		}
 		raw = newRawLetter(r)
-		d.incomplete[string(sum)] = raw
+		d.incomplete[key] = raw
 	case raw != nil && n == raw.parts+1:
 		raw.value = append(raw.value, r.Value...)
 	default: // duplicate
@@ -100,8 +115,8 @@ func (d *decoder) assemble(r *kafkaconn.Record) (*rawLetter, error) {
 		return nil, nil
 	}
 
-	delete(d.incomplete, string(sum))
-	if checksum(raw.value) != string(sum) {
+	delete(d.incomplete, key)
+	if checksum(raw.value) != key.checksum {
 		return nil, errors.New("the parts of a dead letter do not match their checksum")
 	}
 	return raw, nil

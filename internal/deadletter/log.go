@@ -1,9 +1,11 @@
 package deadletter
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -106,29 +108,67 @@ func (l *Log) End(ctx context.Context, since time.Time) (int64, error) {
 	return l.end, nil
 }
 
-// Read implements parking.Log. It returns up to limit letters of an entry, and reports whether more may follow.
-func (l *Log) Read(ctx context.Context, entry *checkpoint.Parked, limit int) (letters []parking.Letter, more bool, err error) {
-	extent, err := l.waitStable(ctx, entry.Last)
+// Read implements parking.Log.
+func (l *Log) Read(ctx context.Context, entries []checkpoint.Parked, limit int, visit func([]parking.Letter) error) error {
+	ranges, from, upTo := rangesOf(entries)
+	extent, err := l.waitStable(ctx, upTo)
 	if err != nil {
-		return nil, false, err
+		return err
 	}
-	if err := validateEnd(l.cfg.Topic, extent.End, entry); err != nil {
-		return nil, false, err
-	}
-
-	d := decoder{connector: l.cfg.Name, entry: entry.ID, limit: limit}
-	// Letters that expire meanwhile are an error, because a release must not pass over any.
-	err = l.cfg.Conn.ReadRetained(ctx, []kafkaconn.Extent{extent.From(entry.Next)}, d.add, nil)
-	more = errors.Is(err, errLimitReached)
-	if err != nil && !more {
-		return nil, false, err
-	}
-	for i := range d.letters {
-		if letter := &d.letters[i]; l.hasDefaultTimestamp(letter) {
-			letter.Message.DefaultTimestamp = true
+	d := decoder{connector: l.cfg.Name, entries: ranges}
+	for i := range entries {
+		if err := validateEnd(l.cfg.Topic, extent.End, &entries[i]); err != nil {
+			d.fail(entries[i].ID, err)
 		}
 	}
-	return d.letters, more, nil
+
+	var visitErr error
+	deliver := func() error {
+		letters := d.take()
+		for i := range letters {
+			if letter := &letters[i]; l.hasDefaultTimestamp(letter) {
+				letter.Message.DefaultTimestamp = true
+			}
+		}
+		if len(letters) > 0 {
+			visitErr = visit(letters)
+		}
+		return visitErr
+	}
+	if err := deliver(); err != nil || len(d.entries) == 0 {
+		return err
+	}
+	// Letters that expire meanwhile are an error, because a release must not pass over any.
+	err = l.cfg.Conn.ReadRetained(ctx, []kafkaconn.Extent{extent.From(from)}, func(r *kafkaconn.Record) error {
+		d.add(r)
+		if len(d.letters) < limit && d.size < maxReadBytes {
+			return nil
+		}
+		return deliver()
+	}, nil)
+	if err != nil {
+		return cmp.Or(visitErr, err)
+	}
+	return deliver()
+}
+
+// letterRange has the offsets between which an entry's letters are. last is exclusive.
+type letterRange struct{ next, last int64 }
+
+func (r letterRange) contains(offset int64) bool { return r.next <= offset && offset < r.last }
+
+// rangesOf returns the range of each entry by its ID, and the offsets that cover them all.
+func rangesOf(entries []checkpoint.Parked) (ranges map[string]letterRange, from, upTo int64) {
+	ranges = make(map[string]letterRange, len(entries))
+	from = math.MaxInt64
+	for i := range entries {
+		e := &entries[i]
+		last := cmp.Or(e.Last, math.MaxInt64) // 0 means unknown
+		ranges[e.ID] = letterRange{e.Next, last}
+		from = min(from, e.Next)
+		upTo = max(upTo, last)
+	}
+	return ranges, from, upTo
 }
 
 // hasDefaultTimestamp reports whether the timestamp of a letter's message is the default one, the commit time, and not

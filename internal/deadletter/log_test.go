@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
@@ -38,13 +40,14 @@ func outboxRow() source.Row {
 
 // decodeAll decodes records as Read does.
 func decodeAll(messages []sink.Message) ([]parking.Letter, error) {
-	d := decoder{connector: "shop", entry: "orders/42", limit: 500}
+	d := decoder{connector: "shop", entries: map[string]letterRange{"orders/42": {last: int64(len(messages))}}}
 	for i, m := range messages {
 		r := &kafkaconn.Record{Offset: int64(i), Timestamp: m.Timestamp, Key: m.Key, Value: m.Value}
 		r.Headers = append(r.Headers, m.Headers...)
-		if err := d.add(r); err != nil {
-			return d.letters, err
-		}
+		d.add(r)
+	}
+	if last := len(d.letters) - 1; last >= 0 && d.letters[last].Err != nil {
+		return d.letters[:last], d.letters[last].Err
 	}
 	return d.letters, nil
 }
@@ -132,10 +135,50 @@ func TestReadIsBoundedBySize(t *testing.T) {
 			}
 			all = append(all, wrapped...)
 		}
-		found, err := decodeAll(all)
-		expect.AtMost(t, name+": letters", len(found), 3)
-		expect.ErrorIs(t, err, errLimitReached)
+		log := New(Config{Conn: &storedTopic{messages: all}, Name: "shop"})
+		found, err := parking.FirstLetters(t.Context(), log, checkpoint.Parked{ID: "orders/42"}, 500)
+		expect.NoError(t, name, err)
+		expect.Equal(t, name+": letters", len(found), 3)
 	}
+}
+
+func TestReadKeepsEntriesApart(t *testing.T) {
+	t.Parallel()
+	topic := &storedTopic{}
+	write := func(entry, id string, size int) int64 {
+		letter := &parking.Letter{Entry: entry, Row: outboxRow(), Message: &sink.Message{ID: []byte(id), Value: make([]byte, size)}}
+		records, err := encode(letter, "dead", "shop", 10_000)
+		require.NoError(t, "encode", err)
+		topic.messages = append(topic.messages, records...)
+		return int64(len(topic.messages))
+	}
+	write("b", "1", 1)
+	a := checkpoint.Parked{ID: "a", Next: write("a", "released", 1)}
+	write("b", "2", 30_000)
+	topic.messages = topic.messages[:len(topic.messages)-1] // a crash has left it without its last part
+	a.Last = write("a", "3", 30_000)                        // with the same checksum
+	write("damaged", "4", 30_000)
+	topic.messages[len(topic.messages)-1].Value = []byte("x")
+	write("damaged", "5", 1)
+	write("a", "not saved", 1)
+	write("unwanted", "6", 1)
+	write("b", "7", 1)
+
+	var got []string
+	entries := []checkpoint.Parked{a, {ID: "b"}, {ID: "damaged"}, {ID: "elsewhere", Last: 1000}}
+	err := New(Config{Conn: topic, Name: "shop"}).Read(t.Context(), entries, 2, func(letters []parking.Letter) error {
+		expect.AtMost(t, "letters at a time", len(letters), 2)
+		for _, l := range letters {
+			if l.Err != nil {
+				got = append(got, l.Entry+" fails")
+			} else {
+				got = append(got, l.Entry+" "+l.Event())
+			}
+		}
+		return nil
+	})
+	expect.NoError(t, "Read", err)
+	expect.Equal(t, "letters", strings.Join(got, ", "), "elsewhere fails, b 1, a 3, damaged fails, b 7")
 }
 
 func TestMissingOrAlteredPartYieldsNoLetter(t *testing.T) {

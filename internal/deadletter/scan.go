@@ -122,18 +122,10 @@ func (l *Log) ParkedEvents(ctx context.Context, entries []checkpoint.Parked, vis
 		return nil, nil
 	}
 
-	// An entry's letters are between the offsets Next and Last. Scan the range that covers all entries.
+	ranges, from, upTo := rangesOf(entries)
 	counter := eventCounter{entries: map[string]*countedEntry{}, visit: visit}
-	from := int64(math.MaxInt64)
-	upTo := int64(0)
-	for _, e := range entries {
-		last := e.Last
-		if last == 0 { // unknown
-			last = math.MaxInt64
-		}
-		counter.entries[e.ID] = &countedEntry{next: e.Next, last: last}
-		from = min(from, e.Next)
-		upTo = max(upTo, last)
+	for id, offsets := range ranges {
+		counter.entries[id] = &countedEntry{letterRange: offsets}
 	}
 	extent, err := l.scan(ctx, from, upTo, counter.add)
 	if err != nil {
@@ -159,15 +151,15 @@ type eventCounter struct {
 }
 
 type countedEntry struct {
-	next, last   int64 // the range of offsets in which its letters are; last is exclusive
-	letters      int   // found so far
-	unidentified bool  // one of them is an unroutable row without an id
+	letterRange
+	letters      int  // found so far
+	unidentified bool // one of them is an unroutable row without an id
 }
 
 // add counts and visits the letter that r begins, if it belongs to one of the entries.
 func (c *eventCounter) add(r *kafkaconn.Record) {
 	e := c.entries[string(metadataOf(r, headerEntry))]
-	if e == nil || r.Offset < e.next || r.Offset >= e.last {
+	if e == nil || !e.contains(r.Offset) {
 		return
 	}
 	// A large letter is split into the records 1/M to M/M, of which only the first counts.

@@ -55,7 +55,7 @@ func (s *storedTopic) Extents(context.Context, []string, time.Time) ([]kafkaconn
 
 func (s *storedTopic) ReadRetained(_ context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error, _ func(kafkaconn.Extent)) (err error) {
 	for e, offset := extents[0], extents[0].Stable-extents[0].Records(); offset < e.Stable && err == nil; offset++ {
-		r := kafkaconn.Record{Offset: offset, Key: s.messages[offset].Key, Timestamp: s.messages[offset].Timestamp}
+		r := kafkaconn.Record{Offset: offset, Key: s.messages[offset].Key, Value: s.messages[offset].Value, Timestamp: s.messages[offset].Timestamp}
 		r.Headers = append(r.Headers, s.messages[offset].Headers...)
 		err = visit(&r)
 	}

@@ -134,6 +134,9 @@ func (e *Engine) Offer() database.Signal { return e.supervisor.inspector.offer()
 // Parked returns the parked entries, sorted by ID.
 func (e *Engine) Parked() []checkpoint.Parked { return slices.Clone(e.parked.Entries()) }
 
+// FindParked returns the parked entry with this ID.
+func (e *Engine) FindParked(id string) (_ checkpoint.Parked, found bool) { return e.parked.Find(id) }
+
 // RequireCheckpoint returns a fault that says whom to ask, unless the results of Parked and ParkedFix are current.
 func (e *Engine) RequireCheckpoint() error {
 	s := e.status.current()
@@ -168,6 +171,14 @@ func (e *Engine) Skip(ctx context.Context, id, reason string) error {
 // not called if the release never started.
 func (e *Engine) Release(ctx context.Context, id, skipID string, onFinish func(n int, err error)) (int, error) {
 	return e.commands.submitOperation(ctx, e.parker.Release(id, skipID), onFinish)
+}
+
+// ReleaseAll releases every parked entry, as [parking.Parker.ReleaseAll] describes. ctx and onFinish work as for
+// Release, but only onFinish gets the results.
+func (e *Engine) ReleaseAll(ctx context.Context, onFinish func([]parking.Result, error)) error {
+	op, results := e.parker.ReleaseAll()
+	_, err := e.commands.submitOperation(ctx, op, func(_ int, err error) { onFinish(results(), err) })
+	return err
 }
 
 // Drop removes a parked entry without publishing its events, and returns the number of events left in the dead-letter

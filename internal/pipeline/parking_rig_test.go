@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -91,6 +93,7 @@ type fakeLog struct {
 	r         *rig
 	letters   []parking.Letter // a record's value is an index into this
 	readDelay time.Duration
+	reads     atomic.Int32
 	blocked   atomic.Bool // reads fail after 30 s, as with an open transaction in the topic
 	truncated atomic.Bool // ParkedEvents does not find the first letter of an entry
 	end       int64       // cached result of End
@@ -132,33 +135,41 @@ func (b *fakeLog) records() (all []sink.Message) {
 	return all
 }
 
-func (b *fakeLog) Read(_ context.Context, e *checkpoint.Parked, limit int) (found []parking.Letter, more bool, err error) {
-	time.Sleep(b.readDelay)
+func (b *fakeLog) Read(_ context.Context, entries []checkpoint.Parked, limit int, visit func([]parking.Letter) error) error {
+	b.reads.Add(1)
 	if b.blocked.Load() {
 		time.Sleep(30 * time.Second)
-		return nil, false, errors.New("a transaction is open")
+		return errors.New("a transaction is open")
 	}
+	next := map[string]int64{}
+	for _, e := range entries {
+		next[e.ID] = e.Next
+	}
+	var found []parking.Letter
 	for i, m := range b.records() {
-		if int64(i) < e.Next || string(m.Headers[0].Value) != e.ID {
+		if from, wanted := next[string(m.Headers[0].Value)]; !wanted || int64(i) < from {
 			continue
 		}
-		if len(found) == limit {
-			return found, true, nil
-		}
-		var n int
-		if _, err := fmt.Sscan(string(m.Value), &n); err != nil {
-			return nil, false, err
+		n, err := strconv.Atoi(string(m.Value))
+		if err != nil {
+			return err
 		}
 		l := b.letters[n]
 		l.Next = int64(i) + 1
 		found = append(found, l)
 	}
-	return found, false, nil
+	for letters := range slices.Chunk(found, limit) {
+		time.Sleep(b.readDelay)
+		if err := visit(letters); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (b *fakeLog) ParkedEvents(ctx context.Context, entries []checkpoint.Parked, visit func(table string, id []byte)) (incomplete []string, _ error) {
 	for _, e := range entries {
-		letters, _, err := b.Read(ctx, &e, math.MaxInt)
+		letters, err := parking.FirstLetters(ctx, b, e, math.MaxInt)
 		if err != nil {
 			return nil, err
 		}

@@ -1,7 +1,9 @@
 package parking
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 	"unicode/utf8"
@@ -18,12 +20,28 @@ type Log interface {
 	Wrap(ctx context.Context, l *Letter) ([]sink.Message, error)
 	// End returns the end offset of the topic as observed at some time after since.
 	End(ctx context.Context, since time.Time) (int64, error)
-	// Read returns up to limit letters of an entry in order, starting at offset e.Next, and
-	// reports whether more may follow. It may be called from any goroutine.
-	Read(ctx context.Context, e *checkpoint.Parked, limit int) (letters []Letter, more bool, err error)
+	// Read passes the letters of the entries to visit, in one pass over the topic and at most limit at a time. Those of
+	// an entry are in order, and start at its offset Next. An error of visit ends the read, and is returned as it is.
+	// It may be called from any goroutine.
+	Read(ctx context.Context, entries []checkpoint.Parked, limit int, visit func([]Letter) error) error
 	// ParkedEvents calls visit for every event of the entries; id is valid only during that call. It returns the IDs
 	// of the entries that have events which it could not identify.
 	ParkedEvents(ctx context.Context, entries []checkpoint.Parked, visit func(table string, id []byte)) (incomplete []string, err error)
+}
+
+// errEnough ends a Log.Read early.
+var errEnough = errors.New("no further letters are needed")
+
+// FirstLetters returns up to limit letters from the front of an entry.
+func FirstLetters(ctx context.Context, log Log, e checkpoint.Parked, limit int) (first []Letter, err error) {
+	err = log.Read(ctx, []checkpoint.Parked{e}, limit, func(letters []Letter) error {
+		first = letters
+		return cmp.Or(letters[len(letters)-1].Err, errEnough)
+	})
+	if err != nil && !errors.Is(err, errEnough) {
+		return nil, err
+	}
+	return first, nil
 }
 
 // Letter is a parked event together with the reason it was parked.
@@ -38,6 +56,8 @@ type Letter struct {
 	Position string        // TRANSACTION#ROW
 	CommitAt time.Time     // of the row's transaction
 	Next     int64         // offset after the letter's last record; set by Log.Read
+	// Err is why Log.Read cannot return this letter, or any later one of its entry. Only Entry is set with it.
+	Err error
 }
 
 // wasRejected reports whether the event was itself rejected, as opposed to being parked behind another event.

@@ -13,9 +13,11 @@
 package parking
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -78,7 +80,7 @@ type Publisher interface {
 	WaitSaved(ctx context.Context) error
 }
 
-// Replay is a run of consecutive letters that a release hands to the sink in one call.
+// Replay has the letters that a release hands to the sink in one call.
 type Replay struct {
 	// Messages holds the released events, followed by the records of letters that move to another entry.
 	Messages []sink.Message
@@ -217,7 +219,7 @@ func (p *Parker) newEntry(event checkpoint.Refused, m *sink.Message, refusal *si
 		e.Topic = strings.ToValidUTF8(m.Topic, "?")
 		e.Whole = refusal != nil && refusal.TopicWide
 		if !e.Whole {
-			e.Key = m.Key
+			e.Key = bytes.Clone(m.Key) // or the entry would keep the whole row in memory
 		}
 	}
 	e.ID = checkpoint.ParkedID(e.Topic, e.Key, e.Whole, event.ID)
@@ -251,13 +253,16 @@ func (p *Parker) Written(e *Entry, records []sink.Message) {
 	p.cfg.OnParked(1)
 }
 
-// Drop returns the operation that removes an entry without publishing its events, and records them as skipped. Their
+// Drop returns the operation that removes entries without publishing their events, and records those as skipped. Their
 // letters stay in the dead-letter topic.
-func (p *Parker) Drop(id string) Operation {
-	return func(ctx context.Context, pub Publisher) (int, error) {
-		e := p.registry.byID[id]
-		if e == nil {
-			return 0, notParked(id)
+func (p *Parker) Drop(ids ...string) Operation {
+	return func(ctx context.Context, pub Publisher) (events int, _ error) {
+		dropped := make([]*Entry, len(ids))
+		for i, id := range ids {
+			dropped[i] = p.registry.byID[id]
+			if dropped[i] == nil {
+				return 0, notParked(id)
+			}
 		}
 		// Save first, because a store may write only the difference from its last successful save. Suppose that the
 		// save that added the entry timed out, but was stored. To the store, a checkpoint without the entry would look
@@ -266,25 +271,39 @@ func (p *Parker) Drop(id string) Operation {
 		if err := pub.WaitSaved(ctx); err != nil {
 			return 0, err
 		}
-		if err := p.recordDrop(ctx, e); err != nil {
+		entries := make([]checkpoint.Parked, len(ids))
+		for i, e := range dropped {
+			entries[i] = e.Parked
+		}
+		if err := p.recordDrop(ctx, entries); err != nil {
 			return 0, err
 		}
-		return e.Events, p.removeAndSave(ctx, pub, e)
+		for _, e := range dropped {
+			events += e.Events
+			p.registry.remove(e)
+		}
+		pub.NoteChange()
+		return events, pub.WaitSaved(ctx)
 	}
 }
 
-// recordDrop adds the events of e to the ledger, which keeps the purge from deleting their rows. If some events cannot
-// be identified, any row of any table may be one of them. It then records a gap, which puts all existing rows in doubt.
-func (p *Parker) recordDrop(ctx context.Context, e *Entry) error {
+// recordDrop adds the events of the entries to the ledger, which keeps the purge from deleting their rows. If some
+// events cannot be identified, any row of any table may be one of them. It then records a gap, which puts all existing
+// rows in doubt.
+func (p *Parker) recordDrop(ctx context.Context, entries []checkpoint.Parked) error {
 	var dropped evidence.Dropped // applied only at the end, so that a failed drop records nothing
-	incomplete, err := p.cfg.DeadLetters.ParkedEvents(ctx, []checkpoint.Parked{e.Parked}, dropped.Add)
+	incomplete, err := p.cfg.DeadLetters.ParkedEvents(ctx, entries, dropped.Add)
 	denied := fault.Is(err, fault.CodeGrantMissing) // a user who may not read the topic can still drop
 	if err != nil && !denied {
-		return fmt.Errorf("read the dead letters from event %q, which stay parked: %w", e.Event, err)
+		return fmt.Errorf("read the dead letters from event %q, which stay parked: %w", entries[0].Event, err)
 	}
 
 	facts := []evidence.Fact{&dropped}
-	if denied || len(incomplete) > 0 {
+	for i := range entries {
+		e := &entries[i]
+		if !denied && !slices.Contains(incomplete, e.ID) {
+			continue
+		}
 		p.cfg.Logger.Warn("cannot identify all dropped events, so the rows that exist now no longer count as delivered",
 			zap.String("entry", e.ID), zap.Error(err))
 		p.cfg.Recorder.Forget() // that a row was read no longer shows that it was published
@@ -296,12 +315,6 @@ func (p *Parker) recordDrop(ctx context.Context, e *Entry) error {
 	p.cfg.Recorder.Apply(facts...)
 	p.cfg.Recorder.Seal(ctx) // limits a gap to the rows that exist now, so that later rows can count as delivered
 	return nil
-}
-
-func (p *Parker) removeAndSave(ctx context.Context, pub Publisher, e *Entry) error {
-	p.registry.remove(e)
-	pub.NoteChange()
-	return pub.WaitSaved(ctx)
 }
 
 // RequireLog returns a fault if a checkpoint has parked entries, but the sink has no dead-letter topic. It is called at

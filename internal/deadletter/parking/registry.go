@@ -58,18 +58,18 @@ func (e *Entry) add(end int64) {
 	e.Events++
 }
 
-// consume removes the first n letters, which end at offset next.
-func (e *Entry) consume(n int, next int64) {
+// consume removes the first letter, which ends at offset next.
+func (e *Entry) consume(next int64) {
 	e.Next = next
-	e.Events = max(0, e.Events-n)
+	e.Events = max(0, e.Events-1)
 }
 
 // Registry indexes the parked entries, to decide for each new event whether it must be parked behind an earlier one.
 // The zero value is empty.
 //
 // Only one goroutine at a time adds and removes entries: the engine's publishing goroutine while it runs, and otherwise
-// the engine's supervisor. That goroutine locks mu to write, but reads the maps without it. The Entries method always
-// locks, and may be called from any goroutine.
+// the engine's supervisor. That goroutine locks mu to write, but reads the maps without it. Entries and Find always
+// lock, and may be called from any goroutine.
 type Registry struct {
 	mu          sync.Mutex
 	byTopic     map[string]*topicEntries // the entries that block other events
@@ -102,6 +102,16 @@ func (r *Registry) Entries() []checkpoint.Parked {
 		}
 	}
 	return r.sorted
+}
+
+// Find returns the durable entry with this ID. It may be called from any goroutine.
+func (r *Registry) Find(id string) (_ checkpoint.Parked, found bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if e := r.byID[id]; e != nil && e.durable {
+		return e.Parked, true
+	}
+	return checkpoint.Parked{}, false
 }
 
 // Reset replaces all entries with those of a checkpoint.

@@ -1,6 +1,7 @@
 package parking
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,12 +59,7 @@ func (p *Parker) WatchTopics(ctx context.Context, topics sink.TopicChecker, subm
 			return
 		}
 		w.applyPendingPolicies(ctx)
-		for _, entry := range p.registry.Entries() {
-			// An entry in autoReleases has had its release, which must not be repeated.
-			if p.awaitsTopic(&entry) && !p.autoReleases.contains(entry) {
-				w.check(ctx, entry)
-			}
-		}
+		w.poll(ctx)
 	}
 }
 
@@ -82,60 +78,117 @@ type topicWatcher struct {
 	readErrors map[string]string // last logged error, by entry ID
 }
 
+// overdue is an entry that waited for its topic and cannot be published.
+type overdue struct {
+	entry checkpoint.Parked
+	cause *fault.Error
+}
+
 // applyPendingPolicies applies the Policy to each entry whose automatic release has ended at a rejected event, possibly
 // in an earlier session.
 func (w *topicWatcher) applyPendingPolicies(ctx context.Context) {
-	for _, release := range w.parker.autoReleases.awaitingPolicy() {
-		if w.applyPolicy(ctx, release.entry, fault.As(release.err)) {
+	releases := w.parker.autoReleases.awaitingPolicy()
+	entries := make([]overdue, len(releases))
+	for i, release := range releases {
+		entries[i] = overdue{release.entry, fault.As(release.err)}
+	}
+	if w.applyPolicy(ctx, entries) {
+		for _, release := range releases {
 			release.awaitsPolicy = false
 			w.parker.autoReleases.put(release)
 		}
 	}
 }
 
-// check releases entry if its topic exists, and applies the Policy if the sink has given up waiting for the topic.
-func (w *topicWatcher) check(ctx context.Context, entry checkpoint.Parked) {
-	exists, err := w.topics.Found(ctx, entry.Topic)
-	if refusal := asRefusal(err); refusal != nil {
-		cause := fault.New(fault.CodeEventRefused, fault.ExitRefused, refusal, fmt.Sprintf("event %q in %s was rejected", entry.Event, entry.Table),
-			fault.Detail("%d events stay parked as %q.", entry.Events, entry.ID),
-			fixOf(refusal),
-			fault.Do("Once the topic exists, restart outboxd; the events are then released automatically."),
-			fault.Run("Or drop them while outboxd runs:", dropCommand(entry.ID)))
-		w.applyPolicy(ctx, entry, cause)
+// poll releases the entries whose topics exist, and applies the Policy to those for which the sink has given up waiting.
+// If the brokers could not be asked, the next poll tries again.
+func (w *topicWatcher) poll(ctx context.Context) {
+	var created []checkpoint.Parked
+	var missing []overdue
+	for _, entry := range w.parker.registry.Entries() {
+		// An entry in autoReleases has had its release, which must not be repeated.
+		if !w.parker.awaitsTopic(&entry) || w.parker.autoReleases.contains(entry) {
+			continue
+		}
+		exists, err := w.topics.Found(ctx, entry.Topic)
+		if refusal := asRefusal(err); refusal != nil {
+			missing = append(missing, overdue{entry, stillMissing(&entry, refusal)})
+		}
+		if exists {
+			created = append(created, entry)
+		}
 	}
-	if exists { // if not, or if the brokers could not be asked, the next poll tries again
-		w.releaseIfReadable(ctx, entry)
-	}
+	w.release(ctx, w.readable(ctx, created))
+	w.applyPolicy(ctx, missing)
 }
 
-// releaseIfReadable releases entry, provided that its first event can be read. Another producer's open transaction in
-// the dead-letter topic can hide the parked events, and a release would block all publishing while it waits for them.
-func (w *topicWatcher) releaseIfReadable(ctx context.Context, entry checkpoint.Parked) {
-	if _, _, err := w.parker.cfg.DeadLetters.Read(ctx, &entry, 1); err != nil {
-		if ctx.Err() == nil && w.readErrors[entry.ID] != err.Error() {
+func stillMissing(entry *checkpoint.Parked, refusal *sink.Refusal) *fault.Error {
+	return fault.New(fault.CodeEventRefused, fault.ExitRefused, refusal, fmt.Sprintf("event %q in %s was rejected", entry.Event, entry.Table),
+		fault.Detail("%d events stay parked as %q.", entry.Events, entry.ID),
+		fixOf(refusal),
+		fault.Do("Once the topic exists, restart outboxd; the events are then released automatically."),
+		fault.Run("Or drop them while outboxd runs:", dropCommand(entry.ID)))
+}
+
+// readable returns those of the entries whose letters can be read. Another producer's open transaction in the
+// dead-letter topic can hide the parked events, and a release would block all publishing while it waits for them.
+func (w *topicWatcher) readable(ctx context.Context, entries []checkpoint.Parked) []checkpoint.Parked {
+	if len(entries) == 0 {
+		return nil
+	}
+	failures := map[string]error{}
+	readErr := w.parker.cfg.DeadLetters.Read(ctx, entries, 1, func(letters []Letter) error {
+		for _, l := range letters {
+			if l.Err == nil {
+				return errEnough
+			}
+			failures[l.Entry] = l.Err
+		}
+		return nil
+	})
+	if errors.Is(readErr, errEnough) {
+		readErr = nil
+	}
+	return slices.DeleteFunc(entries, func(entry checkpoint.Parked) bool {
+		err := cmp.Or(failures[entry.ID], readErr)
+		if err != nil && ctx.Err() == nil && w.readErrors[entry.ID] != err.Error() {
 			w.readErrors[entry.ID] = err.Error()
 			w.parker.cfg.Logger.Warn("topic now exists, but its parked events cannot be read; retrying",
 				zap.String("entry", entry.ID), zap.Error(err))
 		}
-		return
-	}
-	// If the release does not even start, the next poll tries again.
-	onFinish := func(n int, err error) { w.recordRelease(entry, n, err) }
-	_, _ = w.submit(ctx, w.parker.Release(entry.ID, ""), onFinish)
+		return err != nil
+	})
 }
 
-// applyPolicy handles an entry that waited for its topic and cannot be published, for the reason in cause. It returns
-// false if the policy has to be applied again, possibly by the next session.
-func (w *topicWatcher) applyPolicy(ctx context.Context, entry checkpoint.Parked, cause *fault.Error) bool {
+// release releases the entries together. If that does not even start, the next poll tries again.
+func (w *topicWatcher) release(ctx context.Context, entries []checkpoint.Parked) {
+	if len(entries) == 0 {
+		return
+	}
+	r := w.parker.newRelease()
+	for i := range entries {
+		r.add(entries[i].ID)
+	}
+	_, _ = w.submit(ctx, r.run, func(_ int, err error) {
+		for i, result := range r.results() {
+			if !result.Ended {
+				result.Err = err
+			}
+			w.recordRelease(entries[i], result.Events, result.Err)
+		}
+	})
+}
+
+// applyPolicy returns false if the policy has to be applied again, possibly by the next session.
+func (w *topicWatcher) applyPolicy(ctx context.Context, entries []overdue) bool {
+	// Unless an entry was parked early, the Policy has been applied already: it is what parked the entry.
+	entries = slices.DeleteFunc(entries, func(o overdue) bool { return !o.entry.Early })
 	cfg := &w.parker.cfg
 	switch {
-	case !entry.Early: // the Policy has been applied already: it is what parked the entry
-		return true
-	case cfg.Policy == Park:
+	case len(entries) == 0, cfg.Policy == Park:
 		return true
 	case cfg.Policy == Skip:
-		return w.drop(ctx, entry, cause)
+		return w.drop(ctx, entries)
 	case cfg.HoldOnStop:
 		// The Policy is Stop, but the engine is to wait for an operator instead of exiting. A parked entry waits for
 		// one too, and lets the other topics flow.
@@ -143,31 +196,48 @@ func (w *topicWatcher) applyPolicy(ctx context.Context, entry checkpoint.Parked,
 	}
 
 	// The Policy is Stop.
-	stop := *cause
-	if cause.Err != nil {
+	stop := *entries[0].cause
+	if stop.Err != nil {
 		// Keep only the text. Ending the session interrupts the publisher, which would take a *sink.Refusal in the
 		// cause for a rejection of the event that it is sending.
-		stop.Err = errors.New(cause.Err.Error())
+		stop.Err = errors.New(stop.Err.Error())
 	}
 	w.endSession(&stop)
 	return false
 }
 
-// drop drops entry, and reports whether it is gone.
-func (w *topicWatcher) drop(ctx context.Context, entry checkpoint.Parked, cause *fault.Error) bool {
-	same := func(e checkpoint.Parked) bool { return e.ID == entry.ID && e.Since.Equal(entry.Since) }
-	if !slices.ContainsFunc(w.parker.registry.Entries(), same) {
+// drop drops the entries together, and reports whether they are gone.
+func (w *topicWatcher) drop(ctx context.Context, entries []overdue) bool {
+	var ids []string
+	entries = slices.DeleteFunc(entries, func(o overdue) bool {
+		current, found := w.parker.registry.Find(o.entry.ID)
+		return !found || !current.Since.Equal(o.entry.Since)
+	})
+	for i := range entries {
+		ids = append(ids, entries[i].entry.ID)
+	}
+	if len(ids) == 0 {
 		return true
 	}
-	_, err := w.submit(ctx, w.parker.Drop(entry.ID), func(n int, err error) {
+
+	parked := make([]*Entry, len(ids)) // whose counts are final once they are removed
+	drop := func(ctx context.Context, pub Publisher) (int, error) {
+		for i, id := range ids {
+			parked[i] = w.parker.registry.byID[id]
+		}
+		return w.parker.Drop(ids...)(ctx, pub)
+	}
+	_, err := w.submit(ctx, drop, func(_ int, err error) {
 		if err != nil {
 			return
 		}
-		for range n - 1 { // count the events as rejected; the first was counted when it was parked
-			w.parker.cfg.OnRejected(entry.Reason)
+		for i, e := range parked {
+			for range e.Events - 1 { // count the events as rejected; the first was counted when it was parked
+				w.parker.cfg.OnRejected(e.Reason)
+			}
+			w.parker.cfg.Logger.Warn("skipped parked events because OUTBOXD_ON_REJECT is skip; they remain in the dead-letter topic",
+				zap.String("entry", e.ID), zap.Int("events", e.Events), zap.NamedError("why", entries[i].cause.Err))
 		}
-		w.parker.cfg.Logger.Warn("skipped parked events because OUTBOXD_ON_REJECT is skip; they remain in the dead-letter topic",
-			zap.String("entry", entry.ID), zap.Int("events", n), zap.NamedError("why", cause.Err))
 	})
 	return err == nil
 }
@@ -204,7 +274,8 @@ func isTemporary(f *fault.Error) bool {
 }
 
 func (w *topicWatcher) isParked(id string) bool {
-	return slices.ContainsFunc(w.parker.registry.Entries(), func(e checkpoint.Parked) bool { return e.ID == id })
+	_, found := w.parker.registry.Find(id)
+	return found
 }
 
 // autoRelease is the result of a release that WatchTopics started.

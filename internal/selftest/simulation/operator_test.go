@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 )
@@ -113,6 +114,12 @@ func (in *instance) unpark(d *dice, entry checkpoint.Parked) {
 		in.submit(dropped, entry.ID, func(ctx context.Context) error {
 			_, err := in.engine.Drop(ctx, entry.ID, func(int, error) { in.w.excuseLetters(entry) })
 			return err
+		})
+		return
+	}
+	if d.chance(0.3) {
+		in.submit(released, "all", func(ctx context.Context) error {
+			return in.engine.ReleaseAll(ctx, func([]parking.Result, error) {})
 		})
 		return
 	}

@@ -195,7 +195,7 @@ func expectParked(t *testing.T, f storedtest.Fixture, entries []checkpoint.Parke
 	expect.Equal(t, "the entry's reason", entry.Reason, first.Reason)
 	expect.Equal(t, "the entry's events", entry.Events, len(f.Facts.Parked))
 
-	letters, _, err := log.Read(t.Context(), entry, 100)
+	letters, err := parking.FirstLetters(t.Context(), log, *entry, 100)
 	require.NoError(t, "read the letters", err)
 	var got []storedtest.Letter
 	for _, letter := range letters {

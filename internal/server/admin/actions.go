@@ -71,6 +71,19 @@ type ActionError struct {
 	Advice fault.Advice `json:"advice,omitzero"`
 }
 
+// NewActionError returns the response for err.
+func NewActionError(err error) ActionError {
+	f := fault.As(err)
+	if f == nil {
+		return ActionError{Error: err.Error()}
+	}
+	e := ActionError{Error: err.Error(), Code: f.Code, Exit: f.Exit, Found: f.Summary(), Fix: f.Fix.String(), Advice: f.Advice}
+	if f.Err != nil {
+		e.Found += causeSeparator + f.Err.Error()
+	}
+	return e
+}
+
 // Fault returns the fault that the action ended with, or nil if it was another error.
 func (e ActionError) Fault() *fault.Error {
 	if e.Code == "" {
@@ -231,14 +244,9 @@ func (s *Server) runAction(w http.ResponseWriter, r *http.Request, a Action, c C
 }
 
 func writeActionError(w http.ResponseWriter, err error) {
-	body := ActionError{Error: err.Error()}
 	status := http.StatusInternalServerError
-	if f := fault.As(err); f != nil {
+	if fault.As(err) != nil {
 		status = http.StatusConflict
-		body = ActionError{Error: err.Error(), Code: f.Code, Exit: f.Exit, Found: f.Summary(), Fix: f.Fix.String(), Advice: f.Advice}
-		if f.Err != nil {
-			body.Found += causeSeparator + f.Err.Error()
-		}
 	}
-	writeJSON(w, status, body)
+	writeJSON(w, status, NewActionError(err))
 }

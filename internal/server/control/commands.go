@@ -30,6 +30,7 @@ func actions(cfg *config.Config, engine *pipeline.Engine, fixes parkedFixes, log
 		readOnlyAction("parked-list", c.listParked),
 		readOnlyAction("parked-show", c.showParked),
 		action("parked-release", c.releaseParked),
+		action("parked-release-all", c.releaseAllParked),
 		action("parked-drop", c.dropParked),
 	}
 }

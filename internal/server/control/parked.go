@@ -59,6 +59,22 @@ type ParkedResult struct {
 	Events int    `json:"events"`
 }
 
+// ParkedResults is the outcome of the release of all entries.
+type ParkedResults struct {
+	Released []ParkedResult `json:"released"`
+	// Failure is the first error, if any. Further has the text of the others.
+	Failure *admin.ActionError `json:"failure,omitempty"`
+	Further []string           `json:"further,omitempty"`
+}
+
+func (r *ParkedResults) addFailure(err error) {
+	if r.Failure == nil {
+		r.Failure = new(admin.NewActionError(err))
+	} else {
+		r.Further = append(r.Further, err.Error())
+	}
+}
+
 // maxShownEvents limits ParkedDetails.Letters.
 const maxShownEvents = 100
 
@@ -82,17 +98,17 @@ func (c commands) showParked(ctx context.Context, _ admin.Call, a ParkedArgument
 	if err := c.engine.RequireCheckpoint(); err != nil {
 		return ParkedDetails{}, err
 	}
-	entry := c.findParked(a.ID)
-	if entry == nil {
+	entry, found := c.engine.FindParked(a.ID)
+	if !found {
 		return ParkedDetails{}, fault.New(fault.CodeConfig, fault.ExitConfig, nil, fmt.Sprintf("nothing is parked as %.300q", a.ID),
 			fault.Run("For the IDs, run:", "outboxd parked list"))
 	}
 
-	letters, _, err := c.engine.DeadLetters.Read(ctx, entry, maxShownEvents)
+	letters, err := parking.FirstLetters(ctx, c.engine.DeadLetters, entry, maxShownEvents)
 	if err != nil {
 		return ParkedDetails{}, err
 	}
-	details := ParkedDetails{ParkedEntry: parkedEntry(*entry, c.fixes.of(ctx, *entry)[0])}
+	details := ParkedDetails{ParkedEntry: parkedEntry(entry, c.fixes.of(ctx, entry)[0])}
 	for i := range letters {
 		details.Letters = append(details.Letters, parkedEvent(&letters[i], payload))
 	}
@@ -108,35 +124,59 @@ func (c commands) releaseParked(ctx context.Context, call admin.Call, a ParkedAr
 	return ParkedResult{a.ID, n}, err
 }
 
+func (c commands) releaseAllParked(ctx context.Context, call admin.Call, _ struct{}) (ParkedResults, error) {
+	finished := make(chan ParkedResults, 1)
+	err := c.engine.ReleaseAll(ctx, func(results []parking.Result, err error) {
+		outcome := ParkedResults{Released: []ParkedResult{}}
+		if err != nil {
+			outcome.addFailure(err)
+		}
+		for _, r := range results {
+			switch {
+			case !r.Ended:
+				r.Err = err
+			case r.Err != nil:
+				outcome.addFailure(r.Err)
+			default:
+				outcome.Released = append(outcome.Released, ParkedResult{r.ID, r.Events})
+			}
+			c.auditResult(call, "parked release", "sent", r)
+		}
+		finished <- outcome
+	})
+	select {
+	case outcome := <-finished:
+		return outcome, nil
+	default: // it has not started, or continues in the background
+		return ParkedResults{}, err
+	}
+}
+
 func (c commands) dropParked(ctx context.Context, call admin.Call, a ParkedArguments) (ParkedResult, error) {
 	n, err := c.engine.Drop(ctx, a.ID, c.auditParked(call, "parked drop", a.ID, "dropped"))
 	return ParkedResult{a.ID, n}, err
 }
 
 // auditParked returns the completion callback of a release or drop, which may run long after the caller has
-// disconnected. It writes an audit line unless the command changed nothing.
+// disconnected.
 func (c commands) auditParked(call admin.Call, name, id, outcome string) func(int, error) {
-	existed := c.findParked(id) != nil
+	_, existed := c.engine.FindParked(id)
 	return func(events int, err error) {
-		after := fmt.Sprintf("%d events %s", events, outcome)
-		if err != nil {
-			entryRemoved := existed && c.findParked(id) == nil
-			if events == 0 && !entryRemoved { // it failed before it changed anything
-				return
-			}
-			after += fmt.Sprintf("; the rest stays parked: %v", err)
-		}
-		c.audit(call, name, id+" of "+c.cfg.Name, "parked", after)
+		_, exists := c.engine.FindParked(id)
+		c.auditResult(call, name, outcome, parking.Result{ID: id, Events: events, Removed: existed && !exists, Err: err})
 	}
 }
 
-func (c commands) findParked(id string) *checkpoint.Parked {
-	for _, p := range c.engine.Parked() {
-		if p.ID == id {
-			return &p
+// auditResult writes an audit line, unless the command failed before it changed the entry.
+func (c commands) auditResult(call admin.Call, name, outcome string, r parking.Result) {
+	after := fmt.Sprintf("%d events %s", r.Events, outcome)
+	if r.Err != nil {
+		if r.Events == 0 && !r.Removed {
+			return
 		}
+		after += fmt.Sprintf("; the rest stays parked: %v", r.Err)
 	}
-	return nil
+	c.audit(call, name, r.ID+" of "+c.cfg.Name, "parked", after)
 }
 
 func parkedEntry(p checkpoint.Parked, fix fault.Advice) ParkedEntry {

@@ -77,14 +77,14 @@ func (in *instance) route(rows []source.Row, dst []sink.Message) ([]sink.Message
 	return append(dst, make([]sink.Message, len(rows))...), nil
 }
 
-func (in *instance) Read(_ context.Context, e *checkpoint.Parked, _ int) ([]parking.Letter, bool, error) {
+func (in *instance) Read(_ context.Context, entries []checkpoint.Parked, _ int, visit func([]parking.Letter) error) error {
 	if in.kafkaDown.Load() {
-		return nil, false, errUnreachable
+		return errUnreachable
 	}
-	if e.Next > 0 {
-		return nil, false, nil
+	if entries[0].Next > 0 {
+		return nil
 	}
-	return []parking.Letter{{Entry: e.ID, Message: &sink.Message{Topic: "orders", Key: []byte("7"), ID: []byte("e7")}, Next: 1}}, false, nil
+	return visit([]parking.Letter{{Entry: entries[0].ID, Message: &sink.Message{Topic: "orders", Key: []byte("7"), ID: []byte("e7")}, Next: 1}})
 }
 
 func (in *instance) ParkedEvents(_ context.Context, _ []checkpoint.Parked, visit func(string, []byte)) ([]string, error) {

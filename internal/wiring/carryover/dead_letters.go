@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -61,7 +62,7 @@ func findDeadLetters(ctx context.Context, p *wiring.Parts, parked []checkpoint.P
 func holds(ctx context.Context, p *wiring.Parts, entry checkpoint.Parked) bool {
 	ctx, cancel := context.WithTimeout(ctx, command.OpenTransactionWait)
 	defer cancel()
-	letters, _, err := p.NewDeadLetters().Read(ctx, &entry, 1)
+	letters, err := parking.FirstLetters(ctx, p.NewDeadLetters(), entry, 1)
 	return err == nil && len(letters) > 0
 }
 
