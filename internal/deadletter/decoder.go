@@ -2,11 +2,11 @@ package deadletter
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
@@ -32,7 +32,7 @@ type decoder struct {
 // splitLetter identifies a letter that has several parts.
 type splitLetter struct{ entry, checksum string }
 
-// rawLetter is a copy of the records of one letter.
+// rawLetter has the records of one letter. Unless it is split, it refers to the memory of its record.
 type rawLetter struct {
 	headers []sink.Header // of the first record
 	key     []byte
@@ -53,13 +53,24 @@ func (d *decoder) add(r *kafkaconn.Record) {
 
 // addOwn processes a record of one of the entries.
 func (d *decoder) addOwn(r *kafkaconn.Record) error {
-	raw, err := d.assemble(r)
-	if raw == nil {
-		return err
+	raw := &rawLetter{headers: r.Headers, key: r.Key, value: r.Value}
+	part, split := metadataValue(r.Headers, headerPart)
+	if split {
+		var err error
+		if raw, err = d.assemble(r, part); raw == nil {
+			return err
+		}
 	}
-	letter, err := raw.decode()
+	previous := &parking.Letter{}
+	if n := len(d.letters); n > 0 {
+		previous = &d.letters[n-1]
+	}
+	letter, err := raw.decode(previous)
 	if err != nil {
 		return err
+	}
+	if !split {
+		detach(cmp.Or(letter.Message, letter.Partial))
 	}
 	letter.Next = r.Offset + 1
 	d.letters = append(d.letters, letter)
@@ -81,16 +92,12 @@ func (d *decoder) take() []parking.Letter {
 	return letters
 }
 
-// assemble returns the letter that r completes, or nil.
+// assemble returns the split letter that r completes, or nil. part is the value of its headerPart.
 //
 // Parts can be duplicated, always with the same bytes. A letter interrupted by a crash is written
 // again from its first part, and a request from a replaced instance can arrive late, at any offset.
 // So only the next expected part is used: of the parts 1 2 1 2 3, the second 1 and the second 2 are ignored.
-func (d *decoder) assemble(r *kafkaconn.Record) (*rawLetter, error) {
-	part, split := metadataValue(r.Headers, headerPart)
-	if !split {
-		return newRawLetter(r), nil
-	}
+func (d *decoder) assemble(r *kafkaconn.Record, part []byte) (*rawLetter, error) {
 	n, total, ok := parsePart(part)
 	if !ok {
 		return nil, fmt.Errorf("invalid dead letter part number %.20q", part)
@@ -156,56 +163,71 @@ func metadataOf(r *kafkaconn.Record, name string) []byte {
 	return value
 }
 
+// newRawLetter returns a copy of r.
 func newRawLetter(r *kafkaconn.Record) *rawLetter {
-	return &rawLetter{headers: slices.Clone(r.Headers), key: bytes.Clone(r.Key), value: bytes.Clone(r.Value)}
+	m := sink.Message{Key: r.Key, Value: r.Value, Headers: slices.Clone(r.Headers)}
+	detach(&m)
+	return &rawLetter{headers: m.Headers, key: m.Key, value: m.Value}
+}
+
+// detach replaces the bytes of m with copies. Even one header that was left would keep a whole fetch in memory.
+func detach(m *sink.Message) {
+	memory := make([]byte, 0, m.Size()+len(m.ID))
+	move := func(field *[]byte) {
+		if *field != nil {
+			from := len(memory)
+			memory = append(memory, *field...)
+			*field = slices.Clip(memory[from:])
+		}
+	}
+	move(&m.Key)
+	move(&m.Value)
+	move(&m.ID)
+	for i := range m.Headers {
+		move(&m.Headers[i].Value)
+	}
 }
 
 func (r *rawLetter) size() int { return len(r.key) + len(r.value) + headersSize(r.headers) }
 
-// splitHeaders separates the metadata from the event's own headers.
-func (r *rawLetter) splitHeaders() (metadata map[string][]byte, own []sink.Header) {
-	metadata = map[string][]byte{}
-	rest := r.headers
-	for i, h := range r.headers {
-		if !strings.HasPrefix(h.Name, headerPrefix) {
-			break
-		}
-		metadata[h.Name] = h.Value
-		if h.Name == headerEntry {
-			rest = r.headers[i+1:]
-			break
-		}
-	}
-	return metadata, append(own, rest...)
+// splitHeaders separates the metadata from the event's own headers. own is nil if there are none.
+func (r *rawLetter) splitHeaders() (metadata, own []sink.Header) {
+	end := slices.IndexFunc(r.headers, func(h sink.Header) bool { return h.Name == headerEntry }) + 1
+	return r.headers[:end], append(own, r.headers[end:]...)
 }
 
-// decode reverses encode, once the parts have been joined.
-func (r *rawLetter) decode() (parking.Letter, error) {
+// decode reverses encode, once the parts have been joined. previous is the letter before it, or a zero one. Most of
+// their metadata is equal, and is shared.
+func (r *rawLetter) decode(previous *parking.Letter) (parking.Letter, error) {
 	metadata, own := r.splitHeaders()
-	text := func(name string) string { return string(metadata[name]) }
-	commitAt, err := time.Parse(time.RFC3339Nano, text(headerCommitTime))
+	text := func(name, likely string) string {
+		if value, _ := metadataValue(metadata, name); string(value) != likely {
+			return string(value)
+		}
+		return likely
+	}
+	commitTime, _ := metadataValue(metadata, headerCommitTime)
+	commitAt, err := time.Parse(time.RFC3339Nano, string(commitTime))
 	if err != nil {
 		return parking.Letter{}, fmt.Errorf("invalid commit time: %w", err)
 	}
+	table := previous.Row.Table
+	if name, _ := metadataValue(metadata, headerTable); previous.Message == nil || table.Name != string(name) {
+		table = &source.Table{Name: string(name)} // the name includes the schema
+	}
 	letter := parking.Letter{
-		Entry:    text(headerEntry),
-		WaitsFor: text(headerWaitsFor),
-		Reason:   text(headerReason),
-		Detail:   text(headerDetail),
-		Position: text(headerPosition),
+		Entry:    text(headerEntry, previous.Entry),
+		WaitsFor: text(headerWaitsFor, previous.WaitsFor),
+		Reason:   text(headerReason, previous.Reason),
+		Detail:   text(headerDetail, previous.Detail),
+		Position: text(headerPosition, ""),
 		CommitAt: commitAt,
-		Row:      source.Row{Table: &source.Table{Name: text(headerTable)}}, // the name includes the schema
+		Row:      source.Row{Table: table},
 	}
 
-	m := &sink.Message{
-		Topic:   text(headerTopic),
-		Key:     r.key,
-		Value:   r.value,
-		Headers: own,
-		Table:   text(headerTable),
-		ID:      metadata[headerID],
-	}
-	if length, ok := metadata[headerEnvelopeSize]; ok { // a large key and headers were moved into the value
+	m := &sink.Message{Topic: text(headerTopic, ""), Key: r.key, Value: r.value, Headers: own, Table: table.Name}
+	m.ID, _ = metadataValue(metadata, headerID)
+	if length, ok := metadataValue(metadata, headerEnvelopeSize); ok { // a large key and headers were moved into the value
 		if err := stripEnvelope(m, string(length)); err != nil {
 			return parking.Letter{}, fmt.Errorf("invalid key and headers: %w", err)
 		}
@@ -213,7 +235,7 @@ func (r *rawLetter) decode() (parking.Letter, error) {
 
 	// If the row could not be converted to a message, the value is the row itself, and m has only what the router could
 	// determine.
-	if text(headerForm) == formRow {
+	if text(headerForm, "") == formRow {
 		letter.Row, err = decodeRow(m.Value)
 		if err != nil {
 			return parking.Letter{}, err
@@ -231,8 +253,8 @@ func (r *rawLetter) decode() (parking.Letter, error) {
 
 // restoreTimestampAndPartition takes the event's timestamp and partition from the metadata. The letter's record has
 // its own: the time of writing, and partition 0.
-func restoreTimestampAndPartition(m *sink.Message, metadata map[string][]byte) error {
-	if timestamp, ok := metadata[headerTimestamp]; ok {
+func restoreTimestampAndPartition(m *sink.Message, metadata []sink.Header) error {
+	if timestamp, ok := metadataValue(metadata, headerTimestamp); ok {
 		parsed, err := time.Parse(time.RFC3339Nano, string(timestamp))
 		if err != nil {
 			// The year is outside the range of RFC 3339. Substitute another such year, so that the event is still
@@ -241,7 +263,7 @@ func restoreTimestampAndPartition(m *sink.Message, metadata map[string][]byte) e
 		}
 		m.Timestamp = parsed
 	}
-	if partition, ok := metadata[headerPartition]; ok {
+	if partition, ok := metadataValue(metadata, headerPartition); ok {
 		n, err := strconv.ParseInt(string(partition), 10, 32)
 		if err != nil {
 			return fmt.Errorf("invalid partition: %w", err)

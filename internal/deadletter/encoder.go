@@ -30,31 +30,36 @@ func encode(l *parking.Letter, topic, connector string, limit int) ([]sink.Messa
 	if err != nil {
 		return nil, err
 	}
-	metadata := metadataHeaders(l, &event)
+	table := l.Row.Table.String()
+	list := newHeaderList(l, &event, table, connector)
+	list.describe(l, &event, table)
 
 	// Only the value can be split. If the event's key and headers leave too little room for the value, prependEnvelope
 	// moves them to its start.
 	keyAndHeaders := len(event.Key) + headersSize(event.Headers)
-	roomForValue := limit - keyAndHeaders - headersSize(metadata) - recordOverhead
+	roomForValue := limit - keyAndHeaders - headersSize(list.headers) - recordOverhead
 	if keyAndHeaders > 0 && roomForValue < minPartBytes {
 		envelopeBytes, err := prependEnvelope(&event)
 		if err != nil {
 			return nil, err
 		}
-		metadata = append(metadata, textHeader(headerEnvelopeSize, strconv.Itoa(envelopeBytes)))
+		list.addText(headerEnvelopeSize, strconv.Itoa(envelopeBytes))
 	}
 
-	owner := []sink.Header{textHeader(headerConnector, connector), textHeader(headerEntry, l.Entry)}
+	described := len(list.headers)
+	list.addText(headerConnector, connector)
+	list.addText(headerEntry, l.Entry)
+	metadata, owner := list.headers[:described], list.headers[described:]
 	record := sink.Message{
 		Topic:            topic,
 		Pinned:           true,
 		Partition:        0,
 		Timestamp:        time.Now(),
 		DefaultTimestamp: true,
-		Table:            l.Row.Table.String(),
+		Table:            table,
 		ID:               event.ID,
 		Key:              event.Key,
-		Headers:          slices.Concat(metadata, owner, event.Headers),
+		Headers:          append(list.headers, event.Headers...),
 	}
 	partBytes := max(minPartBytes, min(maxPartBytes, limit-record.Size()-recordOverhead))
 	if len(event.Value) <= partBytes {
@@ -93,31 +98,55 @@ func storedEvent(l *parking.Letter) (event sink.Message, err error) {
 	return event, err
 }
 
-// metadataHeaders returns the headers that describe the event: those from headerReason to headerForm.
-func metadataHeaders(l *parking.Letter, event *sink.Message) []sink.Header {
-	headers := []sink.Header{textHeader(headerReason, l.Reason)}
+// headerList builds the headers of a record, with one piece of memory for their values.
+type headerList struct {
+	headers []sink.Header
+	text    []byte
+}
+
+// newHeaderList returns a list with room for all headers of a letter that is not split.
+func newHeaderList(l *parking.Letter, event *sink.Message, table, connector string) headerList {
+	const usualHeaders = 10
+	text := len(l.Reason) + len(l.Detail) + len(table) + len(event.Topic) + len(l.Position) + len(l.WaitsFor) +
+		2*len(time.RFC3339Nano) + len(connector) + len(l.Entry)
+	return headerList{make([]sink.Header, 0, usualHeaders+len(event.Headers)), make([]byte, 0, text)}
+}
+
+func (h *headerList) addText(name, value string) { h.add(name, append(h.text, value...)) }
+
+func (h *headerList) addTime(name string, t time.Time) {
+	h.add(name, t.UTC().AppendFormat(h.text, time.RFC3339Nano))
+}
+
+// add adds a header whose value has been appended to h.text, which is empty.
+func (h *headerList) add(name string, value []byte) {
+	h.headers = append(h.headers, sink.Header{Name: name, Value: slices.Clip(value)})
+	h.text = value[len(value):]
+}
+
+// describe adds the headers that describe the event: those from headerReason to headerForm.
+func (h *headerList) describe(l *parking.Letter, event *sink.Message, table string) {
+	h.addText(headerReason, l.Reason)
 	if l.Detail != "" {
-		headers = append(headers, textHeader(headerDetail, l.Detail))
+		h.addText(headerDetail, l.Detail)
 	}
-	headers = append(headers,
-		textHeader(headerTable, l.Row.Table.String()),
-		sink.Header{Name: headerID, Value: event.ID},
-		textHeader(headerTopic, event.Topic),
-		textHeader(headerPosition, l.Position),
-		textHeader(headerCommitTime, l.CommitAt.UTC().Format(time.RFC3339Nano)))
+	h.addText(headerTable, table)
+	h.headers = append(h.headers, sink.Header{Name: headerID, Value: event.ID})
+	h.addText(headerTopic, event.Topic)
+	h.addText(headerPosition, l.Position)
+	h.addTime(headerCommitTime, l.CommitAt)
 	if l.WaitsFor != "" {
-		headers = append(headers, textHeader(headerWaitsFor, l.WaitsFor))
+		h.addText(headerWaitsFor, l.WaitsFor)
 	}
 	if !event.Timestamp.IsZero() {
-		headers = append(headers, textHeader(headerTimestamp, event.Timestamp.UTC().Format(time.RFC3339Nano)))
+		h.addTime(headerTimestamp, event.Timestamp)
 	}
 	if event.Pinned {
-		headers = append(headers, textHeader(headerPartition, strconv.Itoa(int(event.Partition))))
+		h.addText(headerPartition, strconv.Itoa(int(event.Partition)))
 	}
 	if l.Message == nil {
-		headers = append(headers, textHeader(headerForm, formRow))
+		h.addText(headerForm, formRow)
 	}
-	return headers
 }
 
 func textHeader(name, value string) sink.Header { return sink.Header{Name: name, Value: []byte(value)} }

@@ -168,20 +168,23 @@ func (b *fakeLog) Read(_ context.Context, entries []checkpoint.Parked, limit int
 }
 
 func (b *fakeLog) ParkedEvents(ctx context.Context, entries []checkpoint.Parked, visit func(table string, id []byte)) (incomplete []string, _ error) {
-	for _, e := range entries {
-		letters, err := parking.FirstLetters(ctx, b, e, math.MaxInt)
-		if err != nil {
-			return nil, err
-		}
-		if b.truncated.Load() {
-			letters = letters[1:]
-		}
+	found := map[string]int{}
+	skipped := map[string]bool{}
+	err := b.Read(ctx, entries, math.MaxInt, func(letters []parking.Letter) error {
 		for _, l := range letters {
+			if b.truncated.Load() && !skipped[l.Entry] {
+				skipped[l.Entry] = true
+				continue
+			}
+			found[l.Entry]++
 			visit(l.Row.Table.String(), []byte(l.Event()))
 		}
-		if len(letters) < e.Events {
+		return nil
+	})
+	for _, e := range entries {
+		if found[e.ID] < e.Events {
 			incomplete = append(incomplete, e.ID)
 		}
 	}
-	return incomplete, nil
+	return incomplete, err
 }

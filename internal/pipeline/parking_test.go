@@ -351,7 +351,7 @@ func TestRejectedEventDoesNotWaitForItselfAfterCrash(t *testing.T) {
 		r.insert("a")
 		time.Sleep(5 * time.Second)
 		r.sink().Hold()
-		r.insert("bad", "bad")
+		r.insert("bad", "b", "bad")
 		synctest.Wait()
 		r.sink().Release(0) // the first letter is durable, but its transaction is incomplete
 		time.Sleep(5 * time.Second)

@@ -113,7 +113,7 @@ func (r *reader) handleExceptions(ctx context.Context, b *batch) error {
 	for {
 		ex := r.exceptions.firstException(b)
 		if ex == nil {
-			return nil
+			return r.exceptions.letters.send(ctx)
 		}
 		if err := r.exceptions.handle(ctx, b, ex); err != nil { // removes that row and all earlier ones from b
 			return err

@@ -43,6 +43,7 @@ type rejectionHandler struct {
 	publisher    *publisher
 	parker       *parking.Parker
 	parked       *parking.Registry
+	letters      letterRun
 	history      rejectionHistory // the events that earlier sessions could not publish
 	skipped      *skipLog
 	recorder     *evidence.Recorder
@@ -67,7 +68,7 @@ type exception struct {
 
 	// Set by the rejectionHandler.
 	row            *source.Row
-	pos            source.Position // after the row; "" inside a transaction
+	pos            source.Position // after the row; "" inside a transaction, and if its parking is routine
 	message        *sink.Message   // nil if the row is unroutable
 	partialMessage *sink.Message   // of an unroutable row: the topic, key and id, as far as the router got; may be nil
 }
@@ -140,31 +141,43 @@ func (h *rejectionHandler) firstException(b *batch) *exception {
 	return nil
 }
 
-// handle publishes the rows before ex, deals with ex, and removes all of them from b.
+// handle publishes the rows before ex, deals with ex, and removes all of them from b. The dead letter of ex may stay in
+// h.letters, to be sent with those of the next rows.
 func (h *rejectionHandler) handle(ctx context.Context, b *batch, ex *exception) error {
 	i := ex.index
-	// A position must be at a commit (I3), and the transaction of row i is incomplete. The transactions before it get
-	// their own position, so that they are not resent at every restart. With the rows A1 A2 B1 B2 B3 and an exception
-	// at B2, A1 and A2 are sent with the position after A, and then B1 without a position.
-	boundary, pos := b.boundaryBefore(i)
-	if err := h.publisher.publish(ctx, b.slice(0, boundary, pos)); err != nil {
-		return err
-	}
-	if err := h.publisher.publish(ctx, b.slice(boundary, i, "")); err != nil {
-		return err
+	routine := h.isRoutineParking(ex)
+	if i > 0 || !routine || h.letters.isEmpty() {
+		if err := h.letters.send(ctx); err != nil {
+			return err
+		}
+		if err := h.publishBefore(ctx, b, i); err != nil {
+			return err
+		}
+		h.letters.begin(b, i, routine)
 	}
 
 	ex.row = &b.Rows[i]
-	ex.pos = b.positionAfter(i + 1)
-	h.recorder.Count(ctx, b.Rows[i:i+1], ex.pos)
 	if i < len(b.messages) { // otherwise the row is unroutable
 		ex.message = &b.messages[i]
 	}
+	if !routine {
+		ex.pos = b.positionAfter(i + 1)
+		h.recorder.Count(ctx, b.Rows[i:i+1], ex.pos)
+	}
 	if err := h.resolve(ctx, ex); err != nil {
+		if sendErr := h.letters.send(ctx); sendErr != nil { // a stop is reached only after the earlier rows
+			h.stoppedAt = nil
+			return sendErr
+		}
 		if h.stoppedAt != nil {
 			h.stoppedAtCommit = ex.row.Tx.CommitAt
 		}
 		return err
+	}
+	if !routine {
+		if err := h.letters.send(ctx); err != nil {
+			return err
+		}
 	}
 	// The event may just have been parked, and the broker may still reject its dead letter. That is rare, so later rows
 	// normally do not wait for the result. But for an event that has failed before, this session may be one of many
@@ -180,6 +193,25 @@ func (h *rejectionHandler) handle(ctx context.Context, b *batch, ex *exception) 
 		b.route(h.cfg.Route)
 	}
 	return nil
+}
+
+// isRoutineParking reports whether ex is certain to be parked, or to end the session, and has no history.
+func (h *rejectionHandler) isRoutineParking(ex *exception) bool {
+	rejectedAndParked := ex.err != nil && h.cfg.OnReject == parking.Park
+	return ex.pastRejection == nil && (ex.blockedBy != nil || rejectedAndParked)
+}
+
+// publishBefore publishes the first n rows of b.
+//
+// A position must be at a commit (I3), and the transaction of the next row is incomplete. The transactions before it get
+// their own position, so that they are not resent at every restart. With the rows A1 A2 B1 B2 B3 and an exception at B2,
+// A1 and A2 are sent with the position after A, and then B1 without a position.
+func (h *rejectionHandler) publishBefore(ctx context.Context, b *batch, n int) error {
+	boundary, pos := b.boundaryBefore(n)
+	if err := h.publisher.publish(ctx, b.slice(0, boundary, pos)); err != nil {
+		return err
+	}
+	return h.publisher.publish(ctx, b.slice(boundary, n, ""))
 }
 
 // resolve publishes, skips or parks the row of ex, or returns the error that ends the session.
@@ -352,7 +384,7 @@ func (h *rejectionHandler) parkRejected(ctx context.Context, ex *exception, even
 	if entry == nil {
 		// Earlier events of the aggregate must settle first. Suppose that event 1 is in flight when 2 is parked, and
 		// then fails. The next session would read 1 again, find its aggregate parked, and park it after 2.
-		err := h.publisher.waitIdle(ctx)
+		err := h.letters.awaitEarlier(ctx)
 		if err != nil {
 			return err
 		}
@@ -366,48 +398,23 @@ func (h *rejectionHandler) parkRejected(ctx context.Context, ex *exception, even
 	return h.park(ctx, ex, entry, "")
 }
 
-// park writes a row to the dead-letter topic. waitsFor is the id of the rejected event that the row is parked behind,
+// park adds a row's dead letter to h.letters. waitsFor is the id of the rejected event that the row is parked behind,
 // or "" if the row itself was rejected.
 func (h *rejectionHandler) park(ctx context.Context, ex *exception, entry *parking.Entry, waitsFor string) error {
 	row := ex.row
-	parker := h.parker
-	publisher := h.publisher
-	event := identify(row, ex.knownMessage(), nil)
-	event.Reason = entry.Reason
-	records, err := parker.Wrap(ctx, publisher, entry, parking.Letter{
+	letter := runLetter{exception: ex, entry: entry}
+	records, err := h.parker.Wrap(ctx, h.publisher, entry, parking.Letter{
 		WaitsFor: waitsFor,
 		Message:  ex.message,
 		Partial:  ex.knownMessage(),
 		Row:      *row,
-		Position: fmt.Sprintf("%s#%d", row.Tx.ID, row.Index),
+		Position: row.Tx.ID + "#" + strconv.FormatUint(uint64(row.Index), 10),
 		CommitAt: row.Tx.CommitAt,
 	})
 	if err != nil {
-		h.stoppedAt = &event
+		h.stoppedAt = new(letter.event())
 		return err
 	}
-
-	// The dead letter takes the place of the event: once it is acknowledged, the position may pass the row.
-	var id []byte // a later session can verify the id only of a routable row
-	if !ex.isUnroutable() {
-		id = ex.message.ID
-	}
-	t := publisher.newTicket(row, id, ex.pos)
-	t.bytes = totalSize(records)
-	if err := publisher.tracker.add(ctx, t); err != nil {
-		return err
-	}
-	return publisher.dispatch(publisher.send, t, records, func(err error) {
-		if err == nil {
-			parker.Written(entry, records)
-			publisher.NoteChange()
-		} else {
-			// If the dead letter was rejected, this session only records that, and the next one stops at the event.
-			// A stop saves a checkpoint, which with exactly-once delivery needs a sink, and this one has just failed.
-			err = publisher.recordLateRejection(records, err, func(_ int, cause error) *rejection {
-				return &rejection{Refused: event, err: entry.LetterError(cause)}
-			})
-		}
-		publisher.tracker.settle(t, err)
-	})
+	h.letters.add(letter, records)
+	return nil
 }

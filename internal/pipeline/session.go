@@ -140,6 +140,7 @@ func (s *supervisor) newReader(stream database.Stream, tracker *tracker, counter
 			publisher:    publisher,
 			parker:       s.parker,
 			parked:       s.checkpoints.parked,
+			letters:      letterRun{publisher: publisher, parker: s.parker},
 			history:      s.rejections,
 			skipped:      &s.checkpoints.skipped,
 			recorder:     recorder,

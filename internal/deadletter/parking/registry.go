@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 type Entry struct {
 	checkpoint.Parked
 	durable bool         // its first letter is acknowledged; until then it stays out of checkpoints
+	removed bool         // from the registry
 	fix     fault.Advice // of its latest rejection; the checkpoint does not store it
 }
 
@@ -74,6 +76,7 @@ type Registry struct {
 	mu          sync.Mutex
 	byTopic     map[string]*topicEntries // the entries that block other events
 	byID        map[string]*Entry
+	order       []*Entry            // sorted by ID, with some removed ones; nil if an entry was added since
 	sorted      []checkpoint.Parked // cached result of Entries; nil if stale
 	lastRemoval time.Time           // kept because a new entry must not include the letters of a removed one
 
@@ -94,9 +97,14 @@ func (r *Registry) Entries() []checkpoint.Parked {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.sorted == nil && len(r.byID) > 0 {
-		r.sorted = []checkpoint.Parked{}
-		for _, id := range slices.Sorted(maps.Keys(r.byID)) {
-			if e := r.byID[id]; e.durable {
+		if r.order == nil {
+			r.order = slices.AppendSeq(make([]*Entry, 0, len(r.byID)), maps.Values(r.byID))
+			slices.SortFunc(r.order, func(a, b *Entry) int { return strings.Compare(a.ID, b.ID) })
+		}
+		r.order = slices.DeleteFunc(r.order, func(e *Entry) bool { return e.removed })
+		r.sorted = make([]checkpoint.Parked, 0, len(r.order))
+		for _, e := range r.order {
+			if e.durable {
 				r.sorted = append(r.sorted, e.Parked)
 			}
 		}
@@ -126,6 +134,7 @@ func (r *Registry) Reset(entries []checkpoint.Parked) {
 	defer r.mu.Unlock()
 	r.byTopic = nil
 	r.byID = nil
+	r.order = nil
 	r.sorted = nil
 	for i := range entries {
 		r.insertLocked(&Entry{Parked: entries[i], durable: true})
@@ -207,6 +216,7 @@ func (r *Registry) insertLocked(e *Entry) {
 		r.byID = map[string]*Entry{}
 	}
 	r.byID[e.ID] = e
+	r.order = nil
 	if !r.blocks(e) {
 		return
 	}
@@ -224,6 +234,10 @@ func (r *Registry) insertLocked(e *Entry) {
 
 func (r *Registry) removeLocked(e *Entry) {
 	delete(r.byID, e.ID)
+	e.removed = true
+	if len(r.byID) == 0 {
+		r.order = nil
+	}
 	r.sorted = nil
 	if !r.blocks(e) {
 		return

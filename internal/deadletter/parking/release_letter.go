@@ -249,7 +249,7 @@ func (e *entryRelease) noteStillParked(target *Entry, event string, err error) {
 
 // publishAlone sends one event, and handles its rejection.
 func (r *release) publishAlone(ctx context.Context, e *entryRelease, l *Letter, m *sink.Message) error {
-	if err := r.flush(ctx); err != nil {
+	if err := r.flushEntry(ctx, e); err != nil {
 		return err
 	}
 	first := !e.sentFirst
@@ -298,7 +298,9 @@ func (r *release) flush(ctx context.Context) error {
 	if len(batch.letters) == 0 {
 		return nil
 	}
-	r.batch = replayBatch{}
+	// The sink gets a copy of the events, so their memory can be reused.
+	r.batch = replayBatch{letters: make([]batchedLetter, 0, len(batch.letters)), events: batch.events[:0]}
+	defer clear(batch.events)
 	if r.parker.cfg.ExactlyOnce { // a rejection would abort everything uncommitted
 		if err := r.publisher.WaitSaved(ctx); err != nil {
 			return err

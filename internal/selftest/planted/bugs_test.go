@@ -22,7 +22,7 @@ var engineBugs = []bug{
 	{"the end of a general outage moves the lease", "internal/pipeline/give_way.go",
 		"time.Since(since) >= giveWayAfter", "time.Since(since) >= 0"},
 	{"an event is parked before earlier ones settle", "internal/pipeline/rejection.go",
-		"err := h.publisher.waitIdle(ctx)\n", "err := ctx.Err()\n"},
+		"err := h.letters.awaitEarlier(ctx)\n", "err := ctx.Err()\n"},
 	{"a failed release consumes its letters", "internal/pipeline/publisher.go",
 		"if err == nil {\n\t\tr.Acknowledged()", "if r.Acknowledged(); err == nil {"},
 	{"the proof misses events that join a parked entry", "internal/evidence/parked.go",

@@ -369,9 +369,12 @@ func (r *partitionReader) visitBatch(b *sarama.RecordBatch, from int64) error {
 		}
 		out.Key = record.Key
 		out.Value = record.Value
-		out.Headers = out.Headers[:0]
-		for _, h := range record.Headers {
-			out.Headers = append(out.Headers, Header{Name: string(h.Key), Value: h.Value})
+		out.Headers = slices.Grow(out.Headers[:0], len(record.Headers))[:len(record.Headers)]
+		for i, h := range record.Headers {
+			if out.Headers[i].Name != string(h.Key) { // the last record's name saves an allocation
+				out.Headers[i].Name = string(h.Key)
+			}
+			out.Headers[i].Value = h.Value
 		}
 		if err := r.visit(&out); err != nil {
 			return err

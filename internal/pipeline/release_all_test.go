@@ -1,0 +1,212 @@
+package pipeline
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/sinktest"
+	"github.com/outboxd/outboxd/source"
+)
+
+func (r *rig) releaseAll() (results []parking.Result) {
+	r.t.Helper()
+	err := r.engine.ReleaseAll(r.t.Context(), func(all []parking.Result, _ error) { results = all })
+	require.NoError(r.t, "release all", err)
+	return results
+}
+
+// watchedSink shows each call to observe.
+type watchedSink struct {
+	*sinktest.Fake
+	observe func([]sink.Message)
+}
+
+func (s watchedSink) Publish(ctx context.Context, batch []sink.Message, done func(error)) {
+	s.observe(batch)
+	s.Fake.Publish(ctx, batch, done)
+}
+
+func (s watchedSink) Try(ctx context.Context, one []sink.Message, done func(error)) {
+	s.observe(one)
+	s.Fake.Try(ctx, one, done)
+}
+
+func (r *rig) watchSink(observe func([]sink.Message)) {
+	r.wrapSink = func(s sink.Sink) sink.Sink { return watchedSink{s.(*sinktest.Fake), observe} }
+}
+
+// refuseUntilFixed makes each sink reject, before it is sent, any event that is not for the dead-letter topic.
+func (r *rig) refuseUntilFixed(brokerRejects func(*sink.Message) *sink.Refusal) {
+	r.configureSink = func(f *sinktest.Fake) {
+		f.RefuseSent = brokerRejects
+		f.Refuse = func(m *sink.Message) *sink.Refusal {
+			if m.Topic != "t" || r.fixed.Load() {
+				return nil
+			}
+			return &sink.Refusal{Reason: "too_large"}
+		}
+	}
+}
+
+// insertPairs commits two consecutive events for each of n aggregates, 100 to a transaction.
+func (r *rig) insertPairs(n int) {
+	var keys []string
+	for i := range 2 * n {
+		keys = append(keys, fmt.Sprint("k", i/2))
+	}
+	for tx := range slices.Chunk(keys, 100) {
+		r.insert(tx...)
+	}
+	time.Sleep(time.Minute)
+}
+
+func TestManyAggregatesAreParkedAndReleasedInBatches(t *testing.T) {
+	const aggregates = 2000
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		var calls atomic.Int32
+		r.parkMax = aggregates
+		r.configure = func(c *Config) { c.BufferEvents, c.CheckpointMaxEvents = 10_000, 10_000 }
+		r.refuseUntilFixed(nil)
+		r.watchSink(func(batch []sink.Message) {
+			calls.Add(1)
+			for i := 1; i < len(batch); i++ {
+				if batch[i].Topic == "t" && string(batch[i].Key) == string(batch[i-1].Key) {
+					t.Errorf("event %s was sent before the result of the rejected event %s", batch[i].ID, batch[i-1].ID)
+				}
+			}
+		})
+		r.start()
+		r.insertPairs(aggregates)
+		require.Equal(t, "parked entries", len(r.engine.Parked()), aggregates)
+		expect.AtMost(t, "calls to the sink while parking", calls.Swap(0), 2*aggregates/100)
+
+		r.fixed.Store(true)
+		saves := len(r.store.Saves())
+		results := r.releaseAll()
+		const reads = 2 * aggregates / parking.ReleaseBatchSize
+		expect.Equal(t, "reads of the dead-letter topic", r.deadLetters.(*fakeLog).reads.Load(), 1)
+		expect.AtMost(t, "calls to the sink while releasing", calls.Load(), 2*reads+1)
+		expect.AtMost(t, "saves", len(r.store.Saves())-saves, 2*reads+2)
+		expect.Equal(t, "saved entries", r.savedEntries(), "")
+		require.Equal(t, "results", len(results), aggregates)
+		for _, result := range results {
+			require.Equal(t, "result", result, parking.Result{ID: result.ID, Events: 2, Removed: true, Ended: true})
+		}
+		expect.Equal(t, "published events", len(strings.Fields(r.topicIDs("t"))), 2*aggregates)
+		r.expectPairsInOrder()
+		_ = r.shutDown()
+	})
+}
+
+// expectPairsInOrder checks that no second event of insertPairs appears before the first.
+func (r *rig) expectPairsInOrder() {
+	r.t.Helper()
+	seen := map[int]bool{}
+	for text := range strings.FieldsSeq(r.topicIDs("t")) {
+		id, _ := strconv.Atoi(text)
+		if id%2 == 0 && !seen[id-1] {
+			r.t.Errorf("event %d appeared before %d", id, id-1)
+		}
+		seen[id] = true
+	}
+}
+
+// Only the broker knows that the cause remains for one aggregate. Its rejection comes alone or inside a batch.
+func TestReleaseOfAllContinuesAfterRejectedAggregate(t *testing.T) {
+	t.Parallel()
+	for _, rejected := range []string{"k0", "k5"} {
+		t.Run(rejected, func(t *testing.T) {
+			inBothModesWithParking(t, func(t *testing.T, r *rig) {
+				r.refuseUntilFixed(func(m *sink.Message) *sink.Refusal {
+					if m.Topic == "t" && string(m.Key) == rejected {
+						return &sink.Refusal{Reason: "invalid"}
+					}
+					return nil
+				})
+				r.start()
+				r.insertPairs(10)
+				r.fixed.Store(true)
+				for _, result := range r.releaseAll() {
+					if result.ID == "t/"+rejected {
+						expect.Fault(t, result.Err, fault.CodeEventRefused)
+						expect.Equal(t, "events of the rejected aggregate", result.Events, 0)
+					} else {
+						expect.Equal(t, "result", result, parking.Result{ID: result.ID, Events: 2, Removed: true, Ended: true})
+					}
+				}
+				expect.Equal(t, "saved entries", r.savedEntries(), "t/"+rejected+":2")
+				ids := strings.Fields(r.topicIDs("t"))
+				if r.transactions == nil { // the other events of a rejected batch are in doubt
+					ids = slices.Compact(slices.Sorted(slices.Values(ids)))
+				}
+				expect.Equal(t, "published events", len(ids), 18)
+				r.expectPairsInOrder()
+				_ = r.shutDown()
+			})
+		})
+	}
+}
+
+func TestManyMissingTopicsAreReleasedOrDroppedTogether(t *testing.T) {
+	t.Parallel()
+	const topics = 100
+	for name, created := range map[string]bool{"created": true, "still missing": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r := newExactlyOnceRig(t).withParking()
+				r.onReject, r.parkMax = parking.Skip, topics
+				r.route = func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
+					dst, err := route(rows, dst)
+					for i := range dst {
+						dst[i].Topic = string(dst[i].Key)
+					}
+					return dst, err
+				}
+				missing := &sink.Refusal{Reason: sink.ReasonUnknownTopic, TopicWide: true, Early: true}
+				var decided atomic.Bool
+				r.configureSink = func(f *sinktest.Fake) {
+					f.There = func(string) (bool, error) {
+						if decided.Load() && !created {
+							return false, missing
+						}
+						return decided.Load(), nil
+					}
+					f.Refuse = func(m *sink.Message) *sink.Refusal {
+						if m.Topic == "dead" || decided.Load() {
+							return nil
+						}
+						return missing
+					}
+				}
+				r.start()
+				r.insertPairs(topics)
+				time.Sleep(time.Second / 2) // between two polls
+				require.Equal(t, "parked entries", len(r.engine.Parked()), topics)
+
+				saves := len(r.store.Saves())
+				decided.Store(true)
+				time.Sleep(time.Minute)
+				expect.Equal(t, "saved entries", r.savedEntries(), "")
+				expect.AtMost(t, "reads of the dead-letter topic", r.deadLetters.(*fakeLog).reads.Load(), 2)
+				if created {
+					expect.Equal(t, "events of the last topic", r.topicIDs("k99"), "199 200")
+				}
+				expect.AtMost(t, "saves", len(r.store.Saves())-saves, 3)
+				_ = r.shutDown()
+			})
+		})
+	}
+}
