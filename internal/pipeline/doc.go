@@ -25,8 +25,9 @@
 // With exactly-once delivery the sink's Commit replaces the save, and makes events and checkpoint visible together.
 //
 // A batch can leave this path in two ways. A row that cannot be sent with its neighbors is an exception, which the
-// rejectionHandler publishes alone, skips, parks or stops at. And Route does no I/O, so if it lacks a schema, the
-// reader publishes the earlier transactions, waits in schemaWaiter.await and routes the rest again.
+// rejectionHandler publishes alone, skips, parks or stops at. Consecutive parked rows are sent together, as a
+// letterRun. And Route does no I/O, so if it lacks a schema, the reader publishes the earlier transactions, waits in
+// schemaWaiter.await and routes the rest again.
 //
 // # Around that path
 //
