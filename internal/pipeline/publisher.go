@@ -305,6 +305,9 @@ func (p *publisher) Replay(ctx context.Context, r parking.Replay) error {
 	if err := p.tracker.add(ctx, t); err != nil {
 		return err
 	}
+	// The events are old, but the next batch waits for this one. A sink that took them for a backlog would delay each
+	// request for more. The stream's next batch corrects this.
+	p.sink.setCaughtUp(true)
 	send := p.send
 	if r.Alone { // a single event that the sink may reject
 		send = p.sendAlone
