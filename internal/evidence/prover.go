@@ -46,6 +46,8 @@ type Config struct {
 	// Store is for a command. If its checkpoint does not pass the log end within Wait, the Prover scans the log.
 	Store checkpoint.Store
 	Wait  time.Duration
+	// Tables is the number of entries in OUTBOXD_TABLES. The wait ends early only if the checkpoint covers them all.
+	Tables int
 	// LongWait, if not 0, is how long it waits after all if the server has no room for the scan.
 	LongWait time.Duration
 	// Next is for a worker in the running instance, which waits as long as it takes and never scans the log.
@@ -133,21 +135,22 @@ func (p *Prover) proveUpTo(ctx context.Context, logEnd string, wait time.Duratio
 	if err != nil {
 		return nil, err
 	}
-	return p.proveAt(ctx, saved, logEnd)
+	return p.proveAt(ctx, p.cfg.Log, saved, logEnd)
 }
 
 // proveFromStore builds a proof on the stored checkpoint. A running instance may move on meanwhile, and the server then
 // releases the log at that checkpoint's position. In that case it starts again with the later checkpoint.
 func (p *Prover) proveFromStore(ctx context.Context, logEnd string, wait time.Duration) (*Proof, error) {
-	saved, err := p.awaitStore(ctx, logEnd, wait)
-	if err != nil {
-		return nil, err
+	idle := idleProbe{prover: p, logEnd: logEnd}
+	saved, err := p.awaitStore(ctx, logEnd, wait, idle.try)
+	if err != nil || idle.proof != nil {
+		return idle.proof, err
 	}
 	for attempt := 1; ; attempt++ {
-		proof, err := p.proveAt(ctx, saved, logEnd)
+		proof, err := p.proveAt(ctx, p.cfg.Log, saved, logEnd)
 		if attempt == 1 && p.cfg.LongWait > 0 && fault.Is(err, fault.CodeServerSetting) {
 			p.stalled = checkpoint.Checkpoint{}
-			if saved, err = p.awaitStore(ctx, logEnd, p.cfg.LongWait); err != nil {
+			if saved, err = p.awaitStore(ctx, logEnd, p.cfg.LongWait, nil); err != nil {
 				return nil, err
 			}
 			continue
@@ -207,8 +210,13 @@ func (p *Prover) awaitEngine(ctx context.Context, logEnd string) (saved checkpoi
 
 // awaitStore returns the stored checkpoint, after giving a running instance a moment to pass logEnd and to finish its
 // census. It is safe to stop waiting: proveAt scans whatever the checkpoint has not passed, and a suspected gap only
-// puts more rows in doubt.
-func (p *Prover) awaitStore(ctx context.Context, logEnd string, wait time.Duration) (checkpoint.Checkpoint, error) {
+// puts more rows in doubt. It also stops once suffices, which may be nil, accepts a checkpoint.
+func (p *Prover) awaitStore(
+	ctx context.Context,
+	logEnd string,
+	wait time.Duration,
+	suffices func(context.Context, checkpoint.Checkpoint) bool,
+) (checkpoint.Checkpoint, error) {
 	first, err := p.load(ctx)
 	if err != nil {
 		return checkpoint.Checkpoint{}, err
@@ -220,6 +228,9 @@ func (p *Prover) awaitStore(ctx context.Context, logEnd string, wait time.Durati
 			if saved.Equal(first) {
 				p.stalled = saved
 			}
+			break
+		}
+		if suffices != nil && suffices(ctx, saved) {
 			break
 		}
 		if err := retry.Sleep(ctx, pollInterval); err != nil {
@@ -272,8 +283,8 @@ func (p *Prover) load(ctx context.Context) (checkpoint.Checkpoint, error) {
 	}
 }
 
-// proveAt builds the proof that rests on saved.
-func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, logEnd string) (*Proof, error) {
+// proveAt builds the proof that rests on saved. It scans log for the pending events.
+func (p *Prover) proveAt(ctx context.Context, log Log, saved checkpoint.Checkpoint, logEnd string) (*Proof, error) {
 	state, err := Load(saved)
 	if err != nil {
 		return nil, err
@@ -285,7 +296,7 @@ func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, logEn
 	// The scan comes first because a running instance soon releases the log at the position.
 	passed, scanErr := p.cfg.Log.HasPassed(saved.Position, logEnd)
 	if scanErr == nil && !passed {
-		scanErr = proof.scanPending(ctx, p.cfg.Log, logEnd)
+		scanErr = proof.scanPending(ctx, log, logEnd)
 	}
 	if errors.Is(scanErr, database.ErrAdvanced) {
 		return nil, scanErr

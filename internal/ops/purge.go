@@ -99,20 +99,15 @@ func PurgeConnector(m wiring.Maintenance, prover *evidence.Prover) (purge.Connec
 		preflight.Log(m.Log, warning)
 	}
 	connector := purge.Connector{
-		Open: m.Open,
-		Warn: preflight.LogTo(m.Log),
-		BeginProof: func(ctx context.Context) (purge.ProveFunc, error) {
-			finish, err := prover.Begin(ctx)
-			return func(ctx context.Context, listed ...evidence.Candidates) (purge.Proof, error) {
-				return finish(ctx, listed...)
-			}, err
-		},
-		Stored:    func(ctx context.Context) (purge.Proof, error) { return prover.Stored(ctx) },
-		Offsets:   comparer,
-		Compare:   comparer.Compare,
-		Announce:  m.SavePurgeNote,
-		Losses:    m.LossStore(),
-		TableFlag: PurgeTableFlag(p.Config),
+		Open:       m.Open,
+		Warn:       preflight.LogTo(m.Log),
+		BeginProof: purge.ProofsOf(prover),
+		Stored:     func(ctx context.Context) (purge.Proof, error) { return prover.Stored(ctx) },
+		Offsets:    comparer,
+		Compare:    comparer.Compare,
+		Announce:   m.SavePurgeNote,
+		Losses:     m.LossStore(),
+		TableFlag:  PurgeTableFlag(p.Config),
 	}
 	return connector, comparer
 }

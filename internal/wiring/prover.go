@@ -92,6 +92,7 @@ func (p *Parts) proverConfig(log *zap.Logger) (evidence.Config, error) {
 		Columns: routing.IDColumns(p.Config),
 		Counted: routing.CountedColumns(p.Config),
 		Today:   p.Today(),
+		Tables:  len(p.Config.Tables),
 	}
 	if p.PublishesToKafka() {
 		cfg.DeadLetters = p.NewDeadLetters()

@@ -41,7 +41,7 @@ const (
 type Connector struct {
 	// Open opens a maintenance session.
 	Open func(ctx context.Context) (database.Maintenance, error)
-	// BeginProof is evidence.Prover.Begin.
+	// BeginProof is evidence.Prover.Begin; see ProofsOf.
 	BeginProof func(ctx context.Context) (ProveFunc, error)
 	// Stored is evidence.Prover.Stored. A Worker does not use it.
 	Stored func(ctx context.Context) (Proof, error)
@@ -60,6 +60,14 @@ type Connector struct {
 
 // A ProveFunc is an evidence.ProveFunc.
 type ProveFunc func(ctx context.Context, listed ...evidence.Candidates) (Proof, error)
+
+// ProofsOf returns the Connector.BeginProof of a prover.
+func ProofsOf(prover *evidence.Prover) func(context.Context) (ProveFunc, error) {
+	return func(ctx context.Context) (ProveFunc, error) {
+		finish, err := prover.Begin(ctx)
+		return func(ctx context.Context, listed ...evidence.Candidates) (Proof, error) { return finish(ctx, listed...) }, err
+	}
+}
 
 // prove is evidence.Prover.Prove.
 func (c *Connector) prove(ctx context.Context, listed ...evidence.Candidates) (Proof, error) {

@@ -196,6 +196,7 @@ func (s *statuses) proveWithLog(ctx context.Context) (*evidence.Proof, error) {
 		Counted:     routing.CountedColumns(s.cfg),
 		Today:       s.today,
 		Store:       s.conn.Store,
+		Tables:      len(s.cfg.Tables),
 		Wait:        max(command.OpenTransactionWait, s.wait),
 	})
 	return prover.Prove(ctx)

@@ -30,12 +30,10 @@ func (p *process) purgeConnector(c evidence.Config) purge.Connector {
 	c.Counted = tallyColumns
 	prover := evidence.New(c)
 	return purge.Connector{
-		Open: func(context.Context) (database.Maintenance, error) { return maintenance{p: p}, nil },
-		Prove: func(ctx context.Context, listed ...evidence.Candidates) (purge.Proof, error) {
-			return prover.Prove(ctx, listed...)
-		},
-		Announce: func(context.Context, time.Time) error { return nil },
-		Losses:   noLosses{},
+		Open:       func(context.Context) (database.Maintenance, error) { return maintenance{p: p}, nil },
+		BeginProof: purge.ProofsOf(prover),
+		Announce:   func(context.Context, time.Time) error { return nil },
+		Losses:     noLosses{},
 	}
 }
 
