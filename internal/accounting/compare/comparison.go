@@ -219,6 +219,13 @@ func (c *Comparison) Describe(r *Record) Sighting {
 
 // Sight returns the Sighting of a record, without adding it.
 func (c *Comparison) Sight(r *Record) Sighting {
+	s := Glimpse(r)
+	s.digest, s.ignored = c.digestOf(r.Key, r.Value)
+	return s
+}
+
+// Glimpse returns a Sighting that says nothing about a record's value, and so must not be added with an id.
+func Glimpse(r *Record) Sighting {
 	s := Sighting{
 		Offset:        r.Offset,
 		At:            micros(r.At),
@@ -230,7 +237,6 @@ func (c *Comparison) Sight(r *Record) Sighting {
 		partitionHash: r.PartitionHash,
 	}
 	copy(s.key[:], keyHash(r.Key))
-	s.digest, s.ignored = c.digestOf(r.Key, r.Value)
 	return s
 }
 

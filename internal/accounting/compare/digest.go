@@ -63,8 +63,11 @@ func (d *digester) digest(key, value []byte) digest {
 			return digest(mix(hashBytes(key), hash))
 		}
 	}
-	return digest(mix(hashBytes(key), hashBytes(value)))
+	return digest(HashOfBytes(key, value))
 }
+
+// HashOfBytes returns the hash by which a key and a value are compared byte for byte.
+func HashOfBytes(key, value []byte) uint64 { return mix(hashBytes(key), hashBytes(value)) }
 
 // hashBytes distinguishes nil from empty.
 func hashBytes(b []byte) uint64 {

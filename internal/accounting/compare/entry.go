@@ -262,15 +262,20 @@ func (g *group) noteCommits() {
 	for i := range g.events {
 		event := &g.events[i]
 		for _, record := range g.records {
-			at := record.at
-			if event.columnTime { // the transaction may have stayed open
-				at += hour
-			}
+			at := CommittedBy(record.at, event.columnTime)
 			if event.equals(record) && (event.committed == 0 || at < event.committed) {
 				event.committed = at
 			}
 		}
 	}
+}
+
+// CommittedBy returns the latest commit time that a record's timestamp allows. columnTime is as in Event.
+func CommittedBy(timestamp int64, columnTime bool) int64 {
+	if columnTime { // the transaction may have stayed open
+		return timestamp + hour
+	}
+	return timestamp
 }
 
 // hasOtherValue reports whether a record has the key of an event, but equals none.

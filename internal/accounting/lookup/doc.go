@@ -18,7 +18,8 @@
 //
 // One call is a rowSearch, which reads the rows and decides where to look. A recordSearch does the looking, and a
 // recordMemory carries what it has read to the next call. All of it is in memory, a part of the rows at a time, so
-// neither a read-only container nor a full disk stops it.
+// neither a read-only container nor a full disk stops it. While all records have the bytes of their rows, as in a
+// healthy backlog, findEqual spares the comparison.
 //
 // collect.Collector.FindRecords also widens a search, but neither can replace the other. That one serves a single
 // command: it reads generous ranges, so that it sees duplicates and their order too, and asks the tally where a snapshot

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// maxEntries has room for a search of the first records and for as much that follows it, which takes about 12 MB. One
+	// maxEntries has room for a search of the first records and for as much that follows it, which takes about 13 MB. One
 	// more entry makes the memory forget.
 	maxEntries = 2 * firstRecords
 	// maxLasting is how many replays and leading records of a partition outlast its other entries. It is a choice that
@@ -60,7 +60,9 @@ type eventHash struct{ id, key uint64 }
 type entry struct {
 	eventHash
 	compare.Sighting
-	trustedUntil int64 // in Unix seconds
+	value        uint64 // see compare.HashOfBytes
+	trustedUntil int64  // in Unix seconds
+	glimpsed     bool   // the Sighting is a compare.Glimpse
 }
 
 func (m *recordMemory) hash(id, key []byte) eventHash {
@@ -122,14 +124,17 @@ func (p *partitionMemory) sightings(visit func(*compare.Sighting) bool) {
 // forget keeps the replays, which an altered row may ask for much later, and the beginning of each partition.
 func (m *recordMemory) forget() {
 	for _, p := range m.partitions {
-		lasting := 0
-		p.entries = slices.Clone(slices.DeleteFunc(p.inOrder(), func(e entry) bool { // the clone frees the room
+		lasting, wasBusy := 0, 3*len(p.entries) > 2*cap(p.entries)
+		p.entries = slices.DeleteFunc(p.inOrder(), func(e entry) bool {
 			if !e.Replay && e.Offset >= p.start+leadingOffsets {
 				return true
 			}
 			lasting++
 			return e.Replay && lasting > maxLasting
-		}))
+		})
+		if !wasBusy { // or every partition would keep the room that it once needed
+			p.entries = slices.Clone(p.entries)
+		}
 		p.read = nil
 	}
 	m.added, m.expires = 0, time.Now().Add(entryLifetime)

@@ -33,11 +33,13 @@ type wanted struct {
 	number        int64     // see compare.NumberOf
 	created       time.Time // now, if the row has no creation time
 	undated       bool
-	value         uint64 // a hash
+	columnTime    bool   // as in compare.Event
+	value         uint64 // see compare.HashOfBytes
 
-	offset int64           // of the record that has its id and key, or -1
-	done   bool            // the search for it has ended
-	excuse evidence.Record // what Kafka shows about it, if that has ended the search
+	offset int64             // of the record that has its id and key, or -1
+	equal  evidence.Location // of a record with the same bytes that is no replay; zero if none was seen
+	done   bool              // the search for it has ended
+	excuse evidence.Record   // what Kafka shows about it, if that has ended the search
 	// excused means that the search has ended without its record.
 	excused    bool
 	outOfOrder bool // it is older than its partition's first records, but has a higher id
@@ -51,7 +53,7 @@ type recordSearch struct {
 	kafka      collect.Topics
 	memory     *recordMemory
 	collector  *collect.Collector
-	comparison *compare.Comparison
+	comparison *compare.Comparison // nil if only equal bytes count; see findEqual
 	// exhaustive means that an event's first record does not end the search for it.
 	exhaustive bool
 	// keysMayChange is config.Config.KeysMayChange. Without it, topicSearch.otherKeys is incomplete.
@@ -140,14 +142,18 @@ func (s *recordSearch) want(row int, event *compare.Event) *wanted {
 		same:          s.events[hash],
 		row:           row,
 		topic:         t,
-		idText:        slices.Clone(event.ID),
 		partitionHash: event.PartitionHash,
 		number:        compare.NumberOf(event.ID),
 		created:       cmp.Or(event.Origin.Created, time.Now()),
 		undated:       event.Origin.Created.IsZero(),
+		columnTime:    event.ColumnTime,
+		value:         compare.HashOfBytes(event.Key, event.Value),
 		offset:        -1,
 	}
-	t.keys[hash.key], t.otherKeys[hash.id] = true, nil
+	if s.comparison != nil {
+		w.idText = slices.Clone(event.ID)
+		t.keys[hash.key], t.otherKeys[hash.id] = true, nil
+	}
 	s.mentioned.add(hash.key)
 	if s.keysMayChange {
 		s.mentioned.add(hash.id)
@@ -202,7 +208,7 @@ func (s *recordSearch) begin(ctx context.Context, remembered func(kafkaconn.Exte
 }
 
 // recall searches the memory of a partition. It returns the offsets that must be read again, because wanted records
-// were seen there too long ago.
+// were seen there too long ago, or only glimpsed.
 func (s *recordSearch) recall(p *partitionSearch) (again span, _ error) {
 	now := time.Now().Unix()
 	var relevant []*entry
@@ -213,8 +219,9 @@ func (s *recordSearch) recall(p *partitionSearch) (again span, _ error) {
 			continue
 		}
 		relevant = append(relevant, e)
-		if e.trustedUntil < now {
-			if w := s.events[e.eventHash]; w != nil && w.offset != e.Offset {
+		lacksValue := e.glimpsed && s.comparison != nil
+		if lacksValue || e.trustedUntil < now {
+			if w := s.events[e.eventHash]; w != nil && (lacksValue || w.offset != e.Offset) {
 				again = again.including(e.Offset)
 			}
 		}
@@ -241,12 +248,19 @@ func (s *recordSearch) offer(p *partitionSearch, e entry) error {
 			continue
 		}
 		id = w.idText
+		if e.value == w.value && !e.Replay && w.equal.Topic == "" {
+			committed := time.UnixMicro(compare.CommittedBy(e.At, w.columnTime)).UTC()
+			w.equal = evidence.Location{Topic: p.Topic, Partition: p.Partition, Committed: committed}
+		}
 		if !e.Replay && !s.exhaustive { // a replay that differs says nothing about the row
 			w.done, w.excused, w.offset = true, false, e.Offset
 			p.lastLocation = max(p.lastLocation, e.Offset)
 			p.memory.next = p.lastLocation + 1
 			s.anyLocated, s.delay = true, time.UnixMicro(e.At).Sub(w.created)
 		}
+	}
+	if s.comparison == nil {
+		return nil
 	}
 	if _, isWanted := p.topic.otherKeys[e.id]; id == nil && isWanted && !e.Replay {
 		p.topic.otherKeys[e.id] = &recordAt{p.Partition, e.Offset}
@@ -364,7 +378,12 @@ func (s *recordSearch) fetch(ctx context.Context, steps map[*partitionSearch]spa
 			p.records++
 		}
 		record := s.collector.ParseRecord(r)
-		e := entry{s.memory.hash(record.ID, r.Key), s.comparison.Sight(record), trustedUntil}
+		e := entry{eventHash: s.memory.hash(record.ID, r.Key), value: compare.HashOfBytes(r.Key, record.Value), trustedUntil: trustedUntil}
+		if e.glimpsed = s.comparison == nil; e.glimpsed {
+			e.Sighting = compare.Glimpse(record)
+		} else {
+			e.Sighting = s.comparison.Sight(record)
+		}
 		s.memory.add(p.memory, e)
 		return s.offer(p, e)
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"hash/maphash"
 	"math"
 	"slices"
 	"time"
@@ -89,7 +88,7 @@ func (s *rowSearch) run(ctx context.Context) error {
 	s.encode = s.topics.EncodeFunc(ctx)
 	for part := range slices.Chunk(all, size) {
 		for len(part) > 0 {
-			postponed, err := s.compare(ctx, part, payloadsPerSearch, s.findRecords)
+			postponed, err := s.searchFirst(ctx, part)
 			if err != nil {
 				return err
 			}
@@ -101,6 +100,15 @@ func (s *rowSearch) run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// searchFirst makes the first search for some rows, and returns those that it has postponed.
+func (s *rowSearch) searchFirst(ctx context.Context, rows []int) (postponed []int, _ error) {
+	if found, err := s.findEqual(ctx, rows); found || err != nil {
+		return nil, err
+	}
+	clear(s.events)
+	return s.compare(ctx, rows, payloadsPerSearch, s.findRecords)
 }
 
 // settle completes the results of the rows that have just been compared. Those that would be kept, or are still
@@ -261,11 +269,16 @@ func (s *rowSearch) findRecords(ctx context.Context, search *recordSearch) error
 			return err
 		}
 	}
+	s.state.allEqual = search.allEqual()
+	s.noteDelay(search)
+	return nil
+}
+
+func (s *rowSearch) noteDelay(search *recordSearch) {
 	s.state.delayKnown = s.state.delayKnown || search.anyLocated || len(search.pending) > 0
 	if search.anyLocated {
 		s.state.delay = search.delay.Truncate(time.Second)
 	}
-	return nil
 }
 
 func firstOffsets(p *partitionSearch) span { return span{p.Start, p.Start + fewOffsets} }
@@ -400,25 +413,16 @@ func (s *rowSearch) compare(ctx context.Context, rows []int, room int, find func
 	if len(rows) == 0 {
 		return nil, nil
 	}
-	collector, err := collect.New(s.cfg, s.topics, "", nil)
+	search, err := s.newRecordSearch(len(rows))
 	if err != nil {
 		return nil, err
 	}
-	comparison, err := compare.New(compare.Options{Dir: spill.Memory, IgnoreOrder: true, Encode: s.encode, MayLackTombstones: collector.PublishesTombstones})
+	comparison, err := compare.New(compare.Options{Dir: spill.Memory, IgnoreOrder: true, Encode: s.encode, MayLackTombstones: search.collector.PublishesTombstones})
 	if err != nil {
 		return nil, err
 	}
 	defer comparison.Close()
-	search := &recordSearch{
-		kafka:         s.topics,
-		memory:        s.memory,
-		collector:     collector,
-		comparison:    comparison,
-		keysMayChange: s.cfg.KeysMayChange(),
-		events:        make(map[eventHash]*wanted, len(rows)),
-		pending:       make([]*wanted, 0, len(rows)),
-		topics:        map[string]*topicSearch{},
-	}
+	search.comparison = comparison
 	if postponed, err = s.addRows(ctx, rows, room, search); err != nil {
 		return nil, err
 	}
@@ -429,6 +433,20 @@ func (s *rowSearch) compare(ctx context.Context, rows []int, room int, find func
 	search.finish(s.firstEnds)
 	_, err = comparison.Compare(s)
 	return postponed, err
+}
+
+// newRecordSearch returns a search for the records of so many rows. It has no comparison.
+func (s *rowSearch) newRecordSearch(rows int) (*recordSearch, error) {
+	collector, err := collect.New(s.cfg, s.topics, "", nil)
+	return &recordSearch{
+		kafka:         s.topics,
+		memory:        s.memory,
+		collector:     collector,
+		keysMayChange: s.cfg.KeysMayChange(),
+		events:        make(map[eventHash]*wanted, rows),
+		pending:       make([]*wanted, 0, rows),
+		topics:        map[string]*topicSearch{},
+	}, err
 }
 
 // addRows reads rows and adds their events, until their payloads fill the room. It returns the other rows. An event's
@@ -483,9 +501,10 @@ func (s *rowSearch) addRow(index int, row *source.Row, search *recordSearch) err
 		return err
 	}
 	s.optional[index] = s.ignores != nil && s.ignores(index, event.Topic)
-	w := search.want(index, &event)
-	w.value = maphash.Bytes(s.memory.seed, event.Value)
-	s.events[index] = w
+	s.events[index] = search.want(index, &event)
+	if search.comparison == nil {
+		return nil
+	}
 	if event.NeedsSchema {
 		search.payloadBytes += len(event.Key) + len(event.Value)
 	}

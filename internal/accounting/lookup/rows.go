@@ -60,6 +60,8 @@ type tableState struct {
 	delay time.Duration
 	// delayKnown means that a record has shown the delay, or that a search of whole topics has found none to show it.
 	delayKnown bool
+	// allEqual means that each row of the last comparison had a record with the same bytes; see findEqual.
+	allEqual bool
 	// idsRise means that a partition's later records are taken to have higher ids, if those are integers.
 	idsRise bool
 	// inVain counts the optional rows for which no record was found, since one was.

@@ -281,8 +281,7 @@ func TestBacklogIsFetchedOnce(t *testing.T) {
 	o.batch = 200
 	const rows = rowsPerSearch + 10_000
 	o.publish(0, rows+10_000, createdAt)
-	o.payloads[rows-1] = "second"
-	o.expect("the backlog", 0, append(slices.Repeat([]evidence.Record{present}, rows-1), differs)...)
+	o.expect("the backlog", 0, slices.Repeat([]evidence.Record{present}, rows)...)
 	o.expectFetched("the backlog", rows+2*3*200)
 	o.expect("a row that was locked", 5, present)
 }

@@ -170,6 +170,7 @@ func (s *sweeper) emitDelivered(ctx context.Context, db *markedTables, table str
 		if err != nil {
 			return err
 		}
+		clear(part) // or the garbage collector would go on following their pointers
 		for some := range slices.Chunk(toMark, maintenance.PartRows) { // more might overflow the queue
 			if err := s.emit(ctx, table, some); err != nil {
 				return err

@@ -90,25 +90,26 @@ func TestFailingSweepIsReportedAndRests(t *testing.T) {
 	})
 }
 
-// newBacklog returns a table with three windows of old rows.
-func newBacklog(t *testing.T) (_ *fakeDB, rows time.Duration) {
+const backlogRows = 3 * maintenance.WindowRows
+
+func newBacklog(t *testing.T) *fakeDB {
 	db := newFakeDB(t)
-	db.addRows(3*maintenance.WindowRows, 0)
-	return db, time.Duration(len(db.rows))
+	db.addRows(backlogRows, 0)
+	return db
 }
 
 func TestWorkerRestsInProportionToItsStatements(t *testing.T) {
 	t.Parallel()
 	for _, deleteTime := range []time.Duration{4 * time.Microsecond, 400 * time.Microsecond} {
 		synctest.Test(t, func(t *testing.T) {
-			db, rows := newBacklog(t)
+			db := newBacklog(t)
 			db.deleteTime = deleteTime
-			began, statements := time.Now(), rows*deleteTime
+			began, statements := time.Now(), backlogRows*deleteTime
 			w := startWorker(t, db, week)
 			w.runFor(time.Until(began.Add(statements * 14 / 10)))
-			expect.AtMost(t, "rows purged with too little rest", w.purged, int(rows)-1)
+			expect.AtMost(t, "rows purged with too little rest", w.purged, backlogRows-1)
 			w.runFor(statements * 2 / 10)
-			expect.Equal(t, "rows purged after half the statements' time of rest", w.purged, int(rows))
+			expect.Equal(t, "rows purged after half the statements' time of rest", w.purged, backlogRows)
 			expect.Equal(t, "proofs", db.proofs, 3)
 		})
 	}
@@ -118,13 +119,13 @@ func TestWorkerRestsInProportionToItsStatements(t *testing.T) {
 func TestCommandDeletesWhileItWaitsAndCompares(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		db, rows := newBacklog(t)
+		db := newBacklog(t)
 		db.deleteTime, db.compareTime, db.checkpointDelay = 10*time.Microsecond, 10*time.Microsecond, time.Second
 		began := time.Now()
 		result, err := db.run(Options{OlderThan: week})
 		require.NoError(t, "purge", err)
-		expect.Equal(t, "deleted rows", result.Deleted, int64(rows))
-		expect.Equal(t, "time", time.Since(began), db.checkpointDelay+rows*db.deleteTime+3*maintenance.PartRows*db.compareTime)
+		expect.Equal(t, "deleted rows", result.Deleted, backlogRows)
+		expect.Equal(t, "time", time.Since(began), db.checkpointDelay+backlogRows*db.deleteTime+3*maintenance.PartRows*db.compareTime)
 	})
 }
 

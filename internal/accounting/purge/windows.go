@@ -72,6 +72,7 @@ func (r *run) handleWindow(ctx context.Context, t *target, window *listedWindow,
 		if err := take(earlier); err != nil {
 			return err
 		}
+		clear(earlier) // or the garbage collector would go on following their pointers
 		comparison.Wait()
 		kept.add(keptOfPart)
 		if comparisonErr != nil {

@@ -1,6 +1,7 @@
 package maintain
 
 import (
+	"bytes"
 	"slices"
 
 	"github.com/outboxd/outboxd/source/database"
@@ -63,25 +64,23 @@ type Selection struct {
 	Keys []string
 	IDs  [][]byte
 
-	accepted map[string]bool // by id: whether any row with that id was
+	refused [][]byte // the ids of the other rows
 }
 
 // Add notes whether a row was accepted.
 func (s *Selection) Add(id []byte, key string, accepted bool) {
-	if s.accepted == nil {
-		s.accepted = map[string]bool{}
-	}
-	s.accepted[string(id)] = s.accepted[string(id)] || accepted
 	if accepted {
 		s.Keys = append(s.Keys, key)
 		s.IDs = append(s.IDs, slices.Clone(id))
+	} else {
+		s.refused = append(s.refused, slices.Clone(id))
 	}
 }
 
 // WithoutRefused returns ids without those whose rows were all refused.
 func (s *Selection) WithoutRefused(ids [][]byte) [][]byte {
 	return slices.DeleteFunc(slices.Clone(ids), func(id []byte) bool {
-		accepted, examined := s.accepted[string(id)]
-		return examined && !accepted
+		isID := func(other []byte) bool { return bytes.Equal(other, id) }
+		return slices.ContainsFunc(s.refused, isID) && !slices.ContainsFunc(s.IDs, isID)
 	})
 }

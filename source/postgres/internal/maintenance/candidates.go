@@ -436,8 +436,7 @@ func (s *scan) candidate(row [][]byte) (c database.Candidate, err error) {
 			return c, err
 		}
 	}
-	fingerprint, _ := strconv.ParseInt(string(row[colFingerprint]), 10, 64)
-	c.Fingerprint = uint64(fingerprint)
+	c.Fingerprint = parseFingerprint(row[colFingerprint])
 	c.Created, err = maintain.ParseMicros(row[colCreated])
 	return c, err
 }
@@ -453,6 +452,11 @@ func join(values [][]byte, separator string) string {
 	return string(joined)
 }
 
+func parseFingerprint(text []byte) uint64 {
+	n, _ := strconv.ParseInt(string(text), 10, 64)
+	return uint64(n)
+}
+
 // parseUint32 parses a number that the server printed.
 func parseUint32(text []byte) uint32 {
 	n, _ := strconv.ParseUint(string(text), 10, 32)
@@ -462,38 +466,56 @@ func parseUint32(text []byte) uint32 {
 // keySQL is the expression for database.Candidate.Key, which identifies one version of a row.
 const keySQL = "concat_ws(' ', tableoid, ctid, xmin)"
 
-// unchangedCondition returns the condition for those of rows that are still as they were listed. Besides the Key, the
-// fingerprint of the id must match, because rewriting a table reassigns the locations.
-func (t *maintained) unchangedCondition(rows []database.Candidate) (string, error) {
+// locatedCondition returns the condition for the rows at the locations of some candidates, in any leaf.
+func (t *maintained) locatedCondition(rows []database.Candidate) (string, error) {
 	tids := make([]string, len(rows))
-	identities := make([]string, len(rows))
-	for i, row := range rows {
-		_, rest, _ := strings.Cut(row.Key, " ") // a Key consists of the columns before colID
+	for i := range rows {
+		_, rest, _ := strings.Cut(rows[i].Key, " ") // a Key consists of the columns before colID
 		tid, _, ok := strings.Cut(rest, " ")
 		if !ok {
 			return "", fmt.Errorf("a row of %s was not listed by this source", t.name)
 		}
 		tids[i] = tid
-		identities[i] = row.Key + " " + strconv.FormatInt(int64(row.Fingerprint), 10)
 	}
-
-	// The first term fetches the rows by location. IS TRUE makes the subquery a hash lookup for each row, instead of a
-	// join whose plan depends on estimates.
-	const condition = "ctid = ANY (%s) AND (concat_ws(' ', tableoid, ctid, xmin, %s) IN (SELECT unnest(%s::text[]))) IS TRUE"
-	return fmt.Sprintf(condition, table.ArrayLiteral(tids), t.fingerprint(), table.ArrayLiteral(identities)), nil
+	return "ctid = ANY (" + table.ArrayLiteral(tids) + ")", nil
 }
 
-// ReadRows implements database.MaintainedTable.
+// unchangedCondition returns the condition for those of rows that are still as they were listed. Besides the Key, the
+// fingerprint of the id must match, because rewriting a table reassigns the locations.
+func (t *maintained) unchangedCondition(rows []database.Candidate) (string, error) {
+	located, err := t.locatedCondition(rows)
+	if err != nil {
+		return "", err
+	}
+	identities := make([]string, len(rows))
+	for i := range rows {
+		identities[i] = rows[i].Key + " " + strconv.FormatInt(int64(rows[i].Fingerprint), 10)
+	}
+	// IS TRUE makes the subquery a hash lookup for each row, instead of a join whose plan depends on estimates.
+	const condition = "%s AND (concat_ws(' ', tableoid, ctid, xmin, %s) IN (SELECT unnest(%s::text[]))) IS TRUE"
+	return fmt.Sprintf(condition, located, t.fingerprint(), table.ArrayLiteral(identities)), nil
+}
+
+// ReadRows implements database.MaintainedTable. It tests the Key and the fingerprint itself, which costs the server less.
+// Only a partitioned table needs the server's test too, or it would send a row of every leaf for each location.
 func (t *maintained) ReadRows(ctx context.Context, rows []database.Candidate, columns []string, visit func(index int, row *source.Row) error) error {
+	condition := t.locatedCondition
+	if t.partitioned {
+		condition = t.unchangedCondition
+	}
 	for first := 0; first < len(rows); first += maintain.RowsPerRead {
 		chunk := rows[first:min(first+maintain.RowsPerRead, len(rows))]
-		where, err := t.unchangedCondition(chunk)
+		where, err := condition(chunk)
 		if err != nil {
 			return err
 		}
 		indexes := maintain.IndexByKey(chunk)
-		err = t.readValues(ctx, []string{keySQL}, columns, where, func(leading [][]byte, row *source.Row) error {
-			return visit(first+indexes[string(leading[0])], row)
+		err = t.readValues(ctx, []string{keySQL, t.fingerprint()}, columns, where, func(leading [][]byte, row *source.Row) error {
+			i, ok := indexes[string(leading[0])]
+			if !ok || chunk[i].Fingerprint != parseFingerprint(leading[1]) {
+				return nil
+			}
+			return visit(first+i, row)
 		})
 		if err != nil {
 			return t.explain(err, "read", t.Grants())

@@ -273,6 +273,7 @@ func TestPhysicalOrder(t *testing.T) {
 
 func TestReadRows(t *testing.T) {
 	const readPart = "SELECT concat_ws(' ', tableoid, ctid, xmin)"
+	found := func(c database.Candidate, topic string) row { return row{c.Key, fmt.Sprint(int64(c.Fingerprint)), topic} }
 	read := func(s *scene, rows []database.Candidate, visitErr error) (visited string, err error) {
 		err = s.open().ReadRows(s.t.Context(), rows, []string{"topic"}, func(i int, r *source.Row) error {
 			visited += fmt.Sprintf("%d:%s ", i, r.Values[2].Data)
@@ -282,16 +283,19 @@ func TestReadRows(t *testing.T) {
 	}
 
 	run(t, "reads the versions that a purge would delete", func(t *testing.T, s *scene) {
-		s.Answer(readPart, row{twoRows[1].Key, "b"}, row{twoRows[0].Key, "a"})
+		rewritten, replaced := twoRows[0], twoRows[1]
+		rewritten.Fingerprint++
+		replaced.Key += "0"
+		s.Answer(readPart, found(rewritten, "x"), found(twoRows[1], "b"), found(replaced, "y"), found(twoRows[0], "a"))
 		visited, err := read(s, twoRows, nil)
 		expect.NoError(t, "read", err)
 		expect.Equal(t, "the visited rows", visited, "1:b 0:a ")
 		expectSQL(t, find(t, s.TakeStatements(), readPart),
-			append([]clause{{"reads the columns", readPart + `, "topic" FROM ONLY "public"."outbox" WHERE`}}, twoRowsUnchanged...)...)
+			clause{"reads the columns", readPart + ", " + fingerprintSQL + `, "topic" FROM ONLY "public"."outbox" WHERE`}, twoRowsUnchanged[0])
 	})
 
 	run(t, "numbers the rows of a later chunk", func(t *testing.T, s *scene) {
-		results := [][]row{nil, {{twoRows[1].Key, "b"}}}
+		results := [][]row{nil, {found(twoRows[1], "b")}}
 		s.on(readPart, func() (rows []row) { rows, results = results[0], results[1:]; return rows })
 		visited, err := read(s, append(slices.Repeat(twoRows[:1], maintain.RowsPerRead), twoRows[1]), nil)
 		expect.NoError(t, "read", err)
@@ -299,7 +303,7 @@ func TestReadRows(t *testing.T) {
 	})
 
 	run(t, "stops at the visitor's error", func(t *testing.T, s *scene) {
-		s.Answer(readPart, row{twoRows[0].Key, "a"}, row{twoRows[1].Key, "b"})
+		s.Answer(readPart, found(twoRows[0], "a"), found(twoRows[1], "b"))
 		stop := errors.New("stop")
 		visited, err := read(s, twoRows, stop)
 		expect.ErrorIs(t, err, stop)
