@@ -51,7 +51,7 @@ func TestBacklogIsComparedWithinTheMemoryBudget(t *testing.T) {
 			p := f.StartActive()
 			f.Exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at)
 				SELECT '%s', 'busy', 'made', jsonb_build_object('fill', n || repeat('x', %d)), '%s' FROM generate_series(1, %d) n`, f.Types[0], c.payloadBytes, e2e.PurgeOld, c.rows))
-			harness.Eventually(t, "the events are published", func() bool { return harness.Retained(t, f.Topics[0]) == int64(c.rows) })
+			harness.Eventually(t, "the events are published", func() bool { return harness.Retained(t, f.Topics[0]) == c.rows })
 			p.Stop(t)
 			f.Exec(fmt.Sprintf(`UPDATE outbox SET payload = '{"fill": "second"}' WHERE id %% %d = 0`, c.rows/3))
 			removeTempDir(f.Fixture)
