@@ -126,6 +126,9 @@ func (c commands) releaseParked(ctx context.Context, call admin.Call, a ParkedAr
 }
 
 func (c commands) releaseAllParked(ctx context.Context, call admin.Call, _ struct{}) (ParkedResults, error) {
+	if c.engine.RequireCheckpoint() == nil { // the entries' lines follow at the end, so this is the only trace after a kill
+		c.audit(call, "parked release", "all entries of "+c.cfg.Name, "parked", "release requested")
+	}
 	finished := make(chan ParkedResults, 1)
 	err := c.engine.ReleaseAll(ctx, func(results []parking.Result, err error) {
 		outcome := ParkedResults{Released: []ParkedResult{}}

@@ -78,6 +78,7 @@ func TestRejectedEventIsParkedAndReleased(t *testing.T) {
 				if out := f.Run(0, "parked", "release", "--all", "--yes", "--reason", "limit raised"); !strings.Contains(out, "3 events delivered (released)") && !strings.Contains(out, "4 events delivered (released)") && !strings.Contains(out, "5 events delivered (released)") {
 					t.Errorf("release: %s", out)
 				}
+				harness.Eventually(t, "the start of the release is audited", func() bool { return strings.Contains(other.Log(), "release requested") })
 				f.RequireVerdict(0, "nothing is parked", "parked", "release", "--all", "--yes")
 				f.CommitEvent("poison", 30)
 				if n, _ := other.Metric("outboxd_parked_events"); n != 0 || len(f.ParkedList()) != 0 {
