@@ -11,6 +11,8 @@ const (
 	// WindowRows is the number of rows that one proof serves. It is large because a proof waits for a checkpoint, of
 	// which there is about one a second, or scans the log. They take about 15 MB.
 	WindowRows = 100_000
+	// UndividedRows limits a window that may be compared as a whole.
+	UndividedRows = WindowRows / 2
 	// PartRows is how many of them are compared with their records at a time, which takes several times as much for each.
 	PartRows = 10_000
 )
@@ -32,13 +34,24 @@ func ListWindow(after string, list func(after string) (database.CandidatePage, e
 	}
 }
 
+// SortByAge lets Parts divide the rows of a window whose key says nothing about their age.
+func SortByAge(table database.MaintainedTable, rows []database.Candidate) {
+	if len(rows) > PartRows && !table.KeyFollowsAge() {
+		slices.SortStableFunc(rows, byAge)
+	}
+}
+
+func byAge(a, b database.Candidate) int { return a.Created.Compare(b.Created) }
+
+// AreUndated reports whether the first of some rows has no creation time.
+func AreUndated(rows []database.Candidate) bool { return len(rows) > 0 && rows[0].Created.IsZero() }
+
 // Parts divides the rows of a window into those that are compared together.
 //
 // The records of a part must be close to each other, or else every part would read the same range of the topics. So rows
 // that are in no order of age, or have no creation time to find their records by, remain one part.
 func Parts(table database.MaintainedTable, rows []database.Candidate) iter.Seq[[]database.Candidate] {
-	byAge := func(a, b database.Candidate) int { return a.Created.Compare(b.Created) }
-	if len(rows) > PartRows && !rows[0].Created.IsZero() && (table.KeyFollowsAge() || slices.IsSortedFunc(rows, byAge)) {
+	if len(rows) > PartRows && !AreUndated(rows) && (table.KeyFollowsAge() || slices.IsSortedFunc(rows, byAge)) {
 		return slices.Chunk(rows, PartRows)
 	}
 	return slices.Chunk(rows, max(1, len(rows)))

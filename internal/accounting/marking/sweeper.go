@@ -124,9 +124,14 @@ func (s *sweeper) revisitChanged(ctx context.Context, db *markedTables, name str
 
 // listWindow returns as many pages of unmarked rows as one proof serves.
 func listWindow(ctx context.Context, db *markedTables, name, after string) (database.CandidatePage, error) {
+	limit := maintenance.WindowRows
 	return maintenance.ListWindow(after, func(after string) (database.CandidatePage, error) {
-		return listUnmarked(ctx, db, name, after)
-	}, func(rows int) bool { return rows < maintenance.WindowRows })
+		page, err := listUnmarked(ctx, db, name, after)
+		if maintenance.AreUndated(page.Rows) {
+			limit = maintenance.UndividedRows
+		}
+		return page, err
+	}, func(rows int) bool { return rows < limit })
 }
 
 func listUnmarked(ctx context.Context, db *markedTables, name, after string) (database.CandidatePage, error) {
@@ -157,6 +162,7 @@ func (s *sweeper) emitDelivered(ctx context.Context, db *markedTables, table str
 		return err
 	}
 
+	maintenance.SortByAge(t, rows)
 	for part := range maintenance.Parts(t, rows) {
 		delivered := part[:0]
 		for i := range part {
@@ -170,7 +176,7 @@ func (s *sweeper) emitDelivered(ctx context.Context, db *markedTables, table str
 		if err != nil {
 			return err
 		}
-		clear(part) // or the garbage collector would go on following their pointers
+		clear(part)                                                    // or the garbage collector would go on following their pointers
 		for some := range slices.Chunk(toMark, maintenance.PartRows) { // more might overflow the queue
 			if err := s.emit(ctx, table, some); err != nil {
 				return err

@@ -12,9 +12,6 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 )
 
-// surveyWindow is the number of rows that a survey lists at a time, while those of the purge are in memory too.
-const surveyWindow = maintenance.WindowRows / 2
-
 // LossStore holds the loss note, as a checkpoint.Store does.
 type LossStore interface {
 	LoadLossNote(ctx context.Context) (string, error)
@@ -229,7 +226,7 @@ func (k *keeper) survey(ctx context.Context) error {
 func (k *keeper) findMissing(ctx context.Context) (found evidence.Incidents, err error) {
 	for _, t := range k.tables() {
 		for page := (database.CandidatePage{}); !page.Done; {
-			page, _, err = readPaced(ctx, t, database.CandidateQuery{After: page.Next}, surveyWindow)
+			page, _, err = readPaced(ctx, t, database.CandidateQuery{After: page.Next}, maintenance.UndividedRows)
 			if err != nil {
 				return found, err
 			}

@@ -129,20 +129,28 @@ func TestCommandDeletesWhileItWaitsAndCompares(t *testing.T) {
 	})
 }
 
-func TestRowsInNoOrderOfAgeAreComparedTogether(t *testing.T) {
+func TestPartsFollowTheRowsAge(t *testing.T) {
 	t.Parallel()
-	for step, want := range map[time.Duration]int{time.Microsecond: 3, -time.Microsecond: 1} {
+	for _, c := range []struct {
+		undated bool
+		want    int
+	}{{false, 3}, {true, 1}} {
 		db := newFakeDB(t)
-		db.addRows(3*maintenance.PartRows, step)
+		db.addRows(3*maintenance.PartRows, -time.Microsecond)
 		db.unordered = true
-		c, comparisons := db.connector(), 0
-		c.Compare = func(ctx context.Context, table database.MaintainedTable, rows []database.Candidate, optional func(int, string) bool) ([]evidence.Sighting, error) {
-			comparisons++
+		if c.undated {
+			db.change(db.ids()[0], db.maxID, func(row *fakeRow) { row.created = time.Time{} })
+		}
+		connector := db.connector()
+		var firsts []time.Time
+		connector.Compare = func(ctx context.Context, table database.MaintainedTable, rows []database.Candidate, optional func(int, string) bool) ([]evidence.Sighting, error) {
+			firsts = append(firsts, rows[0].Created)
 			return db.compare(ctx, table, rows, optional)
 		}
-		_, err := db.runWith(c, Options{})
+		_, err := db.runWith(connector, Options{})
 		require.NoError(t, "purge", err)
-		expect.Equal(t, "comparisons", comparisons, want)
+		expect.Equal(t, "comparisons", len(firsts), c.want)
+		expect.Equal(t, "the oldest rows come first", slices.IsSortedFunc(firsts, time.Time.Compare), true)
 		expectRows(t, db)
 	}
 }

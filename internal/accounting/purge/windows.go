@@ -21,30 +21,30 @@ type listedWindow struct {
 // old rows of a partition, or of the whole table if partition is "".
 //
 // It lists a window and begins its proof before it handles the one before. A running instance has then usually saved the
-// checkpoint that the proof needs by the time that it is finished.
+// checkpoint that the proof needs by the time that it is finished. There is no room for that beside undated rows, which
+// are compared all at once.
 func (r *run) forEachPart(ctx context.Context, t *target, partition string, kept Counts, take func([]database.Candidate) error) (err error) {
 	query := database.CandidateQuery{OlderThan: r.OlderThan, Partition: partition}
 	window := t.listedAhead
 	t.listedAhead = nil
-	if window == nil {
-		if window, err = r.beginWindow(ctx, t, query); err != nil {
-			return err
+	for {
+		if window == nil {
+			if window, err = r.beginWindow(ctx, t, query); err != nil {
+				return err
+			}
 		}
-	}
-	for window != nil {
+		query.After = window.Next
 		var next *listedWindow
-		if !window.Done {
-			query.After = window.Next
+		if !window.Done && !maintenance.AreUndated(window.Rows) {
 			if next, err = r.beginWindow(ctx, t, query); err != nil {
 				return err
 			}
 		}
-		if err := r.handleWindow(ctx, t, window, kept, take); err != nil {
+		if err := r.handleWindow(ctx, t, window, kept, take); err != nil || window.Done {
 			return err
 		}
 		window = next
 	}
-	return nil
 }
 
 // handleWindow is forEachPart for one window. It compares a part while take has the one before, because the first mostly
@@ -60,6 +60,7 @@ func (r *run) handleWindow(ctx context.Context, t *target, window *listedWindow,
 	}
 	t.result.Note = cmp.Or(window.proof.Obstacle(t.name), t.result.Note)
 
+	maintenance.SortByAge(t, window.Rows)
 	comparing, cancel := context.WithCancel(ctx)
 	var comparison sync.WaitGroup
 	defer comparison.Wait()

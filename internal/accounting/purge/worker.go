@@ -192,7 +192,11 @@ func (w *Worker) list(ctx context.Context) (windows []window, rows int, err erro
 		}
 		// Only a scan that stops at the first young row goes along an index on the creation time.
 		q := database.CandidateQuery{OlderThan: w.age, StopAtYoung: s.isTail || !t.keyFollowsAge, After: s.after}
-		page, cost, err := readPaced(ctx, t.table, q, maintenance.WindowRows-rows)
+		limit := maintenance.WindowRows - rows
+		if !t.keyFollowsAge || w.age == 0 { // notePurged needs the rows as they are listed, so they are not sorted
+			limit = min(limit, maintenance.UndividedRows)
+		}
+		page, cost, err := readPaced(ctx, t.table, q, limit)
 		if err != nil {
 			if t.shared.IsOpen() && !errors.Is(err, database.ErrLockTimeout) {
 				w.schedules[t.name].fail()

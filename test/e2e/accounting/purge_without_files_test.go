@@ -35,8 +35,8 @@ func TestRowsOfARecreatedTopicStayWithoutATemporaryDirectory(t *testing.T) {
 func TestBacklogIsComparedWithinTheMemoryBudget(t *testing.T) {
 	const memoryBudget = 128 << 20
 	for format, c := range map[string]struct{ rows, payloadBytes, allocatedPerRow int }{
-		"json": {rows: 300_000, payloadBytes: 100, allocatedPerRow: 6000},
-		"avro": {rows: 60_000, payloadBytes: 2500, allocatedPerRow: 60_000},
+		"json": {rows: 300_000, payloadBytes: 100, allocatedPerRow: 5000},
+		"avro": {rows: 60_000, payloadBytes: 2500, allocatedPerRow: 45_000},
 	} {
 		t.Run(format, func(t *testing.T) {
 			t.Parallel()
@@ -75,6 +75,34 @@ func TestBacklogIsComparedWithinTheMemoryBudget(t *testing.T) {
 			expect.AtMost(t, "bytes allocated for a row", int(allocated)/c.rows, c.allocatedPerRow)
 			failures, _ := p.Metric("outboxd_purge_errors_total")
 			expect.Equal(t, "failed passes", failures, 0)
+			p.Stop(t)
+		})
+	}
+}
+
+// The key says nothing about the rows' age, and they fill more than a window.
+//
+//test:tier nightly
+func TestBacklogWithRandomIDsIsMarkedWithinTheMemoryBudget(t *testing.T) {
+	const rows, memoryBudget = 150_000, 128 << 20
+	for name, created := range map[string]string{"dated": "now() - random() * interval '1 second'", "undated": "NULL"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")))
+			f.Exec("ALTER TABLE outbox DROP id, ADD id uuid PRIMARY KEY DEFAULT gen_random_uuid(), ALTER created_at DROP NOT NULL")
+			p := f.StartActive()
+			f.Exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at)
+				SELECT '%s', n %% 1000, 'made', '{}', %s FROM generate_series(1, %d) n`, f.Types[0], created, rows))
+			harness.Eventually(t, "the events are published", func() bool { return harness.Retained(t, f.Topics[0]) == rows })
+			p.Stop(t)
+
+			p = f.StartActive("OUTBOXD_MARK_DELIVERED=published_at = now()")
+			harness.Eventually(t, "the rows are marked", func() bool {
+				marked, _ := p.Metric("outboxd_rows_marked_total")
+				return marked == rows
+			})
+			t.Logf("peak RSS: %d MiB", p.PeakMemory(t)>>20)
+			expect.AtMost(t, "peak RSS", p.PeakMemory(t), memoryBudget)
 			p.Stop(t)
 		})
 	}
