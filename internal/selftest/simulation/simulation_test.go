@@ -13,8 +13,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/selftest/simulation/history"
+	"github.com/outboxd/outboxd/source"
 )
 
 const (
@@ -66,6 +69,35 @@ func TestRareHistories(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A recovery that has lost its lease may have a request under way, which then replaces its successor's slot.
+func TestRecoveryEndsIfItsSlotIsReplaced(t *testing.T) {
+	env := newEnvironment(t)
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(env, 1)
+		w.scenario = scenario{
+			Start: source.StartSnapshot, OnReject: parking.Stop, Instances: 1, ExistingRows: 4, Transactions: 32,
+			BufferEvents: 100, MaxUnsaved: 100, SaveInterval: time.Second,
+		}
+		w.history.ExactlyOnce, w.kafka.topicMissing = false, false
+		go func() {
+			time.Sleep(faultyTime / 3)
+			w.strike(slotDropped, &dice{})
+			for done := false; !done; time.Sleep(100 * time.Microsecond) {
+				w.locked(func() {
+					if done = w.over || w.db.slot != nil; done {
+						w.db.createSlot()
+					}
+				})
+			}
+		}()
+		w.run()
+		if violations := history.Check(&w.history); len(violations) > 0 {
+			t.Errorf("the history violates %v\n%v", violations, &w.history)
+		}
+		expect.Equal(t, "slots that recoveries have created", w.counts[slotReplaced], 1)
+	})
 }
 
 // Go chooses at random among the ready cases of a select, so not every history can be repeated exactly.

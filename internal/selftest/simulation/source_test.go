@@ -140,7 +140,8 @@ func (s *modelSource) ScanLog(ctx context.Context, from source.Position, mark st
 	end, _ := strconv.Atoi(mark)
 	err := s.p.call(ctx, opQuery, func() error {
 		at, err := s.db.validate(from)
-		if fault.As(err) != nil && s.db.slot != nil {
+		// As on Postgres, the position is lost unless an instance is reading the slot, and may thus have advanced it.
+		if fault.As(err) != nil && s.db.reader != nil {
 			return database.ErrAdvanced
 		}
 		for lsn := at.lsn; lsn < end && err == nil; lsn++ {

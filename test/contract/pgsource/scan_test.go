@@ -96,6 +96,10 @@ func TestScanSharesTheSlot(t *testing.T) {
 		t.Errorf("with an active slot and none free: %v", err)
 	}
 	at := r.Close()
+	harness.Eventually(t, "an idle slot that is past the position means that it is lost", func() bool {
+		_, err := sourcesuite.Unread(t, scanner, first)
+		return fault.Is(err, fault.CodePositionLost)
+	})
 	before := d.slots(t)
 	mark, err := scanner.LogEnd(t.Context())
 	if err != nil {
