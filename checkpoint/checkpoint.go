@@ -124,6 +124,14 @@ type Parked struct {
 	Last   int64     `json:"last,omitempty"` // dead-letter offset after its last event; 0 if unknown
 }
 
+// Equal reports whether all fields are equal. An empty Key differs from a nil one.
+func (p Parked) Equal(o Parked) bool {
+	sameOwner := p.ID == o.ID && p.Topic == o.Topic && p.Whole == o.Whole && bytes.Equal(p.Key, o.Key) && (p.Key == nil) == (o.Key == nil)
+	sameCause := p.Event == o.Event && p.Table == o.Table && p.Reason == o.Reason && p.Detail == o.Detail && p.Early == o.Early
+	sameEvents := p.Since.Equal(o.Since) && p.Events == o.Events && p.Next == o.Next && p.Last == o.Last
+	return sameOwner && sameCause && sameEvents
+}
+
 // MaxParkedIDBytes bounds Parked.ID. A store may keep an entry in one record, which contains the key more than once.
 const MaxParkedIDBytes = 64 << 10
 

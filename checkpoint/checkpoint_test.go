@@ -1,6 +1,10 @@
 package checkpoint
 
-import "testing"
+import (
+	"reflect"
+	"testing"
+	"time"
+)
 
 func TestParkedID(t *testing.T) {
 	t.Parallel()
@@ -31,5 +35,25 @@ func TestParkedID(t *testing.T) {
 			t.Errorf("ParkedID(%q, %q, %t, %q) = %q, want %q, seen before: %t", c.topic, c.key, c.whole, c.event, got, c.want, seen[got])
 		}
 		seen[got] = true
+	}
+}
+
+// A store does not write an entry that is Equal to the stored one.
+func TestParkedEqualComparesEveryField(t *testing.T) {
+	t.Parallel()
+	values := []any{"x", true, 1, int64(1), []byte{}, time.Unix(1, 0)}
+	for field := range reflect.TypeFor[Parked]().Fields() {
+		var changed Parked
+		for _, value := range values {
+			if v := reflect.ValueOf(value); v.Type() == field.Type {
+				reflect.ValueOf(&changed).Elem().FieldByIndex(field.Index).Set(v)
+			}
+		}
+		if changed.Equal(Parked{}) {
+			t.Errorf("Equal ignores %s", field.Name)
+		}
+	}
+	if (Parked{Key: []byte("a")}).Equal(Parked{Key: []byte("b")}) {
+		t.Error("Equal ignores the bytes of Key")
 	}
 }

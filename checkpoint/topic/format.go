@@ -94,6 +94,11 @@ func Encode(c checkpoint.Checkpoint) (recordKey, value []byte) {
 // encode returns a record of the given kind with the fields of c. The parked entries and a long ledger have their own
 // records, so this one holds only the number of entries and the ledger's checksum.
 func encode(kind string, c checkpoint.Checkpoint) (recordKey, value []byte) {
+	return encodeWithCount(kind, c, len(c.Parked))
+}
+
+// encodeWithCount is encode with the given number of parked entries, regardless of c.Parked.
+func encodeWithCount(kind string, c checkpoint.Checkpoint, entries int) (recordKey, value []byte) {
 	v := newRecordValue(kind, c.Name, c.SavedAt)
 	v.Position = string(c.Position)
 	if c.Done != (checkpoint.Done{}) {
@@ -101,7 +106,7 @@ func encode(kind string, c checkpoint.Checkpoint) (recordKey, value []byte) {
 	}
 	v.Refused = c.Refused
 	v.Paused = c.Paused
-	v.Entries = len(c.Parked)
+	v.Entries = entries
 	v.Skipped = c.Skipped
 	v.Tally = c.Tally
 	v.Offsets = c.Offsets

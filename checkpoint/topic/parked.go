@@ -3,7 +3,6 @@ package topic
 import (
 	"fmt"
 	"maps"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -56,35 +55,110 @@ func (s *Store) readParked(ses *session, count int) (all []checkpoint.Parked, da
 	return all, damaged, nil
 }
 
-// parkedChanges returns the records that turn the stored parked entries into entries. Each entry has a record of its
-// own, so that a save writes only those that changed. c supplies the records' name and time.
-func (s *Store) parkedChanges(c checkpoint.Checkpoint, entries []checkpoint.Parked) (records []Record) {
-	// Write the entries that are new or changed, or that a failed save may have changed.
-	wanted := map[string]bool{}
-	for i := range entries {
-		entry := &entries[i]
-		wanted[entry.ID] = true
-		old, stored := s.parked[entry.ID]
-		if !stored || !reflect.DeepEqual(old, *entry) || s.parkedInDoubt[entry.ID] {
-			k, v := encodeParked(c, entry)
-			records = append(records, Record{k, v})
-		}
-	}
+// parkedChange writes or deletes the record of one parked entry.
+type parkedChange struct {
+	id      string
+	entry   *checkpoint.Parked // nil for a tombstone
+	encoded Record             // cached result of record
+}
 
-	// Write a tombstone for every other entry that the topic may hold.
-	mayBeStored := slices.AppendSeq(slices.Collect(maps.Keys(s.parked)), maps.Keys(s.parkedInDoubt))
-	obsolete := slices.DeleteFunc(mayBeStored, func(id string) bool { return wanted[id] })
-	slices.Sort(obsolete)
-	for _, id := range slices.Compact(obsolete) {
-		records = append(records, Record{Key: []byte(key(c.Name, parkedKind(id)))})
+// record returns the change as part of the save of c, which supplies the record's name and time.
+func (p *parkedChange) record(c checkpoint.Checkpoint) Record {
+	switch {
+	case p.encoded.Key != nil:
+	case p.entry == nil:
+		p.encoded.Key = []byte(key(c.Name, parkedKind(p.id)))
+	default:
+		p.encoded.Key, p.encoded.Value = encodeParked(c, p.entry)
+	}
+	return p.encoded
+}
+
+func parkedRecords(c checkpoint.Checkpoint, changes []parkedChange) []Record {
+	records := make([]Record, len(changes))
+	for i := range changes {
+		records[i] = changes[i].record(c)
 	}
 	return records
 }
 
-func byID(entries []checkpoint.Parked) map[string]checkpoint.Parked {
-	all := make(map[string]checkpoint.Parked, len(entries))
-	for _, entry := range entries {
-		all[entry.ID] = entry
+// parkedChanges returns the changes that turn the stored parked entries into entries. Each entry has a record of its
+// own, so that a save writes only those that changed.
+func (s *Store) parkedChanges(entries []checkpoint.Parked) (changes []parkedChange) {
+	// Write the entries that are new or changed, or that a failed save may have changed.
+	kept := 0
+	for i := range entries {
+		entry := &entries[i]
+		old, stored := s.parked[entry.ID]
+		if stored {
+			kept++
+		}
+		if !stored || !old.Equal(*entry) || s.parkedInDoubt[entry.ID] {
+			changes = append(changes, parkedChange{id: entry.ID, entry: entry})
+		}
 	}
-	return all
+	if kept == len(s.parked) && len(s.parkedInDoubt) == 0 {
+		return changes
+	}
+
+	// Write a tombstone for every other entry that the topic may hold.
+	wanted := make(map[string]bool, len(entries))
+	for i := range entries {
+		wanted[entries[i].ID] = true
+	}
+	mayBeStored := slices.AppendSeq(slices.Collect(maps.Keys(s.parked)), maps.Keys(s.parkedInDoubt))
+	obsolete := slices.DeleteFunc(mayBeStored, func(id string) bool { return wanted[id] })
+	slices.Sort(obsolete)
+	for _, id := range slices.Compact(obsolete) {
+		changes = append(changes, parkedChange{id: id})
+	}
+	return changes
+}
+
+// undoInDoubt adds to changes what restores each other entry that a failed save may have written or deleted.
+func (s *Store) undoInDoubt(changes []parkedChange) []parkedChange {
+	others := maps.Clone(s.parkedInDoubt)
+	for i := range changes {
+		delete(others, changes[i].id)
+	}
+	for _, id := range slices.Sorted(maps.Keys(others)) {
+		undo := parkedChange{id: id}
+		if old, stored := s.parked[id]; stored {
+			undo.entry = &old
+		}
+		changes = append(changes, undo)
+	}
+	return changes
+}
+
+// parkedCountAfter returns the number of entries that the topic holds after changes.
+func (s *Store) parkedCountAfter(changes []parkedChange) int {
+	count := len(s.parked)
+	for i := range changes {
+		if _, stored := s.parked[changes[i].id]; stored {
+			count--
+		}
+		if changes[i].entry != nil {
+			count++
+		}
+	}
+	return count
+}
+
+// recordParked notes that changes are stored. They must cover every entry that was in doubt.
+func (s *Store) recordParked(changes []parkedChange) {
+	if s.parked == nil {
+		s.parked = map[string]checkpoint.Parked{}
+	}
+	for _, change := range changes {
+		if change.entry == nil {
+			delete(s.parked, change.id)
+		} else {
+			s.parked[change.id] = *change.entry
+		}
+	}
+	if len(s.parked) == 0 { // a map keeps its memory
+		s.parked = nil
+	}
+	clear(s.parkedInDoubt)
 }

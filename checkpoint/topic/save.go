@@ -3,9 +3,7 @@ package topic
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
-	"strings"
 
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
@@ -113,14 +111,15 @@ func (s *Store) write(ctx context.Context, ses *session, c checkpoint.Checkpoint
 			s.forgetStored()
 		}
 
-		if entries := s.preliminaryEntries(c); entries != nil {
-			if err := s.writePreliminary(ctx, ses, c, entries); err != nil {
+		changes := s.parkedChanges(c.Parked)
+		if ahead := s.preliminaryChanges(c, changes); ahead != nil {
+			if err := s.writePreliminary(ctx, ses, c, ahead); err != nil {
 				return err
 			}
 			continue
 		}
 
-		if err := s.writeBatch(ctx, ses, c, &c, c.Parked); err != nil {
+		if err := s.writeBatch(ctx, ses, c, &c, changes); err != nil {
 			return err
 		}
 		if s.topicHasMarker(ses) {
@@ -137,9 +136,9 @@ func (s *Store) topicHasMarker(ses *session) bool { return s.initialized == ses.
 //
 // If an earlier save is in doubt, it may have changed the stored checkpoint and entries. writePreliminary then only
 // resolves the doubt and reloads, and the caller chooses the entries again.
-func (s *Store) writePreliminary(ctx context.Context, ses *session, c checkpoint.Checkpoint, entries []checkpoint.Parked) error {
+func (s *Store) writePreliminary(ctx context.Context, ses *session, c checkpoint.Checkpoint, changes []parkedChange) error {
 	if s.producer.inDoubt == 0 {
-		return s.writeBatch(ctx, ses, c, s.stored, entries)
+		return s.writeBatch(ctx, ses, c, s.stored, changes)
 	}
 	if err := s.producer.resolveInDoubt(ses); err != nil {
 		return err
@@ -151,8 +150,8 @@ func (s *Store) writePreliminary(ctx context.Context, ses *session, c checkpoint
 	return nil
 }
 
-// writeBatch writes one batch of the save of c. Afterwards the topic holds the checkpoint next, the given parked
-// entries, and the initialization marker.
+// writeBatch writes one batch of the save of c. Afterwards the topic holds the checkpoint next, the parked entries
+// with the given changes, and the initialization marker.
 //
 // next is c in the last batch, and the stored checkpoint in a preliminary one. It is nil if no usable checkpoint is
 // stored. A crash then leaves a marker without a checkpoint, which the next load reports as a lost position.
@@ -161,7 +160,7 @@ func (s *Store) writeBatch(
 	ses *session,
 	c checkpoint.Checkpoint,
 	next *checkpoint.Checkpoint,
-	entries []checkpoint.Parked,
+	changes []parkedChange,
 ) error {
 	var records []*sarama.Record
 	if !s.topicHasMarker(ses) {
@@ -171,28 +170,25 @@ func (s *Store) writeBatch(
 	if len(ledger) > 0 {
 		s.ledger.inDoubt = true // until the batch is acknowledged
 	}
-	parked := s.parkedChanges(c, entries)
-	for _, r := range slices.Concat(parked, ledger) {
+	for _, r := range slices.Concat(parkedRecords(c, changes), ledger) {
 		records = append(records, &sarama.Record{Key: r.Key, Value: r.Value})
 	}
 	if next != nil {
-		updated := *next
-		updated.Parked = entries
-		records = append(records, record(kindCheckpoint, updated))
+		k, v := encodeWithCount(kindCheckpoint, *next, s.parkedCountAfter(changes))
+		records = append(records, &sarama.Record{Key: k, Value: v})
 	}
 
 	offset, err := s.producer.send(ctx, s.lease, ses, kindCheckpoint, records...)
 	if err != nil {
-		for _, r := range parked { // the batch may have reached the topic despite the error
-			id := strings.TrimPrefix(string(r.Key), key(c.Name, parkedKind("")))
-			s.parkedInDoubt[id] = true
+		for i := range changes { // the batch may have reached the topic despite the error
+			s.parkedInDoubt[changes[i].id] = true
 		}
 		return err
 	}
 
 	logShrank := offset < s.end // the batch was appended before the end that the log had reached earlier
 	s.end = offset + int64(len(records))
-	s.recordSaved(next, entries)
+	s.recordSaved(next, changes)
 	if logShrank && s.topicHasMarker(ses) {
 		// The topic was recreated or truncated during this connection, and the initialization marker may be gone.
 		s.initialized = topicID{}
@@ -202,37 +198,33 @@ func (s *Store) writeBatch(
 	return nil
 }
 
-// recordSaved notes that the topic now holds c, which may be nil, and exactly these parked entries.
-func (s *Store) recordSaved(c *checkpoint.Checkpoint, entries []checkpoint.Parked) {
+// recordSaved notes that the topic now holds c, which may be nil, and these changes to the parked entries.
+func (s *Store) recordSaved(c *checkpoint.Checkpoint, changes []parkedChange) {
 	s.stored = c
-	s.parked = byID(entries)
-	clear(s.parkedInDoubt)
+	s.recordParked(changes)
 	s.ledger.recordSaved(c)
 }
 
 // preliminaryBytes is the size of a preliminary batch: half of the default message limit, and of a segment.
 const preliminaryBytes = 512 << 10
 
-// preliminaryEntries returns the entries that the topic should hold after a preliminary batch, or nil if c fits in one
-// batch.
+// preliminaryChanges returns the changes of a preliminary batch, or nil if all changes of c fit in one batch.
 //
 // Only new and grown entries are written ahead. That is safe, because after a crash their events are read from the old
 // position and parked again. If events were released from an entry, it must change in the same batch as the position.
-func (s *Store) preliminaryEntries(c checkpoint.Checkpoint) []checkpoint.Parked {
-	var newOrGrown []checkpoint.Parked
+func (s *Store) preliminaryChanges(c checkpoint.Checkpoint, changes []parkedChange) []parkedChange {
+	var newOrGrown []parkedChange
 	size := 0
-	for i := range c.Parked {
-		entry := &c.Parked[i]
-		if old, exists := s.parked[entry.ID]; exists && !hasGrown(old, *entry) {
+	for i := range changes {
+		change := &changes[i]
+		if old, exists := s.parked[change.id]; change.entry == nil || (exists && !hasGrown(old, *change.entry)) {
 			continue
 		}
-		newOrGrown = append(newOrGrown, *entry)
-		k, v := encodeParked(c, entry)
-		size += len(k) + len(v)
+		r := change.record(c)
+		newOrGrown = append(newOrGrown, *change)
+		size += len(r.Key) + len(r.Value)
 		if size >= preliminaryBytes {
-			stored := slices.Collect(maps.Values(s.parked))
-			merged := byID(append(stored, newOrGrown...)) // a grown entry replaces the stored one
-			return slices.Collect(maps.Values(merged))
+			return s.undoInDoubt(newOrGrown)
 		}
 	}
 	return nil

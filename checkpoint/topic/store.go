@@ -104,11 +104,11 @@ type Record struct{ Key, Value []byte }
 // the parked entries and the ledger if they changed since Load or Saved, followed by the checkpoint.
 func (s *Store) Records(c checkpoint.Checkpoint) []Record {
 	k, v := encode(kindCheckpoint, c)
-	return slices.Concat(s.parkedChanges(c, c.Parked), s.ledgerChange(&c), []Record{{k, v}})
+	return slices.Concat(parkedRecords(c, s.parkedChanges(c.Parked)), s.ledgerChange(&c), []Record{{k, v}})
 }
 
 // Saved tells the store that the records of c have been committed.
-func (s *Store) Saved(c checkpoint.Checkpoint) { s.recordSaved(&c, c.Parked) }
+func (s *Store) Saved(c checkpoint.Checkpoint) { s.recordSaved(&c, s.parkedChanges(c.Parked)) }
 
 // Create creates the topic, regardless of Config.CreateTopic, and reports whether it did.
 // An existing topic is validated as by Load and Save.

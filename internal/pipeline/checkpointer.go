@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -58,7 +57,7 @@ func (k *checkpointer) dirty() bool { return k.settled != k.saved() || k.parkedC
 // parkedChanged reports whether the parked entries differ from the saved ones. They can change while the position does
 // not, as when an operator releases parked events.
 func (k *checkpointer) parkedChanged() bool {
-	return !slices.EqualFunc(k.durableParked(), k.last.Parked, sameEntry)
+	return !slices.EqualFunc(k.durableParked(), k.last.Parked, checkpoint.Parked.Equal)
 }
 
 // adopt replaces all state with a loaded checkpoint.
@@ -190,7 +189,7 @@ func (k *checkpointer) prepare(at cursor) checkpoint.Checkpoint {
 	parked := k.durableParked()
 	if n := len(k.inDoubt); n > 0 {
 		previous := k.inDoubt[n-1]
-		sameProgress := cursorOf(previous) == at && slices.EqualFunc(previous.Parked, parked, sameEntry)
+		sameProgress := cursorOf(previous) == at && slices.EqualFunc(previous.Parked, parked, checkpoint.Parked.Equal)
 		if sameProgress && k.recorder.IsCurrent(previous) {
 			return previous
 		}
@@ -199,8 +198,6 @@ func (k *checkpointer) prepare(at cursor) checkpoint.Checkpoint {
 	k.inDoubt = append(k.inDoubt, c)
 	return c
 }
-
-func sameEntry(a, b checkpoint.Parked) bool { return reflect.DeepEqual(a, b) }
 
 // recordSaved records a successful save. The store orders saves, so no earlier one can replace it.
 func (k *checkpointer) recordSaved(c checkpoint.Checkpoint) {
