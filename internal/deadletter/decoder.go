@@ -240,6 +240,10 @@ func (r *rawLetter) decode(previous *parking.Letter) (parking.Letter, error) {
 		if err != nil {
 			return parking.Letter{}, err
 		}
+		// A row is routed again when it is released, and the router compiles a plan for each *source.Table.
+		if t := previous.Row.Table; t != nil && t.TableName == letter.Row.Table.TableName && slices.Equal(t.Columns, letter.Row.Table.Columns) {
+			letter.Row.Table = t
+		}
 		m.Value = nil
 		letter.Partial = m
 		return letter, nil

@@ -248,6 +248,24 @@ func TestUnroutableRowRoundTrip(t *testing.T) {
 	}
 }
 
+// The router compiles a plan for each *source.Table.
+func TestUnroutableRowsShareAnUnchangedTable(t *testing.T) {
+	t.Parallel()
+	altered := outboxRow()
+	altered.Table.Columns[0].NotNull = false
+	var all []sink.Message
+	for _, row := range []source.Row{outboxRow(), outboxRow(), altered} {
+		wrapped, err := newLog(1<<20).Wrap(t.Context(), &parking.Letter{Entry: "orders/42", Row: row, CommitAt: commitTime})
+		require.NoError(t, "Wrap", err)
+		all = append(all, wrapped...)
+	}
+	found, err := decodeAll(all)
+	require.NoError(t, "decodeAll", err)
+	require.Equal(t, "letters", len(found), 3)
+	expect.Equal(t, "the second row has the table of the first", found[1].Row.Table == found[0].Row.Table, true)
+	expect.Equal(t, "the third row", formatRow(found[2].Row), formatRow(altered))
+}
+
 func formatRow(r source.Row) string { return fmt.Sprintf("%+v %+v %+v", *r.Table, *r.Tx, r.Values) }
 
 // The topic's limit is queried once.

@@ -32,6 +32,15 @@ func (b *batch) route(route routeFunc) {
 	b.messages, b.routeErr = route(b.Rows[len(dst):], dst)
 }
 
+// routeInSteps is route for the rows after an unroutable one, of which more are likely. Each call of route reserves
+// memory for all of its rows, so it gets one row at first, and then twice as many each time.
+func (b *batch) routeInSteps(route routeFunc) {
+	b.messages, b.routeErr = nil, nil
+	for n := 0; n < len(b.Rows) && b.routeErr == nil; n = len(b.messages) {
+		b.messages, b.routeErr = route(b.Rows[n:min(2*n+1, len(b.Rows))], b.messages)
+	}
+}
+
 // filter removes the rows that are not events. The batch keeps its Position. Its At, which gives the position after a
 // number of rows if that is a commit boundary, is replaced, because the rows are renumbered.
 //

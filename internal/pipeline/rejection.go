@@ -190,7 +190,7 @@ func (h *rejectionHandler) handle(ctx context.Context, b *batch, ex *exception) 
 
 	b.removeFirst(i + 1)
 	if ex.isUnroutable() { // routing stopped at this row, so the rest of the batch has no messages yet
-		b.route(h.cfg.Route)
+		b.routeInSteps(h.cfg.Route)
 	}
 	return nil
 }

@@ -110,6 +110,26 @@ func TestManyAggregatesAreParkedAndReleasedInBatches(t *testing.T) {
 	})
 }
 
+// The router reserves memory for all the rows that it is given, even if it rejects the first.
+func TestUnroutableRowsDoNotRouteTheirBatchAgain(t *testing.T) {
+	const rows = 300
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		var offered atomic.Int64
+		r.parkMax = rows
+		r.route = func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
+			offered.Add(int64(len(rows)))
+			return route(rows, dst)
+		}
+		r.start()
+		r.insert(slices.Repeat([]string{"unroutable", "unroutable", "a", "a", "a", "a"}, rows/6)...)
+		time.Sleep(time.Minute)
+		expect.Equal(t, "parked entries", len(r.engine.Parked()), rows/3)
+		expect.Equal(t, "published events", len(strings.Fields(r.topicIDs("t"))), 2*rows/3)
+		expect.AtMost(t, "rows passed to the router", offered.Load(), 3*rows)
+		_ = r.shutDown()
+	})
+}
+
 // expectPairsInOrder checks that no second event of insertPairs appears before the first.
 func (r *rig) expectPairsInOrder() {
 	r.t.Helper()
