@@ -148,6 +148,17 @@ func (c client) status(ctx context.Context) ([]byte, error) {
 	return resp.body, nil
 }
 
+// countParked returns the number of parked entries. Listing thousands is slow, so it first asks for the status. Only
+// the list says why an instance cannot tell.
+func (c client) countParked(ctx context.Context) (int, error) {
+	var s admin.Status
+	if body, err := c.status(ctx); err == nil && json.Unmarshal(body, &s) == nil && s.State == "active" && s.Parked.Aggregates > 0 {
+		return s.Parked.Aggregates, nil
+	}
+	entries, err := c.parkedEntries(ctx)
+	return len(entries), err
+}
+
 func (c client) parkedEntries(ctx context.Context) (entries []control.ParkedEntry, err error) {
 	err = c.get(ctx, "parked-list", nil, &entries)
 	return entries, err

@@ -199,14 +199,14 @@ func (p *process) releaseParked(ctx context.Context, id, skip string) error {
 
 // releaseAllParked returns the first entry's error, and logs those of the others.
 func (p *process) releaseAllParked(ctx context.Context) error {
-	entries, err := p.client().parkedEntries(ctx)
+	entries, err := p.client().countParked(ctx)
 	if err != nil {
 		return err
 	}
-	if len(entries) == 0 {
+	if entries == 0 {
 		return p.printResult([]control.ParkedResult{}, nothingParked)
 	}
-	question := fmt.Sprintf("Publish all parked events (%s)?", plural(len(entries), "entry"))
+	question := fmt.Sprintf("Publish all parked events (%s)?", plural(entries, "entry"))
 	if err := p.requireConfirmation("parked release", question); err != nil {
 		return err
 	}
@@ -214,8 +214,7 @@ func (p *process) releaseAllParked(ctx context.Context) error {
 	results := control.ParkedResults{Released: []control.ParkedResult{}}
 	err = p.client().post(ctx, "parked-release-all", p.reason, struct{}{}, &results)
 	if _, earlierVersion := errors.AsType[notFoundError](err); earlierVersion {
-		p.releaseEachParked(ctx, entries, &results)
-		err = nil
+		err = p.releaseEachParked(ctx, &results)
 	}
 	for _, text := range results.Further {
 		p.log.Error(text)
@@ -231,7 +230,11 @@ func (p *process) releaseAllParked(ctx context.Context) error {
 
 // releaseEachParked releases one entry at a time, as an instance of 0.8.0 requires during a rolling upgrade. It continues
 // after an error, but not after a signal.
-func (p *process) releaseEachParked(ctx context.Context, entries []control.ParkedEntry, results *control.ParkedResults) {
+func (p *process) releaseEachParked(ctx context.Context, results *control.ParkedResults) error {
+	entries, err := p.client().parkedEntries(ctx)
+	if err != nil {
+		return err
+	}
 	// An aggregate can have its own entry, and newer events in the entry of its whole topic. The list has the topic's
 	// entry first, so going backward releases the aggregate's older events first.
 	for _, e := range slices.Backward(entries) {
@@ -242,9 +245,10 @@ func (p *process) releaseEachParked(ctx context.Context, entries []control.Parke
 			results.Released = append(results.Released, r)
 		}
 		if ctx.Err() != nil {
-			return
+			break
 		}
 	}
+	return nil
 }
 
 func (p *process) dropParked(ctx context.Context, id string) error {

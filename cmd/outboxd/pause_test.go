@@ -67,9 +67,12 @@ func TestSignalLeavesTheRemainingEntriesParked(t *testing.T) {
 	stop := make(chan struct{})
 	released := 0
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/actions/parked-list" {
-			_, _ = fmt.Fprint(w, `[{"id":"t/a"},{"id":"t/b"},{"id":"t/c"}]`)
+		switch r.URL.Path {
+		case "/status":
+			_, _ = fmt.Fprint(w, `{"name":"shop","state":"active","sentence":"Publishing.","parked":{"aggregates":3}}`)
 			return
+		case "/actions/parked-list":
+			t.Error("the entries were listed, although the status has their number")
 		}
 		_, _ = io.Copy(io.Discard, r.Body) // the server detects a disconnect only after the body is read
 		released++
@@ -79,7 +82,7 @@ func TestSignalLeavesTheRemainingEntriesParked(t *testing.T) {
 		}
 		_, _ = fmt.Fprint(w, `{}`)
 	}))
-	environ := env(t, "OUTBOXD_HTTP_ADDR="+strings.TrimPrefix(server.URL, "http://"), "OUTBOXD_HTTP_TOKEN="+token)
+	environ := env(t, "OUTBOXD_HTTP_ADDR="+strings.TrimPrefix(server.URL, "http://"), "OUTBOXD_HTTP_TOKEN="+token, "OUTBOXD_NAME=shop")
 	var stderr strings.Builder
 	p := &process{environ: environ, stdout: io.Discard, stderr: &stderr, stop: stop}
 	code := p.execute(t.Context(), []string{"parked", "release", "--all", "--yes"})
