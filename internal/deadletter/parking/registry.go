@@ -2,7 +2,6 @@ package parking
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -76,7 +75,8 @@ type Registry struct {
 	mu          sync.Mutex
 	byTopic     map[string]*topicEntries // the entries that block other events
 	byID        map[string]*Entry
-	order       []*Entry            // sorted by ID, with some removed ones; nil if an entry was added since
+	order       []*Entry            // sorted by ID, with some removed ones
+	added       []*Entry            // not yet in order
 	sorted      []checkpoint.Parked // cached result of Entries; nil if stale
 	lastRemoval time.Time           // kept because a new entry must not include the letters of a removed one
 
@@ -97,10 +97,7 @@ func (r *Registry) Entries() []checkpoint.Parked {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.sorted == nil && len(r.byID) > 0 {
-		if r.order == nil {
-			r.order = slices.AppendSeq(make([]*Entry, 0, len(r.byID)), maps.Values(r.byID))
-			slices.SortFunc(r.order, func(a, b *Entry) int { return strings.Compare(a.ID, b.ID) })
-		}
+		r.mergeAddedLocked()
 		r.order = slices.DeleteFunc(r.order, func(e *Entry) bool { return e.removed })
 		r.sorted = make([]checkpoint.Parked, 0, len(r.order))
 		for _, e := range r.order {
@@ -110,6 +107,23 @@ func (r *Registry) Entries() []checkpoint.Parked {
 		}
 	}
 	return r.sorted
+}
+
+// mergeAddedLocked moves the added entries into order. Sorting all entries for each save would cost far more.
+func (r *Registry) mergeAddedLocked() {
+	if len(r.added) == 0 {
+		return
+	}
+	compare := func(a, b *Entry) int { return strings.Compare(a.ID, b.ID) }
+	slices.SortFunc(r.added, compare)
+	merged, rest := make([]*Entry, 0, len(r.order)+len(r.added)), r.order
+	for _, e := range r.added {
+		i, _ := slices.BinarySearchFunc(rest, e, compare)
+		merged = append(append(merged, rest[:i]...), e)
+		rest = rest[i:]
+	}
+	merged = append(merged, rest...)
+	r.order, r.added = merged, nil
 }
 
 // Find returns the durable entry with this ID. It may be called from any goroutine.
@@ -134,7 +148,7 @@ func (r *Registry) Reset(entries []checkpoint.Parked) {
 	defer r.mu.Unlock()
 	r.byTopic = nil
 	r.byID = nil
-	r.order = nil
+	r.order, r.added = nil, nil
 	r.sorted = nil
 	for i := range entries {
 		r.insertLocked(&Entry{Parked: entries[i], durable: true})
@@ -216,7 +230,7 @@ func (r *Registry) insertLocked(e *Entry) {
 		r.byID = map[string]*Entry{}
 	}
 	r.byID[e.ID] = e
-	r.order = nil
+	r.added = append(r.added, e)
 	if !r.blocks(e) {
 		return
 	}
@@ -236,7 +250,7 @@ func (r *Registry) removeLocked(e *Entry) {
 	delete(r.byID, e.ID)
 	e.removed = true
 	if len(r.byID) == 0 {
-		r.order = nil
+		r.order, r.added = nil, nil
 	}
 	r.sorted = nil
 	if !r.blocks(e) {
