@@ -66,12 +66,12 @@ func TestTenantWithoutTransactionsWaitsAlone(t *testing.T) {
 		}
 		f.Create("fit", 0)
 		create("early", 0)
-		p := f.StartActive()
+		p := f.Start() // it is ready for only a moment, if at all
+		f.WaitProblem(p, f.Prefix+"early", "cannot be published yet")
 		f.Write(f.Outbox("early"), 2)
 		create("late", 2)
 		f.Write(f.Outbox("fit"), 2)
 		f.WaitLast()
-		f.WaitProblem(p, f.Prefix+"early", "cannot be published yet")
 		f.WaitProblem(p, f.Prefix+"late", "cannot be published yet")
 		f.RequireRecords(2)
 		e2e.RequireText(t, f.Run(2, "check"), "has no transactions", true)

@@ -60,13 +60,14 @@ type bound struct {
 	compared int // rows that travel in full, and may be in temporary files
 	ids      int // rows of which only the id and the creation time travel, in a pass over the table
 	counted  int // rows of a span that purging or marking counts
+	swept    int // young rows that a sweep of purging passes over
 	records  int // that are fetched
 	searches int // places in the topic at which a read begins; each may fetch too much of every partition
 	passes   int // of the server over the table, besides its reading of the compared rows
 }
 
 func (b bound) plus(c bound) bound {
-	return bound{b.compared + c.compared, b.ids + c.ids, b.counted + c.counted, b.records + c.records, b.searches + c.searches, b.passes + c.passes}
+	return bound{b.compared + c.compared, b.ids + c.ids, b.counted + c.counted, b.swept + c.swept, b.records + c.records, b.searches + c.searches, b.passes + c.passes}
 }
 
 // The sizes of one row.
@@ -105,7 +106,7 @@ func expectBoundedCosts(t *testing.T, s Scenario, rows int) {
 		atMost("bytes of temporary files", c.TemporaryBytes, max(b.compared, b.records)*temporaryBytes)
 		atMost("bytes from Kafka", c.KafkaBytes, greetingBytes+int(float64(b.records)*o.RecordBytes)+b.searches*Partitions*fetchBytes)
 		atMost("bytes from the database", c.DatabaseBytes, greetingBytes+b.compared*rowBytes+b.ids*idBytes+b.counted*countedBytes)
-		atMost("rows that the server read", c.RowsRead, sampledRows+b.passes*table+readsPerComparedRow*b.compared+b.counted)
+		atMost("rows that the server read", c.RowsRead, sampledRows+b.passes*table+readsPerComparedRow*b.compared+b.counted+2*b.swept)
 		// A counter that never grows is broken, and would meet every bound.
 		expect.AtLeast(t, operation+": the least of the counts", min(c.Memory, c.KafkaBytes, c.DatabaseBytes, c.RowsRead), 1)
 	}
@@ -166,6 +167,8 @@ func expectBoundedCosts(t *testing.T, s Scenario, rows int) {
 	if rows == small {
 		forecast = recovery
 	}
+	// The first sweep follows the first deletion at once. It ends at the first young row after one empty page.
+	purging.swept = 21_000
 	within("a start with purging", o.StartPurging(t), purging.plus(forecast))
 	marking := bound{compared: 2 * NewRows, counted: span, records: NewRows, searches: 1, passes: 2}
 	within("a start with marking", o.StartMarking(t), marking.plus(forecast))
