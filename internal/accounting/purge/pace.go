@@ -33,13 +33,11 @@ func inTurns(session database.Maintenance) turnFunc {
 }
 
 // A statement that takes a core for tens of milliseconds delays the application's commits and the stream's events. So a
-// Worker's statements are small, and a rest follows each.
+// Worker's statements are small, and a rest as long as each follows it. A busy server thus gets longer rests.
 const (
-	// restShare is the length of a rest, as a share of the statement's time. A busy server thus gets longer ones.
-	restShare = 0.5
 	pacedPage = 1000
-	// manyRows in a window suggest a backlog, which is listed in larger pages.
-	manyRows = 10 * pacedPage
+	// pacedRead is the number of payloads in a statement. Both the server and this process work on them at once.
+	pacedRead = 250
 )
 
 // pacer gives a Worker's calls their rests.
@@ -54,7 +52,7 @@ func (p *pacer) turn(ctx context.Context, call func() error) error {
 	if err := call(); err != nil {
 		return err // a failed pass has its own delay
 	}
-	p.restsUntil = time.Now().Add(time.Duration(restShare * float64(time.Since(began))))
+	p.restsUntil = time.Now().Add(time.Since(began))
 	return nil
 }
 
@@ -67,11 +65,6 @@ func readPaced(ctx context.Context, t *table, q database.CandidateQuery, limit i
 	q.Limit = pacedPage
 	window, err := t.readWindow(ctx, &q, func(rows int) bool {
 		q.StopAtYoung = q.StopAtYoung || rows == earlierRows
-		if wasFull := rows-earlierRows == q.Limit; wasFull && rows >= manyRows {
-			q.Limit = pageSize
-		} else {
-			q.Limit = pacedPage
-		}
 		earlierRows = rows
 		return rows < limit && t.listingTime-earlierTime < windowTime
 	})

@@ -3,6 +3,7 @@ package purge
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -106,10 +107,10 @@ func TestWorkerRestsInProportionToItsStatements(t *testing.T) {
 			db.deleteTime = deleteTime
 			began, statements := time.Now(), backlogRows*deleteTime
 			w := startWorker(t, db, week)
-			w.runFor(time.Until(began.Add(statements * 14 / 10)))
+			w.runFor(time.Until(began.Add(statements * 19 / 10)))
 			expect.AtMost(t, "rows purged with too little rest", w.purged, backlogRows-1)
 			w.runFor(statements * 2 / 10)
-			expect.Equal(t, "rows purged after half the statements' time of rest", w.purged, backlogRows)
+			expect.Equal(t, "rows purged after as much rest as work", w.purged, backlogRows)
 			expect.Equal(t, "proofs", db.proofs, 3)
 		})
 	}
@@ -245,4 +246,35 @@ func (allDelivered) VerdictFor(*source.Table, *database.Candidate) evidence.Verd
 
 func (allDelivered) ObjectionToPurging(*evidence.Losses, *source.Table, *database.Candidate, evidence.Sighting) evidence.Objection {
 	return evidence.Objection{}
+}
+
+// readRows is a table that has every other row, and notes the size of each read.
+type readRows struct {
+	*fakeDB
+	sizes []int
+}
+
+func (r *readRows) ReadRows(_ context.Context, rows []database.Candidate, _ []string, visit func(int, *source.Row) error) (err error) {
+	r.sizes = append(r.sizes, len(rows))
+	for i := range rows {
+		if rows[i].Fingerprint%2 == 0 {
+			err = errors.Join(err, visit(i, &source.Row{}))
+		}
+	}
+	return err
+}
+
+func TestPayloadsAreReadInSmallStatements(t *testing.T) {
+	t.Parallel()
+	db := &readRows{fakeDB: newFakeDB(t)}
+	table := newTable(db, new(pacer).turn)
+	table.rowsPerRead = 3
+	rows := make([]database.Candidate, 8)
+	for i := range rows {
+		rows[i].Fingerprint = uint64(i)
+	}
+	var visited []int
+	err := table.ReadRows(t.Context(), rows, nil, func(i int, _ *source.Row) error { visited = append(visited, i); return nil })
+	require.NoError(t, "read", err)
+	expect.Equal(t, "sizes and visited rows", fmt.Sprint(db.sizes, visited), "[3 3 2] [0 2 4 6]")
 }

@@ -1,6 +1,7 @@
 package purge
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,13 +18,14 @@ import (
 // table is an outbox table that can be purged. Its statements wait for their turn, and are repeated after a lock timeout.
 type table struct {
 	database.MaintainedTable
-	name       string
-	inTurn     turnFunc
-	deleter    database.Deleter
-	undated    database.Undated
-	waiver     Boundary        // would include the rows that were kept for a waivable objection
-	keptFor    map[string]bool // as in evidence.Objection
-	hasMissing bool            // see isMissing
+	name        string
+	inTurn      turnFunc
+	rowsPerRead int // in one turn; 0 means all
+	deleter     database.Deleter
+	undated     database.Undated
+	waiver      Boundary        // would include the rows that were kept for a waivable objection
+	keptFor     map[string]bool // as in evidence.Objection
+	hasMissing  bool            // see isMissing
 	// alteredOnPurpose is evidence.Objection.Intended. With that setting, it holds for all rows that are kept as altered.
 	alteredOnPurpose bool
 	listingTime      time.Duration // of all calls of Candidates, without the waits for their turns
@@ -65,7 +67,17 @@ func (t *table) ReadRange(ctx context.Context, r database.ColumnRange, limit int
 
 // ReadRows implements database.MaintainedTable. It is not repeated, because it may have visited some rows.
 func (t *table) ReadRows(ctx context.Context, rows []database.Candidate, columns []string, visit func(int, *source.Row) error) error {
-	return t.inTurn(ctx, func() error { return t.MaintainedTable.ReadRows(ctx, rows, columns, visit) })
+	size := cmp.Or(t.rowsPerRead, len(rows))
+	for first := 0; first < len(rows); first += size {
+		err := t.inTurn(ctx, func() error {
+			some := rows[first:min(first+size, len(rows))]
+			return t.MaintainedTable.ReadRows(ctx, some, columns, func(i int, row *source.Row) error { return visit(first+i, row) })
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // readWindow is maintenance.ListWindow for a query, which goOn may change.

@@ -279,10 +279,13 @@ func (w *Worker) requireCurrent(ctx context.Context, t *table) error {
 }
 
 // purge deletes the rows of a window that may go, and advances its scan. proof may be nil if the window is empty.
-// searchTime is how long it took to find those rows.
+// searchTime is how long it took to find those rows. It overwrites the rows of the window.
 func (w *Worker) purge(ctx context.Context, win window, proof Proof) (searchTime time.Duration, _ error) {
 	t, kept := win.table, Counts{}
 	var lastDeleted, lastKept *database.Candidate
+	if len(win.Rows) > 0 { // in case all that stay were locked
+		lastKept = new(win.Rows[0])
+	}
 	for part := range maintenance.Parts(t, win.Rows) {
 		began := time.Now()
 		rows, keptOfPart, err := w.deletable(ctx, t, part, proof)
@@ -298,6 +301,7 @@ func (w *Worker) purge(ctx context.Context, win window, proof Proof) (searchTime
 		if len(rows) > 0 {
 			lastDeleted = new(rows[len(rows)-1])
 		}
+		clear(part) // or the garbage collector would go on following their pointers
 	}
 
 	w.notePurged(win, lastDeleted, lastKept, kept)
@@ -324,25 +328,25 @@ func (w *Worker) delete(ctx context.Context, t *table, rows []database.Candidate
 	return nil
 }
 
-// lastNotAmong returns the last of all rows that is not among some of them, which are in the same order, or nil.
+// lastNotAmong returns a copy of the last of all rows that is not among some of them, which are in the same order, or nil.
 func lastNotAmong(all, some []database.Candidate) *database.Candidate {
 	for i := 1; i <= len(all); i++ {
 		if row := &all[len(all)-i]; i > len(some) || some[len(some)-i].Key != row.Key {
-			return row
+			return new(*row)
 		}
 	}
 	return nil
 }
 
 // notePurged reports how far the tail has come, which has just deleted rows. If many rows stay, or one that was never
-// read, it reports only what follows them, because the tally must go on accounting for those. Either row may be nil.
+// read, it reports only what follows them, because the tally must go on accounting for those. lastDeleted may be nil.
 func (w *Worker) notePurged(win window, lastDeleted, lastKept *database.Candidate, kept Counts) {
 	if !win.scan.isTail || len(win.Rows) == 0 || w.NotePurged == nil {
 		return
 	}
 	name := win.table.name
 	if kept[Reason(evidence.ReasonNeverRead)] > 0 || kept.Total() > manyKept {
-		w.keptUpTo[name] = new(*cmp.Or(lastKept, &win.Rows[0]))
+		w.keptUpTo[name] = lastKept
 	}
 	if lastDeleted != nil && win.inAgeOrder {
 		w.NotePurged(win.table.Table(), w.keptUpTo[name], lastDeleted)
@@ -374,6 +378,7 @@ func (w *Worker) prepareTables(ctx context.Context) error {
 	cause := "" // of the failure that was last logged
 	for _, m := range described {
 		t := newTable(m, w.pacer.turn)
+		t.rowsPerRead = pacedRead
 		err := t.prepare(ctx, w.age, "")
 		if fault.As(err) != nil && w.isTenant(m.Name) { // it is tried again with the next definitions
 			cause = w.reportFailure(err, cause)
