@@ -273,7 +273,9 @@ func TestPhysicalOrder(t *testing.T) {
 
 func TestReadRows(t *testing.T) {
 	const readPart = "SELECT concat_ws(' ', tableoid, ctid, xmin)"
-	found := func(c database.Candidate, topic string) row { return row{c.Key, fmt.Sprint(int64(c.Fingerprint)), topic} }
+	found := func(c database.Candidate, topic string) row {
+		return row{c.Key, fmt.Sprint(int64(c.Fingerprint)), topic}
+	}
 	read := func(s *scene, rows []database.Candidate, visitErr error) (visited string, err error) {
 		err = s.open().ReadRows(s.t.Context(), rows, []string{"topic"}, func(i int, r *source.Row) error {
 			visited += fmt.Sprintf("%d:%s ", i, r.Values[2].Data)
