@@ -9,11 +9,11 @@ import (
 
 const (
 	// WindowRows is the number of rows that one proof serves. It is large because a proof waits for a checkpoint, of
-	// which there is about one a second, or scans the log. They take about 15 MB.
+	// which there is about one a second, or scans the log. The rows take about 12 MB.
 	WindowRows = 100_000
 	// UndividedRows limits a window that may be compared as a whole.
 	UndividedRows = WindowRows / 2
-	// PartRows is how many of them are compared with their records at a time, which takes several times as much for each.
+	// PartRows is how many rows are compared with their records at a time. A row takes several times as much memory then.
 	PartRows = 10_000
 )
 
