@@ -18,6 +18,10 @@ var (
 	nonAnchor  = regexp.MustCompile(`[^\pL\pN_ -]`)
 	// pageMention matches a path from the repository root to a page of the manual.
 	pageMention = regexp.MustCompile(`\bdocs/[\w/-]+\.md(#[\w-]+)?`)
+	// pageLiteral matches a Go string that is a path within the manual, such as the argument of cmdline.Manual.
+	pageLiteral = regexp.MustCompile(`"((?:connect|events|migrate|operate|reference|start)/[\w-]+\.md(?:#[\w-]+)?)"`)
+	// htmlAnchor keeps the fragment of a heading that was renamed.
+	htmlAnchor = regexp.MustCompile(`<a id="([\w-]+)">`)
 )
 
 // BrokenLinks describes each reference in the text of a file that does not resolve in fsys.
@@ -38,6 +42,11 @@ func BrokenLinks(fsys fs.FS, name, text string) (problems []string) {
 		text = linkTarget.ReplaceAllString(text, "") // so that a link does not count as a mention too
 	}
 	targets = append(targets, pageMention.FindAllString(text, -1)...)
+	if path.Ext(name) == ".go" {
+		for _, m := range pageLiteral.FindAllStringSubmatch(text, -1) {
+			targets = append(targets, "docs/"+m[1])
+		}
+	}
 
 	for _, target := range targets {
 		file, anchor, _ := strings.Cut(target, "#")
@@ -53,10 +62,14 @@ func BrokenLinks(fsys fs.FS, name, text string) (problems []string) {
 	return problems
 }
 
-// anchors returns the fragment identifiers that GitHub generates for the headings of a page.
+// anchors returns the fragment identifiers that GitHub generates for the headings and the anchors of a page.
 func anchors(page string) map[string]bool {
+	page = codeFence.ReplaceAllString(page, "")
 	all := map[string]bool{}
-	for _, m := range heading.FindAllStringSubmatch(codeFence.ReplaceAllString(page, ""), -1) {
+	for _, m := range htmlAnchor.FindAllStringSubmatch(page, -1) {
+		all[m[1]] = true
+	}
+	for _, m := range heading.FindAllStringSubmatch(page, -1) {
 		title := strings.ToLower(linkTarget.ReplaceAllString(m[1], ""))
 		base := strings.ReplaceAll(nonAnchor.ReplaceAllString(title, ""), " ", "-")
 		anchor := base

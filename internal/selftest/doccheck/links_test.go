@@ -30,6 +30,8 @@ func TestBrokenLinksAreDetected(t *testing.T) {
 	files := fstest.MapFS{
 		"README.md": {Data: []byte("# Top\n")},
 		"docs/a.md": {Data: []byte("# A\n## `position_lost`, again?\n## Limits\n## Limits\n```sh\n# comment\n```\n")},
+
+		"docs/operate/c.md": {Data: []byte("# C\n<a id=\"old\"></a>\n\n## New\n")},
 	}
 	for _, c := range []struct {
 		file, text string
@@ -43,6 +45,8 @@ func TestBrokenLinksAreDetected(t *testing.T) {
 		{"README.md", "[x](docs/b.md)", 1},
 		{"cmd/main.go", `m[k](b.md) // See docs/a.md#limits.`, 0},
 		{"cmd/main.go", `"See docs/b.md and docs/a.md#gone."`, 2},
+		{"cmd/main.go", `Manual("operate/c.md#old"), Manual("operate/c.md#new")`, 0},
+		{"cmd/main.go", `Manual("operate/c.md#gone"), Manual("operate/d.md")`, 2},
 	} {
 		if got := BrokenLinks(files, c.file, c.text); len(got) != c.broken {
 			t.Errorf("BrokenLinks(%s, %q) = %q, want %d problems", c.file, c.text, got, c.broken)

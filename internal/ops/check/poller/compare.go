@@ -233,7 +233,7 @@ func (c *comparison) compareKeys() {
 		difference = "its key is " + strings.Join(several, " in some records and ") + " in others"
 	}
 	c.differences = append(c.differences, difference)
-	c.unsolved = append(c.unsolved, fault.Do("Another key moves events to other partitions, so give the table a column with the poller's key."), seePage("#the-key"))
+	c.unsolved = append(c.unsolved, fault.Do("Another key moves events to other partitions, so give the table a column with the poller's key."), seePage("migrate/polling-relay.md#the-key"))
 }
 
 // keyMembers returns a few members of the payloads that have all the keys between them, or nil.

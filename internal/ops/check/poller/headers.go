@@ -60,7 +60,7 @@ func (c *comparison) adviseOnHeaders(names []string) {
 			c.unsolved = append(c.unsolved, fault.Do("If the poller sets %q to a constant, add %s:header=VALUE to %sCOLUMN_PLACEMENT.", name, name, prefix))
 		}
 	}
-	c.unsolved = append(c.unsolved, seePage("#headers"))
+	c.unsolved = append(c.unsolved, seePage("migrate/polling-relay.md#headers"))
 }
 
 func headerText(name string) func(*event) string {

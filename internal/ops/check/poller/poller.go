@@ -188,7 +188,7 @@ func (t polled) notCompared() preflight.Result {
 	if t.hasUnusedTopics() {
 		return preflight.Caveat(recordCheck, found)
 	}
-	return preflight.Warn(recordCheck, found, whyMissing, seePage("#the-value"))
+	return preflight.Warn(recordCheck, found, whyMissing, seePage("migrate/polling-relay.md#the-value"))
 }
 
 // startResult warns of what the first start would do with the rows of tables, which are some of all that were sampled.
@@ -206,7 +206,7 @@ func startResult(c *config.Config, tables []polled, sampled int) preflight.Resul
 	}
 	if len(tables) < sampled || slices.ContainsFunc(tables, differs) {
 		return preflight.Warn(markCheck, found,
-			fault.Do("The tables are not marked alike, so give each a connector of its own."), seePage(""))
+			fault.Do("The tables are not marked alike, so give each a connector of its own."), seePage(page))
 	}
 
 	var settings []setting
@@ -253,7 +253,7 @@ func unconfirmedResult(c *config.Config, t polled) preflight.Result {
 	r := preflight.Warn(markCheck, fmt.Sprintf("column %q of %s may mark the rows that a poller has sent%s", m.column.Name, t.table, startRisk(c)))
 	if t.hasUnusedTopics() { // no consumer has had the rows from there
 		found := fmt.Sprintf("column %q of %s is named like a poller's mark, but the topics have never had a record", m.column.Name, t.table)
-		return preflight.Caveat(markCheck, found, fault.Do("If the table has a poller, set OUTBOXD_TOPIC to its topics."), seePage(""))
+		return preflight.Caveat(markCheck, found, fault.Do("If the table has a poller, set OUTBOXD_TOPIC to its topics."), seePage(page))
 	}
 	switch {
 	case fault.As(t.readErr) != nil:
@@ -283,7 +283,7 @@ func startRisk(c *config.Config) string {
 	return ""
 }
 
-func seePage(section string) fault.Advice { return fault.Do("See %s", cmdline.Manual(page+section)) }
+func seePage(path string) fault.Advice { return fault.Do("See %s", cmdline.Manual(path)) }
 
 // setting is a variable, without its prefix, and its value.
 type setting struct{ name, value string }

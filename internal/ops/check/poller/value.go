@@ -44,7 +44,7 @@ func (c *comparison) compareValues(showPayload bool) {
 	if len(unexplained) > 0 {
 		fix = fault.Do("check found no format that makes the values equal, because no column gives %s as the poller writes it.", quoted(unexplained))
 	}
-	c.unsolved = append(c.unsolved, fix, seePage("#the-value"))
+	c.unsolved = append(c.unsolved, fix, seePage("migrate/polling-relay.md#the-value"))
 }
 
 // describeValues says how the poller's value differs from outboxd's, without showing either.
