@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 )
@@ -68,35 +67,25 @@ var featureRows = []string{
 	setupCommand, checkCommand, statusCommand, listCommand, checkpointShow, pauseCommand, resumeCommand, teardownCommand,
 }
 
-// floorNames says what Sample.Floor has timed.
-var floorNames = map[string]string{
-	plainStream:       "a raw reader of the log",
-	snapshot:          "`SELECT`",
-	marking:           "`SELECT` and `UPDATE`",
-	purgeCommand:      "`SELECT` and `DELETE`",
-	continuousPurging: "`purge`",
-	releasingMany:     "as many in one entry",
-	verifyAll:         "`SELECT` and a consumer",
+// summaryFeatures lists the cases of the user's page, which calls the other formats about as fast as asCloudEvents.
+var summaryFeatures = []string{
+	plainStream, exactlyOnceStream, asCloudEvents, asConnectSchema + expanded, asAvro, asJSONSchema, snapshot,
+	marking, purgeCommand, continuousPurging, parkingTopic, releasingTopic, verifyAll, replayAll,
 }
 
-// The columns that the summary reads.
-const (
-	secondsColumn   = "seconds"
-	cpuColumn       = "CPU s"
-	toFloorColumn   = "rate / floor"
-	toStreamsColumn = "CPU / stream"
-)
+// secondsColumn is what the summary shows for a case without a rate.
+const secondsColumn = "seconds"
 
 var featureColumns = []line{
 	{secondsColumn, func(runs []Sample) string { return boundedText(runs, func(s Sample) float64 { return s.Elapsed }) }},
 	{rateColumn, ifFinished(rate)},
-	{cpuColumn, ifFinished(func(s Sample) float64 { return s.CPU })},
+	{"CPU s", ifFinished(func(s Sample) float64 { return s.CPU })},
 	{peakRSSColumn, func(runs []Sample) string { return spreadOf(runs, peakRSS).text(formatNumber) }},
 	{"floor, s", func(runs []Sample) string {
 		return spreadOf(runs, func(s Sample) float64 { return s.Floor }).text(formatNumber)
 	}},
-	{toFloorColumn, ifFinished(func(s Sample) float64 { return divide(s.Floor, s.Elapsed) })},
-	{toStreamsColumn, ifFinished(func(s Sample) float64 { return divide(cpuPerEvent(s), s.StreamCPU) })},
+	{"rate / floor", ifFinished(func(s Sample) float64 { return divide(s.Floor, s.Elapsed) })},
+	{"CPU / stream", ifFinished(func(s Sample) float64 { return divide(cpuPerEvent(s), s.StreamCPU) })},
 	{"CPU / `verify`", ifFinished(func(s Sample) float64 { return divide(s.CPU, s.VerifyCPU) })},
 	{"CPU / small", ifFinished(func(s Sample) float64 { return divide(s.CPU, s.SmallCPU) })},
 }
@@ -143,12 +132,11 @@ func featureSummary(page string) string {
 	rows := [][]string{{"Feature"}}
 	var names []string
 	for _, d := range featureDatabases {
-		rows[0] = append(rows[0], d.title, "CPU", "MiB")
+		rows[0] = append(rows[0], d.title, "MiB")
 		names = append(names, d.workload())
 	}
-	rows[0] = append(rows[0], "Share of the floor's rate")
-	for _, feature := range featureRows {
-		var cells, shares []string
+	for _, feature := range summaryFeatures {
+		var cells []string
 		for _, name := range names {
 			median := func(heading, unit string) string {
 				if text := medianText(cellText(page, name, feature, heading)); text != "" {
@@ -156,20 +144,11 @@ func featureSummary(page string) string {
 				}
 				return ""
 			}
-			cells = append(cells,
-				cmp.Or(median(rateColumn, "/s"), median(secondsColumn, " s")),
-				cmp.Or(median(toStreamsColumn, "×"), median(cpuColumn, " s")),
-				median(peakRSSColumn, ""))
-			shares = append(shares, cmp.Or(median(toFloorColumn, ""), "–"))
+			cells = append(cells, cmp.Or(median(rateColumn, "/s"), median(secondsColumn, " s")), median(peakRSSColumn, ""))
 		}
-		if strings.Join(cells, "") == "" {
-			continue
+		if strings.Join(cells, "") != "" {
+			rows = append(rows, append([]string{feature}, cells...))
 		}
-		floor := ""
-		if floorNames[feature] != "" {
-			floor = fmt.Sprintf("%s of %s", strings.Join(shares, " and "), floorNames[feature])
-		}
-		rows = append(rows, slices.Concat([]string{feature}, cells, []string{floor}))
 	}
 	if len(rows) == 1 {
 		return notMeasured

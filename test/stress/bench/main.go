@@ -52,7 +52,7 @@ func write(results, root string) error {
 	return errors.Join(
 		rewriteSection(filepath.Join(root, summaryPage), "summary", summary(page)),
 		rewriteSection(filepath.Join(root, summaryPage), "features", featureSummary(page)),
-		rewriteSection(filepath.Join(root, summaryPage), "pauses", pauseSummary(page)),
+		rewriteSection(filepath.Join(root, resultsPage), "pauses", pauseSummary(page)),
 		rewriteSection(filepath.Join(root, readmePage), "readme", readmeTable(page)),
 		os.WriteFile(filepath.Join(root, chartFile), []byte(chart(page)), 0o644),
 	)

@@ -199,7 +199,7 @@ const notMeasured = "Not measured yet.\n"
 
 const referenceNote = "The reference is a Kafka producer that sends each event directly after its commit, without a relay. It has to notice a failure and retry too, so a relay can be faster.\n"
 
-// pauseSummary returns the pauses for the user's page, which describes no earlier release.
+// pauseSummary returns one table with the medians of all pauses, without those of the earlier release.
 func pauseSummary(page string) string {
 	rows := readPauses(page)
 	if len(rows) == 0 {

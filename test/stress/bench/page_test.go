@@ -103,9 +103,12 @@ func TestRepeatedFiguresMatchTheResults(t *testing.T) {
 			t.Errorf("%s lacks\n%s", name, want)
 		}
 	}
-	for _, want := range []string{section("pauses", pauseSummary(page)), section("features", featureSummary(page))} {
-		if !strings.Contains(committed(t, summaryPage), want) {
-			t.Errorf("%s lacks\n%s", summaryPage, want)
+	for name, want := range map[string]string{
+		resultsPage: section("pauses", pauseSummary(page)),
+		summaryPage: section("features", featureSummary(page)),
+	} {
+		if !strings.Contains(committed(t, name), want) {
+			t.Errorf("%s lacks\n%s", name, want)
 		}
 	}
 }
@@ -175,7 +178,7 @@ func TestFeatureTablesCompareWithinARound(t *testing.T) {
 	for _, want := range []string{
 		"| `purge` | 200,000 | **4** (4–8) | **50,000** (25,000–50,000) | 2.4 | 90 | **3** (3–6) | 0.75 | 3 | 1.5 | 8 |\n| `purge`, small | 20,000 |",
 		"| `purge` | 200,000 | over 45 |  |  | 130 | 2 |  |  |  |  |\n",
-		"| `purge` | 50,000/s | 3× | 90 | over 45 s |  | 130 | 0.75 and – of `SELECT` and `DELETE` |\n| `status` | 0.03 s | 0.02 s | 30 |  |  |  |  |\n",
+		"| `purge` | 50,000/s | 90 | over 45 s | 130 |\n",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("missing %q in\n%s", want, got)
