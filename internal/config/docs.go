@@ -45,13 +45,13 @@ const docsSyntax = `
 - **Values.** An empty value is the same as an unset variable. Lists are comma-separated. Keywords can be in any case.
 - **Booleans** are ´true´, ´yes´, ´on´ or ´1´, and ´false´, ´no´, ´off´ or ´0´.
 - **Durations** need a unit: ´500ms´, ´1h30m´, ´7d´, ´2 weeks´, or ISO 8601 such as ´PT30S´.
-- **Sizes** are in bytes or have a unit: ´KB´, ´MB´ and ´GB´ are powers of 1000; ´KiB´, ´MiB´, ´GiB´ and ´Ki´, ´Mi´, ´Gi´ are powers of 1024. ´16M´ is refused, because programs disagree on its meaning.
-- **Secrets.** For a variable marked *secret*, you can instead set ´NAME_FILE´ to the path of a file that holds the value. It can be [rotated](#rotating-secrets) without a restart. Secrets are masked wherever settings are displayed. If you put a secret in a ´_FILE´ variable by mistake, it is masked too.
-- **Secret files** can be in UTF-8 or UTF-16. Blank lines around a URL or user name, or after the command token, are ignored. A password, client secret or view token loses only one final line break: other white space and a UTF-8 byte order mark stay part of it, with a warning.
-- **Env file.** ´--env-file FILE´ reads ´KEY=VALUE´ lines; the environment takes precedence. Lines that start with ´#´ are comments. A leading ´export´ and one pair of quotes around the value are removed. Nothing is expanded, and a comment can follow only a quoted value; a value that seems to expect otherwise is used as it is, with a warning. To keep the quotes of a table name, wrap it in the other kind: ´OUTBOXD_TABLES='"Outbox"'´. There are no escapes. If a suggested setting has ´'\''´ for a shell, write a plain ´'´ instead.
-- **Quotes.** A shell and ´--env-file´ remove the quotes around a value, but kustomize and ´docker run --env-file´ keep them, so omit them there. Only a route's regex and replacement and the user name ´$ConnectionString´ may keep theirs, because outboxd removes one pair from those. Compose's ´env_file´ and systemd need single quotes around a value with ´$´ or a backslash. An ´OUTBOXD_SNAPSHOT_WHERE´ or ´OUTBOXD_SNAPSHOT_ORDER_BY´ that is only an SQL string is refused. ´"Sent"´ is a string on MySQL, and a column on Postgres.
-- **File sizes.** outboxd does not read a file above its limit: 1 MiB for env files, passwords, tokens, Postgres service files and Debezium connector configurations, 4 MiB for certificates and keys, 16 MiB for Debezium offsets, and 1 GiB for a checkpoint file.
-- **Errors.** Invalid values, missing variables and unknown ´OUTBOXD_´ variables are reported together, with exit code 2. The variables that Kubernetes injects for a Service named ´outboxd…´ are ignored if their values have the expected form. A name in lower case or with a misspelled prefix is ignored with a warning.
+- **Sizes** are in bytes or have a unit: ´KB´, ´MB´ and ´GB´ are powers of 1000; ´KiB´, ´MiB´, ´GiB´ and ´Ki´, ´Mi´, ´Gi´ are powers of 1024.
+- **Secrets** are masked wherever settings are displayed. For a variable marked *secret*, you can instead set ´NAME_FILE´ to the path of a file that holds the value, in UTF-8 or UTF-16. A final line break in the file is ignored.
+- **Env file.** ´--env-file FILE´ reads ´KEY=VALUE´ lines, and the environment takes precedence. Lines that start with ´#´ are comments. A leading ´export´ and one pair of quotes around the value are removed. Nothing is expanded, and there are no escapes, so write a plain ´'´ where a shell needs ´'\''´. To keep the quotes of a table name, wrap it in the other kind: ´OUTBOXD_TABLES='"Outbox"'´.
+- **Quotes in other programs.** kustomize and ´docker run --env-file´ keep the quotes around a value, so omit them there. Only a route's regex and replacement, and the user name ´$ConnectionString´, may keep theirs. Compose's ´env_file´ and systemd need single quotes around a value with ´$´ or a backslash.
+- **File sizes.** An env file, a secret or a Debezium configuration can have up to 1 MiB, a certificate or key 4 MiB, Debezium's offsets 16 MiB, and a checkpoint file 1 GiB.
+
+Invalid values, missing variables and unknown ´OUTBOXD_´ variables are reported together, with the values that are allowed. The exit code is 2.
 `
 
 // Markdown returns the contents of docs/reference/configuration.md.
@@ -64,7 +64,7 @@ func Markdown() string {
 	}
 	for _, s := range Sections() {
 		fmt.Fprintf(&b, "\n## %s\n\n", s.Title)
-		b.WriteString("| Variable | Default | Values | Description |\n|---|---|---|---|\n")
+		b.WriteString("| Variable | Default | Description |\n|---|---|---|\n")
 		for i := range s.Variables {
 			b.WriteString(s.Variables[i].markdown())
 		}
@@ -97,7 +97,7 @@ func (v *Variable) markdown() string {
 	if v.Default != "" {
 		def = "`" + v.Default + "`"
 	}
-	return fmt.Sprintf("| %s | %s | %s | %s |\n", name, cell(def), cell(v.expected), cell(v.Description))
+	return fmt.Sprintf("| %s | %s | %s |\n", name, cell(def), cell(v.Description))
 }
 
 // cell escapes the character that would end a cell of a Markdown table.
@@ -108,34 +108,21 @@ const docsRotation = `
 
 To rotate a secret or a certificate, replace its file. Environment variables and the env file are read only at startup. Under systemd, see [Secret files](../operate/systemd.md#other-secret-files).
 
-| File | What is reread | When |
-|---|---|---|
-| ´OUTBOXD_SOURCE_URL_FILE´, ´OUTBOXD_MAINTENANCE_URL_FILE´ | The user and the password | Each connection |
-| ´OUTBOXD_SOURCE_PASSWORD_FILE´ | The password | Each connection |
-| CA, certificate, key and ´passfile´ in a database URL | The contents, at the same path | Each connection |
-| Kafka's CA, certificate and key | The contents | Each connection |
-| Kafka's SASL password, OAuth client secret and token | The contents. A new SASL user name or OAuth client ID needs a restart. | Each authentication or token request |
-| Schema Registry URL, user, password and TLS files | The contents; of the URL, the user and the password | Each request |
-| ´OUTBOXD_HTTP_TOKEN_FILE´, ´OUTBOXD_HTTP_VIEW_TOKEN_FILE´ | The token. Requests are refused while the file is empty. | Each request |
+| File | When it is reread |
+|---|---|
+| ´OUTBOXD_SOURCE_URL_FILE´, ´OUTBOXD_MAINTENANCE_URL_FILE´, ´OUTBOXD_SOURCE_PASSWORD_FILE´ | For each connection. Only the user and the password can change. |
+| A database URL's CA, certificate, key and ´passfile´, and Kafka's TLS files | For each connection |
+| Kafka's SASL password, OAuth client secret and token | For each authentication or token request. A new user name or client id needs a restart. |
+| The Schema Registry's URL, user, password and TLS files | For each request. In the URL, only the user and the password can change. |
+| ´OUTBOXD_HTTP_TOKEN_FILE´, ´OUTBOXD_HTTP_VIEW_TOKEN_FILE´ | For each request. Requests are refused while the file is empty. |
 
 Open connections are kept. After startup, a refused or unreadable secret never stops an active instance or a standby: events wait, and none are lost.
 
 ### Database credentials
 
-The file and the server can change in either order. outboxd logs a warning in each of these cases:
+You can change the file and the server in either order. While the file is unreadable or the server refuses its new credentials, outboxd logs a warning and uses the last accepted ones. It does the same if the URL names another database, so correct that before a restart.
 
-| Case | Response |
-|---|---|
-| The file is empty, missing or half written | Uses the last accepted credentials |
-| The URL names another database | Refuses the file, and uses the last accepted credentials. Restore it before a restart. |
-| The URL has other hosts or parameters | Uses only its user and password until a restart |
-| The server refuses the file's new credentials | Uses the last accepted ones, and changes over when the server refuses those |
-| The server refuses the password | Tries it every 30 s, and a changed file at once |
-| The same, with ´FAILED_LOGIN_ATTEMPTS´ (MySQL) or ´max_password_errors´ (MariaDB) | Does not try it again until the file changes or outboxd restarts |
+outboxd retries a refused password every 30 s, and tries a changed file at once. If the account can be locked, by MySQL's ´FAILED_LOGIN_ATTEMPTS´ or MariaDB's ´max_password_errors´, it does not retry until the file changes or it restarts. A rotation usually still causes one failed login for each instance, and so does each start or command with the wrong password. Set the server's limit well above the number of instances that share the account.
 
-With such a limit, an instance prefers its old password for a minute after it last read that from the file.
-
-A rotation thus causes one failed login for each instance, and so does each start or command with the wrong password. A login whose answer the network loses can add one, and so can one that coincides with the server's change after that minute. Set the server's limit well above the number of instances that share the account.
-
-On Postgres, a role that will be dropped must not own the publication, because changing its owner causes [´publication_lost´](errors.md#publication_lost). Create it with ´outboxd setup´ as a permanent role. If the role that creates it is only a member of the table's owner, outboxd gives it to that owner, provided that the owner has ´CREATE´ on the database.
+On Postgres, a role that will be dropped must not own the publication, because changing its owner causes [´publication_lost´](errors.md#publication_lost). Create the publication with ´outboxd setup´ as a permanent role.
 `

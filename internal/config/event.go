@@ -16,22 +16,21 @@ func eventVariables() []Variable {
 	return append([]Variable{
 		presetVariable(),
 		{
-			Name:  "OUTBOXD_COLUMN_ID",
-			Unset: "`id` or `event_id`",
-			Description: "Column that holds the event ID. " +
-				"Like the other columns, it may be a [field](mapping.md#fields): a JSON member or a decoded value, such as `id|uuid` or `headers:$.id`.",
-			kind: column(func(c *Config) *string { return &c.Columns.ID }),
+			Name:        "OUTBOXD_COLUMN_ID",
+			Unset:       "`id` or `event_id`",
+			Description: "Column that holds the event id. Like the other columns, it may be a [field](mapping.md#fields), such as `id|uuid` or `headers:$.id`.",
+			kind:        column(func(c *Config) *string { return &c.Columns.ID }),
 		},
 		{
 			Name:        "OUTBOXD_COLUMN_ROW_ID",
-			Unset:       "the event ID's column; for an ID in a JSON member, `id` or `event_id`",
+			Unset:       "the event id's column; for an id in a JSON member, `id` or `event_id`",
 			Description: "Column that identifies a row in messages and commands, and for purging and marking.",
 			kind:        describedText("a column name", func(c *Config) *string { return &c.Columns.RowID }),
 		},
 		{
 			Name:        "OUTBOXD_COLUMN_AGGREGATE_ID",
 			Unset:       "`aggregate_id` or `aggregateid`",
-			Description: "Column that holds the record key, or a [field](mapping.md#fields) such as `payload:$.order_id`. `none` makes the event ID the key. If a table has no such column and no preset, its first start is refused until this is set.",
+			Description: "Column that holds the [record key](../events/records.md#columns). `none` makes the event id the key.",
 			kind: kind{"a field, or none", func(c *Config, v string) error {
 				if strings.HasPrefix(v, "payload:") && !memberPath.MatchString(v) {
 					return errors.New("has an unsupported JSONPath: use only .name and ['name']")
@@ -61,75 +60,63 @@ func eventVariables() []Variable {
 		{
 			Name:        "OUTBOXD_COLUMN_TIMESTAMP",
 			Unset:       "none: the commit time",
-			Description: "Column that holds the record timestamp: a date, a timestamp, or a Unix time whose unit (s, ms, µs or ns) is inferred from its magnitude. NULL means the commit time. It can also serve as the row's [creation time](mapping.md#creation-time).",
+			Description: "Column that holds the record timestamp, or `none`. It can be a date, a timestamp, or a Unix time in s, ms, µs or ns. NULL means the commit time. Kafka may delete a record with an [old time](mapping.md#old-timestamps) at once.",
 			kind:        optionalColumn(func(c *Config) *string { return &c.Columns.Timestamp }),
 		},
 		{
 			Name:        "OUTBOXD_COLUMN_TIMESTAMP_ZONE",
 			Unset:       "for record timestamps, UTC if that is the server's zone, and otherwise required; for creation times, the server's zone, with a warning",
-			Description: "[Time zone](mapping.md#time-zones) of the record timestamp and the creation time, if their column has none, as with Postgres `timestamp` and MySQL `DATETIME`.",
+			Description: "[Time zone](mapping.md#time-zones) of a record timestamp or creation time whose column has none, such as `UTC`, `Asia/Tokyo` or `+09:00`.",
 			kind:        timeZone(func(c *Config) **time.Location { return &c.TimestampZone }),
 		},
 		{
-			Name:  "OUTBOXD_COLUMN_HEADERS",
-			Unset: "none",
-			Description: "Column that holds headers as JSON: an object such as `{\"tenant\": \"acme\"}`, or a list such as `[{\"key\": \"tenant\", \"value\": \"acme\"}]`, in which a key may be repeated. " +
-				"Strings are unquoted, null becomes a null header, and other values are copied as written. " +
-				"The column cannot override a header that outboxd sets. `none` also turns off the suggestion of a column.",
-			kind: optionalColumn(func(c *Config) *string { return &c.Columns.Headers }),
+			Name:        "OUTBOXD_COLUMN_HEADERS",
+			Unset:       "none",
+			Description: "Column that holds [headers as JSON](../events/records.md#headers). `none` stops outboxd from suggesting a column.",
+			kind:        optionalColumn(func(c *Config) *string { return &c.Columns.Headers }),
 		},
 		{
-			Name:  "OUTBOXD_COLUMN_TRACE",
-			Unset: "`traceparent` or `tracingspancontext`",
-			Description: "Column for the `traceparent` header. " +
-				"It holds either the header value or, like Debezium's `tracingspancontext`, a `java.util.Properties` text whose entries each become a header.",
-			kind: column(func(c *Config) *string { return &c.Columns.Trace }),
+			Name:        "OUTBOXD_COLUMN_TRACE",
+			Unset:       "`traceparent` or `tracingspancontext`",
+			Description: "Column for the [`traceparent` header](../events/records.md#tracing). It does not turn that header on.",
+			kind:        column(func(c *Config) *string { return &c.Columns.Trace }),
 		},
 		{
-			Name:  "OUTBOXD_COLUMN_SCHEMA_VERSION",
-			Unset: "none",
-			Description: "Integer column that holds the version of the value schema. " +
-				"As in Debezium, it applies only to `connect-json-schema` with a column placed in the envelope.",
-			kind: optionalColumn(func(c *Config) *string { return &c.Columns.SchemaVersion }),
+			Name:        "OUTBOXD_COLUMN_SCHEMA_VERSION",
+			Unset:       "none",
+			Description: "Integer column that holds the version of the value schema, or `none`. As in Debezium, it applies only to `connect-json-schema` with a column placed in the envelope.",
+			kind:        optionalColumn(func(c *Config) *string { return &c.Columns.SchemaVersion }),
 		},
 		{
-			Name:  "OUTBOXD_COLUMN_PLACEMENT",
-			Unset: "none",
-			Description: "Additional columns to publish, like Debezium's `table.fields.additional.placement`. " +
-				"`header`: as a record header. `envelope`: as a field, in formats whose value is an object. " +
-				"`partition`: an integer that selects the partition; NULL partitions by key. " +
-				"`NAME:header=VALUE` is a [constant header](../events/records.md#headers); in its value, write `%2C` for a comma and `%25` for `%`.",
+			Name:        "OUTBOXD_COLUMN_PLACEMENT",
+			Unset:       "none",
+			Description: "List of further columns to publish, each as `COLUMN:PLACE[:ALIAS]`, or `none`. The place is a `header`, the `envelope` of a format whose value is an object, or the `partition`, in which NULL means partitioning by key. `NAME:header=VALUE` adds a [constant header](../events/records.md#headers).",
 			kind: parsed("a list of column:header|envelope|partition[:alias] and name:header=value, or none",
 				func(c *Config) *[]Placement { return &c.Placement }, parsePlacement),
 		},
 		{
 			Name:        "OUTBOXD_ON_MISSING_COLUMN",
 			Default:     "fail",
-			Description: "What to do if a column in `OUTBOXD_COLUMN_PLACEMENT` does not exist: `fail` and list the table's columns, or `ignore` it.",
+			Description: "Whether to `fail` if a column in `OUTBOXD_COLUMN_PLACEMENT` does not exist, or `ignore` it.",
 			kind:        choice(func(c *Config) *string { return &c.OnMissingColumn }, []string{"fail", "ignore"}),
 		},
 		{
-			Name:    headersVariable,
-			Default: "id,eventType,aggregateType",
-			Description: "Record headers; `NAME:ALIAS` renames one. " +
-				"The default list omits headers whose column is missing; any other list requires the columns. " +
-				"If this is not set and the connector has several tables or a pattern, `source` is added too, unless a column supplies a header of that name. " +
-				"`position` is the row's log position, `TRANSACTION#INDEX`. `source` is `/NAME/TABLE`. " +
-				"`traceparent` comes from `OUTBOXD_COLUMN_TRACE`. `debezium-context` adds the three headers that Debezium 3 puts on every record.",
+			Name:        headersVariable,
+			Default:     "id,eventType,aggregateType",
+			Description: "List of [record headers](../events/records.md#headers), or `none`. `NAME:ALIAS` renames one. With several tables or a pattern, the default also has `source`, which is `/NAME/TABLE`, unless a column supplies that header. The others are `position` (`TRANSACTION#INDEX`), `traceparent`, and `debezium-context` for the three headers that Debezium 3 puts on every record.",
 			kind: parsed("a list of id, eventType, aggregateType, position, source, each with an optional :ALIAS, and traceparent, debezium-context; or none",
 				func(c *Config) *[]Header { return &c.Headers }, parseHeaders),
 		},
 		{
-			Name:    "OUTBOXD_HEADER_FORMAT",
-			Default: "raw",
-			Description: "Encoding of header values. `raw`: the database's text format. " +
-				"The others match Debezium with Kafka Connect's SimpleHeaderConverter (`connect`) or JsonConverter (`connect-json`, `connect-json-schema`).",
-			kind: choice(func(c *Config) *string { return &c.HeaderFormat }, []string{"raw", "connect", "connect-json", "connect-json-schema"}),
+			Name:        "OUTBOXD_HEADER_FORMAT",
+			Default:     "raw",
+			Description: "Encoding of header values. `raw` is the database's text. The others match Kafka Connect's SimpleHeaderConverter (`connect`) or JsonConverter (`connect-json`, `connect-json-schema`).",
+			kind:        choice(func(c *Config) *string { return &c.HeaderFormat }, []string{"raw", "connect", "connect-json", "connect-json-schema"}),
 		},
 		{
 			Name:        "OUTBOXD_TOPIC",
 			Default:     "outbox.event.{aggregate_type}",
-			Description: "Topic name template. If the table has no aggregate type column, the default is `outbox.event.{table}`.",
+			Description: "Topic name, in which `{aggregate_type}`, `{event_type}`, `{schema}`, `{table}` and `{column:NAME}` are replaced. If the table has no aggregate type column, the default is `outbox.event.{table}`.",
 			kind: parsed("text with {aggregate_type}, {event_type}, {schema}, {table}, {column:NAME}",
 				func(c *Config) *string { return &c.Topic }, parseTopic),
 		},
@@ -141,11 +128,10 @@ func eventVariables() []Variable {
 			kind: column(func(c *Config) *string { return &c.Route.By }),
 		},
 		{
-			Name:  "OUTBOXD_TOPIC_ROUTE_REGEX",
-			Unset: "`(?<routedByValue>.*)`",
-			Description: "RE2 pattern that must match the whole value. " +
-				"A value that does not match is used as the topic unchanged. Java-only syntax is an error.",
-			kind: text(func(c *Config) *string { return &c.Route.Regex }),
+			Name:        "OUTBOXD_TOPIC_ROUTE_REGEX",
+			Unset:       "`(?<routedByValue>.*)`",
+			Description: "RE2 pattern that must match the whole value. A value that does not match is used as the topic unchanged.",
+			kind:        text(func(c *Config) *string { return &c.Route.Regex }),
 		},
 		{
 			Name:        "OUTBOXD_TOPIC_ROUTE_REPLACEMENT",
@@ -154,31 +140,24 @@ func eventVariables() []Variable {
 			kind:        text(func(c *Config) *string { return &c.Route.Replacement }),
 		},
 		{
-			Name:    "OUTBOXD_PAYLOAD_FORMAT",
-			Default: "raw",
-			Description: "Encoding of the record value. `raw`: the payload bytes. " +
-				"`envelope`: a JSON object with the ID, types, time and payload. " +
-				"`cloudevents`, `cloudevents-json`: CloudEvents 1.0 in binary or structured mode. " +
-				"`connect-json`, `connect-json-schema`: Kafka Connect's JsonConverter without or with schemas. " +
-				"`avro`, `json-schema`: the JSON payload encoded with a schema from the [Schema Registry](../events/schema-registry.md).",
+			Name:        "OUTBOXD_PAYLOAD_FORMAT",
+			Default:     "raw",
+			Description: "Encoding of the record value. `raw` is the payload's bytes, and `envelope` a JSON object with the id, types, time and payload. `cloudevents` and `cloudevents-json` are CloudEvents 1.0 in binary and structured mode. `connect-json` and `connect-json-schema` match Kafka Connect's JsonConverter without and with schemas. `avro` and `json-schema` use the [Schema Registry](../events/schema-registry.md).",
 			kind: choice(func(c *Config) *string { return &c.PayloadFormat }, []string{
 				"raw", "envelope", "cloudevents", "cloudevents-json", "connect-json", "connect-json-schema", "avro", "json-schema",
 			}),
 		},
 		{
-			Name:    "OUTBOXD_KEY_FORMAT",
-			Default: "raw",
-			Description: "Encoding of the record key, which determines the partition. " +
-				"`raw`: the aggregate ID as text, like StringConverter, or the bytes of a `bytea` or `BINARY` column. The others match JsonConverter.",
-			kind: choice(func(c *Config) *string { return &c.KeyFormat }, []string{"raw", "connect-json", "connect-json-schema"}),
+			Name:        "OUTBOXD_KEY_FORMAT",
+			Default:     "raw",
+			Description: "Encoding of the record key, which determines the partition. `raw` is the aggregate id's text or bytes. `connect-json` and `connect-json-schema` match JsonConverter.",
+			kind:        choice(func(c *Config) *string { return &c.KeyFormat }, []string{"raw", "connect-json", "connect-json-schema"}),
 		},
 		{
-			Name:    "OUTBOXD_EXPAND_JSON",
-			Default: "false",
-			Description: "Treat a text payload that is a JSON object or array as JSON rather than as a string, without reformatting it. " +
-				"Applies to `envelope`, `cloudevents`, `cloudevents-json` and `connect-json`. " +
-				"With `connect-json-schema`, its schema is inferred as Debezium does.",
-			kind: boolean(func(c *Config) *bool { return &c.ExpandJSON }),
+			Name:        "OUTBOXD_EXPAND_JSON",
+			Default:     "false",
+			Description: "In the `envelope`, `cloudevents` and `connect-json` formats and their variants, treat a text payload that is a JSON object or array as JSON, and not as a string. `connect-json-schema` then infers its schema as Debezium does.",
+			kind:        boolean(func(c *Config) *bool { return &c.ExpandJSON }),
 		},
 		{
 			Name:  "OUTBOXD_TOPIC_PREFIX",
@@ -195,11 +174,10 @@ func eventVariables() []Variable {
 			kind: boolean(func(c *Config) *bool { return &c.TombstoneOnEmpty }),
 		},
 		{
-			Name:  "OUTBOXD_FILTER_BY",
-			Unset: "none: every row is an event",
-			Description: "Column that decides whether a row is an event. Other rows are not published, verified, recovered or replayed. It must not change after the insert. " +
-				"A filter cannot be combined with purging or marking.",
-			kind: optionalColumn(func(c *Config) *string { return &c.Filter.By }),
+			Name:        "OUTBOXD_FILTER_BY",
+			Unset:       "none: every row is an event",
+			Description: "Column that decides [whether a row is an event](../events/frameworks.md#rows-that-are-not-events), or `none`. It must not change after the insert. A filter cannot be combined with purging or marking.",
+			kind:        optionalColumn(func(c *Config) *string { return &c.Filter.By }),
 		},
 		{
 			Name:        "OUTBOXD_FILTER_REGEX",
@@ -210,7 +188,7 @@ func eventVariables() []Variable {
 		{
 			Name:        "OUTBOXD_ON_NULL_KEY",
 			Default:     "reject",
-			Description: "What to do if the aggregate ID is NULL: `reject` the event, use the event `id` as the key, or send a `null` key.",
+			Description: "What to do if the aggregate id is NULL: `reject` the event, use the event `id` as the key, or send a `null` key.",
 			kind:        choice(func(c *Config) *string { return &c.OnNullKey }, []string{"reject", "id", "null"}),
 		},
 	}, schemaVariables()...)
@@ -221,13 +199,13 @@ func schemaVariables() []Variable {
 		{
 			Name:        "OUTBOXD_SCHEMA_SUBJECT",
 			Default:     "{topic}-value",
-			Description: "With `avro` and `json-schema`, the template of the subject whose schema encodes the payload.",
+			Description: "[Subject](../events/schema-registry.md#choosing-the-schema) whose schema encodes the payload. It can contain `{topic}` and the placeholders of `OUTBOXD_TOPIC`.",
 			kind:        describedText("text with {topic} and the placeholders of OUTBOXD_TOPIC", func(c *Config) *string { return &c.Schema.Subject }),
 		},
 		{
 			Name:        "OUTBOXD_SCHEMA_VERSION",
 			Default:     "latest",
-			Description: "Version of that subject to use. `latest` is the newest one that the payload fits.",
+			Description: "Number of the subject's version to use. `latest` is the newest one that the payload fits.",
 			kind: kind{"latest, or a version number", func(c *Config, v string) error {
 				if strings.EqualFold(v, "latest") {
 					c.Schema.Version = 0

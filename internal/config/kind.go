@@ -21,7 +21,7 @@ import (
 //
 //	boolean(func(c *Config) *bool { return &c.AutoSetup })
 type kind struct {
-	// expected describes the accepted values, in errors and in the docs.
+	// expected describes the accepted values, in errors.
 	expected string
 	// set is called with a non-empty value.
 	set func(c *Config, v string) error

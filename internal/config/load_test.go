@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -658,6 +659,22 @@ func TestVariableDefinitionsAreComplete(t *testing.T) {
 		}
 		if strings.ContainsAny(v.Description, "\n") {
 			t.Errorf("description of %s spans several lines", v.Name)
+		}
+	}
+}
+
+func TestManualNamesEveryKeyword(t *testing.T) {
+	t.Parallel()
+	keywords := regexp.MustCompile(`^[\w:-]+(, [\w:-]+)+$`)
+	for _, v := range Variables() {
+		// Booleans are explained once, and the presets have a page.
+		if !keywords.MatchString(v.expected) || v.expected == "true, false" || v.Name == "OUTBOXD_PRESET" {
+			continue
+		}
+		for word := range strings.SplitSeq(v.expected, ", ") {
+			if !strings.Contains(v.markdown(), "`"+word+"`") {
+				t.Errorf("the description of %s does not name the value %s", v.Name, word)
+			}
 		}
 	}
 }

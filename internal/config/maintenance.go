@@ -24,18 +24,16 @@ func maintenanceVariables() []Variable {
 			kind: kind{"a URL like OUTBOXD_SOURCE_URL", setMaintenanceURL},
 		},
 		{
-			Name:  purgeAfter,
-			Unset: "rows are kept",
-			Description: "Continuously delete delivered rows that are older than this, such as `5d`. " +
-				"With `0s` they are deleted soon after delivery.",
-			kind: kind{"a duration such as 12h or 7d, or 0s", setPurgeAfter},
+			Name:        purgeAfter,
+			Unset:       "rows are kept",
+			Description: "Continuously [delete delivered rows](../operate/purge.md) that are older than this, such as `5d`. With `0s` they are deleted soon after delivery.",
+			kind:        kind{"a duration such as 12h or 7d, or 0s", setPurgeAfter},
 		},
 		{
-			Name:  markDelivered,
-			Unset: "rows are not updated",
-			Description: "SQL assignment to apply to each row after its event is delivered and checkpointed, such as `published_at = now()`. " +
-				"See [Migrating from a poller](../migrate/polling-relay.md).",
-			kind: kind{"the text after SET in an UPDATE, such as published_at = now()", setMarkDelivered},
+			Name:        markDelivered,
+			Unset:       "rows are not updated",
+			Description: "SQL assignment that [marks each delivered row](../migrate/polling-relay.md#how-marking-works), such as `published_at = now()`.",
+			kind:        kind{"the text after SET in an UPDATE, such as published_at = now()", setMarkDelivered},
 		},
 	}
 }

@@ -13,11 +13,10 @@ const presetOrigin = "preset:"
 // presetVariable describes OUTBOXD_PRESET, which must be loaded before the other event variables.
 func presetVariable() Variable {
 	return Variable{
-		Name:  "OUTBOXD_PRESET",
-		Unset: "none",
-		Description: "Defaults for the variables below that fit a [framework's outbox table](../events/frameworks.md). Any variable that you set takes precedence. " +
-			"`none` also turns off the suggestion of a preset.",
-		kind: choice(func(c *Config) *string { return &c.Preset }, append(preset.Names(), None)),
+		Name:        "OUTBOXD_PRESET",
+		Unset:       "none",
+		Description: "Defaults that fit a [framework's outbox table](../events/frameworks.md). `none` stops outboxd from suggesting a preset.",
+		kind:        choice(func(c *Config) *string { return &c.Preset }, append(preset.Names(), None)),
 	}
 }
 

@@ -45,7 +45,7 @@ func registryVariables() []Variable {
 			Name:        registryURL,
 			Unset:       "required by `avro` and `json-schema`",
 			Secret:      true,
-			Description: "Base URL of a registry with Confluent's API. Several are tried in order.",
+			Description: "Base URL of a registry with Confluent's API, or a list of them, which are tried in order.",
 			kind: kind{"http[s]://[user:password@]host[:port][/path][,…]", func(c *Config, v string) (err error) {
 				c.Registry.URLs, _, err = parseRegistryURLs(v)
 				return err
@@ -67,13 +67,13 @@ func registryVariables() []Variable {
 			Name:        registryPrefix + "PASSWORD",
 			Unset:       "the password in the URL",
 			Secret:      true,
-			Description: "Password or API secret. A password file is reread for each request.",
+			Description: "Password or API secret.",
 			kind:        secretText(),
 		},
 		{
 			Name:        registryPrefix + "TLS_CA_FILE",
 			Unset:       "the system's root CAs",
-			Description: "CA certificates for verifying the registry. All TLS files are reread for each request.",
+			Description: "CA certificates for verifying the registry. All TLS files are in PEM format.",
 			kind:        pemFile(func(c *Config) *string { return &c.Registry.CAFile }),
 		},
 		{

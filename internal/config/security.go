@@ -47,10 +47,9 @@ const (
 func securityVariables() []Variable {
 	return []Variable{
 		{
-			Name:    kafkaTLS,
-			Default: "off",
-			Description: "Connect to the brokers with TLS 1.2 or later. Broker certificates are always verified. " +
-				"An `SSL://` or `SASL_SSL://` prefix in `OUTBOXD_KAFKA_BROKERS` turns it on.",
+			Name:        kafkaTLS,
+			Default:     "off",
+			Description: "If `on`, connect with TLS 1.2 or later. The brokers' certificates are always verified.",
 			kind: kind{"on, off", func(c *Config, v string) error {
 				on, ok := parseBool(v)
 				if !ok {
@@ -63,7 +62,7 @@ func securityVariables() []Variable {
 		{
 			Name:        "OUTBOXD_KAFKA_TLS_CA_FILE",
 			Unset:       "the system's root CAs",
-			Description: "CA certificates for verifying the brokers. All TLS files are reread for each connection.",
+			Description: "CA certificates for verifying the brokers. All TLS files are in PEM format.",
 			kind:        pemFile(func(c *Config) *string { return &c.Kafka.Security.CAFile }),
 		},
 		{
@@ -87,11 +86,10 @@ func securityVariables() []Variable {
 				func(s string) bool { return hostName.MatchString(s) || net.ParseIP(s) != nil }),
 		},
 		{
-			Name:  saslMechanism,
-			Unset: "no SASL",
-			Description: "SASL mechanism for authenticating to the brokers. " +
-				"`AWS_MSK_IAM` uses [IAM tokens](../connect/aws-iam.md) for Amazon MSK, and turns TLS on.",
-			kind: choice(func(c *Config) *string { return &c.Kafka.Security.Mechanism }, []string{"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", oauthBearer, MSKIAM}),
+			Name:        saslMechanism,
+			Unset:       "no SASL",
+			Description: "`PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER`, or `AWS_MSK_IAM` for [Amazon MSK](../connect/aws-iam.md), which turns TLS on.",
+			kind:        choice(func(c *Config) *string { return &c.Kafka.Security.Mechanism }, []string{"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", oauthBearer, MSKIAM}),
 		},
 		{
 			Name:        saslPrefix + "USERNAME",
@@ -103,13 +101,13 @@ func securityVariables() []Variable {
 			Name:        saslPrefix + "PASSWORD",
 			Unset:       "required by PLAIN and SCRAM",
 			Secret:      true,
-			Description: "SASL password. A password file is reread for each authentication.",
+			Description: "SASL password.",
 			kind:        secretText(),
 		},
 		{
 			Name:        saslPrefix + "OAUTH_TOKEN_URL",
 			Unset:       "OAUTHBEARER requires this or the token file",
-			Description: "OAuth 2 token endpoint for the client credentials grant (RFC 6749, section 4.4).",
+			Description: "OAuth 2 token endpoint for the client credentials grant. It needs `https`, unless it is on this machine.",
 			kind: kind{"https://host/path, or http:// on this machine", func(c *Config, v string) error {
 				u, err := url.Parse(v)
 				switch {
@@ -125,14 +123,14 @@ func securityVariables() []Variable {
 		{
 			Name:        saslPrefix + "OAUTH_CLIENT_ID",
 			Unset:       "required with the token URL",
-			Description: "OAuth client ID.",
+			Description: "OAuth client id.",
 			kind:        text(func(c *Config) *string { return &c.Kafka.Security.OAuth.ClientID }),
 		},
 		{
 			Name:        saslPrefix + "OAUTH_CLIENT_SECRET",
 			Unset:       "required with the token URL",
 			Secret:      true,
-			Description: "OAuth client secret. A secret file is reread for each token request.",
+			Description: "OAuth client secret.",
 			kind:        secretText(),
 		},
 		{
@@ -142,16 +140,15 @@ func securityVariables() []Variable {
 			kind:        text(func(c *Config) *string { return &c.Kafka.Security.OAuth.Scope }),
 		},
 		{
-			Name:  saslPrefix + "OAUTH_TOKEN_FILE",
-			Unset: "OAUTHBEARER requires this or the token URL",
-			Description: "File that holds an access token, refreshed by another process. " +
-				"It is reread for each authentication.",
-			kind: describedText("the path of a file", func(c *Config) *string { return &c.Kafka.Security.OAuth.TokenFile }),
+			Name:        saslPrefix + "OAUTH_TOKEN_FILE",
+			Unset:       "OAUTHBEARER requires this or the token URL",
+			Description: "File with an access token that another process refreshes.",
+			kind:        describedText("the path of a file", func(c *Config) *string { return &c.Kafka.Security.OAuth.TokenFile }),
 		},
 		{
 			Name:        saslPrefix + "OAUTH_EXTENSIONS",
 			Unset:       "none",
-			Description: "SASL extensions to send with the token, such as `logicalCluster=lkc-1`.",
+			Description: "List of SASL extensions to send with the token, such as `logicalCluster=lkc-1`.",
 			kind: parsed("name=value[,…], where a name has only letters and is not auth",
 				func(c *Config) *map[string]string { return &c.Kafka.Security.OAuth.Extensions }, parseExtensions),
 		},

@@ -20,7 +20,7 @@ type Variable struct {
 	Name        string
 	Default     string // parsed like a supplied value; if empty, see Unset
 	Unset       string // describes the behavior when there is no Default
-	Description string // a single line of Markdown
+	Description string // a single line of Markdown, which names every keyword that the variable accepts
 	Secret      bool   // masked, and may be supplied as NAME_FILE
 	Alias       string // an alternative name
 	kind               // parses the value and stores it in the Config
@@ -88,39 +88,38 @@ func connectorVariables() []Variable {
 		{
 			Name:        "OUTBOXD_NAME",
 			Unset:       "derived from database and first table",
-			Description: "Connector name. It identifies the lease and the checkpoint, labels the metrics, and names the slot and publication (with `_` for `-`).",
+			Description: "Connector name, of up to 40 lower-case letters, digits and hyphens. It identifies the lease and the checkpoint, labels the metrics, and names the slot and publication (with `_` for `-`).",
 			kind:        checked("1 to 40 of a-z, 0-9 and -", func(c *Config) *string { return &c.Name }, validName),
 		},
 		{
 			Name:        "OUTBOXD_START",
 			Default:     "auto",
-			Description: "Where a [first start](../operate/deployment.md#first-start) begins, and a [table that is added](../operate/changing.md#adding-a-table). `auto`: start only if the table is empty. `now`: leave the existing rows out. `snapshot`: publish them first. `resume`: require a checkpoint or a slot. `now:YYYY-MM-DD` and `snapshot:YYYY-MM-DD` hold through that day in UTC, and then mean `resume`.",
+			Description: "What a [first start](../operate/deployment.md#first-start), or an [added table](../operate/changing.md#adding-a-table), does with existing rows. `auto` starts only if there are none, `now` leaves them out, and `snapshot` publishes them first. `resume` requires a checkpoint or a slot. `now:YYYY-MM-DD` and `snapshot:YYYY-MM-DD` hold through that day in UTC, and then mean `resume`.",
 			kind:        startSetting(),
 		},
 		{
 			Name:        "OUTBOXD_SNAPSHOT_WHERE",
 			Unset:       "all rows",
-			Description: "SQL condition that selects the rows to publish in the initial snapshot of each table, including a table added later.",
+			Description: "SQL condition that selects the rows of each table's snapshot, including a table that is added later.",
 			kind:        text(func(c *Config) *string { return &c.Snapshot.Where }),
 		},
 		{
 			Name:        "OUTBOXD_SNAPSHOT_ORDER_BY",
 			Unset:       "an integer key that is not pooled, or else a time column and the key",
-			Description: "SQL expressions that sort the rows of a snapshot, `recover` and `replay` in ascending order, and so order the events of an aggregate. Required if the [order](snapshots.md#order) cannot be inferred from the table.",
+			Description: "SQL expressions that sort the rows of a snapshot, `recover` and `replay` in ascending order. Required if the table does not show their [order](snapshots.md#order).",
 			kind:        text(func(c *Config) *string { return &c.Snapshot.OrderBy }),
 		},
 		{
 			Name:        "OUTBOXD_DELIVERY",
 			Default:     "at-least-once",
-			Description: "Delivery guarantee. With [`exactly-once`](../guarantees.md#exactly-once), consumers with `isolation.level=read_committed` see no duplicates. It requires the Kafka sink and a Kafka checkpoint.",
+			Description: "With [`exactly-once`](../guarantees.md#exactly-once), consumers that read only committed records see no duplicates. It requires the Kafka sink and a Kafka checkpoint.",
 			kind:        choice(func(c *Config) *string { return &c.Delivery }, []string{"at-least-once", ExactlyOnce}),
 		},
 		{
-			Name:    "OUTBOXD_TRANSACTION_INTERVAL",
-			Default: "100ms",
-			Description: "With exactly-once, the longest a published event waits for its commit. " +
-				"A longer interval lowers overhead and raises latency. At most a third of the timeout.",
-			kind: duration(func(c *Config) *time.Duration { return &c.Transaction.Interval }, time.Millisecond),
+			Name:        "OUTBOXD_TRANSACTION_INTERVAL",
+			Default:     "100ms",
+			Description: "With exactly-once, the longest that an event waits for its commit. A longer interval lowers overhead. It can be at most a third of the timeout.",
+			kind:        duration(func(c *Config) *time.Duration { return &c.Transaction.Interval }, time.Millisecond),
 		},
 		{
 			Name:    "OUTBOXD_TRANSACTION_TIMEOUT",
@@ -132,7 +131,7 @@ func connectorVariables() []Variable {
 		{
 			Name:        "OUTBOXD_ON_REJECT",
 			Default:     "stop",
-			Description: "What to do with a [rejected event](../operate/rejected-events.md). `stop`: stop before it, with exit code 4. `dead-letter`: park it, and the later events of its aggregate. `skip`: drop it, and publish the later ones.",
+			Description: "What to do with a [rejected event](../operate/rejected-events.md): `stop` before it, park it and its aggregate's later events (`dead-letter`), or `skip` it, so that it is never published.",
 			kind:        choice(func(c *Config) *string { return &c.OnReject }, []string{"stop", "dead-letter", "skip"}),
 		},
 		{
@@ -142,37 +141,33 @@ func connectorVariables() []Variable {
 			kind:        checked("a topic name", func(c *Config) *string { return &c.DeadLetterTopic }, validTopic),
 		},
 		{
-			Name:    "OUTBOXD_PARK_MAX",
-			Default: "10000",
-			Description: "Maximum number of parked aggregates, topics and keyless events. " +
-				"Exceeding it stops publishing with exit code 4.",
-			kind: integer(func(c *Config) *int { return &c.ParkMax }, 1e6, noSpecialValue),
+			Name:        "OUTBOXD_PARK_MAX",
+			Default:     "10000",
+			Description: "Maximum number of parked aggregates, topics and keyless events, up to a million. Exceeding it stops publishing.",
+			kind:        integer(func(c *Config) *int { return &c.ParkMax }, 1e6, noSpecialValue),
 		},
 		{
 			Name:        "OUTBOXD_REJECT_AFTER",
 			Default:     "1m",
-			Description: "How long to retry a recoverable Kafka error (unknown topic, missing ACL, policy violation, invalid record) before rejecting the event. Oversized records, invalid timestamps and invalid topic names are rejected immediately. With exactly-once it is capped at half of `OUTBOXD_TRANSACTION_TIMEOUT`, except for a [missing topic](../operate/rejected-events.md#missing-topics).",
+			Description: "How long to retry a Kafka error that someone may fix, such as a missing topic or ACL, before the event is rejected. With exactly-once it is capped at half of `OUTBOXD_TRANSACTION_TIMEOUT`, except for a [missing topic](../operate/rejected-events.md#missing-topics).",
 			kind:        duration(func(c *Config) *time.Duration { return &c.Kafka.RejectAfter }, time.Millisecond),
 		},
 		{
 			Name:        "OUTBOXD_ON_STOP",
 			Default:     "exit",
-			Description: "What to do after an error with exit code 3 or 4. `exit`: exit with that code. `hold`: [keep running](../operate/deployment.md#held-instances) without publishing, until the cause is gone. The container image sets `hold`.",
+			Description: "What to do after an error with exit code 3 or 4: `exit`, or [`hold`](../operate/deployment.md#held-instances) without publishing until the cause is gone. The container image sets `hold`.",
 			kind:        choice(func(c *Config) *string { return &c.OnStop }, []string{"exit", "hold"}),
 		},
 		{
-			Name:    "OUTBOXD_ON_LOST_POSITION",
-			Default: "stop",
-			Description: "What to do when the slot is gone or unread binlogs were purged. " +
-				"`stop`: stop with `position_lost`. " +
-				"`recover`: [publish the missed events from the table](../operate/automatic-recovery.md) and continue. " +
-				"Set it only if the application does not delete undelivered rows.",
-			kind: choice(func(c *Config) *string { return &c.OnLostPosition }, []string{"stop", "recover"}),
+			Name:        "OUTBOXD_ON_LOST_POSITION",
+			Default:     "stop",
+			Description: "What to do when the slot or unread binlogs are gone: `stop`, or [`recover`](../operate/automatic-recovery.md) the missed events from the table. Choose `recover` only if the application does not delete undelivered rows.",
+			kind:        choice(func(c *Config) *string { return &c.OnLostPosition }, []string{"stop", "recover"}),
 		},
 		{
 			Name:        "OUTBOXD_STRICT_ENV",
 			Default:     "true",
-			Description: "Treat an unknown `OUTBOXD_` variable as an error. If `false`, it is a warning.",
+			Description: "Treat an unknown `OUTBOXD_` variable as an error, and not as a warning.",
 			// Not stored: checkUnknown reads the setting.
 			kind: boolean(func(*Config) *bool { return new(bool) }),
 		},
@@ -182,12 +177,10 @@ func connectorVariables() []Variable {
 func sourceVariables() []Variable {
 	return []Variable{
 		{
-			Name:   "OUTBOXD_SOURCE_URL",
-			Unset:  "required",
-			Secret: true,
-			Description: "Database URL, JDBC URL or connection string; see the forms for [Postgres](connection-strings.md#postgres) and [MySQL](connection-strings.md#mysql-and-mariadb). " +
-				"`postgres://` accepts libpq parameters. " +
-				"`mysql://` and its synonym `mariadb://` accept `socket`, the file paths `ssl-ca`, `ssl-cert` and `ssl-key`, and `ssl-mode`: `DISABLED`, `PREFERRED` (the default), `REQUIRED`, `VERIFY_CA` (the default with `ssl-ca`) or `VERIFY_IDENTITY`.",
+			Name:        "OUTBOXD_SOURCE_URL",
+			Unset:       "required",
+			Secret:      true,
+			Description: "Database URL, such as `postgres://user@host:5432/shop`, or another [connection string](connection-strings.md). It can list several hosts, separated by commas. `postgres://` accepts libpq's parameters. `mysql://` accepts `socket`, the files `ssl-ca`, `ssl-cert` and `ssl-key`, and `ssl-mode`: `DISABLED`, `PREFERRED` (the default), `REQUIRED`, `VERIFY_CA` (the default with `ssl-ca`) or `VERIFY_IDENTITY`.",
 			kind: kind{urlSyntax, func(c *Config, v string) error {
 				a, err := parseURL(v)
 				// The scheme may be known even after an error, and later variables are parsed by its rules.
@@ -202,63 +195,53 @@ func sourceVariables() []Variable {
 		{
 			Name:        "OUTBOXD_SOURCE_USER",
 			Unset:       "from the URL",
-			Description: "Overrides the user in the URL. Not percent-encoded.",
+			Description: "Overrides the user in the URL. Do not percent-encode it.",
 			kind:        text(func(c *Config) *string { return &c.Source.User }),
 		},
 		{
-			Name:   "OUTBOXD_SOURCE_PASSWORD",
-			Unset:  "from the URL",
-			Secret: true,
-			Description: "Overrides the password in the URL. Not percent-encoded. " +
-				"A password file is reread for each connection.",
-			kind: secretText(),
+			Name:        "OUTBOXD_SOURCE_PASSWORD",
+			Unset:       "from the URL",
+			Secret:      true,
+			Description: "Overrides the password in the URL. Do not percent-encode it.",
+			kind:        secretText(),
 		},
 		{
-			Name:    sourceAuth,
-			Default: "password",
-			Description: "How to authenticate to the database. " +
-				"`aws-iam` uses [IAM tokens](../connect/aws-iam.md) for Amazon RDS and Aurora, always over TLS. " +
-				"It also applies to `OUTBOXD_SETUP_URL` and `OUTBOXD_MAINTENANCE_URL`, unless they contain a password.",
-			kind: choice(func(c *Config) *string { return &c.Source.Auth }, []string{"password", awsIAM}),
+			Name:        sourceAuth,
+			Default:     "password",
+			Description: "`aws-iam` logs in to Amazon RDS and Aurora with [IAM tokens](../connect/aws-iam.md). It also applies to `OUTBOXD_SETUP_URL` and `OUTBOXD_MAINTENANCE_URL`, unless they contain a password.",
+			kind:        choice(func(c *Config) *string { return &c.Source.Auth }, []string{"password", awsIAM}),
 		},
 		{
-			Name:    "OUTBOXD_TABLES",
-			Default: "outbox",
-			Description: "Outbox tables, or `none` with `OUTBOXD_POSTGRES_MESSAGE_PREFIX`. " +
-				"In an unquoted name, `*` matches any characters; see [A table per tenant](../connect/tenants.md). " +
-				"With `alias=table`, the alias labels the table's metrics, and variables such as `OUTBOXD_TABLE_ALIAS_COLUMN_ID` override the [event mapping](#event-mapping) for that table. " +
-				"Postgres folds unquoted names to lower case, and the schema defaults to the URL's `schema` or `currentSchema`, if any. " +
-				"MySQL uses names as written, and the schema defaults to the URL's database.",
+			Name:        "OUTBOXD_TABLES",
+			Default:     "outbox",
+			Description: "List of outbox tables, each as `[alias=][schema.]table`. The schema defaults to the URL's, which on MySQL is its database. Put a name in double quotes or backquotes if it has dots or, on Postgres, capitals. In an unquoted name, `*` [matches any characters](../connect/tenants.md). An alias labels the table's metrics, and lets it have [its own mapping](../events/records.md#columns), as with `OUTBOXD_TABLE_ALIAS_COLUMN_ID`.",
 			kind: kind{tablesSyntax, func(c *Config, v string) (err error) {
 				c.Tables, err = parseTables(v, identifierRulesFor(c.Source))
 				return err
 			}},
 		},
 		{
-			Name:  "OUTBOXD_ON_UPDATE",
-			Unset: "`ignore` with `OUTBOXD_MARK_DELIVERED`, or if the table has a column that a worker updates, such as `status`; otherwise `warn`",
-			Description: "What to do when an outbox row is updated after its commit: `ignore` it, `warn` in the log (rate-limited), or `stop` with exit code 4. Such updates are never published. " +
-				"On Postgres this needs an existing publication, such as Debezium's, because the one outboxd creates includes only inserts. " +
-				"An [update of a published column](../events/records.md#updated-rows) has a warning of its own, and keeps its row from being purged. Only an explicit `ignore` turns that off. It also publishes a row as it was inserted, if its own transaction updates it.",
-			kind: choice(func(c *Config) *string { return &c.OnUpdate }, []string{"ignore", "warn", "stop"}),
+			Name:        "OUTBOXD_ON_UPDATE",
+			Unset:       "`ignore` with `OUTBOXD_MARK_DELIVERED`, or if the table has a column that a worker updates, such as `status`; otherwise `warn`",
+			Description: "What to do when a row is [updated](../events/records.md#updated-rows) after its commit: `ignore` it, `warn`, or `stop`. On Postgres, that needs a publication with updates. If you set `ignore` yourself, outboxd also publishes each row as it was inserted, and purges rows whose published columns have changed.",
+			kind:        choice(func(c *Config) *string { return &c.OnUpdate }, []string{"ignore", "warn", "stop"}),
 		},
 		{
-			Name:    "OUTBOXD_ON_REUSED_IDS",
-			Default: "stop",
-			Description: "MySQL and MariaDB: what to do when new events get the [ids of published ones](errors.md#reused-ids), as after `TRUNCATE`: `stop` with exit code 4, or `publish` them unchanged. " +
-				"Consumers that deduplicate by id discard such events, so leave `publish` set only in a test system.",
-			kind: choice(func(c *Config) *string { return &c.OnReusedIDs }, []string{"stop", "publish"}),
+			Name:        "OUTBOXD_ON_REUSED_IDS",
+			Default:     "stop",
+			Description: "What to do on MySQL and MariaDB when new events get the [ids of published ones](errors.md#reused-ids), as after `TRUNCATE`. Consumers that deduplicate discard such events, so choose `publish` only in a test system.",
+			kind:        choice(func(c *Config) *string { return &c.OnReusedIDs }, []string{"stop", "publish"}),
 		},
 		{
 			Name:        "OUTBOXD_WAIT_FOR_VISIBILITY",
 			Default:     "false",
-			Description: "Publish an event only when other sessions on the server can see its transaction, for consumers that read the data back. MySQL needs `gtid_mode=ON`.",
+			Description: "Publish an event only when other sessions [can see its transaction](consumers.md#visibility).",
 			kind:        boolean(func(c *Config) *bool { return &c.WaitForVisibility }),
 		},
 		{
 			Name:        "OUTBOXD_MYSQL_SERVER_ID",
 			Unset:       "derived from name and source",
-			Description: "Server ID for the replication connection. It must be unique among the server's replicas.",
+			Description: "Server id for the replication connection. It must be unique among the server's replicas.",
 			kind:        positiveUint32(func(c *Config) *uint32 { return &c.MySQL.ServerID }, 1<<32-1),
 		},
 		{
@@ -276,22 +259,21 @@ func sourceVariables() []Variable {
 		{
 			Name:        "OUTBOXD_POSTGRES_PUBLICATION",
 			Unset:       "derived from the connector name",
-			Description: "Name of the publication. Case-sensitive; do not quote it.",
+			Description: "Name of the publication. It is case-sensitive, and takes no quotes.",
 			kind: checked("1 to 63 bytes", func(c *Config) *string { return &c.Postgres.Publication },
 				func(s string) bool { return len(s) <= maxPostgresIdentifierBytes && !strings.ContainsRune(s, 0) }),
 		},
 		{
 			Name:        "OUTBOXD_POSTGRES_MESSAGE_PREFIX",
 			Unset:       "none",
-			Description: "Publish the [logical messages](../events/logical-messages.md) with this prefix, in addition to table rows or, with `OUTBOXD_TABLES=none`, instead of them.",
+			Description: "Also publish the [logical messages](../events/logical-messages.md) with this prefix. With `OUTBOXD_TABLES=none`, publish only those.",
 			kind:        checked(shortTextSyntax, func(c *Config) *string { return &c.Postgres.MessagePrefix }, validShortText),
 		},
 		{
-			Name:    "OUTBOXD_POSTGRES_FAILOVER_SLOT",
-			Default: "false",
-			Description: "Use a failover slot. Standbys with `sync_replication_slots` keep a copy, so outboxd can continue on a promoted standby. " +
-				"Requires PostgreSQL 17 or later.",
-			kind: boolean(func(c *Config) *bool { return &c.Postgres.Failover }),
+			Name:        "OUTBOXD_POSTGRES_FAILOVER_SLOT",
+			Default:     "false",
+			Description: "Use a [failover slot](../connect/failover.md#postgres), so that outboxd can continue on a promoted standby. Requires PostgreSQL 17 or later.",
+			kind:        boolean(func(c *Config) *bool { return &c.Postgres.Failover }),
 		},
 		{
 			Name:        "OUTBOXD_POSTGRES_WAIT_FOR_STANDBY",
@@ -307,11 +289,10 @@ func sourceVariables() []Variable {
 			kind: boolean(func(c *Config) *bool { return &c.AutoSetup }),
 		},
 		{
-			Name:   "OUTBOXD_SETUP_URL",
-			Unset:  "the source URL",
-			Secret: true,
-			Description: "Database URL used only by `setup`, for a user with more privileges. " +
-				"Postgres only, because `setup` creates nothing in MySQL.",
+			Name:        "OUTBOXD_SETUP_URL",
+			Unset:       "the source URL",
+			Secret:      true,
+			Description: "Postgres URL of a user with more privileges, which only `setup` uses.",
 			kind: kind{postgresURLSyntax, func(c *Config, v string) error {
 				a, err := parseLoginURL(v)
 				c.SetupURL.URL = a.String()
@@ -333,58 +314,51 @@ func sinkVariables() []Variable {
 		{
 			Name:        "OUTBOXD_SINK",
 			Default:     "kafka",
-			Description: "Where to publish. `stdout` writes JSON lines.",
+			Description: "Where to publish. `stdout` [writes JSON lines](../connect/kafka.md#running-without-kafka).",
 			kind:        choice(func(c *Config) *string { return &c.Sink }, []string{"kafka", "stdout"}),
 		},
 		{
-			Name:  kafkaBrokers,
-			Unset: "required with the Kafka sink",
-			Alias: "OUTBOXD_KAFKA_BOOTSTRAP_SERVERS",
-			Description: "Bootstrap brokers. The port defaults to 9092. " +
-				"A listener prefix such as `PLAINTEXT://` is accepted: one with `SSL` or `TLS` in its name turns TLS on, and one with `SASL` requires a mechanism.",
-			kind: parsed("host[:port][,…]", func(c *Config) *[]string { return &c.Kafka.Brokers }, parseBrokers),
+			Name:        kafkaBrokers,
+			Unset:       "required with the Kafka sink",
+			Alias:       "OUTBOXD_KAFKA_BOOTSTRAP_SERVERS",
+			Description: "List of bootstrap brokers, each as `host[:port]`. The port defaults to 9092. A listener prefix such as `PLAINTEXT://` is accepted, and one with `SSL` or `TLS` in its name, such as `SASL_SSL://`, turns TLS on.",
+			kind:        parsed("host[:port][,…]", func(c *Config) *[]string { return &c.Kafka.Brokers }, parseBrokers),
 		},
 		{
 			Name:        "OUTBOXD_KAFKA_CLIENT_ID",
 			Default:     "outboxd",
-			Description: "Client id in every request to the brokers, by which their logs and [quotas](../connect/kafka.md#quotas) tell connectors apart.",
+			Description: "Client id, by which the brokers' logs and [quotas](../connect/kafka.md#quotas) tell connectors apart.",
 			kind:        checked(shortTextSyntax, func(c *Config) *string { return &c.Kafka.ClientID }, validShortText),
 		},
 		{
-			Name:    "OUTBOXD_KAFKA_COMPRESSION",
-			Default: "lz4",
-			Description: "Compression codec for record batches. " +
-				"Some consumers need [an extra package](../events/consuming.md#compression) for all but `none` and `gzip`.",
-			kind: choice(func(c *Config) *string { return &c.Kafka.Compression }, []string{"none", "gzip", "snappy", "lz4", "zstd"}),
+			Name:        "OUTBOXD_KAFKA_COMPRESSION",
+			Default:     "lz4",
+			Description: "`none`, `gzip`, `snappy`, `lz4` or `zstd`. Some consumers need [an extra package](../events/consuming.md#compression) for the last three.",
+			kind:        choice(func(c *Config) *string { return &c.Kafka.Compression }, []string{"none", "gzip", "snappy", "lz4", "zstd"}),
 		},
 		{
-			Name:    "OUTBOXD_KAFKA_LINGER",
-			Default: "5ms",
-			Description: "How long after the previous produce request to wait for more events. " +
-				"A longer time spares the brokers, and `0s` gives the lowest latency. " +
-				"Sparse events are sent immediately, and frequent ones wait up to 40% of this time. " +
-				"All of it applies after large requests or while one is in flight, and up to 16 times as much in a backlog.",
-			kind: duration(func(c *Config) *time.Duration { return &c.Kafka.Linger }, 0),
+			Name:        "OUTBOXD_KAFKA_LINGER",
+			Default:     "5ms",
+			Description: "How long to wait for more events after a produce request. A longer time spares the brokers, and `0s` gives the lowest latency. Sparse events never wait, and a backlog may wait longer.",
+			kind:        duration(func(c *Config) *time.Duration { return &c.Kafka.Linger }, 0),
 		},
 		{
-			Name:    "OUTBOXD_KAFKA_BATCH_BYTES",
-			Default: "1MiB",
-			Description: "Amount of waiting events at which a produce request no longer lingers. " +
-				"The producer's buffer is twice as large, but from 2MiB to 16MiB; a larger one helps with distant brokers or thousands of partitions.",
-			kind: size(func(c *Config) *int { return &c.Kafka.BatchBytes }, 1<<10, limit),
+			Name:        "OUTBOXD_KAFKA_BATCH_BYTES",
+			Default:     "1MiB",
+			Description: "Size of the waiting events at which a request is sent without further delay. A larger value, up to 8MiB, also enlarges the producer's buffer, which helps with distant brokers or thousands of partitions.",
+			kind:        size(func(c *Config) *int { return &c.Kafka.BatchBytes }, 1<<10, limit),
 		},
 		{
 			Name:        "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES",
 			Default:     "1MiB",
-			Description: "Maximum uncompressed size of a record's key, value and headers. Larger events are [rejected](../operate/rejected-events.md#size-limit).",
+			Description: "Maximum uncompressed size of a record's key, value and headers, up to 90MiB. Larger events are [rejected](../operate/rejected-events.md#size-limit).",
 			kind:        size(func(c *Config) *int { return &c.Kafka.MaxMessageBytes }, 1<<10, limit),
 		},
 		{
-			Name:    "OUTBOXD_KAFKA_PARTITIONER",
-			Default: "murmur2",
-			Description: "Assigns a key to the same partition as another client does by default: `murmur2` for Java and Debezium, `crc32` for librdkafka, `fnv1a` for sarama. " +
-				"Changing it moves keys.",
-			kind: choice(func(c *Config) *string { return &c.Kafka.Partitioner }, partitioner.Names()),
+			Name:        "OUTBOXD_KAFKA_PARTITIONER",
+			Default:     "murmur2",
+			Description: "[Assigns keys to partitions](../connect/kafka.md#partitioners) as another client does by default: `murmur2` for Java and Debezium, `crc32` for librdkafka, `fnv1a` for sarama. Changing it moves keys.",
+			kind:        choice(func(c *Config) *string { return &c.Kafka.Partitioner }, partitioner.Names()),
 		},
 		{
 			Name:    "OUTBOXD_KAFKA_CREATE_TOPICS",
@@ -414,9 +388,8 @@ func runtimeVariables() []Variable {
 			Name: "OUTBOXD_CHECKPOINT",
 			Unset: "`" + kafkaCheckpoint + "` with the Kafka sink (exactly-once: `" + kafkaCheckpoint +
 				".NAME`), `" + fileCheckpoint + "` with stdout",
-			Description: "Where to store the checkpoint: a file, or a compacted topic with one partition. " +
-				"Connectors can share the topic, and `run` creates it if it is missing.",
-			kind: kind{checkpointSyntax, func(c *Config, v string) error { return c.Checkpoint.set(v) }},
+			Description: "Where to store the checkpoint: `file:PATH`, or `kafka:TOPIC` for a compacted topic with one partition, which connectors can share.",
+			kind:        kind{checkpointSyntax, func(c *Config, v string) error { return c.Checkpoint.set(v) }},
 		},
 		{
 			Name:        "OUTBOXD_CHECKPOINT_INTERVAL",
@@ -464,7 +437,7 @@ func httpAndLogVariables() []Variable {
 		{
 			Name:        "OUTBOXD_HTTP_ADDR",
 			Default:     "127.0.0.1:8080",
-			Description: "Listen address for `/livez`, `/readyz`, `/metrics`, `/status` and the status page at `/`.",
+			Description: "Listen address for `/livez`, `/readyz`, `/metrics`, `/status` and the status page at `/`, or `off`.",
 			kind:        kind{"[host]:port, or off", setHTTPAddr},
 		},
 		{
@@ -483,11 +456,10 @@ func httpAndLogVariables() []Variable {
 			kind: secretText(),
 		},
 		{
-			Name:   "OUTBOXD_HTTP_TOKEN",
-			Unset:  "none: HTTP is read-only",
-			Secret: true,
-			Description: "Bearer token that enables `/actions/`, which CLI commands use to control a running instance. " +
-				"Set it for both the instance and the commands. It must differ from the view token.",
+			Name:        "OUTBOXD_HTTP_TOKEN",
+			Unset:       "none: HTTP is read-only",
+			Secret:      true,
+			Description: "Bearer token that enables `/actions/`, through which commands control a running instance. Set it for both. It needs at least 16 characters, and must differ from the view token.",
 			kind: kind{"at least 16 characters", func(_ *Config, v string) error {
 				if len(v) < 16 {
 					return errors.New("is too short")
@@ -498,7 +470,7 @@ func httpAndLogVariables() []Variable {
 		{
 			Name:        "OUTBOXD_HTTP_SHOW_PAYLOADS",
 			Default:     "false",
-			Description: "Show the first 1 KiB of recent payloads on the status page, and allow `outboxd parked show --show-payload` to print parked payloads in full.",
+			Description: "Show the first 1 KiB of recent payloads on the status page, and allow `outboxd parked show --show-payload`.",
 			kind:        boolean(func(c *Config) *bool { return &c.ShowPayloads }),
 		},
 		{
@@ -510,7 +482,7 @@ func httpAndLogVariables() []Variable {
 		{
 			Name:        "OUTBOXD_LOG_LEVEL",
 			Default:     "info",
-			Description: "Minimum log level.",
+			Description: "`debug`, `info`, `warn` or `error`.",
 			kind: choice(func(c *Config) *string { return &c.LogLevel }, []string{"debug", "info", "warn", "error"}).
 				withSynonyms(logLevelSynonyms),
 		},
