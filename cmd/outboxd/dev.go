@@ -19,13 +19,7 @@ and creates the topics; without brokers it prints the events.
 It waits for the servers and the table, publishes the existing rows and then
 the new ones. It starts over when the database is reset or a topic is deleted,
 so it may repeat events. It keeps no checkpoint, skips rejected events, and
-refuses a table that it can see a connector publishes.
-
-Postgres refuses to drop a database while dev reads it. Let your test runner
-keep its database, or stop dev first.
-
-It listens on OUTBOXD_HTTP_ADDR only while it is publishing, so
-"outboxd status" can serve as its health check.`,
+is not for production. Postgres refuses to drop a database while dev reads it.`,
 		Example: `  export OUTBOXD_SOURCE_URL=postgres://user:password@localhost:5432/database
   outboxd dev
   OUTBOXD_KAFKA_BROKERS=localhost:9092 outboxd dev`,

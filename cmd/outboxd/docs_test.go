@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 )
@@ -23,6 +24,10 @@ const referenceIntro = "# Commands\n\n" +
 	"Without a command, outboxd runs the connector.\n\n" +
 	"Commands read the [configuration](configuration.md) from the environment and from `--env-file FILE`; the environment\n" +
 	"takes precedence. Results go to stdout and logs to stderr. [Errors](errors.md) explains the exit codes.\n\n" +
+	"Many commands take these flags, as their usage lines show:\n\n" +
+	"- `--json` prints the result as JSON.\n" +
+	"- `--reason TEXT` records the text in the audit log.\n" +
+	"- `--yes` skips the prompt for confirmation.\n\n" +
 	"| Command | Purpose |\n|---|---|\n"
 
 // allCommands returns the descendants of cmd, grouped as in the help.
@@ -54,13 +59,36 @@ func reference(root *cobra.Command) string {
 		if !cmd.Runnable() {
 			continue
 		}
-		fmt.Fprintf(&sections, "\n```text\n%s\n", cmd.UseLine())
-		if flags := cmd.LocalFlags().FlagUsagesWrapped(110); flags != "" {
-			sections.WriteString("\n" + strings.ReplaceAll("\n"+flags, "\n    ", "\n")[1:])
-		}
-		fmt.Fprintf(&sections, "\nExamples:\n%s\n```\n", cmd.Example)
+		fmt.Fprintf(&sections, "\n```text\n%s```\n", synopsis(cmd))
 	}
 	return referenceIntro + index.String() + sections.String()
+}
+
+// synopsis returns a command's usage line, flags and examples. The flags that referenceIntro explains appear only in the
+// usage line, and a first example that is only the command's name is omitted.
+func synopsis(cmd *cobra.Command) string {
+	var explained cobra.Command
+	new(process).addChangeFlags(&explained)
+
+	usage := strings.TrimSuffix(cmd.UseLine(), " [flags]")
+	own := pflag.NewFlagSet(cmd.Name(), pflag.ContinueOnError)
+	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		switch common := explained.Flag(f.Name); {
+		case common == nil || common.Usage != f.Usage:
+			own.AddFlag(f)
+		case !strings.Contains(usage, "--"+f.Name):
+			value, _ := pflag.UnquoteUsage(f)
+			usage += " [" + strings.TrimSpace("--"+f.Name+" "+value) + "]"
+		}
+	})
+	text := usage + "\n"
+	if flags := own.FlagUsagesWrapped(110); flags != "" {
+		text = usage + " [flags]\n" + strings.ReplaceAll("\n"+flags, "\n    ", "\n")
+	}
+	if examples := strings.TrimPrefix(cmd.Example+"\n", "  "+cmd.CommandPath()+"\n"); examples != "" {
+		text += "\nExamples:\n" + examples
+	}
+	return text
 }
 
 func newTestRoot() *cobra.Command {

@@ -35,23 +35,19 @@ func newPurgeCommand(p *process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "purge --older-than AGE",
 		Short: "Delete old rows that are proven delivered",
-		Long: `Delete the outbox rows that are older than AGE and proven delivered. Rows that
-are pending, parked, excluded, missing or unknown are kept.
-The command can run beside the connector, and can be repeated. If it finds
-events missing from Kafka, it purges the other rows, and the exit code is 1.
+		Long: `Delete the outbox rows that are older than AGE and proven delivered. It can run
+beside the connector, and can be repeated. If it finds events missing from
+Kafka, it purges the other rows, and the exit code is 1.
 
-A row's age comes from OUTBOXD_COLUMN_TIMESTAMP if that is a timestamp column,
-or else from a timestamp column with a usual name such as created_at, or else
-from OUTBOXD_COLUMN_TIMESTAMP if it holds a Unix time. Rows in which that column
-is NULL or zero are counted, and only --older-than 0s deletes them.
+A row's age comes from OUTBOXD_COLUMN_TIMESTAMP, or from a column with a usual
+name such as created_at. Only --older-than 0s deletes rows without an age.
 
-Rows that predate the checkpoint's ledger are unknown (unverified).
---since or --from-id states that from there on they were left to this connector.
+Rows that are pending, parked, excluded, missing or unknown are kept, and the
+output says why. If outboxd has no evidence for old rows, --since or --from-id
+states that this connector has published those from there on.
 
-Rows that were found missing, or that went to an earlier cluster, topic or key,
-stay until they have a record or are given up. The output has the NAME for
---give-up, which also holds for later purges. Without --older-than, it deletes
-nothing itself.
+--give-up takes a NAME from the output, and also holds for later purges.
+Without --older-than, it deletes nothing itself.
 
 --include-left-out also deletes the rows that the first start left out. outboxd
 never published them, so use it only if something else did, such as a poller.`,

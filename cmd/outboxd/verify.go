@@ -50,9 +50,8 @@ topics of two relays instead. The first line is the verdict. The exit code is 1
 if there are differences, or if the status of an event is unknown.
 
 To ask whether one event went out, pass its id to both --from-id and --to-id.
-The answer says that it is delivered, and where, or that it is pending, parked,
-excluded, missing or unknown, and why. An id without a row is no failure.
---aggregate and --where give that answer for each row that they select.
+An id without a row is no failure. --aggregate and --where answer the same
+question for each row that they select.
 
 TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 		Example: `  outboxd verify --since 2h
