@@ -109,7 +109,7 @@ tests:
           - exp_labels: {severity: critical, name: orders}
             exp_annotations:
               summary: "orders has no active instance"
-              description: "Every instance is starting, waiting, on standby, paused or held. Run outboxd status for the cause."
+              description: "Every instance is starting, waiting, on standby, paused or held. Run outboxd status for the cause. See docs/operate/troubleshooting.md#no-instance-is-active."
   - name: two active
     interval: 1m
     input_series:
@@ -125,7 +125,7 @@ tests:
           - exp_labels: {severity: critical, name: orders}
             exp_annotations:
               summary: "2 instances of orders are active"
-              description: "They hold leases on different servers, so events may be duplicated. Check for two primaries or a reused connector name. See docs/guarantees.md#limits."
+              description: "They hold leases on different servers, so events may be duplicated. Check for two primaries or a reused connector name. See docs/operate/troubleshooting.md#two-instances-are-active."
   - name: blocked standby
     interval: 1m
     input_series:
@@ -225,7 +225,7 @@ tests:
           - exp_labels: {severity: warning, name: orders}
             exp_annotations:
               summary: "the database retains 6GiB of log for orders"
-              description: "Run outboxd status to check for lag or a long transaction. See docs/connect/postgres.md#wal-retention or docs/connect/mysql.md#binlog-retention."
+              description: "Run outboxd status to check for lag or a long transaction. See docs/operate/troubleshooting.md#the-databases-disk-is-filling."
   - name: needed log expires soon
     interval: 1m
     input_series:
@@ -240,7 +240,7 @@ tests:
           - exp_labels: {severity: critical, name: orders}
             exp_annotations:
               summary: "in 1h 0m 0s the database will discard log that orders needs"
-              description: "Unread events will be lost unless the connector catches up or you raise the limit. See docs/connect/postgres.md#wal-retention or docs/connect/mysql.md#binlog-retention."
+              description: "Unread events will be lost unless the connector catches up or you raise the limit. See docs/operate/troubleshooting.md#the-database-will-discard-unread-log."
   - name: parked
     interval: 1m
     input_series:
@@ -255,7 +255,7 @@ tests:
           - exp_labels: {severity: critical, name: orders}
             exp_annotations:
               summary: "3 events of orders are parked"
-              description: "Rejected events and later events of their aggregates are in the dead-letter topic. Run outboxd parked list. See docs/operate/rejected-events.md#dead-letters."
+              description: "Rejected events and later events of their aggregates are in the dead-letter topic. Run outboxd parked list. See docs/operate/troubleshooting.md#events-are-parked."
   - name: certificate
     interval: 1m
     input_series:
@@ -289,7 +289,7 @@ tests:
           - exp_labels: {severity: warning, name: orders}
             exp_annotations:
               summary: "orders cannot mark delivered rows"
-              description: "Publishing is not affected, but delivered rows still look pending. The log has the cause. See docs/migrate/polling-relay.md."
+              description: "Publishing is not affected, but delivered rows still look pending. The log has the cause. See docs/migrate/polling-relay.md#how-marking-works."
   - name: a recovery alerts for half an hour, also if no scrape preceded it
     interval: 1m
     input_series:
@@ -344,8 +344,8 @@ tests:
           - exp_labels: {severity: critical, name: orders}
             exp_annotations:
               summary: "Some events of orders are missing from Kafka"
-              description: "Their rows may be the only copy. Run `outboxd verify`, and follow its advice. See docs/operate/troubleshooting.md."
+              description: "Their rows may be the only copy. Run `outboxd verify`, and follow its advice. See docs/operate/troubleshooting.md#events-are-missing-from-kafka."
           - exp_labels: {severity: critical, name: payments}
             exp_annotations:
               summary: "Some events of payments are missing from Kafka"
-              description: "Their rows may be the only copy. Run `outboxd verify`, and follow its advice. See docs/operate/troubleshooting.md."
+              description: "Their rows may be the only copy. Run `outboxd verify`, and follow its advice. See docs/operate/troubleshooting.md#events-are-missing-from-kafka."

@@ -30,14 +30,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.name }} has no active instance"
-          description: "Every instance is starting, waiting, on standby, paused or held. Run outboxd status for the cause."
+          description: "Every instance is starting, waiting, on standby, paused or held. Run outboxd status for the cause. See docs/operate/troubleshooting.md#no-instance-is-active."
       - alert: OutboxdTwoActive
         expr: sum by (name) (outboxd_active) > 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} instances of {{ $labels.name }} are active"
-          description: "They hold leases on different servers, so events may be duplicated. Check for two primaries or a reused connector name. See docs/guarantees.md#limits."
+          description: "They hold leases on different servers, so events may be duplicated. Check for two primaries or a reused connector name. See docs/operate/troubleshooting.md#two-instances-are-active."
       - alert: OutboxdStandbyBlocked
         expr: outboxd_standby_blocked == 1
         for: 5m
@@ -92,20 +92,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the database retains {{ $value | humanize1024 }}B of log for {{ $labels.name }}"
-          description: "Run outboxd status to check for lag or a long transaction. See docs/connect/postgres.md#wal-retention or docs/connect/mysql.md#binlog-retention."
+          description: "Run outboxd status to check for lag or a long transaction. See docs/operate/troubleshooting.md#the-databases-disk-is-filling."
       - alert: OutboxdTimeToLimit
         expr: min by (name) (outboxd_source_seconds_to_limit) < 4 * 3600
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "in {{ $value | humanizeDuration }} the database will discard log that {{ $labels.name }} needs"
-          description: "Unread events will be lost unless the connector catches up or you raise the limit. See docs/connect/postgres.md#wal-retention or docs/connect/mysql.md#binlog-retention."
+          description: "Unread events will be lost unless the connector catches up or you raise the limit. See docs/operate/troubleshooting.md#the-database-will-discard-unread-log."
       - alert: OutboxdParked
         expr: max by (name) (outboxd_parked_events) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} events of {{ $labels.name }} are parked"
-          description: "Rejected events and later events of their aggregates are in the dead-letter topic. Run outboxd parked list. See docs/operate/rejected-events.md#dead-letters."
+          description: "Rejected events and later events of their aggregates are in the dead-letter topic. Run outboxd parked list. See docs/operate/troubleshooting.md#events-are-parked."
       - alert: OutboxdCertificate
         expr: outboxd_tls_certificate_expiry_seconds < 14 * 86400
         labels: {severity: warning}
@@ -124,11 +124,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Some events of {{ $labels.name }} are missing from Kafka"
-          description: "Their rows may be the only copy. Run `outboxd verify`, and follow its advice. See docs/operate/troubleshooting.md."
+          description: "Their rows may be the only copy. Run `outboxd verify`, and follow its advice. See docs/operate/troubleshooting.md#events-are-missing-from-kafka."
       - alert: OutboxdMarkingFails
         expr: sum by (name) (increase(outboxd_mark_errors_total[10m])) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.name }} cannot mark delivered rows"
-          description: "Publishing is not affected, but delivered rows still look pending. The log has the cause. See docs/migrate/polling-relay.md."
+          description: "Publishing is not affected, but delivered rows still look pending. The log has the cause. See docs/migrate/polling-relay.md#how-marking-works."

@@ -19,7 +19,7 @@ tests:
           - exp_labels: {severity: page, name: orders, namespace: prod, release: shop, team: payments}
             exp_annotations:
               summary: the database retains 10GiB of log for orders
-              description: "Run outboxd status to check for lag or a long transaction. See docs/connect/postgres.md#wal-retention or docs/connect/mysql.md#binlog-retention."
+              description: "Run outboxd status to check for lag or a long transaction. See docs/operate/troubleshooting.md#the-databases-disk-is-filling."
       - eval_time: 10m
         alertname: OutboxdAbsent
         exp_alerts:
