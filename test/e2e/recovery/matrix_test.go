@@ -29,7 +29,7 @@ var (
 	cleanUps   = []cleanUp{noCleanUp, shortJob, longJob, droppedPartitions, ownPurge, immediateDeletion}
 )
 
-// cell is one set-up of the table in docs/operate/automatic-recovery.md.
+// cell is one set-up of the table in docs/development/accounting.md.
 type cell struct {
 	service string
 	kind    tableKind
@@ -46,7 +46,7 @@ func (c cell) exists() bool {
 	return c.cleanUp != droppedPartitions && (c.service != "mysql-nogtid" || !byAge)
 }
 
-// needsFix reports whether the manual says that the table recovers only after the fix that check prints.
+// needsFix reports whether that page says that the table recovers only after the fix that check prints.
 func (c cell) needsFix() bool {
 	if c.service == "postgres" {
 		return c.kind != serialTable && c.kind != uuid7Table
