@@ -31,11 +31,14 @@ func TestRowsOfARecreatedTopicStayWithoutATemporaryDirectory(t *testing.T) {
 // The rows belong to one transaction and one aggregate. They fill several windows, or with Avro have payloads that alone
 // exceed the budget.
 //
+// How often a record is fetched depends on where the windows end, which goes by time. So a row of JSON takes 3,900 to
+// 5,500 bytes of allocations.
+//
 //test:tier nightly
 func TestBacklogIsComparedWithinTheMemoryBudget(t *testing.T) {
 	const memoryBudget = 128 << 20
 	for format, c := range map[string]struct{ rows, payloadBytes, allocatedPerRow int }{
-		"json": {rows: 300_000, payloadBytes: 100, allocatedPerRow: 5000},
+		"json": {rows: 300_000, payloadBytes: 100, allocatedPerRow: 6500},
 		"avro": {rows: 60_000, payloadBytes: 2500, allocatedPerRow: 45_000},
 	} {
 		t.Run(format, func(t *testing.T) {
