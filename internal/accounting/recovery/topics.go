@@ -69,7 +69,7 @@ func (c *commandRun) planTopics(ctx context.Context, g *gap, report *Report) (de
 			continue
 		}
 		mayCreate := c.Creator.MayCreate(ctx, topic)
-		wasDeleted := g.selector.AcknowledgingTopics[topic] && !c.skipsRejected(c.diagnosis)
+		wasDeleted := g.selector.AcknowledgingTopics[topic] && (mayCreate || !c.skipsRejected(c.diagnosis))
 		restored := Topic{topic, int32(c.cfg.Kafka.TopicPartitions)}
 		if known := c.diagnosis.state.KnownPartitions(topic); known > 0 {
 			restored.Partitions = max(restored.Partitions, known)
@@ -93,7 +93,11 @@ func (c *commandRun) planTopics(ctx context.Context, g *gap, report *Report) (de
 
 	// The command must neither save an intent that it cannot finish, which would hold the connector, nor skip events that
 	// it was asked to publish again.
-	if len(unknown) == 0 || c.cfg.MayPark() || c.skipsRejected(c.diagnosis) {
+	if len(unknown) > 0 && c.skipsRejected(c.diagnosis) {
+		report.Doubts = append(report.Doubts, fmt.Sprintf("topic %q does not exist, so OUTBOXD_ON_REJECT=skip skips its missing events", unknown[0]))
+		return deleted, nil
+	}
+	if len(unknown) == 0 || c.cfg.MayPark() {
 		return deleted, nil
 	}
 	if c.DryRun {
@@ -140,8 +144,13 @@ func (e *executor) restoreTopics(ctx context.Context) error {
 		return nil
 	}
 	d, topics := e.gap.diagnosis, e.deleted.all()
-	// A connector that is down must not stay down for one topic, if its events can wait in the dead-letter topic.
-	if d.cannotRun() && e.cfg.MayPark() && e.gap.selector.Ahead == 0 && ctx.Err() == nil {
+	// A connector that is down must not stay down for one topic, if its events can wait in the dead-letter topic, or
+	// are to be skipped.
+	mayGoWithout := e.skipsRejected(d)
+	if e.cfg.MayPark() {
+		mayGoWithout = d.cannotRun() && e.gap.selector.Ahead == 0
+	}
+	if mayGoWithout && ctx.Err() == nil {
 		return nil
 	}
 

@@ -325,6 +325,23 @@ func TestRestoredTopicHasItsEarlierPartitions(t *testing.T) {
 	expect.Equal(t, "each key has its earlier partition", maps.Equal(placement(), before), true)
 }
 
+// The setting lets a recovery get past a topic that cannot be had. It is no reason to leave out one that can.
+func TestRecoveryThatSkipsRejectedEventsRestoresADeletedTopic(t *testing.T) {
+	t.Parallel()
+	f := withOneTopic(e2e.NewFixture(t, e2e.On("postgres")))
+	f.Set("OUTBOXD_ON_REJECT=skip", "OUTBOXD_REJECT_AFTER=1s")
+	f.deliver("a", 3)
+	harness.DeleteTopic(t, f.Topics[0])
+	f.Exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('senseless', 'b', 'made', '{}')")
+	f.LosePosition()
+
+	plan := f.Run(0, "recover", "--dry-run")
+	expect.Contains(t, "the plan", plan, "create the deleted topic")
+	expect.Contains(t, "the plan", plan, `senseless" does not exist, so OUTBOXD_ON_REJECT=skip skips its missing events`)
+	f.Run(0, "recover", "--yes")
+	expect.Equal(t, "delivered events", f.Verify(0, "--allow-repeats").Report.Matched, 3)
+}
+
 func TestEventsOfADeletedTopicGoAheadOfTheParkedOnes(t *testing.T) {
 	for name, newer := range map[string]string{"same aggregate": "a", "another aggregate": "b"} {
 		t.Run(name, func(t *testing.T) {
