@@ -164,7 +164,7 @@ func (t polled) hasMark() bool { return len(t.confirmed)+len(t.possible) > 0 }
 func (r *Report) compareRecords(c *config.Config, t polled, marks []mark, showPayload bool) {
 	pairs := distinctPairs(t.events)
 	switch {
-	case c.UsesRegistry():
+	case c.UsesRegistry(), !c.PublishesToKafka():
 	case len(pairs) > 0:
 		comp := compare(c, pairs, marks, showPayload)
 		if t.hasMark() {
@@ -182,13 +182,21 @@ func (r *Report) compareRecords(c *config.Config, t polled, marks []mark, showPa
 func (t polled) notCompared() preflight.Result {
 	found := fmt.Sprintf("the records of %s were not compared with a poller's, because ", t.table)
 	if t.readErr != nil {
-		return preflight.Caveat(recordCheck, found+"the topics could not be read")
+		return preflight.Warn(recordCheck, found+"the topics could not be read", t.adviseReading("compares them"))
 	}
 	found += "none of its recent rows was found in the topics"
 	if t.hasUnusedTopics() {
 		return preflight.Caveat(recordCheck, found)
 	}
 	return preflight.Warn(recordCheck, found, whyMissing, seePage("migrate/polling-relay.md#the-value"))
+}
+
+// adviseReading says how to get past readErr, and what check then does.
+func (t polled) adviseReading(does string) fault.Advice {
+	if f := fault.As(t.readErr); f != nil {
+		return fault.Join(fault.Do("check %s once it may read the topics.", does), f.Fix.Advice())
+	}
+	return fault.Do("check %s once it can read the topics, so run it again.", does)
 }
 
 // startResult warns of what the first start would do with the rows of tables, which are some of all that were sampled.
@@ -256,10 +264,8 @@ func unconfirmedResult(c *config.Config, t polled) preflight.Result {
 		return preflight.Caveat(markCheck, found, fault.Do("If the table has a poller, set OUTBOXD_TOPIC to its topics."), seePage(page))
 	}
 	switch {
-	case fault.As(t.readErr) != nil:
-		r.Add(fault.Do("check prints the settings once it may read the topics."), fault.As(t.readErr).Fix.Advice())
 	case t.readErr != nil:
-		r.Add(fault.Do("check prints the settings once it can read the topics, so run it again."))
+		r.Add(t.adviseReading("prints the settings"))
 	case !slices.ContainsFunc(t.events, m.isOn):
 		r.Add(fault.Do("No recent row is marked. check prints the settings once the poller has caught up."))
 	case m.assignable() && !m.allFound(t.events):

@@ -390,8 +390,10 @@ func TestUnfinishedReadShowsNothing(t *testing.T) {
 
 	records := tm.examine(t, false, "OUTBOXD_SNAPSHOT_WHERE=sent_at IS NULL").Records
 	if len(records) != 1 || !strings.Contains(records[0].Found, "because the topics could not be read") {
-		t.Errorf("with a filter: %+v", records)
+		t.Fatalf("with a filter: %+v", records)
 	}
+	expect.Equal(t, "status with a filter", records[0].Status, preflight.StatusWarn)
+	expect.Contains(t, "fix with a filter", records[0].Fix.String(), "run it again")
 }
 
 func TestShowsValuesOnRequest(t *testing.T) {
