@@ -44,7 +44,7 @@ POSITION is the encoded position that "checkpoint show" prints, or:
 
 On MySQL and MariaDB, "current" keeps the position, and converts a file and
 offset to GTIDs if those were enabled after the first start.`,
-		Example: `  outboxd checkpoint set --to 0/16B3748 --reason 'restored from backup'
+		Example: `  outboxd checkpoint set --to 0/16B3748 --reason 'skip a malformed message'
   outboxd checkpoint set --to binlog.000042:4`,
 		PreRunE: requireFlag(&to, "checkpoint set: --to POSITION is required"),
 		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.setCheckpoint(ctx, to) }),

@@ -1,6 +1,6 @@
 package cmdline
 
-// Manual returns the address of a page of the manual, such as "operate/purge.md#older-connectors".
+// Manual returns the address of a page of the manual, such as "operate/purge.md#altered-rows".
 func Manual(page string) string {
 	return "https://github.com/outboxd/outboxd/blob/main/docs/" + page
 }

@@ -63,7 +63,7 @@ var (
 	chosenSortKey           = statedIn("reference/snapshots.md", "reordered: by the operator's sort key", "only as well ordered as the *sort key*")
 	nothingContradictsIDs   = statedIn("reference/snapshots.md", "reordered: only the ids show an order", "A later event can then have a lower id")
 	nothingContradictsTimes = statedIn("guarantees.md", "reordered: by now(), after updates", "only a commit time proves that it is right")
-	successorsGone          = statedIn("operate/recovery.md", "reordered: after events without row or record", "only while that event's row or record exists")
+	successorsGone          = statedIn("operate/recovery.md", "reordered: after events without row or record", "both the row and the record of the later event are gone")
 	successorUnrecognized   = statedIn("operate/recovery.md", "reordered: after an updated row of a swapped table", "its row was updated and the table was swapped")
 	repeatAllowed           = statedIn("operate/recovery.md", "repeated: the operator allowed it", "Consumers may see duplicates")
 	newPayload              = statedIn("operate/recovery.md", "repeated: its payload was updated", "published as it is now, including any updates")
