@@ -43,8 +43,8 @@ A row's age comes from OUTBOXD_COLUMN_TIMESTAMP, or from a column with a usual
 name such as created_at. Only --older-than 0s deletes rows without an age.
 
 Rows that are pending, parked, excluded, missing or unknown are kept, and the
-output says why. If outboxd has no evidence for old rows, --since or --from-id
-states that this connector has published those from there on.
+output says why. Rows from before a cutover are unknown. With --since or
+--from-id, you state that every row from that time or id on was published.
 
 --give-up takes a NAME from the output, and also holds for later purges.
 Without --older-than, it deletes nothing itself.
