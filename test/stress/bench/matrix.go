@@ -28,17 +28,19 @@ const (
 	databasePauses = "pauses-database"
 	instancePauses = "pauses-instances"
 	startPauses    = "pauses-first-start"
+	backfillPauses = "pauses-backfill"
 	idleStandby    = "standby"
 	roundTrips     = "round-trips"
 )
 
-var pauseWorkloads = []string{brokerPauses, databasePauses, instancePauses, startPauses}
+var pauseWorkloads = []string{brokerPauses, databasePauses, instancePauses, startPauses, backfillPauses}
 
 var matrices = []matrix{
 	{brokerPauses, "Pauses/brokers", pauseLines},
 	{databasePauses, "Pauses/database", pauseLines},
 	{instancePauses, "Pauses/instances", pauseLines},
 	{startPauses, "Pauses/first-start", pauseLines},
+	{backfillPauses, "Pauses/backfill", pauseLines},
 	{idleStandby, "Pauses/standby", []line{
 		{"RSS, MiB", cellOf(rss)},
 		{"own CPU" + ofACore, cellOf(cpuPercent)},
@@ -77,6 +79,9 @@ const (
 	killedInstance = "The active instance is killed"
 	firstStart     = "First start with `now`"
 
+	largeBackfill   = "300,000 events in one transaction"
+	dividedBackfill = "300,000 events in transactions of 1,000"
+
 	tripsOfTakeover   = "A takeover"
 	tripsOfStart      = "A start"
 	tripsOfFirstStart = "A first start"
@@ -85,7 +90,7 @@ const (
 
 var eventOrder = []string{
 	frozenBroker, killedBroker, firstEvent, brokerRestarts, kafkaReturns, databaseReturn, switchover,
-	rollingUpdate, killedInstance, firstStart,
+	rollingUpdate, killedInstance, firstStart, largeBackfill, dividedBackfill,
 	tripsOfTakeover, tripsOfStart, tripsOfFirstStart, tripsOfCheck,
 }
 

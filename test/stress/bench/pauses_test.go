@@ -29,6 +29,7 @@ func BenchmarkPauses(b *testing.B) {
 	b.Run("standby", benchmarkStandby)
 	b.Run("trips", benchmarkRoundTrips)
 	b.Run("first-start", benchmarkFirstStart)
+	b.Run("backfill", benchmarkBackfillPauses)
 	b.Run("brokers", benchmarkBrokerPauses)
 }
 
