@@ -167,8 +167,9 @@ func expectBoundedCosts(t *testing.T, s Scenario, rows int) {
 	if rows == small {
 		forecast = recovery
 	}
-	// The first sweep follows the first deletion at once. It ends at the first young row after one empty page.
-	purging.swept = 21_000
+	// The first sweep follows the first deletion at once. It ends at the first young row after one empty page. That is
+	// its second page if a row has become old since the deletion, as one does every few seconds.
+	purging.swept = 2 * 21_000
 	within("a start with purging", o.StartPurging(t), purging.plus(forecast))
 	marking := bound{compared: 2 * NewRows, counted: span, records: NewRows, searches: 1, passes: 2}
 	within("a start with marking", o.StartMarking(t), marking.plus(forecast))
