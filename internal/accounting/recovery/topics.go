@@ -69,9 +69,12 @@ func (c *commandRun) planTopics(ctx context.Context, g *gap, report *Report) (de
 			continue
 		}
 		mayCreate := c.Creator.MayCreate(ctx, topic)
-		wasDeleted := g.selector.AcknowledgingTopics[topic] && (mayCreate || !c.skipsRejected(c.diagnosis))
+		known := c.diagnosis.state.KnownPartitions(topic)
+		// An earlier attempt may have stored its rows as unpublished. Only the offsets then show that the topic had them.
+		hadEvents := g.selector.AcknowledgingTopics[topic] || (c.diagnosis.resumed && known > 0)
+		wasDeleted := hadEvents && (mayCreate || !c.skipsRejected(c.diagnosis))
 		restored := Topic{topic, int32(c.cfg.Kafka.TopicPartitions)}
-		if known := c.diagnosis.state.KnownPartitions(topic); known > 0 {
+		if known > 0 {
 			restored.Partitions = max(restored.Partitions, known)
 		}
 		switch {
@@ -94,7 +97,9 @@ func (c *commandRun) planTopics(ctx context.Context, g *gap, report *Report) (de
 	// The command must neither save an intent that it cannot finish, which would hold the connector, nor skip events that
 	// it was asked to publish again.
 	if len(unknown) > 0 && c.skipsRejected(c.diagnosis) {
-		report.Doubts = append(report.Doubts, fmt.Sprintf("topic %q does not exist, so OUTBOXD_ON_REJECT=skip skips its missing events", unknown[0]))
+		for _, topic := range unknown {
+			report.Doubts = append(report.Doubts, fmt.Sprintf("topic %q does not exist, so OUTBOXD_ON_REJECT=skip skips its missing events", topic))
+		}
 		return deleted, nil
 	}
 	if len(unknown) == 0 || c.cfg.MayPark() {
@@ -139,18 +144,18 @@ var errNoTopic = errors.New("nobody has created it in time")
 // restoreTopics makes the deleted topics exist. The intent is saved by now, so if the command dies, no instance can
 // publish a newer event to them before the missing ones.
 func (e *executor) restoreTopics(ctx context.Context) error {
-	cause := e.createOrAwaitTopics(ctx)
+	cause := e.createTopics(ctx)
+	failedToCreate := cause != nil
+	if !failedToCreate {
+		cause = e.awaitTopics(ctx)
+	}
 	if cause == nil {
 		return nil
 	}
 	d, topics := e.gap.diagnosis, e.deleted.all()
-	// A connector that is down must not stay down for one topic, if its events can wait in the dead-letter topic, or
-	// are to be skipped.
-	mayGoWithout := e.skipsRejected(d)
-	if e.cfg.MayPark() {
-		mayGoWithout = d.cannotRun() && e.gap.selector.Ahead == 0
-	}
-	if mayGoWithout && ctx.Err() == nil {
+	// A connector that is down must not stay down for one topic, if its events can wait in the dead-letter topic.
+	if d.cannotRun() && e.cfg.MayPark() && e.cfg.OnReject != "skip" && e.gap.selector.Ahead == 0 && ctx.Err() == nil {
+		e.report.Doubts = append(e.report.Doubts, fmt.Sprintf("a deleted topic was not created, so its missing events are parked: %v", cause))
 		return nil
 	}
 
@@ -169,17 +174,24 @@ func (e *executor) restoreTopics(ctx context.Context) error {
 	if f := fault.As(cause); f != nil {
 		ownFix = f.Fix.Advice()
 	}
-	return fault.New(fault.CodeSetupNeeded, fault.ExitConfig, cause, topicIsMissing(topics), outcome, rowsAreSafe, ownFix,
-		fault.Run("Do not create the topic beforehand, or newer events may get there first. To try again, run:", e.commandWith(e.Choices)),
-		e.adviseWithoutTopics(ctx, d))
+	failure := fault.New(fault.CodeSetupNeeded, fault.ExitConfig, cause, topicIsMissing(topics), outcome, rowsAreSafe, ownFix,
+		fault.Run("Do not create the topic beforehand, or newer events may get there first. To try again, run:", e.commandWith(e.Choices)))
+	if !failedToCreate || !d.cannotRun() { // a recovery that skips would try to create it too
+		failure.Add(e.adviseWithoutTopics(ctx, d))
+	}
+	return failure
 }
 
-func (e *executor) createOrAwaitTopics(ctx context.Context) error {
+func (e *executor) createTopics(ctx context.Context) error {
 	for _, topic := range e.deleted.toCreate {
 		if err := e.Creator.Create(ctx, topic); err != nil {
 			return err
 		}
 	}
+	return nil
+}
+
+func (e *executor) awaitTopics(ctx context.Context) error {
 	if len(e.deleted.toAwait) == 0 {
 		return nil
 	}

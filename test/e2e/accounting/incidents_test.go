@@ -338,7 +338,11 @@ func TestRecoveryThatSkipsRejectedEventsRestoresADeletedTopic(t *testing.T) {
 	plan := f.Run(0, "recover", "--dry-run")
 	expect.Contains(t, "the plan", plan, "create the deleted topic")
 	expect.Contains(t, "the plan", plan, `senseless" does not exist, so OUTBOXD_ON_REJECT=skip skips its missing events`)
-	f.Run(0, "recover", "--yes")
+
+	refused := f.CopyWith("OUTBOXD_KAFKA_TOPIC_REPLICATION=3").RunProcess(2, "recover", "--yes")
+	e2e.RequireExit(t, refused, 2, "setup_needed", "OUTBOXD_KAFKA_TOPIC_REPLICATION")
+	expect.Lacks(t, "the fix for a refused topic", refused.Log(), "OUTBOXD_ON_REJECT=skip")
+	f.PasteFix(refused)
 	expect.Equal(t, "delivered events", f.Verify(0, "--allow-repeats").Report.Matched, 3)
 }
 
