@@ -6,11 +6,11 @@ require (
 	github.com/IBM/sarama v1.63.0
 	github.com/KimMachineGun/automemlimit v1.0.2
 	github.com/agnivade/levenshtein v1.2.2
-	github.com/aws/aws-sdk-go-v2 v1.51.6
+	github.com/aws/aws-sdk-go-v2 v1.52.2
 	github.com/aws/aws-sdk-go-v2/config v1.34.7
 	github.com/aws/aws-sdk-go-v2/credentials v1.22.7
-	github.com/aws/aws-sdk-go-v2/feature/ec2/imds v1.20.21
-	github.com/aws/smithy-go v1.34.0
+	github.com/aws/aws-sdk-go-v2/feature/ec2/imds v1.20.24
+	github.com/aws/smithy-go v1.35.1
 	github.com/cenkalti/backoff/v7 v7.1.5
 	github.com/dlclark/regexp2/v2 v2.21.0
 	github.com/go-mysql-org/go-mysql v1.16.0
@@ -25,7 +25,7 @@ require (
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.0.10 // 1.1 prints each boolean flag as --yes[=true|false]
 	github.com/twmb/avro v1.12.1
-	github.com/twmb/franz-go/pkg/sr v1.9.0
+	github.com/twmb/franz-go/pkg/sr v1.10.1
 	github.com/xdg-go/scram v1.4.1
 	go.uber.org/zap v1.28.0
 	go.yaml.in/yaml/v3 v3.0.6
