@@ -224,6 +224,7 @@ func (db *fakeDB) Delete(_ context.Context, rows []database.Candidate) (deleted 
 		return 0, db.deleteErr
 	}
 	time.Sleep(db.deleteTime * time.Duration(len(rows)))
+	db.turns.Add(1) // a test may have read the count of purged rows meanwhile
 	for _, c := range rows {
 		row := db.row(c.ID)
 		if !row.proven {
