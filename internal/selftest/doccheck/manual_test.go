@@ -25,8 +25,8 @@ func TestUserPagesDoNotLinkToDevelopmentPages(t *testing.T) {
 	t.Parallel()
 	const development = "docs/development/"
 	allowed := map[string][]string{
-		"docs/README.md":                  {"README.md"},
-		"docs/operate/performance.md":     {"benchmarks.md"},                    // the method behind its figures
+		"docs/README.md":              {"README.md"},
+		"docs/operate/performance.md": {"benchmarks.md"}, // the method behind its figures
 	}
 	for _, page := range manualPages(t) {
 		if strings.HasPrefix(page, development) {
