@@ -55,14 +55,15 @@ func TestPrintedCommandsLiftRejections(t *testing.T) {
 
 			var refusal *sink.Refusal
 			harness.Eventually(t, "the event is rejected", func() bool { return errors.As(publish(), &refusal) })
-			if !strings.Contains(refusal.FullAdvice().String(), c.printed) {
-				t.Fatalf("the fix is %q", refusal.FullAdvice().String())
+			fix := refusal.FullAdvice().String()
+			if !strings.Contains(fix, c.printed) {
+				t.Fatalf("the fix is %q", fix)
 			}
 			// The fix names the setting that older brokers have instead.
 			if strings.HasSuffix(c.printed, ".max.ms=") && !harness.AtLeast(t, "kafka", "3.6") {
-				refusal.Fix = strings.Replace(refusal.FullAdvice().String(), c.printed, "message.timestamp.difference.max.ms=", 1)
+				fix = strings.Replace(fix, c.printed, "message.timestamp.difference.max.ms=", 1)
 			}
-			harness.RunKafkaFix(t, refusal.FullAdvice().String())
+			harness.RunKafkaFix(t, fix)
 			harness.Eventually(t, "the event is accepted", func() bool { return publish() == nil })
 		})
 	}
