@@ -35,6 +35,8 @@ const (
 	withPurgeCutoff    = "0.4.0"
 	withAlteredRows    = "0.5.0"
 	withSnapshotCounts = "0.6.0"
+	withOffsets        = "0.9.0" // and the breaks in the loss note
+	withDefaults       = "0.9.0" // the ledger's topic_by and key_by
 )
 
 // scenarios has the first release with each scenario of the recorder, and the fewest fixtures that it has.
@@ -49,6 +51,7 @@ var scenarios = map[string]struct {
 	"deleted": {"0.5.0", 2},
 	"moved":   {"0.6.0", 2},
 	"lost":    {"0.7.0", 2},
+	"broken":  {"0.9.0", 2}, "hidden-update": {"0.9.0", 1}, "truncated": {"0.9.0", 1},
 }
 
 func TestEachReleaseHasItsScenarios(t *testing.T) {
@@ -89,7 +92,8 @@ func TestStoredStateOpensWhole(t *testing.T) {
 			expectParked(t, f, saved.Parked, letters)
 			expectLedger(t, f, saved, state)
 			expectTally(t, f, saved, state)
-			expectDefaultKey(t, f, state)
+			expectDefaults(t, f, state)
+			expectOffsets(t, f, saved, state)
 			expectNotes(t, f, store, state)
 		})
 	}
@@ -279,19 +283,42 @@ func expectTally(t *testing.T, f storedtest.Fixture, saved checkpoint.Checkpoint
 	}
 }
 
-// The releases after 0.8.0 store that the default key is a column. Without that, an upgrade must refuse no migration.
-func expectDefaultKey(t *testing.T, f storedtest.Fixture, state *evidence.State) {
+// The ledger says that the default topic and key are columns. Without that, an upgrade must refuse no migration.
+func expectDefaults(t *testing.T, f storedtest.Fixture, state *evidence.State) {
 	t.Helper()
 	if f.Scenario != "excluded" {
 		return
 	}
-	withoutKey := evidence.Today{
-		Settings:        func(*source.Table) evidence.Settings { return evidence.Settings{KeyBy: evidence.DefaultBy("")} },
-		RefuseMigration: func(evidence.Migration) error { return errors.New("refused") },
-	}
 	schema, name, _ := strings.Cut(f.Facts.Table, ".")
-	err := state.RefuseMigration(withoutKey, &source.Table{Schema: schema, Name: name})
-	expect.Equal(t, "dropping the key column is refused", err != nil, f.Since("0.8.0") && f.Version != "0.8.0")
+	isRefused := func(topicColumn, keyColumn string) bool {
+		today := evidence.Today{
+			Settings: func(*source.Table) evidence.Settings {
+				return evidence.Settings{TopicBy: evidence.DefaultBy(topicColumn), KeyBy: evidence.DefaultBy(keyColumn)}
+			},
+			RefuseMigration: func(evidence.Migration) error { return errors.New("refused") },
+		}
+		return state.RefuseMigration(today, &source.Table{Schema: schema, Name: name}) != nil
+	}
+	expect.Equal(t, "the unchanged table is refused", isRefused("aggregate_type", "aggregate_id"), false)
+	expect.Equal(t, "dropping the topic column is refused", isRefused("", "aggregate_id"), f.Since(withDefaults))
+	expect.Equal(t, "dropping the key column is refused", isRefused("aggregate_type", ""), f.Since(withDefaults))
+}
+
+func expectOffsets(t *testing.T, f storedtest.Fixture, saved checkpoint.Checkpoint, state *evidence.State) {
+	t.Helper()
+	expect.Equal(t, "the offsets, saved again", savedAgain(saved, state).Offsets, saved.Offsets)
+	expect.Equal(t, "the checkpoint has a break", state.HasOpenBreak(&evidence.Losses{}), f.Facts.Broken)
+	if !f.Since(withOffsets) || (f.Scenario != "excluded" && f.Scenario != "broken") {
+		return
+	}
+	require.Equal(t, "the topic has records", len(f.Facts.Ends) > 0, true)
+	ends := map[int32]int64{}
+	for partition, end := range state.Ends(t.Context(), evidence.Today{Brokers: f.Facts.Brokers})[f.Facts.Topic] {
+		if end > 0 {
+			ends[int32(partition)] = end
+		}
+	}
+	expect.Equal(t, "the topic's ends", fmt.Sprint(ends), fmt.Sprint(f.Facts.Ends))
 }
 
 func savedAgain(saved checkpoint.Checkpoint, state *evidence.State) checkpoint.Checkpoint {
@@ -321,6 +348,9 @@ func expectNotes(t *testing.T, f storedtest.Fixture, store checkpoint.Store, sta
 	require.NoError(t, "parse the loss note", err)
 	if text != "" {
 		expect.Equal(t, "the loss note, saved again", losses.Encode(), text)
+	}
+	if f.Scenario == "lost" {
+		expect.Equal(t, "the loss note has a break", state.HasOpenBreak(losses), f.Since(withOffsets))
 	}
 	for _, name := range f.Facts.GivenUp {
 		expect.Equal(t, name+" was given up", losses.Knows(nil, name), true)

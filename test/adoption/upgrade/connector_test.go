@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/base/release"
 	"github.com/outboxd/outboxd/test/support/harness"
 	"github.com/outboxd/outboxd/test/support/load"
 )
@@ -186,12 +185,4 @@ func savedPosition(p *harness.Process) string {
 	positions, _ := p.Status()["positions"].(map[string]any)
 	saved, _ := positions["saved"].(string)
 	return saved
-}
-
-// startNow returns the setting with which a binary leaves out the existing rows. Release 0.8.0 knows no last day.
-func (c *connector) startNow(binary string) string {
-	if binary == c.released && release.Latest().Version == "0.8.0" {
-		return "OUTBOXD_START=now"
-	}
-	return "OUTBOXD_START=" + harness.DatedNow
 }

@@ -26,7 +26,7 @@ func TestWrongDeployOfAReleaseLeavesItsRowsMissing(t *testing.T) {
 		if strings.Contains(p.Log(), "--give-up") {
 			t.Errorf("the upgrade looks like a move:\n%s", p.Log())
 		}
-		o.purgeMissing(map[string]int{"delivered": 3})
+		o.purgeMissing(c.current, map[string]int{"delivered": 3})
 		o.offline(c.current, 1, "verify")
 		o.offline(c.current, 0, "recover", "--yes")
 		if records := harness.Records(t, topics...); len(records) != 6 {
@@ -45,11 +45,11 @@ func TestLossNoteIsHandedOver(t *testing.T) {
 		o.firstStart(c.released)
 		o.deliver(c.released)
 		o.recreateTopics()
-		o.purge(c.released, map[string]int{"delivered": 3})
+		o.purgeMissing(c.released, map[string]int{"delivered": 3})
 
 		o.deliverNew(c.current)
 		harness.DeleteRecords(t, o.Topics...)
-		o.purgeMissing(map[string]int{"delivered": 3})
+		o.purgeMissing(c.current, map[string]int{"delivered": 3})
 		o.giveUp(1)
 		o.purge(c.released, map[string]int{})
 	})
@@ -63,13 +63,13 @@ func TestLossNoteOutlastsARollback(t *testing.T) {
 		o.firstStart(c.released)
 		o.deliver(c.released)
 		o.recreateTopics()
-		o.purgeMissing(map[string]int{"delivered": 3})
+		o.purgeMissing(c.current, map[string]int{"delivered": 3})
 
 		o.deliverNew(c.released)
-		o.purge(c.released, map[string]int{"delivered": 3})
+		o.purgeMissing(c.released, map[string]int{"delivered": 3})
 		o.deliverNew(c.current)
 		harness.DeleteRecords(t, o.Topics...)
-		o.purgeMissing(map[string]int{"delivered": 3})
+		o.purgeMissing(c.current, map[string]int{"delivered": 3})
 		o.giveUp(1)
 		o.purge(c.current, map[string]int{})
 	})

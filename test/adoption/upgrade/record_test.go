@@ -67,6 +67,7 @@ var scenarios = []struct {
 	{"deleted", (*recording).deleteCheckpoint, []setup{postgresFile, mysqlTopic}},
 	{"moved", (*recording).moveTwice, []setup{postgresTopic, mysqlFile}},
 	{"lost", (*recording).loseRecords, []setup{postgresFile, mysqlTopic}},
+	{"broken", (*recording).writeBelowEnd, []setup{postgresTopic, mysqlFile}},
 }
 
 // With -record, it saves the fixtures of the latest release. As an extra case, it checks that the current binary gets
@@ -132,7 +133,7 @@ func newRecording(c *connector, scenario string) *recording {
 func (r *recording) excludeAndPurge() {
 	r.commit("left-out", 2, 0)
 	r.facts.LeftOutRows, r.facts.LeftOut = 2, []string{"1", "2"}
-	r.set(r.startNow(r.binary), "OUTBOXD_ON_REJECT=skip")
+	r.set("OUTBOXD_START="+harness.DatedNow, "OUTBOXD_ON_REJECT=skip")
 	r.firstStart(r.binary)
 
 	r.insertRows("NULL")
@@ -148,6 +149,7 @@ func (r *recording) excludeAndPurge() {
 	}
 	r.deliver(r.binary)
 	r.facts.Read, r.facts.HighestID = 8, 10
+	r.noteEnds()
 
 	r.facts.PurgeBegan = time.Now().UTC()
 	r.offline(r.binary, 0, "purge", "--older-than", "1ms", "--yes") // an age of zero has no cutoff
@@ -398,13 +400,31 @@ func (r *recording) moveTwice() {
 func (r *recording) loseRecords() {
 	r.deliverFirstRows()
 	r.recreateTopics()
-	exit := 1
-	if *record { // release 0.8.0 succeeds although rows are missing
-		exit = 0
-	}
-	r.purgeWithExit(r.binary, exit, map[string]int{"delivered": 3})
-	r.facts.Offers = []string{r.firstOffer(r.binary, exit)}
+	r.purgeWithExit(r.binary, 1, map[string]int{"delivered": 3})
+	r.facts.Offers = []string{r.firstOffer(r.binary, 1)}
 	r.capture()
+}
+
+// The instance finds the loss itself, because its next event gets a lower offset. So the checkpoint has the break.
+func (r *recording) writeBelowEnd() {
+	r.deliverFirstRows()
+	r.recreateTopics()
+	r.commit("delivered", 1, 0)
+	p := r.start(r.binary)
+	p.WaitLog(r.t, harness.BreakMessage, 0)
+	p.Stop(r.t)
+	r.facts.Read, r.facts.HighestID, r.facts.Broken = 4, 4, true
+	r.noteEnds()
+	r.facts.Offers = []string{r.firstOffer(r.binary, 1)}
+	r.capture()
+}
+
+// noteEnds notes where each partition of the events' topic ends.
+func (r *recording) noteEnds() {
+	r.facts.Brokers, r.facts.Ends = strings.Split(r.Env["OUTBOXD_KAFKA_BROKERS"], ","), map[int32]int64{}
+	for _, record := range harness.Records(r.t, r.facts.Topic) {
+		r.facts.Ends[record.Partition] = max(r.facts.Ends[record.Partition], record.Offset+1)
+	}
 }
 
 func (r *recording) deliverFirstRows() {

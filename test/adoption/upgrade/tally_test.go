@@ -37,7 +37,7 @@ func TestLedgerSurvivesUpgradeAndRollback(t *testing.T) {
 	forEachTurn(t, setups, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.commit("left-out", 3, 0)
-		c.set(c.startNow(c.released), "OUTBOXD_ON_REJECT=skip")
+		c.set("OUTBOXD_START="+harness.DatedNow, "OUTBOXD_ON_REJECT=skip")
 		o.firstStart(c.released)
 		o.commit("skipped", 1, sizeLimit)
 		o.deliver(c.released)
@@ -86,7 +86,7 @@ func TestRecoveryIsFinishedByTheOtherVersion(t *testing.T) {
 	forEachTurn(t, lostLogSetups.shifted(), func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.commit("left-out", 3, 0)
-		c.set(c.startNow(c.current))
+		c.set("OUTBOXD_START=" + harness.DatedNow)
 		o.firstStart(c.current)
 		c.set("OUTBOXD_START=resume")
 		o.deliver(c.current)
@@ -223,10 +223,10 @@ func (o *trackedOutbox) purge(binary string, want map[string]int) {
 	o.purgeWithExit(binary, 0, want)
 }
 
-// purgeMissing is purge by the current build, which must fail because some of the rows that it leaves are missing.
-func (o *trackedOutbox) purgeMissing(want map[string]int) {
+// purgeMissing is a purge that must fail, because some of the rows that it leaves are missing.
+func (o *trackedOutbox) purgeMissing(binary string, want map[string]int) {
 	o.t.Helper()
-	o.purgeWithExit(o.current, 1, want)
+	o.purgeWithExit(binary, 1, want)
 }
 
 func (o *trackedOutbox) purgeWithExit(binary string, exit int, want map[string]int) {

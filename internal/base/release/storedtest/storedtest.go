@@ -85,6 +85,10 @@ type Facts struct {
 	Offers     []string  `json:",omitempty"` // what purge offers to give up; only a prefix if it prints no name
 	GivenUp    []string  `json:",omitempty"`
 	Killed     bool      `json:",omitempty"` // its last instance had no time to clean up
+
+	Brokers []string        `json:",omitempty"` // the cluster that has the Ends
+	Ends    map[int32]int64 `json:",omitempty"` // the offset after the last record of Topic, in each partition that has any
+	Broken  bool            `json:",omitempty"` // an instance has written to Topic after it had lost records
 }
 
 // Letter is a parked event.
