@@ -31,9 +31,6 @@ const (
 // errNoInstance means that nothing accepts connections at OUTBOXD_HTTP_ADDR.
 var errNoInstance = errors.New("connection failed")
 
-// notFoundError means that the instance does not serve a path, as an earlier version may not.
-type notFoundError struct{ error }
-
 // client sends HTTP requests to the running instance that has the same configuration. An action is an operation that
 // the instance serves at /actions/NAME, such as a pause.
 type client struct{ cfg *config.Config }
@@ -109,7 +106,7 @@ func (r response) failure() error {
 	case failure.Code != "":
 		return failure.Fault()
 	case r.code == http.StatusNotFound: // from another version, or from a program whose errors look alike
-		return fault.New(fault.CodeUnexpected, fault.ExitFailure, notFoundError{reason}, r.url+" returned HTTP 404",
+		return fault.New(fault.CodeUnexpected, fault.ExitFailure, reason, r.url+" returned HTTP 404",
 			fault.Do("Check that OUTBOXD_HTTP_ADDR is the address of an instance of this version."))
 	}
 	return fmt.Errorf("%s returned HTTP %d: %w", r.url, r.code, reason)

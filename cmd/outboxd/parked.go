@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -213,9 +212,6 @@ func (p *process) releaseAllParked(ctx context.Context) error {
 
 	results := control.ParkedResults{Released: []control.ParkedResult{}}
 	err = p.client().post(ctx, "parked-release-all", p.reason, struct{}{}, &results)
-	if _, earlierVersion := errors.AsType[notFoundError](err); earlierVersion {
-		err = p.releaseEachParked(ctx, &results)
-	}
 	for _, text := range results.Further {
 		p.log.Error(text)
 	}
@@ -226,29 +222,6 @@ func (p *process) releaseAllParked(ctx context.Context) error {
 		}
 	}
 	return cmp.Or(p.printParkedResults(results.Released, releasedOutcome), err)
-}
-
-// releaseEachParked releases one entry at a time, as an instance of 0.8.0 requires during a rolling upgrade. It continues
-// after an error, but not after a signal.
-func (p *process) releaseEachParked(ctx context.Context, results *control.ParkedResults) error {
-	entries, err := p.client().parkedEntries(ctx)
-	if err != nil {
-		return err
-	}
-	// An aggregate can have its own entry, and newer events in the entry of its whole topic. The list has the topic's
-	// entry first, so going backward releases the aggregate's older events first.
-	for _, e := range slices.Backward(entries) {
-		var r control.ParkedResult
-		if err := p.client().post(ctx, "parked-release", p.reason, control.ParkedArguments{ID: e.ID}, &r); err != nil {
-			results.AddFailure(err)
-		} else {
-			results.Released = append(results.Released, r)
-		}
-		if ctx.Err() != nil {
-			break
-		}
-	}
-	return nil
 }
 
 func (p *process) dropParked(ctx context.Context, id string) error {

@@ -41,7 +41,7 @@ func (c *commandRun) causeInKafka(ctx context.Context) (string, error) {
 		return "", err
 	}
 	var awaited []string
-	wasAbsent := false // that topic may have been deleted while 0.8.0 was active, which keeps no ends
+	wasAbsent := false // that topic may have been deleted, although the checkpoint has no ends that show it
 	for _, entry := range c.diagnosis.stored.Checkpoint.Parked {
 		awaited = append(awaited, entry.Topic)
 		wasAbsent = wasAbsent || entry.Reason == sink.ReasonUnknownTopic

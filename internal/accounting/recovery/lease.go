@@ -74,7 +74,7 @@ func (c *commandRun) underBorrowedLease(ctx context.Context) error {
 	ifHeld := fault.Join(
 		fault.Detail("It has kept or taken the lease, although this command has asked for that."),
 		fault.Do("If `outboxd status` shows a recovery, wait until that has ended."),
-		fault.Do("Otherwise stop every instance. One of 0.8.0 or earlier does not lend its lease, nor does one on another node of a multi-primary cluster."))
+		fault.Do("Otherwise stop every instance. One on another node of a multi-primary cluster does not lend its lease."))
 	sign, err := c.signOfOtherSettings(ctx)
 	if err != nil {
 		return command.DatabaseError(err)

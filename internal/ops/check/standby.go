@@ -205,7 +205,7 @@ func (s *standby) checkEvents(ctx context.Context) (problems []preflight.Result)
 	return problems
 }
 
-// checkLargeObjects finds the payloads that stop this instance, while an earlier release may be publishing their numbers.
+// checkLargeObjects finds the payloads that would stop this instance. The active one may read other tables or columns.
 func (s *standby) checkLargeObjects(ctx context.Context, tables []*source.Table) []preflight.Result {
 	objects := s.parts.FindLargeObjects(nil)
 	if !slices.ContainsFunc(tables, func(t *source.Table) bool { return objects.Column(t) >= 0 }) {

@@ -15,9 +15,7 @@ import (
 const (
 	// anyLabel is shown by every instance that labels its lease. Commands do not.
 	anyLabel = "settings"
-	// anyFormatLabel must be shown too, or a standby of 0.8.0 does not compare the formatLabel.
-	anyFormatLabel = "format"
-	// lenderLabel is shown by every instance that lends its lease, and so has the labels of publishingLabels.
+	// lenderLabel is for the recover command of 0.9.0, which compares the publishingLabels only if the holder shows it.
 	lenderLabel = "lends the lease"
 )
 
@@ -27,7 +25,7 @@ const (
 // Two releases must spell a label alike, or an upgrade counts as a change of those settings. Some labels print
 // whole structs, so a new field of those, like any new setting, must go into a new label.
 func LeaseLabels(c *config.Config) []string {
-	labels := []string{anyLabel, anyFormatLabel, lenderLabel, sourceLabel(c), stateLabel(c), deadLetterLabel(c)}
+	labels := []string{anyLabel, lenderLabel, sourceLabel(c), stateLabel(c), deadLetterLabel(c)}
 	for _, group := range publishingLabels(c) {
 		labels = append(labels, group.label)
 	}
@@ -61,10 +59,10 @@ func publishingLabels(c *config.Config) []namedLabel {
 }
 
 // HolderDiffers names the settings with which the holder of the lease publishes other records than c would, or returns "".
-// It is also "" if the holder does not tell.
+// It is also "" if no instance holds the lease.
 func HolderDiffers(ctx context.Context, c *config.Config, db database.Checker) (string, error) {
 	held, err := db.HeldLabels(ctx, LeaseLabels(c))
-	if !slices.Contains(held, lenderLabel) {
+	if !slices.Contains(held, anyLabel) {
 		return "", err
 	}
 	for _, group := range publishingLabels(c) {
@@ -96,7 +94,7 @@ func recordsLabel(c *config.Config) string {
 }
 
 func formatLabel(c *config.Config) string {
-	label := fmt.Sprintln(anyFormatLabel)
+	label := fmt.Sprintln("format")
 	for _, e := range routing.EventSettings(c) {
 		label += fmt.Sprintln(e.Headers, e.HeaderFormat, e.OnMissingColumn, e.ExpandJSON, e.TombstoneOnEmpty, e.TimestampZone)
 	}

@@ -11,20 +11,23 @@ import (
 	"github.com/outboxd/outboxd/internal/config/configtest"
 )
 
-// releasedLabels are the labels that 0.8.0 gives its lease. They never change; a new setting needs a new label.
+// releasedLabels are those that 0.9.0 looks for on the lease. They never change; a new setting needs a new label.
 var releasedLabels = map[string]struct {
 	env    []string
 	labels holderLabels
 }{
 	"defaults": {nil, holderLabels{
 		"dead letters false [127.0.0.1:1] outbox.dead-letter true\n",
-		"format",
+		"delivery at-least-once false outbox.dead-letter\n",
 		"format\n[{id id} {eventType eventType} {aggregateType aggregateType}] raw fail false false UTC\n", //nolint:dupword // two settings
+		"lends the lease",
+		"partitioner murmur2\n",
 		"principal    []\n",
 		"records 1048576 []\n{         } [] { } raw {{topic}-value 0} raw reject\n",
 		"settings",
 		"source postgres://relay@127.0.0.1:1/shop \n",
 		"state kafka [127.0.0.1:1] at-least-once \n",
+		"tables [outbox]\n",
 		"topic kafka [127.0.0.1:1] false outbox.event.{aggregate_type} {  }  \n",
 	}},
 	"OAuth": {[]string{
@@ -32,13 +35,16 @@ var releasedLabels = map[string]struct {
 		"OUTBOXD_KAFKA_SASL_OAUTH_CLIENT_ID=relay", "OUTBOXD_KAFKA_SASL_OAUTH_CLIENT_SECRET=hunter2", "OUTBOXD_KAFKA_SASL_OAUTH_SCOPE=kafka",
 	}, holderLabels{
 		"dead letters false [127.0.0.1:1] outbox.dead-letter true\n",
-		"format",
+		"delivery at-least-once false outbox.dead-letter\n",
 		"format\n[{id id} {eventType eventType} {aggregateType aggregateType}] raw fail false false UTC\n", //nolint:dupword // two settings
+		"lends the lease",
+		"partitioner murmur2\n",
 		"principal  relay kafka []\n",
 		"records 1048576 []\n{         } [] { } raw {{topic}-value 0} raw reject\n",
 		"settings",
 		"source postgres://relay@127.0.0.1:1/shop \n",
 		"state kafka [127.0.0.1:1] at-least-once \n",
+		"tables [outbox]\n",
 		"topic kafka [127.0.0.1:1] false outbox.event.{aggregate_type} {  }  \n",
 	}},
 	"a value in every field": {[]string{
@@ -57,10 +63,12 @@ var releasedLabels = map[string]struct {
 		"OUTBOXD_SCHEMA_REGISTRY_URL=https://registry.example",
 	}, holderLabels{
 		"dead letters true [a.example:9093 b.example:9093] letters true\n",
-		"format",
+		"delivery exactly-once true letters\n",
 		"format\n" +
 			"[{id id} {eventType eventType} {aggregateType aggregateType}] connect fail false false UTC\n" + //nolint:dupword // two settings
 			"[{id id} {eventType eventType} {aggregateType aggregateType}] connect fail false false UTC\n", //nolint:dupword // two settings
+		"lends the lease",
+		"partitioner murmur2\n",
 		"principal outboxd   []\n",
 		"records 524288 [https://registry.example]\n" +
 			"{uid entity kind name body at meta trace version seq} [{tenant header tenantId}] {kind order.*} avro {audit-value 3} connect-json id\n" +
@@ -68,6 +76,7 @@ var releasedLabels = map[string]struct {
 		"settings",
 		"source mysql://relay:***@db.example:3306/shop other\n",
 		"state kafka [a.example:9093 b.example:9093] exactly-once checkpoints\n",
+		"tables [audit_log outbox]\n",
 		"topic kafka [a.example:9093 b.example:9093] true outbox.event.{aggregate_type} {  } kind name\n",
 		"topic kafka [a.example:9093 b.example:9093] true outbox.event.{aggregate_type} {kind (.*) audit.$1} kind name\n",
 	}},

@@ -67,8 +67,8 @@ type ParkedResults struct {
 	Further []string           `json:"further,omitempty"`
 }
 
-// AddFailure records an error.
-func (r *ParkedResults) AddFailure(err error) {
+// addFailure records an error.
+func (r *ParkedResults) addFailure(err error) {
 	if r.Failure == nil {
 		r.Failure = new(admin.NewActionError(err))
 	} else {
@@ -133,14 +133,14 @@ func (c commands) releaseAllParked(ctx context.Context, call admin.Call, _ struc
 	err := c.engine.ReleaseAll(ctx, func(results []parking.Result, err error) {
 		outcome := ParkedResults{Released: []ParkedResult{}}
 		if err != nil {
-			outcome.AddFailure(err)
+			outcome.addFailure(err)
 		}
 		for _, r := range results {
 			switch {
 			case !r.Ended:
 				r.Err = err
 			case r.Err != nil:
-				outcome.AddFailure(r.Err)
+				outcome.addFailure(r.Err)
 			default:
 				outcome.Released = append(outcome.Released, ParkedResult{r.ID, r.Events})
 			}

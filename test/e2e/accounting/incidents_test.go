@@ -374,7 +374,7 @@ func TestEventsOfADeletedTopicGoAheadOfTheParkedOnes(t *testing.T) {
 			}
 			giveUpIn(t, fixes[1], 1)
 			expect.Lacks(t, "a dry run without the topic", f.Run(0, "recover", "--dry-run"), "--allow-reorder")
-			if newer == "b" { // as after a save by 0.8.0
+			if newer == "b" { // as in a checkpoint that has no room for the topic's ends
 				f.RemoveOffsets()
 			}
 			f.Paste(fixes[0])

@@ -91,7 +91,7 @@ type life struct {
 // publishHistory makes the first start. Each record gets the time of its row, as if it had been published then.
 func (l life) publishHistory(binary string) {
 	l.t.Helper()
-	l.set("OUTBOXD_START=snapshot\n") // the release knows no last day
+	l.set("OUTBOXD_START=snapshot\n")
 	first := l.start(binary, map[string]string{"OUTBOXD_COLUMN_TIMESTAMP": "created_at"})
 	first.WaitActive(l.t)
 	l.app.consumer.WaitEvents(l.t, historyRows)

@@ -12,7 +12,7 @@ import "time"
 type legacyTable struct {
 	// alteredWithoutTime means that release 0.5.0 has saved the altered rows. It also listed rows whose records it did
 	// not find, and gave them a bound that is 15 hours ahead. All count as altered, so they are kept. The mark is saved
-	// again because 0.8.0 reads it after a rollback.
+	// again, so that opening such a ledger does not change it.
 	alteredWithoutTime bool
 }
 
