@@ -52,12 +52,18 @@ func TestSuspicionAfterUpgradeSparesEarlierRows(t *testing.T) {
 // removeTally saves the checkpoint without its tally.
 func (o *trackedOutbox) removeTally() {
 	o.t.Helper()
+	o.rewrite(func(saved *checkpoint.Checkpoint) { saved.Tally = "" })
+}
+
+// rewrite saves the checkpoint with a change.
+func (o *trackedOutbox) rewrite(change func(*checkpoint.Checkpoint)) {
+	o.t.Helper()
 	o.withStore(func(s checkpoint.Store) error {
 		saved, err := s.Load(o.t.Context())
 		if err != nil {
 			return err
 		}
-		saved.Tally = ""
+		change(&saved)
 		return s.Save(o.t.Context(), saved)
 	})
 }

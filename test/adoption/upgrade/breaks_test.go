@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"maps"
 	"slices"
 	"testing"
 
@@ -9,8 +10,8 @@ import (
 	"github.com/outboxd/outboxd/test/support/stored"
 )
 
-// The current version and the release are a pair, and take over from each other under load. The current one then finds
-// no break, although the topics have grown without it. After a real loss, the release takes over a checkpoint that has one.
+// The current version and the release are a pair, and take over from each other under load. Neither finds a break in
+// the other's ends. After a real loss, each keeps the break that is stored, and does not report it as a second one.
 func TestPairWithTheReleaseBreaksOnlyAfterALoss(t *testing.T) {
 	setups := []setup{{service: "postgres", mode: topicCheckpoint}, {service: "postgres", mode: exactlyOnce}}
 	forEachSetup(t, setups, func(t *testing.T, c *connector) {
@@ -54,7 +55,10 @@ func TestPairWithTheReleaseBreaksOnlyAfterALoss(t *testing.T) {
 		requireStored("after the loss", true)
 		c.command(c.released, active, "checkpoint", "show")
 		takeOver(c.released, stop)
+		requireStored("during the release's second turn", true)
+		expect.Lacks(t, "the log of the release's second turn", active.Log(), harness.BreakMessage)
 		takeOver(c.current, kill)
+		requireStored("after the release's second turn", true)
 		stopLoad()
 		active.Stop(t)
 
@@ -63,21 +67,27 @@ func TestPairWithTheReleaseBreaksOnlyAfterALoss(t *testing.T) {
 	})
 }
 
-func TestRecoverSaysToStopAnInstanceOfTheRelease(t *testing.T) {
+// Each version's command reads the other one's labels, and borrows its lease only if their settings are the same.
+func TestRecoverBorrowsTheLeaseOfTheOtherVersion(t *testing.T) {
 	forEachTurn(t, rotation{{{service: "postgres", mode: topicCheckpoint}, {service: "mysql", mode: topicCheckpoint}}}, func(t *testing.T, c *connector) {
-		c.set("OUTBOXD_DRAIN_TIMEOUT=1s")
-		active := c.start(c.released)
-		active.WaitActive(t)
-		stopLoad := c.startLoad()
-		c.waitForOwnCheckpoint(active)
-		stopLoad()
-
+		o := newTrackedOutbox(c)
 		arguments := []string{"recover", "--all-missing", "--yes"}
-		refused := harness.Start(t, harness.Command{Binary: c.current, Args: arguments, Env: c.Env, Dir: c.dir})
-		expect.Equal(t, "exit code", refused.Wait(t), 2)
-		expect.Contains(t, "the refusal", refused.Log(), "lease_held", "stop every instance", "0.8.0")
-		expect.Equal(t, "the release's state", active.Status()["state"], any("active"))
-		active.Stop(t)
-		c.offline(c.current, 0, arguments...)
+		otherSettings := maps.Clone(c.Env)
+		otherSettings["OUTBOXD_KAFKA_PARTITIONER"] = "crc32"
+		for _, step := range []struct{ lends, borrows string }{{c.released, c.current}, {c.current, c.released}} {
+			active := c.start(step.lends)
+			active.WaitActive(t)
+			refused := harness.Start(t, harness.Command{Binary: step.borrows, Args: arguments, Env: otherSettings, Dir: c.dir})
+			expect.Equal(t, "the exit code with other settings", refused.Wait(t), 2)
+			expect.Contains(t, "the refusal", refused.Log(), "lease_held", "differs from this command in OUTBOXD_KAFKA_PARTITIONER")
+			expect.Lacks(t, "the instance's log", active.Log(), "lending the lease")
+
+			c.command(step.borrows, active, arguments...)
+			active.WaitLog(t, "lending the lease", 0)
+			o.commit("delivered", 3, 0)
+			c.Tail.WaitEvents(t, len(o.events))
+			active.Stop(t)
+		}
+		o.expectPublished()
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -46,6 +47,7 @@ func TestLossNoteIsHandedOver(t *testing.T) {
 		o.deliver(c.released)
 		o.recreateTopics()
 		o.purgeMissing(c.released, map[string]int{"delivered": 3})
+		o.rewrite(func(saved *checkpoint.Checkpoint) { saved.Offsets = "" }) // they would show the loss too
 
 		o.deliverNew(c.current)
 		harness.DeleteRecords(t, o.Topics...)
