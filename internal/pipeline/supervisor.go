@@ -252,6 +252,21 @@ func (s *supervisor) takeOverFrom(ctx context.Context, session *session, err err
 	if at, ok := errors.AsType[*database.SkippableError](err); ok && fault.As(err) != nil {
 		s.saveStoppedAt(ctx, &checkpoint.Refused{ID: at.ID, Table: at.Table, Reason: at.Reason, Behind: at.Behind})
 	}
+	if fault.As(err) != nil && componentOf(err) == inSource {
+		s.saveDeliveredPart(ctx)
+	}
+}
+
+// saveDeliveredPart records the delivered rows of the transaction inside which the source has stopped, if there is one.
+// Each retry would otherwise send them again, and the one after the repair perhaps with other values.
+func (s *supervisor) saveDeliveredPart(ctx context.Context) {
+	k := s.checkpoints
+	if !k.settled.insideTx() || k.settled == k.saved() || !s.lease.Valid() {
+		return
+	}
+	if err := k.saveNow(ctx, k.current(), s.sink); err != nil {
+		s.cfg.Log.Warn("could not save how much of the transaction was delivered; the next start may resend those events", zap.Error(err))
+	}
 }
 
 // saveStoppedAt records the event that the session stopped at, if any. The checkpoint includes the delivered rows of
