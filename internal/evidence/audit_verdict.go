@@ -1,6 +1,7 @@
 package evidence
 
 import (
+	"strconv"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
@@ -118,6 +119,28 @@ func (a *Audit) applyProvenance(p *Proof, row Row, e *rowEvidence) {
 	if v.listed && !e.mayBeAnotherRow() {
 		e.Tally = tally.Read
 	}
+	if v.showsDelivery(row, e) {
+		e.Tally = tally.Read
+		if e.Side == AfterPosition {
+			e.Side = BeforePosition
+		}
+	}
+}
+
+// showsDelivery reports whether only the list of altered rows shows that a row's insert was delivered.
+//
+// Publishing stops inside a Postgres transaction that updates rows which it has already sent, so the position and the
+// tally lack those rows. They must not be published again: consumers would discard the second record of an id, and that
+// record would hide from verify and from purging that they have other values.
+func (v provenance) showsDelivery(row Row, e *rowEvidence) bool {
+	if v.altered == source.NotMember || e.Record != Differs {
+		return false
+	}
+	if e.Tally == tally.Read || e.Tally == tally.Reused || e.Tally == tally.MaybeReused {
+		return false
+	}
+	_, err := strconv.ParseInt(string(row.ID), 10, 64)
+	return v.altered == source.Member || err != nil // the record of an unlisted number may be another table's
 }
 
 // mayBeAnotherRow reports whether the tally denies, or doubts, that this is the row that was read with its id.

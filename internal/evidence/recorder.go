@@ -69,6 +69,8 @@ type Recorder struct {
 	unpublished atomic.Pointer[Unpublished]
 
 	alteredSinceCount atomic.Bool
+	// insideTx means that the last row that was read or delivered is not the end of its transaction.
+	insideTx atomic.Bool
 
 	mu sync.Mutex
 	// state has the ledger and the offsets. Of its tally only LeftOut is kept current, the number of each table's left-out rows.
@@ -146,6 +148,7 @@ func (r *Recorder) Load(c checkpoint.Checkpoint, ownSave bool) {
 		state.offsets.order.closeStretches()
 	}
 	r.state = state
+	r.insideTx.Store(c.Done != checkpoint.Done{})
 	r.encodedLedger = c.Ledger
 	r.encodingStale = len(r.unsavedReports)+len(r.unsavedAltered.Tables) > 0
 	r.state.ledger.MergeAltered(&r.unsavedAltered)
@@ -370,6 +373,9 @@ func (r *Recorder) Count(ctx context.Context, rows []source.Row, pos source.Posi
 		r.recordVersion(ctx, rows[0].Table)
 	}
 	r.tally.count(rows, pos, holdWitness)
+	if len(rows) > 0 {
+		r.insideTx.Store(pos == "")
+	}
 	if r.alteredSinceCount.Load() { // only now does the tally have the rows that were inserted with the updated ones
 		r.reviewAltered()
 	}
@@ -429,16 +435,21 @@ func (r *Recorder) NotePurged(table *source.Table, after, before *database.Candi
 
 // reviewAltered ends the doubt about too many altered rows at the last row that was read. If updates are intended, it
 // forgets the altered rows instead.
+//
+// Inside a transaction it waits for the end, because a new stream's tally lacks the rows that were delivered before.
 func (r *Recorder) reviewAltered() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.alteredSinceCount.Store(false)
-	if r.cfg.Today.UpdatesIntended {
+	switch {
+	case r.cfg.Today.UpdatesIntended:
 		for _, t := range r.state.ledger.Tables {
 			t.Altered = source.RowSet{}
 		}
 		r.encodingStale = true
-	} else if r.state.ledger.BoundAltered(r.tally.readSoFar) {
+	case r.insideTx.Load():
+		r.alteredSinceCount.Store(true)
+	case r.state.ledger.BoundAltered(r.tally.readSoFar):
 		r.encodingStale = true
 	}
 }
