@@ -186,7 +186,7 @@ func (conn *Connector) streamOptions(watcher *alteration.Watcher) database.Strea
 	if c.PublishesToKafka() {
 		o.Offer = func() database.Signal { return conn.engine.Offer() }
 	}
-	if !c.IgnoresUpdates() && c.LogShowsUpdates() {
+	if !c.IgnoresUpdates() && (c.LogShowsUpdates() || !c.Source.MySQL()) {
 		o.Updates = watcher
 	}
 	if !c.PublishesReusedIDs() {

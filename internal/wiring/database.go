@@ -113,6 +113,7 @@ func (p *Parts) mysqlConfig(common database.Config) mysql.Config {
 }
 
 func (p *Parts) postgresConfig(common database.Config) postgres.Config {
+	common.Amending.Hold = int(p.BufferBytes)
 	return postgres.Config{
 		Config:         common,
 		Slot:           p.Postgres.Slot,

@@ -11,6 +11,9 @@ import (
 type Amending struct {
 	// Columns returns the roles of a table's columns.
 	Columns func(*source.Table) EventColumns
+	// Hold is how many bytes of a transaction's rows a Postgres stream holds back for its updates, if that is more than a
+	// batch.
+	Hold int
 	// Lenient is for a reader that publishes nothing. It goes on after an update that cannot be applied.
 	Lenient bool
 }

@@ -109,7 +109,8 @@ type StreamOptions struct {
 	Labels []string
 	// Offer returns the signal that the source gives while it waits for the lease. It is called often, and must not block.
 	Offer func() Signal
-	// Updates watches the streams, unless the log does not show what an update has changed, as on Postgres.
+	// Updates watches the streams. The log of Postgres does not show what an update has changed, so there it learns only
+	// of the rows that a transaction has updated after they were passed on.
 	Updates UpdateWatcher
 	// Awaited makes the streams report their position every second while it returns true, even without outbox rows. It is
 	// called often, and must not block.

@@ -5,9 +5,14 @@
 // an event that the log has already.
 //
 // An update is matched with its row by the values that the log gives as the row's identity. A transaction can outgrow
-// its decoder's buffer, so an [Editor] does not compare values. It keeps a hash of each column as the table has it now,
-// also for the rows that have left the buffer. Those can no longer be changed, but their hashes show whether an update
-// matters. Nothing is hashed until a transaction updates an outbox table or outgrows the buffer.
+// its decoder's buffer, so an [Editor] knows less about a row the earlier that was inserted:
+//
+//   - Of a pending row it keeps a hash of each column, as the table has it now. Its updates are applied.
+//   - Of a row that has left the buffer it keeps a summary. An update is late if it changes a published column.
+//   - The rows beyond a million summaries are forgotten, except for the range of their ids. An update in that range is
+//     late unless the log itself shows that it changes no published column.
+//
+// Nothing is hashed until a transaction updates an outbox table or outgrows the buffer.
 package amend
 
 import (
@@ -20,40 +25,62 @@ import (
 // Update is the log's record of one updated row. A column that the log omits is absent.
 type Update struct {
 	Table *source.Table
-	// Before identifies the row. It has the primary key or the replica identity, and may have every column.
+	// Before identifies the row. It has the primary key or the replica identity, and may have every column. A NULL in
+	// it may stand for a column that the log omits.
 	Before, After []source.Value
 	// Patched lists the columns for which the log has only changes to a JSON document. They are absent from After.
 	Patched []int
+	// Generated lists the generated columns, whose new values the log may omit.
+	Generated []Generated
+}
+
+// Generated is a column that the server computes from others.
+type Generated struct {
+	Column int
+	From   []int
 }
 
 // Changes says what the open transaction has done to published columns of its own rows. Each field is a table in which
 // that has happened, or nil.
 type Changes struct {
-	Applied *source.Table // a pending row was changed
-	Late    *source.Table // a row was changed after it had left the buffer
-	Patched *source.Table // the log lacks a new value
+	Applied   *source.Table // a pending row was changed
+	Late      *source.Table // a row was, or may have been, changed after it had left the buffer
+	Patched   *source.Table // the log has only a part of a new value
+	Generated *source.Table // the log lacks the new value of a generated column
 }
+
+// Outcome is what an Editor has made of one update.
+type Outcome struct {
+	// Own means that the update is part of writing an event. It is false for a row of an earlier transaction, and for an
+	// erasure.
+	Own   bool
+	Late  bool // as in Changes
+	Grown int  // by how many bytes a pending row has grown
+}
+
+// Weight returns the memory that a pending row takes, which is what counts towards a decoder's buffer.
+func Weight(row *source.Row) int {
+	const rowSize = 72
+	return int(row.Size) + rowSize + valueSize*len(row.Values)
+}
+
+// valueSize is the size of a source.Value.
+const valueSize = 32
 
 // Editor follows one transaction at a time. The pending rows that its methods take are those of that transaction that
 // the decoder still holds, with consecutive Row.Index. It is not safe for concurrent use.
 type Editor struct {
 	database.Amending
+	// Identity returns the columns that Update.Before always has for a table. If it is nil or returns none, the id is
+	// taken for them.
+	Identity func(*source.Table) []string
 
 	changes Changes
 	rows    history
+	left    departures
+	undo    undoList
 	layouts map[*source.Table]*layout
 	text    slab[byte] // for the values that were applied
-
-	saved uint32    // the number of rows before the last savepoint
-	undo  []version // of those rows, before each of their updates
-}
-
-// version is a row before an update.
-type version struct {
-	index   uint32
-	hashes  []uint64
-	payload payloadState
-	values  []source.Value // nil if the row had left the buffer
 }
 
 // Enabled reports whether updates are to be applied. If not, Apply must not be called.
@@ -64,72 +91,99 @@ func (e *Editor) Changes() Changes { return e.changes }
 
 // Reset ends the transaction.
 func (e *Editor) Reset() {
-	e.saved = 0
-	if e.rows.end() > 0 || len(e.rows.used) > 0 {
+	e.undo.rows = 0
+	if e.rows.end() > 0 || len(e.rows.used) > 0 || e.left.tables != nil {
 		e.changes = Changes{}
-		e.undo = nil
+		e.undo = undoList{}
+		e.left = departures{}
 		e.rows.reset()
 	}
 }
 
 // Leave must be called before rows, which are the first pending ones, leave the buffer of an open transaction.
 func (e *Editor) Leave(rows []source.Row) {
-	if e.Enabled() && len(rows) > 0 {
-		e.track(rows)
-		e.rows.limit(rows[len(rows)-1].Index + 1)
+	if !e.Enabled() || len(rows) == 0 {
+		return
 	}
+	var l *layout
+	var table *departedTable
+	for i := range rows {
+		if l == nil || l.table != rows[i].Table {
+			l = e.layoutOf(rows[i].Table)
+			table = e.left.tableOf(l, e.Identity)
+		}
+		e.left.add(table, l, rows[i].Values)
+	}
+	e.rows.removeBefore(rows[len(rows)-1].Index + 1)
 }
 
-// Apply applies u if it concerns a pending row, and returns by how many bytes that has grown. own means that u is part
-// of writing an event. It is false for a row of an earlier transaction, and for an erasure.
-func (e *Editor) Apply(pending []source.Row, u Update) (own bool, grown int) {
-	e.track(pending)
+// Apply applies u if it concerns a pending row. Without any pending rows, it only examines those that have left.
+func (e *Editor) Apply(pending []source.Row, u Update) Outcome {
 	l := e.layoutOf(u.Table)
-	index, found := e.rows.take(l, u.Before)
-	if !found {
-		if e.rows.first > 0 && l.showsChange(u) { // it may be a row that was forgotten
-			e.changes.Late = u.Table
+	if len(pending) > 0 {
+		e.track(pending)
+		if index, found := e.rows.find(l, u.Before); found {
+			return e.applyTo(&pending[index-pending[0].Index], l, u)
 		}
-		return false, 0
 	}
-	defer e.rows.put(l, index)
 
-	past := e.rows.at(index)
-	var row *source.Row
-	if len(pending) > 0 && index >= pending[0].Index {
-		row = &pending[index-pending[0].Index]
+	outcome := e.left.examine(l, u)
+	if outcome.Late {
+		e.changes.Late = u.Table
 	}
-	if index < e.saved {
-		e.saveVersion(index, past, row)
+	if outcome.Own {
+		e.noteUnlogged(l, u, func(column int) bool { return u.compare(column) != same })
 	}
-	if l.isPatched(u) {
-		e.changes.Patched = u.Table
-	}
+	return outcome
+}
+
+func (e *Editor) applyTo(row *source.Row, l *layout, u Update) (outcome Outcome) {
+	past := e.rows.at(row.Index)
+	e.undo.save(past, row)
 	wasErased := past.payload == erased
 	if l.payload >= 0 {
 		past.payload = past.payload.after(u.After[l.payload])
 	}
+	outcome.Own = past.payload != erased
 
+	changed := l.changed
+	clear(changed)
+	e.rows.beforeChange(row.Index)
 	for i, value := range u.After {
 		column := past.layout.columnOf(l, i)
 		if column < 0 || value.State == source.Absent {
 			continue
 		}
 		sum := hash(value)
-		changed := sum != past.hashes[column] || wasErased // while it was erased, the row has missed the updates
+		changed[i] = sum != past.hashes[column] || wasErased // while it was erased, the row has missed the updates
 		past.hashes[column] = sum
-		switch {
-		case !changed || past.payload == erased:
-		case row != nil:
-			grown += e.set(row, column, value)
+		if changed[i] && outcome.Own {
+			e.undo.retain(row, column)
+			outcome.Grown += e.set(row, column, value)
 			if past.layout.published[column] {
 				e.changes.Applied = u.Table
 			}
-		case past.layout.published[column]:
-			e.changes.Late = u.Table
 		}
 	}
-	return past.payload != erased, grown
+	e.rows.afterChange(row.Index)
+
+	if outcome.Own {
+		e.noteUnlogged(l, u, func(column int) bool { return changed[column] })
+	}
+	return outcome
+}
+
+// noteUnlogged notes it if the log lacks the new value of a published column. changed reports whether u may have changed
+// a column that it has.
+func (e *Editor) noteUnlogged(l *layout, u Update, changed func(column int) bool) {
+	if slices.ContainsFunc(u.Patched, func(i int) bool { return l.published[i] }) {
+		e.changes.Patched = u.Table
+	}
+	for _, g := range u.Generated {
+		if l.published[g.Column] && u.After[g.Column].State == source.Absent && slices.ContainsFunc(g.From, changed) {
+			e.changes.Generated = u.Table
+		}
+	}
 }
 
 // set gives a row a copy of value, and returns by how many bytes the row has grown.
@@ -143,63 +197,16 @@ func (e *Editor) set(row *source.Row, column int, value source.Value) (grown int
 	return grown
 }
 
-// track adds those of rows to the history that it lacks. No update has changed them yet.
-func (e *Editor) track(rows []source.Row) {
-	if len(rows) == 0 {
-		return
-	}
-	if rows[0].Index > e.rows.end() { // earlier rows have left unseen
-		e.rows.truncate(0)
-		e.rows.first = rows[0].Index
-	}
+// track adds those of the pending rows to the history that it lacks. No update has changed them yet.
+func (e *Editor) track(pending []source.Row) {
+	e.rows.removeBefore(pending[0].Index)
 	var l *layout
-	for i := int(e.rows.end() - rows[0].Index); i < len(rows); i++ {
-		if l == nil || l.table != rows[i].Table {
-			l = e.layoutOf(rows[i].Table)
+	for i := int(e.rows.end() - pending[0].Index); i < len(pending); i++ {
+		if l == nil || l.table != pending[i].Table {
+			l = e.layoutOf(pending[i].Table)
 		}
-		e.rows.add(l, rows[i].Values)
+		e.rows.add(l, pending[i].Values)
 	}
-}
-
-// Savepoint is the state of an Editor at a SAVEPOINT statement.
-type Savepoint struct {
-	rows    uint32
-	undo    int
-	changes Changes
-}
-
-// Savepoint returns the current state. rows is the Row.Index of the transaction's next row.
-func (e *Editor) Savepoint(rows uint32) Savepoint {
-	e.saved = rows
-	return Savepoint{rows: rows, undo: len(e.undo), changes: e.changes}
-}
-
-// saveVersion lets a rollback undo the update of a row. The rows after the last savepoint need none, because any
-// rollback removes them.
-func (e *Editor) saveVersion(index uint32, past *entry, row *source.Row) {
-	v := version{index: index, hashes: slices.Clone(past.hashes), payload: past.payload}
-	if row != nil {
-		v.values = slices.Clone(row.Values)
-	}
-	e.undo = append(e.undo, v)
-}
-
-// RollBack undoes the updates since s, and forgets the rows since s.
-func (e *Editor) RollBack(pending []source.Row, s Savepoint) {
-	for _, v := range slices.Backward(e.undo[s.undo:]) {
-		if v.index < e.rows.first {
-			continue
-		}
-		past := e.rows.at(v.index)
-		past.hashes, past.payload = v.hashes, v.payload
-		if len(pending) > 0 && v.index >= pending[0].Index {
-			copy(pending[v.index-pending[0].Index].Values, v.values)
-		}
-	}
-	e.undo = slices.Delete(e.undo, s.undo, len(e.undo))
-	e.rows.truncate(s.rows)
-	e.changes = s.changes
-	e.saved = s.rows
 }
 
 // slab carves small slices from larger ones, which the garbage collector frees.

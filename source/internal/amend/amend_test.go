@@ -61,9 +61,12 @@ func (tx *transaction) insert(rows ...string) {
 
 // update takes "before > after".
 func (tx *transaction) update(images string) (own bool) {
+	return tx.Apply(tx.pending, updateOf(images)).Own
+}
+
+func updateOf(images string) Update {
 	before, after, _ := strings.Cut(images, ">")
-	own, _ = tx.Apply(tx.pending, Update{Table: outbox, Before: valuesOf(before), After: valuesOf(after)})
-	return own
+	return Update{Table: outbox, Before: valuesOf(before), After: valuesOf(after)}
 }
 
 func (tx *transaction) leave() {
@@ -88,21 +91,24 @@ func TestUpdatesOfPendingRows(t *testing.T) {
 		inserted, updates, want string
 		lastIsOwn               bool
 	}{
-		"by the key":             {"1 a {} new, 2 b {} new", "2 - - - > 2 b two new", "1 a {} new, 2 b two new", true},
-		"by the whole row":       {"1 a {} new, 1 b {} new", "1 a {} other > 1 a one new", "1 a one new, 1 b {} new", true},
-		"by a composite key":     {"1 a {} x, 1 a {} y", "1 - - x > - - one -", "1 a one x, 1 a {} y", true},
-		"an unchanged value":     {"1 a large new", "1 - - - > 1 b - new", "1 b large new", true},
-		"a changed key":          {"1 a {} new", "1 - - - > 2 - - -, 2 - - - > - - two -", "2 a two new", true},
-		"a former key":           {"1 a {} new", "1 - - - > 2 - - -, 1 - - - > - - one -", "2 a {} new", false},
-		"a row inserted again":   {"1 a one new, 1 a {} new", "1 - - - > 1 a two new", "1 a one new, 1 a two new", true},
-		"twins":                  {"1 a {} new, 1 a {} new", "1 a {} new > 1 a one new, 1 a {} new > 1 a one new", "1 a one new, 1 a one new", true},
-		"an earlier row":         {"2 a {} new", "1 - - - > 1 a one new", "2 a {} new", false},
-		"no identity":            {"1 a {} new", "- - - - > 1 a one new", "1 a {} new", false},
-		"an erasure":             {"1 a one new", "1 - - - > 1 NULL NULL done", "1 a one new", false}, //nolint:dupword // two columns
-		"an empty document":      {"1 a {} new", "1 - - - > 1 a one new, 1 - - - > 1 a {} new", "1 a one new", false},
-		"after an erasure":       {"1 a one new", "1 - - - > - - NULL -, 1 - - - > - NULL - -", "1 a one new", false},
-		"an erasure, undone":     {"1 a one new", "1 a one new > 1 b NULL new, 1 b NULL new > 1 b two new", "1 b two new", true},
-		"a payload that is NULL": {"1 a NULL new", "1 - - - > 1 b NULL new", "1 b NULL new", true},
+		"by the key":              {"1 a {} new, 2 b {} new", "2 - - - > 2 b two new", "1 a {} new, 2 b two new", true},
+		"by the whole row":        {"1 a {} new, 1 b {} new", "1 a {} other > 1 a one new", "1 a one new, 1 b {} new", true},
+		"by a composite key":      {"1 a {} x, 1 a {} y", "1 - - x > - - one -", "1 a one x, 1 a {} y", true},
+		"an unchanged value":      {"1 a large new", "1 - - - > 1 b - new", "1 b large new", true},
+		"a changed key":           {"1 a {} new", "1 - - - > 2 - - -, 2 - - - > - - two -", "2 a two new", true},
+		"a former key":            {"1 a {} new", "1 - - - > 2 - - -, 1 - - - > - - one -", "2 a {} new", false},
+		"a row inserted again":    {"1 a one new, 1 a {} new", "1 - - - > 1 a two new", "1 a one new, 1 a two new", true},
+		"twins":                   {"1 a {} new, 1 a {} new", "1 a {} new > 1 a one new, 1 a {} new > 1 a one new", "1 a one new, 1 a one new", true},
+		"an earlier row":          {"2 a {} new", "1 - - - > 1 a one new", "2 a {} new", false},
+		"no identity":             {"1 a {} new", "- - - - > 1 a one new", "1 a {} new", false},
+		"an erasure":              {"1 a one new", "1 - - - > 1 NULL NULL done", "1 a one new", false}, //nolint:dupword // two columns
+		"an empty document":       {"1 a {} new", "1 - - - > 1 a one new, 1 - - - > 1 a {} new", "1 a one new", false},
+		"after an erasure":        {"1 a one new", "1 - - - > - - NULL -, 1 - - - > - NULL - -", "1 a one new", false},
+		"an erasure, undone":      {"1 a one new", "1 a one new > 1 b NULL new, 1 b NULL new > 1 b two new", "1 b two new", true},
+		"a key among NULLs":       {"1 a {} new", "1 NULL NULL new > 1 a one old", "1 a one old", true},                //nolint:dupword // two columns
+		"another key among NULLs": {"1 a {} x, 2 a {} y", "NULL NULL NULL x > 1 a one z", "1 a one z, 2 a {} y", true}, //nolint:dupword // three columns
+		"NULL in a twin":          {"1 a NULL new, 1 a one new", "1 a NULL new > 1 a two new", "1 a two new, 1 a one new", true},
+		"a payload that is NULL":  {"1 a NULL new", "1 - - - > 1 b NULL new", "1 b NULL new", true},
 	} {
 		tx := begin()
 		tx.insert(strings.Split(c.inserted, ",")...)
@@ -126,12 +132,19 @@ func TestUpdateAfterDDLFindsItsColumns(t *testing.T) {
 func TestOnlyAPublishedChangeOfARowThatHasLeftIsLate(t *testing.T) {
 	t.Parallel()
 	for images, late := range map[string]bool{
-		"1 - - - > 1 a two new":  true,
-		"1 - - - > 1 b - new":    true,
-		"1 - - - > 1 a one done": false,
-		"1 - - - > 1 a - done":   false,
-		"1 - - - > 1 a NULL new": false,
-		"2 - - - > 2 a two new":  false,
+		"1 - - - > 1 a two new":     true,
+		"1 - - - > 1 b - new":       true,
+		"1 - - - > 1 a one done":    false,
+		"1 - - - > 1 a - done":      false,
+		"1 - - - > 1 a NULL new":    false,
+		"2 - - - > 2 a two new":     false,
+		"1 - - - > 3 a one new":     true,
+		"1 - - - > - - - done":      false,
+		"1 - - - > - a one done":    false,
+		"1 a one new > 1 a two new": true,
+		"2 a one new > 2 a two new": false,
+		"- - - new > - - two -":     true, // it may be that row
+		"- - - new > - - - done":    false,
 	} {
 		tx := begin()
 		tx.insert("1 a one new")
@@ -153,23 +166,117 @@ func TestOnlyAPatchOfAPublishedColumnCounts(t *testing.T) {
 	}
 }
 
-//test:tier norace
-func TestHugeTransactionTakesLimitedMemory(t *testing.T) {
+func TestRowThatHasLeftIsFoundByItsIdentity(t *testing.T) {
 	t.Parallel()
-	tx := begin()
-	for id := range 300_000 {
-		tx.insert(strconv.Itoa(id) + " a one new")
-		if id%1000 == 0 {
-			tx.leave()
+	for images, late := range map[string]bool{"- - - x > 2 a one x": true, "- - - x > 1 a one x": false, "- - - y > 1 a two y": false} {
+		tx := begin()
+		tx.Identity = func(*source.Table) []string { return []string{"status"} }
+		tx.insert("1 a one x")
+		tx.leave()
+		expect.Equal(t, images, tx.Apply(nil, updateOf(images)).Late, late)
+	}
+}
+
+// Postgres omits each unchanged value that is stored out of line.
+func TestOmittedLongValuesOfARowThatHasLeftAreUnchanged(t *testing.T) {
+	t.Parallel()
+	long := strings.Repeat("x", longValue)
+	for after, late := range map[string]bool{"1 - - done": false, "1 " + long + " one done": false, "1 - two new": true, "1 y" + long + " - new": true} {
+		tx := begin()
+		tx.insert("1 " + long + " one new")
+		tx.leave()
+		expect.Equal(t, strings.ReplaceAll(after, long, "long"), tx.Apply(nil, updateOf("1 - - - > "+after)).Late, late)
+	}
+}
+
+func TestChangeThatAGeneratedColumnDependsOnCounts(t *testing.T) {
+	t.Parallel()
+	for images, counts := range map[string]bool{
+		"1 - one new > 1 - two new":  true,
+		"1 - - - > - - two -":        true,
+		"1 - one new > 1 - one done": false,
+		"1 - one new > 1 - NULL new": false,
+		"1 a one new > 1 b two new":  false,
+		"2 - one new > 2 - two new":  false,
+	} {
+		for _, hasLeft := range []bool{false, true} {
+			tx := begin()
+			tx.insert("1 a one new")
+			if hasLeft {
+				tx.leave()
+			}
+			u := updateOf(images)
+			u.Generated = []Generated{{Column: 1, From: []int{2}}, {Column: 3, From: []int{2}}}
+			tx.Apply(tx.pending, u)
+			expect.Equal(t, images, tx.Changes().Generated != nil, counts)
 		}
 	}
-	expect.AtMost(t, "words", len(tx.rows.entries)*(entryWords+len(outbox.Columns)), maxWords)
-	expect.Equal(t, "a pending row is found", tx.update("299999 - - - > - - two -"), true)
-	tx.update("0 a one new > 0 a one done")
-	tx.update("0 a one done > 0 a NULL done")
-	expect.Equal(t, "late after harmless updates of a forgotten row", tx.Changes().Late != nil, false)
-	tx.update("1 a one new > 1 a two new")
-	expect.Equal(t, "late after a change of a forgotten row", tx.Changes().Late != nil, true)
+}
+
+//test:tier norace
+func TestUpdatesOfAHugeTransaction(t *testing.T) {
+	t.Parallel()
+	const first, forgotten, end = 10, 10 + maxSummaries, 10 + maxSummaries + 2000
+	tx := begin()
+	row := []source.Row{{Table: outbox, Values: valuesOf("0 a one new")}}
+	for id := first; id < end; id++ {
+		row[0].Values[0].Data = strconv.AppendInt(row[0].Values[0].Data[:0], int64(id), 10)
+		tx.Leave(row)
+		row[0].Index++
+	}
+	expect.Equal(t, "summaries", len(tx.left.pages)*pageSummaries, maxSummaries)
+
+	for _, c := range []struct {
+		id     int
+		images string
+		late   bool
+	}{
+		{first, "ID - - - > ID a two new", true},
+		{first, "ID - - - > ID a one done", false},
+		{forgotten - 1, "ID - - - > ID a one done", false},
+		{forgotten, "ID - - - > ID a two new", true},
+		{end - 1, "ID a one new > ID a two new", true},
+		{end - 1, "ID - - - > ID a one done", true}, // nothing shows that it is harmless
+		{end - 1, "ID a one new > ID a one done", false},
+		{end - 1, "ID - - - > - - - done", false},
+		{end - 1, "ID - - - > ID a NULL done", false},
+		{first - 1, "ID - - - > ID a two new", false},
+		{first - 1, "ID a one new > ID a two new", false},
+		{end, "ID - - - > ID a two new", false},
+	} {
+		images := strings.ReplaceAll(c.images, "ID", strconv.Itoa(c.id))
+		expect.Equal(t, images+" is late", tx.Apply(nil, updateOf(images)).Late, c.late)
+	}
+}
+
+func TestRollbackThatNeedsADroppedVersionIsLate(t *testing.T) {
+	t.Parallel()
+	tx := begin()
+	tx.insert("1 a one new")
+	outer := tx.Savepoint(tx.next)
+	tx.update("1 - - - > - - two -")
+	inner := tx.Savepoint(tx.next)
+	tx.update("1 - - - > - - six -")
+	tx.LimitUndo(tx.undo.bytes - 1)
+
+	tx.RollBack(tx.pending, inner)
+	expect.Equal(t, "the row", tx.texts()[0], "1 a two new")
+	expect.Equal(t, "late with the version", tx.Changes().Late != nil, false)
+	tx.RollBack(tx.pending, outer)
+	expect.Equal(t, "late without it", tx.Changes().Late != nil, true)
+}
+
+// The row left with an update that was then undone, so its summary has the values of the second attempt.
+func TestRepeatedUpdateAfterARollbackIsLate(t *testing.T) {
+	t.Parallel()
+	tx := begin()
+	tx.insert("1 a one new")
+	s := tx.Savepoint(tx.next)
+	tx.update("1 - - - > 1 a two new")
+	tx.leave()
+	tx.RollBack(nil, s)
+	expect.Equal(t, "changes after the rollback", tx.Changes(), Changes{})
+	expect.Equal(t, "late", tx.Apply(nil, updateOf("1 - - - > 1 a two new")).Late, true)
 }
 
 // The model is a table that copies itself at each savepoint.

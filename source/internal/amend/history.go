@@ -9,35 +9,53 @@ import (
 )
 
 const (
-	// maxWords limits a history to 16 MiB, which is about 170,000 rows of seven columns.
-	maxWords   = 2 << 20
-	entryWords = 5 // the size of an entry without its hashes
 	// keptRows is how many rows' memory a history keeps for the next transaction.
 	keptRows = 1000
+	// maxIndexes limits the indexes of a table. One without ids needs another for each combination of NULLs.
+	maxIndexes = 8
 )
 
-// history has the current state of a transaction's rows, and finds a row by its key.
+// history has the current state of a transaction's pending rows, and finds the one that an update concerns.
 type history struct {
-	first   uint32 // the Row.Index of entries[0]; the rows before it are forgotten
+	first   uint32 // the Row.Index of entries[0]
 	entries []entry
 	hashes  slab[uint64]
-	indexes map[string]*index // by table
-	used    []*index          // those that are not empty
+	indexes map[string][]*index // by table
+	used    []*index            // those that are not empty
+
+	// Scratch space for find.
+	key    []string
+	wanted []wantedValue
 }
 
 // entry is a row as its table has it now.
 type entry struct {
 	layout  *layout
 	hashes  []uint64 // by column
-	twin    uint32   // one more than the Row.Index of the previous row with the same key, or 0
 	payload payloadState
 }
 
-// index finds the rows of one table. It is built when an update needs it.
+// wantedValue is a column of Update.Before that identifies the row.
+type wantedValue struct {
+	column int
+	hash   uint64
+}
+
+// index lists the rows of one table that have, or had, the same values in some columns. It is built when an update
+// needs it. Nothing is removed from it, so each row that it lists must still be compared.
 type index struct {
 	key    []string          // the columns
-	latest map[uint64]uint32 // by the hash of a key, one more than the Row.Index of its last row
-	end    uint32            // it has the rows before this one
+	latest map[uint64]uint32 // by the hash of a key, one more than the number of its last link
+	links  []link
+	end    uint32 // it has the rows before this one
+
+	former uint64 // the key of the row that is being changed
+}
+
+// link is an element of a list of rows.
+type link struct {
+	row      uint32
+	previous uint32 // as in index.latest, or 0
 }
 
 // payloadState tells an erasure from a payload that was never set.
@@ -88,71 +106,118 @@ func (h *history) add(l *layout, values []source.Value) {
 	h.entries = append(h.entries, e)
 }
 
-// take finds the last row that before identifies, and removes it from its index. The caller puts it back once it has
-// updated it, since that may change its key. An earlier row with the same key was deleted, or is a twin in a table
-// without a primary key.
-func (h *history) take(l *layout, before []source.Value) (row uint32, found bool) {
+// find returns the last row that before identifies. An earlier one with the same values was deleted, or is a twin in a
+// table without a primary key.
+//
+// If there is none, it returns one that differs only where before is NULL. Postgres labels an old row by the replica
+// identity of a partitioned table, and fills it by that of the partition, so a whole row may be a key among NULLs.
+func (h *history) find(l *layout, before []source.Value) (row uint32, found bool) {
 	var key uint64
-	names := l.keyNames[:0]
+	h.key, h.wanted = h.key[:0], h.wanted[:0]
 	for i, v := range before {
-		if l.identifies(i, before) {
-			key = combine(key, hash(v))
-			names = append(names, l.table.Columns[i].Name)
+		if !l.identifies(i, before) {
+			continue
+		}
+		sum := hash(v)
+		h.wanted = append(h.wanted, wantedValue{i, sum})
+		if v.State == source.Present && (i == l.id || !l.hasID(before)) {
+			key = combine(key, sum)
+			h.key = append(h.key, l.table.Columns[i].Name)
 		}
 	}
-	l.keyNames = names
-	if len(names) == 0 {
+	if len(h.key) == 0 {
 		return 0, false
 	}
 
-	x := h.indexOf(l, names)
-	next := x.latest[key]
-	if next == 0 {
-		return 0, false
+	x := h.indexOf(l.name, h.key)
+	for n := x.latest[key]; n > 0; n = x.links[n-1].previous {
+		candidate := x.links[n-1].row
+		if candidate < h.first {
+			continue
+		}
+		d := h.at(candidate).compare(l, h.wanted)
+		if d == same {
+			return candidate, true
+		}
+		if d == unknown && !found {
+			row, found = candidate, true
+		}
 	}
-	if twin := h.at(next - 1).twin; twin > 0 {
-		x.latest[key] = twin
-	} else {
-		delete(x.latest, key)
-	}
-	return next - 1, true
+	return row, found
 }
 
-// put enters a row in the index that take has used.
-func (h *history) put(l *layout, row uint32) {
-	x, e := h.indexes[l.name], h.at(row)
-	var key uint64
-	for _, name := range x.key {
-		column := e.layout.table.Column(name)
-		if column < 0 { // it was added after the insert
-			return
+// compare compares e with values of the version l of its table.
+func (e *entry) compare(l *layout, wanted []wantedValue) (d difference) {
+	for _, w := range wanted {
+		column := e.layout.columnOf(l, w.column)
+		switch {
+		case column < 0, e.hashes[column] == uint64(source.Absent): // it was added later, or not logged with the insert
+		case e.hashes[column] == w.hash:
+		case w.hash == uint64(source.Null):
+			d = unknown
+		default:
+			return different
 		}
-		key = combine(key, e.hashes[column])
 	}
-	e.twin = x.latest[key]
-	x.latest[key] = row + 1
+	return d
+}
+
+// keyOf returns the hash of e's key.
+func (x *index) keyOf(e *entry) (key uint64) {
+	for _, name := range x.key {
+		if column := e.layout.table.Column(name); column >= 0 {
+			key = combine(key, e.hashes[column])
+		}
+	}
+	return key
+}
+
+func (x *index) add(key uint64, row uint32) {
+	x.links = append(x.links, link{row: row, previous: x.latest[key]})
+	x.latest[key] = uint32(len(x.links))
+}
+
+// beforeChange and afterChange enclose a change of a row's hashes, and enter the row under its new keys.
+func (h *history) beforeChange(row uint32) {
+	e := h.at(row)
+	for _, x := range h.indexes[e.layout.name] {
+		x.former = x.keyOf(e)
+	}
+}
+
+func (h *history) afterChange(row uint32) {
+	e := h.at(row)
+	for _, x := range h.indexes[e.layout.name] {
+		if key := x.keyOf(e); key != x.former && row < x.end {
+			x.add(key, row)
+		}
+	}
 }
 
 // indexOf returns a table's index by the named columns, with every row in it.
-func (h *history) indexOf(l *layout, key []string) *index {
-	x := h.indexes[l.name]
-	if x == nil {
+func (h *history) indexOf(table string, key []string) *index {
+	indexes := h.indexes[table]
+	i := slices.IndexFunc(indexes, func(x *index) bool { return slices.Equal(x.key, key) })
+	if i < 0 {
 		if h.indexes == nil {
-			h.indexes = map[string]*index{}
+			h.indexes = map[string][]*index{}
 		}
-		x = &index{latest: map[uint64]uint32{}}
-		h.indexes[l.name] = x
+		if len(indexes) == maxIndexes {
+			h.clearIndexes()
+			indexes = nil
+		}
+		i = len(indexes)
+		indexes = append(indexes, &index{key: slices.Clone(key), latest: map[uint64]uint32{}})
+		h.indexes[table] = indexes
 	}
+
+	x := indexes[i]
 	if x.end == 0 {
 		h.used = append(h.used, x)
 	}
-	if !slices.Equal(x.key, key) {
-		x.clear()
-		x.key = slices.Clone(key)
-	}
 	for row := max(x.end, h.first); row < h.end(); row++ {
-		if h.at(row).layout.name == l.name {
-			h.put(l, row)
+		if e := h.at(row); e.layout.name == table {
+			x.add(x.keyOf(e), row)
 		}
 	}
 	x.end = h.end()
@@ -160,10 +225,11 @@ func (h *history) indexOf(l *layout, key []string) *index {
 }
 
 func (x *index) clear() {
-	if len(x.latest) > keptRows {
-		x.latest = map[uint64]uint32{}
+	if len(x.links) > keptRows {
+		x.latest, x.links = map[uint64]uint32{}, nil
 	}
 	clear(x.latest)
+	x.links = x.links[:0]
 	x.end = 0
 }
 
@@ -174,15 +240,23 @@ func (h *history) clearIndexes() {
 	h.used = h.used[:0]
 }
 
-// limit forgets the older half of the rows before left, if the history has grown too large.
-func (h *history) limit(left uint32) {
-	if len(h.entries)*(entryWords+len(h.at(left-1).hashes)) <= maxWords {
+// removeBefore removes the rows before first. It clears the indexes once most of the rows in them are gone.
+func (h *history) removeBefore(first uint32) {
+	if first <= h.first {
 		return
 	}
-	n := (left - h.first) / 2
-	h.entries = slices.Delete(h.entries, 0, int(n))
-	h.first += n
-	h.clearIndexes()
+	n := min(int(first-h.first), len(h.entries))
+	clear(h.entries[:n])
+	h.entries = h.entries[n:]
+	h.first = first
+
+	links := 0
+	for _, x := range h.used {
+		links += len(x.links)
+	}
+	if links > 2*len(h.entries) {
+		h.clearIndexes()
+	}
 }
 
 // truncate removes the rows from end on.
@@ -195,7 +269,7 @@ func (h *history) truncate(end uint32) {
 }
 
 func (h *history) reset() {
-	if cap(h.entries) > keptRows {
+	if cap(h.entries) > keptRows || h.first > 0 {
 		h.entries = nil
 	}
 	h.truncate(0)

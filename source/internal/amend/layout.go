@@ -1,6 +1,7 @@
 package amend
 
 import (
+	"bytes"
 	"slices"
 
 	"github.com/outboxd/outboxd/source"
@@ -14,7 +15,8 @@ type layout struct {
 	name        string
 	id, payload int    // -1 if there is none
 	published   []bool // by column
-	keyNames    []string
+
+	changed []bool // by column; scratch space for Editor.applyTo
 }
 
 func (e *Editor) layoutOf(t *source.Table) *layout {
@@ -29,6 +31,7 @@ func (e *Editor) layoutOf(t *source.Table) *layout {
 	for _, c := range t.Columns {
 		l.published = append(l.published, slices.Contains(columns.Published, c.Name))
 	}
+	l.changed = make([]bool, len(t.Columns))
 	e.layouts[t] = l
 	return l
 }
@@ -49,27 +52,52 @@ func (l *layout) columnOf(other *layout, column int) int {
 // If the log has the whole row, it does not say which columns are the primary key. The id alone may not be unique, so
 // the published columns are compared too. The others are left out, because a virtual one can change without an update.
 func (l *layout) identifies(column int, before []source.Value) bool {
-	logged := func(i int) bool { return i >= 0 && before[i].State != source.Absent }
-	if logged(l.id) && logged(l.payload) && column != l.id && !l.published[column] {
+	isWhole := l.hasID(before) && l.payload >= 0 && before[l.payload].State != source.Absent
+	if isWhole && column != l.id && !l.published[column] {
 		return false
 	}
-	return logged(column)
+	return before[column].State != source.Absent
 }
 
-func (l *layout) isPatched(u Update) bool {
-	return slices.ContainsFunc(u.Patched, func(i int) bool { return l.published[i] })
+func (l *layout) hasID(values []source.Value) bool {
+	return l.id >= 0 && values[l.id].State == source.Present
 }
 
-// showsChange reports whether u by itself shows that a published column has changed, other than by an erasure.
-func (l *layout) showsChange(u Update) bool {
-	if l.payload >= 0 && database.IsEmptyPayload(u.After[l.payload]) {
-		return false
+func (l *layout) hasEmptyPayload(values []source.Value) bool {
+	return l.payload >= 0 && database.IsEmptyPayload(values[l.payload])
+}
+
+// difference is what an update by itself shows about some columns. That of several is the greatest of theirs.
+type difference uint8
+
+const (
+	same difference = iota
+	unknown
+	different
+)
+
+// compare returns what u shows about a column. A NULL in Before may stand for any value. It is taken at its word if the
+// column is still NULL, because a mere key comes only with an update of that key, which counts as a change anyway.
+func (u *Update) compare(column int) difference {
+	before, after := u.Before[column], u.After[column]
+	switch {
+	case after.State == source.Absent:
+		return same
+	case before.State == source.Null && after.State == source.Null:
+		return same
+	case before.State != source.Present:
+		return unknown
+	case after.State == source.Present && bytes.Equal(before.Data, after.Data):
+		return same
 	}
-	for i, before := range u.Before {
-		after := u.After[i]
-		if l.published[i] && before.State != source.Absent && after.State != source.Absent && hash(before) != hash(after) {
-			return true
+	return different
+}
+
+func (l *layout) comparePublished(u Update) (d difference) {
+	for i, published := range l.published {
+		if published {
+			d = max(d, u.compare(i))
 		}
 	}
-	return l.isPatched(u)
+	return d
 }

@@ -218,23 +218,6 @@ func TestStopsBeforeAPartialJSONUpdate(t *testing.T) {
 	w.Verify(0)
 }
 
-//test:tier nightly
-func TestStopsAtAnUpdateOfARowThatHasLeft(t *testing.T) {
-	t.Parallel()
-	const rows = 21_500
-	w := newWriter(t, e2e.On("postgres"), "insert, update")
-	p := w.StartActive()
-	w.commit(w.insert("left", "first"), w.insertMany(rows), "UPDATE outbox SET retry_count = 1", w.insert("held", ""), set("held", "second"))
-	want := map[string]int{"left:first": 1, "many:first": rows, "held:second": 1}
-	w.requirePublished(want)
-
-	w.commit(w.insert("late", "first"), w.insertMany(rows), set("late", "second"))
-	e2e.RequireExit(t, p, 3, "publication_lost", "outboxd recover")
-	w.Run(0, "recover", "--yes")
-	want["late:first"], want["late:second"], want["many:first"] = 1, 1, 2*rows
-	w.requirePublished(want)
-}
-
 // Each case applies one of the printed ways on.
 //
 //test:tier databases

@@ -199,6 +199,7 @@ func (r Reader) newDump(ctx context.Context, from position.Start, onRead func())
 	}
 	dec.Lookup.TableExists = func(t sqltext.TableName) (bool, error) { return catalog.TableExists(ctx, t) }
 	dec.Lookup.Describe = func(tables []sqltext.TableName) (*schema.Set, error) { return catalog.Describe(ctx, tables) }
+	dec.Lookup.Generated = func(t sqltext.TableName) (map[string]string, error) { return catalog.Generated(ctx, t) }
 	dec.Lookup.IsLogged = func(t sqltext.TableName) (bool, error) { return catalog.IsLogged(ctx, t) }
 
 	if onRead == nil {

@@ -31,16 +31,20 @@ func (d *Decoder) amendRow(t *table) (own bool, err error) {
 			change.Patched = append(change.Patched, i)
 		}
 	}
+	if t.generated != nil {
+		change.Generated = t.generated.omittedFrom(t, change.Before)
+	}
 	u.decoded = change
 
-	own, grown := d.tx.editor.Apply(d.batch.pending(), change)
-	d.tx.bufferedBytes += grown
-	d.batch.bytes += grown
-	d.batch.memory.Count(grown, len(d.batch.rows)-1)
+	outcome := d.tx.editor.Apply(d.batch.pending(), change)
+	d.tx.bufferedBytes += outcome.Grown
+	d.tx.editor.LimitUndo(d.tx.bufferLimit - d.tx.bufferedBytes)
+	d.batch.bytes += outcome.Grown
+	d.batch.memory.Count(outcome.Grown, len(d.batch.rows)-1)
 	if cap(u.text) > batchBytes { // a large row must not keep its memory
 		u.text, u.decoded = nil, amend.Update{}
 	}
-	return own, nil
+	return outcome.Own, nil
 }
 
 // appendValues decodes an image into u.text. A list of changes to a JSON document is no value, and so is absent.
@@ -83,11 +87,17 @@ func (t *transaction) failIfUnamended() {
 			fault.Risk(risk),
 			fault.Do("Make the application insert complete rows, or remove PARTIAL_JSON from its sessions' binlog_row_value_options."),
 			position.FixRecover("Then run"))
+	case changes.Generated != nil:
+		t.failAtCommit = fault.New(fault.CodePublicationLost, fault.ExitPosition, nil,
+			fmt.Sprintf("transaction %s updated its own row of %s, and the binlog lacks the new value of a generated column that is published", &t.header, changes.Generated),
+			fault.Risk(risk),
+			fault.Do("Make the application insert complete rows, or replace the generated column with one that the application sets."),
+			position.FixRecover("Then run"))
 	case changes.Late != nil:
 		t.failAtCommit = fault.New(fault.CodePublicationLost, fault.ExitPosition, nil,
 			fmt.Sprintf("transaction %s updated its own rows of %s, which exceed OUTBOXD_BUFFER_BYTES", &t.header, changes.Late),
 			fault.Risk(risk),
-			fault.Do("Raise OUTBOXD_BUFFER_BYTES until the transaction's outbox rows fit."),
+			fault.Do("Raise OUTBOXD_BUFFER_BYTES until the transaction's outbox rows fit, with their earlier values if it rolls back to a savepoint."),
 			position.FixRecover("Or run"))
 	}
 }

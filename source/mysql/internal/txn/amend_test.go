@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlogtest"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
 func image(id uint64, payload int16, raw string) wire {
@@ -115,4 +116,43 @@ func TestBodyOfAnUpdateIsNeededAfterAnInsert(t *testing.T) {
 	expect.Equal(t, "needed before the insert", d.NeedsBody(update), false)
 	mustFeed(t, d, insert)
 	expect.Equal(t, "needed after the insert", d.NeedsBody(update), true)
+}
+
+// MariaDB omits the generated column k from both images.
+func TestStopsAtAnUpdateThatMayChangeAGeneratedColumn(t *testing.T) {
+	t.Parallel()
+	withoutKey := func(payload int16, raw string) wire {
+		document := binlogtest.SmallJSON(payload)
+		return wire{0xf8}.Uint(8, 1).Uint(4, uint64(len(document))).Text(string(document)).Byte(len(raw)).Text(raw)
+	}
+	for name, c := range map[string]struct {
+		expressions map[string]string
+		after       wire
+		stops       bool
+	}{
+		"its source":                      {map[string]string{"k": "json_value(`payload`,'$.raw')"}, withoutKey(11, "a"), true},
+		"another column":                  {map[string]string{"k": "json_value(`payload`,'raw')"}, withoutKey(10, "b"), false},
+		"an unpublished source":           {map[string]string{"k": "hex(RAW)"}, withoutKey(10, "b"), true},
+		"a payload that is no source":     {map[string]string{"k": "hex(`raw`)"}, withoutKey(11, "a"), false},
+		"the source of its source":        {map[string]string{"k": "hex(`raw`)", "raw": "left(`payload`,1)"}, withoutKey(11, "a"), true},
+		"the payload of a dropped table":  {nil, withoutKey(11, "a"), true},
+		"another column of a dropped one": {nil, withoutKey(10, "b"), false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
+			d.tables.server.MariaDB = true
+			d.Lookup.Generated = func(sqltext.TableName) (map[string]string, error) { return c.expressions, nil }
+			mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap(), l.Insert(77, 4, image(1, 10, "a")))
+			header := wire{}.Uint(6, 77).Uint(2, 1).Uint(2, 2).LengthEncoded(4).Byte(0b1101).Byte(0b1101)
+			err := feed(d, l.Event(binlog.EventUpdateRows, slices.Concat(header, withoutKey(10, "a"), c.after)), l.XID())
+			if c.stops {
+				expect.Fault(t, err, fault.CodePublicationLost)
+			} else {
+				expect.NoError(t, "decode", err)
+			}
+			_, released := d.NextBatch()
+			expect.Equal(t, "the row is released", released, !c.stops)
+		})
+	}
 }

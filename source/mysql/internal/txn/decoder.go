@@ -54,6 +54,8 @@ type Lookup struct {
 	TableExists func(sqltext.TableName) (bool, error)
 	// Describe returns the current definitions of those tables that it can read.
 	Describe func([]sqltext.TableName) (*schema.Set, error)
+	// Generated returns the current expression of each of a table's generated columns, by its name.
+	Generated func(sqltext.TableName) (map[string]string, error)
 	// IsLogged reports whether a table's rows pass the server's binlog filters.
 	IsLogged func(sqltext.TableName) (bool, error)
 	// RequireTransactions returns a fault if a table's current storage engine rules out publishing it.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/amend"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -209,7 +210,6 @@ func readColumnBitmap(t *table, r *binlog.Reader) (present []byte, logged int, e
 
 // appendRows decodes the row images that fill the rest of an insert, and adds them to the pending rows.
 func (d *Decoder) appendRows(t *table, present []byte, logged int, r *binlog.Reader) error {
-	const rowOverhead, valueOverhead = 72, 32 // the sizes of source.Row and source.Value
 	tx := &d.tx
 	batch := &d.batch
 
@@ -236,7 +236,7 @@ func (d *Decoder) appendRows(t *table, present []byte, logged int, r *binlog.Rea
 			Values: values,
 		})
 		tx.nextIndex++
-		tx.bufferedBytes += size + rowOverhead + valueOverhead*len(values)
+		tx.bufferedBytes += amend.Weight(&batch.rows[len(batch.rows)-1])
 	}
 	return nil
 }
@@ -298,6 +298,11 @@ func (d *Decoder) update(e *binlog.Event) error {
 		return err
 	}
 
+	if d.tx.mayAmend() {
+		if err := d.findGenerated(t); err != nil {
+			return err
+		}
+	}
 	onlyOwn, err := d.readUpdates(t, e, r)
 	if d.tx.mayAmend() {
 		if err != nil {

@@ -92,7 +92,8 @@ type table struct {
 	lookupID      uint64       // the binlog's table ID when the columns were looked up; 0 if the map names them
 	whyUnreadable *fault.Error // set if the columns are unknown; it is reported only if a row is inserted
 
-	watched *watchedColumns // set by the first update
+	watched   *watchedColumns   // set by the first update
+	generated *generatedColumns // on MariaDB, set by the first update that may concern a pending row
 }
 
 // namesWereLookedUp reports whether the column names came from elsewhere than the table map. They then hold only as

@@ -344,4 +344,5 @@ func (d *Decoder) enforceBufferLimit() {
 		tx.editor.Leave(batch.pending())
 		d.dropPending()
 	}
+	tx.editor.LimitUndo(tx.bufferLimit - tx.bufferedBytes)
 }

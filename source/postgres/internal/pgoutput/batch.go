@@ -1,9 +1,12 @@
 package pgoutput
 
 import (
+	"slices"
+
 	"github.com/jackc/pglogrepl"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/amend"
 	"github.com/outboxd/outboxd/source/internal/rowmem"
 )
 
@@ -11,12 +14,6 @@ import (
 const (
 	batchRows  = 1000
 	batchBytes = 256 << 10
-)
-
-// A transaction that may still update its rows has this many held back, so that the updates can be applied.
-const (
-	holdRows  = 20_000
-	holdBytes = 8 << 20
 )
 
 // Allocation sizes. Rows and transactions are carved from larger slices.
@@ -32,14 +29,18 @@ const (
 // 1 to 3 with position 100, and row 4 stays. A transaction that fills the buffer by itself is returned in pieces, and
 // only its last piece has a position.
 //
-// If holds is set, the buffer is larger, and a piece has only its oldest rows. Which rows an update can still reach
-// then depends on nothing but the transaction's own rows, so a second read gives the same values.
+// If holds is set, a transaction may still update its rows. The buffer is then larger, and a piece has only its oldest
+// rows. Which rows an update can still reach depends on nothing but holdBytes and the transaction's own rows, so a second
+// read gives the same values.
 type batchBuilder struct {
-	holds bool
+	holds     bool
+	holdBytes int // limits the weight of the open transaction's rows
 
 	rows      []source.Row
 	bytes     int           // the sum of the rows' sizes
 	taken     int           // likewise, of the rows that have left, but are still in the array of rows
+	overhead  int           // by how much the rows' amend.Weight exceeds bytes
+	wasLarge  bool          // held pieces have left the array of rows
 	commits   []commitPoint // the ends of the transactions in rows
 	committed int           // rows[:committed] belong to committed transactions
 	lsn       pglogrepl.LSN // end of the last of those transactions, or 0 if there is none
@@ -75,6 +76,27 @@ func (b *batchBuilder) retain(data []byte, owned bool) []byte {
 	return b.memory.Copy(data, len(b.rows))
 }
 
+// add appends a row, whose data retain has counted.
+func (b *batchBuilder) add(row source.Row) {
+	b.memory.Count(int(row.Size), len(b.rows))
+	b.rows = append(b.rows, row)
+	b.overhead += overheadOf(&row)
+}
+
+func overheadOf(row *source.Row) int { return amend.Weight(row) - int(row.Size) }
+
+// grow records that an update has made a pending row larger.
+func (b *batchBuilder) grow(bytes int) {
+	b.bytes += bytes
+	b.memory.Count(bytes, len(b.rows)-1)
+}
+
+// discard removes all rows. None of them may be committed.
+func (b *batchBuilder) discard() {
+	b.rows, b.bytes, b.taken, b.overhead = nil, 0, 0, 0
+	b.memory.Abandon()
+}
+
 // commit records that the rows so far belong to committed transactions, the last of which ends at end.
 func (b *batchBuilder) commit(end pglogrepl.LSN) {
 	b.lsn = end
@@ -93,10 +115,11 @@ func (b *batchBuilder) hasCommit() bool { return b.lsn != 0 }
 func (b *batchBuilder) pending() []source.Row { return b.rows[b.committed:] }
 
 func (b *batchBuilder) full() bool {
+	fillsBatch := len(b.rows) >= batchRows || b.bytes >= batchBytes
 	if b.holds && !b.hasCommit() {
-		return len(b.rows) > holdRows || (b.bytes > holdBytes && len(b.rows) > 1)
+		return fillsBatch && len(b.rows) > 1 && b.bytes+b.overhead > b.holdBytes
 	}
-	return len(b.rows) >= batchRows || b.bytes >= batchBytes
+	return fillsBatch
 }
 
 // heldPiece returns how many of the held rows to take as the next piece, or 0 if they need not be split. The last row
@@ -133,11 +156,7 @@ func (b *batchBuilder) take(prefix string) (batch source.Batch, lsn pglogrepl.LS
 	// The slices' capacity is limited, so that appending to a batch cannot overwrite the rows that stay here.
 	switch piece := b.heldPiece(); {
 	case piece > 0:
-		batch = source.Batch{Rows: b.rows[:piece:piece]}
-		if b.hasCommit() {
-			b.committed -= piece
-			b.commits[0].rows = b.committed
-		}
+		return b.takeHeld(piece), 0, true
 	case b.hasCommit():
 		batch = source.Batch{
 			Rows:     b.rows[:b.committed:b.committed],
@@ -161,21 +180,40 @@ func (b *batchBuilder) take(prefix string) (batch source.Batch, lsn pglogrepl.LS
 	return batch, lsn, true
 }
 
+// takeHeld removes the first n held rows, and returns them as a piece. It copies them, because the others are many and
+// must stay where they are, without keeping these reachable.
+func (b *batchBuilder) takeHeld(n int) source.Batch {
+	piece := source.Batch{Rows: slices.Clone(b.rows[:n]), Recycle: b.memory.Lend(n)}
+	for i := range piece.Rows {
+		b.bytes -= int(piece.Rows[i].Size)
+		b.overhead -= overheadOf(&piece.Rows[i])
+	}
+	clear(b.rows[:n])
+	b.rows = b.rows[n:]
+	b.wasLarge = true
+	if b.hasCommit() {
+		b.committed -= n
+		b.commits[0].rows = b.committed
+	}
+	return piece
+}
+
 // removeFirst removes the n rows of a batch.
 func (b *batchBuilder) removeFirst(n int) {
 	rest := b.rows[n:]
 	b.taken += b.bytes
-	b.bytes = 0
+	b.bytes, b.overhead = 0, 0
 	for i := range rest {
 		b.bytes += int(rest[i].Size)
+		b.overhead += overheadOf(&rest[i])
 	}
 	b.taken -= b.bytes
 
 	// The other rows move to a new array if the next batch, which is expected to be about as large, would not fit. They
-	// also do if the old one keeps much delivered data reachable.
-	if need := len(b.rows); cap(rest) < need || b.taken > max(batchBytes, b.bytes) {
+	// also do if the old one keeps much delivered data reachable, or has held a large transaction.
+	if need := len(b.rows); cap(rest) < need || b.wasLarge || b.taken > max(batchBytes, b.bytes) {
 		rest = append(make([]source.Row, 0, max(rowSlab, need+need/8)), rest...)
-		b.taken = 0
+		b.taken, b.wasLarge = 0, false
 	}
 	b.rows = rest
 }

@@ -74,6 +74,8 @@ type Config struct {
 	Amending      database.Amending
 	// HasUpdates says that the publication includes updates, so that a transaction may still change its rows.
 	HasUpdates bool
+	// Updates, if not nil, learns of the rows that their transaction has changed after they were taken.
+	Updates database.UpdateWatcher
 	// BaseTypes maps user-defined types to their base types. LookupBaseType, which may be nil, is
 	// called for a type that BaseTypes lacks.
 	BaseTypes      map[uint32]uint32
@@ -114,6 +116,9 @@ type Decoder struct {
 
 	editor     amend.Editor
 	lastUpdate amend.Update // only for its memory
+	watcher    database.UpdateWatcher
+	late       *lateUpdates // nil unless the transaction has any
+	weight     int          // the Amending.Hold that would suffice for the transaction so far
 
 	emptyTxEnd     pglogrepl.LSN
 	updates        uint64 // updates of outbox rows
@@ -129,8 +134,10 @@ func NewDecoder(cfg Config) *Decoder {
 		notNull:  cfg.NotNull,
 		onUpdate: cfg.OnUpdate,
 		xids:     cfg.XIDs,
-		editor:   amend.Editor{Amending: cfg.Amending},
+		watcher:  cfg.Updates,
 	}
+	d.editor = amend.Editor{Amending: cfg.Amending, Identity: d.identityOf}
+	d.batch.holdBytes = cfg.Amending.Hold
 	d.batch.holds = cfg.HasUpdates && d.editor.Enabled()
 	if cfg.MessagePrefix != "" {
 		d.messages = &messageParser{prefix: cfg.MessagePrefix, log: cfg.Logger, tables: map[string]*source.Table{}}
@@ -250,6 +257,7 @@ func (d *Decoder) begin(r *reader) error {
 		d.tx.CommitAt = time.Now().UTC()
 	}
 	d.nextIndex = 0
+	d.weight = 0
 	d.commitLSN = pglogrepl.LSN(commitLSN)
 	return r.err()
 }
@@ -264,6 +272,9 @@ func (d *Decoder) commit(r *reader) error {
 	end := pglogrepl.LSN(r.uint64())
 	if d.tx == nil {
 		return errors.New("a commit outside of a transaction")
+	}
+	if d.late != nil {
+		return d.stopAfterLate()
 	}
 	d.tx = nil
 	d.editor.Reset()
@@ -358,15 +369,20 @@ func (d *Decoder) addRow(table *source.Table, values []source.Value, size int) {
 	if d.xids != nil && d.nextIndex == 0 {
 		d.xids.add(d.tx, d.xid)
 	}
-	d.batch.memory.Count(size, len(d.batch.rows))
-	d.batch.rows = append(d.batch.rows, source.Row{
+	row := source.Row{
 		Table:  table,
 		Tx:     d.tx,
 		Index:  d.nextIndex,
 		Size:   uint32(size),
 		Values: values,
-	})
+	}
+	d.weight += amend.Weight(&row)
 	d.nextIndex++
+	if d.late != nil {
+		d.batch.discard()
+		return
+	}
+	d.batch.add(row)
 }
 
 // decodeTuple fills values with slices of r's buffer, and returns the rest of that. r is passed by value so that

@@ -16,19 +16,18 @@ import (
 // The kinds of tuples in an Insert or Update message.
 const (
 	tupleNew = 'N'
-	tupleOld = 'O' // the whole row, with REPLICA IDENTITY FULL
+	tupleOld = 'O' // the whole row, with REPLICA IDENTITY FULL; like tupleKey if only a partition's parent has that
 	tupleKey = 'K' // the replica identity, if it has changed or is stored out of line; the other columns are NULL
 )
 
-// update applies an update to a row of the open transaction, or else applies OUTBOXD_ON_UPDATE. A publication that
-// outboxd created includes no updates.
+// update applies an update to a row of the open transaction, or else applies OUTBOXD_ON_UPDATE.
 func (d *Decoder) update(r *reader) error {
 	rel := d.tables.relations[r.uint32()]
 	if !rel.outbox {
 		return r.err()
 	}
 	if d.tx != nil && d.nextIndex > 0 && d.editor.Enabled() {
-		if own, err := d.amendRow(r, rel); own || err != nil {
+		if own, err := d.amendRow(r, rel); own || err != nil || d.late != nil {
 			return err
 		}
 	}
@@ -55,21 +54,33 @@ func (d *Decoder) amendRow(r *reader, rel relation) (own bool, _ error) {
 		clear(u.Before)
 		clear(u.After)
 	}()
+	size := len(r.rest)
 	if err := d.readUpdate(r, rel, u); err != nil {
 		return false, fmt.Errorf("table %s: %w", rel.table, err)
 	}
-	own, grown := d.editor.Apply(d.batch.pending(), *u)
-	d.batch.bytes += grown
-	d.batch.memory.Count(grown, len(d.batch.rows)-1)
-
-	if d.editor.Changes().Late == nil || d.editor.Lenient {
-		return own, nil
+	outcome := d.editor.Apply(d.batch.pending(), *u)
+	d.batch.grow(outcome.Grown)
+	d.weight += outcome.Grown
+	if outcome.Late && !d.editor.Lenient {
+		d.noteLate(u)
 	}
-	return own, fault.New(fault.CodePublicationLost, fault.ExitPosition, nil,
-		fmt.Sprintf("transaction %s updated its own row of %s after more than %d events or %d MiB", d.tx.ID, rel.table, holdRows, holdBytes>>20),
-		fault.Risk("The first events of the transaction have been published without that update. The table has the committed values."),
-		fault.Do("Make the application insert complete rows, or write smaller transactions."),
-		fault.Run("Then run this command, which publishes the committed rows from the table:", "outboxd recover"))
+	if d.late != nil {
+		d.weight += size // at most that, had its row been held
+	}
+	return outcome.Own, nil
+}
+
+// identityOf implements amend.Editor.Identity.
+func (d *Decoder) identityOf(t *source.Table) (names []string) {
+	for _, rel := range d.tables.relations {
+		if rel.outbox && rel.table.TableName == t.TableName {
+			for _, i := range rel.key {
+				names = append(names, rel.table.Columns[i].Name)
+			}
+			break
+		}
+	}
+	return names
 }
 
 // readUpdate reads the rest of an Update message into u: an optional old tuple, and the new one.

@@ -18,12 +18,26 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/wiretest"
 )
 
+// testHold is a decoder's Amending.Hold.
+const testHold = 4 << 20
+
+// alteredIDs is an UpdateWatcher.
+type alteredIDs []string
+
+func (*alteredIDs) Columns(*source.Table) (id string, published []string) { return "", nil }
+
+func (a *alteredIDs) Altered(_ string, ids [][]byte) {
+	for _, id := range ids {
+		*a = append(*a, string(id))
+	}
+}
+
 // amendingDecoder reads a publication with updates. The column raw is not published.
 func amendingDecoder(t *testing.T) *Decoder {
 	t.Helper()
 	d := NewDecoder(Config{
-		Tables: []pgsql.Table{{Schema: "public", Name: "outbox"}}, Logger: zap.NewNop(), HasUpdates: true,
-		Amending: database.Amending{Columns: func(*source.Table) database.EventColumns {
+		Tables: []pgsql.Table{{Schema: "public", Name: "outbox"}}, Logger: zap.NewNop(), HasUpdates: true, Updates: new(alteredIDs),
+		Amending: database.Amending{Hold: testHold, Columns: func(*source.Table) database.EventColumns {
 			return database.EventColumns{ID: "id", Payload: "payload", Published: []string{"id", "key", "payload"}}
 		}},
 	})
@@ -57,7 +71,7 @@ func receive(d *Decoder, pause int, messages []wiretest.Message) (batches []sour
 //test:tier norace
 func TestUpdatesReachTheRowsOfALargeTransaction(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct{ rows, bytes int }{{holdRows + 2500, 10}, {100, holdBytes / 40}, {3, holdBytes}} {
+	for _, c := range []struct{ rows, bytes int }{{testHold / 100, 10}, {100, testHold / 40}, {3, testHold}} {
 		payload := strings.Repeat("x", c.bytes)
 		messages := []wiretest.Message{wiretest.Begin(1), wiretest.Insert(1, "-1", "k", payload, nil), wiretest.Commit(1, 2), wiretest.Begin(3)}
 		for id := range c.rows {
@@ -97,6 +111,7 @@ func TestEveryReadStopsAtTheSameUpdate(t *testing.T) {
 	for id := 499; id >= 0; id-- {
 		large = append(large, updateTo(strconv.Itoa(id), "other", wiretest.Unchanged, nil))
 	}
+	large = append(large, wiretest.Insert(1, "500", "k", payload, nil), updateTo("500", "other", payload, nil), wiretest.Commit(3, 4))
 
 	outcomes := map[string]bool{}
 	for earlier := range 8 {
@@ -105,9 +120,20 @@ func TestEveryReadStopsAtTheSameUpdate(t *testing.T) {
 			messages = append(messages, wiretest.Begin(1), wiretest.Insert(1, "-1", "k", payload, nil), wiretest.Commit(1, 2))
 		}
 		d := amendingDecoder(t)
-		_, err := receive(d, 1+10*earlier, append(messages, large...))
-		expect.Fault(t, err, fault.CodePublicationLost)
-		outcomes[fmt.Sprint(d.batch.pending()[0].Index)] = true
+		batches, err := receive(d, 1+10*earlier, append(messages, large...))
+		require.Fault(t, err, fault.CodePublicationLost)
+		_, _, more := d.NextBatch()
+		expect.Equal(t, "rows follow the stop", more, false)
+
+		var left []string
+		for _, b := range batches {
+			for _, row := range b.Rows {
+				left = append(left, string(row.Values[0].Data))
+			}
+		}
+		slices.Reverse(left)
+		expect.Equal(t, "the altered rows", fmt.Sprint(*d.watcher.(*alteredIDs)), fmt.Sprint(left[:len(left)-earlier]))
+		outcomes[left[0]] = true
 	}
 	expect.Equal(t, "different numbers of rows that had left", len(outcomes), 1)
 }
@@ -115,13 +141,36 @@ func TestEveryReadStopsAtTheSameUpdate(t *testing.T) {
 func TestUpdateWithAnOldTuple(t *testing.T) {
 	t.Parallel()
 	const header = 1 + 4 // the type and the relation
-	for kind, old := range map[byte][]any{tupleKey: {"1", nil, nil, nil}, tupleOld: {"1", "k", "{}", `\x01`}} {
-		update := updateTo(old...)
-		update[header] = kind
+	for _, c := range []struct {
+		kind byte
+		old  []any
+	}{
+		{tupleKey, []any{"1", nil, nil, nil}},
+		{tupleOld, []any{"1", "k", "{}", `\x01`}},
+		{tupleOld, []any{"1", nil, nil, nil}}, // only the partition's parent has REPLICA IDENTITY FULL
+		{tupleOld, []any{nil, nil, nil, `\x01`}},
+	} {
+		update := updateTo(c.old...)
+		update[header] = c.kind
 		update = append(update, updateTo("2", "k", "two", `\x01`)[header:]...)
 		batches, err := receive(amendingDecoder(t), 100, []wiretest.Message{wiretest.Begin(1), wiretest.Insert(1, "1", "k", "{}", `\x01`), update, wiretest.Commit(1, 2)})
 		require.NoError(t, "decode", err)
 		values := batches[0].Rows[0].Values
 		expect.Equal(t, "the id and the payload", string(values[0].Data)+" "+string(values[2].Data), "2 two")
 	}
+}
+
+//test:tier norace
+func TestHoldsAsManyRowsAsFit(t *testing.T) {
+	t.Parallel()
+	const rows = 25_000
+	messages := []wiretest.Message{wiretest.Begin(1)}
+	for id := range rows {
+		messages = append(messages, wiretest.Insert(1, strconv.Itoa(id), "k", "{}", nil))
+	}
+	d := amendingDecoder(t)
+	d.batch.holdBytes = 2 * testHold
+	batches, err := receive(d, 100, append(messages, updateTo("0", "k", "one", nil), wiretest.Commit(1, 2)))
+	require.NoError(t, "decode", err)
+	expect.Equal(t, "the first payload", string(batches[0].Rows[0].Values[2].Data), "one")
 }

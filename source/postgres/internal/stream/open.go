@@ -189,6 +189,7 @@ func (o *opener) openLog(ctx context.Context, pos position.Position, confirmed p
 			MessagePrefix:  o.DB.MessagePrefix,
 			OnUpdate:       o.Config.OnUpdate,
 			Amending:       o.dialer.Amending,
+			Updates:        o.Config.Updates,
 			HasUpdates:     info.HasUpdates,
 			BaseTypes:      info.BaseTypes,
 			LookupBaseType: o.dialer.BaseTypeLookup(o.Log),
