@@ -10,6 +10,9 @@ type TableName = struct{ Schema, Name string }
 type Table struct {
 	TableName
 	Columns []Column
+	// InsertsOnly is set if the rows should be as they were committed, but come from a log that omits updates. That is so
+	// with a Postgres publication of inserts.
+	InsertsOnly bool
 }
 
 // String returns schema.table.

@@ -66,6 +66,7 @@ func (p *plan) rejectNullKey(row *source.Row, reason string) error {
 	if p.key != p.id {
 		fix = fault.Do("Set %s to id to use the event id as the key, or to null to publish without a key.", variable)
 	}
+	fix = withHiddenUpdate(row, fix)
 
 	derived := p.derivedAt(p.key)
 	if derived == nil {
@@ -85,7 +86,17 @@ func (p *plan) rejectField(row *source.Row, column int, reason string) error {
 func (p *plan) rejectNullPayload(row *source.Row) error {
 	detail := fmt.Sprintf("payload column %q is %s", p.columnName(p.payload), p.nullText(p.payload))
 	fix := fault.Do("Set %s to true to publish a tombstone instead.", p.variable("TOMBSTONE_ON_EMPTY"))
-	return p.reject(row, ReasonNullPayload, detail, fix)
+	return p.reject(row, ReasonNullPayload, detail, withHiddenUpdate(row, fix))
+}
+
+// withHiddenUpdate puts a step before fix if the value that row lacks may have been set by an update that the log omits.
+func withHiddenUpdate(row *source.Row, fix fault.Advice) fault.Advice {
+	if !row.Table.InsertsOnly {
+		return fix
+	}
+	return fault.Join(
+		fault.Run("If the table has the value, the application has set it after the insert, and the publication must include updates. This command prints the steps, if they are safe for the table:", "outboxd check"),
+		fix)
 }
 
 // nullText describes a column without a value.

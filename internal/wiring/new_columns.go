@@ -146,7 +146,7 @@ func (n *NewColumns) extend(logged, current *source.Table) *source.Table {
 		return logged
 	}
 	event, _ := n.cfg.EventOf(logged.Schema, logged.Name)
-	extended := &source.Table{Schema: logged.Schema, Name: logged.Name, Columns: slices.Clone(logged.Columns)}
+	extended := &source.Table{Schema: logged.Schema, Name: logged.Name, Columns: slices.Clone(logged.Columns), InsertsOnly: logged.InsertsOnly}
 	for _, c := range current.Columns {
 		if logged.Column(c.Name) >= 0 || !slices.Contains(published, c.Name) {
 			continue

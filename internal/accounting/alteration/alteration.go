@@ -2,12 +2,12 @@
 // Consumers never receive such a change. An application makes them if it fills in the payload after the commit, or
 // upserts onto an existing id.
 //
-// MySQL's binlog has each updated row before and after, and the stream passes the changed ones to the [Watcher]. A
-// Postgres publication usually has no updates, so a [Sampler] reads a few recent rows again. The Watcher warns, and has
-// the rows recorded in the ledger, which keeps them from being purged or marked.
+// MySQL's binlog has each updated row before and after, and the stream passes the changed ones to the [Watcher].
+// Postgres does not log the earlier values, so a [Sampler] reads a few recent rows again. The Watcher warns, and has the
+// rows recorded in the ledger, which keeps them from being purged or marked.
 //
-// Such a publication also hides an update in the inserting transaction, which is part of writing the event. If the
-// Sampler finds one, it stops publishing; see [database.HiddenUpdates].
+// A publication of inserts also hides an update in the inserting transaction, which is part of writing the event. If the
+// Sampler can tell that it has found one, it stops publishing; see [database.HiddenUpdates].
 package alteration
 
 import (
@@ -48,7 +48,10 @@ func (w *Watcher) Columns(t *source.Table) (id string, published []string) {
 }
 
 // Altered implements database.UpdateWatcher.
-func (w *Watcher) Altered(table string, ids [][]byte) {
+func (w *Watcher) Altered(table string, ids [][]byte) { w.warn(table, ids, false) }
+
+// warn records altered rows, and warns of them. insertsOnly is that of their source.Table.
+func (w *Watcher) warn(table string, ids [][]byte, insertsOnly bool) {
 	w.Record(table, ids)
 
 	w.mu.Lock()
@@ -57,7 +60,10 @@ func (w *Watcher) Altered(table string, ids [][]byte) {
 		return
 	}
 	w.warnedAt = time.Now()
-	const fix = "Make the application insert each event complete, as a new row. `outboxd verify` lists the altered rows, and `outboxd replay --id ID` publishes one as it is now. If the updates are intended, set OUTBOXD_ON_UPDATE=ignore."
+	fix := "Make the application insert each event complete, as a new row. `outboxd verify` lists the altered rows, and `outboxd replay --id ID` publishes one as it is now. If the updates are intended, set OUTBOXD_ON_UPDATE=ignore."
+	if insertsOnly {
+		fix = "The publication has no updates, so it also hides those before the commit: `outboxd check` prints the steps that add them, if they are safe for the table. " + fix
+	}
 	w.Log.Warn("a published column was updated after its row's insert; updates are never published, so consumers have the old value, and the row is not purged",
 		zap.String("table", table), zap.String("id", cmdline.EventID(ids[0])), zap.String("fix", fix))
 }

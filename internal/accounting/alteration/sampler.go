@@ -79,11 +79,12 @@ type sample struct {
 	layout *layout
 	id     string
 	hashes
-	kind       uint64
-	size       int
-	hasPayload bool
-	xid        uint32
-	sentAt     time.Time
+	kind        uint64
+	size        int
+	hasPayload  bool
+	insertsOnly bool // as in source.Table
+	xid         uint32
+	sentAt      time.Time
 }
 
 // change is what an update has done to a row.
@@ -138,7 +139,7 @@ func (s *Sampler) Sent(rows []source.Row) {
 		if !ok {
 			continue
 		}
-		sent.xid, sent.sentAt = row.Tx.XID, now
+		sent.xid, sent.sentAt, sent.insertsOnly = row.Tx.XID, now, row.Table.InsertsOnly
 		s.fresh = append(s.fresh, sent)
 		s.freshBytes += sent.size
 		if len(s.fresh) == 1 {
@@ -300,9 +301,11 @@ func (s *Sampler) report(ctx context.Context, changed map[rowKey]change) bool {
 	s.mu.Unlock()
 
 	ids := map[string][][]byte{}
+	mayBeHidden := false // an update that completed its row
 	for _, sent := range s.watched {
 		if key := sent.key(); changed[key] != 0 {
 			ids[key.table] = append(ids[key.table], []byte(key.id))
+			mayBeHidden = mayBeHidden || sent.insertsOnly && changed[key] == rewritten
 		}
 	}
 	incomplete, stops := s.findIncomplete(ctx, changed)
@@ -316,7 +319,7 @@ func (s *Sampler) report(ctx context.Context, changed map[rowKey]change) bool {
 		if stops {
 			s.watcher.Record(table, altered)
 		} else {
-			s.watcher.Altered(table, altered)
+			s.watcher.warn(table, altered, mayBeHidden)
 		}
 	}
 	if stops {

@@ -298,7 +298,7 @@ func (d *Decoder) relation(r *reader) error {
 		return err
 	}
 
-	t := &source.Table{Schema: name.Schema, Name: name.Name}
+	t := &source.Table{Schema: name.Schema, Name: name.Name, InsertsOnly: d.editor.Enabled() && !d.batch.holds}
 	wholeRowIsKey := r.byte() == 'f' // REPLICA IDENTITY FULL
 	var key []int
 	columnCount := r.uint16()
