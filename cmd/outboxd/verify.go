@@ -34,7 +34,9 @@ type verifyOptions struct {
 
 	// These are for the output.
 	addEnvFile func(fault.Advice) fault.Advice
-	lacksTopic bool // a topic that has missing events does not exist
+	// mayHideUpdates is set if a Postgres publication of inserts could explain altered records.
+	mayHideUpdates bool
+	lacksTopic     bool // a topic that has missing events does not exist
 }
 
 func newVerifyCommand(p *process) *cobra.Command {
@@ -97,6 +99,7 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 
 func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 	o.DeadLetter = cmp.Or(o.DeadLetter, p.cfg.DeadLetterTopic)
+	o.mayHideUpdates = o.Against == "" && !p.cfg.Source.MySQL() && !p.cfg.IgnoresUpdates()
 	now := time.Now()
 	o.Since, err = parseTime(o.since, now)
 	if err != nil {

@@ -108,7 +108,7 @@ type Maintenance struct {
 	PurgeAfter    *time.Duration // nil: no continuous purging
 	MarkDelivered string         // an SQL assignment; empty: rows are not marked
 
-	derivedOnUpdate bool // Config.OnUpdate was set because of MarkDelivered
+	derivedOnUpdate bool // Config.OnUpdate was set because of MarkDelivered, or for `outboxd dev`
 }
 
 // Postgres holds the Postgres-specific settings.

@@ -27,6 +27,9 @@ func LoadDevelopment(environ []string, envFile ...string) (c *Config, ignored []
 	environ, ignoredInEnviron := withoutProductionVariables(environ)
 	envFile, ignoredInFile := withoutProductionVariables(envFile)
 	ignored = slices.Concat(ignoredInEnviron, ignoredInFile)
+	if production.IgnoresUpdates() { // that changes the records, so it applies to dev too
+		ignored = slices.DeleteFunc(ignored, func(name string) bool { return name == "OUTBOXD_ON_UPDATE" })
+	}
 	slices.Sort(ignored)
 
 	if len(production.Kafka.Brokers) == 0 {
@@ -44,6 +47,7 @@ func LoadDevelopment(environ []string, envFile ...string) (c *Config, ignored []
 	c.OnReject = "skip"
 	c.OnStop = "exit"
 	c.OnUpdate = "ignore"
+	c.Maintenance.derivedOnUpdate = !production.IgnoresUpdates()
 	c.Kafka.CreateTopics = true
 	return c, slices.Compact(ignored), warnings, err
 }

@@ -61,7 +61,7 @@ func (p *Parts) NewPostgres(log *zap.Logger) (*postgres.Source, error) {
 // NewTemporaryDatabase is NewDatabase for `outboxd dev`. It keeps no state on the server.
 func (p *Parts) NewTemporaryDatabase(validate func(*source.Table) error, log *zap.Logger) (database.Database, error) {
 	cfg := p.databaseConfig(validate)
-	cfg.Amending = database.Amending{Columns: routing.EventColumns(p.Config), Lenient: true}
+	cfg.Amending.Lenient = true
 	if p.Source.MySQL() {
 		return mysql.NewTemporary(p.mysqlConfig(cfg), log.Named("mysql"))
 	}

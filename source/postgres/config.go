@@ -16,8 +16,8 @@ import (
 )
 
 // Config configures a Database. URL is a libpq connection URI. Tables may be empty if MessagePrefix is set. A table
-// without a schema must be unique in the database. OnUpdate applies only if the publication includes updates, which one
-// created by outboxd does not.
+// without a schema must be unique in the database. OnUpdate and Amending apply only if the publication includes updates.
+// With Amending, a new publication does wherever that is safe.
 type Config struct {
 	database.Config
 
@@ -44,11 +44,12 @@ func (c Config) dialer(tenants *tenant.Selector, log *zap.Logger) *session.Diale
 			Log:         log,
 		},
 		Objects: catalog.Objects{
-			Slot:          c.Slot,
-			Publication:   c.Publication,
-			Failover:      c.Failover,
-			Tenants:       tenants,
-			MessagePrefix: c.MessagePrefix,
+			Slot:           c.Slot,
+			Publication:    c.Publication,
+			Failover:       c.Failover,
+			Tenants:        tenants,
+			MessagePrefix:  c.MessagePrefix,
+			AppliesUpdates: c.Amending.Columns != nil,
 		},
 		IdleInterval: c.IdleInterval,
 		Awaited:      c.Awaited,

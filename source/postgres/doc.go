@@ -1,8 +1,8 @@
 // Package postgres reads an outbox from a logical replication slot of PostgreSQL 14 to 18.
 //
 // It uses the pgoutput plugin with protocol version 1, so the rows of a transaction arrive after its commit, in commit
-// order. An insert-only publication is created before the slot, because a slot cannot use a publication that is newer
-// than itself. A position is the end LSN of a commit, or an LSN that the server reported between transactions. It is
+// order. The publication is created before the slot, because a slot cannot use a publication that is newer than
+// itself. A position is the end LSN of a commit, or an LSN that the server reported between transactions. It is
 // confirmed to the server only after the engine has saved it.
 //
 // The server omits unlogged and unpublished rows without any sign in the stream. Open therefore validates the position
@@ -35,6 +35,7 @@
 //	resume       loading stored positions, and making new ones
 //	validate     whether a position can be resumed
 //	bypass       rows that reached a table without entering the log
+//	hidden       updates that a publication of inserts omits
 //
 //	rows         what verify, recover and purge read
 //	admin        the operator's commands

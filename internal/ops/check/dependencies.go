@@ -16,6 +16,7 @@ const (
 	pgFirstStartCheck    = "pg.first_start"
 	inheritanceCheck     = "pg.inheritance"
 	publicationCheck     = "pg.publication"
+	updatesCheck         = "pg.updates"
 	slotCheck            = "pg.slot"
 	standbyNamesCheck    = "pg.synchronous_standbys"
 	mysqlReachableCheck  = "mysql.reachable"
@@ -70,6 +71,7 @@ var dependencies = map[string][]dependency{
 		{on: checkpointCheck, when: hasFault(fault.CodePublicationLost), omit: failed},
 		{on: checkpointCheck, when: hasOtherSettings, omit: hasFault(fault.CodePublicationLost)}, // a mistyped name
 	},
+	updatesCheck: {{on: publicationCheck, when: failed, omit: warned}}, // the fix for a hidden update has the same steps
 	previewCheck: {{on: registryCheck, when: failed, omit: hasFault(fault.CodeSchemaUnavailable)}},
 }
 
@@ -96,6 +98,8 @@ func (all report) explains(r preflight.Result) bool {
 type condition func(preflight.Result) bool
 
 func passed(r preflight.Result) bool { return r.Status == preflight.StatusOK }
+
+func warned(r preflight.Result) bool { return r.Status == preflight.StatusWarn }
 
 func failed(r preflight.Result) bool { return r.Status == preflight.StatusFail }
 

@@ -94,6 +94,13 @@ func stopAndReadKeys(t *testing.T, p *harness.Process, n int) (keys []string) {
 	return keys
 }
 
+// commitRenamed inserts an event with the key "inserted", and changes that to "committed" in the same transaction.
+func commitRenamed(f *e2e.Fixture) {
+	f.T.Helper()
+	f.Paste("BEGIN", f.PurgeInsert("outbox", "inserted", 1, e2e.PurgeOld, 1),
+		"UPDATE outbox SET aggregate_id = 'committed' WHERE aggregate_id = 'inserted'", "COMMIT")
+}
+
 //test:tier core=postgres databases
 func TestDevPrintsEventsWithOnlyTheURL(t *testing.T) {
 	e2e.EachParallel(t, bothSources, func(t *testing.T, v e2e.Variant) {
@@ -103,8 +110,9 @@ func TestDevPrintsEventsWithOnlyTheURL(t *testing.T) {
 		p := startPublishingDev(f)
 		f.Exec("TRUNCATE outbox")
 		f.CommitEvent("new", 1)
+		commitRenamed(f)
 
-		if got, want := stopAndReadKeys(t, p, 2), []string{"existing", "new"}; !slices.Equal(got, want) {
+		if got, want := stopAndReadKeys(t, p, 3), []string{"existing", "new", "committed"}; !slices.Equal(got, want) {
 			t.Errorf("printed keys = %q, want %q", got, want)
 		}
 		if first := p.Lines()[0].Msg; !strings.Contains(first, "publishes the existing rows again") {
@@ -121,6 +129,20 @@ func TestDevPrintsEventsWithOnlyTheURL(t *testing.T) {
 		if left := f.SlotsAndPublications(); left != "" {
 			t.Errorf("left on the server: %s", left)
 		}
+	})
+}
+
+//test:tier nightly
+func TestDevIgnoresUpdatesIfRunWould(t *testing.T) {
+	e2e.EachParallel(t, bothSources, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v)
+		f.Env = map[string]string{"OUTBOXD_SOURCE_URL": f.DB.URL("cdc"), "OUTBOXD_LOG_LEVEL": "info", "OUTBOXD_ON_UPDATE": "ignore"}
+		p := startPublishingDev(f)
+		commitRenamed(f)
+		if got, want := stopAndReadKeys(t, p, 1), []string{"inserted"}; !slices.Equal(got, want) {
+			t.Errorf("printed keys = %q, want %q", got, want)
+		}
+		e2e.RequireText(t, p.Log(), "ignoring settings", false)
 	})
 }
 
@@ -190,7 +212,7 @@ func TestDevSendsTheRecordsOfRun(t *testing.T) {
 func TestDevRetainsNoWALAndItsPublicationIsHarmless(t *testing.T) {
 	t.Parallel()
 	f := newDevFixture(t, e2e.On("postgres"))
-	f.Exec("ALTER TABLE outbox DROP CONSTRAINT outbox_pkey") // a publication of updates would now make them fail
+	f.Exec("ALTER TABLE outbox DROP CONSTRAINT outbox_pkey") // so the publication must have no updates
 	f.CommitEvent("existing", 1)
 	p := startPublishingDev(f)
 

@@ -80,10 +80,6 @@ func TestUpdatesCauseFewWarnings(t *testing.T) {
 func TestOnUpdateStopExitsAtFirstUpdate(t *testing.T) {
 	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
-		if v.IsPostgres() { // the publication that outboxd creates has only inserts
-			f.Exec("CREATE PUBLICATION given FOR TABLE outbox")
-			f.Env["OUTBOXD_POSTGRES_PUBLICATION"] = "given"
-		}
 		p := f.StartActive("OUTBOXD_ON_UPDATE=stop")
 		f.Commit(100)
 		f.Exec("UPDATE outbox SET retry_count = 1")

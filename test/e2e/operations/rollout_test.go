@@ -48,14 +48,14 @@ func withProductionUser(f *e2e.Fixture) {
 	if f.IsPostgres() {
 		statements = e2e.CodeBlocks(f.T, "operate/production.md", "Postgres", "sql")[1]
 		if f.Env["OUTBOXD_POSTGRES_PUBLICATION"] != "" {
-			_, statements, _ = strings.Cut(statements, "\n")
+			statements = strings.Join(harness.Statements(statements)[1:], "\n")
 		}
 		drop = "DROP OWNED BY " + user + "; DROP ROLE " + user
 		f.Set("OUTBOXD_POSTGRES_PUBLICATION=outbox")
 	}
 	database := e2e.DatabaseName(f.DB)
 	statements = strings.NewReplacer("outboxd", user, "shop", database, "DB-PASSWORD", "prod-pw", " REQUIRE SSL", "").Replace(statements)
-	for statement := range strings.Lines(statements) {
+	for _, statement := range harness.Statements(statements) {
 		f.Exec(statement)
 	}
 	f.T.Cleanup(func() { _, _ = f.DB.SQL().Exec(drop) })

@@ -67,6 +67,14 @@ func (w writer) insertRows(n int, key, payload string) string {
 	return "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at) VALUES " + row + strings.Repeat(", "+row, n-1)
 }
 
+// keyLater returns the statements that insert an event without a key, and then set that.
+func (w writer) keyLater(key, name string) []string {
+	return []string{
+		strings.Replace(w.insert(key, name), "'"+key+"'", "NULL", 1),
+		"UPDATE outbox SET aggregate_id = '" + key + "' WHERE aggregate_id IS NULL",
+	}
+}
+
 func set(key, name string) string { return assign(key, "payload = "+state(name)) }
 
 func assign(key, assignment string) string {
@@ -93,14 +101,14 @@ func (w writer) requirePublished(want map[string]int) {
 //test:tier core=postgres,mysql databases
 func TestPublishesRowsAsCommitted(t *testing.T) {
 	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql"), e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
-		w := newWriter(t, v, "insert, update, delete")
+		w := newWriter(t, v, "")
 		large := "REPEAT('x', 320000)"
 		if w.IsPostgres() {
-			w.run("ALTER TABLE outbox ALTER payload SET STORAGE EXTERNAL")
+			w.run("ALTER TABLE outbox ALTER payload SET STORAGE EXTERNAL, ALTER aggregate_id DROP NOT NULL")
 			large = "json_build_object('state', 'large', 'fill', " + large + ")"
 		} else {
 			// A table without transactions makes the server log the updates that are rolled back.
-			w.run("CREATE TABLE audit (n INT) ENGINE = MyISAM", "ALTER TABLE outbox ADD twice INT AS (2 * retry_count) VIRTUAL")
+			w.run("CREATE TABLE audit (n INT) ENGINE = MyISAM", "ALTER TABLE outbox ADD twice INT AS (2 * retry_count) VIRTUAL, MODIFY aggregate_id VARCHAR(255)")
 			large = "JSON_OBJECT('state', 'large', 'fill', " + large + ")"
 		}
 		p := w.StartActive()
@@ -110,6 +118,8 @@ func TestPublishesRowsAsCommitted(t *testing.T) {
 		w.commit(w.insertRows(1, "unnamed", large), assign("unnamed", "aggregate_id = 'named'"),
 			w.insert("grown", ""), assign("grown", "payload = "+large), assign("grown", "retry_count = 1"))
 		w.commit(w.insert("deleted", ""), set("deleted", "second"), "DELETE FROM outbox WHERE aggregate_id = 'deleted'")
+		w.commit("SAVEPOINT s", w.insert("nested", ""), set("nested", "second"), "RELEASE SAVEPOINT s") // Django's nested atomic
+		w.commit(w.keyLater("owned", "first")...)                                                       // Hibernate's one-way @OneToMany
 		w.commit(w.insertMany(2500), set("many", "second"))
 		w.run("BEGIN", w.insert("saved", ""), set("saved", "kept"), "SAVEPOINT s", set("saved", "undone"), w.insert("undone", ""))
 		if v.Service == "mariadb" { // MySQL with GTIDs refuses it
@@ -118,7 +128,7 @@ func TestPublishesRowsAsCommitted(t *testing.T) {
 		w.run("ROLLBACK TO SAVEPOINT s", w.insert("after", ""), set("after", "second"), "COMMIT")
 		want := map[string]int{
 			"several:third": 1, "untouched:first": 1, "named:large": 1, "grown:large": 1, "deleted:second": 1,
-			"many:second": 2500, "saved:kept": 1, "after:second": 1,
+			"many:second": 2500, "saved:kept": 1, "after:second": 1, "nested:second": 1, "owned:first": 1,
 		}
 
 		fillIn := func(key string) []string {
@@ -160,7 +170,7 @@ func TestPublishesRowsAsCommitted(t *testing.T) {
 //test:tier nightly=postgres
 func TestOtherUpdatesAreNotApplied(t *testing.T) {
 	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
-		w := newWriter(t, v, "insert, update")
+		w := newWriter(t, v, "")
 		w.WithMarking() // it implies OUTBOXD_ON_UPDATE=ignore, which must not count as explicit
 		p := w.StartActive()
 		w.commit(w.insert("erased", "first"), set("erased", ""), w.insert("earlier", "first"))
@@ -226,7 +236,7 @@ func TestStopsIfThePublicationHidesAnUpdate(t *testing.T) {
 	for _, way := range []string{"complete rows", "publish updates", "ignore"} {
 		t.Run("postgres/"+way, func(t *testing.T) {
 			t.Parallel()
-			w := newWriter(t, e2e.On("postgres"), "")
+			w := newWriter(t, e2e.On("postgres"), "insert")
 			p := w.StartActive()
 			w.commit(w.insert("found", ""), set("found", "second"), w.insert("found", "third"))
 			e2e.RequireExit(t, p, 3, "publication_lost", "insert complete rows", "outboxd recover")
@@ -286,7 +296,7 @@ func TestHeldInstanceContinuesAfterHiddenUpdates(t *testing.T) {
 // Each of these rows has another text than its record, and none was completed by its own transaction.
 func TestSpotCheckStopsOnlyForTheInsertingTransaction(t *testing.T) {
 	t.Parallel()
-	w := newWriter(t, e2e.On("postgres"), "")
+	w := newWriter(t, e2e.On("postgres"), "insert")
 	w.run("CREATE TYPE kind AS ENUM ('made')", "ALTER TABLE outbox ALTER event_type TYPE kind USING event_type::kind")
 	w.StartActive().Stop(t)
 	w.commit(w.insert("renamed", "first"))

@@ -155,7 +155,7 @@ func followProductionPage(t *testing.T, m *machine) (*harness.Outbox, harness.Pa
 	m.Write(t, "/etc/outboxd/kafka-ca.pem", read(t, harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_SECURE_CERTIFICATES")+"/ca.pem"))
 	m.Shell(t, page.Blocks(t, "The env file", "sh")[0])
 	password := m.Run(t, "cat", "/etc/outboxd/db-password")
-	for statement := range strings.Lines(strings.Join(page.Blocks(t, "Postgres", "sql"), "")) {
+	for _, statement := range harness.Statements(strings.Join(page.Blocks(t, "Postgres", "sql"), "")) {
 		db.Exec(t, strings.ReplaceAll(statement, "DB-PASSWORD", password))
 	}
 	addKafkaUser(t, kafkaUser, m.Run(t, "cat", "/etc/outboxd/kafka-password"))

@@ -202,7 +202,7 @@ func (s *site) exec(statement string) {
 func (s *site) execLines(block string) {
 	s.t.Helper()
 	password := strings.TrimSpace(s.read(s.path("db-password")))
-	for statement := range strings.Lines(block) {
+	for _, statement := range harness.Statements(block) {
 		s.exec(strings.ReplaceAll(statement, "DB-PASSWORD", password))
 	}
 }

@@ -59,8 +59,8 @@ func (c *connector) nextPayload(e *event) string {
 
 // fillInPayload inserts an event and updates its payload before the commit, as JPA does.
 //
-// On Postgres a savepoint keeps a spot check from telling that the update is the transaction's own, which would stop
-// the connector.
+// On Postgres the publication may have only inserts. A savepoint then keeps a spot check from telling that the update is
+// the transaction's own, which would stop the connector.
 func (c *connector) fillInPayload(r *rand.Rand) {
 	s := pick(r, c.app.writers[:]...)
 	c.app.transactions++

@@ -70,7 +70,7 @@ func (tb *table) createOnPostgres(t testing.TB) {
 	if tb.Shape == Pooled {
 		tb.exec(t, "CREATE SEQUENCE outbox_seq INCREMENT BY %d", idsPerBlock)
 	}
-	tb.exec(t, "CREATE PUBLICATION outbox FOR TABLE outbox WITH (publish = 'insert', publish_via_partition_root = true)")
+	tb.exec(t, "CREATE PUBLICATION outbox FOR TABLE outbox WITH (publish = 'insert, update', publish_via_partition_root = true)")
 	tb.exec(t, "CREATE ROLE %s LOGIN REPLICATION PASSWORD '%s'", tb.user, password)
 	tb.exec(t, "GRANT SELECT, DELETE ON outbox TO %s", tb.user)
 }

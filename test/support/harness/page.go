@@ -29,6 +29,11 @@ func ReadPage(t testing.TB, path string, replacements ...string) Page {
 
 var codeBlock = regexp.MustCompile("(?ms)^```(\\w+)\n(.*?)^```$")
 
+var doBlockOrLine = regexp.MustCompile(`(?s:DO \$\$.*?\$\$;)|.+`)
+
+// Statements splits SQL that has a statement on each line, apart from DO blocks.
+func Statements(sql string) []string { return doBlockOrLine.FindAllString(sql, -1) }
+
 // Blocks returns the code blocks of one language in a section. It stops the test if there is none.
 func (p Page) Blocks(t testing.TB, heading, language string) (blocks []string) {
 	t.Helper()

@@ -87,7 +87,9 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	results.Add("pg.replication", "the role may replicate", err)
 	p := c.Provision.On(db)
 	publicationState, err := p.CheckPublication(ctx)
-	results.Add("pg.publication", publicationState, err)
+	if results.Add("pg.publication", publicationState, err); err == nil {
+		results = append(results, hidden.Check(ctx, db, c.Tables.All())...)
+	}
 
 	slotState, err := p.CheckSlot(ctx)
 	if err == nil {

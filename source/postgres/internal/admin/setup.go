@@ -12,7 +12,7 @@ type Setup struct{ Parts }
 
 // SetupStatements returns the SQL that Run would run on a new server.
 func (s *Setup) SetupStatements() []string {
-	return []string{s.Dialer.Objects.CreatePublicationSQL(s.Tables.Configured())}
+	return []string{s.Dialer.Objects.PlanPublicationOffline(s.Tables.Configured())}
 }
 
 // Run checks the server, and creates the publication or adds new tables to it.

@@ -151,7 +151,7 @@ func (t *Teardown) inspectSlot(ctx context.Context, db *catalog.Conn) (*catalog.
 }
 
 // inspectPublication decides whether the publication is the connector's own. PostgreSQL records neither who created a
-// publication nor which slots use it. So it is the connector's if it is exactly what CreatePublicationSQL creates for
+// publication nor which slots use it. So it is the connector's if it is exactly what PlanPublication can create for
 // the configured tables, has the given oid, and shows no sign of another reader. oid is the one in the connector's last
 // position, and is not compared if it is 0. The result is nil if the publication does not exist.
 func (t *Teardown) inspectPublication(ctx context.Context, db *catalog.Conn, oid uint32) (*Leftover, error) {
@@ -181,7 +181,7 @@ func (t *Teardown) inspectPublication(ctx context.Context, db *catalog.Conn, oid
 			WHERE s.database = current_database() AND s.plugin = 'pgoutput' AND s.slot_name <> $2 AND NOT s.temporary)
 		SELECT p.oid,
 		       p.pubinsert AND p.pubviaroot
-		         AND NOT ((p.puballtables AND NOT $3) OR p.pubupdate OR p.pubdelete OR p.pubtruncate)
+		         AND NOT ((p.puballtables AND (p.pubupdate OR NOT $3)) OR p.pubdelete OR p.pubtruncate)
 		         AND NOT EXISTS (SELECT FROM entry WHERE restricted)
 		         AND NOT EXISTS (SELECT FROM pg_depend
 		                         WHERE refclassid = 'pg_publication'::regclass AND refobjid = p.oid

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
@@ -177,13 +178,20 @@ func (c *Conn) prepareChild(ctx context.Context, child ChildTable) (fault.Advice
 		                 WHERE i.inhrelid = $1 AND k.contype = 'p'
 		                   AND NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = $1 AND contype = 'p')
 		                 LIMIT 1), ''),
-		       EXISTS (SELECT FROM pg_publication_tables WHERE pubname = $2 AND schemaname = $3 AND tablename = $4)`
+		       EXISTS (SELECT FROM pg_publication_tables WHERE pubname = $2 AND schemaname = $3 AND tablename = $4),
+		       EXISTS (SELECT FROM pg_publication WHERE pubname = $2 AND (pubupdate OR pubdelete))`
 	var role, missingKey string
-	var published bool
+	var published, needsKey bool
 	row := c.QueryRow(ctx, query, child.OID, c.Publication, child.Schema, child.Name)
-	if err := row.Scan(&role, &missingKey, &published); err != nil {
+	if err := row.Scan(&role, &missingKey, &published, &needsKey); err != nil {
 		return fault.Advice{}, client.Wrap(err, "describe table %s", child.Table())
 	}
+	keyless, err := c.FindKeyless(ctx, []pgsql.Table{child.Table()})
+	if err != nil {
+		return fault.Advice{}, err
+	}
+	getsUsableKey := missingKey != "" && !strings.Contains(missingKey, " DEFERRABLE")
+	willHaveKey := len(keyless) == 0 || getsUsableKey && !keyless[0].HasGenerated
 
 	var statements []string
 	if !child.Readable {
@@ -192,7 +200,7 @@ func (c *Conn) prepareChild(ctx context.Context, child ChildTable) (fault.Advice
 	if missingKey != "" {
 		statements = append(statements, fmt.Sprintf("ALTER TABLE %s ADD %s", child.Table(), missingKey))
 	}
-	if !published {
+	if !published && (!needsKey || willHaveKey) { // otherwise the start says what the child needs
 		statements = append(statements, fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE ONLY %s", pgsql.Quote(c.Publication), child.Table()))
 	}
 	if statements == nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -40,6 +41,8 @@ type Publication struct {
 
 	allSequences    bool   // it is FOR ALL SEQUENCES too
 	otherOperations string // what it publishes besides inserts, for example ", update, delete"
+	// keyless has what keeps the tables that it lacks from being added. It is empty unless it has updates or deletions.
+	keyless []Keyless
 }
 
 // ReadPublication returns the connector's publication, or nil if it does not exist.
@@ -116,7 +119,11 @@ func (c *Conn) readPublication(ctx context.Context, tables []pgsql.Table, listsA
 			return !p.Includes(t) || slices.Contains(p.ByPartition, t)
 		})
 	}
-	return p, nil
+	needsKeys := strings.Contains(p.otherOperations, "update") || strings.Contains(p.otherOperations, "delete")
+	if unlisted := p.Unlisted(tables); needsKeys && len(unlisted) > 0 {
+		p.keyless, err = c.FindKeyless(ctx, unlisted)
+	}
+	return p, err
 }
 
 // entriesRequest returns the request whose result p.readEntries takes.
@@ -220,7 +227,8 @@ func (p *Publication) Unlisted(tables []pgsql.Table) []pgsql.Table {
 }
 
 // Repairs returns all the statements that make p publish the inserts on tables, under the tables' own names. ADD TABLE
-// uses ONLY, because a child table may be in the publication already.
+// uses ONLY, because a child table may be in the publication already. Whoever runs or prints them must ask RejectKeyless
+// first.
 func (p *Publication) Repairs(tables []pgsql.Table) (statements []string) {
 	alter := "ALTER PUBLICATION " + pgsql.Quote(p.Name)
 	if len(p.ByPartition) > 0 {

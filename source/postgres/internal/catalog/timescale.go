@@ -16,16 +16,6 @@ func (c *Conn) HasTimescaleDB(ctx context.Context) (installed bool, _ error) {
 	return installed, client.Wrap(err, "look for TimescaleDB")
 }
 
-// PlanPublication returns the statement that creates the publication in this database. TimescaleDB refuses to make a
-// hypertable of a published table, so there a publication of all tables would break the application's migrations.
-func (c *Conn) PlanPublication(ctx context.Context, tables []pgsql.Table) (string, error) {
-	installed, err := c.HasTimescaleDB(ctx)
-	if installed {
-		return c.CreateListPublicationSQL(tables), nil
-	}
-	return c.CreatePublicationSQL(tables), err
-}
-
 // RejectHypertables returns a fault if one of the tables is a TimescaleDB hypertable. Every row of a hypertable is
 // stored in a chunk, which is a child table that no publication of the hypertable includes.
 func (c *Conn) RejectHypertables(ctx context.Context, tables []pgsql.Table) error {

@@ -1,16 +1,13 @@
 // Package hidden deals with a transaction that updates its own outbox row while the publication has only inserts.
 //
-// outboxd does not publish updates by itself. Postgres refuses to update a published table without a replica identity,
-// so a later migration that drops the primary key would make the application fail.
+// A new publication has updates wherever they are safe. One of inserts remains for a pattern, for a table without a key,
+// and where an operator or an earlier release has created it. outboxd never changes that by itself.
 package hidden
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
@@ -94,7 +91,7 @@ func (u Updates) Mark(at source.Position, table string) source.Position {
 func (u Updates) IsMarked(at source.Position) bool { return u.markOf(at) != "" }
 
 func (u Updates) markOf(at source.Position) (table string) {
-	if u.Dialer.Amending.Columns == nil { // OUTBOXD_ON_UPDATE=ignore
+	if !u.Dialer.Objects.AppliesUpdates { // OUTBOXD_ON_UPDATE=ignore
 		return ""
 	}
 	pos, _ := position.Parse(snapshot.KnownPosition(at)) // validation reports an unreadable position
@@ -120,50 +117,30 @@ func (u Updates) RequireUnmarkedOn(ctx context.Context, db *catalog.Conn, at sou
 	if updated == "" {
 		return nil
 	}
-	widen, err := wideningStep(ctx, db)
+	updates, err := db.ReadUpdates(ctx)
 	if err != nil {
 		return err
 	}
 	return fault.New(fault.CodePublicationLost, fault.ExitPosition, nil,
 		fmt.Sprintf("a transaction inserted a row of %s and then updated it, and the stream from publication %q lacked that update", updated, db.Publication),
 		fault.Risk("Consumers have received such rows as they were inserted. The table has the committed values."),
-		fault.Do("Make the application insert complete rows."),
-		widen,
-		fault.Run("After either, publish the waiting events from the table, and list the rows that differ from their records:", "outboxd recover", "outboxd verify"),
+		waysOn(updates),
+		fault.Run("Then publish the waiting events from the table, and list the rows that differ from their records:", "outboxd recover", "outboxd verify"),
 		fault.Do("If consumers are meant to get the rows as they were inserted, set OUTBOXD_ON_UPDATE=ignore instead."))
 }
 
-// wideningStep says how to publish updates. It prints the statement only if the application's updates still work after
-// it: every table has a replica identity, and no row filter, column list or generated column could be at odds with that.
-func wideningStep(ctx context.Context, db *catalog.Conn) (fault.Advice, error) {
-	const query = `
-		SELECT p.pubupdate,
-		       concat('insert, update', CASE WHEN p.pubdelete THEN ', delete' END, CASE WHEN p.pubtruncate THEN ', truncate' END),
-		       NOT p.puballtables
-		       AND NOT EXISTS (
-		         SELECT FROM pg_publication_rel r
-		         WHERE r.prpubid = p.oid AND jsonb_strip_nulls(to_jsonb(r)) ?| '{prqual,prattrs}')
-		       AND NOT EXISTS (
-		         SELECT FROM pg_get_publication_tables(p.pubname::text) t
-		         JOIN pg_class c ON c.oid = t.relid OR c.oid IN (SELECT relid FROM pg_partition_tree(t.relid))
-		         WHERE c.relkind = 'r' AND (
-		           c.relreplident <> 'f' AND pg_get_replica_identity_index(c.oid) IS NULL
-		           OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attgenerated <> '')))
-		FROM pg_publication p
-		WHERE p.pubname = $1`
-	var hasUpdates, isSafe bool
-	var operations string
-	err := db.QueryRow(ctx, query, db.Publication).Scan(&hasUpdates, &operations, &isSafe)
+// waysOn says how to get complete rows from now on.
+func waysOn(updates catalog.Updates) fault.Advice {
 	switch {
-	case errors.Is(err, pgx.ErrNoRows): // a recovery creates it again
-		return fault.Advice{}, nil
-	case err != nil:
-		return fault.Advice{}, client.Wrap(err, "read publication %q", db.Publication)
-	case hasUpdates:
-		return fault.Do("Or rely on the publication, which includes updates now."), nil
-	case !isSafe:
-		return fault.Do("Or add update to the publication's publish option. First give each of its tables a primary key without generated columns that suits any row filter and column list, or the application's UPDATE of that table will fail."), nil
+	case updates.Published:
+		return fault.Detail("The publication includes updates now.")
+	case updates.AddSQL != "":
+		return fault.Join(addUpdates(updates), fault.Do("Or make the application insert complete rows."))
 	}
-	return fault.SQL("Or publish updates, as the publication's owner. The application's UPDATE of a published table then fails if a migration leaves it without a primary key:",
-		fmt.Sprintf("ALTER PUBLICATION %s SET (publish = %s)", pgsql.Quote(db.Publication), pgsql.Literal(operations))), nil
+	return fault.Join(fault.Do("Make the application insert complete rows."),
+		fault.Do("Or add update to the publication's publish option. First give each of its present and future tables a primary key without generated columns that suits any row filter and column list, or the application's UPDATE of that table will fail."))
+}
+
+func addUpdates(updates catalog.Updates) fault.Advice {
+	return fault.SQL("Publish updates too, as the publication's owner:", updates.AddSQL)
 }

@@ -181,6 +181,8 @@ func (p Provisioner) CheckPublication(ctx context.Context) (string, error) {
 		return "", p.notViaRootError(pub)
 	case slot != nil && p.lacksOnlyTenants(pub):
 		return fmt.Sprintf("%q does not include the newest tenants yet", name), nil // the check of the tenants reports any obstacle
+	case pub.RejectKeyless(p.Tables) != nil:
+		return "", pub.RejectKeyless(p.Tables)
 	case pub.Missing(p.Tables) != "":
 		return "", fault.New(fault.CodeNameTaken, fault.ExitConfig, nil,
 			fmt.Sprintf("publication %q does not include %s", name, pub.Missing(p.Tables)),
@@ -279,7 +281,7 @@ func (p Provisioner) RequirePublishable(ctx context.Context, pub *catalog.Public
 	if pub == nil || pub.Includes(t) {
 		return nil
 	}
-	if err := rejectExcluded(pub, one); err != nil {
+	if err := cmp.Or(pub.RejectKeyless(one), rejectExcluded(pub, one)); err != nil {
 		return err
 	}
 	allowed, err := p.DB.CanAlterPublication(ctx, one)
@@ -299,7 +301,7 @@ func (p Provisioner) requireAlterable(pub *catalog.Publication, added []pgsql.Ta
 	if len(pub.ByPartition) > 0 { // adding the table would not help
 		return p.notViaRootError(pub)
 	}
-	if err := rejectExcluded(pub, added); err != nil {
+	if err := cmp.Or(pub.RejectKeyless(added), rejectExcluded(pub, added)); err != nil {
 		return err
 	}
 	if !p.AutoSetup {
@@ -335,15 +337,21 @@ func rejectExcluded(pub *catalog.Publication, tables []pgsql.Table) error {
 	if len(pub.Excluded) == 0 || len(unlisted) == 0 {
 		return nil
 	}
+	if err := pub.RejectKeyless(tables); err != nil {
+		return err
+	}
 	return fault.New(fault.CodeSetupNeeded, fault.ExitConfig, nil,
 		fmt.Sprintf("publication %q excludes %s in its EXCEPT clause", pub.Name, unlisted[0]),
 		fault.SQL("As a superuser:", pub.RepairSQL(tables)))
 }
 
-// CheckRepairPrivileges returns a fault if the role may not do what RepairPublication would.
+// CheckRepairPrivileges returns a fault if the role may not do what RepairPublication would, or if that is unsafe.
 func (p Provisioner) CheckRepairPrivileges(ctx context.Context, pub *catalog.Publication) error {
 	if pub == nil {
 		return p.checkCreatePrivileges(ctx)
+	}
+	if err := pub.RejectKeyless(p.Tables); err != nil {
+		return err
 	}
 	statements := pub.Repairs(p.Tables)
 	if len(statements) == 0 {

@@ -106,6 +106,10 @@ func (t tenantSource) whyWaiting(ctx context.Context, db *catalog.Conn, table pg
 	if err != nil || pub == nil || len(pub.Unlisted(one)) == 0 {
 		return w, err
 	}
+	if f := fault.As(pub.RejectKeyless(one)); f != nil {
+		w.Found, w.Fix = f.Summary(), f.Fix.Advice()
+		return w, nil
+	}
 	w.Found = "the publication does not include it"
 	w.Fix = fixes.AsOwner(pub.RepairSQL(one))
 	w.Unpublished = true

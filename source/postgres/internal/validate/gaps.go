@@ -98,6 +98,9 @@ func (f gapFinder) byExclusion() (gaps []gap) {
 	if !f.pub.Inserts {
 		return []gap{{cause: fmt.Sprintf("publication %q does not include inserts", f.pub.Name), repair: repair}}
 	}
+	if f.pub.RejectKeyless(f.names) != nil { // a recovery says what the table needs first
+		repair = nil
+	}
 	published := pgsql.Set(f.pub.Tables)
 	for _, t := range f.tables {
 		if !published[t.Current] {
@@ -177,12 +180,16 @@ func (f gapFinder) stopAllTablesFault(g gap) error {
 // asProblem describes the gap of a tenant that is wholly outside the log. The fix stops outboxd before the repair,
 // because a running connector would publish the tenant's new rows for some seconds, ahead of the missing ones.
 func (g gap) asProblem() tenant.Problem {
+	var repair fault.Advice
+	if g.repair != nil {
+		repair = fixes.AsOwner(g.repair...)
+	}
 	return tenant.Problem{
 		Table: tenant.Format(g.table),
 		Found: g.cause + ", so its events may be missing from Kafka",
 		Fix: fault.Join(
 			fault.Do("Do not delete its rows. Stop every instance."),
-			fixes.AsOwner(g.repair...),
+			repair,
 			fault.Run("To publish the missing rows, run:", "outboxd recover"),
 			g.orLeaveOut()),
 	}

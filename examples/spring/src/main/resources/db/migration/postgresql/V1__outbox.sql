@@ -10,7 +10,7 @@ CREATE TABLE outbox (
 -- After flyway clean, the publication still exists but has lost its table.
 DO $$ BEGIN
   IF NOT EXISTS (SELECT FROM pg_publication WHERE pubname = 'outbox') THEN
-    CREATE PUBLICATION outbox WITH (publish = 'insert', publish_via_partition_root = true);
+    CREATE PUBLICATION outbox WITH (publish = 'insert, update', publish_via_partition_root = true);
   END IF;
   ALTER PUBLICATION outbox ADD TABLE outbox;
   IF to_regrole('outboxd') IS NOT NULL THEN
