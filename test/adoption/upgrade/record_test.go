@@ -335,6 +335,8 @@ func (r *recording) interruptTenant() {
 }
 
 func (r *recording) stopAtHiddenUpdate() {
+	r.exec("CREATE PUBLICATION inserts FOR TABLE outbox WITH (publish = 'insert')")
+	r.set("OUTBOXD_POSTGRES_PUBLICATION=inserts")
 	r.deliverFirstRows()
 	r.exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('%s', 'filled', 'created', '{"seq": 0}');
 		UPDATE outbox SET payload = '{"seq": 1}' WHERE id = 4`, r.Type()))

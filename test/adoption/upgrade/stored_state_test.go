@@ -242,6 +242,20 @@ func TestAlteredRowsAreHandedOver(t *testing.T) {
 	})
 }
 
+func TestPublicationWithUpdatesIsHandedOver(t *testing.T) {
+	forEachSetup(t, []setup{{service: "postgres", mode: fileCheckpoint}}, func(t *testing.T, c *connector) {
+		o := newTrackedOutbox(c)
+		o.firstStart(c.current)
+		for _, binary := range []string{c.released, c.current} {
+			o.exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('%s', 'filled', 'created', '{}');
+				UPDATE outbox SET payload = jsonb_build_object('seq', id) WHERE payload = '{}'`, c.Type()))
+			o.deliver(binary)
+			o.offline(binary, 0, "check")
+			o.offline(binary, 0, "verify")
+		}
+	})
+}
+
 // Without the other version's note, the dead letters would show that the checkpoint file was lost.
 func TestDeletionNoteIsHandedOver(t *testing.T) {
 	forEachSetup(t, []setup{{service: "postgres", mode: fileCheckpoint}}, func(t *testing.T, c *connector) {
