@@ -3,6 +3,7 @@ package orms
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/url"
 	"slices"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -73,46 +75,48 @@ func TestCommittedEventsArriveInOrder(t *testing.T) {
 	})
 }
 
-// The manual's publication has only inserts, so on Postgres the first such event stops the connector.
+// The program inserts {} and then saves the payload. Django does that in a transaction, in a nested atomic block, and in
+// one without a savepoint.
 func TestEventThatIsFilledInArrivesComplete(t *testing.T) {
 	each(t, []orm{django, sqlAlchemy}, func(t *testing.T, p *project) {
-		topic := harness.Unique("orders-")
-		harness.CreateTopics(t, 1, topic)
-		connector := map[string]string{
-			"OUTBOXD_SOURCE_URL":    p.db.URL("cdc"),
-			"OUTBOXD_KAFKA_BROKERS": strings.Join(harness.Brokers(t), ","),
-			"OUTBOXD_CHECKPOINT":    "kafka:" + harness.NewCheckpointTopic(t),
-			"OUTBOXD_TOPIC":         topic,
-		}
 		if p.isPostgres() {
 			p.env["DATABASE_URL"] = p.db.URL("cdc")
-			connector["OUTBOXD_POSTGRES_PUBLICATION"] = "outbox"
 		}
 		p.run(p.generateMigrations())
-		outboxd := harness.Start(t, harness.Command{Env: connector})
-		outboxd.WaitActive(t)
-		want := []string{`{"event": 1}`}
-		if p.isPostgres() {
-			p.run(p.scenario + " fill")
-			e2e.RequireExit(t, outboxd, 3, "publication_lost")
-			p.exec(e2e.PrintedFix(t, outboxd, `ALTER PUBLICATION [^)]*\)`))
-			p.run(p.scenario + " fill")
-			requireSuccess(t, connector, "recover", "--yes")
-			outboxd = harness.Start(t, harness.Command{Env: connector})
-			want = []string{`{}`, `{"event": 2}`, `{"event": 3}`}
-		}
 
-		p.run(p.scenario + " fill")
-		var got []string
-		harness.Eventually(t, "the events have arrived", func() bool {
-			got = nil
-			for _, r := range harness.Records(t, topic) {
-				got = append(got, string(r.Value))
+		publish := func(what string, args []string, settings map[string]string) {
+			t.Helper()
+			topic := harness.Unique("orders-")
+			harness.CreateTopics(t, 1, topic)
+			connector := map[string]string{
+				"OUTBOXD_NAME":          harness.Unique("shop-"),
+				"OUTBOXD_SOURCE_URL":    p.db.URL("cdc"),
+				"OUTBOXD_KAFKA_BROKERS": strings.Join(harness.Brokers(t), ","),
+				"OUTBOXD_CHECKPOINT":    "kafka:" + harness.NewCheckpointTopic(t),
+				"OUTBOXD_TOPIC":         topic,
+				"OUTBOXD_START":         "now",
 			}
-			return len(got) >= len(want)
-		})
-		outboxd.Stop(t)
-		expect.Equal(t, "the payloads", strings.Join(got, " "), strings.Join(want, " "))
+			maps.Copy(connector, settings)
+			outboxd := harness.Start(t, harness.Command{Args: args, Env: connector})
+			outboxd.WaitActive(t)
+			p.run(p.scenario + " fill")
+			var rows int
+			require.NoError(t, "count the rows", p.db.SQL().QueryRow("SELECT count(*) FROM outbox").Scan(&rows))
+			harness.NewTail(t, topic).WaitRecords(t, rows)
+			outboxd.Stop(t)
+			records := harness.Records(t, topic)
+			expect.Equal(t, what+": the number of records", len(records), rows)
+			for _, r := range records {
+				expect.Equal(t, what+": the payload", string(r.Value), fmt.Sprintf(`{"event": %s}`, r.ID()))
+			}
+			expect.Equal(t, what+": warnings of updates", e2e.CountWarnings(outboxd, "updated"), 0)
+			p.exec("DELETE FROM outbox")
+		}
+		publish("dev", []string{"dev"}, nil)
+		publish("run", nil, nil)
+		if p.isPostgres() {
+			publish("the manual's publication", nil, map[string]string{"OUTBOXD_POSTGRES_PUBLICATION": "outbox"})
+		}
 	})
 }
 

@@ -12,17 +12,25 @@ def main(command: str) -> None:
     from shop.models import Outbox
     from shop.orders import pay_order, place_order
 
+    def fill() -> Outbox:
+        event: Outbox = Outbox.objects.create(
+            aggregate_type="order", aggregate_id="1", event_type="Noted", payload={}
+        )
+        event.payload = {"event": event.pk}
+        event.save()
+        return event
+
     if command == "fill":
         with transaction.atomic():
-            event = Outbox.objects.create(
-                aggregate_type="order", aggregate_id="1", event_type="Noted", payload={}
-            )
-            event.payload = {"event": event.pk}
-            event.save()
+            event = fill()
             with transaction.atomic():
                 event.payload = {"event": 0}
                 event.save()
                 transaction.set_rollback(True)
+        with transaction.atomic(), transaction.atomic():  # a savepoint
+            fill()
+        with transaction.atomic(), transaction.atomic(savepoint=False):
+            fill()
         return
     if command == "pay":
         pay_order(1)
