@@ -85,6 +85,13 @@ type Refused struct {
 	Behind source.Position `json:"behind,omitempty"`
 }
 
+// ReasonReusedID is the Reason of a new event that has the id of a published one. Such an event cannot be skipped,
+// because the next one would have a published id too.
+const ReasonReusedID = "reused_id"
+
+// HasReusedID reports whether publishing has stopped for that reason. r may be nil.
+func (r *Refused) HasReusedID() bool { return r != nil && r.Reason == ReasonReusedID }
+
 // MaxSkipped bounds Checkpoint.Skipped.
 const MaxSkipped = 100
 

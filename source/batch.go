@@ -39,6 +39,9 @@ type Tx struct {
 	Loose bool
 	XID   uint32 // the server's number for the transaction, in a Postgres stream; otherwise 0
 	ID    string // Postgres: LSN of the commit record; MySQL and MariaDB: GTID, or file:offset
+	// CounterResets has the tables whose id counter DDL may have set back, and that have had no row from it before this
+	// transaction. The value is the counter's if the DDL has set it, and otherwise 0. Only MySQL's log shows DDL.
+	CounterResets map[TableName]int64
 }
 
 // Without returns b without the rows for which drop returns true, with At renumbered to match. It reuses b.Rows.

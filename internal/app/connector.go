@@ -19,6 +19,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/accounting/alteration"
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
+	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
@@ -122,6 +123,9 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	cfg.Route = recent.Watch(cfg.Route)
 	cfg.Published = watcher.Published
 	cfg.Inspect = conn.inspect
+	if !c.PublishesReusedIDs() {
+		cfg.IDs = &reusedids.Guard{Config: c, Counter: p.IDCounter}
+	}
 	cfg.CheckStandby = func(ctx context.Context) error { return check.Standby(ctx, p, cfg.Validated()) }
 	if c.UsesKafka() {
 		cfg.KeepWarm = p.Cluster().KeepWarm
@@ -188,14 +192,6 @@ func (conn *Connector) streamOptions(watcher *alteration.Watcher) database.Strea
 	}
 	if !c.IgnoresUpdates() && (c.LogShowsUpdates() || !c.Source.MySQL()) {
 		o.Updates = watcher
-	}
-	if !c.PublishesReusedIDs() {
-		o.ReusedID = func(row *source.Row) (string, int64) {
-			if column := routing.PublishedIDColumn(c, row.Table); column != "" {
-				return column, conn.engine.HighestIfReused(row)
-			}
-			return "", 0
-		}
 	}
 	if c.Maintenance.HasWorker() {
 		// A proof waits for a checkpoint at the log's end, which would otherwise take a minute while no outbox rows arrive.

@@ -229,7 +229,7 @@ func sourceVariables() []Variable {
 		{
 			Name:        "OUTBOXD_ON_REUSED_IDS",
 			Default:     "stop",
-			Description: "What to do on MySQL and MariaDB when new events get the [ids of published ones](errors.md#reused-ids), as after `TRUNCATE`. Consumers that deduplicate discard such events, so choose `publish` only in a test system.",
+			Description: "What to do when new events get the [ids of published ones](errors.md#reused-ids), as after a restore or `TRUNCATE`. It applies to `recover` too. Consumers that deduplicate discard such events, so choose `publish` only in a test system.",
 			kind:        choice(func(c *Config) *string { return &c.OnReusedIDs }, []string{"stop", "publish"}),
 		},
 		{

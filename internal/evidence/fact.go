@@ -75,11 +75,6 @@ type SkippedLogEntry struct {
 }
 
 func (f SkippedLogEntry) applyTo(s *State) {
-	// That skip passes over only rows that were replaced by copies, which a gap would put in doubt. An original that is
-	// still in the table was not counted, like any other row that was never read.
-	if f.Entry.Reason == database.ReasonReusedID {
-		return
-	}
 	gap := Gap{Reason: "skipped log entry " + f.Entry.ID + ": " + cmp.Or(f.Why, f.Entry.Reason)}
 	if f.Entry.Table != "" {
 		gap.Tables = []string{f.Entry.Table}

@@ -381,10 +381,6 @@ func (r *Recorder) Count(ctx context.Context, rows []source.Row, pos source.Posi
 	}
 }
 
-// HighestIfReused returns the highest id that was counted in a row's table, if the row is a new one whose id may have
-// been used before. Otherwise it returns 0.
-func (r *Recorder) HighestIfReused(row *source.Row) int64 { return r.tally.highestIfReused(row) }
-
 // Jump records that no row was read between two positions.
 func (r *Recorder) Jump(from, to source.Position) { r.tally.jump(from, to) }
 

@@ -193,16 +193,6 @@ func (k *tallyKeeper) readSoFar(table string) source.RowSet {
 	return k.counter.Bounds(table)
 }
 
-// highestIfReused is tally.Counter.HighestIfReused for the rows that the reader has counted.
-func (k *tallyKeeper) highestIfReused(row *source.Row) int64 {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.counter == nil {
-		return 0
-	}
-	return k.counter.HighestIfReused(row)
-}
-
 // lastCommit returns the commit time of the last row that the reader has counted, or zero.
 func (k *tallyKeeper) lastCommit() time.Time {
 	k.mu.Lock()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/evidence"
@@ -31,6 +32,8 @@ func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Re
 			return fault.Config(fault.CodeConfig, fix, nil, "connector %q did not stop at a rejected event", p.Name)
 		case err != nil:
 			return err
+		case saved.Refused.HasReusedID():
+			return fault.New(fault.CodeConfig, fault.ExitConfig, nil, "an event with a reused id cannot be skipped, because the next ones have published ids too", reusedids.NewIDsFix, reusedids.PublishFix)
 		case !cmdline.SameEvent(saved.Refused.ID, id):
 			return fault.Config(fault.CodeConfig, "Pass the id that `outboxd checkpoint show` prints.", nil,
 				"publishing stopped at event %q, not at %.64q", cmdline.EventID(saved.Refused.ID), id)

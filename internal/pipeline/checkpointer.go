@@ -153,6 +153,10 @@ func (k *checkpointer) build(at cursor, parked []checkpoint.Parked) checkpoint.C
 		SavedAt:  time.Now().UTC(),
 	}
 	k.recorder.SaveTo(&c)
+	// Nothing else may show the reuse again, so idle progress must not forget it.
+	if k.last.Refused.HasReusedID() && c.Tally == k.last.Tally {
+		c.Refused = k.last.Refused
+	}
 	return c
 }
 

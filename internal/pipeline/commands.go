@@ -148,6 +148,8 @@ func checkControl(cmd, previous *command, s *Status) error {
 		refusal = wrongState(nil, fmt.Sprintf("nothing to resume: this instance is %s", s.State), seeStatus())
 	case cmd.kind == cmdSkip && s.StoppedAt == nil:
 		refusal = wrongState(nil, fmt.Sprintf("publishing is not stopped at an event: this instance is %s", s.State), seeStatus())
+	case cmd.kind == cmdSkip && s.StoppedAt.HasReusedID():
+		return wrongState(nil, "an event with a reused id cannot be skipped, because the next ones have published ids too", seeStatus())
 	case cmd.kind == cmdSkip && !cmdline.SameEvent(s.StoppedAt.ID, cmd.eventID):
 		return wrongState(nil,
 			fmt.Sprintf("publishing stopped at event %q, not at %.64q", cmdline.EventID(s.StoppedAt.ID), cmd.eventID),

@@ -60,6 +60,8 @@ type Config struct {
 	OnReject parking.Policy // what happens to an event that cannot be published
 	// Filter reports whether a row is an event. Other rows are passed over without being routed. It may be nil.
 	Filter func(*source.Row) bool
+	// IDs is nil if an event may be published under the id of an earlier one.
+	IDs IDGuard
 
 	// Mappings returns, by table, the settings that identify and select its rows, for the ledger to record. It is
 	// called once the lease is held, and may be nil.

@@ -191,11 +191,6 @@ func (e *Engine) Drop(ctx context.Context, id string, onFinish func(n int, err e
 // describes.
 func (e *Engine) Alter(table string, ids [][]byte) { e.status.recorder.Alter(table, ids) }
 
-// HighestIfReused is [evidence.Recorder.HighestIfReused].
-func (e *Engine) HighestIfReused(row *source.Row) int64 {
-	return e.status.recorder.HighestIfReused(row)
-}
-
 // Ledger is [evidence.Recorder.Ledger].
 func (e *Engine) Ledger() *evidence.State { return e.status.recorder.Ledger() }
 

@@ -209,8 +209,8 @@ func TestEventIDsAreCopies(t *testing.T) {
 func TestOnlyRecentRowsOfTheLogAreFresh(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
-	for tx, want := range map[source.Tx]bool{{CommitAt: now}: true, {CommitAt: now, Loose: true}: false, {CommitAt: now.Add(-time.Hour)}: false} {
-		events := copyEventIDs([]source.Row{{Tx: &tx}}, []sink.Message{{ID: []byte("1")}}, evidence.NewHasher(nil))
+	for tx, want := range map[*source.Tx]bool{{CommitAt: now}: true, {CommitAt: now, Loose: true}: false, {CommitAt: now.Add(-time.Hour)}: false} {
+		events := copyEventIDs([]source.Row{{Tx: tx}}, []sink.Message{{ID: []byte("1")}}, evidence.NewHasher(nil))
 		expect.Equal(t, fmt.Sprint("fresh, for ", tx), events[0].Fresh, want)
 	}
 }

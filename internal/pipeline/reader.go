@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
@@ -40,10 +41,12 @@ type reader struct {
 	status     *statusBoard
 	schemas    *schemaWaiter
 	recorder   *evidence.Recorder
+	ids        IDGuard             // may be nil
+	storedStop *checkpoint.Refused // as of the start of the session
 
 	postponed *batch // what remains of a batch that has to wait for a schema from the Schema Registry
-	stop      error  // why nothing may follow the last batch
-	caughtUp  bool   // nothing was waiting in the log when the stream was last asked
+	stop      stop
+	caughtUp  bool // nothing was waiting in the log when the stream was last asked
 }
 
 // run forwards batches until ctx ends or an error occurs.
@@ -142,8 +145,8 @@ func (r *reader) read(ctx, untilOperation context.Context) (batch, error) {
 		r.postponed = nil
 		return *b, nil
 	}
-	if r.stop != nil {
-		return batch{}, r.stop
+	if r.stop.err != nil {
+		return batch{}, r.reachStop()
 	}
 
 	received, err := r.receive(ctx, untilOperation)
@@ -167,13 +170,16 @@ func (r *reader) read(ctx, untilOperation context.Context) (batch, error) {
 	}
 	alreadyDelivered := received.Rows[:len(received.Rows)-len(b.Rows)]
 	r.countDelivered(ctx, alreadyDelivered)
+	if err := r.stopAtReusedID(ctx, &b); err != nil { // any row shows the counter, even one that is no event
+		return b, cmp.Or(context.Cause(ctx), inSource.wrap(err))
+	}
 	if r.filter != nil {
 		b.filter(r.filter)
 	}
 	// The earlier transactions are still published, because the setting that lifts this stop may not suit their rows.
 	if i, err := r.recorder.FirstRefused(b.Rows); err != nil {
 		b.endBefore(i)
-		r.stop = err
+		r.stop = stop{err: err}
 	}
 	if r.publisher.recycler != nil && len(b.Rows) > 0 {
 		r.publisher.recycler.adopt(&b)

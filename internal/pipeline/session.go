@@ -135,6 +135,8 @@ func (s *supervisor) newReader(stream database.Stream, tracker *tracker, counter
 		status:     s.status,
 		schemas:    newSchemaWaiter(cfg, s.status),
 		recorder:   recorder,
+		ids:        cfg.IDs,
+		storedStop: s.checkpoints.last.Refused,
 		exceptions: &rejectionHandler{
 			cfg:          cfg,
 			publisher:    publisher,

@@ -115,18 +115,12 @@ type StreamOptions struct {
 	// Awaited makes the streams report their position every second while it returns true, even without outbox rows. It is
 	// called often, and must not block.
 	Awaited func() bool
-	// ReusedID makes a MySQL stream stop at a row that has a published id because its table's counter was set back.
-	ReusedID ReusedID
 	// UsedTopic lets a first start on MySQL notice that it may be none. If it is nil, the start is taken to be the first.
 	UsedTopic UsedTopic
 }
 
 // UsedTopic returns a topic whose records a connector without a checkpoint may have published itself, or "".
 type UsedTopic func(context.Context) (string, error)
-
-// ReusedID compares a row with those that the engine has taken from the stream. If the row's id may be that of a
-// published event, it returns the id's column and the highest published id. Otherwise highest is 0.
-type ReusedID func(*source.Row) (column string, highest int64)
 
 // UpdateWatcher learns of the updates in a stream that change a published column. The stream calls it from one
 // goroutine at a time, before it returns a position after the update.

@@ -96,9 +96,6 @@ type SkippableError struct {
 
 func (e *SkippableError) Error() string { return e.Reason + " at " + e.ID }
 
-// ReasonReusedID is the reason of the SkippableError about a row that Config.ReusedID has recognized.
-const ReasonReusedID = "reused_id"
-
 // LogGapError wraps a fault of Source.Open about a valid position after which the log lacks rows. The server will show
 // no trace of that once the cause is repaired, so the engine saves it in the checkpoint before it reports the fault.
 type LogGapError struct {

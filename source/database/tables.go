@@ -2,6 +2,7 @@ package database
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/outboxd/outboxd/source"
@@ -131,6 +132,8 @@ func (s RowSample) Table() *source.Table { return s.Recent[0].Table }
 type IDColumn struct {
 	Table *source.Table
 	Name  string
+	// WithoutRows leaves IDCounter.Reached at 0 for a hidden counter. The table is then not read.
+	WithoutRows bool
 }
 
 // IDCounter is the sequence or AUTO_INCREMENT that gives a column its values.
@@ -139,8 +142,42 @@ type IDCounter struct {
 	Reached int64
 	// Hidden means that the user may not read the counter, or that none was found.
 	Hidden bool
-	// Raise returns the statement after which new rows get ids above last. It is nil if no counter was found.
+	// Pooled means that a session or an application can reserve several ids at once, and use them much later. Reserved
+	// is how many of them may lie above Reached.
+	Pooled   bool
+	Reserved int64
+
+	// These are nil if no counter was found.
+
+	// Raise returns the statement after which new rows get ids above last.
 	Raise func(last int64) string
+	// Renumber returns the statements that raise the counter and give rows new ids, above their old ones and in the same
+	// order. They lock the table, so that no later row comes between, and change no row unless one has a published id.
+	Renumber func(Renumbering) []string
+}
+
+// Exists reports whether a counter was found.
+func (c IDCounter) Exists() bool { return c.Raise != nil }
+
+// IsBehind reports whether the counter is known to have yet to give out an id.
+func (c IDCounter) IsBehind(id int64) bool {
+	return c.Exists() && !c.Hidden && c.Reached < id-c.Reserved
+}
+
+// Renumbering selects the rows that were written since a counter went back.
+type Renumbering struct {
+	From      int64 // their lowest id
+	Published int64 // the highest id that consumers may have seen
+	// If OldTo is not 0, the rows from OldFrom to OldTo are earlier events, which keep their ids.
+	OldFrom, OldTo int64
+}
+
+// Condition returns the SQL that selects the rows, given the quoted name of the id.
+func (r Renumbering) Condition(id string) string {
+	if r.OldTo == 0 {
+		return fmt.Sprintf("%s >= %d", id, r.From)
+	}
+	return fmt.Sprintf("%s >= %d AND %[1]s NOT BETWEEN %[3]d AND %d", id, r.From, r.OldFrom, r.OldTo)
 }
 
 // UnindexedError is the error of a Reread of a table in which no index begins with the id.

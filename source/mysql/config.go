@@ -56,6 +56,7 @@ func (c Config) decoder(log *zap.Logger) txn.Config {
 		Connector:   c.Name,
 		OnUpdate:    c.OnUpdate,
 		Amending:    &c.Amending,
+		Columns:     c.Columns,
 		BufferLimit: int(cmp.Or(c.Hold, defaultHold)),
 		Logger:      log,
 	}

@@ -29,12 +29,14 @@ type absentEvent struct {
 	expected
 	sameIDRecord sameIDRecord
 	logRank      int64 // see candidate
+	inBoth       bool  // its table and the log both have its id
 }
 
 // A sameIDRecord describes an absent event's same-id record, if that exists.
 type sameIDRecord struct {
 	exists, sameKey   bool
 	partition, offset int64
+	at                int64 // its timestamp
 }
 
 // addAbsent writes an event without a record to one of files. The event's key selects the file, so that the entries of
@@ -47,6 +49,7 @@ func (c *Comparison) addAbsent(files *spill.Set, g *group, event *expected, same
 			sameKey:   event.sameKey(*sameID),
 			partition: sameID.partition,
 			offset:    sameID.offset,
+			at:        sameID.at,
 		}
 	}
 
@@ -56,7 +59,9 @@ func (c *Comparison) addAbsent(files *spill.Set, g *group, event *expected, same
 	e.bool(n.sameKey)
 	e.int(n.partition)
 	e.int(n.offset)
+	e.int(n.at)
 	e.int(logRank)
+	e.bool(slices.ContainsFunc(g.events, func(other expected) bool { return other.table == event.table && other.inLog != event.inLog }))
 
 	if len(event.key) == 0 { // any file will do, and the id spreads such events evenly
 		return files.Add(g.id, e.b)
@@ -76,8 +81,10 @@ func readAbsent(e *entry) absentEvent {
 			sameKey:   e.readBool(),
 			partition: e.readInt(),
 			offset:    e.readInt(),
+			at:        e.readInt(),
 		},
 		logRank: e.readInt(),
+		inBoth:  e.readBool(),
 	}
 }
 

@@ -17,6 +17,8 @@ type Absence struct {
 	// HasSameIDRecord means that the topic has a record with the row's id, but with contents that no row has. It may be
 	// this row's record, if the row was updated after it was published.
 	HasSameIDRecord bool
+	// SameIDRecordIsOther means that it is not: no update explains that record.
+	SameIDRecordIsOther bool
 	// NotResent means that the row has a record, but that a duplicate of an earlier event is its key's last one.
 	NotResent bool
 	// GoesAhead means that the row, if it is published, must reach its topic ahead of the parked events.
@@ -137,6 +139,8 @@ type Gap struct {
 	Extra Examples
 	// Orphans says where the extra records lie among the others. If all are old, a cleanup job can explain them.
 	Orphans evidence.Orphans
+	// Renumbered means that the log has absent events under other ids than their table.
+	Renumbered bool
 }
 
 // gapFinder is one call of FindGap.
@@ -147,6 +151,7 @@ type gapFinder struct {
 	byKey      *spill.Set       // by record key, the absent rows and the events that may have overtaken them
 	absentRows int64
 	orphans    orphanFinder
+	newIDs     renumberingFinder
 	gap        Gap
 }
 
@@ -160,7 +165,7 @@ type gapFinder struct {
 //  3. classifyShard compares, for each key, the ranks of the absent rows with those of the delivered ones, and passes
 //     the absent rows to the Selector.
 func (c *Comparison) FindGap(o GapOptions) (Gap, error) {
-	f := gapFinder{Comparison: c, GapOptions: o, byKey: spill.NewSet(c.dir, "gap")}
+	f := gapFinder{Comparison: c, GapOptions: o, newIDs: renumberingFinder{}, byKey: spill.NewSet(c.dir, "gap")}
 	defer f.byKey.Close()
 	f.gap.Needed = map[Sorting]sortkey.Dispute{}
 	f.gap.WithDoubtful.Needed = map[Sorting]sortkey.Dispute{}

@@ -101,6 +101,10 @@ func (f *gapFinder) classifyAbsent(event *absentEvent, shard *shardState) error 
 	key := topicKey{event.topic, string(event.key)}
 	row := f.absenceOf(event, shard.replaced[key])
 
+	if event.inLog && !event.inBoth && f.newIDs.isOriginal(row.Row, event.digest) {
+		f.gap.Renumbered = true
+	}
+
 	overtaken := f.isOvertaken(event, key, shard.last)
 	if overtaken && f.mayBeCompactedAway(&row, shard.replaced[key]) {
 		row.Record = evidence.Superseded // the later event may have replaced the row's record
@@ -248,6 +252,7 @@ func (f *gapFinder) absenceOf(event *absentEvent, keyReplaced bool) Absence {
 		Topic:           f.names[event.topic],
 		HasSameIDRecord: event.sameIDRecord.exists,
 	}
+	row.SameIDRecordIsOther = row.HasSameIDRecord && event.followsSameIDRecord()
 	if at := event.createdAt(); at != 0 {
 		row.At = time.UnixMicro(at).UTC()
 	}
@@ -339,4 +344,13 @@ func (f *gapFinder) idsMayBePooled(event *absentEvent) bool {
 // without a zone cannot show that, nor can a timestamp that the application has chosen. MariaDB's are whole seconds.
 func (a *absentEvent) isNewerThan(timestamp int64) bool {
 	return (a.inLog || a.hasInstant) && !a.columnTime && a.createdAt() > timestamp+second
+}
+
+// followsSameIDRecord reports whether an event is another one than that of its same-id record. The log has a row as it
+// was published. Of a table's row, its time shows that, or else its key, which is rarely updated.
+func (a *absentEvent) followsSameIDRecord() bool {
+	if a.hasInstant && !a.columnTime && !a.inLog {
+		return a.isNewerThan(a.sameIDRecord.at)
+	}
+	return a.inLog || !a.sameIDRecord.sameKey
 }

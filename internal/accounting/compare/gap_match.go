@@ -168,6 +168,9 @@ func (f *gapFinder) checkRepeatedID(g *group, row *candidate, earlier []candidat
 // addAbsentRow writes an absent row to the file of its key. sameIDRecord may be nil.
 func (f *gapFinder) addAbsentRow(g *group, row *candidate, sameIDRecord *observed) error {
 	f.absentRows++
+	if !row.inLog && len(row.digests) == 1 {
+		f.newIDs.addListed(f.originOf(&row.origin), row.digest)
+	}
 	if row.logRank > 0 { // it is taken from the table instead of the log
 		// A recovery publishes the tables before the log. If the log has rows 1 and 2, and 2 is taken from the table,
 		// then the recovery itself makes 2 overtake 1. This entry lets the last pass notice that.

@@ -212,3 +212,23 @@ func TestLargeFilesAreJoinedInShards(t *testing.T) {
 	expect.Equal(t, "matched events", report.Matched, 2000)
 	expectCounts(t, report, map[Kind]int64{Missing: 1000})
 }
+
+func TestRenumberedRowsAreNotTakenForOtherEvents(t *testing.T) {
+	t.Parallel()
+	// A gapRow's payload is its id and its value, so 12 with "" is the same event as 1 with "2".
+	original, renumbered := gapRow{id: "1", value: "2", inLog: true}, gapRow{id: "12"}
+	for name, tc := range map[string]struct {
+		rows []gapRow
+		want bool
+	}{
+		"the log has the old id":               {[]gapRow{original, {id: "11"}, renumbered}, true},
+		"rows were logged after the listing":   {[]gapRow{original, renumbered, {id: "13"}, {id: "13", inLog: true}, {id: "14", inLog: true}}, true},
+		"the table has both of the equal rows": {[]gapRow{original, {id: "1", value: "2"}, renumbered}, false},
+		"the log has another, deleted row":     {[]gapRow{{id: "1", inLog: true}, renumbered}, false},
+	} {
+		c := newGapComparison(t, Extent{}, tc.rows, nil, nil)
+		gap, err := c.FindGap(GapOptions{Selector: recordingSelector{}, SortKey: func(string) sortkey.Key { return sortkey.Key{Basis: sortkey.Counter} }})
+		must(t, err)
+		expect.Equal(t, "renumbered if "+name, gap.Renumbered, tc.want)
+	}
+}

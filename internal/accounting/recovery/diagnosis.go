@@ -170,7 +170,8 @@ func isUnreadableLog(err error) bool {
 // findCause says why a recovery is needed, or returns "" if it is not. It is needed if
 //
 //   - an earlier attempt was interrupted,
-//   - the checkpoint is missing or damaged, or its position cannot be used, or
+//   - the checkpoint is missing or damaged, or its position cannot be used,
+//   - publishing has stopped at a reused id, or
 //   - the position can be used, but some rows may never have been read from the log.
 func (d diagnoser) findCause(ctx context.Context) (string, error) {
 	switch {
@@ -182,6 +183,8 @@ func (d diagnoser) findCause(ctx context.Context) (string, error) {
 		return fmt.Sprintf("the checkpoint in %s is %s", d.cfg.Checkpoint, d.stored.Damage), nil
 	case !d.stored.Saved:
 		return fmt.Sprintf("there is no checkpoint of %q in %s", d.cfg.Name, d.cfg.Checkpoint), nil
+	case len(d.reusedFrom(d.cfg)) > 0:
+		return fmt.Sprintf("publishing has stopped because new events of %s have the ids of published ones", d.stored.Checkpoint.Refused.Table), nil
 	case d.stored.Checkpoint.Intent():
 		return "", nil // there is no position to lose yet, and `outboxd run` finishes the first start
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/accounting/collect"
 	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
@@ -45,6 +46,11 @@ type gap struct {
 	hasTies       bool                       // some rows of a table sort as equal, so their order is unknown
 	movedAt       time.Time                  // see evidence.Audit.MovedAt
 	lastTx        string                     // the last transaction in the log that has rows
+
+	// The planner sets these.
+	reused       reusedids.Reused // the new rows that have the ids of published events
+	countersLost bool             // the stream or a comparison has met such rows, which may have new ids by now
+	logReusesIDs bool             // the log is readable, but is not used because it has such rows
 }
 
 // noLogLeft reports whether the log can continue only after objects on the server, such as the slot, are replaced.

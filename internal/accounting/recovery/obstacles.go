@@ -74,7 +74,7 @@ func (r *review) findLosses(ctx context.Context) (found losses, err error) {
 			return found, err
 		}
 	}
-	found.obstacles = slices.Concat(r.checkpointLosses(), idReuseLosses(g), r.tableOnlyLosses(), found.obstacles)
+	found.obstacles = slices.Concat(r.checkpointLosses(), r.idReuseLosses(), r.tableOnlyLosses(), found.obstacles)
 	if len(g.rules.forgotten) > 0 { // events in the dead-letter topic that have neither a row nor a checkpoint any more
 		found.add(noFix, "%s", g.rules.forgotten.doubt(r.cfg.DeadLetterTopic))
 		found.rowsKnownGone = true
@@ -126,19 +126,20 @@ func (r *review) checkpointLosses() (found obstacles) {
 }
 
 // idReuseLosses reports missing rows that have the id of a different event in Kafka. Consumers that deduplicate would
-// ignore them.
+// ignore them. If a counter has given them those ids, accepting that is no way on; see review.reviewIDs.
 //
 // Normally that counts only if this connector has, or may have, read the other event (selector.ReusedIDs), since the
 // record could be another connector's. But the server may have another history, as after a failover that undid
 // transactions, and may have given their ids to new rows. Every such row then counts (selector.WithSameIDRecord), and
 // so does every record without a row.
-func idReuseLosses(g *gap) (found obstacles) {
+func (r *review) idReuseLosses() (found obstacles) {
+	g := r.gap
 	otherHistory := g.intent.ReusedIDs
 	reused := g.selector.ReusedIDs
 	if otherHistory {
 		reused = g.selector.WithSameIDRecord
 	}
-	if reused.Count > 0 {
+	if reused.Count > 0 && !r.idsAreSettled() {
 		found.add(fault.Do("Use ids that never repeat."),
 			"%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", reused.Count, reused.ID, reused.Topic)
 	}
@@ -237,7 +238,7 @@ func (r *review) unattendedObstacles() (found obstacles) {
 	for _, repair := range g.restart.Repairs {
 		found.add(noFix, "the publication needs a repair too: %s", repair)
 	}
-	if rows := g.selector.WithSameIDRecord; rows.Count > 0 {
+	if rows := g.selector.WithSameIDRecord; rows.Count > 0 && !r.idsAreSettled() {
 		found.add(fault.Do("Use ids that are unique within a topic."),
 			"%d missing rows have the id of a different event in Kafka, such as %.64q in topic %q: a failover may have undone that event, and consumers that deduplicate will ignore the new one",
 			rows.Count, rows.ID, rows.Topic)

@@ -23,10 +23,14 @@ type planner struct {
 	skimLimits evidence.SkimLimits
 	recentRows int64   // as in evidence.RecoveryRules
 	sample     *sample // the only rows to compare, or nil
+
+	reusedFrom   map[string]int64 // as reusedids.Rows.From
+	sawReuse     bool             // a comparison has found new rows with published ids
+	logReusesIDs bool             // that comparison has read the log
 }
 
 func newPlanner(j *job, d *diagnosis) *planner {
-	return &planner{job: j, diagnosis: d, skimLimits: evidence.SkimLimits{}}
+	return &planner{job: j, diagnosis: d, skimLimits: evidence.SkimLimits{}, reusedFrom: d.reusedFrom(j.cfg)}
 }
 
 // consultLosses lets the plan include the events that went to a mistaken place, or that purging has found missing.
@@ -57,9 +61,12 @@ func (p *planner) findGap(ctx context.Context, within scope) (*gap, error) {
 	// If the checkpoint comes from another server, this server's log is normally of no use. But a promoted MariaDB
 	// replica counts as another server, although its binlog continues the checkpoint's.
 	useLog := !command.IsForeign(p.diagnosis.positionFault) || p.cfg.Source.MySQL()
-	g, err := p.compare(ctx, within, useLog)
+	g, err := p.compare(ctx, within, useLog && !p.logReusesIDs)
 	if errors.Is(err, errLogUnreadable) {
 		p.log.Info("using only the tables", zap.Error(err))
+		g, err = p.compare(ctx, within, withoutLog)
+	}
+	if errors.Is(err, errIDsReused) {
 		return p.compare(ctx, within, withoutLog)
 	}
 	return g, err
@@ -75,7 +82,10 @@ func (p *planner) compare(ctx context.Context, within scope, useLog bool) (*gap,
 		return nil, err
 	}
 	c := &comparer{job: p.job, gap: g, within: within, sample: p.sample}
-	if err := c.run(ctx); err != nil {
+	if err = c.run(ctx); err == nil {
+		err = p.findReused(ctx, g, useLog && !g.noLogLeft())
+	}
+	if err != nil {
 		g.plan.Close()
 		return nil, err
 	}
@@ -148,9 +158,10 @@ func (p *planner) newGap(ctx context.Context) (*gap, error) {
 		tables: map[string]*source.Table{}, tablesOf: map[string]map[string]bool{},
 	}
 	g.rules = Rules{
-		Choices:   p.Choices,
-		OnRequest: p.diagnosis.positionFault == nil && !g.logSkippedEarlier,
-		IsTenant:  p.cfg.IsTenant,
+		Choices:    p.Choices,
+		OnRequest:  p.diagnosis.positionFault == nil && !g.logSkippedEarlier && len(p.reusedFrom) == 0,
+		reusedFrom: p.reusedFrom,
+		IsTenant:   p.cfg.IsTenant,
 		Evidence: evidence.RecoveryRules{
 			Filtered:       p.cfg.Snapshot.Where != "",
 			OldDeadLetters: evidence.RowIDs{},

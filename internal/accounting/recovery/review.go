@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -70,8 +71,8 @@ func (r *review) report() *Report {
 	return &Report{
 		Name: r.cfg.Name, DryRun: r.DryRun, Needed: true, Cause: g.diagnosis.cause, CheckpointAt: g.intent.SavedAt,
 		Rows: g.selector.Counts, Overtaken: g.Overtaken, Changes: g.restart.Changes, Assumption: r.assumption(),
-		// Rewound counters need no flag: the statements settle them, and whether those were run may be hidden from this user.
-		Doubts: slices.Concat(r.doubts(), r.rewound.Found, r.lostWithoutRows()), Statements: r.rewound.Statements,
+		// These need no flag: the statements settle the ids, and there is nothing to choose about the rest.
+		Doubts: slices.Concat(g.reused.Found, r.doubts(), r.rewound.Found, r.lostWithoutRows()), Statements: r.rewound.Statements,
 	}
 }
 
@@ -80,9 +81,11 @@ func (r *review) doubts() []string {
 	return slices.Concat(r.losses.obstacles, doubtfulRows(r.gap.selector.Counts)).texts()
 }
 
-// lostWithoutRows says which topics have lost events that no recovery can publish. That needs no flag, because there is
-// nothing to choose.
+// lostWithoutRows says which events no recovery can publish if their rows are gone.
 func (r *review) lostWithoutRows() (doubts []string) {
+	if r.gap.logReusesIDs {
+		doubts = append(doubts, withoutLogDoubt)
+	}
 	for _, topic := range r.gap.selector.LostWithoutRows() {
 		doubts = append(doubts, topic+" lost records, and the events whose rows were deleted may be lost for good")
 	}
@@ -101,10 +104,13 @@ func (r *review) run(ctx context.Context) (err error) {
 	}
 
 	f := &refusal{next: r.Choices}
+	r.reviewIDs(f)
 	r.reviewCompleteness(f)
-	if f.instead == nil { // there is only one command
+	switch {
+	case g.reused.Any(): // their new ids decide about the order
+	case f.instead == nil: // there is only one command
 		r.reviewOrder(&g.Conflicts, f, &f.next)
-	} else {
+	default:
 		// The suggested command also publishes the doubtful rows, and the alternative does not, so they may need
 		// different flags. Only the reasons of the suggested one are shown.
 		notShown := &refusal{}
@@ -130,15 +136,34 @@ func (r *review) findRewound(ctx context.Context) (reusedids.Rewound, error) {
 		return reusedids.Rewound{}, nil
 	}
 	g := r.gap
-	checker := r.IDChecker(r.cfg, g.diagnosis.state, r.log)
-	checker.Patient = r.mode.confirmed
-	return checker.FindRewound(ctx, reusedids.Findings{
-		Tables:          g.tables,
-		TablesOf:        g.tablesOf,
-		MayHaveLostRows: g.hasOtherHistory() || len(r.losses.obstacles) > 0,
-		OtherServer:     g.hasOtherHistory() || r.DB.ServerChanged(g.intent.Lost),
-	})
+	checker, findings := r.idChecker(g)
+	findings.MayHaveLostRows = g.hasOtherHistory() || len(r.losses.obstacles) > 0 || g.countersLost
+	findings.Renumbered = g.reused.From
+	return checker.FindRewound(ctx, findings)
 }
+
+// reviewIDs refuses to publish under ids that a counter has given out twice, or is certain to. No flag accepts that.
+func (r *review) reviewIDs(f *refusal) {
+	if r.cfg.PublishesReusedIDs() {
+		return
+	}
+	g := r.gap
+	if g.reused.Any() {
+		f.add(fault.CodeDecisionNeeded, g.reused.Found...)
+		// Once the rows have new ids, the records with their old ones have no row.
+		f.next.AcceptGapReason = cmp.Or(r.AcceptGapReason, acceptedLoss)
+	}
+	// An operator who confirms the plan is trusted to raise a counter that this user cannot see.
+	if r.rewound.Certain || (len(r.rewound.Found) > 0 && !r.mode.confirmed) {
+		f.add(fault.CodeDecisionNeeded, r.rewound.Found...)
+	}
+	if f.hasReasons() || g.logReusesIDs {
+		f.afterwards = reusedids.PublishFix
+	}
+}
+
+// idsAreSettled reports whether rows with the ids of other events need no mention as a loss.
+func (r *review) idsAreSettled() bool { return r.gap.reused.Any() || r.cfg.PublishesReusedIDs() }
 
 // assumption says what the plan takes for granted.
 func (r *review) assumption() string {
@@ -287,9 +312,6 @@ func (r *review) reviewUnattended(f *refusal) {
 	for _, o := range r.unattendedObstacles() {
 		f.add(fault.CodeDecisionNeeded, o.Found)
 	}
-	if len(r.rewound.Found) > 0 {
-		f.add(fault.CodeDecisionNeeded, r.rewound.Found...)
-	}
 	// An untested sort key has not been shown to be the commit order, although nothing refutes it.
 	if trust, why := r.order.leastTrusted(&r.gap.Conflicts); trust == sortkey.Untested {
 		f.add(fault.CodeDecisionNeeded, why)
@@ -301,7 +323,7 @@ func (r *review) reviewUnattended(f *refusal) {
 // fixOf suggests how to proceed. The command that publishes the most comes first.
 func (r *review) fixOf(f *refusal) fault.Advice {
 	g := r.gap
-	fix := []fault.Advice{r.rewound.Fix()} // first, because the application may be writing already
+	fix := []fault.Advice{g.reused.Fix(), r.rewound.Fix()} // first, because the application may be writing already
 	environment := ""
 	if f.orderBy != "" {
 		environment = "OUTBOXD_SNAPSHOT_ORDER_BY=" + cmdline.ShellQuote(f.orderBy) + " "

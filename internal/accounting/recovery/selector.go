@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
+	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source/creation"
 )
@@ -17,6 +18,8 @@ type Rules struct {
 	Evidence evidence.RecoveryRules
 	// OnRequest means that no part of the log is lost, so that --since and --all-missing are all that the recovery is for.
 	OnRequest bool
+
+	reusedFrom map[string]int64 // as reusedids.Rows.From
 
 	// forgotten has the events in the dead-letter topic, if the checkpoint is gone. The Selector removes each one whose
 	// row it sees, which leaves those that the recovery cannot publish.
@@ -112,6 +115,7 @@ type Selector struct {
 	*evidence.Recovery
 	rules Rules
 	plan  *Plan
+	ids   reusedids.Rows
 
 	Counts Counts
 	// Ahead counts those of Counts.FromTable that are published ahead of the parked events. AheadTopics has
@@ -142,7 +146,7 @@ type Selector struct {
 func NewSelector(r Rules, audit *evidence.Audit, plan *Plan) *Selector {
 	r.Evidence.PublishLeftOut = r.AllMissing
 	return &Selector{
-		Recovery: evidence.NewRecovery(audit, r.Evidence), rules: r, plan: plan,
+		Recovery: evidence.NewRecovery(audit, r.Evidence), rules: r, plan: plan, ids: reusedids.Rows{From: r.reusedFrom},
 		Topics: map[string]bool{}, AheadTopics: map[string]bool{}, AcknowledgingTopics: map[string]bool{},
 	}
 }
@@ -152,6 +156,9 @@ func (s *Selector) Delivered(row evidence.Row) error {
 	s.Counts.Delivered++
 	s.rules.forgotten.noteRowFound(row.Table, row.ID)
 	s.Found(row)
+	if use, _, ok := s.IDUse(row); ok {
+		s.ids.AddDelivered(row.Table, use)
+	}
 	return s.plan.Add(row.Table, row.ID, Omit)
 }
 
@@ -176,6 +183,10 @@ func (s *Selector) Absent(row compare.Absence) (compare.Choice, error) {
 	s.rules.forgotten.noteRowFound(row.Table, row.ID)
 	found := s.Examine(row.Row, row.Record)
 	o := s.choose(&row, found.Verdict)
+	due := o == fromTable || o == fromLog
+	if isNew := s.noteUnsent(&row, found, due); isNew && !due { // the tally has taken it for the earlier row with its id
+		o = fromTable
+	}
 	s.Counts.add(o)
 	if o == maybeExpired && s.PrecedesTakeover(row.Row, found) {
 		s.BeforeTakeover++
@@ -326,11 +337,7 @@ func (s *Selector) notePublished(row *compare.Absence, found evidence.Finding) {
 	if !s.AcknowledgingTopics[row.Topic] && s.WasAcknowledgedHere(row.Row, found) {
 		s.AcknowledgingTopics[row.Topic] = true
 	}
-	isTenant := s.rules.IsTenant != nil && s.rules.IsTenant(row.Table)
-	// Tenants all use the same ids. If no row with this id was ever read from this tenant, the record with the id is
-	// another tenant's.
-	ofOtherTenant := isTenant && found.NeverRead()
-	if row.HasSameIDRecord && !ofOtherTenant {
+	if row.HasSameIDRecord && !s.isOtherTenants(row, found) {
 		s.WithSameIDRecord.Add(row.Topic, row.ID)
 	}
 	if row.HasSameIDRecord && found.IDReused() {

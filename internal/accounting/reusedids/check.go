@@ -36,7 +36,8 @@ type Checker struct {
 // with the code diverged if that server lacks events that were published after the position, and new rows get their
 // ids. Any other error means that it cannot tell.
 func (c *Checker) CheckPosition(ctx context.Context, at source.Position) error {
-	if !c.Config.PublishesToKafka() || c.Config.Delivery == config.ExactlyOnce { // the latter commits no event without its checkpoint
+	// Exactly-once delivery commits no event without its checkpoint.
+	if !c.Config.PublishesToKafka() || c.Config.PublishesReusedIDs() || c.Config.Delivery == config.ExactlyOnce {
 		return nil
 	}
 	definitions := map[string]*source.Table{}
@@ -95,7 +96,7 @@ func (c *Checker) divergedError(reused []string, rewound Rewound) error {
 	}
 	return fault.New(fault.CodeDiverged, fault.ExitPosition, nil, "the server has changed, and lacks events that were published after the checkpoint", reasons,
 		fault.Risk("Those events stay in Kafka. Consumers may discard new events that get their ids."),
-		relayLog, rewound.Fix(), fault.Run("To continue on this server, run:", "outboxd recover"))
+		relayLog, rewound.Fix(), fault.Run("To continue on this server, run:", "outboxd recover"), PublishFix)
 }
 
 // Findings are what a recovery has learned from comparing the tables with Kafka.
@@ -105,6 +106,22 @@ type Findings struct {
 
 	MayHaveLostRows bool // events are, or may be, missing from the database
 	OtherServer     bool // the server is not the checkpoint's, or has another history
+
+	Renumbered map[string]int64 // Reused.From; those tables' statements raise their counters too
+}
+
+// readPublished returns the counters of the tables, and after a change of the server their unsaved records.
+func (c *Checker) readPublished(ctx context.Context, found Findings) ([]*numberedTable, error) {
+	tables, err := c.readCounters(ctx, found.Tables)
+	if err != nil || !found.OtherServer {
+		return tables, err
+	}
+	err = c.readUnsaved(ctx, tables, found.TablesOf)
+	if fault.Is(err, fault.CodeGrantMissing) { // for a topic that the recovery does not need otherwise
+		WarnUnchecked(c.Log, err)
+		return tables, nil
+	}
+	return tables, err
 }
 
 // FindRewound returns the counters that an operator must raise before a recovery.
@@ -116,18 +133,11 @@ func (c *Checker) FindRewound(ctx context.Context, found Findings) (rewound Rewo
 	if !found.MayHaveLostRows && !found.OtherServer {
 		return rewound, nil
 	}
-	tables, err := c.readCounters(ctx, found.Tables)
+	tables, err := c.readPublished(ctx, found)
 	if err != nil {
 		return rewound, err
 	}
-	if found.OtherServer {
-		err := c.readUnsaved(ctx, tables, found.TablesOf)
-		if fault.Is(err, fault.CodeGrantMissing) { // for a topic that the recovery does not need otherwise
-			WarnUnchecked(c.Log, err)
-		} else if err != nil {
-			return rewound, err
-		}
-	}
+	tables = slices.DeleteFunc(tables, func(t *numberedTable) bool { return found.Renumbered[t.name] > 0 })
 	if err := c.findRowsAhead(ctx, tables); err != nil {
 		return rewound, err
 	}
@@ -160,6 +170,8 @@ func WarnUnchecked(log *zap.Logger, err error) {
 type Rewound struct {
 	Found      []string // a clause for each table
 	Statements []string // that raise the counters
+	// Certain means that a counter is seen to be behind, and nothing suggests that the ids come from another one.
+	Certain    bool
 	otherSteps fault.Advice
 }
 
@@ -179,6 +191,7 @@ func (r *Rewound) add(t *numberedTable, published int64) {
 	if published <= t.Reached {
 		return
 	}
+	r.Certain = r.Certain || (t.IsBehind(published) && t.rowAhead == 0)
 	r.Found = append(r.Found, fmt.Sprintf(
 		"%s has published ids up to %d, but may have gone back to %d: consumers that deduplicate would ignore new events with the ids in between",
 		t.name, published, t.Reached))

@@ -207,7 +207,7 @@ func resumabilityOf(proof *evidence.Proof) resumability {
 	if proof.Interruption != nil { // the log may lack rows of some tenants
 		return resumability{logLost, proof.Interruption.Error()}
 	}
-	if stop := proof.Checkpoint.Refused; stoppedAtLogEntry(stop) {
+	if stop := proof.Checkpoint.Refused; stoppedAtLogEntry(stop) || stop.HasReusedID() {
 		return resumability{cannotResume, "publishing stopped at " + stop.ID + ": " + stop.Reason}
 	}
 	return resumability{state: canResume}

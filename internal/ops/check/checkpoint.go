@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/recovery"
+	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
@@ -167,14 +168,14 @@ func checkpointResult(saved checkpoint.Checkpoint) preflight.Result {
 	if at := saved.Refused; at != nil && !at.Skip { // publishing has stopped there, and no skip was requested
 		skip := cmdline.SkipCommand(at.ID)
 		switch {
+		case at.HasReusedID():
+			flag(preflight.StatusWarn, fmt.Sprintf("publishing stopped because new events of %s have the ids of published ones", at.Table),
+				reusedids.NewIDsFix, reusedids.PublishFix)
 		case at.Behind == "": // an event was rejected; otherwise a log entry cannot be read
 			flag(preflight.StatusWarn,
 				fmt.Sprintf("publishing stopped at event %q in %s (%s)", cmdline.EventID(at.ID), at.Table, at.Reason),
 				fault.Do("Nothing is lost. Fix the cause in the connector's last log line and restart it."),
 				fault.Run("To skip the event instead, run:", skip))
-		case at.Reason == database.ReasonReusedID:
-			flag(preflight.StatusWarn, fmt.Sprintf("publishing stopped because new events of %s have the ids of published ones", at.Table),
-				fault.Do("Nothing is lost. Follow the fix in the connector's last log line, which each start prints again."))
 		case at.Table == "": // the server cannot send the transaction
 			flag(preflight.StatusFail,
 				fmt.Sprintf("publishing stopped at the transaction at %s, which cannot be read (%s)", at.ID, at.Reason),

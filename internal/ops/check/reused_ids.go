@@ -6,6 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
@@ -16,7 +17,7 @@ import (
 
 // checkReusedIDs reports the tables whose next row would stop publishing, because it gets the id of a published event.
 func checkReusedIDs(ctx context.Context, c *config.Config, db database.Database, saved checkpoint.Checkpoint, tables []*source.Table) (results []preflight.Result) {
-	mysql, ok := db.(database.MySQL)                           // Postgres restarts ids only on request
+	mysql, ok := db.(database.MySQL)                           // only its log shows DDL
 	if !ok || c.PublishesReusedIDs() || saved.Refused != nil { // checkpointResult reports a stop
 		return nil
 	}
@@ -33,11 +34,11 @@ func checkReusedIDs(ctx context.Context, c *config.Config, db database.Database,
 		if err != nil {
 			return append(results, preflight.Failed(reusedIDsCheck, err))
 		}
-		if counter := counters[0]; !counter.Hidden && counter.Raise != nil && counter.Reached < highest {
+		if counter := counters[0]; counter.IsBehind(highest) {
 			results = append(results, preflight.Fail(reusedIDsCheck,
 				fmt.Sprintf("the ids of %s have gone back to %d, and those up to %d were already published, so its next event would stop publishing", t, counter.Reached, highest),
 				fault.SQL("Before the application writes again, run this once as the table's owner:", counter.Raise(highest)+";"),
-				fault.Do("Or, if no consumer remembers the earlier ids, as in a test system, set OUTBOXD_ON_REUSED_IDS=publish.")))
+				reusedids.PublishFix))
 		}
 	}
 	return results

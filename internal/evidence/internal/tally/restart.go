@@ -1,10 +1,6 @@
 package tally
 
-import (
-	"slices"
-
-	"github.com/outboxd/outboxd/source"
-)
+import "slices"
 
 // restarts describes the rows that were read before a table's spans were discarded.
 //
@@ -57,29 +53,4 @@ func (t *Tally) Restart(name string) {
 	}
 	t.tables = slices.Clone(t.tables)
 	t.tables[i] = changed
-}
-
-// HighestIfReused returns the highest id that was read from a row's table, if the row is a new one whose id may have
-// been used before. Otherwise it returns 0.
-//
-// An id between two spans was never read, as when the application draws its ids from pools. One below all spans may
-// have been published before the tally began, and the counter is about to reach the spans.
-func (c *Counter) HighestIfReused(candidate *source.Row) int64 {
-	l := c.layouts.of(candidate.Table)
-	t := c.tableNamed(l.name)
-	r, hasID := l.rowOf(l.idOf(candidate), l.createdOf(candidate))
-	if t == nil || t.idColumn != l.idColumn || !hasID {
-		return 0
-	}
-	// The log is read again if the position was set back. Within one of MariaDB's seconds, only creation times show that.
-	commit := candidate.Tx.CommitAt.UnixMicro()
-	createdEarlier := r.created != 0 && r.created < t.newestCreated
-	if !t.mayBeNew(r, commit) || (commit == t.lastCommit && createdEarlier) {
-		return 0
-	}
-	i, inside := t.search(r.key)
-	if belowAll := i == 0 && len(t.spans) > 0; inside || belowAll || t.mayPredateRestart(r.key) {
-		return c.HighestID(l.name)
-	}
-	return 0
 }

@@ -51,7 +51,7 @@ func emptyTable(name string, keys keying, partial bool) *table {
 func (t *table) add(r row, commit int64, limit budget) {
 	i, inside := t.search(r.key)
 	idWasRead := inside && t.spans[i].exact
-	if idWasRead && t.mayBeNew(r, commit) { // another row has the id now
+	if inside && t.mayBeNew(r, commit) && t.repeatsID(&t.spans[i], r) {
 		t.restart()
 		i, inside, idWasRead = 0, false, false
 	}
@@ -77,6 +77,17 @@ func (t *table) add(r row, commit int64, limit budget) {
 			t.reduce(limit)
 		}
 	}
+}
+
+// repeatsID reports whether a later row shows that s no longer describes the rows that have its ids.
+//
+// An Old row with an id that was read is the same event, as from a dump. An exact span ignores it. Any other counts it
+// again, which shows once that has as many rows as ids.
+func (t *table) repeatsID(s *span, r row) bool {
+	if t.ageOf(r) != Old {
+		return s.exact
+	}
+	return t.integerIDs && !s.exact && s.count > s.high-s.low
 }
 
 // search returns the index of the span that holds key, or else of the first span above it.

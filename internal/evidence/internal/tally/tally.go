@@ -36,6 +36,8 @@
 //   - The row was created after every row that was read.
 //   - The table's [Witness] has changed or is gone.
 //
+// [Counter.Suspects] finds such a row before it is published.
+//
 // See docs/development/adr/0022-one-status.md.
 package tally
 
@@ -90,15 +92,12 @@ func (t *Tally) LastCommit() time.Time {
 }
 
 // HighestID returns the highest integer id that was read from a table, or 0.
-func (t *Tally) HighestID(name string) (id int64) {
+func (t *Tally) HighestID(name string) int64 {
 	read := t.tableNamed(name)
 	if read == nil || !read.integerIDs {
 		return 0
 	}
-	if len(read.spans) > 0 {
-		id = read.highestKey()
-	}
-	return max(id, read.highBeforeRestart)
+	return read.highestID()
 }
 
 // Bounds returns a set without a list that has every row that was read from a table, and their number as its Count. It
@@ -143,14 +142,18 @@ func (t *Tally) tableNamed(name string) *table {
 	return nil
 }
 
-// writable returns the tally of a table, ready for rows to be added. l gives the table's name, and the columns that its
-// keys come from. writable creates the tally if there is none, and clones it if a Copy shares it.
-func (t *Tally) writable(l *layout) *table {
-	// l.index caches the result of indexOf from one call to the next.
+// locate reports whether the tally has the table of l, and leaves its index in l.index for the next call.
+func (t *Tally) locate(l *layout) bool {
 	if l.index < 0 || l.index >= len(t.tables) || t.tables[l.index].name != l.name {
 		l.index = t.indexOf(l.name)
 	}
-	if l.index < 0 {
+	return l.index >= 0
+}
+
+// writable returns the tally of a table, ready for rows to be added. l gives the table's name, and the columns that its
+// keys come from. writable creates the tally if there is none, and clones it if a Copy shares it.
+func (t *Tally) writable(l *layout) *table {
+	if !t.locate(l) {
 		t.tables = append(t.tables, emptyTable(l.name, l.keying, t.Partial))
 		return t.tables[len(t.tables)-1]
 	}

@@ -10,21 +10,15 @@ import (
 	"github.com/outboxd/outboxd/source/snapshot"
 )
 
-// Counters has the tables whose AUTO_INCREMENT counter DDL may have set back, and that have had no row since.
-type Counters map[sqltext.TableName]Counter
+// Counters has the tables whose AUTO_INCREMENT counter DDL may have set back, and that have had no row from it since.
+// The value is the counter's if the DDL has set it, and otherwise 0.
+type Counters map[sqltext.TableName]int64
 
-// Counter is what is known of the rows that follow such DDL.
-type Counter struct {
-	From uint64 // their lowest id, or 0 if that is unknown
-	// RaisedTo is 0 unless an operator has skipped those rows. Their copies then have ids from RaisedTo on.
-	RaisedTo uint64
-}
-
-// Encode returns "table:from:raisedTo" for each table, separated by commas.
+// Encode returns "table:value:0" for each table, separated by commas. Release 0.9.0 requires the last field.
 func (c Counters) Encode() string {
 	var entries []string
-	for name, counter := range c {
-		entries = append(entries, fmt.Sprintf("%s:%d:%d", encodeName(name), counter.From, counter.RaisedTo))
+	for name, setTo := range c {
+		entries = append(entries, fmt.Sprintf("%s:%d:0", encodeName(name), setTo))
 	}
 	slices.Sort(entries)
 	return strings.Join(entries, ",")
@@ -35,9 +29,9 @@ func ParseCounters(text string) Counters {
 	c := Counters{}
 	for entry := range strings.SplitSeq(text, ",") {
 		table, numbers, _ := strings.Cut(entry, ":")
-		var counter Counter
-		if _, err := fmt.Sscanf(numbers, "%d:%d", &counter.From, &counter.RaisedTo); err == nil {
-			c[decodeName(table)] = counter
+		var setTo int64
+		if _, err := fmt.Sscanf(numbers, "%d:", &setTo); err == nil {
+			c[decodeName(table)] = setTo
 		}
 	}
 	return c

@@ -24,31 +24,36 @@ func (r *Reader) IDCounters(ctx context.Context, columns []database.IDColumn) (c
 		}
 	}
 	for _, column := range columns {
-		t := sqltext.TableName(column.Table.TableName)
-		counter, err := idCounter(ctx, q, t, column.Name)
+		counter, err := idCounter(ctx, q, column)
 		if err != nil {
-			return nil, fmt.Errorf("read the id counter of %s: %w", t, err)
+			return nil, fmt.Errorf("read the id counter of %s: %w", sqltext.TableName(column.Table.TableName), err)
 		}
 		counters = append(counters, counter)
 	}
 	return counters, nil
 }
 
-func idCounter(ctx context.Context, q *client.Session, t sqltext.TableName, column string) (counter database.IDCounter, _ error) {
+func idCounter(ctx context.Context, q *client.Session, column database.IDColumn) (counter database.IDCounter, _ error) {
+	t := sqltext.TableName(column.Table.TableName)
 	definition, err := q.Query(ctx, `SELECT EXTRA, COLUMN_DEFAULT FROM information_schema.COLUMNS
-		WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND COLUMN_NAME = ?`, t.Schema, t.Name, column)
+		WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND COLUMN_NAME = ?`, t.Schema, t.Name, column.Name)
 	if err != nil || definition.RowNumber() == 0 {
 		return counter, err
 	}
 
-	reached := fmt.Sprintf("SELECT COALESCE(MAX(%s), 0) FROM %s", sqltext.QuoteName(column), t)
+	ids := numberedTable{table: t, id: sqltext.QuoteName(column.Name)}
+	reached := fmt.Sprintf("SELECT COALESCE(MAX(%s), 0) FROM %s", ids.id, t)
 	counter.Hidden = !strings.Contains(definition.Text(0, 0), "auto_increment")
 	if !counter.Hidden {
-		counter.Raise = func(last int64) string { return fmt.Sprintf("ALTER TABLE %s AUTO_INCREMENT = %d", t, last+1) }
+		counter.Raise, counter.Renumber = ids.raise, ids.renumber
 		reached = fmt.Sprintf("SELECT COALESCE(MAX(AUTO_INCREMENT) - 1, 0) FROM information_schema.TABLES WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s",
 			sqltext.QuoteString([]byte(t.Schema)), sqltext.QuoteString([]byte(t.Name)))
 	} else if call := mariaDBSequence.FindStringSubmatch(definition.Text(0, 1)); call != nil {
-		counter.Raise = func(last int64) string { return fmt.Sprintf("SELECT SETVAL(%s, %d)", call[1], last) }
+		ids.sequence = call[1]
+		counter.Raise, counter.Renumber = ids.raise, ids.renumber
+	}
+	if counter.Hidden && column.WithoutRows {
+		return counter, nil
 	}
 	result, err := q.Query(ctx, reached)
 	if err != nil {
@@ -56,6 +61,42 @@ func idCounter(ctx context.Context, q *client.Session, t sqltext.TableName, colu
 	}
 	counter.Reached = result.Int(0, 0)
 	return counter, nil
+}
+
+// A numberedTable writes the statements for a table whose ids come from a counter. Its names are quoted.
+type numberedTable struct {
+	table    sqltext.TableName
+	id       string
+	sequence string // MariaDB's, or "" for AUTO_INCREMENT
+}
+
+// raise relies on InnoDB, which never sets the counter below the highest id in the table.
+func (t numberedTable) raise(last int64) string {
+	if t.sequence != "" {
+		return fmt.Sprintf("SELECT SETVAL(%s, %d)", t.sequence, last)
+	}
+	return fmt.Sprintf("ALTER TABLE %s AUTO_INCREMENT = %d", t.table, last+1)
+}
+
+// renumber changes the rows in one statement, because a client may go on after an error.
+func (t numberedTable) renumber(r database.Renumbering) []string {
+	rows := r.Condition(t.id)
+	if t.sequence != "" {
+		return []string{
+			fmt.Sprintf("LOCK TABLES %s WRITE, %s WRITE", t.table, t.sequence),
+			t.raise(r.Published),
+			fmt.Sprintf("SET @reused = (SELECT MIN(%s) <= %d FROM %s WHERE %s)", t.id, r.Published, t.table, rows),
+			fmt.Sprintf("UPDATE %s SET %s = NEXTVAL(%s) WHERE %s AND @reused ORDER BY %[2]s", t.table, t.id, t.sequence, rows),
+			"UNLOCK TABLES",
+		}
+	}
+	return []string{
+		fmt.Sprintf("LOCK TABLES %s WRITE", t.table),
+		fmt.Sprintf("SET @shift = (SELECT IF(MIN(%s) <= %d, GREATEST(MAX(%[1]s), %[2]d) + 1 - MIN(%[1]s), 0) FROM %[3]s WHERE %s)", t.id, r.Published, t.table, rows),
+		fmt.Sprintf("UPDATE %s SET %s = %[2]s + @shift WHERE %s", t.table, t.id, rows),
+		t.raise(r.Published),
+		"UNLOCK TABLES",
+	}
 }
 
 // mariaDBSequence matches a column's default that draws from a sequence, whose name the server has quoted.

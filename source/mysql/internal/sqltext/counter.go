@@ -2,22 +2,16 @@ package sqltext
 
 import "strconv"
 
-// SetsCounter returns the value of a DDL statement's table option AUTO_INCREMENT, or 0 if it has none.
-func SetsCounter(text string) uint64 {
+// SetsCounter returns the value of a DDL statement's table option AUTO_INCREMENT, if it has one.
+func SetsCounter(text string) (value int64, ok bool) {
 	l := Lexer{Rest: text}
 	for l.skipPast("AUTO_INCREMENT") { // a column's attribute has the same keyword, but no number
 		l.accept("=")
-		if n, err := strconv.ParseUint(l.peek().Text, 10, 64); err == nil {
-			return n
+		if n, err := strconv.ParseInt(l.peek().Text, 10, 64); err == nil {
+			return n, true
 		}
 	}
-	return 0
-}
-
-// Truncates reports whether a DDL statement truncates a table or some of its partitions.
-func Truncates(text string) bool {
-	l := Lexer{Rest: text}
-	return l.skipPast("TRUNCATE")
+	return 0, false
 }
 
 // Empties reports whether a DDL statement truncates a whole table.

@@ -151,7 +151,6 @@ func (s *Streamer) openLog(ctx context.Context, from position.Start, opts logOpt
 
 	// The producer reads the dump into batches. The monitor queries the server over a connection of its own.
 	p := &producer{client: c, dump: d, tenants: watch, adding: opts.adding, idleInterval: s.IdleInterval, awaited: s.Awaited}
-	d.Decoder.IDCheck = s.newIDCheck(streamCtx, p)
 	if s.WaitForVisibility {
 		p.gate = newVisibilityGate(c, d.Decoder, s.Log)
 	}

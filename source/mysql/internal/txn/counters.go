@@ -3,27 +3,31 @@ package txn
 import (
 	"maps"
 	"slices"
+	"strconv"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// counterTracker finds the first row after DDL that may have set an outbox's AUTO_INCREMENT counter back, and passes it
-// to Decoder.IDCheck. Days may lie between the two, so the tables are part of the position meanwhile.
+// counterTracker follows the DDL that may have set an outbox's AUTO_INCREMENT counter back, and tells the engine of it
+// in source.Tx.CounterResets until the counter has given a row its id. Days may lie between the two, so the tables are
+// part of the position meanwhile.
 //
 // One row suffices. Such DDL waits for the transactions that write to the table, so every id that was drawn before it
 // precedes it in the binlog, and later ids only rise.
-//
-// If the row stops the stream, an operator can insert the new rows again with higher ids, and skip the originals. The
-// table then stays in the position until the first copy:
-//
-//	TRUNCATE   1  2  3   ALTER TABLE … AUTO_INCREMENT = 100   100  101  102
-//	           skipped                                        published
 type counterTracker struct {
 	tables  position.Counters // by configured name
 	encoded string            // Position.Counters for the next position
+	columns database.ColumnsFunc
+
+	// resets is the value of Tx.CounterResets for a position that has resetsOf as its Counters.
+	resets   map[source.TableName]int64
+	resetsOf string
+
+	idTable *source.Table // the last one whose id was needed
+	idIndex int
 }
 
 // followCounters notes the outboxes whose counter a statement may have set back. It follows ddlTracker.follow, which
@@ -38,21 +42,21 @@ func (d *Decoder) followCounters(s loggedStatement, ddl *sqltext.DDL) {
 		if o.fresh || !ddl.Touches(o.TableName) || d.isRereading(o.configuredName()) {
 			continue
 		}
-		name, value := o.configuredName(), sqltext.SetsCounter(s.text)
-		altered := slices.Contains(ddl.Altered, o.TableName)
-		replaced := ddl.Occupies(o.TableName) && !ddl.IfNotExists // IF NOT EXISTS waits for no transaction
+		name := o.configuredName()
+		_, listed := c.tables[name]
 		_, renamed := ddl.Origin(o.TableName)
+		value, setsCounter := sqltext.SetsCounter(s.text)
+		altered := slices.Contains(ddl.Altered, o.TableName)
+		// IF NOT EXISTS waits for no transaction, and creates the table only if that was dropped.
+		replaced := ddl.Occupies(o.TableName) && (!ddl.IfNotExists || listed)
 		switch {
-		case c.tables[name].RaisedTo > 0: // the skip goes on
-		case replaced && !altered && value > 0: // a dump is being loaded, and its rows are the events that had those ids
-			delete(c.tables, name)
-		case replaced && !renamed, altered && sqltext.Empties(s.text):
-			c.tables[name] = position.Counter{From: 1}
-		case replaced, ddl.Destination(o.TableName) != o.TableName, altered && (value > 0 || sqltext.Truncates(s.text)):
-			c.tables[name] = position.Counter{}
+		case replaced && !renamed && !ddl.IfNotExists, altered && sqltext.Empties(s.text), setsCounter && (altered || replaced):
+			c.tables[name] = max(1, value) // a dump's own rows have lower ids
+		case replaced && renamed, ddl.Destination(o.TableName) != o.TableName, altered && !listed:
+			c.tables[name] = 0
 		}
 	}
-	maps.DeleteFunc(c.tables, func(name sqltext.TableName, _ position.Counter) bool { return d.tables.named(name) == nil })
+	maps.DeleteFunc(c.tables, func(name sqltext.TableName, _ int64) bool { return d.tables.named(name) == nil })
 
 	if encoded := c.tables.Encode(); encoded != c.encoded {
 		c.encoded = encoded
@@ -66,42 +70,41 @@ func (d *Decoder) isRereading(name sqltext.TableName) bool {
 	return delivered != nil && delivered.inTable(&source.Table{Schema: name.Schema, Name: name.Name}) && delivered.inTransaction(&d.tx.header)
 }
 
-// checkCounter receives the rows of an insert, and reports whether an operator has skipped them.
-func (d *Decoder) checkCounter(rows []source.Row) (skipped bool, _ error) {
+// counterResets returns Tx.CounterResets for the open transaction. It goes by the position before that, so that a second
+// read gets the same.
+func (d *Decoder) counterResets() map[source.TableName]int64 {
 	c := &d.counters
-	name := sqltext.TableName(rows[0].Table.TableName)
-	counter, isFirst := c.tables[name]
-	if !isFirst || d.tx.failAtCommit != nil || d.isRereading(name) {
-		return false, nil //nolint:nilerr // the commit returns that fault
-	}
-	if d.IDCheck != nil {
-		if skipped, err := d.IDCheck.WereReplaced(rows, counter); skipped || err != nil {
-			return skipped, err
-		}
-		stop, err := d.IDCheck.FirstRow(rows[0], counter)
-		if stop != nil || err != nil {
-			d.tx.failAtCommit = stop
-			return false, err
+	if before := d.cursor.at.Counters; before != c.resetsOf {
+		c.resets, c.resetsOf = map[source.TableName]int64{}, before
+		for name, setTo := range position.ParseCounters(before) {
+			c.resets[source.TableName(name)] = setTo
 		}
 	}
-	delete(c.tables, name)
-	c.encoded = c.tables.Encode()
-	return false, nil
+	return c.resets
 }
 
-// IDCheck examines the rows that follow DDL which may have set their table's ids back. An error is temporary.
-type IDCheck struct {
-	// WereReplaced reports whether an operator has skipped the rows of an insert, and the table has copies instead.
-	WereReplaced func([]source.Row, position.Counter) (bool, error)
-	// FirstRow returns a fault if a row's id shows that the counter has gone back. It may take the available batches.
-	FirstRow func(source.Row, position.Counter) (stop *fault.Error, err error)
+// noteCounterUsed removes a table from the list if the last row of an insert has its id from the counter.
+func (d *Decoder) noteCounterUsed(last *source.Row) {
+	c := &d.counters
+	name := sqltext.TableName(last.Table.TableName)
+	if setTo, listed := c.tables[name]; listed && !d.isRereading(name) && !c.isBelow(last, setTo) {
+		delete(c.tables, name)
+		c.encoded = c.tables.Encode()
+	}
 }
 
-// PositionSkipping returns the position before the open transaction, with a table's Counter.
-func (d *Decoder) PositionSkipping(name sqltext.TableName, counter position.Counter) source.Position {
-	p := d.cursor.position()
-	tables := position.ParseCounters(p.Counters)
-	tables[name] = counter
-	p.Counters = tables.Encode()
-	return p.Encode()
+// isBelow reports whether a row has an integer id below limit.
+func (c *counterTracker) isBelow(row *source.Row, limit int64) bool {
+	if c.columns == nil || limit <= 1 {
+		return false
+	}
+	if row.Table != c.idTable {
+		column, _, _ := c.columns(row.Table) // the engine reports an unusable table
+		c.idTable, c.idIndex = row.Table, row.Table.Column(column)
+	}
+	if c.idIndex < 0 {
+		return false
+	}
+	id, err := strconv.ParseInt(string(row.Values[c.idIndex].Data), 10, 64)
+	return err == nil && id < limit
 }

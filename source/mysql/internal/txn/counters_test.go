@@ -16,16 +16,18 @@ func TestPositionHasTheCountersThatMayHaveGoneBack(t *testing.T) {
 		"TRUNCATE outbox":                                                             emptied,
 		"/* x */ truncate TABLE `shop`.`outbox`":                                      emptied,
 		"SET STATEMENT lock_wait_timeout=1 FOR TRUNCATE outbox":                       emptied,
+		"ALTER TABLE outbox ENGINE=InnoDB, AUTO_INCREMENT 1":                          emptied,
+		"ALTER TABLE outbox AUTO_INCREMENT = 0":                                       emptied,
 		"ALTER TABLE outbox TRUNCATE PARTITION ALL":                                   listed,
-		"ALTER TABLE outbox ENGINE=InnoDB, AUTO_INCREMENT 1":                          listed,
+		"ALTER TABLE outbox DROP PARTITION late":                                      listed,
+		"ALTER TABLE outbox MODIFY id BIGINT AUTO_INCREMENT":                          listed,
 		"RENAME TABLE outbox TO old, blank TO outbox":                                 listed,
 		"DROP TABLE outbox;CREATE TABLE IF NOT EXISTS outbox (id INT AUTO_INCREMENT)": listed,
 
-		"DROP TABLE outbox;CREATE TABLE outbox (id INT AUTO_INCREMENT) AUTO_INCREMENT=51": "", // a dump
-		"CREATE TABLE IF NOT EXISTS outbox (id INT)":                                      "",
-		"ALTER TABLE outbox MODIFY id BIGINT AUTO_INCREMENT":                              "",
-		"OPTIMIZE TABLE outbox":                                                           "",
-		"TRUNCATE orders;TRUNCATE archive.outbox":                                         "",
+		"DROP TABLE outbox;CREATE TABLE outbox (id INT AUTO_INCREMENT) AUTO_INCREMENT=51;ALTER TABLE outbox DISABLE KEYS": "shop.outbox:51:0",
+		"CREATE TABLE IF NOT EXISTS outbox (id INT) AUTO_INCREMENT=51":                                                    "",
+		"OPTIMIZE TABLE outbox":                   listed,
+		"TRUNCATE orders;TRUNCATE archive.outbox": "",
 	} {
 		l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
 		for text := range strings.SplitSeq(statements, ";") {

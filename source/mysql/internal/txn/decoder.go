@@ -26,6 +26,8 @@ type Config struct {
 	OnUpdate  source.OnUpdate
 	// Amending may be nil. It is a pointer because a source sets it after its parts have copied the Config.
 	Amending *database.Amending
+	// Columns names the id column, by which the rows of a dump are recognized. It may be nil.
+	Columns database.ColumnsFunc
 	// Updates, if not nil, learns of the updates that change a published column.
 	Updates database.UpdateWatcher
 	// BufferLimit is how many bytes of one transaction's rows are buffered before its commit. See ErrRewind.
@@ -81,8 +83,6 @@ type Decoder struct {
 	Flush func() error
 	// OnXACommit, if not nil, is called when a prepared XA transaction with outbox rows commits.
 	OnXACommit func(id string)
-	// IDCheck may be nil.
-	IDCheck *IDCheck
 
 	log         *zap.Logger
 	onUpdate    source.OnUpdate
@@ -134,7 +134,7 @@ func NewDecoder(cfg Config, from position.Start) (*Decoder, error) {
 	d.tenants.start(from.At)
 	d.ddl = newDDLTracker(cfg, &d.Lookup, &d.tables, &d.tenants, d.unlogged)
 
-	d.counters = counterTracker{tables: position.ParseCounters(from.At.Counters), encoded: from.At.Counters}
+	d.counters = counterTracker{tables: position.ParseCounters(from.At.Counters), encoded: from.At.Counters, columns: cfg.Columns}
 
 	d.tx.bufferLimit = cfg.BufferLimit
 	d.batch.delivered = cfg.Delivered

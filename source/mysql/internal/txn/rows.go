@@ -152,6 +152,7 @@ func (d *Decoder) insert(e *binlog.Event) error {
 	}
 	if tx.meta.ID == "" {
 		tx.assignID()
+		tx.meta.CounterResets = d.counterResets()
 	}
 
 	present, logged, err := readColumnBitmap(t, &r)
@@ -169,19 +170,12 @@ func (d *Decoder) insert(e *binlog.Event) error {
 		}
 	}
 
-	earlier, index, buffered := len(d.batch.pending()), tx.nextIndex, tx.bufferedBytes
+	earlier := len(d.batch.pending())
 	if err := d.appendRows(t, present, logged, &r); err != nil {
 		return err
 	}
 	if added := d.batch.pending()[earlier:]; len(d.counters.tables) > 0 && len(added) > 0 {
-		skipped, err := d.checkCounter(added)
-		if err != nil {
-			return err
-		}
-		if skipped {
-			d.batch.keepPending(earlier)
-			tx.nextIndex, tx.bufferedBytes = index, buffered
-		}
+		d.noteCounterUsed(&added[len(added)-1])
 	}
 	d.enforceBufferLimit()
 	return nil

@@ -18,38 +18,72 @@ func (r *Reader) IDCounters(ctx context.Context, columns []database.IDColumn) (c
 	}
 	defer db.Close()
 	for _, column := range columns {
-		t := pgsql.Table(column.Table.TableName)
-		counter, err := idCounter(ctx, db, t, column.Name)
+		counter, err := idCounter(ctx, db, column)
 		if err != nil {
-			return nil, client.Wrap(err, "read the id counter of %s", t)
+			return nil, client.Wrap(err, "read the id counter of %s", pgsql.Table(column.Table.TableName))
 		}
 		counters = append(counters, counter)
 	}
 	return counters, nil
 }
 
-func idCounter(ctx context.Context, db *catalog.Conn, t pgsql.Table, column string) (counter database.IDCounter, _ error) {
-	sequence, found, err := db.SequenceOf(ctx, t, column)
+func idCounter(ctx context.Context, db *catalog.Conn, column database.IDColumn) (counter database.IDCounter, _ error) {
+	t := pgsql.Table(column.Table.TableName)
+	sequence, found, err := db.SequenceOf(ctx, t, column.Name)
 	if err != nil {
 		return counter, err
 	}
 	if !found { // Doctrine creates a sequence with the name that a serial column's would have, but no default
-		sequence = catalog.Sequence{Schema: t.Schema, Name: t.Name + "_" + column + "_seq"}
-		const increment = "SELECT coalesce(max(increment_by), 0) FROM pg_sequences WHERE schemaname = $1 AND sequencename = $2"
-		if err := db.QueryRow(ctx, increment, sequence.Schema, sequence.Name).Scan(&sequence.Increment); err != nil {
-			return counter, err
-		}
+		sequence = catalog.Sequence{Schema: t.Schema, Name: t.Name + "_" + column.Name + "_seq"}
+	}
+
+	// pg_sequences shows NULL to a role that has no privilege on the sequence.
+	const query = `
+		SELECT coalesce(max(last_value), 0), max(last_value) IS NULL, coalesce(max(increment_by), 0), coalesce(max(cache_size), 0),
+		  EXISTS (SELECT FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+		    WHERE n.nspname = $3 AND c.relname = $4 AND a.attname = $5 AND a.attidentity = 'a')
+		FROM pg_sequences WHERE schemaname = $1 AND sequencename = $2`
+	s := idSequence{name: pgsql.Table{Schema: sequence.Schema, Name: sequence.Name}.String(), table: t, id: pgsql.Quote(column.Name)}
+	err = db.QueryRow(ctx, query, sequence.Schema, sequence.Name, t.Schema, t.Name, column.Name).
+		Scan(&counter.Reached, &counter.Hidden, &sequence.Increment, &sequence.Cache, &s.generatedAlways)
+	if err != nil {
+		return counter, err
 	}
 	if sequence.Increment > 0 {
-		name := pgsql.Table{Schema: sequence.Schema, Name: sequence.Name}.String()
-		// The condition keeps the statement from lowering the sequence, however late it is run.
-		counter.Raise = func(last int64) string {
-			return fmt.Sprintf("SELECT setval(%s, %d) FROM %s WHERE last_value <= %[2]d", pgsql.Literal(name), last, name)
-		}
+		counter.Raise, counter.Renumber = s.raise, s.renumber
+		counter.Pooled, counter.Reserved = sequence.Increment > 1 || sequence.Cache > 1, sequence.Increment-1
 	}
-	// pg_sequences shows NULL to a role that has no privilege on the sequence.
-	query := fmt.Sprintf(`SELECT coalesce(last, (SELECT max(%s)::bigint FROM %s), 0), last IS NULL
-		FROM (SELECT max(last_value) FROM pg_sequences WHERE schemaname = $1 AND sequencename = $2) AS s (last)`, pgsql.Quote(column), t)
-	err = db.QueryRow(ctx, query, sequence.Schema, sequence.Name).Scan(&counter.Reached, &counter.Hidden)
+	if counter.Hidden && !column.WithoutRows {
+		err = db.QueryRow(ctx, fmt.Sprintf("SELECT coalesce(max(%s)::bigint, 0) FROM %s", s.id, t)).Scan(&counter.Reached)
+	}
 	return counter, err
+}
+
+// An idSequence writes the statements for a table whose ids come from a sequence. Its names are quoted.
+type idSequence struct {
+	name, id        string
+	table           pgsql.Table
+	generatedAlways bool
+}
+
+// raise has a condition that keeps it from lowering the sequence, however late it is run.
+func (s idSequence) raise(last int64) string {
+	return fmt.Sprintf("SELECT setval(%s, %d) FROM %s WHERE last_value <= %[2]d", pgsql.Literal(s.name), last, s.name)
+}
+
+// renumber relies on Postgres calling nextval after it has sorted.
+func (s idSequence) renumber(r database.Renumbering) []string {
+	sequence, rows := pgsql.Literal(s.name), r.Condition(s.id)
+	update := []string{fmt.Sprintf(
+		"WITH fresh AS (SELECT %[1]s AS was, nextval(%[2]s) AS becomes FROM %[3]s WHERE %[4]s AND EXISTS (SELECT FROM %[3]s WHERE %[4]s AND %[1]s <= %[5]d) ORDER BY %[1]s) UPDATE %[3]s AS event SET %[1]s = fresh.becomes FROM fresh WHERE event.%[1]s = fresh.was",
+		s.id, sequence, s.table, rows, r.Published)}
+	if s.generatedAlways {
+		alter := fmt.Sprintf("ALTER TABLE %s ALTER %s SET GENERATED ", s.table, s.id)
+		update = []string{alter + "BY DEFAULT", update[0], alter + "ALWAYS"}
+	}
+	return append(append([]string{
+		"BEGIN",
+		fmt.Sprintf("LOCK TABLE %s", s.table),
+		fmt.Sprintf("SELECT setval(%s, greatest(%d, last_value, (SELECT max(%s)::bigint FROM %s))) FROM %s", sequence, r.Published, s.id, s.table, s.name),
+	}, update...), "COMMIT")
 }

@@ -1,0 +1,174 @@
+package tally
+
+import (
+	"iter"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// An IDUse says how a row with an integer id compares with the rows that were read from its table.
+type IDUse struct {
+	ID, Highest int64 // the row's id, and the highest that was read
+	Overlap     Overlap
+	Age         Age
+	// AfterDDL means that the row is among the first since DDL that may have set its table's counter back.
+	AfterDDL bool
+}
+
+// Overlap says whether an id was read.
+type Overlap int
+
+// The overlaps. With the spans "90 rows from 11 to 110" and "121 to 130, exact":
+//
+//	131           Above
+//	115           InHole
+//	5, 50         Among
+//	11, 110, 125  Taken
+const (
+	Above  Overlap = iota
+	InHole         // it lies between two spans
+	Among          // it may have been read: it lies inside a span that is not exact, or below all spans
+	// Rewound means that it follows all spans, but that higher ids were read before the spans began again.
+	Rewound
+	Taken // it was read
+)
+
+// Age compares a row's creation time with the latest of any row that was read.
+type Age int
+
+// The ages.
+const (
+	Undated Age = iota // there is no creation time, or it is the same whole second
+	Old
+	New
+)
+
+func (t *table) ageOf(r row) Age {
+	switch {
+	case r.created == 0 || t.newestCreated == 0:
+		return Undated
+	case r.created > t.newestCreated:
+		return New
+	case r.created == t.newestCreated && r.created%microsPerSecond == 0:
+		return Undated
+	}
+	return Old
+}
+
+// highestID returns the highest integer id that was read, or 0.
+func (t *table) highestID() int64 {
+	if len(t.spans) == 0 {
+		return t.highBeforeRestart
+	}
+	return max(t.highestKey(), t.highBeforeRestart)
+}
+
+func (t *table) useOf(r row) IDUse {
+	use := IDUse{ID: r.key, Highest: t.highestID(), Age: t.ageOf(r)}
+	switch i, inside := t.search(r.key); {
+	case r.key > use.Highest || (len(t.spans) == 0 && !t.restarted):
+		use.Overlap = Above
+	case inside && (t.spans[i].exact || r.key == t.spans[i].low || r.key == t.spans[i].high):
+		use.Overlap = Taken // a span begins and ends with an id that was read
+	case i == len(t.spans):
+		use.Overlap = Rewound
+	case inside, i == 0, t.mayPredateRestart(r.key):
+		use.Overlap = Among
+	default:
+		use.Overlap = InHole
+	}
+	return use
+}
+
+// IDUse compares a row of the named table with the tally. ok is false unless the table is counted by integer ids.
+func (c *Census) IDUse(name string, id []byte, traits Traits) (use IDUse, ok bool) {
+	t, r, ok := c.locate(name, id, traits)
+	if !ok || !t.layout.integerIDs {
+		return use, false
+	}
+	return t.useOf(r), true
+}
+
+// MayBeRedated reports whether the named table still has the contents of its witness. A row that looks new may then be
+// an old one whose creation time was updated.
+func (c *Census) MayBeRedated(name string) bool {
+	t := c.tables[name]
+	return t != nil && t.sameContent
+}
+
+// Suspects yields the index and the IDUse of each row that is a new event, although its id is not above those that were
+// read. The rows are the next ones of the stream, and have not been added. Each is compared with those before it too.
+//
+// A row is a new event if it comes from a later transaction, and is New. After DDL that may have set the counter back,
+// it suffices that it is not Old. A row that is read again, or that was copied back into the table, is neither.
+func (c *Counter) Suspects(rows []source.Row) iter.Seq2[int, IDUse] {
+	return func(yield func(int, IDUse) bool) {
+		if c.idsAscend(rows) {
+			return
+		}
+		ahead := c.Copy()
+		for i := range rows {
+			l := c.layouts.of(rows[i].Table)
+			r, hasID := l.rowOf(l.idOf(&rows[i]), l.createdOf(&rows[i]))
+			tx := rows[i].Tx
+			if !l.integerIDs || !hasID || tx.Loose {
+				continue
+			}
+			t, commit := ahead.writable(l), tx.CommitAt.UnixMicro()
+			if r.key <= t.highestID() && t.isLaterTransaction(r, commit) {
+				if use, suspect := t.suspect(r, &rows[i]); suspect && !yield(i, use) {
+					return
+				}
+			}
+			t.add(r, commit, ahead.spanLimit())
+		}
+	}
+}
+
+// isLaterTransaction is mayBeNew without the rows of the last transaction, which may have moved a row of its own to
+// another partition.
+func (t *table) isLaterTransaction(r row, commit int64) bool {
+	isLast := commit == t.lastCommit && commit%microsPerSecond != 0
+	return !isLast && t.mayBeNew(r, commit)
+}
+
+func (t *table) suspect(r row, logged *source.Row) (use IDUse, isSuspect bool) {
+	use = t.useOf(r)
+	setTo, listed := logged.Tx.CounterResets[logged.Table.TableName]
+	use.AfterDDL = listed && r.key >= setTo // the lower ids are those of a dump
+	if use.AfterDDL && setTo > 0 && use.Overlap != InHole {
+		use.Overlap = Taken // the DDL has set the counter, so a low id is no late commit
+	}
+	if use.AfterDDL {
+		return use, use.Age != Old
+	}
+	return use, use.Age == New && use.Overlap != InHole
+}
+
+// idsAscend reports whether each row has a higher id than all earlier ones of its table, or no integer id.
+func (c *Counter) idsAscend(rows []source.Row) bool {
+	if c.batchHighest == nil {
+		c.batchHighest = map[string]int64{}
+	}
+	clear(c.batchHighest)
+	for i := 0; i < len(rows); {
+		table := rows[i].Table
+		l := c.layouts.of(table)
+		highest, seen := c.batchHighest[l.name]
+		if !seen && l.integerIDs && c.locate(l) {
+			highest = c.tables[l.index].highestID()
+		}
+		for ; i < len(rows) && rows[i].Table == table; i++ {
+			if !l.integerIDs {
+				continue
+			}
+			id, _ := parseInteger(l.idOf(&rows[i]))
+			if id <= highest {
+				return false
+			}
+			highest = id
+		}
+		c.batchHighest[l.name] = highest
+	}
+	return true
+}
