@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -50,6 +51,40 @@ func (f *Fixture) RecoverAsAdvised(p *harness.Process) {
 	f.T.Helper()
 	args := strings.Fields(strings.TrimPrefix(f.CommandsOf(p)[0], "outboxd") + " --yes")
 	f.Paste(f.CommandsOf(f.RunProcess(2, args...))...)
+}
+
+// FollowRecovery runs a printed recovery, and then the steps that it prints for as long as it asks for a decision. It
+// returns the statements that it has run.
+func (f *Fixture) FollowRecovery(command string) (statements []string) {
+	f.T.Helper()
+	const attempts = 4 // the application can reuse an id between a refusal and the statement that raises the counter
+	for range attempts {
+		f.T.Logf("paste: %s", command)
+		p := harness.Start(f.T, f.CommandWithArgs(append(f.shellWords(strings.TrimPrefix(command, "outboxd ")), "--yes")...))
+		if p.Wait(f.T) == 0 {
+			return statements
+		}
+		f.T.Log(p.Stdout())
+		steps := f.CommandsOf(p)
+		next := slices.IndexFunc(steps, func(step string) bool { return strings.HasPrefix(step, "outboxd recover") })
+		if next < 0 {
+			f.T.Fatalf("%s prints no way on:\n%s", command, p.Log())
+		}
+		if next > 0 {
+			f.Paste(steps[:next]...)
+		}
+		command, statements = steps[next], append(statements, steps[:next]...)
+	}
+	f.T.Fatalf("the recovery is refused %d times", attempts)
+	return nil
+}
+
+// shellWords returns the arguments that a shell makes of a line.
+func (f *Fixture) shellWords(line string) []string {
+	f.T.Helper()
+	words, err := exec.CommandContext(f.T.Context(), "sh", "-c", `printf '%s\0' `+line).Output()
+	require.NoError(f.T, line, err)
+	return strings.Split(strings.TrimSuffix(string(words), "\x00"), "\x00")
 }
 
 // Paste runs printed lines as an operator would: SQL in one session of the administrator, and commands in a shell. It
@@ -107,11 +142,7 @@ func (f *Fixture) RunPsql(line string) {
 // RunInShell requires outboxd to succeed with the arguments that a shell makes of a line.
 func (f *Fixture) RunInShell(line string) {
 	f.T.Helper()
-	words, err := exec.CommandContext(f.T.Context(), "sh", "-c", `printf '%s\0' `+line).Output()
-	if err != nil {
-		f.T.Fatalf("%s: %v", line, err)
-	}
-	args := strings.Split(strings.TrimSuffix(string(words), "\x00"), "\x00")
+	args := f.shellWords(line)
 	if args[0] != "verify" && args[0] != "check" && !strings.HasPrefix(line, "parked list") {
 		args = append(args, "--yes")
 	}

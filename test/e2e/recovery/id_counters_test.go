@@ -21,7 +21,7 @@ func commitEvents(f *e2e.Fixture, n int) {
 	}
 }
 
-// hideSequence leaves the connector's user only the privileges that docs/operate/production.md grants.
+// hideSequence leaves the connector's user no privilege on the sequence.
 func hideSequence(f *e2e.Fixture) {
 	f.T.Helper()
 	f.Exec("ALTER TABLE outbox OWNER TO postgres; GRANT SELECT, DELETE ON outbox TO cdc")
@@ -106,11 +106,20 @@ func TestRecoveryAfterRestoreDoesNotReuseIDs(t *testing.T) {
 		if strings.HasPrefix(steps[0], "outboxd") {
 			t.Errorf("the first step is %s, want a statement", steps[0])
 		}
-		if f.IsPostgres() { // an operator who has decided already is not refused, and must get the statement too
-			e2e.RequireText(t, f.Run(0, "recover", "--dry-run", "--accept-gap", "restored"), steps[0], true)
+		if !f.IsPostgres() { // no flag accepts a counter that is seen to be behind
+			f.Run(2, append(recoverArgs, "--yes", "--accept-gap", "restored")...)
+			f.Paste(steps...)
+			requireNewIDs(f)
+			return
 		}
 
-		f.Paste(steps...)
+		// This sequence is hidden, so an operator who has decided already only gets the statement. If nobody runs it, the
+		// stream stops.
+		e2e.RequireText(t, f.Run(0, "recover", "--yes", "--accept-gap", "restored"), steps[0], true)
+		commitEvents(f, 1)
+		p := f.Start()
+		e2e.RequireExit(t, p, 4, "event_refused", "ids up to 60 were already published")
+		f.FollowRecovery(f.CommandsOf(p)[0])
 		requireNewIDs(f)
 	})
 }
@@ -187,9 +196,10 @@ func TestStartOnPromotedServerStopsAtReusedIDs(t *testing.T) {
 		p := f.Start()
 		e2e.RequireExit(t, p, 3, "diverged", "57 new rows")
 		f.RequireRecords(keptEvents + undoneEvents)
-		f.RecoverAsAdvised(p)
+		f.FollowRecovery(f.CommandsOf(p)[0])
 		f.StartActive().Stop(t)
 		f.RequireRecords(keptEvents + 2*undoneEvents + 1)
+		f.RequireConsumed()
 	})
 }
 

@@ -8,7 +8,7 @@ import (
 // These match commands in the running text of fault.Advice.String.
 const (
 	shellCommand = "`(?:outboxd |OUTBOXD_|kafka-|psql |chown |aws |gcloud |az |mysqladmin )(?:'[^']*'|[^`])*`"
-	sqlStatement = `BEGIN|COMMIT|(?:ALTER|CALL|CREATE|DELETE|DO|DROP|FLUSH|GRANT|INSERT|LOCK|REVOKE|SELECT|SET|SHOW|UNLOCK|UPDATE) (?:'[^']*'|"[^"]*"|[^;])*`
+	sqlStatement = `BEGIN|COMMIT|(?:ALTER|CALL|CREATE|DELETE|DO|DROP|FLUSH|GRANT|INSERT|LOCK|REVOKE|SELECT|SET|SHOW|UNLOCK|UPDATE|WITH) (?:'[^']*'|"[^"]*"|[^;])*`
 )
 
 var (
