@@ -16,8 +16,8 @@ type Counter struct {
 	// was passed over. The table may have been emptied in that part, and only a witness from before can show that.
 	HoldWitness bool
 
-	layouts      layouts
-	batchHighest map[string]int64 // scratch space of idsAscend
+	layouts layouts
+	batch   batchIDs // scratch space of idsAreUnused
 }
 
 // NewCounter returns a Counter that continues from a copy of t.

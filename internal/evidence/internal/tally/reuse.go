@@ -2,6 +2,7 @@ package tally
 
 import (
 	"iter"
+	"slices"
 
 	"github.com/outboxd/outboxd/source"
 )
@@ -103,7 +104,7 @@ func (c *Census) MayBeRedated(name string) bool {
 // it suffices that it is not Old. A row that is read again, or that was copied back into the table, is neither.
 func (c *Counter) Suspects(rows []source.Row) iter.Seq2[int, IDUse] {
 	return func(yield func(int, IDUse) bool) {
-		if c.idsAscend(rows) {
+		if c.idsAreUnused(rows) {
 			return
 		}
 		ahead := c.Copy()
@@ -145,30 +146,51 @@ func (t *table) suspect(r row, logged *source.Row) (use IDUse, isSuspect bool) {
 	return use, use.Age == New && use.Overlap != InHole
 }
 
-// idsAscend reports whether each row has a higher id than all earlier ones of its table, or no integer id.
-func (c *Counter) idsAscend(rows []source.Row) bool {
-	if c.batchHighest == nil {
-		c.batchHighest = map[string]int64{}
-	}
-	clear(c.batchHighest)
-	for i := 0; i < len(rows); {
-		table := rows[i].Table
-		l := c.layouts.of(table)
-		highest, seen := c.batchHighest[l.name]
-		if !seen && l.integerIDs && c.locate(l) {
-			highest = c.tables[l.index].highestID()
-		}
-		for ; i < len(rows) && rows[i].Table == table; i++ {
-			if !l.integerIDs {
-				continue
+// batchIDs is what idsAreUnused remembers of the rows that it has passed.
+type batchIDs struct {
+	highest []int64 // by the table's index in the tally, plus 1. The tables that have had no row yet share the first.
+	// seen has a bit for each id, modulo its size. A collision only makes the batch take longer.
+	seen [256]uint64
+}
+
+// idsAreUnused reports whether each row has an id that neither the tally nor an earlier row has. That is nearly always
+// so, and takes a fraction of the time that counting them does.
+func (c *Counter) idsAreUnused(rows []source.Row) bool {
+	b := &c.batch
+	b.highest = slices.Grow(b.highest[:0], len(c.tables)+1)[:len(c.tables)+1]
+	clear(b.highest)
+	clear(b.seen[:])
+
+	var l *layout
+	var read *table
+	for i := range rows {
+		if i == 0 || rows[i].Table != rows[i-1].Table {
+			l, read = c.layouts.of(rows[i].Table), nil
+			if l.integerIDs && c.locate(l) {
+				read = c.tables[l.index]
+				b.highest[l.index+1] = max(b.highest[l.index+1], read.highestID())
 			}
-			id, _ := parseInteger(l.idOf(&rows[i]))
-			if id <= highest {
-				return false
-			}
-			highest = id
 		}
-		c.batchHighest[l.name] = highest
+		if !l.integerIDs {
+			continue
+		}
+		id, _ := parseInteger(l.idOf(&rows[i]))
+		word, bit := &b.seen[(uint64(id)/64+uint64(l.index))%uint64(len(b.seen))], uint64(1)<<(uint64(id)%64)
+		if highest := &b.highest[l.index+1]; id > *highest {
+			*highest = id
+		} else if *word&bit != 0 || len(rows[i].Tx.CounterResets) > 0 || read.mayHave(id) {
+			return false
+		}
+		*word |= bit
 	}
 	return true
+}
+
+// mayHave reports whether an id may have been read. t may be nil.
+func (t *table) mayHave(id int64) bool {
+	if t == nil {
+		return false
+	}
+	overlap := t.useOf(row{key: id}).Overlap
+	return overlap != Above && overlap != InHole
 }
