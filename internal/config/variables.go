@@ -223,7 +223,7 @@ func sourceVariables() []Variable {
 		{
 			Name:        "OUTBOXD_ON_UPDATE",
 			Unset:       "`ignore` with `OUTBOXD_MARK_DELIVERED`, or if the table has a column that a worker updates, such as `status`; otherwise `warn`",
-			Description: "What to do when a row is [updated](../events/records.md#updated-rows) after its commit: `ignore` it, `warn`, or `stop`. On Postgres, that needs a publication with updates. If you set `ignore` yourself, outboxd also publishes each row as it was inserted, and purges rows whose published columns have changed.",
+			Description: "What to do when a row is [updated](../events/records.md#updated-rows) after its commit: `ignore` it, `warn`, or `stop`. On Postgres, that needs a [publication with updates](../connect/postgres.md#updates). If you set `ignore` yourself, outboxd also publishes each row as it was inserted, creates a publication without updates, and purges rows whose published columns have changed.",
 			kind:        choice(func(c *Config) *string { return &c.OnUpdate }, []string{"ignore", "warn", "stop"}),
 		},
 		{

@@ -49,6 +49,8 @@ type Collector struct {
 	table       *source.Table           // of the previous row
 	tableName   string                  // caches table.String()
 	format      *recordFormat           // of table
+	payloadOf   *source.Table           // the last one that HasEmptyPayload was asked about
+	payload     int                     // its payload column, or -1
 	instants    map[string]bool         // caches holdsInstants
 
 	oldest time.Time            // oldest record timestamp among the listed rows

@@ -42,6 +42,14 @@ func Columns(c *config.Config, visit func(*source.Table)) ColumnsFunc {
 // Selects reports whether the connector would treat a row as an event, rather than ignore it.
 func (c *Collector) Selects(row *source.Row) bool { return c.router.Selects(row) }
 
+// HasEmptyPayload reports whether a row's payload is what applications leave when they erase one.
+func (c *Collector) HasEmptyPayload(row *source.Row) bool {
+	if row.Table != c.payloadOf {
+		c.payloadOf, c.payload = row.Table, row.Table.Column(c.router.PayloadColumn(row.Table))
+	}
+	return c.payload >= 0 && database.IsEmptyPayload(row.Values[c.payload])
+}
+
 // TopicOf returns the topic in which a row belongs, or "". Unlike CollectRow, it works for a format without ids.
 func (c *Collector) TopicOf(row *source.Row) (string, error) {
 	message, _, err := c.route(*row)

@@ -136,6 +136,7 @@ func (c *Comparison) AddEvent(e *Event) error {
 		columnTime:    e.ColumnTime,
 		hasInstant:    e.HasInstant,
 		rejection:     e.Rejection,
+		erased:        e.Erased,
 		origin: origin{
 			table:   c.intern(e.Origin.Table),
 			id:      e.Origin.ID,

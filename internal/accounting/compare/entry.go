@@ -69,6 +69,7 @@ type expected struct {
 	tombstone     bool // Event.Value is nil
 	columnTime    bool
 	hasInstant    bool
+	erased        bool
 	tx, position  string
 	rejection     string
 	payload       payloadRef // where Event.Value is stored, if the event needs a schema
@@ -122,6 +123,7 @@ func (e *expected) write(out *entry, id []byte) {
 	out.int(e.payload.size)
 	out.bool(e.columnTime)
 	out.bool(e.hasInstant)
+	out.bool(e.erased)
 	out.string(e.rejection)
 	out.int(e.topicIndex)
 	out.int(e.partitionHash)
@@ -160,6 +162,7 @@ func readExpected(r *entry, id []byte) expected {
 		payload:       payloadRef{offset: r.readInt(), size: r.readInt()},
 		columnTime:    r.readBool(),
 		hasInstant:    r.readBool(),
+		erased:        r.readBool(),
 		rejection:     string(r.readBytes()),
 		origin: origin{
 			topicIndex:    r.readInt(),

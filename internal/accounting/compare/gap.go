@@ -135,6 +135,9 @@ type Gap struct {
 	WithDoubtful Conflicts
 	// Delivered says how well Kafka's order agrees with each sort key.
 	Delivered map[Sorting]DeliveredOrder
+	// Completed counts the absent rows of the log for which the table has other values, apart from an erased payload. It
+	// is 0 with PreferTable.
+	Completed int64
 	// Extra counts the records without a row.
 	Extra Examples
 	// Orphans says where the extra records lie among the others. If all are old, a cleanup job can explain them.

@@ -14,6 +14,7 @@ type candidate struct {
 	digests   []digest // one for each version; they differ if the row was updated since it was logged
 	delivered bool
 	logRank   int64 // its rank in the log, if the table's version is reported instead; otherwise 0
+	completed bool  // the log's version is reported, and the table has another that is not erased
 }
 
 // candidatesOf returns the group's rows. It merges the table's and the log's version of a row into one candidate.
@@ -41,6 +42,8 @@ func addVersions(rows []candidate, g *group, inLog bool) []candidate {
 		rows[same].digests = append(rows[same].digests, event.digest)
 		if inLog {
 			rows[same].logRank = event.rank
+		} else {
+			rows[same].completed = event.digest != rows[same].digest && !event.erased
 		}
 	}
 	return rows
@@ -170,6 +173,9 @@ func (f *gapFinder) addAbsentRow(g *group, row *candidate, sameIDRecord *observe
 	f.absentRows++
 	if !row.inLog && len(row.digests) == 1 {
 		f.newIDs.addListed(f.originOf(&row.origin), row.digest)
+	}
+	if row.completed {
+		f.gap.Completed++
 	}
 	if row.logRank > 0 { // it is taken from the table instead of the log
 		// A recovery publishes the tables before the log. If the log has rows 1 and 2, and 2 is taken from the table,

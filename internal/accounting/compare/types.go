@@ -29,6 +29,8 @@ type Event struct {
 	HasInstant bool
 	// Rejection says why the row cannot become a record, if that is so.
 	Rejection string
+	// Erased means that the row's payload is empty. Only FindGap needs it, and only for the rows of a table.
+	Erased bool
 	// Tx identifies the row's transaction; "": unknown.
 	Tx string
 	// Position is the log position, the preferred basis for ordering; "": unknown.

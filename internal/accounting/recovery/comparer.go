@@ -74,10 +74,12 @@ func (c *comparer) compareRows(ctx context.Context) error {
 
 	// Rows from the tables are published before those from the log. But if the log has holes, it may hold rows 1 and 3
 	// and lack row 2. Only the table has all three in order, so select again, and prefer the table to the log. The
-	// same goes for a log that has rows without the updates that completed them.
+	// same goes for a log that has rows without the updates that completed them. A spot check may have shown that.
+	// After a change of the publication, as when it has just gained updates, it suffices that the table has other values.
 	rows := g.selector.Counts
 	pg, isPostgres := c.DB.(database.Postgres)
-	lacksValues := isPostgres && pg.HiddenUpdates().IsMarked(g.intent.Lost)
+	mayHideUpdates := g.intent.Holes && g.Completed > 0 && !c.cfg.IgnoresUpdates()
+	lacksValues := isPostgres && (mayHideUpdates || pg.HiddenUpdates().IsMarked(g.intent.Lost))
 	lacksRows := g.intent.Holes && rows.FromTable > 0
 	if rows.FromLog == 0 || (!lacksRows && !lacksValues) {
 		return nil
@@ -260,6 +262,7 @@ func (c *comparer) addTableRow(row *database.Listed) error {
 	if err != nil {
 		return err
 	}
+	event.Erased = c.collector.HasEmptyPayload(&row.Row)
 	c.gap.selector.AddRow(&event.Origin, row)
 	return c.addEvent(&event)
 }

@@ -16,7 +16,7 @@ var fixTests = map[string]string{
 	"pg.reachable": "TestPrintedFixesCompleteSetup", "pg.replication": "TestPrintedFixesCompleteSetup", "pg.publication": "TestPrintedFixesCompleteSetup", "pg.slot": "TestPrintedFixesCompleteSetup",
 	"pg.wal_level": "TestMissingServerSettingsAreReported", "pg.select": "TestCheckReportsMissingSelectPrivilege", "pg.tables": "TestPrintedFixesResolveChecks", "pg.first_start": "TestPrintedFixesResolveChecks",
 	"pg.synchronous_standbys": "TestMissingServerSettingsAreReported", "pg.inheritance": "TestPrintedFixesResolveChecks", "pg.patroni": "TestPatroniIsDetected",
-	"pg.failover": "TestCheckLeadsToTheRecipe", "pg.updates": "TestCheckOffersUpdatesOnlyWhereTheyAreSafe",
+	"pg.failover": "TestCheckLeadsToTheRecipe", "pg.updates": "TestPrintedStepsAddUpdatesBesideAPair",
 
 	"mysql.reachable": "TestPrintedFixesResolveChecks", "mysql.first_start": "TestPrintedFixesResolveChecks", "mysql.tables": "TestLeastPrivilege", "mysql.replication": "TestLeastPrivilege",
 	"mysql.binlog": "TestPrintedFixesCorrectSettings", "mysql.row_metadata": "TestPrintedFixesCorrectSettings", "mysql.row_image": "TestPrintedFixesCorrectSettings",

@@ -2,6 +2,8 @@ package records
 
 import (
 	"fmt"
+	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -167,6 +169,89 @@ func TestKeylessTableIsNotAddedToAPublicationWithUpdates(t *testing.T) {
 	w.Run(0, "recover", "--yes", "--accept-gap", "replaced")
 	w.requireUpdatable("added")
 	w.StartActive().Stop(t)
+}
+
+// The steps of check's warning, beside a pair. It is paused while the application writes, so that the log holds events
+// from before the publication had updates. The cases are named for what the application does to its rows.
+//
+//test:tier nightly=deletes,erases
+func TestPrintedStepsAddUpdatesBesideAPair(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		write  func(w writer, key string) []string
+		gap    bool // recover cannot rule out a loss
+		erases bool // verify reports its rows as altered
+	}{
+		"completes": {write: func(w writer, key string) []string {
+			return []string{w.insert(key, ""), "SAVEPOINT s", set(key, "committed"), "RELEASE s"}
+		}},
+		"deletes": {gap: true, write: func(w writer, key string) []string {
+			return []string{w.insert(key, "committed"), "DELETE FROM outbox"}
+		}},
+		"erases": {erases: true, write: func(w writer, key string) []string {
+			return []string{w.insert(key, "committed"), set(key, "")}
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWriter(t, e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, "insert")
+			w.Set("OUTBOXD_ON_STOP=hold")
+			standbyAddr := "OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t)
+			w.WithShortTimers().EnableCommands()
+			active, standby := w.StartActive(), w.Start(standbyAddr)
+			standby.WaitCode(t, "/readyz", http.StatusOK)
+			w.commit(w.insert("before", "committed"))
+			w.requirePublished(map[string]int{"before:committed": 1})
+			steps := w.Problem("pg.updates").Commands
+			require.Equal(t, "the number of commands", len(steps), 3)
+
+			w.Run(0, "pause", "--yes", "--reason", "test")
+			w.commit(c.write(w, "waiting")...)
+			w.Paste(steps[0])
+			w.commit(c.write(w, "between")...)
+			if c.gap {
+				w.Paste(steps[2])
+			} else {
+				w.Paste(steps[1])
+			}
+			harness.Eventually(t, "either instance has the lease again, and resumes", func() bool {
+				return slices.ContainsFunc([]harness.Command{w.Command(), w.Command(standbyAddr)}, func(c harness.Command) bool {
+					c.Args = []string{"resume", "--yes"}
+					return harness.Start(t, c).Wait(t) == 0
+				})
+			})
+			w.commit(c.write(w, "after")...)
+			w.requirePublished(map[string]int{"before:committed": 1, "waiting:committed": 1, "between:committed": 1, "after:committed": 1})
+			expect.Equal(t, "the warning after its fix", w.Problem("pg.updates").Found, "")
+			active.WaitCode(t, "/readyz", http.StatusOK)
+			standby.WaitCode(t, "/readyz", http.StatusOK)
+			if !c.erases {
+				w.Verify(0, "--wait")
+			}
+		})
+	}
+}
+
+// Hibernate's one-way @OneToMany inserts the event without its key.
+func TestNullKeyNamesThePublicationOfInserts(t *testing.T) {
+	t.Parallel()
+	w := newWriter(t, e2e.On("postgres"), "insert")
+	w.run("ALTER TABLE outbox ALTER aggregate_id DROP NOT NULL")
+	p := w.StartActive()
+	w.commit(w.keyLater("order", "first")...)
+	w.commit(w.insert("order", "second"))
+	e2e.RequireExit(t, p, 4, "event_refused", "the publication must include updates", "outboxd check")
+
+	w.Paste(w.Problem("pg.updates").Commands...)
+	p = w.StartActive()
+	w.commit(w.keyLater("order", "third")...)
+	w.requirePublished(map[string]int{"order:first": 1, "order:second": 1, "order:third": 1})
+	w.Verify(0, "--wait")
+
+	// Now a NULL key is the row's own.
+	w.commit(w.keyLater("order", "fourth")[0])
+	e2e.RequireExit(t, p, 4, "event_refused")
+	e2e.RequireText(t, p.Log(), "must include updates", false)
 }
 
 // The server does not show which transaction a savepoint belongs to, so a spot check can only warn.
