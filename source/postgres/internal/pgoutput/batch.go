@@ -40,7 +40,7 @@ type batchBuilder struct {
 	bytes     int           // the sum of the rows' sizes
 	taken     int           // likewise, of the rows that have left, but are still in the array of rows
 	overhead  int           // by how much the rows' amend.Weight exceeds bytes
-	wasLarge  bool          // held pieces have left the array of rows
+	wasLarge  bool          // held pieces have left since the last batch with a position
 	commits   []commitPoint // the ends of the transactions in rows
 	committed int           // rows[:committed] belong to committed transactions
 	lsn       pglogrepl.LSN // end of the last of those transactions, or 0 if there is none
@@ -117,9 +117,18 @@ func (b *batchBuilder) pending() []source.Row { return b.rows[b.committed:] }
 func (b *batchBuilder) full() bool {
 	fillsBatch := len(b.rows) >= batchRows || b.bytes >= batchBytes
 	if b.holds && !b.hasCommit() {
-		return fillsBatch && len(b.rows) > 1 && b.bytes+b.overhead > b.holdBytes
+		return fillsBatch && len(b.rows) > 1 && b.bytes+b.overhead > b.room()
 	}
 	return fillsBatch
+}
+
+// room returns the weight that the open transaction's rows may have. Once some have left, half of holdBytes makes way for
+// what the editor remembers of those.
+func (b *batchBuilder) room() int {
+	if b.wasLarge {
+		return b.holdBytes / 2
+	}
+	return b.holdBytes
 }
 
 // heldPiece returns how many of the held rows to take as the next piece, or 0 if they need not be split. The last row
