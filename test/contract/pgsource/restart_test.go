@@ -51,7 +51,7 @@ func TestPlanRestart(t *testing.T) {
 		"publication recreated": {damage: `DROP PUBLICATION $; CREATE PUBLICATION $ FOR TABLE outbox`, want: replace},
 		"publication newer than the slot": {damage: `DROP PUBLICATION $; INSERT INTO outbox VALUES (9); CREATE PUBLICATION $ FOR TABLE outbox`,
 			lost: func(source.Position) source.Position { return "" }, want: replace},
-		"publication emptied": {damage: `ALTER PUBLICATION $ DROP TABLE outbox; ALTER PUBLICATION $ SET (publish = 'update')`,
+		"publication emptied": {damage: `ALTER TABLE outbox REPLICA IDENTITY FULL; ALTER PUBLICATION $ DROP TABLE outbox; ALTER PUBLICATION $ SET (publish = 'update')`,
 			want: `[ALTER PUBLICATION "$" SET (publish = 'insert, update') ALTER PUBLICATION "$" ADD TABLE ONLY "public"."outbox" drop slot "$" create slot "$"]`},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -108,7 +108,7 @@ func (t tenantSource) whyWaiting(ctx context.Context, db *catalog.Conn, table pg
 	}
 	if f := fault.As(pub.RejectKeyless(one)); f != nil {
 		w.Found, w.Fix = f.Summary(), f.Fix.Advice()
-		return w, nil
+		return w, nil //nolint:nilerr // the fault is the result
 	}
 	w.Found = "the publication does not include it"
 	w.Fix = fixes.AsOwner(pub.RepairSQL(one))
