@@ -8,7 +8,7 @@ import (
 	"github.com/outboxd/outboxd/source/database"
 )
 
-// IDCounter looks up the counter of a column, in a session of its own.
+// IDCounter looks up the counter of a column.
 func (p *Parts) IDCounter(ctx context.Context, column database.IDColumn) (database.IDCounter, error) {
 	db, err := p.NewDatabase(nil, zap.NewNop())
 	if err != nil {

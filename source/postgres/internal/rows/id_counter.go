@@ -3,6 +3,7 @@ package rows
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -12,7 +13,11 @@ import (
 
 // IDCounters implements database.TableReader.
 func (r *Reader) IDCounters(ctx context.Context, columns []database.IDColumn) (counters []database.IDCounter, _ error) {
-	db, err := r.Dialer.ConnectForReading(ctx)
+	connect := r.Dialer.Borrow
+	if slices.ContainsFunc(columns, func(c database.IDColumn) bool { return !c.WithoutRows }) {
+		connect = r.Dialer.ConnectForReading
+	}
+	db, err := connect(ctx)
 	if err != nil {
 		return nil, err
 	}
