@@ -414,7 +414,8 @@ func runtimeVariables() []Variable {
 			Name:    "OUTBOXD_BUFFER_BYTES",
 			Default: "32MiB",
 			Description: "Maximum total size of events read but not yet acknowledged. " +
-				"A single larger event is published alone.",
+				"A single larger event is published alone. " +
+				"It also limits the rows of one transaction to which [updates are applied](../events/records.md#updated-rows).",
 			kind: size(func(c *Config) *int64 { return &c.BufferBytes }, 1<<10, 1<<40),
 		},
 		{
