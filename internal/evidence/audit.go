@@ -55,7 +55,11 @@ type Row struct {
 	Rank  int64
 	InLog bool
 
-	Location Location // set by a comparison with Kafka
+	// These are set by a comparison with Kafka.
+	Location Location
+	// HasSameIDRecord means that the topic has a record with the row's id, but with contents that no row has. It may be
+	// this row's record, if the row was updated after it was published.
+	HasSameIDRecord bool
 }
 
 // Traits is what an Audit needs to find a row in its census again. It is opaque to the caller.

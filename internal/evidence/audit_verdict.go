@@ -120,7 +120,7 @@ func (a *Audit) applyProvenance(p *Proof, row Row, e *rowEvidence) {
 		e.Tally = tally.Read
 	}
 	if v.showsDelivery(row, e) {
-		e.Tally = tally.Read
+		e.Record, e.Tally = Differs, tally.Read
 		if e.Side == AfterPosition {
 			e.Side = BeforePosition
 		}
@@ -133,7 +133,7 @@ func (a *Audit) applyProvenance(p *Proof, row Row, e *rowEvidence) {
 // tally lack those rows. They must not be published again: consumers would discard the second record of an id, and that
 // record would hide from verify and from purging that they have other values.
 func (v provenance) showsDelivery(row Row, e *rowEvidence) bool {
-	if v.altered == source.NotMember || e.Record != Differs {
+	if v.altered == source.NotMember || !row.HasSameIDRecord {
 		return false
 	}
 	if e.Tally == tally.Read || e.Tally == tally.Reused || e.Tally == tally.MaybeReused {

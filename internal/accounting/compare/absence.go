@@ -39,6 +39,13 @@ type sameIDRecord struct {
 	at                int64 // its timestamp
 }
 
+// rowOf returns the row of an absent event.
+func (c *Comparison) rowOf(event *absentEvent) evidence.Row {
+	row := c.originOf(&event.origin)
+	row.HasSameIDRecord = event.sameIDRecord.exists
+	return row
+}
+
 // addAbsent writes an event without a record to one of files. The event's key selects the file, so that the entries of
 // one key are read together when compaction is considered. sameID is the event's same-id record, or nil.
 func (c *Comparison) addAbsent(files *spill.Set, g *group, event *expected, sameID *observed, logRank int64) error {
@@ -179,7 +186,7 @@ func (c *Comparison) explainAndCount(event *absentEvent, keyReplaced bool) Findi
 	}
 
 	record, kindIfDelivered := c.recordOf(event, keyReplaced)
-	verdict := c.statuses.Absent(c.originOf(&event.origin), record)
+	verdict := c.statuses.Absent(c.rowOf(event), record)
 
 	// A row that cannot be turned into a record is reported as Rejected, unless it may have been lost before the
 	// connector could reject it.

@@ -14,9 +14,6 @@ type Absence struct {
 	Topic  string
 	At     time.Time       // its creation time or, for a row of the log, its commit time
 	Record evidence.Record // what the topic shows, such as that the row's record may have expired
-	// HasSameIDRecord means that the topic has a record with the row's id, but with contents that no row has. It may be
-	// this row's record, if the row was updated after it was published.
-	HasSameIDRecord bool
 	// SameIDRecordIsOther means that it is not: no update explains that record.
 	SameIDRecordIsOther bool
 	// NotResent means that the row has a record, but that a duplicate of an earlier event is its key's last one.

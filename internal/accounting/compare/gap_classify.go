@@ -247,11 +247,7 @@ func noteSuccessor(e *entry, last ranks, delivered *recordLocations) {
 // absenceOf describes an absent event to the Selector. keyReplaced means that its key has another record, or had a
 // tombstone, so that compaction had a reason to remove the event's record.
 func (f *gapFinder) absenceOf(event *absentEvent, keyReplaced bool) Absence {
-	row := Absence{
-		Row:             f.originOf(&event.origin),
-		Topic:           f.names[event.topic],
-		HasSameIDRecord: event.sameIDRecord.exists,
-	}
+	row := Absence{Row: f.rowOf(event), Topic: f.names[event.topic]}
 	row.SameIDRecordIsOther = row.HasSameIDRecord && event.followsSameIDRecord()
 	if at := event.createdAt(); at != 0 {
 		row.At = time.UnixMicro(at).UTC()

@@ -2,9 +2,9 @@ package records
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -19,10 +19,10 @@ func (w writer) insertSeries(n int, key string, fill int) string {
 
 // Each case applies one of the printed ways on, and then the printed correction.
 //
-//test:tier nightly=buffer,uuid
+//test:tier nightly=buffer,key,uuid
 func TestStopsAtAnUpdateOfARowThatHasLeft(t *testing.T) {
 	t.Parallel()
-	for _, way := range []string{"recover", "buffer", "uuid"} {
+	for _, way := range []string{"recover", "buffer", "key", "uuid"} {
 		t.Run(way, func(t *testing.T) {
 			t.Parallel()
 			w := newWriter(t, e2e.On("postgres"), "insert, update")
@@ -32,6 +32,8 @@ func TestStopsAtAnUpdateOfARowThatHasLeft(t *testing.T) {
 			switch way {
 			case "buffer":
 				w.ExactlyOnce()
+			case "key":
+				update, committed = assign("many", "aggregate_id = 'named'"), "named:first"
 			case "uuid": // too many for the ledger to go on listing
 				rows, fill = 6000, 10
 				w.run("ALTER TABLE outbox ALTER id DROP DEFAULT, ALTER id TYPE uuid USING gen_random_uuid(), ALTER id SET DEFAULT gen_random_uuid()")
@@ -63,9 +65,14 @@ func TestStopsAtAnUpdateOfARowThatHasLeft(t *testing.T) {
 			w.requirePublished(want)
 			p.Stop(t)
 			w.Verify(1).RequireCounts(t, "after the way on", map[string]int{"altered": altered})
-			expect.Equal(t, "purged rows", w.Purge().Deleted, 2*rows+2-altered)
+			exit := 0
+			if way == "key" { // to purging, a row with another key than its record's looks missing
+				exit = 1
+			}
+			w.Run(exit, "purge", "--older-than", "1d", "--yes")
+			key, _, _ := strings.Cut(committed, ":")
+			w.RequireRows("outbox", e2e.RowCounts{key: altered})
 
-			// Purging has left only the altered rows.
 			p = w.StartActive()
 			w.commit(`WITH altered AS (DELETE FROM outbox RETURNING *)
 				INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload)
