@@ -130,7 +130,7 @@ func differenceFix(r compare.Report, o verifyOptions) fault.Advice {
 		fix = fault.Risk("No event is missing.")
 	}
 	if r.Counts[compare.Altered] > 0 && o.mayHideUpdates {
-		fix = fault.Join(fix, fault.Do("If the application completes an event after its insert, the publication must include updates; see `outboxd help pg.updates`."))
+		fix = fault.Join(fix, fault.Do("If the application completes an event after its insert, and the publication has only inserts, see `outboxd help pg.updates`."))
 	}
 	if !onlyDuplicates {
 		return fault.Join(fix, fault.Do("To list every difference, pass --out FILE."))

@@ -34,7 +34,7 @@ func (r *Recorder) Suspects(rows []source.Row) (found []Suspect) {
 	if k.counter == nil {
 		return nil
 	}
-	for i, use := range k.counter.Suspects(rows) {
+	for i, use := range k.counter.Suspects(&k.points[len(k.points)-1].tally, rows) {
 		found = append(found, Suspect{i, use})
 	}
 	return found
@@ -55,3 +55,22 @@ func (r *Recovery) IDUse(row Row) (use IDUse, mayBeRedated, ok bool) {
 	use, ok = r.Audit.census.IDUse(row.Table, row.ID, row.Traits)
 	return use, !row.InLog && r.Audit.census.MayBeRedated(row.Table), ok
 }
+
+// IDsMayBeReused reports whether a table looks as if it had been emptied or restored.
+func (r *Recovery) IDsMayBeReused(table string) bool { return r.Audit.census.IDsMayBeReused(table) }
+
+// UndoneIDs has, by table, the highest id that was published before the database went back. It follows a recovery's
+// Result, whose tally has only the rows that exist. If nobody raises the counter, the stream then stops at its next id.
+type UndoneIDs map[string]int64
+
+func (f UndoneIDs) applyTo(s *State) {
+	for table, highest := range f {
+		s.tally.KeepPublished(table, highest)
+	}
+}
+
+// IDsHaveGoneBack reports whether a table's last rows have lower ids than earlier ones, because its ids began again.
+func (s *State) IDsHaveGoneBack(table string) bool { return s.tally.IsRewound(table) }
+
+// CreationText returns Traits.Created as the text of a Unix time, or of a timestamp as the log has it, without a zone.
+func CreationText(created int64) string { return tally.CreationText(created) }

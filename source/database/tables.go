@@ -142,6 +142,8 @@ type IDCounter struct {
 	Reached int64
 	// Hidden means that the user may not read the counter, or that none was found.
 	Hidden bool
+	// Grant is the statement that lets the user read it, if a privilege is all that hides it.
+	Grant string
 	// Pooled means that a session or an application can reserve several ids at once, and use them much later. Reserved
 	// is how many of them may lie above Reached.
 	Pooled   bool
@@ -168,16 +170,18 @@ func (c IDCounter) IsBehind(id int64) bool {
 type Renumbering struct {
 	From      int64 // their lowest id
 	Published int64 // the highest id that consumers may have seen
-	// If OldTo is not 0, the rows from OldFrom to OldTo are earlier events, which keep their ids.
-	OldFrom, OldTo int64
+	// LastOld is 0 unless the table also has earlier events with ids from From up to it, which keep their ids. The new
+	// rows among those have at least the value Since in the column Created. A timestamp with a zone is given in UTC.
+	LastOld        int64
+	Created, Since string
 }
 
-// Condition returns the SQL that selects the rows, given the quoted name of the id.
-func (r Renumbering) Condition(id string) string {
-	if r.OldTo == 0 {
+// Condition returns the SQL that selects the rows, given the quoted name of the id. It needs a session in UTC.
+func (r Renumbering) Condition(id string, quote func(string) string) string {
+	if r.LastOld == 0 {
 		return fmt.Sprintf("%s >= %d", id, r.From)
 	}
-	return fmt.Sprintf("%s >= %d AND %[1]s NOT BETWEEN %[3]d AND %d", id, r.From, r.OldFrom, r.OldTo)
+	return fmt.Sprintf("%s >= %d AND (%[1]s > %[3]d OR %s >= '%s')", id, r.From, r.LastOld, quote(r.Created), r.Since)
 }
 
 // UnindexedError is the error of a Reread of a table in which no index begins with the id.

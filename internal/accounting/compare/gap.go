@@ -139,8 +139,10 @@ type Gap struct {
 	Extra Examples
 	// Orphans says where the extra records lie among the others. If all are old, a cleanup job can explain them.
 	Orphans evidence.Orphans
-	// Renumbered means that the log has absent events under other ids than their table.
-	Renumbered bool
+	// Renumbered has the tables whose absent events have other ids in the log.
+	Renumbered map[string]bool
+	// RepeatedID is a fault if the result cannot be published, because a table has several rows with one id.
+	RepeatedID error
 }
 
 // gapFinder is one call of FindGap.
@@ -167,6 +169,7 @@ type gapFinder struct {
 func (c *Comparison) FindGap(o GapOptions) (Gap, error) {
 	f := gapFinder{Comparison: c, GapOptions: o, newIDs: renumberingFinder{}, byKey: spill.NewSet(c.dir, "gap")}
 	defer f.byKey.Close()
+	f.gap.Renumbered = map[string]bool{}
 	f.gap.Needed = map[Sorting]sortkey.Dispute{}
 	f.gap.WithDoubtful.Needed = map[Sorting]sortkey.Dispute{}
 	f.gap.Delivered = map[Sorting]DeliveredOrder{}

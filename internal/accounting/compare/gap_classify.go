@@ -102,7 +102,7 @@ func (f *gapFinder) classifyAbsent(event *absentEvent, shard *shardState) error 
 	row := f.absenceOf(event, shard.replaced[key])
 
 	if event.inLog && !event.inBoth && f.newIDs.isOriginal(row.Row, event.digest) {
-		f.gap.Renumbered = true
+		f.gap.Renumbered[row.Table] = true
 	}
 
 	overtaken := f.isOvertaken(event, key, shard.last)

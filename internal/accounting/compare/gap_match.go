@@ -93,8 +93,8 @@ func (f *gapFinder) matchGroup(g *group) error {
 		row := &rows[i]
 		inKafka := slices.ContainsFunc(g.records, row.produced) || slices.ContainsFunc(g.replays, row.produced)
 		row.delivered = inKafka && f.hasOwnRecord(g, rows, i) // equal rows of several tables need a record each
-		if err := f.checkRepeatedID(g, row, rows[:i]); err != nil {
-			return err
+		if f.gap.RepeatedID == nil {
+			f.gap.RepeatedID = f.checkRepeatedID(g, row, rows[:i])
 		}
 
 		var sameIDRecord *observed

@@ -183,7 +183,9 @@ const delivered = Kind("delivered")
 func TestFindGapRefusesPartlyDeliveredDuplicateIDs(t *testing.T) {
 	t.Parallel()
 	c := newGapComparison(t, Extent{}, []gapRow{{id: "1"}, {id: "1", value: "second"}}, []gapRow{{id: "1"}}, nil)
-	_, err := c.FindGap(GapOptions{Selector: recordingSelector{}})
+	gap, err := c.FindGap(GapOptions{Selector: recordingSelector{}, SortKey: func(string) sortkey.Key { return sortkey.Key{} }})
+	must(t, err)
+	err = gap.RepeatedID
 	if !fault.Is(err, fault.CodeTableUnusable) {
 		t.Errorf("error = %v, want %s", err, fault.CodeTableUnusable)
 	}
@@ -229,6 +231,6 @@ func TestRenumberedRowsAreNotTakenForOtherEvents(t *testing.T) {
 		c := newGapComparison(t, Extent{}, tc.rows, nil, nil)
 		gap, err := c.FindGap(GapOptions{Selector: recordingSelector{}, SortKey: func(string) sortkey.Key { return sortkey.Key{Basis: sortkey.Counter} }})
 		must(t, err)
-		expect.Equal(t, "renumbered if "+name, gap.Renumbered, tc.want)
+		expect.Equal(t, "renumbered if "+name, gap.Renumbered["outbox"], tc.want)
 	}
 }

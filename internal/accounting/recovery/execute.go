@@ -143,6 +143,7 @@ func (e *executor) intentCheckpoint() checkpoint.Checkpoint {
 	c.Refused = nil
 	state.Apply(
 		g.selector.Result(cmp.Or(e.AcceptGapReason, e.Reason)),
+		g.undone,
 		evidence.Remapped{Tables: e.Mappings.Current(), AnyParked: len(c.Parked) > 0},
 		evidence.Recovering{Topics: slices.Sorted(maps.Keys(g.selector.Topics)), Partitions: g.partitions, ReordersLog: g.OvertakenInLog},
 		evidence.PublishingAhead(g.selector.Ahead > 0),

@@ -50,7 +50,11 @@ type gap struct {
 	// The planner sets these.
 	reused       reusedids.Reused // the new rows that have the ids of published events
 	countersLost bool             // the stream or a comparison has met such rows, which may have new ids by now
-	logReusesIDs bool             // the log is readable, but is not used because it has such rows
+	// dueWithLog is nil unless the log is left out because it has such rows. It counts, for each other table, the events
+	// that would have been published with it.
+	dueWithLog map[string]int64
+
+	undone evidence.UndoneIDs // the review sets it
 }
 
 // noLogLeft reports whether the log can continue only after objects on the server, such as the slot, are replaced.

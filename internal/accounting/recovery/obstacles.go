@@ -74,7 +74,7 @@ func (r *review) findLosses(ctx context.Context) (found losses, err error) {
 			return found, err
 		}
 	}
-	found.obstacles = slices.Concat(r.checkpointLosses(), r.idReuseLosses(), r.tableOnlyLosses(), found.obstacles)
+	found.obstacles = slices.Concat(r.checkpointLosses(), r.idReuseLosses(), lostWithLog(g), r.tableOnlyLosses(), found.obstacles)
 	if len(g.rules.forgotten) > 0 { // events in the dead-letter topic that have neither a row nor a checkpoint any more
 		found.add(noFix, "%s", g.rules.forgotten.doubt(r.cfg.DeadLetterTopic))
 		found.rowsKnownGone = true

@@ -24,9 +24,8 @@ type planner struct {
 	recentRows int64   // as in evidence.RecoveryRules
 	sample     *sample // the only rows to compare, or nil
 
-	reusedFrom   map[string]int64 // as reusedids.Rows.From
-	sawReuse     bool             // a comparison has found new rows with published ids
-	logReusesIDs bool             // that comparison has read the log
+	reusedFrom map[string]int64 // as reusedids.Rows.From
+	dueWithLog map[string]int64 // as in gap
 }
 
 func newPlanner(j *job, d *diagnosis) *planner {
@@ -61,7 +60,7 @@ func (p *planner) findGap(ctx context.Context, within scope) (*gap, error) {
 	// If the checkpoint comes from another server, this server's log is normally of no use. But a promoted MariaDB
 	// replica counts as another server, although its binlog continues the checkpoint's.
 	useLog := !command.IsForeign(p.diagnosis.positionFault) || p.cfg.Source.MySQL()
-	g, err := p.compare(ctx, within, useLog && !p.logReusesIDs)
+	g, err := p.compare(ctx, within, useLog && p.dueWithLog == nil)
 	if errors.Is(err, errLogUnreadable) {
 		p.log.Info("using only the tables", zap.Error(err))
 		g, err = p.compare(ctx, within, withoutLog)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 
 	"github.com/outboxd/outboxd/internal/accounting/compare"
 	"github.com/outboxd/outboxd/internal/accounting/reusedids"
@@ -28,7 +29,7 @@ func (s *Selector) noteUnsent(row *compare.Absence, found evidence.Finding, due 
 	}
 	sharesID := row.HasSameIDRecord && !s.isOtherTenants(row, found)
 	return s.ids.AddUnsent(reusedids.Unsent{
-		IDUse: use, Table: row.Table, Due: due, Replaces: found.IDReused(), MayBeRedated: mayBeRedated,
+		IDUse: use, Table: row.Table, Created: row.Traits.Created, Due: due, Replaces: found.IDReused(), MayBeRedated: mayBeRedated,
 		SharesID: sharesID, OtherEvent: sharesID && row.SameIDRecordIsOther,
 	})
 }
@@ -46,11 +47,12 @@ func (j *job) idChecker(g *gap) (*reusedids.Checker, reusedids.Findings) {
 	return checker, reusedids.Findings{
 		Tables:      g.tables,
 		TablesOf:    g.tablesOf,
+		RepeatsIDs:  g.RepeatedID != nil,
 		OtherServer: g.hasOtherHistory() || j.DB.ServerChanged(g.intent.Lost),
 	}
 }
 
-// errIDsReused means that a comparison must be repeated without the log, and with what it has taught about reused ids.
+// errIDsReused means that a comparison must be repeated without the log.
 var errIDsReused = errors.New("new rows have the ids of published events")
 
 // findReused sets the fields of g about reused ids.
@@ -59,21 +61,46 @@ var errIDsReused = errors.New("new rows have the ids of published events")
 // such rows, or if it has rows that were renumbered. It may begin after the last published id, and show only the latter.
 func (p *planner) findReused(ctx context.Context, g *gap, usedLog bool) (err error) {
 	if p.mode.rehearsal {
-		return nil
+		return g.RepeatedID
 	}
 	checker, findings := p.idChecker(g)
 	if g.reused, err = checker.FindReused(ctx, findings, &g.selector.ids); err != nil {
 		return err
 	}
-	if (g.reused.Any() || g.Renumbered) && !p.sawReuse {
-		p.sawReuse, p.logReusesIDs = true, usedLog
-		maps.Copy(p.reusedFrom, g.reused.From)
-		if usedLog || g.reused.Incomplete {
-			return errIDsReused
+	stopped := len(p.reusedFrom) > 0
+	maps.Copy(p.reusedFrom, g.reused.From)
+	if usedLog && (g.reused.Any() || len(g.Renumbered) > 0 || (stopped && g.selector.Counts.FromTable > 0)) {
+		p.dueWithLog = g.selector.dueOf
+		maps.DeleteFunc(p.dueWithLog, func(table string, _ int64) bool { return p.reusedFrom[table] > 0 || g.Renumbered[table] })
+		return errIDsReused
+	}
+	g.countersLost, g.dueWithLog = len(p.reusedFrom) > 0, p.dueWithLog
+	if g.reused.Any() { // their new ids end any repetition
+		return nil
+	}
+	return g.RepeatedID
+}
+
+// logReusesIDs reports whether the log is readable, but is not used because it has rows under their old ids.
+func (g *gap) logReusesIDs() bool { return g.dueWithLog != nil }
+
+// lostWithLog reports the events of the other tables that only such a log has.
+func lostWithLog(g *gap) (found obstacles) {
+	for _, table := range slices.Sorted(maps.Keys(g.dueWithLog)) {
+		if n := g.dueWithLog[table] - g.selector.dueOf[table]; n > 0 {
+			found.add(noFix, "at least %d events of %s are only in the log, which has the reused ids too, so this recovery loses them", n, table)
 		}
 	}
-	g.countersLost, g.logReusesIDs = len(p.reusedFrom) > 0, p.logReusesIDs
-	return nil
+	return found
+}
+
+// undoneIDs returns the published ids of the counters that may be behind, where the database is known to have gone back.
+func (r *review) undoneIDs() evidence.UndoneIDs {
+	g, undone := r.gap, maps.Clone(r.rewound.Published)
+	maps.DeleteFunc(undone, func(table string, _ int64) bool {
+		return !g.intent.ReusedIDs && !g.countersLost && !g.selector.IDsMayBeReused(table)
+	})
+	return undone
 }
 
 // withoutLogDoubt is the doubt of a recovery that leaves out a readable log because of its ids.

@@ -19,7 +19,7 @@ func withCounter(w *accountingtest.World) {
 		Hidden: true,
 		Raise:  func(last int64) string { return fmt.Sprint("raise above ", last) },
 		Renumber: func(r database.Renumbering) []string {
-			return []string{fmt.Sprint(r.Condition("id"), " above ", r.Published)}
+			return []string{fmt.Sprint("above ", r.Published, ": ", r.Condition("id", strings.ToLower))}
 		},
 	}
 }
@@ -41,9 +41,10 @@ func TestNoFlagPublishesNewRowsUnderPublishedIDs(t *testing.T) {
 		then      func(*accountingtest.World)
 		statement string // "" if the recovery goes ahead
 	}{
-		"a restore":                {then: restore, statement: "id >= 4 above 6;"},
-		"the records have expired": {then: func(w *accountingtest.World) { restore(w); w.Expire() }, statement: "id >= 4 above 6;"},
-		"earlier events lie above": {then: func(w *accountingtest.World) { w.Delete(2, 3); addOthers(w, 2, 3) }, statement: "id >= 2 AND id NOT BETWEEN 4 AND 6 above 6;"},
+		"a restore":                {then: restore, statement: "above 6: id >= 4;"},
+		"the records have expired": {then: func(w *accountingtest.World) { restore(w); w.Expire() }, statement: "above 6: id >= 4;"},
+		"earlier events lie above": {then: func(w *accountingtest.World) { w.Delete(2, 3); addOthers(w, 2, 3) }, statement: "above 6: id >= 2 AND (id > 6 OR created_at >= '2"},
+		"they have the same ids":   {then: func(w *accountingtest.World) { addOthers(w, 1, 2) }, statement: "above 6: id >= 1 AND (id > 6 OR created_at >= '2"},
 		"the counter is seen to be behind": {statement: "raise above 6;", then: func(w *accountingtest.World) {
 			w.Delete(4, 5, 6)
 			w.Counter.Hidden, w.Counter.Reached = false, 3
@@ -69,7 +70,7 @@ func TestNoFlagPublishesNewRowsUnderPublishedIDs(t *testing.T) {
 				t.Fatalf("got %v, want a refusal", err)
 			}
 			commands := fault.As(err).Fix.Advice().Commands()
-			expect.Equal(t, "the first step", commands[0], c.statement)
+			expect.Contains(t, "the first step", commands[0], c.statement)
 			expect.Equal(t, "the second is the recovery", strings.HasPrefix(commands[1], "outboxd recover"), true)
 		})
 	}

@@ -83,7 +83,7 @@ func (r *review) doubts() []string {
 
 // lostWithoutRows says which events no recovery can publish if their rows are gone.
 func (r *review) lostWithoutRows() (doubts []string) {
-	if r.gap.logReusesIDs {
+	if r.gap.logReusesIDs() {
 		doubts = append(doubts, withoutLogDoubt)
 	}
 	for _, topic := range r.gap.selector.LostWithoutRows() {
@@ -102,6 +102,8 @@ func (r *review) run(ctx context.Context) (err error) {
 	if r.rewound, err = r.findRewound(ctx); err != nil {
 		return err
 	}
+
+	g.undone = r.undoneIDs()
 
 	f := &refusal{next: r.Choices}
 	r.reviewIDs(f)
@@ -157,7 +159,7 @@ func (r *review) reviewIDs(f *refusal) {
 	if r.rewound.Certain || (len(r.rewound.Found) > 0 && !r.mode.confirmed) {
 		f.add(fault.CodeDecisionNeeded, r.rewound.Found...)
 	}
-	if f.hasReasons() || g.logReusesIDs {
+	if f.hasReasons() || g.logReusesIDs() {
 		f.afterwards = reusedids.PublishFix
 	}
 }

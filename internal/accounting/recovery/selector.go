@@ -116,6 +116,7 @@ type Selector struct {
 	rules Rules
 	plan  *Plan
 	ids   reusedids.Rows
+	dueOf map[string]int64 // by table, the rows to publish
 
 	Counts Counts
 	// Ahead counts those of Counts.FromTable that are published ahead of the parked events. AheadTopics has
@@ -146,7 +147,7 @@ type Selector struct {
 func NewSelector(r Rules, audit *evidence.Audit, plan *Plan) *Selector {
 	r.Evidence.PublishLeftOut = r.AllMissing
 	return &Selector{
-		Recovery: evidence.NewRecovery(audit, r.Evidence), rules: r, plan: plan, ids: reusedids.Rows{From: r.reusedFrom},
+		Recovery: evidence.NewRecovery(audit, r.Evidence), rules: r, plan: plan, ids: reusedids.Rows{From: r.reusedFrom}, dueOf: map[string]int64{},
 		Topics: map[string]bool{}, AheadTopics: map[string]bool{}, AcknowledgingTopics: map[string]bool{},
 	}
 }
@@ -334,6 +335,7 @@ func (s *Selector) noteAbsent(row *compare.Absence, v evidence.Verdict) {
 // notePublished updates the topics, WithSameIDRecord, ReusedIDs and the period in Counts for a row that will be published.
 func (s *Selector) notePublished(row *compare.Absence, found evidence.Finding) {
 	s.Topics[row.Topic] = true
+	s.dueOf[row.Table]++
 	if !s.AcknowledgingTopics[row.Topic] && s.WasAcknowledgedHere(row.Row, found) {
 		s.AcknowledgingTopics[row.Topic] = true
 	}

@@ -106,6 +106,7 @@ type Findings struct {
 
 	MayHaveLostRows bool // events are, or may be, missing from the database
 	OtherServer     bool // the server is not the checkpoint's, or has another history
+	RepeatsIDs      bool // a table has a delivered row and another one with the same id
 
 	Renumbered map[string]int64 // Reused.From; those tables' statements raise their counters too
 }
@@ -171,7 +172,9 @@ type Rewound struct {
 	Found      []string // a clause for each table
 	Statements []string // that raise the counters
 	// Certain means that a counter is seen to be behind, and nothing suggests that the ids come from another one.
-	Certain    bool
+	Certain bool
+	// Published has the highest published id of each of those tables.
+	Published  map[string]int64
 	otherSteps fault.Advice
 }
 
@@ -191,6 +194,10 @@ func (r *Rewound) add(t *numberedTable, published int64) {
 	if published <= t.Reached {
 		return
 	}
+	if r.Published == nil {
+		r.Published = map[string]int64{}
+	}
+	r.Published[t.name] = published
 	r.Certain = r.Certain || (t.IsBehind(published) && t.rowAhead == 0)
 	r.Found = append(r.Found, fmt.Sprintf(
 		"%s has published ids up to %d, but may have gone back to %d: consumers that deduplicate would ignore new events with the ids in between",

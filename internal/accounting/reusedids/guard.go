@@ -86,7 +86,8 @@ func (g *Guard) indexOf(rows []source.Row, table string, id int64) int {
 // isReused decides about a new event whose id is not above the published ones.
 //
 // If the id was certainly read, the counter's value does not matter: it has moved on if the connector lags. Any other id
-// may be that of a late commit, or come from a pool, unless the counter itself is behind.
+// may be that of a late commit, or come from a pool, unless the counter itself is behind, or would have given it out an
+// hour ago.
 func (g *Guard) isReused(ctx context.Context, t *source.Table, use evidence.IDUse) (bool, error) {
 	isDoubt := use.Overlap != evidence.IDTaken && !use.AfterDDL
 	if g.uncounted[t] || (isDoubt && time.Now().Before(g.nextDoubt)) {
@@ -111,11 +112,17 @@ func (g *Guard) isReused(ctx context.Context, t *source.Table, use evidence.IDUs
 		return false, nil
 	case use.Overlap == evidence.IDTaken, use.Overlap == evidence.IDRewound && !counter.Pooled:
 		return true, nil
-	case counter.IsBehind(use.Highest) && use.ID <= counter.Reached:
+	case use.ID <= counter.Reached && (counter.IsBehind(use.Highest) || (use.Settled && g.givesEveryID(counter))):
 		return true, nil
 	}
 	g.nextDoubt = time.Now().Add(doubtInterval)
 	return false, nil
+}
+
+// givesEveryID reports whether a counter that has reached an id has given it out by itself, just before the insert.
+// MySQL's also follows the ids that an application chooses.
+func (g *Guard) givesEveryID(counter database.IDCounter) bool {
+	return !counter.Pooled && !g.Config.Source.MySQL()
 }
 
 func (g *Guard) stop(index int, t *source.Table, id, highest int64) *pipeline.ReusedID {

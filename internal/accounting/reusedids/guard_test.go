@@ -39,7 +39,7 @@ func guardAfterGaps(t *testing.T, counter database.IDCounter) (g *Guard, read *e
 	read.Resume(t.Context(), "first", false, false)
 	for id := range 1000 {
 		if id%10 != 0 {
-			read.Count(t.Context(), []source.Row{rowAt(id, id)}, "")
+			read.Count(t.Context(), []source.Row{rowAt(id, id)}, source.Position(strconv.Itoa(id)))
 		}
 	}
 	lookups = new(int)
@@ -62,6 +62,7 @@ func TestGuardStopsOnlyAtAnIDThatACounterHasGivenOutTwice(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		id      int
+		late    bool // it comes two hours after the others
 		counter database.IDCounter
 		stopped *checkpoint.Refused
 		stops   bool
@@ -69,19 +70,24 @@ func TestGuardStopsOnlyAtAnIDThatACounterHasGivenOutTwice(t *testing.T) {
 		"the id was read, and the counter has moved on": {id: 995, counter: counterAt(5000), stops: true},
 		"the ids start over, and the counter is hidden": {id: 1, counter: counterAt(0), stops: true},
 		"it may have been read, behind its counter":     {id: 25, counter: counterAt(25), stops: true},
+		"an old id, and the counter has moved on":       {id: 25, late: true, counter: counterAt(5000), stops: true},
 		"the counter was raised after a stop":           {id: 25, counter: counterAt(5000), stopped: stoppedAt("25"), stops: true},
 		"the stop is one that 0.9.0 has stored":         {id: 25, counter: counterAt(5000), stopped: stoppedAt("public.outbox:25"), stops: true},
 
 		"no counter gives the ids":          {id: 995},
 		"a late commit fills an old gap":    {id: 20, counter: counterAt(999)},
-		"a pool fills it":                   {id: 20, counter: pool},
-		"the counter is hidden":             {id: 20, counter: counterAt(0)},
-		"the ids come from another counter": {id: 20, counter: counterAt(1)},
+		"a pool fills it":                   {id: 20, late: true, counter: pool},
+		"the counter is hidden":             {id: 20, late: true, counter: counterAt(0)},
+		"the ids come from another counter": {id: 20, late: true, counter: counterAt(1)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			g, read, _ := guardAfterGaps(t, c.counter)
-			reused, err := g.FirstReused(t.Context(), []source.Row{rowAt(c.id, 2000)}, read, c.stopped)
+			at := 2000
+			if c.late {
+				at = int(2 * time.Hour.Milliseconds())
+			}
+			reused, err := g.FirstReused(t.Context(), []source.Row{rowAt(c.id, at)}, read, c.stopped)
 			require.NoError(t, "the guard", err)
 			expect.Equal(t, "it stops", reused != nil, c.stops)
 		})

@@ -22,8 +22,9 @@ type Rows struct {
 // An Unsent is a row with an integer id that has no record.
 type Unsent struct {
 	evidence.IDUse
-	Table string
-	Due   bool // the recovery would publish it
+	Table   string
+	Created int64 // as in evidence.Traits
+	Due     bool  // the recovery would publish it
 	// Replaces means that the table seems to have been emptied or restored since its id was read.
 	Replaces bool
 	// MayBeRedated means that it may be an old row whose creation time was updated.
@@ -38,6 +39,8 @@ type sign int
 
 const (
 	noSign sign = iota
+	// redatedID means that the id was read, but perhaps for this row. It was not if the table has the id twice.
+	redatedID
 	// sharedID means that Kafka has the id. The record may be another producer's, unless a failover has undone it.
 	sharedID
 	// lowID means that the id is among the published ones. It may fill a gap if the ids come from pools.
@@ -47,12 +50,12 @@ const (
 
 type tableRows struct {
 	lastDelivered int64
-	// The rows from firstOld to lastOld are earlier events. firstOld is not below Rows.From.
-	firstOld, lastOld int64
+	lastOld       int64 // the highest id of a row that is dated like an earlier event
 
 	// These describe the new rows that may have published ids.
 	first, last, count int64
 	shown              [publishedID + 1]int64 // the lowest id with each sign, or 0
+	firstCreated       int64                  // their earliest evidence.Traits.Created, or 0
 }
 
 func (r *Rows) table(name string) *tableRows {
@@ -69,30 +72,22 @@ func (r *Rows) table(name string) *tableRows {
 
 func lowest(a, b int64) int64 { return min(cmp.Or(a, b), b) }
 
-func (r *Rows) addOld(table string, id int64) {
-	t := r.table(table)
-	t.lastOld = max(t.lastOld, id)
-	if id >= r.From[table] {
-		t.firstOld = lowest(t.firstOld, id)
-	}
-}
-
 // AddDelivered adds a row that has a record. All of them must precede the first call of AddUnsent.
 func (r *Rows) AddDelivered(table string, use evidence.IDUse) {
 	t := r.table(table)
 	t.lastDelivered = max(t.lastDelivered, use.ID)
 	if use.Age != evidence.NewRow {
-		r.addOld(table, use.ID)
+		t.lastOld = max(t.lastOld, use.ID)
 	}
 }
 
 // AddUnsent adds a row, and reports whether From shows that it is a new event.
 func (r *Rows) AddUnsent(row Unsent) (isKnown bool) {
+	t := r.table(row.Table)
 	if row.Age == evidence.OldRow {
-		r.addOld(row.Table, row.ID)
+		t.lastOld = max(t.lastOld, row.ID)
 		return false
 	}
-	t := r.table(row.Table)
 	from := r.From[row.Table]
 	isKnown = from > 0 && from <= row.ID && row.ID <= row.Highest
 	// Without a creation time, only its place can show that a row is new.
@@ -108,6 +103,9 @@ func (r *Rows) AddUnsent(row Unsent) (isKnown bool) {
 	}
 	t.first, t.last = lowest(t.first, row.ID), max(t.last, row.ID)
 	t.count++
+	if row.Created != 0 {
+		t.firstCreated = lowest(t.firstCreated, row.Created)
+	}
 	t.shown[found] = lowest(t.shown[found], row.ID)
 	return isKnown
 }
@@ -121,16 +119,20 @@ func (row *Unsent) sign() sign {
 		return lowID
 	case row.OtherEvent:
 		return sharedID
+	case row.Age == evidence.NewRow && row.Overlap == evidence.IDTaken:
+		return redatedID
 	}
 	return noSign
+}
+
+func (t *tableRows) isCertain(found Findings) bool {
+	return t.shown[publishedID] > 0 || (t.shown[redatedID] > 0 && found.RepeatsIDs)
 }
 
 // Reused describes the tables in which new rows have the ids of published events.
 type Reused struct {
 	From  map[string]int64 // by table, the lowest such id
 	Found []string         // a clause for each table
-	// Incomplete means that a table has earlier events above From. A comparison that is given From finds their range.
-	Incomplete bool
 
 	statements []string
 }
@@ -139,7 +141,7 @@ type Reused struct {
 func (c *Checker) FindReused(ctx context.Context, found Findings, rows *Rows) (reused Reused, _ error) {
 	anySign := false
 	for _, t := range rows.tables {
-		anySign = anySign || t.shown[publishedID] > 0 || t.shown[lowID] > 0 || (t.shown[sharedID] > 0 && found.OtherServer)
+		anySign = anySign || t.isCertain(found) || t.shown[lowID] > 0 || (t.shown[sharedID] > 0 && found.OtherServer)
 	}
 	if !anySign || c.Config.PublishesReusedIDs() {
 		return reused, nil
@@ -160,14 +162,16 @@ func (c *Checker) FindReused(ctx context.Context, found Findings, rows *Rows) (r
 			undone = t.highestUndone()
 		}
 		isUndone := 0 < seen.shown[sharedID] && seen.shown[sharedID] <= undone
-		if seen.shown[publishedID] == 0 && (seen.shown[lowID] == 0 || t.Pooled) && !isUndone {
+		if !seen.isCertain(found) && (seen.shown[lowID] == 0 || t.Pooled) && !isUndone {
 			continue
 		}
 
 		renumbering := database.Renumbering{From: seen.first, Published: max(t.saved, undone, seen.last)}
-		if seen.lastOld > seen.first {
-			renumbering.OldFrom, renumbering.OldTo = seen.firstOld, seen.lastOld
-			reused.Incomplete = reused.Incomplete || rows.From[t.name] != seen.first
+		if seen.lastOld >= seen.first && seen.firstCreated != 0 {
+			table := found.Tables[t.name]
+			renumbering.LastOld = seen.lastOld
+			renumbering.Created = routing.CountedColumns(c.Config)(table).Created
+			renumbering.Since = evidence.CreationText(seen.firstCreated)
 		}
 		reused.From[t.name] = seen.first
 		reused.Found = append(reused.Found, fmt.Sprintf(

@@ -69,6 +69,12 @@ var rewinds = []rewind{
 
 	// These are extra cases.
 	{name: "setval-below-rows", service: "postgres", statements: []string{"DELETE FROM outbox WHERE id < 9", "SELECT setval('outbox_id_seq', 1)"}},
+	{name: "partitioned", service: "postgres", statements: []string{"ALTER SEQUENCE outbox_id_seq RESTART"}, prepare: []string{`
+		ALTER TABLE outbox RENAME TO model;
+		CREATE TABLE outbox (LIKE model INCLUDING DEFAULTS, PRIMARY KEY (id, created_at)) PARTITION BY RANGE (created_at);
+		CREATE TABLE outbox_rest PARTITION OF outbox DEFAULT;
+		ALTER TABLE outbox OWNER TO cdc; ALTER TABLE outbox_rest OWNER TO cdc`,
+	}},
 	{name: "reloaded-data", service: "postgres", gaps: true, lags: true, statements: []string{
 		"CREATE TABLE dump AS SELECT * FROM outbox WHERE id < 100", "TRUNCATE outbox", "INSERT INTO outbox SELECT * FROM dump ORDER BY id", "SELECT setval('outbox_id_seq', 100)",
 	}},
@@ -238,6 +244,45 @@ func TestSystemThatTruncatesPublishesWithTheSetting(t *testing.T) {
 	write(f, 1)
 	f.Run(0, "recover", "--yes", "--accept-gap", "a test system", "--allow-reorder")
 	f.RequireRecords(5)
+}
+
+// The other table's rows are deleted at once, so only the log has its events.
+func TestRecoveryCountsTheEventsThatItLosesWithTheLog(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("mysql")).WithTopics()
+	f.CreateLikeOutbox("other")
+	f.Set("OUTBOXD_TABLES=outbox,other")
+	p := f.StartActive()
+	write(f, 2)
+	f.Exec("TRUNCATE outbox")
+	write(f, 3)
+	f.Exec("INSERT INTO other SELECT * FROM outbox")
+	f.Exec("DELETE FROM other")
+	e2e.RequireExit(t, p, 4, "event_refused", idsWerePublished)
+	e2e.RequireText(t, f.RunProcess(2, "recover", "--yes").Log(), "at least 3 events of "+e2e.DatabaseName(f.DB)+".other are only in the log", true)
+}
+
+// 0.9.0 has published such ids without a stop, and its manual has granted nothing on the sequence.
+func TestCheckForeseesTheStopAfterIDsWerePublishedAgain(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
+	p := f.StartActive("OUTBOXD_ON_REUSED_IDS=publish")
+	write(f, 5)
+	f.Exec("TRUNCATE outbox RESTART IDENTITY")
+	write(f, 1)
+	f.Tail.WaitRecords(t, 6)
+	p.Stop(t)
+	f.Exec("ALTER TABLE outbox OWNER TO postgres; GRANT SELECT, DELETE ON outbox TO cdc")
+	for _, want := range []string{"may not read the sequence", "have gone back to 1"} {
+		problem := f.Problem("table.ids")
+		e2e.RequireText(t, problem.Found, want, true)
+		f.Paste(problem.Commands...)
+	}
+	expect.Equal(t, "the problem afterwards", f.Problem("table.ids").Found, "")
+	p = f.StartActive()
+	write(f, 1)
+	f.Tail.WaitRecords(t, 7)
+	p.Stop(t)
 }
 
 // The table is no longer in the publication, so only a recovery sees its rows.

@@ -40,7 +40,7 @@ var fixTests = map[string]string{
 	"pg.wal_limit":   "TestWALLimitIsOneLineWithAWorkingFix",
 	"pg.connections": "TestConnectionLimitIsChecked", "mysql.connections": "TestConnectionLimitIsChecked",
 	"table.recovery": "TestAutoRecoveryIsPredictedByCheck",
-	"table.ids":      "TestRaisedCounterAndConsentNeedNoStop",
+	"table.ids":      "TestRaisedCounterNeedsNoStop",
 
 	"table.tenants": "TestTenantWaitsForItsFix", "table.unconfigured": "TestTenantsReplaceAList",
 

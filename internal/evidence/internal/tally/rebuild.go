@@ -39,21 +39,8 @@ func (b *Rebuilder) Tally() Tally {
 			t.bySequence.compact(b.tally.spanLimit())
 		}
 		t.compact(b.tally.spanLimit())
-		b.keepHighestID(t)
 	}
 	return b.tally
-}
-
-// keepHighestID remembers the ids that were published and then lost their rows, as in a restore. If nobody raises the
-// counter, the stream still stops at the first of them.
-func (b *Rebuilder) keepHighestID(t *table) {
-	old := b.census.tables[t.name]
-	if old.table == nil || !t.integerIDs {
-		return
-	}
-	if highest := old.table.highestID(); highest > t.highestID() && (old.mayBeEmptied() || old.highBeforeRestart == highest) {
-		t.restarts = restarts{restarted: true, highBeforeRestart: highest}
-	}
 }
 
 // chooseWitness makes the row with the highest integer id or auto-increment number the witness of t.

@@ -54,3 +54,21 @@ func (t *Tally) Restart(name string) {
 	t.tables = slices.Clone(t.tables)
 	t.tables[i] = changed
 }
+
+// KeepPublished notes that a table's ids up to highest were published, although their rows are gone and no span has them.
+func (t *Tally) KeepPublished(name string, highest int64) {
+	i := t.indexOf(name)
+	if i < 0 || !t.tables[i].integerIDs || highest <= t.tables[i].highestID() {
+		return
+	}
+	changed := t.tables[i].clone()
+	changed.restarts = restarts{restarted: true, highBeforeRestart: highest}
+	t.tables = slices.Clone(t.tables)
+	t.tables[i] = changed
+}
+
+// IsRewound reports whether a table's ids have gone back, and have yet to pass the highest that was read.
+func (t *Tally) IsRewound(name string) bool {
+	read := t.tableNamed(name)
+	return read != nil && read.restarted && read.highBeforeRestart == read.highestID()
+}

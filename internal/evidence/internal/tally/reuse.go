@@ -3,6 +3,7 @@ package tally
 import (
 	"iter"
 	"slices"
+	"time"
 
 	"github.com/outboxd/outboxd/source"
 )
@@ -14,6 +15,8 @@ type IDUse struct {
 	Age         Age
 	// AfterDDL means that the row is among the first since DDL that may have set its table's counter back.
 	AfterDDL bool
+	// Settled means that the id lies in a span that had had no commit for SettlingTime.
+	Settled bool
 }
 
 // Overlap says whether an id was read.
@@ -48,12 +51,22 @@ func (t *table) ageOf(r row) Age {
 	switch {
 	case r.created == 0 || t.newestCreated == 0:
 		return Undated
-	case r.created > t.newestCreated:
+	case r.created > t.newestCreated, r.created < t.newestCreated && t.followsLastCommit(r):
 		return New
 	case r.created == t.newestCreated && r.created%microsPerSecond == 0:
 		return Undated
 	}
 	return Old
+}
+
+// followsLastCommit reports whether a row was created after the last commit that was read. That shows it to be new even
+// if an earlier row is dated in the future. The witness tells whether the column's clock is ahead of the commit times.
+func (t *table) followsLastCommit(r row) bool {
+	if t.witness.Created == t.newestCreated || !isTimestamp(t.witness.Created) {
+		return false
+	}
+	last := createdOfTime(time.UnixMicro(t.lastCommit).Add(time.Second)) // MariaDB's commit times are whole seconds
+	return t.witness.Created <= last && last < r.created
 }
 
 // highestID returns the highest integer id that was read, or 0.
@@ -98,43 +111,58 @@ func (c *Census) MayBeRedated(name string) bool {
 }
 
 // Suspects yields the index and the IDUse of each row that is a new event, although its id is not above those that were
-// read. The rows are the next ones of the stream, and have not been added. Each is compared with those before it too.
+// read. The rows are the next ones of the stream, and have not been added. Each is compared with the transactions before
+// its own. The first may have begun in an earlier batch, so committed is the tally at the last position.
 //
 // A row is a new event if it comes from a later transaction, and is New. After DDL that may have set the counter back,
 // it suffices that it is not Old. A row that is read again, or that was copied back into the table, is neither.
-func (c *Counter) Suspects(rows []source.Row) iter.Seq2[int, IDUse] {
+func (c *Counter) Suspects(committed *Tally, rows []source.Row) iter.Seq2[int, IDUse] {
 	return func(yield func(int, IDUse) bool) {
 		if c.idsAreUnused(rows) {
 			return
 		}
-		ahead := c.Copy()
+		ahead, before := c.Copy(), committed
+		first := 0 // of the current transaction
 		for i := range rows {
-			l := c.layouts.of(rows[i].Table)
-			r, hasID := l.rowOf(l.idOf(&rows[i]), l.createdOf(&rows[i]))
-			tx := rows[i].Tx
-			if !l.integerIDs || !hasID || tx.Loose {
-				continue
+			if rows[i].Tx != rows[first].Tx {
+				c.addAhead(&ahead, rows[first:i])
+				first, before = i, &ahead
 			}
-			t, commit := ahead.writable(l), tx.CommitAt.UnixMicro()
-			if r.key <= t.highestID() && t.isLaterTransaction(r, commit) {
-				if use, suspect := t.suspect(r, &rows[i]); suspect && !yield(i, use) {
-					return
-				}
+			if use, isSuspect := c.suspect(before, &rows[i]); isSuspect && !yield(i, use) {
+				return
 			}
-			t.add(r, commit, ahead.spanLimit())
 		}
 	}
 }
 
-// isLaterTransaction is mayBeNew without the rows of the last transaction, which may have moved a row of its own to
-// another partition.
-func (t *table) isLaterTransaction(r row, commit int64) bool {
-	isLast := commit == t.lastCommit && commit%microsPerSecond != 0
-	return !isLast && t.mayBeNew(r, commit)
+// addAhead counts rows in a copy of the tally, which needs no witness.
+func (c *Counter) addAhead(ahead *Tally, rows []source.Row) {
+	for i := range rows {
+		l := c.layouts.of(rows[i].Table)
+		if r, hasID := l.rowOf(l.idOf(&rows[i]), l.createdOf(&rows[i])); hasID && l.integerIDs {
+			ahead.writable(l).add(r, rows[i].Tx.CommitAt.UnixMicro(), ahead.spanLimit())
+		}
+	}
 }
 
-func (t *table) suspect(r row, logged *source.Row) (use IDUse, isSuspect bool) {
+func (c *Counter) suspect(before *Tally, logged *source.Row) (use IDUse, isSuspect bool) {
+	l := c.layouts.of(logged.Table)
+	if !l.integerIDs || logged.Tx.Loose || !before.locate(l) {
+		return use, false
+	}
+	t, commit := before.tables[l.index], logged.Tx.CommitAt.UnixMicro()
+	r, hasID := l.rowOf(l.idOf(logged), l.createdOf(logged))
+	if t.createdColumn != l.createdColumn { // times from different columns cannot be compared
+		r.created = 0
+	}
+	if !hasID || t.idColumn != l.idColumn || r.key > t.highestID() || !t.mayBeNew(r, commit) {
+		return use, false
+	}
+
 	use = t.useOf(r)
+	if i, inside := t.search(r.key); inside {
+		use.Settled = commit-t.spans[i].lastCommit >= SettlingTime.Microseconds()
+	}
 	setTo, listed := logged.Tx.CounterResets[logged.Table.TableName]
 	use.AfterDDL = listed && r.key >= setTo // the lower ids are those of a dump
 	if use.AfterDDL && setTo > 0 && use.Overlap != InHole {

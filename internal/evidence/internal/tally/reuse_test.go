@@ -19,10 +19,19 @@ func afterDDL(setTo int64, rows batch) (changed batch) {
 	return changed
 }
 
+// together returns rows as those of the first one's transaction.
+func together(rows ...batch) batch {
+	all := join(rows...)
+	for i := range all {
+		all[i].Tx = all[0].Tx
+	}
+	return all
+}
+
 func suspectsOf(t Tally, columns ColumnsFunc, rows batch) string {
 	names := map[Overlap]string{InHole: "in a hole", Among: "among", Rewound: "rewound", Taken: "taken"}
 	var found []string
-	for _, use := range NewCounter(t, columns).Suspects(rows) {
+	for _, use := range NewCounter(t, columns).Suspects(&t, rows) {
 		found = append(found, fmt.Sprint(use.ID, " ", names[use.Overlap]))
 	}
 	return strings.Join(found, ", ")
@@ -33,7 +42,7 @@ func TestSuspectIsANewEventWithALowID(t *testing.T) {
 	const later = time.Hour
 	gappy := merged(read(ids("3-5 7-10 12-15 21-30")), 0, 2)
 	dumped := count(gappy, timed, committed(later, ids("3-5 7-9")))
-	sameTransaction := committed(time.Minute+time.Microsecond, join(other(31, time.Minute), other(31, later)))
+	withFuture := count(gappy, timed, committed(31*time.Second, other(31, 9*later)), ids("32"))
 	for _, tc := range []struct {
 		name  string
 		tally Tally
@@ -50,7 +59,10 @@ func TestSuspectIsANewEventWithALowID(t *testing.T) {
 		{"a late commit is older", gappy, committed(later, ids("6")), ""},
 		{"rows are read again", gappy, ids("21-30"), ""},
 		{"rows are copied back", gappy, committed(later, ids("21-29")), ""},
-		{"a transaction moves its own row", gappy, sameTransaction, ""},
+		{"a transaction moves its own row", gappy, together(other(31, time.Minute), other(31, later)), ""},
+		{"a transaction begins in a hole", gappy, together(other(20, later), other(21, later)), "21 taken"},
+		{"an earlier row is dated in the future", withFuture, other(25, later), "25 taken"},
+		{"old rows follow that one", withFuture, committed(later, ids("25")), ""},
 		{"a new row follows those that were copied back", count(gappy, timed, committed(later, ids("21-22"))), other(23, 2*later), "23 taken"},
 		{"it follows a dump with gaps", dumped, other(10, 2*later), "10 rewound"},
 		{"DDL has set the counter", gappy, afterDDL(1, other(8, later)), "8 taken"},
@@ -69,15 +81,23 @@ func TestUndatedRowIsSuspectOnlyAfterDDL(t *testing.T) {
 	expect.Equal(t, "suspects after a dump of three rows", suspectsOf(tally, undated, afterDDL(4, again)), "4 taken")
 }
 
-func TestRecoveryRemembersTheIDsThatARestoreHasUndone(t *testing.T) {
+func TestLaterPieceOfATransactionIsComparedWithTheRowsBeforeIt(t *testing.T) {
 	t.Parallel()
-	survivors := ids("1-3")
-	c := listing{rows: survivors}.census(read(ids("1-60")))
-	b := c.Rebuild()
-	for i, row := range survivors {
-		b.Add("outbox", row.Values[0].Data, c.traits[i])
+	before, rows := read(ids("1-3 5-9")), together(other(4, time.Hour), other(5, time.Hour))
+	c := NewCounter(before, timed)
+	c.Add(rows[:1])
+	var found []int64
+	for _, use := range c.Suspects(&before, rows[1:]) {
+		found = append(found, use.ID)
 	}
-	stored := count(b.Tally(), timed)
+	expect.Equal(t, "suspects", fmt.Sprint(found), "[5]")
+}
+
+func TestTallyKeepsTheIDsThatARestoreHasUndone(t *testing.T) {
+	t.Parallel()
+	survivors := read(ids("1-3"))
+	survivors.KeepPublished("outbox", 60)
+	stored := count(survivors, timed)
 	expect.Equal(t, "suspects", suspectsOf(stored, timed, other(4, time.Hour)), "4 rewound")
 	expect.Equal(t, "suspects once the counter is raised", suspectsOf(stored, timed, other(61, time.Hour)), "")
 }

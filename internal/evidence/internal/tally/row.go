@@ -2,6 +2,7 @@ package tally
 
 import (
 	"math"
+	"strconv"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/evidence/internal/versions"
@@ -218,6 +219,14 @@ func unitOf(unix int64) time.Duration {
 		return time.Microsecond
 	}
 	return time.Nanosecond
+}
+
+// CreationText reverses parseCreated, apart from a zone.
+func CreationText(created int64) string {
+	if !isTimestamp(created) {
+		return strconv.FormatInt(created, 10)
+	}
+	return new(layout).timeOf(created).Format("2006-01-02 15:04:05.999999")
 }
 
 // timeOf reverses parseCreated. It reads a timestamp as UTC, and returns the zero time for 0.

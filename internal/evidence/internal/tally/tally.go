@@ -111,16 +111,17 @@ func (t *Tally) Bounds(name string) source.RowSet {
 	if read.integerIDs {
 		rows.MaxID = new(t.HighestID(name))
 	}
-	// The tally does not store the column's type, but a timestamp's number lies between the Unix times of today in
-	// microseconds and in nanoseconds.
-	isTimestamp := 1e16 < read.newestCreated && read.newestCreated < 1e18
-	rows.MaxCreated = (&layout{createdIsNumber: !isTimestamp}).timeOf(read.newestCreated)
+	rows.MaxCreated = (&layout{createdIsNumber: !isTimestamp(read.newestCreated)}).timeOf(read.newestCreated)
 	// No zone is more than 14 hours ahead of UTC. A time beyond that is in the future, so it would include later rows.
 	if time.Until(rows.MaxCreated) > 15*time.Hour {
 		rows.MaxCreated = time.Time{}
 	}
 	return rows
 }
+
+// isTimestamp reports whether a result of parseCreated comes from a timestamp. The tally does not store the column's type,
+// but such a number lies between the Unix times of today in microseconds and in nanoseconds.
+func isTimestamp(created int64) bool { return 1e16 < created && created < 1e18 }
 
 // Forget removes the tables for which gone returns true.
 func (t *Tally) Forget(gone func(table string) bool) {

@@ -79,24 +79,25 @@ func (t numberedTable) raise(last int64) string {
 }
 
 // renumber changes the rows in one statement, because a client may go on after an error.
-func (t numberedTable) renumber(r database.Renumbering) []string {
-	rows := r.Condition(t.id)
+func (t numberedTable) renumber(r database.Renumbering) (statements []string) {
+	if r.LastOld > 0 {
+		statements = []string{"SET time_zone = '+00:00'"}
+	}
+	rows := r.Condition(t.id, sqltext.QuoteName)
 	if t.sequence != "" {
-		return []string{
+		return append(statements,
 			fmt.Sprintf("LOCK TABLES %s WRITE, %s WRITE", t.table, t.sequence),
 			t.raise(r.Published),
 			fmt.Sprintf("SET @reused = (SELECT MIN(%s) <= %d FROM %s WHERE %s)", t.id, r.Published, t.table, rows),
 			fmt.Sprintf("UPDATE %s SET %s = NEXTVAL(%s) WHERE %s AND @reused ORDER BY %[2]s", t.table, t.id, t.sequence, rows),
-			"UNLOCK TABLES",
-		}
+			"UNLOCK TABLES")
 	}
-	return []string{
+	return append(statements,
 		fmt.Sprintf("LOCK TABLES %s WRITE", t.table),
 		fmt.Sprintf("SET @shift = (SELECT IF(MIN(%s) <= %d, GREATEST(MAX(%[1]s), %[2]d) + 1 - MIN(%[1]s), 0) FROM %[3]s WHERE %s)", t.id, r.Published, t.table, rows),
 		fmt.Sprintf("UPDATE %s SET %s = %[2]s + @shift WHERE %s", t.table, t.id, rows),
 		t.raise(r.Published),
-		"UNLOCK TABLES",
-	}
+		"UNLOCK TABLES")
 }
 
 // mariaDBSequence matches a column's default that draws from a sequence, whose name the server has quoted.
