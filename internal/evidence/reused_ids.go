@@ -28,13 +28,19 @@ type Suspect struct {
 
 // Suspects returns those among the next rows of the stream, which have not been counted yet.
 func (r *Recorder) Suspects(rows []source.Row) (found []Suspect) {
+	r.mu.Lock()
+	leftOut := r.state.tally.LeftOut
+	r.mu.Unlock()
+
 	k := &r.tally
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.counter == nil {
 		return nil
 	}
-	for i, use := range k.counter.Suspects(&k.points[len(k.points)-1].tally, rows) {
+	committed := k.points[len(k.points)-1].tally
+	committed.LeftOut = leftOut
+	for i, use := range k.counter.Suspects(&committed, rows) {
 		found = append(found, Suspect{i, use})
 	}
 	return found

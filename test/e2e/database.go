@@ -115,7 +115,7 @@ func (f *Fixture) CreateLikeOutbox(name string) {
 	f.T.Helper()
 	f.Exec("CREATE TABLE " + name + " (LIKE outbox)")
 	if f.IsPostgres() {
-		f.Exec("ALTER TABLE " + name + " OWNER TO cdc")
+		f.Exec("ALTER TABLE " + name + " OWNER TO cdc, REPLICA IDENTITY FULL") // LIKE copies no primary key
 	}
 }
 

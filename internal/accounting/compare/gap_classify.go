@@ -342,11 +342,14 @@ func (a *absentEvent) isNewerThan(timestamp int64) bool {
 	return (a.inLog || a.hasInstant) && !a.columnTime && a.createdAt() > timestamp+second
 }
 
-// followsSameIDRecord reports whether an event is another one than that of its same-id record. The log has a row as it
-// was published. Of a table's row, its time shows that, or else its key, which is rarely updated.
+// followsSameIDRecord reports whether an event is another one than that of its same-id record. Its time shows that, or
+// else its key, which is rarely updated.
 func (a *absentEvent) followsSameIDRecord() bool {
-	if a.hasInstant && !a.columnTime && !a.inLog {
-		return a.isNewerThan(a.sameIDRecord.at)
+	switch {
+	case a.columnTime || (!a.inLog && !a.hasInstant):
+		return !a.sameIDRecord.sameKey
+	case a.inLog: // its own record has its commit time
+		return a.createdAt() > a.sameIDRecord.at+millisecond
 	}
-	return a.inLog || !a.sameIDRecord.sameKey
+	return a.isNewerThan(a.sameIDRecord.at)
 }

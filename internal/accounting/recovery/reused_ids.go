@@ -30,8 +30,13 @@ func (s *Selector) noteUnsent(row *compare.Absence, found evidence.Finding, due 
 	sharesID := row.HasSameIDRecord && !s.isOtherTenants(row, found)
 	return s.ids.AddUnsent(reusedids.Unsent{
 		IDUse: use, Table: row.Table, Created: row.Traits.Created, Due: due, Replaces: found.IDReused(), MayBeRedated: mayBeRedated,
-		SharesID: sharesID, OtherEvent: sharesID && row.SameIDRecordIsOther,
+		SharesID: sharesID, OtherEvent: sharesID && row.SameIDRecordIsOther && !s.hadOtherSettings(row, found),
 	})
+}
+
+// hadOtherSettings reports whether a row's own record may have another key than it would get today.
+func (s *Selector) hadOtherSettings(row *compare.Absence, found evidence.Finding) bool {
+	return found.Earlier || found.Elsewhere || s.ChangesSettings(row.Table)
 }
 
 // isOtherTenants reports whether a record with a row's id is another tenant's. Tenants all use the same ids, so it is if

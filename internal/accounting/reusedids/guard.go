@@ -112,7 +112,7 @@ func (g *Guard) isReused(ctx context.Context, t *source.Table, use evidence.IDUs
 		return false, nil
 	case use.Overlap == evidence.IDTaken, use.Overlap == evidence.IDRewound && !counter.Pooled:
 		return true, nil
-	case use.ID <= counter.Reached && (counter.IsBehind(use.Highest) || (use.Settled && g.givesEveryID(counter))):
+	case use.ID <= counter.Reached && (counter.IsBehind(use.Next) || (use.Settled && g.givesEveryID(counter))):
 		return true, nil
 	}
 	g.nextDoubt = time.Now().Add(doubtInterval)

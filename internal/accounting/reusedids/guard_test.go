@@ -76,6 +76,7 @@ func TestGuardStopsOnlyAtAnIDThatACounterHasGivenOutTwice(t *testing.T) {
 
 		"no counter gives the ids":          {id: 995},
 		"a late commit fills an old gap":    {id: 20, counter: counterAt(999)},
+		"the counter is behind a stray id":  {id: 20, counter: counterAt(900)},
 		"a pool fills it":                   {id: 20, late: true, counter: pool},
 		"the counter is hidden":             {id: 20, late: true, counter: counterAt(0)},
 		"the ids come from another counter": {id: 20, late: true, counter: counterAt(1)},

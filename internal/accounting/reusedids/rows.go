@@ -91,7 +91,7 @@ func (r *Rows) AddUnsent(row Unsent) (isKnown bool) {
 	from := r.From[row.Table]
 	isKnown = from > 0 && from <= row.ID && row.ID <= row.Highest
 	// Without a creation time, only its place can show that a row is new.
-	isNew := row.Due && (row.Age == evidence.NewRow || row.ID > t.lastDelivered)
+	isNew := row.Due && (row.Age == evidence.NewRow || (row.Created == 0 && row.ID > t.lastDelivered))
 	mayBePublished := row.SharesID || (row.Age == evidence.NewRow && row.Overlap != evidence.IDAbove)
 
 	found := publishedID

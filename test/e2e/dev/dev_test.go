@@ -466,7 +466,10 @@ func TestDevPublishesNewTenants(t *testing.T) {
 		f := newDevFixture(t, v)
 		f.CommitEvent("existing", 1)
 		p := startPublishingDev(f, "OUTBOXD_TABLES=outbox*")
-		f.CreateLikeOutbox("outbox_b") // on Postgres it has no key, for which run would wait
+		f.Exec("CREATE TABLE outbox_b (LIKE outbox)") // on Postgres it has no key, for which run would wait
+		if f.IsPostgres() {
+			f.Exec("ALTER TABLE outbox_b OWNER TO cdc")
+		}
 		f.Exec("INSERT INTO outbox_b (id, aggregate_type, aggregate_id, event_type, payload) VALUES (1, '" + f.Types[0] + "', 'tenant', 'made', '{}')")
 		f.WaitKey("tenant")
 		p.Stop(t)

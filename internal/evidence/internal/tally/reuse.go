@@ -11,8 +11,10 @@ import (
 // An IDUse says how a row with an integer id compares with the rows that were read from its table.
 type IDUse struct {
 	ID, Highest int64 // the row's id, and the highest that was read
-	Overlap     Overlap
-	Age         Age
+	// Next is the nearest id from ID on that was certainly read. One stray high id makes Highest meaningless for a counter.
+	Next    int64
+	Overlap Overlap
+	Age     Age
 	// AfterDDL means that the row is among the first since DDL that may have set its table's counter back.
 	AfterDDL bool
 	// Settled means that the id lies in a span that had had no commit for SettlingTime.
@@ -79,7 +81,14 @@ func (t *table) highestID() int64 {
 
 func (t *table) useOf(r row) IDUse {
 	use := IDUse{ID: r.key, Highest: t.highestID(), Age: t.ageOf(r)}
-	switch i, inside := t.search(r.key); {
+	i, inside := t.search(r.key)
+	switch use.Next = use.Highest; {
+	case inside:
+		use.Next = t.spans[i].high
+	case i < len(t.spans):
+		use.Next = t.spans[i].low
+	}
+	switch {
 	case r.key > use.Highest || (len(t.spans) == 0 && !t.restarted):
 		use.Overlap = Above
 	case inside && (t.spans[i].exact || r.key == t.spans[i].low || r.key == t.spans[i].high):
@@ -171,7 +180,18 @@ func (c *Counter) suspect(before *Tally, logged *source.Row) (use IDUse, isSuspe
 	if use.AfterDDL {
 		return use, use.Age != Old
 	}
+	if len(t.spans) > 0 && r.key < t.spans[0].low && !before.mayLackEarlyIDs(t, commit) { // as after a backfill with high ids
+		return use, false
+	}
 	return use, use.Age == New && use.Overlap != InHole
+}
+
+// mayLackEarlyIDs reports whether ids below a table's spans may have been published: before the tally began, by another
+// relay, or before the spans began again. A recovery does that without a trace, so it is assumed once the first span has
+// settled by the time of a commit.
+func (t *Tally) mayLackEarlyIDs(read *table, commit int64) bool {
+	_, anyLeftOut := t.LeftOut[read.name]
+	return read.partial || read.restarted || anyLeftOut || commit-read.spans[0].lastCommit >= SettlingTime.Microseconds()
 }
 
 // batchIDs is what idsAreUnused remembers of the rows that it has passed.
