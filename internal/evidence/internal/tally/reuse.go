@@ -17,7 +17,7 @@ type IDUse struct {
 	Age     Age
 	// AfterDDL means that the row is among the first since DDL that may have set its table's counter back.
 	AfterDDL bool
-	// Settled means that the id lies in a span that had had no commit for SettlingTime.
+	// Settled means that the id lies in a span whose last commit is at least SettlingTime before the row's.
 	Settled bool
 }
 
