@@ -262,5 +262,5 @@ func TestAlteredRowNamesThePublicationOfInserts(t *testing.T) {
 	w.commit("SAVEPOINT s", w.insert("nested", ""), set("nested", "second"), "RELEASE s")
 	p.WaitLog(t, "The publication has no updates", 0)
 	p.Stop(t)
-	e2e.RequireText(t, w.RunProcess(1, "verify").Log(), "the publication must include updates", true)
+	e2e.RequireText(t, w.RunProcess(1, "verify").Log(), "the publication has only inserts", true)
 }

@@ -80,20 +80,23 @@ func dump(f *e2e.Fixture) (restore func()) {
 
 func copyDataDirectory(f *e2e.Fixture) (restore func()) { return harness.Backup(f.T, f.Service) }
 
-//test:tier nightly=mariadb
 func TestRestoreBesideRunningPair(t *testing.T) {
 	t.Parallel()
 	for _, drill := range []struct {
 		service, name string
 		backUp        func(*e2e.Fixture) func()
 		exactlyOnce   bool
+		usual         bool
 	}{
-		{"postgres", "dump", dump, true},
-		{"postgres", "directory", copyDataDirectory, false},
-		{"mysql", "dump", dump, false},
-		{"mysql", "directory", copyDataDirectory, true},
-		{"mariadb", "directory", copyDataDirectory, false},
+		{service: "postgres", name: "directory", backUp: copyDataDirectory, usual: true},
+		{service: "mysql", name: "dump", backUp: dump, usual: true},
+		{service: "postgres", name: "dump", backUp: dump, exactlyOnce: true},
+		{service: "mysql", name: "directory", backUp: copyDataDirectory, exactlyOnce: true},
+		{service: "mariadb", name: "directory", backUp: copyDataDirectory},
 	} {
+		if !harness.SelectsCase(drill.usual) {
+			continue
+		}
 		t.Run(drill.service+"/"+drill.name, func(t *testing.T) {
 			t.Parallel()
 			harness.Disposable(t, drill.service)
