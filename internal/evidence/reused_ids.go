@@ -15,9 +15,8 @@ const (
 	IDRewound = tally.Rewound
 	IDTaken   = tally.Taken
 
-	Undated = tally.Undated
-	OldRow  = tally.Old
-	NewRow  = tally.New
+	OldRow = tally.Old
+	NewRow = tally.New
 )
 
 // A Suspect is a new event whose id is not above those that were read.
