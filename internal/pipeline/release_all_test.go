@@ -230,3 +230,79 @@ func TestManyMissingTopicsAreReleasedOrDroppedTogether(t *testing.T) {
 		})
 	}
 }
+
+// The router rejects every row, so no letter merely waits behind another.
+func TestRejectedLettersAreReleasedInBatches(t *testing.T) {
+	t.Parallel()
+	const aggregates, eventsEach = 50, 10
+	for name, topicWide := range map[string]bool{"aggregates": false, "topic": true} {
+		t.Run(name, func(t *testing.T) {
+			inBothModesWithParking(t, func(t *testing.T, r *rig) {
+				r.parkMax = aggregates
+				r.route = func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
+					if r.fixed.Load() || len(rows) == 0 {
+						return route(rows, dst)
+					}
+					first, _ := route(rows[:1], nil)
+					return dst, &sink.Refusal{Reason: "bad_headers", TopicWide: topicWide, Message: &first[0]}
+				}
+				var calls, repeatedKeys atomic.Int32
+				r.watchSink(func(batch []sink.Message) {
+					keys := map[string]bool{}
+					for _, m := range batch {
+						keys[string(m.Key)] = true
+					}
+					if batch[0].Topic == "t" {
+						calls.Add(1)
+						repeatedKeys.Add(int32(len(batch) - len(keys)))
+					}
+				})
+				r.start()
+				for i := range aggregates {
+					r.insert(slices.Repeat([]string{fmt.Sprint("k", i)}, eventsEach)...)
+				}
+				time.Sleep(time.Minute)
+
+				r.fixed.Store(true)
+				r.releaseAll()
+				expect.Equal(t, "saved entries", r.savedEntries(), "")
+				expect.AtMost(t, "calls to the sink", calls.Load(), eventsEach+1)
+				if !topicWide {
+					expect.Equal(t, "events sent behind a rejected one of their aggregate", repeatedKeys.Load(), 0)
+				}
+				published := make([]int, aggregates)
+				for text := range strings.FieldsSeq(r.topicIDs("t")) {
+					id, _ := strconv.Atoi(text)
+					aggregate := (id - 1) / eventsEach
+					published[aggregate]++
+					require.Equal(t, "next event of its aggregate", id, aggregate*eventsEach+published[aggregate])
+				}
+				expect.Equal(t, "published events", len(strings.Fields(r.topicIDs("t"))), aggregates*eventsEach)
+				_ = r.shutDown()
+			})
+		})
+	}
+}
+
+// The broker still rejects some aggregates, which are more than two batches apart.
+func TestRejectionsEndAtMostTwoSessionsOfRelease(t *testing.T) {
+	const aggregates, rejectedEvery = 3000, 600
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.parkMax = aggregates
+		r.configure = func(c *Config) { c.BufferEvents, c.CheckpointMaxEvents = 10_000, 10_000 }
+		r.refuseUntilFixed(func(m *sink.Message) *sink.Refusal {
+			if id, _ := strconv.Atoi(string(m.ID)); m.Topic == "t" && id%(2*rejectedEvery) == 2*rejectedEvery-1 {
+				return &sink.Refusal{Reason: "invalid"}
+			}
+			return nil
+		})
+		r.start()
+		r.insertPairs(aggregates)
+		r.fixed.Store(true)
+		r.releaseAll()
+		expect.Equal(t, "entries that stay parked", len(r.engine.Parked()), aggregates/rejectedEvery)
+		expect.AtMost(t, "sessions", len(r.source.Opens()), 3)
+		r.expectPairsInOrder()
+		_ = r.shutDown()
+	})
+}

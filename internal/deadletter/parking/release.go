@@ -15,6 +15,10 @@ import (
 // ReleaseBatchSize is the maximum number of letters that a release reads and publishes together.
 const ReleaseBatchSize = 500
 
+// LongAloneRun is how many events are sent one at a time after a rejection, once two batches have been rejected. It
+// bounds how much a single rejection can slow down the events that follow it.
+const LongAloneRun = 10_000
+
 // ErrUnfinished is returned by a release when the sink rejected an event inside a batch, which
 // ends the session. The next session must run the same Operation again.
 var ErrUnfinished = errors.New("the release continues in the next session")
@@ -71,6 +75,8 @@ type release struct {
 	skipID         string // of the event that the operator wants skipped, or ""
 	skipIDChecked  bool   // against the first letter
 	aloneCountdown int    // number of events still to be sent one at a time; see canBatch
+	aloneRun       int    // where that countdown restarts
+	batchRejected  bool   // a rejection that the sink did not expect has ended a session
 
 	// Reset for each session.
 	publisher Publisher
@@ -88,12 +94,12 @@ type entryRelease struct {
 	Result
 	entry       *Entry                  // in the registry of the current session
 	sentFirst   bool                    // an event of it has been sent, or is in the batch
-	onTrial     bool                    // its first event is in the batch, and the next must wait for the result
+	onTrial     bool                    // its last event in the batch may be rejected, so the next waits for the result
 	removing    bool                    // it has left the registry, but perhaps not the checkpoint
 	stillParked map[string]*fault.Error // for each entry that letters have moved to, by ID: why it stays parked
 }
 
-func (p *Parker) newRelease() *release { return &release{parker: p} }
+func (p *Parker) newRelease() *release { return &release{parker: p, aloneRun: ReleaseBatchSize} }
 
 func (r *release) add(id string) { r.entries = append(r.entries, &entryRelease{ID: id}) }
 

@@ -24,17 +24,20 @@ func (e *entryRelease) cause() cause { return cause{e.entry.Topic, e.entry.Reaso
 // releaseLetters consumes the letters of one read. A letter is published, skipped or moved, and its entry's Next offset
 // passes it. To move it is to write it to the dead-letter topic again, for its aggregate's own entry.
 //
-// No event is in flight behind one of its aggregate that has been rejected before. If the letters are A1 A2 B1 B2 C1,
-// and the first events can be sent together, the batches are A1 B1 C1 and then A2 B2.
+// No event is in flight behind one of its aggregate that is on trial, because it has been rejected before. If the
+// letters are A1 A2 A3 B1 B2 B3, and all but the third of each were rejected, the batches are A1 B1, A2 B2 and A3 B3.
 func (r *release) releaseLetters(ctx context.Context, letters []Letter) error {
-	for len(letters) > 0 {
-		var later []Letter
-		for i := range letters {
-			l := &letters[i]
+	remaining := make([]*Letter, len(letters))
+	for i := range letters {
+		remaining[i] = &letters[i]
+	}
+	for len(remaining) > 0 {
+		var later []*Letter
+		for _, l := range remaining {
 			switch e := r.open[l.Entry]; {
 			case e == nil: // it has failed
 			case e.onTrial:
-				later = append(later, *l)
+				later = append(later, l)
 			default:
 				if err := r.releaseLetter(ctx, e, l); err != nil {
 					return err
@@ -44,12 +47,12 @@ func (r *release) releaseLetters(ctx context.Context, letters []Letter) error {
 		if err := r.flush(ctx); err != nil {
 			return err
 		}
-		for i := range letters {
-			if e := r.open[letters[i].Entry]; e != nil {
+		for _, l := range remaining {
+			if e := r.open[l.Entry]; e != nil {
 				e.onTrial = false
 			}
 		}
-		letters = later
+		remaining = later
 	}
 	return nil
 }
@@ -81,10 +84,11 @@ func (r *release) releaseLetter(ctx context.Context, e *entryRelease, l *Letter)
 	if rejection != nil {
 		return r.handleRejection(ctx, e, l, m, rejection)
 	}
-	if !r.canBatch(e, l, m) {
+	if !r.canBatch(e, m) {
 		return r.publishAlone(ctx, e, l, m)
 	}
-	e.onTrial = !e.sentFirst
+	// What was rejected about the events of a topic's entry is their topic, for which the first has been the trial.
+	e.onTrial = !e.sentFirst || (l.wasRejected() && !e.entry.Whole)
 	e.sentFirst = true
 	r.batch.addEvent(e, l, m)
 	return nil
@@ -130,23 +134,19 @@ func (r *release) skipOnRequest(ctx context.Context, e *entryRelease, l *Letter)
 	return nil
 }
 
-// canBatch reports whether the valid message m of l is so unlikely to be rejected that it can be sent with others.
+// canBatch reports whether the valid message m of e is so unlikely to be rejected that it can be sent with others.
 //
 // A batch is fast, but a rejection inside it leaves the other events in doubt, and ends the session. So a letter is
 // sent alone if:
 //
 //   - it closely follows a rejection that the sink did not expect, because more of those may come (aloneCountdown);
-//   - the sink expects that it may reject it (Publisher.Isolate);
-//   - it is the first of its entry, and no other entry has shown that the cause is fixed; or
-//   - it is a later one and was itself rejected before, as opposed to being parked behind another event.
-func (r *release) canBatch(e *entryRelease, l *Letter, m *sink.Message) bool {
-	switch {
-	case r.aloneCountdown > 0, r.publisher.Isolate(m):
+//   - the sink expects that it may reject it (Publisher.Isolate); or
+//   - it is the first of its entry, and no other entry has shown that the cause is fixed.
+func (r *release) canBatch(e *entryRelease, m *sink.Message) bool {
+	if r.aloneCountdown > 0 || r.publisher.Isolate(m) {
 		return false
-	case !e.sentFirst:
-		return r.cleared[e.cause()]
 	}
-	return !l.wasRejected()
+	return e.sentFirst || r.cleared[e.cause()]
 }
 
 // messageOf returns the message for l, routing its row if necessary, and the reason it is still rejected, if any. The
@@ -285,7 +285,7 @@ func (r *release) updateAloneCountdown(m *sink.Message, err error) {
 		return
 	}
 	if err != nil && !r.publisher.Isolate(m) {
-		r.aloneCountdown = ReleaseBatchSize
+		r.aloneCountdown = max(r.aloneCountdown, r.aloneRun)
 		return
 	}
 	r.aloneCountdown--
@@ -317,7 +317,11 @@ func (r *release) flush(ctx context.Context) error {
 		return err
 	}
 	if !r.publisher.Isolate(refusal.Message) {
-		r.aloneCountdown = ReleaseBatchSize
+		if r.batchRejected { // so rejections can be further apart than a short run
+			r.aloneRun = LongAloneRun
+		}
+		r.batchRejected = true
+		r.aloneCountdown = max(r.aloneRun, len(batch.events))
 	}
 	return ErrUnfinished
 }
