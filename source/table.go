@@ -1,5 +1,7 @@
 package source
 
+import "github.com/outboxd/outboxd/fault"
+
 // TableName is the unquoted name of a table. One from OUTBOXD_TABLES may be a pattern, and may lack the schema.
 //
 // Each database derives a type from it whose String is quoted for SQL, so that a statement cannot be formatted with an
@@ -13,6 +15,16 @@ type Table struct {
 	// InsertsOnly is set if the rows should be as they were committed, but come from a log that omits updates. That is so
 	// with a Postgres publication of inserts.
 	InsertsOnly bool
+	// Unsent are the table's other columns, which Postgres leaves out of the stream, and so every other read does too.
+	// They are known only if the definition is from the catalog.
+	Unsent []UnsentColumn
+}
+
+// UnsentColumn is a column that the server does not send.
+type UnsentColumn struct {
+	Column
+	Reason string       // such as "generated"
+	Fix    fault.Advice // makes the server send it
 }
 
 // String returns schema.table.

@@ -48,7 +48,7 @@ const docsSyntax = `
 - **Sizes** are in bytes or have a unit: ´KB´, ´MB´ and ´GB´ are powers of 1000; ´KiB´, ´MiB´, ´GiB´ and ´Ki´, ´Mi´, ´Gi´ are powers of 1024.
 - **Secrets** are masked wherever settings are displayed. For a variable marked *secret*, you can instead set ´NAME_FILE´ to the path of a file that holds the value, in UTF-8 or UTF-16. A final line break in the file is ignored.
 - **Env file.** ´--env-file FILE´ reads ´KEY=VALUE´ lines, and the environment takes precedence. Lines that start with ´#´ are comments. A leading ´export´ and one pair of quotes around the value are removed. Nothing is expanded, and there are no escapes, so write a plain ´'´ where a shell needs ´'\''´. To keep the quotes of a table name, wrap it in the other kind: ´OUTBOXD_TABLES='"Outbox"'´.
-- **Quotes in other programs.** kustomize and ´docker run --env-file´ keep the quotes around a value, so omit them there. Only a route's regex and replacement, and the user name ´$ConnectionString´, may keep theirs. Compose's ´env_file´ and systemd need single quotes around a value with ´$´ or a backslash.
+- **Quotes in other programs.** kustomize and ´docker run --env-file´ keep the quotes around a value, so omit them there. Only a route's regex and replacement, ´OUTBOXD_TABLES´ with a quoted name, and the user name ´$ConnectionString´, may keep theirs. Compose's ´env_file´ and systemd need single quotes around a value with ´$´ or a backslash.
 - **File sizes.** An env file, a secret or a Debezium configuration can have up to 1 MiB, a certificate or key 4 MiB, Debezium's offsets 16 MiB, and a checkpoint file 1 GiB.
 
 Invalid values, missing variables and unknown ´OUTBOXD_´ variables are reported together, with the values that are allowed. The exit code is 2.

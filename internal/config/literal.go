@@ -50,14 +50,15 @@ func startsWithQuote(s string) bool { return strings.HasPrefix(s, `"`) || string
 
 // WithoutKeptQuotes returns a value of the environment without the quotes that kustomize and Docker leave around it.
 // It removes them only from values that need them in an env file for Compose or systemd, and that never have their own:
-// a route, and the user name of Azure Event Hubs. A password may have any character.
+// a route, tables with quoted names, and the user name of Azure Event Hubs. A password may have any character.
 func WithoutKeptQuotes(name, value string) string {
 	if !isQuoted(value) {
 		return value
 	}
 	inner := value[1 : len(value)-1]
 	isRoute := setting{name: name}.nameEndsIn("_ROUTE_REGEX", "_ROUTE_REPLACEMENT")
-	if isRoute || name == "OUTBOXD_KAFKA_SASL_USERNAME" && inner == "$ConnectionString" {
+	hasQuotedTables := name == "OUTBOXD_TABLES" && value[0] == '\'' && strings.Contains(inner, `"`)
+	if isRoute || hasQuotedTables || name == "OUTBOXD_KAFKA_SASL_USERNAME" && inner == "$ConnectionString" {
 		return inner
 	}
 	return value

@@ -137,6 +137,7 @@ func TestRemovesKeptQuotesOnlyWhereNoValueHasThem(t *testing.T) {
 	sasl := []string{"OUTBOXD_TABLES=a=outbox", "OUTBOXD_KAFKA_TLS=on", "OUTBOXD_KAFKA_SASL_MECHANISM=PLAIN", "OUTBOXD_KAFKA_SASL_USERNAME=u", "OUTBOXD_KAFKA_SASL_PASSWORD=p"}
 	for setting, want := range map[string]string{
 		`TOPIC_ROUTE_REGEX='\w+'`: `\w+`, `TOPIC_ROUTE_REGEX="it's"`: "it's", "TABLE_A_TOPIC_ROUTE_REPLACEMENT='$1.events'": "$1.events",
+		`TABLES='a="Outbox"'`: `a="Outbox"`, `TABLES="Outbox"`: `"Outbox"`,
 		"KAFKA_SASL_USERNAME='$ConnectionString'": "$ConnectionString",
 		"TOPIC_ROUTE_REGEX='a'|'b'":               "'a'|'b'", "KAFKA_SASL_USERNAME='relay'": "'relay'", "SOURCE_USER='$ConnectionString'": "'$ConnectionString'",
 	} {

@@ -67,7 +67,19 @@ func (c *Config) WithTable(name string) (*Config, error) {
 	return nil, fmt.Errorf("%q is not in OUTBOXD_TABLES", name)
 }
 
-const tablesSyntax = "[alias=][schema.]table[,…], where * matches any characters; quote a name with \"…\" or `…` if it has dots or, on Postgres, capitals"
+// TablesWith returns the value of OUTBOXD_TABLES in which some tables are replaced by others.
+func (c *Config) TablesWith(replacements map[source.TableName]source.TableName) string {
+	entries := make([]string, len(c.Tables))
+	for i, t := range c.Tables {
+		entries[i] = tenant.Quote(cmp.Or(replacements[t.TableName], t.TableName))
+		if t.Alias != "" {
+			entries[i] = t.Alias + "=" + entries[i]
+		}
+	}
+	return strings.Join(entries, ",")
+}
+
+const tablesSyntax = `[alias=][schema.]table[,…], where * matches any characters; a name with dots or, on Postgres, capitals needs two pairs of quotes, as in '"Sales"."Outbox"'`
 
 // maxPostgresIdentifierBytes is the length at which Postgres truncates an identifier.
 const maxPostgresIdentifierBytes = 63

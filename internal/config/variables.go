@@ -137,7 +137,7 @@ func connectorVariables() []Variable {
 		{
 			Name:        "OUTBOXD_DEAD_LETTER_TOPIC",
 			Default:     defaultDeadLetterTopic,
-			Description: "Topic for parked events. Connectors can share it.",
+			Description: "Topic for parked events. Connectors can share it, but old letters are easier to [delete](../operate/rejected-events.md#deleting-dead-letters) if they do not.",
 			kind:        checked("a topic name", func(c *Config) *string { return &c.DeadLetterTopic }, validTopic),
 		},
 		{
@@ -214,7 +214,7 @@ func sourceVariables() []Variable {
 		{
 			Name:        "OUTBOXD_TABLES",
 			Default:     "outbox",
-			Description: "List of outbox tables, each as `[alias=][schema.]table`. The schema defaults to the URL's, which on MySQL is its database. Put a name in double quotes or backquotes if it has dots or, on Postgres, capitals. In an unquoted name, `*` [matches any characters](../connect/tenants.md). An alias labels the table's metrics, and lets it have [its own mapping](../events/records.md#columns), as with `OUTBOXD_TABLE_ALIAS_COLUMN_ID`.",
+			Description: "List of outbox tables, each as `[alias=][schema.]table`. The schema defaults to the URL's, which on MySQL is its database. Put a name in double quotes or backquotes if it has dots or, on Postgres, capitals, and the whole value in single quotes: `'\"Outbox\"'`. In an unquoted name, `*` [matches any characters](../connect/tenants.md). An alias labels the table's metrics, and lets it have [its own mapping](../events/records.md#columns), as with `OUTBOXD_TABLE_ALIAS_COLUMN_ID`.",
 			kind: kind{tablesSyntax, func(c *Config, v string) (err error) {
 				c.Tables, err = parseTables(v, identifierRulesFor(c.Source))
 				return err

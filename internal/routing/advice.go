@@ -157,7 +157,8 @@ func ownSettings(c *config.Config, t *source.Table, lead string, fix fault.Advic
 	}
 
 	own := config.Table{Schema: t.Schema, Name: t.Name, Alias: aliasFor(t)}
-	steps := fault.Do("%s: put %s=%s first in OUTBOXD_TABLES.", lead, own.Alias, tenant.Quote(t.TableName))
+	listed := tenant.Quote(t.TableName)
+	steps := fault.Do("%s: put %s=%s first in OUTBOXD_TABLES%s.", lead, own.Alias, listed, tenant.KeepQuotes(listed))
 	if sharedPrefix != config.Prefix { // the pattern has an alias
 		steps = fault.Join(steps, fault.Do("Repeat each %s variable with the prefix %s.", sharedPrefix, own.VariablePrefix()))
 	}

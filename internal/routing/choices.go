@@ -56,11 +56,24 @@ func OpenChoices(c *config.Config, all, starting []*source.Table, pollerKey Poll
 func choicesOf(c *config.Config, router *transform.Router, t *source.Table, pollerKey PollerKey) (choices []Choice) {
 	event, prefix := c.EventOf(t.Schema, t.Name)
 	mapping, err := router.Describe(t)
-	if err != nil || hasPreset(event) {
+	if err != nil {
 		return nil
 	}
+	printed := map[string]bool{} // one statement can make the server send several columns
+	for _, column := range router.UnsentDefaults(t) {
+		fix := column.Fix.String()
+		if printed[fix] {
+			column.Fix = fault.Advice{}
+		}
+		printed[fix] = true
+		choices = append(choices, unsentChoice(prefix, t, column))
+	}
+	if hasPreset(event) {
+		return choices
+	}
+	asksForKey := slices.ContainsFunc(choices, func(choice Choice) bool { return choice.Variable == config.Prefix+keyVariable })
 	key, mayHavePoller := pollerKey(t)
-	if lacksKey(event, t, &mapping) {
+	if lacksKey(event, t, &mapping) && !asksForKey {
 		choices = append(choices, keyChoice(prefix, t, key, mayHavePoller))
 	}
 	// A topic that outboxd does not create is either intended, or its absence stops the first event.
@@ -78,6 +91,18 @@ func choicesOf(c *config.Config, router *transform.Router, t *source.Table, poll
 		}
 	}
 	return choices
+}
+
+// unsentChoice is for a column that looks as if it were published, but is not.
+func unsentChoice(prefix string, t *source.Table, column transform.UnsentDefault) Choice {
+	return Choice{
+		Table: t,
+		Found: fmt.Sprintf("column %q of table %s would be the %s, but the server does not send it, because it is %s",
+			column.Name, t, column.Role, column.Reason),
+		Fix:      fault.Join(column.Fix, fault.Do("To publish the events without %q, set %s.", column.Name, cmdline.Setting(column.Variable, column.Instead))),
+		Variable: config.Prefix + strings.TrimPrefix(column.Variable, prefix),
+		Default:  column.Instead,
+	}
 }
 
 func hasPreset(e *config.Event) bool { return e.Preset != "" && e.Preset != config.None }
@@ -190,7 +215,7 @@ func scoped(c *config.Config, all []*source.Table, alike []Choice) (merged []Cho
 			aliased[entry] = true
 			own := config.Table{Alias: aliasFor(choice.Table)}
 			listed := tenant.Quote(entry.TableName)
-			choice.Fix = fault.Join(fault.Do("%s: write %s=%s for it in OUTBOXD_TABLES.", lead, own.Alias, listed),
+			choice.Fix = fault.Join(fault.Do("%s: write %s=%s for it in OUTBOXD_TABLES%s.", lead, own.Alias, listed, tenant.KeepQuotes(listed)),
 				choice.Fix.Map(strings.NewReplacer(prefix, own.VariablePrefix()).Replace))
 		}
 		merged = append(merged, choice)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/source"
 )
@@ -100,5 +101,36 @@ func TestPollersKeyReplacesAGuess(t *testing.T) {
 		fix := OpenChoices(configtest.Load(t), tables, tables, func(*source.Table) (string, bool) { return key, true })[0].Fix
 		expect.Equal(t, "settings", strings.Join(fix.Commands(), " "), want)
 		expect.Lacks(t, "fix", fix.String(), "=partition_key")
+	}
+}
+
+func TestUnsentDefaultColumnNeedsAChoice(t *testing.T) {
+	t.Parallel()
+	const keyed = "outbox id aggregate_id payload"
+	for _, c := range []struct{ table, unsent, env, want string }{
+		{keyed, "aggregate_type", "", "OUTBOXD_COLUMN_AGGREGATE_TYPE=none"},
+		{keyed, "type", "", "OUTBOXD_COLUMN_EVENT_TYPE=none"},
+		{keyed, "type", "OUTBOXD_TABLES=a=outbox OUTBOXD_TABLE_A_TOPIC=orders", "OUTBOXD_TABLE_A_COLUMN_EVENT_TYPE=none"},
+		{"outbox id payload", "aggregateId", "", "OUTBOXD_COLUMN_AGGREGATE_ID=none"},
+		{keyed, "event_id", "", "OUTBOXD_COLUMN_ID=id"},
+		{keyed, "search_vector", "", ""},
+		{keyed, "event_id", "OUTBOXD_COLUMN_ID=id", ""},
+		{keyed, "aggregate_type", "OUTBOXD_TOPIC=orders OUTBOXD_HEADERS=id", ""},
+	} {
+		what := c.table + " without " + c.unsent + " under " + c.env
+		table := textTable(c.table)
+		table.Unsent = []source.UnsentColumn{{Name: c.unsent, Type: "text", Reason: "generated"}}
+		choicesUnder := func(env string) []Choice {
+			tables := []*source.Table{table}
+			return OpenChoices(configtest.Load(t, strings.Fields(env)...), tables, tables, noPoller)
+		}
+		expect.Equal(t, what+": choices after the fix", len(choicesUnder(c.env+" "+c.want)), 0)
+		if c.want == "" {
+			continue
+		}
+		choices := choicesUnder(c.env)
+		require.Equal(t, what+": choices", len(choices), 1)
+		expect.Contains(t, what, choices[0].Found, c.unsent, "generated")
+		expect.Contains(t, what+": fix", choices[0].Fix.String(), c.want)
 	}
 }

@@ -98,6 +98,7 @@ func (p *Parts) databaseConfig(validate func(*source.Table) error) database.Conf
 		OnUpdate:          source.OnUpdate(p.OnUpdate),
 		AddColumns:        p.FindNewColumns().AddTo,
 		WaitForVisibility: p.WaitForVisibility,
+		TablesWith:        p.TablesWith,
 	}
 	for _, t := range p.Tables {
 		cfg.Tables = append(cfg.Tables, t.TableName)

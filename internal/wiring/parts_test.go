@@ -76,6 +76,7 @@ func TestMySQLConfig(t *testing.T) {
 	got.AddColumns = nil
 	got.Columns = nil
 	got.TimeZone = nil
+	got.TablesWith = nil
 	want := mysql.Config{
 		URL: "mysql://relay@127.0.0.1:1/shop", Account: p.user.account, Name: "shop-a", Tables: []source.TableName{{Name: "a"}, {Schema: "b", Name: "C"}},
 		ServerID: 77, Place: mysql.PositionFile, Hold: 3 << 20, New: source.StartAuto, OnUpdate: source.UpdateStop,

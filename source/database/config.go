@@ -24,6 +24,8 @@ type Config struct {
 	Name string
 	// Tables are the outbox tables and patterns.
 	Tables []source.TableName
+	// TablesWith, if not nil, returns the value of OUTBOXD_TABLES with some of Tables replaced, for advice.
+	TablesWith func(replacements map[source.TableName]source.TableName) string
 	// Validate, if not nil, is called with the current definition of each outbox table before anything is read. An error
 	// prevents the start.
 	Validate func(*source.Table) error

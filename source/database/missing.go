@@ -52,10 +52,22 @@ func SuggestTable(err error, columns []CatalogColumn, defaultSchema string, conf
 		names = append(names, fmt.Sprintf("and %d more", more))
 	}
 
-	suggestion := fault.Do("The columns of an outbox were found in %s. To publish such a table, name it in OUTBOXD_TABLES.", strings.Join(names, ", "))
+	suggestion := fault.Do("The columns of an outbox were found in %s. To publish such a table, name it in OUTBOXD_TABLES%s.",
+		strings.Join(names, ", "), tenant.KeepQuotes(names...))
 	if len(names) == 1 && configured == 1 {
 		suggestion = fault.Do("Table %s has the columns of an outbox. If that is the one, set %s.", names[0], cmdline.Setting("OUTBOXD_TABLES", names[0]))
 	}
+	return suggest(err, suggestion)
+}
+
+// SuggestCapitals adds to err, a fault about a configured table that cannot be found, that one exists whose name differs
+// only in case. setting is the value of OUTBOXD_TABLES that names it.
+func SuggestCapitals(err error, found source.TableName, setting string) error {
+	return suggest(err, fault.Run(fmt.Sprintf("Table %s exists, and the case of its letters matters. To publish it, set:", tenant.Quote(found)),
+		cmdline.Setting("OUTBOXD_TABLES", setting)))
+}
+
+func suggest(err error, suggestion fault.Advice) error {
 	f := *fault.As(err)
 	f.Advice = fault.Join(suggestion, f.Advice)
 	return suggestionError{&f, suggestion}
@@ -68,7 +80,7 @@ type suggestionError struct {
 
 func (e suggestionError) Unwrap() error { return e.error }
 
-// TableSuggestion returns what SuggestTable has added to err.
+// TableSuggestion returns what SuggestTable or SuggestCapitals has added to err.
 func TableSuggestion(err error) (_ fault.Advice, ok bool) {
 	e, ok := errors.AsType[suggestionError](err)
 	return e.suggestion, ok

@@ -17,6 +17,15 @@ func Quote(n source.TableName) string {
 	return quotePart(n.Schema) + "." + quotePart(n.Name)
 }
 
+// KeepQuotes returns the end of a sentence that advises adding names to OUTBOXD_TABLES. It is "" unless they have
+// double quotes, which a shell or an env file would otherwise remove.
+func KeepQuotes(names ...string) string {
+	if !strings.Contains(strings.Join(names, ""), `"`) {
+		return ""
+	}
+	return ", with single quotes around the whole value"
+}
+
 func quotePart(part string) string {
 	switch {
 	case strings.Contains(part, Wildcard): // in quotes, * would stand for itself

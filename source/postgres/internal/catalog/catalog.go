@@ -30,6 +30,8 @@ type Conn struct {
 	Objects
 	// Zones caches the time zones of the application's sessions, which take a connection to find.
 	Zones []*time.Location
+	// Outboxes are the connector's tables, if they were resolved in this session. Only advice depends on them.
+	Outboxes []pgsql.Table
 	// Release, if not nil, is what Close does instead of closing the connection.
 	Release func()
 

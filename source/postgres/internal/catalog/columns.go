@@ -15,12 +15,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// UnpublishedColumn is a column that the stream does not include. Its Fix is an alternative to other steps.
-type UnpublishedColumn struct {
-	Name, Reason string
-	Fix          fault.Advice
-}
-
 // attribute is a column as the catalog and the publication describe it.
 type attribute struct {
 	Name          string
@@ -39,7 +33,8 @@ func (c *Conn) attributes(ctx context.Context, t pgsql.Table) ([]attribute, map[
 	//  1. Before PostgreSQL 18 a generated column is never published, although version 15 lists it in attnames.
 	//  2. An ordinary column is published if no publication has a column list. This usually spares reading
 	//     pg_publication_tables, which lists every published table.
-	//  3. Otherwise the publication decides. If it lacks the table, the ordinary columns count as published.
+	//  3. Otherwise the publication decides. If it lacks the table, the columns count as published that it would
+	//     have once the table is added.
 	dialect := c.dialect()
 	query := `
 		SELECT a.attname,
@@ -56,7 +51,8 @@ func (c *Conn) attributes(ctx context.Context, t pgsql.Table) ([]attribute, map[
 		            ELSE coalesce((SELECT ` + dialect.listsColumn + ` FROM pg_publication_tables p
 		                           WHERE p.pubname = $3 AND p.schemaname = n.nspname AND p.tablename = c.relname
 		                           LIMIT 1),
-		                          a.attgenerated = '')
+		                          a.attgenerated = '' OR a.attgenerated = 's' AND EXISTS (
+		                            SELECT FROM pg_publication p WHERE pubname = $3 AND to_jsonb(p)->>'pubgencols' = 's'))
 		       END
 		FROM pg_attribute a
 		JOIN pg_class c ON c.oid = a.attrelid
@@ -76,27 +72,21 @@ func (c *Conn) attributes(ctx context.Context, t pgsql.Table) ([]attribute, map[
 	return columns, bases, err
 }
 
-// Describe returns a table as the stream will describe it, and the columns that are left out. Generated columns are
-// sent only since PostgreSQL 18 and only if the publication enables them. A publication that outboxd did not create may
-// also have a column list.
-func (c *Conn) Describe(ctx context.Context, t pgsql.Table) (*source.Table, []UnpublishedColumn, error) {
+// Describe returns a table as the stream will describe it. Generated columns are sent only since PostgreSQL 18 and only
+// if the publication enables them. A publication that outboxd did not create may also have a column list.
+func (c *Conn) Describe(ctx context.Context, t pgsql.Table) (*source.Table, error) {
 	columns, bases, err := c.attributes(ctx, t)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if len(columns) == 0 && !c.Tenants.Has(t) {
 		if err := c.requireColumnless(ctx, t); err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 	}
 
 	table := &source.Table{Schema: t.Schema, Name: t.Name}
-	var unpublished []UnpublishedColumn
 	for _, col := range columns {
-		if !col.Published {
-			unpublished = append(unpublished, col.explainUnpublished(c.Publication))
-			continue
-		}
 		base := bases[col.TypeOID]
 		switch base { // the stream names a domain, such as lo, by its base type
 		case pgtype.OIDOID:
@@ -104,12 +94,16 @@ func (c *Conn) Describe(ctx context.Context, t pgsql.Table) (*source.Table, []Un
 		case pgtype.JSONBOID:
 			col.Type = "jsonb"
 		}
-		table.Columns = append(table.Columns, source.Column{
-			Name:    col.Name,
-			Type:    col.Type,
-			Kind:    pgoutput.KindOf(base),
-			NotNull: col.NotNull,
-		})
+		column := source.Column{Name: col.Name, Type: col.Type, Kind: pgoutput.KindOf(base), NotNull: col.NotNull}
+		if col.Published {
+			table.Columns = append(table.Columns, column)
+			continue
+		}
+		unsent := source.UnsentColumn{Column: column}
+		if unsent.Reason, unsent.Fix, err = c.explainUnsent(ctx, t, col); err != nil {
+			return nil, err
+		}
+		table.Unsent = append(table.Unsent, unsent)
 	}
 	if slices.ContainsFunc(columns, func(col attribute) bool { return !col.Published && col.Generated == "" }) {
 		if c.columnLists == nil {
@@ -117,7 +111,7 @@ func (c *Conn) Describe(ctx context.Context, t pgsql.Table) (*source.Table, []Un
 		}
 		c.columnLists[t] = table
 	}
-	return table, unpublished, nil
+	return table, nil
 }
 
 // ColumnList returns the quoted names of a table's published columns, if Describe has found that the publication leaves
@@ -148,23 +142,40 @@ func (c *Conn) requireColumnless(ctx context.Context, t pgsql.Table) error {
 	return c.droppedError(t)
 }
 
-// explainUnpublished says why the publication leaves the column out, and how to include it.
-func (a attribute) explainUnpublished(publication string) UnpublishedColumn {
-	quoted := pgsql.Quote(publication)
-	column := UnpublishedColumn{Name: a.Name}
+// explainUnsent says why the publication leaves a column of t out, and how to include it.
+func (c *Conn) explainUnsent(ctx context.Context, t pgsql.Table, a attribute) (reason string, fix fault.Advice, err error) {
+	const notListed, generated = "not in the publication's column list", "generated"
+	publication := pgsql.Quote(c.Publication)
+	addToList := fault.Do("To have the server send %q, add it to the table's column list in publication %s.", a.Name, publication)
 	switch {
-	case a.Generated == "s" && a.ServerVersion >= 180000:
-		column.Reason = "generated"
-		column.Fix = fault.SQL(fmt.Sprintf("Or, for %q:", a.Name),
-			fmt.Sprintf("ALTER PUBLICATION %s SET (publish_generated_columns = stored)", quoted))
-	case a.Generated != "":
-		column.Reason = "generated"
-		column.Fix = fault.Do("Or, for %q: make it an ordinary column that a trigger fills.", a.Name)
-	default:
-		column.Reason = "not in the publication's column list"
-		column.Fix = fault.Do("Or, for %q: remove the table's column list from publication %s.", a.Name, quoted)
+	case a.Generated == "":
+		return notListed, addToList, nil
+	case a.Generated != "s" || a.ServerVersion < 180000:
+		return generated, fault.Do("To have the server send %q, make it an ordinary column that a trigger fills.", a.Name), nil
 	}
-	return column
+
+	const query = `SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = $1),
+		EXISTS (SELECT FROM pg_publication p JOIN pg_publication_rel r ON r.prpubid = p.oid
+		        WHERE p.pubname = $1 AND r.prrelid = to_regclass($2) AND r.prattrs IS NOT NULL)`
+	var exists, hasList bool
+	if err := c.QueryRow(ctx, query, c.Publication, t.String()).Scan(&exists, &hasList); err != nil {
+		return "", fix, client.Wrap(err, "look up publication %s", publication)
+	}
+	if hasList { // it overrides the publication's option
+		return notListed, addToList, nil
+	}
+	const lead = "To have the server send generated columns, run:"
+	enable := fmt.Sprintf("ALTER PUBLICATION %s SET (publish_generated_columns = stored)", publication)
+	if exists {
+		return generated, fault.Join(fault.SQL(lead, enable),
+			fault.Do("If the connector has started before, it then stops until you run `outboxd recover`.")), nil
+	}
+	tables := c.Outboxes
+	if !slices.Contains(tables, t) {
+		tables = append(slices.Clip(tables), t)
+	}
+	create, err := c.PlanPublication(ctx, tables)
+	return generated, fault.SQL(lead, create, enable), err
 }
 
 // BaseTypes maps each domain to its innermost base type and every other type to itself. It omits types that do not

@@ -61,7 +61,7 @@ func (c *Conn) resolveTable(ctx context.Context, t pgsql.Table, connector string
 		return name, false, fault.New(fault.CodeTableMissing, fault.ExitConfig, nil,
 			fmt.Sprintf("table %s does not exist in database %q", t, c.Database()),
 			fault.Do("If the application's migrations create the table, start outboxd again after they have run."),
-			fault.Do(`Otherwise check the database in OUTBOXD_SOURCE_URL, then create the table, or correct OUTBOXD_TABLES (quote a name with capitals or dots: "My Outbox").`),
+			fault.Do(`Otherwise check the database in OUTBOXD_SOURCE_URL, then create the table, or correct OUTBOXD_TABLES. A name with capitals or dots needs two pairs of quotes: '"My Outbox"'.`),
 			fault.Do("If the table was renamed, set OUTBOXD_NAME=%s to keep the connector's name.", cmdline.ShellQuote(connector)))
 	case len(matches) > 1:
 		return name, false, fault.Config(fault.CodeConfig, "Add the schema in OUTBOXD_TABLES.", nil,

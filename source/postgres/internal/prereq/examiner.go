@@ -53,13 +53,13 @@ func (e Examiner) RequireUsable(ctx context.Context, db *catalog.Conn, t pgsql.T
 
 // requireColumns checks that t's columns suit the configuration.
 func (e Examiner) requireColumns(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
-	table, unpublished, err := db.Describe(ctx, t) // unpublished are columns that the log omits
+	table, err := db.Describe(ctx, t)
 	if err != nil {
 		return err
 	}
 	err = e.roster.Validate(table)
 	if fault.As(err) != nil {
-		return mentionUnpublished(err, unpublished)
+		return mentionUnsent(err, table.Unsent)
 	}
 	return err
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -114,7 +115,7 @@ func (in *Inspector) CheckServer(ctx context.Context, db *catalog.Conn) (warning
 func (in *Inspector) LoadAndCheckTables(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
 	tables, partitioned, err := db.ResolveTables(ctx, in.tables.Configured(), in.cfg.Name)
 	if err != nil {
-		return nil, db.SuggestTable(ctx, err, in.tables.Configured())
+		return nil, db.SuggestTable(ctx, err, in.tables.Configured(), in.cfg.TablesWith)
 	}
 	if err := db.RejectHypertables(ctx, tables); err != nil {
 		return nil, err
@@ -124,6 +125,7 @@ func (in *Inspector) LoadAndCheckTables(ctx context.Context, db *catalog.Conn) (
 		return nil, err
 	}
 	in.tables.Set(slices.Concat(tables, tenants.Names()))
+	db.Outboxes = in.tables.All()
 	if partitioned && db.IsPostgres14() { // always warn, because the catalog does not show whether this has happened
 		warnings = append(warnings, preflight.Warn("pg.partitions",
 			"an outbox table is partitioned, and PostgreSQL 14 can silently skip the rows of a partition that is created, written to and attached in one transaction",
@@ -133,7 +135,7 @@ func (in *Inspector) LoadAndCheckTables(ctx context.Context, db *catalog.Conn) (
 		return warnings, nil
 	}
 	for _, t := range tables {
-		table, unpublished, err := db.Describe(ctx, t) // unpublished are the columns that the stream omits
+		table, err := db.Describe(ctx, t)
 		if err != nil {
 			return nil, err
 		}
@@ -145,13 +147,13 @@ func (in *Inspector) LoadAndCheckTables(ctx context.Context, db *catalog.Conn) (
 			err = fault.Config(fault.CodeTableUnusable, "See the OUTBOXD_COLUMN_… variables.", err,
 				"the columns of %s do not match the configuration", table)
 		}
-		return nil, mentionUnpublished(err, unpublished)
+		return nil, mentionUnsent(err, table.Unsent)
 	}
 	return warnings, nil
 }
 
-// mentionUnpublished adds to a fault the columns that the table has but the stream omits.
-func mentionUnpublished(err error, columns []catalog.UnpublishedColumn) error {
+// mentionUnsent adds to a fault the columns that the table has but the stream omits.
+func mentionUnsent(err error, columns []source.UnsentColumn) error {
 	if len(columns) == 0 {
 		return err
 	}
@@ -159,7 +161,10 @@ func mentionUnpublished(err error, columns []catalog.UnpublishedColumn) error {
 	names := make([]string, len(columns))
 	for i, c := range columns {
 		names[i] = fmt.Sprintf("column %q (%s)", c.Name, c.Reason)
-		f.Add(c.Fix)
+		sameFix := func(earlier source.UnsentColumn) bool { return earlier.Fix.String() == c.Fix.String() }
+		if !slices.ContainsFunc(columns[:i], sameFix) {
+			f.Add(c.Fix)
+		}
 	}
 	f.Add(fault.Detail("The replication stream does not include %s.", strings.Join(names, ", ")))
 	return &f

@@ -158,6 +158,6 @@ func (r *Reader) Definition(ctx context.Context, name source.TableName) (*source
 		return nil, err
 	}
 	defer db.Close()
-	described, _, err := db.Describe(ctx, pgsql.Table(name))
+	described, err := db.Describe(ctx, pgsql.Table(name))
 	return described, err
 }

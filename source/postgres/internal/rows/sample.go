@@ -47,7 +47,7 @@ func (r *Reader) sample(ctx context.Context, read func([]pgsql.Table, sampleOpen
 
 func (r *Reader) openSampled(ctx context.Context, db *catalog.Conn, t pgsql.Table) (s listing.Sampled, _ error) {
 	wrap := func(err error) error { return client.Wrap(err, "read the newest row of %s", t) }
-	described, _, err := db.Describe(ctx, t)
+	described, err := db.Describe(ctx, t)
 	if err != nil {
 		return s, wrap(err)
 	}

@@ -108,7 +108,7 @@ func (l *LateRows) hasAllRows(ctx context.Context, view *catalog.Conn, t pgsql.T
 
 // selectKey returns the select list of the columns that identify a row of t.
 func (l *LateRows) selectKey(ctx context.Context, view *catalog.Conn, t pgsql.Table) (string, error) {
-	table, _, err := view.Describe(ctx, t)
+	table, err := view.Describe(ctx, t)
 	if err != nil {
 		return "", err
 	}

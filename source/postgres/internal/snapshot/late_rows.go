@@ -60,7 +60,7 @@ func identifyRows(ctx context.Context, db *catalog.Conn, t snapshot.Table) (id r
 	if err != nil {
 		return id, err
 	}
-	published, _, err := db.Describe(ctx, session.TableOf(t))
+	published, err := db.Describe(ctx, session.TableOf(t))
 	if err != nil {
 		return id, err
 	}

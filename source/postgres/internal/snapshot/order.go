@@ -93,7 +93,7 @@ func (s *Snapshotter) chooseOrder(ctx context.Context, db *catalog.Conn, t pgsql
 
 // checkTies is ordering.TieSample.Check for the rows in from.
 func (s *Snapshotter) checkTies(ctx context.Context, db *catalog.Conn, t pgsql.Table, from string, order ordering.Order) error {
-	described, _, err := db.Describe(ctx, t)
+	described, err := db.Describe(ctx, t)
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (c Config) TableInfo(ctx context.Context, db *catalog.Conn, t pgsql.Table) 
 	if err != nil {
 		return ordering.TableInfo{}, err
 	}
-	table, _, err := db.Describe(ctx, t)
+	table, err := db.Describe(ctx, t)
 	if err != nil {
 		return ordering.TableInfo{}, err
 	}

@@ -30,7 +30,7 @@ type viewReader struct {
 func (r *viewReader) ReadTable(ctx context.Context, t snapshot.Table, where string, w *snapshot.Writer) error {
 	db := r.view.db
 	name := session.TableOf(t)
-	described, _, err := db.Describe(ctx, name)
+	described, err := db.Describe(ctx, name)
 	if err != nil {
 		return err
 	}

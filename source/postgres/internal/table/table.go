@@ -32,7 +32,7 @@ type Outbox struct {
 
 // Describe reads a table's definition from the catalog.
 func Describe(ctx context.Context, db *catalog.Conn, name pgsql.Table, choose Chooser) (Outbox, error) {
-	described, _, err := db.Describe(ctx, name)
+	described, err := db.Describe(ctx, name)
 	if err != nil {
 		return Outbox{}, err
 	}
