@@ -129,7 +129,20 @@ func (p *process) listParked(ctx context.Context, _ string) error {
 	if len(entries) > maxListedFixes {
 		b.WriteString("For the fix of another entry, run: outboxd parked show ID\n")
 	}
-	return p.printResult(entries, cmp.Or(b.String(), nothingParked))
+	if err := p.printResult(entries, cmp.Or(b.String(), nothingParked)); err != nil || p.json {
+		return err
+	}
+	return p.print(p.finishedLettersText(ctx))
+}
+
+// finishedLettersText returns the hint that dead letters can be deleted, or "". The list is complete without it, so an
+// error is ignored.
+func (p *process) finishedLettersText(ctx context.Context) string {
+	var hint fault.Advice
+	if err := p.client().get(ctx, "parked-finished", nil, &hint); err != nil || hint.Found == "" {
+		return ""
+	}
+	return "\n" + display.Wrap("Tip: "+hint.Found+".") + display.Format(hint.Fix)
 }
 
 const (

@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
+	"github.com/outboxd/outboxd/source"
 )
 
 // These are plain values that callers supply or display.
@@ -128,6 +129,19 @@ func (s *State) Recorded(table string) bool {
 func (s *State) RecordsDrops(table string) bool {
 	precedesLedger := func(e Exclusion) bool { return e.Kind == ledger.Unverified && !e.Accepted }
 	return s.Recorded(table) && !slices.ContainsFunc(s.Exclusions(table), precedesLedger)
+}
+
+// MayBeUnpublished reports whether an event that was read, and is not parked, may have stayed unpublished, as a dropped
+// one has. Its row need not exist.
+func (s *State) MayBeUnpublished(table string, id []byte, commitAt time.Time) bool {
+	if !s.Recorded(table) || len(id) == 0 {
+		return true
+	}
+	return slices.ContainsFunc(s.Exclusions(table), func(e Exclusion) bool {
+		membership := e.Rows.Contains(id, commitAt)
+		// That the event was read outweighs a mere bound of the rows that were left out.
+		return membership == source.Member || (membership == source.MaybeMember && e.Kind != ledger.LeftOut)
+	})
 }
 
 // Exclusions returns the exclusions of a table. They must not be modified.

@@ -53,7 +53,7 @@ func startServerChecks(ctx context.Context, steps *ahead.Group, p *wiring.Parts,
 		if s.brokersAreDown() || (!p.PublishesToKafka() && s.store().unreachable()) {
 			return nil
 		}
-		return append(autoCreateWarning(ctx, p), kafkaWarnings(ctx, p, s.loaded)...)
+		return slices.Concat(autoCreateWarning(ctx, p), kafkaWarnings(ctx, p, s.loaded), finishedLetters(ctx, p, s.loaded))
 	})
 	s.eventACLs = ahead.Start(steps, func() []preflight.Result {
 		if !s.kafkaWorks() {
@@ -143,4 +143,13 @@ func checkDeadLetters(ctx context.Context, p *wiring.Parts) []preflight.Result {
 		}
 	}
 	return results
+}
+
+// finishedLetters returns a tip if dead letters can be deleted. Other checks report a topic that cannot be read.
+func finishedLetters(ctx context.Context, p *wiring.Parts, load checkpointLoader) []preflight.Result {
+	hint, _ := p.FinishedLettersHint(ctx, load)
+	if hint.Found == "" {
+		return nil
+	}
+	return []preflight.Result{preflight.Caveat("kafka.finished_letters", hint.Found, hint.Fix.Advice())}
 }

@@ -6,10 +6,13 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/server/admin"
+	"github.com/outboxd/outboxd/internal/wiring"
 )
 
 // ParkedEntry is a group of events that wait in the dead-letter topic.
@@ -79,6 +82,9 @@ func (r *ParkedResults) addFailure(err error) {
 // maxShownEvents limits ParkedDetails.Letters.
 const maxShownEvents = 100
 
+// finishedLettersTimeout limits how long a hint waits for the brokers.
+const finishedLettersTimeout = 10 * time.Second
+
 func (c commands) listParked(ctx context.Context, _ admin.Call, _ struct{}) ([]ParkedEntry, error) {
 	if err := c.engine.RequireCheckpoint(); err != nil {
 		return nil, err
@@ -88,6 +94,20 @@ func (c commands) listParked(ctx context.Context, _ admin.Call, _ struct{}) ([]P
 		entries = append(entries, parkedEntry(parked[i], fix))
 	}
 	return entries, nil
+}
+
+// finishedLettersAction returns the hint that follows the list. It goes by the saved checkpoint, which a restart would
+// use, rather than by the engine's.
+func finishedLettersAction(p *wiring.Parts) admin.Action {
+	return readOnlyAction("parked-finished", func(ctx context.Context, _ admin.Call, _ struct{}) (fault.Advice, error) {
+		ctx, cancel := context.WithTimeout(ctx, finishedLettersTimeout)
+		defer cancel()
+		return p.FinishedLettersHint(ctx, func() (checkpoint.Checkpoint, error) {
+			store := p.NewStore(zap.NewNop())
+			defer store.Close() //nolint:errcheck // it was only read
+			return store.Load(ctx)
+		})
+	})
 }
 
 func (c commands) showParked(ctx context.Context, _ admin.Call, a ParkedArguments) (ParkedDetails, error) {

@@ -83,7 +83,7 @@ func serverConfig(
 		Delivery:    c.Delivery,
 		ViewToken:   c.HTTPViewToken,
 		ActionToken: c.HTTPToken,
-		Actions:     actions(c, e, fixes, log),
+		Actions:     append(actions(c, e, fixes, log), finishedLettersAction(p)),
 		Metrics:     metrics,
 		Hosts:       c.HTTPHosts,
 		Log:         log,

@@ -1,6 +1,7 @@
 package kafkaconn
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -56,6 +57,13 @@ func (c Cluster) AlterCommand(topic string, settings ...string) string {
 // RepairCommand returns the shell command that applies the required settings to an existing topic.
 func (c Cluster) RepairCommand(s TopicSpec) string {
 	return c.AlterCommand(s.Name, assignments(s.Required)...)
+}
+
+// DeleteRecordsCommand returns the shell command that deletes a partition's records before an offset.
+func (c Cluster) DeleteRecordsCommand(topic string, partition int32, before int64) string {
+	// A topic's name has no character that Go and JSON quote differently.
+	offsets := fmt.Sprintf(`{"version":1,"partitions":[{"topic":%q,"partition":%d,"offset":%d}]}`, topic, partition, before)
+	return "echo " + shellWord(offsets) + " | " + c.Command("kafka-delete-records.sh", "--offset-json-file", "/dev/stdin")
 }
 
 // assignments returns the settings as NAME=VALUE, sorted by name.

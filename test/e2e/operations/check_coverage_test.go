@@ -30,12 +30,13 @@ var fixTests = map[string]string{
 	"kafka.acl.idempotent_write": "TestPrintedCommandsGrantTheACLs", "kafka.transactional_id": "TestPrintedCommandsGrantTheACLs",
 	"kafka.create_topics": "TestOnlyCheckMentionsBrokerAutoCreation", "kafka.replication": "TestCreatedTopicsUseConfiguredReplicationFactor", "record.timestamp": "TestTimestampZoneCorrectsLocalTimes",
 	"kafka.checkpoint_segments": "TestPrintedFixShrinksCheckpointSegments", "kafka.parked_events": "TestMistypedDeadLetterTopicIsReported", "kafka.dead_letter_settings": "TestUnreadableDeadLetterSettingsAreFlagged",
-	"kafka.compression": "TestCodecOfExistingTopicIsNamed",
-	"kafka.partitioner": "TestPartitionerOfExistingTopicIsNamed",
-	"pg.partitions":     "", // the fix is another server version
-	"mysql.proxy":       "", // the fix is another address
-	"kafka.version":     "", // the fix is newer brokers
-	"kafka.config":      "TestCheckPredictsTheStart",
+	"kafka.finished_letters": "TestPrintedCommandDeletesFinishedLetters",
+	"kafka.compression":      "TestCodecOfExistingTopicIsNamed",
+	"kafka.partitioner":      "TestPartitionerOfExistingTopicIsNamed",
+	"pg.partitions":          "", // the fix is another server version
+	"mysql.proxy":            "", // the fix is another address
+	"kafka.version":          "", // the fix is newer brokers
+	"kafka.config":           "TestCheckPredictsTheStart",
 
 	"pg.wal_limit":   "TestWALLimitIsOneLineWithAWorkingFix",
 	"pg.connections": "TestConnectionLimitIsChecked", "mysql.connections": "TestConnectionLimitIsChecked",

@@ -145,7 +145,7 @@ func followProductionPage(t *testing.T, m *machine) (*harness.Outbox, harness.Pa
 		// Other tests share the broker.
 		"USERNAME=outboxd", "USERNAME="+kafkaUser,
 		"outboxd.checkpoints", harness.NewCheckpointTopic(t),
-		"outbox.dead-letter", deadLetters,
+		"shop-outbox.dead-letter", deadLetters,
 	)
 
 	ca := harness.NewAuthority(t)

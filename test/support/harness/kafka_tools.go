@@ -33,6 +33,7 @@ func RunKafkaCommand(t testing.TB, command string) string {
 		"kafka-acls.sh":             "AclCommand",
 		"kafka-configs.sh":          "ConfigCommand",
 		"kafka-console-consumer.sh": "consumer.ConsoleConsumer",
+		"kafka-delete-records.sh":   "DeleteRecordsCommand",
 		"kafka-topics.sh":           "TopicCommand",
 		"kafka-transactions.sh":     "TransactionsCommand",
 	}
@@ -57,8 +58,8 @@ func toolClass(t testing.TB, class string) string {
 	t.Helper()
 	version := RequireEnv(t, "OUTBOXD_TEST_KAFKA_VERSION")
 	writtenInScala := map[string][]string{
-		"2.8": {"AclCommand", "ConfigCommand", "TopicCommand", "consumer.ConsoleConsumer"},
-		"3.5": {"AclCommand", "ConfigCommand", "TopicCommand", "consumer.ConsoleConsumer"},
+		"2.8": {"AclCommand", "ConfigCommand", "DeleteRecordsCommand", "TopicCommand", "consumer.ConsoleConsumer"},
+		"3.5": {"AclCommand", "ConfigCommand", "DeleteRecordsCommand", "TopicCommand", "consumer.ConsoleConsumer"},
 		"3.9": {"AclCommand", "ConfigCommand"},
 	}
 	if slices.Contains(writtenInScala[version], class) {
