@@ -29,7 +29,9 @@ func printedDeletion(f *e2e.Fixture) string {
 	}
 	report := f.Run(0, "check")
 	expect.Equal(f.T, "status of the hint as a problem", e2e.ProblemIn(report, "kafka.finished_letters").Status, "")
-	expect.Equal(f.T, "command of parked list", find(f.Run(0, "parked", "list")), find(report))
+	list := f.Run(0, "parked", "list")
+	f.T.Log(list)
+	expect.Equal(f.T, "command of parked list", find(list), find(report))
 	return find(report)
 }
 
@@ -74,7 +76,7 @@ func keysOf(t *testing.T, topic string) string {
 	for _, r := range harness.Records(t, topic) {
 		keys = append(keys, string(r.Key))
 	}
-	return strings.Join(keys, " ")
+	return strings.Join(keys, ",")
 }
 
 // publishedIDs returns the ids of an aggregate's records, in order.
@@ -132,14 +134,14 @@ func TestPrintedCommandDeletesFinishedLetters(t *testing.T) {
 			expect.Equal(t, "command after the deletion", printedDeletion(f), "")
 		}
 		p = f.StartActive()
-		deleteAsPrinted("parked parked dropped dropped behind behind")
+		deleteAsPrinted("parked,parked,dropped,dropped,behind,behind")
 		p.Stop(t)
 
 		p = f.StartActive()
 		f.Verify(0, "--wait").RequireCounts(t, "on the truncated topic", map[string]int{"parked": 2, "skipped": 2})
 		f.Run(0, "parked", "release", entry("parked"), "--yes")
 		expect.Equal(t, "order of the released events", publishedIDs(f, "parked"), "3 4")
-		deleteAsPrinted("dropped dropped behind behind")
+		deleteAsPrinted("dropped,dropped,behind,behind")
 
 		// The manual's way for the others.
 		steps := strings.NewReplacer("outbox.dead-letter", topic, "kafka:9092", harness.Brokers(t)[0]).
@@ -190,7 +192,7 @@ func TestFirstStartAfterTeardownOnATruncatedTopic(t *testing.T) {
 	p.Stop(t)
 
 	f.Run(0, "teardown", "--yes")
-	expect.Equal(t, "keys of the letter and the note", keysOf(t, topic), "dropped ")
+	expect.Equal(t, "keys of the letter and the note", keysOf(t, topic), "dropped,")
 	p = f.StartActive("OUTBOXD_START=" + harness.DatedNow)
 	f.CommitEvent("again", 1)
 	f.WaitKey("again")

@@ -50,7 +50,7 @@ func describeRecords(f *e2e.Fixture, topic string, n int) string {
 		}
 		records = append(records, text)
 	}
-	return strings.Join(records, " ")
+	return strings.Join(records, ",")
 }
 
 // requireWholeRecords publishes the table's event by the snapshot, and another by the stream.
@@ -59,7 +59,7 @@ func requireWholeRecords(f *e2e.Fixture) {
 	f.Run(0, "check")
 	p := f.StartActive()
 	insertPayload(f, 2)
-	expect.Equal(f.T, "records", describeRecords(f, f.Topics[0], 2), "order-7:made order-7:made")
+	expect.Equal(f.T, "records", describeRecords(f, f.Topics[0], 2), "order-7:made,order-7:made")
 	f.Verify(0, "--wait")
 	p.Stop(f.T)
 }
@@ -126,7 +126,7 @@ func TestUnsentColumnsCanBeLeftOut(t *testing.T) {
 			insertPayload(f, 3)
 			f.LosePosition()
 			f.Run(0, "recover", "--yes")
-			expect.Equal(t, "the records of the snapshot, the stream and the recovery", describeRecords(f, topic, 3), "1 2 3")
+			expect.Equal(t, "the records of the snapshot, the stream and the recovery", describeRecords(f, topic, 3), "1,2,3")
 			f.Verify(0)
 			f.RequirePurge(3, nil)
 		})
