@@ -35,8 +35,9 @@ func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Re
 		case saved.Refused.HasReusedID():
 			return fault.New(fault.CodeConfig, fault.ExitConfig, nil, "an event with a reused id cannot be skipped, because the next ones have published ids too", reusedids.NewIDsFix, reusedids.PublishFix)
 		case !cmdline.SameEvent(saved.Refused.ID, id):
-			return fault.Config(fault.CodeConfig, "Pass the id that `outboxd checkpoint show` prints.", nil,
-				"publishing stopped at event %q, not at %.64q", cmdline.EventID(saved.Refused.ID), id)
+			return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
+				fmt.Sprintf("publishing stopped at event %q, not at %.64q", cmdline.EventID(saved.Refused.ID), id),
+				fault.Run("To skip that event, run:", cmdline.SkipCommand(saved.Refused.ID)))
 		}
 
 		skipped = *saved.Refused

@@ -153,7 +153,7 @@ func checkControl(cmd, previous *command, s *Status) error {
 	case cmd.kind == cmdSkip && !cmdline.SameEvent(s.StoppedAt.ID, cmd.eventID):
 		return wrongState(nil,
 			fmt.Sprintf("publishing stopped at event %q, not at %.64q", cmdline.EventID(s.StoppedAt.ID), cmd.eventID),
-			fault.Do("Use the id shown by `outboxd status`."))
+			fault.Run("To skip that event, run:", cmdline.SkipCommand(s.StoppedAt.ID)))
 	default:
 		return nil
 	}

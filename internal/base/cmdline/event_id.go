@@ -27,6 +27,9 @@ func SameEvent(a, b string) bool {
 
 // spellsBinaryID reports whether text is a UUID or 0x… for the bytes of id, which is raw or as EventID returns it.
 func spellsBinaryID(text, id string) bool {
+	if id == "" {
+		return text == emptyID
+	}
 	raw, ok := BinaryID(text)
 	return ok && (string(raw) == id || EventID(raw) == id)
 }
@@ -51,5 +54,17 @@ func UUIDBytes(text string) ([]byte, bool) {
 	return raw, err == nil
 }
 
+// emptyID is how an operator types an event ID that is empty or unknown: as hexadecimal without digits. A command takes
+// an empty argument for a missing one.
+const emptyID = "0x"
+
+// EventArgument returns an event ID as an argument of a printed command.
+func EventArgument(id string) string {
+	if id == "" {
+		id = emptyID
+	}
+	return ShellQuote(EventID(id))
+}
+
 // SkipCommand returns the command that skips the event, without its optional flags.
-func SkipCommand(id string) string { return "outboxd skip --id " + ShellQuote(EventID(id)) }
+func SkipCommand(id string) string { return "outboxd skip --id " + EventArgument(id) }

@@ -118,7 +118,7 @@ func suggestedCommands(in Instance) []Command {
 	if len(commands) == 0 { // the fix is not a shell command; afterwards the operator need not wait for the retry
 		commands = append(commands, Command{"outboxd resume", "retries now, but changed variables need a restart"})
 	}
-	if in.StoppedAt != nil && in.StoppedAt.ID != "" && !in.StoppedAt.HasReusedID() {
+	if in.StoppedAt != nil && !in.StoppedAt.HasReusedID() {
 		commands = append(commands, Command{cmdline.SkipCommand(in.StoppedAt.ID), "skips the event"})
 	}
 	return commands
