@@ -62,6 +62,6 @@ func (c *Connector) Status() Status {
 		EventsRead:      s.EventsRead,
 		EventsDelivered: s.EventsDelivered,
 		EventsInFlight:  s.InFlightEvents,
-		EventsParked:    s.ParkedEvents,
+		EventsParked:    s.ParkedEvents + s.DelayedEvents,
 	}
 }

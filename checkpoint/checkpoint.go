@@ -115,7 +115,7 @@ type Paused struct {
 // event without a key. Later events of a parked aggregate or topic are parked too, which preserves their order.
 type Parked struct {
 	ID     string `json:"id"`              // see ParkedID
-	Topic  string `json:"topic,omitempty"` // the events' destination; empty if unknown
+	Topic  string `json:"topic,omitempty"` // the events' destination, or an AnyTopicOf; empty if unknown
 	Key    []byte `json:"key,omitzero"`    // the aggregate's key, possibly empty; nil for a topic or a single event
 	Whole  bool   `json:"whole,omitempty"` // the whole topic is parked
 	Event  string `json:"event"`           // id of the first rejected event
@@ -137,6 +137,27 @@ func (p Parked) Equal(o Parked) bool {
 	sameCause := p.Event == o.Event && p.Table == o.Table && p.Reason == o.Reason && p.Detail == o.Detail && p.Early == o.Early
 	sameEvents := p.Since.Equal(o.Since) && p.Events == o.Events && p.Next == o.Next && p.Last == o.Last
 	return sameOwner && sameCause && sameEvents
+}
+
+// AnyTopicOf returns the Parked.Topic of an entry whose first event has an unusable topic name. The fix gives the
+// aggregate another topic, so later events wait by their table and key. No topic has a colon in its name.
+func AnyTopicOf(table string) string { return anyTopicPrefix + table }
+
+const anyTopicPrefix = "table:"
+
+// ByTable reports whether p.Topic is AnyTopicOf(p.Table).
+func (p *Parked) ByTable() bool {
+	table, ok := strings.CutPrefix(p.Topic, anyTopicPrefix)
+	return ok && table == p.Table
+}
+
+// Blocks reports whether an event must wait behind those of p.
+func (p *Parked) Blocks(table, topic string, key []byte) bool {
+	hasKey := p.Key != nil && key != nil && bytes.Equal(p.Key, key)
+	if p.ByTable() {
+		return p.Table == table && hasKey
+	}
+	return p.Topic == topic && (p.Whole || hasKey)
 }
 
 // MaxParkedIDBytes bounds Parked.ID. A store may keep an entry in one record, which contains the key more than once.

@@ -83,6 +83,8 @@ type Refusal struct {
 	Detail    string   // specifics such as sizes, limits and names
 	Fix       string   // what the operator can do, in plain sentences
 
+	// Due is when the message can be published. It is set only with ReasonNotDue.
+	Due time.Time
 	// Advice follows Fix. It is for a fix with several steps, or with commands to paste.
 	Advice fault.Advice
 }
@@ -92,5 +94,12 @@ func (r *Refusal) FullAdvice() fault.Advice { return fault.Join(fault.Text(r.Fix
 
 func (r *Refusal) Error() string { return fmt.Sprintf("%s: %s", r.Reason, r.Detail) }
 
-// ReasonUnknownTopic is the Reason for a message whose topic does not exist.
-const ReasonUnknownTopic = "unknown_topic"
+// The values of Refusal.Reason that affect how an event is parked or released.
+const (
+	ReasonUnknownTopic  = "unknown_topic"  // the topic does not exist
+	ReasonBadTopic      = "bad_topic"      // no topic for events can have this name
+	ReasonBadTimestamp  = "bad_timestamp"  // the topic does not accept the timestamp
+	ReasonBadPartition  = "bad_partition"  // the topic has no such partition
+	ReasonInvalidRecord = "invalid_record" // the topic does not accept the record, as if it lacks a required key
+	ReasonNotDue        = "not_due"        // the application has delayed the event
+)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
@@ -225,6 +226,9 @@ func (p *process) releaseAllParked(ctx context.Context) error {
 
 	results := control.ParkedResults{Released: []control.ParkedResult{}}
 	err = p.client().post(ctx, "parked-release-all", p.reason, struct{}{}, &results)
+	if results.Delayed > 0 {
+		p.log.Info("some entries stay parked until they are due, and are then released automatically", zap.Int("entries", results.Delayed))
+	}
 	for _, text := range results.Further {
 		p.log.Error(text)
 	}

@@ -74,6 +74,9 @@ func statusFigures(s *admin.Status) string {
 	if entries := s.Parked.Aggregates; entries > 0 && s.State != "starting" && s.State != "waiting" { // those may have lost the lease
 		row("parked", "%s in %s: outboxd parked list", plural(s.Parked.Events, "event"), plural(entries, "entry"))
 	}
+	if s.DelayedEvents > 0 && s.State == "active" {
+		row("delayed", "%s, parked until due", plural(s.DelayedEvents, "event"))
+	}
 	// The count of events read is not shown. It includes those read again after a reconnect, so it can exceed the count
 	// of delivered events, which would look like a loss.
 	if s.UnsavedEvents > 0 {

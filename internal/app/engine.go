@@ -85,6 +85,7 @@ func EngineConfig(p *wiring.Parts, store checkpoint.Store, o Options) (pipeline.
 		BufferBytes:  p.BufferBytes,
 
 		OnReject:         parking.Policy(p.OnReject),
+		MaxDelay:         p.Kafka.RejectAfter,
 		DeadLetters:      letters,
 		MaxParkedEntries: p.ParkMax,
 

@@ -149,7 +149,7 @@ func connectorVariables() []Variable {
 		{
 			Name:        "OUTBOXD_REJECT_AFTER",
 			Default:     "1m",
-			Description: "How long to retry a Kafka error that someone may fix, such as a missing topic or ACL, before the event is rejected. With exactly-once it is capped at half of `OUTBOXD_TRANSACTION_TIMEOUT`, except for a [missing topic](../operate/rejected-events.md#missing-topics).",
+			Description: "How long to retry a Kafka error that someone may fix, such as a missing topic or ACL, before the event is rejected. With exactly-once it is capped at half of `OUTBOXD_TRANSACTION_TIMEOUT`, except for a [missing topic](../operate/rejected-events.md#missing-topics). It is also the longest wait for a [delayed message](../events/frameworks.md#delayed-messages).",
 			kind:        duration(func(c *Config) *time.Duration { return &c.Kafka.RejectAfter }, time.Millisecond),
 		},
 		{

@@ -81,8 +81,9 @@ func (b *batch) filter(isEvent func(*source.Row) bool) {
 	}
 }
 
-// awaitsSchema reports whether routing stopped at a row without rejecting it. The reader then fetches the row's schema.
-func (b *batch) awaitsSchema() bool { return b.routeErr != nil && asRefusal(b.routeErr) == nil }
+// mustWait reports whether routing stopped at a row without rejecting it. The reader then fetches the row's schema, or
+// waits until the row is due.
+func (b *batch) mustWait() bool { return b.routeErr != nil && asRefusal(b.routeErr) == nil }
 
 // removeFirst removes n rows from the front. They may still be in use, so the batch is no longer recyclable.
 func (b *batch) removeFirst(n int) {

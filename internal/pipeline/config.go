@@ -58,6 +58,8 @@ type Config struct {
 	Schemas  *Schemas       // nil if Route needs none
 	Start    source.Start   // where a connector without a checkpoint begins; may have a last day
 	OnReject parking.Policy // what happens to an event that cannot be published
+	// MaxDelay is how long the stream waits for an event that Route rejects as not due, before OnReject applies.
+	MaxDelay time.Duration
 	// Filter reports whether a row is an event. Other rows are passed over without being routed. It may be nil.
 	Filter func(*source.Row) bool
 	// IDs is nil if an event may be published under the id of an earlier one.

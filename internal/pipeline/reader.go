@@ -44,7 +44,7 @@ type reader struct {
 	ids        IDGuard             // may be nil
 	storedStop *checkpoint.Refused // as of the start of the session
 
-	postponed *batch // what remains of a batch that has to wait for a schema from the Schema Registry
+	postponed *batch // what remains of a batch that has to wait for a schema, or for a delayed event
 	stop      stop
 	caughtUp  bool // nothing was waiting in the log when the stream was last asked
 }
@@ -98,7 +98,7 @@ func (r *reader) forward(ctx, untilOperation context.Context) error {
 	if err := r.handleExceptions(ctx, &b); err != nil {
 		return err
 	}
-	if b.awaitsSchema() {
+	if b.mustWait() {
 		return r.postpone(ctx, b)
 	}
 
@@ -125,11 +125,18 @@ func (r *reader) handleExceptions(ctx context.Context, b *batch) error {
 }
 
 // postpone publishes the transactions of b that are fully routed, and leaves the rest to the next call of read.
-// Publishing part of one would make exactly-once delivery commit that part during an outage.
+// Publishing part of one would make exactly-once delivery commit that part during an outage of the Schema Registry.
+// A delay divides its transaction on purpose, so all rows before a delayed one are published.
 func (r *reader) postpone(ctx context.Context, b batch) error {
 	n, pos := b.boundaryBefore(len(b.messages))
 	if err := r.publisher.publish(ctx, b.slice(0, n, pos)); err != nil {
 		return err
+	}
+	if _, isDelayed := errors.AsType[dueSoonError](b.routeErr); isDelayed {
+		if err := r.publisher.publish(ctx, b.slice(n, len(b.messages), "")); err != nil {
+			return err
+		}
+		n = len(b.messages)
 	}
 	b.removeFirst(n)
 	r.postponed = &b
@@ -139,7 +146,7 @@ func (r *reader) postpone(ctx context.Context, b batch) error {
 // read returns the next batch, without the rows that an earlier session delivered.
 func (r *reader) read(ctx, untilOperation context.Context) (batch, error) {
 	if b := r.postponed; b != nil {
-		if err := r.schemas.await(untilOperation, b.routeErr); err != nil {
+		if err := r.awaitRoutable(untilOperation, b.routeErr); err != nil {
 			return batch{}, err
 		}
 		r.postponed = nil
@@ -185,6 +192,20 @@ func (r *reader) read(ctx, untilOperation context.Context) (batch, error) {
 		r.publisher.recycler.adopt(&b)
 	}
 	return b, nil
+}
+
+// awaitRoutable returns nil once the row at which routing stopped with routeErr can be routed again. If ctx ends first,
+// another call may continue the wait.
+func (r *reader) awaitRoutable(ctx context.Context, routeErr error) error {
+	soon, isDelayed := errors.AsType[dueSoonError](routeErr)
+	if !isDelayed {
+		return r.schemas.await(ctx, routeErr)
+	}
+	defer r.status.waitForDelay()()
+	if retry.Sleep(ctx, time.Until(soon.due)) != nil {
+		return context.Cause(ctx)
+	}
+	return nil
 }
 
 // finishStream tracks the stream's final position, so that the last save covers all of the log that was read.

@@ -102,7 +102,7 @@ func (h *rejectionHandler) firstException(b *batch) *exception {
 		var m *sink.Message // nil if the row is unroutable
 		if i < len(b.messages) {
 			m = &b.messages[i]
-		} else if b.awaitsSchema() {
+		} else if b.mustWait() {
 			return nil
 		}
 
@@ -124,7 +124,7 @@ func (h *rejectionHandler) firstException(b *batch) *exception {
 		}
 		// Check for a parked entry before checking for a rejection. Otherwise a second rejected event of a parked
 		// aggregate would get an entry of its own.
-		if entry := h.parked.Blocking(m); entry != nil {
+		if entry := h.parked.Blocking(row.Table, m); entry != nil {
 			return &exception{index: i, pastRejection: past, blockedBy: entry}
 		}
 		if past != nil && past.err != nil {
@@ -190,7 +190,7 @@ func (h *rejectionHandler) handle(ctx context.Context, b *batch, ex *exception) 
 
 	b.removeFirst(i + 1)
 	if ex.isUnroutable() { // routing stopped at this row, so the rest of the batch has no messages yet
-		b.routeInSteps(h.cfg.Route)
+		b.routeInSteps(h.cfg.routeOrDelay)
 	}
 	return nil
 }
@@ -306,12 +306,11 @@ func (h *rejectionHandler) stop(event checkpoint.Refused, refusal *sink.Refusal,
 	if !h.stoppedBeforeAt(event) {
 		h.cfg.Hooks.Rejected(event.Reason)
 	}
-	fix := refusal.FullAdvice()
+	fix := fault.Join(refusal.FullAdvice(), fault.Run("To skip the event, so that it is never published:", cmdline.SkipCommand(event.ID)), repairFix(refusal))
 	if event.ID == "" {
 		return fault.New(fault.CodeEventRefused, fault.ExitRefused, cause, fmt.Sprintf("row %d of transaction %s in %s was rejected", event.Row, event.Tx, event.Table), fix)
 	}
-	return fault.New(fault.CodeEventRefused, fault.ExitRefused, Rejection{cause}, fmt.Sprintf("event %q in %s was rejected", cmdline.EventID(event.ID), event.Table),
-		fix, fault.Run("To skip the event, so that it is never published:", cmdline.SkipCommand(event.ID)), repairFix(refusal))
+	return fault.New(fault.CodeEventRefused, fault.ExitRefused, Rejection{cause}, fmt.Sprintf("event %q in %s was rejected", cmdline.EventID(event.ID), event.Table), fix)
 }
 
 // repairFix follows the step that skips a rejected event.
@@ -379,9 +378,15 @@ func (h *rejectionHandler) parkRejected(ctx context.Context, ex *exception, even
 	known := ex.knownMessage()
 	var entry *parking.Entry
 	if known != nil { // even an unroutable row may belong to a parked aggregate or topic
-		entry = h.parked.Blocking(known)
+		entry = h.parked.Blocking(ex.row.Table, known)
 	}
 	if entry == nil {
+		// A bad topic name decides which later events must wait, so it precedes the router's reason.
+		if ex.isUnroutable() && known != nil && known.Topic != "" {
+			if other := h.publisher.Validate(known); other != nil && other.Reason == sink.ReasonBadTopic {
+				refusal, event.Reason = other, other.Reason
+			}
+		}
 		// Earlier events of the aggregate must settle first. Suppose that event 1 is in flight when 2 is parked, and
 		// then fails. The next session would read 1 again, find its aggregate parked, and park it after 2.
 		err := h.letters.awaitEarlier(ctx)

@@ -48,6 +48,8 @@ type session struct {
 	reader  *reader // runs on its own goroutine
 	start   cursor  // where the stream was opened
 
+	duringPause bool // see Config.IgnorePause
+
 	stopReading    context.CancelCauseFunc
 	stopPublishing context.CancelCauseFunc
 	readerResult   chan error
@@ -78,6 +80,8 @@ func (s *supervisor) newSession(stream database.Stream) *session {
 	counter := &deliveryCounter{hooks: &cfg.Hooks, status: s.status, exactlyOnce: exactlyOnce}
 
 	return &session{
+		duringPause: s.checkpoints.last.Paused != nil,
+
 		cfg:     cfg,
 		states:  s.states,
 		parker:  s.parker,
@@ -128,7 +132,7 @@ func (s *supervisor) newReader(stream database.Stream, tracker *tracker, counter
 		finisher:   finisher,
 		addColumns: cfg.addColumns,
 		filter:     cfg.Filter,
-		route:      cfg.Route,
+		route:      cfg.routeOrDelay,
 		partial:    partial,
 		publisher:  publisher,
 		commands:   s.commands,
@@ -179,6 +183,9 @@ func (s *session) run(ctx, attempt context.Context) error {
 	go func() { s.readerResult <- s.reader.run(reading, publishing) }()
 	// Events whose topic is missing may be waiting in the dead-letter topic. WatchTopics releases them once it exists.
 	go s.parker.WatchTopics(reading, s.sink.topics, s.states.commands.submitOperation, stopReading)
+	if !s.duringPause {
+		go s.parker.WatchDelays(reading, s.states.commands.submitOperation)
+	}
 
 	s.loop(ctx, attempt)
 	err := s.finish(ctx, attempt)

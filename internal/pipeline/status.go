@@ -91,8 +91,9 @@ type Status struct {
 	// CannotTakeOver says that a standby's check has failed, or that Kafka has not answered it for some time.
 	CannotTakeOver bool
 
-	Parked       []checkpoint.Parked // sorted by ID; must not be modified
-	ParkedEvents int                 // lower bound on the events in those entries
+	Parked        []checkpoint.Parked // those that need an operator, sorted by ID; must not be modified
+	ParkedEvents  int                 // lower bound on the events in those entries
+	DelayedEvents int                 // the same for the other entries, which are released when they are due
 
 	SourceBytes uint64 // received from the database, as sent on the wire
 

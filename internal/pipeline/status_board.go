@@ -137,9 +137,9 @@ func (b *statusBoard) setSchemaErr(err error) {
 	})
 }
 
-// setReadingSuspended records that the reader starts or ends an operation. It does not read the stream meanwhile, so
-// the source may be unable to send. That must not look like a silent source, so this moves LastRead forward by the
-// length of the suspension.
+// setReadingSuspended records that the reader starts or ends an operation or a delay. It does not read the stream
+// meanwhile, so the source may be unable to send. That must not look like a silent source, so this moves LastRead forward
+// by the length of the suspension.
 func (b *statusBoard) setReadingSuspended(suspended bool) {
 	b.update(func(s *Status) {
 		s.LastRead = b.lastReadTime(s)
@@ -217,7 +217,7 @@ func (b *statusBoard) snapshotWithoutSink() (Status, *sinkHandle) {
 	if b.tenants != nil {
 		s.Tenants = b.tenants.Problems()
 	}
-	s.Parked = b.parked.Entries()
+	s.Parked, s.DelayedEvents = b.parked.WithoutDelayed(time.Now())
 	for i := range s.Parked {
 		s.ParkedEvents += s.Parked[i].Events
 	}

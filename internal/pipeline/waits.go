@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -27,6 +28,7 @@ const (
 	waitSave       = "the checkpoint to be saved"
 	waitCommit     = "Kafka to commit a transaction"
 	waitOperation  = "parked events to be released or dropped"
+	waitDelay      = "a delayed event to become due"
 	waitRecovery   = "the recovery of the lost position"
 )
 
@@ -40,6 +42,25 @@ func (b *statusBoard) waitFor(what string) (done func()) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.waits = slices.DeleteFunc(b.waits, func(w *database.Wait) bool { return w == wait })
+	}
+}
+
+// waitForDelay records that the reader waits for a delayed event, until it calls done. That is neither a stalled batch
+// nor a silent source.
+func (b *statusBoard) waitForDelay() (done func()) {
+	b.update(func(s *Status) {
+		if s.CaughtUp {
+			s.CaughtUp = false
+			s.CaughtUpAt = cmp.Or(s.BatchReceivedAt, time.Now())
+		}
+		s.BatchReceivedAt = time.Time{}
+	})
+	b.setReadingSuspended(true)
+	endWait := b.waitFor(waitDelay)
+	return func() {
+		endWait()
+		b.setReadingSuspended(false)
+		b.batchReceived()
 	}
 }
 

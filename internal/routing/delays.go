@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/preset"
 	"github.com/outboxd/outboxd/sink"
@@ -18,9 +19,6 @@ import (
 	"github.com/outboxd/outboxd/source/creation"
 	"github.com/outboxd/outboxd/source/tenant"
 )
-
-// ReasonNotDue is the sink.Refusal.Reason for a message that its framework has delayed.
-const ReasonNotDue = "not_due"
 
 // Delays finds the messages that are not due yet, in the tables whose preset has a preset.Delay. It is no part of the
 // router, whose results must not depend on the time. It is not safe for concurrent use.
@@ -71,22 +69,28 @@ func (d *Delays) Reject(route RouteFunc) RouteFunc {
 // Refusal returns nil unless a row is a delayed message that is not due. fromTable means that the row was read from its
 // table, so that its commit time is unknown.
 func (d *Delays) Refusal(row *source.Row, fromTable bool) *sink.Refusal {
-	columns := d.columnsOf(row.Table)
-	if columns == nil || len(row.Values) != len(row.Table.Columns) {
-		return nil
-	}
-	due := columns.due(row, fromTable)
+	due := d.Due(row, fromTable)
 	if due.IsZero() || !due.After(time.Now()) {
 		return nil
 	}
-	fix := fault.Join(
-		fault.Do("outboxd does not schedule messages. It publishes this one at the first retry, restart or `outboxd parked release` after that time."),
-		fault.Do("To publish other events meanwhile, set OUTBOXD_ON_REJECT=dead-letter."))
 	return &sink.Refusal{
-		Reason: ReasonNotDue,
+		Reason: sink.ReasonNotDue,
+		Due:    due,
 		Detail: fmt.Sprintf("the message in %s is delayed until %s", row.Table, due.UTC().Format(time.RFC3339)),
-		Advice: fix,
+		Advice: fault.Join(
+			fault.Do("Set OUTBOXD_ON_REJECT=dead-letter to park such messages, publish other events meanwhile, and release them when they are due."),
+			cmdline.RestartFix,
+			fault.Do("Otherwise the first retry or restart after that time publishes it.")),
 	}
+}
+
+// Due returns the time at which a row is due, or zero if it has no delay. fromTable is as for Refusal.
+func (d *Delays) Due(row *source.Row, fromTable bool) time.Time {
+	columns := d.columnsOf(row.Table)
+	if columns == nil || len(row.Values) != len(row.Table.Columns) {
+		return time.Time{}
+	}
+	return columns.due(row, fromTable)
 }
 
 func (d *Delays) columnsOf(t *source.Table) *delayColumns {

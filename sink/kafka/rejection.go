@@ -20,13 +20,13 @@ import (
 // Values of sink.Refusal.Reason.
 const (
 	ReasonTooLarge      = "too_large"
-	ReasonBadTopic      = "bad_topic"
-	ReasonBadTimestamp  = "bad_timestamp"
-	ReasonBadPartition  = "bad_partition"
+	ReasonBadTopic      = sink.ReasonBadTopic
+	ReasonBadTimestamp  = sink.ReasonBadTimestamp
+	ReasonBadPartition  = sink.ReasonBadPartition
 	ReasonNotAuthorized = "not_authorized"
 	ReasonUnknownTopic  = sink.ReasonUnknownTopic
 	ReasonPolicy        = "policy_violation"
-	ReasonInvalidRecord = "invalid_record"
+	ReasonInvalidRecord = sink.ReasonInvalidRecord
 )
 
 const topicNameFix = `Change OUTBOXD_TOPIC, or the column it uses, so that the name has 1 to 249 characters from a-z A-Z 0-9 . _ - and is not "." or "..".`
@@ -101,10 +101,14 @@ func (v *validator) validate(m *sink.Message) *sink.Refusal {
 	}
 	ms := m.Timestamp.UnixMilli()
 	if !m.Timestamp.IsZero() && (ms < minTimestamp || ms > maxTimestamp) {
+		fix := fault.Join(fault.Do("Set OUTBOXD_COLUMN_TIMESTAMP=none to use the commit time."), cmdline.RestartFix)
+		if m.DefaultTimestamp {
+			fix = fault.Do("That is the commit time, so check the database server's clock.")
+		}
 		return &sink.Refusal{
 			Reason: ReasonBadTimestamp,
 			Detail: fmt.Sprintf("timestamp %s is not between 1970 and 2200", m.Timestamp.UTC().Format(time.DateOnly)),
-			Fix:    "If OUTBOXD_COLUMN_TIMESTAMP is set, check that column of the row. Otherwise the timestamp is the commit time: check the database server's clock.",
+			Advice: fix,
 		}
 	}
 	return nil
@@ -167,7 +171,7 @@ func partitionRefusal(err error) *sink.Refusal {
 	return &sink.Refusal{
 		Reason: ReasonBadPartition,
 		Detail: err.Error(),
-		Fix:    "Add partitions to the topic. If the event is not parked, you can instead remove the partition from OUTBOXD_COLUMN_PLACEMENT and restart outboxd.",
+		Fix:    "Add partitions to the topic. Or remove the partition from OUTBOXD_COLUMN_PLACEMENT, and restart outboxd and any standby.",
 	}
 }
 
@@ -208,7 +212,10 @@ func (c Config) reject(cause error, m *sink.Message) error {
 		r.Fix = "Change the brokers' policy or the event's contents."
 	case errors.Is(cause, sarama.ErrInvalidRecord):
 		r.Reason = ReasonInvalidRecord
-		r.Fix = "Check the broker's log. A compacted topic rejects records without a key."
+		r.Fix = "Check the broker's log, which says why."
+		if m.Key == nil {
+			r.Fix = "A compacted topic rejects records without a key. Set OUTBOXD_ON_NULL_KEY=id to use the event id as the key, and restart outboxd and any standby. If the topic is not compacted, check the broker's log."
+		}
 	case errors.Is(cause, sarama.ErrInvalidTimestamp):
 		r.Reason = ReasonBadTimestamp
 		r.Advice = c.timestampFix(m)
@@ -238,7 +245,7 @@ func (c Config) timestampFix(m *sink.Message) fault.Advice {
 		limit = "message.timestamp.after.max.ms"
 	}
 	return fault.Join(
-		fault.Do("If OUTBOXD_COLUMN_TIMESTAMP holds local time, set OUTBOXD_COLUMN_TIMESTAMP_ZONE and restart. An event that is parked already keeps its timestamp."),
+		fault.Do("If OUTBOXD_COLUMN_TIMESTAMP holds local time, set OUTBOXD_COLUMN_TIMESTAMP_ZONE, and restart outboxd and any standby."),
 		fault.Run("Otherwise check the database's clock, or lift the topic's limit:",
 			c.Cluster().AlterCommand(m.Topic, fmt.Sprintf("%s=%d", limit, int64(math.MaxInt64)))),
 		fault.Do("Before Kafka 3.6, that setting is message.timestamp.difference.max.ms."))

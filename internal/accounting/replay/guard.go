@@ -62,7 +62,7 @@ func (g *guard) check(row *routedRow) (holdReason evidence.Reason, unverified bo
 	switch {
 	case verdict.Status != evidence.Delivered && !unverified:
 		return verdict.Reason, false
-	case g.isParked(&row.message):
+	case g.isParked(row.table.name, &row.message):
 		return BehindParked, false
 	case g.afterPending.Contains(row.table.name, row.id):
 		return BehindPending, false
@@ -71,7 +71,7 @@ func (g *guard) check(row *routedRow) (holdReason evidence.Reason, unverified bo
 }
 
 // isParked reports whether a message's topic or its aggregate is parked.
-func (g *guard) isParked(m *sink.Message) bool {
+func (g *guard) isParked(table string, m *sink.Message) bool {
 	if len(g.parked) == 0 {
 		return false
 	}
@@ -79,7 +79,10 @@ func (g *guard) isParked(m *sink.Message) bool {
 	if g.parked[checkpoint.ParkedID(m.Topic, nil, wholeTopic, "")] {
 		return true
 	}
-	return m.Key != nil && g.parked[checkpoint.ParkedID(m.Topic, m.Key, oneKey, "")]
+	if m.Key == nil {
+		return false
+	}
+	return g.parked[checkpoint.ParkedID(m.Topic, m.Key, oneKey, "")] || g.parked[checkpoint.ParkedID(checkpoint.AnyTopicOf(table), m.Key, oneKey, "")]
 }
 
 // explain says why a row is held back, and what to do.

@@ -201,7 +201,7 @@ func (s connectorState) explainParked(row askedRow) (reason, detail string) {
 		return "rejected: " + entries[own].Reason, waits
 	}
 	for _, e := range entries {
-		if e.Topic == row.topic && (e.Whole || e.Key != nil && row.key != nil && slices.Equal(e.Key, row.key)) {
+		if e.Blocks(row.table, row.topic, row.key) {
 			return fmt.Sprintf("behind event %s, rejected: %s", quoteID(cmdline.EventID(e.Event)), e.Reason), waits
 		}
 	}

@@ -43,8 +43,8 @@ func TestOnlyNewEntriesBlockEventsThatGoAhead(t *testing.T) {
 
 	p.registry.Reset(p.registry.Entries()) // as the next session does
 	expect.Equal(t, "entries", len(p.registry.Entries()), 3)
-	expect.Equal(t, "an event of the earlier entry is blocked", p.registry.Blocking(messageFor("a")) != nil, false)
-	expect.Equal(t, "an event of the new entry is blocked", p.registry.Blocking(messageFor("b")) != nil, true)
+	expect.Equal(t, "an event of the earlier entry is blocked", p.registry.Blocking(nil, messageFor("a")) != nil, false)
+	expect.Equal(t, "an event of the new entry is blocked", p.registry.Blocking(nil, messageFor("b")) != nil, true)
 }
 
 func TestEventThatGoesAheadIsNotParkedBehindLaterOnes(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -48,7 +49,7 @@ func FirstLetters(ctx context.Context, log Log, e checkpoint.Parked, limit int) 
 type Letter struct {
 	Entry    string        // ID of the entry it belongs to
 	WaitsFor string        // id of the rejected event it waits for; empty if it was itself rejected
-	Message  *sink.Message // nil if the row could not be routed, that is, turned into a message
+	Message  *sink.Message // nil if the row is stored instead, to be routed when it is released
 	Row      source.Row    // its values are needed only if Message is nil
 	Partial  *sink.Message // the topic, key and id as far as known, for when Message is nil; may be nil too
 	Reason   string        // sink.Refusal.Reason
@@ -62,6 +63,22 @@ type Letter struct {
 
 // wasRejected reports whether the event was itself rejected, as opposed to being parked behind another event.
 func (l *Letter) wasRejected() bool { return l.WaitsFor == "" }
+
+// mappingReasons are the sink's rejections that a changed setting can end, because it gives the row another message.
+var mappingReasons = []string{sink.ReasonBadTopic, sink.ReasonBadTimestamp, sink.ReasonBadPartition, sink.ReasonInvalidRecord}
+
+// needsRow reports whether l must be stored as its row although it has a message, because the fix would not reach that
+// message. The events behind such a rejected one were made with the same settings, so they need their rows too.
+func (l *Letter) needsRow(pub Publisher) bool {
+	if l.Message == nil || len(l.Row.Values) == 0 { // without values, it was read from the log as a message
+		return false
+	}
+	if slices.Contains(mappingReasons, l.Reason) {
+		return true
+	}
+	refusal := pub.Validate(l.Message)
+	return refusal != nil && slices.Contains(mappingReasons, refusal.Reason)
+}
 
 // Event returns the event id as text.
 func (l *Letter) Event() string {

@@ -14,6 +14,7 @@ package parking
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -148,7 +149,7 @@ func cannotParkAhead(e *Entry, refusal *sink.Refusal) error {
 func (p *Parker) checkLimits(e *Entry, refusal *sink.Refusal) error {
 	cannotPark := fmt.Sprintf("cannot park event %q in %s", e.Event, e.Table)
 	if n := len(e.ID); n > checkpoint.MaxParkedIDBytes { // every later save would fail
-		id := cmdline.ShellQuote(cmdline.EventID(e.Event))
+		id := cmdline.EventArgument(e.Event)
 		return fault.New(fault.CodeEventRefused, fault.ExitRefused, refusal, cannotPark,
 			fault.Detail("Its topic and key take %d bytes; the checkpoint allows %d.", n, checkpoint.MaxParkedIDBytes),
 			fault.Run("Skip the event:", "outboxd skip --id "+id+" --reason TEXT"),
@@ -165,6 +166,11 @@ func (p *Parker) checkLimits(e *Entry, refusal *sink.Refusal) error {
 
 // logOpened tells the operator about a new entry, and how to get its events published.
 func (p *Parker) logOpened(e *Entry) {
+	if e.Reason == sink.ReasonNotDue {
+		p.cfg.Logger.Info("parked a delayed event until it is due",
+			zap.String("entry", e.ID), zap.String("table", e.Table), zap.String("id", e.Event), zap.Time("due", e.due))
+		return
+	}
 	text := "parked a rejected event; later events of its aggregate are parked too"
 	if e.isKeyless() {
 		text = "parked a rejected event that has no usable topic or key; later events do not wait for it"
@@ -178,8 +184,8 @@ func (p *Parker) logOpened(e *Entry) {
 		zap.Stringer("fix", p.Fix(&e.Parked)))
 }
 
-// Fix returns the steps that get an entry's events published. The last is the entry's release, unless that is automatic.
-// It may be called from any goroutine.
+// Fix returns the steps that get an entry's events published. The last is the entry's release, unless that is automatic
+// or impossible. It may be called from any goroutine.
 func (p *Parker) Fix(e *checkpoint.Parked) fault.Advice {
 	fix := p.registry.fixOf(e.ID)
 	if len(fix.Fix) == 0 && e.Reason == sink.ReasonUnknownTopic {
@@ -187,6 +193,14 @@ func (p *Parker) Fix(e *checkpoint.Parked) fault.Advice {
 	}
 	release := ReleaseCommand(e.ID)
 	switch {
+	case p.registry.isDelayed(e, time.Now()):
+		return releasedWhenDue
+	case e.Reason == sink.ReasonNotDue:
+		return fault.Run("The event should have been released when it was due. To release it, or see what prevents that, run:", release)
+	case keepsBadTopic(e) && len(fix.Fix) == 0:
+		return fault.Join(fault.Do("Change OUTBOXD_TOPIC or the route, so that the name is valid."), cmdline.RestartFix, insertAgain(e))
+	case keepsBadTopic(e):
+		return fault.Join(fix, insertAgain(e))
 	case p.awaitsTopic(e) && p.cfg.Policy == Skip:
 		return fault.Join(fix, fault.Do("If the topic is created within OUTBOXD_REJECT_AFTER, the events are released automatically."))
 	case p.awaitsTopic(e):
@@ -201,7 +215,8 @@ func (p *Parker) Fix(e *checkpoint.Parked) fault.Advice {
 // ReleaseCommand returns the command line that releases an entry.
 func ReleaseCommand(id string) string { return "outboxd parked release " + cmdline.ShellQuote(id) }
 
-// newEntry returns an entry for the event's whole topic if that is rejected, and otherwise for its topic and key.
+// newEntry returns an entry for the event's whole topic if that is rejected, and otherwise for its topic and key. Its
+// table stands in for a topic whose name is bad.
 // If the event has no key or its topic is unknown, the entry is for that event alone.
 func (p *Parker) newEntry(event checkpoint.Refused, m *sink.Message, refusal *sink.Refusal) *Entry {
 	e := &Entry{Parked: checkpoint.Parked{
@@ -212,12 +227,15 @@ func (p *Parker) newEntry(event checkpoint.Refused, m *sink.Message, refusal *si
 	}}
 	if refusal != nil {
 		e.Detail = strings.ToValidUTF8(refusal.Detail, "?")
-		e.fix = fixOf(refusal)
+		e.fix, e.due = fixOf(refusal), refusal.Due
 		e.Early = refusal.Early && p.cfg.Policy != Park // parked despite the policy, while the cause may still clear
 	}
 	if m != nil && m.Topic != "" {
 		e.Topic = strings.ToValidUTF8(m.Topic, "?")
 		e.Whole = refusal != nil && refusal.TopicWide
+		if e.Reason == sink.ReasonBadTopic {
+			e.Topic, e.Whole = checkpoint.AnyTopicOf(e.Table), false
+		}
 		if !e.Whole {
 			e.Key = bytes.Clone(m.Key) // or the entry would keep the whole row in memory
 		}
@@ -235,6 +253,9 @@ func (p *Parker) Wrap(ctx context.Context, pub Publisher, e *Entry, l Letter) ([
 	if !l.wasRejected() { // the detail describes the event that this one waits for
 		l.Detail = ""
 	}
+	if l.needsRow(pub) {
+		l.Message, l.Partial = nil, l.Message
+	}
 	records, err := p.cfg.DeadLetters.Wrap(ctx, &l)
 	if err != nil {
 		return nil, fmt.Errorf("encode dead letter: %w", err)
@@ -251,6 +272,35 @@ func (p *Parker) Wrap(ctx context.Context, pub Publisher, e *Entry, l Letter) ([
 func (p *Parker) Written(e *Entry, records []sink.Message) {
 	p.registry.update(func() { e.add(records[len(records)-1].Behind) })
 	p.cfg.OnParked(1)
+}
+
+// readable returns those of the entries whose letters can be read, and passes the others to failed. It precedes an
+// automatic release. Another producer's open transaction in the dead-letter topic can hide the parked events, and a
+// release would block all publishing while it waits for them.
+func (p *Parker) readable(ctx context.Context, entries []checkpoint.Parked, failed func(id string, err error)) []checkpoint.Parked {
+	if len(entries) == 0 {
+		return nil
+	}
+	failures := map[string]error{}
+	readErr := p.cfg.DeadLetters.Read(ctx, entries, 1, func(letters []Letter) error {
+		for _, l := range letters {
+			if l.Err == nil {
+				return errEnough
+			}
+			failures[l.Entry] = l.Err
+		}
+		return nil
+	})
+	if errors.Is(readErr, errEnough) {
+		readErr = nil
+	}
+	return slices.DeleteFunc(entries, func(entry checkpoint.Parked) bool {
+		err := cmp.Or(failures[entry.ID], readErr)
+		if err != nil {
+			failed(entry.ID, err)
+		}
+		return err != nil
+	})
 }
 
 // Drop returns the operation that removes entries without publishing their events, and records those as skipped. Their

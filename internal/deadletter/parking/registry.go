@@ -1,6 +1,7 @@
 package parking
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,18 +11,24 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
 )
 
-// Entry is a queue of letters, which lie between the offsets Next and Last. There are three kinds:
+// Entry is a queue of letters, which lie between the offsets Next and Last. There are four kinds:
 //
 //	topic      Whole is set   blocks every event for Topic
+//	table      ByTable        blocks the events of Table that have this key, whatever their topic
 //	aggregate  Key is set     blocks the events for Topic that have this key
-//	keyless    neither        blocks nothing, because an event without a key has no order
+//	keyless    no key         blocks nothing, because an event without a key has no order
+//
+// A new event joins the first kind that blocks it. So if an aggregate has letters in several entries, those in the later
+// kind are the older ones.
 type Entry struct {
 	checkpoint.Parked
 	durable bool         // its first letter is acknowledged; until then it stays out of checkpoints
 	removed bool         // from the registry
 	fix     fault.Advice // of its latest rejection; the checkpoint does not store it
+	due     time.Time    // of its first event, if that is delayed; zero until this process has routed that event
 }
 
 // WaitsFor returns the id of the rejected event that a new member of e waits for. It returns "" if the new member is
@@ -73,7 +80,8 @@ func (e *Entry) consume(next int64) {
 // lock, and may be called from any goroutine.
 type Registry struct {
 	mu          sync.Mutex
-	byTopic     map[string]*topicEntries // the entries that block other events
+	byTopic     map[string]*topicEntries // the entries that block other events by topic
+	byTableKey  map[string][]*Entry      // those that do so by table, by their key
 	byID        map[string]*Entry
 	order       []*Entry            // sorted by ID, with some removed ones
 	added       []*Entry            // not yet in order
@@ -83,7 +91,8 @@ type Registry struct {
 	// A recovery has an engine of its own for the events that go ahead of the parked ones. The entries that this engine
 	// finds at its start block nothing, and passed has their IDs. In any other engine it is nil.
 	passed         map[string]bool
-	publishesAhead func() bool // may be nil
+	passedKeys     map[string]bool // of those entries
+	publishesAhead func() bool     // may be nil
 }
 
 // topicEntries are the entries of one destination topic.
@@ -139,19 +148,24 @@ func (r *Registry) Find(id string) (_ checkpoint.Parked, found bool) {
 // Reset replaces all entries with those of a checkpoint.
 func (r *Registry) Reset(entries []checkpoint.Parked) {
 	if r.passed == nil && r.publishesAhead != nil && r.publishesAhead() {
-		r.passed = map[string]bool{}
+		r.passed, r.passedKeys = map[string]bool{}, map[string]bool{}
 		for i := range entries {
 			r.passed[entries[i].ID] = true
+			r.passedKeys[string(entries[i].Key)] = true
 		}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.byTopic = nil
-	r.byID = nil
+	previous := r.byID
+	r.byTopic, r.byTableKey, r.byID = nil, nil, nil
 	r.order, r.added = nil, nil
 	r.sorted = nil
 	for i := range entries {
-		r.insertLocked(&Entry{Parked: entries[i], durable: true})
+		e := &Entry{Parked: entries[i], durable: true}
+		if old := previous[e.ID]; old != nil && old.Next == e.Next { // it has the same first event
+			e.due = old.due
+		}
+		r.insertLocked(e)
 	}
 }
 
@@ -166,19 +180,42 @@ func (r *Registry) DiscardUnacknowledged() {
 	}
 }
 
-// Blocking returns the entry that a new message must join, or nil if it can be published.
-// It is called for every event and does not allocate.
-//
-// If both the message's topic and its aggregate are parked, it joins the topic's entry. So when an aggregate has
-// letters in both entries, those in its own entry are the older ones.
-func (r *Registry) Blocking(m *sink.Message) *Entry {
-	if len(r.byTopic) == 0 {
+// Blocking returns the entry that a new message from a table must join, or nil if it can be published.
+// It is called for every event, and allocates only if a table entry has the message's key.
+func (r *Registry) Blocking(table *source.Table, m *sink.Message) *Entry {
+	if len(r.byID) == 0 {
 		return nil
 	}
 	if topic := r.byTopic[m.Topic]; topic != nil && topic.whole != nil {
 		return topic.whole
 	}
-	return r.aggregateEntry(m)
+	return cmp.Or(r.tableEntry(table, m), r.aggregateEntry(m))
+}
+
+// olderEntry returns the entry that has earlier events of the aggregate of m, which is a letter of e. It returns nil if
+// there is none. m may be nil.
+func (r *Registry) olderEntry(e *Entry, table *source.Table, m *sink.Message) *Entry {
+	switch {
+	case m == nil:
+		return nil
+	case e.Whole:
+		return cmp.Or(r.tableEntry(table, m), r.aggregateEntry(m))
+	case e.ByTable():
+		return r.aggregateEntry(m)
+	}
+	return nil
+}
+
+func (r *Registry) tableEntry(table *source.Table, m *sink.Message) *Entry {
+	if m.Key == nil {
+		return nil
+	}
+	for _, e := range r.byTableKey[string(m.Key)] {
+		if e.Table == table.String() {
+			return e
+		}
+	}
+	return nil
 }
 
 func (r *Registry) aggregateEntry(m *sink.Message) *Entry {
@@ -219,19 +256,30 @@ func (r *Registry) remove(e *Entry) {
 func (r *Registry) blocks(e *Entry) bool { return !e.isKeyless() && !r.passed[e.ID] }
 
 // wouldFollowPassed reports whether the letters of a new entry may be released after those of a passed one. Only an
-// aggregate's own entry precedes that of its topic; see Blocking.
+// aggregate's entry precedes the other kinds; see Entry.
 func (r *Registry) wouldFollowPassed(e *Entry) bool {
-	return r.passed != nil && (e.Whole || (e.Key != nil && r.passed[e.ID]))
+	switch {
+	case r.passed == nil, e.isKeyless():
+		return false
+	case e.ByTable():
+		return r.passedKeys[string(e.Key)]
+	}
+	return e.Whole || r.passed[e.ID]
 }
 
 func (r *Registry) insertLocked(e *Entry) {
 	if r.byID == nil {
 		r.byTopic = map[string]*topicEntries{}
+		r.byTableKey = map[string][]*Entry{}
 		r.byID = map[string]*Entry{}
 	}
 	r.byID[e.ID] = e
 	r.added = append(r.added, e)
 	if !r.blocks(e) {
+		return
+	}
+	if e.ByTable() {
+		r.byTableKey[string(e.Key)] = append(r.byTableKey[string(e.Key)], e)
 		return
 	}
 	topic := r.byTopic[e.Topic]
@@ -254,6 +302,14 @@ func (r *Registry) removeLocked(e *Entry) {
 	}
 	r.sorted = nil
 	if !r.blocks(e) {
+		return
+	}
+	if e.ByTable() {
+		key := string(e.Key)
+		r.byTableKey[key] = slices.DeleteFunc(r.byTableKey[key], func(other *Entry) bool { return other == e })
+		if len(r.byTableKey[key]) == 0 {
+			delete(r.byTableKey, key)
+		}
 		return
 	}
 	topic := r.byTopic[e.Topic]

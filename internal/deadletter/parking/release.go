@@ -51,8 +51,8 @@ type Result struct {
 }
 
 // ReleaseAll returns the operation that releases every entry, as Release does, but with one read of the dead-letter
-// topic for all aggregates and one for all topics. An entry that fails does not stop the others, and is no error of the
-// operation. Call results once the operation has finished. They are in descending order of their IDs.
+// topic for each kind of entry. An entry that fails does not stop the others, and is no error of the operation.
+// Call results once the operation has finished. They are in descending order of their IDs.
 func (p *Parker) ReleaseAll() (op Operation, results func() []Result) {
 	r := p.newRelease()
 	op = func(ctx context.Context, pub Publisher) (int, error) {
@@ -74,6 +74,7 @@ type release struct {
 
 	skipID         string // of the event that the operator wants skipped, or ""
 	skipIDChecked  bool   // against the first letter
+	skipPosition   string // of that letter
 	aloneCountdown int    // number of events still to be sent one at a time; see canBatch
 	aloneRun       int    // where that countdown restarts
 	batchRejected  bool   // a rejection that the sink did not expect has ended a session
@@ -118,7 +119,7 @@ func (r *release) run(ctx context.Context, pub Publisher) (int, error) {
 	r.recovered = false
 	defer r.parker.cfg.Recorder.ReleasingRecovered(false)
 
-	var aggregates, topics []*entryRelease
+	var aggregates, tables, topics []*entryRelease
 	for _, e := range r.entries {
 		if !e.Ended {
 			r.lookUp(e)
@@ -127,15 +128,19 @@ func (r *release) run(ctx context.Context, pub Publisher) (int, error) {
 		case e.Ended:
 		case e.entry.Whole:
 			topics = append(topics, e)
+		case e.entry.ByTable():
+			tables = append(tables, e)
 		default:
 			aggregates = append(aggregates, e)
 		}
 	}
-	// An aggregate can have its own entry, and newer events in the entry of its whole topic. Those would have to move
-	// if the topic went first.
-	err := r.pass(ctx, aggregates)
-	if err == nil {
-		err = r.pass(ctx, topics)
+	// An aggregate can have its own entry, and newer events in the other kinds. Those would have to move if their entry
+	// went first.
+	var err error
+	for _, kind := range [][]*entryRelease{aggregates, tables, topics} {
+		if err = r.pass(ctx, kind); err != nil {
+			break
+		}
 	}
 	if !slices.ContainsFunc(r.entries, func(e *entryRelease) bool { return !e.Ended }) {
 		err = nil // the last entry's rejection may have ended the session

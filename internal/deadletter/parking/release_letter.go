@@ -66,7 +66,7 @@ func (r *release) releaseLetter(ctx context.Context, e *entryRelease, l *Letter)
 	if err := r.checkSkipID(e, l); err != nil {
 		return err
 	}
-	if r.skipID != "" && cmdline.SameEvent(l.Event(), r.skipID) {
+	if r.isToBeSkipped(l) {
 		return r.skipOnRequest(ctx, e, l)
 	}
 	if err := r.noteOrigin(ctx, l); err != nil {
@@ -74,12 +74,10 @@ func (r *release) releaseLetter(ctx context.Context, e *entryRelease, l *Letter)
 	}
 
 	m, rejection := r.messageOf(ctx, l)
-	if e.entry.Whole {
-		// A whole topic is being released. If the event's aggregate has an entry too, the event must join that entry,
-		// or it would overtake the earlier events there. If m is nil, l.Partial may still have the topic and the key.
-		if target := r.parker.registry.aggregateEntry(cmp.Or(m, l.Partial)); target != nil {
-			return r.move(ctx, e, l, m, target)
-		}
+	// If the event's aggregate has an older entry too, the event must join that entry, or it would overtake the earlier
+	// events there. If m is nil, l.Partial may still have the topic and the key.
+	if target := r.parker.registry.olderEntry(e.entry, l.Row.Table, cmp.Or(m, l.Partial)); target != nil {
+		return r.move(ctx, e, l, m, target)
 	}
 	if rejection != nil {
 		return r.handleRejection(ctx, e, l, m, rejection)
@@ -99,13 +97,19 @@ func (r *release) checkSkipID(e *entryRelease, l *Letter) error {
 	if r.skipID == "" || r.skipIDChecked {
 		return nil
 	}
-	r.skipIDChecked = true
+	r.skipIDChecked, r.skipPosition = true, l.Position
 	if cmdline.SameEvent(l.Event(), r.skipID) {
 		return nil
 	}
 	return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 		fmt.Sprintf("the first parked event of %q is %q, not %.64q", e.ID, cmdline.EventID(l.Event()), r.skipID),
 		fault.Run("To see its events, run:", "outboxd parked show "+cmdline.ShellQuote(e.ID)))
+}
+
+// isToBeSkipped reports whether l is the event that the operator wants skipped, of which a crash may have left several
+// letters. Events without an id differ only in their positions.
+func (r *release) isToBeSkipped(l *Letter) bool {
+	return r.skipID != "" && cmdline.SameEvent(l.Event(), r.skipID) && (l.Event() != "" || l.Position == r.skipPosition)
 }
 
 // noteOrigin tells the Recorder whether a recovery has parked l. Such an event may follow later ones, so the offset of
@@ -177,7 +181,9 @@ func (r *release) handleRejection(ctx context.Context, e *entryRelease, l *Lette
 	}
 	entry := e.entry
 	if refusal.TopicWide || !entry.Whole {
-		r.parker.registry.update(func() { entry.fix = fixOf(refusal) })
+		if r.parker.registry.noteRejection(entry, l, refusal) {
+			r.publisher.NoteChange()
+		}
 	}
 	// Early means that the entry was parked only to wait for a missing topic, before any rejection was final.
 	// OUTBOXD_ON_REJECT has not been applied to its events yet, so it applies now.
@@ -187,7 +193,7 @@ func (r *release) handleRejection(ctx context.Context, e *entryRelease, l *Lette
 		return nil
 	}
 	if refusal.TopicWide || !entry.Whole { // the remaining letters must wait
-		r.fail(e, stillRejected(entry, l.Event(), err))
+		r.fail(e, withoutRowAdvice(stillRejected(entry, l.Event(), err), entry, l))
 		return nil
 	}
 
@@ -392,13 +398,29 @@ func stillRejected(e *Entry, event string, err error) *fault.Error {
 	if refusal != nil && refusal.FullAdvice().String() != "" {
 		fix = fault.Join(fixOf(refusal), fault.Do("Then release it again."))
 	}
-	if refusal == nil || !refusal.TopicWide {
-		skip := ReleaseCommand(e.ID) + " --skip " + cmdline.ShellQuote(cmdline.EventID(event)) + " --reason TEXT"
+	if IsNotDue(err) {
+		fix = releasedWhenDue
+	} else if refusal == nil || !refusal.TopicWide {
+		skip := ReleaseCommand(e.ID) + " --skip " + cmdline.EventArgument(event) + " --reason TEXT"
 		fix = fault.Join(fault.Detail("A release sends the event as it was inserted, even if its row has been updated since."), fix,
 			fault.Do("To publish a repaired event instead, first insert it as a new row. Consumers get it after the events that are parked behind this one."),
 			fault.Run("Then, or if the event is not needed, skip it and release the rest:", skip))
 	}
 	return fault.New(fault.CodeEventRefused, fault.ExitRefused, err, fmt.Sprintf("event %q is still rejected, so %q stays parked", cmdline.EventID(event), e.ID), fix)
+}
+
+// withoutRowAdvice corrects f, the result of stillRejected for the first letter of e, if its fix changes a setting that
+// cannot reach that letter.
+func withoutRowAdvice(f *fault.Error, e *Entry, l *Letter) *fault.Error {
+	refusal := asRefusal(f)
+	switch {
+	case l.Message == nil || !slices.Contains(mappingReasons, refusal.Reason):
+	case keepsBadTopic(&e.Parked):
+		f.SetFix(fault.Do("If you have changed the setting already, skip that step."), fixOf(refusal), insertAgain(&e.Parked))
+	default:
+		f.Add(fault.Detail("It was parked as a finished record, so a changed OUTBOXD_ variable applies only to a new row."))
+	}
+	return f
 }
 
 // replayBatch collects the letters of a Replay.

@@ -1,7 +1,6 @@
 package parking
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -130,33 +129,14 @@ func stillMissing(entry *checkpoint.Parked, refusal *sink.Refusal) *fault.Error 
 		fault.Run("Or drop them while outboxd runs:", dropCommand(entry.ID)))
 }
 
-// readable returns those of the entries whose letters can be read. Another producer's open transaction in the
-// dead-letter topic can hide the parked events, and a release would block all publishing while it waits for them.
+// readable returns those of the entries whose letters can be read.
 func (w *topicWatcher) readable(ctx context.Context, entries []checkpoint.Parked) []checkpoint.Parked {
-	if len(entries) == 0 {
-		return nil
-	}
-	failures := map[string]error{}
-	readErr := w.parker.cfg.DeadLetters.Read(ctx, entries, 1, func(letters []Letter) error {
-		for _, l := range letters {
-			if l.Err == nil {
-				return errEnough
-			}
-			failures[l.Entry] = l.Err
-		}
-		return nil
-	})
-	if errors.Is(readErr, errEnough) {
-		readErr = nil
-	}
-	return slices.DeleteFunc(entries, func(entry checkpoint.Parked) bool {
-		err := cmp.Or(failures[entry.ID], readErr)
-		if err != nil && ctx.Err() == nil && w.readErrors[entry.ID] != err.Error() {
-			w.readErrors[entry.ID] = err.Error()
+	return w.parker.readable(ctx, entries, func(id string, err error) {
+		if ctx.Err() == nil && w.readErrors[id] != err.Error() {
+			w.readErrors[id] = err.Error()
 			w.parker.cfg.Logger.Warn("topic now exists, but its parked events cannot be read; retrying",
-				zap.String("entry", entry.ID), zap.Error(err))
+				zap.String("entry", id), zap.Error(err))
 		}
-		return err != nil
 	})
 }
 

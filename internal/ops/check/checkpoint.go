@@ -20,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/internal/wiring/carryover"
 	"github.com/outboxd/outboxd/preflight"
@@ -139,16 +140,25 @@ func checkSavedPosition(ctx context.Context, store checkpoint.Store, p *wiring.P
 	}
 	return slices.Concat(
 		checkHiddenTenants(ctx, db, saved.Position),
-		[]preflight.Result{checkpointResult(saved)},
+		[]preflight.Result{checkpointResult(saved, countDelayed(ctx, p, saved.Parked))},
 		checkKnownLosses(saved, db),
 		checkParkedSink(saved, p.Config),
 		withinHalfTheTime(ctx, func(ctx context.Context) []preflight.Result { return checkResume(ctx, p, db, saved) }),
 	)
 }
 
+// countDelayed returns how many entries wait only for a delayed event to become due.
+func countDelayed(ctx context.Context, p *wiring.Parts, entries []checkpoint.Parked) int {
+	if len(entries) == 0 || !p.PublishesToKafka() {
+		return 0
+	}
+	delays := routing.NewDelays(p.Config)
+	return parking.CountDelayed(ctx, p.NewDeadLetters(), entries, func(l *parking.Letter) time.Time { return delays.Due(&l.Row, l.Row.Tx.Loose) })
+}
+
 // checkpointResult describes a valid checkpoint and flags whatever keeps events from being published.
 // A rejected event is only a warning: if a start depends on a passing check, a failure would prevent the retry.
-func checkpointResult(saved checkpoint.Checkpoint) preflight.Result {
+func checkpointResult(saved checkpoint.Checkpoint, delayedEntries int) preflight.Result {
 	r := preflight.Result{Status: preflight.StatusOK, ID: checkpointCheck}
 	flag := func(status preflight.Status, found string, fix ...fault.Advice) {
 		r.Status = status
@@ -160,8 +170,11 @@ func checkpointResult(saved checkpoint.Checkpoint) preflight.Result {
 		flag(preflight.StatusWarn, fmt.Sprintf("paused by %s since %s", saved.Paused.By, saved.Paused.At.Format(time.RFC3339)),
 			fault.Run("To continue, run:", "outboxd resume"))
 	}
-	if len(saved.Parked) > 0 {
-		flag(preflight.StatusWarn, fmt.Sprintf("parked entries in the dead-letter topic: %d", len(saved.Parked)),
+	if delayedEntries > 0 {
+		r.Found += fmt.Sprintf("entries that are parked until they are due: %d; ", delayedEntries)
+	}
+	if n := len(saved.Parked) - delayedEntries; n > 0 {
+		flag(preflight.StatusWarn, fmt.Sprintf("parked entries in the dead-letter topic: %d", n),
 			fault.Run("To see the causes, run:", "outboxd parked list"),
 			fault.Run("Once they are fixed, run:", "outboxd parked release --all"))
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
@@ -121,10 +122,14 @@ func checkLargeObjects(ctx context.Context, p *wiring.Parts, newest []source.Row
 	return results // other checks report an unreachable database
 }
 
-// delayRefusal returns nil unless a row from a table is a delayed message that is not due.
+// delayRefusal returns nil unless a row from a table is a delayed message that would stop publishing, or be skipped.
 func delayRefusal(c *config.Config, row source.Row, now time.Time) *sink.Refusal {
 	row = committedAt(row, now)
-	return routing.NewDelays(c).Refusal(&row, true)
+	refusal := routing.NewDelays(c).Refusal(&row, true)
+	if refusal == nil || parking.Policy(c.OnReject) == parking.Park || refusal.Due.Sub(now) <= c.Kafka.RejectAfter {
+		return nil
+	}
+	return refusal
 }
 
 // maxClockSkew is how far a timestamp may be ahead of this host's clock without a warning.

@@ -65,6 +65,9 @@ type Status struct {
 		Events     int      `json:"events"`
 		Entries    []Parked `json:"entries"` // the oldest
 	} `json:"parked,omitzero"`
+	// DelayedEvents are parked only until they are due, and are not among Parked.
+	DelayedEvents int `json:"delayed_events,omitempty"`
+
 	Counts struct {
 		Read      uint64 `json:"read"`
 		Delivered uint64 `json:"delivered"`
@@ -241,6 +244,7 @@ func (l Limits) status(in Instance, now time.Time) Status {
 
 	s.Parked.Aggregates = len(in.Parked)
 	s.Parked.Events = in.ParkedEvents
+	s.DelayedEvents = in.DelayedEvents
 	s.Parked.Entries = oldestParked(in.Parked, in.HideKeys)
 
 	s.Counts.Read = in.EventsRead

@@ -65,6 +65,8 @@ type ParkedResult struct {
 // ParkedResults is the outcome of the release of all entries.
 type ParkedResults struct {
 	Released []ParkedResult `json:"released"`
+	// Delayed counts the entries that stay parked until an event is due, which is no failure.
+	Delayed int `json:"delayed,omitempty"`
 	// Failure is the first error, if any. Further has the text of the others.
 	Failure *admin.ActionError `json:"failure,omitempty"`
 	Further []string           `json:"further,omitempty"`
@@ -159,6 +161,8 @@ func (c commands) releaseAllParked(ctx context.Context, call admin.Call, _ struc
 			switch {
 			case !r.Ended:
 				r.Err = err
+			case parking.IsNotDue(r.Err):
+				outcome.Delayed++
 			case r.Err != nil:
 				outcome.addFailure(r.Err)
 			default:

@@ -11,7 +11,6 @@ import (
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/sink"
-	"github.com/outboxd/outboxd/sink/kafka"
 )
 
 // topicLookupTimeout limits how long an answer to the operator waits for the brokers.
@@ -39,7 +38,7 @@ func (p parkedFixes) oldest(entries []checkpoint.Parked) fault.Advice {
 	switch last := &fix.Fix[len(fix.Fix)-1]; {
 	case endsWithRelease(fix, &oldest):
 		last.Commands = []string{"outboxd parked release --all"}
-	case oldest.Reason == kafka.ReasonBadTopic:
+	case len(last.Commands) > 0: // a drop
 		*last = fault.Step{Text: "Then drop them, as this command shows:", Commands: []string{"outboxd parked list"}}
 	}
 	return fix
@@ -51,9 +50,6 @@ func (p parkedFixes) of(ctx context.Context, entries ...checkpoint.Parked) []fau
 	var missing []string
 	for i := range entries {
 		fixes[i] = p.engine.ParkedFix(&entries[i])
-		if entries[i].Reason == kafka.ReasonBadTopic {
-			fixes[i] = withoutRelease(fixes[i], &entries[i])
-		}
 		// Without a release in its fix, the engine looks for the topic itself.
 		if entries[i].Reason == sink.ReasonUnknownTopic && endsWithRelease(fixes[i], &entries[i]) {
 			missing = append(missing, entries[i].Topic)
@@ -96,13 +92,6 @@ func (p parkedFixes) created(ctx context.Context, topics []string) (isShort map[
 		isShort[topic] = err != nil || slices.ContainsFunc(short, func(s sink.Shortfall) bool { return s.Topic == topic })
 	}
 	return isShort
-}
-
-// withoutRelease replaces the last step of a fix, for an entry whose letters no setting can make acceptable.
-func withoutRelease(fix fault.Advice, e *checkpoint.Parked) fault.Advice {
-	return fault.Join(fault.Advice{Fix: fix.Fix[:len(fix.Fix)-1]},
-		fault.Do("The parked events keep their topic, so a release cannot publish them. Insert them again as new rows."),
-		fault.Run("Then run:", "outboxd parked drop "+cmdline.ShellQuote(e.ID)+" --reason 'inserted again'"))
 }
 
 func endsWithRelease(fix fault.Advice, e *checkpoint.Parked) bool {

@@ -70,9 +70,11 @@ func (g *gauges) collectProgress(out chan<- prometheus.Metric, s *pipeline.Statu
 	counter(out, "outboxd_events_read_total", s.EventsRead,
 		"Events read from the log.")
 	gauge(out, "outboxd_parked_aggregates", float64(len(s.Parked)),
-		"Aggregates, topics or single events without a key that are parked in the dead-letter topic.")
+		"Aggregates, topics or single events without a key that are parked in the dead-letter topic, except until they are due.")
 	gauge(out, "outboxd_parked_events", float64(s.ParkedEvents),
-		"Events parked in the dead-letter topic; a lower bound.")
+		"Events parked in the dead-letter topic, except until they are due; a lower bound.")
+	gauge(out, "outboxd_delayed_events", float64(s.DelayedEvents),
+		"Events parked until they, or an earlier event of their aggregate, are due; a lower bound.")
 	gauge(out, "outboxd_unpublished_tables", float64(unpublishedTables),
 		"Tables that are known to have committed rows which are not being published.")
 	counter(out, "outboxd_source_received_bytes_total", s.SourceBytes,

@@ -62,6 +62,41 @@ func TestUpgradeAndRollbackWhilePausedAndParked(t *testing.T) {
 	})
 }
 
+// The release has parked the record of such an event, which no setting changes.
+func TestEventWithBadTopicIsPublishedAfterAnUpgrade(t *testing.T) {
+	if !harness.ExtraCases() {
+		t.Skip("an extra case")
+	}
+	forEachSetup(t, []setup{{service: "postgres", mode: topicCheckpoint}}, func(t *testing.T, c *connector) {
+		c.set("OUTBOXD_ON_REJECT=dead-letter", "OUTBOXD_HTTP_TOKEN=canary-the-acting-token")
+		insert := func() {
+			statement := `INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('Billing::` + c.Type() + `', 'a', 'created', '{}')`
+			if _, err := c.DB.SQL().ExecContext(t.Context(), statement); err != nil {
+				t.Fatal(err)
+			}
+		}
+		p := c.start(c.released)
+		p.WaitActive(t)
+		insert()
+		c.waitFor(p, "a parked event", func() bool { return len(c.parked(c.released, p)) == 1 })
+		p.Stop(t)
+
+		c.set("OUTBOXD_TOPIC=outbox.event.{column:aggregate_type|classname}")
+		p = c.start(c.current)
+		p.WaitActive(t)
+		id := c.parked(c.current, p)[0].ID
+		listed := c.command(c.current, p, "parked", "list")
+		if !strings.Contains(listed, "Insert them again") || !strings.Contains(listed, "outboxd parked drop '"+id+"'") {
+			t.Fatalf("the fix is not to insert and drop:\n%s", listed)
+		}
+		insert()
+		c.command(c.current, p, "parked", "drop", id, "--reason", "inserted again", "--yes")
+		c.Tail.WaitRecords(t, 1)
+		c.command(c.current, p, "verify", "--wait")
+		p.Stop(t)
+	})
+}
+
 // insert commits the event seq of an aggregate, with a payload of at least size bytes.
 func (c *connector) insert(aggregate string, seq, size int) {
 	c.t.Helper()

@@ -10,10 +10,10 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// newSymfonyFixture returns a fixture with Symfony's table, and a function that inserts a message of some age.
-func newSymfonyFixture(t *testing.T, v e2e.Variant) (*e2e.Fixture, func(body string, age, delay time.Duration)) {
-	t.Helper()
-	f := e2e.NewFixture(t, v).WithTopics()
+// withSymfony gives a fixture Symfony's table, and returns a function that inserts a message of some age.
+func withSymfony(f *e2e.Fixture) func(body string, age, delay time.Duration) {
+	f.T.Helper()
+	f.WithTopics()
 	c := frameworkCases[slices.IndexFunc(frameworkCases, func(c frameworkCase) bool { return c.name == "symfony" })]
 	f.Exec("DROP TABLE outbox")
 	if f.IsPostgres() {
@@ -22,8 +22,8 @@ func newSymfonyFixture(t *testing.T, v e2e.Variant) (*e2e.Fixture, func(body str
 		f.Exec("CREATE TABLE outbox (" + c.mysql + ")")
 	}
 	f.Set("OUTBOXD_PRESET=symfony")
-	return f, func(body string, age, delay time.Duration) {
-		t.Helper()
+	return func(body string, age, delay time.Duration) {
+		f.T.Helper()
 		created := time.Now().UTC().Add(-age)
 		f.Exec(fmt.Sprintf("INSERT INTO outbox (%s) VALUES ('%s', '[]', '%s', '%s', '%s')",
 			c.columns, body, f.Topics[0], created.Format(time.DateTime), created.Add(delay).Format(time.DateTime)))
@@ -34,7 +34,7 @@ func requireBodies(f *e2e.Fixture, want ...string) {
 	f.T.Helper()
 	f.Tail.WaitRecords(f.T, len(want))
 	var got []string
-	for _, r := range harness.Records(f.T, f.Topics...) {
+	for _, r := range harness.RecordsAt(f.T, f.Level, f.Topics...) {
 		got = append(got, string(r.Value))
 	}
 	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
@@ -45,27 +45,34 @@ func requireBodies(f *e2e.Fixture, want ...string) {
 const day = 24 * time.Hour
 
 //test:tier nightly=mysql
-func TestDelayedMessageIsRejectedUntilItIsDue(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
-		f, insert := newSymfonyFixture(t, v)
+func TestDelayedMessageIsPublishedWhenItIsDue(t *testing.T) {
+	e2e.EachAlternatingMode(t, 0, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, f *e2e.Fixture) {
+		insert := withSymfony(f)
 		insert("overdue", 4*day, 3*day)
 		p := f.StartActive("OUTBOXD_START=snapshot")
-		requireBodies(f, "overdue")
+		insert("brief", 0, 2*time.Second)
+		requireBodies(f, "overdue", "brief")
 		insert("later", 0, 3*day)
 		e2e.RequireExit(t, p, 4, "event_refused", "not_due", "OUTBOXD_ON_REJECT=dead-letter")
 		e2e.RequireText(t, f.Problem("record.preview").Found, "is delayed until", true)
 
 		f.WithDeadLetter()
-		f.EnableCommands()
-		insert("soon", 0, 5*time.Second)
+		f.Set("OUTBOXD_REJECT_AFTER=1s")
 		insert("plain", 0, 0)
+		insert("soon", 0, 3*time.Second)
 		p = f.StartActive()
-		f.Tail.WaitRecords(t, 2)
-		harness.Eventually(t, "a release publishes the message that has become due", func() bool {
-			harness.Start(t, f.CommandWithArgs("parked", "release", "--all", "--yes")).Wait(t)
-			return len(f.ParkedList()) == 1
-		})
-		requireBodies(f, "overdue", "plain", "soon")
+		f.Tail.WaitRecords(t, 3)
+		p.Stop(t)
+		p = f.StartActive() // which takes the due times from the letters
+		requireBodies(f, "overdue", "brief", "plain", "soon")
+
+		f.WaitMetric(p, "outboxd_delayed_events", 1)
+		f.WaitMetric(p, "outboxd_parked_events", 0)
+		f.RequireReady(p)
+		f.Run(0, "parked", "release", "--all", "--yes")
+		checked := f.Run(0, "check")
+		e2e.RequireText(t, checked, "parked entries", false)
+		e2e.RequireText(t, checked, "would be rejected", false)
 		f.Verify(0, "--wait").RequireCounts(t, "one is not due", map[string]int{"parked": 1})
 		p.Stop(t)
 	})
@@ -74,18 +81,16 @@ func TestDelayedMessageIsRejectedUntilItIsDue(t *testing.T) {
 // A row from a table has no commit time, so it is due at its own time.
 func TestDelayedRowsOfASnapshotAndARecoveryAreParked(t *testing.T) {
 	t.Parallel()
-	f, insert := newSymfonyFixture(t, e2e.On("postgres"))
+	f := e2e.NewFixture(t, e2e.On("postgres"))
+	insert := withSymfony(f)
 	f.WithDeadLetter()
-	f.EnableCommands()
+	f.Set("OUTBOXD_REJECT_AFTER=1s")
 	insert("later", day, 3*day)
-	insert("soon", 3*day-5*time.Second, 3*day)
+	insert("soon", 3*day-4*time.Second, 3*day)
 	insert("plain", 0, 0)
 	p := f.StartActive("OUTBOXD_START=snapshot")
-	f.Tail.WaitRecords(t, 1)
-	harness.Eventually(t, "a release publishes the row that has become due", func() bool {
-		harness.Start(t, f.CommandWithArgs("parked", "release", "--all", "--yes")).Wait(t)
-		return len(f.ParkedList()) == 1
-	})
+	f.Tail.WaitRecords(t, 2)
+	f.WaitMetric(p, "outboxd_delayed_events", 1)
 	p.Stop(t)
 
 	insert("missed and overdue", 4*day, 3*day)
