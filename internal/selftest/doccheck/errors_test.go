@@ -54,7 +54,7 @@ func TestEveryRejectionReasonIsDocumented(t *testing.T) {
 	_, table, _ := strings.Cut(readFile(t, errorsPage), " Rejection reasons\n")
 	table, _, _ = strings.Cut(table, "\n#")
 	firstColumn := strings.Join(regexp.MustCompile(`(?m)^\|[^|]*`).FindAllString(table, -1), "")
-	for _, reason := range stringConstants(t, "Reason", "transform", "sink") {
+	for _, reason := range stringConstants(t, "Reason", "transform", "sink", "internal/client/schemaregistry") {
 		if !strings.Contains(firstColumn, "`"+reason+"`") {
 			t.Errorf("%s does not list the rejection reason %s", errorsPage, reason)
 		}
@@ -86,7 +86,7 @@ func stringConstants(t *testing.T, prefix string, dirs ...string) map[string]str
 				}
 			}
 		}
-		if len(found) < 5 {
+		if len(found) < 3 {
 			t.Fatalf("found only %d %s constants under %s", len(found), prefix, dir)
 		}
 		maps.Copy(all, found)

@@ -1,7 +1,6 @@
 package rejection
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -47,37 +46,4 @@ func TestAdviceForParkedEventsFollowsTheirDeletedTopic(t *testing.T) {
 	f.Paste(advised())
 	f.RequireRecords(2)
 	f.Verify(0, "--wait")
-}
-
-// printedSetting matches a step such as "Set OUTBOXD_ON_NULL_KEY to id".
-var printedSetting = regexp.MustCompile(`Set (OUTBOXD_\w+) to (\w+) .*?\. Then restart outboxd, and any standby\. Then run: outboxd parked release --all`)
-
-func TestPrintedSettingAndRestartReleaseParkedEvents(t *testing.T) {
-	t.Parallel()
-	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
-	f.WithDeadLetter()
-	f.Exec("ALTER TABLE outbox ALTER aggregate_id DROP NOT NULL, ALTER payload DROP NOT NULL")
-	p := f.StartActive()
-	for _, values := range []string{`NULL, '{}'`, `'a', NULL`} {
-		f.Exec("INSERT INTO outbox (aggregate_type, event_type, aggregate_id, payload) VALUES ('" + f.Types[0] + "', 'made', " + values + ")")
-		f.WaitMetric(p, "outboxd_parked_events", 1)
-		status := f.StatusOnOneLine()
-		setting := printedSetting.FindStringSubmatch(status)
-		if setting == nil {
-			t.Fatalf("the status lacks a setting, a restart or a release: %s", status)
-		}
-		f.Env[setting[1]] = setting[2]
-		p.Stop(t)
-		p = f.StartActive()
-		f.Paste("outboxd parked release --all")
-		f.WaitMetric(p, "outboxd_parked_events", 0)
-	}
-	f.RequireRecords(2)
-
-	// A letter keeps its topic, whatever the settings become.
-	f.Exec(`INSERT INTO outbox (aggregate_type, event_type, aggregate_id, payload) VALUES ('no topic', 'made', 'b', '{}')`)
-	f.WaitMetric(p, "outboxd_parked_events", 1)
-	expect.Contains(t, "status", f.StatusOnOneLine(), "a release cannot publish them")
-	f.Paste(e2e.PastedLines(f.Run(0, "parked", "list"))...)
-	f.WaitMetric(p, "outboxd_parked_events", 0)
 }

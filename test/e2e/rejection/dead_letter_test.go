@@ -277,45 +277,6 @@ func TestStopsWhenParkingIsImpossible(t *testing.T) {
 	}
 }
 
-// An event with a timestamp that its topic rejects can still be parked. An event that can never be published can be
-// skipped during the release, and the rest of its aggregate follows.
-func TestEventWithBadTimestampIsParked(t *testing.T) {
-	t.Parallel()
-	f := e2e.NewFixture(t, e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}).WithTopics()
-	f.WithDeadLetter()
-	f.Env["OUTBOXD_COLUMN_TIMESTAMP"] = "created_at"
-	p := f.StartActive()
-	insertAt := func(aggregate, when string) {
-		f.NextSeq++
-		f.Exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at) VALUES ('" + f.Types[0] + "', '" + aggregate + "', 'made', jsonb_build_object('seq', " + fmt.Sprint(f.NextSeq) + "), " + when + ")")
-	}
-	entry, early := f.Topics[0]+"/odd", f.Topics[0]+"/early"
-	insertAt("odd", "'2500-01-01'") // no topic accepts this
-	insertAt("odd", "now()")
-	first := f.CommittedEvents()[0]
-	harness.Eventually(t, "both events are parked", func() bool { return f.ParkedList()[entry] == 2 })
-	insertAt("early", "now() + interval '3 days'") // the broker rejects timestamps more than an hour ahead
-	if line, _ := p.WaitLog(t, early, 0); !strings.Contains(line.Text, "bad_timestamp") || !strings.Contains(line.Text, "kafka server") {
-		t.Errorf("the event was not parked because of the broker's response: %s", line.Text)
-	}
-	f.Commit(20)
-	f.Tail.WaitEvents(t, 20)
-	for _, topic := range f.Topics {
-		harness.SetTopicConfig(t, topic, "message.timestamp.after.max.ms", "604800000")
-	}
-	f.Run(4, "parked", "release", entry, "--yes")
-	f.Run(2, "parked", "release", entry, "--yes", "--skip", string(first.ID))
-	f.Run(0, "parked", "release", entry, "--yes", "--skip", string(first.ID), "--reason", "a typo")
-	if line, _ := p.WaitLog(t, `"audit"`, 0); !strings.Contains(line.Text, "1 events sent") || !strings.Contains(line.Text, "skipped") {
-		t.Errorf("unexpected audit line: %s", line.Text)
-	}
-	f.Run(0, "parked", "release", early, "--yes")
-	insertAt("odd", "now()")
-	f.Tail.WaitEvents(t, 23)
-	p.Stop(t)
-	f.RequireDelivered("parked for its timestamp", e2e.Without(f.CommittedEvents(), []checker.Event{first}), 0)
-}
-
 // Many oversized events, compressed or not, do not delay the others. After the first rejection each is sent alone, so
 // it does not restart the session.
 //

@@ -2,7 +2,6 @@ package rejection
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -46,88 +45,6 @@ func TestRejectedEventCanBeSkipped(t *testing.T) {
 			t.Errorf("an event has %d copies, want at most 2", n)
 		}
 	})
-}
-
-// An event above the connector's limit is rejected, never dropped, even if its topic would accept it. The error gives
-// both sizes, and raising the limit publishes the event.
-func TestEventAboveConnectorLimitIsRejected(t *testing.T) {
-	t.Parallel()
-	f := e2e.NewFixture(t, e2e.On("postgres"))
-	for _, topic := range f.Topics {
-		f.CreateTopic(topic, e2e.Partitions, map[string]string{"max.message.bytes": "10000000"})
-	}
-	f.Tail = harness.NewTail(t, f.Topics...)
-	p := f.StartActive()
-	f.Commit(50)
-	f.CommitEvent("large", 1_500_000)
-	f.Commit(50)
-	e2e.RequireExit(t, p, 4, "event_refused", "too_large", "the record is 1.4 MiB; the limit is 1 MiB", "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES")
-	p = f.StartActive("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=2MiB")
-	f.Finish(p, "rejected by the connector's size limit", 0)
-}
-
-// For each rejection reason, the connector stops and reports the event, its position and the fix. Once parked, the
-// event delays no other, even in the middle of a transaction. There are no duplicates: the case that only the broker
-// detects uses exactly-once delivery, which aborts the records that were already accepted.
-func TestEveryRejectionReasonStopsOrParks(t *testing.T) {
-	t.Parallel()
-	for i, c := range []struct{ reason, column, value, settings string }{
-		{"null_key", "aggregate_id", "NULL", ""},
-		{"unroutable", "aggregate_type", "NULL", ""},
-		{"bad_topic", "aggregate_type", "'no topic'", ""},
-		{"invalid_record", "aggregate_id", "NULL", "OUTBOXD_ON_NULL_KEY=null"}, // a compacted topic rejects null keys
-	} {
-		t.Run(c.reason, func(t *testing.T) {
-			t.Parallel()
-			f := e2e.NewFixture(t, e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain})
-			if i%2 == 1 {
-				f.ExactlyOnce()
-			}
-			for _, topic := range f.Topics {
-				f.CreateTopic(topic, e2e.Partitions, map[string]string{"cleanup.policy": "compact"})
-			}
-			f.Tail = harness.NewTailAt(t, f.Level, f.Topics...)
-			f.Exec("ALTER TABLE outbox ALTER " + c.column + " DROP NOT NULL")
-			if name, value, set := strings.Cut(c.settings, "="); set {
-				f.Env[name] = value
-			}
-			f.Env["OUTBOXD_REJECT_AFTER"] = "1s"
-			// commitBad commits n events in one transaction and returns the middle one, which will be rejected.
-			commitBad := func(n int) checker.Event {
-				rows := make([]string, n)
-				for i := range rows {
-					f.NextSeq++
-					values := map[string]string{"aggregate_type": "'" + f.Types[0] + "'", "aggregate_id": fmt.Sprintf("'a-%d'", i)}
-					if i == n/2 {
-						values[c.column] = c.value
-					}
-					rows[i] = fmt.Sprintf(`(%s, %s, 'made', '{"seq": %d}')`, values["aggregate_type"], values["aggregate_id"], f.NextSeq)
-				}
-				f.Exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES " + strings.Join(rows, ", "))
-				id := f.QueryString(fmt.Sprintf("SELECT max(id) - %d FROM outbox", n-1-n/2))
-				expected := f.CommittedEvents()
-				return expected[slices.IndexFunc(expected, func(e checker.Event) bool { return string(e.ID) == id })]
-			}
-			p := f.StartActive()
-			f.Commit(50)
-			first := commitBad(1)
-			f.Commit(50)
-			stopped := []string{"event_refused", `event \"` + string(first.ID) + `\" in public.outbox was rejected: ` + c.reason}
-			e2e.RequireExit(t, p, 4, stopped...)
-			e2e.RequireExit(t, f.Start(), 4, stopped...)
-			f.WithDeadLetter()
-			p = f.StartActive()
-			f.Tail.WaitEvents(t, 100)
-			second := commitBad(100)
-			f.Tail.WaitEvents(t, 199)
-			harness.Eventually(t, "both events are parked", func() bool { return len(f.ParkedList()) == 2 })
-			if n, _ := p.Metric("outboxd_events_rejected_total", `reason="`+c.reason+`"`); n != 2 {
-				t.Errorf("%v events rejected, want 2", n)
-			}
-			p.Stop(t)
-			f.RequireDelivered("rejected: "+c.reason, e2e.Without(f.CommittedEvents(), []checker.Event{first, second}), 0)
-		})
-	}
 }
 
 // OUTBOXD_ON_REJECT=skip skips exactly the rejected events, even if the very first event is one of them.

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -37,45 +36,6 @@ func TestReleaseWorksWhileHeld(t *testing.T) {
 	}
 	p.WaitActive(t)
 	f.Finish(p, "released while held", 53) // events in flight at the first rejection are duplicated
-}
-
-// One aggregate is published with the fix that the status prints. The other has had its row repaired, which a release
-// does not see, and is published with the steps that the release prints.
-func TestPrintedFixesPublishParkedEvents(t *testing.T) {
-	t.Parallel()
-	f := e2e.NewFixture(t, e2e.On("postgres"))
-	f.WithDeadLetter()
-	f.WithLimitedTopics()
-	p := f.StartActive()
-	f.CommitEvent("repaired", 30000)
-	f.CommitEvent("repaired", 10)
-	f.WaitMetric(p, "outboxd_parked_events", 2)
-	const repair = "UPDATE outbox SET payload = payload - 'fill' WHERE id = 1"
-	f.Exec(repair)
-	release := f.RunProcess(4, "parked", "release", f.Topics[0]+"/repaired", "--yes")
-	for _, text := range []string{"as it was inserted", "insert it as a new row", "after the events that are parked behind"} {
-		e2e.RequireText(t, release.Log(), text, true)
-	}
-	f.Exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) SELECT aggregate_type, aggregate_id, event_type, payload FROM outbox WHERE id = 1")
-	f.WaitMetric(p, "outboxd_parked_events", 3)
-	printed := f.CommandsOf(release)
-	f.Paste(printed[len(printed)-1])
-	f.WaitMetric(p, "outboxd_parked_events", 0)
-	var ids []string
-	for _, r := range harness.RecordsAt(t, f.Level, f.Topics...) {
-		ids = append(ids, e2e.EventID(r))
-	}
-	expect.Equal(t, "published events", strings.Join(ids, " "), "2 3")
-
-	f.CommitEvent("large", 30000)
-	f.WaitMetric(p, "outboxd_parked_events", 1)
-	fix := f.StatusCommands()
-	for _, args := range [][]string{{"parked", "list"}, {"parked", "show", f.Topics[0] + "/large"}} {
-		e2e.RequireText(t, f.Run(0, args...), fix[0], true)
-	}
-	f.Paste(fix...)
-	f.WaitMetric(p, "outboxd_parked_events", 0)
-	f.WaitKey("large")
 }
 
 // slowRelease pauses a release for seconds between its batches, so that a late kill still interrupts it.

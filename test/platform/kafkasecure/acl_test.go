@@ -318,7 +318,11 @@ func TestDeniedTopicIsParked(t *testing.T) {
 			command(t, o, 0, "check")
 			command(t, o, 4, "parked", "release", o.Topics[1], "--yes") // still denied
 			p.WaitActive(t)
-			allow(t, name, "Write topic "+o.Topics[1])
+			if exactlyOnce {
+				allow(t, name, "Write topic "+o.Topics[1])
+			} else {
+				runAsAdministrator(t, harness.KafkaCommands(command(t, o, 0, "parked", "list"))...)
+			}
 			command(t, o, 0, "parked", "release", "--all", "--yes")
 			o.Commit(t, 50)
 			o.Finish(t, p, "a topic that was denied and released", 100)
