@@ -58,6 +58,31 @@ func TestEventsWaitBehindBadTopicAcrossTheChangeOfItsName(t *testing.T) {
 	})
 }
 
+// The router rejects the first event for another reason, so the sink has not seen its topic.
+func TestEventsWaitBehindUnroutableRowWithBadTopic(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		renamed := r.withBadTopic("1", "2")
+		routeAll := r.route
+		r.route = func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
+			routed, err := routeAll(rows, dst)
+			if first := routed[len(dst)]; string(first.ID) == "1" && !renamed.Load() {
+				return dst, &sink.Refusal{Reason: "null_payload", Message: &first}
+			}
+			return routed, err
+		}
+		r.start()
+		r.insert("a")
+		r.expectTopic("dead letters", "dead", "1")
+		renamed.Store(true)
+		r.insert("a")
+		r.expectTopic("before the release", "u", "")
+		_, err := r.release(t.Context(), r.engine.Parked()[0].ID)
+		require.NoError(t, "release", err)
+		r.expectTopic("after the release", "u", "1 2")
+		require.NoError(t, "stop", r.shutDown())
+	})
+}
+
 // Event 3 waits behind 2 because it has the same table and key. It must not overtake 1, which has its topic.
 func TestTableEntryDoesNotOvertakeAggregateEntry(t *testing.T) {
 	inBothModesWithParking(t, func(t *testing.T, r *rig) {

@@ -27,7 +27,7 @@ func newAheadParker() *Parker {
 	p := New(Config{DeadLetters: emptyLog{}, MaxEntries: 10, ExactlyOnce: true, Recorder: aheadRecorder{}, Logger: zap.NewNop()}, &Registry{})
 	p.registry.Reset([]checkpoint.Parked{
 		{ID: "t", Topic: "t", Whole: true, Reason: sink.ReasonUnknownTopic},
-		{ID: "t/a", Topic: "t", Key: []byte("a")},
+		{ID: "t/a", Topic: "t", Key: []byte("a"), Reason: sink.ReasonNotDue},
 	})
 	return p
 }
@@ -55,12 +55,23 @@ func TestEventThatGoesAheadIsNotParkedBehindLaterOnes(t *testing.T) {
 	}
 }
 
+// The entry would also take the later events for "t" with this key, and its release would move them behind "t/a".
+func TestEventThatGoesAheadIsNotParkedByTheKeyOfLaterOnes(t *testing.T) {
+	t.Parallel()
+	event := checkpoint.Refused{Table: "outbox", Reason: sink.ReasonBadTopic}
+	for key, stops := range map[string]bool{"a": true, "b": false} {
+		_, err := newAheadParker().Open(t.Context(), event, &sink.Message{Topic: "A::u", Key: []byte(key)}, &sink.Refusal{})
+		expect.Equal(t, key+": publishing stops", fault.Is(err, fault.CodeEventRefused), stops)
+	}
+}
+
 type existingTopics struct{}
 
 func (existingTopics) Found(context.Context, string) (bool, error) { return true, nil }
 
-func TestTopicIsNotReleasedWhileEventsGoAhead(t *testing.T) {
+func TestNothingIsReleasedWhileEventsGoAhead(t *testing.T) {
 	t.Parallel()
-	// It would otherwise run until the test ends, and read the letters, which emptyLog cannot do.
+	// Each would otherwise run until the test ends, and read the letters, which emptyLog cannot do.
 	newAheadParker().WatchTopics(t.Context(), existingTopics{}, nil, nil)
+	newAheadParker().WatchDelays(t.Context(), nil)
 }

@@ -113,7 +113,7 @@ var rejectionPredicates = map[string]string{
 	"bad_partition":    "has an invalid partition",
 	"bad_headers":      "has invalid headers",
 	"bad_value":        "has a value that cannot be encoded",
-	"not_due":          "is delayed, and not due yet",
+	"not_due":          "is delayed",
 	"absent_value":     "lacks a column in the log",
 	"missing_column":   "lacks a configured column",
 	"policy_violation": "violates a broker policy",

@@ -62,12 +62,10 @@ func TestUpgradeAndRollbackWhilePausedAndParked(t *testing.T) {
 	})
 }
 
-// The release has parked the record of such an event, which no setting changes.
-func TestEventWithBadTopicIsPublishedAfterAnUpgrade(t *testing.T) {
-	if !harness.ExtraCases() {
-		t.Skip("an extra case")
-	}
-	forEachSetup(t, []setup{{service: "postgres", mode: topicCheckpoint}}, func(t *testing.T, c *connector) {
+// The release parks the record of such an event, which no setting changes. This version parks its row, which the release
+// can publish too.
+func TestEventWithBadTopicIsPublishedAfterUpgradeAndRollback(t *testing.T) {
+	forEachSetup(t, []setup{{service: "postgres", mode: topicCheckpoint, extra: true}}, func(t *testing.T, c *connector) {
 		c.set("OUTBOXD_ON_REJECT=dead-letter", "OUTBOXD_HTTP_TOKEN=canary-the-acting-token")
 		insert := func() {
 			statement := `INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('Billing::` + c.Type() + `', 'a', 'created', '{}')`
@@ -86,13 +84,27 @@ func TestEventWithBadTopicIsPublishedAfterAnUpgrade(t *testing.T) {
 		p.WaitActive(t)
 		id := c.parked(c.current, p)[0].ID
 		listed := c.command(c.current, p, "parked", "list")
-		if !strings.Contains(listed, "Insert them again") || !strings.Contains(listed, "outboxd parked drop '"+id+"'") {
+		if !strings.Contains(listed, "a release cannot publish them") || !strings.Contains(listed, "outboxd parked drop '"+id+"'") {
 			t.Fatalf("the fix is not to insert and drop:\n%s", listed)
 		}
 		insert()
 		c.command(c.current, p, "parked", "drop", id, "--reason", "inserted again", "--yes")
 		c.Tail.WaitRecords(t, 1)
 		c.command(c.current, p, "verify", "--wait")
+		p.Stop(t)
+
+		fixed := c.Env["OUTBOXD_TOPIC"]
+		c.set("OUTBOXD_TOPIC=outbox.event.{aggregate_type}")
+		p = c.start(c.current)
+		p.WaitActive(t)
+		insert()
+		c.waitFor(p, "a parked event", func() bool { return len(c.parked(c.current, p)) == 1 })
+		p.Stop(t)
+		c.set("OUTBOXD_TOPIC=" + fixed)
+		p = c.start(c.released)
+		p.WaitActive(t)
+		c.command(c.released, p, "parked", "release", "--all", "--yes")
+		c.Tail.WaitRecords(t, 2)
 		p.Stop(t)
 	})
 }

@@ -30,10 +30,7 @@ type scene struct {
 	listed   string // the output of `parked list` for the first rejection
 }
 
-var (
-	noTopic           = map[string]string{}
-	atMostAnHourAhead = map[string]string{"message.timestamp.after.max.ms": "3600000"}
-)
+var atMostAnHourAhead = map[string]string{"message.timestamp.after.max.ms": "3600000"}
 
 // Schemas for the events' payload, which is {"n": 1}.
 var (
@@ -87,7 +84,7 @@ func newScene(t *testing.T, c fixCase) *scene {
 		t.Cleanup(s.registry.Close)
 		s.Env["OUTBOXD_SCHEMA_REGISTRY_URL"] = s.registry.URL()
 	}
-	if c.topic != nil && len(c.topic) == 0 {
+	if c.noTopic {
 		harness.DeleteTopicsLater(t, s.Topics[0])
 	} else {
 		s.CreateTopic(s.Topics[0], 1, c.topic)
@@ -172,15 +169,18 @@ func (s *scene) park() {
 // waitParked waits until n events are parked, or the first of them if the others do not wait for it.
 func (s *scene) waitParked(n int) {
 	s.T.Helper()
-	metric := "outboxd_parked_events"
 	switch {
 	case s.reason == "not_due":
-		metric = "outboxd_delayed_events"
+		harness.Eventually(s.T, "the events are parked, or were due first", func() bool {
+			delayed, _ := s.running.Metric("outboxd_delayed_events")
+			return int(delayed) == n || len(s.waitIDs(0)) == n
+		})
+		n = 0 // need an operator
 	case s.keyless:
 		s.waitIDs(n - 1)
 		n = 1
 	}
-	s.WaitMetric(s.running, metric, float64(n))
+	s.WaitMetric(s.running, "outboxd_parked_events", float64(n))
 }
 
 func (s *scene) applyFix() {

@@ -24,6 +24,7 @@ type fixCase struct {
 	alsoStops    bool // first see that the default policy stops, and prints the same fix
 
 	mysql, exactlyOnce bool
+	noTopic            bool
 	settings           []string
 	topic              map[string]string // the topic's configs
 	prepare            func(*scene)      // runs before the first start
@@ -109,6 +110,22 @@ var fixCases = []fixCase{
 		reason: "bad_topic", name: "classname", usual: true, alsoStops: true,
 		all:     values{"aggregate_type": "'Billing::$TYPE'"},
 		printed: `set (OUTBOXD_TOPIC='.*?')`,
+	},
+	{
+		reason: "bad_topic", name: "classname, across a recovery",
+		all:     values{"aggregate_type": "'Billing::$TYPE'"},
+		printed: `set (OUTBOXD_TOPIC='.*?')`,
+		release: func(s *scene) {
+			s.Verify(0, "--wait").RequireCounts(s.T, "before the release", map[string]int{"parked": 3})
+			s.running.Stop(s.T)
+			s.commit(nil)
+			s.LosePosition()
+			s.Run(0, "recover", "--yes")
+			s.running = s.StartActive()
+			s.waitParked(4)
+			s.Paste(s.printedRelease())
+		},
+		want: "1 2 3 4 5",
 	},
 	{
 		reason: "bad_topic", name: "another template", mysql: true, exactlyOnce: true,
@@ -220,6 +237,8 @@ var fixCases = []fixCase{
 		settings: []string{"OUTBOXD_COLUMN_AGGREGATE_ID=aggregate_id|base64"},
 		all:      values{"aggregate_id": "'YQ=='"}, rejected: values{"aggregate_id": "'a!'"},
 		printed: "Correct the variable or preset that names this field", set: []string{"OUTBOXD_COLUMN_AGGREGATE_ID=aggregate_id"},
+
+		verifyExit: 1, // the event 2 was published with the earlier key
 	},
 	{
 		reason: "bad_value", name: "payload format",
@@ -232,6 +251,8 @@ var fixCases = []fixCase{
 		settings: []string{"OUTBOXD_KEY_FORMAT=connect-json", "OUTBOXD_COLUMN_AGGREGATE_ID=due"},
 		all:      values{"due": "'2020-01-01'"}, rejected: values{"due": "'infinity'"},
 		printed: "Set OUTBOXD_KEY_FORMAT to another format", set: []string{"OUTBOXD_KEY_FORMAT=raw"},
+
+		verifyExit: 1, // the event 2 was published with the earlier key
 	},
 	{
 		reason: "not_due", name: "wait", mysql: true, exactlyOnce: true,
@@ -243,7 +264,7 @@ var fixCases = []fixCase{
 		rejected: values{"available_at": "now() + INTERVAL 20 SECOND"},
 		printed:  "released automatically once it is due",
 		apply:    func(s *scene) { s.restart() },
-		release:  func(s *scene) { s.WaitMetric(s.running, "outboxd_delayed_events", 0) },
+		release:  func(s *scene) { s.waitIDs(3); s.WaitMetric(s.running, "outboxd_delayed_events", 0) },
 	},
 	{
 		reason: "schema_mismatch", name: "register a version", usual: true, mysql: true,
@@ -266,6 +287,11 @@ var fixCases = []fixCase{
 		printed: "correct OUTBOXD_SCHEMA_SUBJECT", set: []string{"OUTBOXD_SCHEMA_SUBJECT=subject"},
 	},
 	{
+		reason: "unknown_subject", name: "correct the version",
+		settings: append([]string{"OUTBOXD_SCHEMA_VERSION=2"}, avro...), prepare: registers("", fits),
+		printed: "correct OUTBOXD_SCHEMA_SUBJECT and OUTBOXD_SCHEMA_VERSION", set: []string{"OUTBOXD_SCHEMA_VERSION=1"},
+	},
+	{
 		reason: "bad_schema", name: "the schema's format", mysql: true,
 		settings: avro, prepare: registers("", anyJSON),
 		printed: "Set OUTBOXD_PAYLOAD_FORMAT to json-schema", set: []string{"OUTBOXD_PAYLOAD_FORMAT=json-schema"},
@@ -281,6 +307,11 @@ var fixCases = []fixCase{
 		printed: "Register a valid Avro or JSON schema", apply: registers("", fits),
 	},
 	{
+		reason: "bad_schema", name: "select a valid one",
+		settings: avro, prepare: registers("", fits, sr.Schema{Schema: `{"type": "unknown"}`}),
+		printed: "select another with OUTBOXD_SCHEMA_SUBJECT and OUTBOXD_SCHEMA_VERSION", set: []string{"OUTBOXD_SCHEMA_VERSION=1"},
+	},
+	{
 		reason: "bad_schema", name: "no rule",
 		settings: avro, prepare: registers("", encrypts),
 		printed: "register a version without the rule", apply: registers("", fits),
@@ -291,11 +322,11 @@ var fixCases = []fixCase{
 		printed: `set (OUTBOXD_PAYLOAD_FORMAT=raw)`, set: []string{"OUTBOXD_SCHEMA_REGISTRY_URL="},
 	},
 	{
-		reason: "unknown_topic", name: "create it", mysql: true, topic: noTopic,
+		reason: "unknown_topic", name: "create it", mysql: true, noTopic: true,
 		printed: "create it with", apply: (*scene).pasteKafkaCommand,
 	},
 	{
-		reason: "unknown_topic", name: "let outboxd create it", topic: noTopic,
+		reason: "unknown_topic", name: "let outboxd create it", noTopic: true,
 		printed: `restart outboxd with (OUTBOXD_KAFKA_CREATE_TOPICS=true)`,
 	},
 	{
