@@ -36,7 +36,7 @@ func openSink(p *wiring.Parts, store checkpoint.Store, o Options) (sinkOpener, e
 func kafkaOpener(p *wiring.Parts, store checkpoint.Store, o Options) sinkOpener {
 	log := o.Log.Named("kafka")
 	cfg := p.SinkConfig()
-	cfg.Limits = kafka.NewLimits() // shared, so that a reopened sink still knows the topics' size limits
+	cfg.Limits = kafka.NewLimits() // shared, so that a reopened sink still knows what the topics reject
 	if o.metrics != nil {
 		cfg.PossibleDuplicates = o.metrics.PossibleDuplicates
 		cfg.Retried = o.metrics.Retried

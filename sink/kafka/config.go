@@ -39,7 +39,8 @@ type Config struct {
 	// The default is 1 MiB.
 	MaxMessageBytes int
 	// RejectAfter is how long an error that an operator could fix, such as a missing topic or ACL, is retried before
-	// the event is rejected. The default is 1 minute.
+	// the event is rejected. Later events with the same topic and error are rejected at once, until that error has not
+	// occurred for RejectAfter. The default is 1 minute.
 	RejectAfter time.Duration
 	// Refresh is the interval between periodic metadata refreshes. The default is 1 minute.
 	Refresh time.Duration
@@ -75,8 +76,8 @@ type Config struct {
 	// markers written again. If Checkpoints is nil, Open may miss some.
 	Checkpoints CheckpointReader
 
-	// Limits holds what is known of the topics' size limits. Successive sinks of a connector should share one; otherwise
-	// each is stopped by a rejection before it learns the limit. The default is empty.
+	// Limits holds what is known of the topics' size limits and recent rejections. Successive sinks of a connector
+	// should share one; otherwise each is stopped by a rejection before it learns from it. The default is empty.
 	Limits *topics.Limits
 	// Retried, if set, is called for each batch that will be resent, with a short, stable reason.
 	// It must not block.
@@ -202,12 +203,13 @@ func (c Config) topicsConfig(log *zap.Logger) topics.Config {
 	}
 }
 
-func (c Config) txnConfig() txn.Config {
+func (c Config) txnConfig(cache *topics.Cache) txn.Config {
 	return txn.Config{
 		Cluster:           c.Cluster(),
 		ID:                c.TransactionalID,
 		Timeout:           c.TransactionTimeout,
 		RejectAfter:       c.retryLimit(),
+		Topics:            cache,
 		CheckpointTopic:   c.CheckpointTopic,
 		Checkpoints:       c.Checkpoints,
 		DescribeRejection: c.reject,

@@ -121,7 +121,7 @@ func open(ctx context.Context, disconnect func(), cfg Config, log *zap.Logger) (
 	if cfg.TransactionalID == "" {
 		err = p.InitID()
 	} else {
-		s.txn = txn.NewManager(cfg.txnConfig(), client, p, log)
+		s.txn = txn.NewManager(cfg.txnConfig(s.topics), client, p, log)
 		err = s.txn.TakeOver(ctx)
 	}
 	if err != nil {
@@ -160,7 +160,7 @@ func (s *Sink) PublishCopy(ctx context.Context, msgs []sink.Message, done func([
 	return r.Copied
 }
 
-// publish queues msgs as the request r. If a preparatory step fails, it stops the producer and fails r.
+// publish queues msgs as the request r. If a preparatory step fails, so does r.
 func (s *Sink) publish(ctx context.Context, msgs []sink.Message, r *producer.Request) {
 	// Both waits happen before the transaction lock is taken, so that they do not block a commit.
 	err := s.producer.ResolveTopics(ctx, msgs)
@@ -177,8 +177,7 @@ func (s *Sink) publish(ctx context.Context, msgs []sink.Message, r *producer.Req
 
 	switch {
 	case err != nil:
-		s.producer.Stop(err)
-		r.Done(s.producer.Err())
+		s.producer.FailUnsent(r, err)
 	case s.txn != nil:
 		s.txn.Publish(ctx, msgs, r)
 	default:
@@ -204,9 +203,10 @@ func (s *Sink) Judge(m *sink.Message) *sink.Refusal {
 	return partitionRefusal(s.producer.CheckPartition(m))
 }
 
-// Isolate implements sink.Isolator. It reports whether m, uncompressed, exceeds its topic's size limit, and warns once
-// per table about messages near the limit.
-func (s *Sink) Isolate(m *sink.Message) bool { return s.topics.MayExceedLimit(m) }
+// Isolate implements sink.Isolator. It reports whether m, uncompressed, exceeds its topic's size limit, or whether that
+// topic has recently rejected all messages, or one that lacked a key as m does. It warns once per table about messages
+// near the limit.
+func (s *Sink) Isolate(m *sink.Message) bool { return s.topics.IsDoubtful(m) }
 
 // Found implements sink.TopicChecker. It creates the topic if Config.CreateTopics is set.
 func (s *Sink) Found(ctx context.Context, topic string) (bool, error) {

@@ -28,30 +28,23 @@ type Request struct {
 
 // Publish appends each message to the queue of its partition, from which a sender takes it, and calls r.Done exactly
 // once. Their topics must have been resolved. If beforeQueue is not nil, it is called once their partitions are known,
-// and its error stops the producer.
+// and its error goes to FailUnsent.
 func (p *Producer) Publish(ctx context.Context, msgs []sink.Message, r *Request, beforeQueue func(context.Context, []sink.Message) error) {
-	// Three steps precede the queueing: LoadPartitions, rejectBadPartition and beforeQueue. An error in any step stops
-	// the producer, and reaches r.Done through p.Err below. Only the rejection of an isolated message does not.
 	err := p.LoadPartitions(msgs)
 	if err == nil {
 		// The partition counts may have been unknown when the messages were validated.
 		err = p.rejectBadPartition(msgs)
-		if err != nil && r.Isolated { // nothing has been sent, so the producer can continue
-			setRecoverable(err)
-			r.Done(err)
-			return
-		}
 	}
 	if err == nil && beforeQueue != nil {
 		err = beforeQueue(ctx, msgs)
 	}
 	if err != nil {
-		p.stop(err)
+		p.FailUnsent(r, err)
+		return
 	}
 
 	p.mu.Lock()
-	err = p.Err() // the error above, unless the producer had stopped already
-	if err != nil || len(msgs) == 0 {
+	if err := p.Err(); err != nil || len(msgs) == 0 {
 		p.mu.Unlock()
 		r.Done(err)
 		return
@@ -72,6 +65,22 @@ func (p *Producer) Publish(ctx context.Context, msgs []sink.Message, r *Request,
 	if direct != nil {
 		direct.send(batches)
 	}
+}
+
+// FailUnsent ends a request that has not been queued. That stops the producer, unless err is the rejection of an
+// isolated message.
+func (p *Producer) FailUnsent(r *Request, err error) {
+	if !p.survives(r, err) {
+		p.stop(err)
+		err = p.Err() // another one, if the producer had stopped already
+	}
+	r.Done(err)
+}
+
+// survives reports whether the producer continues after err has failed r, of which nothing was sent. If so, it marks
+// err accordingly.
+func (p *Producer) survives(r *Request, err error) bool {
+	return r.Isolated && p.Err() == nil && setRecoverable(err)
 }
 
 // dispatchSenders wakes every sender that has a Produce request due, with at most one exception. A small request is
@@ -205,6 +214,17 @@ func (p *Producer) Enlist(msgs []sink.Message, transaction int) (added map[strin
 	}
 	p.partitions.keyless = keyless
 	return added
+}
+
+// Unenlist undoes the call of Enlist that has returned added.
+func (p *Producer) Unenlist(added map[string][]int32) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for topic, indexes := range added {
+		for _, index := range indexes {
+			p.partitions.byTopic[topic][index].transaction = 0
+		}
+	}
 }
 
 // Flush waits until every request is acknowledged and its callback has returned.

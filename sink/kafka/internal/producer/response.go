@@ -118,7 +118,8 @@ func (p *Producer) handleBatch(b *batch, err error, c *completions) {
 		p.handleInvalidTimestamp(b, err, c)
 	case rejectLater:
 		// Only a single record waits. A larger batch goes to reject right away, which looks for the record at fault.
-		if len(b.records) == 1 && time.Since(b.rejectedSince) < p.cfg.RejectAfter {
+		waited := time.Since(b.rejectedSince) >= p.cfg.RejectAfter || p.topics.HasWaited(b.partition.topic, err)
+		if len(b.records) == 1 && !waited {
 			p.retry(b, err)
 		} else {
 			p.reject(b, err, c)
@@ -160,7 +161,7 @@ func (p *Producer) acknowledge(b *batch, c *completions) {
 	for i := range b.records {
 		r := b.records[i].request
 		if r.Isolated {
-			exceededLimit := p.topics.Limits().RecordAccepted(b.records[i].message)
+			exceededLimit := p.topics.RecordAccepted(b.records[i].message)
 			if exceededLimit {
 				go p.refreshLimit(part.topic)
 			}
@@ -292,9 +293,7 @@ func (p *Producer) reject(b *batch, err error, c *completions) {
 func (p *Producer) rejectRecord(b *batch, cause error, c *completions) {
 	r := &b.records[0]
 	m := p.rejectedMessage(r, b.partition.topic)
-	if IsTooLarge(cause) {
-		p.topics.Limits().RecordRejected(m)
-	}
+	p.topics.RecordRejected(m, cause)
 	err := p.cfg.DescribeRejection(cause, m)
 
 	// To continue, the next batch reuses this one's sequence number. That is not safe if the batch is in doubt:

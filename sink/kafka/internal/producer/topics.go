@@ -143,7 +143,11 @@ func (p *Producer) runTopicPoller() {
 			if count > 0 {
 				err = p.addTopic(head.message.Topic, count)
 			}
-			if err != nil {
+			switch {
+			case err == nil:
+			case p.survives(head.request, err):
+				p.rejectHeld(head, err)
+			default:
 				p.fail(head.request, err)
 				return
 			}
@@ -154,6 +158,16 @@ func (p *Producer) runTopicPoller() {
 			previousCount = len(heads)
 		}
 	}
+}
+
+// rejectHeld fails an isolated record, which is the only one that waits for its topic, and ends the polling for that.
+func (p *Producer) rejectHeld(r record, err error) {
+	p.mu.Lock()
+	delete(p.missingTopics, r.message.Topic)
+	done := p.takeCallback(r.request)
+	p.mu.Unlock()
+	p.partitionDrained.notify()
+	p.runCallback(done, err)
 }
 
 // beginPollRound returns the first held record of each missing topic. If no topic is missing it reports false, and the

@@ -1,6 +1,9 @@
 // Package topics tracks which topics exist and how large a batch each accepts. It creates a missing topic if allowed.
 // Otherwise it logs the topic immediately, and rejects its events after a timeout. Left to the producer, those events
 // would be retried silently forever.
+//
+// It also remembers each topic's recent rejections, so that a further one neither waits for that timeout again nor
+// stops the producer.
 package topics
 
 import (
@@ -67,6 +70,7 @@ type Cache struct {
 type missingTopic struct {
 	since    time.Time // since when it has been nonexistent or hidden; zero: the brokers are unreachable
 	notFound bool      // it does not exist, as opposed to being hidden by ACLs
+	expired  bool      // the last lookup has rejected its message
 	logged   string    // the last log message about it
 	reason   blocker.Reason
 }
@@ -167,19 +171,23 @@ func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 		// The brokers did not say. The topic may exist by now, so the time until its rejection starts again.
 		c.update(topic, func(t *missingTopic) {
 			t.since = time.Time{}
-			t.notFound = false
+			t.notFound, t.expired = false, false
 		})
 		c.warn(topic, "cannot look up topic, waiting", err.Error(), blocker.ConnectionFix(err, blocker.BrokersFix))
 		return 0, nil
 	}
 
-	state := c.update(topic, func(t *missingTopic) {
+	waited := c.HasWaited(topic, err)
+	expired := c.update(topic, func(t *missingTopic) {
 		t.notFound = notFound
-		if t.since.IsZero() {
+		switch {
+		case waited && !t.expired: // in an earlier sink
+			t.since = time.Now().Add(-c.cfg.RejectAfter)
+		case t.since.IsZero(), t.expired && !waited:
 			t.since = time.Now()
 		}
-	})
-	expired := time.Since(state.since) >= c.cfg.RejectAfter
+		t.expired = time.Since(t.since) >= c.cfg.RejectAfter
+	}).expired
 	switch {
 	case notFound && c.cfg.Create:
 		c.create(ctx, topic)
@@ -192,6 +200,7 @@ func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 			c.cfg.Cluster.GrantFix("Write", kafkaconn.Topic, topic))
 	}
 	if expired {
+		c.RecordRejected(m, err)
 		return 0, c.cfg.Reject(err, m)
 	}
 	return 0, nil
@@ -277,9 +286,6 @@ func (c *Cache) ReportWaiting(topics []string) {
 // Blocker describes the topics that events are waiting for, or returns nil.
 func (c *Cache) Blocker() *blocker.Reason { return c.blocked.Get() }
 
-// Limits returns the limits that the cache maintains.
-func (c *Cache) Limits() *Limits { return c.cfg.Limits }
-
 // RefreshLimit reads the topic's max.message.bytes. Calls that arrive during a request share the next one, whose error
 // only one of them returns.
 func (c *Cache) RefreshLimit(ctx context.Context, topic string) error {
@@ -309,16 +315,13 @@ func (c *Cache) RefreshLimit(ctx context.Context, topic string) error {
 	return cmp.Or(err, all[topic].Err)
 }
 
-// smallMessage is below any realistic limit. Smaller messages cost MayExceedLimit one comparison.
-const smallMessage = 8 << 10
-
-// MayExceedLimit reports whether m, uncompressed, exceeds its topic's limit.
+// mayExceedLimit reports whether m, uncompressed, exceeds its topic's limit.
 // It logs one warning per table about messages that come near a limit.
-func (c *Cache) MayExceedLimit(m *sink.Message) bool {
-	size := m.Size()
-	if size < smallMessage {
+func (c *Cache) mayExceedLimit(m *sink.Message) bool {
+	if c.cfg.Limits.isSmall(m) {
 		return false
 	}
+	size := m.Size()
 	topicLimit, known := c.cfg.Limits.get(m.Topic)
 	bytes := c.cfg.MaxMessageBytes
 	if topicLimit.configured {

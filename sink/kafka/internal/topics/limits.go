@@ -2,6 +2,8 @@ package topics
 
 import (
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/outboxd/outboxd/sink"
 )
@@ -18,13 +20,24 @@ func EncodedSize(m *sink.Message) int {
 	return m.Size() + RecordOverhead + headerOverhead*len(m.Headers)
 }
 
-// Limits holds the largest batch that each topic accepts: its max.message.bytes if that can be read, and otherwise an
-// estimate from rejected messages. Brokers measure the compressed batch, so a larger message may still be accepted. It
-// is safe for concurrent use.
+// smallMessage is below any usual limit.
+const smallMessage = 8 << 10
+
+// Limits holds what is known about the messages that each topic accepts, and outlives a Cache. It is safe for
+// concurrent use.
+//
+// The largest batch is the topic's max.message.bytes if that can be read, and otherwise an estimate from rejected
+// messages. Brokers measure the compressed batch, so a larger message may still be accepted.
 type Limits struct {
-	mu     sync.Mutex
-	topics map[string]limit
-	warned map[string]bool // tables with an event near a limit
+	// These spare the usual message a lookup under mu.
+	smallUpTo   atomic.Int64 // smallMessage, or a lower limit that has rejected a message
+	anyRejected atomic.Bool  // rejected is not empty
+
+	mu            sync.Mutex
+	topics        map[string]limit
+	warned        map[string]bool        // tables with an event near a limit
+	rejected      map[string]*rejections // by topic
+	rejectedUntil time.Time              // when all of those are out of date
 }
 
 type limit struct {
@@ -33,7 +46,16 @@ type limit struct {
 }
 
 // NewLimits returns an empty Limits.
-func NewLimits() *Limits { return &Limits{topics: map[string]limit{}, warned: map[string]bool{}} }
+func NewLimits() *Limits {
+	l := &Limits{topics: map[string]limit{}, warned: map[string]bool{}, rejected: map[string]*rejections{}}
+	l.smallUpTo.Store(smallMessage)
+	return l
+}
+
+// isSmall reports whether no topic is expected to reject m for its size.
+func (l *Limits) isSmall(m *sink.Message) bool {
+	return int64(EncodedSize(m)+BatchOverhead) <= l.smallUpTo.Load()
+}
 
 func (l *Limits) get(topic string) (limit, bool) {
 	l.mu.Lock()
@@ -63,17 +85,21 @@ func (l *Limits) Configured(topic string) (bytes int, ok bool) {
 	return found.bytes, found.configured
 }
 
-// RecordRejected lowers the estimate after a broker rejected m as too large.
+// recordTooLarge lowers the estimate after a broker rejected m as too large.
 // It halves the size, because smaller messages may compress less well.
-func (l *Limits) RecordRejected(m *sink.Message) {
-	if current, known := l.get(m.Topic); !known || EncodedSize(m) < current.bytes {
-		l.set(m.Topic, limit{bytes: EncodedSize(m) / 2})
+func (l *Limits) recordTooLarge(m *sink.Message) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	current, known := l.topics[m.Topic]
+	if !known || EncodedSize(m) < current.bytes {
+		current = limit{bytes: EncodedSize(m) / 2}
+		l.topics[m.Topic] = current
 	}
+	l.smallUpTo.Store(min(l.smallUpTo.Load(), int64(current.bytes)))
 }
 
-// RecordAccepted raises the estimate after a broker accepted m. It reports whether m exceeded the known limit, which
-// suggests that the topic's setting was raised.
-func (l *Limits) RecordAccepted(m *sink.Message) bool {
+// recordSize raises the estimate after a broker accepted m. It reports whether m exceeded the known limit.
+func (l *Limits) recordSize(m *sink.Message) bool {
 	current, known := l.get(m.Topic)
 	size := EncodedSize(m) + BatchOverhead
 	if !known || size <= current.bytes {

@@ -3,6 +3,7 @@ package topics
 import (
 	"testing"
 
+	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
@@ -30,7 +31,7 @@ func TestIsolatesMessagesAboveLimitAndWarnsOncePerTable(t *testing.T) {
 		{"unknown", "c", 900_000, false, 3},
 	} {
 		m := sink.Message{Topic: tt.topic, Table: tt.table, Value: make([]byte, tt.size)}
-		if isolated := c.MayExceedLimit(&m); isolated != tt.isolated || logs.Len() != tt.warned {
+		if isolated := c.IsDoubtful(&m); isolated != tt.isolated || logs.Len() != tt.warned {
 			t.Errorf("%s, %d bytes: isolated %t, %d warnings; want %t, %d", tt.topic, tt.size, isolated, logs.Len(), tt.isolated, tt.warned)
 		}
 	}
@@ -38,12 +39,12 @@ func TestIsolatesMessagesAboveLimitAndWarnsOncePerTable(t *testing.T) {
 	m := func(size int) *sink.Message {
 		return &sink.Message{Topic: "unknown", Table: "c", Value: make([]byte, size)}
 	}
-	limits.RecordRejected(m(200_000))
-	if c.MayExceedLimit(m(90_000)) || !c.MayExceedLimit(m(110_000)) {
+	c.RecordRejected(m(200_000), sarama.ErrMessageSizeTooLarge)
+	if c.IsDoubtful(m(90_000)) || !c.IsDoubtful(m(110_000)) {
 		t.Error("a rejection did not lower the estimate")
 	}
-	limits.RecordAccepted(m(150_000))
-	if c.MayExceedLimit(m(140_000)) || !c.MayExceedLimit(m(160_000)) {
+	c.RecordAccepted(m(150_000))
+	if c.IsDoubtful(m(140_000)) || !c.IsDoubtful(m(160_000)) {
 		t.Error("an accepted message did not raise the estimate")
 	}
 }

@@ -41,6 +41,7 @@ import (
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
+	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
@@ -50,6 +51,7 @@ type Config struct {
 	ID          string        // transactional ID
 	Timeout     time.Duration // transaction timeout
 	RejectAfter time.Duration // how long to wait for a missing ACL on a topic
+	Topics      *topics.Cache // knows whether that wait has been made already
 
 	CheckpointTopic string
 	Checkpoints     CheckpointReader // may be nil
@@ -129,6 +131,7 @@ func (m *Manager) enlist(ctx context.Context, msgs []sink.Message) error {
 	if partitions == nil {
 		return nil
 	}
+	enlistedBefore := len(m.enlisted)
 	for topic, indexes := range partitions {
 		for _, index := range indexes {
 			m.enlisted = append(m.enlisted, partition{topic: topic, index: index})
@@ -141,10 +144,15 @@ func (m *Manager) enlist(ctx context.Context, msgs []sink.Message) error {
 		if !errors.Is(err, sarama.ErrTopicAuthorizationFailed) {
 			return err
 		}
-		if time.Now().After(deadline) {
+		if time.Now().After(deadline) || m.cfg.Topics.HasWaited(failedTopic, err) {
+			// The coordinator has added none of the partitions, and the transaction may go on without them.
+			m.producer.Unenlist(partitions)
+			m.enlisted = m.enlisted[:enlistedBefore]
 			// Reject the first message for the denied topic, or the first of all if none has that topic.
 			i := slices.IndexFunc(msgs, func(msg sink.Message) bool { return msg.Topic == failedTopic })
-			return m.cfg.DescribeRejection(err, &msgs[max(i, 0)])
+			rejected := &msgs[max(i, 0)]
+			m.cfg.Topics.RecordRejected(rejected, err)
+			return m.cfg.DescribeRejection(err, rejected)
 		}
 		if err := m.sleep(ctx, pollInterval); err != nil { // the ACL may still be propagating
 			return err
