@@ -31,7 +31,7 @@ func (s *Store) delete(ctx context.Context, ses *session) error {
 	}
 
 	// Find the records of every kind, including damaged ones and those that an earlier deletion has left.
-	found, err := s.scanKinds(ses, "", unknownCount)
+	found, err := s.scanAll(ses)
 	if err != nil {
 		return err
 	}

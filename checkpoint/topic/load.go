@@ -251,14 +251,14 @@ func findKey(ses *session, k, prefix string, end int64) (*scan, error) {
 	return found, found.backwards(end, k)
 }
 
-// unknownCount makes scanKinds read the whole log.
+// unknownCount makes readParked read the whole log.
 const unknownCount = math.MaxInt
 
-// scanKinds reads backwards until it has found count of this connector's records whose kind starts with prefix.
-func (s *Store) scanKinds(ses *session, prefix string, count int) (*scan, error) {
+// scanAll reads the whole log for this connector's records of every kind.
+func (s *Store) scanAll(ses *session) (*scan, error) {
 	all := ses.newScan(s.end)
-	all.prefix = key(s.cfg.Name, prefix)
-	return all, all.backwardsUntil(s.end, 2*firstWindow, func() bool { return len(all.values()) >= count })
+	all.prefix = key(s.cfg.Name, "")
+	return all, all.backwardsUntil(s.end, 2*firstWindow, func() bool { return false })
 }
 
 var recoverCheckpoint = fault.Join(

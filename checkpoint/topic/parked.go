@@ -34,25 +34,44 @@ func (s *Store) loadParked(ses *session, c *checkpoint.Checkpoint, entries int) 
 // Entries that cannot be decoded are omitted from all, and damaged is the error for one of them. err is set only if the
 // topic could not be read.
 func (s *Store) readParked(ses *session, count int) (all []checkpoint.Parked, damaged, err error) {
-	found, err := s.scanKinds(ses, parkedKind(""), count)
-	if err != nil {
-		return nil, nil, err
-	}
-	s.parked = map[string]checkpoint.Parked{}
-	for k, value := range found.values() {
+	stored := map[string]checkpoint.Parked{}
+	texts := sharedTexts{}
+	scan := ses.newScan(s.end)
+	scan.prefix = key(s.cfg.Name, parkedKind(""))
+	scan.take = func(k string, value []byte) {
 		kind := strings.TrimPrefix(k, key(s.cfg.Name, ""))
 		v, err := decode(kind, value)
 		if err != nil {
 			damaged = s.unreadableFault(kind, err)
 			id := strings.TrimPrefix(kind, parkedKind(""))
-			s.parked[id] = checkpoint.Parked{ID: id} // so that the next save deletes the record
-			continue
+			stored[id] = checkpoint.Parked{ID: id} // so that the next save deletes the record
+			return
 		}
-		all = append(all, *v.Parked)
-		s.parked[v.Parked.ID] = *v.Parked
+		entry := v.Parked
+		texts.share(&entry.Topic, &entry.Table, &entry.Reason, &entry.Detail)
+		all = append(all, *entry)
+		stored[entry.ID] = *entry
 	}
+	if err := scan.backwardsUntil(s.end, 2*firstWindow, func() bool { return len(stored) >= count }); err != nil {
+		return nil, nil, err
+	}
+	s.parked = stored
 	slices.SortFunc(all, func(a, b checkpoint.Parked) int { return strings.Compare(a.ID, b.ID) })
 	return all, damaged, nil
+}
+
+// sharedTexts keeps one copy of each of the texts that many entries have in common.
+type sharedTexts map[string]string
+
+// share replaces each text with that copy.
+func (t sharedTexts) share(texts ...*string) {
+	for _, text := range texts {
+		if known, ok := t[*text]; ok {
+			*text = known
+		} else {
+			t[*text] = *text
+		}
+	}
 }
 
 // parkedChange writes or deletes the record of one parked entry.

@@ -61,6 +61,9 @@ type scan struct {
 	newest map[string]*[]byte
 	prefix string         // if set, every key with this prefix is also wanted
 	last   *sarama.Record // the newest wanted record, even if not committed; nil: none
+	// take, if set, is given each key's newest value, of which the scan then keeps only that it exists. A value keeps
+	// its whole fetch in memory.
+	take func(key string, value []byte)
 	// writtenBy has the producer of each value in newest, unless that was written in a transaction or without a
 	// producer ID. It shows whom to fence.
 	writtenBy map[string]writer
@@ -255,6 +258,9 @@ func (s *scan) collect(items []item, b *sarama.RecordBatch, from, to int64) []it
 	return items
 }
 
+// What scan.newest has in place of a tombstone and of a value, if take is set.
+var noValue, takenValue = []byte(nil), []byte{}
+
 // apply records an item. Items must be passed newest first.
 func (s *scan) apply(i item) error {
 	if i.batch.Control {
@@ -277,6 +283,14 @@ func (s *scan) apply(i item) error {
 		if !commit {
 			return nil
 		}
+	}
+	if s.take != nil {
+		s.newest[k] = &noValue
+		if i.Value != nil {
+			s.newest[k] = &takenValue
+			s.take(k, i.Value)
+		}
+		return nil
 	}
 	s.newest[k] = &i.Value
 	idempotent := !i.batch.IsTransactional && i.batch.ProducerID >= 0

@@ -79,6 +79,9 @@ func (c *parkedCache) excludeIncomplete() {
 // Say that an entry had 3 events between the offsets 10 (Next) and 13 (Last), and now has 5 between 10 and 20. The
 // result has an entry with 2 events between 13 and 20.
 func (c *parkedCache) additions(entries []checkpoint.Parked) (added []checkpoint.Parked, ok bool) {
+	if len(c.entries) == 0 {
+		return entries, true
+	}
 	stillParked := 0
 	for _, e := range entries {
 		old, known := c.entries[e.ID]
