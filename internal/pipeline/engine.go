@@ -91,6 +91,7 @@ func New(c Config) *Engine {
 			recorder:     recorder,
 		},
 		rejections:     rejectionHistory{},
+		suspects:       suspectTopics{},
 		retryDelay:     retry.NewBackoff(minRetryDelay, maxRetryDelay),
 		reconnectDelay: retry.NewBackoff(minRetryDelay, maxReconnectDelay),
 		recoveryDelay:  retry.NewBackoff(time.Second, maxRecoveryDelay),

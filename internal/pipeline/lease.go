@@ -184,8 +184,8 @@ func (s *supervisor) finishLeftover(ctx context.Context) error {
 // It always returns an error.
 func (s *supervisor) abandonLeftover(ctx context.Context, leftover *publisher) error {
 	s.abandonSink(ctx)
-	s.rejections.add(leftover.lateRejection.Load()) // the event that the sink rejected after accepting it, if any
-	p := leftover.tracker.progress()                // more batches may have been acknowledged while the sink closed
+	s.recordLateRejection(leftover)
+	p := leftover.tracker.progress() // more batches may have been acknowledged while the sink closed
 	s.checkpoints.settled = p.cursor
 	if err := s.checkpoints.saveSettled(ctx, s.lease); err != nil {
 		return err

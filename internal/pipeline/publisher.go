@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -187,7 +188,12 @@ func (p *publisher) settle(t *ticket, rows []source.Row, messages []sink.Message
 		p.counter.acknowledged(messages, t.oldestCommit)
 	} else {
 		err = p.recordLateRejection(messages, err, func(i int, cause error) *rejection {
-			return &rejection{Refused: identify(&rows[i], &messages[i], asRefusal(cause)), err: cause}
+			refusal := asRefusal(cause)
+			late := &rejection{Refused: identify(&rows[i], &messages[i], refusal), err: cause}
+			if !refusal.TopicWide {
+				late.suspectTopic = strings.Clone(messages[i].Topic) // or it could keep the batch in memory
+			}
+			return late
 		})
 	}
 	p.tracker.settle(t, err)
@@ -365,6 +371,9 @@ func (p *publisher) Validate(m *sink.Message) *sink.Refusal {
 func (p *publisher) Isolate(m *sink.Message) bool {
 	return p.sink.isolator != nil && p.sink.isolator.Isolate(m)
 }
+
+// foresees reports whether the sink would keep m out of a batch.
+func (p *publisher) foresees(m *sink.Message) bool { return p.Validate(m) != nil || p.Isolate(m) }
 
 // NoteChange implements parking.Publisher. It schedules a save of the checkpoint.
 func (p *publisher) NoteChange() { p.tracker.noteChange() }

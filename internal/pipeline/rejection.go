@@ -35,6 +35,9 @@ import (
 //  3. After a stop, each retry or restart tries 3 again, on its own, because the cause may have been fixed. Or an
 //     operator decides to skip 3. That is added to the history too (exception.skipRequest), for the next session.
 //
+// To keep such restarts few, events that resemble a rejected one are sent on their own: those that the sink has learned
+// to isolate, and all those of the suspectTopics.
+//
 // If the broker rejects a dead letter, the steps are the same, but the outcome of step 2 is always to stop.
 //
 // The handler belongs to the reader's goroutine.
@@ -45,6 +48,7 @@ type rejectionHandler struct {
 	parked       *parking.Registry
 	letters      letterRun
 	history      rejectionHistory // the events that earlier sessions could not publish
+	suspects     suspectTopics
 	skipped      *skipLog
 	recorder     *evidence.Recorder
 	previousStop *checkpoint.Refused // where an earlier session stopped; already counted as rejected
@@ -65,6 +69,7 @@ type exception struct {
 	err           error          // why it is rejected
 	blockedBy     *parking.Entry // the parked entry that it must join
 	pastRejection *rejection     // of the same row, in an earlier session; or nil
+	suspect       bool           // it is sent on its own only because its topic is among the suspectTopics
 
 	// Set by the rejectionHandler.
 	row            *source.Row
@@ -136,6 +141,9 @@ func (h *rejectionHandler) firstException(b *batch) *exception {
 		// Send it on its own if the sink might reject it, or if it was rejected before and the cause may be fixed.
 		if past != nil || h.publisher.Isolate(m) {
 			return &exception{index: i, pastRejection: past}
+		}
+		if len(h.suspects) > 0 && h.suspects.nextIsAlone(m.Topic) {
+			return &exception{index: i, suspect: true}
 		}
 	}
 	return nil
@@ -224,7 +232,16 @@ func (h *rejectionHandler) resolve(ctx context.Context, ex *exception) error {
 	case ex.blockedBy != nil: // its aggregate or topic is parked
 		waitsFor := ex.blockedBy.WaitsFor(parking.IDText(ex.message.ID))
 		return h.park(ctx, ex, ex.blockedBy, waitsFor)
-	case ex.err != nil, ex.skipRequest() != nil:
+	case ex.skipRequest() != nil:
+		// The cause remains, and a process that has just started has not seen it. Later events may have it too.
+		if !ex.isUnroutable() && !h.publisher.foresees(ex.message) {
+			h.suspects.isolate(ex.message.Topic)
+		}
+		return h.reject(ctx, ex, ex.err)
+	case ex.err != nil:
+		if past != nil && past.suspectTopic != "" {
+			h.suspects.renew(past.suspectTopic)
+		}
 		return h.reject(ctx, ex, ex.err)
 	}
 
@@ -233,10 +250,16 @@ func (h *rejectionHandler) resolve(ctx context.Context, ex *exception) error {
 	if err != nil {
 		return err
 	}
-	if cause != nil {
-		return h.reject(ctx, ex, cause)
+	if cause == nil {
+		if past != nil { // its cause is fixed
+			h.suspects.acquit(ex.message.Topic)
+		}
+		return nil
 	}
-	return nil
+	if !asRefusal(cause).TopicWide && (ex.suspect || !h.publisher.foresees(ex.message)) {
+		h.suspects.isolate(ex.message.Topic)
+	}
+	return h.reject(ctx, ex, cause)
 }
 
 // reject deals with a row that will not be published. An operator's skip comes first, and otherwise Config.OnReject

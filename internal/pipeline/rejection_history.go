@@ -19,6 +19,8 @@ type rejection struct {
 	// err is the sink's reason. If it is nil the cause may have been fixed, so the event is validated again and sent on
 	// its own.
 	err error
+	// suspectTopic is the event's topic, if the broker has rejected this event and may accept others for that topic.
+	suspectTopic string
 }
 
 // letterRejected reports whether the event's dead letter was rejected too, which stops publishing. Only then is err a

@@ -148,6 +148,7 @@ func (s *supervisor) newReader(stream database.Stream, tracker *tracker, counter
 			parked:       s.checkpoints.parked,
 			letters:      letterRun{publisher: publisher, parker: s.parker},
 			history:      s.rejections,
+			suspects:     s.suspects,
 			skipped:      &s.checkpoints.skipped,
 			recorder:     recorder,
 			previousStop: s.stoppedAt,

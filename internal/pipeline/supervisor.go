@@ -71,6 +71,7 @@ type supervisor struct {
 	mark     atomic.Pointer[positionMark] // set by Engine.MarkPosition, from any goroutine
 
 	rejections rejectionHistory
+	suspects   suspectTopics
 	stoppedAt  *checkpoint.Refused // the event that a session last stopped at
 
 	// These pace the automatic recovery of a lost position.
@@ -243,7 +244,7 @@ func (s *supervisor) takeOverFrom(ctx context.Context, session *session, err err
 	}
 
 	// If the sink rejected an event that was already sent, the next session must handle that event.
-	s.rejections.add(session.reader.publisher.lateRejection.Load())
+	s.recordLateRejection(session.reader.publisher)
 	if fault.Is(err, fault.CodeEventRefused) {
 		s.status.stoppedAtEvent(session.reader.exceptions.stoppedAtCommit)
 		s.saveStoppedAt(ctx, session.reader.exceptions.stoppedAt)
@@ -254,6 +255,15 @@ func (s *supervisor) takeOverFrom(ctx context.Context, session *session, err err
 	}
 	if fault.As(err) != nil && componentOf(err) == inSource {
 		s.saveDeliveredPart(ctx)
+	}
+}
+
+// recordLateRejection remembers the event that has failed the closed sink of p, if one has.
+func (s *supervisor) recordLateRejection(p *publisher) {
+	late := p.lateRejection.Load()
+	s.rejections.add(late)
+	if late != nil && late.suspectTopic != "" {
+		s.suspects.endedSession(late.suspectTopic)
 	}
 }
 

@@ -29,6 +29,7 @@ const (
 	duplicate           occurrence = "duplicate"
 	lateRejection       occurrence = "rejection inside a batch"
 	isolatedRejection   occurrence = "rejection of a single event"
+	suspectTopic        occurrence = "healthy event of a suspect topic sent alone"
 	topicRejected       occurrence = "rejection of a missing topic"
 	parked              occurrence = "event parked"
 	released            occurrence = "release"
@@ -58,7 +59,7 @@ func unknownOutcome(op operation, outcome string) occurrence {
 func required(exactlyOnce bool) []occurrence {
 	all := append([]occurrence{
 		crash, "crash of recover", "crash of purge", freeze, takeover, takeoverWhileFrozen, gaveWay, gaveWayAtOnce, leaseLent, recoverRequested, guarded, ackLost, ackLate, ackOutOfOrder, producerStateLost,
-		lateRejection, isolatedRejection, topicRejected, parked, released, dropped, skipped, paused, resumed, cleanStop, incompleteDrain,
+		lateRejection, isolatedRejection, suspectTopic, topicRejected, parked, released, dropped, skipped, paused, resumed, cleanStop, incompleteDrain,
 		snapshotRead, snapshotResumed, slotAdopted, slotReplaced, recoveredFromTable, recoveredFromLog, "row purged by run", "row purged by purge",
 		fenced, transactionAborted, duplicate, lateRequest, staleSave,
 	}, incidents...)

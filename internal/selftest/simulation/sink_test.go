@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -109,6 +110,13 @@ func (s *modelSink) Publish(ctx context.Context, messages []sink.Message, done f
 }
 
 func (s *modelSink) Try(ctx context.Context, one []sink.Message, done func(error)) {
+	s.w.locked(func() {
+		// A release sends the first event of an entry alone too, but the policy to skip parks only missing topics.
+		r := s.w.db.row(one[0].ID)
+		if r != nil && r.defect == "" && s.w.OnReject == parking.Skip && !s.w.MissingTopic {
+			s.w.counts[suspectTopic]++
+		}
+	})
 	s.publish(ctx, one, &batch{done: done, isolated: true})
 }
 
