@@ -566,7 +566,11 @@ func (s *supervisor) releaseResources() {
 		s.cfg.Log.Debug("release the sink and the lease", zap.Error(err))
 	}
 	if s.leftover != nil { // the sink still had batches of an earlier session, and may have acknowledged some
-		s.checkpoints.settled = s.leftover.tracker.progress().cursor
+		p := s.leftover.tracker.progress()
+		if p.sinkFailed() {
+			s.cfg.Log.Warn(msgUnacknowledged)
+		}
+		s.checkpoints.settled = p.cursor
 		s.leftover = nil
 	}
 	s.checkpointLoaded = false

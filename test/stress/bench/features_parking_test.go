@@ -7,14 +7,23 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// park times a new instance until it has parked every row. The instance keeps running.
-func (d *delivery) park(b *testing.B, settings outboxd) (s Sample) {
+// wrongHeaders makes the router reject every row.
+var wrongHeaders = outboxd{"OUTBOXD_COLUMN_HEADERS": "event_type"}
+
+// useDeadLetters makes the connector park rejected events in a new topic, whose name it returns.
+func (d *delivery) useDeadLetters(b *testing.B) string {
 	b.Helper()
 	deadLetters := d.prefix + "dead-letters"
 	harness.DeleteTopicsLater(b, deadLetters)
 	harness.CreateTopic(b, deadLetters, 1, map[string]string{"retention.ms": "-1"})
 	d.run = d.with(outboxd{"OUTBOXD_ON_REJECT": "dead-letter", "OUTBOXD_DEAD_LETTER_TOPIC": deadLetters})
-	topic := newProgress(b, deadLetters, 1)
+	return deadLetters
+}
+
+// park times a new instance until it has parked every row. The instance keeps running.
+func (d *delivery) park(b *testing.B, settings outboxd) (s Sample) {
+	b.Helper()
+	topic := newProgress(b, d.useDeadLetters(b), 1)
 	defer topic.client.Close()
 	d.instance, s = timeProcess(b, d.with(settings), func(p *harness.Process) bool {
 		return topic.added(b, 1) >= d.n && reaches(p, "outboxd_parked_events", d.n)
@@ -74,14 +83,12 @@ func (r *featureRun) parkAggregates(b *testing.B) {
 	b.Helper()
 	r.first.stop(b)
 	n := r.n / 20
-	o := r.newOrders(b, n)
-	o.enter(b)
-	o.commit(b, n)
+	o := r.newFilled(b, n, n)
 	_, floor := o.parkAsOneEntry(b)
 
 	d := o.rewind(b, outboxd{"OUTBOXD_PARK_MAX": "1000000"})
 	harness.CreateTopics(b, orderPartitions, d.topic())
-	s := d.park(b, outboxd{"OUTBOXD_COLUMN_HEADERS": "event_type"})
+	s := d.park(b, wrongHeaders)
 	r.record(b, parkingAggregates, s)
 	if s.Over {
 		return

@@ -39,6 +39,8 @@ var features = slices.Concat(
 		{"purge", (*featureRun).purge},
 		{"continuous", (*featureRun).continuousPurging},
 		{"park-aggregates", (*featureRun).parkAggregates},
+		{"rejections", (*featureRun).rejections},
+		{"rejections-memory", (*featureRun).entryMemory},
 		{"recover", (*featureRun).recover},
 		{"latency", (*featureRun).latency},
 	},

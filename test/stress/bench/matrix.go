@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/release"
 )
 
-// matrix describes a table of BenchmarkPauses. It has a column for each program, and some lines for each case.
+// matrix describes a table of BenchmarkPauses, or that of rejections. It has a column for each program, and some lines for each case.
 type matrix struct {
 	name      string // matches Sample.Workload and the table's marker
 	benchmark string // without the prefix "Benchmark"
@@ -48,6 +48,43 @@ var matrices = []matrix{
 		{brokerCPUColumn + ofACore, cellOf(brokerCPUPercent)},
 	}},
 	{roundTrips, "Pauses/trips", []line{{"round trips", cellOf(func(s Sample) float64 { return float64(s.Trips) })}}},
+	{rejections, "Features/postgres/large/rejections", rejectionLines},
+}
+
+// The workload of BenchmarkFeatures that counts what rejections cost, and its cases.
+const (
+	rejections = "rejections"
+
+	tooLargeEvents    = "100 of 20,000 events are too large"
+	futureEvents      = "100 of 20,000 have a future timestamp"
+	keylessEvents     = "8 of 800 lack a key"
+	releasingRejected = "Releasing 200 aggregates of 10 events"
+	manyEntries       = "Releasing an entry for each event"
+)
+
+var rejectionLines = []line{
+	{secondsColumn, func(runs []Sample) string { return boundedText(runs, func(s Sample) float64 { return s.Elapsed }) }},
+	{"restarts", ofRejectedBacklog(func(s Sample) float64 { return float64(s.Restarts) })},
+	{"duplicates", ofRejectedBacklog(func(s Sample) float64 { return float64(s.Duplicates) })},
+	{"requests", cellOf(func(s Sample) float64 { return float64(s.Requests) })},
+	{peakRSSColumn, func(runs []Sample) string {
+		if runs[0].Case != manyEntries {
+			return ""
+		}
+		return cellOf(peakRSS)(runs)
+	}},
+	{"while parking them", cellOf(func(s Sample) float64 { return s.ParkingRSS })},
+}
+
+// ofRejectedBacklog returns the cell of a count, which may be zero, for the cases that are not releases.
+func ofRejectedBacklog(count figure) func([]Sample) string {
+	return func(runs []Sample) string {
+		isRelease := runs[0].Case == releasingRejected || runs[0].Case == manyEntries
+		if isRelease || slices.ContainsFunc(runs, func(s Sample) bool { return s.Over }) {
+			return ""
+		}
+		return spreadOf(runs, count).measuredText(formatNumber)
+	}
 }
 
 var pauseLines = []line{
@@ -92,6 +129,7 @@ var eventOrder = []string{
 	frozenBroker, killedBroker, firstEvent, brokerRestarts, kafkaReturns, databaseReturn, switchover,
 	rollingUpdate, killedInstance, firstStart, largeBackfill, dividedBackfill,
 	tripsOfTakeover, tripsOfStart, tripsOfFirstStart, tripsOfCheck,
+	tooLargeEvents, futureEvents, keylessEvents, releasingRejected, manyEntries,
 }
 
 // The labels of the latest release.
@@ -100,7 +138,7 @@ var (
 	byReleaseExactlyOnce = byRelease + ", exactly once"
 )
 
-var programOrder = []string{byReference, byOutboxd, byExactlyOnce, byRelease, byReleaseExactlyOnce, byDebezium}
+var programOrder = []string{byReference, byOutboxd, byExactlyOnce, byBaseline, byRelease, byReleaseExactlyOnce, byDebezium}
 
 func (m matrix) table(samples []Sample) string {
 	ran := programs(samples, m.name)

@@ -94,6 +94,11 @@ type Sample struct {
 
 	Trips int `json:"trips,omitempty"` // sequential round trips
 
+	// In the table of rejections.
+	Restarts   int     `json:"restarts,omitempty"`    // of the session
+	Requests   int     `json:"requests,omitempty"`    // Produce requests with events
+	ParkingRSS float64 `json:"parking_mib,omitempty"` // the peak of the instance that parked what was then released
+
 	Missing    int `json:"missing,omitempty"`
 	Duplicates int `json:"repeated,omitempty"`
 	Reordered  int `json:"inverted,omitempty"`
