@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"sort"
 	"strings"
 	"time"
 
@@ -282,9 +283,13 @@ const maxShownEntries = 20
 
 // oldestParked returns the entries that have waited longest.
 func oldestParked(all []checkpoint.Parked, hideKeys bool) (shown []Parked) {
-	all = slices.Clone(all)
-	slices.SortStableFunc(all, func(a, b checkpoint.Parked) int { return a.Since.Compare(b.Since) })
-	for _, p := range all[:min(len(all), maxShownEntries)] {
+	var oldest []*checkpoint.Parked // in order; there can be too many entries to copy them for each request
+	for i := range all {
+		at := sort.Search(len(oldest), func(j int) bool { return oldest[j].Since.After(all[i].Since) })
+		oldest = slices.Insert(oldest, at, &all[i])
+		oldest = oldest[:min(len(oldest), maxShownEntries)]
+	}
+	for _, p := range oldest {
 		e := Parked{ID: p.ID, Topic: p.Topic, Events: p.Events, Since: p.Since, Reason: p.Reason}
 		if hideKeys && p.Key != nil {
 			e.ID = "" // it contains the key
