@@ -51,6 +51,8 @@ type Checkpoint struct {
 	// Offsets has the offsets at which Kafka has acknowledged the events, and the topics that have gone back behind them.
 	// A store treats it as it does Tally.
 	Offsets string
+	// Columns has the columns that each table's events are made of. A store treats it as it does Tally.
+	Columns string
 	// SavedAt distinguishes two saves and is shown to the operator.
 	SavedAt time.Time
 }

@@ -15,7 +15,8 @@ import (
 // the record key. As AggregateType or EventType, it leaves that role unused.
 const None = "none"
 
-// Columns says where in a row each part of an event is found. An empty field selects the conventional column.
+// Columns says where in a row each part of an event is found. An empty field selects the column that the Memory has,
+// or else the conventional one.
 //
 // A field is a column name, optionally followed by a JSONPath of member names and by decoders, as in id|uuid,
 // headers:$.tenant or body:$.data|base64. A path may also follow a decoder. Before a path, "payload" stands for the
@@ -50,6 +51,7 @@ type Columns struct {
 
 // A columnRole says how to find the column of a role.
 type columnRole struct {
+	name         Role     // "" unless its column is remembered
 	label        string   // what messages call the role
 	variable     string   // the environment variable that configures it
 	configured   string   // that variable's value, or ""
@@ -60,6 +62,7 @@ type columnRole struct {
 
 func (r *rules) idRole() columnRole {
 	return columnRole{
+		name:         RoleID,
 		label:        "event id",
 		variable:     r.variable("COLUMN_ID"),
 		configured:   r.cfg.Columns.ID,
@@ -70,6 +73,7 @@ func (r *rules) idRole() columnRole {
 
 func (r *rules) aggregateIDRole() columnRole {
 	return columnRole{
+		name:         RoleAggregateID,
 		label:        "aggregate id",
 		variable:     r.variable("COLUMN_AGGREGATE_ID"),
 		configured:   r.cfg.Columns.AggregateID,
@@ -79,6 +83,7 @@ func (r *rules) aggregateIDRole() columnRole {
 
 func (r *rules) aggregateTypeRole() columnRole {
 	return columnRole{
+		name:         RoleAggregateType,
 		label:        "aggregate type",
 		variable:     r.variable("COLUMN_AGGREGATE_TYPE"),
 		configured:   r.cfg.Columns.AggregateType,
@@ -88,6 +93,7 @@ func (r *rules) aggregateTypeRole() columnRole {
 
 func (r *rules) eventTypeRole() columnRole {
 	return columnRole{
+		name:         RoleEventType,
 		label:        "event type",
 		variable:     r.variable("COLUMN_EVENT_TYPE"),
 		configured:   r.cfg.Columns.EventType,
@@ -97,6 +103,7 @@ func (r *rules) eventTypeRole() columnRole {
 
 func (r *rules) payloadRole() columnRole {
 	return columnRole{
+		name:         RolePayload,
 		label:        "payload",
 		variable:     r.variable("COLUMN_PAYLOAD"),
 		configured:   r.cfg.Columns.Payload,
@@ -109,11 +116,23 @@ func (r *rules) payloadRole() columnRole {
 // traceRole is looked up only if the traceparent header is listed, and is then required.
 func (r *rules) traceRole() columnRole {
 	return columnRole{
+		name:         RoleTrace,
 		label:        "trace",
 		variable:     r.variable("COLUMN_TRACE"),
 		configured:   r.cfg.Columns.Trace,
 		conventional: []string{"traceparent", "tracingspancontext"},
 		required:     true,
+	}
+}
+
+// rowIDRole has the default names only for an event ID that is a JSON member; see findRowID.
+func (r *rules) rowIDRole() columnRole {
+	return columnRole{
+		name:         RoleRowID,
+		label:        "row id",
+		variable:     r.variable("COLUMN_ROW_ID"),
+		configured:   r.cfg.Columns.RowID,
+		conventional: r.idRole().conventional,
 	}
 }
 
@@ -133,11 +152,14 @@ func (r *rules) compositeRole(label, variable, configured string) columnRole {
 // for other sources of a value, such as headerPosition and memberTime.
 const noColumn = -100
 
-// find returns the index of the role's column, or noColumn. A role that is not configured is found by its conventional
-// names. It is a problem if a configured or required column is missing, or if two columns match.
+// find returns the index of the role's column, or noColumn. A role that is not configured keeps its remembered
+// column, or else is found by its conventional names. It is a problem if a configured or required column is missing, or if two columns match.
 func (p *plan) find(role columnRole, errs *problems) int {
 	if role.configured != "" {
 		return p.findField(role, errs)
+	}
+	if column, ok := p.recall(role); ok {
+		return column
 	}
 	found := columnsNamed(p.stored, role.conventional, strings.EqualFold)
 	if len(found) == 0 && p.anyCase { // try eventType for event_type
@@ -200,9 +222,12 @@ func (p *plan) findInput(f field, role columnRole, errs *problems) int {
 	return p.findNamed(name, role, errs)
 }
 
-// findNamed returns the stored column with exactly that name or, failing that, with a similar one.
+// findNamed returns the stored column with exactly that name or, failing that, with that alias or a similar name.
 func (p *plan) findNamed(name string, role columnRole, errs *problems) int {
 	if i := p.stored.Column(name); i >= 0 {
+		return i
+	}
+	if i := p.findAlias(name, role); i >= 0 {
 		return i
 	}
 	found := columnsNamed(p.stored, []string{name}, similarNames)
@@ -229,7 +254,7 @@ func (p *plan) singleColumn(found []int, role columnRole, errs *problems) int {
 // ID. If the event ID is a member of a JSON column, it is a column with a conventional name such as id or, failing
 // that, the member itself.
 func (p *plan) findRowID(errs *problems) int {
-	role := p.rules.optionalRole("row id", "COLUMN_ROW_ID", p.rules.cfg.Columns.RowID)
+	role := p.rules.rowIDRole()
 	switch {
 	case role.configured != "":
 		return p.findNamed(role.configured, role, errs)
@@ -239,7 +264,13 @@ func (p *plan) findRowID(errs *problems) int {
 		// This is not a table but a Postgres logical message. It always has an id column, which may be NULL.
 		return p.id
 	}
-	for _, name := range p.rules.idRole().conventional {
+	if column, ok := p.recall(role); ok {
+		if column < 0 {
+			return p.id
+		}
+		return column
+	}
+	for _, name := range role.conventional {
 		if found := columnsNamed(p.stored, []string{name}, similarNames); len(found) == 1 {
 			return found[0]
 		}
@@ -283,7 +314,8 @@ func (p *plan) warnOfUnusedEventType() {
 	if p.rules.headers != nil && !p.format.usesRoles() { // neither the default headers nor the format would publish it
 		return
 	}
-	if found := columnsNamed(p.stored, role.conventional, similarNames); len(found) == 1 {
+	// warnOfForgetting covers the names that a fresh choice would use.
+	if found := p.candidates(role); len(found) == 1 && len(columnsNamed(p.stored, role.conventional, strings.EqualFold)) == 0 {
 		p.warn("Column %q of table %s is not published. To use it as the event type, set %s; to leave it out, set that variable to none.",
 			p.columnName(found[0]), p.name, cmdline.Setting(role.variable, p.columnName(found[0])))
 	}

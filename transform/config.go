@@ -20,6 +20,8 @@ const (
 type Config struct {
 	Filter  Filter
 	Columns Columns
+	// Memory, which may be nil, has the columns that earlier events have used. Every table must have the same.
+	Memory *Memory
 	// TimestampZone is the zone of Columns.Timestamp values that have none. If nil, UTC is assumed.
 	TimestampZone *time.Location
 	// Headers lists the record headers. An empty list, or exactly id, eventType and aggregateType, sends whichever of

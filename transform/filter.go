@@ -11,6 +11,7 @@ type Filter struct {
 // Selects reports whether row is an event according to its table's Filter. The caller must not route other rows.
 // A row that cannot be tested counts as an event, so that Route rejects it.
 func (r *Router) Selects(row *source.Row) bool {
+	r.dropStalePlans()
 	if row.Table != r.table {
 		if err := r.selectPlan(row.Table); err != nil {
 			return true

@@ -1,6 +1,7 @@
 package transform
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -32,6 +33,8 @@ type Mapping struct {
 	// whether the table has such a column. DefaultKey is the same for the aggregate ID and the event ID.
 	DefaultTopic bool `json:"-"`
 	DefaultKey   bool `json:"-"`
+	// Original has what each role's field was called before any rename of its column.
+	Original map[Role]string `json:"-"`
 }
 
 // Describe returns the mapping for table. The error is a *fault.Error that lists the table's columns and the variables
@@ -41,6 +44,7 @@ func (r *Router) Describe(table *source.Table) (Mapping, error) {
 	if err != nil {
 		return Mapping{}, err
 	}
+	p.warnOfForgetting()
 	return p.mapping(), nil
 }
 
@@ -56,8 +60,12 @@ func (p *plan) mapping() Mapping {
 		Topic:         p.template,
 		Warning:       p.warning,
 		AssumesUTC:    p.assumesUTC,
-		DefaultTopic:  p.rules.topic == nil && p.rules.rewrite == nil && p.rules.cfg.Columns.AggregateType == "",
+		DefaultTopic:  p.rules.hasDefaultTopic() && p.rules.cfg.Columns.AggregateType == "",
 		DefaultKey:    p.rules.cfg.Columns.AggregateID == "",
+		Original:      map[Role]string{},
+	}
+	for _, role := range p.roles() {
+		m.Original[role.name] = cmp.Or(p.pickOf(role).Field, p.columnName(role.column))
 	}
 	if p.derivedAt(p.rowID) == nil {
 		m.RowID = p.columnName(p.rowID)
@@ -129,6 +137,7 @@ func (r *Router) AggregateColumns(table *source.Table) (columns []string, known 
 // Identify returns a row's ID and event type for display. The ID is the row ID, decoded as in the record. Either is
 // nil if the row has none. They share memory with row.
 func (r *Router) Identify(row *source.Row) (id, eventType []byte) {
+	r.dropStalePlans()
 	if row.Table != r.table {
 		if err := r.selectPlan(row.Table); err != nil {
 			return nil, nil

@@ -3,6 +3,7 @@ package transform
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -16,6 +17,7 @@ type plan struct {
 	stored    *source.Table   // the table as the source describes it
 	table     *source.Table   // stored, followed by the derived columns
 	derived   []derivedColumn // in the same order as in table
+	choice    Choice          // the remembered columns
 	anyCase   bool            // conventional names also match in camelCase and PascalCase
 	name      string          // schema.table
 	label     string          // name, or the table's alias
@@ -36,6 +38,8 @@ type plan struct {
 	partition     int
 	filterBy      int   // the column that Config.Filter tests
 	used          []int // the columns that must not be absent from a row, in ascending order
+
+	fallbacks []fallback
 
 	payloadMissing bool           // the payload's column was looked for and not found
 	textPayload    bool           // the payload is text, so it can be blank
@@ -78,21 +82,48 @@ const (
 	anyCaseNames = true
 )
 
-// compile binds the rules to table. It looks for camelCase and PascalCase names only if the table is otherwise
-// unusable, so that a connector that was set up without them keeps its records. A table with the columns id,
-// payload and eventType is usable as it is, and matching eventType would add a header to every record.
+// compile binds the rules to table, with its remembered columns.
+//
+// A setting such as a topic with {event_type} asks for a column, even if the table is remembered to have had none.
 func (r *rules) compile(table *source.Table) (*plan, *fault.Error) {
-	if p, err := r.bind(table, strictNames); err == nil {
-		p.warnOfUnusedEventType()
-		return p, nil
+	choice := r.cfg.Memory.choiceOf(table.String())
+	p, err := r.compileWith(table, choice)
+	if err == nil || len(choice) == 0 {
+		return p, err
 	}
-	return r.bind(table, anyCaseNames)
+	for _, roles := range [][]Role{{RoleEventType}, {RoleAggregateType}, {RoleEventType, RoleAggregateType}} {
+		opened := maps.Clone(choice)
+		maps.DeleteFunc(opened, func(role Role, _ Pick) bool {
+			pick := choice.withoutSetting(role)
+			return slices.Contains(roles, role) && pick != nil && pick.isNone()
+		})
+		if len(opened) == len(choice) {
+			continue
+		}
+		if p, err := r.compileWith(table, opened); err == nil {
+			return p, nil
+		}
+	}
+	return nil, err
+}
+
+// compileWith looks for camelCase and PascalCase names only if the table is otherwise unusable, so that a connector that
+// was set up without them keeps its records. A table with the columns id, payload and eventType is usable as it is, and
+// matching eventType would add a header to every record.
+func (r *rules) compileWith(table *source.Table, choice Choice) (*plan, *fault.Error) {
+	if !r.usesAnyCase(choice) {
+		if p, err := r.bind(table, choice, strictNames); err == nil {
+			p.warnOfUnusedEventType()
+			return p, nil
+		}
+	}
+	return r.bind(table, choice, anyCaseNames)
 }
 
 // bind builds the plan for table, or reports all that makes the table unusable.
-func (r *rules) bind(table *source.Table, anyCase bool) (*plan, *fault.Error) {
+func (r *rules) bind(table *source.Table, choice Choice, anyCase bool) (*plan, *fault.Error) {
 	var errs problems
-	p := r.newPlan(table, anyCase)
+	p := r.newPlan(table, choice, anyCase)
 	p.bindRoles(&errs)
 	p.checkColumnTypes(&errs)
 	if len(errs) == 0 { // otherwise a missing column would be reported twice
@@ -103,6 +134,7 @@ func (r *rules) bind(table *source.Table, anyCase bool) (*plan, *fault.Error) {
 	}
 
 	p.collectUsedColumns()
+	p.bindFallbacks()
 	p.headerCap = len(p.headers)
 	switch p.format {
 	case FormatCloudEvents:
@@ -114,11 +146,12 @@ func (r *rules) bind(table *source.Table, anyCase bool) (*plan, *fault.Error) {
 	return p, nil
 }
 
-func (r *rules) newPlan(table *source.Table, anyCase bool) *plan {
+func (r *rules) newPlan(table *source.Table, choice Choice, anyCase bool) *plan {
 	return &plan{
 		rules:       r,
 		stored:      table,
 		table:       table,
+		choice:      choice,
 		anyCase:     anyCase,
 		name:        table.String(),
 		label:       cmp.Or(r.cfg.Alias, table.String()),
@@ -253,3 +286,5 @@ func (p *plan) bindZone() {
 		p.assumesUTC = true
 	}
 }
+
+func (r *rules) hasDefaultTopic() bool { return r.topic == nil && r.rewrite == nil }

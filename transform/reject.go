@@ -181,9 +181,9 @@ func (r *Router) rejectUnmapped(row *source.Row, cause *fault.Error) error {
 	r.plan = p
 	r.table = nil
 
-	identified := row
+	identified := p.withFallbacks(row)
 	if len(p.derived) > 0 {
-		identified, _ = r.derive(row) // after an error, that value is NULL and the others are usable
+		identified, _ = r.derive(identified) // after an error, that value is NULL and the others are usable
 	}
 	err := p.reject(identified, ReasonMissingColumn, cause.Summary(), cause.Fix.Advice())
 	r.annotateRejection(identified, err)
@@ -193,15 +193,20 @@ func (r *Router) rejectUnmapped(row *source.Row, cause *fault.Error) error {
 // bindIdentity returns a plan that has only the id, the topic and the key, or nil if the table lacks one of them.
 // Like compile, it tries the conventional column names first, and then their camelCase and PascalCase forms.
 func (r *rules) bindIdentity(table *source.Table) *plan {
-	for _, anyCase := range []bool{strictNames, anyCaseNames} {
+	choice := r.cfg.Memory.choiceOf(table.String())
+	for _, anyCase := range []bool{r.usesAnyCase(choice), anyCaseNames} {
 		// The payload, the aggregate type and the event type are looked up only because the identity may be derived
 		// from them. Their problems go to tolerated, which is never read.
 		var errs, tolerated problems
-		p := r.newPlan(table, anyCase)
+		p := r.newPlan(table, choice, anyCase)
 		p.payload = p.find(r.payloadRole(), &tolerated)
 		p.id = p.find(r.idRole(), &errs)
 		p.rowID = p.findRowID(&errs)
-		p.aggregateType = p.findOptional(r.aggregateTypeRole(), &tolerated)
+		if r.hasDefaultTopic() { // which would silently become the table's name
+			p.aggregateType = p.findOptional(r.aggregateTypeRole(), &errs)
+		} else {
+			p.aggregateType = p.findOptional(r.aggregateTypeRole(), &tolerated)
+		}
 		p.eventType = p.findOptional(r.eventTypeRole(), &tolerated)
 		if r.cfg.Columns.AggregateID != None {
 			p.aggregateID = p.find(r.aggregateIDRole(), &errs)
@@ -214,6 +219,7 @@ func (r *rules) bindIdentity(table *source.Table) *plan {
 		p.bindTopic(&errs)
 		if len(errs) == 0 {
 			p.collectUsedColumns()
+			p.bindFallbacks()
 			return p
 		}
 	}

@@ -12,6 +12,10 @@
 // a derived column. A plan appends the derived columns to the stored ones, and treats both alike. A placed column is
 // one that [Config.Placement] adds to the record.
 //
+// A connector remembers the column of each role in a [Memory], so that a migration cannot change its records. A column
+// that is added is ignored until a setting names it, one that is renamed is followed, and a [Gate] stops at one that is
+// removed or no longer filled.
+//
 // Allocation is per batch rather than per row. Raw keys, values and header values alias the row's bytes, and topic
 // names are interned. The messages of a batch share one slice of headers, and one buffer, the arena, for the bytes that
 // are not in their rows.
@@ -40,6 +44,9 @@ const (
 type Router struct {
 	defaults *rules // for the tables that perTable does not match
 	perTable []tableRules
+
+	memory        *Memory
+	memoryVersion uint64 // for which the plans were compiled
 
 	table *source.Table // of the last row
 	plan  *plan         // for table
@@ -74,6 +81,7 @@ type routeKey struct {
 // on a table's columns. The error is a *fault.Error that names each invalid variable.
 func New(cfg Config, tables ...Table) (*Router, error) {
 	r := &Router{
+		memory: cfg.Memory,
 		plans:  map[*source.Table]*plan{},
 		topics: map[string]string{},
 		routes: map[routeKey]string{},
@@ -98,6 +106,7 @@ func New(cfg Config, tables ...Table) (*Router, error) {
 // empty slice with spare capacity in the Headers of the first element after len(dst).
 func (r *Router) Route(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
 	dst = slices.Grow(dst, len(rows))
+	r.dropStalePlans()
 
 	// The slab holds the headers of the whole batch. Each message's Headers are a part of it.
 	var slab []sink.Header
@@ -163,6 +172,9 @@ func (r *Router) routeRow(m *sink.Message, row *source.Row) error {
 			fault.Do("This is a bug in outboxd. Please report it with the table's definition."))
 	}
 
+	if len(p.fallbacks) > 0 {
+		row = p.withFallbacks(row)
+	}
 	if len(p.derived) > 0 {
 		derived, err := r.derive(row)
 		if err != nil {
@@ -279,6 +291,15 @@ func (r *Router) encodeKeyAndValue(m *sink.Message, e *event) error {
 	}
 	m.Key = r.arena.since(from)
 	return nil
+}
+
+// dropStalePlans drops the plans if the remembered columns have changed.
+func (r *Router) dropStalePlans() {
+	if version := r.memory.Version(); version != r.memoryVersion {
+		r.memoryVersion = version
+		r.table = nil
+		clear(r.plans)
+	}
 }
 
 // selectPlan makes table's plan the current one, compiling it if necessary.

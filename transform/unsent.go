@@ -55,6 +55,6 @@ func (r *Router) UnsentDefaults(table *source.Table) (found []UnsentDefault) {
 func (r *rules) wouldUse(table *source.Table, column source.Column, anyCase bool) bool {
 	extended := *table
 	extended.Columns = append(slices.Clip(table.Columns), column)
-	p, err := r.bind(&extended, anyCase)
+	p, err := r.bind(&extended, nil, anyCase)
 	return err != nil || slices.Contains(p.used, len(table.Columns))
 }

@@ -307,6 +307,7 @@ func testLedger(t *testing.T, p Place) {
 		want.Ledger = step.ledger
 		want.Tally = strings.Repeat("tally", i%3) // differs from the previous one, and is sometimes empty
 		want.Offsets = strings.Repeat("offsets", i%2)
+		want.Columns = strings.Repeat("columns", (i+1)%2)
 		save(t, writer, want)
 
 		for _, reader := range []checkpoint.Store{lastingReader, open(t, p, name)} {
@@ -319,6 +320,9 @@ func testLedger(t *testing.T, p Place) {
 			}
 			if got.Offsets != want.Offsets {
 				t.Fatalf("save %d: got offsets %q, want %q", i, got.Offsets, want.Offsets)
+			}
+			if got.Columns != want.Columns {
+				t.Fatalf("save %d: got columns %q, want %q", i, got.Columns, want.Columns)
 			}
 		}
 	}

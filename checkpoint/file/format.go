@@ -33,9 +33,10 @@ type content struct {
 	LedgerChecksum string `json:"ledger_checksum,omitempty"`
 	Tally          string `json:"tally,omitempty"`
 	Offsets        string `json:"offsets,omitempty"`
+	Columns        string `json:"columns,omitempty"`
 }
 
-// sum returns the checksum of every field except Skipped, the ledger, the tally and the offsets.
+// sum returns the checksum of every field except Skipped, the ledger, the tally, the offsets and the columns.
 func (c *content) sum() string {
 	sum := storeformat.NewChecksum(c.Version, c.Name, c.Position, c.SavedAt)
 	sum.AddOptional(c.Done, c.Refused, c.Paused)
@@ -63,6 +64,7 @@ func encode(c checkpoint.Checkpoint) ([]byte, error) {
 		LedgerChecksum: checkpoint.LedgerChecksum(c.Ledger),
 		Tally:          c.Tally,
 		Offsets:        c.Offsets,
+		Columns:        c.Columns,
 	}
 	if c.Done != (checkpoint.Done{}) {
 		stored.Done = (*storeformat.Done)(&c.Done)
@@ -111,6 +113,7 @@ func decode(data []byte) (checkpoint.Checkpoint, error) {
 		Ledger:   stored.Ledger,
 		Tally:    stored.Tally,
 		Offsets:  stored.Offsets,
+		Columns:  stored.Columns,
 	}
 	if stored.Done != nil {
 		c.Done = checkpoint.Done(*stored.Done)

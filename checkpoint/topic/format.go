@@ -61,6 +61,7 @@ type recordValue struct {
 	LedgerChecksum string `json:"ledger_checksum,omitempty"` // of Ledger, or else of the separate ledger record
 	Tally          string `json:"tally,omitempty"`           // it has its own checksum
 	Offsets        string `json:"offsets,omitempty"`         // and so have they
+	Columns        string `json:"columns,omitempty"`         // and they
 }
 
 // newRecordValue returns a value with the fields that every kind of record has.
@@ -110,6 +111,7 @@ func encodeWithCount(kind string, c checkpoint.Checkpoint, entries int) (recordK
 	v.Skipped = c.Skipped
 	v.Tally = c.Tally
 	v.Offsets = c.Offsets
+	v.Columns = c.Columns
 	v.LedgerChecksum = checkpoint.LedgerChecksum(c.Ledger)
 	if separateLedger(&c) == "" {
 		v.Ledger = c.Ledger
@@ -180,6 +182,7 @@ func (v *recordValue) checkpoint() (checkpoint.Checkpoint, error) {
 		Ledger:   v.Ledger,
 		Tally:    v.Tally,
 		Offsets:  v.Offsets,
+		Columns:  v.Columns,
 	}
 	if v.Done != nil {
 		c.Done = checkpoint.Done(*v.Done)

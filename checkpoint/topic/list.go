@@ -198,6 +198,7 @@ func (t *table) summaries(topic string) []Summary {
 		c.Ledger = ""
 		c.Tally = ""
 		c.Offsets = ""
+		c.Columns = ""
 		all = append(all, Summary{Checkpoint: c, ParkedEntries: record.Entries, ParkedEvents: parkedEvents[name]})
 	}
 	return all

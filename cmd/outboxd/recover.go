@@ -174,6 +174,9 @@ func recoveryPlanText(r *recovery.Report) string {
 	if n := r.Overtaken.Count; n > 0 {
 		row("reordered", "%d would follow a later event of their key", n)
 	}
+	for _, columns := range r.Columns {
+		row("columns", "%s", columns)
+	}
 	if r.Assumption != "" {
 		row("assumption", "%s", r.Assumption)
 	}

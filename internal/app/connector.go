@@ -69,7 +69,8 @@ type Connector struct {
 	warnings *kafkaWarnings
 	sampler  *alteration.Sampler // nil if the log shows which rows are altered
 	missing  *missingWatch
-	workers  *workers // nil unless rows are marked or purged
+	workers  *workers           // nil unless rows are marked or purged
+	recall   checkpointVerifier // columnCheck.checkpoint
 
 	judged bool // the position has passed the last inspection; only for inspect
 }
@@ -108,7 +109,14 @@ func New(c *config.Config, o Options) (*Connector, error) {
 
 	firstStart := &check.FirstStart{Parts: p, Tables: cfg.Validated}
 	verifier := &carryoverCheck{parts: p, source: db, firstStart: firstStart, log: log}
-	cfg.VerifyCheckpoint = withZones(p, db, cfg.Validated, verifier.verifyCheckpoint)
+	conn.recall = cfg.VerifyCheckpoint
+	verifyState := withZones(p, db, cfg.Validated, verifier.verifyCheckpoint)
+	cfg.VerifyCheckpoint = func(ctx context.Context, saved checkpoint.Checkpoint, found bool) error {
+		if err := conn.recall(ctx, saved, found); err != nil {
+			return err
+		}
+		return verifyState(ctx, saved, found)
+	}
 	cfg.VerifyInstance = verifier.verifyInstance
 	cfg.VerifyServer = func(ctx context.Context, saved checkpoint.Checkpoint) error {
 		if !db.ServerChanged(saved.Position) {
@@ -319,6 +327,10 @@ func (conn *Connector) inspect(ctx context.Context) (database.TableChanges, erro
 		return database.TableChanges{}, pipeline.NoPositionError("the first start has not saved a position yet")
 	case saved.Position.Kind() == source.RecoveryKind:
 		return database.TableChanges{}, pipeline.NoPositionError("a recovery has not finished yet")
+	}
+
+	if err := conn.recall(ctx, saved, true); err != nil {
+		return database.TableChanges{}, err
 	}
 
 	// The brokers have just answered. During a takeover, the warnings would use up the connections that are kept for it.

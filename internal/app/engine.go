@@ -2,7 +2,6 @@ package app
 
 import (
 	"context"
-	"fmt"
 
 	"go.uber.org/zap"
 
@@ -10,7 +9,6 @@ import (
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
-	"github.com/outboxd/outboxd/internal/ops/check/poller"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -27,8 +25,11 @@ func EngineConfig(p *wiring.Parts, store checkpoint.Store, o Options) (pipeline.
 	if err != nil {
 		return pipeline.Config{}, nil, err
 	}
-	mappings := &routing.Mappings{}
-	db, err := newEngineSource(p, o, mappings)
+	columns, err := newColumnCheck(p.Config, o)
+	if err != nil {
+		return pipeline.Config{}, nil, err
+	}
+	db, err := newEngineSource(p, o, columns.table)
 	if err != nil {
 		return pipeline.Config{}, nil, err
 	}
@@ -52,7 +53,7 @@ func EngineConfig(p *wiring.Parts, store checkpoint.Store, o Options) (pipeline.
 
 	today := p.Today()
 	if o.Development { // a developer's migrations take effect at once
-		today.RefuseMigration = nil
+		today.Columns = nil
 	}
 	route := routing.WithRestartAdvice(routing.WithTenantAdvice(p.Config, router.Route))
 	if !o.Development {
@@ -72,7 +73,8 @@ func EngineConfig(p *wiring.Parts, store checkpoint.Store, o Options) (pipeline.
 		Positions: db,
 		Start:     source.Start(p.Start),
 
-		Standstill: standstill,
+		Standstill:       standstill,
+		VerifyCheckpoint: columns.checkpoint,
 
 		AddColumns: newRowPreparer(p, o),
 		Filter:     newFilter(p.Config, router.Router, o.Log),
@@ -93,8 +95,8 @@ func EngineConfig(p *wiring.Parts, store checkpoint.Store, o Options) (pipeline.
 		CheckpointInterval:  p.Checkpoint.Interval,
 		CheckpointMaxEvents: p.Checkpoint.MaxEvents,
 
-		Mappings:  mappings.Current,
-		Validated: mappings.Tables,
+		Mappings:  columns.mappings.Current,
+		Validated: columns.mappings.Tables,
 		Today:     today,
 		Counted:   routing.CountedColumns(p.Config),
 		Tables:    tables,
@@ -150,53 +152,11 @@ func newEngineRouter(p *wiring.Parts, o Options) (routing.EncodingRouter, *pipel
 	}, nil
 }
 
-// newEngineSource returns a source that logs the mapping of each table that it validates, and adds it to mappings.
-func newEngineSource(p *wiring.Parts, o Options, mappings *routing.Mappings) (database.Database, error) {
-	validateColumns, err := routing.PolledTableValidator(p.Config, poller.MayHave, logMapping(o.Log))
-	if err != nil {
-		return nil, err
-	}
-	collect := mappings.Collector(p.Config)
-	validate := func(t *source.Table) error {
-		if err := validateColumns(t); err != nil {
-			return err
-		}
-		return collect(t)
-	}
+func newEngineSource(p *wiring.Parts, o Options, validate func(*source.Table) error) (database.Database, error) {
 	if o.Development {
 		return p.NewTemporaryDatabase(validate, o.Log)
 	}
 	return p.NewStreamingDatabase(validate, o.stream, o.Log)
-}
-
-// logMapping returns a function that logs a table's column mapping, unless that is unchanged. The same mapping recurs,
-// because the tables are validated whenever this instance acquires the lease.
-func logMapping(log *zap.Logger) func(transform.Mapping) {
-	logged := map[string]string{}
-	return func(m transform.Mapping) {
-		text := fmt.Sprint(m)
-		if logged[m.Table] == text {
-			return
-		}
-		logged[m.Table] = text
-
-		log.Info("table",
-			zap.String("table", m.Table),
-			zap.String("id", m.ID),
-			zap.String("aggregate_id", m.AggregateID),
-			zap.String("aggregate_type", m.AggregateType),
-			zap.String("event_type", m.EventType),
-			zap.String("payload", m.Payload),
-			zap.String("topic", m.Topic),
-			zap.Strings("headers", m.Headers))
-		if m.Filter != "" {
-			log.Info("publishing only the rows that pass the filter",
-				zap.String("table", m.Table), zap.String("filter", m.Filter))
-		}
-		if m.Warning != "" {
-			log.Warn("a table's columns need attention", zap.String("table", m.Table), zap.String("found", m.Warning))
-		}
-	}
 }
 
 // suspiciousRows is the number of a table's rows after which a filter that has matched none is probably wrong.

@@ -16,11 +16,14 @@
 package config
 
 import (
+	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/login"
+	"github.com/outboxd/outboxd/source/tenant"
+	"github.com/outboxd/outboxd/transform"
 )
 
 // Config is the validated configuration, with defaults applied. It holds only values: package wiring makes the objects
@@ -54,6 +57,10 @@ type Config struct {
 	Event           // for tables without an alias
 	TableOverrides  []TableOverride
 	TopicPrefix     string // Debezium's topic.prefix; empty: Name
+
+	// Remembered has the columns that the connector uses where no setting names one. It is empty until a checkpoint is
+	// loaded, and the copies of a Config share it.
+	Remembered *transform.Memory
 
 	// WaitForVisibility delays each event until other sessions can see its transaction.
 	WaitForVisibility bool
@@ -236,3 +243,12 @@ func (c *Config) MayPark() bool { return c.Parks() || c.Delivery == ExactlyOnce 
 
 // PublishesReusedIDs reports whether an event is published although its id was used before.
 func (c *Config) PublishesReusedIDs() bool { return c.OnReusedIDs == "publish" }
+
+// patternOf returns the pattern of which a table is a tenant, or "".
+func (c *Config) patternOf(table string) string {
+	name := tenant.Split(table)
+	if i := slices.IndexFunc(c.Tables, func(t Table) bool { return t.Matches(name) }); i >= 0 && c.Tables[i].IsPattern() {
+		return c.Tables[i].String()
+	}
+	return ""
+}

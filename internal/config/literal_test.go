@@ -23,6 +23,7 @@ func TestSpellingsMeanTheSame(t *testing.T) {
 		got, _, err := Load(with(Prefix + typed))
 		want, _, _ := Load(with(Prefix + name + "=" + canonical))
 		got.values, got.Source.ReadCredentials, want.values, want.Source.ReadCredentials = nil, nil, nil, nil
+		got.Remembered, want.Remembered = nil, nil
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s does not mean %s: %v", typed, canonical, err)
 		}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
+	"github.com/outboxd/outboxd/transform"
 )
 
 const fileSuffix = "_FILE"
@@ -67,6 +68,7 @@ func Load(environ []string, envFile ...string) (*Config, []Warning, error) {
 	l.checkValues()
 	l.checkUnknown()
 	l.checkPrefixes(slices.Concat(environ, envFile))
+	l.c.Remembered = transform.NewMemory(l.c.patternOf)
 	return l.c, l.warnings, l.problems.fault()
 }
 

@@ -43,7 +43,7 @@ func TestDefaults(t *testing.T) {
 	if err != nil || password != "" {
 		t.Errorf("password %q, %v", password, err)
 	}
-	c.Source.ReadCredentials, c.values = nil, nil
+	c.Source.ReadCredentials, c.values, c.Remembered = nil, nil, nil
 	want := &Config{
 		Name:         "shop-outbox",
 		Source:       Source{Scheme: "postgres", Auth: "password", Database: "shop", Login: Login{URL: "postgres://relay@db.example/shop"}, MaskedURL: "postgres://relay@db.example/shop"},
@@ -105,7 +105,7 @@ func TestLoadsEveryVariable(t *testing.T) {
 	}
 	expect.Equal(t, "the source's fix names its variable", strings.Contains(c.Source.PasswordFix.String(), "OUTBOXD_SOURCE_URL"), true)
 	expect.Equal(t, "the setup user's fix names its variable", strings.Contains(c.SetupURL.PasswordFix.String(), "OUTBOXD_SETUP_URL"), true)
-	c.Source.ReadCredentials, c.SetupURL.ReadCredentials, c.values = nil, nil, nil
+	c.Source.ReadCredentials, c.SetupURL.ReadCredentials, c.values, c.Remembered = nil, nil, nil, nil
 	c.Source.PasswordFix, c.SetupURL.PasswordFix = fault.Advice{}, fault.Advice{}
 	want := &Config{
 		Name: "orders-1",

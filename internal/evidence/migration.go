@@ -1,82 +1,81 @@
 package evidence
 
 import (
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
 )
 
-// A Migration has added, dropped or renamed a column on which a table's default topic or key depends. Its events would
-// go elsewhere than the earlier ones, although no setting has changed.
-type Migration struct {
-	Table      *source.Table // as it is afterwards
-	Topic, Key bool          // which of them it changes
-	HasEvents  bool          // rows of the table may have been published before
+// ColumnMemory remembers which columns a connector publishes, so that a migration cannot change its records. A Recorder
+// keeps it in step with the checkpoint. Only Stored is called concurrently.
+type ColumnMemory interface {
+	// Recall takes the columns of a checkpoint, and Stored returns the text for its Columns.
+	Recall(checkpoint.Checkpoint)
+	Stored() string
+	Clear()
+	Forget(gone func(table string) bool)
+	// Assume takes a table's current columns for those of its next event. published says whether it has had any.
+	Assume(t *source.Table, published bool)
+	// RefuseMigration returns the fault at which FirstRefused would stop before any row of t, or nil.
+	RefuseMigration(t *source.Table) error
+	// FirstRefused returns the index of the first row that a migration would change, and the fault. It remembers the
+	// columns of the rows before it.
+	FirstRefused([]source.Row) (int, error)
 }
+
+// noMemory is the ColumnMemory of a connector whose migrations take effect at once.
+type noMemory struct{}
+
+func (noMemory) Recall(checkpoint.Checkpoint)                {}
+func (noMemory) Stored() string                              { return "" }
+func (noMemory) Clear()                                      {}
+func (noMemory) Forget(func(string) bool)                    {}
+func (noMemory) Assume(*source.Table, bool)                  {}
+func (noMemory) RefuseMigration(*source.Table) error         { return nil }
+func (noMemory) FirstRefused(rows []source.Row) (int, error) { return len(rows), nil }
+
+// The values of Settings.TopicBy and Settings.KeyBy.
+const (
+	ByColumn   = ledger.ByColumn
+	ByFallback = ledger.ByFallback
+)
 
 // DefaultBy returns Settings.TopicBy or Settings.KeyBy for the column that was found, which is "" if there is none.
 func DefaultBy(column string) string {
 	if column == "" {
-		return ledger.ByFallback
+		return ByFallback
 	}
-	return ledger.ByColumn
+	return ByColumn
 }
 
-// refuseMigration is Today.RefuseMigration if t has other defaults than last. read returns the table's rows so far.
-func (s *todaysSettings) refuseMigration(t *source.Table, last Settings, read func(string) source.RowSet) error {
-	name, today := s.of(t)
-	m := Migration{Table: t, Topic: ledger.Differ(last.TopicBy, today.TopicBy), Key: ledger.Differ(last.KeyBy, today.KeyBy)}
-	if s.RefuseMigration == nil || (!m.Topic && !m.Key) {
-		return nil
+// LastColumns returns what the ledger says of a table's columns. Each result is "" if it is unknown. topicBy and keyBy
+// are also "" until the table has had events.
+func (s *State) LastColumns(table string) (rowID, topicBy, keyBy string) {
+	record := s.ledger.Tables[table]
+	switch {
+	case record == nil:
+		return "", "", ""
+	case !s.hasEvents(table, s.tally.Bounds(table)):
+		return record.RowID, "", ""
 	}
-	rows := read(name)
-	m.HasEvents = !rows.Empty()
-	return s.RefuseMigration(m)
+	return record.RowID, record.Settings.TopicBy, record.Settings.KeyBy
 }
 
-// lastSettings returns those with which a table is being published, or the zero value.
-func (s *State) lastSettings(t *source.Table) Settings {
-	if record := s.ledger.Tables[t.String()]; record != nil {
-		return record.Settings
-	}
-	return Settings{}
+// hasEvents reports whether rows of a table may have been published, if only by another program.
+func (s *State) hasEvents(table string, read source.RowSet) bool {
+	return !read.Empty() || len(s.Exclusions(table)) > 0
 }
 
-// RefuseMigration returns the fault for the first of the tables whose next event would stop the connector, or nil.
-func (s *State) RefuseMigration(today Today, tables ...*source.Table) error {
-	settings := todaysSettings{Today: today}
+// FirstRefused is ColumnMemory.FirstRefused. The refused row must not be counted, or its version of the table would be
+// recorded.
+func (r *Recorder) FirstRefused(rows []source.Row) (int, error) { return r.columns.FirstRefused(rows) }
+
+// assumeColumns gives each table the columns that it has now, as far as none are remembered.
+func (r *Recorder) assumeColumns(tables []*source.Table) {
 	for _, t := range tables {
-		if err := settings.refuseMigration(t, s.lastSettings(t), s.tally.Bounds); err != nil {
-			return err
-		}
+		r.mu.Lock()
+		published := r.state.hasEvents(t.String(), r.tally.readSoFar(t.String()))
+		r.mu.Unlock()
+		r.columns.Assume(t, published)
 	}
-	return nil
-}
-
-// RefuseMigration is State.RefuseMigration for the proof's checkpoint.
-func (p *Proof) RefuseMigration(today Today, t *source.Table) error {
-	return p.state.RefuseMigration(today, t)
-}
-
-// FirstRefused returns the index of the first row that follows a refused Migration, and the fault. The fault is nil if
-// there is no such row. That row must not be counted, or its version of the table would be recorded.
-func (r *Recorder) FirstRefused(rows []source.Row) (int, error) {
-	var previous *source.Table
-	for i := range rows {
-		t := rows[i].Table
-		if t == previous || r.today.version(t).recorded {
-			continue
-		}
-		previous = t
-		if err := r.refuseMigration(t); err != nil {
-			return i, err
-		}
-	}
-	return len(rows), nil
-}
-
-func (r *Recorder) refuseMigration(t *source.Table) error {
-	r.mu.Lock()
-	last := r.state.lastSettings(t)
-	r.mu.Unlock()
-	return r.today.refuseMigration(t, last, r.tally.readSoFar)
 }

@@ -259,7 +259,7 @@ func (p *Proof) CheckMapping(t *source.Table) error {
 	if err != nil {
 		return err
 	}
-	if id == record.RowID {
+	if id == record.RowID || (id != "" && p.counted(t).FirstID == record.RowID) {
 		return nil
 	}
 	return fault.New(fault.CodeConfig, fault.ExitConfig, nil,

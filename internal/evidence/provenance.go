@@ -20,9 +20,8 @@ type Today struct {
 	Settings func(*source.Table) Settings
 	// Place names a table's topic and key, for a message. It may be nil.
 	Place func(table string) string
-	// RefuseMigration returns the fault for a table to which a migration gives another default topic or key than it was
-	// last published with. It returns nil if that does no harm. If it is nil, no migration is refused.
-	RefuseMigration func(Migration) error
+	// Columns is for a Recorder. If it is nil, no columns are remembered, and no migration is refused.
+	Columns ColumnMemory
 	// Brokers are the configured addresses, and ClusterID asks them for their cluster's id. They may be empty.
 	Brokers   []string
 	ClusterID func(context.Context) (string, error)

@@ -1,6 +1,7 @@
 package evidence
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -56,9 +57,10 @@ type RecorderConfig struct {
 //
 // It is safe for concurrent use, but the methods that take a context must not run concurrently with each other.
 type Recorder struct {
-	cfg   RecorderConfig
-	tally tallyKeeper
-	today todaysSettings // only for Resume, FirstRefused and Count, which do not run concurrently
+	cfg     RecorderConfig
+	tally   tallyKeeper
+	columns ColumnMemory
+	today   todaysSettings // only for Resume and Count, which do not run concurrently
 
 	// baseline is the latest background count of the rows that predate the tally, or nil. It needs no lock, because the
 	// engine sets it only while no stream is being read.
@@ -108,7 +110,8 @@ type Recorder struct {
 
 // NewRecorder returns a Recorder with the zero State.
 func NewRecorder(cfg RecorderConfig) *Recorder {
-	return &Recorder{cfg: cfg, tally: tallyKeeper{columns: cfg.Counted}, state: &State{}}
+	columns := cmp.Or[ColumnMemory](cfg.Today.Columns, noMemory{})
+	return &Recorder{cfg: cfg, tally: tallyKeeper{columns: cfg.Counted}, columns: columns, state: &State{}}
 }
 
 // Close ends the work in the background.
@@ -119,6 +122,7 @@ func (r *Recorder) Reset() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.takeReportsLocked()
+	r.columns.Clear()
 	r.state = &State{}
 	r.encodedLedger = ""
 	r.encodingStale = false
@@ -135,6 +139,7 @@ func (r *Recorder) Begin(pos source.Position) { r.tally.reset(pos, tally.Tally{}
 // Load replaces the state with that of a checkpoint. Unsaved skips are forgotten, because their events are read again.
 // ownSave means that no other process has saved since this one did.
 func (r *Recorder) Load(c checkpoint.Checkpoint, ownSave bool) {
+	r.columns.Recall(c)
 	state, err := Load(c)
 	if err != nil {
 		r.cfg.Log.Warn("discarding the checkpoint's ledger, which a later version may have saved; publishing is not affected, but existing rows can no longer be proven delivered", zap.Error(err))
@@ -312,6 +317,7 @@ func (r *Recorder) SaveTo(c *checkpoint.Checkpoint) {
 	leftOut := r.state.tally.LeftOut
 	r.mu.Unlock()
 
+	c.Columns = r.columns.Stored()
 	c.Tally = ""
 	if r.cfg.Counted != nil {
 		read := r.tally.at(c.Position)
@@ -394,6 +400,7 @@ func (r *Recorder) ForgetTables(at source.Position, gone func(table string) bool
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.takeReportsLocked()
+	r.columns.Forget(gone)
 	for name := range r.state.ledger.Tables {
 		if gone(name) {
 			delete(r.state.ledger.Tables, name)

@@ -28,6 +28,7 @@ func (r *Recorder) recordSettings(ctx context.Context) {
 	if r.cfg.Validated == nil || r.cfg.Recovering { // a recovery has recorded them with its plan
 		return
 	}
+	r.assumeColumns(r.cfg.Validated())
 	r.mu.Lock()
 	last := r.state.ledger.Cluster
 	r.mu.Unlock()
@@ -36,7 +37,7 @@ func (r *Recorder) recordSettings(ctx context.Context) {
 	r.today = todaysSettings{Today: r.cfg.Today, cluster: r.cfg.Today.cluster(limited, last)}
 
 	// A table whose migration is refused keeps its settings, because the log may still have rows from before it.
-	tables := slices.DeleteFunc(slices.Clone(r.cfg.Validated()), func(t *source.Table) bool { return r.refuseMigration(t) != nil })
+	tables := slices.DeleteFunc(slices.Clone(r.cfg.Validated()), func(t *source.Table) bool { return r.columns.RefuseMigration(t) != nil })
 	var listed map[string]source.RowSet
 	if slices.ContainsFunc(tables, func(t *source.Table) bool { return r.isWorthListing(t, fewRows) }) {
 		listed = r.listPublished(ctx)

@@ -47,6 +47,7 @@ func (e Editor) WithStore(ctx context.Context, do func(context.Context, database
 
 // withLease is WithStore for a caller that opens its stores itself. That caller must fence each one with Store.Under.
 func (e Editor) withLease(ctx context.Context, do func(context.Context, database.Database, database.Lease) error) (err error) {
+	e.Parts.RecallColumns(ctx)
 	db := e.db
 	if db == nil {
 		db, err = e.Parts.NewDatabase(e.mappings.Collector(e.Parts.Config), e.Log)
@@ -117,6 +118,7 @@ func (e Editor) setPosition(ctx context.Context, text string, fact factFunc) (sa
 			Ledger:   current.Checkpoint.Ledger,
 			Tally:    current.Checkpoint.Tally,
 			Offsets:  current.Checkpoint.Offsets,
+			Columns:  current.Checkpoint.Columns,
 		}
 		// On MySQL, "current" only converts the position to another format, which skips nothing. On Postgres it also
 		// accepts changes of the publication, which may have hidden rows.

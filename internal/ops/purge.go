@@ -38,6 +38,7 @@ func Purge(ctx context.Context, p *wiring.Parts, o PurgeOptions, log *zap.Logger
 	if filterErr != nil && !o.OnlyGiveUp {
 		return nil, filterErr
 	}
+	p.RecallColumns(ctx)
 	prover, err := p.NewCommandProver(log)
 	if err != nil {
 		return nil, err

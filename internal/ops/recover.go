@@ -30,6 +30,7 @@ func Recover(ctx context.Context, p *wiring.Parts, o recovery.Options, log *zap.
 	if !p.PublishesToKafka() {
 		return nil, fault.New(fault.CodeConfig, fault.ExitConfig, nil, "recover compares the table with Kafka, but the sink is "+p.Sink, command.StartOverFix())
 	}
+	p.RecallColumns(ctx)
 	conn, err := recoveryConnector(p, log)
 	if err != nil {
 		return nil, err

@@ -25,6 +25,7 @@ func Replay(ctx context.Context, p *wiring.Parts, o replay.Options, log *zap.Log
 	if err := validateReplay(p.Config, o.ToTopic); err != nil {
 		return nil, err
 	}
+	p.RecallColumns(ctx)
 	selected := p
 	if o.Table != "" {
 		only, err := p.WithTable(o.Table)

@@ -53,6 +53,7 @@ func Setup(ctx context.Context, p *wiring.Parts, o SetupOptions, log *zap.Logger
 		return nil, err
 	}
 
+	p.RecallColumns(ctx)
 	allowed := *p.Config
 	allowed.AutoSetup = true // OUTBOXD_AUTO_SETUP restricts only run
 	allowed.Start = cmp.Or(o.Start, p.Start)

@@ -14,6 +14,7 @@ import (
 
 // Teardown removes the connector's slot, its own publication and its checkpoint. The results are those of teardown.Run.
 func Teardown(ctx context.Context, p *wiring.Parts, o teardown.Options, log *zap.Logger) (_ *teardown.Report, err error) {
+	p.RecallColumns(ctx)
 	tables, err := p.NewEngineTables(log)
 	if err != nil {
 		return nil, err

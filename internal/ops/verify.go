@@ -18,6 +18,7 @@ func Verify(ctx context.Context, p *wiring.Parts, o verify.Options, log *zap.Log
 		return compare.Report{}, fault.Config(fault.CodeConfig, "Set OUTBOXD_SINK=kafka and OUTBOXD_KAFKA_BROKERS.", nil,
 			"verify reads Kafka topics, but the sink is %s", p.Sink)
 	}
+	p.RecallColumns(ctx)
 	db, err := p.NewDatabase(nil, log)
 	if err != nil {
 		return compare.Report{}, err

@@ -198,7 +198,7 @@ func (s *supervisor) updateLedger(ctx context.Context) error {
 	done()
 
 	updated := checkpoints.current()
-	if updated.Ledger == checkpoints.last.Ledger && updated.Tally == checkpoints.last.Tally {
+	if updated.Ledger == checkpoints.last.Ledger && updated.Tally == checkpoints.last.Tally && updated.Columns == checkpoints.last.Columns {
 		return nil
 	}
 	if s.isExactlyOnce() {

@@ -106,6 +106,7 @@ func CountedColumns(c *config.Config) evidence.ColumnsFunc {
 		sequence := strings.Trim(c.Snapshot.OrderBy, " `\"")
 		return evidence.Columns{
 			ID:       mapping.RowID,
+			FirstID:  rowIDOf(&mapping),
 			Created:  created,
 			Content:  []string{mapping.AggregateID, mapping.Payload},
 			Sequence: sequence,

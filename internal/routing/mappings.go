@@ -1,11 +1,11 @@
 package routing
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"sync"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/source"
@@ -18,21 +18,64 @@ import (
 // A table is added when the source validates it. The source validates all its tables when it acquires the lease, so the
 // mappings are complete from then on.
 //
-// It is safe for concurrent use. Its methods also accept a nil receiver, which collects nothing.
+// It is safe for concurrent use. Its methods, apart from Add, also accept a nil receiver, which collects nothing.
 type Mappings struct {
 	mu          sync.Mutex
 	tables      map[string]evidence.Mapping
-	definitions map[string]*source.Table
+	definitions map[string]*source.Table // of the tables that suit the configuration
+	all         map[string]*source.Table
+	version     uint64 // of the remembered columns, at the last Recall
 }
 
-func (s *Mappings) add(t *source.Table, m transform.Mapping) {
+// Add collects a table, if it suits the configuration.
+func (s *Mappings) Add(c *config.Config, t *source.Table) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.tables == nil {
-		s.tables, s.definitions = map[string]evidence.Mapping{}, map[string]*source.Table{}
+	if router, err := NewRouter(c); err == nil {
+		s.addLocked(router, t)
+	}
+}
+
+func (s *Mappings) addLocked(router *transform.Router, t *source.Table) {
+	if s.all == nil {
+		s.tables, s.definitions, s.all = map[string]evidence.Mapping{}, map[string]*source.Table{}, map[string]*source.Table{}
+	}
+	s.all[t.String()] = t
+	router.NoteRenames(t)
+	m, err := router.Describe(t)
+	if err != nil {
+		return
 	}
 	s.definitions[m.Table] = t
-	s.tables[m.Table] = evidence.Mapping{RowID: cmp.Or(m.RowID, m.ID), Filtered: m.Filter != ""}
+	if router.RefuseMigration(t) != nil { // the ledger keeps its mapping, because the log may still have earlier rows
+		delete(s.tables, m.Table)
+		return
+	}
+	s.tables[m.Table] = evidence.Mapping{RowID: rowIDOf(&m), Filtered: m.Filter != ""}
+}
+
+// rowIDOf returns what the ledger calls the field that identifies a row.
+func rowIDOf(m *transform.Mapping) string {
+	if m.RowID == "" {
+		return m.Original[transform.RoleID]
+	}
+	return m.Original[transform.RoleRowID]
+}
+
+// Recall is the function Recall, after which it collects the tables again.
+func (s *Mappings) Recall(c *config.Config, saved checkpoint.Checkpoint) {
+	Recall(c, saved)
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if router, err := NewRouter(c); err == nil && s.version != c.Remembered.Version() {
+		for _, t := range s.all {
+			s.addLocked(router, t)
+		}
+		s.version = c.Remembered.Version()
+	}
 }
 
 // Collector returns a validate function for a source that only collects. It adds each table that suits the
@@ -42,9 +85,7 @@ func (s *Mappings) Collector(c *config.Config) func(*source.Table) error {
 		return nil
 	}
 	return func(t *source.Table) error {
-		if m, err := Describe(c, t); err == nil {
-			s.add(t, m)
-		}
+		s.Add(c, t)
 		return nil
 	}
 }

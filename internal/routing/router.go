@@ -61,6 +61,7 @@ func eventConfig(c *config.Config, e config.Event, schemas transform.SchemaEncod
 	}
 	return transform.Config{
 		Columns:          transform.Columns(e.Columns),
+		Memory:           c.Remembered,
 		TimestampZone:    e.TimestampZone,
 		Headers:          headers,
 		AddSource:        e.AddSource,

@@ -21,7 +21,7 @@ func Today(c *config.Config, clusterID func(context.Context) (string, error)) ev
 	today := evidence.Today{
 		Settings:        func(t *source.Table) evidence.Settings { return settingsOf(c, t) },
 		Place:           func(table string) string { return describePlace(c, table) },
-		RefuseMigration: func(m evidence.Migration) error { return refuseMigration(c, m) },
+		Columns:         newColumnMemory(c),
 		Printed:         c.Prints(),
 		UpdatesIntended: c.IgnoresUpdates(),
 	}
@@ -55,7 +55,8 @@ func describePlace(c *config.Config, table string) string {
 // settingsOf returns the zero value for a table that cannot be published.
 //
 // The result is stored, so it must stay the same in later releases. It has the columns that were found rather than the
-// variables, so that spelling out a default changes nothing. It omits what no comparison looks at, such as most headers.
+// variables, so that spelling out a default changes nothing, and has them by their first names. It omits what no comparison
+// looks at, such as most headers.
 func settingsOf(c *config.Config, t *source.Table) evidence.Settings {
 	m, err := Describe(c, t)
 	if err != nil {
@@ -77,15 +78,16 @@ func settingsOf(c *config.Config, t *source.Table) evidence.Settings {
 
 // placeOf lists what decides a record's topic, key and id.
 func placeOf(e *config.Event, m *transform.Mapping) []any {
-	topic := strings.NewReplacer("{aggregate_type}", "{column:"+m.AggregateType+"}", "{event_type}", "{column:"+m.EventType+"}").Replace(m.Topic)
-	return []any{topic, e.Route.By, e.Route.Regex, e.Route.Replacement, m.AggregateID, e.KeyFormat, m.ID}
+	topic := strings.NewReplacer("{aggregate_type}", "{column:"+m.Original[transform.RoleAggregateType]+"}",
+		"{event_type}", "{column:"+m.Original[transform.RoleEventType]+"}").Replace(m.Topic)
+	return []any{topic, e.Route.By, e.Route.Regex, e.Route.Replacement, m.Original[transform.RoleAggregateID], e.KeyFormat, m.Original[transform.RoleID]}
 }
 
 // formatOf lists what decides a record's value.
 func formatOf(e *config.Event, m *transform.Mapping) []any {
-	format := []any{e.PayloadFormat, m.Payload, e.ExpandJSON, e.TombstoneOnEmpty}
+	format := []any{e.PayloadFormat, m.Original[transform.RolePayload], e.ExpandJSON, e.TombstoneOnEmpty}
 	if e.PayloadFormat == "envelope" || e.PayloadFormat == "cloudevents-json" {
-		format = append(format, m.AggregateType, m.EventType, e.Columns.SchemaVersion, e.Columns.Trace)
+		format = append(format, m.Original[transform.RoleAggregateType], m.Original[transform.RoleEventType], e.Columns.SchemaVersion, e.Columns.Trace)
 	}
 	for _, p := range e.Placement {
 		if p.Place == "envelope" {

@@ -129,6 +129,7 @@ func (n *NewColumns) lacksOnlyOptionalColumns(t *source.Table) bool {
 			ID: event.Columns.ID, RowID: event.Columns.RowID, Payload: event.Columns.Payload,
 			AggregateID: transform.None, AggregateType: transform.None, EventType: transform.None,
 		},
+		Memory: n.cfg.Remembered,
 		Filter: transform.Filter(event.Filter),
 		Topic:  "any",
 	})

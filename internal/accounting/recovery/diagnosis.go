@@ -77,6 +77,7 @@ type diagnoser struct {
 // diagnose examines what the store holds. It fails if the problem calls for something other than a recovery, such as
 // correcting a setting.
 func diagnose(ctx context.Context, j *job, stored command.StoreContents) (*diagnosis, error) {
+	j.Mappings.Recall(j.cfg, stored.Checkpoint)
 	result, err := newDiagnosis(stored)
 	if err != nil {
 		return nil, err

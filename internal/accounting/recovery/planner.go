@@ -144,7 +144,7 @@ func (d *diagnosis) continueIntent(restart database.Restart) Intent {
 // published: it may be parked, or an operator may have dropped it. Such facts go into the gap's audit and rules. The
 // result has no rows and no plan yet.
 func (p *planner) newGap(ctx context.Context) (*gap, error) {
-	if err := p.diagnosis.state.RefuseMigration(p.Today, p.Mappings.Tables()...); err != nil {
+	if err := routing.RefuseMigration(p.cfg, p.Mappings.Tables()...); err != nil {
 		return nil, err
 	}
 	if p.mode.confirmed { // otherwise a start or `outboxd check` has done this

@@ -21,6 +21,7 @@ type Report struct {
 	Doubts       []string         `json:"doubts,omitempty"`     // why the gap may not be filled completely
 	Changes      []string         `json:"changes,omitempty"`    // to objects on the server
 	Assumption   string           `json:"assumption,omitempty"` // what the plan takes for granted
+	Columns      []string         `json:"columns,omitempty"`    // of the topics and keys, if no checkpoint remembers them
 	Statements   []string         `json:"-"`                    // for the operator to run first; they raise id counters
 
 	Published int64           `json:"published"`

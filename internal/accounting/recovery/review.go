@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -13,7 +14,9 @@ import (
 	"github.com/outboxd/outboxd/internal/accounting/reusedids"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source/sortkey"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // A refusal collects everything that an operator has to decide, so that the command which it suggests is not refused
@@ -73,7 +76,28 @@ func (r *review) report() *Report {
 		Rows: g.selector.Counts, Overtaken: g.Overtaken, Changes: g.restart.Changes, Assumption: r.assumption(),
 		// These need no flag: the statements settle the ids, and there is nothing to choose about the rest.
 		Doubts: slices.Concat(g.reused.Found, r.doubts(), r.rewound.Found, r.lostWithoutRows()), Statements: r.rewound.Statements,
+		Columns: r.guessedColumns(),
 	}
+}
+
+// guessedColumns describes each topic and key that no setting and no checkpoint has chosen.
+func (r *review) guessedColumns() (lines []string) {
+	if r.gap.diagnosis.stored.Checkpoint.Ledger != "" {
+		return nil
+	}
+	tables := map[string][]string{}
+	for _, t := range r.gap.tables {
+		if m, err := routing.Describe(r.cfg, t); err == nil && (m.DefaultTopic || m.DefaultKey) {
+			topic := strings.NewReplacer("{aggregate_type}", "{"+m.AggregateType+"}", "{event_type}", "{"+m.EventType+"}").Replace(m.Topic)
+			place := fmt.Sprintf("topic %s and key column %q", topic, cmp.Or(m.AggregateID, m.ID))
+			tables[place] = append(tables[place], m.Table)
+		}
+	}
+	for _, place := range slices.Sorted(maps.Keys(tables)) {
+		lines = append(lines, fmt.Sprintf("%s, for %s; if the earlier events had others, set OUTBOXD_COLUMN_… first",
+			place, tenant.Some(slices.Sorted(slices.Values(tables[place])))))
+	}
+	return lines
 }
 
 // doubts says why the gap may not be filled completely.

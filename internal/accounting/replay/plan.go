@@ -159,7 +159,7 @@ func (p *plan) addIfRequested(ctx context.Context, listed *database.Listed, keys
 		}
 	}
 	if listed.Table != p.admitted {
-		if err := p.guard.proof.RefuseMigration(p.Today, listed.Table); err != nil {
+		if err := routing.RefuseMigration(p.cfg, listed.Table); err != nil {
 			return err
 		}
 		if err := routing.RequireZones(ctx, p.cfg, p.ServerZones, listed.Table); err != nil {

@@ -279,6 +279,7 @@ func (t *teardown) apply(ctx context.Context, r *Report) error {
 			Parked:   old.Parked,
 			Skipped:  old.Skipped,
 			Ledger:   old.Ledger,
+			Columns:  old.Columns,
 		}
 		save := func(ctx context.Context) error { return t.Store.Save(ctx, intent) }
 		if err := t.step(ctx, "saving the intent", save); err != nil {

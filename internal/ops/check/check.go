@@ -50,6 +50,7 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	servers := startServerChecks(ctx, steps, p, store)
 
 	// The database.
+	recallColumns(steps, p, servers)
 	disconnect := db.ReuseConnections()
 	defer disconnect()
 	results := checkSource(ctx, p, db, servers.loaded) // fills tables

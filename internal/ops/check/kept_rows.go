@@ -7,15 +7,15 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
 
-// checkMigration fails if a table has gained or lost a column of its default topic or key.
-func checkMigration(p *wiring.Parts, saved checkpoint.Checkpoint, tables []*source.Table) []preflight.Result {
-	state, _ := evidence.Load(saved) // a start discards a ledger that it cannot read
-	if err := state.RefuseMigration(p.Today(), tables...); err != nil {
+// checkMigration fails if a table has lost a column that the connector remembers.
+func checkMigration(p *wiring.Parts, tables []*source.Table) []preflight.Result {
+	if err := routing.RefuseMigration(p.Config, tables...); err != nil {
 		return []preflight.Result{preflight.Failed(mappingCheck, err)}
 	}
 	return nil
@@ -23,7 +23,7 @@ func checkMigration(p *wiring.Parts, saved checkpoint.Checkpoint, tables []*sour
 
 // checkMove warns if the settings would move the connector, and fails if a migration would. tables are those that suit the settings.
 func checkMove(ctx context.Context, p *wiring.Parts, saved checkpoint.Checkpoint, tables []*source.Table) []preflight.Result {
-	if refused := checkMigration(p, saved, tables); refused != nil {
+	if refused := checkMigration(p, tables); refused != nil {
 		return refused
 	}
 	state, _ := evidence.Load(saved) // a start discards a ledger that it cannot read

@@ -6,10 +6,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/ahead"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/internal/wiring"
@@ -117,4 +121,16 @@ func mappingResult(c, settled *config.Config, t *source.Table) preflight.Result 
 		r.Add(fault.Do("%s", hint))
 	}
 	return preflight.WithSubject(t.String(), r)
+}
+
+// recallColumns waits for the checkpoint, which says which of a table's columns count. A store that does not respond must
+// not use up the time of the database's checks.
+func recallColumns(steps *ahead.Group, p *wiring.Parts, servers *serverChecks) {
+	loaded := make(chan checkpoint.Checkpoint, 1)
+	steps.Go(func() { loaded <- servers.store().saved })
+	select {
+	case saved := <-loaded:
+		routing.Recall(p.Config, saved)
+	case <-time.After(command.LoadTimeout):
+	}
 }

@@ -75,7 +75,7 @@ func Standby(ctx context.Context, p *wiring.Parts, tables []*source.Table) error
 	if err != nil {
 		return err
 	}
-	problems = slices.Concat(problems, checkMigration(p, saved, tables), checkZones(ctx, p, db, tables), servers, s.checkEvents(ctx),
+	problems = slices.Concat(problems, checkMigration(p, tables), checkZones(ctx, p, db, tables), servers, s.checkEvents(ctx),
 		s.checkLargeObjects(ctx, tables))
 	if ctx.Err() != nil { // a check that ran out of time proves nothing
 		return fmt.Errorf("check the settings: %w", ctx.Err())

@@ -3,7 +3,6 @@ package stored
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -19,9 +18,11 @@ import (
 	"github.com/outboxd/outboxd/internal/base/release/storedtest"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/deadletter"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/evidence"
+	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/source/postgres"
@@ -92,7 +93,7 @@ func TestStoredStateOpensWhole(t *testing.T) {
 			expectParked(t, f, saved.Parked, letters)
 			expectLedger(t, f, saved, state)
 			expectTally(t, f, saved, state)
-			expectDefaults(t, f, state)
+			expectDefaults(t, f, saved)
 			expectOffsets(t, f, saved, state)
 			expectNotes(t, f, store, state)
 		})
@@ -284,24 +285,27 @@ func expectTally(t *testing.T, f storedtest.Fixture, saved checkpoint.Checkpoint
 }
 
 // The ledger says that the default topic and key are columns. Without that, an upgrade must refuse no migration.
-func expectDefaults(t *testing.T, f storedtest.Fixture, state *evidence.State) {
+func expectDefaults(t *testing.T, f storedtest.Fixture, saved checkpoint.Checkpoint) {
 	t.Helper()
 	if f.Scenario != "excluded" {
 		return
 	}
 	schema, name, _ := strings.Cut(f.Facts.Table, ".")
-	isRefused := func(topicColumn, keyColumn string) bool {
-		today := evidence.Today{
-			Settings: func(*source.Table) evidence.Settings {
-				return evidence.Settings{TopicBy: evidence.DefaultBy(topicColumn), KeyBy: evidence.DefaultBy(keyColumn)}
-			},
-			RefuseMigration: func(evidence.Migration) error { return errors.New("refused") },
+	c := configtest.Load(t)
+	routing.Recall(c, saved)
+	isRefused := func(columns ...string) bool {
+		table := &source.Table{Schema: schema, Name: name}
+		for _, column := range append(columns, "id", "event_type", "payload") {
+			table.Columns = append(table.Columns, source.Column{Name: column, Type: "text"})
 		}
-		return state.RefuseMigration(today, &source.Table{Schema: schema, Name: name}) != nil
+		return routing.RefuseMigration(c, table) != nil
 	}
 	expect.Equal(t, "the unchanged table is refused", isRefused("aggregate_type", "aggregate_id"), false)
-	expect.Equal(t, "dropping the topic column is refused", isRefused("", "aggregate_id"), f.Since(withDefaults))
-	expect.Equal(t, "dropping the key column is refused", isRefused("aggregate_type", ""), f.Since(withDefaults))
+	expect.Equal(t, "dropping the topic column is refused", isRefused("aggregate_id"), f.Since(withDefaults))
+	expect.Equal(t, "dropping the key column is refused", isRefused("aggregate_type"), f.Since(withDefaults))
+	if f.Since(withDefaults) {
+		expect.Equal(t, "adding event_id is refused", isRefused("aggregate_type", "aggregate_id", "event_id"), false)
+	}
 }
 
 func expectOffsets(t *testing.T, f storedtest.Fixture, saved checkpoint.Checkpoint, state *evidence.State) {

@@ -91,3 +91,21 @@ func TestReleasePurgesLaterRowsAfterManyUpdates(t *testing.T) {
 		o.purge(c.released, map[string]int{"erased": 1100})
 	})
 }
+
+// The release stops at an added column. Its ledger tells this version what was published, and the setting that check prints
+// tells the release.
+func TestUpgradeKeepsTheColumnsThatTheReleasePublished(t *testing.T) {
+	forEachSetup(t, []setup{{service: "postgres", mode: topicCheckpoint}}, func(t *testing.T, c *connector) {
+		o := newTrackedOutbox(c)
+		o.firstStart(c.released)
+		o.deliverNew(c.released)
+		o.exec("ALTER TABLE outbox ADD COLUMN event_id TEXT DEFAULT 'other'")
+		o.deliverNew(c.current)
+
+		pin := regexp.MustCompile(`OUTBOXD_COLUMN_ID=\w+`).FindString(o.offline(c.current, 0, "check").Stdout())
+		o.set(pin)
+		o.deliverNew(c.released)
+		o.expectOutput(c.current, "Verified", "verify")
+		o.expectPublished()
+	})
+}

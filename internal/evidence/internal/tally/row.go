@@ -12,6 +12,8 @@ import (
 // Columns names the columns of a table that a tally reads. Any of them may be "".
 type Columns struct {
 	ID, Created string
+	// FirstID is what ID was called before any rename. The ledger has that name.
+	FirstID string
 	// Content are columns that the application does not update, and that distinguish two rows with the same id.
 	Content []string
 	// Sequence may number the rows. It is used only if the table has neither an integer id nor a creation time.
