@@ -8,14 +8,14 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A Choice says which column has had each role in a table's events. A role that it lacks is open. The JSON form is
-// stored, and a Choice is not modified once it is in a Memory.
-type Choice map[Role]Pick
+// Picks is a table's choice of columns: it says which has had each role in its events. A role that it lacks is open.
+// The JSON form is stored, and it is not modified once it is in a Memory.
+type Picks map[Role]Pick
 
 // A Role is a part of an event whose column has default names. The values are stored.
 type Role string
 
-// The roles of a Choice.
+// The roles in Picks.
 const (
 	RoleID            Role = "id"
 	RoleAggregateID   Role = "aggregate_id"
@@ -52,13 +52,13 @@ type Pick struct {
 	Default *Pick `json:"default,omitempty"`
 }
 
-// ChoiceOfID returns what is known of a table whose rows were identified by a column.
-func ChoiceOfID(column string) Choice {
+// PicksOfID returns what is known of a table whose rows were identified by a column.
+func PicksOfID(column string) Picks {
 	if !slices.ContainsFunc(new(rules).idRole().conventional, func(name string) bool { return similarNames(name, column) }) {
-		return Choice{} // a setting has named it
+		return Picks{} // a setting has named it
 	}
 	pick := Pick{Column: column, Assumed: true}
-	return Choice{RoleID: pick, RoleRowID: pick}
+	return Picks{RoleID: pick, RoleRowID: pick}
 }
 
 func (k *Pick) isNone() bool { return k.Column == "" && !k.Needed }
@@ -66,7 +66,7 @@ func (k *Pick) isNone() bool { return k.Column == "" && !k.Needed }
 func (k *Pick) hasName(name string) bool { return k.Column == name || slices.Contains(k.Aliases, name) }
 
 // withoutSetting returns the pick that applies to a role that is not configured, or nil.
-func (c Choice) withoutSetting(role Role) *Pick {
+func (c Picks) withoutSetting(role Role) *Pick {
 	switch pick, ok := c[role]; {
 	case !ok:
 		return nil
@@ -127,7 +127,7 @@ func (p *plan) findAlias(name string, role columnRole) int {
 }
 
 // usesAnyCase reports whether the choice was made with anyCaseNames, which its open roles then need too.
-func (r *rules) usesAnyCase(choice Choice) bool {
+func (r *rules) usesAnyCase(choice Picks) bool {
 	for _, role := range []columnRole{r.idRole(), r.aggregateIDRole(), r.aggregateTypeRole(), r.eventTypeRole()} {
 		pick := choice.withoutSetting(role.name)
 		if role.configured != "" || pick == nil || pick.Column == "" {
@@ -159,8 +159,8 @@ func (p *plan) roles() []boundRole {
 }
 
 // nextChoice returns the choice after an event of the plan's table.
-func (p *plan) nextChoice() Choice {
-	next := Choice{}
+func (p *plan) nextChoice() Picks {
+	next := Picks{}
 	for _, role := range p.roles() {
 		pick := p.pickOf(role)
 		if earlier := p.choice.withoutSetting(role.name); pick.Set && earlier != nil {

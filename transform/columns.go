@@ -152,8 +152,9 @@ func (r *rules) compositeRole(label, variable, configured string) columnRole {
 // for other sources of a value, such as headerPosition and memberTime.
 const noColumn = -100
 
-// find returns the index of the role's column, or noColumn. A role that is not configured keeps its remembered
-// column, or else is found by its conventional names. It is a problem if a configured or required column is missing, or if two columns match.
+// find returns the index of the role's column, or noColumn. A role that is not configured keeps its remembered column,
+// or else is found by its conventional names. It is a problem if a configured or required column is missing, or if two
+// columns match.
 func (p *plan) find(role columnRole, errs *problems) int {
 	if role.configured != "" {
 		return p.findField(role, errs)

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 )
 
-// Memory has the Choice of each table of a connector, by source.Table.String. Every Router of the connector shares it,
+// Memory has the Picks of each table of a connector, by source.Table.String. Every Router of the connector shares it,
 // so that they all use the same columns.
 //
 // It is safe for concurrent use. A nil Memory remembers nothing.
@@ -17,7 +17,7 @@ type Memory struct {
 	version atomic.Uint64 // changes with the choices, so that a Router drops its plans
 
 	mu      sync.Mutex
-	tables  map[string]Choice
+	tables  map[string]Picks
 	unsaved map[string]bool           // the tables whose first event this process has seen, and no checkpoint yet
 	shared  map[string]map[Role]*Pick // by pattern: the picks of its tenants, with nil where they differ
 	source  string                    // of the last call of Recall
@@ -41,7 +41,7 @@ func (m *Memory) Clear() {
 // Recall replaces the choices with those of a checkpoint. It keeps those that are newer, because an instance that regains
 // its lease may continue after the saved position. If source is that of the last call, it neither calls load nor changes
 // anything.
-func (m *Memory) Recall(source string, load func() map[string]Choice) {
+func (m *Memory) Recall(source string, load func() map[string]Picks) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if source == m.source {
@@ -60,7 +60,7 @@ func (m *Memory) Recall(source string, load func() map[string]Choice) {
 }
 
 // hasEvents reports whether the choice is that of an event. Every record depends on the payload.
-func (c Choice) hasEvents() bool {
+func (c Picks) hasEvents() bool {
 	pick, ok := c[RolePayload]
 	return ok && !pick.Assumed
 }
@@ -70,7 +70,7 @@ func (m *Memory) Forget(gone func(table string) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	kept := maps.Clone(m.tables)
-	maps.DeleteFunc(kept, func(table string, _ Choice) bool { return gone(table) })
+	maps.DeleteFunc(kept, func(table string, _ Picks) bool { return gone(table) })
 	maps.DeleteFunc(m.unsaved, func(table string, _ bool) bool { return gone(table) })
 	if len(kept) < len(m.tables) {
 		m.replaceLocked(kept)
@@ -86,20 +86,20 @@ func (m *Memory) Version() uint64 {
 }
 
 // Choices returns a copy of the choices.
-func (m *Memory) Choices() map[string]Choice {
+func (m *Memory) Choices() map[string]Picks {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return maps.Clone(m.tables)
 }
 
 // choiceOf returns a table's choice. A tenant's open roles have the columns that its siblings share.
-func (m *Memory) choiceOf(table string) Choice {
+func (m *Memory) choiceOf(table string) Picks {
 	if m == nil {
 		return nil
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	choice := Choice{}
+	choice := Picks{}
 	if len(m.shared) > 0 {
 		for role, pick := range m.shared[m.patternOf(table)] {
 			if pick != nil {
@@ -112,13 +112,13 @@ func (m *Memory) choiceOf(table string) Choice {
 }
 
 // update calls change with a copy of a table's own choice, and stores the result.
-func (m *Memory) update(table string, change func(Choice)) {
+func (m *Memory) update(table string, change func(Picks)) {
 	if m == nil {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	earlier, choice := m.tables[table], Choice{}
+	earlier, choice := m.tables[table], Picks{}
 	maps.Copy(choice, earlier)
 	change(choice)
 	if len(choice) == 0 || reflect.DeepEqual(choice, earlier) {
@@ -131,15 +131,15 @@ func (m *Memory) update(table string, change func(Choice)) {
 	m.version.Add(1)
 }
 
-func (m *Memory) replaceLocked(tables map[string]Choice) {
-	m.tables, m.shared = map[string]Choice{}, map[string]map[Role]*Pick{}
+func (m *Memory) replaceLocked(tables map[string]Picks) {
+	m.tables, m.shared = map[string]Picks{}, map[string]map[Role]*Pick{}
 	for table, choice := range tables {
 		m.setLocked(table, choice)
 	}
 	m.version.Add(1)
 }
 
-func (m *Memory) setLocked(table string, choice Choice) {
+func (m *Memory) setLocked(table string, choice Picks) {
 	m.tables[table] = choice
 	pattern := m.patternOf(table)
 	if pattern == "" {

@@ -12,19 +12,19 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A Gate stands before the Router of a running connector. It remembers the columns of the events that pass, and stops at
-// the first that a migration would change. Such an event must be neither skipped nor parked: a setting repairs all of
-// them, and a parked one without its key would be overtaken.
+// A MigrationGuard stands before the Router of a running connector. It remembers the columns of the events that pass,
+// and stops at the first that a migration would change. Such an event must be neither skipped nor parked: a setting
+// repairs all of them, and a parked one without its key would be overtaken.
 //
 // It is not safe for concurrent use.
-type Gate struct {
+type MigrationGuard struct {
 	router *Router
-	// versions has the table versions that have passed. They stay valid while only the Gate changes the Memory.
-	versions map[*source.Table]*gateVersion
+	// versions has the table versions that have passed. They stay valid while only the MigrationGuard changes the Memory.
+	versions map[*source.Table]*admitted
 	memory   uint64 // the Memory's version after the last change
 }
 
-type gateVersion struct {
+type admitted struct {
 	plan   *plan // nil if there are no rivals
 	rivals []rival
 }
@@ -35,19 +35,19 @@ type rival struct {
 	chosen, column int
 }
 
-// NewGate returns a Gate with r's settings.
-func (r *Router) NewGate() *Gate { return &Gate{router: r} }
+// NewMigrationGuard returns a MigrationGuard with r's settings.
+func (r *Router) NewMigrationGuard() *MigrationGuard { return &MigrationGuard{router: r} }
 
 // FirstRefused returns the index of the first row that cannot be published like the earlier ones, and the fault. If
 // there is none, it returns len(rows) and nil.
-func (g *Gate) FirstRefused(rows []source.Row) (int, *fault.Error) {
+func (g *MigrationGuard) FirstRefused(rows []source.Row) (int, *fault.Error) {
 	if g.versions == nil || len(g.versions) >= maxPlans || g.memory != g.router.memory.Version() {
-		g.versions = map[*source.Table]*gateVersion{}
+		g.versions = map[*source.Table]*admitted{}
 	}
 	defer func() { g.memory = g.router.memory.Version() }()
 
 	var table *source.Table
-	var version *gateVersion
+	var version *admitted
 	for i := range rows {
 		row := &rows[i]
 		if row.Table != table {
@@ -70,15 +70,15 @@ func (g *Gate) FirstRefused(rows []source.Row) (int, *fault.Error) {
 }
 
 // admit remembers the columns of a table's version, unless it is refused.
-func (g *Gate) admit(t *source.Table) (*gateVersion, *fault.Error) {
+func (g *MigrationGuard) admit(t *source.Table) (*admitted, *fault.Error) {
 	p, err := g.router.examine(t)
 	if p == nil {
-		return &gateVersion{}, err
+		return &admitted{}, err
 	}
 	next := p.nextChoice()
-	g.router.memory.update(p.name, func(c Choice) { maps.Copy(c, next) })
+	g.router.memory.update(p.name, func(c Picks) { maps.Copy(c, next) })
 
-	version := &gateVersion{}
+	version := &admitted{}
 	for _, role := range p.roles() {
 		pick := next[role.name]
 		if pick.Assumed || !p.watchesRivals(role.columnRole) {
@@ -112,14 +112,14 @@ func (p *plan) topicUses(column int) bool {
 	return p.routeBy == column || slices.ContainsFunc(p.topic, func(part boundPart) bool { return part.column == column })
 }
 
-// RefuseMigration returns the fault at which a Gate would stop before any row of t, or nil.
+// RefuseMigration returns the fault at which a MigrationGuard would stop before any row of t, or nil.
 func (r *Router) RefuseMigration(t *source.Table) *fault.Error {
 	_, err := r.examine(t)
 	return err
 }
 
-// examine returns the plan of a version that can pass a Gate. Without a fault, a nil plan means that Route rejects the
-// rows, but with their id, topic and key.
+// examine returns the plan of a version that can pass a MigrationGuard. Without a fault, a nil plan means that Route
+// rejects the rows, but with their id, topic and key.
 func (r *Router) examine(t *source.Table) (*plan, *fault.Error) {
 	if t.Schema == "" { // no migration changes a Postgres logical message
 		return nil, nil
@@ -213,7 +213,7 @@ func (r *Router) NoteRenames(t *source.Table) {
 		return
 	}
 	next := p.nextChoice()
-	r.memory.update(p.name, func(c Choice) {
+	r.memory.update(p.name, func(c Picks) {
 		for role, pick := range c {
 			if now := next[role]; !pick.hasName(now.Column) && slices.Contains(now.Aliases, pick.Column) {
 				pick.Aliases = append(slices.Clip(pick.Aliases), now.Column)
@@ -231,7 +231,7 @@ func (r *Router) Assume(t *source.Table, published bool) {
 		return
 	}
 	next := p.nextChoice()
-	r.memory.update(p.name, func(c Choice) {
+	r.memory.update(p.name, func(c Picks) {
 		for role, pick := range next {
 			earlier, known := c[role]
 			isOnlyHint := earlier.Assumed && earlier.Type == "" && !earlier.isNone()
@@ -244,13 +244,13 @@ func (r *Router) Assume(t *source.Table, published bool) {
 	})
 }
 
-// MayBeUsable reports whether some Choice makes t usable. If not, it can be refused before the checkpoint is loaded.
+// MayBeUsable reports whether some choice makes t usable. If not, it can be refused before the checkpoint is loaded.
 func (r *Router) MayBeUsable(t *source.Table) bool {
 	rules := r.rulesOf(t)
 	if _, err := rules.compileWith(t, nil); err == nil {
 		return true
 	}
-	choices := []Choice{{}}
+	choices := []Picks{{}}
 	for _, role := range []columnRole{rules.idRole(), rules.aggregateIDRole(), rules.aggregateTypeRole(), rules.eventTypeRole(), rules.traceRole()} {
 		var picks []Pick
 		for _, i := range columnsNamed(t, role.conventional, similarNames) {
@@ -267,7 +267,7 @@ func (r *Router) MayBeUsable(t *source.Table) bool {
 			}
 		}
 	}
-	return slices.ContainsFunc(choices, func(c Choice) bool {
+	return slices.ContainsFunc(choices, func(c Picks) bool {
 		_, err := rules.compileWith(t, c)
 		return err == nil
 	})

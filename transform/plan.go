@@ -17,7 +17,7 @@ type plan struct {
 	stored    *source.Table   // the table as the source describes it
 	table     *source.Table   // stored, followed by the derived columns
 	derived   []derivedColumn // in the same order as in table
-	choice    Choice          // the remembered columns
+	choice    Picks           // the remembered columns
 	anyCase   bool            // conventional names also match in camelCase and PascalCase
 	name      string          // schema.table
 	label     string          // name, or the table's alias
@@ -110,7 +110,7 @@ func (r *rules) compile(table *source.Table) (*plan, *fault.Error) {
 // compileWith looks for camelCase and PascalCase names only if the table is otherwise unusable, so that a connector that
 // was set up without them keeps its records. A table with the columns id, payload and eventType is usable as it is, and
 // matching eventType would add a header to every record.
-func (r *rules) compileWith(table *source.Table, choice Choice) (*plan, *fault.Error) {
+func (r *rules) compileWith(table *source.Table, choice Picks) (*plan, *fault.Error) {
 	if !r.usesAnyCase(choice) {
 		if p, err := r.bind(table, choice, strictNames); err == nil {
 			p.warnOfUnusedEventType()
@@ -121,7 +121,7 @@ func (r *rules) compileWith(table *source.Table, choice Choice) (*plan, *fault.E
 }
 
 // bind builds the plan for table, or reports all that makes the table unusable.
-func (r *rules) bind(table *source.Table, choice Choice, anyCase bool) (*plan, *fault.Error) {
+func (r *rules) bind(table *source.Table, choice Picks, anyCase bool) (*plan, *fault.Error) {
 	var errs problems
 	p := r.newPlan(table, choice, anyCase)
 	p.bindRoles(&errs)
@@ -146,7 +146,7 @@ func (r *rules) bind(table *source.Table, choice Choice, anyCase bool) (*plan, *
 	return p, nil
 }
 
-func (r *rules) newPlan(table *source.Table, choice Choice, anyCase bool) *plan {
+func (r *rules) newPlan(table *source.Table, choice Picks, anyCase bool) *plan {
 	return &plan{
 		rules:       r,
 		stored:      table,

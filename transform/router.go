@@ -13,8 +13,8 @@
 // one that [Config.Placement] adds to the record.
 //
 // A connector remembers the column of each role in a [Memory], so that a migration cannot change its records. A column
-// that is added is ignored until a setting names it, one that is renamed is followed, and a [Gate] stops at one that is
-// removed or no longer filled.
+// that is added is ignored until a setting names it, one that is renamed is followed, and a [MigrationGuard] stops at
+// one that is removed or no longer filled.
 //
 // Allocation is per batch rather than per row. Raw keys, values and header values alias the row's bytes, and topic
 // names are interned. The messages of a batch share one slice of headers, and one buffer, the arena, for the bytes that

@@ -92,9 +92,9 @@ func encodeTally(t tally.Tally, c *checkpoint.Checkpoint, store checkpoint.Store
 }
 
 // tallySizeLimit returns how many bytes the tally of c may take. A store saves the checkpoint as one record, which is
-// assumed to hold at most 1 MiB. At that size, the position, the ledger, the offsets, the columns and the tally may take
-// 768 KiB together. The last quarter is left for escaping and for the list of parked events. The tally is allowed 128 KiB in any
-// case.
+// assumed to hold at most 1 MiB. At that size, the position, the ledger, the offsets, the columns and the tally may
+// take 768 KiB together. The last quarter is left for escaping and for the list of parked events. The tally is allowed
+// 128 KiB in any case.
 func tallySizeLimit(c *checkpoint.Checkpoint, store checkpoint.Store) int {
 	halfRecord := halfRecordSize(store)
 	threeQuarters := halfRecord * 3 / 2

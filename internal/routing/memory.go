@@ -19,7 +19,7 @@ func Recall(c *config.Config, saved checkpoint.Checkpoint) {
 	if identity == "" {
 		identity = saved.Ledger + saved.Tally
 	}
-	c.Remembered.Recall(identity, func() map[string]transform.Choice {
+	c.Remembered.Recall(identity, func() map[string]transform.Picks {
 		if choices, err := parseChoices(saved.Columns); err == nil {
 			return choices
 		}
@@ -27,12 +27,12 @@ func Recall(c *config.Config, saved checkpoint.Checkpoint) {
 	})
 }
 
-func choicesInLedger(saved checkpoint.Checkpoint) map[string]transform.Choice {
+func choicesInLedger(saved checkpoint.Checkpoint) map[string]transform.Picks {
 	state, _ := evidence.Load(saved) // a start discards a ledger that it cannot read
-	choices := map[string]transform.Choice{}
+	choices := map[string]transform.Picks{}
 	for _, table := range state.Tables() {
 		rowID, topicBy, keyBy := state.LastColumns(table)
-		choice := transform.ChoiceOfID(rowID)
+		choice := transform.PicksOfID(rowID)
 		for role, by := range map[transform.Role]string{transform.RoleAggregateType: topicBy, transform.RoleAggregateID: keyBy} {
 			if by != "" {
 				choice[role] = transform.Pick{Assumed: true, Needed: by == evidence.ByColumn}
@@ -49,7 +49,7 @@ func choicesInLedger(saved checkpoint.Checkpoint) map[string]transform.Choice {
 type columnMemory struct {
 	cfg    *config.Config
 	router func() *transform.Router
-	gate   func() *transform.Gate
+	guard  func() *transform.MigrationGuard
 
 	mu            sync.Mutex
 	stored        string
@@ -61,7 +61,7 @@ func newColumnMemory(c *config.Config) *columnMemory {
 		router, _ := NewRouter(c) // an engine has made one with these settings
 		return router
 	})
-	return &columnMemory{cfg: c, router: router, gate: sync.OnceValue(func() *transform.Gate { return router().NewGate() })}
+	return &columnMemory{cfg: c, router: router, guard: sync.OnceValue(func() *transform.MigrationGuard { return router().NewMigrationGuard() })}
 }
 
 func (m *columnMemory) Recall(saved checkpoint.Checkpoint)  { Recall(m.cfg, saved) }
@@ -92,7 +92,7 @@ func (m *columnMemory) RefuseMigration(t *source.Table) error {
 }
 
 func (m *columnMemory) FirstRefused(rows []source.Row) (int, error) {
-	i, refusal := m.gate().FirstRefused(rows)
+	i, refusal := m.guard().FirstRefused(rows)
 	if refusal != nil {
 		return i, withMigrationAdvice(m.cfg, rows[i].Table, refusal)
 	}

@@ -20,11 +20,11 @@ const columnsPrefix = "columns1:"
 
 // A storedChoice is a choice with the tables that have it, which may be a thousand tenants.
 type storedChoice struct {
-	Tables []string         `json:"tables"`
-	Choice transform.Choice `json:"roles"`
+	Tables []string        `json:"tables"`
+	Choice transform.Picks `json:"roles"`
 }
 
-func encodeChoices(choices map[string]transform.Choice) string {
+func encodeChoices(choices map[string]transform.Picks) string {
 	if len(choices) == 0 {
 		return ""
 	}
@@ -47,7 +47,7 @@ func encodeChoices(choices map[string]transform.Choice) string {
 	return columnsPrefix + base64.RawStdEncoding.EncodeToString(packed.Bytes())
 }
 
-func parseChoices(text string) (map[string]transform.Choice, error) {
+func parseChoices(text string) (map[string]transform.Picks, error) {
 	encoded, ok := strings.CutPrefix(text, columnsPrefix)
 	if !ok {
 		return nil, errors.New("the columns are missing, or a later version has saved them")
@@ -62,7 +62,7 @@ func parseChoices(text string) (map[string]transform.Choice, error) {
 	}
 	var list []storedChoice
 	err = json.Unmarshal(data, &list)
-	choices := map[string]transform.Choice{}
+	choices := map[string]transform.Picks{}
 	for _, entry := range list {
 		for _, table := range entry.Tables {
 			choices[table] = entry.Choice
