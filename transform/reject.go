@@ -55,7 +55,9 @@ func rejection(row *source.Row, id []byte, event, reason, detail string, fix fau
 
 func (p *plan) rejectAbsent(row *source.Row, column int) error {
 	detail := fmt.Sprintf("column %q is missing from the log", p.columnName(column))
-	fix := fault.Do("Generated and unpublished columns are not replicated. Publish the column, or select another with OUTBOXD_COLUMN_….")
+	fix := fault.Join(
+		fault.Do("For later events, add the column to the publication, or set binlog_row_image=FULL. Generated columns may not be replicated."),
+		fault.Do("That does not add it to this event. To publish this one, select another column with OUTBOXD_COLUMN_…."))
 	return p.reject(row, ReasonAbsentValue, detail, fix)
 }
 

@@ -151,7 +151,7 @@ var fixCases = []fixCase{
 				require.NoError(s.T, statement, err)
 			}
 		},
-		printed: "select another with OUTBOXD_COLUMN_", set: []string{"OUTBOXD_COLUMN_EVENT_TYPE=event_type"},
+		printed: "select another column with OUTBOXD_COLUMN_", set: []string{"OUTBOXD_COLUMN_EVENT_TYPE=event_type"},
 	},
 	{
 		reason: "missing_column", name: "renamed payload",
