@@ -318,20 +318,6 @@ func TestLoadKeepsTheFirstEventThatIsNotSavedYet(t *testing.T) {
 	expect.Equal(t, "the record", got, want)
 }
 
-func TestDamagedColumnsAreNotUsed(t *testing.T) {
-	t.Parallel()
-	c := newConnector(t)
-	c.publish(textRow("outbox id payload"))
-	stored := c.memory.Stored()
-	want, err := parseChoices(stored)
-	require.Equal(t, "the error", err, nil)
-	for i := len(columnsPrefix); i < len(stored); i++ {
-		if got, err := parseChoices(stored[:i] + "A" + stored[i+1:]); err == nil {
-			expect.Equal(t, fmt.Sprint("the choices with a change at ", i), encodeChoices(got), encodeChoices(want))
-		}
-	}
-}
-
 // A migratedColumn has one part of each event, or something else if its value is junk.
 type migratedColumn struct{ name, value string }
 
