@@ -143,13 +143,13 @@ func connectorVariables() []Variable {
 		{
 			Name:        "OUTBOXD_PARK_MAX",
 			Default:     "10000",
-			Description: "Maximum number of parked aggregates, topics and keyless events, up to a million. Exceeding it stops publishing.",
+			Description: "Maximum number of parked aggregates, topics and keyless events, up to a million. Exceeding it stops publishing. Each takes [memory](../operate/performance.md#memory).",
 			kind:        integer(func(c *Config) *int { return &c.ParkMax }, 1e6, noSpecialValue),
 		},
 		{
 			Name:        "OUTBOXD_REJECT_AFTER",
 			Default:     "1m",
-			Description: "How long to retry a Kafka error that someone may fix, such as a missing topic or ACL, before the event is rejected. With exactly-once it is capped at half of `OUTBOXD_TRANSACTION_TIMEOUT`, except for a [missing topic](../operate/rejected-events.md#missing-topics). It is also the longest wait for a [delayed message](../events/frameworks.md#delayed-messages).",
+			Description: "How long to retry a Kafka error that someone may fix, such as a missing topic or ACL, before the event is rejected. Further events with that topic and error [do not wait again](../operate/rejected-events.md#many-rejections). With exactly-once it is capped at half of `OUTBOXD_TRANSACTION_TIMEOUT`, except for a [missing topic](../operate/rejected-events.md#missing-topics). It is also the longest wait for a [delayed message](../events/frameworks.md#delayed-messages).",
 			kind:        duration(func(c *Config) *time.Duration { return &c.Kafka.RejectAfter }, time.Millisecond),
 		},
 		{

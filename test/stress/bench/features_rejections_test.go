@@ -82,7 +82,7 @@ func (r *featureRun) entryMemory(b *testing.B) {
 		execf(b, d.db, "UPDATE outbox SET published_at = NULL WHERE published_at IS NOT NULL")
 		parked := d.park(b, wrongHeaders)
 		if parked.Over {
-			return parked
+			b.Fatalf("the events were not parked within %v", *waitLimit)
 		}
 		d.stop(b)
 		d.start(b, nil)

@@ -66,14 +66,19 @@ var rejectionLines = []line{
 	{secondsColumn, func(runs []Sample) string { return boundedText(runs, func(s Sample) float64 { return s.Elapsed }) }},
 	{"restarts", ofRejectedBacklog(func(s Sample) float64 { return float64(s.Restarts) })},
 	{"duplicates", ofRejectedBacklog(func(s Sample) float64 { return float64(s.Duplicates) })},
-	{"requests", cellOf(func(s Sample) float64 { return float64(s.Requests) })},
+	{"requests", cellIfAny(func(s Sample) float64 { return float64(s.Requests) })},
 	{peakRSSColumn, func(runs []Sample) string {
 		if runs[0].Case != manyEntries {
 			return ""
 		}
 		return cellOf(peakRSS)(runs)
 	}},
-	{"while parking them", cellOf(func(s Sample) float64 { return s.ParkingRSS })},
+	{"the same while parking", cellIfAny(func(s Sample) float64 { return s.ParkingRSS })},
+}
+
+// cellIfAny is like cellOf, for a figure that only some cases have.
+func cellIfAny(f figure) func([]Sample) string {
+	return func(runs []Sample) string { return spreadOf(runs, f).text(formatNumber) }
 }
 
 // ofRejectedBacklog returns the cell of a count, which may be zero, for the cases that are not releases.
