@@ -35,8 +35,10 @@ type Pick struct {
 	Aliases []string `json:"aliases,omitempty"`
 	// Rivals are the other columns that had a default name for the role. None of them is this one under a new name.
 	Rivals []string `json:"rivals,omitempty"`
-	// Former is the rival that had the role until a setting gave it to this column.
+	// Former is the column that had the role until a setting gave it to this one. Next is the one to which a setting has
+	// given it since, but which no event has used yet.
 	Former string `json:"former,omitempty"`
+	Next   string `json:"next,omitempty"`
 
 	// Field is what Mapping first called the role, and Steps is its end, such as |uuid. A rename changes neither.
 	Field string `json:"field,omitempty"`
@@ -126,6 +128,11 @@ func (p *plan) findAlias(name string, role columnRole) int {
 	return noColumn
 }
 
+// isReplacedBy reports whether a setting has moved the role from a column to another, which is then no mere spelling of it.
+func (k *Pick) isReplacedBy(column, other string) bool {
+	return (k.Column == column && k.Next == other) || (k.Former == column && k.hasName(other))
+}
+
 // usesAnyCase reports whether the choice was made with anyCaseNames, which its open roles then need too.
 func (r *rules) usesAnyCase(choice Picks) bool {
 	for _, role := range []columnRole{r.idRole(), r.aggregateIDRole(), r.aggregateTypeRole(), r.eventTypeRole()} {
@@ -205,8 +212,8 @@ func (p *plan) pickOf(role boundRole) Pick {
 			pick.continues(earlier)
 			break
 		}
-		if slices.Contains(pick.Rivals, earlier.Column) {
-			pick.Former = earlier.Column
+		if earlier.Steps == pick.Steps {
+			pick.Former = cmp.Or(pick.Former, earlier.Column)
 		}
 	}
 	return pick
@@ -229,19 +236,33 @@ func (k *Pick) continues(earlier *Pick) {
 // A fallback is a column that supplies the value of another where that is NULL or empty.
 type fallback struct{ column, former int }
 
-// bindFallbacks lets the former column of a role serve the rows that do not have the new one yet. Without that, no
-// setting would suit a log in which old and new instances of the application alternate.
-func (p *plan) bindFallbacks() {
+// successions returns the picks of the key, the topic and the type, as far as they are published and have a former column.
+func (p *plan) successions() (picks []Pick) {
 	if len(p.choice) == 0 {
-		return
+		return nil
 	}
 	for _, role := range p.roles() {
 		if role.name != RoleAggregateID && role.name != RoleAggregateType && role.name != RoleEventType {
 			continue
 		}
-		pick := p.pickOf(role)
-		former := p.stored.Column(pick.Former)
-		if former >= 0 && former != pick.Index && !pick.Assumed && p.stored.Columns[former].Kind == p.stored.Columns[pick.Index].Kind {
+		if pick := p.pickOf(role); pick.Former != "" && !pick.Assumed {
+			picks = append(picks, pick)
+		}
+	}
+	return picks
+}
+
+// bindFallbacks lets a rival that had a role serve the rows that leave the new column empty. Without that, no setting would
+// suit a log in which old and new instances of the application alternate.
+func (p *plan) bindFallbacks() {
+	kindOf := func(column int) source.Kind {
+		if kind := p.stored.Columns[column].Kind; kind != source.Number { // a number's value is its text
+			return kind
+		}
+		return source.Text
+	}
+	for _, pick := range p.successions() {
+		if former := p.stored.Column(pick.Former); slices.Contains(pick.Rivals, pick.Former) && kindOf(former) == kindOf(pick.Index) {
 			p.fallbacks = append(p.fallbacks, fallback{pick.Index, former})
 		}
 	}

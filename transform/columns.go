@@ -231,7 +231,9 @@ func (p *plan) findNamed(name string, role columnRole, errs *problems) int {
 	if i := p.findAlias(name, role); i >= 0 {
 		return i
 	}
+	pick := p.choice[role.name]
 	found := columnsNamed(p.stored, []string{name}, similarNames)
+	found = slices.DeleteFunc(found, func(i int) bool { return pick.isReplacedBy(p.columnName(i), name) })
 	if len(found) == 0 {
 		missing := fmt.Sprintf("table %s has no column %q for the %s", p.name, name, role.label)
 		errs.add(missing, p.columnsDetail(), fault.Do("Set %s to one of the table's columns.", role.variable))

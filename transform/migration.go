@@ -81,7 +81,7 @@ func (g *MigrationGuard) admit(t *source.Table) (*admitted, *fault.Error) {
 	version := &admitted{}
 	for _, role := range p.roles() {
 		pick := next[role.name]
-		if pick.Assumed || !p.watchesRivals(role.columnRole) {
+		if pick.Assumed || !role.watchesRivals() {
 			continue
 		}
 		for _, name := range pick.Rivals {
@@ -95,21 +95,12 @@ func (g *MigrationGuard) admit(t *source.Table) (*admitted, *fault.Error) {
 }
 
 // watchesRivals reports whether a value in a rival shows that the application has moved on to that column. A setting says
-// that it does not, because a column such as type may be unrelated. But two spellings of the aggregate's id or type are
-// not, and without either the event would be rejected.
-func (p *plan) watchesRivals(role columnRole) bool {
-	switch {
-	case role.configured == "":
-		return true
-	case role.name == RoleAggregateID:
-		return p.rules.cfg.NullKey == "" || p.rules.cfg.NullKey == NullKeyReject
-	default:
-		return role.name == RoleAggregateType && p.topicUses(p.aggregateType)
-	}
-}
+// that it does not, because a column such as type may be unrelated.
+func (role columnRole) watchesRivals() bool { return role.configured == "" || role.hasOneMeaning() }
 
-func (p *plan) topicUses(column int) bool {
-	return p.routeBy == column || slices.ContainsFunc(p.topic, func(part boundPart) bool { return part.column == column })
+// hasOneMeaning reports whether the role's default names are only spellings of one name.
+func (role columnRole) hasOneMeaning() bool {
+	return role.name == RoleAggregateID || role.name == RoleAggregateType
 }
 
 // RefuseMigration returns the fault at which a MigrationGuard would stop before any row of t, or nil.
@@ -129,7 +120,8 @@ func (r *Router) examine(t *source.Table) (*plan, *fault.Error) {
 	identity := p
 	if unusable != nil {
 		if identity = rules.bindIdentity(t); identity == nil {
-			return nil, refusal(unusable.Found, fault.Advice{Details: unusable.Details, Fix: unusable.Fix})
+			return nil, refusal(unusable.Found, fault.Advice{Details: unusable.Details, Fix: unusable.Fix},
+				fault.Do("If the table no longer has that column, first add it back, empty, until these events are published."))
 		}
 	}
 	if err := identity.refuseLost(); err != nil {
@@ -199,15 +191,29 @@ func (p *plan) effectOfLosing(role Role) string {
 func (p *plan) refuseReplaced(r rival) *fault.Error {
 	chosen, other := p.columnName(r.chosen), p.columnName(r.column)
 	advice := fault.Do("If the application has moved the %s to %q, set %s.", r.role.label, other, cmdline.Setting(r.role.variable, other+p.choice[r.role.name].Steps))
-	if r.role.name != RoleAggregateID && r.role.name != RoleAggregateType {
+	if p.pickOf(boundRole{r.role, r.chosen}).Former == other { // its values do not suit the new column
+		advice = fault.Do("Have the application fill both columns. Until these events are published, set %s.", cmdline.Setting(r.role.variable, other))
+	} else if !r.role.hasOneMeaning() {
 		advice = fault.Join(advice, fault.Do("If %q is something else, set %s.", other, cmdline.Setting(r.role.variable, chosen)))
 	}
 	return refusal(fmt.Sprintf("an event of table %s has no %s in the column %q, but has a value in %q", p.name, r.role.label, chosen, other), advice)
 }
 
-// NoteRenames remembers the new names in a table's current definition, so that a setting that has one also finds the
-// column in older rows.
-func (r *Router) NoteRenames(t *source.Table) {
+// FormerColumns returns, for each column of t that a setting has given the key, the topic or the type, the column that had
+// that role before. A row that predates the new column keeps the value of that one.
+func (r *Router) FormerColumns(t *source.Table) map[string]string {
+	formers := map[string]string{}
+	if p, err := r.rulesOf(t).compile(t); err == nil {
+		for _, pick := range p.successions() {
+			formers[pick.Column] = pick.Former
+		}
+	}
+	return formers
+}
+
+// NoteDefinition remembers the renamed and the newly configured columns of a table's current definition, which older rows
+// do not have.
+func (r *Router) NoteDefinition(t *source.Table) {
 	p, err := r.rulesOf(t).compile(t)
 	if err != nil {
 		return
@@ -215,10 +221,14 @@ func (r *Router) NoteRenames(t *source.Table) {
 	next := p.nextChoice()
 	r.memory.update(p.name, func(c Picks) {
 		for role, pick := range c {
-			if now := next[role]; !pick.hasName(now.Column) && slices.Contains(now.Aliases, pick.Column) {
+			switch now := next[role]; {
+			case pick.Column == "" || pick.hasName(now.Column):
+			case slices.Contains(now.Aliases, pick.Column):
 				pick.Aliases = append(slices.Clip(pick.Aliases), now.Column)
-				c[role] = pick
+			case now.Former == pick.Column:
+				pick.Next = now.Column
 			}
+			c[role] = pick
 		}
 	})
 }

@@ -60,6 +60,15 @@ func MappedColumns(c *config.Config, t *source.Table) ([]string, error) {
 	return router.UsedColumns(t)
 }
 
+// FormerColumns is Router.FormerColumns with a router of its own.
+func FormerColumns(c *config.Config, t *source.Table) map[string]string {
+	router, err := NewRouter(c)
+	if err != nil {
+		return nil
+	}
+	return router.FormerColumns(t)
+}
+
 // EventColumns returns the function for database.Amending. It ignores errors, because validation reports an unusable
 // table.
 func EventColumns(c *config.Config) func(*source.Table) database.EventColumns {

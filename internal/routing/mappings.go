@@ -41,7 +41,7 @@ func (s *Mappings) addLocked(router *transform.Router, t *source.Table) {
 		s.tables, s.definitions, s.all = map[string]evidence.Mapping{}, map[string]*source.Table{}, map[string]*source.Table{}
 	}
 	s.all[t.String()] = t
-	router.NoteRenames(t)
+	router.NoteDefinition(t)
 	m, err := router.Describe(t)
 	if err != nil {
 		return

@@ -78,7 +78,7 @@ func (m *columnMemory) Stored() string {
 }
 
 func (m *columnMemory) Assume(t *source.Table, published bool) {
-	m.router().NoteRenames(t)
+	m.router().NoteDefinition(t)
 	if published || !m.cfg.IsTenant(t.String()) { // a new tenant's table is often built by running every migration in turn
 		m.router().Assume(t, published)
 	}

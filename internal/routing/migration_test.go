@@ -166,14 +166,15 @@ func TestMigrationsThatStop(t *testing.T) {
 		{"the key is left NULL", "", usual, "id=1 aggregate_type=t aggregate_id= type=e payload aggregateid=k", ""},
 		{"so is a pinned one", "COLUMN_AGGREGATE_ID=aggregate_id", usual, "id=1 aggregate_type=t aggregate_id= type=e payload aggregateid=k", ""},
 		{"the id could replace it", "ON_NULL_KEY=id", usual, "id=1 aggregate_type=t aggregate_id= type=e payload aggregateid=k", ""},
+		{"even a pinned one", "ON_NULL_KEY=id COLUMN_AGGREGATE_ID=aggregate_id", usual, "id=1 aggregate_type=t aggregate_id= type=e payload aggregateid=k", ""},
 		{"the topic is left NULL", "", usual, "id=1 aggregate_type= aggregate_id=k type=e payload aggregatetype=t", ""},
 		{"the type is left NULL", "", usual, "id=1 aggregate_type=t aggregate_id=k type= payload event_type=e", ""},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			var env []string
-			if tc.env != "" {
-				env = []string{config.Prefix + tc.env}
+			for setting := range strings.FieldsSeq(tc.env) {
+				env = append(env, config.Prefix+setting)
 			}
 			first, then := textRow("outbox "+tc.first), textRow("outbox "+tc.then)
 			c := newConnector(t, env...)
@@ -239,7 +240,7 @@ func TestFormerColumnOutlastsItsRemoval(t *testing.T) {
 	t.Parallel()
 	c := newConnector(t)
 	want, _ := c.publish(textRow("outbox id aggregateid=k payload"))
-	old, contracted := textRow("outbox id aggregateid=k payload aggregate_id="), textRow("outbox id payload aggregate_id=k")
+	old, contracted := textRow("outbox id aggregateid=k payload aggregate_id:number="), textRow("outbox id payload aggregate_id:number=k")
 	c.restart(contracted.Table, "OUTBOXD_COLUMN_AGGREGATE_ID=aggregate_id")
 	for _, row := range []source.Row{old, contracted, old} {
 		got, _ := c.publish(row)

@@ -25,7 +25,8 @@ const (
 	clockMargin = time.Minute
 )
 
-// NewColumns gives a NULL to a row of the log for each published column that was added to its table afterwards.
+// NewColumns gives a NULL to a row of the log for each published column that was added to its table afterwards. A
+// column that has taken over the key, the topic or the type gets the value of the former one instead.
 //
 // Say that row 7 is inserted, the column meta is added, and the connector starts with OUTBOXD_COLUMN_HEADERS=meta. Row
 // 7 lacks that column. So would a row from after it was dropped, or from before it was renamed, but those must be
@@ -62,7 +63,8 @@ func (p *Parts) FindNewColumns() *NewColumns {
 func (n *NewColumns) AddTo(ctx context.Context, rows []source.Row) (err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	var logged, extended *source.Table
+	var logged *source.Table
+	var extended extension
 	received := time.Now()
 	for i := range rows {
 		row := &rows[i]
@@ -73,18 +75,31 @@ func (n *NewColumns) AddTo(ctx context.Context, rows []source.Row) (err error) {
 				return err
 			}
 		}
-		if extended != logged {
-			nulls := slices.Repeat([]source.Value{{State: source.Null}}, len(extended.Columns)-len(logged.Columns))
-			row.Table = extended
-			row.Values = slices.Concat(row.Values, nulls)
+		if len(extended.from) == 0 {
+			continue
+		}
+		row.Table = extended.table
+		row.Values = slices.Clip(row.Values)
+		for _, former := range extended.from {
+			value := source.Value{State: source.Null}
+			if former >= 0 {
+				value = row.Values[former]
+			}
+			row.Values = append(row.Values, value)
 		}
 	}
 	return nil
 }
 
-// extension returns logged with the new columns, or logged itself. last is the last transaction of a batch, and
+// An extension is a logged table with its new columns. The zero value means that there are none.
+type extension struct {
+	table *source.Table
+	from  []int // for each new column: the logged one that supplies its value, or -1
+}
+
+// extension returns that of logged. last is the last transaction of a batch, and
 // received is when that batch had arrived.
-func (n *NewColumns) extension(ctx context.Context, logged *source.Table, last *source.Tx, received time.Time) (*source.Table, error) {
+func (n *NewColumns) extension(ctx context.Context, logged *source.Table, last *source.Tx, received time.Time) (extension, error) {
 	incomplete, known := n.incomplete[logged]
 	if !known {
 		if n.incomplete == nil || len(n.incomplete) > 2*tenant.Limit {
@@ -95,13 +110,13 @@ func (n *NewColumns) extension(ctx context.Context, logged *source.Table, last *
 		n.incomplete[logged] = incomplete
 	}
 	if !incomplete {
-		return logged, nil
+		return extension{}, nil
 	}
 
 	if d := n.definitions[logged.String()]; time.Since(d.readAt) < definitionLifetime {
 		// A definition that is older than the rows may have a column that was dropped before them.
 		followsRows := d.readAt.After(received) || d.readAt.Sub(last.CommitAt) > clockMargin
-		if extended := n.extend(logged, d.table); extended == logged || followsRows {
+		if extended := n.extend(logged, d.table); len(extended.from) == 0 || followsRows {
 			return extended, nil
 		}
 	}
@@ -111,7 +126,7 @@ func (n *NewColumns) extension(ctx context.Context, logged *source.Table, last *
 		current, err = logged, nil // the router rejects the rows
 	}
 	if err != nil {
-		return nil, fmt.Errorf("look for new columns of %s: %w", logged, err)
+		return extension{}, fmt.Errorf("look for new columns of %s: %w", logged, err)
 	}
 	n.definitions[logged.String()] = definition{current, readAt}
 	return n.extend(logged, current), nil
@@ -140,25 +155,29 @@ func (n *NewColumns) lacksOnlyOptionalColumns(t *source.Table) bool {
 }
 
 // extend returns logged with the published columns that only current has.
-func (n *NewColumns) extend(logged, current *source.Table) *source.Table {
-	mayBeRenamed := slices.ContainsFunc(logged.Columns, func(c source.Column) bool { return current.Column(c.Name) < 0 })
+func (n *NewColumns) extend(logged, current *source.Table) extension {
 	published, err := routing.MappedColumns(n.cfg, current)
-	if mayBeRenamed || err != nil {
-		return logged
+	if err != nil {
+		return extension{}
 	}
+	formers := routing.FormerColumns(n.cfg, current)
+	mayBeRenamed := slices.ContainsFunc(logged.Columns, func(c source.Column) bool { return current.Column(c.Name) < 0 })
 	event, _ := n.cfg.EventOf(logged.Schema, logged.Name)
-	extended := &source.Table{Schema: logged.Schema, Name: logged.Name, Columns: slices.Clone(logged.Columns), InsertsOnly: logged.InsertsOnly}
+	extended := extension{table: &source.Table{Schema: logged.Schema, Name: logged.Name, Columns: slices.Clone(logged.Columns), InsertsOnly: logged.InsertsOnly}}
 	for _, c := range current.Columns {
 		if logged.Column(c.Name) >= 0 || !slices.Contains(published, c.Name) {
 			continue
 		}
-		// The table gives the row the default of such a column, which is not NULL. For headers it is usually {}, which means
-		// the same.
-		if c.NotNull && c.Name != event.Columns.Headers {
-			return logged
+		former := logged.Column(formers[c.Name])
+		if former >= 0 {
+			c.Type, c.Kind = logged.Columns[former].Type, logged.Columns[former].Kind
+		} else if mayBeRenamed || (c.NotNull && c.Name != event.Columns.Headers) {
+			// The table gives the row the default of a NOT NULL column. For headers that is usually {}, which means the same.
+			return extension{}
 		}
 		c.NotNull = false
-		extended.Columns = append(extended.Columns, c)
+		extended.table.Columns = append(extended.table.Columns, c)
+		extended.from = append(extended.from, former)
 	}
 	return extended
 }

@@ -6,9 +6,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/routing"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -72,6 +74,47 @@ func TestOnlyAnOptionalColumnThatARowPredatesIsNull(t *testing.T) {
 			}
 			expect.Equal(t, "rejection", rejection, c.rejection)
 			expect.Equal(t, "look-ups", lookUps, c.lookUps)
+		})
+	}
+}
+
+func TestRowThatPredatesANewKeyColumnKeepsItsKey(t *testing.T) {
+	row := func(columns string) []source.Row {
+		r := source.Row{Table: &source.Table{Schema: "public", Name: "outbox"}, Tx: &source.Tx{}}
+		for name := range strings.FieldsSeq(columns) {
+			r.Table.Columns = append(r.Table.Columns, source.Column{Name: name, Type: "text", NotNull: true})
+			r.Values = append(r.Values, source.Value{State: source.Present, Data: []byte(name)})
+		}
+		return []source.Row{r}
+	}
+	const logged = "id aggregateid payload"
+	for _, c := range []struct{ key, current string }{
+		{"aggregate_id", logged + " aggregate_id"}, {"aggregate_id", "id payload aggregate_id"},
+		{"order_id", logged + " order_id"}, {"order_id", "id payload order_id"},
+	} {
+		t.Run(c.current, func(t *testing.T) {
+			earlier := routing.Today(configtest.Load(t), nil).Columns
+			_, err := earlier.FirstRefused(row(logged))
+			require.NoError(t, "publish with the old column", err)
+
+			cfg := configtest.Load(t, "OUTBOXD_COLUMN_AGGREGATE_ID="+c.key, "OUTBOXD_ON_NULL_KEY=id")
+			today, current := routing.Today(cfg, nil), row(c.current)[0].Table
+			today.Columns.Recall(checkpoint.Checkpoint{Columns: earlier.Stored()})
+			today.Columns.Assume(current, true)
+			columns := &NewColumns{cfg: cfg, lookUp: func(context.Context, *source.Table) (*source.Table, error) { return current, nil }}
+			router, err := routing.NewRouter(cfg)
+			require.NoError(t, "create the router", err)
+
+			for _, step := range [][2]string{{logged, "aggregateid"}, {c.current, c.key}, {logged, "aggregateid"}} { // the last is a release
+				rows := row(step[0])
+				require.NoError(t, "add the columns", columns.AddTo(t.Context(), rows))
+				_, err := today.Columns.FirstRefused(rows)
+				require.NoError(t, "pass the guard", err)
+				messages, err := router.Route(rows, nil)
+				require.NoError(t, "route", err)
+				expect.Equal(t, "the key", string(messages[0].Key), step[1])
+				expect.Equal(t, "the place", today.Settings(rows[0].Table).Place, today.Settings(current).Place) // or it would be a move back
+			}
 		})
 	}
 }

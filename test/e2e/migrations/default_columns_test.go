@@ -237,7 +237,7 @@ func TestRenamedKeyColumnRaisesNoAlarm(t *testing.T) {
 		a.write()
 		a.requireRecords()
 
-		// The second rename needs a setting, and the third changes one.
+		// The second rename needs a setting, and the third stops until that is changed.
 		for _, step := range [][3]string{{"aggregateid", "aggregate_id"}, {"aggregate_id", "order_id", "OUTBOXD_COLUMN_AGGREGATE_ID=order_id"}} {
 			p.Stop(t)
 			a.write()
@@ -259,6 +259,20 @@ func TestRenamedKeyColumnRaisesNoAlarm(t *testing.T) {
 		a.requireRecords()
 		a.requireNoAlarm(p)
 		p.Stop(t)
+
+		// Another column is a move. The waiting event that lacks it must not look like a move back.
+		a.write()
+		a.add("entityid", "KEY")
+		a.Exec("UPDATE outbox SET entityid = entity_id")
+		a.deploy("DROP COLUMN entity_id", map[string]string{"entity_id": ""})
+		a.write()
+		a.Set("OUTBOXD_COLUMN_AGGREGATE_ID=entityid", "OUTBOXD_ON_UPDATE=ignore")
+		for range 2 {
+			p = a.StartActive()
+			a.requireRecords()
+			p.Stop(t)
+		}
+		e2e.RequireText(t, a.Run(0, "check"), "missing from", false)
 	})
 }
 
