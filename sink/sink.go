@@ -51,6 +51,8 @@ type Message struct {
 	Timestamp        time.Time // if zero, the sink uses the current time
 	Table            string    // schema.table, for metrics and diagnostics
 	ID               []byte    // event id, for diagnostics
+	// TopicFix is the setting that would make an invalid Topic valid, if the router knows one. It is usually nil.
+	TopicFix *fault.Advice
 
 	// Behind is the offset after this message in its partition.
 	// A sink that knows it sets it on Pinned messages before calling done(nil).

@@ -54,6 +54,8 @@ type plan struct {
 
 	// The topic and the schema's subject.
 	topic         []boundPart
+	topicParts    template    // as configured
+	boundParts    []boundPart // one for each of topicParts; topic has the same, with adjacent text merged
 	constantTopic string      // the topic, if it depends on no column
 	routeBy       int         // the column that Config.Route rewrites into the topic; noColumn: use topic
 	template      string      // describes the topic in messages

@@ -155,7 +155,7 @@ func (r *Router) annotateRejection(row *source.Row, err error) {
 
 	msg := &sink.Message{ID: rejected.ID, Table: p.label}
 	if topic, emptyColumn := r.topicOf(row); emptyColumn < 0 {
-		msg.Topic = topic
+		msg.Topic, msg.TopicFix = topic, r.topicFix
 	}
 	key, byID := p.keyOf(row)
 	msg.Key = key

@@ -57,10 +57,11 @@ type Router struct {
 	routes map[routeKey]string // results of Config.Route
 	names  map[string]string   // interned header names and subjects
 
-	nameBuf []byte        // scratch for a topic name or a subject
-	headers []sink.Header // of the current row
-	derived derivedRow    // the current row, if its plan has derived columns
-	arena   arena         // of the current batch
+	nameBuf  []byte        // scratch for a topic name or a subject
+	headers  []sink.Header // of the current row
+	topicFix *fault.Advice // of the current row
+	derived  derivedRow    // the current row, if its plan has derived columns
+	arena    arena         // of the current batch
 
 	expansion expansion // of the current payload
 }
@@ -237,6 +238,7 @@ func (r *Router) fill(m *sink.Message, row *source.Row) error {
 	// The message starts with the raw key and payload, which the steps below replace if the formats require it.
 	*m = sink.Message{
 		Topic:            topic,
+		TopicFix:         r.topicFix,
 		Key:              key,
 		Value:            payload,
 		Timestamp:        e.at,

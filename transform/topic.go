@@ -116,11 +116,12 @@ func (p *plan) bindTopic(errs *problems) {
 			parts[1].placeholder = "table"
 		}
 	}
-	p.template = parts.String()
+	p.topicParts, p.template = parts, parts.String()
 
 	// Adjacent text is merged, so that a template without columns, such as {schema}.{table}, becomes one constant.
 	for _, part := range parts {
 		bound := p.bindPart(part, "TOPIC", "topic "+p.template, errs)
+		p.boundParts = append(p.boundParts, bound)
 		last := len(p.topic) - 1
 		if bound.isText() && last >= 0 && p.topic[last].isText() {
 			p.topic[last].text += bound.text
@@ -196,9 +197,10 @@ func (p *plan) bindPart(part part, variable, what string, errs *problems) boundP
 }
 
 // topicOf returns the row's topic. If the topic requires a column that is NULL or empty, emptyColumn is that column's
-// index. Otherwise it is -1.
+// index. Otherwise it is -1. It also sets r.topicFix.
 func (r *Router) topicOf(row *source.Row) (topic string, emptyColumn int) {
 	p := r.plan
+	r.topicFix = nil
 	if p.constantTopic != "" {
 		return p.constantTopic, -1
 	}
@@ -228,10 +230,14 @@ func (r *Router) topicOf(row *source.Row) (topic string, emptyColumn int) {
 	if cached, ok := r.topics[string(name)]; ok { // this conversion does not allocate
 		return cached, -1
 	}
+	topic = string(name)
+	if hasClassName(topic) { // not cached, so that valid names need no such test
+		r.topicFix = p.classNameFix(row)
+		return topic, -1
+	}
 	if len(r.topics) == maxTopics {
 		clear(r.topics)
 	}
-	topic = string(name)
 	r.topics[topic] = topic
 	return topic, -1
 }
@@ -250,6 +256,10 @@ func (r *Router) rewriteTopic(row *source.Row) (topic string, emptyColumn int) {
 	topic = p.rules.rewrite.topic(string(value))
 	if topic == "" {
 		return "", p.routeBy
+	}
+	if hasClassName(topic) {
+		r.topicFix = p.classNameFix(row)
+		return topic, -1
 	}
 	if len(value) <= maxTopicBytes { // a longer value would take too much memory as a key of the cache
 		if len(r.routes) == maxTopics {

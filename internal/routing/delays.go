@@ -59,7 +59,7 @@ func (d *Delays) Reject(route RouteFunc) RouteFunc {
 			}
 			m := &routed[len(routed)-1]
 			refusal.ID = m.ID
-			refusal.Message = &sink.Message{ID: m.ID, Table: m.Table, Topic: m.Topic, Key: m.Key}
+			refusal.Message = &sink.Message{ID: m.ID, Table: m.Table, Topic: m.Topic, TopicFix: m.TopicFix, Key: m.Key}
 			return routed[:len(routed)-1], fmt.Errorf("route row: %w", refusal)
 		}
 		return route(rows, dst)

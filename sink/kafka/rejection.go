@@ -31,13 +31,15 @@ const (
 
 const topicNameFix = `Change OUTBOXD_TOPIC, or the column it uses, so that the name has 1 to 249 characters from a-z A-Z 0-9 . _ - and is not "." or "..".`
 
-// topicFix returns the fix for an invalid topic name.
-func topicFix(name string) string {
-	likeClassName := strings.ContainsAny(name, `\$+,`) || strings.Contains(name, "::")
-	if !likeClassName {
-		return topicNameFix
+// topicFix returns the fix for m's invalid topic name.
+func topicFix(m *sink.Message) string {
+	switch {
+	case m.TopicFix != nil:
+		return m.TopicFix.String()
+	case strings.ContainsAny(m.Topic, `\$+,`) || strings.Contains(m.Topic, "::"): // the table's settings are unknown
+		return "If the name contains a class name, remove its namespace: in OUTBOXD_TOPIC, write its placeholder as {column:NAME|classname}, with the name of its column. Otherwise: " + topicNameFix
 	}
-	return "If the name contains a class name, remove its namespace by adding |classname to its column. For a column aggregate_type, set OUTBOXD_TOPIC='outbox.event.{column:aggregate_type|classname}'. Otherwise: " + topicNameFix
+	return topicNameFix
 }
 
 // badTopic returns the refusal of a topic's name. change says which setting to change.
@@ -86,7 +88,7 @@ func (c Config) validator() validator {
 func (v *validator) validate(m *sink.Message) *sink.Refusal {
 	if m.Topic != v.validTopic || m.Topic == "" {
 		if err := checkTopicName(m.Topic); err != nil {
-			return badTopic(err.Error(), topicFix(m.Topic))
+			return badTopic(err.Error(), topicFix(m))
 		}
 		if m.Topic == v.checkpointTopic { // compaction would remove the event, and its key could replace a checkpoint
 			return badTopic(fmt.Sprintf("topic %q holds the checkpoint", m.Topic),

@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
@@ -102,5 +103,13 @@ func TestClassNameInTopicSuggestsClassname(t *testing.T) {
 		if r := Validate(Config{}, &sink.Message{Topic: topic}); r == nil || strings.Contains(r.FullAdvice().String(), "|classname") != want {
 			t.Errorf("%s: %+v", topic, r)
 		}
+	}
+}
+
+func TestBadTopicHasTheRoutersFix(t *testing.T) {
+	t.Parallel()
+	fix := Validate(Config{}, &sink.Message{Topic: "a.B::C", TopicFix: new(fault.Do("Set A."))}).FullAdvice().String()
+	if !strings.HasPrefix(fix, "Set A.") || strings.Contains(fix, "OUTBOXD_TOPIC") {
+		t.Errorf("got %q", fix)
 	}
 }
