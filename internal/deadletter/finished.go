@@ -109,7 +109,12 @@ func loadSettled(load func() (checkpoint.Checkpoint, error)) (*settled, error) {
 //
 // Such a letter may still be ahead of the checkpoint. Say that event 7 is parked, and outboxd crashes before it saves
 // the entry. The next start reads 7 again, but if the log is gone by then, the letter may be its only copy.
+//
+// So may a letter of a checkpoint that was lost, because only that one knew whether it was released.
 func (s *settled) covers(r *kafkaconn.Record) bool {
+	if !r.Timestamp.After(s.evidence.ReplacedAt()) {
+		return false
+	}
 	commitAt, err := time.Parse(time.RFC3339Nano, string(metadataOf(r, headerCommitTime)))
 	if err != nil || r.Timestamp.After(s.savedAt) || commitAt.Truncate(time.Microsecond).After(s.evidence.LastCommit()) {
 		return false

@@ -61,6 +61,10 @@ func TestFinishedEndsAtTheFirstRecordThatIsNeeded(t *testing.T) {
 		"dropped": {func(c *finishedCase) {
 			c.facts = append(c.facts, evidence.Skipped{Table: table, ID: []byte("3")})
 		}, Finished{Letters: 2, Before: 2}},
+		"of a lost checkpoint": {func(c *finishedCase) { c.facts = append(c.facts, evidence.Replaced{At: c.then.Add(time.Second)}) }, Finished{}},
+		"after a lost checkpoint": {func(c *finishedCase) {
+			c.facts = append(c.facts, evidence.Replaced{At: c.then.Add(-time.Second)})
+		}, Finished{Letters: 4, Before: 4}},
 		"perhaps dropped":     {func(c *finishedCase) { c.facts = append(c.facts, evidence.Gap{Tables: []string{table}}) }, Finished{}},
 		"without an id":       {func(c *finishedCase) { c.topic.messages[1] = c.letter("shop", "", commitTime) }, Finished{Letters: 1, Before: 1}},
 		"another connector's": {func(c *finishedCase) { c.topic.messages[1] = c.letter("other", "2", commitTime) }, Finished{Letters: 1, Before: 1}},

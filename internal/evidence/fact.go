@@ -3,6 +3,7 @@ package evidence
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
@@ -41,6 +42,12 @@ func (f TakenOver) applyTo(s *State) {
 		s.ledger.Start(database.TableStart{Table: name, Unknown: true})
 	}
 }
+
+// Replaced means that an operator has made a checkpoint where there was none. If one was lost, so is the knowledge of
+// which events were parked or dropped until then.
+type Replaced struct{ At time.Time }
+
+func (f Replaced) applyTo(s *State) { s.ledger.Replaced = f.At.UTC() }
 
 // Skipped means that an event will not be published. If ID is empty, any row of the table may be that event.
 type Skipped struct {

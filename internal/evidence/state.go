@@ -144,6 +144,9 @@ func (s *State) MayBeUnpublished(table string, id []byte, commitAt time.Time) bo
 	})
 }
 
+// ReplacedAt returns the time of the fact Replaced, or zero.
+func (s *State) ReplacedAt() time.Time { return s.ledger.Replaced }
+
 // Exclusions returns the exclusions of a table. They must not be modified.
 func (s *State) Exclusions(table string) []Exclusion {
 	if t := s.ledger.Tables[table]; t != nil {

@@ -320,6 +320,9 @@ func (e Editor) recordInLedger(
 	if err != nil {
 		e.Log.Warn("discarding the checkpoint's ledger, which a later version may have saved; existing rows can no longer be proven delivered", zap.Error(err))
 	}
+	if c.Ledger == "" || err != nil {
+		state.Apply(evidence.Replaced{At: time.Now()})
+	}
 	current := e.currentRows(ctx, db)
 	state.Apply(
 		fact(slices.Sorted(maps.Keys(current))),

@@ -45,7 +45,7 @@ func (f forgottenLetters) doubt(topic string) string {
 		ids = append(ids, fmt.Sprintf("%.64q", parking.IDText([]byte(letter.id))))
 	}
 	slices.Sort(ids)
-	return fmt.Sprintf("events that were once parked have no row (%s): unless they were released or dropped, copy them from topic %q to their own topics first",
+	return fmt.Sprintf("events that were once parked have no row (%s): unless they were released or dropped, topic %q has their only copies. Copy those letters to their own topics first. But one with the header outboxd-dl-form holds its row as JSON, with the values in base64: insert that row into its table again instead",
 		tenant.Some(ids), topic)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -233,6 +234,9 @@ func (p *planner) readKafkaState(ctx context.Context, g *gap) (err error) {
 	g.audit = evidence.NewAudit(proof, evidence.Cleanup{PurgeAfter: p.cfg.Maintenance.PurgeAfter, Purged: purged})
 
 	// If the checkpoint is gone, so is its list of parked events. Only the dead-letter topic still has them.
+	if saved.Ledger == "" {
+		p.diagnosis.state.Apply(evidence.Replaced{At: time.Now()})
+	}
 	g.rules.forgotten, err = readForgottenLetters(ctx, p.Letters, p.diagnosis)
 	if err != nil {
 		return err

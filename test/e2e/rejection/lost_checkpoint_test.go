@@ -60,17 +60,27 @@ func TestRecoverAsksAboutParkedEventsWithoutRows(t *testing.T) {
 	events := f.CommittedEvents()
 	f.Exec("DELETE FROM outbox")
 	deadLetters := f.Env["OUTBOXD_DEAD_LETTER_TOPIC"]
-	f.RequireRecoverRefuses(2, "decision_needed", "once parked", deadLetters)
+	f.RequireRecoverRefuses(2, "decision_needed", "once parked", deadLetters, "outboxd-dl-form")
 
 	letter := harness.Records(t, deadLetters)[0]
 	harness.Produce(t, f.Topics[0], string(letter.Key), letter.Value)
 	f.Run(0, "recover", "--accept-gap", "copied", "--yes")
-	f.StartActive()
+	p := f.StartActive()
 	f.Tail.WaitRecords(t, len(events))
 	for _, e := range events {
 		if !slices.ContainsFunc(harness.Records(t, f.Topics[0]), func(r checker.Record) bool { return bytes.Equal(r.Value, e.Value) }) {
 			t.Errorf("event %s is missing", e.ID)
 		}
+	}
+
+	// The new checkpoint cannot know that the letter was copied.
+	f.CommitEvent("later", 1)
+	f.WaitKey("later")
+	p.Stop(t)
+	ageLetters(f, deadLetters)
+	f.StartActive()
+	if command := printedDeletion(f); command != "" {
+		t.Errorf("offers to delete a letter of the lost checkpoint: %s", command)
 	}
 }
 

@@ -104,6 +104,8 @@ type Table struct {
 type Ledger struct {
 	Tables  map[string]*Table `json:"tables"` // by source.Table.String
 	Cluster Cluster           `json:"-"`
+	// Replaced is when an operator began this ledger in place of a missing one, or zero.
+	Replaced time.Time `json:"-"`
 }
 
 // EnsureTable returns a table's record, which it creates if necessary.

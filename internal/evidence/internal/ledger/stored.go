@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
+	"time"
 )
 
 // Parse refuses a ledger with an unknown field. So that a rollback works, whatever was added to the format later is
@@ -19,10 +20,11 @@ const (
 
 // settingsNote is the stored form of the cluster, and of all tables' settings and periods.
 type settingsNote struct {
-	Cluster Cluster              `json:"cluster,omitzero"`
-	Usual   Settings             `json:"usual,omitzero"` // of each table that Tables does not have
-	Tables  map[string]tableNote `json:"tables,omitempty"`
-	Shared  *Period              `json:"shared,omitempty"` // precedes each table's own periods
+	Replaced time.Time            `json:"replaced,omitzero"`
+	Cluster  Cluster              `json:"cluster,omitzero"`
+	Usual    Settings             `json:"usual,omitzero"` // of each table that Tables does not have
+	Tables   map[string]tableNote `json:"tables,omitempty"`
+	Shared   *Period              `json:"shared,omitempty"` // precedes each table's own periods
 }
 
 type tableNote struct {
@@ -46,6 +48,9 @@ func (l *Ledger) stored() *Ledger {
 
 	names := slices.Sorted(maps.Keys(l.Tables))
 	first := slices.IndexFunc(names, func(name string) bool { return l.Tables[name].Settings.Known() || l.Tables[name].Periods != nil })
+	if first < 0 && len(names) > 0 && !l.Replaced.IsZero() {
+		first = 0
+	}
 	if first >= 0 {
 		host := stored.Tables[names[first]]
 		host.Exclusions = append(host.Exclusions, Exclusion{Kind: settingsKind, Reason: JSON(l.note(host.Settings))})
@@ -54,7 +59,7 @@ func (l *Ledger) stored() *Ledger {
 }
 
 func (l *Ledger) note(usual Settings) settingsNote {
-	note := settingsNote{Cluster: l.Cluster, Usual: usual, Tables: map[string]tableNote{}}
+	note := settingsNote{Replaced: l.Replaced, Cluster: l.Cluster, Usual: usual, Tables: map[string]tableNote{}}
 	for name, t := range l.Tables {
 		own := tableNote{Periods: t.Periods, BeforeRecovery: t.BeforeRecovery}
 		if len(t.Periods) > 0 && t.Periods[0].shared {
@@ -88,7 +93,7 @@ func (l *Ledger) unpack() {
 		})
 	}
 
-	l.Cluster = note.Cluster
+	l.Cluster, l.Replaced = note.Cluster, note.Replaced
 	for name, t := range l.Tables {
 		own := note.Tables[name]
 		t.Settings, t.Periods, t.BeforeRecovery = note.Usual, own.Periods, own.BeforeRecovery
