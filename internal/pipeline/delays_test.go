@@ -8,12 +8,20 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/sinktest"
 	"github.com/outboxd/outboxd/source"
 )
 
 // withDelays makes each event with one of these ids due some time after its commit. The stream waits for a minute.
 func (r *rig) withDelays(delays map[string]time.Duration) {
 	r.configure = func(c *Config) { c.MaxDelay = time.Minute }
+	configureSink := r.configureSink
+	r.configureSink = func(f *sinktest.Fake) {
+		f.There = func(string) (bool, error) { return true, nil }
+		if configureSink != nil {
+			configureSink(f)
+		}
+	}
 	r.route = func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
 		for i, row := range rows {
 			id, key := row.Values[0].Data, row.Values[1].Data
@@ -170,3 +178,44 @@ func TestPauseKeepsDueEventParked(t *testing.T) {
 		require.NoError(t, "stop", r.shutDown())
 	})
 }
+
+func TestDueEventWaitsForItsTopicWithoutBeingSent(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.withDelays(map[string]time.Duration{"1": time.Hour})
+		exists := r.withMissingTopic(func(*sink.Message) *sink.Refusal { return nil })
+		r.start()
+		r.insert("a", "a")
+		time.Sleep(time.Hour + 5*time.Minute)
+		r.expectParked("while the topic is missing", 2, 0)
+		expect.Equal(t, "Sessions", r.engine.Status().Sessions, 1)
+		entry := r.engine.Status().Parked[0]
+		expect.Contains(t, "the fix", r.engine.ParkedFix(&entry).String(), "outboxd setup --topics t", "released automatically")
+		log := r.deadLetters.(*fakeLog)
+		reads := log.reads.Load()
+		time.Sleep(5 * time.Minute)
+		expect.Equal(t, "reads while the topic is missing", log.reads.Load(), reads)
+
+		require.NoError(t, "stop", r.shutDown())
+		r.start()
+		time.Sleep(5 * time.Minute)
+		exists.Store(true)
+		time.Sleep(10 * time.Second)
+		r.expectTopic("once the topic exists", "t", "1 2")
+		require.NoError(t, "stop", r.shutDown())
+	})
+}
+
+func TestEventOfAReleaseHasItsTimeInFlight(t *testing.T) {
+	t.Parallel()
+	addedAt := time.Now()
+	k := &tracker{queue: []*ticket{{rows: 1, addedAt: addedAt}}, rowsInFlight: 1} // a release's ticket has no messages
+	var s Status
+	k.fillStatus(&s)
+	fillFromSink(&s, &sinkHandle{oldest: heldEvent{}})
+	expect.Equal(t, "Since", s.OldestInFlight.Since, addedAt)
+}
+
+// heldEvent is a sink whose oldest event waits for its topic, and so has no time.
+type heldEvent struct{}
+
+func (heldEvent) Oldest() (sink.Unanswered, bool) { return sink.Unanswered{Topic: "t"}, true }

@@ -185,7 +185,7 @@ func (s *session) run(ctx, attempt context.Context) error {
 	// Events whose topic is missing may be waiting in the dead-letter topic. WatchTopics releases them once it exists.
 	go s.parker.WatchTopics(reading, s.sink.topics, s.states.commands.submitOperation, stopReading)
 	if !s.duringPause {
-		go s.parker.WatchDelays(reading, s.states.commands.submitOperation)
+		go s.parker.WatchDelays(reading, s.sink.topics, s.states.commands.submitOperation)
 	}
 
 	s.loop(ctx, attempt)

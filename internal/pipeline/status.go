@@ -56,6 +56,7 @@ type Status struct {
 	Standstill *database.Standstill // why the stream's log does not get the application's commits, or nil
 
 	OldestInFlight *sink.Unanswered // oldest event in flight, or nil
+	oldestSentAt   time.Time        // of the oldest batch in flight, even if its events are unknown, as in a release
 
 	InFlightEvents int       // read but not acknowledged
 	InFlightBytes  int64     // their keys, values and headers, or the memory held by their rows if that is more

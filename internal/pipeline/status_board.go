@@ -176,10 +176,12 @@ func fillFromSink(s *Status, sink *sinkHandle) {
 	}
 	// The tracker knows only the first event of the oldest batch. Prefer the sink's answer, which is more precise.
 	if oldest, ok := sink.oldest.Oldest(); ok {
-		if oldest.Since.IsZero() && s.OldestInFlight != nil {
-			oldest.Since = s.OldestInFlight.Since
+		if oldest.Since.IsZero() {
+			oldest.Since = s.oldestSentAt
 		}
-		s.OldestInFlight = &oldest
+		if !oldest.Since.IsZero() { // otherwise it was sent after the tracker was asked
+			s.OldestInFlight = &oldest
+		}
 	}
 }
 

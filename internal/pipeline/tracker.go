@@ -445,6 +445,7 @@ func (k *tracker) fillStatus(s *Status) {
 		if s.OldestCommit.IsZero() {
 			s.OldestCommit = t.oldestCommit
 		}
+		s.oldestSentAt = t.addedAt
 		if len(t.messages) > 0 {
 			first := &t.messages[0]
 			s.OldestInFlight = &sink.Unanswered{

@@ -73,5 +73,5 @@ func TestNothingIsReleasedWhileEventsGoAhead(t *testing.T) {
 	t.Parallel()
 	// Each would otherwise run until the test ends, and read the letters, which emptyLog cannot do.
 	newAheadParker().WatchTopics(t.Context(), existingTopics{}, nil, nil)
-	newAheadParker().WatchDelays(t.Context(), nil)
+	newAheadParker().WatchDelays(t.Context(), nil, nil)
 }

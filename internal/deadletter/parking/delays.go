@@ -2,6 +2,7 @@ package parking
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -98,7 +99,7 @@ func (r *Registry) assumeDue(id string, now time.Time) {
 func (r *Registry) noteRejection(e *Entry, l *Letter, refusal *sink.Refusal) (changed bool) {
 	r.update(func() {
 		before := e.Parked
-		e.fix, e.due = fixOf(refusal), refusal.Due
+		e.fix, e.due, e.missingTopic = fixOf(refusal), refusal.Due, ""
 		if startsWithDelayed(before) || refusal.Reason == sink.ReasonNotDue {
 			e.Event, e.Table = l.Event(), strings.ToValidUTF8(l.Row.Table.String(), "?")
 			e.Reason, e.Detail = refusal.Reason, strings.ToValidUTF8(refusal.Detail, "?")
@@ -112,7 +113,10 @@ func (r *Registry) noteRejection(e *Entry, l *Letter, refusal *sink.Refusal) (ch
 //
 // The checkpoint does not store when that is. So an entry that this process has not opened is released at once. If it
 // is too early, routing the row of its letter rejects the event again, and that rejection has the due time.
-func (p *Parker) WatchDelays(ctx context.Context, submit SubmitFunc) {
+//
+// A release holds up all other events, so it sends none whose topic is missing. Such an entry stays parked, and is
+// released when topics finds the topic. topics may be nil.
+func (p *Parker) WatchDelays(ctx context.Context, topics sink.TopicChecker, submit SubmitFunc) {
 	if p.cfg.DeadLetters == nil {
 		return
 	}
@@ -122,7 +126,7 @@ func (p *Parker) WatchDelays(ctx context.Context, submit SubmitFunc) {
 	afterFailure := retry.NewBackoff(delayPollInterval, maxDelayRetry)
 	logged := ""
 	for retry.Sleep(ctx, delayPollInterval) == nil {
-		err := p.releaseDue(ctx, submit)
+		err := p.releaseDue(ctx, topics, submit)
 		if err == nil || ctx.Err() != nil {
 			afterFailure.Reset()
 			logged = ""
@@ -137,20 +141,27 @@ func (p *Parker) WatchDelays(ctx context.Context, submit SubmitFunc) {
 }
 
 // releaseDue releases the entries that may be due, together. It returns a failure that is worth another attempt.
-func (p *Parker) releaseDue(ctx context.Context, submit SubmitFunc) (failure error) {
+func (p *Parker) releaseDue(ctx context.Context, topics sink.TopicChecker, submit SubmitFunc) (failure error) {
 	failed := func(id string, err error) {
 		if ctx.Err() == nil {
 			failure = err
 			p.registry.assumeDue(id, time.Now())
 		}
 	}
-	entries := p.readable(ctx, p.registry.mayBeDue(time.Now()), failed)
+	lookups := &topicLookups{checker: topics, missing: map[string]bool{}}
+	entries := slices.DeleteFunc(p.registry.mayBeDue(time.Now()), func(e checkpoint.Parked) bool {
+		topic := p.registry.missingTopicOf(e.ID)
+		return topic != "" && lookups.isMissing(ctx, topic)
+	})
+	entries = p.readable(ctx, entries, failed)
 	if len(entries) == 0 {
 		return failure
 	}
 
 	r := p.newRelease()
+	r.lookups = lookups
 	for i := range entries {
+		p.registry.setMissingTopic(entries[i].ID, "")
 		r.add(entries[i].ID)
 	}
 	// The release may outlast the session, and so this call.
@@ -162,11 +173,65 @@ func (p *Parker) releaseDue(ctx context.Context, submit SubmitFunc) (failure err
 		return failure
 	}
 	for _, result := range r.results() {
-		if e, isParked := p.registry.Find(result.ID); isParked && startsWithDelayed(e) && result.Err != nil && !IsNotDue(result.Err) {
+		if result.Err == nil || IsNotDue(result.Err) || errors.Is(result.Err, errTopicMissing) {
+			continue
+		}
+		if e, isParked := p.registry.Find(result.ID); isParked && startsWithDelayed(e) {
 			failed(result.ID, result.Err)
 		}
 	}
 	return failure
+}
+
+// errTopicMissing ends the automatic release of an entry at an event whose topic does not exist.
+var errTopicMissing = errors.New("the topic does not exist")
+
+// topicLookups asks about each topic only once. It is not safe for concurrent use.
+type topicLookups struct {
+	checker sink.TopicChecker // may be nil
+	missing map[string]bool
+}
+
+// isMissing reports whether an event for the topic would have to wait in the sink. Any other rejection of the topic is
+// left to the release, which reports it.
+func (l *topicLookups) isMissing(ctx context.Context, topic string) bool {
+	if l == nil || l.checker == nil {
+		return false
+	}
+	missing, known := l.missing[topic]
+	if !known {
+		found, err := l.checker.Found(ctx, topic)
+		refusal := asRefusal(err)
+		missing = !found && (refusal == nil || refusal.Reason == sink.ReasonUnknownTopic)
+		l.missing[topic] = missing
+	}
+	return missing
+}
+
+// missingTopicOf returns Entry.missingTopic. It may be called from any goroutine.
+func (r *Registry) missingTopicOf(id string) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if e := r.byID[id]; e != nil {
+		return e.missingTopic
+	}
+	return ""
+}
+
+// setMissingTopic sets Entry.missingTopic. It may be called from any goroutine.
+func (r *Registry) setMissingTopic(id, topic string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if e := r.byID[id]; e != nil {
+		e.missingTopic = topic
+	}
+}
+
+// awaitTopic ends the automatic release of e, whose next event is due, until its topic exists.
+func (r *release) awaitTopic(ctx context.Context, e *entryRelease, topic string) error {
+	r.parker.registry.assumeDue(e.ID, time.Now())
+	r.parker.registry.setMissingTopic(e.ID, topic)
+	return r.failAt(ctx, e, errTopicMissing)
 }
 
 func (p *Parker) logDueRelease(results []Result) {

@@ -189,10 +189,12 @@ func (p *Parker) logOpened(e *Entry) {
 func (p *Parker) Fix(e *checkpoint.Parked) fault.Advice {
 	fix := p.registry.fixOf(e.ID)
 	if len(fix.Fix) == 0 && e.Reason == sink.ReasonUnknownTopic {
-		fix = fault.Join(cmdline.DeletedTopicFix, fault.Run("To create it, run:", "outboxd setup --topics "+cmdline.ShellWord(e.Topic)))
+		fix = createTopicFix(e.Topic)
 	}
 	release := ReleaseCommand(e.ID)
-	switch {
+	switch missing := p.registry.missingTopicOf(e.ID); {
+	case missing != "" && startsWithDelayed(*e):
+		return fault.Join(fault.Do("The event is due, but topic %q was not found.", missing), createTopicFix(missing), releasedWithTopic)
 	case p.registry.isDelayed(e, time.Now()):
 		return releasedWhenDue
 	case e.Reason == sink.ReasonNotDue:
@@ -204,12 +206,18 @@ func (p *Parker) Fix(e *checkpoint.Parked) fault.Advice {
 	case p.awaitsTopic(e) && p.cfg.Policy == Skip:
 		return fault.Join(fix, fault.Do("If the topic is created within OUTBOXD_REJECT_AFTER, the events are released automatically."))
 	case p.awaitsTopic(e):
-		return fault.Join(fix, fault.Do("Once the topic exists, the events are released automatically."))
+		return fault.Join(fix, releasedWithTopic)
 	case len(fix.Fix) == 0: // the event was parked before this instance loaded the checkpoint
 		return fault.Join(fault.Run("Fix the cause. This command says how:", "outboxd help "+cmdline.ShellWord(e.Reason)),
 			fault.Run("Then release the events. If one is still rejected, that prints the exact fix:", release))
 	}
 	return fault.Join(fix, fault.Run("Then run:", release))
+}
+
+var releasedWithTopic = fault.Do("Once the topic exists, the events are released automatically.")
+
+func createTopicFix(topic string) fault.Advice {
+	return fault.Join(cmdline.DeletedTopicFix, fault.Run("To create it, run:", "outboxd setup --topics "+cmdline.ShellWord(topic)))
 }
 
 // ReleaseCommand returns the command line that releases an entry.

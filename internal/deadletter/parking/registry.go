@@ -29,6 +29,8 @@ type Entry struct {
 	removed bool         // from the registry
 	fix     fault.Advice // of its latest rejection; the checkpoint does not store it
 	due     time.Time    // of its first event, if that is delayed; zero until this process has routed that event
+
+	missingTopic string // for which its first event waits, now that it is due
 }
 
 // WaitsFor returns the id of the rejected event that a new member of e waits for. It returns "" if the new member is

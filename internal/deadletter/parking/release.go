@@ -71,6 +71,7 @@ func (p *Parker) ReleaseAll() (op Operation, results func() []Result) {
 type release struct {
 	parker  *Parker
 	entries []*entryRelease
+	lookups *topicLookups // nil unless events whose topic is missing stay parked, without being sent
 
 	skipID         string // of the event that the operator wants skipped, or ""
 	skipIDChecked  bool   // against the first letter

@@ -82,6 +82,9 @@ func (r *release) releaseLetter(ctx context.Context, e *entryRelease, l *Letter)
 	if rejection != nil {
 		return r.handleRejection(ctx, e, l, m, rejection)
 	}
+	if r.lookups.isMissing(ctx, m.Topic) {
+		return r.awaitTopic(ctx, e, m.Topic)
+	}
 	if !r.canBatch(e, m) {
 		return r.publishAlone(ctx, e, l, m)
 	}
