@@ -6,7 +6,10 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source/tenant"
 )
 
 // DeadLetters reads the dead-letter topic, as deadletter.Log does.
@@ -105,4 +108,23 @@ func (c *parkedCache) additions(entries []checkpoint.Parked) (added []checkpoint
 		}
 	}
 	return added, stillParked == len(c.entries)
+}
+
+// ParkedBeforeMove returns the advice for the entries that a move would reorder, which is empty if there are none.
+//
+// An entry holds back the later events of its topic and key, so it holds back none once those have changed. The
+// exception is an entry for a bad topic name, whose fix is a move.
+func ParkedBeforeMove(entries []checkpoint.Parked) fault.Advice {
+	var ids []string
+	for i := range entries {
+		if e := &entries[i]; !e.ByTable() && e.Reason != sink.ReasonBadTopic {
+			ids = append(ids, e.ID)
+		}
+	}
+	if len(ids) == 0 {
+		return fault.Advice{}
+	}
+	return fault.Join(
+		fault.Do("Events are parked as %.300q. After the move, later events overtake them, and some may be released to the earlier topic.", tenant.Some(ids)),
+		fault.Run("Unless the change is their printed fix, first release them with the earlier settings, or wait until the delayed ones are due. To see them, run:", "outboxd parked list"))
 }

@@ -85,6 +85,8 @@ type Recorder struct {
 	unsavedReports []database.TableStart
 	reportCount    int // the number ever taken; it shows whether one arrived while mu was not held
 
+	parkedAdvice fault.Advice // ParkedBeforeMove of the checkpoint that was loaded
+
 	unsavedAltered ledger.Ledger // what Alter has recorded since the last save
 	requestSave    func()        // nil until Attach is called
 
@@ -153,6 +155,7 @@ func (r *Recorder) Load(c checkpoint.Checkpoint, ownSave bool) {
 		state.offsets.order.closeStretches()
 	}
 	r.state = state
+	r.parkedAdvice = ParkedBeforeMove(c.Parked)
 	r.insideTx.Store(c.Done != checkpoint.Done{})
 	r.encodedLedger = c.Ledger
 	r.encodingStale = len(r.unsavedReports)+len(r.unsavedAltered.Tables) > 0

@@ -69,6 +69,10 @@ func (r *Recorder) recordSettings(ctx context.Context) {
 
 // logMove says what becomes of the rows of the place that the connector has just left.
 func (r *Recorder) logMove(change string, offers []Offer) {
+	if len(r.parkedAdvice.Fix) > 0 {
+		r.cfg.Log.Warn("the place of the events has changed while events are parked, so later ones can overtake them",
+			zap.String("found", change), zap.Stringer("fix", r.parkedAdvice))
+	}
 	switch {
 	case len(offers) == 0: // nothing was published there
 	case len(MissingOffers(offers)) > 0:

@@ -251,6 +251,7 @@ func TestStartWarnsOnlyOfWhatNeedsAnOperator(t *testing.T) {
 		{"the format has changed", serial, history{publish("1"), changeFormat}, ""},
 		{"a move without events", serial, history{moveTo("b")}, ""},
 		{"a move", serial, history{publish("1"), moveTo("b")}, "the place of the events has changed"},
+		{"a move with a parked event", serial, history{publish("1"), park("1"), restart, moveTo("b")}, "while events are parked"},
 		{"the start after a move", serial, history{publish("1"), moveTo("b"), restart}, ""},
 		{"the start after a recovery has moved", serial, history{publish("1"), configure("b"), recoverWith(plan{}), restart}, "the place of the events has changed"},
 		{"a rollback", serial, history{moveTo("b"), publish("1"), moveTo("a")}, "are missing here"},
@@ -262,6 +263,14 @@ func TestStartWarnsOnlyOfWhatNeedsAnOperator(t *testing.T) {
 	} {
 		scenario(t, tc.name, tc.shape, tc.history, func(_ *testing.T, c *connector) { c.expectLogged(tc.want) })
 	}
+}
+
+func TestMoveNamesTheEntriesThatItWouldReorder(t *testing.T) {
+	t.Parallel()
+	byTable := checkpoint.Parked{ID: "table:o/7", Topic: checkpoint.AnyTopicOf("o"), Table: "o"}
+	expect.Equal(t, "advice for a bad topic", evidence.ParkedBeforeMove([]checkpoint.Parked{byTable}).String(), "")
+	advice := evidence.ParkedBeforeMove([]checkpoint.Parked{{ID: "t/a", Reason: "not_due"}, {ID: "t/b", Reason: "too_large"}, byTable})
+	expect.Contains(t, "advice", advice.String(), `"t/a, t/b"`, "release them", "are due")
 }
 
 // The reader is ahead of the saves. It has counted three batches of one row each.

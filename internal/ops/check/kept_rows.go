@@ -33,6 +33,7 @@ func checkMove(ctx context.Context, p *wiring.Parts, saved checkpoint.Checkpoint
 	}
 	return []preflight.Result{preflight.Warn(mappingCheck, "a start would change where the events go, because "+move,
 		fault.Do("If that is a mistake, correct the settings: consumers of the earlier topic or key would miss events, or get them out of order."),
+		evidence.ParkedBeforeMove(saved.Parked),
 		// The order survives a rollback, or a mirror that lacks its end, only if the missing events precede any new one.
 		fault.Run("If this rolls back a wrong deploy or fails over to a mirror, stop every instance first. Then run this command with these settings, and follow its advice before you start one:", "outboxd verify"),
 		fault.Do("After a deliberate move, purging keeps the earlier rows until you give them up, as this command then explains."))}
