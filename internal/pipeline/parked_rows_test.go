@@ -118,6 +118,7 @@ func TestBadTopicWithoutRowIsToBeInsertedAgain(t *testing.T) {
 		require.NoError(t, "stop", r.shutDown())
 		saved, err := r.store.Load(t.Context())
 		require.NoError(t, "load", err)
+		saved.Parked = slices.Clone(saved.Parked) // the fake store shares them with the engine
 		saved.Parked[0].Topic, saved.Parked[0].Reason = "A::u", sink.ReasonBadTopic
 		require.NoError(t, "save", r.store.Save(t.Context(), saved))
 		r.deadLetters.(*fakeLog).letters[0].Message.Topic = "A::u"
