@@ -17,7 +17,8 @@ func hasClassName(text string) bool {
 // classNameFix returns the sink.Message.TopicFix of a row whose topic has a class name. It changes only the columns that
 // hold one, so that the other topics stay as they are. It returns nil if that would not make the name valid.
 func (p *plan) classNameFix(row *source.Row) *fault.Advice {
-	variable, setting, topic := "TOPIC", "", ""
+	variable := "TOPIC"
+	var setting, topic string
 	if p.routeBy >= 0 {
 		variable, setting = "TOPIC_ROUTE_BY", p.columnName(p.routeBy)+"|"+decodeClassName
 		topic = p.rules.rewrite.topic(string(className(row.Values[p.routeBy].Data)))

@@ -26,7 +26,7 @@ func TestTenantsShareTheirStoredColumns(t *testing.T) {
 	t.Parallel()
 	c := newConnector(t, "OUTBOXD_TABLES=t_*")
 	for i := range tenant.Limit {
-		c.publish(textRow(fmt.Sprint("t_", i, " id aggregate_type aggregate_id event_type payload")))
+		c.mustPublish(textRow(fmt.Sprint("t_", i, " id aggregate_type aggregate_id event_type payload")))
 	}
 	expect.Equal(t, "a tenant takes under 5 bytes", len(c.memory.Stored()) < 5*tenant.Limit, true)
 }
@@ -34,7 +34,7 @@ func TestTenantsShareTheirStoredColumns(t *testing.T) {
 func TestDamagedColumnsAreNotUsed(t *testing.T) {
 	t.Parallel()
 	c := newConnector(t)
-	c.publish(textRow("outbox id payload"))
+	c.mustPublish(textRow("outbox id payload"))
 	stored := c.memory.Stored()
 	want, err := parseChoices(stored)
 	require.Equal(t, "the error", err, nil)

@@ -51,9 +51,7 @@ func (c *connector) publish(row source.Row) (string, *fault.Error) {
 		return "", fault.As(err)
 	}
 	messages, err := c.memory.router().Route([]source.Row{row}, nil)
-	if err != nil {
-		return "rejected", nil
-	}
+	require.NoError(c.t, "route the row", err)
 	m := messages[0]
 	record := fmt.Sprintf("%s %s", strings.TrimPrefix(m.Topic, "outbox.event."), m.Key)
 	for _, h := range m.Headers {
@@ -62,6 +60,12 @@ func (c *connector) publish(row source.Row) (string, *fault.Error) {
 		}
 	}
 	return record, nil
+}
+
+func (c *connector) mustPublish(row source.Row) {
+	c.t.Helper()
+	_, stop := c.publish(row)
+	require.Equal(c.t, "the stop", stop, nil)
 }
 
 // textRow returns a row of a table such as "outbox id payload type=made note=". A column's value is its name, unless
@@ -178,7 +182,7 @@ func TestMigrationsThatStop(t *testing.T) {
 			}
 			first, then := textRow("outbox "+tc.first), textRow("outbox "+tc.then)
 			c := newConnector(t, env...)
-			c.publish(textRow("outbox " + strings.TrimSuffix(tc.first, " event_type=e")))
+			c.mustPublish(textRow("outbox " + strings.TrimSuffix(tc.first, " event_type=e")))
 			want, _ := c.publish(first)
 			place := settingsOf(c.cfg, first.Table)
 
@@ -224,7 +228,7 @@ func TestSettingsOverrideTheMemory(t *testing.T) {
 		{"a topic asks for the type", "TOPIC={event_type}", "type id id=id eventType=type", remembered + " eventType=type"},
 	} {
 		c := newConnector(t)
-		c.publish(textRow("outbox id payload"))
+		c.mustPublish(textRow("outbox id payload"))
 		c.restart(row.Table, config.Prefix+tc.setting)
 		got, _ := c.publish(row)
 		expect.Equal(t, tc.name+": with the setting", got, tc.with)
@@ -251,7 +255,7 @@ func TestFormerColumnOutlastsItsRemoval(t *testing.T) {
 func TestUnrelatedRivalCanBeDismissed(t *testing.T) {
 	t.Parallel()
 	c := newConnector(t)
-	c.publish(textRow("outbox id payload event_type"))
+	c.mustPublish(textRow("outbox id payload event_type"))
 	row := textRow("outbox id payload event_type= type")
 	_, stop := c.publish(row)
 	c.restart(row.Table, configtest.Pasted(t, stop.Fix.String())[1])
@@ -272,7 +276,7 @@ func TestTableWithoutEventsMayBeMigrated(t *testing.T) {
 func TestNewTenantTakesTheColumnsOfItsSiblings(t *testing.T) {
 	t.Parallel()
 	c := newConnector(t, "OUTBOXD_TABLES=t_*,bills")
-	c.publish(textRow("t_1 id payload aggregateid"))
+	c.mustPublish(textRow("t_1 id payload aggregateid"))
 	c.restart(textTable("t_1 id payload aggregateid"))
 	for _, tc := range []struct{ row, want string }{
 		{"t_2 id payload aggregateid event_id aggregate_id aggregate_type", "t_2 aggregateid id=id"},
@@ -293,8 +297,8 @@ func TestFixLeavesOtherTablesAlone(t *testing.T) {
 	t.Parallel()
 	c := newConnector(t, "OUTBOXD_TABLES=outbox,bills")
 	bill, moved := textRow("bills id payload aggregateid=k"), textRow("outbox id aggregate_id=k payload")
-	c.publish(textRow("outbox id payload aggregateid=k"))
-	c.publish(bill)
+	c.mustPublish(textRow("outbox id payload aggregateid=k"))
+	c.mustPublish(bill)
 	_, stop := c.publish(moved)
 	fix := stop.Fix.String()
 	require.Equal(t, "the fix gives the table an alias", strings.Contains(fix, "write public_outbox= before its name"), true)
