@@ -92,10 +92,11 @@ func AwaitRecovery(ctx context.Context, p *wiring.Parts, deadline time.Time) (se
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	for began := time.Now(); ctx.Err() == nil; {
+		isLate := time.Since(began) > noticeTime // before the question, because a slow answer may be outdated
 		held, _ := db.HeldLabels(ctx, []string{automaticLabel})
 		if len(held) > 0 {
 			seen = true
-		} else if seen || time.Since(began) > noticeTime {
+		} else if seen || isLate {
 			break
 		}
 		_ = retry.Sleep(ctx, time.Second/2)
