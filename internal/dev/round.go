@@ -16,9 +16,12 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/server/activity"
 	"github.com/outboxd/outboxd/internal/server/control"
 	"github.com/outboxd/outboxd/internal/server/metrics"
 	"github.com/outboxd/outboxd/internal/wiring"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
 )
 
@@ -71,12 +74,13 @@ func newRound(p *wiring.Parts, o Options, deadline time.Time, progress *progress
 	meters := metrics.New(p.Name, o.Version, o.Commit, func() pipeline.Status { return r.engine.Status() }, time.Now)
 	count := app.Hooks(meters, recent)
 	cfg.Route = recent.Watch(cfg.Route)
+	if !p.PublishesToKafka() { // otherwise the sink rejects such events
+		cfg.Route = warnOfTopicNames(cfg.Route, o.Log)
+	}
 	cfg.Hooks = count
 	cfg.Hooks.Delivered = func(table, topic string, n int) {
 		count.Delivered(table, topic, n)
-		if r.topics.delivered(topic) {
-			ops.WarnOfTopicName(topic, o.Log)
-		}
+		r.topics.delivered(topic)
 	}
 	cfg.Hooks.Rejected = func(reason string) {
 		count.Rejected(reason)
@@ -94,6 +98,20 @@ func newRound(p *wiring.Parts, o Options, deadline time.Time, progress *progress
 		log:      o.Log,
 	}
 	return r, nil
+}
+
+// warnOfTopicNames wraps route to warn once of each topic that Kafka cannot have.
+func warnOfTopicNames(route activity.Route, log *zap.Logger) activity.Route {
+	var seen sync.Map
+	return func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
+		out, err := route(rows, dst)
+		for i := len(dst); i < len(out); i++ {
+			if _, known := seen.LoadOrStore(out[i].Topic, nil); !known {
+				ops.WarnOfTopicName(out[i].Topic, out[i].TopicFix, log)
+			}
+		}
+		return out, err
+	}
 }
 
 // engineConfig returns the engine's configuration as for `outboxd run`, but without anything that outlasts the round.

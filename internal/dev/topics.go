@@ -26,15 +26,13 @@ type topicWatch struct {
 	ids map[string]string // Kafka's topic IDs, by name; "" until the first check after a delivery
 }
 
-// delivered adds a topic to the watch, and reports whether it is new.
-func (w *topicWatch) delivered(topic string) bool {
+// delivered adds a topic to the watch.
+func (w *topicWatch) delivered(topic string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	_, known := w.ids[topic]
-	if !known {
+	if _, known := w.ids[topic]; !known {
 		w.ids[topic] = ""
 	}
-	return !known
 }
 
 // run returns an error when a topic is gone or replaced, and nil when ctx ends.

@@ -81,9 +81,10 @@ func Setup(ctx context.Context, p *wiring.Parts, o SetupOptions, log *zap.Logger
 	return s.lines, err
 }
 
-// WarnOfTopicName warns if Kafka cannot have a topic. It is for a command that does not ask the brokers.
-func WarnOfTopicName(name string, log *zap.Logger) {
-	if refusal := kafka.Validate(kafka.Config{}, &sink.Message{Topic: name}); refusal != nil {
+// WarnOfTopicName warns if Kafka cannot have a topic. It is for a command that does not ask the brokers. fix is the
+// sink.Message.TopicFix of an event of that topic, or nil.
+func WarnOfTopicName(name string, fix *fault.Advice, log *zap.Logger) {
+	if refusal := kafka.Validate(kafka.Config{}, &sink.Message{Topic: name, TopicFix: fix}); refusal != nil {
 		log.Warn("Kafka cannot have this topic, so its events would be rejected",
 			zap.String("topic", name), zap.String("found", refusal.Detail), zap.String("fix", refusal.FullAdvice().String()))
 	}
@@ -292,7 +293,7 @@ func (s *setup) dryRun(o SetupOptions) {
 		s.add("-- then %s in %s", s.describeStart(source.Start(o.Start).Mode()), s.parts.Checkpoint)
 	}
 	for _, t := range o.Topics {
-		WarnOfTopicName(t, s.log)
+		WarnOfTopicName(t, nil, s.log)
 		s.add("-- topic %q: %s", t, kafka.CreateCommand(s.parts.SinkConfig(), t))
 	}
 	if conn := s.parts.Cluster(); conn.TLS != nil || conn.SASL != nil {
