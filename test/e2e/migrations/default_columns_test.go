@@ -148,7 +148,7 @@ func (a *application) requireNoAlarm(p *harness.Process) {
 //test:tier nightly=mariadb
 func TestSeriesOfMigrationsKeepsTheRecords(t *testing.T) {
 	variants := []e2e.Variant{{Service: "postgres", Store: e2e.InTopic}, {Service: "mysql", Store: e2e.InTopic}, {Service: "mariadb", Store: e2e.InTopic}}
-	e2e.EachParallel(t, variants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, variants, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v)
 		if v.Service == "mysql" {
 			f.ExactlyOnce()

@@ -225,6 +225,9 @@ func (m *MySQL) LosePosition(t testing.TB) { t.Helper(); m.PurgeLogs(t) }
 // slow to notice that a reader has disconnected.
 func (m *MySQL) PurgeLogsTo(t testing.TB, file string) {
 	t.Helper()
+	if _, alone := t.(*testing.B); !alone {
+		requireUnshared(t, m.service, "purging the binlogs")
+	}
 	Eventually(t, "the binlogs are purged", func() bool {
 		m.KillLogReaders(t)
 		m.Exec(t, "PURGE BINARY LOGS TO '"+file+"'")

@@ -14,13 +14,19 @@ var shared = []string{
 	"kafka", "postgres", "postgres-timestamps", "mysql", "mysql-nogtid", "mariadb", "mariadb-defaults",
 }
 
+// requireUnshared stops the test before an action on a server that other tests use.
+func requireUnshared(t testing.TB, service, action string) {
+	t.Helper()
+	if exclusive.all(t)[service] == nil && slices.Contains(shared, strings.TrimSuffix(service, "-standby")) {
+		t.Fatalf("%s on %s would disturb other tests: call harness.Exclusive first", action, service)
+	}
+}
+
 // Ctl runs an action of test/support/services/ctl on a service: start, stop, kill, freeze, thaw, move or discard.
 // A shared service, or its standby, must be Exclusive first. It returns what ctl printed.
 func Ctl(t testing.TB, action, service string) string {
 	t.Helper()
-	if exclusive.all(t)[service] == nil && slices.Contains(shared, strings.TrimSuffix(service, "-standby")) {
-		t.Fatalf("ctl %s %s would disturb other tests: call harness.Exclusive first", action, service)
-	}
+	requireUnshared(t, service, "ctl "+action)
 	out := runCtl(t, action, service)
 	now := time.Now()
 	lastCtl.Store(&now)
