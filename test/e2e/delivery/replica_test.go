@@ -113,7 +113,7 @@ func TestReplicaThatLogsNothingIsNotCaughtUp(t *testing.T) {
 		replica.StopReplication(t)
 		replica.Exec(t, "CREATE TABLE written_since_the_promotion (id INT PRIMARY KEY)")
 		p = f.StartActive()
-		harness.Eventually(t, "the promoted server is caught up", func() bool { return p.Status()["caught_up"] == true })
+		p.WaitCaughtUp(t)
 		expect.Equal(t, "warnings on the promoted server", e2e.CountWarnings(p, unlogged), 0)
 		replica.Exec(t, "START REPLICA")
 		p.WaitLog(t, unlogged, 0)

@@ -49,7 +49,7 @@ func TestWALCapDuringKafkaOutage(t *testing.T) {
 		f.StopLoad(writers)
 		if v.Store == e2e.InFile { // an idle instance with a checkpoint file notices the loss during the outage
 			f.WaitDelivered()
-			harness.Eventually(t, "nothing is in flight", func() bool { return p.Status()["caught_up"] == true })
+			p.WaitCaughtUp(t)
 			harness.Ctl(t, "stop", "kafka")
 			f.LosePosition()
 			f.Commit(20)

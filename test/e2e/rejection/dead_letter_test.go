@@ -222,10 +222,7 @@ func TestParkingSurvivesRandomCrashes(t *testing.T) {
 			f.StopLoad(load)
 		}
 		f.SetSizeLimit("1000000")
-		harness.Eventually(t, "every committed event is delivered or parked", func() bool {
-			caught, _ := p.Status()["caught_up"].(bool)
-			return caught
-		})
+		p.WaitCaughtUp(t)
 		f.Run(0, "parked", "release", "--all", "--yes")
 		f.Finish(p, "parked at random", rounds*e2e.MaxDuplicates)
 	})

@@ -53,6 +53,7 @@ func TestHoldsAtRejectedEvent(t *testing.T) {
 		f.Tail.WaitEvents(t, len(expected))
 		p.WaitActive(t)
 		f.WaitMetric(p, "outboxd_stopped", 0)
+		p.WaitCaughtUp(t)
 		p.Stop(t)
 		checker.Require(t, f.Compare("held, fixed by "+recovery, expected), 100)
 	})

@@ -63,6 +63,7 @@ func TestManyRejectionsCostNoMoreThanTwo(t *testing.T) {
 					n, _ := p.Metric("outboxd_events_rejected_total")
 					return n >= rejected
 				})
+				p.WaitCaughtUp(t)
 				restarts, _ := p.Metric("outboxd_restarts_total")
 				if restarts > maxRestarts {
 					t.Errorf("%v restarts, want at most %d", restarts, maxRestarts)

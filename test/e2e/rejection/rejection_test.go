@@ -39,6 +39,7 @@ func TestRejectedEventCanBeSkipped(t *testing.T) {
 		p = f.StartActive()
 		rest := e2e.Without(f.CommittedEvents(), []checker.Event{large})
 		f.Tail.WaitEvents(t, len(rest))
+		p.WaitCaughtUp(t)
 		p.Stop(t)
 		f.RequireDelivered("rejected by Kafka and skipped", rest, 999+100)
 		if n := f.MaxCopies(); n > 2 {
@@ -77,6 +78,7 @@ func TestOnRejectSkipSkipsOnlyRejectedEvents(t *testing.T) {
 		f.Commit(200)
 		rest := e2e.Without(f.CommittedEvents(), bad)
 		f.Tail.WaitEvents(t, len(rest))
+		p.WaitCaughtUp(t)
 		p.Stop(t)
 		// Duplicates: in flight at the first rejection, unsaved at the kill, and in flight before the restarted
 		// process knows the topic's limit.

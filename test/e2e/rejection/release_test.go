@@ -34,7 +34,7 @@ func TestReleaseWorksWhileHeld(t *testing.T) {
 			t.Errorf("the audit line does not contain %q: %s", part, line.Text)
 		}
 	}
-	p.WaitActive(t)
+	p.WaitCaughtUp(t)
 	f.Finish(p, "released while held", 53) // events in flight at the first rejection are duplicated
 }
 

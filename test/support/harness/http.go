@@ -42,6 +42,13 @@ func (p *Process) WaitActive(t testing.TB) {
 	p.WaitCode(t, "/readyz?role=active", http.StatusOK)
 }
 
+// WaitCaughtUp waits until the instance has delivered all that it found in the log. That a consumer has seen every event
+// does not show this: after a rejection they are sent again, and a stop halfway leaves a key ending with an earlier one.
+func (p *Process) WaitCaughtUp(t testing.TB) {
+	t.Helper()
+	Eventually(t, "the instance is caught up", func() bool { return p.Status()["caught_up"] == true })
+}
+
 // WaitCode waits until path returns the status code want. It stops the test if the process exits first.
 func (p *Process) WaitCode(t testing.TB, path string, want int) {
 	t.Helper()
