@@ -47,21 +47,30 @@ type LogOnlyWriter struct {
 	Prefix    string // if set, it writes logical messages instead
 	Aggregate string
 	written   []int
+	lastID    *int // shared by the writers of one table
 }
 
 func NewLogOnlyWriter(db harness.Database, table string) *LogOnlyWriter {
-	return &LogOnlyWriter{db: db, table: table, Aggregate: harness.Unique("aggregate-")}
+	return &LogOnlyWriter{db: db, table: table, Aggregate: harness.Unique("aggregate-"), lastID: new(int)}
+}
+
+// OtherAggregate returns a second writer for w's table. The two never use the same id.
+func (w *LogOnlyWriter) OtherAggregate() *LogOnlyWriter {
+	other := NewLogOnlyWriter(w.db, w.table)
+	other.lastID = w.lastID
+	return other
 }
 
 func (w *LogOnlyWriter) Write(t *testing.T) {
 	t.Helper()
 	seq := len(w.written) + 1
+	*w.lastID++
 	statements := []string{
-		fmt.Sprintf(`INSERT INTO %s (id, aggregate_type, aggregate_id, event_type, payload) VALUES (%d, 'order', '%s', 'made', '{"seq": %[2]d}')`, w.table, seq, w.Aggregate),
+		fmt.Sprintf(`INSERT INTO %s (id, aggregate_type, aggregate_id, event_type, payload) VALUES (%d, 'order', '%s', 'made', '{"seq": %d}')`, w.table, *w.lastID, w.Aggregate, seq),
 		"DELETE FROM " + w.table,
 	}
 	if w.Prefix != "" {
-		message := fmt.Sprintf(`{"id": "%d", "aggregate_type": "order", "aggregate_id": %q, "event_type": "made", "payload": {"seq": %[1]d}}`, seq, w.Aggregate)
+		message := fmt.Sprintf(`{"id": "%d", "aggregate_type": "order", "aggregate_id": %q, "event_type": "made", "payload": {"seq": %d}}`, *w.lastID, w.Aggregate, seq)
 		statements = []string{fmt.Sprintf("SELECT pg_logical_emit_message(true, '%s', '%s')", w.Prefix, message)}
 	}
 	tx, err := w.db.SQL().BeginTx(t.Context(), nil)

@@ -57,8 +57,9 @@ func (s *copyScenario) topicName(prefix string) string {
 // runCopyCase starts the copy, gives it the chance to take over, and requires that the original has lost nothing.
 func runCopyCase(f *e2e.Fixture, c copyCase, running bool) {
 	t := f.T
+	ours := e2e.NewLogOnlyWriter(f.DB, "outbox")
 	s := &copyScenario{
-		Fixture: f, running: running, ours: e2e.NewLogOnlyWriter(f.DB, "outbox"), theirs: e2e.NewLogOnlyWriter(f.DB, "outbox"),
+		Fixture: f, running: running, ours: ours, theirs: ours.OtherAggregate(),
 		fix: []string{"OUTBOXD_NAME=" + harness.Unique("second-")},
 	}
 	value := c.prepare(s)
