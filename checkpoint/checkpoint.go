@@ -167,6 +167,8 @@ const MaxParkedIDBytes = 64 << 10
 
 // ParkedID returns the ID by which operators name an entry: TOPIC/KEY, TOPIC, or TOPIC#EVENTID. To keep IDs unique,
 // a key that is not plain text is written in hexadecimal after 0x, and special characters in the topic as %XX.
+//
+// What counts as plain text depends on Go's Unicode tables, so a stored ID may differ from the result for its entry.
 func ParkedID(topic string, key []byte, whole bool, event string) string {
 	topic = url.PathEscape(topic)
 	switch {

@@ -149,6 +149,33 @@ func FullSample() checkpoint.Checkpoint {
 	}
 }
 
+// Unicode15Sample returns a checkpoint whose text has characters that were assigned after Unicode 15, as a release that
+// was built with Go 1.26 has stored it. Fixtures depend on it, so it must not change.
+func Unicode15Sample() checkpoint.Checkpoint {
+	at := time.Date(2026, 11, 30, 12, 0, 0, 123456789, time.UTC)
+	const table = "public.outbox"
+	const text = "\U0001FAE9 \u1C89 \U0001FAE8 \"ü\"\u00a0\\u1c89" // the first two are from Unicode 16
+	return checkpoint.Checkpoint{
+		Name:     "orders",
+		Position: "pg1?lsn=0/10",
+		SavedAt:  at,
+		Refused:  &checkpoint.Refused{Tx: "0/18", Row: 7, ID: text, Table: table, Reason: "too_large", Skip: true, Why: text},
+		Paused:   &checkpoint.Paused{By: "ann@box", Why: text, At: at},
+		Parked: []checkpoint.Parked{{
+			ID:     "orders/0xf09faba9",
+			Topic:  "orders",
+			Key:    []byte("\U0001FAE9"),
+			Event:  "e9",
+			Table:  table,
+			Reason: "too_large",
+			Detail: text,
+			Since:  at,
+			Events: 1,
+			Next:   40,
+		}},
+	}
+}
+
 // Golden fails the test unless saved, a store's encoding of the samples, is identical to the contents of file. That
 // keeps checkpoints compatible with earlier releases in both directions.
 func Golden(t *testing.T, file string, saved []byte) {

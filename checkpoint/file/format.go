@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -37,9 +38,9 @@ type content struct {
 }
 
 // sum returns the checksum of every field except Skipped, the ledger, the tally, the offsets and the columns.
-func (c *content) sum() string {
+func (c *content) sum(quote storeformat.Quoter) string {
 	sum := storeformat.NewChecksum(c.Version, c.Name, c.Position, c.SavedAt)
-	sum.AddOptional(c.Done, c.Refused, c.Paused)
+	sum.AddOptional(quote, c.Done, c.Refused, c.Paused)
 	if len(c.Parked) > 0 {
 		sum.AddParked(c.Parked)
 	}
@@ -69,7 +70,7 @@ func encode(c checkpoint.Checkpoint) ([]byte, error) {
 	if c.Done != (checkpoint.Done{}) {
 		stored.Done = (*storeformat.Done)(&c.Done)
 	}
-	stored.Checksum = stored.sum()
+	stored.Checksum = stored.sum(strconv.Quote)
 
 	data, err := json.Marshal(stored)
 	if err != nil {
@@ -91,7 +92,7 @@ func decode(data []byte) (checkpoint.Checkpoint, error) {
 	if stored.Version != version {
 		return checkpoint.Checkpoint{}, fmt.Errorf("its version is %d, but this outboxd supports version %d", stored.Version, version)
 	}
-	if stored.Checksum != stored.sum() {
+	if !storeformat.Matches(stored.Checksum, stored.sum) {
 		return checkpoint.Checkpoint{}, checkpoint.ChecksumError(data, new(content))
 	}
 	if err := checkpoint.VerifyLedger(stored.Ledger, stored.LedgerChecksum); err != nil {

@@ -1,12 +1,14 @@
 package file
 
 import (
+	"bytes"
 	"os"
 	"path/filepath"
 	"reflect"
 	"testing"
 
 	"github.com/outboxd/outboxd/checkpoint/checkpointtest"
+	"github.com/outboxd/outboxd/internal/base/require"
 )
 
 func TestVersion1FormatIsStable(t *testing.T) {
@@ -43,4 +45,17 @@ func TestReleasedFileRoundTrips(t *testing.T) {
 		t.Fatal(err)
 	}
 	checkpointtest.Golden(t, fixture, saved)
+}
+
+func TestFileWrittenWithUnicode15Opens(t *testing.T) {
+	t.Parallel()
+	data, err := os.ReadFile("testdata/unicode15.json")
+	require.NoError(t, "read the fixture", err)
+	got, err := decode(data)
+	if want := checkpointtest.Unicode15Sample(); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("loaded %+v, %v\nwant %+v", got, err, want)
+	}
+	if _, err := decode(bytes.Replace(data, []byte("\U0001FAE9"), []byte("\U0001FAEA"), 1)); err == nil {
+		t.Error("the file also opens with another emoji")
+	}
 }

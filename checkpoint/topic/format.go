@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -70,9 +71,9 @@ func newRecordValue(kind, name string, savedAt time.Time) recordValue {
 }
 
 // checksum returns the checksum of every field except Skipped, the ledger, the tally and the offsets.
-func (v *recordValue) checksum() string {
+func (v *recordValue) checksum(quote storeformat.Quoter) string {
 	sum := storeformat.NewChecksum(v.Version, v.Kind, v.Name, v.Position, v.SavedAt)
-	sum.AddOptional(v.Done, v.Refused, v.Paused)
+	sum.AddOptional(quote, v.Done, v.Refused, v.Paused)
 	if v.Entries > 0 {
 		sum.AddParkedCount(v.Entries)
 	}
@@ -138,7 +139,7 @@ func parkedKind(id string) string { return kindParked + "/" + id }
 
 // record sets the checksum and returns the record's key and value.
 func (v *recordValue) record() (recordKey, value []byte) {
-	v.Checksum = v.checksum()
+	v.Checksum = v.checksum(strconv.Quote)
 	value, _ = json.Marshal(v) // cannot fail for strings, numbers and times
 	return []byte(key(v.Name, v.Kind)), value
 }
@@ -152,7 +153,7 @@ func decode(kind string, value []byte) (*recordValue, error) {
 	if v.Version != version {
 		return nil, fmt.Errorf("its version is %d, but this build supports only version %d", v.Version, version)
 	}
-	if v.Checksum != v.checksum() {
+	if !storeformat.Matches(v.Checksum, v.checksum) {
 		return nil, checkpoint.ChecksumError(value, new(recordValue))
 	}
 	if v.Ledger != "" {

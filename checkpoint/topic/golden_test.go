@@ -35,6 +35,14 @@ func TestFormOfVersion1(t *testing.T) {
 	}
 }
 
+func TestRecordsWrittenWithUnicode15Open(t *testing.T) {
+	t.Parallel()
+	want := []checkpoint.Checkpoint{checkpointtest.Unicode15Sample()}
+	if got := decodeFixture(t, "testdata/unicode15.txt"); !reflect.DeepEqual(got, want) {
+		t.Errorf("the records are read as\n%+v, want\n%+v", got, want)
+	}
+}
+
 // decodeFixture reads lines of key and value. Parked entries follow their checkpoint.
 func decodeFixture(t *testing.T, fixture string) (all []checkpoint.Checkpoint) {
 	t.Helper()

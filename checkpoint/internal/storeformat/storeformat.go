@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"hash"
 	"strconv"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -51,13 +52,30 @@ func NewChecksum(version int, fields ...string) Checksum {
 
 func (c Checksum) addText(text string) { fmt.Fprintf(c.hash, "\n%d:%s", len(text), text) }
 
-// AddOptional adds those of its arguments that are not nil.
-func (c Checksum) AddOptional(done *Done, refused *checkpoint.Refused, paused *checkpoint.Paused) {
+// A Quoter quotes text for a checksum. A store writes with strconv.Quote, whose output depends on the Unicode version
+// of the Go release: it escapes the characters that this version has not assigned.
+type Quoter func(string) string
+
+// Matches reports whether stored is the checksum that sum computes with the Quoter of any release.
+func Matches(stored string, sum func(Quoter) string) bool {
+	return stored == sum(strconv.Quote) || stored == sum(quoteUnicode15)
+}
+
+func (c Checksum) addQuoted(quote Quoter, texts ...string) {
+	quoted := make([]string, len(texts))
+	for i, text := range texts {
+		quoted[i] = quote(text)
+	}
+	fmt.Fprintf(c.hash, "\n[%s]", strings.Join(quoted, " "))
+}
+
+// AddOptional adds those of done, refused and paused that are not nil.
+func (c Checksum) AddOptional(quote Quoter, done *Done, refused *checkpoint.Refused, paused *checkpoint.Paused) {
 	if done != nil {
 		fmt.Fprintf(c.hash, "\n%d:%s\n%d\n%d:%s", len(done.Tx), done.Tx, done.Rows, len(done.ID), done.ID)
 	}
 	if refused != nil {
-		fmt.Fprintf(c.hash, "\n%q", []string{
+		c.addQuoted(quote,
 			refused.Tx,
 			strconv.Itoa(int(refused.Row)),
 			refused.ID,
@@ -65,13 +83,13 @@ func (c Checksum) AddOptional(done *Done, refused *checkpoint.Refused, paused *c
 			refused.Reason,
 			strconv.FormatBool(refused.Skip),
 			refused.Why,
-		})
+		)
 		if refused.Behind != "" {
 			c.addText(string(refused.Behind))
 		}
 	}
 	if paused != nil {
-		fmt.Fprintf(c.hash, "\n%q", []string{"paused", paused.By, paused.Why, Time(paused.At)})
+		c.addQuoted(quote, "paused", paused.By, paused.Why, Time(paused.At))
 	}
 }
 

@@ -23,7 +23,7 @@ const (
 // first time, outside the log's order. Replaying 3 would put it before 2. So both are held back, and only 1 is sent.
 type guard struct {
 	proof        *evidence.Proof
-	parked       map[string]bool // by checkpoint.Parked.ID
+	parked       map[string]bool // by checkpoint.ParkedID
 	afterPending evidence.RowIDs // by table: the rows that sort after a pending row of their key
 }
 
@@ -37,7 +37,8 @@ func (p *plan) newGuard(ctx context.Context, where string) (*guard, error) {
 	}
 	g := &guard{proof: proof, parked: map[string]bool{}, afterPending: evidence.RowIDs{}}
 	for _, entry := range proof.Checkpoint.Parked {
-		g.parked[entry.ID] = true
+		// Not entry.ID: a release with older Unicode tables may have written the key in hexadecimal.
+		g.parked[checkpoint.ParkedID(entry.Topic, entry.Key, entry.Whole, entry.Event)] = true
 	}
 	if proof.PendingEvents == 0 {
 		return g, nil

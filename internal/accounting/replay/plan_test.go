@@ -7,10 +7,13 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/checkpoint/checkpointtest"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/accounting/accountingtest"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
@@ -120,6 +123,22 @@ func TestOnlyDeliveredRowsAreReplayed(t *testing.T) {
 				t.Errorf("the row is held back as %q, want %q", got, reason)
 			}
 		})
+	}
+}
+
+// Go 1.26 does not know this emoji, so a release that was built with it has named the entry in hexadecimal.
+func TestAggregateParkedUnderOlderIDIsHeldBack(t *testing.T) {
+	t.Parallel()
+	entry := checkpointtest.Unicode15Sample().Parked[0]
+	p := &plan{Prove: func(context.Context, func([]source.Row)) (*evidence.Proof, error) {
+		return &evidence.Proof{Checkpoint: checkpoint.Checkpoint{Parked: []checkpoint.Parked{entry}}}, nil
+	}}
+	g, err := p.newGuard(t.Context(), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !g.isParked(entry.Table, &sink.Message{Topic: entry.Topic, Key: entry.Key}) {
+		t.Errorf("the aggregate of the entry %s does not count as parked", entry.ID)
 	}
 }
 
