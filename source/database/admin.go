@@ -3,6 +3,7 @@ package database
 import (
 	"context"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -40,4 +41,14 @@ type Restart struct {
 	Changes []string
 	// Repairs are those of the Changes that concern the publication, and not the slot.
 	Repairs []string
+	// Discarded is what the slot that Changes drops has yet to send, or nil if no slot is dropped that could be read.
+	Discarded *UnreadLog
+}
+
+// UnreadLog is the part of a slot's log that the connector has not read; see Postgres.ScanUnread.
+type UnreadLog struct {
+	From source.Position
+	End  string // the log end when the restart was planned
+	// Keep has the steps after which a restart can keep the slot, if any are known.
+	Keep fault.Advice
 }

@@ -13,6 +13,9 @@ type Postgres interface {
 	// partitions. If a row becomes visible in one of those relations later, its xmin is not before xid. That lets a
 	// recovery skip the rows of older transactions.
 	Horizon(ctx context.Context) (xid uint32, relations []uint32, err error)
+	// ScanUnread passes the rows of log to take, as far as the server can decode them. Unlike ScanLog, it validates
+	// nothing, so rows may be missing anywhere.
+	ScanUnread(ctx context.Context, log UnreadLog, take func([]source.Row) error) error
 	// HiddenUpdates deals with the updates that a publication of inserts omits.
 	HiddenUpdates() HiddenUpdates
 

@@ -63,6 +63,8 @@ type losses struct {
 	cleanedByAge bool
 	// erased counts the deleted rows that are too few to be the application's habit.
 	erased int64
+	// onlyInSlot are the events that go with the slot that the recovery drops.
+	onlyInSlot slotEvents
 }
 
 // findLosses lists the losses of a gap, once its rows have been compared with Kafka.
@@ -74,7 +76,10 @@ func (r *review) findLosses(ctx context.Context) (found losses, err error) {
 			return found, err
 		}
 	}
-	found.obstacles = slices.Concat(r.checkpointLosses(), r.idReuseLosses(), lostWithLog(g), r.tableOnlyLosses(), found.obstacles)
+	if found.onlyInSlot, err = r.findOnlyInSlot(ctx); err != nil {
+		return found, err
+	}
+	found.obstacles = slices.Concat(found.onlyInSlot.obstacles(), r.checkpointLosses(), r.idReuseLosses(), lostWithLog(g), r.tableOnlyLosses(), found.obstacles)
 	if len(g.rules.forgotten) > 0 { // events in the dead-letter topic that have neither a row nor a checkpoint any more
 		found.add(noFix, "%s", g.rules.forgotten.doubt(r.cfg.DeadLetterTopic))
 		found.rowsKnownGone = true

@@ -58,10 +58,8 @@ const withoutLog = false
 // source that the log can continue at row 121, which goes into the intent. A comparer then compares the tables and that
 // log with Kafka, and notes in the plan that 101 to 120 must come from the table. Nothing is published yet.
 func (p *planner) findGap(ctx context.Context, within scope) (*gap, error) {
-	// If the checkpoint comes from another server, this server's log is normally of no use. But a promoted MariaDB
-	// replica counts as another server, although its binlog continues the checkpoint's.
-	useLog := !command.IsForeign(p.diagnosis.positionFault) || p.cfg.Source.MySQL()
-	g, err := p.compare(ctx, within, useLog && p.dueWithLog == nil)
+	// Even another server's log may continue the checkpoint's, as after pg_upgrade or on a promoted MariaDB replica.
+	g, err := p.compare(ctx, within, p.dueWithLog == nil)
 	if errors.Is(err, errLogUnreadable) {
 		p.log.Info("using only the tables", zap.Error(err))
 		g, err = p.compare(ctx, within, withoutLog)

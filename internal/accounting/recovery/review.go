@@ -245,9 +245,10 @@ func (r *review) reviewCompleteness(f *refusal) {
 // sinceRulesOutLoss reports whether --since makes --accept-gap unnecessary for lost events.
 //
 // With --since, the operator states when the gap began. That answers a suspicion, but not the knowledge that rows are
-// gone. Together with --new-server it answers both, because it then means that the old server was drained.
+// gone. Together with --new-server it answers both, because it then means that the old server was drained. It never
+// answers for events that the slot still has.
 func (r *review) sinceRulesOutLoss() bool {
-	if r.Since.IsZero() {
+	if r.Since.IsZero() || r.losses.onlyInSlot.count > 0 {
 		return false
 	}
 	return r.NewServer || !r.losses.rowsKnownGone
@@ -350,6 +351,9 @@ func (r *review) reviewUnattended(f *refusal) {
 func (r *review) fixOf(f *refusal) fault.Advice {
 	g := r.gap
 	fix := []fault.Advice{g.reused.Fix(), r.rewound.Fix()} // first, because the application may be writing already
+	if r.AcceptGapReason == "" {
+		fix = append(fix, r.losses.onlyInSlot.fix(r.commandWith(r.Choices)))
+	}
 	environment := ""
 	if f.orderBy != "" {
 		environment = "OUTBOXD_SNAPSHOT_ORDER_BY=" + cmdline.ShellQuote(f.orderBy) + " "

@@ -48,7 +48,7 @@ func TestPlanRestart(t *testing.T) {
 		"slot gone":             {damage: `SELECT pg_drop_replication_slot('$')`, want: `[create slot "$"]`},
 		"publication altered":   {damage: `ALTER PUBLICATION $ DROP TABLE outbox; INSERT INTO outbox VALUES (9); ALTER PUBLICATION $ ADD TABLE outbox`, want: "[2 3] holes"},
 		"publication dropped":   {damage: `DROP PUBLICATION $`, want: `[create publication "$" drop slot "$" create slot "$"]`},
-		"publication recreated": {damage: `DROP PUBLICATION $; CREATE PUBLICATION $ FOR TABLE outbox`, want: replace},
+		"publication recreated": {damage: `DROP PUBLICATION $; CREATE PUBLICATION $ FOR TABLE outbox`, want: "[2 3] holes"},
 		"publication newer than the slot": {damage: `DROP PUBLICATION $; INSERT INTO outbox VALUES (9); CREATE PUBLICATION $ FOR TABLE outbox`,
 			lost: func(source.Position) source.Position { return "" }, want: replace},
 		"publication emptied": {damage: `ALTER TABLE outbox REPLICA IDENTITY FULL; ALTER PUBLICATION $ DROP TABLE outbox; ALTER PUBLICATION $ SET (publish = 'update')`,

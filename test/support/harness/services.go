@@ -22,7 +22,7 @@ func requireUnshared(t testing.TB, service, action string) {
 	}
 }
 
-// Ctl runs an action of test/support/services/ctl on a service: start, stop, kill, freeze, thaw, move or discard.
+// Ctl runs an action of test/support/services/ctl on a service: start, stop, kill, freeze, thaw, move, upgrade or discard.
 // A shared service, or its standby, must be Exclusive first. It returns what ctl printed.
 func Ctl(t testing.TB, action, service string) string {
 	t.Helper()

@@ -4,7 +4,7 @@
 BASE=$((20000 + ${OUTBOXD_TEST_PORT_OFFSET:-0}))
 declare -A PORTS=(
   [postgres]=0 [postgres-timestamps]=1 [postgres-replica]=2 [postgres-standby]=3 [postgres13]=4 [postgres-decoderbufs]=5
-  [postgres-timescale]=6
+  [postgres-timescale]=6 [postgres17]=7
   [mysql]=10 [mysql-nogtid]=11 [mysql-nobinlog]=12 [mysql-standby]=13 [mysql57]=14
   [mysql-group1]=15 [mysql-group2]=16 [mysql-group3]=17
   [mariadb]=20 [mariadb-defaults]=21 [mariadb-standby]=22
@@ -39,6 +39,7 @@ declare -A KAFKA_RELEASES=([2.8]=2.8.2 [3.5]=3.5.1 [3.9]=3.9.2 [4.4]=4.4.0)
 version() {
   case $1 in
   postgres13) echo 13 ;;
+  postgres17) if [ -e "$RUN/$1/upgraded" ]; then echo 18; else echo 17; fi ;;
   postgres-decoderbufs) echo 15 ;;
   postgres-timescale) echo 17 ;;
   postgres* | patroni?) echo "$POSTGRES_VERSION" ;;

@@ -68,6 +68,27 @@ postgres_start() { # NAME
     >/dev/null 2>&1 </dev/null 9>&-
 }
 
+# postgres_upgrade NAME: stops the server, and gives its data to the next major version with pg_upgrade.
+postgres_upgrade() {
+  [ "$1" = postgres17 ] || fail "upgrade $1: only postgres17 can be upgraded"
+  local data old new; data=$(data "$1"); old=$(postgres_bin "$1")
+  do_stop "$1"
+  touch "$RUN/$1/upgraded"
+  version "$1" >"$RUN/$1/version"
+  postgres_fetch "$1"
+  new=$(postgres_bin "$1")
+  mv "$data" "$data.old"
+  make_folders "$1"
+  cd "$data"
+  {
+    as_service "$new/initdb" -D "$data" -U postgres -A trust -E UTF8 --locale=C --no-sync --no-data-checksums &&
+      as_service "$new/pg_upgrade" -b "$old" -B "$new" -d "$data.old" -D "$data" -U postgres --no-sync \
+        -p "$(port "$1")" -P "$(port "$1")" -s /tmp -o '-c wal_level=logical' -O '-c wal_level=logical'
+  } >"$RUN/$1/upgrade.log" 2>&1 </dev/null 9>&- || fail "upgrade $1: $(tail -n 20 "$RUN/$1/upgrade.log")"
+  rm -rf "$data.old"
+  do_start "$1"
+}
+
 postgres_sql() { # NAME OPTION...
   "$(postgres_bin "$1")/psql" -XAtq -v ON_ERROR_STOP=1 -h 127.0.0.1 -p "$(port "$1")" -U postgres -d postgres "${@:2}" >/dev/null
 }

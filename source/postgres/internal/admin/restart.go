@@ -43,6 +43,7 @@ type Restarter struct {
 //
 //   - The slot is at 90. The plan's From is 100, and it is Complete: the log after From has every undelivered row.
 //   - The slot was advanced to 150. From is 150, and the rows between 100 and 150 must come from the tables.
+//   - pg_upgrade has carried the slot to a new cluster, where it is at 150. The plan is the same, but with Holes.
 //   - The slot is gone or invalidated. From is "", and Changes lists what Restart would do to get a new slot.
 //
 // Holes is set if rows may be missing elsewhere too, as when a table was outside the publication for a while.
@@ -58,7 +59,7 @@ func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool)
 	}
 
 	if useLog {
-		if err := rejectMisnamedPublication(ctx, db, state, lost); err != nil {
+		if err := r.rejectMisnamedPublication(ctx, db, state, lost); err != nil {
 			return plan, err
 		}
 	}
@@ -76,6 +77,11 @@ func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool)
 	p := r.Provision.On(db)
 	plan = describeRestart(p, state)
 	plan.Holes = hasInterruptedTenant(lost)
+	if state.hasReadableSlot() {
+		if plan.Discarded, err = r.unreadLog(ctx, state, lost); err != nil {
+			return database.Restart{}, err
+		}
+	}
 	return plan, checkRestart(ctx, p, state)
 }
 
@@ -152,12 +158,13 @@ type serverObjects struct {
 	pub  *catalog.Publication
 }
 
+func (o serverObjects) hasReadableSlot() bool {
+	return o.slot != nil && !o.slot.Invalidated && o.slot.Confirmed != 0
+}
+
 // canStream reports whether the slot and the publication can stream tables from now on.
 func (o serverObjects) canStream(tables []pgsql.Table) bool {
-	if o.slot == nil || o.pub == nil {
-		return false
-	}
-	return !o.slot.Invalidated && o.slot.Confirmed != 0 && len(o.pub.Repairs(tables)) == 0
+	return o.hasReadableSlot() && o.pub != nil && len(o.pub.Repairs(tables)) == 0
 }
 
 // inspectRestart reads the slot and the publication. It refuses a restart that would take another application's slot,
@@ -287,7 +294,7 @@ func hasInterruptedTenant(at source.Position) bool {
 
 // rejectMisnamedPublication fails if the lost position's publication still exists, but the settings name another. The
 // position may then be unusable only because of that setting, and a usable slot would be replaced.
-func rejectMisnamedPublication(ctx context.Context, db *catalog.Conn, state serverObjects, lost source.Position) error {
+func (r *Restarter) rejectMisnamedPublication(ctx context.Context, db *catalog.Conn, state serverObjects, lost source.Position) error {
 	if state.slot == nil || state.slot.Invalidated {
 		return nil
 	}
@@ -302,14 +309,22 @@ func rejectMisnamedPublication(ctx context.Context, db *catalog.Conn, state serv
 	if name == "" || name == db.Publication {
 		return nil
 	}
+	c, err := r.Dialer.BorrowBoth(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if c.Repl.Identity.System != old.System { // the OID is another cluster's
+		return nil
+	}
 	return fault.New(fault.CodeConfig, fault.ExitConfig, nil,
 		fmt.Sprintf("the checkpoint belongs to publication %q, but the settings name %q", name, db.Publication),
 		fault.Detail("Nothing was changed."),
 		fault.Do("Set %s.", cmdline.Setting("OUTBOXD_POSTGRES_PUBLICATION", name)))
 }
 
-// planFromSlot proposes a position in a readable slot. It returns an empty plan if the slot or the publication is not
-// the one that lost belongs to.
+// planFromSlot proposes a position in a readable slot. It returns an empty plan if the slot is not the one that lost
+// belongs to.
 func (r *Restarter) planFromSlot(ctx context.Context, state serverObjects, lost source.Position) (plan database.Restart, err error) {
 	c, err := r.Dialer.ForScan().ConnectBoth(ctx)
 	if err != nil {
@@ -332,15 +347,14 @@ func (r *Restarter) planFromSlot(ctx context.Context, state serverObjects, lost 
 		return plan, nil
 	case err != nil:
 		return plan, err
-	case !resume.InSameSlot(old, from):
-		return plan, nil
 	default:
+		old, err = followUpgrade(ctx, c, state.slot, old)
+		if err != nil || !resume.InSameSlot(old, from) {
+			return plan, err
+		}
 		from, plan, err = r.continueFrom(ctx, v, state, old, from)
 		if err != nil {
 			return database.Restart{}, err
-		}
-		if from.LSN == 0 { // the publication was recreated
-			return database.Restart{}, nil
 		}
 	}
 
@@ -354,8 +368,7 @@ func (r *Restarter) planFromSlot(ctx context.Context, state serverObjects, lost 
 }
 
 // continueFrom returns the position in the existing slot that replaces old, and a plan with Complete and Holes set.
-// fresh is a position that describes the server as it is now, and lacks an LSN. If the publication was recreated since
-// old, the slot cannot continue, and fresh is returned as it is, with an LSN of 0.
+// fresh is a position that describes the server as it is now, and lacks an LSN.
 func (r *Restarter) continueFrom(
 	ctx context.Context,
 	v validate.Validator,
@@ -369,12 +382,9 @@ func (r *Restarter) continueFrom(
 	if err != nil && !publicationLost {
 		return fresh, plan, err
 	}
-	if old.Publication != state.pub.OID { // it was recreated
-		return fresh, plan, err // nil or CodePublicationLost
-	}
 
-	// The log has holes if the publication omitted rows, or if a partition was attached with rows. It may also have
-	// them for an added table, because it is unknown since when that has been in the publication. A marked
+	// The log has holes if the publication omitted rows or was recreated, or if a partition was attached with rows. It
+	// may also have them for an added table, because it is unknown since when that has been in the publication. A marked
 	// position says that it lacks values.
 	added := pgsql.Except(r.Tables.All(), covered)
 	attachedWithRows, attached, err := bypass.FindAttached(ctx, v.DB, old, covered)

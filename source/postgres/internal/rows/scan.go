@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5/pgconn"
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
@@ -55,8 +56,15 @@ func (r *Reader) ScanLog(ctx context.Context, from source.Position, logEnd strin
 	if err != nil {
 		return err
 	}
+	return scanFrom(ctx, r.openScan, from, end, take)
+}
+
+// A scanOpener starts a stream that confirms nothing. It returns nil if from is at or after end.
+type scanOpener func(ctx context.Context, from source.Position, end pglogrepl.LSN) (*replconn.Stream, error)
+
+func scanFrom(ctx context.Context, open scanOpener, from source.Position, end pglogrepl.LSN, take func([]source.Row) error) error {
 	for {
-		stream, err := r.openScan(ctx, from, end)
+		stream, err := open(ctx, from, end)
 		if err != nil {
 			return err
 		}
@@ -71,10 +79,9 @@ func (r *Reader) ScanLog(ctx context.Context, from source.Position, logEnd strin
 	}
 }
 
-// openScan validates from and starts a stream that confirms nothing. It returns nil if from is at or after end.
+// openScan is the scanOpener that validates from.
 func (r *Reader) openScan(ctx context.Context, from source.Position, end pglogrepl.LSN) (*replconn.Stream, error) {
-	d := r.Dialer.ForScan()
-	c, err := d.ConnectBoth(ctx)
+	c, err := r.Dialer.ForScan().ConnectBoth(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -93,20 +100,78 @@ func (r *Reader) openScan(ctx context.Context, from source.Position, end pglogre
 		return nil, nil
 	}
 
-	if err := requestFlush(ctx, c.DB, end); err != nil {
+	stream, slot, err := r.startScan(ctx, c, pos, end)
+	if err != nil {
 		return nil, err
+	}
+	if err := requireScanStart(ctx, c.DB, stream, slot, pos.LSN); err != nil {
+		closeScan(ctx, stream)
+		return nil, err
+	}
+	return stream, nil
+}
+
+// ScanUnread implements database.Postgres.
+func (r *Reader) ScanUnread(ctx context.Context, log database.UnreadLog, take func([]source.Row) error) error {
+	end, err := parseLogEnd(log.End)
+	if err != nil {
+		return err
+	}
+	followsEnd := func(row source.Row) bool { // the last batch may have such rows
+		commit, _ := pglogrepl.ParseLSN(row.Tx.ID)
+		return commit >= end
+	}
+	var takeErr error
+	err = scanFrom(ctx, r.openUnvalidatedScan, log.From, end, func(rows []source.Row) error {
+		takeErr = take(slices.DeleteFunc(rows, followsEnd))
+		return takeErr
+	})
+	if takeErr == nil && cannotDecode(err) {
+		return nil
+	}
+	return err
+}
+
+// openUnvalidatedScan is the scanOpener for a position that may be unusable.
+func (r *Reader) openUnvalidatedScan(ctx context.Context, from source.Position, end pglogrepl.LSN) (*replconn.Stream, error) {
+	pos, err := position.Parse(from)
+	if err != nil || pos.LSN >= end {
+		return nil, err
+	}
+	c, err := r.Dialer.ForScan().ConnectBoth(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	stream, _, err := r.startScan(ctx, c, pos, end)
+	return stream, err
+}
+
+// cannotDecode reports whether a stream has ended at something in the log, and not because its connection has failed.
+func cannotDecode(err error) bool {
+	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return pgErr.SeverityUnlocalized != "FATAL"
+	}
+	return fault.As(err) != nil
+}
+
+// startScan starts a stream from pos that confirms nothing, and returns it with the name of the slot that it reads.
+func (r *Reader) startScan(ctx context.Context, c session.Conns, pos position.Position, end pglogrepl.LSN) (*replconn.Stream, string, error) {
+	d := r.Dialer.ForScan()
+	if err := requestFlush(ctx, c.DB, end); err != nil {
+		return nil, "", err
 	}
 	info, err := c.DB.DecodingInfo(ctx, r.Tables.All())
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	admit, err := r.Admit(ctx, d, c.DB, pos)
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	slot, err := chooseScanSlot(ctx, c)
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 
 	pos.Timeline = c.Repl.Identity.Timeline
@@ -129,14 +194,7 @@ func (r *Reader) openScan(ctx context.Context, from source.Position, end pglogre
 			Logger:         zap.NewNop(),
 		},
 	})
-	if err != nil {
-		return nil, err
-	}
-	if err := requireScanStart(ctx, c.DB, stream, slot, pos.LSN); err != nil {
-		closeScan(ctx, stream)
-		return nil, err
-	}
-	return stream, nil
+	return stream, slot, err
 }
 
 // requireScanStart fails unless stream begins at start. The server silently starts at the slot's position if that is
