@@ -75,9 +75,9 @@ func (e *slotEvents) fix(recoverAgain string) fault.Advice {
 	case e.count == 0:
 		return noFix
 	case len(e.keepFix.Commands()) > 0:
-		return fault.Join(e.keepFix, fault.Run("Then this command publishes the slot's events too:", recoverAgain))
+		return fault.Join(e.keepFix, fault.Run("Then run this command, which continues in the slot if that can be read to its end:", recoverAgain))
 	}
 	return fault.Join(
-		fault.Do("The slot cannot be read to its end. To lose none of its events, insert their rows again, with the same ids, from a backup or from the application's data."),
+		fault.Do("To lose none of the slot's events, insert their rows again, with the same ids, from a backup or from the application's data."),
 		fault.Run("Then run:", recoverAgain))
 }

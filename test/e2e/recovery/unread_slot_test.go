@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
@@ -49,9 +48,10 @@ func slotName(f *e2e.Fixture) string {
 	return f.QueryString("SELECT slot_name FROM pg_replication_slots WHERE database = current_database()")
 }
 
-// upgradePostgres runs pg_upgrade, which refuses a slot that has not been read to its end.
+// upgradePostgres runs pg_upgrade, which refuses a slot that has any commit after its position, even one without events.
 func upgradePostgres(f *e2e.Fixture) {
 	f.T.Helper()
+	f.CallOnSlots("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())")
 	harness.Ctl(f.T, "upgrade", f.Service)
 }
 
@@ -125,7 +125,7 @@ func TestRecoverAsksBeforeDroppingUnreadEvents(t *testing.T) {
 		f.Exec("DELETE FROM outbox WHERE id > " + last)
 
 		f.RequireRecoverRefuses(2, "decision_needed", unreadEvents, "insert their rows again")
-		e2e.RequireExit(t, f.RunProcess(2, "recover", "--since", "1d", "--yes"), 2, unreadEvents)
+		e2e.RequireExit(t, f.RunProcess(2, "recover", "--since", "1d", "--yes"), 2, "decision_needed", unreadEvents)
 		f.Exec("INSERT INTO outbox SELECT * FROM backup")
 		f.RecoverJSON(0, map[string]int{"fromTable": 10})
 		requireContinues(f, nil)
@@ -152,7 +152,7 @@ func TestRecoverAsksBeforeDroppingUnreadEvents(t *testing.T) {
 		e2e.RequireExit(t, p, 2, "decision_needed", unreadEvents)
 		steps := f.CommandsOf(p)
 		f.Paste(steps[0])
-		f.FollowRecovery(strings.TrimSuffix(steps[1], " --yes"))
+		f.FollowRecovery(steps[1])
 		requireContinues(f, events)
 	})
 }
