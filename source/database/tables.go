@@ -28,6 +28,9 @@ type TableReader interface {
 	// It never scans the table, and returns an *UnindexedError instead, even if there are no ids. It returns no rows if a
 	// migration has removed one of the columns or converted it, so that equal values may have another text.
 	Reread(ctx context.Context, t *source.Table, ids [][]byte) ([]source.Row, error)
+	// IDIndex prepares listings of a table's ids. ok is false if those would scan the table, if the user lacks a privilege,
+	// or if the log may omit some of its rows by design, and the rows do not show which.
+	IDIndex(ctx context.Context, query IDQuery) (_ IDIndex, ok bool, _ error)
 
 	// NewestRows returns the newest row of each non-empty table, without scanning it. Each row has a placeholder Tx
 	// without a commit time.

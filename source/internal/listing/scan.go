@@ -37,3 +37,28 @@ func ScanFunc(
 		return take(&row)
 	}
 }
+
+// ColumnsAt returns the columns of a table that have the given indexes.
+func ColumnsAt(t *source.Table, indexes []int) []source.Column {
+	columns := make([]source.Column, len(indexes))
+	for i, index := range indexes {
+		columns[i] = t.Columns[index]
+	}
+	return columns
+}
+
+// VisitColumns is ScanFunc for a whole result without creation times. visit gets each row with its index.
+func VisitColumns(t *source.Table, columns []int, decode snapshot.Decoder, result [][][]byte, visit func(int, *source.Row)) error {
+	next := 0
+	add := ScanFunc(t, columns, decode, time.Time.UTC, func(row *database.Listed) error {
+		visit(next, &row.Row)
+		next++
+		return nil
+	})
+	for _, values := range result {
+		if err := add(values, time.Time{}); err != nil {
+			return err
+		}
+	}
+	return nil
+}

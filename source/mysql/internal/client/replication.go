@@ -99,6 +99,15 @@ func (q *Session) OmitsReplicated(ctx context.Context, tables []sqltext.TableNam
 	return r.Running, err
 }
 
+// MayOmitReplicated is OmitsReplicated for a table that the server may also have received earlier.
+func (q *Session) MayOmitReplicated(ctx context.Context, t sqltext.TableName) (bool, error) {
+	if v := q.Server(); v.logsUpdates || v.Cluster.GaleraUUID != "" {
+		return !v.logsUpdates, nil
+	}
+	r, err := q.Replication(ctx, []sqltext.TableName{t})
+	return r.Running || r.Stopped, err
+}
+
 func (q *Session) mysqlChannels(ctx context.Context) ([]channel, error) {
 	rows, err := q.showReplication(ctx, "SHOW REPLICA STATUS", "SHOW SLAVE STATUS")
 	if err != nil {

@@ -23,35 +23,59 @@ func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) ([]s
 	}
 	defer q.Disconnect()
 	name := sqltext.TableName(t.TableName)
-	indexes, err := q.Indexes(ctx, name)
+	index, err := indexOn(ctx, q, name, t.Columns[0].Name)
 	if err != nil {
 		return nil, err
 	}
-	index := slices.IndexFunc(indexes, func(i client.Index) bool { return i.WholeColumns && i.Columns[0] == t.Columns[0].Name })
-	if index < 0 {
+	if index == "" {
 		return nil, &database.UnindexedError{CreateIndex: fmt.Sprintf("CREATE INDEX by_event_id ON %s (%s);", name, sqltext.QuoteName(t.Columns[0].Name))}
 	}
 	if len(ids) == 0 {
 		return nil, nil
 	}
+	columns, err := currentColumns(ctx, q, name, t.Columns)
+	if columns == nil {
+		return nil, err
+	}
+	values, err := readAlong(ctx, q, name, index, columns, fmt.Sprintf("%s LIMIT %d", table.Outbox{ID: columns[0]}.IDIn(ids), len(ids)))
+	if err != nil {
+		return nil, err
+	}
+	return listing.Rows(t, nil, values)
+}
+
+// indexOn returns the name of an index that begins with a column, or "".
+func indexOn(ctx context.Context, q *client.Session, name sqltext.TableName, column string) (string, error) {
+	indexes, err := q.Indexes(ctx, name)
+	if i := slices.IndexFunc(indexes, func(i client.Index) bool { return i.WholeColumns && i.Columns[0] == column }); i >= 0 {
+		return indexes[i].Name, nil
+	}
+	return "", err
+}
+
+// currentColumns returns the definitions of some columns, or nil if one has been removed or converted.
+func currentColumns(ctx context.Context, q *client.Session, name sqltext.TableName, wanted []source.Column) (columns []binlog.ColumnDefinition, _ error) {
 	current, err := q.Columns(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	var columns []binlog.ColumnDefinition
-	for _, c := range t.Columns {
+	for _, c := range wanted {
 		i := slices.IndexFunc(current, func(d binlog.ColumnDefinition) bool { return d.Name == c.Name && d.Kind() == c.Kind })
 		if i < 0 {
 			return nil, nil
 		}
 		columns = append(columns, current[i])
 	}
+	return columns, nil
+}
 
+// readAlong returns some columns of the rows that an index finds, with nil for NULL. rest is the query after WHERE.
+func readAlong(ctx context.Context, q *client.Session, name sqltext.TableName, index string, columns []binlog.ColumnDefinition, rest string) ([][][]byte, error) {
 	// Unlike QueryRows, Query leaves the session reusable. MariaDB ignores the hint.
-	result, err := q.Query(ctx, fmt.Sprintf("SELECT /*+ SET_VAR(lock_wait_timeout = 1) */ %s FROM %s FORCE INDEX (%s) WHERE %s LIMIT %d",
-		strings.Join(asText(columns), ", "), name, sqltext.QuoteName(indexes[index].Name), table.Outbox{ID: columns[0]}.IDIn(ids), len(ids)))
+	result, err := q.Query(ctx, fmt.Sprintf("SELECT /*+ SET_VAR(lock_wait_timeout = 1) */ %s FROM %s FORCE INDEX (%s) WHERE %s",
+		strings.Join(asText(columns), ", "), name, sqltext.QuoteName(index), rest))
 	if err != nil {
-		return nil, fmt.Errorf("read rows of %s: %w", t, err)
+		return nil, fmt.Errorf("read rows of %s: %w", name, err)
 	}
 	values := make([][][]byte, result.RowNumber())
 	for i := range values {
@@ -62,5 +86,5 @@ func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) ([]s
 			}
 		}
 	}
-	return listing.Rows(t, nil, values)
+	return values, nil
 }

@@ -12,25 +12,43 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/database"
 	"github.com/outboxd/outboxd/source/internal/listing"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// rereadableSQL returns whether a table is partitioned, and whether an index begins with the first of some columns. It
-// returns no row unless the role may read them all. Streaming needs no such privilege, and each refusal would be a line
-// in the server's log.
-const rereadableSQL = `
-	SELECT c.relkind = 'p', EXISTS (
-	  SELECT FROM pg_index i
-	  JOIN pg_opclass o ON o.oid = i.indclass[0]
-	  JOIN pg_am m ON m.oid = o.opcmethod
-	  WHERE i.indrelid = c.oid AND i.indkey[0] = id.attnum AND i.indcollation[0] = id.attcollation
-	    AND i.indisvalid AND i.indpred IS NULL AND m.amname IN ('btree', 'hash'))
+// tableAccess says how the rows of a table can be found by a column.
+type tableAccess struct {
+	partitioned bool
+	indexed     bool // an index begins with the column
+	ordered     bool // that is a B-tree, and no partition is foreign
+}
+
+// lookUpAccess returns the access by the first of some columns. The error is pgx.ErrNoRows unless the role may read them
+// all. Streaming needs no such privilege, and each refusal would be a line in the server's log.
+func lookUpAccess(ctx context.Context, db *catalog.Conn, t *source.Table, columns []string) (a tableAccess, _ error) {
+	err := db.QueryRow(ctx, accessSQL, t.Schema, t.Name, columns).Scan(&a.partitioned, &a.indexed, &a.ordered)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return a, err
+	}
+	return a, client.Wrap(err, "look up table %s", t)
+}
+
+const accessSQL = `
+	SELECT c.relkind = 'p', methods && '{btree,hash}', methods && '{btree}' AND (c.relkind <> 'p' OR NOT EXISTS (
+	  WITH RECURSIVE tree(oid) AS (SELECT c.oid UNION SELECT inhrelid FROM pg_inherits JOIN tree ON inhparent = tree.oid)
+	  SELECT FROM tree JOIN pg_foreign_table ON ftrelid = tree.oid))
 	FROM pg_class c
 	JOIN pg_namespace n ON n.oid = c.relnamespace
 	JOIN pg_attribute id ON id.attrelid = c.oid AND id.attname = ($3::text[])[1]
+	CROSS JOIN LATERAL (SELECT ARRAY(
+	  SELECT m.amname::text FROM pg_index i
+	  JOIN pg_opclass o ON o.oid = i.indclass[0]
+	  JOIN pg_am m ON m.oid = o.opcmethod
+	  WHERE i.indrelid = c.oid AND i.indkey[0] = id.attnum AND i.indcollation[0] = id.attcollation
+	    AND i.indisvalid AND i.indpred IS NULL)) x(methods)
 	WHERE n.nspname = $1 AND c.relname = $2
 	  AND has_schema_privilege(n.oid, 'USAGE') AND NOT row_security_active(c.oid)
 	  AND cardinality($3::text[]) = (
@@ -48,28 +66,25 @@ func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) (row
 		return nil, err
 	}
 	defer db.Close()
-	var names, idTexts []string
-	for _, c := range t.Columns {
-		names = append(names, c.Name)
-	}
+	names := columnNames(t.Columns)
+	var idTexts []string
 	for _, id := range ids {
 		idTexts = append(idTexts, table.IDText(t.Columns[0], id))
 	}
 	name := pgsql.Table(t.TableName)
-	var partitioned, indexed bool
-	err = db.QueryRow(ctx, rereadableSQL, t.Schema, t.Name, names).Scan(&partitioned, &indexed)
+	access, err := lookUpAccess(ctx, db, t, names)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 		return nil, nil
 	case err != nil:
-		return nil, client.Wrap(err, "look up table %s", t)
-	case !indexed:
-		return nil, &database.UnindexedError{CreateIndex: pgsql.CreateIndex(name, partitioned, names[0])}
+		return nil, err
+	case !access.indexed:
+		return nil, &database.UnindexedError{CreateIndex: pgsql.CreateIndex(name, access.partitioned, names[0])}
 	case len(ids) == 0:
 		return nil, nil
 	}
 	from := name.String()
-	if !partitioned {
+	if !access.partitioned {
 		from = "ONLY " + from
 	}
 
@@ -86,4 +101,11 @@ func (r *Reader) Reread(ctx context.Context, t *source.Table, ids [][]byte) (row
 		}
 	}
 	return listing.Rows(t, pgoutput.DecodeText, result.Rows)
+}
+
+func columnNames(columns []source.Column) (names []string) {
+	for _, c := range columns {
+		names = append(names, c.Name)
+	}
+	return names
 }
