@@ -156,7 +156,7 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 	if p.json && len(bounds.Fix) > 0 {
 		p.log.Warn("the consent covers more rows than were found missing", zap.Stringer("bounds", bounds))
 	}
-	return cmp.Or(err, p.printResult(summary, text+display.Format(bounds.Fix)), purge.MissingError(results))
+	return cmp.Or(err, p.printResult(summary, text+display.Format(bounds.Fix)), purge.MissingError(results), purge.UnloggedError(results))
 }
 
 // confirmPurge shows what the operator should know, and then asks. With --yes, the purge itself shows the same.

@@ -69,8 +69,12 @@ type Connector struct {
 	warnings *kafkaWarnings
 	sampler  *alteration.Sampler // nil if the log shows which rows are altered
 	missing  *missingWatch
+	unlogged *evidence.UnloggedWatch
 	workers  *workers           // nil unless rows are marked or purged
 	recall   checkpointVerifier // columnCheck.checkpoint
+
+	positions database.Positions     // of the engine's source
+	tables    func() []*source.Table // as it has validated them
 
 	judged bool // the position has passed the last inspection; only for inspect
 }
@@ -153,9 +157,16 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	if err != nil {
 		return nil, err
 	}
+	ids, err := p.NewIDTables(log)
+	if err != nil {
+		return nil, err
+	}
 	conn.engine = pipeline.New(cfg)
+	conn.positions, conn.tables = db, cfg.Validated
+	conn.unlogged = conn.engine.WatchUnlogged(ids, conn.isPublishing)
 	if conn.workers != nil && conn.workers.purger != nil {
 		conn.workers.purger.NotePurged = conn.engine.NotePurged
+		conn.workers.purger.Suspect = conn.unlogged.Suspect
 	}
 	return conn, nil
 }
@@ -201,10 +212,8 @@ func (conn *Connector) streamOptions(watcher *alteration.Watcher) database.Strea
 	if !c.IgnoresUpdates() && (c.LogShowsUpdates() || !c.Source.MySQL()) {
 		o.Updates = watcher
 	}
-	if c.Maintenance.HasWorker() {
-		// A proof waits for a checkpoint at the log's end, which would otherwise take a minute while no outbox rows arrive.
-		o.Awaited = func() bool { return conn.workers.feed.Awaited() }
-	}
+	// These wait for a position at the log's end, which would otherwise take a minute while no outbox rows arrive.
+	o.Awaited = func() bool { return conn.unlogged.Awaited() || (conn.workers != nil && conn.workers.feed.Awaited()) }
 	return o
 }
 
@@ -271,6 +280,7 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 	if p.PublishesToKafka() {
 		watchers.Go(func() { conn.missing.run(watching) })
 	}
+	watchers.Go(func() { conn.watchUnlogged(watching) })
 	if conn.sampler != nil {
 		watchers.Go(func() { conn.sampler.Run(watching) })
 	}

@@ -29,6 +29,9 @@ type tallyKeeper struct {
 	// generation changes when the tally is replaced. A baseline is counted between needsBaseline and setBaseline, and
 	// is discarded if the generation has changed meanwhile.
 	generation int
+	// stream changes with generation, and when a stream is opened. Until then, each tally grows out of the one before.
+	stream  int
+	resumed tally.Tally // at the beginning of the stream
 }
 
 // tallyPoint is the tally of the rows before a position.
@@ -43,6 +46,7 @@ func (k *tallyKeeper) reset(pos source.Position, t tally.Tally) {
 	defer k.mu.Unlock()
 	k.points = []tallyPoint{{pos, t}}
 	k.generation++
+	k.stream++
 }
 
 // makePartial replaces every tally by an empty, partial one. It is for when some of the counted rows will never be
@@ -51,6 +55,8 @@ func (k *tallyKeeper) makePartial() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.generation++
+	k.stream++
+	k.resumed = tally.Tally{Partial: true}
 	k.changeAllLocked(func(t *tally.Tally) { *t = tally.Tally{Partial: true} })
 }
 
@@ -113,16 +119,31 @@ func (k *tallyKeeper) resume(pos source.Position) {
 	k.counter = tally.NewCounter(t, k.columns)
 	k.points = k.points[:k.pointsBeforeLocked(pos)] // the later positions will be read again
 	k.points = append(k.points, tallyPoint{pos, t})
+	k.stream++
+	k.resumed = t
 }
 
-// latest returns the last position that the reader has reached.
-func (k *tallyKeeper) latest() source.Position {
+// atResume returns the tally with which the stream began.
+func (k *tallyKeeper) atResume() *tally.Tally {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return new(k.resumed)
+}
+
+// last returns the last point that the reader has reached, and the number of its stream.
+func (k *tallyKeeper) last() (_ tallyPoint, stream int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if len(k.points) == 0 {
-		return ""
+		return tallyPoint{}, k.stream
 	}
-	return k.points[len(k.points)-1].pos
+	return k.points[len(k.points)-1], k.stream
+}
+
+// latest returns the position of the last point.
+func (k *tallyKeeper) latest() source.Position {
+	at, _ := k.last()
+	return at.pos
 }
 
 // jump records that no row was read between two positions.

@@ -70,6 +70,17 @@ func Purge(ctx context.Context, p *wiring.Parts, o PurgeOptions, log *zap.Logger
 	if filterErr != nil { // a survey would find the omitted rows missing
 		connector.Open = func(context.Context) (database.Maintenance, error) { return nil, filterErr }
 	}
+	ids, err := p.NewIDTables(log)
+	if err != nil {
+		return nil, err
+	}
+	connector.FindsUnlogged = func(ctx context.Context, t *source.Table, suspects []int64) bool {
+		found, err := prover.FindsUnlogged(ctx, ids, t, suspects)
+		if err != nil {
+			log.Debug("cannot tell whether the log lacks the rows that are kept as unlogged", zap.Stringer("table", t), zap.Error(err))
+		}
+		return found
+	}
 	comparer.Thorough = true
 	if o.Warned {
 		comparer.RuledOut = nil

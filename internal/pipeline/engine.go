@@ -192,6 +192,11 @@ func (e *Engine) Drop(ctx context.Context, id string, onFinish func(n int, err e
 // describes.
 func (e *Engine) Alter(table string, ids [][]byte) { e.status.recorder.Alter(table, ids) }
 
+// WatchUnlogged is [evidence.NewUnloggedWatch] for the engine's recorder.
+func (e *Engine) WatchUnlogged(ids *evidence.IDTables, publishing func() bool) *evidence.UnloggedWatch {
+	return evidence.NewUnloggedWatch(ids, e.status.recorder, publishing)
+}
+
 // Ledger is [evidence.Recorder.Ledger].
 func (e *Engine) Ledger() *evidence.State { return e.status.recorder.Ledger() }
 

@@ -122,3 +122,27 @@ func CountedColumns(c *config.Config) evidence.ColumnsFunc {
 		}
 	}
 }
+
+// IDQuery returns the function for evidence.IDTables.Query.
+//
+// An application does not update what identifies an event or says where it goes. A filter on any other column, such as a
+// status, may select a row only after the log has shown it. So may any filter if the operator has said that rows change.
+func IDQuery(c *config.Config) func(*source.Table) (database.IDQuery, bool) {
+	return func(t *source.Table) (database.IDQuery, bool) {
+		mapping, err := Describe(c, t)
+		if err != nil || t.Column(mapping.RowID) < 0 {
+			return database.IDQuery{}, false
+		}
+		query := database.IDQuery{Table: t, Columns: []int{t.Column(mapping.RowID)}}
+		if !c.IgnoresUpdates() {
+			fixed := []string{mapping.RowID, mapping.AggregateType, mapping.AggregateID, mapping.EventType}
+			query.Fixed = slices.DeleteFunc(fixed, func(name string) bool { return t.Column(name) < 0 })
+		}
+		if mapping.Filter == "" {
+			return query, true
+		}
+		event, _ := c.EventOf(t.Schema, t.Name)
+		query.Columns = append(query.Columns, t.Column(event.Filter.By))
+		return query, slices.Contains(query.Fixed, event.Filter.By)
+	}
+}

@@ -132,6 +132,15 @@ func (p *Parts) NewEngineTables(log *zap.Logger) (*evidence.Tables, error) {
 	return tables, nil
 }
 
+// NewIDTables returns the reader of a search for rows that the log lacks. It does not connect.
+func (p *Parts) NewIDTables(log *zap.Logger) (*evidence.IDTables, error) {
+	tables, err := p.NewEngineTables(log)
+	if err != nil {
+		return nil, err
+	}
+	return &evidence.IDTables{DB: tables.DB, Counted: tables.Counted, Query: routing.IDQuery(p.Config), Selects: tables.Selects}, nil
+}
+
 // Bypassed returns the tables with rows that never passed through the log; see evidence.Tables.Bypassed.
 func (p *Parts) Bypassed(ctx context.Context, at checkpoint.Checkpoint, log *zap.Logger) ([]string, error) {
 	tables, err := p.NewEngineTables(log)

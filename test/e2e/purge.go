@@ -23,6 +23,7 @@ type PurgeResult struct {
 	Kept       RowCounts
 	Undated    struct{ Rows int }
 	Note       string
+	Unlogged   bool `json:"-"` // the command has failed because the log lacks rows
 	Partitions []struct {
 		Name, Reason string
 		Dropped      bool
@@ -107,7 +108,7 @@ func (f *Fixture) WaitRows(want RowCounts) {
 func PurgeExit(kept RowCounts) int { return min(kept["missing"], 1) }
 
 // Purge purges the rows that are older than a day, unless flags say otherwise. The command must fail if, and only if, it
-// keeps missing rows.
+// keeps missing rows or reports unlogged ones.
 func (f *Fixture) Purge(flags ...string) PurgeResult {
 	f.T.Helper()
 	p := harness.Start(f.T, f.CommandWithArgs(append([]string{"purge", "--older-than", "1d", "--yes", "--json"}, flags...)...))
@@ -119,7 +120,11 @@ func (f *Fixture) Purge(flags ...string) PurgeResult {
 	if err := json.Unmarshal([]byte(p.Stdout()), &result); err != nil || !result.Complete || len(result.Tables) != 1 {
 		f.T.Fatalf("purge printed %q: %v\n%s", p.Stdout(), err, p.Log())
 	}
-	if want := PurgeExit(result.Tables[0].Kept); exit != want {
+	want := PurgeExit(result.Tables[0].Kept)
+	if strings.Contains(p.Log(), "without passing through the log") {
+		result.Tables[0].Unlogged, want = true, 1
+	}
+	if exit != want {
 		f.T.Errorf("purge %v: exit code %d, want %d\n%s", flags, exit, want, p.Stdout()+p.Log())
 	}
 	return result.Tables[0]

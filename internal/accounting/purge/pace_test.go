@@ -193,12 +193,12 @@ type tenants struct {
 func (s *tenants) Tables() []database.MaintainedTable                   { return s.tables }
 func (s *tenants) Reopen(context.Context) (database.Maintenance, error) { return s, nil }
 
-type tenant struct {
+type tenantTable struct {
 	*fakeDB
 	name string
 }
 
-func (t tenant) Table() *source.Table { return &source.Table{Name: t.name} }
+func (t tenantTable) Table() *source.Table { return &source.Table{Name: t.name} }
 
 func TestPassesOverManyTablesShareOneWindowAndTakeTurns(t *testing.T) {
 	t.Parallel()
@@ -211,7 +211,7 @@ func TestPassesOverManyTablesShareOneWindowAndTakeTurns(t *testing.T) {
 				row.proven, db.announced = true, true
 			}
 			db.deleteTime = time.Microsecond
-			session.tables = append(session.tables, tenant{db, strconv.Itoa(i)})
+			session.tables = append(session.tables, tenantTable{db, strconv.Itoa(i)})
 		}
 		c, largestPass := session.connector(), 0
 		c.Compare = nil

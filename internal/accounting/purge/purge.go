@@ -45,6 +45,8 @@ type Connector struct {
 	BeginProof func(ctx context.Context) (ProveFunc, error)
 	// Stored is evidence.Prover.Stored. A Worker does not use it.
 	Stored func(ctx context.Context) (Proof, error)
+	// FindsUnlogged is evidence.Prover.FindsUnlogged, and false in doubt. A Worker does not use it.
+	FindsUnlogged func(ctx context.Context, t *source.Table, ids []int64) bool
 	// Compare compares delivered rows with their records.
 	Compare maintenance.CompareFunc
 	Offsets Offsets
@@ -101,6 +103,7 @@ type Proof interface {
 	HasOtherSettings(*source.Table) bool
 	OtherSettings(*source.Table) evidence.Mismatch
 	Covers(table string) bool
+	HasUnlogged(table string) bool
 	Recorded(table string) bool
 	Obstacle(table string) string
 	CheckMapping(*source.Table) error

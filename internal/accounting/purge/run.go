@@ -56,6 +56,7 @@ type TableResult struct {
 	Offers []evidence.Offer `json:"-"`
 
 	hasMissing       bool             // see isMissing
+	hasUnlogged      bool             // the log certainly lacks some rows
 	otherLosses      []evidence.Offer // those of Offers for which no old row was kept
 	alteredOnPurpose bool
 }
@@ -132,6 +133,7 @@ func Run(ctx context.Context, c Connector, o Options) ([]*TableResult, error) {
 	if err := r.ensureValidated(ctx); err != nil {
 		return results, err
 	}
+	r.reportUnlogged(ctx)
 	return results, r.reportOtherLosses(ctx)
 }
 
@@ -153,6 +155,7 @@ type run struct {
 type target struct {
 	*table
 	result      TableResult
+	suspects    suspectedIDs
 	listedAhead *listedWindow // set by listAhead, until it is purged
 }
 
@@ -346,6 +349,7 @@ func (r *run) deletable(ctx context.Context, t *target, proof Proof, rows []data
 			delivered = append(delivered, *row)
 		default:
 			kept[reason]++
+			t.suspects.note(reason, row)
 		}
 	}
 	objections, err := r.keeper.objections(ctx, proof, t.table, delivered)

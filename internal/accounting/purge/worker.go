@@ -45,7 +45,9 @@ type Worker struct {
 	IsTenant func(table string) bool
 	// NotePurged is evidence.Recorder.NotePurged. It may be nil.
 	NotePurged func(table *source.Table, after, before *database.Candidate)
-	Remember   maintenance.RememberFunc // may be nil
+	// Suspect is evidence.UnloggedWatch.Suspect. It may be nil.
+	Suspect  func(table string, ids []int64)
+	Remember maintenance.RememberFunc // may be nil
 
 	connector Connector
 	age       time.Duration
@@ -232,12 +234,17 @@ func (w *Worker) deletable(ctx context.Context, t *table, part []database.Candid
 		return nil, nil, err
 	}
 	rows, kept := make([]database.Candidate, 0, len(part)), Counts{}
+	var suspects suspectedIDs
 	for i := range part {
 		if reason := reasonToKeep(proof.VerdictFor(t.Table(), &part[i]), &part[i]); reason != "" {
 			kept[reason]++
+			suspects.note(reason, &part[i])
 		} else {
 			rows = append(rows, part[i])
 		}
+	}
+	if len(suspects) > 0 && w.Suspect != nil {
+		w.Suspect(t.name, suspects)
 	}
 	objections, err := w.keeper.objections(ctx, proof, t, rows)
 	if err != nil {

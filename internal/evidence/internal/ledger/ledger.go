@@ -275,15 +275,16 @@ func (l *Ledger) Exclude(table string, kind Kind, reason string, rows source.Row
 	t := l.EnsureTable(table)
 	rows.Count = 0 // it is not stored
 
-	// A reason is usually just text for people, and is not compared. But these two each mark a special kind of Gap,
+	// A reason is usually just text for people, and is not compared. But these three each mark a special kind of Gap,
 	// which an ordinary one cannot stand in for; see suspectedReason.
 	suspected := reason == suspectedReason
+	confirmed := reason == confirmedReason
 	child := reason == childReason
 	equal := func(e Exclusion) bool {
 		if e.Kind != kind || e.Accepted { // an operator who accepted an earlier exclusion has not accepted this one
 			return false
 		}
-		sameCause := e.isSuspected() == suspected && e.isChild() == child
+		sameCause := e.isSuspected() == suspected && e.isChild() == child && (e.isConfirmedBypass() || !confirmed)
 		return sameCause && reflect.DeepEqual(e.Rows, rows)
 	}
 	if slices.ContainsFunc(t.Exclusions, equal) {

@@ -55,6 +55,11 @@ func (l *Ledger) Unpublished() Unpublished {
 	return Unpublished{Tables: l.tablesWith(Exclusion.isConfirmedBypass), Children: l.tablesWith(Exclusion.isChild)}
 }
 
+// AddUnlogged records a known loss: some of these rows have certainly reached the table without being logged.
+func (l *Ledger) AddUnlogged(table string, rows source.RowSet) {
+	l.Exclude(table, Gap, confirmedReason, rows)
+}
+
 // isSuspected reports whether e is a gap in which no loss is confirmed. Like the two methods below, it considers only
 // open gaps: those that no recovery has examined.
 func (e Exclusion) isSuspected() bool {
