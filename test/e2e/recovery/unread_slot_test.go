@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
@@ -34,7 +35,7 @@ func deliverAndDelete(f *e2e.Fixture, n int) []checker.Event {
 // once and in order.
 func requireContinues(f *e2e.Fixture, earlier []checker.Event) {
 	f.T.Helper()
-	all := append(earlier, e2e.Without(f.CommittedEvents(), earlier)...)
+	all := slices.Concat(earlier, e2e.Without(f.CommittedEvents(), earlier))
 	p := f.StartActive()
 	f.Commit(5)
 	all = append(all, e2e.Without(f.CommittedEvents(), all)...)

@@ -300,7 +300,7 @@ func (r *Restarter) rejectMisnamedPublication(ctx context.Context, db *catalog.C
 	}
 	old, parseErr := position.Parse(snapshot.KnownPosition(lost))
 	if parseErr != nil || old.Database != db.Database() || old.Slot != db.Slot {
-		return nil //nolint:nilerr // lost names no publication of this slot
+		return nil // lost names no publication of this slot
 	}
 	name, _, err := db.PublicationByOID(ctx, old.Publication)
 	if err != nil {
