@@ -10,6 +10,9 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
+// The fixtures have their own prefix, because a recovery of an empty table searches every topic that it could publish
+// to, and other tests delete theirs.
+
 const unreadEvents = "has unread events whose rows are gone (10)"
 
 // commitAndDelete commits n events as an application that deletes its rows does, and returns them.
@@ -59,7 +62,7 @@ func upgradePostgres(f *e2e.Fixture) {
 func newUpgradeFixture(t *testing.T) *e2e.Fixture {
 	t.Helper()
 	harness.Disposable(t, "postgres17")
-	return e2e.NewFixture(t, e2e.On("postgres17")).WithTopics()
+	return e2e.NewFixture(t, e2e.On("postgres17")).WithOwnPrefix()
 }
 
 //test:tier nightly
@@ -103,21 +106,19 @@ func TestRecoverAsksBeforeDroppingUnreadEvents(t *testing.T) {
 	t.Parallel()
 	t.Run("repair", func(t *testing.T) {
 		t.Parallel()
-		f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
+		f := e2e.NewFixture(t, e2e.On("postgres")).WithOwnPrefix()
 		events := append(deliverAndDelete(f, 20), commitAndDelete(f, 10)...)
 		f.Exec("ALTER PUBLICATION " + slotName(f) + " DROP TABLE outbox")
 
 		f.RequireRecoverRefuses(2, "decision_needed", unreadEvents)
-		steps := f.CommandsOf(f.RunProcess(2, "recover", "--yes"))
-		f.Paste(steps[0])
-		f.FollowRecovery(steps[1])
+		f.FollowRecovery("outboxd recover")
 		requireContinues(f, events)
 	})
 
 	// The application keeps its rows, and nothing else shows that these few are gone.
 	t.Run("dropped", func(t *testing.T) {
 		t.Parallel()
-		f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
+		f := e2e.NewFixture(t, e2e.On("postgres")).WithOwnPrefix()
 		f.DeliverAndStop(20)
 		last := f.QueryString("SELECT max(id)::text FROM outbox")
 		f.Commit(10)
@@ -135,7 +136,7 @@ func TestRecoverAsksBeforeDroppingUnreadEvents(t *testing.T) {
 	// An operator has created the slot on the new server before the writers resumed there.
 	t.Run("unrelated", func(t *testing.T) {
 		t.Parallel()
-		f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics().WithName()
+		f := e2e.NewFixture(t, e2e.On("postgres")).WithOwnPrefix().WithName()
 		events := deliverAndDelete(f, 20)
 		slot, sequences := slotName(f), f.QueryString("SELECT json_agg(a)::text FROM aggregates a")
 		harness.Exclusive(t, "postgres-timestamps")
@@ -149,11 +150,8 @@ func TestRecoverAsksBeforeDroppingUnreadEvents(t *testing.T) {
 		f.Set("OUTBOXD_SOURCE_URL=" + f.DB.URL("cdc"))
 		events = append(events, commitAndDelete(f, 10)...)
 
-		p := f.RunProcess(2, "recover", "--new-server", "--yes")
-		e2e.RequireExit(t, p, 2, "decision_needed", unreadEvents)
-		steps := f.CommandsOf(p)
-		f.Paste(steps[0])
-		f.FollowRecovery(steps[1])
+		e2e.RequireExit(t, f.RunProcess(2, "recover", "--new-server", "--yes"), 2, "decision_needed", unreadEvents)
+		f.FollowRecovery("outboxd recover --new-server")
 		requireContinues(f, events)
 	})
 }
