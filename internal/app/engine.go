@@ -38,9 +38,10 @@ func EngineConfig(p *wiring.Parts, store checkpoint.Store, o Options) (pipeline.
 		return pipeline.Config{}, nil, err
 	}
 
+	takeover := &wiring.Takeover{Parts: p, Store: store, IgnoreOffsets: o.Development}
 	open := o.OpenSink
 	if open == nil {
-		open, err = openSink(p, store, o)
+		open, err = openSink(p, takeover, o)
 		if err != nil {
 			return pipeline.Config{}, nil, err
 		}
@@ -82,7 +83,7 @@ func EngineConfig(p *wiring.Parts, store checkpoint.Store, o Options) (pipeline.
 		Schemas:    schemas,
 
 		OpenSink:     open,
-		Transactions: newTransactions(p.Config, store),
+		Transactions: newTransactions(p.Config, store, takeover),
 		BufferEvents: p.BufferEvents,
 		BufferBytes:  p.BufferBytes,
 

@@ -20,10 +20,10 @@ import (
 // sinkOpener is the type of pipeline.Config.OpenSink.
 type sinkOpener = func(context.Context) (sink.Sink, error)
 
-func openSink(p *wiring.Parts, store checkpoint.Store, o Options) (sinkOpener, error) {
+func openSink(p *wiring.Parts, takeover *wiring.Takeover, o Options) (sinkOpener, error) {
 	switch p.Sink {
 	case "kafka":
-		return kafkaOpener(p, store, o), nil
+		return kafkaOpener(p, takeover, o), nil
 	case "stdout":
 		output := &stdout.Output{Writer: o.Stdout}
 		return func(context.Context) (sink.Sink, error) { return stdout.New(output), nil }, nil
@@ -33,7 +33,7 @@ func openSink(p *wiring.Parts, store checkpoint.Store, o Options) (sinkOpener, e
 }
 
 // kafkaOpener returns the function that opens a Kafka sink. Its first success also logs the risky Kafka settings.
-func kafkaOpener(p *wiring.Parts, store checkpoint.Store, o Options) sinkOpener {
+func kafkaOpener(p *wiring.Parts, takeover *wiring.Takeover, o Options) sinkOpener {
 	log := o.Log.Named("kafka")
 	cfg := p.SinkConfig()
 	cfg.Limits = kafka.NewLimits() // shared, so that a reopened sink still knows what the topics reject
@@ -44,12 +44,11 @@ func kafkaOpener(p *wiring.Parts, store checkpoint.Store, o Options) sinkOpener 
 	if p.Delivery == config.ExactlyOnce {
 		// In a transaction one missing topic would block all events, so its events may go to the dead-letter topic.
 		cfg.ParkMissingTopics = true
-		cfg.Checkpoints = store.(transactionalStore)
 	}
 
 	var warn sync.Once
 	return func(ctx context.Context) (sink.Sink, error) {
-		opened, err := kafka.Open(ctx, cfg, log)
+		opened, err := takeover.Open(ctx, cfg, log)
 		if err != nil {
 			return nil, err // a nil *kafka.Sink would be a non-nil sink.Sink
 		}
@@ -64,7 +63,6 @@ func kafkaOpener(p *wiring.Parts, store checkpoint.Store, o Options) sinkOpener 
 
 // transactionalStore is the store of a checkpoint topic, which exactly-once delivery always has.
 type transactionalStore interface {
-	kafka.CheckpointReader
 	Records(checkpoint.Checkpoint) []topic.Record
 	Saved(checkpoint.Checkpoint)
 }
@@ -73,7 +71,7 @@ var _ transactionalStore = (*topic.Store)(nil)
 
 // newTransactions returns what the engine needs to commit a checkpoint in the same Kafka transaction as its events.
 // It returns nil unless delivery is exactly-once.
-func newTransactions(c *config.Config, store checkpoint.Store) *pipeline.Transactions {
+func newTransactions(c *config.Config, store checkpoint.Store, takeover *wiring.Takeover) *pipeline.Transactions {
 	if c.Delivery != config.ExactlyOnce {
 		return nil
 	}
@@ -87,7 +85,8 @@ func newTransactions(c *config.Config, store checkpoint.Store) *pipeline.Transac
 			}
 			return messages
 		},
-		Saved: checkpoints.Saved,
+		Saved:  checkpoints.Saved,
+		Losses: takeover.Losses,
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 //  3. An operator runs `outboxd purge --give-up` with the name of the incident's Offer. GiveUp records that, and the rows
 //     may be deleted. Had a recovery published them instead, Settle would have removed the incident.
 //
-// A break is given up in the same way. The note has that consent, and the breaks that purging has found itself.
+// A break is given up in the same way. The note has that consent, and the breaks that purging or a takeover has found.
 //
 // After a move to another topic or cluster, the rows of the earlier place are kept and given up in the same way. The
 // ledger has their period, so the note has only the consent. Each period, incident and break is identified by a hash,

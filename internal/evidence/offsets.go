@@ -196,14 +196,19 @@ func (s *State) Ends(ctx context.Context, today Today) Ends {
 }
 
 // NoteShort adds a break to the note for each topic that is short of its Ends. It reports whether that has changed the
-// note. It is for a caller without the lease, who cannot change the checkpoint.
-func (p *Proof) NoteShort(l *Losses, short []sink.Shortfall) (changed bool) {
+// note. It is for a caller who cannot change the checkpoint, because it lacks the lease or is still taking over.
+func (s *State) NoteShort(l *Losses, short []sink.Shortfall) (changed bool) {
 	for _, topic := range short {
-		for _, b := range p.state.breaksAt(topic, p.state.tally.Bounds) {
+		for _, b := range s.breaksAt(topic, s.tally.Bounds) {
 			changed = l.addBreak(b) || changed
 		}
 	}
 	return changed
+}
+
+// NoteShort is State.NoteShort.
+func (p *Proof) NoteShort(l *Losses, short []sink.Shortfall) (changed bool) {
+	return p.state.NoteShort(l, short)
 }
 
 // WentBack means that a recovery has found some topics short of their Ends. Each gets a break, and its ends are lowered

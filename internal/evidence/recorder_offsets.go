@@ -1,6 +1,7 @@
 package evidence
 
 import (
+	"maps"
 	"slices"
 
 	"go.uber.org/zap"
@@ -9,6 +10,8 @@ import (
 	"github.com/outboxd/outboxd/internal/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/sink"
 )
+
+const msgBreak = "the topic's offsets have gone back, so it has lost records; publishing goes on, and purging keeps the rows that have none"
 
 // End implements sink.Ends.
 func (r *Recorder) End(topic string, partition int32) int64 {
@@ -47,12 +50,39 @@ func (r *Recorder) breakLocked(batch sink.Acknowledgement, end int64) {
 	short := sink.Shortfall{Topic: batch.Topic, Watermarks: map[int32]int64{batch.Partition: batch.From}}
 	for _, b := range r.state.breaksAt(short, r.tally.readSoFar) {
 		if !slices.ContainsFunc(r.state.offsets.breaks, b.isSame) {
-			log.Error("the topic's offsets have gone back, so it has lost records; publishing goes on, and purging keeps the rows that have none")
+			log.Error(msgBreak)
 		}
 		r.state.offsets.add(b, r.cfg.Store)
 		r.newBreaks = append(r.newBreaks, b)
 	}
 	r.breaksChangedLocked()
+}
+
+// AdoptBreaks copies the open breaks of the note into a state that was just loaded, unless it has them. No later write
+// shows such a break if a transaction marker has filled the partition.
+//
+// The next Load forgets them if they are unsaved, because a recovery may have ended them by then. Otherwise the note
+// still has them.
+func (r *Recorder) AdoptBreaks(l *Losses) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	o := &r.state.offsets
+	for _, b := range l.stored.Breaks {
+		watermarks := o.stillShort(b)
+		if b.GivenUp || len(watermarks) == 0 {
+			continue
+		}
+		if !slices.ContainsFunc(o.breaks, b.isSame) {
+			r.cfg.Log.Error(msgBreak, zap.String("topic", b.Topic), zap.Stringer("fix", verifyFix))
+		}
+		adopted := b.clone()
+		maps.DeleteFunc(adopted.Short, func(partition int32, _ shortPartition) bool {
+			_, isShort := watermarks[partition]
+			return !isShort
+		})
+		o.add(adopted, r.cfg.Store)
+		r.breaksChangedLocked()
+	}
 }
 
 // breaksChangedLocked asks for a save. It does so in the background, because the sink may hold its lock.

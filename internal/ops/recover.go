@@ -187,8 +187,11 @@ func fenceProducer(ctx context.Context, p *wiring.Parts, log *zap.Logger) error 
 	}
 	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
+	store := p.NewStore(log)
+	defer store.Close() //nolint:errcheck // it was only read
 	// Opening a producer with the connector's transactional ID is what fences the previous one.
-	producer, err := kafka.Open(ctx, p.SinkConfig(), log.Named("kafka"))
+	takeover := &wiring.Takeover{Parts: p, Store: store}
+	producer, err := takeover.Open(ctx, p.SinkConfig(), log.Named("kafka"))
 	if err != nil {
 		return command.BrokersError(err)
 	}

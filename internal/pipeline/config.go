@@ -192,6 +192,9 @@ type Transactions struct {
 	Records func(c checkpoint.Checkpoint) []sink.Message
 	// Saved is called when the records of c are committed.
 	Saved func(c checkpoint.Checkpoint)
+	// Losses returns the loss note as the opening of the last sink has left it, or nil if that had no reason to look for
+	// losses. It may be nil.
+	Losses func() *evidence.Losses
 }
 
 // Hooks report measurements. Each may be nil. They must be fast and must not call the engine.

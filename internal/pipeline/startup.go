@@ -400,6 +400,7 @@ func (s *supervisor) resumeFrom(ctx context.Context, c checkpoint.Checkpoint) er
 		s.abandonSink(ctx)
 	}
 	s.checkpoints.adopt(c)
+	s.adoptBreaks()
 	// If this instance stopped at a rejected event that the checkpoint no longer names, another one has got past it.
 	if s.status.current().StoppedAt != nil && c.Refused == nil {
 		s.states.endHold()
@@ -409,6 +410,18 @@ func (s *supervisor) resumeFrom(ctx context.Context, c checkpoint.Checkpoint) er
 		s.restoreRejection(c.Refused)
 	}
 	return nil
+}
+
+// adoptBreaks makes the next checkpoint have the breaks that the sink's takeover has stored in the loss note, which raises
+// the alarm. If this process dies first, the next takeover finds the same transaction to repair, and reads the note again.
+func (s *supervisor) adoptBreaks() {
+	t := s.cfg.Transactions
+	if t == nil || t.Losses == nil || s.cfg.Recovering { // a recovery reads the note itself, and ends its breaks there
+		return
+	}
+	if losses := t.Losses(); losses != nil {
+		s.checkpoints.recorder.AdoptBreaks(losses)
+	}
 }
 
 // restoreRejection remembers the rejected row at which a loaded checkpoint has stopped.

@@ -75,6 +75,10 @@ type Config struct {
 	// commit marker in some partitions. The checkpoint lists that transaction's partitions, so that Open can have the
 	// markers written again. If Checkpoints is nil, Open may miss some.
 	Checkpoints CheckpointReader
+	// NoteLosses, if set, is called before Open has markers written to partitions whose leaders may have changed. A
+	// marker can take the offset of a lost event, so whatever shows that loss must be durable when the call returns. It
+	// returns checkpoint.ErrOpen if a transaction hides the checkpoint, and is then called again once that has ended.
+	NoteLosses func(ctx context.Context, partitions map[string][]int32) error
 
 	// Limits holds what is known of the topics' size limits and recent rejections. Successive sinks of a connector
 	// should share one; otherwise each is stopped by a rejection before it learns from it. The default is empty.
@@ -212,6 +216,7 @@ func (c Config) txnConfig(cache *topics.Cache) txn.Config {
 		Topics:            cache,
 		CheckpointTopic:   c.CheckpointTopic,
 		Checkpoints:       c.Checkpoints,
+		NoteLosses:        c.NoteLosses,
 		DescribeRejection: c.reject,
 		DescribeFatal:     c.fatal,
 	}

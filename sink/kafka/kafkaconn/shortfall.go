@@ -61,6 +61,18 @@ func (c Cluster) ShortTopics(ctx context.Context, ends map[string][]int64, ifDel
 	return nil, nil
 }
 
+// EndsOf returns the ends of some partitions, in the form that ShortTopics takes. end returns 0 if it knows none.
+func EndsOf(partitions map[string][]int32, end func(topic string, partition int32) int64) map[string][]int64 {
+	ends := make(map[string][]int64, len(partitions))
+	for topic, numbers := range partitions {
+		ends[topic] = make([]int64, slices.Max(numbers)+1)
+		for _, number := range numbers {
+			ends[topic][number] = end(topic, number)
+		}
+	}
+	return ends
+}
+
 // A clusterView has the metadata of one or more brokers.
 type clusterView struct {
 	metadata []*sarama.MetadataResponse

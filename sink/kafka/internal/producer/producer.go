@@ -179,6 +179,16 @@ func (p *Producer) SetEnds(ends sink.Ends) {
 	p.ends = ends
 }
 
+// End returns the end of a partition, or 0 if that is unknown.
+func (p *Producer) End(topic string, partition int32) int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.ends == nil {
+		return 0
+	}
+	return p.ends.End(topic, partition)
+}
+
 // MaySend returns the guard's result.
 func (p *Producer) MaySend() bool {
 	p.mu.Lock()

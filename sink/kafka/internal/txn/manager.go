@@ -25,6 +25,13 @@
 // If any leader epoch has changed, the Manager makes a repair: an empty transaction on the same partitions, which ends
 // as the last one did, and so writes the marker again. Each checkpoint lists the partitions and their leader epochs in
 // a header, so that the next instance can make the repair in [Manager.TakeOver].
+//
+// # Lost records
+//
+// A new leader may lack the partition's last records, and a marker takes an offset. If the event at offset 9 and its
+// marker at 10 are lost, the repair's marker brings the partition back to its end of 10, and nothing shows the loss any
+// more. So a takeover has the losses stored first; see Config.NoteLosses. A commit that finds one leaves its repair to
+// the next takeover.
 package txn
 
 import (
@@ -55,6 +62,9 @@ type Config struct {
 
 	CheckpointTopic string
 	Checkpoints     CheckpointReader // may be nil
+	// NoteLosses stores which of the partitions are below their ends, before a takeover has markers written to them. It
+	// returns checkpoint.ErrOpen if a transaction hides the ends. It may be nil.
+	NoteLosses func(ctx context.Context, partitions map[string][]int32) error
 
 	// These turn the cause of a failure into the error that the caller sees.
 	DescribeRejection func(cause error, m *sink.Message) error // for an error that concerns one message

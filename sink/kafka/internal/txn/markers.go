@@ -12,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
+	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 )
 
 // outcome is how a transaction ends, and what its markers say.
@@ -44,6 +45,12 @@ func (m *Manager) endEverywhere(ctx context.Context, partitions leaderEpochs, en
 			return nil
 		}
 
+		if !unchanged {
+			if err := m.requireEnds(ctx, current); err != nil {
+				return err
+			}
+		}
+
 		// Bump the producer epoch, because a delayed EndTxn request could end the next transaction. After the last
 		// repair, this also restores the normal transaction timeout.
 		repairsCommit := end == commit && !unchanged
@@ -59,6 +66,19 @@ func (m *Manager) endEverywhere(ctx context.Context, partitions leaderEpochs, en
 			return err
 		}
 	}
+}
+
+// requireEnds fails if one of the partitions is below the end that the producer knows. A takeover knows none.
+func (m *Manager) requireEnds(ctx context.Context, partitions leaderEpochs) error {
+	ends := kafkaconn.EndsOf(partitions.byTopic(), m.producer.End)
+	short, err := m.cfg.Cluster.ShortTopics(ctx, ends, func(string) bool { return false })
+	if err != nil {
+		return fmt.Errorf("look for lost records before writing transaction markers: %w", err)
+	}
+	if len(short) > 0 {
+		return fmt.Errorf("topic %q has gone back behind the events that were just committed", short[0].Topic)
+	}
+	return nil
 }
 
 // endAndReadEpochs ends the open transaction. It returns the partitions' leader epochs from after the coordinator has

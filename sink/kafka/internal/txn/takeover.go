@@ -12,6 +12,7 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
@@ -88,6 +89,12 @@ func (m *Manager) takeOverUncommitted(ctx context.Context, last sarama.Transacti
 	if err != nil {
 		return err
 	}
+	if last.TransactionState == "Ongoing" && !beforeAbort.unchangedSince(recorded) {
+		// Only the abort reveals a checkpoint that this transaction hides, so that one is compared before the repair.
+		if err := m.noteLosses(ctx, beforeAbort); err != nil && !errors.Is(err, checkpoint.ErrOpen) {
+			return err
+		}
+	}
 	if err := m.initProducer(ctx, anyProducer, false); err != nil { // aborts
 		return err
 	}
@@ -103,12 +110,47 @@ func (m *Manager) takeOverUncommitted(ctx context.Context, last sarama.Transacti
 
 // repairMarkers runs a repair on the partitions in current. end is how the last transaction ended.
 func (m *Manager) repairMarkers(ctx context.Context, current leaderEpochs, end outcome) error {
+	err := m.noteLosses(ctx, current)
+	if errors.Is(err, checkpoint.ErrOpen) {
+		if err := m.repairCheckpointTopic(ctx, end); err != nil {
+			return err
+		}
+		err = m.noteLosses(ctx, current)
+	}
+	if err != nil {
+		return err
+	}
+
 	m.log.Info("the last transaction's markers may be missing in some partitions; writing them again",
 		zap.Bool("committed", end == commit))
 	if err := m.beginRepair(ctx, current); err != nil {
 		return err
 	}
 	return m.endEverywhere(ctx, current, end)
+}
+
+// noteLosses calls Config.NoteLosses.
+func (m *Manager) noteLosses(ctx context.Context, partitions leaderEpochs) error {
+	if m.cfg.NoteLosses == nil {
+		return nil
+	}
+	if err := m.cfg.NoteLosses(ctx, partitions.byTopic()); err != nil {
+		return fmt.Errorf("look for lost records before writing transaction markers: %w", err)
+	}
+	return nil
+}
+
+// repairCheckpointTopic makes the checkpoint readable, and writes no marker to an event topic. The producer keeps the
+// timeout of a repair, so that a successor still knows how the last transaction ended.
+func (m *Manager) repairCheckpointTopic(ctx context.Context, end outcome) error {
+	only := leaderEpochs{{topic: m.cfg.CheckpointTopic, index: 0}: markerMissing}
+	if err := m.beginRepair(ctx, only); err != nil {
+		return err
+	}
+	if _, err := m.endAndReadEpochs(ctx, only, end); err != nil {
+		return err
+	}
+	return m.bumpProducerEpoch(ctx, end == commit)
 }
 
 // wasCommitted reports whether the previous producer's last transaction counts as committed.
