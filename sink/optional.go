@@ -27,6 +27,14 @@ type Isolator interface {
 	Try(ctx context.Context, one []Message, done func(error))
 }
 
+// RetentionChecker is an optional interface of a Sink whose destination deletes messages by their timestamps.
+type RetentionChecker interface {
+	// CheckRetention returns an error that wraps a Refusal if m could be deleted before it is consumed. The engine asks
+	// about the events that it publishes late: those of a snapshot, a recovery or a release. The call may wait for the
+	// brokers, but is usually cheap. It is made from the publishing goroutine.
+	CheckRetention(ctx context.Context, m *Message) error
+}
+
 // BlockerReporter is an optional interface of a Sink.
 type BlockerReporter interface {
 	// Waiting returns what is blocking the messages in flight and how an operator can fix it, as soon as that is known.

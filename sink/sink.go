@@ -100,7 +100,7 @@ func (r *Refusal) Error() string { return fmt.Sprintf("%s: %s", r.Reason, r.Deta
 const (
 	ReasonUnknownTopic  = "unknown_topic"  // the topic does not exist
 	ReasonBadTopic      = "bad_topic"      // no topic for events can have this name
-	ReasonBadTimestamp  = "bad_timestamp"  // the topic does not accept the timestamp
+	ReasonBadTimestamp  = "bad_timestamp"  // the topic does not accept the timestamp, or would delete the record at once
 	ReasonBadPartition  = "bad_partition"  // the topic has no such partition
 	ReasonInvalidRecord = "invalid_record" // the topic does not accept the record, as if it lacks a required key
 	ReasonNotDue        = "not_due"        // the application has delayed the event

@@ -102,7 +102,8 @@ func EngineConfig(p *wiring.Parts, store checkpoint.Store, o Options) (pipeline.
 		Counted:   routing.CountedColumns(p.Config),
 		Tables:    tables,
 
-		IgnoreOffsets: o.Development, // a developer's topics come and go
+		IgnoreOffsets:   o.Development, // a developer's topics come and go
+		IgnoreRetention: o.Development, // and their fixtures have old dates
 
 		HoldOnStop:   p.OnStop == "hold",
 		DrainTimeout: p.DrainTimeout,

@@ -143,6 +143,7 @@ func recoveryConnector(p *wiring.Parts, log *zap.Logger, labels ...string) (reco
 		Lister:         func(table string) (database.TableReader, error) { return p.NewLister([]string{table}, log) },
 		AddColumns:     p.FindNewColumns().AddTo,
 		Verify:         func(ctx context.Context, o verify.Options) (compare.Report, error) { return Verify(ctx, p, o, log) },
+		CheckRetention: kafka.NewRetentions(p.SinkConfig()).Check,
 		Fence:          func(ctx context.Context) error { return fenceProducer(ctx, p, log) },
 		ReachOwner: func(ctx context.Context) error {
 			session, err := wiring.Maintenance{Parts: p, Log: log}.Open(ctx)

@@ -43,6 +43,8 @@ type Config struct {
 	LedgerReady func()
 	// IgnoreOffsets means that a topic which loses records is not noticed.
 	IgnoreOffsets bool
+	// IgnoreRetention publishes even the events that a sink.RetentionChecker would reject.
+	IgnoreRetention bool
 	// AwaitChecks waits briefly for the checks that run beside the startup. It is called when the sink and the stream are
 	// open, before any row is read. It may be nil.
 	AwaitChecks func(context.Context)

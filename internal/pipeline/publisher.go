@@ -367,6 +367,14 @@ func (p *publisher) Validate(m *sink.Message) *sink.Refusal {
 	return p.sink.validator.Judge(m)
 }
 
+// CheckRetention implements parking.Publisher.
+func (p *publisher) CheckRetention(ctx context.Context, m *sink.Message) error {
+	if p.sink.retention == nil {
+		return nil
+	}
+	return p.sink.retention.CheckRetention(ctx, m)
+}
+
 // Isolate implements parking.Publisher. It reports whether the sink may reject m, and wants it sent on its own.
 func (p *publisher) Isolate(m *sink.Message) bool {
 	return p.sink.isolator != nil && p.sink.isolator.Isolate(m)

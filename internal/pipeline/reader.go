@@ -114,7 +114,10 @@ func (r *reader) forward(ctx, untilOperation context.Context) error {
 // last of them.
 func (r *reader) handleExceptions(ctx context.Context, b *batch) error {
 	for {
-		ex := r.exceptions.firstException(b)
+		ex, err := r.exceptions.firstException(ctx, b)
+		if err != nil {
+			return cmp.Or(context.Cause(ctx), inSink.wrap(err))
+		}
 		if ex == nil {
 			return r.exceptions.letters.send(ctx)
 		}

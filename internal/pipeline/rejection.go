@@ -99,7 +99,7 @@ func (ex *exception) skipRequest() *checkpoint.Refused {
 
 // firstException returns the first exception in b, or nil if all of its messages can be published.
 // It is on the hot path and allocates only for an exception.
-func (h *rejectionHandler) firstException(b *batch) *exception {
+func (h *rejectionHandler) firstException(ctx context.Context, b *batch) (*exception, error) {
 	var rejected map[uint32]*rejection // the earlier rejections in the current row's transaction, by row index
 	// Look at the rows that have a message, and at the one where routing stopped, if it did.
 	for i := range min(len(b.Rows), len(b.messages)+1) {
@@ -108,7 +108,7 @@ func (h *rejectionHandler) firstException(b *batch) *exception {
 		if i < len(b.messages) {
 			m = &b.messages[i]
 		} else if b.mustWait() {
-			return nil
+			return nil, nil
 		}
 
 		var past *rejection
@@ -123,30 +123,40 @@ func (h *rejectionHandler) firstException(b *batch) *exception {
 
 		switch {
 		case past != nil && past.isDecided(): // so it is neither validated nor sent again
-			return &exception{index: i, pastRejection: past, err: past.err}
+			return &exception{index: i, pastRejection: past, err: past.err}, nil
 		case m == nil:
-			return &exception{index: i, pastRejection: past, err: b.routeErr}
+			return &exception{index: i, pastRejection: past, err: b.routeErr}, nil
 		}
 		// Check for a parked entry before checking for a rejection. Otherwise a second rejected event of a parked
 		// aggregate would get an entry of its own.
 		if entry := h.parked.Blocking(row.Table, m); entry != nil {
-			return &exception{index: i, pastRejection: past, blockedBy: entry}
+			return &exception{index: i, pastRejection: past, blockedBy: entry}, nil
 		}
 		if past != nil && past.err != nil {
-			return &exception{index: i, pastRejection: past, err: past.err}
+			return &exception{index: i, pastRejection: past, err: past.err}, nil
 		}
 		if refusal := h.publisher.Validate(m); refusal != nil {
-			return &exception{index: i, pastRejection: past, err: refusal}
+			return &exception{index: i, pastRejection: past, err: refusal}, nil
+		}
+		// The log's events are not asked about. A column of business dates would otherwise stop a running connector.
+		if row.Tx.Loose || h.cfg.Recovering {
+			switch err := h.publisher.CheckRetention(ctx, m); {
+			case err == nil:
+			case asRefusal(err) != nil:
+				return &exception{index: i, pastRejection: past, err: err}, nil
+			default:
+				return nil, err
+			}
 		}
 		// Send it on its own if the sink might reject it, or if it was rejected before and the cause may be fixed.
 		if past != nil || h.publisher.Isolate(m) {
-			return &exception{index: i, pastRejection: past}
+			return &exception{index: i, pastRejection: past}, nil
 		}
 		if len(h.suspects) > 0 && h.suspects.nextIsAlone(m.Topic) {
-			return &exception{index: i, suspect: true}
+			return &exception{index: i, suspect: true}, nil
 		}
 	}
-	return nil
+	return nil, nil
 }
 
 // handle publishes the rows before ex, deals with ex, and removes all of them from b. The dead letter of ex may stay in

@@ -10,6 +10,7 @@ type sinkHandle struct {
 	sink.Sink
 	validator sink.Validator
 	isolator  sink.Isolator
+	retention sink.RetentionChecker
 	committer sink.Committer // always nil with at-least-once delivery
 	topics    sink.TopicChecker
 	blocker   sink.BlockerReporter
@@ -23,6 +24,7 @@ func newSinkHandle(s sink.Sink, exactlyOnce bool) *sinkHandle {
 	h := &sinkHandle{Sink: s}
 	h.validator, _ = s.(sink.Validator)
 	h.isolator, _ = h.validator.(sink.Isolator) // the contract makes it an extension of Validator
+	h.retention, _ = s.(sink.RetentionChecker)
 	h.topics, _ = s.(sink.TopicChecker)
 	h.blocker, _ = s.(sink.BlockerReporter)
 	h.oldest, _ = s.(sink.OldestInFlightReporter)

@@ -306,6 +306,9 @@ func (s *supervisor) openSink(ctx context.Context) error {
 		return inSink.wrap(fmt.Errorf("open sink: %w", err))
 	}
 	s.sink = newSinkHandle(opened, s.isExactlyOnce())
+	if s.cfg.IgnoreRetention {
+		s.sink.retention = nil
+	}
 	if s.sink.offsets != nil && !s.cfg.IgnoreOffsets {
 		s.sink.offsets.ReportOffsets(s.checkpoints.recorder)
 	}

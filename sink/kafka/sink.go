@@ -30,6 +30,7 @@ var (
 	_ sink.Sink                   = (*Sink)(nil)
 	_ sink.Validator              = (*Sink)(nil)
 	_ sink.Isolator               = (*Sink)(nil)
+	_ sink.RetentionChecker       = (*Sink)(nil)
 	_ sink.Copier                 = (*Sink)(nil)
 	_ sink.Committer              = (*Sink)(nil)
 	_ sink.BlockerReporter        = (*Sink)(nil)
@@ -38,11 +39,12 @@ var (
 	_ sink.TopicChecker           = (*Sink)(nil)
 )
 
-// Sink publishes to Kafka. One goroutine calls Publish, Try, Judge, Isolate, Copies and PublishCopy; the other
-// methods may run concurrently with it. A done callback runs in a goroutine of the sink or within Publish.
+// Sink publishes to Kafka. One goroutine calls Publish, Try, Judge, Isolate, CheckRetention, Copies and PublishCopy; the
+// other methods may run concurrently with it. A done callback runs in a goroutine of the sink or within Publish.
 type Sink struct {
 	sink.Pacer // the producer
 
+	cluster   kafkaconn.Cluster
 	validator validator
 	topics    *topics.Cache
 	producer  *producer.Producer
@@ -116,6 +118,7 @@ func open(ctx context.Context, disconnect func(), cfg Config, log *zap.Logger) (
 		return nil, err
 	}
 	s := &Sink{Pacer: p, validator: cfg.validator(), topics: topics.NewCache(cfg.topicsConfig(log), client, log), producer: p}
+	s.cluster = cfg.Cluster()
 	s.stateTopics = []string{cfg.CheckpointTopic, cfg.DeadLetterTopic}
 	p.Start(client, s.topics, disconnect)
 	if cfg.TransactionalID == "" {
@@ -207,6 +210,18 @@ func (s *Sink) Judge(m *sink.Message) *sink.Refusal {
 // topic has recently rejected all messages, or one that lacked a key as m does. It warns once per table about messages
 // near the limit.
 func (s *Sink) Isolate(m *sink.Message) bool { return s.topics.IsDoubtful(m) }
+
+// CheckRetention implements sink.RetentionChecker. It passes m if its topic's settings may not be read.
+func (s *Sink) CheckRetention(ctx context.Context, m *sink.Message) error {
+	if !hasColumnTimestamp(m) {
+		return nil
+	}
+	retention, err := s.topics.ExceededRetention(ctx, m)
+	if err != nil || retention == topics.Forever {
+		return err
+	}
+	return expiryRefusal(s.cluster, m, retention)
+}
 
 // Found implements sink.TopicChecker. It creates the topic if Config.CreateTopics is set.
 func (s *Sink) Found(ctx context.Context, topic string) (bool, error) {

@@ -159,6 +159,9 @@ func (c *commandRun) fillGap(ctx context.Context, lease database.Lease) error {
 	if err != nil {
 		return err
 	}
+	if refusal == nil {
+		refusal = c.requireRetention(ctx, g)
+	}
 	if refusal != nil || c.DryRun {
 		c.report = report
 		return offerSettingsACL(ctx, c.ACLs, g, refusal)

@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/evidence"
 	"github.com/outboxd/outboxd/internal/routing"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/kafkaconn"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/creation"
@@ -51,6 +52,8 @@ type Connector struct {
 	AddColumns func(context.Context, []source.Row) error
 	// Verify compares the tables with Kafka, as `outboxd verify` does. It needs no lease.
 	Verify func(context.Context, verify.Options) (compare.Report, error)
+	// CheckRetention returns a refusal if Kafka could delete a record before it is consumed.
+	CheckRetention func(context.Context, *sink.Message) *sink.Refusal
 	// Creator creates the topics that were deleted.
 	Creator TopicCreator
 	// Fence ends the transaction of a previous producer, so that the topics and the checkpoint are final.

@@ -135,6 +135,8 @@ type Selector struct {
 	Earlier compare.Examples
 	// Topics has those of the rows to publish.
 	Topics map[string]bool
+	// oldest has the one with the earliest creation time for each of their tables and topics.
+	oldest map[tableTopic]oldRow
 	// AcknowledgingTopics has those of them that have acknowledged such a row's event before.
 	AcknowledgingTopics map[string]bool
 	// BeforeTakeover counts the doubtful rows for which evidence.Recovery.PrecedesTakeover is true.
@@ -149,6 +151,7 @@ func NewSelector(r Rules, audit *evidence.Audit, plan *Plan) *Selector {
 	return &Selector{
 		Recovery: evidence.NewRecovery(audit, r.Evidence), rules: r, plan: plan, ids: reusedids.Rows{From: r.reusedFrom}, dueOf: map[string]int64{},
 		Topics: map[string]bool{}, AheadTopics: map[string]bool{}, AcknowledgingTopics: map[string]bool{},
+		oldest: map[tableTopic]oldRow{},
 	}
 }
 
@@ -336,6 +339,7 @@ func (s *Selector) noteAbsent(row *compare.Absence, v evidence.Verdict) {
 func (s *Selector) notePublished(row *compare.Absence, found evidence.Finding) {
 	s.Topics[row.Topic] = true
 	s.dueOf[row.Table]++
+	s.noteOldest(row)
 	if !s.AcknowledgingTopics[row.Topic] && s.WasAcknowledgedHere(row.Row, found) {
 		s.AcknowledgingTopics[row.Topic] = true
 	}

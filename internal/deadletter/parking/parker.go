@@ -70,6 +70,9 @@ type Recorder interface {
 type Publisher interface {
 	// Validate returns the reason the sink is certain to reject m, or nil.
 	Validate(m *sink.Message) *sink.Refusal
+	// CheckRetention returns a rejection if m has become so old that Kafka would delete it at once. Any other error
+	// means that this could not be found out.
+	CheckRetention(ctx context.Context, m *sink.Message) error
 	// Isolate reports whether the sink may reject m and wants it sent on its own.
 	Isolate(m *sink.Message) bool
 	// Replay publishes r and waits for the result. If the sink rejects a message, the error

@@ -85,6 +85,9 @@ func (r *release) releaseLetter(ctx context.Context, e *entryRelease, l *Letter)
 	if r.lookups.isMissing(ctx, m.Topic) {
 		return r.awaitTopic(ctx, e, m.Topic)
 	}
+	if err := r.publisher.CheckRetention(ctx, m); err != nil {
+		return r.handleRejection(ctx, e, l, m, err)
+	}
 	if !r.canBatch(e, m) {
 		return r.publishAlone(ctx, e, l, m)
 	}

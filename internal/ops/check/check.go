@@ -96,6 +96,10 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	if workingDB != nil {
 		results.add(checkZones(ctx, p, db, tables)...)
 	}
+	var expiring []preflight.Result
+	if workingDB != nil && servers.kafkaWorks() {
+		expiring = start.expiringRows(ctx, p)
+	}
 	results.add(checkLargeObjects(ctx, p, newest.rows)...)
 
 	// The other servers, and the stored state.
@@ -126,6 +130,7 @@ func Run(ctx context.Context, p *wiring.Parts, showPayload bool, log *zap.Logger
 	if servers.store().saved.Position != "" && move == nil {
 		suspectDeletion(results)
 	}
+	results.addExpiring(expiring)
 	results.addPoller(p.Config, tables, polled())
 	results.addChoices(start, polled())
 	results.adviseForSink(p.Config)

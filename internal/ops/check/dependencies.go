@@ -34,6 +34,7 @@ const (
 	deadLetterACLCheck   = "kafka.acl.dead_letter"
 	writeCheck           = "kafka.acl.write"
 	topicCheck           = "kafka.topic"
+	retentionCheck       = "kafka.retention"
 	registryCheck        = "registry.reachable"
 	previewCheck         = "record.preview"
 )

@@ -25,8 +25,8 @@ import (
 const outlookTimeout = 10 * time.Second
 
 // FirstStart examines what is hard to change once a table has been published: its key and topic, which columns it
-// leaves out, whether the partitioner and the codec fit the records that its topics have, and whether it fits the table's
-// poller.
+// leaves out, whether the partitioner and the codec fit the records that its topics have, whether its topics would keep
+// its rows, and whether it fits the table's poller.
 type FirstStart struct {
 	Parts *wiring.Parts
 	// Tables returns the tables that the connector's source has validated.
@@ -57,7 +57,7 @@ func (f *FirstStart) Check(ctx context.Context, db database.Database, saved chec
 		f.mu.Unlock()
 	}
 
-	open := slices.Concat(failures(start.choices(polled)), onlyFailures(start.withPollersPartitioner(existing, polled)))
+	open := slices.Concat(failures(start.choices(polled)), onlyFailures(start.withPollersPartitioner(existing, polled)), start.expiringRows(ctx, p))
 	if len(open) == 0 {
 		return nil
 	}

@@ -123,7 +123,7 @@ func (s *standby) checkStart(ctx context.Context, store checkpoint.Store) ([]pre
 	if err != nil {
 		return nil, err
 	}
-	open := slices.Concat(failures(start.choices(poller.Report{})), onlyFailures(start.sampleRecords(ctx, s.parts, s.db)))
+	open := slices.Concat(failures(start.choices(poller.Report{})), onlyFailures(start.sampleRecords(ctx, s.parts, s.db)), start.expiringRows(ctx, s.parts))
 	return slices.Concat(results, open, s.checkFollowedTenants(ctx), checkParkedSink(s.saved, s.parts.Config)), nil
 }
 

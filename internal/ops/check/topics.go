@@ -101,7 +101,7 @@ func topicResults(ctx context.Context, p *wiring.Parts, m *sink.Message, load ch
 	results := []preflight.Result{preflight.OK(topicCheck, describeDestination(cfg, m, topic))}
 	results = append(results, singleReplica(ctx, p.Cluster(), m.Topic, topic)...)
 	if topic.Retention > 0 && time.Since(m.Timestamp) > topic.Retention {
-		results = append(results, preflight.Warn("kafka.retention",
+		results = append(results, preflight.Warn(retentionCheck,
 			fmt.Sprintf("the newest row's timestamp is %s, but topic %q retains records for only %s: Kafka may delete such a record immediately",
 				m.Timestamp.UTC().Format(time.RFC3339), m.Topic, topic.Retention),
 			fault.Do("Unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time."),

@@ -2,6 +2,7 @@ package kafkasink
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -79,6 +80,13 @@ func TestOnlyDefaultTimestampsOlderThanHalfTheRetentionAreReplaced(t *testing.T)
 				pair[1].Timestamp = withDefaultTimestamp(pair[:1], now.Add(-age))[0].Timestamp
 				all = append(all, pair...)
 			}
+			for i := range all { // only a time from a column is refused, and only if the retention is known to be too short
+				err := s.CheckRetention(t.Context(), &all[i])
+				expires := i == len(all)-1 && tt.limit > 0 && tt.settings != nil
+				if errors.As(err, new(*sink.Refusal)) != expires || (!expires && err != nil) {
+					t.Errorf("CheckRetention of message %d = %v; want a refusal: %t", i, err, expires)
+				}
+			}
 			a.publish(t.Context(), s, all)
 			a.wantDelivered(t)
 			for i, r := range read(t, cluster.ListenAddrs(), topic) {
@@ -96,6 +104,20 @@ func TestOnlyDefaultTimestampsOlderThanHalfTheRetentionAreReplaced(t *testing.T)
 				t.Errorf("want %d of each warning: %v", want, logs.All())
 			}
 		})
+	}
+}
+
+func TestRecordMustHaveAnHourOrHalfOfTheRetentionLeft(t *testing.T) {
+	t.Parallel()
+	for retention, limit := range map[time.Duration]time.Duration{168 * time.Hour: 167 * time.Hour, 10 * time.Minute: 5 * time.Minute} {
+		cluster := fake(t, kfake.NumBrokers(1))
+		reportSettings(cluster, func() map[string]string { return map[string]string{"retention.ms": fmt.Sprint(retention.Milliseconds())} })
+		s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
+		for age, refused := range map[time.Duration]bool{limit - 4*time.Minute: false, limit + time.Second: true} {
+			if err := s.CheckRetention(t.Context(), &sink.Message{Topic: topic, Timestamp: time.Now().Add(-age)}); (err != nil) != refused {
+				t.Errorf("a record of %s ago on a topic that keeps %s: %v; want a refusal: %t", age, retention, err, refused)
+			}
+		}
 	}
 }
 

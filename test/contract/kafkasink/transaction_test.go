@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
@@ -689,5 +690,112 @@ func TestRejectedTryLeavesSinkUnchanged(t *testing.T) {
 				return total == 33
 			})
 		})
+	}
+}
+
+// A marker can take the offset of a lost event. So a takeover has none written to an event topic until the losses are
+// stored, for which the checkpoint may need its own marker first.
+func TestTakeoverNotesLossesBeforeItsMarkers(t *testing.T) {
+	t.Parallel()
+	errUnsaved := errors.New("the note was not saved")
+	for _, c := range []struct {
+		name, state string
+		moved       bool
+		results     []error // of the calls of NoteLosses
+		want        string
+	}{
+		{name: "healthy", state: "CompleteCommit", want: "init"},
+		{name: "committed", state: "CompleteCommit", moved: true, results: []error{nil}, want: "init note add:events"},
+		{name: "unsaved", state: "CompleteCommit", moved: true, results: []error{errUnsaved}, want: "init note"},
+		{name: "open", state: "Ongoing", moved: true, results: []error{nil, nil}, want: "note init note add:events"},
+		{name: "open and unsaved", state: "Ongoing", moved: true, results: []error{errUnsaved}, want: "note"},
+		{
+			name: "checkpoint hidden", state: "CompleteCommit", moved: true, results: []error{checkpoint.ErrOpen, nil},
+			want: "init note add:checkpoints init note add:events",
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			l, cluster := onFake(t)
+			if err := l.commit(l.open(0), "one"); err != nil {
+				t.Fatal(err)
+			}
+			last := l.transaction()
+			last.State = c.state
+			cluster.ControlKey(int16(kmsg.DescribeTransactions), describeAs(last))
+			if c.moved {
+				if err := cluster.MoveTopicPartition(l.events, 0, 0); err != nil {
+					t.Fatal(err)
+				}
+			}
+			steps := make(chan string, 20)
+			cluster.Control(func(r kmsg.Request) (kmsg.Response, error, bool) {
+				switch r := r.(type) {
+				case *kmsg.InitProducerIDRequest:
+					steps <- "init"
+				case *kmsg.AddPartitionsToTxnRequest:
+					for _, added := range r.Topics {
+						steps <- "add:" + strings.Replace(added.Topic, l.events, "events", 1)
+					}
+				}
+				return nil, nil, false
+			})
+
+			var result error
+			s, err := kafka.Open(testContext(t), kafka.Config{
+				Brokers: l.brokers, TransactionalID: l.id, CheckpointTopic: l.checkpoints,
+				Checkpoints: fakeCheckpoints{header: fmt.Appendf(nil, `{%q:{"0":0}}`, l.events)},
+				NoteLosses: func(context.Context, map[string][]int32) error {
+					steps <- "note"
+					result, c.results = c.results[0], c.results[1:]
+					return result
+				},
+			}, zap.NewNop())
+			if err == nil {
+				_ = s.Close(t.Context())
+			}
+			if !errors.Is(err, result) {
+				t.Errorf("Open returned %v, want %v", err, result)
+			}
+			var got []string
+			for len(steps) > 0 {
+				got = append(got, <-steps)
+			}
+			// The last "init" only restores the timeout after the repair of a commit.
+			if got := strings.Replace(strings.Join(got, " "), "events init", "events", 1); got != c.want {
+				t.Errorf("the steps are %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+// fixedEnds gives every partition of a topic the same end.
+type fixedEnds map[string]int64
+
+func (e fixedEnds) End(topic string, _ int32) int64   { return e[topic] }
+func (e fixedEnds) Acknowledged(sink.Acknowledgement) {}
+
+// The leader changes during a commit. The event is at offset 0 and its marker at 1, so an end of 3 imitates a loss.
+func TestCommitLeavesTheRepairOfAShortPartitionToATakeover(t *testing.T) {
+	t.Parallel()
+	for end, isShort := range map[int64]bool{1: false, 3: true} {
+		l, cluster := onFake(t)
+		s := l.open(0)
+		s.ReportOffsets(fixedEnds{l.events: end})
+		var ends atomic.Int32
+		cluster.ControlKey(int16(kmsg.EndTxn), func(kmsg.Request) (kmsg.Response, error, bool) {
+			if ends.Add(1) == 2 { // it waits for the markers
+				cluster.SleepControl(func() {
+					if err := cluster.MoveTopicPartition(l.events, 0, 0); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			return nil, nil, false
+		})
+		newResults().publish(t.Context(), s, []sink.Message{{Topic: l.events, Pinned: true, Value: []byte("event")}})
+		err := l.commit(s, "one")
+		if repaired := ends.Load() > 2; (err != nil) != isShort || repaired == isShort {
+			t.Errorf("with the end %d, the commit returned %v; repaired: %t", end, err, repaired)
+		}
 	}
 }

@@ -23,10 +23,11 @@ func TestRepairMarkerHidesNoLoss(t *testing.T) {
 	const repairing = "writing them again"
 	harness.Disposable(t, "kafka")
 	newConnector := func() *eventTopic {
-		f := newEventTopic(t, e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, 1)
-		f.ExactlyOnce()
+		f := e2e.NewFixture(t, e2e.On("postgres")).ExactlyOnce().AllowPurge()
+		f.Topics = f.Topics[:1]
+		f.CreateTopic(f.Topics[0], 1, keepsOldRecords)
 		f.EnableCommands()
-		return f
+		return &eventTopic{Fixture: f, name: f.Topics[0]}
 	}
 	restarted, killed, recovered, healthy := newConnector(), newConnector(), newConnector(), newConnector()
 	all := []*eventTopic{restarted, killed, recovered, healthy}
@@ -37,7 +38,7 @@ func TestRepairMarkerHidesNoLoss(t *testing.T) {
 			harness.Eventually(t, "the event has its marker", func() bool { return harness.Retained(t, f.name) == 2*events })
 		}
 		if f == killed { // a paused instance takes over, and commits nothing
-			f.Run(0, "pause", "--reason", "test")
+			f.Run(0, "pause", "--yes", "--reason", "test")
 		}
 		p.Stop(t)
 	}
@@ -63,7 +64,7 @@ func TestRepairMarkerHidesNoLoss(t *testing.T) {
 	require.Equal(t, "offsets after the repair", harness.Retained(t, killed.name), 3)
 	p = killed.Start()
 	killed.WaitState(p, "paused")
-	killed.Run(0, "resume")
+	killed.Run(0, "resume", "--yes")
 	killed.WaitMetric(p, lossGauge, 1)
 	p.Stop(t)
 

@@ -76,19 +76,32 @@ func alterTopic(t testing.TB, topic, name, value string) {
 		if _, err := resp.On(topic, func(r *kadm.AlterConfigsResponse) error { return r.Err }); err != nil {
 			return err
 		}
-		if value == "" {
-			return nil
+		if value != "" {
+			waitTopicConfig(ctx, t, admin, topic, name, value)
 		}
-		Eventually(t, "the broker reports the new "+name+" of "+topic, func() bool {
-			all, err := admin.DescribeTopicConfigs(ctx, topic)
-			if err != nil || len(all) == 0 {
-				return false
-			}
-			return slices.ContainsFunc(all[0].Configs, func(c kadm.Config) bool {
-				return c.Key == name && c.MaybeValue() == value
-			})
-		})
 		return nil
+	})
+}
+
+// WaitTopicConfig waits until the broker reports a topic config that something else has changed.
+func WaitTopicConfig(t testing.TB, topic, name, value string) {
+	t.Helper()
+	withAdmin(t.Context(), t, func(ctx context.Context, admin *kadm.Client) error {
+		waitTopicConfig(ctx, t, admin, topic, name, value)
+		return nil
+	})
+}
+
+func waitTopicConfig(ctx context.Context, t testing.TB, admin *kadm.Client, topic, name, value string) {
+	t.Helper()
+	Eventually(t, "the broker reports the new "+name+" of "+topic, func() bool {
+		all, err := admin.DescribeTopicConfigs(ctx, topic)
+		if err != nil || len(all) == 0 {
+			return false
+		}
+		return slices.ContainsFunc(all[0].Configs, func(c kadm.Config) bool {
+			return c.Key == name && c.MaybeValue() == value
+		})
 	})
 }
 

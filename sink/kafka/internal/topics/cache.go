@@ -52,12 +52,14 @@ type Config struct {
 }
 
 // Cache remembers which topics are missing, and since when. It is safe for concurrent use, except that only one
-// goroutine may call Wait.
+// goroutine may call Wait and ExceededRetention.
 type Cache struct {
 	cfg     Config
 	client  sarama.Client // must not retry metadata requests
 	log     *zap.Logger
 	blocked blocker.Slot // what Blocker returns
+
+	retentions map[string]lastRetention // by topic; only for ExceededRetention
 
 	readingLimits sync.Mutex // held during RefreshLimit's request
 
@@ -77,7 +79,7 @@ type missingTopic struct {
 
 // NewCache returns an empty cache.
 func NewCache(cfg Config, client sarama.Client, log *zap.Logger) *Cache {
-	return &Cache{cfg: cfg, client: client, log: log, missing: map[string]missingTopic{}}
+	return &Cache{cfg: cfg, client: client, log: log, missing: map[string]missingTopic{}, retentions: map[string]lastRetention{}}
 }
 
 // Wait blocks until the topics of the messages exist. unknown has one message for each topic. Wait fails if one of
