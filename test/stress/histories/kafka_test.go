@@ -92,11 +92,16 @@ func (o *observer) topicNames(d destination) (names []string) {
 
 // watch creates the topics that a connector needs in a destination, unless they exist, and begins to read them.
 func (o *observer) watch(d destination) {
+	forever := map[string]*string{"retention.ms": new("-1")}
+	var settings map[string]*string
+	if o.history.world.timestamps { // a recovery would refuse the old rows; the history deletes records itself
+		settings = forever
+	}
 	for _, name := range o.topicNames(d) {
-		o.create(d, name, nil)
+		o.create(d, name, settings)
 	}
 	if o.history.world.onReject == "dead-letter" {
-		o.create(d, o.deadLetters, map[string]*string{"retention.ms": new("-1")})
+		o.create(d, o.deadLetters, forever)
 	}
 }
 

@@ -93,11 +93,8 @@ type rowState struct {
 // delivered reports whether Kafka has acknowledged the event, in whatever topic.
 func (e *event) delivered() bool { return e.copies > 0 }
 
-// inKafka reports whether a record of the event is sure to be where its connector publishes now. Kafka deletes those with
-// old timestamps by itself.
-func (e *event) inKafka() bool {
-	return slices.Contains(e.retained, e.owner.destination) && (!e.owner.world.timestamps || e.age < retention)
-}
+// inKafka reports whether a record of the event is where its connector publishes now.
+func (e *event) inKafka() bool { return slices.Contains(e.retained, e.owner.destination) }
 
 // inLog reports whether the connector can still read the event from the log.
 func (e *event) inLog() bool { return !e.bypassed && !e.lost && !e.passedOver }

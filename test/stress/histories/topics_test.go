@@ -48,8 +48,7 @@ func (t *topic) forget(r record) {
 	*copies = slices.Delete(*copies, i, i+1)
 }
 
-// trimmed reports whether a topic exists and has lost its beginning. Kafka also does that itself, to records with old
-// timestamps.
+// trimmed reports whether a topic exists and has lost its beginning.
 func (o *observer) trimmed(t *topic) bool {
 	if t == nil {
 		return false
