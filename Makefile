@@ -59,8 +59,8 @@ help: ## this list
 test-extended: requirements build
 	@test/run extended
 
-test-histories: build
-	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with kafka kafka-second -- $(MAKE) -j 2 --output-sync histories-attended histories-unattended histories-break
+test-histories:
+	@$(CTL) with kafka kafka-second -- $(MAKE) -j 2 --output-sync histories-attended histories-unattended histories-break
 
 .PHONY: histories-attended histories-unattended histories-break
 histories-attended:
@@ -117,8 +117,8 @@ simulate-bugs:
 HISTORIES ?= 100
 SERVERS ?= 5
 SHRINK ?= 20
-histories: $(if $(OUTBOXD_TEST_BINARY),,build)
-	@OUTBOXD_TEST_BINARY=$(abspath $(or $(OUTBOXD_TEST_BINARY),$(BINARY))) $(CTL) with kafka kafka-second -- go -C test/stress/histories test -count=1 -vet=off -timeout 0 \
+histories:
+	@OUTBOXD_TEST_BINARY=$(abspath $(OUTBOXD_TEST_BINARY)) $(CTL) with kafka kafka-second -- go -C test/stress/histories test -count=1 -vet=off -timeout 0 \
 	  -args -seed $(SEED) -histories $(HISTORIES) -database $(DATABASE) -match '$(MATCH)' -servers $(SERVERS) -shrink $(SHRINK) \
 	  -operator $(OPERATOR) -ignore '$(IGNORE)' $(if $(STRICT),-strict) $(if $(TRANSCRIPT),-transcript)
 
@@ -127,8 +127,8 @@ DURATION ?= 30m
 DATABASE ?= postgres,mysql,mariadb
 FAULTS ?=
 OPERATOR ?= present
-chaos: build
-	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with -- go -C test test -count=1 -timeout 0 -v ./stress/chaos \
+chaos:
+	@OUTBOXD_TEST_BINARY=$(abspath $(OUTBOXD_TEST_BINARY)) $(CTL) with -- go -C test test -count=1 -timeout 0 -v ./stress/chaos \
 	  -args -seed $(SEED) -duration $(DURATION) -database $(DATABASE) -faults '$(FAULTS)' -operator $(OPERATOR) \
 	  $(if $(filter file,$(origin DURATION)),-leaks)
 

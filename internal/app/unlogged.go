@@ -13,9 +13,9 @@ import (
 
 var (
 	// searchInterval separates two searches for unlogged rows.
-	searchInterval = timers.Choose(5*time.Minute, time.Second)
+	searchInterval = timers.ChooseForSearch(5*time.Minute, time.Second)
 	// firstSearchDelay keeps the first search of a stream from competing with its start.
-	firstSearchDelay = timers.Choose(30*time.Second, 500*time.Millisecond)
+	firstSearchDelay = timers.ChooseForSearch(30*time.Second, 500*time.Millisecond)
 )
 
 // isPublishing reports whether the stream is open and reads all rows of every table from the log.
@@ -35,8 +35,7 @@ func (conn *Connector) watchUnlogged(ctx context.Context) {
 			continue
 		}
 		searchedAt, searched = time.Now(), session
-		if err := conn.unlogged.Search(ctx, conn.tables()); err != nil && ctx.Err() == nil {
-			conn.log.Debug("cannot search for rows that the log lacks", zap.Error(err))
-		}
+		err := conn.unlogged.Search(ctx, conn.tables())
+		conn.log.Debug("the search for rows that the log lacks has ended", zap.Error(err))
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
@@ -162,6 +164,7 @@ func (w *UnloggedWatch) searchTable(ctx context.Context, t *source.Table, now re
 	if err != nil {
 		return err
 	}
+	w.recorder.cfg.Log.Debug("searched a table's new rows", zap.Stringer("table", t))
 	watched.earlier = []tally.IDs{watched.earlier[1], read}
 	if l.filtered { // the rows that are no events would be listed again and again
 		watched.highest = []int64{watched.highest[1], max(watched.highest[1], highest)}

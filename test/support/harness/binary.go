@@ -43,15 +43,36 @@ func Main(m *testing.M) {
 // OUTBOXD_TEST_BINARY and OUTBOXD_TEST_RACE_BINARY name prebuilt ones.
 func BinaryPath(t testing.TB) string {
 	t.Helper()
-	prebuilt := os.Getenv("OUTBOXD_TEST_BINARY")
-	if Race {
-		prebuilt = os.Getenv("OUTBOXD_TEST_RACE_BINARY")
-	}
-	if prebuilt != "" {
-		return prebuilt
+	if path := prebuilt(); path != "" {
+		return path
 	}
 	return built(t, usualBinary)
 }
+
+func prebuilt() string {
+	if Race {
+		return os.Getenv("OUTBOXD_TEST_RACE_BINARY")
+	}
+	return os.Getenv("OUTBOXD_TEST_BINARY")
+}
+
+// SearchingBinary returns a function like BinaryPath. If SearchesOften, its binary searches for unlogged rows so many
+// times as often as usual. Its other timers are the usual ones.
+func SearchingBinary(speedup int) func(testing.TB) string {
+	searching := sync.OnceValues(func() (string, error) {
+		return build(fmt.Sprint("outboxd-search-", speedup), fmt.Sprint("-X github.com/outboxd/outboxd/internal/base/timers.searchSpeedup=", speedup))
+	})
+	return func(t testing.TB) string {
+		t.Helper()
+		if !SearchesOften() {
+			return BinaryPath(t)
+		}
+		return built(t, searching)
+	}
+}
+
+// SearchesOften reports whether SearchingBinary builds the checkout. A prebuilt binary keeps its own timers.
+func SearchesOften() bool { return prebuilt() == "" }
 
 // ShortTimersBinary builds the checkout with the short timers of internal/base/timers, even if OUTBOXD_TEST_BINARY
 // names another binary. In a long run it is the same as BinaryPath.
