@@ -30,33 +30,35 @@ const (
 	phantomRecord           violationKind = "phantom-record"
 	insertsBlocked          violationKind = "inserts-blocked"
 	falseBreak              violationKind = "false-break"
+	falseUnlogged           violationKind = "false-unlogged"
 
-	verifyRefuses     violationKind = "verify-refuses"
-	recoverRefuses    violationKind = "recover-refuses"
-	stopsNeedlessly   violationKind = "stops-needlessly"
-	replayRefuses     violationKind = "replay-refuses"
-	purgeRefuses      violationKind = "purge-refuses"
-	purgeKeepsLeftOut violationKind = "purge-keeps-left-out"
-	markingRefuses    violationKind = "marking-refuses"
-	teardownRefuses   violationKind = "teardown-refuses"
-	neverVerified     violationKind = "never-verified"
-	neverPurged       violationKind = "never-purged"
-	breakUnreported   violationKind = "break-unreported"
-	lossRenamed       violationKind = "loss-renamed"
-	alarmStays        violationKind = "alarm-stays"
-	noVerdict         violationKind = "no-verdict"
-	adviceFails       violationKind = "advice-fails"
-	stalled           violationKind = "stalled"
-	lateSaveApplied   violationKind = "late-save-applied"
-	looksNew          violationKind = "looks-new"
-	crashed           violationKind = "crashed"
+	verifyRefuses      violationKind = "verify-refuses"
+	recoverRefuses     violationKind = "recover-refuses"
+	stopsNeedlessly    violationKind = "stops-needlessly"
+	replayRefuses      violationKind = "replay-refuses"
+	purgeRefuses       violationKind = "purge-refuses"
+	purgeKeepsLeftOut  violationKind = "purge-keeps-left-out"
+	markingRefuses     violationKind = "marking-refuses"
+	teardownRefuses    violationKind = "teardown-refuses"
+	neverVerified      violationKind = "never-verified"
+	neverPurged        violationKind = "never-purged"
+	breakUnreported    violationKind = "break-unreported"
+	lossRenamed        violationKind = "loss-renamed"
+	alarmStays         violationKind = "alarm-stays"
+	unloggedUnreported violationKind = "unlogged-unreported"
+	noVerdict          violationKind = "no-verdict"
+	adviceFails        violationKind = "advice-fails"
+	stalled            violationKind = "stalled"
+	lateSaveApplied    violationKind = "late-save-applied"
+	looksNew           violationKind = "looks-new"
+	crashed            violationKind = "crashed"
 
 	testError violationKind = "test-error" // an action of the history itself failed
 )
 
 // isHard reports whether a kind fails every run, whatever -ignore says.
 func (k violationKind) isHard() bool {
-	return slices.Contains([]violationKind{purgedUndelivered, purgedStranded, purgedAltered, markedUndelivered, markedAltered, falseBreak, testError}, k)
+	return slices.Contains([]violationKind{purgedUndelivered, purgedStranded, purgedAltered, markedUndelivered, markedAltered, falseBreak, falseUnlogged, testError}, k)
 }
 
 // failsRun reports whether a kind fails this run. Otherwise the summary only gives its rate.

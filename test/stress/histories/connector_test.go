@@ -295,6 +295,9 @@ func (c *connector) status() (s status) {
 	if lossName.MatchString(answer) {
 		c.checkBreaks(answer)
 	}
+	if c.instance != nil {
+		c.checkReportedTables(c.instance, answer)
+	}
 	_ = json.Unmarshal([]byte(answer), &s)
 	return s
 }
@@ -338,11 +341,12 @@ func (c *connector) await() bool {
 			return false
 		}
 		delivered = filter(c.events, (*event).delivered)
+		searched := c.instance.hasSearched() // before the status, which then shows the result
 		s = c.status()
 		bypassed := filter(c.events, func(e *event) bool { return e.bypassed })
 		reportsBypass := len(bypassed) > 0 && s.Headline == "Some committed rows are not being published."
 		idle := (s.Ready || reportsBypass) && s.CaughtUp && s.Snapshot == nil && s.UnsavedEvents == 0 && s.InFlight.Events == 0
-		return idle || (s.Paused != nil && (s.Ready || c.logUnusable)) // a lost log makes a paused instance unready
+		return (idle && searched) || (s.Paused != nil && (s.Ready || reportsBypass || c.logUnusable)) // a lost log makes a paused instance unready
 	})
 	if !settled {
 		c.kill()

@@ -99,6 +99,9 @@ func (c *connector) recovered(gap *acceptedGap, before []*event) {
 	c.recoveries++
 	c.acceptedGaps = append(c.acceptedGaps, gap)
 	for _, e := range before {
+		if e.bypassed && e.delivered() && e.publishedBy == 0 {
+			e.publishedBy = c.recoveries
+		}
 		switch {
 		case e.stranded() && gap.rows > 0:
 			e.writtenOff = givenUp

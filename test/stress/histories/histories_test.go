@@ -45,7 +45,7 @@ func TestHistories(t *testing.T) {
 	if first == 0 {
 		first = 1 + rand.Uint64N(1_000_000_000)
 	}
-	fmt.Printf("seeds %d to %d with %s\n", first, first+uint64(*historiesFlag)-1, harness.BinaryPath(t))
+	fmt.Printf("seeds %d to %d with %s\n", first, first+uint64(*historiesFlag)-1, binaryPath(t))
 	queues := make(map[database]chan uint64)
 	for name := range strings.SplitSeq(*databaseFlag, ",") {
 		if services[database(name)] == "" {

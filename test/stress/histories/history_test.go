@@ -34,6 +34,7 @@ type history struct {
 	excused    map[*excuse]map[*event]bool
 	recovery   recoveryOutcome
 	automatic  automaticRecoveries
+	searches   searches
 	outline    []string        // what happened, a line per action
 	transcript strings.Builder // the same, with outboxd's output
 }

@@ -37,6 +37,7 @@ type event struct {
 	retypedInLoss bool        // and it had read no row since a change of the payload's type
 	bypassed      bool        // entered the table without entering the log
 	traceless     bool        // bypassed, and the log has no entry that hints at it
+	publishedBy   int         // bypassed, and in Kafka after the connector's recovery with this number
 	missedBy      destination // where the connector was publishing when it became traceless
 	lost          bool        // undelivered when the log became unusable
 	exposedToGap  bool        // committed before a checkpoint set

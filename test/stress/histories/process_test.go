@@ -7,8 +7,6 @@ import (
 	"sync"
 	"syscall"
 	"time"
-
-	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // process is a started binary. Unlike a harness.Process it does not belong to a test, because one test plays many
@@ -17,6 +15,7 @@ type process struct {
 	cmd            *exec.Cmd
 	stdout, stderr output
 	done           chan struct{}
+	recoveries     int // of its connector, before it was started
 }
 
 // output can be read while a process writes it.
@@ -47,11 +46,14 @@ type result struct {
 }
 
 func (c *connector) spawn(args ...string) *process {
-	p := &process{cmd: exec.Command(harness.BinaryPath(c.t), args...), done: make(chan struct{})}
+	p := &process{cmd: exec.Command(binaryPath(c.t), args...), done: make(chan struct{}), recoveries: c.recoveries}
 	p.cmd.Dir, p.cmd.Stdout, p.cmd.Stderr = c.dir, &p.stdout, &p.stderr
 	p.cmd.Env = []string{"AWS_EC2_METADATA_DISABLED=true", "GOMAXPROCS=1"} // many run at once, and idle threads spin
 	for name, value := range c.env {
 		p.cmd.Env = append(p.cmd.Env, name+"="+value)
+	}
+	if args[0] == "run" {
+		p.cmd.Env = append(p.cmd.Env, "OUTBOXD_LOG_LEVEL=debug") // which shows the searches
 	}
 	c.must(p.cmd.Start())
 	go func() {
@@ -91,10 +93,15 @@ func (c *connector) collect(p *process) result {
 	r := result{exit: p.cmd.ProcessState.ExitCode(), stdout: p.stdout.String()}
 	c.noteOffers(r.stdout + p.stderr.String())
 	defer c.checkBreaks(r.stdout + p.stderr.String()) // a violation follows the output in the transcript
+	defer c.checkAlarms(p)
+	c.searches.tables += p.stderr.count(searchedTableLine)
 	for line := range strings.Lines(r.stdout) {
 		c.detail("    | %.1000s", strings.TrimRight(line, "\n"))
 	}
 	for line := range strings.Lines(p.stderr.String()) {
+		if strings.Contains(line, `"level":"debug"`) {
+			continue
+		}
 		c.detail("    ! %.2000s", strings.TrimRight(line, "\n"))
 		var entry struct{ Level, Code, Found, Fix string }
 		if json.Unmarshal([]byte(line), &entry) == nil && entry.Code != "" && entry.Level != "warn" && r.exit != 0 {

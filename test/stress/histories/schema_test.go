@@ -232,6 +232,9 @@ func (c *connector) highestID() (highest int) {
 
 // insertBypassing inserts rows into another table, from which they will enter the outbox without entering the log.
 func (c *connector) insertBypassing(table string, age time.Duration) (events []*event) {
+	if c.instance != nil {
+		c.checkAlarms(c.instance) // these rows must not justify an earlier one
+	}
 	c.unusual, c.tampered, c.inDoubt = true, true, true
 	for range 3 {
 		c.app.transactions++
@@ -263,6 +266,7 @@ func (c *connector) bypassLog(r *rand.Rand) {
 
 // insertUnlogged inserts rows in a session that writes no binlog, as a restore does.
 func (c *connector) insertUnlogged() {
+	searchable := c.searchable()
 	s := c.app.writers[0]
 	s.exec("SET sql_log_bin = 0")
 	events := c.insertBypassing(c.table, periodAges[c.app.period])
@@ -276,6 +280,9 @@ func (c *connector) insertUnlogged() {
 	}
 	c.committed(events)
 	c.note("a session without a binlog inserts %s", summarize(events))
+	if searchable {
+		c.requireAlarm(events)
+	}
 }
 
 func (c *connector) attachWithRows() {

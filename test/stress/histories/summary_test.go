@@ -26,6 +26,7 @@ type summary struct {
 	seeds     map[violationKind][]uint64
 	excuses   map[*excuse]excuseCount
 	automatic automaticRecoveries
+	searches  searchTotals
 
 	// A connector cannot tell another's records from those of deleted rows, so shared topics are counted apart.
 	ownTopics, sharedTopics recoveries
@@ -62,6 +63,7 @@ func (s *summary) add(seed uint64, h *history) (newKinds []violationKind) {
 	for x, events := range h.excused {
 		s.excuses[x] = excuseCount{s.excuses[x].histories + 1, s.excuses[x].events + len(events)}
 	}
+	s.searches.add(seed, h)
 	s.automatic.finished += h.automatic.finished
 	s.automatic.killed += h.automatic.killed
 	s.automatic.stops = append(s.automatic.stops, h.automatic.stops...)
@@ -97,6 +99,7 @@ func (s *summary) report(t *testing.T) {
 	for _, x := range allExcuses {
 		fmt.Printf("  %-46s %9d %7d\n", x.name, s.excuses[x].histories, s.excuses[x].events)
 	}
+	s.searches.report(t)
 	if *operatorFlag == "none" { // the command gets mostly the cases that need a decision
 		s.reportAutomatic(t)
 		return
