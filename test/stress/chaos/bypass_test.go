@@ -3,14 +3,72 @@ package chaos
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
+
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // These faults give the guest's table a row that is not in its stream. The operator acts only if outboxd reports it,
 // so the round stalls if the loss is silent.
 
-// unpublishedRows stands for an error code when an instance turns unready because of such rows.
-const unpublishedRows = "unpublished rows"
+// These stand for an error code when outboxd reports such rows.
+const (
+	unloggedRows    = "unlogged rows"    // in an outbox table
+	unpublishedRows = "unpublished rows" // in a child table
+)
+
+const unpublishedHeadline = "Some committed rows are not being published."
+
+// binaryPath makes every connector search for unlogged rows every two seconds.
+var binaryPath = harness.SearchingBinary(150)
+
+// searchedMessage follows each search of a table that was not left out.
+const searchedMessage = "searched a table's new rows"
+
+// alarmIn returns the code of a log line that reports such rows, or "". The log shows an alarm however soon it ends.
+func alarmIn(line harness.Line) string {
+	switch {
+	case strings.HasPrefix(line.Msg, "the table has rows that the log lacks"),
+		strings.HasPrefix(line.Msg, "not ready: rows reached a table"),
+		strings.Contains(line.Text, "without passing through the log, and are not published"): // the failure of purge
+		return unloggedRows
+	case strings.HasPrefix(line.Msg, "not ready: ") && line.Level == "error": // a standby that could not take over only warns
+		return unpublishedRows
+	}
+	return ""
+}
+
+// awaitSearches waits until the connectors have searched their tables again, so that their silence means something.
+func (r *run) awaitSearches(connectors ...*connector) {
+	if !harness.SearchesOften() {
+		return
+	}
+	due := map[*connector]int64{}
+	for _, c := range connectors {
+		due[c] = c.searches.Load() + int64(len(c.tables))
+	}
+	for _, c := range connectors {
+		r.await(c.name+" searches for unlogged rows", func() bool { return r.operate(false) && c.searches.Load() >= due[c] })
+	}
+}
+
+// insertUnlogged gives a MySQL table a row that leaves no trace, and waits until a search has found it. The alarm must
+// then outlast the round's other faults, or the row is never published.
+func (r *run) insertUnlogged(*rand.Rand) {
+	c, tb := r.guest, r.guest.tables[0]
+	r.awaitSearches(c) // a partial tally covers only the rows after its first search
+	r.justifyFor(c, unloggedRows)
+	r.waitForStandby()
+	insert, key := tb.insertSQL(0)
+	r.exec("SET sql_log_bin = 0", insert)
+	id := r.queryInts(fmt.Sprintf("SELECT id FROM %s WHERE aggregate_id = '%s'", tb.journal, key))[0]
+	r.execOnStandby("SET sql_log_bin = 0", fmt.Sprint("SET insert_id = ", id), insert) // or a failover would lose the row
+	r.await(c.name+" reports the unlogged row", func() bool {
+		r.observe()
+		return slices.ContainsFunc(c.instances(), func(in *instance) bool { return in.status().Headline == unpublishedHeadline })
+	})
+}
 
 // fillChildTable creates a Postgres child table with a row.
 func (r *run) fillChildTable(*rand.Rand) func() {
@@ -27,7 +85,7 @@ func (r *run) fillChildTable(*rand.Rand) func() {
 // swapTable replaces a MySQL table with a copy that has one more row.
 func (r *run) swapTable(*rand.Rand) func() {
 	tb := r.guest.tables[0]
-	r.justifyFor(r.guest, unpublishedRows)
+	r.justifyFor(r.guest, unloggedRows)
 	r.guest.suspect = true
 	replacement := fmt.Sprintf("%s_copy_%d", tb.name, r.round.number)
 	r.stopWriters()

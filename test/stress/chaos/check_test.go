@@ -20,6 +20,7 @@ func (r *run) settle() {
 	r.awaitNewRow()
 	r.totals.slowestReturn = max(r.totals.slowestReturn, time.Since(start))
 	rows := r.drain()
+	r.awaitSearches(r.permanent...)
 	for _, c := range r.connectors() {
 		r.checkRound(c, rows)
 		r.checkOffsets(c)

@@ -73,16 +73,17 @@ type connector struct {
 	tail                *harness.Tail
 	resident, transient *instance
 	rows, duplicates    int
-	limited             bool        // its first topic rejects large records
-	leftInDoubt         bool        // --accept-gap has left parked rows in doubt, so purge keeps them
-	clearDoubt          bool        // those rows have been released, and recover is to compare them again
-	acceptGap           bool        // its topics have records whose rows a failover lost, and recover has asked about them
-	newServer           bool        // in this round, a stop has advised recover --new-server
-	newTable            bool        // in this round, a snapshot has begun, of whose rows the checkpoint may know nothing yet
-	repairs             int         // in this round
-	snapshotting        atomic.Bool // it has begun to read existing rows since interruptSnapshot was called
-	suspect             bool        // a fault has given it a reason to suspect rows that bypassed the log
-	child               string      // a child table with rows that is not yet in OUTBOXD_TABLES
+	limited             bool         // its first topic rejects large records
+	leftInDoubt         bool         // --accept-gap has left parked rows in doubt, so purge keeps them
+	clearDoubt          bool         // those rows have been released, and recover is to compare them again
+	acceptGap           bool         // its topics have records whose rows a failover lost, and recover has asked about them
+	newServer           bool         // in this round, a stop has advised recover --new-server
+	newTable            bool         // in this round, a snapshot has begun, of whose rows the checkpoint may know nothing yet
+	repairs             int          // in this round
+	snapshotting        atomic.Bool  // it has begun to read existing rows since interruptSnapshot was called
+	searches            atomic.Int64 // of one of its tables, for unlogged rows
+	suspect             bool         // a fault has given it a reason to suspect rows that bypassed the log
+	child               string       // a child table with rows that is not yet in OUTBOXD_TABLES
 
 	mu               sync.Mutex     // guards what the logs report
 	stops            []stop         // not yet observed
@@ -181,7 +182,7 @@ func (r *run) start(in *instance, settings ...string) {
 	in.crashing.Store(false)
 	in.established.Store(false)
 	in.wasActive.Store(false)
-	in.process = harness.Start(r.t, harness.Command{Env: env, OnLine: func(line harness.Line) {
+	in.process = harness.Start(r.t, harness.Command{Binary: binaryPath(r.t), Env: env, OnLine: func(line harness.Line) {
 		r.history.record(in.name, line.Text)
 		in.connector.read(in, line)
 	}})
@@ -245,8 +246,11 @@ func (c *connector) read(in *instance, line harness.Line) {
 		s.established = in.established.Load() && line.Msg == "stopped" // an instance that is already held names each new cause, and retries
 		c.stops, c.mayDuplicate = append(c.stops, s), true
 	}
-	if strings.HasPrefix(line.Msg, "not ready: ") && line.Level == "error" { // a standby that could not take over only warns
-		c.stops = append(c.stops, stop{Code: unpublishedRows, Found: line.Text, who: in.name})
+	if code := alarmIn(line); code != "" {
+		c.stops = append(c.stops, stop{Code: code, Found: line.Text, who: in.name})
+	}
+	if line.Msg == searchedMessage {
+		c.searches.Add(1)
 	}
 	if strings.HasPrefix(line.Msg, "cannot tell whether the log contained") {
 		c.doubt = line.Text

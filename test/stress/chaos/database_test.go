@@ -46,7 +46,18 @@ func (r *run) mysql() *harness.MySQL { my, _ := r.primary.(*harness.MySQL); retu
 // exec runs statements in one session on the primary.
 func (r *run) exec(statements ...string) {
 	r.t.Helper()
-	conn := r.connect()
+	r.execIn(r.connect(), statements)
+}
+
+// execOnStandby is exec for a MySQL standby, whose read_only does not apply to the administrator.
+func (r *run) execOnStandby(statements ...string) {
+	r.t.Helper()
+	r.execIn(r.connectTo(r.standby), statements)
+}
+
+// execIn runs statements, and closes the session.
+func (r *run) execIn(conn *sql.Conn, statements []string) {
+	r.t.Helper()
 	defer discard(conn)
 	ctx, cancel := context.WithTimeout(r.t.Context(), harness.Patience)
 	defer cancel()
@@ -62,11 +73,13 @@ func (r *run) exec(statements ...string) {
 	}
 }
 
-// connect returns a working session. The pool may hold sessions of a server that has since been killed.
-func (r *run) connect() (conn *sql.Conn) {
-	r.eventually("the primary accepts a session", func() bool {
+func (r *run) connect() *sql.Conn { return r.connectTo(r.primary) }
+
+// connectTo returns a working session. The pool may hold sessions of a server that has since been killed.
+func (r *run) connectTo(db harness.Database) (conn *sql.Conn) {
+	r.eventually(db.Service()+" accepts a session", func() bool {
 		var err error
-		if conn, err = r.primary.SQL().Conn(r.t.Context()); err != nil {
+		if conn, err = db.SQL().Conn(r.t.Context()); err != nil {
 			return false
 		}
 		if err = conn.PingContext(r.t.Context()); err != nil {

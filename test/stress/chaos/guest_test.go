@@ -21,6 +21,7 @@ func guestFaults() []fault {
 		{name: "purge", begin: (*run).purgeByCommand},
 		{name: "bypass-child-table", stops: true, only: "postgres", needs: primaryServer, begin: (*run).fillChildTable},
 		{name: "bypass-swap", stops: true, only: "mysql mariadb", needs: primaryServer, begin: (*run).swapTable},
+		{name: "bypass-unlogged", stops: true, only: "mysql mariadb", searched: true, prepare: (*run).insertUnlogged},
 	}
 }
 
@@ -31,7 +32,8 @@ const firstType, secondType = "parcel", "refund"
 func (r *run) provideGuest(in *injection) {
 	firstStart := in.name == "snapshot"
 	hasAllTables := r.guest != nil && len(r.guest.tables) == 2
-	if firstStart || (in.name == "snapshot-added-table" && hasAllTables) {
+	mayBeLeftOut := r.guest != nil && (r.guest.suspect || r.guest.acceptGap) // by a search, because it has a gap without bounds
+	if firstStart || (in.name == "snapshot-added-table" && hasAllTables) || (in.searched && mayBeLeftOut) {
 		r.retireGuest()
 	}
 	if r.guest != nil {
@@ -93,6 +95,7 @@ func (r *run) retireGuest() {
 	r.checkDeletions(c, r.checkTopics(c))
 	r.mustSucceed(c.transient, "teardown", "--yes")
 	r.totals.guests.interrupted += c.resumedSnapshots
+	r.totals.guests.searches += int(c.searches.Load())
 	r.totals.guests.rows += c.rows
 	r.totals.guests.duplicates += c.duplicates
 	r.guest = nil

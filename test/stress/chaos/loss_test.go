@@ -64,7 +64,7 @@ func (r *run) purgeBinlogs(file string) bool {
 func (r *run) losePublication(*rand.Rand) func() {
 	var drop, add []string
 	for _, c := range r.permanent {
-		r.justifyFor(c, "publication_lost")
+		r.justifyFor(c, "publication_lost", unloggedRows) // a search may come before the check of the publication
 		alter := "ALTER PUBLICATION " + c.slot()
 		drop, add = append(drop, alter+" DROP TABLE outbox"), append(add, alter+" ADD TABLE outbox")
 	}

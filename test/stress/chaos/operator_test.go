@@ -104,7 +104,7 @@ func (r *run) operate(idle bool) (healthy bool) {
 				r.command(in, "resume", "--yes")
 			case s.State == "paused":
 				r.command(in, "resume", "--yes")
-			case s.Headline == "Some committed rows are not being published.":
+			case s.Headline == unpublishedHeadline:
 				r.publishBypassedRows(in, s)
 			case s.State == "active" && s.Parked.Events > 0:
 				r.releaseParked(in, s)
@@ -265,6 +265,11 @@ func (r *run) finishCommand(in *instance, p *harness.Process, name string) {
 		r.fail("outboxd %s panicked", name)
 	}
 	r.requireNoBreak("outboxd "+name, p)
+	for _, line := range p.Lines() {
+		if code := alarmIn(line); code != "" {
+			r.requireJustified(in.connector, stop{Code: code, Found: line.Text, who: in.name + " " + name})
+		}
+	}
 }
 
 // excuse counts the time since start as spent in a command.
@@ -272,7 +277,7 @@ func (r *run) excuse(start time.Time) { r.inCommands += time.Since(start) }
 
 func (r *run) startCommand(in *instance, args ...string) *harness.Process {
 	r.history.printf("%s: outboxd %s", in.name, strings.Join(args, " "))
-	return harness.Start(r.t, harness.Command{Env: in.env, Args: args, OnLine: func(line harness.Line) {
+	return harness.Start(r.t, harness.Command{Binary: binaryPath(r.t), Env: in.env, Args: args, OnLine: func(line harness.Line) {
 		r.history.record(in.name+" "+args[0], line.Text)
 	}})
 }

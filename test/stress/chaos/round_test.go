@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/test/support/faultproxy"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // part is a set of the things that faults use and disable.
@@ -33,6 +34,7 @@ type fault struct {
 	disables part   // does not work in between
 	stops    bool   // it can need an operator even with automatic recovery
 	losesLog bool
+	searched bool // only a search for unlogged rows shows it, which must therefore be frequent
 	// prepare, if set, runs before any fault of the round has begun, so none can excuse what goes wrong in it.
 	prepare func(*run, *rand.Rand)
 	// begin, if set, injects the fault. It returns nil if there is nothing to end.
@@ -64,7 +66,7 @@ func newDeck(t *testing.T, service string, seed uint64) *deck {
 		t.Fatalf("-faults: %v", err)
 	}
 	unwanted := func(f fault) bool {
-		applies := f.only == "" || strings.Contains(f.only, service)
+		applies := (f.only == "" || strings.Contains(f.only, service)) && (!f.searched || harness.SearchesOften())
 		return !applies || (f.stops && unattended()) || !selected.MatchString(f.name)
 	}
 	d := &deck{random: rand.New(rand.NewPCG(seed, 0))}

@@ -20,7 +20,7 @@ type totals struct {
 }
 
 // guestTotals shows how much of snapshots, dead letters and purging a run has reached.
-type guestTotals struct{ admitted, rows, duplicates, interrupted, parked, purged int }
+type guestTotals struct{ admitted, rows, duplicates, interrupted, parked, purged, searches int }
 
 func newTotals() totals { return totals{faults: map[string]int{}, stops: map[string]int{}} }
 
@@ -39,7 +39,7 @@ func (r *run) printSummary() {
 	}
 	row("writers", "%d commits, %d rollbacks, %d rows undone by failovers", r.totals.commits, r.totals.rollbacks, r.totals.undone)
 	for _, c := range r.permanent {
-		row(c.name, "%d rows, %d duplicates; %d sessions of the resident instance", c.rows, c.duplicates, c.resident.sessions())
+		row(c.name, "%d rows, %d duplicates, %d searches; %d sessions of the resident instance", c.rows, c.duplicates, c.searches.Load(), c.resident.sessions())
 		for _, state := range sampledStates {
 			if trends := c.resident.trends(state); trends != nil {
 				row("  "+state, "first → last %d samples: %v, %v, %v, %v", len(trends[0].early), trends[0], trends[1], trends[2], trends[3])
@@ -47,8 +47,8 @@ func (r *run) printSummary() {
 		}
 	}
 	g := r.totals.guests
-	row("guests", "%d, with %d rows and %d duplicates; %d snapshots interrupted, %d events seen parked, %d rows purged while publishing",
-		g.admitted, g.rows, g.duplicates, g.interrupted, g.parked, g.purged)
+	row("guests", "%d, with %d rows, %d duplicates and %d searches; %d snapshots interrupted, %d events seen parked, %d rows purged while publishing",
+		g.admitted, g.rows, g.duplicates, g.searches, g.interrupted, g.parked, g.purged)
 	switch leaks, conclusive := r.leaks(); {
 	case len(leaks) > 0:
 		row("resources", "GROWING: %s", strings.Join(leaks, "; "))
