@@ -44,6 +44,13 @@ func TestListingReadsItsOwnRows(t *testing.T) {
 				if read > rows/2 {
 					t.Errorf("%s, ordered %t: %d rows were read to list %d of %d", name, ordered, read, selected, rows)
 				}
+				if ordered {
+					before = rowsRead()
+					sourcesuite.ListsSomeIDs(t, newSource(t, config), listed[0].Table)
+					if read := rowsRead() - before; read > 2000 { // the catalog counts too
+						t.Errorf("%s: %d rows were read to list 100 ids", name, read)
+					}
+				}
 				for i := 0; ordered && i < selected; i++ {
 					if n := string(listed[i].Values[3].Data); n != strconv.Itoa(first+i) {
 						t.Fatalf("%s: row %s is in place %d", name, n, first+i)

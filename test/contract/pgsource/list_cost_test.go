@@ -97,6 +97,13 @@ func TestListingReadsItsOwnRows(t *testing.T) {
 			if read > rows/4 {
 				t.Errorf("%s, ordered %t: %d rows were read to list %d of %d", name, ordered, read, selected, rows)
 			}
+			if ordered {
+				before = d.rowsRead(t)
+				sourcesuite.ListsSomeIDs(t, newSource(t, config), listed[0].Table)
+				if read := d.rowsRead(t) - before; read > 2000 { // updates have left dead versions
+					t.Errorf("%s: %d rows were read to list 100 ids", name, read)
+				}
+			}
 			for i := 1; ordered && i < selected; i++ {
 				if listed[i].Rank <= listed[i-1].Rank || text(listed[i].Row, "n") != fmt.Sprint(first+i) {
 					t.Errorf("%s: row %s is in place %d, with the rank %d", name, text(listed[i].Row, "n"), first+i, listed[i].Rank)

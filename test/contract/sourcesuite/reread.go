@@ -3,6 +3,7 @@ package sourcesuite
 import (
 	"errors"
 	"fmt"
+	"math"
 	"testing"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
@@ -39,7 +40,7 @@ func ListFirstStopsAtItsLimit(t *testing.T, backend Backend) {
 	}
 }
 
-// RereadsByIndexOrNotAtAll reads a row again after each of some migrations. conversion changes the type of the column payload.
+// RereadsByIndexOrNotAtAll reads a row again, and lists ids, after each of some migrations. conversion changes the type of the column payload.
 func RereadsByIndexOrNotAtAll(t *testing.T, backend Backend, conversion string) {
 	d, db, table := filled(t, backend, "id INT NOT NULL, payload TEXT, note TEXT")
 	for _, step := range []struct {
@@ -65,5 +66,36 @@ func RereadsByIndexOrNotAtAll(t *testing.T, backend Backend, conversion string) 
 			expect.Equal(t, "payload", string(row.Values[1].Data), `{"n":7}`)
 			expect.Equal(t, "state of a NULL", row.Values[2].State, source.Null)
 		}
+
+		ids, indexed := ListIDs(t, db, table, 5, database.KeyRange{First: 48, Last: math.MaxInt64}, database.KeyRange{First: math.MinInt64, Last: 7})
+		expect.Equal(t, "can list the ids after "+step.migration, indexed, step.indexed)
+		if indexed {
+			expect.Equal(t, "ids", fmt.Sprint(ids), "[50 49 48 7 6]")
+		}
 	}
+}
+
+// ListIDs lists the highest values of a table's first column in some ranges, if an index serves.
+func ListIDs(t *testing.T, db database.TableReader, table *source.Table, limit int, ranges ...database.KeyRange) (ids []string, indexed bool) {
+	t.Helper()
+	index, indexed, err := db.IDIndex(t.Context(), database.IDQuery{Table: table, Columns: []int{0}})
+	expect.NoError(t, "look for an index", err)
+	if indexed {
+		expect.NoError(t, "list the ids", index.List(t.Context(), ranges, limit, func(row *source.Row, _ bool) { ids = append(ids, string(row.Values[0].Data)) }))
+	}
+	return ids, indexed
+}
+
+// ListsSomeIDs lists 100 ids from a table with tens of thousands. The ranges nearly all have no row.
+func ListsSomeIDs(t *testing.T, db database.TableReader, table *source.Table) {
+	t.Helper()
+	ranges := []database.KeyRange{{First: 1 << 30, Last: math.MaxInt64}}
+	for id := int64(1 << 29); len(ranges) < 100; id -= 1000 {
+		ranges = append(ranges, database.KeyRange{First: id, Last: id + 500})
+	}
+	ids, indexed := ListIDs(t, db, table, 100, append(ranges, database.KeyRange{First: math.MinInt64, Last: 30_000})...)
+	if indexed {
+		expect.Equal(t, "listed ids", len(ids), 100)
+	}
+	expect.Equal(t, "an index serves", indexed, table.Columns[0].Kind == source.Number)
 }

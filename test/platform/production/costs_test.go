@@ -34,6 +34,11 @@ type budget struct {
 const (
 	loginsPerInstance   = 2
 	sessionsPerInstance = 4 // and a WAL sender for the active one
+
+	// A search for unlogged rows lists the ids of two intervals, and the first one also prepares its statement.
+	searchInterval      = 5 * time.Minute
+	statementsPerSearch = 12
+	rowsPerSearch       = 2 * 330 * eventsPerSecond
 )
 
 var (
@@ -59,6 +64,8 @@ type counters struct {
 	statements, logins, rowsRead int
 	blocks                       int
 	events, purged               int
+	searches                     int      // statements of the search for unlogged rows
+	reportedSearches             int      // those whose reads the server has certainly counted
 	log                          []string // of the database, without the statements
 }
 
@@ -92,6 +99,7 @@ func (m meter) start() (end func() costs) {
 		blocksAfter, after := m.blocks(), m.read() // in this order, so that the blocks which read needs do not count
 		c := costs{took: time.Since(began), sessions: m.proxy.MostOpen()}
 		c.statements = after.statements - before.statements
+		c.searches = after.searches - before.reportedSearches
 		c.logins = after.logins - before.logins
 		c.rowsRead = after.rowsRead - before.rowsRead
 		c.blocks = blocksAfter - blocksBefore
@@ -117,6 +125,9 @@ func (m meter) ids() (lowest, highest int) {
 // ten seconds later, within the window. One query of 300 partitions reads more blocks than outboxd does in a minute.
 const reportAtOnce = "pg_stat_force_next_flush()"
 
+// reportDelay exceeds the time for which a Postgres session keeps its counts to itself.
+const reportDelay = 15 * time.Second
+
 // postgresLogPrefix is a log_line_prefix that names the session, as the test servers' does.
 const postgresLogPrefix = "%m [%p] %q%u@%d "
 
@@ -129,6 +140,9 @@ func (m meter) read() counters {
 		c.log = log[:len(log)-1] // it ends with a newline
 		c.statements = count("SELECT sum(count_star) FROM performance_schema.events_statements_summary_by_user_by_event_name WHERE user = '%s'", m.user)
 		c.rowsRead = count("SELECT count_fetch FROM performance_schema.table_io_waits_summary_by_table WHERE object_schema = DATABASE() AND object_name = 'outbox'")
+		c.searches = count("SELECT coalesce(sum(count_star), 0) FROM performance_schema.events_statements_summary_by_digest " +
+			"WHERE digest_text LIKE CONCAT('%%', DATABASE(), '%%FORCE INDEX%%BETWEEN%%') AND digest_text NOT LIKE '%%CRC32%%'") // that is purging
+		c.reportedSearches = c.searches
 		return c
 	}
 	session := "] " + m.user + "@" + nameOf(m.db) + " "
@@ -138,6 +152,12 @@ func (m meter) read() counters {
 		case !slices.Contains([]string{"LOG", "WARNING", "ERROR", "FATAL"}, level): // another session's, or a detail
 		case strings.HasPrefix(text, "statement: "), strings.HasPrefix(text, "execute "):
 			c.statements++
+			if strings.Contains(text, "outboxd_range") {
+				c.searches++
+				if at, _ := time.Parse("2006-01-02 15:04:05.000 MST", line[:strings.Index(line, " [")]); time.Since(at) > reportDelay {
+					c.reportedSearches++
+				}
+			}
 		default:
 			c.log = append(c.log, line)
 		}
@@ -173,7 +193,15 @@ func (m meter) expectWithin(name string, c costs, b budget) {
 	// window, and delete them after it.
 	due := int(c.took.Seconds()) * eventsPerSecond
 	rows := b.rows*c.minutes() + b.rowsPerEvent*max(c.events, c.purged, due)
-	expect.AtMost(m.t, name+": statements", c.statements, b.statements*c.minutes())
+	statements := b.statements * c.minutes()
+	if c.searches > 0 { // few windows have one, so it has a budget of its own
+		searches := 1 + int(c.took/searchInterval)
+		statements += searches * statementsPerSearch
+		if c.events > 0 {
+			rows += searches * rowsPerSearch
+		}
+	}
+	expect.AtMost(m.t, name+": statements", c.statements, statements)
 	expect.AtMost(m.t, name+": logins", c.logins, b.instances*loginsPerInstance*c.minutes())
 	expect.AtMost(m.t, name+": sessions at once", c.sessions, sessions)
 	expect.AtMost(m.t, name+": outbox rows read", c.rowsRead, rows)

@@ -30,12 +30,15 @@ const idListSQL = `SELECT outboxd_row.* FROM unnest(%[1]s::int8[], %[2]s::int8[]
 
 // IDIndex implements database.TableReader.
 func (r *Reader) IDIndex(ctx context.Context, query database.IDQuery) (_ database.IDIndex, ok bool, _ error) {
+	t := query.Table
+	if t.Columns[query.Columns[0]].Kind != source.Number {
+		return database.IDIndex{}, false, nil
+	}
 	db, err := r.Dialer.Borrow(ctx)
 	if err != nil {
 		return database.IDIndex{}, false, err
 	}
 	defer db.Close()
-	t := query.Table
 	own, err := db.OwnRows(ctx, pgsql.Table(t.TableName))
 	if err != nil {
 		return database.IDIndex{}, false, err
