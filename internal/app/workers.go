@@ -38,13 +38,13 @@ type workers struct {
 	feed  *pipeline.Feed                 // reports the engine's leases and saved checkpoints
 	lease atomic.Pointer[database.Lease] // under which the workers are running and save their notes, or nil
 
-	session   *maintenance.Session  // closed after each lease, so that it does not outlast a change of the primary
-	purger    *purge.Worker         // nil unless rows are purged
-	marker    *marking.Worker       // nil unless rows are marked
-	prover    *evidence.Prover      // the marker's
-	scanning  *evidence.Prover      // replaces prover once the engine has stopped
-	comparers []*lookup.RowComparer // one for each worker
-	validated bool                  // the SQL assignment in OUTBOXD_MARK_DELIVERED needs no further validation
+	session   *maintenance.Session   // closed after each lease, so that it does not outlast a change of the primary
+	purger    *purge.Worker          // nil unless rows are purged
+	marker    *marking.Worker        // nil unless rows are marked
+	prover    *evidence.Prover       // the marker's
+	scanning  *evidence.Prover       // replaces prover once the engine has stopped
+	caches    []interface{ Reset() } // the workers' comparers and provers
+	validated bool                   // the SQL assignment in OUTBOXD_MARK_DELIVERED needs no further validation
 }
 
 // newWorkers returns nil if no worker is configured. Otherwise it also connects the workers to the engine's
@@ -74,7 +74,7 @@ func newWorkers(
 	if p.Maintenance.MarkDelivered != "" {
 		log := log.Named("marking")
 		comparer := lookup.NewRowComparer(p.Config, p.Topics())
-		w.comparers = append(w.comparers, comparer)
+		w.caches = append(w.caches, comparer)
 		w.marker = marking.New(marking.Config{
 			Assignment: p.Maintenance.MarkDelivered,
 			IsTenant:   p.IsTenant,
@@ -100,6 +100,7 @@ func newWorkers(
 		if err != nil {
 			return nil, err
 		}
+		w.caches = append(w.caches, w.prover)
 		w.scanning, err = p.NewCommandProver(log)
 		if err != nil {
 			return nil, err
@@ -113,7 +114,7 @@ func newWorkers(
 			return nil, err
 		}
 		connector, comparer := ops.PurgeConnector(w.maintenance(log), prover)
-		w.comparers = append(w.comparers, comparer)
+		w.caches = append(w.caches, comparer, prover)
 		connector.Losses = watchedNote{connector.Losses, missing}
 		w.purger = purge.NewWorker(connector, w.session, *p.Maintenance.PurgeAfter, meters.PurgeHooks(p.Name), log)
 		w.purger.IsTenant = p.IsTenant
@@ -232,8 +233,8 @@ func (w *workers) runDuringEachLease(untilStop, untilDeadline context.Context, e
 //  2. In a shutdown, its Finish also searches the table for delivered rows that never got into the queue, if there may
 //     be any. A program that polls the table can then take over without publishing them again.
 func (w *workers) runDuring(untilStop, untilDeadline context.Context, lease database.Lease, engineExited <-chan struct{}) {
-	for _, comparer := range w.comparers { // `outboxd recover` may have had the lease in between
-		comparer.Reset()
+	for _, cache := range w.caches { // `outboxd recover` may have had the lease in between
+		cache.Reset()
 	}
 	w.lease.Store(&lease)
 	defer w.session.Close()

@@ -76,6 +76,9 @@ type Prover struct {
 // New returns a Prover. It does not connect.
 func New(cfg Config) *Prover { return &Prover{cfg: cfg, counts: map[string]*rowCount{}} }
 
+// Reset forgets the counts of rows, which a recovery outdates: it publishes their surplus, and replaces the tally.
+func (p *Prover) Reset() { clear(p.counts) }
+
 // Close closes the store, if there is one.
 func (p *Prover) Close() error {
 	if p.cfg.Store == nil {
