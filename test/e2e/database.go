@@ -110,6 +110,15 @@ func (f *Fixture) InsertUncommitted() *sql.Tx {
 // LosePosition drops the connector's slot or purges the server's binlogs.
 func (f *Fixture) LosePosition() { f.T.Helper(); f.DB.LosePosition(f.T) }
 
+// RestartServer restarts an exclusive MySQL or MariaDB server with extra command-line options.
+func (f *Fixture) RestartServer(options string) {
+	f.T.Helper()
+	f.DB.SQL().SetMaxIdleConns(0)
+	harness.Setenv(f.T, "OUTBOXD_TEST_MYSQL_OPTIONS", options)
+	harness.Ctl(f.T, "stop", f.Service)
+	harness.Ctl(f.T, "start", f.Service)
+}
+
 // CreateLikeOutbox creates another table that a connector can publish.
 func (f *Fixture) CreateLikeOutbox(name string) {
 	f.T.Helper()

@@ -111,7 +111,9 @@ func TestRecordMustHaveAnHourOrHalfOfTheRetentionLeft(t *testing.T) {
 	t.Parallel()
 	for retention, limit := range map[time.Duration]time.Duration{168 * time.Hour: 167 * time.Hour, 10 * time.Minute: 5 * time.Minute} {
 		cluster := fake(t, kfake.NumBrokers(1))
-		reportSettings(cluster, func() map[string]string { return map[string]string{"retention.ms": fmt.Sprint(retention.Milliseconds())} })
+		reportSettings(cluster, func() map[string]string {
+			return map[string]string{"retention.ms": fmt.Sprint(retention.Milliseconds())}
+		})
 		s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
 		for age, refused := range map[time.Duration]bool{limit - 4*time.Minute: false, limit + time.Second: true} {
 			if err := s.CheckRetention(t.Context(), &sink.Message{Topic: topic, Timestamp: time.Now().Add(-age)}); (err != nil) != refused {

@@ -310,6 +310,19 @@ func TestRejectsReplicaWithoutLogUpdates(t *testing.T) {
 		if r := resultOf(t, s, "mysql.replica"); r.Status != preflight.StatusWarn || !strings.Contains(r.FixLines()[1], "updates = ON") {
 			t.Errorf("check: %+v", r)
 		}
+
+		// Its other rows are not in its binlog by design, also once replication has stopped.
+		replica.Exec(t, "CREATE INDEX by_id ON outbox (id)")
+		outbox, err := s.Definition(t.Context(), source.TableName{Schema: replica.Name, Name: "outbox"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, statement := range []string{"STOP REPLICA", "START REPLICA"} {
+			replica.Exec(t, statement)
+			if _, searched := sourcesuite.ListIDs(t, s, outbox, 1, database.KeyRange{Last: 1}); searched {
+				t.Errorf("the table is searched for unlogged rows after %s", statement)
+			}
+		}
 		harness.Setenv(t, "OUTBOXD_TEST_MYSQL_OPTIONS", "--log-slave-updates")
 		harness.Ctl(t, "stop", replica.Service())
 		harness.Ctl(t, "start", replica.Service())

@@ -3,10 +3,14 @@ package accounting
 import (
 	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -32,8 +36,8 @@ func insertNow(f *e2e.Fixture, table, aggregate string, n int) string {
 func hide(f *e2e.Fixture, insert string) {
 	f.T.Helper()
 	if f.IsPostgres() {
-		f.Exec("CREATE TABLE parent (LIKE outbox) PARTITION BY RANGE (id); ALTER TABLE parent ATTACH PARTITION outbox DEFAULT; " +
-			insert + "; ALTER TABLE parent DETACH PARTITION outbox; DROP TABLE parent")
+		f.Exec("CREATE SCHEMA IF NOT EXISTS elsewhere; CREATE TABLE elsewhere.parent (LIKE outbox) PARTITION BY RANGE (id); " +
+			"ALTER TABLE elsewhere.parent ATTACH PARTITION outbox DEFAULT; " + insert + "; ALTER TABLE elsewhere.parent DETACH PARTITION outbox; DROP TABLE elsewhere.parent")
 		return
 	}
 	f.Paste("SET sql_log_bin = 0", insert, "SET sql_log_bin = 1")
@@ -161,3 +165,127 @@ func TestEachCauseOfUnloggedRowsRaisesTheAlarm(t *testing.T) {
 		}
 	}
 }
+
+// No instance runs meanwhile, and afterwards the binlog looks whole.
+//
+//test:tier nightly
+func TestRowsThatARestartOfTheServerHidesRaiseTheAlarm(t *testing.T) {
+	t.Parallel()
+	const service = "mariadb"
+	for name, cause := range map[string]func(f *e2e.Fixture){
+		"a binlog filter": func(f *e2e.Fixture) {
+			f.RestartServer("--binlog-ignore-db=" + e2e.DatabaseName(f.DB))
+			f.Exec(insertNow(f, "outbox", "b", 2))
+			f.RestartServer("")
+		},
+		"a crash of the host": func(f *e2e.Fixture) {
+			_, newest := f.DB.(*harness.MySQL).LogFiles(f.T)
+			binlog := filepath.Join(f.QueryString("SELECT @@datadir"), newest)
+			flushed, err := os.Stat(binlog)
+			require.NoError(f.T, "measure the binlog", err)
+			f.Exec(insertNow(f, "outbox", "b", 2))
+			f.Exec("FLUSH LOCAL ENGINE LOGS")
+			f.DB.SQL().SetMaxIdleConns(0)
+			harness.Ctl(f.T, "kill", service)
+			require.NoError(f.T, "lose the end of the binlog", os.Truncate(binlog, flushed.Size()))
+			harness.Ctl(f.T, "start", service)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			harness.Disposable(t, service)
+			f := newUnloggedFixture(t, service)
+			f.DeliverOld(2)
+			cause(f)
+			p := f.Start()
+			requireOneCommandEndsTheAlarm(f, p, 4)
+			p.Stop(t)
+			f.RequireRecords(4)
+		})
+	}
+}
+
+// Purging finds a row that is too old for the searches, and both kinds of purging report it.
+//
+//test:tier nightly
+func TestPurgingReportsAnOldUnloggedRow(t *testing.T) {
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
+		f := newUnloggedFixture(t, v.Service)
+		insertOld := func(aggregate string, first, n, step int) string {
+			rows := make([]string, n)
+			for i := range rows {
+				rows[i] = fmt.Sprintf(`(%d, '%s', '%s', 'made', '{"seq": %[1]d}', '%[4]s')`, first+i*step, f.Types[0], aggregate, e2e.PurgeOld)
+			}
+			return "INSERT INTO outbox (id, aggregate_type, aggregate_id, event_type, payload, created_at) VALUES " + strings.Join(rows, ", ")
+		}
+		const rows = 60_000 // more than a new stream searches
+		p := f.StartActive()
+		f.Exec(insertOld("a", 1, rows, 2))
+		f.Tail.WaitEvents(t, rows)
+		p.WaitCaughtUp(t)
+		p.Stop(t)
+		hide(f, insertOld("unlogged", 2, 1, 1))
+
+		dry := f.Purge("--dry-run")
+		expect.Equal(t, "the command reports the row", dry.Unlogged, true)
+		expect.AtLeast(t, "rows kept as unlogged", dry.Kept["unlogged"], 1)
+		p = f.StartActive()
+		harness.Never(t, "an alarm without purging", func() bool { return !e2e.IsReady(p, "/readyz") })
+		p.Stop(t)
+		requireOneCommandEndsTheAlarm(f, f.Start("OUTBOXD_PURGE_AFTER=1d"), rows+1)
+		f.WaitRows(e2e.RowCounts{})
+	})
+}
+
+// The table has rows that were not read, and should not be, or that another program changes.
+//
+//test:tier nightly
+func TestFiltersAndOtherWritersRaiseNoFalseAlarm(t *testing.T) {
+	t.Parallel()
+	const update = "UPDATE outbox SET retry_count = 1"
+	for name, tc := range map[string]struct {
+		service     string
+		settings    []string
+		publication string // the row filter of the outbox
+		work        []string
+		searched    bool // the outbox is not left out
+	}{
+		"a filter on the key":   {"mysql", []string{"OUTBOXD_FILTER_BY=aggregate_id", "OUTBOXD_FILTER_REGEX=a|unlogged"}, "", []string{update}, true},
+		"a filter on a status":  {"mysql", []string{"OUTBOXD_FILTER_BY=retry_count", "OUTBOXD_FILTER_REGEX=1"}, "", []string{update}, false},
+		"published by the key":  {"postgres", nil, "aggregate_id <> 'other'", []string{update}, true},
+		"published by a status": {"postgres", nil, "retry_count = 1", []string{update}, false},
+		"a poller that archives": {"mariadb", nil, "", []string{
+			update, "CREATE TABLE IF NOT EXISTS archive LIKE outbox", "REPLACE INTO archive SELECT * FROM outbox WHERE id % 3 = 0", "DELETE FROM outbox WHERE id % 3 = 0",
+		}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := e2e.NewFixture(t, e2e.On(tc.service)).WithTopics().WithShortTimers()
+			f.EnableCommands()
+			f.Set(append(tc.settings, "OUTBOXD_LOG_LEVEL=debug")...)
+			if f.IsPostgres() {
+				harness.RequireVersion(t, "postgres", "15")
+				f.Exec(`CREATE SCHEMA elsewhere; CREATE PUBLICATION filtered FOR TABLE outbox WHERE (` + tc.publication + `), TABLES IN SCHEMA elsewhere WITH (publish = 'insert', publish_via_partition_root = true)`)
+				f.Env["OUTBOXD_POSTGRES_PUBLICATION"] = "filtered"
+			}
+			p := f.StartActive()
+			for range 3 {
+				p.WaitLog(t, searchedMessage, len(p.Lines()))
+				commitWithHoles(f, 40)
+				f.Exec(insertNow(f, "outbox", "other", 3))
+				f.Paste(tc.work...)
+			}
+			_, seen := p.WaitLog(t, searchedMessage, len(p.Lines()))
+			p.WaitLog(t, searchedMessage, seen)
+			f.RequireReady(p)
+
+			if tc.searched {
+				hide(f, insertNow(f, "outbox", "unlogged", 1))
+				f.WaitUnpublished(p, "outbox without passing through the log")
+			}
+		})
+	}
+}
+
+// searchedMessage is logged after each search, at the level debug.
+const searchedMessage = "the search for rows that the log lacks has ended"

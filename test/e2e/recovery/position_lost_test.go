@@ -108,15 +108,6 @@ func TestBinlogPurgedEarly(t *testing.T) {
 	})
 }
 
-// restartWithOptions restarts an exclusive MySQL or MariaDB server with extra command-line options.
-func restartWithOptions(f *e2e.Fixture, options string) {
-	f.T.Helper()
-	f.DB.SQL().SetMaxIdleConns(0)
-	harness.Setenv(f.T, "OUTBOXD_TEST_MYSQL_OPTIONS", options)
-	harness.Ctl(f.T, "stop", f.Service)
-	harness.Ctl(f.T, "start", f.Service)
-}
-
 // On MySQL the instance runs throughout. On MariaDB it is started under the filter, with exactly-once delivery.
 //
 //test:tier nightly=mysql
@@ -136,7 +127,7 @@ func TestFilteredBinlogNeedsRecovery(t *testing.T) {
 			p.Stop(t)
 		}
 
-		restartWithOptions(f, filter)
+		f.RestartServer(filter)
 		f.Commit(3)
 		if running {
 			p.WaitLog(t, "does not log the database", 0)
@@ -145,7 +136,7 @@ func TestFilteredBinlogNeedsRecovery(t *testing.T) {
 			e2e.RequireExit(t, f.RunProcess(2, "recover", "--yes"), 2, "server_setting")
 		}
 
-		restartWithOptions(f, "")
+		f.RestartServer("")
 		f.Commit(3)
 		if !running {
 			p = f.Start()

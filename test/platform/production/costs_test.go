@@ -39,6 +39,7 @@ const (
 	searchInterval      = 5 * time.Minute
 	statementsPerSearch = 12
 	rowsPerSearch       = 2 * 330 * eventsPerSecond
+	rowsBeforeStart     = 50_000 // the first two also list those
 )
 
 var (
@@ -199,6 +200,9 @@ func (m meter) expectWithin(name string, c costs, b budget) {
 		statements += searches * statementsPerSearch
 		if c.events > 0 {
 			rows += searches * rowsPerSearch
+		}
+		if b.rowsPerEvent > 0 { // only these tables have rows from before the start
+			rows += min(searches, 2) * rowsBeforeStart
 		}
 	}
 	expect.AtMost(m.t, name+": statements", c.statements, statements)
