@@ -37,7 +37,8 @@ func newPurgeCommand(p *process) *cobra.Command {
 		Short: "Delete old rows that are proven delivered",
 		Long: `Delete the outbox rows that are older than AGE and proven delivered. It can run
 beside the connector, and can be repeated. If it finds events missing from
-Kafka, it purges the other rows, and the exit code is 1.
+Kafka, or rows that the log lacks, it purges the other rows, and the exit code
+is 1.
 
 A row's age comes from OUTBOXD_COLUMN_TIMESTAMP, or from a column with a usual
 name such as created_at. Only --older-than 0s deletes rows without an age.

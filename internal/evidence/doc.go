@@ -43,7 +43,7 @@
 //
 // A census also reveals rows that "bypassed" the log, such as those of a table that was swapped in. A witness shows
 // that an id has been used again, as after TRUNCATE. A baseline stands in for the rows that were in the tables before
-// the tally began.
+// the tally began. A census lists whole tables, so an [UnloggedWatch] searches only their new ids, on a timer.
 //
 // # The offsets
 //
