@@ -114,12 +114,12 @@ func (r *reader) forward(ctx, untilOperation context.Context) error {
 // last of them.
 func (r *reader) handleExceptions(ctx context.Context, b *batch) error {
 	for {
-		ex, err := r.exceptions.firstException(ctx, b)
-		if err != nil {
-			return cmp.Or(context.Cause(ctx), inSink.wrap(err))
-		}
+		ex := r.exceptions.firstException(ctx, b)
 		if ex == nil {
 			return r.exceptions.letters.send(ctx)
+		}
+		if ex.checkErr != nil {
+			return cmp.Or(context.Cause(ctx), inSink.wrap(ex.checkErr))
 		}
 		if err := r.exceptions.handle(ctx, b, ex); err != nil { // removes that row and all earlier ones from b
 			return err

@@ -70,6 +70,7 @@ type exception struct {
 	blockedBy     *parking.Entry // the parked entry that it must join
 	pastRejection *rejection     // of the same row, in an earlier session; or nil
 	suspect       bool           // it is sent on its own only because its topic is among the suspectTopics
+	checkErr      error          // why the sink cannot tell whether it is rejected; that ends the session
 
 	// Set by the rejectionHandler.
 	row            *source.Row
@@ -99,7 +100,7 @@ func (ex *exception) skipRequest() *checkpoint.Refused {
 
 // firstException returns the first exception in b, or nil if all of its messages can be published.
 // It is on the hot path and allocates only for an exception.
-func (h *rejectionHandler) firstException(ctx context.Context, b *batch) (*exception, error) {
+func (h *rejectionHandler) firstException(ctx context.Context, b *batch) *exception {
 	var rejected map[uint32]*rejection // the earlier rejections in the current row's transaction, by row index
 	// Look at the rows that have a message, and at the one where routing stopped, if it did.
 	for i := range min(len(b.Rows), len(b.messages)+1) {
@@ -108,7 +109,7 @@ func (h *rejectionHandler) firstException(ctx context.Context, b *batch) (*excep
 		if i < len(b.messages) {
 			m = &b.messages[i]
 		} else if b.mustWait() {
-			return nil, nil
+			return nil
 		}
 
 		var past *rejection
@@ -123,40 +124,40 @@ func (h *rejectionHandler) firstException(ctx context.Context, b *batch) (*excep
 
 		switch {
 		case past != nil && past.isDecided(): // so it is neither validated nor sent again
-			return &exception{index: i, pastRejection: past, err: past.err}, nil
+			return &exception{index: i, pastRejection: past, err: past.err}
 		case m == nil:
-			return &exception{index: i, pastRejection: past, err: b.routeErr}, nil
+			return &exception{index: i, pastRejection: past, err: b.routeErr}
 		}
 		// Check for a parked entry before checking for a rejection. Otherwise a second rejected event of a parked
 		// aggregate would get an entry of its own.
 		if entry := h.parked.Blocking(row.Table, m); entry != nil {
-			return &exception{index: i, pastRejection: past, blockedBy: entry}, nil
+			return &exception{index: i, pastRejection: past, blockedBy: entry}
 		}
 		if past != nil && past.err != nil {
-			return &exception{index: i, pastRejection: past, err: past.err}, nil
+			return &exception{index: i, pastRejection: past, err: past.err}
 		}
 		if refusal := h.publisher.Validate(m); refusal != nil {
-			return &exception{index: i, pastRejection: past, err: refusal}, nil
+			return &exception{index: i, pastRejection: past, err: refusal}
 		}
 		// The log's events are not asked about. A column of business dates would otherwise stop a running connector.
 		if row.Tx.Loose || h.cfg.Recovering {
 			switch err := h.publisher.CheckRetention(ctx, m); {
 			case err == nil:
 			case asRefusal(err) != nil:
-				return &exception{index: i, pastRejection: past, err: err}, nil
+				return &exception{index: i, pastRejection: past, err: err}
 			default:
-				return nil, err
+				return &exception{index: i, checkErr: err}
 			}
 		}
 		// Send it on its own if the sink might reject it, or if it was rejected before and the cause may be fixed.
 		if past != nil || h.publisher.Isolate(m) {
-			return &exception{index: i, pastRejection: past}, nil
+			return &exception{index: i, pastRejection: past}
 		}
 		if len(h.suspects) > 0 && h.suspects.nextIsAlone(m.Topic) {
-			return &exception{index: i, suspect: true}, nil
+			return &exception{index: i, suspect: true}
 		}
 	}
-	return nil, nil
+	return nil
 }
 
 // handle publishes the rows before ex, deals with ex, and removes all of them from b. The dead letter of ex may stay in

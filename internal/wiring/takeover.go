@@ -51,10 +51,12 @@ func (t *Takeover) noteLosses(ctx context.Context, partitions map[string][]int32
 	store := t.Parts.NewStore(log) // t.Store may be under a lease, where a load fences
 	defer store.Close()            //nolint:errcheck // a save is durable when it returns
 	saved, err := store.Load(ctx)
-	if errors.Is(err, checkpoint.ErrNone) || isUnusable(err) {
+	switch {
+	case errors.Is(err, checkpoint.ErrOpen):
+		return kafka.ErrCheckpointOpen
+	case errors.Is(err, checkpoint.ErrNone), isUnusable(err):
 		return nil // there are no ends, and the caller reports a checkpoint that is lost
-	}
-	if err != nil {
+	case err != nil:
 		return fmt.Errorf("load checkpoint: %w", err)
 	}
 	state, _ := evidence.Load(saved) // it has the ends even if the ledger cannot be parsed

@@ -77,7 +77,7 @@ type Config struct {
 	Checkpoints CheckpointReader
 	// NoteLosses, if set, is called before Open has markers written to partitions whose leaders may have changed. A
 	// marker can take the offset of a lost event, so whatever shows that loss must be durable when the call returns. It
-	// returns checkpoint.ErrOpen if a transaction hides the checkpoint, and is then called again once that has ended.
+	// returns ErrCheckpointOpen if a transaction hides the checkpoint, and is then called again once that has ended.
 	NoteLosses func(ctx context.Context, partitions map[string][]int32) error
 
 	// Limits holds what is known of the topics' size limits and recent rejections. Successive sinks of a connector
@@ -93,6 +93,9 @@ type Config struct {
 
 // CheckpointReader reads the checkpoint topic. The Store of package checkpoint/topic implements it.
 type CheckpointReader = txn.CheckpointReader
+
+// ErrCheckpointOpen is a result of Config.NoteLosses.
+var ErrCheckpointOpen = txn.ErrCheckpointOpen
 
 // NewLimits returns a value for Config.Limits that knows no limit yet.
 func NewLimits() *topics.Limits { return topics.NewLimits() }

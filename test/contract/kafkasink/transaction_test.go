@@ -18,7 +18,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
@@ -710,7 +709,7 @@ func TestTakeoverNotesLossesBeforeItsMarkers(t *testing.T) {
 		{name: "open", state: "Ongoing", moved: true, results: []error{nil, nil}, want: "note init note add:events"},
 		{name: "open and unsaved", state: "Ongoing", moved: true, results: []error{errUnsaved}, want: "note"},
 		{
-			name: "checkpoint hidden", state: "CompleteCommit", moved: true, results: []error{checkpoint.ErrOpen, nil},
+			name: "checkpoint hidden", state: "CompleteCommit", moved: true, results: []error{kafka.ErrCheckpointOpen, nil},
 			want: "init note add:checkpoints init note add:events",
 		},
 	} {

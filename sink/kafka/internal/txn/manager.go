@@ -63,7 +63,7 @@ type Config struct {
 	CheckpointTopic string
 	Checkpoints     CheckpointReader // may be nil
 	// NoteLosses stores which of the partitions are below their ends, before a takeover has markers written to them. It
-	// returns checkpoint.ErrOpen if a transaction hides the ends. It may be nil.
+	// returns ErrCheckpointOpen if a transaction hides the ends. It may be nil.
 	NoteLosses func(ctx context.Context, partitions map[string][]int32) error
 
 	// These turn the cause of a failure into the error that the caller sees.

@@ -12,7 +12,6 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
@@ -23,6 +22,9 @@ type CheckpointReader interface {
 	// record's transaction is still open.
 	Header(ctx context.Context, name string) (value []byte, open bool, err error)
 }
+
+// ErrCheckpointOpen is the result of Config.NoteLosses while a transaction hides the checkpoint.
+var ErrCheckpointOpen = errors.New("the checkpoint's transaction is still open")
 
 // TakeOver takes over the transactional ID and sets the producer's ID. It aborts a transaction that the previous producer
 // left open, and repairs the last transaction if a marker may be missing. Otherwise the end of the next transaction
@@ -91,7 +93,7 @@ func (m *Manager) takeOverUncommitted(ctx context.Context, last sarama.Transacti
 	}
 	if last.TransactionState == "Ongoing" && !beforeAbort.unchangedSince(recorded) {
 		// Only the abort reveals a checkpoint that this transaction hides, so that one is compared before the repair.
-		if err := m.noteLosses(ctx, beforeAbort); err != nil && !errors.Is(err, checkpoint.ErrOpen) {
+		if err := m.noteLosses(ctx, beforeAbort); err != nil && !errors.Is(err, ErrCheckpointOpen) {
 			return err
 		}
 	}
@@ -111,7 +113,7 @@ func (m *Manager) takeOverUncommitted(ctx context.Context, last sarama.Transacti
 // repairMarkers runs a repair on the partitions in current. end is how the last transaction ended.
 func (m *Manager) repairMarkers(ctx context.Context, current leaderEpochs, end outcome) error {
 	err := m.noteLosses(ctx, current)
-	if errors.Is(err, checkpoint.ErrOpen) {
+	if errors.Is(err, ErrCheckpointOpen) {
 		if err := m.repairCheckpointTopic(ctx, end); err != nil {
 			return err
 		}
