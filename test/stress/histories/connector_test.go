@@ -346,7 +346,7 @@ func (c *connector) await() bool {
 		bypassed := filter(c.events, func(e *event) bool { return e.bypassed })
 		reportsBypass := len(bypassed) > 0 && s.Headline == "Some committed rows are not being published."
 		idle := (s.Ready || reportsBypass) && s.CaughtUp && s.Snapshot == nil && s.UnsavedEvents == 0 && s.InFlight.Events == 0
-		return (idle && searched) || (s.Paused != nil && (s.Ready || reportsBypass || c.logUnusable)) // a lost log makes a paused instance unready
+		return (idle && searched) || (s.Paused != nil && (s.Ready || c.logUnusable)) // a lost log makes a paused instance unready
 	})
 	if !settled {
 		c.kill()
